@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import dataclasses
 import re
 import time
 
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 from rich.cells import cell_len
 
 from lockdoctor import wording as values
@@ -147,7 +147,7 @@ def test_a_lock_without_a_name_is_called_by_its_key() -> None:
     """The mutex of the empty name has keys that begin with a slash."""
     assert lock_title(a_lock(b"", holder=a_key(b"/7f"))) == "/7f"
     assert lock_title(a_lock(b"/x")) == "/x"
-    assert lock_title(dataclasses.replace(a_lock(b""), holder=None)) == "(empty name)"
+    assert lock_title(replace(a_lock(b""), holder=None)) == "(empty name)"
 
 
 def test_a_terminal_shows_local_times(monkeypatch: pytest.MonkeyPatch) -> None:

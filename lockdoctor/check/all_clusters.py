@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import os
 import time
 from collections.abc import Iterable
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from lockdoctor.check.clusters import ClusterChecks
 from lockdoctor.check.health import AnyCheckResult, CheckResult, FailedCheck
@@ -117,7 +119,7 @@ class _Runs:
             return FailedCheck(at=started_at, took_s=clock.now() - started_at, why=why)
 
     async def _check(self, name: str, clock: SystemClock, started_at: float) -> CheckResult:
-        flags, stop = replace(self._flags, cluster=name), self.stop.new()
+        flags, stop = dataclasses.replace(self._flags, cluster=name), self.stop.new()
         settings = await run_in_thread(  # it can read DNS records
             lambda: settings_of(flags, self._file, os.environ, self._print_once, may_ask=False),
             until=time.monotonic() + flags.timeout_s,

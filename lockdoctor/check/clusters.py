@@ -4,15 +4,16 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import TypeAlias
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.check.health import AnyCheckResult, Health
 
 
-@dataclass(frozen=True, kw_only=True)
-class ClusterChecks:
+class ClusterChecks(Struct, frozen=True, kw_only=True, dict=True):
     """The health checks of several clusters in one run."""
 
     by_name: Mapping[str, AnyCheckResult]

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from typing import TextIO
 
+from msgspec.structs import replace
 from rich.text import Text
 
 from lockdoctor.check.clusters import Checked, ClusterChecks

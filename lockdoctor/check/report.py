@@ -9,10 +9,11 @@ import shutil
 import sys
 import traceback
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, TextIO
+
+from msgspec import Struct
 
 from lockdoctor.check.clusters import Checked
 from lockdoctor.check.health import FailedCheck, Health
@@ -45,8 +46,7 @@ _LABEL_NAME = re.compile(r"[a-zA-Z_][a-zA-Z0-9_]*")
 """Source: the data model of Prometheus."""
 
 
-@dataclass(frozen=True, kw_only=True)
-class CheckReporter:
+class CheckReporter(Struct, frozen=True, kw_only=True):
     """All destinations of a check's result."""
 
     form: str
@@ -58,7 +58,7 @@ class CheckReporter:
     is_quiet: bool = False
     cluster: str = ""
     """The cluster's name, else its endpoints: a label of every metric."""
-    labels: Mapping[str, str] = field(default_factory=dict)
+    labels: Mapping[str, str] = {}
     """Further labels of every metric; one of them may be the cluster."""
 
     @property

@@ -5,8 +5,9 @@ from __future__ import annotations
 import contextlib
 import os
 from collections.abc import Iterable
-from dataclasses import replace
 from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
 
 from lockdoctor.check.health import CheckResult, FailedCheck
 from lockdoctor.check.metrics import IN_SECONDS, NAMES, MetricLimits

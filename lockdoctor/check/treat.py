@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.check.report import error_text
 from lockdoctor.errors import ConfigError
@@ -21,8 +22,7 @@ from lockdoctor.wording import printable
 ENDED = "Stopped by a signal. The journal lists the completed actions"
 
 
-@dataclass(frozen=True, slots=True)
-class UnattendedRun:
+class UnattendedRun(Struct, frozen=True):
     """The outcome of a check's treatment."""
 
     unattended: UnattendedResult | None

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import NamedTuple, TypeAlias
+
+from msgspec import Struct
 
 Line: TypeAlias = tuple[int, int]
 """A release line, 3.5 for example."""
@@ -33,8 +34,7 @@ def line_names() -> list[str]:
     return [f"{major}.{minor}" for major, minor in TESTED_LINES]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LeaseBug:
+class LeaseBug(Struct, frozen=True, kw_only=True):
     """A bug of some releases of etcd in their leases."""
 
     fixed_in: Mapping[Line, int | None]

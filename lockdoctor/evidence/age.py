@@ -2,35 +2,29 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 from lockdoctor.evidence import Evidence
 
 
-@dataclass(frozen=True, slots=True)
-class Held(Evidence):
+class Held(Evidence, frozen=True):
     """How long one hold has lasted."""
 
     at_least_s: float
     at_most_s: float | None
 
 
-@dataclass(frozen=True, slots=True)
-class ClaimedAge(Evidence):
+class ClaimedAge(Evidence, frozen=True):
     """The time that the client wrote into the lock, by the client's own clock."""
 
     claimed_s: float
 
 
-@dataclass(frozen=True, slots=True)
-class WithinLimit(Evidence):
+class WithinLimit(Evidence, frozen=True):
     """The hold is proven to be shorter than its stated limit."""
 
     limit_s: float
 
 
-@dataclass(frozen=True, slots=True)
-class ProgressStopped(Evidence):
+class ProgressStopped(Evidence, frozen=True):
     """No key in which the holder's work shows was written while it held the lock."""
 
     prefix: bytes
@@ -40,8 +34,7 @@ class ProgressStopped(Evidence):
     limit_s: float
 
 
-@dataclass(frozen=True, slots=True)
-class PageUnchanged(Evidence):
+class PageUnchanged(Evidence, frozen=True):
     """The page of the holder's progress had the same content in each reading."""
 
     url: str
@@ -51,8 +44,7 @@ class PageUnchanged(Evidence):
     limit_s: float
 
 
-@dataclass(frozen=True, slots=True)
-class PageFailed(Evidence):
+class PageFailed(Evidence, frozen=True):
     """The page of the holder's progress answered with an error status."""
 
     url: str
@@ -61,8 +53,7 @@ class PageFailed(Evidence):
     read_at: float
 
 
-@dataclass(frozen=True, slots=True)
-class SeenInEarlierRuns(Evidence):
+class SeenInEarlierRuns(Evidence, frozen=True):
     """The same finding in the runs before this one."""
 
     runs: int

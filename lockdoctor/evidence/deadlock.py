@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from msgspec import Struct
 
 from lockdoctor.evidence import Evidence
 from lockdoctor.locks.leases import LeaseId
 
 
-@dataclass(frozen=True, slots=True)
-class CycleEdge:
+class CycleEdge(Struct, frozen=True):
     """
     One session of a cycle, and the session that it waits for.
 
@@ -24,8 +23,7 @@ class CycleEdge:
     """False where the other session does not hold the lock yet, but gets it before the waiter."""
 
 
-@dataclass(frozen=True, slots=True)
-class WaitCycle(Evidence):
+class WaitCycle(Evidence, frozen=True):
     """Sessions that wait for one another: each needs another to continue first."""
 
     ring: tuple[CycleEdge, ...]
@@ -36,13 +34,11 @@ class WaitCycle(Evidence):
     """How long it was seen unchanged, in seconds; 0 where it was seen once only."""
 
 
-@dataclass(frozen=True, slots=True)
-class SameCandidate(Evidence):
+class SameCandidate(Evidence, frozen=True):
     """A waiter of an election has the leader's value, which often names the candidate."""
 
 
-@dataclass(frozen=True, slots=True)
-class CheapestBreak(Evidence):
+class CheapestBreak(Evidence, frozen=True):
     """The one session whose end breaks the cycle with the least damage."""
 
     lease: LeaseId
@@ -52,13 +48,11 @@ class CheapestBreak(Evidence):
     """The number of waiters for the locks that it holds."""
 
 
-@dataclass(frozen=True, slots=True)
-class NoSingleBreak(Evidence):
+class NoSingleBreak(Evidence, frozen=True):
     """No single session breaks the cycle: more than one has to end."""
 
 
-@dataclass(frozen=True, slots=True)
-class HolderWaits(Evidence):
+class HolderWaits(Evidence, frozen=True):
     """The holder's session waits for another lock, so it might not release this one."""
 
     lock: bytes

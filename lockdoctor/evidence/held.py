@@ -3,36 +3,33 @@
 from __future__ import annotations
 
 import enum
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from lockdoctor.evidence import Evidence
 
 
-@dataclass(frozen=True, slots=True)
-class KeptOut(Evidence):
+class KeptOut(Evidence, frozen=True):
     """This hold has kept others out: they waited, or gave up."""
 
     at_least_s: float
 
 
-@dataclass(frozen=True, slots=True)
-class FreedBefore(Evidence):
+class FreedBefore(Evidence, frozen=True):
     """lockdoctor has freed the lock before, and it is held again."""
 
     at: float
     """When that was: POSIX seconds."""
 
 
-@dataclass(frozen=True, slots=True)
-class AlwaysHeld(Evidence):
+class AlwaysHeld(Evidence, frozen=True):
     """Long holds fill most of the lock's history, as those of a leader do."""
 
     for_s: float
     """The length of that history, in seconds."""
 
 
-@dataclass(frozen=True, slots=True)
-class FarBeyondPast(Evidence):
+class FarBeyondPast(Evidence, frozen=True):
     """The hold has lasted many times longer than any earlier one that was released."""
 
     released: int
@@ -41,16 +38,14 @@ class FarBeyondPast(Evidence):
     """None of them lasted longer."""
 
 
-@dataclass(frozen=True, slots=True)
-class MovesByExpiry(Evidence):
+class MovesByExpiry(Evidence, frozen=True):
     """Each holder that was seen had ended before it got the lock: only its lease's end freed it."""
 
     holds: int
     watched_s: float
 
 
-@dataclass(frozen=True, slots=True)
-class EarlierHold:
+class EarlierHold(Struct, frozen=True):
     """One hold before the present one, between the reads that met it and those around them."""
 
     writes: int
@@ -62,8 +57,7 @@ class EarlierHold:
     """None where no answers with a time enclose it."""
 
 
-@dataclass(frozen=True, slots=True)
-class EarlierHolds(Evidence):
+class EarlierHolds(Evidence, frozen=True):
     """How long others held the lock before; lengths without a unit are in writes to etcd."""
 
     met: int
@@ -101,8 +95,7 @@ class WhyUnread(enum.Enum):
     """The reads for other locks took the time that a run has for them."""
 
 
-@dataclass(frozen=True, slots=True)
-class PastUnread(Evidence):
+class PastUnread(Evidence, frozen=True):
     """The lock's past was not read."""
 
     why: WhyUnread | str

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
 from typing import NamedTuple
+
+from msgspec import Struct
 
 from lockdoctor.evidence.processes import CountComparison
 from lockdoctor.locks.leases import LeaseId
@@ -59,8 +60,7 @@ class SessionOpener(NamedTuple):
     """As above, or where it was in an earlier profile; empty where it was never seen."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class OpenerSite:
+class OpenerSite(Struct, frozen=True, kw_only=True):
     """A place in the process's code whose goroutines opened sessions."""
 
     frame: Frame | None
@@ -72,8 +72,7 @@ class OpenerSite:
     """Those whose opener has ended."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class GoroutineCounts:
+class GoroutineCounts(Struct, frozen=True, kw_only=True):
     """The goroutines of one process that are about etcd's locks."""
 
     goroutines: int
@@ -107,9 +106,9 @@ class GoroutineCounts:
     """
     is_whole: bool
     """False where the profile was cut off, so that every number is the fewest."""
-    openers: Mapping[int, Opener] = field(default_factory=dict)
+    openers: Mapping[int, Opener] = {}
     """By their goroutine numbers; Go 1.21 and later have them, in a whole profile with debug=2."""
-    opened_by: Mapping[LeaseId, int] = field(default_factory=dict)
+    opened_by: Mapping[LeaseId, int] = {}
     """The number of the goroutine that opened the lease's session; from Go 1.22 on."""
 
     @property
@@ -128,8 +127,7 @@ class GoroutineCounts:
         return max(0, self.keepalives - self.sessions)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LeaseCounters:
+class LeaseCounters(Struct, frozen=True, kw_only=True):
     """Counters of etcd; None where they are unknown."""
 
     granted: int | None
@@ -144,8 +142,7 @@ class LeaseCounters:
     """Streams on which clients renew leases, open now; a client has one for all its leases."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class MemberCounters(LeaseCounters):
+class MemberCounters(LeaseCounters, frozen=True, kw_only=True):
     """The counters of one member at one moment."""
 
     member: str
@@ -156,8 +153,7 @@ class MemberCounters(LeaseCounters):
     is_leader: bool | None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class MemberCounterChanges(LeaseCounters):
+class MemberCounterChanges(LeaseCounters, frozen=True, kw_only=True):
     """The counts of one member in the time watched; the streams are open at its end."""
 
     member: str
@@ -166,8 +162,7 @@ class MemberCounterChanges(LeaseCounters):
     """It restarted its counters meanwhile, so that its counts for that time are unknown."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CounterChanges(LeaseCounters):
+class CounterChanges(LeaseCounters, frozen=True, kw_only=True):
     """The counts of all members that were read, in the time watched."""
 
     members: tuple[MemberCounterChanges, ...]
@@ -175,8 +170,7 @@ class CounterChanges(LeaseCounters):
     """The shortest time between a member's two readings, in seconds."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ProcessReport:
+class ProcessReport(Struct, frozen=True, kw_only=True):
     """The goroutines of one process, compared with etcd."""
 
     name: str

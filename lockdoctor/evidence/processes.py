@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import enum
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from lockdoctor.evidence import Evidence
 
@@ -11,8 +12,7 @@ TOLERANCE = 0.05
 """The maximum difference at which two numbers agree that were not counted at the same moment."""
 
 
-@dataclass(frozen=True, slots=True)
-class KeptAliveBy(Evidence):
+class KeptAliveBy(Evidence, frozen=True):
     """The process whose goroutines keep some of the verdict's leases alive."""
 
     process: str
@@ -23,8 +23,7 @@ class KeptAliveBy(Evidence):
     """The process kept them alive when the profile was saved."""
 
 
-@dataclass(frozen=True, slots=True)
-class KeptAliveFrom(Evidence):
+class KeptAliveFrom(Evidence, frozen=True):
     """The address from which some of the verdict's leases are kept alive."""
 
     address: str
@@ -38,8 +37,7 @@ class KeptAliveFrom(Evidence):
     """The number of leases that the verdict is about."""
 
 
-@dataclass(frozen=True, slots=True)
-class WrittenFrom(Evidence):
+class WrittenFrom(Evidence, frozen=True):
     """The address from which keys with the verdict's leases were written."""
 
     address: str
@@ -48,8 +46,7 @@ class WrittenFrom(Evidence):
     of: int
 
 
-@dataclass(frozen=True, slots=True)
-class OpenerPlace:
+class OpenerPlace(Struct, frozen=True):
     """Where goroutines were that opened sessions, in the process's own code."""
 
     function: str
@@ -58,8 +55,7 @@ class OpenerPlace:
     sessions: int
 
 
-@dataclass(frozen=True, slots=True)
-class OpenerEnded(Evidence):
+class OpenerEnded(Evidence, frozen=True):
     """
     Sessions whose opener, a goroutine, has ended.
 
@@ -73,8 +69,7 @@ class OpenerEnded(Evidence):
     """Where those openers were that a profile showed while they lived."""
 
 
-@dataclass(frozen=True, slots=True)
-class LeakingCode(Evidence):
+class LeakingCode(Evidence, frozen=True):
     """A finding of the linter that explains the verdict's sessions."""
 
     file: str
@@ -97,8 +92,7 @@ class CountComparison(str, enum.Enum):
     MORE = "more"
 
 
-@dataclass(frozen=True, slots=True)
-class ProcessSessions(Evidence):
+class ProcessSessions(Evidence, frozen=True):
     """The sessions of one process, compared with those that etcd has."""
 
     process: str
@@ -124,8 +118,7 @@ class ProcessSessions(Evidence):
         return leases > 0 and (self.kept or 0) >= leases * (1 - TOLERANCE)
 
 
-@dataclass(frozen=True, slots=True)
-class UnattributedSessions(Evidence):
+class UnattributedSessions(Evidence, frozen=True):
     """Leases without keys that no goroutine names, where each names its lease."""
 
     leases: int
@@ -133,8 +126,7 @@ class UnattributedSessions(Evidence):
     """The processes that answered."""
 
 
-@dataclass(frozen=True, slots=True)
-class ServerCounted(Evidence):
+class ServerCounted(Evidence, frozen=True):
     """etcd's own counters for the time watched, over all of its leases."""
 
     granted: int

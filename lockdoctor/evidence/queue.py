@@ -3,20 +3,17 @@
 from __future__ import annotations
 
 import enum
-from dataclasses import dataclass
 
 from lockdoctor.evidence import Evidence
 
 
-@dataclass(frozen=True, slots=True)
-class NoHandOver(Evidence):
+class NoHandOver(Evidence, frozen=True):
     """The lock did not change hands while it was watched."""
 
     watched_s: float
 
 
-@dataclass(frozen=True, slots=True)
-class HandedOver(Evidence):
+class HandedOver(Evidence, frozen=True):
     """The lock was released, or changed hands, while it was watched."""
 
     releases: int
@@ -37,15 +34,13 @@ class EndOfHold(str, enum.Enum):
     UNKNOWN = "unknown"
 
 
-@dataclass(frozen=True, slots=True)
-class HoldEnded(Evidence):
+class HoldEnded(Evidence, frozen=True):
     """How holds of the lock ended while it was watched."""
 
     how: EndOfHold
 
 
-@dataclass(frozen=True, slots=True)
-class HoldExpired(Evidence):
+class HoldExpired(Evidence, frozen=True):
     """The lease of a holder that a client had renewed ended when its TTL was over."""
 
     seen_at: float
@@ -57,8 +52,7 @@ class HoldExpired(Evidence):
     """The last reading showed that the TTL was over."""
 
 
-@dataclass(frozen=True, slots=True)
-class LossSeenBefore(Evidence):
+class LossSeenBefore(Evidence, frozen=True):
     """An earlier run saw that the lock was lost."""
 
     run_at: float
@@ -66,8 +60,7 @@ class LossSeenBefore(Evidence):
     ago_s: float
 
 
-@dataclass(frozen=True, slots=True)
-class Waiters(Evidence):
+class Waiters(Evidence, frozen=True):
     """Others wait for the lock."""
 
     waiters: int
@@ -75,32 +68,28 @@ class Waiters(Evidence):
     """How long the longest waiter was seen to wait, in seconds."""
 
 
-@dataclass(frozen=True, slots=True)
-class WaitersNotRenewed(Evidence):
+class WaitersNotRenewed(Evidence, frozen=True):
     """No waiter's lease was renewed when its client should have renewed it."""
 
     for_s: float
     """The minimum time without a renewal of any of them, in seconds."""
 
 
-@dataclass(frozen=True, slots=True)
-class OnlyWaits(Evidence):
+class OnlyWaits(Evidence, frozen=True):
     """The key waits: it does not own the lock."""
 
     at_least_s: float
     """How long it was seen to wait, in seconds; 0 where it was seen once."""
 
 
-@dataclass(frozen=True, slots=True)
-class GaveUp(Evidence):
+class GaveUp(Evidence, frozen=True):
     """Attempts on the lock came, waited, and left without it."""
 
     attempts: int
     watched_s: float
 
 
-@dataclass(frozen=True, slots=True)
-class PossibleAbandonedKey(Evidence):
+class PossibleAbandonedKey(Evidence, frozen=True):
     """
     The holder might be an abandoned key.
 
@@ -113,8 +102,7 @@ class PossibleAbandonedKey(Evidence):
     """The holder's own session was seen to give up on another lock."""
 
 
-@dataclass(frozen=True, slots=True)
-class Blocks(Evidence):
+class Blocks(Evidence, frozen=True):
     """The waiters blocked in all, in this queue and in those of the locks behind it."""
 
     waiters: int

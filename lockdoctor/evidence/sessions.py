@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 from lockdoctor.evidence import Evidence
 
 
-@dataclass(frozen=True, slots=True)
-class SessionsGrew(Evidence):
+class SessionsGrew(Evidence, frozen=True):
     """More renewed leases without keys came than ended; those that came are new."""
 
     before: int
@@ -28,8 +25,7 @@ class SessionsGrew(Evidence):
     """They came from run to run; false where they came while one run watched."""
 
 
-@dataclass(frozen=True, slots=True)
-class SessionsAlike(Evidence):
+class SessionsAlike(Evidence, frozen=True):
     """Sessions without keys of one granting member, one TTL and one renewal rhythm."""
 
     sessions: int
@@ -44,22 +40,19 @@ class SessionsAlike(Evidence):
     """They were granted at this moment of the member's clock or later: POSIX seconds."""
 
 
-@dataclass(frozen=True, slots=True)
-class AbandonedSessions(Evidence):
+class AbandonedSessions(Evidence, frozen=True):
     """Sessions of attempts that gave up, which are still renewed."""
 
     sessions: int
 
 
-@dataclass(frozen=True, slots=True)
-class ReplacedSessions(Evidence):
+class ReplacedSessions(Evidence, frozen=True):
     """Renewed sessions whose key was written again with another lease."""
 
     sessions: int
 
 
-@dataclass(frozen=True, slots=True)
-class SessionsIdle(Evidence):
+class SessionsIdle(Evidence, frozen=True):
     """Sessions that were never seen with a key."""
 
     sessions: int

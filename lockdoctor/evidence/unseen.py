@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import enum
-from dataclasses import dataclass
 from typing import TypeAlias
+
+from msgspec import Struct
 
 from lockdoctor.locks.leases import NoReading
 
@@ -29,22 +30,19 @@ class Part(enum.Enum):
     """This run, in the history."""
 
 
-@dataclass(frozen=True, slots=True)
-class ProcessPart:
+class ProcessPart(Struct, frozen=True):
     """The goroutines of one process."""
 
     name: str
 
 
-@dataclass(frozen=True, slots=True)
-class MetricsPart:
+class MetricsPart(Struct, frozen=True):
     """The metrics page of one etcd member."""
 
     address: str
 
 
-@dataclass(frozen=True, slots=True)
-class SourcePart:
+class SourcePart(Struct, frozen=True):
     """All of an additional source, by its name."""
 
     name: str
@@ -69,8 +67,7 @@ class UnseenReason(enum.Enum):
     WATCH_FELL_BEHIND = enum.auto()
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Unseen:
+class Unseen(Struct, frozen=True, kw_only=True):
     """A part that could not be examined, and why; it never counts as healthy."""
 
     what: AnyPart

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import enum
-from dataclasses import dataclass, replace
 from datetime import date
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.evidence import Evidence
 from lockdoctor.evidence.remedies import Remedy
@@ -90,8 +92,7 @@ class Confidence(enum.Enum):
         return Confidence.LIKELY if is_too_sure else self
 
 
-@dataclass(frozen=True, slots=True)
-class Accepted:
+class Accepted(Struct, frozen=True):
     """An acceptance of a finding until a date, with its reason."""
 
     until: date
@@ -99,8 +100,7 @@ class Accepted:
     reason: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Verdict:
+class Verdict(Struct, frozen=True, kw_only=True):
     """The conclusion about one lock or lease, and its evidence."""
 
     kind: VerdictKind

@@ -5,13 +5,13 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from lockdoctor.guard.leftovers import Leftover, LeftoverKind
 
 
-@dataclass(frozen=True, kw_only=True)
-class KnownLeftover:
+class KnownLeftover(Struct, frozen=True, kw_only=True):
     """Leftovers of one kind and one name that are accepted."""
 
     count: int

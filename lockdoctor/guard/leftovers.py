@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Collection, Iterable, Iterator
-from dataclasses import dataclass
 from functools import cached_property
+
+from msgspec import Struct
 
 from lockdoctor.evidence.inference.renewals import RenewalTrace, Traces
 from lockdoctor.locks.leases import NO_LEASE, LeaseId, LeaseReading
@@ -34,8 +35,7 @@ class LeftoverKind(enum.Enum):
     """A lease without a key."""
 
 
-@dataclass(frozen=True, kw_only=True)
-class Picture:
+class Picture(Struct, frozen=True, kw_only=True, dict=True):
     """The keys of some prefixes, and the leases of the cluster, at one moment."""
 
     cluster_id: int
@@ -56,8 +56,7 @@ class Picture:
         return frozenset(found) - {NO_LEASE}
 
 
-@dataclass(frozen=True, kw_only=True)
-class Leftover:
+class Leftover(Struct, frozen=True, kw_only=True):
     """A key or a session that a command left behind."""
 
     kind: LeftoverKind

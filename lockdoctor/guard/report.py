@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+
+from msgspec import Struct
 
 from lockdoctor.evidence.process_data import SessionOpener
 from lockdoctor.evidence.processes import LeakingCode
@@ -13,8 +14,7 @@ from lockdoctor.guard.leftovers import Leftover
 from lockdoctor.locks.leases import LeaseId
 
 
-@dataclass(frozen=True, kw_only=True)
-class GuardReport:
+class GuardReport(Struct, frozen=True, kw_only=True):
     """What a command left behind in etcd."""
 
     prefixes: tuple[bytes, ...]
@@ -30,7 +30,7 @@ class GuardReport:
     """The number of leftovers that the baseline accepts."""
     stale: tuple[KnownLeftover, ...] = ()
     """Entries of the baseline without a leftover."""
-    openers: Mapping[LeaseId, SessionOpener] = field(default_factory=dict)
+    openers: Mapping[LeaseId, SessionOpener] = {}
     """Who opened the sessions, as far as profiles show."""
     code: tuple[LeakingCode, ...] = ()
     """Where the linter finds the code that probably left them."""

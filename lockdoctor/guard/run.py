@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import os
 import sys
 from collections.abc import Awaitable, Callable, Iterator
-from dataclasses import replace
 from functools import partial
 from typing import TypeVar
+
+from msgspec.structs import replace
 
 from lockdoctor.errors import NO_ANSWER, ConfigError
 from lockdoctor.etcd.client import connect
@@ -59,7 +61,9 @@ def run_guard(flags: GuardFlags) -> int:
     with Interruptions() as interruptions, _etcd(flags) as (settings, request, environ):
         if interruptions.received:
             return ExitStatus.INTERRUPTED
-        _sources(replace(flags, pprof_file=[]), settings, SystemClock())  # an error ends it now
+        _sources(
+            dataclasses.replace(flags, pprof_file=[]), settings, SystemClock()
+        )  # an error ends it now
         before = _read(settings, lambda cluster, _: take_picture(cluster, request))
         interruptions.install()  # the read had its own handlers
         shows_text = flags.format != OutputFormat.JSON

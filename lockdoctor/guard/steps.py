@@ -7,6 +7,8 @@ from contextlib import aclosing
 from dataclasses import dataclass, field
 from typing import cast
 
+from msgspec import Struct
+
 from lockdoctor.errors import AccessDeniedError, WrongClusterError
 from lockdoctor.evidence.inference.leadership import TERM_CONFIRM_DELAY_S, Leadership
 from lockdoctor.evidence.inference.queue_activity import KeyPut, WatchEvent, WatchGap, WatchProgress
@@ -42,8 +44,7 @@ Source: release() in python-etcd3's locks.py, and in etcd3gw's lock.py.
 """
 
 
-@dataclass(frozen=True, kw_only=True)
-class GuardRequest:
+class GuardRequest(Struct, frozen=True, kw_only=True):
     """The keys to guard, and how long to watch what is left."""
 
     prefixes: tuple[bytes, ...]

@@ -6,11 +6,12 @@ import json
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager
-from dataclasses import dataclass
 from functools import partial
 from hashlib import blake2b
 from pathlib import Path
 from typing import Any, NamedTuple, TypeAlias
+
+from msgspec import Struct
 
 from lockdoctor.errors import HistoryError
 from lockdoctor.files.paths import HistoryPlace
@@ -53,8 +54,7 @@ class _Fingerprint(NamedTuple):
     """The sum of the digests of the rows, whatever their order."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class _Side:
+class _Side(Struct, frozen=True, kw_only=True):
     """One of the two histories."""
 
     connection: Connection

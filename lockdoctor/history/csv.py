@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Iterable
 from typing import TextIO
 
@@ -10,7 +9,7 @@ from lockdoctor.evidence.past.stored import StoredRun
 from lockdoctor.pages.csv.rows import write_rows
 from lockdoctor.pages.json.values import moment_json
 
-COLUMNS = tuple(field.name for field in dataclasses.fields(StoredRun))
+COLUMNS = StoredRun.__struct_fields__
 
 
 def write_runs_csv(runs: Iterable[StoredRun], out: TextIO) -> None:

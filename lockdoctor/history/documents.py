@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import dataclasses
 import enum
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, TextIO
+
+from msgspec.structs import asdict
 
 from lockdoctor.evidence.past.fleet import FleetCluster, shared_locks, shared_openers
 from lockdoctor.evidence.past.stored import Stored, StoredRun
@@ -24,14 +25,14 @@ from lockdoctor.wording import safe
 
 def write_runs(runs: Sequence[StoredRun], out: TextIO) -> None:
     """Write one document with one line per run, the latest run first."""
-    write_list("runs", (_record(_fields(run)) for run in runs), out)
+    write_list("runs", (_record(asdict(run)) for run in runs), out)
 
 
 def write_stored(name: bytes, stored: Stored, out: TextIO) -> None:
     """Write one document with everything that is stored of one lock or lease."""
     document = {"schema_version": SCHEMA_VERSION, **text_and_base64("name", name)}
-    for part, records in _fields(stored).items():
-        document[part] = [_record(_fields(record)) for record in records]
+    for part, records in asdict(stored).items():
+        document[part] = [_record(asdict(record)) for record in records]
     write_indented(document, out)
 
 
@@ -40,10 +41,10 @@ def write_fleet(clusters: Sequence[FleetCluster], out: TextIO) -> None:
     document = {
         "schema_version": SCHEMA_VERSION,
         "clusters": [
-            _record(_fields(each))
+            _record(asdict(each))
             | {
-                "findings": [_record(_fields(finding)) for finding in each.findings],
-                "openers": [_record(_fields(opener)) for opener in each.openers],
+                "findings": [_record(asdict(finding)) for finding in each.findings],
+                "openers": [_record(asdict(opener)) for opener in each.openers],
             }
             for each in clusters
         ],
@@ -81,10 +82,6 @@ def write_numbers(numbers: Mapping[str, int], out: TextIO) -> None:
 def write_lines(records: Iterable[Mapping[str, Any]], out: TextIO) -> None:
     """Write one line per record, in the given order."""
     out.writelines(f"{dumped(_record(record))}\n" for record in records)
-
-
-def _fields(value: Any) -> dict[str, Any]:
-    return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
 
 
 def _record(fields: Mapping[str, Any]) -> dict[str, Any]:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import sqlite3
 from contextlib import closing
-from dataclasses import dataclass
 from datetime import timedelta
 from pathlib import Path
+
+from msgspec import Struct
 
 from lockdoctor.evidence.past.past import ClockMark
 from lockdoctor.history.clocks import step_s
@@ -38,8 +39,7 @@ FREED_PAGES = 1000
 """The maximum number of pages given back at a time."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Pruned:
+class Pruned(Struct, frozen=True, kw_only=True):
     """What pruning changed in a file."""
 
     forgotten: int

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from itertools import islice
 from typing import Any
+
+from msgspec import Struct
 
 from lockdoctor.evidence.inference.reading_spans import (
     GONE_TTL_S,
@@ -31,8 +32,7 @@ is stored. A moment further ahead comes from a wrong clock of one of the two.
 """
 
 
-@dataclass(frozen=True, slots=True)
-class _Tail:
+class _Tail(Struct, frozen=True):
     """The last stored readings of a lease."""
 
     row: Row

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import asdict
 from typing import Any
+
+from msgspec.structs import asdict
 
 from lockdoctor.evidence.past.notices import StoredNotice, UpdateNotices
 from lockdoctor.evidence.past.past import ClockMark, RecallQuery

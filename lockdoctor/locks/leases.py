@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import enum
 import re
-from dataclasses import dataclass
 from typing import NamedTuple, NewType, TypeAlias
+
+from msgspec import Struct
 
 LeaseId = NewType("LeaseId", int)
 
@@ -41,8 +42,7 @@ class LeaseReading(NamedTuple):
     """Every key on the lease, sorted; None where they were not requested or may not be read."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LeaseNotFound:
+class LeaseNotFound(Struct, frozen=True, kw_only=True):
     """One reading that found no such lease: revoked, expired, or never granted."""
 
     lease_id: LeaseId
@@ -65,8 +65,7 @@ class NoReading(enum.Enum):
     """A member without the lead answered: its answer has no remaining TTL."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class FailedReading:
+class FailedReading(Struct, frozen=True, kw_only=True):
     """One look-up that brought no reading: refused, or out of time."""
 
     lease_id: LeaseId

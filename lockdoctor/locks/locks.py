@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Iterable
-from dataclasses import dataclass, field
 from typing import ClassVar, NamedTuple
+
+from msgspec import Struct
+from msgspec.structs import force_setattr
 
 from lockdoctor.locks.leases import NO_LEASE, LeaseId
 
@@ -173,8 +175,7 @@ class Hold(NamedTuple):
     create_revision: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class KeySnapshot:
+class KeySnapshot(Struct, frozen=True, kw_only=True):
     """All keys of one prefix at one revision, in the order of the keys."""
 
     asked_at: float
@@ -195,8 +196,7 @@ class LockId(NamedTuple):
     recipe: Recipe
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Lock:
+class Lock(Struct, frozen=True, kw_only=True):
     """One lock with its holder and waiters, at one revision."""
 
     name: bytes
@@ -232,14 +232,16 @@ class Lock:
     """The name in the recipe book of the one recipe that knows it; several share `recipe`."""
     queue_is_whole: bool = True
     """False where the scanned range might miss keys of the queue: the holder is uncertain."""
-    id: LockId = field(init=False, repr=False, compare=False)
-    """The lock's identity across readings; one object for all references to the lock."""
 
     def __post_init__(self) -> None:
-        """Create the ID once: verdicts, sets and trees all keep it."""
-        object.__setattr__(self, "id", LockId(self.name, self.recipe))
+        """Give an unknown kind no basis."""
         if self.kind is Kind.UNKNOWN:
-            object.__setattr__(self, "basis", Basis.UNKNOWN)
+            force_setattr(self, "basis", Basis.UNKNOWN)
+
+    @property
+    def id(self) -> LockId:
+        """Return the lock's identity across readings."""
+        return LockId(self.name, self.recipe)
 
     @property
     def owners(self) -> tuple[LockKey, ...]:

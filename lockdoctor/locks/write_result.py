@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import enum
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 
 class WriteOutcome(enum.Enum):
@@ -27,8 +28,7 @@ class WriteOutcome(enum.Enum):
         return self in {WriteOutcome.ERROR, WriteOutcome.FULL, WriteOutcome.UNCLEAR}
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class WriteResult:
+class WriteResult(Struct, frozen=True, kw_only=True):
     """One write, with the moments around it."""
 
     effect: WriteOutcome

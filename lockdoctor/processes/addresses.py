@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import replace
 from typing import NamedTuple, TypeVar
+
+from msgspec.structs import replace
 
 from lockdoctor.evidence.processes import KeptAliveFrom, WrittenFrom
 from lockdoctor.evidence.verdicts import Verdict

@@ -5,7 +5,9 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass, field, replace
+
+from msgspec import Struct, field
+from msgspec.structs import replace
 
 from lockdoctor.evidence import Evidence
 from lockdoctor.evidence.process_data import (
@@ -47,8 +49,7 @@ MIN_WATCHED_S = 1.0
 """The minimum time between two readings of counters, in seconds; less proves too little."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ProcessSnapshot:
+class ProcessSnapshot(Struct, frozen=True, kw_only=True):
     """One reading of the goroutines of one process."""
 
     name: str
@@ -61,8 +62,7 @@ class ProcessSnapshot:
     """Its openers in all profiles of the run."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ProcessData:
+class ProcessData(Struct, frozen=True, kw_only=True):
     """The data of all sources at one end of the window."""
 
     processes: tuple[ProcessSnapshot, ...] = ()
@@ -124,8 +124,7 @@ def add_process_evidence(report: Report, before: ProcessData, after: ProcessData
     )
 
 
-@dataclass(frozen=True, slots=True)
-class _Keyless:
+class _Keyless(Struct, frozen=True):
     """The leases without keys that etcd has."""
 
     leases: frozenset[int]

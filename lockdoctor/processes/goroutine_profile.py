@@ -6,9 +6,10 @@ import io
 import re
 import zlib
 from collections.abc import Iterator
-from dataclasses import replace
 from functools import lru_cache
 from itertools import islice
+
+from msgspec.structs import replace
 
 from lockdoctor.errors import ProcessReadError
 from lockdoctor.evidence.process_data import Frame, GoroutineCounts

@@ -5,9 +5,10 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Iterable
-from dataclasses import dataclass
 from functools import lru_cache
 from itertools import islice
+
+from msgspec import Struct
 
 from lockdoctor.evidence.process_data import CallSite, Frame, GoroutineCounts, Opener
 from lockdoctor.locks.leases import LeaseId
@@ -50,8 +51,7 @@ in etcd's pkg/idutil/id.go.
 """
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Stack:
+class Stack(Struct, frozen=True, kw_only=True):
     """Goroutines at the same place in the code."""
 
     frames: tuple[Frame, ...]

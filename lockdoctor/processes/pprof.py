@@ -7,11 +7,12 @@ import contextlib
 import ssl
 import time
 from collections.abc import Sequence
-from dataclasses import dataclass
 from functools import partial
 from itertools import chain, repeat
 from pathlib import Path
 from urllib.parse import urlsplit
+
+from msgspec import Struct
 
 from lockdoctor.errors import ConfigError, ProcessReadError
 from lockdoctor.evidence.process_data import GoroutineCounts
@@ -38,8 +39,7 @@ MAX_SHARE = 1 / 30
 """The maximum share of the time that profiles during the watch may take."""
 
 
-@dataclass(frozen=True, slots=True)
-class PprofTarget:
+class PprofTarget(Struct, frozen=True):
     """A process with a goroutine page."""
 
     name: str

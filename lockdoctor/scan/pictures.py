@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import AsyncIterator
-from dataclasses import replace
 from functools import partial
+
+from msgspec.structs import replace
 
 from lockdoctor.etcd.client import connect
 from lockdoctor.etcd.connection.identity import ClusterIdentity
@@ -28,7 +30,7 @@ async def pictures(
     stop: StopRequest,
 ) -> AsyncIterator[Picture]:
     """Connect, and yield a picture after each change until the stop; see `observe`."""
-    settings = replace(settings, identity=ClusterIdentity())
+    settings = dataclasses.replace(settings, identity=ClusterIdentity())
     open_history = partial(opened_history, dependencies.history, clock, wait_s=WAIT_S)
     read = partial(read_progress, clock)
     async with await connect(settings, clock, dependencies.max_rate) as cluster:

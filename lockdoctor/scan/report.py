@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import os
-from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, TextIO
+
+from msgspec.structs import replace
 
 from lockdoctor.errors import ConfigError
 from lockdoctor.etcd.connection.settings import ConnectionSettings

@@ -7,11 +7,13 @@ import os
 import sys
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager, nullcontext
-from dataclasses import dataclass, replace
 from datetime import datetime, timezone
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, TextIO, TypeAlias
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.errors import ClusterError, ConfigError, HistoryError
 from lockdoctor.etcd.client import connect
@@ -69,8 +71,7 @@ Workflow: TypeAlias = Callable[..., Awaitable[Report]]
 """Takes cluster, clock, request, progress, stop, history, data sources and a ReadPage."""
 
 
-@dataclass(frozen=True, kw_only=True)
-class RunDependencies:
+class RunDependencies(Struct, frozen=True, kw_only=True):
     """The inputs of a run besides the cluster and the request."""
 
     max_rate: int = 5000
@@ -90,8 +91,7 @@ class RunDependencies:
     """Whether to show what is known so far, where the report goes to a terminal."""
 
 
-@dataclass(frozen=True, kw_only=True)
-class RunResult:
+class RunResult(Struct, frozen=True, kw_only=True):
     """The result of a run."""
 
     report: Report

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import replace
 from pathlib import Path
+
+from msgspec.structs import replace
 
 from lockdoctor.evidence.process_data import SessionOpener
 from lockdoctor.evidence.processes import KeptAliveBy, LeakingCode, ProcessSessions

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Iterator
-from dataclasses import dataclass
 from typing import NamedTuple, TypeAlias
+
+from msgspec import Struct
 
 from lockdoctor.etcd.versions import (
     TESTED_LINES,
@@ -35,8 +36,7 @@ class CheckLevel(enum.Enum):
     """A scan needs this, and it does not work."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class MemberFacts:
+class MemberFacts(Struct, frozen=True, kw_only=True):
     """One endpoint, and what its member answers."""
 
     endpoint: str
@@ -97,8 +97,7 @@ class NotTried(NamedTuple):
     ended_by: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Permission:
+class Permission(Struct, frozen=True, kw_only=True):
     """
     One step of a scan, tried.
 
@@ -116,8 +115,7 @@ class Permission:
     """Other facts about it, where it can be done or was not tried."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SelfCheckFacts:
+class SelfCheckFacts(Struct, frozen=True, kw_only=True):
     """Everything that was examined."""
 
     now: float
@@ -186,8 +184,7 @@ SelfCheckFact: TypeAlias = (
 """What an item reports; selfcheck/words has the sentences."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CheckItem:
+class CheckItem(Struct, frozen=True, kw_only=True):
     """One line of the result."""
 
     about: Step | LogIn | str
@@ -196,8 +193,7 @@ class CheckItem:
     fact: SelfCheckFact
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SelfCheck:
+class SelfCheck(Struct, frozen=True, kw_only=True):
     """The result, and the facts behind it."""
 
     facts: SelfCheckFacts

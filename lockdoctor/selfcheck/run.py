@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator, Mapping
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
+
+from msgspec.structs import replace
 
 from lockdoctor.errors import FileRefusedError, HistoryError, JournalError
 from lockdoctor.files.own_files import FileKind, may_write_in, require_writable

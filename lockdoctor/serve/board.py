@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Iterable
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from lockdoctor.serve.metrics import Exporter
 from lockdoctor.verdicts.report.picture import EngineHealth, LockEvent, Picture

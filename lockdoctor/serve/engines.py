@@ -7,6 +7,8 @@ import logging
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from msgspec import Struct
+
 from lockdoctor.errors import LockdoctorError
 from lockdoctor.evidence.past.fleet import FleetCluster
 from lockdoctor.evidence.past.stored import Stored
@@ -41,8 +43,7 @@ class Source:
     """Returns all clusters of the history, which all sources share; None without one."""
 
 
-@dataclass(frozen=True)
-class _Running:
+class _Running(Struct, frozen=True):
     source: Source
     stop: StopRequest
     task: asyncio.Task[None]

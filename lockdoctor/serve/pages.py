@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
 from functools import partial
 from urllib.parse import quote
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor import __version__
 from lockdoctor.evidence.past.fleet import FleetCluster
@@ -54,8 +56,7 @@ _PAGE = """<!DOCTYPE html>
 """
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class View:
+class View(Struct, frozen=True, kw_only=True):
     """What a page shows of a cluster."""
 
     cluster: str

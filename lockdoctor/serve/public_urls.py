@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from dataclasses import dataclass
 from urllib.parse import unquote, urlsplit
 
 import typer
+from msgspec import Struct
 
 _HOST = re.compile(r"[\w.-]+|[0-9a-f:.]+")
 
@@ -17,8 +17,7 @@ OWN = ("/-/", "/api/", "/locks/", "/metrics/", "/static/")
 """How the paths of the server itself begin."""
 
 
-@dataclass(frozen=True, slots=True)
-class PublicUrl:
+class PublicUrl(Struct, frozen=True):
     """What matters of a public address: the name, and the path below it."""
 
     host: str

@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
 from pathlib import Path
+
+from msgspec import Struct
 
 from lockdoctor.errors import LockdoctorError
 from lockdoctor.serve.engines import Source
@@ -19,8 +20,7 @@ INTERVAL_S = 5.0
 """Seconds between two looks at the files."""
 
 
-@dataclass(frozen=True, kw_only=True)
-class Setup:
+class Setup(Struct, frozen=True, kw_only=True):
     """Everything that a reload can change."""
 
     sources: Mapping[str, Source]

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from lockdoctor.evidence.past.fleet import DAYS, FleetCluster, worst_first
 from lockdoctor.evidence.past.stored import StoredFinding

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import yaml
+from msgspec import Struct
 
 from lockdoctor.errors import ConfigError
 from lockdoctor.files.text import read_text
@@ -46,8 +47,7 @@ BCRYPT = ("$2a$", "$2b$", "$2y$")
 """How a hash of bcrypt begins."""
 
 
-@dataclass(frozen=True, kw_only=True)
-class TlsConfig:
+class TlsConfig(Struct, frozen=True, kw_only=True):
     """The server's certificate, and whether clients need one."""
 
     cert_file: Path

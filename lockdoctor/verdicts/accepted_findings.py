@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
 from datetime import date
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.evidence.age import WithinLimit
 from lockdoctor.evidence.verdicts import OF_SESSIONS, Accepted, Severity, Verdict, VerdictKind
@@ -23,8 +25,7 @@ or for fewer sessions.
 """
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Acceptance:
+class Acceptance(Struct, frozen=True, kw_only=True):
     """
     One entry of lockdoctor.toml.
 

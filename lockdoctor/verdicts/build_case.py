@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import math
-from dataclasses import replace
 from functools import cached_property
+
+from msgspec.structs import replace
 
 from lockdoctor.evidence.held import FreedBefore
 from lockdoctor.evidence.inference.hold_age import HoldAge

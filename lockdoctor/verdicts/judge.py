@@ -5,7 +5,8 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from lockdoctor.evidence.inference.lease_origin import group_by_origin, origin
 from lockdoctor.evidence.inference.lookup_schedule import needed_window_s

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import replace
 from functools import cached_property
 from itertools import chain
+
+from msgspec.structs import replace
 
 from lockdoctor.evidence.inference.queue_activity import GapReason, WatchGap, gave_up_at, replay
 from lockdoctor.evidence.unseen import Part, Unseen, UnseenReason

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
 from functools import cached_property
 from typing import NamedTuple
+
+from msgspec import Struct, field
 
 from lockdoctor.evidence import Evidence
 from lockdoctor.evidence.inference.kept_traces import KeptTraces
@@ -26,8 +27,7 @@ from lockdoctor.verdicts.report.findings import LockReport
 from lockdoctor.verdicts.report.report import ClusterFacts
 
 
-@dataclass(frozen=True, kw_only=True)
-class PrefixFacts:
+class PrefixFacts(Struct, frozen=True, kw_only=True):
     """The readings of the keys of one prefix."""
 
     prefix: bytes
@@ -54,11 +54,10 @@ class ProgressReading(NamedTuple):
     """The revision of the last write to any of them."""
 
 
-@dataclass(frozen=True, kw_only=True)
-class SessionFacts:
+class SessionFacts(Struct, frozen=True, kw_only=True):
     """The data from the list of leases."""
 
-    first_listed_at: Mapping[LeaseId, float] = field(default_factory=dict)
+    first_listed_at: Mapping[LeaseId, float] = {}
     """When a list first had the lease."""
     at_start: frozenset[LeaseId] = frozenset()
     """The leases of the first list, as far as one can have been without keys."""
@@ -68,14 +67,13 @@ class SessionFacts:
     """All leases of the first list."""
     keyless: frozenset[LeaseId] = frozenset()
     """Those that were followed because a look-up found no keys on them."""
-    still_listed: Mapping[LeaseId, float] = field(default_factory=dict)
+    still_listed: Mapping[LeaseId, float] = {}
     """Of leases that a look-up found gone: when the last list was requested that had them."""
     in_use: frozenset[LeaseId] = frozenset()
     """Those with keys, but none below the prefixes when the run began."""
 
 
-@dataclass(frozen=True, kw_only=True)
-class ScanFacts:
+class ScanFacts(Struct, frozen=True, kw_only=True, dict=True):
     """Everything that one run gathered."""
 
     started_at: float
@@ -97,17 +95,17 @@ class ScanFacts:
     leadership: Leadership
     sessions: SessionFacts
     unseen: tuple[Unseen, ...]
-    progress: Mapping[bytes, ProgressReading] = field(default_factory=dict)
+    progress: Mapping[bytes, ProgressReading] = {}
     """By the prefix that the policy names."""
-    pages: Mapping[str, PageReading] = field(default_factory=dict)
+    pages: Mapping[str, PageReading] = {}
     """By the URL that the policy names as progress."""
-    openers: Mapping[LeaseId, SessionOpener] = field(default_factory=dict)
+    openers: Mapping[LeaseId, SessionOpener] = {}
     """Who opened the leases' sessions, by the goroutines of the processes that were read."""
     settled: SettledRecord | None = None
     """The settled locks that the run did not examine; None where it examined every lock."""
     early: dict[LeaseId, LockReport] = field(default_factory=dict)
     """Reports from before the end of the run, by their holders' leases; judging takes them out."""
-    earlier: Mapping[LockId, Evidence] = field(default_factory=dict)
+    earlier: Mapping[LockId, Evidence] = {}
     """How long others held the locks before that keep others out now."""
     kept: KeptTraces | None = None
     """What the readings have proven so far, where the run reports again and again."""

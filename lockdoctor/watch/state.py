@@ -5,8 +5,10 @@ from __future__ import annotations
 import enum
 import sys
 from collections.abc import Callable
-from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.locks.locks import LockId
 from lockdoctor.pages.text.next_step import NextStep, freeing
@@ -54,8 +56,7 @@ _ORDERS: dict[Sort, Callable[[LockReport], Any]] = {
 }
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Seen:
+class Seen(Struct, frozen=True, kw_only=True):
     """What the engine has reported until a moment."""
 
     picture: Picture | None = None
@@ -66,8 +67,7 @@ class Seen:
         return Seen(picture=picture, events=(*self.events, *picture.events)[-MAX_EVENTS:])
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Ui:
+class Ui(Struct, frozen=True, kw_only=True):
     """All that decides what the screen shows."""
 
     size: Size

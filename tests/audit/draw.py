@@ -7,6 +7,7 @@ of its worlds, 45 had clients of different kinds.
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from random import Random
@@ -191,7 +192,7 @@ def _at_home(clients: Iterable[Client]) -> tuple[Client, ...]:
     """Give each client a folder of its own; one product has one folder."""
     found: dict[bytes, Client] = {}
     for place, client in enumerate(clients):
-        at_home = replace(client, home=b"/l/%d/" % place)
+        at_home = dataclasses.replace(client, home=b"/l/%d/" % place)
         found.setdefault(at_home.prefix, at_home)
     return tuple(found.values())
 
@@ -259,11 +260,11 @@ def smallest(found: World, is_wrong: Callable[[World], bool], tries: int = 60) -
     is_smaller = True
     while is_smaller:
         is_smaller = False
-        candidates = [replace(found, **{name: value}) for name, value in plain.items()]
+        candidates = [dataclasses.replace(found, **{name: value}) for name, value in plain.items()]
         for name in ("clients", "faults", "looks"):
             parts = getattr(found, name)
             less = (parts[:at] + parts[at + 1 :] for at in range(len(parts)))
-            candidates += [replace(found, **{name: each}) for each in less]
+            candidates += [dataclasses.replace(found, **{name: each}) for each in less]
         for each in candidates:
             if each == found or not (each.clients and each.looks) or not tries:
                 continue

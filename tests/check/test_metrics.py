@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from datetime import date
 
 import pytest
+from msgspec.structs import replace
 
 from lockdoctor.check.metrics import IN_SECONDS, NAMES, MetricLimits, metrics
 from lockdoctor.check.ranges import parse_range

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import dataclasses
 import io
 
 import pytest
+from msgspec.structs import replace
 from prometheus_client.parser import text_string_to_metric_families
 
 from lockdoctor.check.clusters import Checked
@@ -80,7 +80,7 @@ def test_what_is_accepted() -> None:
 
 def test_sessions_have_no_prefix() -> None:
     """A leak of sessions belongs to the cluster."""
-    verdict = dataclasses.replace(a_verdict(VerdictKind.LEAKED_SESSION), lock=None, key=None)
+    verdict = replace(a_verdict(VerdictKind.LEAKED_SESSION), lock=None, key=None)
     found = samples(a_checkup(session_verdicts=(verdict,)))
 
     labels = {"prefix": "", "verdict": "leaked-session", "severity": "warning"}
@@ -133,7 +133,7 @@ def test_prefix_cannot_break_the_page(prefix: bytes) -> None:
         prefixes=(prefix,),
         past_runs=1,
     )
-    found = samples(dataclasses.replace(a_checkup(), report=report))
+    found = samples(replace(a_checkup(), report=report))
 
     assert value(found, "held", prefix=printable(prefix)) == 1
 

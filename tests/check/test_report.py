@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import dataclasses
 import json
 import sys
 from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from lockdoctor.check.health import AnyCheckResult
 from lockdoctor.check.options import CheckFormat, ReportFlags
@@ -40,7 +40,7 @@ def test_labels_of_every_metric(tmp_path: Path) -> None:
     """The cluster and what was given: the textfiles of two clusters do not collide."""
     for name in ("production", "staging"):
         reporter = reporter_of(ReportFlags(textfile=tmp_path / name, label=["dc=ams1"]))
-        dataclasses.replace(reporter, cluster=name).report(CRITICAL)
+        replace(reporter, cluster=name).report(CRITICAL)
     pages = {name: (tmp_path / name).read_text() for name in ("production", "staging")}
     samples = {
         name: {line.rpartition(" ")[0] for line in page.splitlines() if line[0] != "#"}
@@ -187,7 +187,7 @@ def test_bad_command_line_still_says_whom_to_tell() -> None:
     )
 
     assert set(guessed.files) == set(known.files)
-    assert dataclasses.replace(guessed, files=()) == dataclasses.replace(known, files=())
+    assert replace(guessed, files=()) == replace(known, files=())
 
 
 def test_bad_format_is_the_plain_one() -> None:

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from lockdoctor.lint.findings import Finding, Place, Rule, Severity, Why
 from lockdoctor.lint.openers import Addition, addition, finding_of

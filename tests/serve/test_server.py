@@ -5,11 +5,11 @@ from __future__ import annotations
 import json
 import socket
 from contextlib import closing
-from dataclasses import replace
 from http.client import HTTPConnection
 from urllib.request import Request, urlopen
 
 import pytest
+from msgspec.structs import replace
 
 from lockdoctor.serve.engines import END_S
 from lockdoctor.serve.server import GRACE_S, listen

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from dataclasses import replace
 from typing import Any
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from lockdoctor.evidence.age import SeenInEarlierRuns
 from lockdoctor.evidence.inference.lease_origin import CYCLE_MS, LeaseOrigin

@@ -10,7 +10,8 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from lockdoctor.check.notify.notices import Change, ChangeKind, CurrentNotices, Notice, plan
 from lockdoctor.evidence.past.notices import StoredNotice

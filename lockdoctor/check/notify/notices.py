@@ -5,7 +5,9 @@ from __future__ import annotations
 import enum
 import hashlib
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, replace
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.check.health import Health
 from lockdoctor.check.metrics import OF_A_HOLD
@@ -25,8 +27,7 @@ class ChangeKind(enum.Enum):
     TEST = "test"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Notice:
+class Notice(Struct, frozen=True, kw_only=True):
     """One finding, worded for a message."""
 
     subject: str
@@ -42,8 +43,7 @@ class Notice:
     """None for an alarm, a metric, and what is stored."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CurrentNotices:
+class CurrentNotices(Struct, frozen=True, kw_only=True):
     """The findings of one check, and which absent findings have ended."""
 
     notices: tuple[Notice, ...]
@@ -59,8 +59,7 @@ class CurrentNotices:
         return any(is_below(stored.lock_name, prefix) for prefix in self.prefixes)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Change:
+class Change(Struct, frozen=True, kw_only=True):
     """One finding to be reported."""
 
     kind: ChangeKind
@@ -78,8 +77,7 @@ class Change:
         return Health.OK if self.kind is ChangeKind.GONE else self.notice.severity
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Message:
+class Message(Struct, frozen=True, kw_only=True):
     """The changes of one cluster's findings."""
 
     cluster: str

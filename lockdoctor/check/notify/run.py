@@ -6,7 +6,8 @@ import os
 import threading
 import time
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from lockdoctor.check.clusters import Checked, ClusterChecks
 from lockdoctor.check.health import AnyCheckResult
@@ -37,8 +38,7 @@ POLL_S = 0.02
 SENT = "sent"
 
 
-@dataclass(frozen=True, kw_only=True)
-class Notifier:
+class Notifier(Struct, frozen=True, kw_only=True):
     """Sends what has changed since the last message; the history has what was sent."""
 
     destinations: Sequence[Destination]

@@ -6,8 +6,9 @@ import functools
 import inspect
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass
 from typing import Any
+
+from msgspec import Struct
 
 from lockdoctor.runtime.options.groups import panels
 from lockdoctor.runtime.options.topics import DETAILS, TOPICS, topic_command
@@ -17,8 +18,7 @@ _EXAMPLES = re.compile(r"(?:Examples|For example):\n")
 _STATUS = "Exit status: "
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Page:
+class Page(Struct, frozen=True, kw_only=True):
     """The help of one command or topic, with every option."""
 
     words: tuple[str, ...]

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import os
-from dataclasses import replace
 from functools import partial
+
+from msgspec.structs import replace
 
 from lockdoctor.commands.show.explain_kind import run_explain_kind
 from lockdoctor.commands.show.options import ShowFlags

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
 from urllib.parse import urlsplit
+
+from msgspec import Struct
 
 from lockdoctor.errors import ClusterUnreachableError, ConfigError, install_extra
 from lockdoctor.etcd.connection.errors import one_line
@@ -29,8 +30,7 @@ _ADDRESS = re.compile(
 """A scheme, a host and a port, also in forms that are not valid, like tcp://host:1 or 2379."""
 
 
-@dataclass(frozen=True, slots=True)
-class Endpoint:
+class Endpoint(Struct, frozen=True):
     """The address at which one member answers its clients."""
 
     text: str

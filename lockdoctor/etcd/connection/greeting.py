@@ -13,11 +13,11 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 import grpc.aio
 from google.protobuf.unknown_fields import UnknownFieldSet
+from msgspec import Struct
 
 from lockdoctor.errors import AccessDeniedError, ClusterError, ClusterUnreachableError
 from lockdoctor.etcd.connection.auth import metadata_of
@@ -47,8 +47,7 @@ _ALARM = re.compile(rb"(?:memberID:\s*(\d+)\s+)?alarm:\s*(\w+)")
 """An alarm in those errors, as Go prints AlarmMember; Go omits a member of 0."""
 
 
-@dataclass(frozen=True, slots=True)
-class Identity:
+class Identity(Struct, frozen=True):
     """The answer of a member about itself."""
 
     message: Any
@@ -134,8 +133,7 @@ class Identity:
             yield from (field.data for field in fields if field.field_number == number)
 
 
-@dataclass(frozen=True, slots=True)
-class StatusReply(Identity):
+class StatusReply(Identity, frozen=True):
     """An Identity with the member and the times around its answer."""
 
     member: Member

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Any, TypeAlias
 
 import grpc
 import grpc.aio
+from msgspec import Struct
 
 from lockdoctor.etcd.connection.call_log import logged_channel
 from lockdoctor.etcd.connection.endpoints import Endpoint
@@ -25,8 +25,7 @@ gRPC for Go raises a lower value to this one.
 """
 
 
-@dataclass(frozen=True, slots=True)
-class KeepAlive:
+class KeepAlive(Struct, frozen=True):
     """The time after which a silent connection is pinged, and the maximum reply time."""
 
     time_s: float

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import os
 import ssl
-from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TypeAlias
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.errors import ConfigError
 
@@ -33,8 +35,7 @@ def system_roots() -> str | None:
     return next((p for p in (default, *SYSTEM_ROOTS) if p and os.access(p, os.R_OK)), None)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TlsFiles:
+class TlsFiles(Struct, frozen=True, kw_only=True):
     """The trusted certificates, and the client's own."""
 
     cacert: PathName | None = None

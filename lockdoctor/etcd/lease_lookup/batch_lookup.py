@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 from itertools import islice
+
+from msgspec import Struct
 
 from lockdoctor.etcd.connection.attempt import Attempt, FailedAttempt
 from lockdoctor.etcd.connection.call_log import LookupLog, is_logging
@@ -24,8 +25,7 @@ BATCH_DELAY_S = 0.002
 """Seconds between batches; each batch costs time as well."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LookupDependencies:
+class LookupDependencies(Struct, frozen=True, kw_only=True):
     """The parts with which a batch reads; the next batch uses the same."""
 
     connection: Connection

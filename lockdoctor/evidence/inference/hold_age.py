@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
 from typing import NamedTuple
+
+from msgspec import Struct
 
 from lockdoctor.evidence.past.past import Past
 from lockdoctor.locks.locks import Hold
@@ -13,8 +14,7 @@ MIN_REVISIONS = 10
 """The minimum number of revisions in the window: an estimate from fewer would be mere chance."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HoldAge:
+class HoldAge(Struct, frozen=True, kw_only=True):
     """The age of one hold."""
 
     at_least_s: float

@@ -5,7 +5,8 @@ from __future__ import annotations
 import math
 from bisect import bisect_left
 from collections.abc import Iterable
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from lockdoctor.locks.leases import LeadershipProbe, LeaseReading, Reading
 
@@ -25,8 +26,7 @@ leases' spread. Only a second check: the raft term is the first.
 """
 
 
-@dataclass(frozen=True, slots=True)
-class Leadership:
+class Leadership(Struct, frozen=True):
     """The raft leadership by all answers of a run: under which term a rise counts."""
 
     last_asked_under: dict[int, float]

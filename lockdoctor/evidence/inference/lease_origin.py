@@ -12,7 +12,8 @@ clears the highest bit).
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from lockdoctor.evidence.inference.renewals import RenewalTrace
 from lockdoctor.evidence.sessions import SessionsAlike
@@ -37,8 +38,7 @@ not, or perhaps not.
 """
 
 
-@dataclass(frozen=True, slots=True)
-class LeaseOrigin:
+class LeaseOrigin(Struct, frozen=True):
     """The origin of a lease, by its ID."""
 
     member_bits: int

@@ -5,8 +5,9 @@ from __future__ import annotations
 import enum
 from collections import deque
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
 from typing import NamedTuple, TypeAlias
+
+from msgspec import Struct
 
 from lockdoctor.evidence.inference.queue_state import Beginning, KeyMove, Queues, QueueState
 from lockdoctor.locks.leases import LeaseId
@@ -15,8 +16,7 @@ from lockdoctor.locks.recipes.grouping import BUILT_IN, QueueId, queue_of
 from lockdoctor.locks.recipes.registry import RecipeBook
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class KeyPut:
+class KeyPut(Struct, frozen=True, kw_only=True):
     """A key was written."""
 
     seen_at: float
@@ -28,8 +28,7 @@ class KeyPut:
         return self.key.mod_revision
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class KeyDeleted:
+class KeyDeleted(Struct, frozen=True, kw_only=True):
     """A key was deleted: by a client or with its lease, which etcd does not separate."""
 
     seen_at: float
@@ -45,8 +44,7 @@ class GapReason(enum.Enum):
     FELL_BEHIND = enum.auto()
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class WatchGap:
+class WatchGap(Struct, frozen=True, kw_only=True):
     """The watch missed the events before this moment."""
 
     seen_at: float
@@ -54,8 +52,7 @@ class WatchGap:
     """Text is an error's message."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class WatchProgress:
+class WatchProgress(Struct, frozen=True, kw_only=True):
     """All events up to this revision have been delivered."""
 
     seen_at: float
@@ -75,8 +72,7 @@ class EndedHold(NamedTuple):
     """The same write deleted keys of other leases, which the end of a lease never does."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class QueueActivity:
+class QueueActivity(Struct, frozen=True, kw_only=True):
     """Counts over the time in which the queue was watched without a gap."""
 
     watched_s: float = 0.0
@@ -91,20 +87,19 @@ class QueueActivity:
     """Keys that left without having held."""
     gave_up_patiently: int = 0
     """Those of them that were seen to wait for a while; the others only tried."""
-    gave_up_at: Mapping[LeaseId, float] = field(default_factory=dict)
+    gave_up_at: Mapping[LeaseId, float] = {}
     """When the leases of these were seen to leave, the last time of each."""
     ended: tuple[EndedHold, ...] = ()
     """The holds that ended, the last one of each lease."""
-    began: Mapping[Hold, Beginning] = field(default_factory=dict)
+    began: Mapping[Hold, Beginning] = {}
     """Of each present hold that began while the queue was watched, how."""
-    came_at: Mapping[Hold, float] = field(default_factory=dict)
+    came_at: Mapping[Hold, float] = {}
     """Of each present key that joined while the queue was watched, when that was seen."""
     has_gap: bool = False
     """The watch missed events, so the counts are lower bounds."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class QueueActivityIndex:
+class QueueActivityIndex(Struct, frozen=True, kw_only=True):
     """The activity of the queues of a prefix."""
 
     still: QueueActivity

@@ -13,9 +13,11 @@ tests/evidence/inference/test_reading_spans.py checks it.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, replace
 from itertools import takewhile
 from typing import NamedTuple
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.evidence.inference.deadlines import (
     deadline,
@@ -44,8 +46,7 @@ class SpanKey(NamedTuple):
     """Such a reading discards those around it, so it must not be lost among others."""
 
 
-@dataclass(frozen=True, slots=True)
-class ReadingSpan:
+class ReadingSpan(Struct, frozen=True):
     """Successive readings of one lease, of which the two ends are left."""
 
     first: Reading

@@ -11,8 +11,9 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from typing import NamedTuple
+
+from msgspec import Struct
 
 from lockdoctor.evidence.inference.deadlines import (
     Interval,
@@ -41,8 +42,7 @@ class Rise(NamedTuple):
     """The maximum remaining TTL at that reading, in seconds."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RenewalTrace:
+class RenewalTrace(Struct, frozen=True, kw_only=True):
     """What a run's readings of one lease prove, in the order in which they were asked."""
 
     lease_id: LeaseId

@@ -9,8 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass, replace
 from itertools import pairwise
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.evidence.past.past import Listing
 from lockdoctor.locks.leases import LeaseId
@@ -22,8 +24,7 @@ MIN_RUNS = 3
 """The minimum number of growing runs in a row: fewer might be a service that starts."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Growth:
+class Growth(Struct, frozen=True, kw_only=True):
     """New leases, and how many ended meanwhile."""
 
     leases: frozenset[LeaseId]

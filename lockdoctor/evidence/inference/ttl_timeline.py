@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 from itertools import pairwise
+
+from msgspec import Struct
 
 from lockdoctor.evidence.inference.deadlines import deadline, is_usable, last_refresh
 from lockdoctor.evidence.inference.leadership import shows_promotion
@@ -12,8 +13,7 @@ from lockdoctor.evidence.inference.renewals import RenewalTrace
 from lockdoctor.locks.leases import LeaseReading, Reading
 
 
-@dataclass(frozen=True, slots=True)
-class TtlSegment:
+class TtlSegment(Struct, frozen=True):
     """A time in which the deadline did not move: until the reading that shows it."""
 
     since: float
@@ -26,8 +26,7 @@ class TtlSegment:
         return self.deadline - at
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TtlChart:
+class TtlChart(Struct, frozen=True, kw_only=True):
     """What a chart of one lease's remaining TTL shows, between two times."""
 
     segments: Sequence[TtlSegment]

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from lockdoctor.evidence.past.stored import StoredFinding, StoredOpener
 from lockdoctor.evidence.verdicts import Severity
@@ -18,8 +19,7 @@ check was as much earlier than that of the cluster's others are left out.
 """
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class FleetCluster:
+class FleetCluster(Struct, frozen=True, kw_only=True):
     """One cluster, as its last checks found it."""
 
     cluster_id: int

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, replace
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.evidence.past.lock_family import family_of
 from lockdoctor.locks.locks import LockId
@@ -12,8 +14,7 @@ LONG_HOLD_S = 3600.0
 """A hold of this length is long: a leader's are, and those of few jobs."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HoldRecord:
+class HoldRecord(Struct, frozen=True, kw_only=True):
     """
     The earlier holds of a lock, and of locks whose names differ from its name by an ID only.
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
 from typing import TypeAlias
 
+from msgspec import Struct
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class StoredNotice:
+
+class StoredNotice(Struct, frozen=True, kw_only=True):
     """A finding that is reported to a destination; its times are POSIX seconds."""
 
     subject: str

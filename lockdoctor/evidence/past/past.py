@@ -8,8 +8,10 @@ the same boot of the same machine, so that a wall clock that was stepped in betw
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, field, replace
 from typing import TypeVar
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.evidence.past.hold_record import HoldRecord
 from lockdoctor.evidence.past.usual_holds import UsualHold
@@ -21,8 +23,7 @@ LOSS_TOLD_S = 3600.0
 """The time for which checks report a lock that an earlier run saw lost, in seconds."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ClockMark:
+class ClockMark(Struct, frozen=True, kw_only=True):
     """One moment on the clock of a run, and its link to the clocks of other runs."""
 
     wall_at: float
@@ -33,8 +34,7 @@ class ClockMark:
     """On the steady clock that all runs of one boot share and that cannot be set: seconds."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RecallQuery:
+class RecallQuery(Struct, frozen=True, kw_only=True):
     """What a run asks of the history; the answer has these very leases."""
 
     cluster_id: int
@@ -53,8 +53,7 @@ class RecallQuery:
     """The other leases of the cluster, where the run has a list."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RevisionMark:
+class RevisionMark(Struct, frozen=True, kw_only=True):
     """
     One answer with the cluster's revision: a tick of the revision clock.
 
@@ -67,8 +66,7 @@ class RevisionMark:
     revision: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PastHold:
+class PastHold(Struct, frozen=True, kw_only=True):
     """When earlier runs saw one hold."""
 
     first_answered_at: float
@@ -93,8 +91,7 @@ def joined_hold(hold: HoldT, other: PastHold) -> HoldT:
     )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PastFinding:
+class PastFinding(Struct, frozen=True, kw_only=True):
     """A finding of the last run judged by the same limits, and how long it has lasted."""
 
     kind: VerdictKind
@@ -108,8 +105,7 @@ class PastFinding:
     """The number of successive runs with it, with the last one."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PastLoss:
+class PastLoss(Struct, frozen=True, kw_only=True):
     """A lock that an earlier run saw lost, whatever its prefixes and limits."""
 
     lock: LockId
@@ -119,8 +115,7 @@ class PastLoss:
     """When that run began."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Listing:
+class Listing(Struct, frozen=True, kw_only=True):
     """
     What one run's list of leases added to the lists of the runs before it.
 
@@ -137,8 +132,7 @@ class Listing:
     """The run was over the same prefixes, and judged by the same limits."""
 
 
-@dataclass(frozen=True, kw_only=True)
-class Past:
+class Past(Struct, frozen=True, kw_only=True):
     """Everything that earlier runs saw; all empty where there was no earlier run."""
 
     runs: int = 0
@@ -147,8 +141,8 @@ class Past:
     """In the order of their revisions; of each hold asked about, the ones around its creation."""
     last_marks: tuple[RevisionMark, ...] = ()
     """The latest of all, in no order."""
-    holds: Mapping[Hold, PastHold] = field(default_factory=dict)
-    readings: Mapping[LeaseId, tuple[Reading, ...]] = field(default_factory=dict)
+    holds: Mapping[Hold, PastHold] = {}
+    readings: Mapping[LeaseId, tuple[Reading, ...]] = {}
     """Of each lease, in order; readings in between that prove no more are left out."""
     findings: tuple[PastFinding, ...] = ()
     """Of the last run over the same prefixes that was judged by the same limits."""
@@ -158,22 +152,22 @@ class Past:
     """In order; of runs that began less than LOSS_TOLD_S ago."""
     listings: tuple[Listing, ...] = ()
     """In order; the last one is the present run's, and empty where no earlier run had a list."""
-    usual: Mapping[LockId, UsualHold] = field(default_factory=dict)
+    usual: Mapping[LockId, UsualHold] = {}
     """Of each lock of which enough earlier holds were seen."""
-    records: Mapping[LockId, HoldRecord] = field(default_factory=dict)
+    records: Mapping[LockId, HoldRecord] = {}
     """Of each lock of which, or of whose family, an earlier hold was seen."""
-    kept_out: Mapping[Hold, float] = field(default_factory=dict)
+    kept_out: Mapping[Hold, float] = {}
     """Of each present hold during which others wanted the lock, when that was seen first."""
-    freed: Mapping[LockId, float] = field(default_factory=dict)
+    freed: Mapping[LockId, float] = {}
     """When lockdoctor has last freed each lock: POSIX seconds."""
     probes: tuple[LeadershipProbe, ...] = ()
     """Of each raft term and leader, the last answer that named it: they confirm past readings."""
-    keyless_since: Mapping[LeaseId, float] = field(default_factory=dict)
+    keyless_since: Mapping[LeaseId, float] = {}
     """
     Of each lease on which the last look-up found no keys: when the first of the successive look-ups
     without keys was answered. The readings of the past themselves have no keys.
     """
-    pages: Mapping[tuple[str, str], float] = field(default_factory=dict)
+    pages: Mapping[tuple[str, str], float] = {}
     """
     Of each page that reports progress, with its last content: when the first of the successive
     readings with this content was answered.

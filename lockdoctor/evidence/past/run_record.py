@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
 from typing import NamedTuple
+
+from msgspec import Struct
 
 from lockdoctor.evidence.past.past import PastHold, RevisionMark
 from lockdoctor.evidence.past.settled import SettledRecord
@@ -16,8 +17,7 @@ from lockdoctor.locks.locks import Hold, LockId
 from lockdoctor.locks.pages import PageReading
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HoldSeen(PastHold):
+class HoldSeen(PastHold, frozen=True, kw_only=True):
     """All that one run saw of one hold."""
 
     hold: Hold
@@ -60,8 +60,7 @@ class FindingSeen(NamedTuple):
     """lockdoctor.toml accepts it."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ListedLeases:
+class ListedLeases(Struct, frozen=True, kw_only=True):
     """The cluster's leases in one list of the run."""
 
     lease_ids: Collection[LeaseId]
@@ -74,8 +73,7 @@ class ListedLeases:
     """Those that were looked up otherwise."""
 
 
-@dataclass(frozen=True, kw_only=True)
-class RunRecord:
+class RunRecord(Struct, frozen=True, kw_only=True):
     """What one run stores for later runs; every moment is on its own clock."""
 
     command: str
@@ -100,16 +98,16 @@ class RunRecord:
     Every key that was read, once; it can be iterated more than once. If a later run finds no key
     that must exist, it takes the cluster for another one.
     """
-    whole_holds: Mapping[LockId, WholeHolds] = field(default_factory=dict)
+    whole_holds: Mapping[LockId, WholeHolds] = {}
     """Of each lock, the holds that began and ended while the run watched it."""
     ends: Sequence[HoldEnd] = ()
     """Of the holds that had begun before, those that ended while the run watched them."""
-    kept_out: Mapping[Hold, float] = field(default_factory=dict)
+    kept_out: Mapping[Hold, float] = {}
     """Of each hold that has kept others out, since when."""
-    readings: Mapping[LeaseId, Sequence[Reading]] = field(default_factory=dict)
+    readings: Mapping[LeaseId, Sequence[Reading]] = {}
     """Of each lease in the order in which they were asked."""
     pages: Iterable[PageReading] = ()
-    openers: Mapping[str, Sequence[OpenerPlace]] = field(default_factory=dict)
+    openers: Mapping[str, Sequence[OpenerPlace]] = {}
     """Of each process whose profile shows who opened its sessions, by its name."""
     findings: Sequence[FindingSeen] = ()
     sessions: int | None = None

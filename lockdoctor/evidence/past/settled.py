@@ -8,8 +8,9 @@ exist, and a lease that exists after its earlier end was renewed.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
 from typing import NamedTuple
+
+from msgspec import Struct
 
 from lockdoctor.evidence.verdicts import VerdictKind
 from lockdoctor.locks.leases import LeaseId
@@ -35,8 +36,7 @@ class SettledState(NamedTuple):
 SettledLock = tuple[LockKey, SettledState]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class StoredSettled:
+class StoredSettled(Struct, frozen=True, kw_only=True):
     """What earlier checks, judged by the same limits, stored for the present one."""
 
     turn: int = 0
@@ -51,8 +51,7 @@ class StoredSettled:
     """The names of the locks that an earlier run saw lost."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SettledRecord:
+class SettledRecord(Struct, frozen=True, kw_only=True):
     """What a check stores for the next ones."""
 
     turn: int
@@ -61,5 +60,5 @@ class SettledRecord:
     """The locks that the check left out."""
     dropped: Sequence[bytes] = ()
     """The keys of the locks that were settled until this check."""
-    added: Mapping[bytes, SettledLock] = field(default_factory=dict)
+    added: Mapping[bytes, SettledLock] = {}
     """The examined locks that are settled now, by their keys."""

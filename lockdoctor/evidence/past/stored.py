@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from msgspec import Struct
 
 from lockdoctor.evidence.verdicts import Severity
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import Hold
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class StoredRun:
+class StoredRun(Struct, frozen=True, kw_only=True):
     """A run in the history."""
 
     number: int
@@ -29,8 +28,7 @@ class StoredRun:
     sessions: int | None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class StoredHold:
+class StoredHold(Struct, frozen=True, kw_only=True):
     """A hold in the history."""
 
     cluster_id: int
@@ -46,8 +44,7 @@ class StoredHold:
     """The number of runs that saw it."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class StoredUsualHold:
+class StoredUsualHold(Struct, frozen=True, kw_only=True):
     """How long the earlier holds of one lock lasted."""
 
     cluster_id: int
@@ -61,8 +58,7 @@ class StoredUsualHold:
     """... and at most this long."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class StoredLease:
+class StoredLease(Struct, frozen=True, kw_only=True):
     """Successive readings of one lease under one raft term, folded into their ends."""
 
     cluster_id: int
@@ -77,8 +73,7 @@ class StoredLease:
     readings: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class StoredFinding:
+class StoredFinding(Struct, frozen=True, kw_only=True):
     """A finding in the history, for as long as successive runs had it."""
 
     cluster_id: int
@@ -92,8 +87,7 @@ class StoredFinding:
     runs: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class StoredOpener:
+class StoredOpener(Struct, frozen=True, kw_only=True):
     """Code of a process that left sessions open, by the last profile of the process."""
 
     process: str
@@ -104,8 +98,7 @@ class StoredOpener:
     seen_at: float
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Stored:
+class Stored(Struct, frozen=True, kw_only=True):
     """Everything in the history under one name, key or lease."""
 
     holds: tuple[StoredHold, ...] = ()

@@ -7,7 +7,7 @@ reading shows the moment of a lock's beginning or end. A mean or a median would 
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from msgspec import Struct
 
 MIN_HOLDS = 20
 """The minimum number of earlier holds that show what is usual for a lock."""
@@ -16,8 +16,7 @@ WATCH_DELAY_S = 1.0
 """The maximum difference between the delays of two events of one watch, in seconds."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class UsualHold:
+class UsualHold(Struct, frozen=True, kw_only=True):
     """Bounds for the durations of a lock's earlier holds."""
 
     holds: int
@@ -35,8 +34,7 @@ class UsualHold:
         return max(self.longest_at_most_s, self.longest_at_least_s)
 
 
-@dataclass(frozen=True, slots=True)
-class WholeHolds:
+class WholeHolds(Struct, frozen=True):
     """Holds whose beginning and end one watch saw; none of them ended because its lease expired."""
 
     holds: int

@@ -5,8 +5,10 @@ from __future__ import annotations
 import enum
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 
+from msgspec import Struct
+from msgspec.structs import replace
 from tree_sitter import Node
 
 from lockdoctor.lint.go.parse import text
@@ -22,8 +24,7 @@ class Ends(enum.Enum):
     """The process ends, and deferred calls do not run."""
 
 
-@dataclass(frozen=True, slots=True)
-class Test:
+class Test(Struct, frozen=True):
     """What holds on the way from a step to the next one."""
 
     condition: Node
@@ -41,8 +42,7 @@ class Step:
     next: list[tuple[Step, Test | None]] = field(default_factory=list)
 
 
-@dataclass(frozen=True, slots=True)
-class _Jumps:
+class _Jumps(Struct, frozen=True):
     """Where `break`, `continue`, `fallthrough` and labels lead."""
 
     end: Step
@@ -51,8 +51,8 @@ class _Jumps:
     fall: Step | None = None
     label: str = ""
     """The label of the statement that is being built."""
-    labels: dict[str, tuple[Step, Step | None]] = field(default_factory=dict)
-    gotos: dict[str, Step] = field(default_factory=dict)
+    labels: dict[str, tuple[Step, Step | None]] = {}
+    gotos: dict[str, Step] = {}
 
 
 def paths(body: Node) -> Step:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass
 
+from msgspec import Struct
 from tree_sitter import Node
 
 from lockdoctor.lint.go.openings import ENDLESS, Opening, calls
@@ -20,8 +20,7 @@ _MAKERS = {"NewMutex": "Mutex", "NewLocker": "Locker", "NewElection": "Election"
 _TYPE = re.compile(r"\*?(\w+)\.(Mutex|Election|Session)")
 
 
-@dataclass(frozen=True)
-class Taking:
+class Taking(Struct, frozen=True):
     """A call that takes a lock or campaigns."""
 
     opening: Opening

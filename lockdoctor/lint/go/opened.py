@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
+from msgspec import Struct
 from tree_sitter import Node
 
 from lockdoctor.lint.go.kinds import is_endless
@@ -41,8 +42,7 @@ class Opened(Opening):
         return self if self.inner is None else self.inner.origin
 
 
-@dataclass(frozen=True)
-class Names:
+class Names(Struct, frozen=True):
     """The names by which an opening can be ended."""
 
     handles: tuple[Handle, ...] = ()

@@ -5,8 +5,9 @@ from __future__ import annotations
 import enum
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from typing import Any, TypeAlias
+
+from msgspec import Struct
 
 from lockdoctor.locks.locks import LockKey
 from lockdoctor.locks.recipes.pattern import LEASE, lease_text, may_be_lost_lease
@@ -41,8 +42,7 @@ class ValueForm(enum.Enum):
     """Decimal digits."""
 
 
-@dataclass(frozen=True, slots=True)
-class OwnLease:
+class OwnLease(Struct, frozen=True):
     """`{lease}` in the pattern is the key's lease; without a lease, it looks like one."""
 
     form: str
@@ -54,8 +54,7 @@ class OwnLease:
         return may_be_lost_lease(found[LEASE], self.form)
 
 
-@dataclass(frozen=True, slots=True)
-class HasLease:
+class HasLease(Struct, frozen=True):
     """The key has a lease, or has none."""
 
     wanted: bool
@@ -65,8 +64,7 @@ class HasLease:
         return key.has_lease is self.wanted
 
 
-@dataclass(frozen=True, slots=True)
-class ValueIs:
+class ValueIs(Struct, frozen=True):
     """The whole value has a form."""
 
     form: ValueForm
@@ -78,8 +76,7 @@ class ValueIs:
         return key.value_size == len(key.value) and _FORMS[self.form](key.value)
 
 
-@dataclass(frozen=True, slots=True)
-class ValueBegins:
+class ValueBegins(Struct, frozen=True):
     """The value begins with one of some texts."""
 
     texts: tuple[str, ...]
@@ -89,8 +86,7 @@ class ValueBegins:
         return key.value.startswith(tuple(text.encode() for text in self.texts))
 
 
-@dataclass(frozen=True, slots=True)
-class JsonFields:
+class JsonFields(Struct, frozen=True):
     """The value is a JSON object with these fields."""
 
     names: tuple[str, ...]
@@ -102,8 +98,7 @@ class JsonFields:
         return set(self.names) <= _whole_object(key).keys()
 
 
-@dataclass(frozen=True, slots=True)
-class JsonLease:
+class JsonLease(Struct, frozen=True):
     """The value is a JSON object with the key's own lease in one field."""
 
     name: str
@@ -115,8 +110,7 @@ class JsonLease:
         return _whole_object(key).get(self.name) == key.lease_id
 
 
-@dataclass(frozen=True, slots=True)
-class Beside:
+class Beside(Struct, frozen=True):
     """
     A key of another recipe is beside it: both begin alike, up to the first name after `{root}`.
 

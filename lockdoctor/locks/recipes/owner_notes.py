@@ -5,8 +5,9 @@ from __future__ import annotations
 import enum
 import uuid
 from collections.abc import Iterator
-from dataclasses import dataclass
 from typing import Any
+
+from msgspec import Struct
 
 from lockdoctor.locks.locks import LockKey
 from lockdoctor.locks.recipes.values import json_object, uuid1_written_at
@@ -50,8 +51,7 @@ class NoteKind(enum.Enum):
     """The whole value: a candidate's name, for example."""
 
 
-@dataclass(frozen=True, slots=True)
-class OwnerNote:
+class OwnerNote(Struct, frozen=True):
     """One note of a client about itself; it is not verified."""
 
     what: NoteKind

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
 from functools import cached_property, lru_cache
+
+from msgspec import Struct
 
 from lockdoctor.locks.leases import LeaseId
 
@@ -54,8 +55,7 @@ class PatternError(ValueError):
     """A pattern is invalid; the message is one sentence without a subject."""
 
 
-@dataclass(frozen=True, slots=True)
-class Placeholder:
+class Placeholder(Struct, frozen=True):
     """One part of a key that the pattern leaves open."""
 
     name: str
@@ -71,8 +71,7 @@ class Placeholder:
         return "|".join(map(re.escape, self.type.split("|")))
 
 
-@dataclass(frozen=True)
-class KeyPattern:
+class KeyPattern(Struct, frozen=True, dict=True):
     """
     A pattern for whole keys, such as `/jobs/{lock}/{lease:hex}`.
 

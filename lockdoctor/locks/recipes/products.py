@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Any, NamedTuple
+
+from msgspec import Struct
 
 from lockdoctor.locks.locks import LockKey
 from lockdoctor.locks.recipes.pattern import ROOT
@@ -36,8 +37,7 @@ class TemplateError(ValueError):
     """A template names what a key does not have; the message is one sentence."""
 
 
-@dataclass(frozen=True, slots=True)
-class Template:
+class Template(Struct, frozen=True):
     """
     Text with parts of a key, such as `{namespace}/{component}`.
 
@@ -57,8 +57,7 @@ class Template:
         return texts[0] + b"".join(map(bytes.__add__, names, texts[1:]))
 
 
-@dataclass(frozen=True, slots=True)
-class InProduct:
+class InProduct(Struct, frozen=True):
     """What a recipe declares of the product that writes its keys."""
 
     product: str

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Set as AbstractSet
-from dataclasses import replace
 from typing import NamedTuple, Protocol
+
+from msgspec.structs import replace
 
 from lockdoctor.locks.locks import CONTENDED_FOR, Basis, Kind, Lock
 from lockdoctor.locks.recipes.registry import RecipeBook

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, replace
 from datetime import datetime, timezone
 from importlib import resources
 from typing import TextIO
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor import __version__
 from lockdoctor.evidence.processes_words import process_lines
@@ -43,8 +45,7 @@ _HEAD = """<!DOCTYPE html>
 """The policy is for the browser: the page loads nothing, and runs no script."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Origin:
+class Origin(Struct, frozen=True, kw_only=True):
     """Where a page is from."""
 
     command: str

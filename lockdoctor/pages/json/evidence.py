@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
-import dataclasses
-from functools import lru_cache
-from typing import Any
+from collections.abc import Callable
+from functools import cache, lru_cache
+
+from msgspec import Struct
+from msgspec.structs import FieldInfo, fields
 
 from lockdoctor.evidence import Evidence
 from lockdoctor.evidence.words import kind_of, sentence
-from lockdoctor.locks.leases import hex_id
+from lockdoctor.locks.leases import LeaseId, hex_id
 from lockdoctor.pages.json.values import Json, moment_json, plain, text_and_base64
+
+_fields: Callable[[type[Struct]], tuple[FieldInfo, ...]] = cache(fields)
 
 
 @lru_cache(256)
@@ -18,10 +22,10 @@ def evidence_json(evidence: Evidence) -> Json:
     return {"kind": kind_of(evidence), "text": sentence(evidence), **fields_json(evidence)}
 
 
-def fields_json(part: Any) -> Json:
+def fields_json(part: Struct) -> Json:
     """Return the fields of evidence and of its parts."""
     entry: Json = {}
-    for field in dataclasses.fields(part):
+    for field in _fields(type(part)):
         value = getattr(part, field.name)
         if isinstance(value, bytes):
             entry |= text_and_base64(field.name, value)
@@ -33,5 +37,5 @@ def fields_json(part: Any) -> Json:
         elif field.name.endswith("_at"):
             entry[field.name] = None if value is None else moment_json(value)
         else:
-            entry[field.name] = hex_id(value) if field.type == "LeaseId" else plain(value)
+            entry[field.name] = hex_id(value) if field.type is LeaseId else plain(value)
     return entry

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.evidence.deadlock import CheapestBreak, HolderWaits
 from lockdoctor.evidence.keys import OtherKeys
@@ -19,8 +21,7 @@ MAX_SHOWN = 3
 """Maximum leases of one finding with a command line."""
 
 
-@dataclass(frozen=True, slots=True)
-class SuggestedCommand:
+class SuggestedCommand(Struct, frozen=True):
     """An instruction with its command lines."""
 
     purpose: str

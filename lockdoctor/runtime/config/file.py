@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, cast
+
+from msgspec import Struct, field
 
 from lockdoctor.errors import ConfigError
 from lockdoctor.evidence.verdicts import OF_SESSIONS
@@ -43,15 +44,14 @@ from lockdoctor.verdicts.accepted_findings import Acceptance
 NOTIFY_REPEAT_S = 4 * 3600.0
 
 
-@dataclass(frozen=True, kw_only=True)
-class Config:
+class Config(Struct, frozen=True, kw_only=True):
     """The content of a configuration file; empty without a file."""
 
     file: Path | None = None
     history: HistoryPlace | None = None
     connection: ConnectionValues = field(default_factory=dict)
     """The connection of a run that names no cluster."""
-    clusters: Mapping[str, ConnectionValues] = field(default_factory=dict)
+    clusters: Mapping[str, ConnectionValues] = {}
     """Connections by the name for --cluster; they do not inherit from one another."""
     rules: tuple[Rule, ...] = ()
     acceptances: tuple[Acceptance, ...] = ()

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import fields, replace
+from dataclasses import fields
 from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
 
 from lockdoctor.locks.durations import format_duration
 from lockdoctor.pages.text.suggested_commands import prefix_word

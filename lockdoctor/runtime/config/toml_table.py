@@ -7,9 +7,10 @@ import difflib
 import json
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeAlias
+
+from msgspec import Struct
 
 from lockdoctor.errors import ConfigError
 from lockdoctor.files.text import read_text
@@ -30,8 +31,7 @@ Schema: TypeAlias = Mapping[str, tuple[str, Reader]]
 """For each key of a table: the name of its value, and its reader."""
 
 
-@dataclass(frozen=True, kw_only=True)
-class TomlTable:
+class TomlTable(Struct, frozen=True, kw_only=True):
     """A table with its place in the file."""
 
     file: Path

@@ -5,7 +5,9 @@ from __future__ import annotations
 import contextlib
 import difflib
 from collections.abc import Collection, Iterator, Sequence
-from dataclasses import dataclass, replace
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.errors import AccessDeniedError, NotFoundError
 from lockdoctor.evidence.unseen import SourcePart
@@ -31,8 +33,7 @@ MAX_QUEUES = 20
 """The maximum number of queues shown for one lease, which can have thousands of keys."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Subject:
+class Subject(Struct, frozen=True, kw_only=True):
     """What one word names: a lock, a key or a lease."""
 
     name: bytes
@@ -43,8 +44,7 @@ class Subject:
     """Whether a lease that has ended is no error."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class NamedRequest:
+class NamedRequest(Struct, frozen=True, kw_only=True):
     """What to examine, and for how long to watch it."""
 
     subjects: tuple[Subject, ...]
@@ -56,8 +56,7 @@ class NamedRequest:
     """Watch the leases of waiters as closely as the holder's."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class _Found:
+class _Found(Struct, frozen=True, kw_only=True):
     """What a word names."""
 
     keys: tuple[LockKey, ...] = ()

@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
-from dataclasses import replace
 from typing import TypeAlias
+
+from msgspec.structs import replace
 
 from lockdoctor.errors import ClusterError, WrongClusterError
 from lockdoctor.ports import Clock, Cluster, History, ReadPage, ScanProgress, StopRequest

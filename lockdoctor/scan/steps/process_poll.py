@@ -9,8 +9,9 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
 from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
 
 from lockdoctor.evidence.process_data import SessionOpener
 from lockdoctor.evidence.unseen import AnyPart, Part, SourcePart, Unseen

@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from lockdoctor.errors import ClusterError, WrongClusterError
 from lockdoctor.evidence.inference.queue_activity import (

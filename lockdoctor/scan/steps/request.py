@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from msgspec import Struct
 
 from lockdoctor.locks.digest import digest
 from lockdoctor.locks.leases import LeaseId
@@ -10,8 +10,7 @@ from lockdoctor.locks.policy import Policy
 from lockdoctor.verdicts.accepted_findings import Acceptance
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ScanRequest:
+class ScanRequest(Struct, frozen=True, kw_only=True):
     """What to scan, and for how long."""
 
     prefixes: tuple[bytes, ...]

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import replace
 from datetime import datetime, timezone
+
+from msgspec.structs import replace
 
 from lockdoctor.errors import HistoryError
 from lockdoctor.evidence.past.past import NO_PAST, Past, PastHold, RecallQuery

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterable, Sequence
-from dataclasses import replace
 from itertools import chain
 from random import Random
+
+from msgspec.structs import replace
 
 from lockdoctor.errors import ClusterError
 from lockdoctor.evidence.inference.lease_expiry import is_late

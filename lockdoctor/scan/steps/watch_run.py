@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from lockdoctor.evidence.inference.kept_traces import KeptTraces
 from lockdoctor.evidence.inference.lookup_schedule import keep_alive_period_s

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from lockdoctor.errors import WrongClusterError
 from lockdoctor.evidence import Evidence
@@ -39,8 +40,7 @@ BATCH_SIZE = 32
 """The maximum number of keys read at once."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TreatmentContext:
+class TreatmentContext(Struct, frozen=True, kw_only=True):
     """The cluster, clock, journal, recipes and options that a treatment needs."""
 
     cluster: Cluster

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from dataclasses import replace
 from functools import partial
 from typing import Generic, TypeVar
+
+from msgspec.structs import replace
 
 from lockdoctor.errors import NO_ANSWER, ClusterError, JournalError, WrongClusterError
 from lockdoctor.locks.actions import Result

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from lockdoctor.errors import AccessDeniedError, JournalError, WrongClusterError
 from lockdoctor.etcd.versions import deletes_when_full, parse_version
@@ -25,8 +26,7 @@ from lockdoctor.treatment.plan.selection import Candidate, select
 from lockdoctor.verdicts.report.report import Report
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ExecutionOptions:
+class ExecutionOptions(Struct, frozen=True, kw_only=True):
     """How fast a plan is executed, and what ends it early."""
 
     pause_s: float = 0.2

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import replace
 from itertools import chain
+
+from msgspec.structs import replace
 
 from lockdoctor.errors import ClusterError, JournalError, WrongClusterError
 from lockdoctor.evidence.inference.leadership import Leadership

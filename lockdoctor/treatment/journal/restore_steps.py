@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection
-from dataclasses import replace
 from functools import partial
+
+from msgspec.structs import replace
 
 from lockdoctor.errors import NO_ANSWER
 from lockdoctor.locks.actions import Action, Result

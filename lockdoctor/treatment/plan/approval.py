@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from lockdoctor.evidence import Evidence
 from lockdoctor.evidence.deadlock import HolderWaits
@@ -34,8 +35,7 @@ from lockdoctor.treatment.plan.reasons import (
 from lockdoctor.treatment.plan.selection import Candidate, QueuedKey
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class FreshReadings:
+class FreshReadings(Struct, frozen=True, kw_only=True):
     """The readings of a candidate right before approval."""
 
     lease: Reading | FailedReading | None

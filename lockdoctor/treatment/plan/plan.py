@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from msgspec import Struct
 
 from lockdoctor.evidence.unseen import Unseen
 from lockdoctor.evidence.verdicts import Confidence, VerdictKind
@@ -21,8 +21,7 @@ NAMEABLE = (VerdictKind.LEAKED_LOCK, VerdictKind.SUSPECTED_LEAK, VerdictKind.ETE
 SESSION_LEAKS = frozenset({VerdictKind.LEAKED_SESSION, VerdictKind.SESSION_PILE_UP})
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Selection:
+class Selection(Struct, frozen=True, kw_only=True):
     """What a person selects for treatment, and the safety overrides given."""
 
     action: Action = Action.REVOKE
@@ -55,8 +54,7 @@ class Selection:
         return bool(self.leases or self.keys or self.names)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ApprovedHold:
+class ApprovedHold(Struct, frozen=True, kw_only=True):
     """One hold that is approved for treatment, and its queue."""
 
     lock: LockId
@@ -70,8 +68,7 @@ class ApprovedHold:
     """The key that gets the lock next, by the queue at that time."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Target:
+class Target(Struct, frozen=True, kw_only=True):
     """One lease, or one key without a lease, that is approved for treatment."""
 
     action: Action
@@ -103,8 +100,7 @@ class Target:
         return self.holds + (self.others if self.action is Action.REVOKE else ())
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Refusal:
+class Refusal(Struct, frozen=True, kw_only=True):
     """A selected target that is not in the plan, with its reasons."""
 
     lease_id: LeaseId
@@ -125,8 +121,7 @@ class Refusal:
         return not any(isinstance(reason, NoSuchLease) for reason in self.reasons)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RevokePlan:
+class RevokePlan(Struct, frozen=True, kw_only=True):
     """All planned actions in their order, and all refusals."""
 
     made_at: float

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from lockdoctor.locks.actions import Action
 from lockdoctor.locks.leases import FailedReading, LeaseNotFound, LeaseReading, Reading
@@ -24,8 +25,7 @@ from lockdoctor.treatment.plan.reasons import (
 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CurrentState:
+class CurrentState(Struct, frozen=True, kw_only=True):
     """The state of one target right before it is treated."""
 
     raft_term: int | None

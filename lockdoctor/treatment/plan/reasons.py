@@ -3,182 +3,158 @@
 from __future__ import annotations
 
 import enum
-from dataclasses import dataclass
 from typing import TypeAlias
+
+from msgspec import Struct
 
 from lockdoctor.evidence.verdicts import VerdictKind
 from lockdoctor.locks.leases import NoReading
 
 
-@dataclass(frozen=True, slots=True)
-class RefusalReason:
+class RefusalReason(Struct, frozen=True):
     """Why a target is not planned."""
 
 
-@dataclass(frozen=True, slots=True)
-class Change(RefusalReason):
+class Change(RefusalReason, frozen=True):
     """How the present state differs from the plan."""
 
 
-@dataclass(frozen=True, slots=True)
-class NotJudged(RefusalReason):
+class NotJudged(RefusalReason, frozen=True):
     """It was not judged leaked."""
 
     verdict: VerdictKind | None
     """Its verdict; None where it has no verdict."""
 
 
-@dataclass(frozen=True, slots=True)
-class AcceptedFinding(RefusalReason):
+class AcceptedFinding(RefusalReason, frozen=True):
     """It is accepted in lockdoctor.toml."""
 
     until: str
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
-class HolderIsWaiting(RefusalReason):
+class HolderIsWaiting(RefusalReason, frozen=True):
     """The session that holds it waits for another lock itself."""
 
     behind: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class KindUnknown(RefusalReason):
+class KindUnknown(RefusalReason, frozen=True):
     """Neither the key's recipe nor the policy marks it as a lock's key."""
 
     key: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class ProductKeys(RefusalReason):
+class ProductKeys(RefusalReason, frozen=True):
     """Known products use keys that only a prefix selects."""
 
     keys: int
     first: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class NotFound(RefusalReason):
+class NotFound(RefusalReason, frozen=True):
     """No lock below the prefixes has such a key, or a key on such a lease."""
 
     attached: int | None
     """The number of keys on the lease; None where a key was named."""
 
 
-@dataclass(frozen=True, slots=True)
-class TooYoung(RefusalReason):
+class TooYoung(RefusalReason, frozen=True):
     """It is not proven to be held for the requested time."""
 
     at_least_s: float
     asked_s: float
 
 
-@dataclass(frozen=True, slots=True)
-class KeysUnseen(Change):
+class KeysUnseen(Change, frozen=True):
     """The keys that a revocation would delete could not be read."""
 
     reason: NoReading | str | None
     """An error message or another failure; None where not every key on the lease is shown."""
 
 
-@dataclass(frozen=True, slots=True)
-class TooManyKeys(RefusalReason):
+class TooManyKeys(RefusalReason, frozen=True):
     """The lease has more keys than may be deleted at once."""
 
     keys: int
     limit: int
 
 
-@dataclass(frozen=True, slots=True)
-class OutsideKeys(RefusalReason):
+class OutsideKeys(RefusalReason, frozen=True):
     """Keys outside the prefixes are on the lease."""
 
     keys: int
     first: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class UnjudgedKeys(RefusalReason):
+class UnjudgedKeys(RefusalReason, frozen=True):
     """Keys without a leak verdict are on the lease: of other locks, or of no lock."""
 
     keys: int
     first: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class NothingToRelease(RefusalReason):
+class NothingToRelease(RefusalReason, frozen=True):
     """The lease has no keys; only a revocation has an effect on it."""
 
 
-@dataclass(frozen=True, slots=True)
-class QueuePositionLost(RefusalReason):
+class QueuePositionLost(RefusalReason, frozen=True):
     """The lock's queue is ordered by last write: a quarantined hold loses its place."""
 
 
-@dataclass(frozen=True, slots=True)
-class AlarmForbids(RefusalReason):
+class AlarmForbids(RefusalReason, frozen=True):
     """While an alarm is raised, etcd refuses the action."""
 
     alarm: str
 
 
-@dataclass(frozen=True, slots=True)
-class LeaseGoneAlready(Change):
+class LeaseGoneAlready(Change, frozen=True):
     """The lease has ended."""
 
 
-@dataclass(frozen=True, slots=True)
-class NoSuchLease(LeaseGoneAlready):
+class NoSuchLease(LeaseGoneAlready, frozen=True):
     """No lease has the ID, and this run has seen none with it."""
 
 
-@dataclass(frozen=True, slots=True)
-class LeaderChangedSince(Change):
+class LeaderChangedSince(Change, frozen=True):
     """There is a new leader, which reset every lease."""
 
     before: int
     now: int
 
 
-@dataclass(frozen=True, slots=True)
-class TtlChanged(Change):
+class TtlChanged(Change, frozen=True):
     """The lease ID was granted again."""
 
     before_s: int | None
     now_s: int
 
 
-@dataclass(frozen=True, slots=True)
-class KeyAdded(Change):
+class KeyAdded(Change, frozen=True):
     """A key was put onto the lease."""
 
     key: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class KeyGone(Change):
+class KeyGone(Change, frozen=True):
     """A key is gone: its client has released it, or another client has deleted it."""
 
     key: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class KeyRecreated(Change):
+class KeyRecreated(Change, frozen=True):
     """The key was deleted and written again: another hold."""
 
     key: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class KeyRewritten(Change):
+class KeyRewritten(Change, frozen=True):
     """The key was rewritten or put onto another lease: its client might be at work."""
 
     key: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class HolderChanged(Change):
+class HolderChanged(Change, frozen=True):
     """Another key holds the lock, or a former waiter holds it now."""
 
     lock: bytes
@@ -203,8 +179,7 @@ class FailureKind(enum.Enum):
     """A newer version wrote the journal, so the actions of today cannot be counted."""
 
 
-@dataclass(frozen=True, slots=True)
-class Failure:
+class Failure(Struct, frozen=True):
     """A failure without an error message of its own."""
 
     kind: FailureKind

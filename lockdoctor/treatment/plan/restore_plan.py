@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Collection
-from dataclasses import dataclass
 from typing import NamedTuple
+
+from msgspec import Struct
 
 from lockdoctor.locks.locks import LockKey
 from lockdoctor.treatment.record.entry import Entry, is_cut
@@ -28,8 +29,7 @@ class SkippedKey(NamedTuple):
     why: RestoreSkipReason
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RestorePlan:
+class RestorePlan(Struct, frozen=True, kw_only=True):
     """The keys to restore, and those that cannot be."""
 
     entry: Entry

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Generic, TypeAlias, TypeVar
+
+from msgspec import Struct
 
 from lockdoctor.locks.actions import Result
 from lockdoctor.locks.leases import LeaseId
@@ -20,8 +21,7 @@ TargetT_co = TypeVar("TargetT_co", bound=AnyTarget, covariant=True)
 SUCCESSFUL = frozenset({Result.DONE, Result.ALREADY_GONE})
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class QueueState:
+class QueueState(Struct, frozen=True, kw_only=True):
     """The holder of a lock after the former holder was treated."""
 
     lock: bytes
@@ -33,8 +33,7 @@ class QueueState:
     """Whether it is the key that the plan named as the next."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ActionResult(Generic[TargetT_co]):
+class ActionResult(Struct, Generic[TargetT_co], frozen=True, kw_only=True):
     """The result of one action: on a target, or to undo or restore a journal entry."""
 
     target: TargetT_co
@@ -73,8 +72,7 @@ class ActionResult(Generic[TargetT_co]):
         return self.is_fine and not self.unrecorded
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Reacquired:
+class Reacquired(Struct, frozen=True, kw_only=True):
     """Another key that took a freed lock, keeps it and is renewed."""
 
     lock: bytes
@@ -89,8 +87,7 @@ class Reacquired:
     """How long it was seen to hold, in seconds."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TreatmentReport:
+class TreatmentReport(Struct, frozen=True, kw_only=True):
     """The results of one run, and the targets that it did not reach."""
 
     plan: RevokePlan

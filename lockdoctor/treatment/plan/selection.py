@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.evidence.verdicts import Confidence, Verdict, VerdictKind
 from lockdoctor.locks.actions import Action
@@ -22,8 +25,7 @@ from lockdoctor.verdicts.report.findings import LockReport
 from lockdoctor.verdicts.report.report import Report
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class QueuedKey:
+class QueuedKey(Struct, frozen=True, kw_only=True):
     """One key in the queue of a lock."""
 
     report: LockReport
@@ -78,8 +80,7 @@ class QueuedKey:
         return self.report.held_s if self.key == self.report.lock.holder else 0.0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Candidate:
+class Candidate(Struct, frozen=True, kw_only=True):
     """One lease, or one key without a lease, that was selected."""
 
     lease_id: LeaseId

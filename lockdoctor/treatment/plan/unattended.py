@@ -12,8 +12,9 @@ from __future__ import annotations
 import enum
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
-from dataclasses import dataclass
 from typing import NamedTuple
+
+from msgspec import Struct
 
 from lockdoctor.evidence.age import SeenInEarlierRuns
 from lockdoctor.evidence.held import EarlierHolds
@@ -88,8 +89,7 @@ class TreatmentChoice(NamedTuple):
     skipped: tuple[SkippedLock, ...]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class UnattendedResult:
+class UnattendedResult(Struct, frozen=True, kw_only=True):
     """The results of an unattended treatment."""
 
     treated: tuple[ActionResult[Target], ...] = ()

@@ -8,8 +8,10 @@ whatever reason the run ended: its result is UNKNOWN, and is never taken for don
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass, replace
 from typing import NewType, TypeAlias
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.locks.actions import Action, Result
 from lockdoctor.locks.leases import LeaseId
@@ -28,8 +30,7 @@ MAX_ENTRY_BYTES = 16 << 20
 """The maximum bytes of all values of one entry; later ones are cut."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Actor:
+class Actor(Struct, frozen=True, kw_only=True):
     """The user, host and process that did it."""
 
     user: str
@@ -37,8 +38,7 @@ class Actor:
     pid: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Reason:
+class Reason(Struct, frozen=True, kw_only=True):
     """The verdict at that time, in words that stay readable when verdicts change."""
 
     verdict: str
@@ -48,8 +48,7 @@ class Reason:
     """Sentences."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Intent:
+class Intent(Struct, frozen=True, kw_only=True):
     """An action that is about to be done."""
 
     entry_id: EntryId
@@ -77,8 +76,7 @@ class Intent:
     """The prefix of the policy rule that allowed it unattended; None where a person asked."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Outcome:
+class Outcome(Struct, frozen=True, kw_only=True):
     """The result of an intent."""
 
     entry_id: EntryId
@@ -97,8 +95,7 @@ Line: TypeAlias = Intent | Outcome
 """One line of the journal, which is written at once."""
 
 
-@dataclass(frozen=True, slots=True)
-class Entry:
+class Entry(Struct, frozen=True):
     """An intent and its outcome, if it has one."""
 
     intent: Intent

@@ -6,9 +6,11 @@ import asyncio
 import os
 import shlex
 import sys
-from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.errors import ClusterError, ConfigError, NotFoundError, WrongClusterError
 from lockdoctor.etcd.connection.settings import ConnectionSettings
@@ -56,8 +58,7 @@ OWNER_ONLY = 0o600
 HOW_TO_ACT = "To execute it, add --yes. To execute this plan later, save it with --plan FILE."
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RevokeSettings:
+class RevokeSettings(Struct, frozen=True, kw_only=True):
     """The settings of one run."""
 
     runner: TreatmentRunner

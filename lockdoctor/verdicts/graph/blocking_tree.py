@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from typing import NamedTuple
+
+from msgspec import Struct
 
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import Lock, LockId
@@ -14,8 +15,7 @@ MAX_STEPS = 1_000_000
 """The maximum number of steps to count blocked waiters, for all roots together."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BlockedLock:
+class BlockedLock(Struct, frozen=True, kw_only=True):
     """One lock in the tree of locks that are blocked behind one another."""
 
     lock: LockId

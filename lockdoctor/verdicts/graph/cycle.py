@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from typing import NamedTuple
+
+from msgspec import Struct
 
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import Lock
@@ -24,8 +25,7 @@ class WaitEdge(NamedTuple):
         return self.lock.holder is not None and self.lock.holder.lease_id == self.on
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Cycle:
+class Cycle(Struct, frozen=True, kw_only=True):
     """Sessions that each need another one to continue first."""
 
     edges: tuple[WaitEdge, ...]

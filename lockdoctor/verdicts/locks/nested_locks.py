@@ -7,7 +7,8 @@ Go's Mutex waits for every older key below its name.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from lockdoctor.evidence.verdicts import Verdict, VerdictKind
 from lockdoctor.verdicts.report.findings import LockReport

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
+
+from msgspec import Struct
 
 from lockdoctor.evidence.queue import Blocks
 from lockdoctor.evidence.verdicts import Confidence, Verdict, VerdictKind
@@ -21,8 +22,7 @@ if TYPE_CHECKING:
     from lockdoctor.locks.locks import Lock
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LockReport:
+class LockReport(Struct, frozen=True, kw_only=True):
     """Everything about one lock; verdicts[0] is the one that names it."""
 
     lock: Lock
@@ -74,8 +74,7 @@ class LockReport:
         return self.traces.get(self.lock.holder.lease_id) if self.lock.holder else None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SessionReport:
+class SessionReport(Struct, frozen=True, kw_only=True):
     """A lease without keys."""
 
     trace: RenewalTrace

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from msgspec import Struct
+from msgspec.structs import replace
 
 
-@dataclass(frozen=True, slots=True)
-class GivenFlags:
+class GivenFlags(Struct, frozen=True):
     """Words that reach the same cluster and files again; never a secret."""
 
     lockdoctor: tuple[str, ...] = ()

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
 from datetime import date
 from typing import TypeAlias
 from urllib.parse import unquote_to_bytes
+
+from msgspec import Struct
 
 from lockdoctor.evidence.verdicts import VerdictKind
 from lockdoctor.locks.locks import Kind
 
 
-@dataclass(frozen=True, slots=True)
-class AcceptanceWithoutEffect:
+class AcceptanceWithoutEffect(Struct, frozen=True):
     """An acceptance of lockdoctor.toml that accepts no finding of this run."""
 
     where: str
@@ -25,22 +25,19 @@ class AcceptanceWithoutEffect:
     """After it expired: what it accepted is a finding."""
 
 
-@dataclass(frozen=True, slots=True)
-class HistoryNotPruned:
+class HistoryNotPruned(Struct, frozen=True):
     """This run is stored, but older ones were not deleted."""
 
     why: str
 
 
-@dataclass(frozen=True, slots=True)
-class KeysLeftOut:
+class KeysLeftOut(Struct, frozen=True):
     """More keys of a shown lease than one page shows."""
 
     count: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SimilarPrefix:
+class SimilarPrefix(Struct, frozen=True, kw_only=True):
     """No run has seen a key below a prefix, but a similar prefix has keys."""
 
     prefix: bytes
@@ -49,15 +46,13 @@ class SimilarPrefix:
     """The number of keys below the similar prefix."""
 
 
-@dataclass(frozen=True, slots=True)
-class EmptyPrefix:
+class EmptyPrefix(Struct, frozen=True):
     """No run has seen a key below a prefix, nor below a similar one."""
 
     prefix: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class KindKept:
+class KindKept(Struct, frozen=True):
     """Keys to which the stated kind does not apply: of known kinds, or data."""
 
     stated: Kind
@@ -68,8 +63,7 @@ class KindKept:
     """The name of a lock."""
 
 
-@dataclass(frozen=True, slots=True)
-class NamedData:
+class NamedData(Struct, frozen=True):
     """A key that was named, and in which a known product keeps data."""
 
     key: bytes

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import enum
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from lockdoctor.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.locks.locks import LockId
@@ -42,8 +43,7 @@ class EventKind(enum.Enum):
     """The watch missed events; everything was read anew."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LockEvent:
+class LockEvent(Struct, frozen=True, kw_only=True):
     """One event of a lasting watch."""
 
     number: int = 0
@@ -62,8 +62,7 @@ class LockEvent:
     """Of a waiter that got the lock or gave up: for how long it was seen to wait at least."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class EngineHealth:
+class EngineHealth(Struct, frozen=True, kw_only=True):
     """Whether the watch itself works."""
 
     restarts: int = 0
@@ -78,8 +77,7 @@ class EngineHealth:
     """Why etcd cannot be read now, for the user; None while it can."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Picture:
+class Picture(Struct, frozen=True, kw_only=True):
     """The state of a lasting watch at one moment."""
 
     number: int

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping
-from dataclasses import dataclass, field
 from functools import cached_property
 from typing import TYPE_CHECKING, NamedTuple
+
+from msgspec import Struct
 
 from lockdoctor.evidence.unseen import Part, UnseenReason
 from lockdoctor.evidence.verdicts import Confidence, Severity, Verdict, VerdictKind
@@ -28,8 +29,7 @@ if TYPE_CHECKING:
     from lockdoctor.verdicts.report.settled import SettledLocks
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ClusterFacts:
+class ClusterFacts(Struct, frozen=True, kw_only=True):
     """The cluster that was examined, at the end of the run."""
 
     cluster_id: int
@@ -53,8 +53,7 @@ class UnjudgedGroup(NamedTuple):
     verdicts: tuple[Verdict, ...]
 
 
-@dataclass(frozen=True, kw_only=True)
-class Report:
+class Report(Struct, frozen=True, kw_only=True, dict=True):
     """The verdicts of one run, and what could not be read."""
 
     started_at: float
@@ -87,7 +86,7 @@ class Report:
     """Findings of the last run that have ended."""
     processes: tuple[ProcessReport, ...] = ()
     """The processes whose goroutines were read."""
-    openers: Mapping[LeaseId, SessionOpener] = field(default_factory=dict)
+    openers: Mapping[LeaseId, SessionOpener] = {}
     """Who opened the leases' sessions, as far as profiles show."""
     leases: int | None = None
     """The number of leases in etcd's list; None where it was not read."""

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import TYPE_CHECKING
+
+from msgspec import Struct
 
 from lockdoctor.locks.locks import Kind
 
@@ -14,8 +15,7 @@ if TYPE_CHECKING:
     from lockdoctor.verdicts.report.findings import LockReport
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SettledLocks:
+class SettledLocks(Struct, frozen=True, kw_only=True):
     """
     Locks below one prefix whose verdict cannot have changed since an earlier check.
 

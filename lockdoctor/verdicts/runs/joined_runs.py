@@ -8,8 +8,9 @@ begins with the run before, and neither the events nor the readings pile up.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import replace
 from itertools import chain
+
+from msgspec.structs import replace
 
 from lockdoctor.evidence.inference.leadership import Leadership
 from lockdoctor.evidence.inference.reading_spans import few

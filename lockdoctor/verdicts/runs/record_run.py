@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.evidence.past.past import RevisionMark, joined_hold
 from lockdoctor.evidence.past.run_record import FindingSeen, HoldSeen, ListedLeases, RunRecord
@@ -103,8 +105,7 @@ def _mark(snapshot: KeySnapshot) -> RevisionMark:
     )
 
 
-@dataclass(frozen=True, slots=True)
-class _Holds:
+class _Holds(Struct, frozen=True):
     """Every hold, combined from the readings of the keys during iteration."""
 
     facts: ScanFacts

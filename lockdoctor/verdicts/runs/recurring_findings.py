@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, replace
 from functools import cached_property
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.evidence.age import SeenInEarlierRuns
 from lockdoctor.evidence.past.past import Past, PastFinding
@@ -28,8 +30,7 @@ def finding_seen(verdict: Verdict, report: LockReport | None) -> FindingSeen:
     return FindingSeen(verdict.kind, verdict.lock, hold=next(holds, None))
 
 
-@dataclass(frozen=True)
-class RecurringFindings:
+class RecurringFindings(Struct, frozen=True, dict=True):
     """The findings of this run, and those of the last run judged by the same limits."""
 
     past: Past

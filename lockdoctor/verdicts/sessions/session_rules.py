@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
 from itertools import chain
 from types import MappingProxyType
 from typing import NamedTuple
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.evidence import Evidence
 from lockdoctor.evidence.inference.lease_origin import LeaseOrigin
@@ -44,8 +46,7 @@ class Watch(NamedTuple):
     watched_s: float
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SessionCase:
+class SessionCase(Struct, frozen=True, kw_only=True):
     """The data on one lease that had no keys at its last look-up."""
 
     trace: RenewalTrace

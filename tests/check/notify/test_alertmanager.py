@@ -7,11 +7,11 @@ import subprocess
 import time
 import urllib.request
 from collections.abc import Iterator
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from lockdoctor.check.notify.destinations import destination
 from lockdoctor.check.notify.notices import ChangeKind

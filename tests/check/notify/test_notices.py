@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from lockdoctor.check.health import Health
 from lockdoctor.check.notify.notices import (

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from lockdoctor.locks.leases import NO_LEASE
 from lockdoctor.locks.locks import Basis, Kind, KnownKind, LockKey

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import re
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from lockdoctor.pages.html.page import Origin, write_page
 from lockdoctor.verdicts.report.report import Report

@@ -6,10 +6,10 @@ import base64
 import io
 import json
 from collections.abc import Callable
-from dataclasses import replace
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from lockdoctor.locks.actions import Result
 from lockdoctor.treatment.act.documents import write_plan_file, write_treatment, write_undone

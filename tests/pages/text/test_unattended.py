@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import io
 import json
 from collections.abc import Callable
@@ -11,6 +10,7 @@ from typing import Any, TextIO
 
 import pytest
 from jsonschema import Draft202012Validator
+from msgspec.structs import replace
 
 from lockdoctor.check.documents import write_check_json
 from lockdoctor.check.health import AnyCheckResult, CheckResult, Health
@@ -44,7 +44,7 @@ def shown(
 
 
 def checkup(unattended: UnattendedResult | None) -> CheckResult:
-    return dataclasses.replace(a_checkup(a_leak()), unattended=unattended)
+    return replace(a_checkup(a_leak()), unattended=unattended)
 
 
 def document(unattended: UnattendedResult | None) -> Any:

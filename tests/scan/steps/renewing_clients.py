@@ -8,13 +8,14 @@ verdict depends on the second to which etcd rounds a TTL.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from itertools import cycle
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from lockdoctor.evidence.past.past import ClockMark
 from lockdoctor.history.store import SqliteHistory, open_history

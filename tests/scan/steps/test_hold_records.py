@@ -5,11 +5,12 @@ from __future__ import annotations
 import contextlib
 import random
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from lockdoctor.evidence.past.hold_record import LONG_HOLD_S
 from lockdoctor.evidence.past.past import ClockMark, Past

@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 import tempfile
 from collections.abc import Callable
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
+
+from msgspec.structs import replace
 
 from lockdoctor.evidence.past.past import ClockMark
 from lockdoctor.evidence.verdicts import VerdictKind

@@ -5,9 +5,9 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable
-from dataclasses import replace
 
 import pytest
+from msgspec.structs import replace
 
 from lockdoctor.locks.leases import FailedReading, LeaseId, Reading
 from lockdoctor.ports import StopRequest

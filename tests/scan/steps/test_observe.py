@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 import gc
 from collections.abc import Callable, Sequence
-from dataclasses import replace
 from functools import partial
 from itertools import pairwise
 
 import pytest
+from msgspec.structs import replace
 
 from lockdoctor.errors import ClusterError, ClusterUnreachableError, WrongClusterError
 from lockdoctor.evidence.sessions import SessionsIdle

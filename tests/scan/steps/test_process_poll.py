@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import gc
 from collections.abc import Sequence
-from dataclasses import replace
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from lockdoctor.evidence.process_data import MemberCounters
 from lockdoctor.evidence.processes import KeptAliveBy

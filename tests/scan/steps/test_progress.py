@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import replace
 from functools import partial
 
 import pytest
+from msgspec.structs import replace
 
 from lockdoctor.errors import ClusterUnreachableError
 from lockdoctor.evidence.unseen import Part, UnseenReason

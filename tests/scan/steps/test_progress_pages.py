@@ -7,10 +7,10 @@ import itertools
 import socket
 import sqlite3
 from collections.abc import Iterator
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from lockdoctor.evidence.age import PageFailed, PageUnchanged
 from lockdoctor.evidence.unseen import Part

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections import Counter
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 from unittest import mock
 
 import pytest
+from msgspec.structs import replace
 
 from lockdoctor.check.metrics import metrics
 from lockdoctor.evidence.verdicts import VerdictKind
@@ -128,9 +129,9 @@ def checks(number: int) -> World:
         changed: dict[str, Any] = {"layout": Layout.GO}
         if hasattr(client, "waiters") and place % 3:
             changed["waiters"] = 0
-        clients.append(replace(client, **changed))
+        clients.append(dataclasses.replace(client, **changed))
     every_s = (20.0, 61.0, 150.0)[number % 3]
-    return replace(
+    return dataclasses.replace(
         drawn,
         clients=tuple(clients),
         looks=tuple(Look(5.0 + every_s * place) for place in range(4 + number % 6)),
@@ -155,6 +156,6 @@ def test_the_findings_are_those_of_a_check_that_looks_up_every_lease(first: int)
     """In any world: leaks, crashes, elections, new leaders, lost leases, a rebuilt cluster."""
     for each in map(checks, range(first, first + 10)):
         with mock.patch.object(settled, "SAMPLE", 1):  # so that it misses most leases
-            few, every = play(each), play(replace(each, examines_all=True))
+            few, every = play(each), play(dataclasses.replace(each, examines_all=True))
 
         assert [said(run.report) for run in few.runs] == [said(run.report) for run in every.runs]

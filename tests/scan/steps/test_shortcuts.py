@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Sequence
-from dataclasses import replace
 from typing import Any
 from unittest.mock import patch
 
 import pytest
 from hypothesis import example, given, settings
+from msgspec.structs import replace
 
 from lockdoctor.check.health import CheckResult
 from lockdoctor.check.metrics import MetricLimits

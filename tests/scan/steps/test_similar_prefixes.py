@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import io
 from collections.abc import Callable
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from lockdoctor.check.health import CheckResult, Health
 from lockdoctor.check.metrics import MetricLimits

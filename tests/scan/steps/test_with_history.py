@@ -6,11 +6,11 @@ import contextlib
 import sqlite3
 import uuid
 from collections.abc import AsyncIterator, Callable
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from lockdoctor.check.health import CheckResult, Health
 from lockdoctor.check.metrics import MetricLimits

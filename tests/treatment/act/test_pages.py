@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from lockdoctor.locks.actions import Action, Result
 from lockdoctor.treatment.act.pages import plan_parts, report_parts, undone_parts

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from lockdoctor.errors import ClusterUnreachableError
 from lockdoctor.locks.actions import Action

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from lockdoctor.locks.actions import Action
 from lockdoctor.locks.leases import FailedReading, LeaseId, LeaseNotFound

@@ -109,7 +109,7 @@ def test_flags_that_contradict_each_other(
 ) -> None:
     """One sentence, before anything is asked of etcd."""
     with pytest.raises(ConfigError, match=says):
-        validate_flags(replace(Selection(), **selects), replace(targets, **acts))
+        validate_flags(Selection(**selects), replace(targets, **acts))
 
 
 @pytest.mark.parametrize(

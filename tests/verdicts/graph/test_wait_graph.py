@@ -6,10 +6,10 @@ import itertools
 import time
 import tracemalloc
 from collections.abc import Sequence
-from dataclasses import replace
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from lockdoctor.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.locks.locks import Kind, Lock, Recipe

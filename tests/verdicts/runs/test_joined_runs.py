@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from lockdoctor.evidence.inference.leadership import Leadership
 from lockdoctor.evidence.inference.queue_activity import KeyDeleted, KeyPut, WatchEvent

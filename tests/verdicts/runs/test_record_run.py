@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from datetime import date
+
+from msgspec.structs import replace
 
 from lockdoctor.evidence.inference.queue_activity import KeyDeleted, KeyPut, WatchEvent
 from lockdoctor.evidence.past.past import RevisionMark
@@ -43,7 +44,7 @@ def facts(**changes: object) -> ScanFacts:
         sessions=sessions,
         probes=(LeadershipProbe(44.5, 2, 7),),
     )
-    return replace(gathered, **changes)  # type: ignore[arg-type]
+    return replace(gathered, **changes)
 
 
 def test_a_run_keeps_what_it_was_and_what_it_read() -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from lockdoctor.evidence import Evidence
 from lockdoctor.evidence.age import SeenInEarlierRuns

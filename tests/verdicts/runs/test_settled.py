@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import math
-from dataclasses import replace
 from random import Random
 from typing import Any
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from lockdoctor.evidence.inference.deadlines import deadline
 from lockdoctor.evidence.inference.lease_expiry import CONFIRM_AFTER_S
@@ -153,7 +153,7 @@ def settled_by(facts: ScanFacts) -> dict[bytes, SettledState]:
 
 def check_of(*keys: LockKey, held_since: float | None = None, **changes: object) -> ScanFacts:
     """A check of these keys, of which an earlier run may have seen the first as a holder."""
-    facts = replace(scan_facts([*keys], policy=CHECK), **changes)  # type: ignore[arg-type]
+    facts = replace(scan_facts([*keys], policy=CHECK), **changes)
     if held_since is None:
         return facts
     held = PastHold(

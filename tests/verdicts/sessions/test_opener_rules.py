@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from lockdoctor.evidence.process_data import Frame, SessionOpener
 from lockdoctor.evidence.processes import OpenerEnded, OpenerPlace

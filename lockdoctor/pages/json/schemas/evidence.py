@@ -6,13 +6,15 @@ docs/evidence.md is made of both.
 
 from __future__ import annotations
 
-import dataclasses
 import enum
 import json
 from functools import cache
 from pathlib import Path
 from types import NoneType
-from typing import Any, get_args, get_type_hints
+from typing import Any, get_args
+
+from msgspec import Struct
+from msgspec.structs import fields as fields_of
 
 from lockdoctor.evidence.entry import Entry
 from lockdoctor.evidence.words import ENTRIES
@@ -59,9 +61,8 @@ def _described(field: Any, name: str, texts: dict[str, str]) -> Any:
     return {"description": texts[name], **field}
 
 
-def _fields(part: type) -> dict[str, Any]:
-    types = get_type_hints(part)
-    return {each.name: _field(each.name, types[each.name]) for each in dataclasses.fields(part)}
+def _fields(part: type[Struct]) -> dict[str, Any]:
+    return {each.name: _field(each.name, each.type) for each in fields_of(part)}
 
 
 def _field(name: str, of: Any) -> Any:
