@@ -45,7 +45,7 @@ def test_every_form_compiles(tmp_path: Path) -> None:
         folder.mkdir()
         shutil.copy(path, folder)
         shutil.copy(HELPERS, folder)
-    command = ["go", "build", "./..."]
+    command = ["go", "build", "-trimpath", "./..."]  # as the clients: Go compiles etcd's once
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
 
     assert done.stderr == ""
