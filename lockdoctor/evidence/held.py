@@ -7,29 +7,51 @@ import enum
 from msgspec import Struct
 
 from lockdoctor.evidence import Evidence
+from lockdoctor.wording import at_least, at_most, clock_time, count, duration, moment, safe, times
 
 
-class KeptOut(Evidence, frozen=True):
+class KeptOut(Evidence, frozen=True, tag="kept-out"):
     """This hold has kept others out: they waited, or gave up."""
 
     at_least_s: float
 
+    def sentence(self) -> str:
+        return f"This holder has kept others out for at least {at_least(self.at_least_s)}."
 
-class FreedBefore(Evidence, frozen=True):
+    def clause(self) -> str:
+        return f"keeps others out for at least {at_least(self.at_least_s)}"
+
+
+class FreedBefore(Evidence, frozen=True, tag="freed-before"):
     """lockdoctor has freed the lock before, and it is held again."""
 
     at: float
     """When that was: POSIX seconds."""
 
+    def sentence(self) -> str:
+        return (
+            f"It was freed with lockdoctor at {moment(self.at)}, and is held again by another"
+            " session: freeing alone may not help."
+        )
 
-class AlwaysHeld(Evidence, frozen=True):
+
+class AlwaysHeld(Evidence, frozen=True, tag="always-held"):
     """Long holds fill most of the lock's history, as those of a leader do."""
 
     for_s: float
     """The length of that history, in seconds."""
 
+    def sentence(self) -> str:
+        return (
+            f"Long holds filled most of the last {duration(self.for_s)}: the lock is always held,"
+            " as by a leader."
+        )
 
-class FarBeyondPast(Evidence, frozen=True):
+    def clause(self) -> str:
+        return "always held, as by a leader"
+
+
+class FarBeyondPast(Evidence, frozen=True, tag="far-beyond-past"):
     """The hold has lasted many times longer than any earlier one that was released."""
 
     released: int
@@ -37,12 +59,30 @@ class FarBeyondPast(Evidence, frozen=True):
     longest_s: float
     """None of them lasted longer."""
 
+    def sentence(self) -> str:
+        return (
+            f"The last {times(self.released)}, it was released after {at_most(self.longest_s)} at"
+            " most."
+        )
 
-class MovesByExpiry(Evidence, frozen=True):
+    def clause(self) -> str:
+        return f"{count(self.released, 'earlier hold')} of {at_most(self.longest_s)} at most"
+
+
+class MovesByExpiry(Evidence, frozen=True, tag="moves-by-expiry"):
     """Each holder that was seen had ended before it got the lock: only its lease's end freed it."""
 
     holds: int
     watched_s: float
+
+    def sentence(self) -> str:
+        return (
+            f"{count(self.holds, 'holder')} got the lock in {duration(self.watched_s)}. No client"
+            " renewed them: each kept the others out until its lease ended."
+        )
+
+    def clause(self) -> str:
+        return f"{count(self.holds, 'holder')} without a living client"
 
 
 class EarlierHold(Struct, frozen=True):
@@ -57,7 +97,7 @@ class EarlierHold(Struct, frozen=True):
     """None where no answers with a time enclose it."""
 
 
-class EarlierHolds(Evidence, frozen=True):
+class EarlierHolds(Evidence, frozen=True, tag="earlier-holds"):
     """How long others held the lock before; lengths without a unit are in writes to etcd."""
 
     met: int
@@ -83,6 +123,10 @@ class EarlierHolds(Evidence, frozen=True):
         """Return the proven length of the longest one that was seen, in seconds."""
         return max((each.for_s for each in self.latest), default=0.0)
 
+    def sentence(self) -> str:
+        text = before(self)
+        return f"{text[0].upper()}{text[1:]}."
+
 
 class WhyUnread(enum.Enum):
     """Why the past of a lock is not known."""
@@ -95,8 +139,85 @@ class WhyUnread(enum.Enum):
     """The reads for other locks took the time that a run has for them."""
 
 
-class PastUnread(Evidence, frozen=True):
+class PastUnread(Evidence, frozen=True, tag="past-unread"):
     """The lock's past was not read."""
 
     why: WhyUnread | str
     """A text is an error of etcd."""
+
+    def sentence(self) -> str:
+        return f"How long it was held before is not known, because {_why(self)}."
+
+
+MIN_AS_LONG = 2
+"""The minimum number of earlier holds that were as long, in seconds."""
+
+MIN_ALIKE = 3
+"""So many of the latest holds that were as long as this one make it usual."""
+
+MIN_WRITES = 20
+"""Fewer writes to etcd say nothing about the time."""
+
+
+def is_usual(earlier: EarlierHolds, *, one_was_freed: bool = False) -> bool:
+    """
+    Return whether the present hold is as long as earlier ones were.
+
+    Writes come in bursts, so they need several holds. Seconds need two: one can be a leak that a
+    restart has ended.
+
+    Args:
+        one_was_freed: lockdoctor freed the lock. That hold is no example, and can be the longest.
+    """
+    by_writes = earlier.alike - one_was_freed >= MIN_ALIKE and earlier.this_at_least >= MIN_WRITES
+    as_long = sum(hold.for_s >= max(earlier.this_at_least_s, 1.0) for hold in earlier.latest)
+    return by_writes or as_long - one_was_freed >= MIN_AS_LONG
+
+
+# Words the evidence on a hold beside the lock's own past.
+#
+# Lengths of earlier holds are in seconds where they are proven, else in writes.
+
+
+CLEARLY = 3
+"""Lengths in writes are only compared where they differ so many times: writes come in bursts."""
+
+UNREAD = {
+    WhyUnread.COMPACTED: "etcd was compacted since then",
+    WhyUnread.SLOW: "each read of it would keep etcd busy",
+    WhyUnread.NO_TIME: "this run had no more time to read it",
+}
+
+
+def before(evidence: EarlierHolds | PastUnread) -> str:
+    """Return what is known of the lock's past, for a line of its own."""
+    if isinstance(evidence, PastUnread):
+        return f"not known, because {_why(evidence)}"
+    text = _strongest(evidence)
+    if evidence.since_at is None or evidence.longest_at_most_s is None or not evidence.met:
+        return text
+    return f"{text} (seen back to {clock_time(evidence.since_at)})"
+
+
+def _why(evidence: PastUnread) -> str:
+    why = evidence.why
+    return UNREAD[why] if isinstance(why, WhyUnread) else safe(why)
+
+
+def _strongest(e: EarlierHolds) -> str:
+    """Return the strongest statement that is proven; at least `met` holds were looked at."""
+    if not e.met:
+        return "not known: etcd shows no earlier hold"
+    last = f"the last {e.met:,} times, it was held" if e.met > 1 else "the last time, it was held"
+    longest_s, longest = e.longest_at_most_s, max(e.longest_at_most, MIN_WRITES)
+    if longest_s is not None and longest_s < e.this_at_least_s:
+        return f"{last} for {at_most(longest_s)} at most"
+    if e.longest_at_least_s >= max(e.this_at_least_s, 1.0):
+        return f"it was once held for {at_least(e.longest_at_least_s)} or longer"
+    if is_usual(e):
+        return f"{e.alike} earlier holds were as long, counted in writes to etcd"
+    if e.this_at_least >= CLEARLY * longest:
+        ratio = e.this_at_least // longest
+        each = f"each of the last {e.met:,} times" if e.met > 1 else "the last time"
+        return f"it is held at least {ratio:,} times longer than {each}, counted in writes to etcd"
+    return f"{count(e.met, 'earlier hold')} found; etcd does not store how long they took"

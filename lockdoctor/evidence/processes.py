@@ -7,12 +7,16 @@ import enum
 from msgspec import Struct
 
 from lockdoctor.evidence import Evidence
+from lockdoctor.wording import count, duration, safe, shortened
+
+MAX_CALL = 100
+"""Maximum characters of a caller's function call."""
 
 TOLERANCE = 0.05
 """The maximum difference at which two numbers agree that were not counted at the same moment."""
 
 
-class KeptAliveBy(Evidence, frozen=True):
+class KeptAliveBy(Evidence, frozen=True, tag="kept-alive-by"):
     """The process whose goroutines keep some of the verdict's leases alive."""
 
     process: str
@@ -22,8 +26,20 @@ class KeptAliveBy(Evidence, frozen=True):
     saved: bool
     """The process kept them alive when the profile was saved."""
 
+    def sentence(self) -> str:
+        verb, when = ("renewed", " when its profile was saved") if self.saved else ("renews", "")
+        which = "the lease" if self.of == 1 else "all of these leases"
+        if self.kept < self.of:
+            which = f"{self.kept:,} of these {self.of:,} leases"
+        ids = "its ID is" if self.kept == 1 else "their IDs are"
+        return f"{safe(self.process)} {verb} {which}{when}: {ids} in its goroutines."
 
-class KeptAliveFrom(Evidence, frozen=True):
+    def clause(self) -> str:
+        which = "" if self.kept == self.of else f"{self.kept:,} of them "
+        return f"{which}renewed by {safe(self.process)}"
+
+
+class KeptAliveFrom(Evidence, frozen=True, tag="kept-alive-from"):
     """The address from which some of the verdict's leases are kept alive."""
 
     address: str
@@ -36,14 +52,32 @@ class KeptAliveFrom(Evidence, frozen=True):
     of: int
     """The number of leases that the verdict is about."""
 
+    def sentence(self) -> str:
+        verb = "is" if self.of == 1 else "are"
+        text = f"{_which(self)} {verb} kept alive from {self.address}"
+        times = count(self.times, "keep-alive")
+        if self.every_s is None:
+            return f"{text}: the packet capture has {times}."
+        per = "" if self.of == 1 else " for each lease"
+        return f"{text}: the packet capture has {times}, one every {duration(self.every_s)}{per}."
 
-class WrittenFrom(Evidence, frozen=True):
+    def clause(self) -> str:
+        return f"kept alive from {self.address}"
+
+
+class WrittenFrom(Evidence, frozen=True, tag="written-from"):
     """The address from which keys with the verdict's leases were written."""
 
     address: str
     kept: int
     """The number of leases with such a key."""
     of: int
+
+    def sentence(self) -> str:
+        return f"{safe(self.address)} wrote a key on {_which(self).lower()}, by etcd's debug log."
+
+    def clause(self) -> str:
+        return f"written from {safe(self.address)}"
 
 
 class OpenerPlace(Struct, frozen=True):
@@ -55,7 +89,7 @@ class OpenerPlace(Struct, frozen=True):
     sessions: int
 
 
-class OpenerEnded(Evidence, frozen=True):
+class OpenerEnded(Evidence, frozen=True, tag="opener-ended"):
     """
     Sessions whose opener, a goroutine, has ended.
 
@@ -68,8 +102,28 @@ class OpenerEnded(Evidence, frozen=True):
     openers: tuple[OpenerPlace, ...]
     """Where those openers were that a profile showed while they lived."""
 
+    def sentence(self) -> str:
+        process = safe(self.process)
+        if self.sessions == 1:
+            text = f"The goroutine of {process} that opened the session has ended."
+        else:
+            number = f"{self.sessions:,} of these sessions"
+            text = f"{number} were opened by goroutines of {process} that have ended."
+        if self.openers and self.sessions == 1:
+            text += f" While it ran, a profile showed it in {_place(self.openers[0])}."
+        elif self.openers:
+            places = ", ".join(f"{each.sessions:,} in {_place(each)}" for each in self.openers)
+            text += f" While they ran, profiles showed {places}."
+        return f"{text} A session that is opened once and kept in a variable looks the same."
 
-class LeakingCode(Evidence, frozen=True):
+    def clause(self) -> str:
+        opener = "its opener" if self.sessions == 1 else "their openers"
+        if not self.openers:
+            return f"{opener} ended"
+        return f"{opener} ended, seen at {shortened(safe(self.openers[0].place), 22)}"
+
+
+class LeakingCode(Evidence, frozen=True, tag="leaking-code"):
     """A finding of the linter that explains the verdict's sessions."""
 
     file: str
@@ -83,6 +137,21 @@ class LeakingCode(Evidence, frozen=True):
     add: str | None
     """That line."""
 
+    def sentence(self) -> str:
+        file, function = safe(self.file), safe(self.function)
+        text = (
+            f"The code that leaks is probably {file}:{self.line}, in {function}:"
+            f" lint reports {self.rule} there."
+        )
+        if not self.sessions:
+            text += " It reports no other function that leaves a session open."
+        if self.add is None:
+            return f"{text} `lockdoctor explain {self.rule}` has corrected code."
+        return f"{text} After line {self.after_line}, add `{safe(self.add)}`."
+
+    def clause(self) -> str:
+        return f"probably leaked at {safe(self.file)}:{self.line}"
+
 
 class CountComparison(str, enum.Enum):
     """How a process's sessions compare with etcd's renewed leases without keys."""
@@ -92,7 +161,7 @@ class CountComparison(str, enum.Enum):
     MORE = "more"
 
 
-class ProcessSessions(Evidence, frozen=True):
+class ProcessSessions(Evidence, frozen=True, tag="live-sessions"):
     """The sessions of one process, compared with those that etcd has."""
 
     process: str
@@ -117,16 +186,40 @@ class ProcessSessions(Evidence, frozen=True):
         leases = self.keyless_leases
         return leases > 0 and (self.kept or 0) >= leases * (1 - TOLERANCE)
 
+    def sentence(self) -> str:
+        verb = "had" if self.saved else "has"
+        waiting = f", {self.waiting:,} of them waiting for a lock" if self.waiting else ""
+        text = f"{safe(self.process)} {verb} {count(self.sessions, 'live session')}{waiting}."
+        if self.before is not None and self.before != self.sessions:
+            text += f" It had {self.before:,} {duration(self.watched_s)} earlier."
+        leases = count(self.keyless_leases, "renewed lease")
+        if self.kept is None:
+            return f"{text} etcd has {leases} without keys: {_agreement(self)}."
+        text += f" It renews {self.kept:,} of etcd's {leases} without keys, by their IDs."
+        return f"{text} This process leaks them." if self.keeps_the_leak else text
 
-class UnattributedSessions(Evidence, frozen=True):
+    def clause(self) -> str | None:
+        return f"leaked by {safe(self.process)}" if self.keeps_the_leak else None
+
+
+class UnattributedSessions(Evidence, frozen=True, tag="from-elsewhere"):
     """Leases without keys that no goroutine names, where each names its lease."""
 
     leases: int
     processes: int
     """The processes that answered."""
 
+    def sentence(self) -> str:
+        number = self.processes
+        which = "the process" if number == 1 else f"the {number:,} processes"
+        return (
+            f"About {self.leases:,} of these leases are not named in the goroutines of {which}"
+            " read. Another process renews them, or a keep-alive without a session, which newer"
+            " clients hide."
+        )
 
-class ServerCounted(Evidence, frozen=True):
+
+class ServerCounted(Evidence, frozen=True, tag="server-counted"):
     """etcd's own counters for the time watched, over all of its leases."""
 
     granted: int
@@ -135,3 +228,56 @@ class ServerCounted(Evidence, frozen=True):
     expired: int | None
     """Expired; None where the leader was not asked."""
     watched_s: float
+
+    def sentence(self) -> str:
+        text = (
+            f"etcd counted {count(self.granted, 'lease')} granted and"
+            f" {ended_leases(self.revoked, self.expired)} in {duration(self.watched_s)}"
+        )
+        if self.granted and not self.revoked:
+            return f"{text}: no session was closed."
+        if self.granted and self.revoked >= self.granted:
+            return f"{text}. In the whole cluster, as many end as are granted."
+        return f"{text}."
+
+
+# Returns sentences for process data: goroutines, and etcd's own counters.
+
+
+CONVINCING = 20
+"""Smaller numbers can agree without a common cause."""
+
+
+def line_to_correct(evidence: LeakingCode) -> str:
+    """Return where the code probably leaks, and the line that is missing there."""
+    text = f"probably {safe(evidence.file)}:{evidence.line}"
+    if evidence.add is None:
+        return text
+    return f"{text}; after line {evidence.after_line}, add `{safe(evidence.add)}`"
+
+
+def _place(opener: OpenerPlace) -> str:
+    return shortened(safe(f"{opener.function} ({opener.place})"), MAX_CALL)
+
+
+def _which(evidence: KeptAliveFrom | WrittenFrom) -> str:
+    if evidence.of == 1:
+        return "The lease"
+    if evidence.kept == evidence.of:
+        return f"All {evidence.of:,} leases"
+    return f"{evidence.kept:,} of these {evidence.of:,} leases"
+
+
+def _agreement(evidence: ProcessSessions) -> str:
+    if evidence.agreement is CountComparison.FEWER:
+        return "more than the sessions of this process, so not all are from it"
+    if evidence.agreement is CountComparison.MORE:
+        return "fewer, so some of its sessions have keys or belong to another etcd"
+    if evidence.keyless_leases < CONVINCING:
+        return "about the same number, so this process might leak them"
+    return "the same number within 5 %, so this process very likely leaks them"
+
+
+def ended_leases(revoked: int, expired: int | None) -> str:
+    """Return how many leases were revoked, and how many expired."""
+    return f"{revoked:,} ended" + (f" ({expired:,} of them expired)" if expired else "")

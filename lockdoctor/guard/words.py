@@ -6,8 +6,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 
 from lockdoctor.evidence.process_data import SessionOpener
-from lockdoctor.evidence.unseen_words import unseen_text
-from lockdoctor.evidence.words import sentence
+from lockdoctor.evidence.unseen import unseen_text
 from lockdoctor.guard.baseline import KnownLeftover
 from lockdoctor.guard.leftovers import Leftover, LeftoverKind
 from lockdoctor.guard.report import GuardReport
@@ -38,7 +37,7 @@ def details(report: GuardReport) -> Iterator[str]:
         yield from (f"    {text}" for text in states(each, report.openers.get(each.lease_id)))
     if len(report.leftovers) > MAX_LISTED:
         yield f"  and {len(report.leftovers) - MAX_LISTED} more: -o json has them all"
-    yield from map(sentence, report.code)
+    yield from (each.sentence() for each in report.code)
     yield from notes(report)
 
 

@@ -199,6 +199,6 @@ async def run_with_timeout(
 
 
 def _out_of_time(stop: StopRequest, timeout_s: float) -> None:
-    from lockdoctor.evidence.unseen_words import STAGES  # noqa: PLC0415  # a help needs no sentences
+    from lockdoctor.evidence.unseen import STAGES  # noqa: PLC0415  # a help needs no sentences
 
     stop.request(f"stopped by `--timeout {timeout_s:g}s` while {STAGES[stop.stage]}")

@@ -91,7 +91,7 @@ def test_what_an_alarm_forbids_is_not_planned(
     keys = {each.key.key: each.key for each in candidate.contenders}
     lease = an_observation(lease_id=HOLDER, attached_keys=tuple(keys))
     found = FreshReadings(lease=lease, keys=keys, alarms=(alarm,))
-    planned = approve(candidate, found, selection, (b"/my-lock/",), built_in(), lambda _: "why")
+    planned = approve(candidate, found, selection, (b"/my-lock/",), built_in())
 
     if forbidden is None:
         assert isinstance(planned, Target)

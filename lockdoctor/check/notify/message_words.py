@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 
 from lockdoctor.check.notify.notices import Change, ChangeKind
-from lockdoctor.evidence.words import clause
 from lockdoctor.pages.text.headline import phrase
 from lockdoctor.pages.text.story import lock_story, past_story
 from lockdoctor.wording import BRIEF_WIDTH, count, moment, name, safe
@@ -103,7 +102,7 @@ def _lines(alike: Sequence[Change]) -> Iterator[str]:
     yield f"{first.severity.name}: {_headline(alike)}."
     if finding := first.notice.finding:
         story = lock_story(finding)
-        facts = list(filter(None, map(clause, finding.verdict.evidence)))
+        facts = list(filter(None, (each.clause() for each in finding.verdict.evidence)))
         if story is None and facts:
             yield f"Seen: {', '.join(facts[:MAX_FACTS])}."
         elif story and alike[1:]:

@@ -15,7 +15,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Generator, Iterator, Sequence
 from itertools import pairwise
 
-from lockdoctor.evidence.held import EarlierHold, EarlierHolds
+from lockdoctor.evidence.held import MIN_ALIKE, MIN_WRITES, EarlierHold, EarlierHolds
 from lockdoctor.evidence.past.past import RevisionMark
 from lockdoctor.locks.locks import Hold
 
@@ -30,30 +30,6 @@ FINE = 5
 
 LATEST = 5
 """... and so many earlier holders were met."""
-
-MIN_AS_LONG = 2
-"""The minimum number of earlier holds that were as long, in seconds."""
-
-MIN_ALIKE = 3
-"""So many of the LATEST holds that were as long as this one make it usual."""
-
-MIN_WRITES = 20
-"""Fewer writes to etcd say nothing about the time."""
-
-
-def is_usual(earlier: EarlierHolds, *, one_was_freed: bool = False) -> bool:
-    """
-    Return whether the present hold is as long as earlier ones were.
-
-    Writes come in bursts, so they need several holds. Seconds need two: one can be a leak that a
-    restart has ended.
-
-    Args:
-        one_was_freed: lockdoctor freed the lock. That hold is no example, and can be the longest.
-    """
-    by_writes = earlier.alike - one_was_freed >= MIN_ALIKE and earlier.this_at_least >= MIN_WRITES
-    as_long = sum(hold.for_s >= max(earlier.this_at_least_s, 1.0) for hold in earlier.latest)
-    return by_writes or as_long - one_was_freed >= MIN_AS_LONG
 
 
 class PastSearch:

@@ -7,7 +7,6 @@ from collections.abc import Iterator, Sequence
 from lockdoctor.evidence.inference.renewals import RenewalTrace
 from lockdoctor.evidence.inference.ttl_timeline import charts
 from lockdoctor.evidence.verdicts import Verdict
-from lockdoctor.evidence.words import sentence
 from lockdoctor.locks.leases import hex_id
 from lockdoctor.pages.html.locks import Title, lock_details, verdict_style
 from lockdoctor.pages.html.markup import Markup, facts, folded, items, joined, tag
@@ -78,7 +77,10 @@ def _verdict(finding: Finding, run: Report) -> Markup:
         tag("h4", verdict_phrase(finding), class_=verdict_style(verdict)),
         tag("p", tag("b", "What to do: "), remedy),
         *_commands(finding, run),
-        folded(f"Evidence ({len(verdict.evidence)})", items(map(sentence, verdict.evidence))),
+        folded(
+            f"Evidence ({len(verdict.evidence)})",
+            items(each.sentence() for each in verdict.evidence),
+        ),
     )
 
 

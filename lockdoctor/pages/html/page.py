@@ -11,13 +11,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from lockdoctor import __version__
-from lockdoctor.evidence.processes_words import process_lines
-from lockdoctor.evidence.sessions_words import sessions_alike
-from lockdoctor.evidence.unseen_words import unseen_text
+from lockdoctor.evidence.sessions import sessions_alike
+from lockdoctor.evidence.unseen import unseen_text
 from lockdoctor.pages.html.findings import accepted_text, article
 from lockdoctor.pages.html.locks import Title, lock_table
 from lockdoctor.pages.html.markup import Markup, facts, folded, items, joined, tag
 from lockdoctor.pages.text.headline import answer
+from lockdoctor.pages.text.processes import process_lines
 from lockdoctor.pages.text.remedies import alarm_remedy
 from lockdoctor.pages.text.report import context, gone_text, note_text
 from lockdoctor.pages.text.unjudged import unjudged_text, unknown_text

@@ -8,8 +8,7 @@ from functools import cache, lru_cache
 from msgspec import Struct
 from msgspec.structs import FieldInfo, fields
 
-from lockdoctor.evidence import Evidence
-from lockdoctor.evidence.words import kind_of, sentence
+from lockdoctor.evidence import Fact
 from lockdoctor.locks.leases import LeaseId, hex_id
 from lockdoctor.pages.json.values import Json, moment_json, plain, text_and_base64
 
@@ -17,9 +16,9 @@ _fields: Callable[[type[Struct]], tuple[FieldInfo, ...]] = cache(fields)
 
 
 @lru_cache(256)
-def evidence_json(evidence: Evidence) -> Json:
+def evidence_json(evidence: Fact) -> Json:
     """Return the JSON of evidence from a cache: many locks have the same."""
-    return {"kind": kind_of(evidence), "text": sentence(evidence), **fields_json(evidence)}
+    return {"kind": evidence.json_name(), "text": evidence.sentence(), **fields_json(evidence)}
 
 
 def fields_json(part: Struct) -> Json:

@@ -17,8 +17,7 @@ from lockdoctor.evidence.inference.deadlines import is_usable
 from lockdoctor.evidence.inference.renewals import RenewalTrace
 from lockdoctor.evidence.past.past import PastFinding
 from lockdoctor.evidence.past.usual_holds import UsualHold
-from lockdoctor.evidence.unseen import Unseen
-from lockdoctor.evidence.unseen_words import part_text, reason_text
+from lockdoctor.evidence.unseen import Unseen, part_text, reason_text
 from lockdoctor.evidence.verdicts import Accepted, Verdict
 from lockdoctor.locks.leases import LeaseId, LeaseReading, Reading, hex_id
 from lockdoctor.locks.locks import LockKey

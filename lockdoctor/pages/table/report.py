@@ -9,18 +9,17 @@ from rich.console import RenderableType
 from rich.text import Text
 
 from lockdoctor.evidence.deadlock import WaitCycle
-from lockdoctor.evidence.processes_words import process_lines, server_line
 from lockdoctor.evidence.remedies import Advice
-from lockdoctor.evidence.sessions_words import sessions_alike
-from lockdoctor.evidence.unseen_words import unseen_text
+from lockdoctor.evidence.sessions import sessions_alike
+from lockdoctor.evidence.unseen import unseen_text
 from lockdoctor.evidence.verdicts import Verdict
-from lockdoctor.evidence.words import sentence
 from lockdoctor.locks.leases import hex_id
 from lockdoctor.pages.table.parts import wait_graph
 from lockdoctor.pages.table.parts.layout import NoWrapText, bullets, indented, write
 from lockdoctor.pages.table.parts.locks import left_out, lock_table, verdict_style
 from lockdoctor.pages.text.headline import headline, how_many, verdict_phrase
 from lockdoctor.pages.text.next_step import Closing, closing
+from lockdoctor.pages.text.processes import process_lines, server_line
 from lockdoctor.pages.text.remedies import alarm_remedy, remedy_text
 from lockdoctor.pages.text.report import context, gone_text, note_text
 from lockdoctor.pages.text.suggested_commands import steps
@@ -126,7 +125,7 @@ def finding_parts(finding: Finding, heading: str, given: GivenFlags) -> Iterator
     yield Text(heading, style="bold").append(what, style=verdict_style(verdict))
     cycle = next((each for each in verdict.evidence if isinstance(each, WaitCycle)), None)
     yield wait_graph.cycle(cycle) if cycle else indented(", ".join(_subject(finding)))
-    yield bullets(map(sentence, verdict.evidence))
+    yield bullets(each.sentence() for each in verdict.evidence)
     yield indented(f"What to do: {remedy_text(verdict.remedy, verdict.lock)}")
     for step in steps(finding, given):
         yield indented(f"{step.purpose}:")

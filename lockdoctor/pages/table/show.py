@@ -12,7 +12,7 @@ from rich.text import Text
 from lockdoctor.evidence.held import EarlierHolds
 from lockdoctor.evidence.inference.renewals import RenewalTrace
 from lockdoctor.evidence.inference.ttl_timeline import charts
-from lockdoctor.evidence.unseen_words import unseen_text
+from lockdoctor.evidence.unseen import unseen_text
 from lockdoctor.locks.leases import hex_id
 from lockdoctor.pages.table.parts.hold_chart import hold_lines, title
 from lockdoctor.pages.table.parts.layout import NoWrapText, indented

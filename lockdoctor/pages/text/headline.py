@@ -8,7 +8,6 @@ from typing import NamedTuple
 from lockdoctor.evidence.deadlock import WaitCycle
 from lockdoctor.evidence.queue import Waiters
 from lockdoctor.evidence.verdicts import Confidence, Verdict, VerdictKind
-from lockdoctor.evidence.words import clause
 from lockdoctor.locks.leases import hex_id
 from lockdoctor.locks.locks import Kind, Lock
 from lockdoctor.pages.text.remedies import alarm_text
@@ -195,7 +194,7 @@ def _facts(finding: Finding) -> Iterator[str]:
         evidence = tuple(each for each in evidence if not isinstance(each, Waiters))
         if len(leases) == 1:
             yield f"lease {hex_id(leases[0])}"
-    yield from filter(None, map(clause, evidence))
+    yield from filter(None, (each.clause() for each in evidence))
 
 
 def _nothing_found(report: Report) -> str:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from lockdoctor.evidence.held import EarlierHolds, FreedBefore, KeptOut, MovesByExpiry
 from lockdoctor.evidence.verdicts import Confidence, VerdictKind
-from lockdoctor.evidence.words import sentence
 from lockdoctor.pages.text.deadlock import cycle_of, deadlock_story
 from lockdoctor.verdicts.report.findings import Finding, LockReport
 from lockdoctor.wording import BRIEF_WIDTH, at_least, count, duration, lock_title
@@ -27,8 +26,8 @@ def lock_story(finding: Finding) -> str | None:
 def past_story(finding: Finding) -> str | None:
     """Return if lockdoctor freed the lock, and how long it was held before; None if unknown."""
     evidence = finding.verdict.evidence
-    told = [sentence(each) for each in evidence if isinstance(each, FreedBefore)]
-    told += [sentence(each) for each in evidence if isinstance(each, EarlierHolds) and each.met]
+    told = [each.sentence() for each in evidence if isinstance(each, FreedBefore)]
+    told += [each.sentence() for each in evidence if isinstance(each, EarlierHolds) and each.met]
     return " ".join(told) or None
 
 

@@ -7,14 +7,12 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from lockdoctor.evidence import Evidence, age, held, processes, queue
-from lockdoctor.evidence.held_words import before
+from lockdoctor.evidence.held import before
 from lockdoctor.evidence.inference.deadlines import deadline, is_usable
-from lockdoctor.evidence.processes_words import line_to_correct
+from lockdoctor.evidence.processes import line_to_correct
 from lockdoctor.evidence.remedies import WatchLonger
-from lockdoctor.evidence.unseen import Part, UnseenReason
-from lockdoctor.evidence.unseen_words import unseen_text
+from lockdoctor.evidence.unseen import Part, UnseenReason, unseen_text
 from lockdoctor.evidence.verdicts import Verdict, VerdictKind
-from lockdoctor.evidence.words import clause, sentence
 from lockdoctor.locks.leases import hex_id
 from lockdoctor.locks.recipes.grouping import hides_waiters
 from lockdoctor.pages.text.deadlock import cycle_of, session_lines
@@ -134,7 +132,7 @@ def _of_lease(finding: Finding) -> Iterator[Fact]:
     others = [each for each in verdict.evidence if not isinstance(each, apart)]
     clauses = _clauses(others)
     if lock is None and not clauses:
-        clauses = list(map(sentence, others[:1]))
+        clauses = [each.sentence() for each in others[:1]]
     holder = lock.lock.holder if lock else None
     is_of_holder = holder is not None and verdict.leases == (holder.lease_id,)
     if is_of_holder:
@@ -161,7 +159,7 @@ def _of_lock(
 
 
 def _clauses(evidence: Iterable[Evidence]) -> list[str]:
-    return list(filter(None, map(clause, evidence)))
+    return list(filter(None, (each.clause() for each in evidence)))
 
 
 def held_since(lock: LockReport, report: Report) -> str:
@@ -180,7 +178,7 @@ def held_since(lock: LockReport, report: Report) -> str:
 def _queue(finding: Finding, lock: LockReport) -> str:
     """Return who waits for a lock, and who gave up."""
     waiters = [each for each in finding.verdict.evidence if isinstance(each, queue.Waiters)]
-    text = clause(waiters[0]) if waiters else count(len(lock.lock.waiters), "waiter")
+    text = waiters[0].clause() if waiters else count(len(lock.lock.waiters), "waiter")
     if not lock.lock.waiters and hides_waiters(lock.lock.recipe):
         return "unknown: waiters of this client leave no keys"
     if lock.activity.gave_up:

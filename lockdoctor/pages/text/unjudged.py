@@ -8,7 +8,6 @@ from lockdoctor.evidence.remedies import MAX_WINDOW_S, WatchLonger
 from lockdoctor.evidence.renewals import LeaderChanged, ReadFailed, TermUnconfirmed, Unobservable
 from lockdoctor.evidence.unjudged import Unjudged
 from lockdoctor.evidence.verdicts import Verdict
-from lockdoctor.evidence.words import sentence
 from lockdoctor.locks.leases import hex_id
 from lockdoctor.pages.text.remedies import remedy_text
 from lockdoctor.verdicts.report.report import UnjudgedGroup
@@ -47,7 +46,7 @@ def unjudged_text(group: UnjudgedGroup) -> str:
     parts = [unjudged_reason(group)]
     if len(group.verdicts) == 1:
         (verdict,) = group.verdicts
-        parts += [sentence(each) for each in verdict.evidence if isinstance(each, _NUMBERS)][:1]
+        parts += [each.sentence() for each in verdict.evidence if isinstance(each, _NUMBERS)][:1]
     parts.append(remedy_text(max((v.remedy for v in group.verdicts), key=_window_s)))
     return " ".join(parts)
 

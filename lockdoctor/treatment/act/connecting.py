@@ -10,7 +10,6 @@ from typing import NamedTuple, TypeVar
 from lockdoctor.etcd.client import connect
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.etcd.writer import EtcdWriter
-from lockdoctor.evidence.words import sentence
 from lockdoctor.locks.recipes.registry import RecipeBook
 from lockdoctor.ports import StopRequest
 from lockdoctor.runtime.clock import SystemClock
@@ -37,7 +36,6 @@ async def connected_context(
             key_writer=EtcdWriter(cluster.connection, clock),
             journal=journal,
             clock=clock,
-            evidence_text=sentence,
             outcome_text=outcome,
             who=this_actor(os.environ),
             recipes=recipes,

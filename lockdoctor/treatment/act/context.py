@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterable, Sequence
 from msgspec import Struct
 
 from lockdoctor.errors import WrongClusterError
-from lockdoctor.evidence import Evidence
 from lockdoctor.locks.leases import (
     NO_LEASE,
     FailedReading,
@@ -47,8 +46,6 @@ class TreatmentContext(Struct, frozen=True, kw_only=True):
     key_writer: KeyWriter
     journal: Journal
     clock: Clock
-    evidence_text: Callable[[Evidence], str]
-    """Returns the sentence for one piece of evidence, for the plan and the journal."""
     outcome_text: Callable[[ActionResult[AnyTarget]], str]
     """Returns the sentence for the outcome of an action, for the journal."""
     who: Actor

@@ -9,7 +9,7 @@ from rich.padding import Padding
 from rich.table import Table
 from rich.text import Text
 
-from lockdoctor.evidence.unseen_words import unseen_text
+from lockdoctor.evidence.unseen import unseen_text
 from lockdoctor.locks.actions import Action, Result
 from lockdoctor.locks.locks import LockKey
 from lockdoctor.pages.table.parts.layout import NoWrapText, bullets, indented

@@ -62,9 +62,7 @@ async def plan_revocation(
             refused.append(candidate.refused(KeysUnseen(str(denied))))
             continue
         found = FreshReadings(lease=lease, keys=keys, alarms=alarms)
-        planned = approve(
-            candidate, found, selection, report.prefixes, context.recipes, context.evidence_text
-        )
+        planned = approve(candidate, found, selection, report.prefixes, context.recipes)
         if isinstance(planned, Refusal):
             refused.append(planned)
         else:

@@ -8,11 +8,10 @@ from lockdoctor.locks.actions import Action, Result
 from lockdoctor.locks.leases import NO_LEASE, hex_id
 from lockdoctor.locks.recipes.grouping import hides_waiters
 from lockdoctor.treatment.plan.plan import Target
+from lockdoctor.treatment.plan.reasons import REVOKES_WHEN_FULL
 from lockdoctor.treatment.plan.refusals import (
     NOT_RESTORED,
     NOT_TREATED,
-    REVOKES_WHEN_FULL,
-    change_text,
     failure_text,
     refusal_texts,
 )
@@ -138,7 +137,7 @@ def _outcome(target: Target | Entry, treated: ActionResult[AnyTarget]) -> Iterat
             yield (
                 "Outcome unknown: etcd might still apply the request. Check again before you retry."
             )
-    yield from map(change_text, treated.changed)
+    yield from (each.sentence() for each in treated.changed)
     if treated.failure:
         yield f"{failure_text(treated.failure).rstrip('.')}."
     if treated.met_full_etcd and isinstance(target, Target) and target.lease_id != NO_LEASE:

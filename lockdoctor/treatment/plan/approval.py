@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec import Struct
 
-from lockdoctor.evidence import Evidence
 from lockdoctor.evidence.deadlock import HolderWaits
 from lockdoctor.evidence.verdicts import Confidence
 from lockdoctor.locks.actions import Action
@@ -51,7 +50,6 @@ def approve(
     selection: Selection,
     prefixes: Sequence[bytes],
     recipes: RecipeBook,
-    word: Callable[[Evidence], str],
 ) -> Target | Refusal:
     """Return the target of a candidate, or a refusal with all its reasons."""
     reasons = tuple(_reasons(candidate, found, selection, prefixes, recipes))
@@ -74,7 +72,7 @@ def approve(
         verdict=verdict.kind if verdict else None,
         confidence=verdict.confidence if verdict else Confidence.UNDETERMINED,
         held_at_least_s=_held_at_least_s(candidate),
-        evidence=tuple(word(each) for each in verdict.evidence) if verdict else (),
+        evidence=tuple(each.sentence() for each in verdict.evidence) if verdict else (),
     )
 
 

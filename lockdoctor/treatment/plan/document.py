@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from lockdoctor.evidence.unseen_words import unseen_text
+from lockdoctor.evidence.unseen import unseen_text
 from lockdoctor.pages.json.evidence import fields_json
 from lockdoctor.pages.json.values import (
     Json,
@@ -17,8 +17,8 @@ from lockdoctor.pages.json.values import (
     texts,
 )
 from lockdoctor.treatment.plan.plan import ApprovedHold, Refusal, RevokePlan, Target
-from lockdoctor.treatment.plan.reasons import KeysUnseen, RefusalReason
-from lockdoctor.treatment.plan.refusals import REASONS, keys_unseen_text, refusal_text
+from lockdoctor.treatment.plan.reasons import KeysUnseen, RefusalReason, keys_unseen_text
+from lockdoctor.treatment.plan.refusals import refusal_text
 from lockdoctor.wording import safe
 
 VERSION = 1
@@ -65,7 +65,7 @@ def reason_document(each: RefusalReason) -> Json:
     """Return a refusal or a change as its kind, its sentence and its parts."""
     if isinstance(each, KeysUnseen):
         each = KeysUnseen(keys_unseen_text(each))
-    return {"kind": REASONS[type(each)].kind, "text": refusal_text(each), **fields_json(each)}
+    return {"kind": each.json_name(), "text": refusal_text(each), **fields_json(each)}
 
 
 def _approved_hold(approved_hold: ApprovedHold) -> Json:

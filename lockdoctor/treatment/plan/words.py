@@ -10,7 +10,7 @@ from lockdoctor.locks.recipes.grouping import hides_waiters
 from lockdoctor.pages.text.headline import verdict_name
 from lockdoctor.pages.text.report import empty_prefix_text
 from lockdoctor.treatment.plan.plan import ApprovedHold, Refusal, RevokePlan, Target
-from lockdoctor.treatment.plan.refusals import REVOKES_WHEN_FULL
+from lockdoctor.treatment.plan.reasons import REVOKES_WHEN_FULL
 from lockdoctor.treatment.plan.results import TreatmentReport
 from lockdoctor.wording import at_least, count, duration, lease_name, name
 

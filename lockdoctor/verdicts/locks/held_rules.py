@@ -12,8 +12,14 @@ from collections.abc import Iterator
 from itertools import pairwise
 
 from lockdoctor.evidence import Evidence
-from lockdoctor.evidence.held import AlwaysHeld, EarlierHolds, FarBeyondPast, KeptOut, MovesByExpiry
-from lockdoctor.evidence.past.earlier_holds import is_usual
+from lockdoctor.evidence.held import (
+    AlwaysHeld,
+    EarlierHolds,
+    FarBeyondPast,
+    KeptOut,
+    MovesByExpiry,
+    is_usual,
+)
 from lockdoctor.evidence.past.hold_record import HoldRecord
 from lockdoctor.evidence.queue import EndOfHold
 from lockdoctor.verdicts.locks.lock_case import LockCase, WatchedEnd

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from lockdoctor.evidence.words import ENTRIES
-from lockdoctor.treatment.plan.refusals import REASONS as REASON_TEXTS
+from lockdoctor.pages.json.schemas.evidence import KINDS
 from tests.factories import treatment_examples
 from tests.factories.kinds import EVIDENCE_KINDS, REASON_KINDS
 
@@ -106,14 +105,13 @@ REASONS = {
 
 def test_every_kind_of_evidence_has_its_name() -> None:
     """None is missing, and none has changed."""
-    assert set(ENTRIES) == EVIDENCE_KINDS
-    assert {entry.kind for entry in ENTRIES.values()} == EVIDENCE
+    assert set(KINDS) == EVIDENCE_KINDS
+    assert {kind.json_name() for kind in KINDS} == EVIDENCE
 
 
 def test_every_reason_has_its_name() -> None:
     """None is missing, and none has changed."""
-    assert set(REASON_TEXTS) == REASON_KINDS
-    assert {words.kind for words in REASON_TEXTS.values()} == REASONS
+    assert {reason.json_name() for reason in treatment_examples.REASONS} == REASONS
 
 
 def test_every_reason_has_an_example() -> None:

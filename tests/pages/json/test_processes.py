@@ -8,11 +8,11 @@ import json
 from jsonschema import Draft202012Validator
 
 from lockdoctor.evidence.process_data import CallSite, Frame, MemberCounterChanges
-from lockdoctor.evidence.processes_words import server_line
 from lockdoctor.pages.json.report import write_document
 from lockdoctor.pages.json.schemas import schema_text
 from lockdoctor.pages.table.report import write_report
 from lockdoctor.pages.text.headline import headline
+from lockdoctor.pages.text.processes import server_line
 from tests.factories.processes import (
     a_member,
     a_process,

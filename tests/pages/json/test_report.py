@@ -13,7 +13,6 @@ from jsonschema import Draft202012Validator, FormatChecker
 from lockdoctor.evidence import Evidence
 from lockdoctor.evidence.renewals import Renewed
 from lockdoctor.evidence.verdicts import VerdictKind
-from lockdoctor.evidence.words import sentence
 from lockdoctor.locks.leases import LeaseId, LeaseNotFound
 from lockdoctor.pages.json.report import write_document
 from lockdoctor.pages.json.schemas import schema_text
@@ -96,7 +95,7 @@ def test_every_kind_of_evidence_keeps_the_schema(evidence: Evidence) -> None:
 
     entry = render(report)["findings"][0]["evidence"][0]
 
-    assert entry["text"] == sentence(evidence)
+    assert entry["text"] == evidence.sentence()
 
 
 def test_the_schema_knows_no_evidence_that_we_do_not() -> None:
@@ -113,7 +112,7 @@ def test_evidence_bears_its_numbers() -> None:
     assert entry["findings"][0]["evidence"] == [
         {
             "kind": "renewed",
-            "text": sentence(renewed),
+            "text": renewed.sentence(),
             "renewals": 3,
             "watched_s": 45.2,
             "at_most_every_s": 20.4,

@@ -11,8 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from lockdoctor.evidence import Evidence
-from lockdoctor.evidence.held import EarlierHolds, PastUnread, WhyUnread
-from lockdoctor.evidence.past.earlier_holds import is_usual
+from lockdoctor.evidence.held import EarlierHolds, PastUnread, WhyUnread, is_usual
 from lockdoctor.evidence.past.past import RevisionMark
 from lockdoctor.locks.leases import NO_LEASE
 from lockdoctor.locks.locks import Hold, KeySnapshot

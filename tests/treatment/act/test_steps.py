@@ -40,7 +40,7 @@ def test_a_leaked_holder_is_revoked_and_the_next_waiter_holds() -> None:
         (approved_hold,) = target.approved_holds
         assert (target.lease_id, target.verdict) == (leaked, VerdictKind.LEAKED_LOCK)
         assert (approved_hold.waiters, approved_hold.next_key) == (2, key_of(waiter))
-        assert "Renewed" in target.evidence
+        assert any("renewed the lease" in each for each in target.evidence)
         assert room.key_writer.steps == []
 
         treatment = await room.treat(plan)

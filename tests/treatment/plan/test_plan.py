@@ -70,9 +70,7 @@ def planned(
         lease=seen if candidate.lease_id != NO_LEASE else None,
         keys={key.key: key for key in found},
     )
-    return approve(
-        candidate, findings, selection or Selection(), PREFIXES, book or built_in(), lambda _: "why"
-    )
+    return approve(candidate, findings, selection or Selection(), PREFIXES, book or built_in())
 
 
 def reasons(planned: Target | Refusal) -> tuple[RefusalReason, ...]:
@@ -100,7 +98,7 @@ def test_a_leaked_holder_is_planned() -> None:
         Confidence.PROVEN,
         45.2,
     )
-    assert set(target.evidence) == {"why"}
+    assert "Not released since it was first read." in target.evidence
 
 
 @pytest.mark.parametrize(

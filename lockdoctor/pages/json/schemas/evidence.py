@@ -16,9 +16,25 @@ from typing import Any, get_args
 from msgspec import Struct
 from msgspec.structs import fields as fields_of
 
-from lockdoctor.evidence.entry import Entry
-from lockdoctor.evidence.words import ENTRIES
+from lockdoctor.evidence import (
+    Evidence,
+    age,
+    deadlock,
+    held,
+    keys,
+    processes,
+    queue,
+    renewals,
+    sessions,
+)
 from lockdoctor.locks.leases import LeaseId
+
+KINDS = tuple(
+    each
+    for subject in (renewals, age, held, queue, keys, sessions, processes, deadlock)
+    for each in Evidence.__subclasses__()
+    if each.__module__ == subject.__name__
+)
 
 _WORDS = {
     int: "integer",
@@ -32,16 +48,18 @@ _WORDS = {
 
 def evidence_schema() -> dict[str, Any]:
     """Return the definition `evidence`, in the short form of the schemas."""
-    return {"evidence": {"oneOf": list(map(_of_kind, ENTRIES.values()))}}
+    order = list(_descriptions())
+    kinds = sorted(KINDS, key=lambda kind: order.index(kind.json_name()))
+    return {"evidence": {"oneOf": list(map(_of_kind, kinds))}}
 
 
-def _of_kind(entry: Entry) -> dict[str, Any]:
-    told = _descriptions()[entry.kind]
+def _of_kind(kind: type[Evidence]) -> dict[str, Any]:
+    told = _descriptions()[kind.json_name()]
     texts = told.get("fields", {})
-    fields = {name: _described(of, name, texts) for name, of in _fields(entry.evidence).items()}
+    fields = {name: _described(of, name, texts) for name, of in _fields(kind).items()}
     return {
         "description": told["description"],
-        "fields": {"kind": {"const": entry.kind}, "text": "sentence", **fields},
+        "fields": {"kind": {"const": kind.json_name()}, "text": "sentence", **fields},
     }
 
 
