@@ -6,8 +6,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from tests.bench.figures import Spread
-from tests.bench.scans import Decided
-from tests.bench.usage import RunSpread
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -24,12 +22,3 @@ class Lookups:
     """Our rate by theirs, taken within each repeat."""
     cpu_ratios: Mapping[str, Spread]
     """Our CPU by theirs, likewise."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class WholeRuns:
-    """Whole processes of lockdoctor."""
-
-    runs: Mapping[str, RunSpread]
-    decided: Mapping[str, Decided]
-    """Look-ups for each verdict, without a history and with one."""

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping
 
 from rich.table import Table
 
 from tests.bench.aged import Aged
 from tests.bench.contenders import ETCDCTL_SAMPLE, OURS
-from tests.bench.results import Lookups, WholeRuns
+from tests.bench.results import Lookups
 from tests.bench.scans import KEPT, KEPT_TTL_S, Decided
-from tests.bench.steady import Steady
 
 
 def lookups_table(lookups: Lookups) -> Table:
@@ -29,17 +28,10 @@ def lookups_table(lookups: Lookups) -> Table:
     return table
 
 
-def runs_table(whole: WholeRuns) -> Table:
-    """Lay the whole runs out, and below them how many look-ups a verdict takes."""
-    table = _table("process", "seconds", "CPU seconds", "peak MB")
-    for name, run in whole.runs.items():
-        table.add_row(name, f"{run.seconds:.2f}", f"{run.cpu_s:.2f}", f"{run.peak_mb:.0f}")
-    table.title = "Whole processes"
-    said = "; ".join(
-        f"{name.replace('_', ' ')} {_said(each)}" for name, each in whole.decided.items()
-    )
-    table.caption = f"{KEPT} locks on renewed leases of {KEPT_TTL_S} s, {said}"
-    return table
+def decided_line(decided: Mapping[str, Decided]) -> str:
+    """Say how many look-ups a verdict takes."""
+    said = "; ".join(f"{name.replace('_', ' ')} {_said(each)}" for name, each in decided.items())
+    return f"{KEPT} locks on renewed leases of {KEPT_TTL_S} s, {said}"
 
 
 def _said(decided: Decided) -> str:
@@ -48,29 +40,6 @@ def _said(decided: Decided) -> str:
         f"{verdicts} after {decided.seconds:.1f} s,"
         f" {decided.lookups_per_verdict:.2f} look-ups for each verdict"
     )
-
-
-def steady_table(found: Sequence[Steady]) -> Table:
-    """Lay out repeated checks, and what others need for the same."""
-    table = _table("cluster", "by", "seconds", "CPU seconds", "MB", "time", "CPU")
-    table.title = "Checks of what has not changed, and their time and CPU in times of the others'"
-    for each in found:
-        plain = f", {each.plain_keys:,} plain keys" if each.plain_keys else ""
-        cluster = f"{each.leases:,} locks{plain}"
-        for name, run in each.runs.items():
-            compared = [
-                f"{ratios[name]:.2f}" if name in ratios else ""
-                for ratios in (each.seconds_ratios, each.cpu_ratios)
-            ]
-            figures = (f"{run.seconds:.2f}", f"{run.cpu_s:.2f}", f"{run.peak_mb:.0f}")
-            table.add_row(cluster, name, *figures, *compared)
-            cluster = ""
-    said = (
-        f"{each.lookups_per_lease:.3f} look-ups a lease, {each.history_mb:.1f} MB of history"
-        for each in found
-    )
-    table.caption = "; ".join(said)
-    return table
 
 
 def aged_line(aged: Aged) -> str:

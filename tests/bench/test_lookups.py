@@ -9,12 +9,12 @@ import pytest
 from lockdoctor.locks.leases import LeaseId
 from tests.bench.aged import aged
 from tests.bench.contenders import PYTHON, Leases, contenders
+from tests.bench.jobs import LIMIT, WORKS, cells, measure
 from tests.bench.lookups import granted
-from tests.bench.scans import FORMATS, queues, snapshots
 from tests.bench.schedule import plan
-from tests.bench.steady import beside_data, steady
 from tests.bench.usage import BenchError
 from tests.etcd_servers import EtcdServer
+from tests.folders import ROOT
 
 pytestmark = [pytest.mark.etcd, pytest.mark.slow]
 
@@ -47,19 +47,14 @@ def test_a_lease_that_is_not_found_is_an_error(leases: Leases, tmp_path: Path) -
             look_up(unknown)
 
 
-def test_a_scan_is_measured_in_every_format() -> None:
-    """Each repeat of each format is a whole run that saw all locks."""
-    for usages in (snapshots(30, repeats=2), queues(30, repeats=1)):
-        assert usages.keys() - {"check"} == set(FORMATS)
-        assert all(usage.peak_mb > 0 for found in usages.values() for usage in found)
+@pytest.mark.parametrize("name", ["locks", "waiters", "findings"])
+def test_each_job_is_measured_beside_the_limit(name: str) -> None:
+    """A job that does not see all of its work is an error."""
+    found, _ = measure(WORKS[name], 30, 1, [ROOT])
 
-
-def test_checks_of_what_does_not_change_are_measured() -> None:
-    """They look up few leases, and store nothing of plain keys."""
-    for found in (steady(100, 2, ""), beside_data(3_000, 1, "")):
-        assert found.runs["lockdoctor"].seconds.median > 0
-        assert found.lookups_per_lease < 0.2
-        assert found.history_mb < 1
+    assert found[LIMIT, ROOT][0].output.split()[0] in {"30", "31"}
+    for job in WORKS[name].jobs:
+        assert list(cells(job.name, found, found, None))[-1] == "0.10, 0.10"
 
 
 def test_a_check_is_measured_with_a_past_and_without() -> None:

@@ -35,19 +35,39 @@ def grant_leases(address: str, count: int) -> list[LeaseId]:
     return asyncio.run(grant())
 
 
-def take_locks(address: str, prefix: bytes, count: int, ttl_s: int = LOCK_TTL_S) -> None:
+def take_locks(address: str, prefix: bytes, count: int, ttl_s: int = LOCK_TTL_S) -> list[LeaseId]:
     """Take locks as Go's concurrency.Mutex lays them out, each on a lease of its own."""
 
-    async def take() -> None:
+    async def take() -> list[LeaseId]:
         async with writing(address) as writer:
 
-            async def lock(number: int) -> None:
+            async def lock(number: int) -> LeaseId:
                 lease_id = await writer.grant(ttl_s)
                 await writer.put(b"%s%06d/%x" % (prefix, number, lease_id), b"", lease_id)
+                return lease_id
 
-            await _side_by_side(lock, range(count))
+            return await _side_by_side(lock, range(count))
 
-    asyncio.run(take())
+    return asyncio.run(take())
+
+
+def take_turns(address: str, prefix: bytes, holds: int) -> None:
+    """Let a hundred clients take and release a lock each, for this many holds in all."""
+
+    async def work() -> None:
+        async with writing(address) as writer:
+
+            async def client(number: int) -> None:
+                lease_id = await writer.grant(LOCK_TTL_S)
+                key = b"%sturn-%d/%x" % (prefix, number, lease_id)
+                for _ in range(holds // 100):
+                    await writer.put(key, b"", lease_id)
+                    await writer.delete(key)
+                await writer.revoke(lease_id)
+
+            await _side_by_side(client, range(100))
+
+    asyncio.run(work())
 
 
 def put_data(address: str, prefix: bytes, count: int, size: int) -> None:
