@@ -22,12 +22,11 @@ the lease. Source: Remaining() in etcd's lease/lessor.go; etcd PR 17642.
 """
 
 
-class LeaseReading(NamedTuple):
+class LeaseReading(Struct, frozen=True, gc=False):
     """
     One reading of one lease that exists.
 
-    Moments are seconds of one clock that never steps back, counted from the Unix epoch. A tuple is
-    made three times as fast as a frozen dataclass, and a run makes one for each look-up.
+    Moments are seconds of one clock that never steps back, counted from the Unix epoch.
     """
 
     lease_id: LeaseId

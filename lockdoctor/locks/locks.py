@@ -139,8 +139,13 @@ CONTENDED_FOR = (Kind.LOCK, Kind.ELECTION)
 """One holder at a time: a key that never expires keeps all others out."""
 
 
-class LockKey(NamedTuple):
-    """One key of the scanned range."""
+class LockKey(
+    Struct,
+    frozen=True,
+    gc=False,
+    rename={"key": "key_base64", "lease_id": "lease", "value": "value_base64"},
+):
+    """One key of the scanned range; the journal stores it by these names."""
 
     key: bytes
     create_revision: int

@@ -76,7 +76,7 @@ def idle(
     """A lease that is renewed; each look-up can have found keys, or not have asked for them."""
     found = (keys, then, last)
     return lease, [
-        each._replace(lease_id=lease, attached_keys=attached)
+        replace(each, lease_id=lease, attached_keys=attached)
         for each, attached in zip(READINGS, found, strict=True)
         if isinstance(each, LeaseReading)
     ]
@@ -246,7 +246,7 @@ def test_a_session_whose_key_got_another_lease_is_left_open_if_it_is_renewed_on(
     lease, key = LeaseId(5), a_key(b"/l/beat", lease_id=5)
     found = []
     for at in (20.0, 42.5):
-        again = KeyPut(seen_at=at, key=key._replace(lease_id=LEASE, version=2))
+        again = KeyPut(seen_at=at, key=replace(key, lease_id=LEASE, version=2))
         facts = scan_facts([key], [again.key], again)
         found.append(
             [v.evidence[0] for v in judge(with_sessions(idle(lease), facts=facts)).session_verdicts]
@@ -314,7 +314,7 @@ def test_the_finding_on_a_hold_has_ended_if_the_hold_is_gone() -> None:
     finding = PastFinding(
         kind=VerdictKind.BLOCKED_QUEUE, lock=lock, hold=HOLDER.hold, since_at=0.0, runs=1
     )
-    again = HOLDER._replace(create_revision=500)
+    again = replace(HOLDER, create_revision=500)
     healthy = Policy(overrides=Limits(max_hold_s=1000.0))
     stays = scan_facts([HOLDER], policy=healthy)
 

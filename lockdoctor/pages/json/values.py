@@ -10,7 +10,7 @@ from datetime import datetime, timezone
 from typing import Any, TextIO
 
 from lockdoctor.locks.alarms import ClusterAlarm
-from lockdoctor.locks.leases import LeaseId, hex_id
+from lockdoctor.locks.leases import NO_LEASE, LeaseId, hex_id, parse_lease_id
 from lockdoctor.locks.locks import LockId, LockKey
 from lockdoctor.wording import printable, safe
 
@@ -86,6 +86,11 @@ def alarms_json(alarms: Iterable[ClusterAlarm] | None) -> list[Json] | None:
 def lease(lease_id: LeaseId | None) -> str | None:
     """Return a lease in etcdctl's form; null without a lease."""
     return hex_id(lease_id) if lease_id else None
+
+
+def lease_of_json(text: str | None) -> LeaseId:
+    """Return the lease that `lease` has written."""
+    return NO_LEASE if text is None else parse_lease_id(text)
 
 
 def moment_json(at: float) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.evidence.deadlock import HolderWaits
 from lockdoctor.evidence.verdicts import Confidence
@@ -199,4 +200,4 @@ def _bare(key: LockKey) -> LockKey:
 
     A plan is shown and saved.
     """
-    return key._replace(value=b"")
+    return replace(key, value=b"")

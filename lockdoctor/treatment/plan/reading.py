@@ -2,22 +2,23 @@
 
 from __future__ import annotations
 
-import base64
 import json
-from collections.abc import Callable
 from datetime import datetime
-from typing import Any, TypeVar
+from typing import Annotated, Literal
+
+from msgspec import Meta, Struct, ValidationError, convert
 
 from lockdoctor.evidence.verdicts import Confidence, VerdictKind
 from lockdoctor.locks.actions import Action
-from lockdoctor.locks.leases import NO_LEASE, LeaseId, parse_lease_id
+from lockdoctor.locks.leases import NO_LEASE
 from lockdoctor.locks.locks import LockId, LockKey, Recipe
+from lockdoctor.pages.json.values import lease_of_json
 from lockdoctor.treatment.plan.document import VERSION
 from lockdoctor.treatment.plan.plan import ApprovedHold, RevokePlan, Target
+from lockdoctor.wording import safe
 
-TREATMENTS = frozenset({Action.REVOKE, Action.RELEASE, Action.QUARANTINE})
-
-_T = TypeVar("_T")
+_Whole = Annotated[int, Meta(ge=0)]
+_Positive = Annotated[int, Meta(ge=1)]
 
 
 def read_plan(text: str) -> RevokePlan:
@@ -35,149 +36,101 @@ def read_plan(text: str) -> RevokePlan:
         raise ValueError("it is no plan of lockdoctor's")
     if whole["lockdoctor_plan"] != VERSION:
         raise ValueError("another version of lockdoctor has written it")
-    plan = _Object(whole, "the plan")
+    try:
+        plan = convert(whole, _Plan)
+    except ValidationError as error:
+        raise ValueError(safe(str(error))) from error
     return RevokePlan(
-        made_at=plan.get("made_at", _moment),
-        cluster_id=plan.get("cluster_id", _hexadecimal),
-        raft_term=plan.get("raft_term", _whole),
-        prefixes=tuple(each.raw("prefix") for each in plan.objects("prefixes")),
-        quarantine_s=plan.get("quarantine_s", _positive),
-        targets=tuple(map(_target, plan.objects("targets"))),
+        made_at=plan.made_at.timestamp(),
+        cluster_id=int(plan.cluster_id, 16),
+        raft_term=plan.raft_term,
+        prefixes=tuple(each.prefix_base64 for each in plan.prefixes),
+        quarantine_s=plan.quarantine_s,
+        targets=tuple(each.target() for each in plan.targets),
     )
 
 
-class _Object:
-    """A JSON object with its place in the plan."""
-
-    def __init__(self, content: Any, where: str) -> None:
-        if not isinstance(content, dict):
-            raise ValueError(f"{where} is no object")  # noqa: TRY004  # of the file, not of a caller
-        self.content = content
-        self.where = where
-
-    def get(self, name: str, read: Callable[[Any], _T]) -> _T:
-        """Return a field."""
-        try:
-            return read(self.content[name])
-        except KeyError as error:
-            raise ValueError(f"{self.where} lacks {name}") from error
-        except (ValueError, TypeError, OverflowError) as error:
-            raise ValueError(f"{name} of {self.where} makes no sense") from error
-
-    def optional(self, name: str, read: Callable[[Any], _T]) -> _T | None:
-        """Return a field that may be null."""
-        return self.get(name, lambda value: None if value is None else read(value))
-
-    def objects(self, name: str) -> list[_Object]:
-        """Return a list of objects."""
-        items = self.get(name, _list)
-        return [_Object(item, f"{name}[{n}] of {self.where}") for n, item in enumerate(items)]
-
-    def raw(self, name: str) -> bytes:
-        """Return bytes from their exact form."""
-        return self.get(f"{name}_base64", _bytes)
+class _Prefix(Struct):
+    prefix_base64: bytes
 
 
-def _target(read: _Object) -> Target:
-    target = Target(
-        action=read.get("action", _treatment),
-        lease_id=read.get("lease", _lease),
-        granted_ttl_s=read.optional("granted_ttl_s", _whole),
-        approved_holds=tuple(map(_read_approved_hold, read.objects("holds"))),
-        others=tuple(map(_key, read.objects("other_keys"))),
-        outside=tuple(each.raw("key") for each in read.objects("outside")),
-        verdict=read.optional("verdict", VerdictKind),
-        confidence=read.get("confidence", Confidence),
-        held_at_least_s=read.optional("held_at_least_s", float),
-        evidence=tuple(read.get("evidence", _texts)),
-    )
-    if not target.approved_holds and target.lease_id == NO_LEASE:
-        raise ValueError(f"{read.where} has neither a hold nor a lease")
-    if any(key.lease_id != target.lease_id for key in (*target.holds, *target.others)):
-        raise ValueError(f"{read.where} has keys that are not on its lease")
-    if target.action is Action.REVOKE and target.lease_id == NO_LEASE:
-        raise ValueError(f"{read.where} has no lease to revoke")
-    if target.action is not Action.REVOKE and not target.approved_holds:
-        raise ValueError(f"{read.where} has no hold")
-    return target
+class _Name(Struct):
+    key_base64: bytes
 
 
-def _read_approved_hold(read: _Object) -> ApprovedHold:
-    return ApprovedHold(
-        lock=LockId(read.raw("lock"), read.get("recipe", lambda name: Recipe(_text(name)))),
-        hold=_key(read),
-        is_holder=read.get("is_holder", _truth),
-        waiters=read.get("waiters", _whole),
-        next_key=read.optional("next_base64", _bytes),
-    )
+class _Key(_Name):
+    create_revision: _Positive
+    mod_revision: _Positive
+    version: _Positive
+    lease: str | None
+    value_size: _Whole
+
+    def key(self) -> LockKey:
+        revisions = self.create_revision, self.mod_revision, self.version
+        return LockKey(self.key_base64, *revisions, lease_of_json(self.lease), b"", self.value_size)
 
 
-def _key(read: _Object) -> LockKey:
-    return LockKey(
-        key=read.raw("key"),
-        create_revision=read.get("create_revision", _positive),
-        mod_revision=read.get("mod_revision", _positive),
-        version=read.get("version", _positive),
-        lease_id=read.get("lease", _lease),
-        value_size=read.get("value_size", _whole),
-    )
+class _Hold(_Key):
+    lock_base64: bytes
+    recipe: str
+    is_holder: bool
+    waiters: _Whole
+    next_base64: bytes | None
+
+    def approved(self) -> ApprovedHold:
+        return ApprovedHold(
+            lock=LockId(self.lock_base64, Recipe(self.recipe)),
+            hold=self.key(),
+            is_holder=self.is_holder,
+            waiters=self.waiters,
+            next_key=self.next_base64,
+        )
 
 
-def _treatment(value: Any) -> Action:
-    action = Action(value)
-    if action not in TREATMENTS:
-        raise ValueError
-    return action
+class _Target(Struct):
+    action: Literal["revoke", "release", "quarantine"]
+    lease: str | None
+    granted_ttl_s: _Whole | None
+    verdict: VerdictKind | None
+    confidence: Confidence
+    held_at_least_s: float | None
+    evidence: tuple[str, ...]
+    holds: list[_Hold]
+    other_keys: list[_Key]
+    outside: list[_Name]
+
+    def __post_init__(self) -> None:
+        lease_id = lease_of_json(self.lease)
+        if not self.holds and lease_id == NO_LEASE:
+            raise ValueError("a target has neither a hold nor a lease")
+        if any(lease_of_json(key.lease) != lease_id for key in (*self.holds, *self.other_keys)):
+            raise ValueError("a target has keys that are not on its lease")
+        if self.action == "revoke" and lease_id == NO_LEASE:
+            raise ValueError("a target has no lease to revoke")
+        if self.action != "revoke" and not self.holds:
+            raise ValueError("a target has no hold")
+
+    def target(self) -> Target:
+        return Target(
+            action=Action(self.action),
+            lease_id=lease_of_json(self.lease),
+            granted_ttl_s=self.granted_ttl_s,
+            approved_holds=tuple(each.approved() for each in self.holds),
+            others=tuple(each.key() for each in self.other_keys),
+            outside=tuple(each.key_base64 for each in self.outside),
+            verdict=self.verdict,
+            confidence=self.confidence,
+            held_at_least_s=self.held_at_least_s,
+            evidence=self.evidence,
+        )
 
 
-def _lease(value: Any) -> LeaseId:
-    return NO_LEASE if value is None else parse_lease_id(_text(value))
+class _Plan(Struct):
+    """What is executed of a saved plan; its other fields are for readers."""
 
-
-def _bytes(value: Any) -> bytes:
-    return base64.b64decode(_text(value), validate=True)
-
-
-def _moment(value: Any) -> float:
-    moment = datetime.fromisoformat(_text(value))
-    if moment.tzinfo is None:
-        raise ValueError
-    return moment.timestamp()
-
-
-def _hexadecimal(value: Any) -> int:
-    return int(_text(value), 16)
-
-
-def _positive(value: Any) -> int:
-    if _whole(value) < 1:
-        raise ValueError
-    return int(value)
-
-
-def _whole(value: Any) -> int:
-    if not isinstance(value, int) or isinstance(value, bool) or value < 0:
-        raise TypeError
-    return value
-
-
-def _truth(value: Any) -> bool:
-    if not isinstance(value, bool):
-        raise TypeError
-    return value
-
-
-def _text(value: Any) -> str:
-    if not isinstance(value, str):
-        raise TypeError
-    return value
-
-
-def _texts(value: Any) -> list[str]:
-    return [_text(item) for item in _list(value)]
-
-
-def _list(value: Any) -> list[Any]:
-    if not isinstance(value, list):
-        raise TypeError
-    return value
+    made_at: Annotated[datetime, Meta(tz=True)]
+    cluster_id: Annotated[str, Meta(pattern="^[0-9a-fA-F]+$")]
+    raft_term: _Whole
+    prefixes: list[_Prefix]
+    quarantine_s: _Positive
+    targets: list[_Target]

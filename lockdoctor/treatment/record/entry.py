@@ -48,7 +48,18 @@ class Reason(Struct, frozen=True, kw_only=True):
     """Sentences."""
 
 
-class Intent(Struct, frozen=True, kw_only=True):
+_NAMES = {
+    "entry_id": "entry",
+    "lease_id": "lease",
+    "new_lease_id": "new_lease",
+    "locks": "locks_base64",
+    "treated_under": "treated_under_base64",
+    "deleted": "deleted_base64",
+}
+"""The fields with another name in the file. No name in the file ever changes."""
+
+
+class Intent(Struct, frozen=True, kw_only=True, tag="intent", tag_field="line", rename=_NAMES):
     """An action that is about to be done."""
 
     entry_id: EntryId
@@ -76,7 +87,7 @@ class Intent(Struct, frozen=True, kw_only=True):
     """The prefix of the policy rule that allowed it unattended; None where a person asked."""
 
 
-class Outcome(Struct, frozen=True, kw_only=True):
+class Outcome(Struct, frozen=True, kw_only=True, tag="outcome", tag_field="line", rename=_NAMES):
     """The result of an intent."""
 
     entry_id: EntryId
@@ -150,5 +161,5 @@ def kept(keys: Iterable[LockKey]) -> tuple[LockKey, ...]:
     for key in keys:
         value = key.value[: min(MAX_VALUE_BYTES, left)]
         left -= len(value)
-        short.append(key._replace(value=value))
+        short.append(replace(key, value=value))
     return tuple(short)

@@ -7,6 +7,7 @@ import uuid
 
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from lockdoctor.locks.locks import LockKey
 from lockdoctor.locks.recipes.owner_notes import NoteKind, OwnerNote, owner_notes
@@ -75,4 +76,4 @@ def test_nothing_that_anybody_writes_breaks_it(value: bytes) -> None:
 
 
 def _cut(value: bytes) -> LockKey:
-    return a_key(b"/locks/orders", value=value)._replace(value_size=len(value) + 1)
+    return replace(a_key(b"/locks/orders", value=value), value_size=len(value) + 1)

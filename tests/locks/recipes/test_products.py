@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 
 import pytest
+from msgspec.structs import replace
 
 from lockdoctor.locks.locks import Kind, Lock, LockKey
 from lockdoctor.locks.policy import Policy
@@ -38,7 +39,7 @@ def test_a_map_reads_who_leads_which_instance() -> None:
 def test_an_earlier_leader_is_named_by_its_key() -> None:
     """The past has the key that another member wrote."""
     lock = found(KEYS)[LEADER.key]
-    before = built_in().product_key(lock, LEADER._replace(value=b"pg7", value_size=3))
+    before = built_in().product_key(lock, replace(LEADER, value=b"pg7", value_size=3))
 
     assert before is not None
     assert before.owner == b"pg7"

@@ -63,7 +63,7 @@ def test_the_kind_of_data_can_be_stated_by_their_whole_name() -> None:
 
     assert [kind_of(ROUTE, policy) for policy in (named, rule)] == [stated, stated]
     assert kind_of(ROUTE, Policy(named=frozenset({ROUTE.key}))).kind is Kind.UNKNOWN
-    assert kind_of(ROUTE._replace(key=ROUTE.key + b"/x"), named).kind is Kind.UNKNOWN
+    assert kind_of(replace(ROUTE, key=ROUTE.key + b"/x"), named).kind is Kind.UNKNOWN
 
 
 def test_a_key_without_a_lease_and_without_data_can_be_a_lock() -> None:

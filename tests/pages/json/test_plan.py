@@ -64,18 +64,21 @@ Spoil = Callable[[dict[str, Any]], object]
 
 SPOILT: dict[str, tuple[Spoil, str]] = {
     "another version": (lambda plan: plan.update(lockdoctor_plan=2), "another version"),
-    "no cluster": (lambda plan: plan.pop("cluster_id"), "the plan lacks cluster_id"),
-    "a term in words": (lambda plan: plan.update(raft_term="two"), "raft_term of the plan"),
+    "no cluster": (lambda plan: plan.pop("cluster_id"), "missing required field `cluster_id`"),
+    "a term in words": (lambda plan: plan.update(raft_term="two"), "$.raft_term"),
     "no time": (lambda plan: plan.update(made_at="2026-01-01"), "made_at"),
-    "targets that are none": (lambda plan: plan.update(targets={}), "targets of the plan"),
-    "a target that is none": (lambda plan: plan.update(targets=[7]), "targets[0] of the plan"),
-    "an unknown action": (lambda plan: _target(plan).update(action="undo"), "action of targets[0]"),
-    "a lease that is none": (lambda plan: _target(plan).update(lease="0"), "lease of targets[0]"),
-    "an unknown verdict": (lambda plan: _target(plan).update(verdict="bad"), "verdict of"),
+    "targets that are none": (lambda plan: plan.update(targets={}), "$.targets"),
+    "a target that is none": (lambda plan: plan.update(targets=[7]), "$.targets[0]"),
+    "an unknown action": (lambda plan: _target(plan).update(action="undo"), "$.targets[0].action"),
+    "a lease that is none": (
+        lambda plan: _target(plan).update(lease="0"),
+        "lease ID - at `$.targets[0]`",
+    ),
+    "an unknown verdict": (lambda plan: _target(plan).update(verdict="bad"), "[0].verdict"),
     "a hold on another lease": (lambda plan: _hold(plan).update(lease="7"), "not on its lease"),
     "a hold without revision": (
         lambda plan: _hold(plan).update(create_revision=0),
-        "create_revision of holds[0] of targets[0]",
+        "$.targets[0].holds[0].create_revision",
     ),
     "a key that is no base64": (lambda plan: _hold(plan).update(key_base64="?"), "key_base64"),
     "nothing to revoke": (

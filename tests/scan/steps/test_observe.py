@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import sys
 from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import pairwise
@@ -270,7 +271,7 @@ def test_a_session_takes_as_much_memory_after_hours_as_after_minutes() -> None:
 
 def _number_of_readings() -> int:
     gc.collect()
-    return sum(isinstance(each, LeaseReading) for each in gc.get_objects())
+    return sys.getrefcount(LeaseReading)  # each reading refers to its class
 
 
 def test_a_gap_in_the_watch_reads_everything_anew() -> None:

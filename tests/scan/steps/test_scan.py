@@ -418,7 +418,7 @@ def rewound(cluster: FakeCluster) -> None:
 def set_up_again(cluster: FakeCluster) -> None:
     """Take the same lock at the same revisions, with another lease."""
     (key,) = cluster._keys.values()
-    cluster._keys[key.key] = key._replace(lease_id=cluster.session(60))
+    cluster._keys[key.key] = replace(key, lease_id=cluster.session(60))
 
 
 @pytest.mark.parametrize("replacing", [rewound, set_up_again])

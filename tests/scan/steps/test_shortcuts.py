@@ -82,7 +82,7 @@ class AllReadings:
 
 def without_keys(reading: Reading) -> Reading:
     """Return what the history stores of a reading."""
-    return reading._replace(attached_keys=None) if isinstance(reading, LeaseReading) else reading
+    return replace(reading, attached_keys=None) if isinstance(reading, LeaseReading) else reading
 
 
 def said(report: Report) -> dict[str, object]:

@@ -88,7 +88,7 @@ def test_a_leaked_holder_is_planned() -> None:
     (approved_hold,) = target.approved_holds
     assert approved_hold == ApprovedHold(
         lock=lock.id,
-        hold=a_key()._replace(value_size=len(b"secret")),
+        hold=replace(a_key(), value_size=len(b"secret")),
         is_holder=True,
         waiters=2,
         next_key=lock.waiters[0].key,

@@ -46,7 +46,7 @@ def now(**changed: Any) -> CurrentState:
 
 
 def one_key(**fields: Any) -> dict[bytes, LockKey]:
-    return {KEY.key: KEY._replace(**fields)}
+    return {KEY.key: replace(KEY, **fields)}
 
 
 @pytest.mark.parametrize(

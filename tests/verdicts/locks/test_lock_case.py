@@ -51,8 +51,8 @@ def test_a_key_of_another_kind_that_blocks_the_queue_is_named() -> None:
 def test_a_key_that_was_written_again_names_its_first_lease(recipe: Recipe) -> None:
     """Go's keys end in their lease; one without a lease, or of another recipe, names none."""
     lock = replace(MUTEX, recipe=recipe)
-    moved = replace(lock, holder=HOLDER._replace(key=b"/l/q/abc"))
-    bare = replace(lock, holder=HOLDER._replace(key=b"/l/q/abc", lease_id=NO_LEASE))
+    moved = replace(lock, holder=replace(HOLDER, key=b"/l/q/abc"))
+    bare = replace(lock, holder=replace(HOLDER, key=b"/l/q/abc", lease_id=NO_LEASE))
 
     named = [] if recipe is Recipe.RW_MUTEX else [OtherLeaseNamed("abc")]
     assert list(a_case(moved, age=None).hold_evidence()) == named

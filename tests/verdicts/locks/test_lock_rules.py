@@ -129,7 +129,7 @@ def test_a_key_of_a_lock_without_a_lease_is_to_be_deleted_unless_it_may_be_data(
     value: bytes, remedy: Advice
 ) -> None:
     """Below a mutex's name any key blocks the queue; only the mutex's own is safe to delete."""
-    lock = replace(MUTEX, holder=HOLDER._replace(lease_id=NO_LEASE))
+    lock = replace(MUTEX, holder=replace(HOLDER, lease_id=NO_LEASE))
     if value:
         lock = replace(lock, foreign_holder=True, foreign_kind=Kind.UNKNOWN)
     verdict = state(a_case(lock, trace=None))
@@ -228,7 +228,7 @@ def test_a_healthy_lock_says_what_proves_it(case: LockCase, evidence: list[Evide
 def test_a_lock_is_undetermined_for_what_is_missing() -> None:
     """A lease that was not read, one without a proof, and a likely registration without one."""
     unread = state(a_case(trace=None))
-    bare = HOLDER._replace(lease_id=NO_LEASE)
+    bare = replace(HOLDER, lease_id=NO_LEASE)
     likely = replace(MUTEX, kind=Kind.REGISTRATION, basis=Basis.LIKELY, holder=bare)
     registered = a_case(likely, trace=None)
     gone = LeaseNotFound(lease_id=LEASE, asked_at=12.0, answered_at=12.0, raft_term=2)
@@ -263,7 +263,7 @@ def test_a_blocked_queue_names_what_the_holder_must_answer() -> None:
 
 def test_a_registration_without_a_lease_outlives_its_process() -> None:
     """It is to be deleted, unless it has a lease, is gone already, or might be something else."""
-    bare = replace(MUTEX, kind=Kind.REGISTRATION, holder=HOLDER._replace(lease_id=NO_LEASE))
+    bare = replace(MUTEX, kind=Kind.REGISTRATION, holder=replace(HOLDER, lease_id=NO_LEASE))
     verdict = state(a_case(bare, trace=None))
 
     assert (verdict.kind, verdict.severity, verdict.confidence) == (
@@ -404,14 +404,14 @@ def test_a_value_names_a_candidate_only_if_it_was_read_whole() -> None:
         for lease in (LEASE, 77)
     )
     lock = replace(ELECTION, holder=holder, waiters=(waiter,))
-    cut = holder._replace(value_size=9)
+    cut = replace(holder, value_size=9)
     for case in (
         a_case(lock, trace=SEEN_ONCE),
         a_case(replace(lock, kind=Kind.LOCK)),
         a_case(replace(lock, foreign_holder=True)),
         a_case(replace(lock, holder=None)),
         a_case(replace(lock, holder=cut)),
-        a_case(replace(lock, holder=cut, waiters=(waiter._replace(value_size=9),))),
-        a_case(replace(lock, waiters=(waiter._replace(value_size=9),))),
+        a_case(replace(lock, holder=cut, waiters=(replace(waiter, value_size=9),))),
+        a_case(replace(lock, waiters=(replace(waiter, value_size=9),))),
     ):
         assert same_candidate(case, state(a_case())) is None

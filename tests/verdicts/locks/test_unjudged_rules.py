@@ -24,7 +24,7 @@ from tests.factories.reports import an_observation
 from tests.simulated_lease import LEASE
 
 WITHOUT_LEASE = replace(
-    MUTEX, kind=Kind.REGISTRATION, basis=Basis.LIKELY, holder=HOLDER._replace(lease_id=NO_LEASE)
+    MUTEX, kind=Kind.REGISTRATION, basis=Basis.LIKELY, holder=replace(HOLDER, lease_id=NO_LEASE)
 )
 BLOCKED = replace(CONTENDED, foreign_holder=True, foreign_kind=Kind.REGISTRATION)
 NO_TTL = an_observation(remaining_ttl_s=9_223_372_036)

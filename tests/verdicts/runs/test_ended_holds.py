@@ -146,7 +146,7 @@ def test_a_lease_that_is_used_again_has_outlived_the_hold() -> None:
 
 def test_a_key_without_a_lease_does_not_expire() -> None:
     """Only a client deletes it."""
-    key = contender(1)._replace(lease_id=NO_LEASE)
+    key = replace(contender(1), lease_id=NO_LEASE)
     policy = Policy(rules=(Rule(b"/l/", Limits(kind=Kind.LOCK)),))
     found = scan_facts([], [], KeyPut(seen_at=5.0, key=key), left(1, 30.0), policy=policy)
 

@@ -109,7 +109,7 @@ def test_the_next_run_needs_few_readings_of_the_leases_that_exist() -> None:
     """The first two and the last two of this run; else those of the run before."""
     idle, gone = LeaseId(5), LeaseId(6)
     facts = scan_facts([HOLDER, WAITER])
-    before = [each._replace(raft_term=1) for each in READINGS if isinstance(each, LeaseReading)]
+    before = [replace(each, raft_term=1) for each in READINGS if isinstance(each, LeaseReading)]
     older = dict.fromkeys((LEASE, WAITER.lease_id, idle, gone), before)
     sessions = SessionFacts(listed=(idle,), keyless=leases(idle, gone))
     probes = (LeadershipProbe(44.5, 2, 7),)

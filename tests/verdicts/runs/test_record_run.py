@@ -31,7 +31,7 @@ WAITER = a_key(lock=b"/l/q", lease_id=77, create_revision=20)
 
 def facts(**changes: object) -> ScanFacts:
     """A lock whose holder is renewed, and a renewed lease without keys."""
-    idle = [each._replace(lease_id=IDLE, attached_keys=()) for each in READINGS]  # type: ignore[union-attr]
+    idle = [replace(each, lease_id=IDLE, attached_keys=()) for each in READINGS]
     sessions = SessionFacts(
         first_listed_at={LEASE: 0.0, IDLE: 0.0},
         at_start=frozenset({IDLE}),
@@ -181,7 +181,7 @@ def test_a_reading_at_the_very_start_is_the_runs_own() -> None:
     """An earlier one is an earlier run's, which has stored it."""
     first = READINGS[0]
     assert isinstance(first, LeaseReading)
-    readings = {**facts().readings, LEASE: [first._replace(asked_at=-1.0), *READINGS]}
+    readings = {**facts().readings, LEASE: [replace(first, asked_at=-1.0), *READINGS]}
     gathered = facts(started_at=first.asked_at, readings=readings)
 
     kept = run_record(gathered, judge(gathered), "scan", "limits")

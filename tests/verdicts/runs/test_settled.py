@@ -229,7 +229,7 @@ def test_a_new_hold_is_settled_until_it_might_be_as_old_as_a_limit(limit_s: floa
 def a_new_hold(**changes: Any) -> ScanFacts:
     """A check whose holder came while it watched, with other readings of its lease."""
     came = KeyPut(seen_at=20.0, key=HOLDER)
-    rows = [each._replace(**changes) for each in READINGS if isinstance(each, LeaseReading)]
+    rows = [replace(each, **changes) for each in READINGS if isinstance(each, LeaseReading)]
     return replace(scan_facts([], [HOLDER], came, policy=CHECK), readings={SCANNED: rows})
 
 
@@ -241,7 +241,7 @@ GONE = LeaseNotFound(lease_id=SCANNED, asked_at=44.0, answered_at=44.0, raft_ter
     [
         check_of(HOLDER, a_key(b"/l/q", 77, 30)),
         check_of(HOLDER, a_key(b"/l/r", SCANNED, 30)),
-        check_of(HOLDER._replace(key=b"/l/rw/read/1000000000000000001")),
+        check_of(replace(HOLDER, key=b"/l/rw/read/1000000000000000001")),
         check_of(HOLDER, readings={}),
         check_of(HOLDER, readings={SCANNED: READINGS[:1]}),
         check_of(HOLDER, policy=Policy(overrides=Limits(max_hold_s=45.0))),
