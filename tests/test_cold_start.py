@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 
 import pytest
 
+from lockdoctor import __version__
 from lockdoctor.main import COMMANDS, MODULES, load
 
 ETCD = {"grpc", "google.protobuf", "etcd3", "lockdoctor.etcd.protos"}
@@ -123,3 +124,12 @@ def test_a_check_loads_what_it_uses() -> None:
         | {"rich.progress", "lockdoctor.scan.steps.named"}
     )
     assert not unused & modules
+
+
+def test_the_version_needs_no_typer() -> None:
+    """Scripts ask for it before each call."""
+    command = [sys.executable, "-X", "importtime", "-m", "lockdoctor", "--version"]
+    done = subprocess.run(command, capture_output=True, text=True, check=True)
+
+    assert done.stdout == f"lockdoctor {__version__}\n"
+    assert "typer" not in done.stderr

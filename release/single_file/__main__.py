@@ -15,6 +15,6 @@ try:
 except KeyboardInterrupt:
     sys.exit(130)
 
-from lockdoctor.main import run
+from lockdoctor.__main__ import start
 
-run()
+start()
