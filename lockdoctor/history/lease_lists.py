@@ -35,7 +35,8 @@ def record_list(run: RunWriter, listed: ListedLeases) -> None:
     new = sorted(now - before)  # in order, SQLite is faster
     run.put("add_listed", ({"lease_id": each} for each in new))
     run.put("mark_session", ({"lease_id": each} for each in listed.sessions))
-    for lease_ids, is_in_use in ((listed.in_use, 1), (listed.not_in_use, 0)):
+    unused = _leases(run.ask("leases_in_use")).intersection(listed.not_in_use)
+    for lease_ids, is_in_use in ((listed.in_use, 1), (unused, 0)):
         run.put("mark_in_use", ({"lease_id": each, "is_in_use": is_in_use} for each in lease_ids))
     in_use = _leases(run.ask("not_seen_keyless")) & now
     run.put("drop_keyless", ({"lease_id": each} for each in in_use))

@@ -6,6 +6,8 @@ import math
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from msgspec.structs import asdict
+
 from lockdoctor.evidence.past.past import ClockMark, RecallQuery
 from lockdoctor.evidence.past.settled import SettledLock, SettledRecord, SettledState, StoredSettled
 from lockdoctor.evidence.verdicts import VerdictKind
@@ -121,20 +123,18 @@ def record_settled(run: RunWriter, settled: SettledRecord, judged_by: str) -> bo
     run.put("drop_settled", ({**scope, "key": key} for key in settled.dropped))
     run.ask("next_turn", **scope)
     scope["turn"] += 1
-    run.put("add_settled", ({**scope, **_row(run, *lock)} for lock in settled.added.values()))
+    states = {id(state): state for _, state in settled.added.values()}  # many locks share one
+    rows = {number: {**scope, **_row(run, state)} for number, state in states.items()}
+    run.put("add_settled", (rows[id(state)] | asdict(key) for key, state in settled.added.values()))
     return True
 
 
-def _row(run: RunWriter, key: LockKey, state: SettledState) -> dict[str, Any]:
+def _row(run: RunWriter, state: SettledState) -> dict[str, Any]:
 
     def stored(moment: float) -> float | None:
         return None if math.isinf(moment) else run.at(moment)
 
     return {
-        "key": key.key,
-        "create_revision": key.create_revision,
-        "mod_revision": key.mod_revision,
-        "lease_id": key.lease_id,
         "kind": state.kind.value,
         "verdict": state.verdict.value,
         "held_since": run.at(state.held_since),

@@ -43,11 +43,12 @@ class _Tail(Struct, frozen=True):
 
 def write_readings(run: RunWriter, readings: Mapping[LeaseId, Sequence[Reading]]) -> None:
     """Store the readings of each lease, in the order in which they were asked."""
-    leases = iter(readings)
+    leases = iter(sorted(readings))  # in order, SQLite is faster
+    keyless = {row["lease_id"] for row in run.ask("keyless")}
     while some := list(islice(leases, BATCH_SIZE)):
         part = {lease_id: readings[lease_id] for lease_id in some}
         _write_spans(run, part)
-        _write_keyless(run, part)
+        _write_keyless(run, part, keyless)
 
 
 def _write_spans(run: RunWriter, readings: Mapping[LeaseId, Sequence[Reading]]) -> None:
@@ -68,7 +69,8 @@ def _write_spans(run: RunWriter, readings: Mapping[LeaseId, Sequence[Reading]]) 
             added.append(_span_row(run, lease_id, number, span))
     run.put("extend_stretch", extended)
     run.put("add_stretch", added)
-    run.put("drop_stretches", ({**row, "number": row["number"] - MAX_SPANS} for row in added))
+    full = (row for row in added if row["number"] > MAX_SPANS)
+    run.put("drop_stretches", ({**row, "number": row["number"] - MAX_SPANS} for row in full))
 
 
 def _tails(run: RunWriter, lease_ids: Iterable[LeaseId]) -> dict[LeaseId, _Tail]:
@@ -142,12 +144,12 @@ def _extended_row(
 
 
 def _span_row(run: RunWriter, lease_id: LeaseId, number: int, span: ReadingSpan) -> dict[str, Any]:
-    first, last = span.first, span.last
+    first, last, key = span.first, span.last, span.span_key
     return {
         "lease_id": lease_id,
         "number": number,
-        "granted_ttl_s": span.span_key.granted_ttl_s,
-        "raft_term": span.span_key.raft_term,
+        "granted_ttl_s": key.granted_ttl_s,
+        "raft_term": key.raft_term,
         "first_clock_id": run.common["clock_id"],
         "first_asked_at": run.at(first.asked_at),
         "first_answered_at": run.at(first.answered_at),
@@ -159,10 +161,12 @@ def _span_row(run: RunWriter, lease_id: LeaseId, number: int, span: ReadingSpan)
     }
 
 
-def _write_keyless(run: RunWriter, readings: Mapping[LeaseId, Sequence[Reading]]) -> None:
+def _write_keyless(
+    run: RunWriter, readings: Mapping[LeaseId, Sequence[Reading]], stored: set[LeaseId]
+) -> None:
     rows = {lease: last_keyless(found) for lease, found in readings.items()}
     interrupted = (lease for lease, found in readings.items() if len(rows[lease]) < len(found))
-    run.put("drop_keyless", ({"lease_id": lease} for lease in interrupted))
+    run.put("drop_keyless", ({"lease_id": lease} for lease in interrupted if lease in stored))
     run.put(
         "put_keyless",
         (
