@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import importlib
 import os
 import sys
@@ -15,7 +16,6 @@ import typer
 from lockdoctor import __version__
 from lockdoctor.errors import ConfigError, LockdoctorError, OutputError
 from lockdoctor.runtime.exit_codes import ExitStatus, error_message, status_of
-from lockdoctor.runtime.memory import collect_rarely, leave_garbage
 from lockdoctor.runtime.options.completion import CommandName, in_any_zshrc
 from lockdoctor.runtime.options.groups import CommandGroup, Job, click_command
 from lockdoctor.runtime.options.similar import did_you_mean
@@ -119,22 +119,17 @@ def load(name: str) -> Any:
     return command
 
 
-def _say_version() -> int:
-    """Print the version, without typer, which can take longer than all the rest."""
-    sys.stdout.write(f"lockdoctor {__version__}\n")
-    return ExitStatus.NOTHING_FOUND
-
-
 def run() -> NoReturn:
     """Run as a program of its own."""
     if not replace_closed_streams():
         print_message("Standard output is closed. Redirect it, for example to /dev/null.")
         sys.exit(ExitStatus.NOT_EXAMINED)
-    collect_rarely()
+    # Modules and data live until the end, so collections free little. `make bench` measures both.
+    gc.set_threshold(20_000)
     interrupt_at_once()
     status = main(sys.argv[1:])
     give_up_what_is_closed()
-    leave_garbage()
+    gc.freeze()
     sys.exit(status)
 
 
@@ -158,7 +153,7 @@ def main(argv: Sequence[str]) -> int:
         )
     clear_received()
     try:
-        status = _say_version() if words == [VERSION] else _parse(words)()
+        status = _parse(words)()
         sys.stdout.flush()
     except BrokenPipeError:
         discard_stdout()
@@ -202,7 +197,8 @@ def lockdoctor(
 ) -> None:
     """Find leaked etcd v3 locks and leases, with proof, and report what they block."""
     if version:
-        raise typer.Exit(_say_version())
+        sys.stdout.write(f"lockdoctor {__version__}\n")
+        raise typer.Exit
     if context.invoked_subcommand is None:
         typer.echo(context.get_help())
         raise typer.Exit(ExitStatus.BAD_USAGE)

@@ -115,6 +115,12 @@ def duration(seconds: float, rounding: Callable[[float], int] = round) -> str:
     return _worded(exact)
 
 
+def coarse(seconds: float, rounding: Callable[[float], int] = round) -> float:
+    """Return seconds as exact as a sentence has them, but to a second at least."""
+    parts = 10 if seconds < _PRECISION[0][0] else 1
+    return rounding(round(seconds * parts, 5)) / parts
+
+
 def at_least(seconds: float) -> str:
     """Return a duration that was reached, rounded down."""
     return duration(max(0.0, seconds), math.floor)
@@ -206,7 +212,7 @@ def times(number: int) -> str:
 
 @functools.lru_cache(maxsize=4096)
 def _worded(seconds: float) -> str:
-    """Return a rounded duration in words; 100,000 locks have few different ones."""
+    """Return a rounded duration in words; many findings have few different ones (`make bench`)."""
     if abs(seconds) < MINUTES_FROM_S:
         return f"{seconds:g} s"
     words = humanize.precisedelta(

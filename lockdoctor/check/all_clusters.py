@@ -23,7 +23,6 @@ from lockdoctor.ports import StopRequest
 from lockdoctor.runtime.clock import SystemClock
 from lockdoctor.runtime.config.file import Config, find_config, read_config
 from lockdoctor.runtime.config.given import for_scan, given_flags
-from lockdoctor.runtime.memory import give_back_large_blocks
 from lockdoctor.runtime.signals import Signals
 from lockdoctor.runtime.terminal import print_message
 from lockdoctor.runtime.thread import run_in_thread
@@ -99,7 +98,6 @@ class _Runs:
 
     async def all(self) -> None:
         """Check the clusters in parallel; a failure concerns its own cluster."""
-        give_back_large_blocks()
         places = asyncio.Semaphore(self._flags.parallel)
 
         async def one(name: str) -> None:

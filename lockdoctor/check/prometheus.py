@@ -21,9 +21,9 @@ from lockdoctor.evidence.verdicts import HARMLESS, OF_SESSIONS, Severity, Verdic
 from lockdoctor.locks.actions import Result
 from lockdoctor.locks.alarms import KNOWN_ALARMS
 from lockdoctor.treatment.plan.unattended import UnattendedResult
-from lockdoctor.verdicts.report.findings import Finding
+from lockdoctor.verdicts.report.findings import Finding, LockReport
 from lockdoctor.verdicts.report.report import Report
-from lockdoctor.verdicts.report.settled import number_held
+from lockdoctor.verdicts.report.settled import SettledLocks, by_verdict, number_held
 from lockdoctor.wording import printable
 
 NO_PREFIX = ""
@@ -121,8 +121,8 @@ class MetricsPage:
             "oldest_hold_seconds", "Proven age of the oldest hold of a lock.", "prefix"
         )
         for prefix in report.prefixes:
-            locks, labels = report.locks_of(prefix), {**self._labels, "prefix": printable(prefix)}
-            settled = [each for each in report.settled if each.prefix == prefix]
+            labels = {**self._labels, "prefix": printable(prefix)}
+            locks, settled = _below(prefix, report)
             held.labels(**labels).set(number_held(locks, settled))
             waiters.labels(**labels).set(metrics.waiters(locks))
             oldest.labels(**labels).set(metrics.oldest_hold_s(locks, settled))
@@ -132,10 +132,7 @@ class MetricsPage:
             "locks", "Locks, by the verdict that names their state.", "prefix", "verdict"
         )
         for prefix in report.prefixes:
-            counts = Counter(lock.verdict.kind for lock in report.locks_of(prefix))
-            for each in report.settled:
-                if each.prefix == prefix:
-                    counts[each.verdict] += each.number
+            counts = by_verdict(*_below(prefix, report))
             for kind in VerdictKind:
                 if kind not in OF_SESSIONS:
                     labels = {"prefix": printable(prefix), "verdict": kind.value}
@@ -196,3 +193,8 @@ def _possible_findings(report: Report) -> Iterator[tuple[str, VerdictKind]]:
             yield NO_PREFIX, kind
         else:
             yield from ((printable(prefix), kind) for prefix in report.prefixes)
+
+
+def _below(prefix: bytes, report: Report) -> tuple[list[LockReport], list[SettledLocks]]:
+    locks = [each for each in report.counted if each.prefix == prefix]
+    return locks, [each for each in report.settled if each.prefix == prefix]

@@ -16,11 +16,10 @@ EVERYTHING = b"\x00"
 
 def lock_key(key_value: Any, max_value_bytes: int | None = MAX_VALUE_BYTES) -> LockKey:
     """Convert a KeyValue with the beginning of its value; None for the whole value."""
-    created, modified = key_value.create_revision, key_value.mod_revision
     return LockKey(
         key=key_value.key,
-        create_revision=created,
-        mod_revision=created if modified == created else modified,  # one number object in memory
+        create_revision=key_value.create_revision,
+        mod_revision=key_value.mod_revision,
         version=key_value.version,
         lease_id=LeaseId(key_value.lease),
         value=key_value.value[:max_value_bytes],

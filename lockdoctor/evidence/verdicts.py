@@ -41,8 +41,6 @@ class VerdictKind(enum.Enum):
     UNDETERMINED = "undetermined"
     HEALTHY = "healthy"
 
-    __hash__ = object.__hash__  # Enum's own takes four times as long, and each lock is counted
-
 
 HARMLESS = frozenset(
     {

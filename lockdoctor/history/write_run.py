@@ -147,7 +147,7 @@ def _run(rows: RunWriter, run: RunRecord) -> dict[str, Any]:
         "revision": max(mark.revision for mark in run.marks),
         "raft_term": run.raft_term,
         "severity": run.severity.value,
-        "holds": sum(1 for _ in run.holds) + (len(run.settled.kept) if run.settled else 0),
+        "holds": len(run.holds) + (len(run.settled.kept) if run.settled else 0),
         "findings": len({finding for finding in run.findings if not finding.is_accepted}),
         "sessions": run.sessions,
         "judged_by": run.judged_by,

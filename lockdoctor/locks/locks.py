@@ -201,7 +201,7 @@ class LockId(NamedTuple):
     recipe: Recipe
 
 
-class Lock(Struct, frozen=True, kw_only=True):
+class Lock(Struct, frozen=True, kw_only=True, gc=False):
     """One lock with its holder and waiters, at one revision."""
 
     name: bytes
@@ -256,7 +256,7 @@ class Lock(Struct, frozen=True, kw_only=True):
     @property
     def keys(self) -> tuple[LockKey, ...]:
         """Return holder, sharers and waiters, in the order of the queue."""
-        return self.owners + self.waiters
+        return ((self.holder,) if self.holder else ()) + self.sharers + self.waiters
 
     @property
     def contenders(self) -> tuple[LockKey, ...]:

@@ -46,7 +46,7 @@ def add_addresses(report: Report, clients: Iterable[LeaseClient]) -> Report:
 
     return replace(
         report,
-        locks=tuple(
+        judged=tuple(
             replace(lock, verdicts=tuple(map(added, lock.verdicts))) for lock in report.locks
         ),
         sessions=tuple(replace(each, verdict=added(each.verdict)) for each in report.sessions),

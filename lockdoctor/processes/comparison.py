@@ -31,7 +31,7 @@ from lockdoctor.locks.leases import LeaseId
 from lockdoctor.processes.addresses import LeaseClient, add_addresses
 from lockdoctor.processes.openers import Sightings, session_openers, sites
 from lockdoctor.processes.server_counters import compare
-from lockdoctor.verdicts.report.findings import LockReport
+from lockdoctor.verdicts.report.findings import LockReport, all_locks
 from lockdoctor.verdicts.report.report import Report
 
 LEAKS = frozenset({VerdictKind.LEAKED_SESSION, VerdictKind.SESSION_PILE_UP})
@@ -98,7 +98,7 @@ def add_process_evidence(report: Report, before: ProcessData, after: ProcessData
     names = [process.name for process in after.processes]
     late = [process for process in before.processes if process.name not in names]
     earlier = {process.name: process for process in before.processes}
-    holders = {lock.lock.holder.lease_id for lock in report.locks if lock.lock.holder}
+    holders = {lock.holder.lease_id for lock in all_locks(report.judged) if lock.holder}
     processes = (
         *(_process(seen, earlier.get(seen.name), keyless, holders) for seen in after.processes),
         *(_process(seen, None, keyless, holders, is_last=False) for seen in late),
@@ -110,9 +110,10 @@ def add_process_evidence(report: Report, before: ProcessData, after: ProcessData
     for name in names:
         unseen.pop(ProcessPart(name), None)  # it was read in the end
     report = add_addresses(report, after.clients)
+    locks = report.locks if processes else report.judged
     return replace(
         report,
-        locks=tuple(_with_keepers(lock, processes) for lock in report.locks),
+        judged=tuple(_with_keepers(lock, processes) for lock in locks),
         session_verdicts=tuple(
             _with_evidence(verdict, processes, server, keyless)
             for verdict in report.session_verdicts

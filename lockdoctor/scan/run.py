@@ -37,7 +37,6 @@ from lockdoctor.runtime.config.connection import (
     unknown_variables,
 )
 from lockdoctor.runtime.config.file import Config
-from lockdoctor.runtime.memory import give_back_large_blocks
 from lockdoctor.runtime.options.connection import ConnectionFlags
 from lockdoctor.runtime.options.processes import NO_PROCESSES, ProcessFlags
 from lockdoctor.runtime.signals import Signals, run_with_timeout
@@ -114,7 +113,6 @@ def examine(
         WrongClusterError: Another cluster has answered; the history was not changed.
         KeyboardInterrupt: A signal arrived before the first result.
     """
-    give_back_large_blocks()
     stop = StopRequest()
     signals = Signals(stop)
     clock = SystemClock()

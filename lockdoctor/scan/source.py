@@ -39,7 +39,7 @@ def with_code(report: Report, code: LintReport) -> Report:
 
     return replace(
         report,
-        locks=tuple(
+        judged=tuple(
             replace(lock, verdicts=tuple(map(added, lock.verdicts))) for lock in report.locks
         ),
         session_verdicts=tuple(map(added, report.session_verdicts)),

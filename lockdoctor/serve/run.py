@@ -15,7 +15,6 @@ from lockdoctor.ports import StopRequest
 from lockdoctor.runtime.clock import SystemClock
 from lockdoctor.runtime.diagnostics import log_on_stderr
 from lockdoctor.runtime.exit_codes import ExitStatus
-from lockdoctor.runtime.memory import give_back_large_blocks
 from lockdoctor.runtime.signals import Signals
 from lockdoctor.runtime.terminal import print_message, write_output
 from lockdoctor.serve.access import hash_password
@@ -29,7 +28,6 @@ def run_serve(flags: ServeFlags) -> ExitStatus:
     """Serve until a signal, and return the status of an interrupted command."""
     if flags.hash_password:
         return _print_hash()
-    give_back_large_blocks()
     clock, stop = SystemClock(), StopRequest()
     first = load_setup(flags, clock, may_ask=True)
     reloader = Reloader(first, partial(load_setup, flags, clock, may_ask=False))

@@ -10,8 +10,9 @@ from msgspec.structs import replace
 
 from lockdoctor.evidence.age import WithinLimit
 from lockdoctor.evidence.verdicts import OF_SESSIONS, Accepted, Severity, Verdict, VerdictKind
+from lockdoctor.locks.locks import Lock
 from lockdoctor.locks.policy import is_below
-from lockdoctor.verdicts.report.findings import LockReport
+from lockdoctor.verdicts.report.findings import LockReport, all_locks
 from lockdoctor.verdicts.report.notes import AcceptanceWithoutEffect, Note
 from lockdoctor.verdicts.report.report import Report
 
@@ -57,10 +58,10 @@ class Acceptance(Struct, frozen=True, kw_only=True):
             return self.verdict in OF_SESSIONS
         return self._names(verdict.lock.name, verdict.key)
 
-    def concerns(self, report: LockReport) -> bool:
+    def concerns(self, lock: Lock) -> bool:
         """Return whether it is about a lock, whatever the verdict."""
-        holder = report.lock.holder
-        return self._names(report.lock.name, holder.key if holder else None)
+        holder = lock.holder
+        return self._names(lock.name, holder.key if holder else None)
 
     def is_in_view_of(self, report: Report) -> bool:
         """Return whether all that it is about is below the prefixes of a run."""
@@ -92,11 +93,11 @@ def accept(report: Report, acceptances: Sequence[Acceptance], today: date) -> Re
     if not acceptances:
         return report
     valid = [acceptance for acceptance in acceptances if acceptance.holds_on(today)]
-    locks = [_with_accepted(lock, valid) for lock in report.locks]
+    locks = [_with_accepted(lock, valid) for lock in report.judged]
     locks.sort(key=lambda lock: not lock.has_finding)
     return replace(
         report,
-        locks=tuple(locks),
+        judged=tuple(locks),
         session_verdicts=tuple(_accepted(verdict, valid) for verdict in report.session_verdicts),
         notes=(*report.notes, *_notes(report, acceptances, today)),
     )
@@ -116,7 +117,7 @@ def _accepted(verdict: Verdict, valid: Sequence[Acceptance]) -> Verdict:
 
 
 def _notes(report: Report, acceptances: Sequence[Acceptance], today: date) -> Iterator[Note]:
-    verdicts = [verdict for lock in report.locks for verdict in lock.verdicts]
+    verdicts = [verdict for lock in report.judged for verdict in lock.verdicts]
     verdicts += report.session_verdicts
     for acceptance in acceptances:
         fits = any(map(acceptance.fits, verdicts))
@@ -138,7 +139,7 @@ def _has_seen_enough(report: Report, acceptance: Acceptance) -> bool:
     proves_nothing = not (report.window_s or report.past_runs)
     if proves_nothing or report.interrupted or any(part.is_failure for part in report.unseen):
         return False
-    might_have_it = (lock for lock in report.locks if any(map(_is_open, lock.verdicts)))
+    might_have_it = all_locks(lock for lock in report.judged if any(map(_is_open, lock.verdicts)))
     return acceptance.is_in_view_of(report) and not any(map(acceptance.concerns, might_have_it))
 
 

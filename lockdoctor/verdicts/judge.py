@@ -27,7 +27,7 @@ from lockdoctor.verdicts.deadlock_rules import judge_waits
 from lockdoctor.verdicts.judge_prefix import PrefixView
 from lockdoctor.verdicts.lease_rules import judge_expiry
 from lockdoctor.verdicts.locks.nested_locks import with_shared_verdicts
-from lockdoctor.verdicts.report.findings import PLACES, LockReport
+from lockdoctor.verdicts.report.findings import LockReport, all_locks, place
 from lockdoctor.verdicts.report.kept_kinds import kept_kinds
 from lockdoctor.verdicts.report.report import Report
 from lockdoctor.verdicts.report.settled import SettledLocks
@@ -71,7 +71,7 @@ def judge(facts: ScanFacts) -> Report:
     judged = with_shared_verdicts(judged)
     if not facts.policy.suspects:
         judged = list(_with_past_losses(map(_calm, judged), facts))
-    ranked = _ranked(map(recurring.with_durations, judged))
+    ranked = sorted(map(recurring.with_durations, judged), key=place)
     return Report(
         started_at=facts.started_at,
         watched_s=facts.watched_s,
@@ -80,7 +80,7 @@ def judge(facts: ScanFacts) -> Report:
         interrupted=facts.interrupted,
         cluster=facts.cluster,
         prefixes=tuple(prefix.prefix for prefix in facts.prefixes),
-        locks=tuple(ranked),
+        judged=tuple(ranked),
         blocking=tuple(blocking),
         sessions=tuple(
             report_session(case, origin(case.trace.lease_id, facts.cluster.members, facts.ended_at))
@@ -94,7 +94,7 @@ def judge(facts: ScanFacts) -> Report:
         settled=tuple(_settled(facts)),
         past_runs=facts.past.runs if facts.past else None,
         gone=recurring.gone(ranked, _Ended(facts)),
-        notes=tuple(kept_kinds((each.lock for each in ranked), facts.policy)),
+        notes=tuple(kept_kinds(all_locks(ranked), facts.policy)),
     )
 
 
@@ -238,17 +238,3 @@ def _keyless_s(facts: ScanFacts, last: LeaseReading, first: Reading) -> float:
 def _unread_leases(unread: Mapping[LeaseId, NoReading | str]) -> Iterator[Unseen]:
     for why, count in Counter(unread.values()).most_common():
         yield Unseen(what=Part.LEASES, count=count, why=why, is_failure=True)
-
-
-def _ranked(reports: Iterable[LockReport]) -> list[LockReport]:
-    """Return the worst reports first, equal ones by name; one small number ranks each."""
-    ranked = sorted(reports, key=lambda report: report.lock.name)
-    ranked.sort(key=_rank)
-    return ranked
-
-
-def _rank(report: LockReport) -> int:
-    verdict = report.verdict
-    blocks_nobody = verdict.is_finding and not report.lock.waiters
-    group = 2 * (Severity.CRITICAL - verdict.severity) + blocks_nobody
-    return group * len(VerdictKind) + PLACES[verdict.kind]

@@ -14,9 +14,9 @@ from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import Kind, Lock, LockId
 from lockdoctor.locks.recipes.grouping import queue_of, released_lock
 from lockdoctor.locks.recipes.product_data import data_beside, is_plain
+from lockdoctor.verdicts.alike import alike_groups
 from lockdoctor.verdicts.build_case import LockCaseBuilder
 from lockdoctor.verdicts.judge_lock import diagnose
-from lockdoctor.verdicts.locks.lock_case import shared
 from lockdoctor.verdicts.report.findings import LockReport
 from lockdoctor.verdicts.scan_facts import PrefixFacts, ScanFacts
 from lockdoctor.verdicts.sessions.replaced_leases import replaced_at
@@ -25,6 +25,9 @@ _GAPS = {
     GapReason.COMPACTED: UnseenReason.COMPACTED,
     GapReason.FELL_BEHIND: UnseenReason.WATCH_FELL_BEHIND,
 }
+
+NAMED = 3
+"""The number of alike locks that are judged: no line of a page names more locks."""
 
 MANY_DATA_KEYS = 10
 """More keys than this without a lease and without a lock recipe are grouped as data."""
@@ -55,15 +58,15 @@ class PrefixView:
     def reports(self) -> Iterator[LockReport]:
         """Judge every lock that exists now, and every one that was released meanwhile."""
         data = self._data
-        for lock in self.last:
-            if self._is_judged(lock, data):
-                yield self._current(lock, is_released=False)
+        present = (lock for lock in self.last if self._is_judged(lock, data))
+        for alike in alike_groups(present, self.cases):
+            yield from self._counted(alike)
         for lock in chain(self._released(), self._passing()):
             if self._is_judged(lock, data) and not is_plain(lock):
-                yield self._current(replace(lock, waiters=()), is_released=True)
+                yield self.report(replace(lock, waiters=()), is_released=True)
 
     def _is_judged(self, lock: Lock, data: Collection[LockId]) -> bool:
-        return lock.kind is not Kind.IGNORE and lock.id not in data
+        return lock.kind is not Kind.IGNORE and not (data and lock.id in data)
 
     def _released(self) -> Iterator[Lock]:
         """
@@ -127,12 +130,14 @@ class PrefixView:
             return frozenset(lock.id for lock in plain)
         return self._beside_locks if plain else frozenset()
 
-    def _current(self, lock: Lock, *, is_released: bool) -> LockReport:
-        """Return the report on a lock, or the one from before the end of the run."""
-        early = self.facts.early.pop(lock.holder.lease_id, None) if lock.holder else None
-        if early is not None and early.lock is lock:
-            return early
-        return self.report(lock, is_released=is_released)
+    def _counted(self, alike: list[Lock]) -> Iterator[LockReport]:
+        """Judge the first of some alike locks, and count the others; findings are all judged."""
+        *first, last = map(self.report, alike[:NAMED])
+        yield from first
+        if alike[NAMED:] and not last.verdict.severity:
+            yield replace(last, alike=alike[NAMED:], write_rate=self.cases.holds.write_rate)
+        else:
+            yield from (last, *map(self.report, alike[NAMED:]))
 
     def report(self, lock: Lock, *, is_released: bool = False) -> LockReport:
         """Judge a lock."""
@@ -141,7 +146,7 @@ class PrefixView:
             lock=lock,
             prefix=self.prefix.prefix,
             verdicts=diagnose(case),
-            age=shared(case.age),
+            age=case.age,
             activity=case.activity,
             waited_s=case.waited_s,
             traces=self.facts.traces,
@@ -151,49 +156,3 @@ class PrefixView:
             max_hold_s=case.thresholds.stated_limit_s,
             is_released=is_released,
         )
-
-
-class EarlyReports:
-    """
-    Judges the locks of a snapshot while the look-ups of other leases wait.
-
-    The rate limit lets a scan of 100,000 locks wait for 20 s, and judging them takes 10 s. Only
-    locks with one key are judged early, and only if one reading of its lease is all that matters.
-    """
-
-    def __init__(self, facts: ScanFacts) -> None:
-        """
-        Judge no lock yet.
-
-        Args:
-            facts: Those before the first look-up; their readings are added meanwhile.
-        """
-        self._facts = facts
-        self._due = [(view, dict(self._alone(view))) for view in map(self._view, facts.prefixes)]
-        self._reports: dict[LeaseId, LockReport] = {}
-
-    def _view(self, prefix: PrefixFacts) -> PrefixView:
-        return PrefixView(self._facts, prefix)
-
-    def _alone(self, view: PrefixView) -> Iterator[tuple[LeaseId, Lock]]:
-        """Yield the locks with one key whose progress does not matter, by their leases."""
-        for lock in view.last:
-            limits = self._facts.policy.thresholds_for(lock.name)
-            if lock.holder and len(lock.keys) == 1 and limits.max_stall_s is None:
-                yield lock.holder.lease_id, lock
-
-    def judge(self, lease_id: LeaseId) -> None:
-        """Judge the locks on a lease that was just read; a snapshot reads each lease once."""
-        for view, due in self._due:
-            lock = due.pop(lease_id, None)
-            if lock is not None and len(self._facts.readings.get(lease_id, ())) == 1:
-                report = view.report(lock)
-                if report.age is None or report.age.claimed_s is None:  # which ends with the run
-                    self._reports[lease_id] = report
-
-    def still_true(self, facts: ScanFacts) -> dict[LeaseId, LockReport]:
-        """Return the reports by their holders' leases; none if they may differ now."""
-        if facts.interrupted or facts.openers:
-            return {}
-        self._facts.traces.confirm(facts.leadership)  # all reports share these
-        return self._reports

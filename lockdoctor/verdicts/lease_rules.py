@@ -220,16 +220,22 @@ def slow_by_design(case: LockCase) -> Verdict | None:
 
 def late_renewal(case: LockCase, _: Verdict) -> Verdict | None:
     """Return a verdict if late renewals might lose the lock while its holder works."""
-    last = case.trace.last if case.trace else None
-    if case.trace is None or last is None or not case.trace.shows_rhythm:
+    late = renewed_late(case.trace) if case.trace else None
+    if late is None or case.lock.kind is Kind.UNKNOWN:
         return None
-    if case.lock.kind is Kind.UNKNOWN:
+    evidence = [late, *case.renewal_evidence()]
+    return case.verdict(VerdictKind.LATE_RENEWAL, Severity.WARNING, evidence, Advice.RENEW_EARLIER)
+
+
+def renewed_late(trace: RenewalTrace) -> LateRenewal | None:
+    """Return the evidence that a recent renewal came when little of the TTL remained."""
+    last = trace.last
+    if last is None or not trace.shows_rhythm:
         return None
-    late_by, granted_s = case.trace.late_by(last.asked_at - LATE_TOLD_S), last.granted_ttl_s
+    late_by, granted_s = trace.late_by(last.asked_at - LATE_TOLD_S), last.granted_ttl_s
     if late_by is None or late_by > granted_s * LATE_SHARE:
         return None
-    evidence = [LateRenewal(late_by, granted_s), *case.renewal_evidence()]
-    return case.verdict(VerdictKind.LATE_RENEWAL, Severity.WARNING, evidence, Advice.RENEW_EARLIER)
+    return LateRenewal(late_by, granted_s)
 
 
 def long_ttl(case: LockCase, _: Verdict) -> Verdict | None:

@@ -7,10 +7,9 @@ from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import NamedTuple
 
-from msgspec import Struct, field
+from msgspec import Struct
 
 from lockdoctor.evidence import Evidence
-from lockdoctor.evidence.inference.kept_traces import KeptTraces
 from lockdoctor.evidence.inference.leadership import Leadership
 from lockdoctor.evidence.inference.queue_activity import WatchEvent
 from lockdoctor.evidence.inference.renewals import Traces
@@ -23,7 +22,6 @@ from lockdoctor.locks.locks import KeySnapshot, Lock, LockId
 from lockdoctor.locks.pages import PageReading
 from lockdoctor.locks.policy import Policy
 from lockdoctor.locks.recipes.grouping import locks
-from lockdoctor.verdicts.report.findings import LockReport
 from lockdoctor.verdicts.report.report import ClusterFacts
 
 
@@ -103,19 +101,14 @@ class ScanFacts(Struct, frozen=True, kw_only=True, dict=True):
     """Who opened the leases' sessions, by the goroutines of the processes that were read."""
     settled: SettledRecord | None = None
     """The settled locks that the run did not examine; None where it examined every lock."""
-    early: dict[LeaseId, LockReport] = field(default_factory=dict)
-    """Reports from before the end of the run, by their holders' leases; judging takes them out."""
     earlier: Mapping[LockId, Evidence] = {}
     """How long others held the locks before that keep others out now."""
-    kept: KeptTraces | None = None
-    """What the readings have proven so far, where the run reports again and again."""
 
     @cached_property
     def traces(self) -> Traces:
         """Return what the readings of each lease prove."""
-        known = self.kept.by(self.leadership) if self.kept else None
         is_check = not (self.window_s or self.policy.suspects)
-        return Traces(self.readings, self.leadership, known, show_rhythm=not is_check)
+        return Traces(self.readings, self.leadership, show_rhythm=not is_check)
 
     @cached_property
     def locks(self) -> dict[bytes, tuple[list[Lock], list[Lock]]]:

@@ -12,6 +12,7 @@ from lockdoctor.evidence.remedies import Advice, Remedy, WatchLonger
 from lockdoctor.evidence.renewals import LeaderChanged, ReadFailed, TermUnconfirmed, Unobservable
 from lockdoctor.evidence.unjudged import Unjudged
 from lockdoctor.locks.leases import NoReading
+from lockdoctor.wording import coarse
 
 
 class Missing(NamedTuple):
@@ -36,10 +37,10 @@ def of_lease(trace: RenewalTrace, needed_window_s: float) -> Missing:
     if trace.renewals:
         return Missing(Unjudged.FEW_RENEWALS, (), longer)
     waits = Unobservable(
-        needed_s=needed_window_s,
+        needed_s=float(longer.window_s),
         granted_s=last.granted_ttl_s,
-        unrenewed_for_s=trace.unrenewed_for_s,
-        shows_within_s=shows_within_s(last, refreshed),
+        unrenewed_for_s=coarse(trace.unrenewed_for_s, math.floor),
+        shows_within_s=coarse(shows_within_s(last, refreshed), math.ceil),
     )
     return Missing(Unjudged.NO_RENEWAL_SEEN, (waits,), longer)
 

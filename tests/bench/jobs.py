@@ -32,9 +32,9 @@ LIMIT = "limit"
 TTL_S = 36_000
 """The locks outlive all rounds without a client."""
 LONG = f"--max-ttl {TTL_S}s"
-SCAN = "scan /bench/ --no-history"
+SCAN = f"scan /bench/ --no-history --timeout {TIMEOUT}"
 SNAPSHOT = f"{SCAN} --window 0"
-CHECK = f"check /bench/ {LONG} --history HISTORY"
+CHECK = f"check /bench/ --history HISTORY --timeout {TIMEOUT}"
 
 
 class Job(NamedTuple):
@@ -77,8 +77,8 @@ WORKS = {
         [
             Job("snapshot", f"{SNAPSHOT} {LONG}", "{0:,} locks below"),
             Job("as JSON", f"{SNAPSHOT} {LONG} -o json", '"lookups": {0},'),
-            Job("first check", CHECK, " lookups={0};"),
-            Job("next check", CHECK, " locks={0};"),
+            Job("first check", f"{CHECK} {LONG}", " lookups={0};"),
+            Job("next check", f"{CHECK} {LONG}", " locks={0};"),
         ],
     ),
     "renewed": Work(
@@ -100,8 +100,8 @@ WORKS = {
         [
             Job("--details", f"{SNAPSHOT} --details", "{0:,} locks with a long TTL"),
             Job("--details --all", f"{SNAPSHOT} --details --all", "{0:,} locks with a long TTL"),
-            Job("first check", "check /bench/ --history HISTORY", " findings={0};"),
-            Job("next check", "check /bench/ --history HISTORY", " findings={0};"),
+            Job("first check", CHECK, " findings={0};"),
+            Job("next check", CHECK, " findings={0};"),
         ],
     ),
     "events": Work(
@@ -143,9 +143,7 @@ def _run(job: Job, size: int, checkout: Path, address: str, history: Path) -> Us
     words = [str(history) if word == "HISTORY" else word for word in job.line.split()]
     if job.beside:
         threading.Timer(2, job.beside, (address, size)).start()
-    usage = _python(
-        checkout, "-m", "lockdoctor", *words, "--endpoints", address, "--timeout", TIMEOUT
-    )
+    usage = _python(checkout, "-m", "lockdoctor", *words, "--endpoints", address)
     if job.prints.format(size) not in usage.output:
         raise BenchError(f"{job.line} did not see all of {size}: {usage.output[:300]}")
     return usage

@@ -17,7 +17,6 @@ from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.locks.leases import LeaseReading
 from lockdoctor.locks.policy import Policy
 from lockdoctor.runtime.clock import SystemClock
-from lockdoctor.runtime.memory import give_back_large_blocks
 
 
 async def main(address: str, prefix: bytes) -> None:
@@ -37,7 +36,6 @@ async def main(address: str, prefix: bytes) -> None:
 
 if __name__ == "__main__":
     gc.disable()
-    give_back_large_blocks()
     asyncio.run(main(sys.argv[1], sys.argv[2].encode()))
     sys.stdout.flush()
     os._exit(0)

@@ -198,8 +198,8 @@ def test_acceptance_that_matches_nothing_is_told() -> None:
         {"unseen": (FAILED,)},
         {"prefixes": (b"/other/",)},
         {"prefixes": (b"/my-lock/orders/deeper/",)},
-        {"locks": (a_lock_with(VerdictKind.UNDETERMINED),)},
-        {"locks": (a_mentioned_hold(b"/my-lock/orders"),)},
+        {"judged": (a_lock_with(VerdictKind.UNDETERMINED),)},
+        {"judged": (a_mentioned_hold(b"/my-lock/orders"),)},
     ],
 )
 def test_run_that_could_not_know_says_nothing_of_it(fields: dict[str, Any]) -> None:

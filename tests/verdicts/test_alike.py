@@ -1,28 +1,41 @@
-"""The locks of a snapshot are judged while look-ups wait: this must change no report."""
+"""Alike locks are counted: each report and each page is as if every lock were judged."""
 
 from __future__ import annotations
 
+import io
+import os
 import uuid
-from collections.abc import Callable
+from functools import partial
 from pathlib import Path
-from tempfile import TemporaryDirectory
+from random import Random
 from unittest.mock import patch
 
-from hypothesis import given, settings
-from hypothesis import strategies as st
+import pytest
 from msgspec.structs import replace
 
-from lockdoctor.locks.policy import Limits, Policy
-from lockdoctor.verdicts.judge_prefix import EarlyReports
+from lockdoctor.check.health import CheckResult
+from lockdoctor.check.metrics import MetricLimits
+from lockdoctor.check.nagios import write_nagios
+from lockdoctor.check.prometheus import write_prometheus
+from lockdoctor.evidence.past.past import ClockMark
+from lockdoctor.history.store import open_history
+from lockdoctor.locks.locks import Kind
+from lockdoctor.locks.policy import Limits, Policy, Rule
+from lockdoctor.pages.json.report import write_document
+from lockdoctor.pages.table.summary import write_summary
+from lockdoctor.ports import StopRequest
+from lockdoctor.scan.steps.observe import observe
+from lockdoctor.scan.steps.scan import scan
+from lockdoctor.verdicts.judge import judge
 from lockdoctor.verdicts.report.report import Report
-from tests.fakes.cluster import FakeCluster
-from tests.scan.steps.test_with_history import ONE_LOOK, looks, nothing
+from lockdoctor.verdicts.runs.settled import newly_settled
+from lockdoctor.verdicts.scan_facts import ScanFacts
+from tests.eventually import run
+from tests.fakes.cluster import START, FakeClock, FakeCluster
+from tests.scan.steps.test_with_history import ONE_LOOK, Nobody, looks
 
 CLAIM = uuid.UUID("a3c9f1e0-a1b2-11f0-8000-0242ac120002").bytes
 """As python-etcd3 writes it: the time of the client is in it."""
-
-EVERY_S = 12.0
-"""The time from one snapshot to the next, in seconds."""
 
 
 def a_lock(cluster: FakeCluster, name: bytes) -> None:
@@ -82,35 +95,152 @@ def a_plain_key(cluster: FakeCluster, name: bytes) -> None:
     cluster.put(name, b"v")
 
 
+def a_slow_client(cluster: FakeCluster, name: bytes) -> None:
+    """A lock whose client renews late."""
+    lease = cluster.session(30, renewed_every_s=28)
+    cluster.put(b"%s/%x" % (name, lease), b"", lease)
+
+
+def a_long_lease(cluster: FakeCluster, name: bytes) -> None:
+    """A lock whose renewals no run sees."""
+    lease = cluster.session(3600)
+    cluster.put(b"%s/%x" % (name, lease), b"", lease)
+
+
+def an_ending_client(cluster: FakeCluster, name: bytes) -> None:
+    """A lock whose client stops, and which another client takes later."""
+    lease = cluster.session(30)
+    cluster.put(b"%s/%x" % (name, lease), b"", lease)
+    cluster.at(cluster.now + 35, partial(cluster.stop_renewing, lease))
+    cluster.at(cluster.now + 70, partial(a_lock, cluster, name))
+
+
+def a_hand_over(cluster: FakeCluster, name: bytes) -> None:
+    """A waiter that becomes the only key."""
+    lease = cluster.session(30)
+    cluster.put(b"%s/%x" % (name, lease), b"", lease)
+    a_lock(cluster, name)
+    cluster.at(cluster.now + 25, partial(cluster.revoke, lease))
+
+
+def nested_locks(cluster: FakeCluster, name: bytes) -> None:
+    """A lock that waits for an older one below its name."""
+    a_lock(cluster, name + b"/part")
+    a_lock(cluster, name)
+
+
+def a_leader(cluster: FakeCluster, name: bytes) -> None:
+    """An election with one candidate."""
+    lease = cluster.session(30)
+    cluster.put(b"%s/%x" % (name, lease), name, lease)
+
+
+def an_unknown_key(cluster: FakeCluster, name: bytes) -> None:
+    """A key with a lease, of no recipe."""
+    cluster.put(name, b"v", cluster.session(30))
+
+
 PARTS = (
     *(a_lock, a_queue, an_abandoned_queue, a_lost_lease, a_claim, two_locks, a_denied_lock),
-    *(an_expired_lock, a_plain_key),
+    *(an_expired_lock, a_plain_key, a_slow_client, a_long_lease, an_ending_client, a_hand_over),
+    *(nested_locks, a_leader, an_unknown_key),
 )
+LIMITS = (
+    *(Limits(), Limits(max_hold_s=15.0), Limits(max_hold_s=100.0), Limits(max_ttl_s=3600.0)),
+    *(Limits(kind=Kind.ELECTION), Limits(kind=Kind.LOCK)),
+)
+FOLDERS = (b"/l/a/", b'/l/"%s\xff/')
+RUNS = {"snapshot": (0, True), "scan": (40, True), "check": (0, False), "watch": (0, False)}
+"""The window of each kind of run, and whether it suspects."""
+MIXTURES = int(os.environ.get("MIXTURES", "6"))
 
 
-@settings(max_examples=50)
-@given(
-    parts=st.lists(st.sampled_from(PARTS), min_size=1, max_size=12),
-    limits=st.sampled_from([Limits(), Limits(max_hold_s=15.0), Limits(max_ttl_s=20.0)]),
-    new_leader_after_s=st.floats(0.0, 0.02),
-)
-def test_no_report_depends_on_when_a_lock_was_judged(
-    parts: list[Callable[[FakeCluster, bytes], None]], limits: Limits, new_leader_after_s: float
-) -> None:
-    """It is the same as if all locks were judged at the end, with and without a history."""
+def mixture(random: Random, clock: FakeClock) -> FakeCluster:
+    """Return a cluster in which many clients of a few kinds begin at a few moments."""
+    cluster = FakeCluster(clock)
+    cluster.latency_s = random.choice([0.001, 0.001, 0.05, 0.3])
+    cluster.attached_keys_denied = random.random() < 0.2
+    parts = [a_lock, a_lock, *random.sample(PARTS, 3)]
+    moments = [cluster.now + each for each in (0, 0, 0, random.uniform(0, 70))]
+    for number in range(70):
+        name = b"%s%03d" % (random.choices(FOLDERS, (3, 1))[0], number)
+        cluster.at(random.choice(moments), partial(random.choice(parts), cluster, name))
+    for _ in range(random.randrange(2)):
+        cluster.at(cluster.now + random.uniform(10, 90), cluster.change_leader)
+    return cluster
+
+
+async def play(kind: str, random: Random, history: Path) -> None:
+    """Examine a mixture several times; in some, the data are replaced in between."""
+    clock, stop, (window_s, suspects) = FakeClock(), StopRequest(), RUNS[kind]
+    cluster = mixture(random, clock)
+    rules = tuple(Rule(each, random.choice(LIMITS)) for each in FOLDERS)
+    request = replace(ONE_LOOK, policy=Policy(rules=rules, suspects=suspects), window_s=window_s)
+    request = replace(request, leaves_out_settled=kind == "check")
+    await clock.sleep(1)
+    if kind == "watch":
+        cluster.at(START + 80, stop.end_watch)
+        with patch("lockdoctor.scan.steps.scan.REPORT_INTERVAL_S", 15):
+            async for _ in observe(cluster, clock, request, stop):
+                pass
+        return
+    for _ in range(4):
+        mark = ClockMark(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
+        with open_history(history, mark) as opened:
+            await scan(cluster, clock, request, Nobody(), stop, opened)
+        if random.random() < 0.15:
+            cluster = mixture(random, clock)
+        await clock.sleep(random.choice([3, 12, 40, 310]))
+
+
+def pages(report: Report) -> list[str]:
+    """Return the lines of all that is printed from counted locks."""
+    out, limits = io.StringIO(), MetricLimits(warning={}, critical={})
+    checked = CheckResult(report=report, took_s=0.0, limits=limits, first_run_unknown=False)
+    write_summary(report, out, width=100, colour=False)
+    write_document(report, out)
+    write_nagios(checked, out)
+    write_prometheus(checked, out, {"cluster": "one"})
+    return out.getvalue().splitlines()
+
+
+@pytest.mark.timeout(20 * MIXTURES)
+@pytest.mark.parametrize("kind", RUNS)
+def test_counting_changes_no_report(kind: str, tmp_path: Path) -> None:
+    """The same verdicts, evidence, ages, order and counts. MIXTURES=300 tries more of them."""
+    counted = []
+
+    def compared(facts: ScanFacts) -> Report:
+        report = judge(facts)
+        with patch("lockdoctor.verdicts.judge_prefix.NAMED", 10**6):
+            one_by_one = judge(facts)
+        assert report.locks == one_by_one.judged
+        assert pages(report) == pages(one_by_one)
+        assert (
+            newly_settled(facts, report.judged).keys() == newly_settled(facts, report.locks).keys()
+        )
+        counted.append(len(report.locks) - len(report.judged))
+        return report
+
+    with (
+        patch("lockdoctor.scan.steps.scan.judge", compared),
+        patch("lockdoctor.scan.steps.watch_run.judge", compared),
+    ):
+        for seed in range(MIXTURES):
+            run(play(kind, Random(f"{kind}{seed}"), tmp_path / str(seed)))  # noqa: S311 - no secret
+
+    assert sum(counted) > 5 * len(counted)
+
+
+def test_the_short_pages_need_no_report_on_each_lock(tmp_path: Path) -> None:
+    """Of 300 alike locks, three are judged."""
 
     def begin(cluster: FakeCluster) -> None:
-        for number, add in enumerate(parts):
-            add(cluster, b"/l/%03d" % number)
-        cluster.at(cluster.now + EVERY_S + new_leader_after_s, cluster.change_leader)
+        for number in range(300):
+            a_lock(cluster, b"/l/%d" % number)
 
-    def snapshots() -> list[Report]:
-        request = replace(ONE_LOOK, policy=Policy(overrides=limits))
-        with TemporaryDirectory() as folder:
-            return looks(Path(folder), begin, nothing, nothing, every_s=EVERY_S, request=request)
+    (report,) = looks(tmp_path, begin, every_s=1.5)
 
-    with patch("tests.fakes.cluster.TOGETHER", 2):  # so that look-ups take a while
-        with patch.object(EarlyReports, "judge"):
-            at_the_end = snapshots()
-
-        assert snapshots() == at_the_end
+    assert "300 locks held" in pages(report)[0]
+    assert [each.number for each in report.judged] == [1, 1, 298]
+    assert "locks" not in vars(report)

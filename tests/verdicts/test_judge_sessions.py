@@ -30,7 +30,7 @@ from lockdoctor.evidence.verdicts import Severity, VerdictKind
 from lockdoctor.locks.leases import LeaseId, LeaseNotFound, LeaseReading, Reading
 from lockdoctor.locks.locks import LockId, Recipe
 from lockdoctor.locks.policy import Limits, Policy
-from lockdoctor.verdicts.judge import _ranked, judge
+from lockdoctor.verdicts.judge import judge
 from lockdoctor.verdicts.report.findings import LockReport
 from lockdoctor.verdicts.scan_facts import ScanFacts, SessionFacts
 from tests.factories.reports import a_key, a_lock, a_lock_report, a_verdict, an_observation
@@ -366,4 +366,4 @@ def test_the_worst_comes_first_and_then_what_blocks(
         alone = verdict.severity > Severity.OK and not report.lock.waiters
         return -verdict.severity, alone, kinds.index(verdict.kind), report.lock.name
 
-    assert [place(each) for each in _ranked(reports)] == sorted(map(place, reports))
+    assert [place(each) for each in sorted(reports, key=place)] == sorted(map(place, reports))

@@ -2,7 +2,8 @@
 Templates of responses that differ only in stream and message.
 
 Nearly all are such: the same headers, one short message and the same trailers, in three
-consecutive frames. To compare a response as a whole takes a fifth of the time to parse it.
+consecutive frames. To compare a response as a whole takes a fifth of the time to parse it:
+`make bench` has the CPU of a look-up.
 """
 
 from __future__ import annotations

@@ -24,7 +24,7 @@ def request(lease_id: LeaseId, *, with_keys: bool) -> bytes:
 
 
 _REQUESTS = (rpc.LeaseTimeToLiveRequest(keys=False), rpc.LeaseTimeToLiveRequest(keys=True))
-"""Reused: to create a message takes longer than to fill it."""
+"""Reused: to create a message takes longer than to fill it (`make bench`: CPU of a look-up)."""
 
 
 LookupContext: TypeAlias = tuple[LeaseId, bool, Attempt]

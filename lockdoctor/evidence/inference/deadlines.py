@@ -11,7 +11,8 @@ remaining time is cut to whole seconds toward zero); tried on 3.4.23 and 3.5.1.
 from __future__ import annotations
 
 import math
-from typing import NamedTuple
+
+from msgspec import Struct
 
 from lockdoctor.locks.leases import FOREVER_S, LeaseReading
 
@@ -22,7 +23,7 @@ times, a free quartz stays below 100 ppm. This keeps a long TTL from proving a f
 """
 
 
-class Interval(NamedTuple):
+class Interval(Struct, frozen=True, gc=False):
     """A stretch of time that contains a moment."""
 
     earliest: float

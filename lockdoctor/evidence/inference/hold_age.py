@@ -72,7 +72,7 @@ def hold_age_bounds(seen: HoldTimes, past: Past) -> tuple[float, float | None]:
         after.append(known.last_asked_at)
     if seen.held_throughout and not seen.can_wait:
         since += _stood_since(seen.hold, past)
-    after += [mark.asked_at for mark in past.marks if mark.revision < seen.hold.create_revision]
+    after += [mark.asked_at for mark in past.marks_around(seen.hold.create_revision)[0]]
     if seen.began_at is not None:
         since.append(seen.began_at)
         after.append(seen.began_after)
@@ -98,21 +98,21 @@ def was_seen_waiting(hold: Hold, past: Past) -> bool:
 def _stood_since(hold: Hold, past: Past) -> list[float]:
     """Return moments at which the key existed already."""
     known = past.holds.get(hold)
-    marks = [mark.answered_at for mark in past.marks if mark.revision >= hold.create_revision]
-    return marks[:1] + ([known.first_answered_at] if known else [])
+    marks = [mark.answered_at for mark in past.marks_around(hold.create_revision)[1]]
+    return marks + ([known.first_answered_at] if known else [])
 
 
-def estimate(create_revision: int, *, now: int, written: int, over_s: float) -> float | None:
-    """
-    Estimate the age of a key in seconds, with the present write rate for all time.
+class WriteRate(Struct, frozen=True, kw_only=True):
+    """How fast the cluster was written to during a run."""
 
-    Args:
-        now: The cluster's revision at the end of this run.
-        written: The number of revisions that this run saw written, in over_s seconds.
+    now: int = 0
+    """The cluster's revision at the end of the run."""
+    written: int = 0
+    """The number of revisions that the run saw written, in over_s seconds."""
+    over_s: float = 0.0
 
-    Returns:
-        None where the cluster wrote too little during the run to measure its rate.
-    """
-    if written < MIN_REVISIONS or over_s <= 0:
-        return None
-    return max(0, now - create_revision) * over_s / written
+    def age_s(self, create_revision: int) -> float | None:
+        """Estimate the age of a key, with this rate for all time; None after too few writes."""
+        if self.written < MIN_REVISIONS or self.over_s <= 0:
+            return None
+        return max(0, self.now - create_revision) * self.over_s / self.written

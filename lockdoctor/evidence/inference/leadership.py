@@ -55,11 +55,6 @@ class Leadership(Struct, frozen=True):
             leaders[term] = known | leaders.get(term, set())
         return Leadership(last_asked, tuple(sorted({*self.marks, *other.marks})), leaders)
 
-    @property
-    def signs(self) -> tuple[object, ...]:
-        """Return what can show another leader; later answers only confirm the rest."""
-        return frozenset(self.last_asked_under), self.marks, self.leaders_under
-
     def is_steady(self, earlier: LeaseReading, later: LeaseReading) -> bool:
         """
         Return whether one leader led from before the first reading to after the other.

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
-from typing import NamedTuple
+from functools import partial
 
 from msgspec import Struct
 
@@ -25,11 +25,8 @@ from lockdoctor.evidence.inference.deadlines import (
 from lockdoctor.evidence.inference.leadership import Leadership
 from lockdoctor.locks.leases import LeaseId, LeaseNotFound, LeaseReading, Reading
 
-MAX_KNOWN = 20_000
-"""Maximum traces that are stored from one report to the next."""
 
-
-class Rise(NamedTuple):
+class Rise(Struct, frozen=True, gc=False):
     """A deadline that only renewals can have moved."""
 
     asked_at: float
@@ -166,7 +163,7 @@ def trace(
     that cannot agree proves that it moved. This greedy way finds the fewest moves.
     """
     first = readings[0] if len(readings) == 1 else None
-    if isinstance(first, LeaseReading) and is_usable(first):  # as of 100,000 leases in a snapshot
+    if isinstance(first, LeaseReading) and is_usable(first):  # `make bench`: a snapshot as JSON
         return RenewalTrace(
             lease_id=lease_id,
             readings=tuple(readings),
@@ -200,43 +197,19 @@ class Traces(Mapping[LeaseId, RenewalTrace]):
         self,
         readings: Mapping[LeaseId, Sequence[Reading]],
         leadership: Leadership,
-        known: dict[LeaseId, RenewalTrace] | None = None,
         *,
         show_rhythm: bool = True,
     ) -> None:
-        """
-        Compute nothing yet.
-
-        Args:
-            known: Traces that are the same as long as their readings are; more are added.
-            show_rhythm: As for each trace.
-        """
         self._readings = readings
-        self._leadership = leadership
-        self._known = known
-        self._show_rhythm = show_rhythm
+        self._trace = partial(trace, leadership=leadership, shows_rhythm=show_rhythm)
         self._last: RenewalTrace | None = None
-
-    def confirm(self, leadership: Leadership) -> None:
-        """Judge all further traces by the leadership that later answers show, too."""
-        self._leadership, self._last = leadership, None
 
     def __getitem__(self, lease_id: LeaseId) -> RenewalTrace:
         """Return the trace of one lease; the last one is cached."""
         last = self._last  # another thread can replace it
         if last is None or last.lease_id != lease_id:
-            self._last = last = self._trace(lease_id)
+            self._last = last = self._trace(lease_id, self._readings[lease_id])
         return last
-
-    def _trace(self, lease_id: LeaseId) -> RenewalTrace:
-        readings, known = self._readings[lease_id], self._known
-        found = known.get(lease_id) if known else None
-        if found is None or found.readings is not readings:
-            shows_rhythm = self._show_rhythm
-            found = trace(lease_id, readings, self._leadership, shows_rhythm=shows_rhythm)
-            if known is not None and len(known) < MAX_KNOWN and not found.unconfirmed:
-                known[lease_id] = found
-        return found
 
     def __iter__(self) -> Iterator[LeaseId]:
         return iter(self._readings)

@@ -7,6 +7,7 @@ the same boot of the same machine, so that a wall clock that was stepped in betw
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Collection, Mapping, Sequence
 from typing import TypeVar
 
@@ -172,6 +173,11 @@ class Past(Struct, frozen=True, kw_only=True):
     Of each page that reports progress, with its last content: when the first of the successive
     readings with this content was answered.
     """
+
+    def marks_around(self, revision: int) -> tuple[Sequence[RevisionMark], Sequence[RevisionMark]]:
+        """Return the two last marks before a revision was written, and the first one after."""
+        at = bisect_left(self.marks, revision, key=lambda mark: mark.revision)
+        return self.marks[max(0, at - 2) : at], self.marks[at : at + 1]
 
     def held_since(self, holder: LockKey | None, otherwise: float) -> float:
         """Return when a run first saw a key hold its lock, or another moment if none did."""

@@ -93,10 +93,10 @@ class RunRecord(Struct, frozen=True, kw_only=True):
     endpoint: str = ""
     """The cluster's name in lockdoctor.toml, else the member that was read from."""
     probes: tuple[LeadershipProbe, ...] = ()
-    holds: Iterable[HoldSeen] = ()
+    holds: Sequence[HoldSeen] = ()
     """
-    Every key that was read, once; it can be iterated more than once. If a later run finds no key
-    that must exist, it takes the cluster for another one.
+    Every key that was read, once. If a later run finds no key that must exist, it takes the
+    cluster for another one.
     """
     whole_holds: Mapping[LockId, WholeHolds] = {}
     """Of each lock, the holds that began and ended while the run watched it."""

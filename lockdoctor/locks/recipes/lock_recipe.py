@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import cached_property
 
 from lockdoctor.locks.leases import NO_LEASE
@@ -19,7 +19,7 @@ from lockdoctor.locks.recipes.conditions import (
     ValueForm,
     ValueIs,
 )
-from lockdoctor.locks.recipes.pattern import LEASE, LOCK, KeyPattern, Placeholder, lease_text
+from lockdoctor.locks.recipes.pattern import LEASE, LOCK, KeyPattern
 from lockdoctor.locks.recipes.products import InProduct, ProductKey
 from lockdoctor.locks.recipes.values import uuid1_written_at
 
@@ -57,18 +57,11 @@ class LockRecipe:
     """Where the layout can be read."""
     in_product: InProduct | None = None
     """What such a key is in its product; None for a library that many programs use."""
-    _after_name: str = field(init=False, default="", repr=False)
-    """The placeholder that the name of the lock ends before; "" where it ends with `{lock}`."""
-    _own_lease: str = field(init=False, default="", repr=False)
-    """The form of the lease in which every key ends; "" where that is not so."""
 
-    def __post_init__(self) -> None:
-        """Find out once where the name ends, and whether the key ends in its lease."""
-        last = self.match.parts[-1]
-        if isinstance(last, Placeholder) and last.name == LEASE:
-            object.__setattr__(self, "_own_lease", last.type)
-        if self.can_wait and self.match.placeholder(LOCK) is None:
-            object.__setattr__(self, "_after_name", LEASE)
+    @cached_property
+    def _after_name(self) -> str:
+        """Return the placeholder that a lock's name ends before; "" if it ends with `{lock}`."""
+        return LEASE if self.can_wait and self.match.placeholder(LOCK) is None else ""
 
     @cached_property
     def can_wait(self) -> bool:
@@ -93,8 +86,6 @@ class LockRecipe:
 
     def lock_name(self, key: LockKey) -> bytes | None:
         """Return the name of the key's lock, or None if the key is not of this recipe."""
-        if self._own_lease and key.has_lease and not self._ends_in_lease(key):
-            return None  # a quick test before that of the whole key
         found = self.match.regex.fullmatch(key.key)
         if found is None:
             return None
@@ -110,9 +101,6 @@ class LockRecipe:
     def may_be_unleased(self, key: bytes) -> bool:
         """Return whether a key without a lease can be of this recipe, whatever its value."""
         return self.match.regex_without_lease.fullmatch(key) is not None
-
-    def _ends_in_lease(self, key: LockKey) -> bool:
-        return key.key.endswith(lease_text(key.lease_id, self._own_lease))
 
     def failed(self, key: LockKey) -> Iterator[Condition]:
         """Yield the conditions that the key does not meet, where its name matches."""

@@ -30,6 +30,10 @@ class Stated(Protocol):
     def flag_kind(self) -> Kind | None:
         """Return the kind of every key by a flag; it precedes a recipe of one's own."""
 
+    @property
+    def states_kinds(self) -> bool:
+        """Return whether a kind is stated for any key."""
+
     def kind_of(self, name: bytes) -> Kind | None:
         """Return what a lock of this name is for; None if no kind is stated."""
 

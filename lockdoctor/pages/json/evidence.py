@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import cache, lru_cache
+from functools import cache
 
 from msgspec import Struct
 from msgspec.structs import FieldInfo, fields
@@ -15,9 +15,8 @@ from lockdoctor.pages.json.values import Json, moment_json, plain, text_and_base
 _fields: Callable[[type[Struct]], tuple[FieldInfo, ...]] = cache(fields)
 
 
-@lru_cache(256)
 def evidence_json(evidence: Fact) -> Json:
-    """Return the JSON of evidence from a cache: many locks have the same."""
+    """Return a fact as its kind, its sentence and its fields."""
     return {"kind": evidence.json_name(), "text": evidence.sentence(), **fields_json(evidence)}
 
 

@@ -9,8 +9,10 @@ leases in etcdctl's form, durations in seconds. null means unknown.
 
 from __future__ import annotations
 
+import base64
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
+from itertools import islice
 from typing import Any, TextIO
 
 from lockdoctor.evidence.inference.deadlines import is_usable
@@ -20,7 +22,7 @@ from lockdoctor.evidence.past.usual_holds import UsualHold
 from lockdoctor.evidence.unseen import Unseen, part_text, reason_text
 from lockdoctor.evidence.verdicts import Accepted, Verdict
 from lockdoctor.locks.leases import LeaseId, LeaseReading, Reading, hex_id
-from lockdoctor.locks.locks import LockKey
+from lockdoctor.locks.locks import Lock, LockKey
 from lockdoctor.pages.json.evidence import evidence_json, fields_json
 from lockdoctor.pages.json.processes import process_json, server_json
 from lockdoctor.pages.json.values import (
@@ -39,10 +41,10 @@ from lockdoctor.pages.json.values import (
 from lockdoctor.pages.text.remedies import remedy_text
 from lockdoctor.pages.text.report import note_text
 from lockdoctor.verdicts.graph.blocking_tree import BlockedLock
-from lockdoctor.verdicts.report.findings import LockReport, SessionReport
+from lockdoctor.verdicts.report.findings import LockReport, SessionReport, in_order
 from lockdoctor.verdicts.report.report import Report
 from lockdoctor.verdicts.report.unknown_keys import UnknownGroup
-from lockdoctor.wording import safe
+from lockdoctor.wording import printable, safe
 
 
 def write_document(report: Report | None, out: TextIO, **more: Json) -> None:
@@ -53,7 +55,9 @@ def write_document(report: Report | None, out: TextIO, **more: Json) -> None:
         report: None if etcd was not examined.
         more: Further objects by name, before those of the report.
     """
-    out.writelines(_pieces(report, more))
+    pieces = _pieces(report, more)
+    while some := "".join(islice(pieces, 100)):  # in containers, each write is often a system call
+        out.write(some)
 
 
 def _pieces(report: Report | None, more: Json) -> Iterator[str]:
@@ -79,7 +83,7 @@ def _pieces(report: Report | None, more: Json) -> Iterator[str]:
 def _lists(report: Report) -> Iterator[tuple[str, Iterable[Iterable[str]]]]:
     """Yield the lists by name, their items in pieces: a lock can have 100,000 waiters."""
     yield "prefixes", _whole(partial(text_and_base64, "prefix"), report.prefixes)
-    yield "locks", map(_lock, report.locks)
+    yield "locks", _locks(report)
     yield "unknown_keys", _whole(_unknown, report.unknown_groups)
     yield "sessions", _whole(_session, report.sessions)
     yield "session_groups", _whole(fields_json, report.session_groups)
@@ -121,6 +125,53 @@ def _cluster(report: Report) -> Json:
         **picked(cluster, "version", "raft_term", "leader_changes", "revision", "endpoint"),
         "alarms": alarms_json(cluster.alarms),
     }
+
+
+def _locks(report: Report) -> Iterator[Iterable[str]]:
+    forms = {id(each): _Form(each) for each in report.judged if each.alike}
+    for lock, judged in in_order(report.judged):
+        yield (forms[id(judged)].filled(lock),) if judged.alike else _lock(judged)
+
+
+class _Form:
+    """The text that alike locks share, with gaps: `make bench` measures a snapshot as JSON."""
+
+    def __init__(self, report: LockReport) -> None:
+        self._report = report
+        self._read_once: dict[int | None, str] = {}
+        """The facts on a lease with one reading, by its remaining TTL."""
+        gap = "\0"  # no text of a report has it
+        key = dict.fromkeys(("key", "key_base64", "lease"), gap)
+        fields = {**_lock_before(report), "waiters": [], **_lock_after(report)}
+        fields.update(name=gap, name_base64=gap, held_about_s=gap, holder=gap)
+        for verdict in fields["verdicts"]:
+            verdict.update(key, lock=gap, lock_base64=gap, leases=[gap])
+        self._text = dumped(fields).replace("%", "%%").replace(dumped(gap), "%s")
+
+    def filled(self, lock: Lock) -> str:
+        """Return the text of one of the locks."""
+        report, held = self._report, lock.keys[0]
+        name, key, lease_id = _both(lock.name), _both(held.key), f'"{hex_id(held.lease_id)}"'
+        holder = (
+            f'{{"key": {key[0]}, "key_base64": {key[1]}, "create_revision": {held.create_revision},'
+            f' "lease": {lease_id}, {self._lease(report.traces[held.lease_id])}'
+        )
+        about_s = rounded(report.about_s(held))
+        verdicts = (*name, *key, lease_id, lease_id) * len(report.verdicts)
+        return self._text % (*name, "null" if about_s is None else about_s, holder, *verdicts)
+
+    def _lease(self, trace: RenewalTrace) -> str:
+        if len(trace.readings) > 1:
+            return dumped(_lease(trace))[1:]
+        remaining_s = _remaining(trace.readings[0])
+        if remaining_s not in self._read_once:
+            self._read_once[remaining_s] = dumped(_lease(trace))[1:]
+        return self._read_once[remaining_s]
+
+
+def _both(raw: bytes) -> tuple[str, str]:
+    """Return the JSON of both values of `text_and_base64`."""
+    return dumped(printable(raw)), f'"{base64.b64encode(raw).decode()}"'
 
 
 def _lock(report: LockReport) -> Iterator[str]:

@@ -149,13 +149,13 @@ def _in_first_line(report: Report) -> Sequence[Note]:
     """Return the notes on prefixes without keys that the first line of the page has."""
     if report.findings:
         return ()
-    empty = () if report.locks else map(EmptyPrefix, report.empty_prefixes[:1])
+    empty = () if report.judged else map(EmptyPrefix, report.empty_prefixes[:1])
     return (*report.similar_prefixes, *empty)
 
 
 def _busiest(report: Report) -> Iterator[str]:
     """Yield the lock to look at first if a queue is stuck."""
-    lock = busiest(report.known)
+    lock = busiest(report.counted)
     if lock is None or not (lock.lock.waiters or lock.held_s):
         return
     title, held = lock_title(lock.lock), held_since(lock, report)

@@ -71,7 +71,7 @@ def answer(report: Report) -> str:
 def _with_the_rest(report: Report, text: str) -> str:
     """Add alarms, and prefixes that are probably mistyped where others have locks."""
     text = "; ".join([*alarms(report), text])
-    hints = report.similar_prefixes if report.locks and not report.findings else ()
+    hints = report.similar_prefixes if report.judged and not report.findings else ()
     return " ".join([*map(similar_prefix_text, hints), text])
 
 
@@ -209,7 +209,7 @@ def _nothing_found(report: Report) -> str:
         text = f"{ONLY_ACCEPTED}: {number:,} of {locks} undetermined"
     elif number:
         text = _undecided(report)
-    elif not (report.locks or report.settled) and report.similar_prefixes:
+    elif not (report.judged or report.settled) and report.similar_prefixes:
         return " ".join(map(similar_prefix_text, report.similar_prefixes))
     elif not report.lock_number and not report.accepted:
         text = ": ".join(["No locks found", *map(empty_prefix_text, report.empty_prefixes[:1])])
@@ -224,7 +224,7 @@ def _undecided(report: Report) -> str:
     """Return the holders and waiters of locks that are not decided yet."""
     lock, locks = report.open_question, report.lock_number
     if lock is None:
-        text = f"{count(number_held(report.locks, report.settled), 'lock')} held"
+        text = f"{count(number_held(report.judged, report.settled), 'lock')} held"
     else:
         waiters = len(lock.lock.waiters)
         others = "1 other waits" if waiters == 1 else f"{waiters:,} others wait"
@@ -242,9 +242,9 @@ class _OldHolds(NamedTuple):
 
 def _old_holds(report: Report) -> Iterator[_OldHolds]:
     """Yield the holds that are old and exceed no limit."""
-    for lock in report.locks:
+    for lock in report.judged:
         if lock.verdict.kind is VerdictKind.SUSPECTED_LEAK:
-            yield _OldHolds(1, lock.held_s, lock.lock)
+            yield _OldHolds(lock.number, lock.held_s, lock.lock)
     for each in report.settled:
         if each.verdict is VerdictKind.SUSPECTED_LEAK:
             yield _OldHolds(each.number, each.oldest_s, each.oldest)
@@ -255,7 +255,7 @@ def _mentioned(old: list[_OldHolds], report: Report) -> str:
     number = sum(each.number for each in old)
     _, held_s, oldest = max(old, key=lambda each: each.oldest_s)
     which = "" if number == 1 else f"{number:,} of them suspected, the oldest "
-    held = count(number_held(report.locks, report.settled), "lock")
+    held = count(number_held(report.judged, report.settled), "lock")
     text = (
         f"No leak proven: {held} held, {which}{lock_title(oldest, BRIEF_WIDTH)} for at least"
         f" {at_least(held_s)} (no limit stated)"

@@ -105,7 +105,7 @@ def closing_of_one(report: Report) -> Closing:
     if lock is not None and window_s is not None:
         watch = partial(_show_line, lock, report.given)
         return Closing(None, (_watch_longer(report, window_s, watch),))
-    verdicts = [each.verdict for each in report.locks] + [s.verdict for s in report.sessions]
+    verdicts = [each.verdict for each in report.judged] + [s.verdict for s in report.sessions]
     return Closing(None, (_explain(verdicts[0]) if verdicts else _without_findings(report),))
 
 
@@ -223,12 +223,12 @@ def _without_findings(report: Report) -> NextStep:
         return NextStep(f"{UNDECIDED}. A scan at {at} or later can prove a leak", _scan(report))
     if report.is_unjudged:
         return NextStep(f"{UNDECIDED}. To scan again", _scan(report))
-    if not report.locks and report.similar_prefixes:
+    if not report.judged and report.similar_prefixes:
         similar = report.similar_prefixes[0].similar
         return NextStep("No key found. To scan the similar prefix", _scan(report, prefix=similar))
-    if report.unknown_groups and not report.known:
+    if report.unknown_groups and not report.counted:
         return _stating_kind(report)
-    lock = busiest(report.known)
+    lock = busiest(report.counted)
     if lock is None and report.empty_prefixes and b"/" not in report.prefixes:
         no_key = "Without a key, no lock is held there. To find other locks"
         return NextStep(no_key, _scan(report, prefix=b"/"))
@@ -244,7 +244,7 @@ def _stating_kind(report: Report) -> NextStep:
 
     A stated kind applies to keys with a lease only; the others are likely data, and one is shown.
     """
-    keys = [key for lock in report.locks for key in lock.lock.contenders]
+    keys = [key for lock in report.judged for key in lock.lock.contenders]
     word = shell_word(report.unknown_groups[0].sample)
     if word is None or any(key.has_lease for key in keys):
         return NextStep("No locks found. If the keys are locks", _scan(report, "--kind lock"))
@@ -258,7 +258,7 @@ def _in_short(report: Report) -> str:
         return ONLY_ACCEPTED
     if report.undetermined:
         return UNDECIDED
-    is_suspected = any(lock.verdict.kind is VerdictKind.SUSPECTED_LEAK for lock in report.known)
+    is_suspected = any(lock.verdict.kind is VerdictKind.SUSPECTED_LEAK for lock in report.counted)
     return "No leak proven" if is_suspected else "No leaked locks"
 
 

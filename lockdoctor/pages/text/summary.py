@@ -22,7 +22,7 @@ from lockdoctor.pages.text.next_step import LEAKS, is_question
 from lockdoctor.pages.text.remedies import first_step
 from lockdoctor.pages.text.report import gave_up_text
 from lockdoctor.pages.text.unjudged import REASONS
-from lockdoctor.verdicts.report.findings import Finding, LockReport
+from lockdoctor.verdicts.report.findings import Finding, LockReport, number_of
 from lockdoctor.verdicts.report.report import Report
 from lockdoctor.wording import (
     BRIEF_WIDTH,
@@ -86,7 +86,7 @@ def where(report: Report) -> str:
     if report.prefixes[1:]:
         below = f" below {len(report.prefixes)} prefixes"
     endpoint = safe(report.cluster.endpoint).removeprefix("http://")
-    return f"{count(len(report.known), 'lock')}{below} at {endpoint}"
+    return f"{count(number_of(report.counted), 'lock')}{below} at {endpoint}"
 
 
 def facts(finding: Finding, report: Report, *, is_only: bool = False) -> Iterator[Fact]:
@@ -188,7 +188,7 @@ def _queue(finding: Finding, lock: LockReport) -> str:
 
 def as_before(report: Report) -> Iterator[str]:
     """Yield which locks without a finding keep others out, and which are always held."""
-    calm = [lock for lock in report.known if not lock.has_finding]
+    calm = [lock for lock in report.counted if not lock.has_finding]
     waited_for = [
         lock
         for lock in calm
@@ -207,17 +207,17 @@ def as_before(report: Report) -> Iterator[str]:
 def _titles(locks: Sequence[LockReport]) -> str:
     """Return the names of the first locks, and the number of the others."""
     names = ", ".join(lock_title(lock.lock, BRIEF_WIDTH) for lock in locks[:MAX_NAMED])
-    more = len(locks) - MAX_NAMED
+    more = number_of(locks) - MAX_NAMED
     return f"{names} {and_more(more, 'more lock')}" if more > 0 else names
 
 
 def other_locks(report: Report) -> str | None:
     """Return the number of locks without a finding per verdict; None without any."""
-    counts = Counter(
-        VerdictKind.UNDETERMINED if lock.is_undetermined else lock.verdict.kind
-        for lock in report.known
-        if not (lock.verdict.accepted or lock.has_finding)
-    )
+    counts: Counter[VerdictKind] = Counter()
+    for lock in report.counted:
+        if not (lock.verdict.accepted or lock.has_finding):
+            kind = VerdictKind.UNDETERMINED if lock.is_undetermined else lock.verdict.kind
+            counts[kind] += lock.number
     parts = [how_many(kind, number) for kind, number in counts.most_common()]
     if report.accepted:
         parts.append(count(len(report.accepted), "accepted finding"))

@@ -54,7 +54,7 @@ def unjudged_text(group: UnjudgedGroup) -> str:
 def unjudged_reason(group: UnjudgedGroup) -> str:
     """Return what is undetermined, and why."""
     named = ", ".join(map(_subject, group.verdicts[:MAX_NAMED]))
-    more = len(group.verdicts) - MAX_NAMED
+    more = len(group.verdicts) + group.alike - MAX_NAMED
     named += f" and {more:,} more" if more > 0 else ""
     return f"{named}: {REASONS[group.reason]}."
 

@@ -157,7 +157,8 @@ def _without_pydantic(params: list[Any]) -> list[Any]:
     """
     Let options read their values themselves.
 
-    typer 0.29 passes each value to pydantic. Loading that takes a fifth of the time of a check.
+    typer 0.29 passes each value to pydantic. Loading that takes a fifth of the time of a check
+    (`make bench`: next check of 1,000 locks).
     Earlier versions do not, and have no `type_descriptor`.
     """
     for param in params:

@@ -33,9 +33,6 @@ The maximum time of a read, in seconds, without what any read takes.
 Each read walks all keys that the lock has had since etcd was compacted, and delays others.
 """
 
-FIRST_WRITE = 2
-"""The revision of the first write to an etcd: a new one is at revision 1."""
-
 
 class EarlierHoldsReader:
     """Reads the past of each hold once, and keeps it for the next runs of a lasting watch."""
@@ -116,15 +113,17 @@ class EarlierHoldsReader:
 
     def _wanted(self, prefix: PrefixFacts) -> Iterator[Lock]:
         """Yield the locks that one holder had during the whole run, and that others wanted."""
-        standing = {key.hold for key in prefix.end.keys}
         puts = (each.key.key for each in prefix.events if isinstance(each, KeyPut))
         came = {key.rpartition(b"/")[0] for key in puts}
-        for lock in prefix.first_locks:
+        wanted = [
+            each for each in prefix.first_locks if self._of_all or each.waiters or each.name in came
+        ]
+        standing = {key.hold for key in prefix.end.keys} if wanted else set()
+        for lock in wanted:
             is_mutex = lock.kind is Kind.LOCK and lock.recipe is Recipe.GO_MUTEX
             is_kept = lock.holder and lock.holder.hold in standing and not lock.foreign_holder
             has_past = lock.holder and lock.holder.create_revision > FIRST_WRITE
-            is_wanted = self._of_all or lock.waiters or lock.name in came
-            if is_mutex and is_kept and has_past and is_wanted:
+            if is_mutex and is_kept and has_past:
                 yield lock
 
 

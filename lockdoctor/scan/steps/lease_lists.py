@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from itertools import chain
 
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.ports import LeaseList
@@ -40,7 +39,7 @@ class LeaseLists:
         self.denied = why
         self.next_at = float("inf")
 
-    def add(self, listed: LeaseList, followed: Iterable[LeaseId]) -> frozenset[LeaseId]:
+    def add(self, listed: LeaseList) -> frozenset[LeaseId]:
         """Store a list, and return the leases that no earlier one had."""
         self.interval_s = max(1.0, len(listed.lease_ids) / LISTED_PER_S)
         self.next_at = listed.answered_at + self.interval_s
@@ -48,9 +47,7 @@ class LeaseLists:
         if self.has_any:
             self.first_listed_at.update(dict.fromkeys(new, listed.answered_at))
         else:
-            # The same IDs as the objects that are followed already: this halves the memory.
-            known = {lease_id for lease_id in followed if lease_id in new}
-            self.at_start = frozenset(chain(known, new - known))
+            self.at_start = listed.lease_ids
         self.has_any, self.has_two = True, self.has_any
         return new
 

@@ -36,7 +36,7 @@ TICK_S = 0.2
 MAX_PAUSE_S = 1.0
 """The maximum time between two reports of progress while no look-up is due, in seconds."""
 
-MAX_SAMPLE = 200
+MAX_SAMPLE = 50
 """The maximum number of leases by which the end of the watch is expected."""
 
 
@@ -67,8 +67,6 @@ class LeaseSampler:
         self.leadership = SeenLeadership()
         """The leadership by these readings."""
         self.unread: dict[LeaseId, NoReading | str] = {}
-        self.on_reading: Callable[[LeaseId], None] = lambda _: None
-        """Called for each lease that was looked up."""
         self.lookups = 0
         self.keyless: set[LeaseId] = set()
         self.in_use: set[LeaseId] = set()
@@ -102,14 +100,14 @@ class LeaseSampler:
         return self._needed.keys()
 
     @property
-    def awaits_first_look(self) -> Collection[LeaseId]:
+    def awaits_first_look(self) -> Iterable[LeaseId]:
         """Return the leases that the run waits for and has not looked up yet."""
-        return self._plan.awaited.difference(self.readings)
+        return (lease_id for lease_id in self._plan.awaited if lease_id not in self.readings)
 
     @property
     def can_report(self) -> bool:
         """Return whether each lock's lease was looked up; sessions can take longer."""
-        return self._sessions.issuperset(self.awaits_first_look)
+        return all(lease_id in self._sessions for lease_id in self.awaits_first_look)
 
     @property
     def is_waiting(self) -> bool:
@@ -133,9 +131,10 @@ class LeaseSampler:
             return None
         now = self._clock.now()
         per_lookup_s = (now - self._began_at) / max(1, self.lookups)
-        read_at = now + len(self.awaits_first_look) * per_lookup_s
-        sample = islice(self._plan.awaited.intersection(self.readings), MAX_SAMPLE)
-        return max([read_at, *map(self._decided_at, sample)])
+        sample = list(islice(self._plan.awaited, MAX_SAMPLE))
+        read = [lease_id for lease_id in sample if lease_id in self.readings]
+        unread = len(self._plan.awaited) * (1 - len(read) / max(1, len(sample)))
+        return max([now + unread * per_lookup_s, *map(self._decided_at, read)])
 
     def _decided_at(self, lease_id: LeaseId) -> float:
         at = decided_at(self._counting(lease_id), self._needed[lease_id])
@@ -160,7 +159,8 @@ class LeaseSampler:
         known = self._needed.get(lease_id)
         self._needed[lease_id] = max(needed, known or 0)
         if known is None or wait:
-            self._look_up_at(lease_id, self._clock.now(), wait=wait)
+            at = self._clock.now() if self._began_at else 0.0
+            self._plan.add(lease_id, at, wait=wait or not self._began_at)
 
     def follow_session(self, lease_id: LeaseId, *, has_left: bool = False) -> None:
         """
@@ -282,7 +282,7 @@ class LeaseSampler:
 
     def take_list(self, listed: LeaseList) -> None:
         """Store a list of the cluster's leases; follow new ones as sessions."""
-        new = self.lists.add(listed, self._needed) - self.left_out
+        new = self.lists.add(listed) - self.left_out
         for lease_id in new - self._needed.keys():
             self.follow_session(lease_id)
         for lease_id, gone_at in self.lists.found_again(listed).items():
@@ -352,7 +352,6 @@ class LeaseSampler:
                 self.let_go(answer.lease_id)
             elif with_keys or answer.lease_id not in self._sessions:
                 self._take(answer)
-                self.on_reading(answer.lease_id)
             # else it became a session during this look-up: the next one is planned, with keys
 
     def _take(self, reading: Reading) -> None:
@@ -367,7 +366,7 @@ class LeaseSampler:
         if isinstance(reading, LeaseReading):
             self.lists.gone.pop(lease_id, None)
         self._store(reading)
-        if self._is_enough(reading):
+        if lease_id in self._sessions and self._is_enough(reading):
             self._plan.awaited.discard(lease_id)
             self._leaving.discard(lease_id)
         self._plan_next(lease_id, self._counting(lease_id), self._needed[lease_id])
@@ -376,7 +375,7 @@ class LeaseSampler:
         """Return whether the run need not wait for another look-up of a session."""
         lease_id = reading.lease_id
         is_undecided = self.decides_sessions and lease_id not in self._leaving
-        return lease_id in self._sessions and not (is_undecided or is_late(reading))
+        return not (is_undecided or is_late(reading))
 
     def _store(self, reading: Reading) -> None:
         """Add a reading; the first one of a lease comes after those of earlier runs."""

@@ -19,7 +19,9 @@ class LookupPlan:
     def __init__(self) -> None:
         self.awaited: set[LeaseId] = set()
         self._at: dict[LeaseId, float] = {}
-        self._heap: list[tuple[float, LeaseId]] = []
+        self._heap: list[float] = []
+        self._due: dict[float, list[LeaseId]] = {}
+        """The leases of each moment in the heap: all first look-ups have the same."""
 
     def __len__(self) -> int:
         return len(self._at)
@@ -34,12 +36,15 @@ class LookupPlan:
     @property
     def next_at(self) -> float:
         """Return a time not after the next look-up; infinity if there is none."""
-        return self._heap[0][0] if self._heap else float("inf")
+        return self._heap[0] if self._heap else float("inf")
 
     def add(self, lease_id: LeaseId, at: float, *, wait: bool) -> None:
         """Plan the next look-up of a lease; an earlier plan for it no longer counts."""
         self._at[lease_id] = at
-        heapq.heappush(self._heap, (at, lease_id))
+        if at not in self._due:
+            self._due[at] = []
+            heapq.heappush(self._heap, at)
+        self._due[at].append(lease_id)
         if wait:
             self.awaited.add(lease_id)
 
@@ -52,8 +57,13 @@ class LookupPlan:
         """Remove and return up to BATCH leases whose look-up is due by then, in order."""
         due: list[LeaseId] = []
         while len(due) < BATCH and self.next_at <= until:
-            at, lease_id = heapq.heappop(self._heap)
-            if self._at.get(lease_id) == at:  # else planned anew, or dropped
-                del self._at[lease_id]
-                due.append(lease_id)
+            at, room = self._heap[0], BATCH - len(due)
+            leases = self._due[at]
+            for lease_id in leases[:room]:
+                if self._at.get(lease_id) == at:  # else planned anew, or dropped
+                    del self._at[lease_id]
+                    due.append(lease_id)
+            del leases[:room]
+            if not leases:
+                del self._due[heapq.heappop(self._heap)]
         return due

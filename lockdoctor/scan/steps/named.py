@@ -119,7 +119,7 @@ def _restricted(report: Report, queues: Collection[QueueId], left_out: int) -> R
     """Return the report on some queues only: their locks, failures and notes."""
     return replace(
         report,
-        locks=tuple(lock for lock in report.locks if queue_of(lock.lock) in queues),
+        judged=tuple(lock for lock in report.locks if queue_of(lock.lock) in queues),
         unseen=tuple(
             unseen
             for unseen in report.unseen

@@ -136,10 +136,6 @@ class PrefixReader:
             self._later = keys, locks(keys, self.prefix, self._policy)
         return list(self._later[1])
 
-    def forget_locks(self) -> None:
-        """Free the memory of the locks; they are in the facts already."""
-        self.locks, self._later = [], ((), [])
-
     async def close(self) -> None:
         """Stop watching."""
         if self._watch is not None:

@@ -42,7 +42,6 @@ from lockdoctor.scan.steps.run_history import RunHistory
 from lockdoctor.scan.steps.settled_locks import SettledFilter
 from lockdoctor.verdicts.build_case import needed_renewals
 from lockdoctor.verdicts.judge import judge
-from lockdoctor.verdicts.judge_prefix import EarlyReports
 from lockdoctor.verdicts.report.notes import EmptyPrefix, SimilarPrefix
 from lockdoctor.verdicts.report.report import Report
 from lockdoctor.verdicts.runs.record_run import own_marks
@@ -54,8 +53,6 @@ The minimum time between two reports of a run that goes on, in seconds. The samp
 second.
 """
 
-JUDGED_TOGETHER = 10
-"""The locks that are judged, in a millisecond, before the sampler can go on."""
 
 JUDGE_SHARE = 13
 """The same as a multiple of the time that one takes."""
@@ -131,7 +128,6 @@ class Scan:
         self.next_report_at = 0.0
         self.state = ClusterState(cluster)
         self.work = HolderProgress(cluster, read_page)
-        self.early: EarlyReports | None = None
         self.earlier_holds = EarlierHoldsReader(cluster, clock, of_all=request.whole_queue)
         self.next_holders = NextHolders()
         self.earlier: Mapping[LockId, Evidence] = {}
@@ -153,12 +149,7 @@ class Scan:
         self.sampler.finish()
         if self.request.leaves_out_settled:
             facts = replace(facts, settled=self.settled.record())
-        for keys in self.prefixes:
-            keys.forget_locks()  # else nothing frees them while the run is judged
-        self.sampler.lists.at_start = frozenset()
         judged = replace(facts, openers=await poll.finish())
-        if self.early is not None:
-            judged, self.early = replace(judged, early=self.early.still_true(judged)), None
         report = poll.add_to(judge(judged))
         return self._record(facts, self._noted(report))
 
@@ -285,13 +276,9 @@ class Scan:
     async def _sample(self) -> None:
         # The window begins here: reading many keys can take longer than it.
         self.sampler.until = self.clock.now() + self.request.window_s
-        self.last_limit_at = max((at for _, at in self._limits()), default=0.0)
-        judging = None if self.request.window_s else asyncio.create_task(self._judge_early())
-        try:
-            await self.sampler.run(self._tick)
-        finally:
-            if judging is not None:
-                judging.cancel()
+        if self.request.window_s:
+            self.last_limit_at = max((at for _, at in self._limits()), default=0.0)
+        await self.sampler.run(self._tick)
         if not self.request.window_s:
             return
         if self._might_pile_up() and self.sampler.decide_sessions():
@@ -319,17 +306,6 @@ class Scan:
         is_many = len(keyless) >= self.request.policy.thresholds_for(b"").pile_up
         grows = growth_over_runs(past.listings, keyless, frozenset()) is not None
         return is_many or grows or bool(self.sampler.new_sessions)
-
-    async def _judge_early(self) -> None:
-        """Judge locks, some at a time, while the sampler waits; it goes first."""
-        self.early = EarlyReports(self._facts())
-        read: asyncio.Queue[LeaseId] = asyncio.Queue()
-        self.sampler.on_reading = read.put_nowait
-        while self.early:
-            self.early.judge(await read.get())
-            for _ in range(min(read.qsize(), JUDGED_TOGETHER - 1)):
-                self.early.judge(read.get_nowait())
-            await asyncio.sleep(0)
 
     async def _confirm(self) -> None:
         """Read the raft term once more: a rise counts only under a confirmed term."""
@@ -476,5 +452,5 @@ class Scan:
             yield Unseen(what=Part.LEASE_LIST, count=None, why=self.sampler.lists.denied)
         elif not self.request.sessions:
             yield Unseen(what=Part.KEYLESS_LEASES, count=None, why=UnseenReason.NOT_REQUESTED)
-        elif self.sampler.awaits_first_look:
+        elif any(self.sampler.awaits_first_look):
             yield Unseen(what=Part.KEYLESS_LEASES, count=None, why=UnseenReason.NOT_ALL_READ)

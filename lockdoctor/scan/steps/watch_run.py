@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from lockdoctor.evidence.inference.kept_traces import KeptTraces
 from lockdoctor.evidence.inference.lookup_schedule import keep_alive_period_s
 from lockdoctor.evidence.inference.reading_spans import few, last_keyless
 from lockdoctor.evidence.past.past import Past
@@ -18,6 +17,7 @@ from lockdoctor.scan.steps.lease_sampler import LeaseSampler
 from lockdoctor.scan.steps.request import ScanRequest
 from lockdoctor.scan.steps.scan import Scan
 from lockdoctor.verdicts.judge import judge
+from lockdoctor.verdicts.report.findings import all_locks
 from lockdoctor.verdicts.report.lock_events import SETTLE_S, LockEvents
 from lockdoctor.verdicts.report.report import Report
 from lockdoctor.verdicts.runs.joined_runs import for_next_run, joined
@@ -50,7 +50,7 @@ class _LastingSampler(LeaseSampler):
         self._past = {**readings, **self._past}
 
     @property
-    def awaits_first_look(self) -> Collection[LeaseId]:
+    def awaits_first_look(self) -> Iterable[LeaseId]:
         """Return the leases that neither this run nor the one before has looked up."""
         return () if self.continues else super().awaits_first_look
 
@@ -140,7 +140,6 @@ class WatchRun(Scan):
             self.sampler.remember(self.before.readings)
             self.sampler.continues = True
         self._events: list[LockEvents] = []
-        self.kept = KeptTraces()
         self._failed_before = before.history.failures if before else ()
         self._seen_revision = before.seen_revision if before else 0
 
@@ -198,8 +197,8 @@ class WatchRun(Scan):
     def _show(self, facts: ScanFacts, viewer: ReportViewer) -> None:
         if self.has_gap:  # the keys are unknown until they are read again
             return
-        report = self._judge_with_before(replace(facts, kept=self.kept), viewer, SETTLE_S)
-        self._follow(each.lock for each in report.locks)
+        report = self._judge_with_before(facts, viewer, SETTLE_S)
+        self._follow(all_locks(report.judged))
 
     def _judge_with_before(self, facts: ScanFacts, viewer: ReportViewer, settle_s: float) -> Report:
         judged = joined(self.before, facts) if self.before else facts
@@ -210,9 +209,9 @@ class WatchRun(Scan):
             for log, prefix in zip(self._events, facts.prefixes, strict=True)
             for event in log.new(prefix.events, judged.traces, past, settled_at)
         ]
-        locks = (each for each in report.locks if not each.is_released or each.verdict.is_finding)
+        locks = (each for each in report.judged if not each.is_released or each.verdict.is_finding)
         unseen = (*report.unseen, *(self.history.failures or self._failed_before))
-        viewer.show(replace(report, locks=tuple(locks), unseen=unseen), events)
+        viewer.show(replace(report, judged=tuple(locks), unseen=unseen), events)
         return report
 
     def _record(self, facts: ScanFacts, report: Report) -> Report:

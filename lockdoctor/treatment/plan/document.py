@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from lockdoctor.evidence.unseen import unseen_text
-from lockdoctor.pages.json.evidence import fields_json
+from lockdoctor.pages.json.evidence import evidence_json
 from lockdoctor.pages.json.values import (
     Json,
     alarms_json,
@@ -65,7 +65,7 @@ def reason_document(each: RefusalReason) -> Json:
     """Return a refusal or a change as its kind, its sentence and its parts."""
     if isinstance(each, KeysUnseen):
         each = KeysUnseen(keys_unseen_text(each))
-    return {"kind": each.json_name(), "text": refusal_text(each), **fields_json(each)}
+    return evidence_json(each) | {"text": refusal_text(each)}
 
 
 def _approved_hold(approved_hold: ApprovedHold) -> Json:

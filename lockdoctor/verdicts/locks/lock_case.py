@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
-from functools import lru_cache
 from itertools import islice
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from lockdoctor.evidence import Evidence
 from lockdoctor.evidence.age import ClaimedAge, Held
@@ -39,10 +38,6 @@ from lockdoctor.verdicts.unproven import leader_change
 
 MAX_OTHER_KEYS = 20
 """The maximum number of a lease's keys outside a lock that are named; the rest is counted."""
-
-
-MAX_SHARED = 256
-"""The maximum number of different ages and pieces of evidence that are kept for sharing."""
 
 
 class WatchedEnd(NamedTuple):
@@ -186,7 +181,7 @@ class LockCase(NamedTuple):
             lock=self.lock.id,
             key=subject.key if subject else None,
             leases=(subject.lease_id,) if subject and subject.has_lease else (),
-            evidence=shared(tuple(evidence)),
+            evidence=tuple(evidence),
             remedy=remedy,
             unjudged=unjudged,
         )
@@ -268,9 +263,3 @@ def _has(keys: Sequence[bytes], key: bytes) -> bool:
 
 
 Rule = Callable[[LockCase], "Verdict | None"]
-
-
-@lru_cache(MAX_SHARED)
-def shared(value: Any) -> Any:
-    """Return one object for equal values: 100,000 locks differ little."""
-    return value

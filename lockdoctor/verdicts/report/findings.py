@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import groupby
 from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.evidence.queue import Blocks
 from lockdoctor.evidence.verdicts import Confidence, Verdict, VerdictKind
-from lockdoctor.locks.locks import Kind
+from lockdoctor.locks.locks import Kind, LockKey
 
 if TYPE_CHECKING:
-    from lockdoctor.evidence.inference.hold_age import HoldAge
+    from lockdoctor.evidence.inference.hold_age import HoldAge, WriteRate
     from lockdoctor.evidence.inference.lease_origin import LeaseOrigin
     from lockdoctor.evidence.inference.queue_activity import QueueActivity
     from lockdoctor.evidence.inference.renewals import RenewalTrace
@@ -47,6 +49,32 @@ class LockReport(Struct, frozen=True, kw_only=True):
     """The longest that a hold may last, in seconds, where an operator has stated it."""
     is_released: bool = False
     """It was held during the run, and its keys are gone."""
+    alike: Sequence[Lock] = ()
+    """Locks with later names that were only counted: all of this is true of them, too."""
+    write_rate: WriteRate | None = None
+    """Estimates their ages."""
+
+    @property
+    def number(self) -> int:
+        """Return the number of locks that it stands for."""
+        return 1 + len(self.alike)
+
+    def about_s(self, holder: LockKey) -> float | None:
+        """Estimate the age of an alike lock's key, where that of this lock's is estimated."""
+        rate = self.write_rate if self.age and self.age.about_s is not None else None
+        return rate.age_s(holder.create_revision) if rate else None
+
+    def of(self, lock: Lock) -> LockReport:
+        """Return the report on this lock, or on one of those that are alike, alone."""
+        key, age = lock.holder, self.age
+        if not (self.write_rate and key and age):
+            return self
+        age = replace(age, about_s=self.about_s(key))
+        own = (
+            replace(each, lock=lock.id, key=key.key, leases=(key.lease_id,))
+            for each in self.verdicts
+        )
+        return replace(self, lock=lock, verdicts=tuple(own), age=age, alike=(), write_rate=None)
 
     @property
     def verdict(self) -> Verdict:
@@ -145,3 +173,31 @@ def rank(finding: Finding) -> tuple[bool, int, bool, int, int, int]:
     blocks = finding.blocks_in_all
     is_stuck = blocks > 0 and verdict.kind not in _DELAYS
     return (not is_stuck, -verdict.severity, not blocks, kind, sure, -blocks)
+
+
+def place(report: LockReport) -> tuple[int, bool, int, bytes]:
+    """Return the sort key of a lock: the worst first, then by name."""
+    verdict = report.verdict
+    blocks_none = verdict.is_finding and not report.lock.waiters
+    return -verdict.severity, blocks_none, PLACES[verdict.kind], report.lock.name
+
+
+def all_locks(reports: Iterable[LockReport]) -> Iterator[Lock]:
+    """Yield the locks of some reports, with those that were only counted."""
+    for report in reports:
+        yield report.lock
+        yield from report.alike
+
+
+def in_order(reports: Sequence[LockReport]) -> Iterator[tuple[Lock, LockReport]]:
+    """Yield every lock of sorted reports in its place, with the report that stands for it."""
+    for _, same in groupby(reports, key=lambda each: place(each)[:-1]):
+        found = [(lock, each) for each in same for lock in (each.lock, *each.alike)]
+        if any(each.alike for _, each in found):
+            found.sort(key=lambda pair: pair[0].name)
+        yield from found
+
+
+def number_of(reports: Iterable[LockReport]) -> int:
+    """Return the number of locks that some reports stand for."""
+    return sum(report.number for report in reports)

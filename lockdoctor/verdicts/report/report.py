@@ -11,9 +11,18 @@ from msgspec import Struct
 
 from lockdoctor.evidence.unseen import Part, UnseenReason
 from lockdoctor.evidence.verdicts import Confidence, Severity, Verdict, VerdictKind
-from lockdoctor.verdicts.report.findings import Finding, LockReport, SessionReport, busiest, rank
+from lockdoctor.verdicts.report.findings import (
+    Finding,
+    LockReport,
+    SessionReport,
+    busiest,
+    in_order,
+    number_of,
+    rank,
+)
 from lockdoctor.verdicts.report.given import NONE_GIVEN, GivenFlags
 from lockdoctor.verdicts.report.notes import EmptyPrefix, SimilarPrefix
+from lockdoctor.verdicts.report.settled import by_verdict
 from lockdoctor.verdicts.report.unknown_keys import UnknownGroup, is_unknown, unknown_groups
 
 if TYPE_CHECKING:
@@ -51,6 +60,8 @@ class UnjudgedGroup(NamedTuple):
 
     reason: Unjudged
     verdicts: tuple[Verdict, ...]
+    alike: int = 0
+    """The number of further locks, which were only counted."""
 
 
 class Report(Struct, frozen=True, kw_only=True, dict=True):
@@ -68,8 +79,8 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
     """Why the run ended early; None if it did not."""
     cluster: ClusterFacts
     prefixes: tuple[bytes, ...]
-    locks: tuple[LockReport, ...]
-    """Worst first, then by name."""
+    judged: tuple[LockReport, ...]
+    """Worst first, then by name. One can stand for many alike locks; `locks` has each of them."""
     sessions: tuple[SessionReport, ...]
     session_verdicts: tuple[Verdict, ...]
     """Verdicts of the leases without keys taken together."""
@@ -96,6 +107,16 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
     """What a command for this cluster repeats."""
     notes: tuple[Note, ...] = ()
     """Other notes on the run for the reader."""
+
+    @cached_property
+    def locks(self) -> tuple[LockReport, ...]:
+        """Return a report on each lock, for pages that list them all; others use `judged`."""
+        return tuple(report.of(lock) for lock, report in in_order(self.judged))
+
+    @cached_property
+    def counted(self) -> tuple[LockReport, ...]:
+        """Return `judged` without the keys that might be no locks."""
+        return tuple(lock for lock in self.judged if not is_unknown(lock))
 
     @property
     def ended_at(self) -> float:
@@ -135,7 +156,7 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
         """Return every verdict that is a finding, or would be one, in the order of `rank`."""
         found = [
             Finding(verdict, lock)
-            for lock in self.locks
+            for lock in self.judged
             for verdict in lock.verdicts
             if verdict.severity  # the many others are not copied
             if verdict.lock in {lock.lock.id, None}  # a deadlock is listed once, by its first lock
@@ -177,13 +198,13 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
     @property
     def lock_number(self) -> int:
         """Return the number of locks, with those that were not examined."""
-        return len(self.known) + sum(each.number for each in self.settled)
+        return number_of(self.counted) + sum(each.number for each in self.settled)
 
     @property
     def undetermined_number(self) -> int:
         """Return the number of undetermined locks, with those that were not examined."""
         settled = (e.number for e in self.settled if e.verdict is VerdictKind.UNDETERMINED)
-        return len(self.undetermined) + sum(settled)
+        return number_of(self.undetermined) + sum(settled)
 
     @cached_property
     def known(self) -> tuple[LockReport, ...]:
@@ -193,12 +214,12 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
     @cached_property
     def unknown_groups(self) -> tuple[UnknownGroup, ...]:
         """Return the keys of unknown kind in groups, the largest first."""
-        return unknown_groups(self.locks)
+        return unknown_groups(self.judged)
 
     @cached_property
     def undetermined(self) -> tuple[LockReport, ...]:
         """Return the locks for which the evidence did not suffice."""
-        return tuple(lock for lock in self.known if lock.is_undetermined)
+        return tuple(lock for lock in self.counted if lock.is_undetermined)
 
     @cached_property
     def open_question(self) -> LockReport | None:
@@ -213,12 +234,17 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
     @cached_property
     def unjudged_groups(self) -> tuple[UnjudgedGroup, ...]:
         """Return what is undetermined by reason: locks, then leases without keys."""
-        of_locks = (verdict for lock in self.undetermined for verdict in lock.verdicts)
-        groups: dict[tuple[bool, Unjudged], list[Verdict]] = {}
-        for verdict in (*of_locks, *(session.verdict for session in self.sessions)):
+        of_locks = ((each, len(lock.alike)) for lock in self.undetermined for each in lock.verdicts)
+        groups: dict[tuple[bool, Unjudged], list[tuple[Verdict, int]]] = {}
+        for verdict, alike in (*of_locks, *((session.verdict, 0) for session in self.sessions)):
             if verdict.unjudged is not None:
-                groups.setdefault((verdict.lock is None, verdict.unjudged), []).append(verdict)
-        return tuple(UnjudgedGroup(reason, tuple(them)) for (_, reason), them in groups.items())
+                groups.setdefault((verdict.lock is None, verdict.unjudged), []).append(
+                    (verdict, alike)
+                )
+        return tuple(
+            UnjudgedGroup(reason, tuple(each for each, _ in them), sum(alike for _, alike in them))
+            for (_, reason), them in groups.items()
+        )
 
     @cached_property
     def session_counts(self) -> Counter[VerdictKind]:
@@ -241,17 +267,21 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
         """Return the fewest renewals that all readings together prove."""
         by_lease = {
             key.lease_id: found.renewals
-            for report in self.locks
+            for report in self.judged
             for key in report.lock.keys
             if (found := report.traces.get(key.lease_id)) and found.renewals
         }
+        for report in self.judged:
+            if report.alike and (found := report.holder_trace) and found.renewals:
+                by_lease |= {
+                    each.holder.lease_id: found.renewals for each in report.alike if each.holder
+                }
         by_lease |= {session.trace.lease_id: session.trace.renewals for session in self.sessions}
         return sum(by_lease.values())
 
     @cached_property
     def counts(self) -> Counter[VerdictKind]:
         """Return the number of locks per verdict, without accepted ones."""
-        found = Counter(lock.verdict.kind for lock in self.known if not lock.verdict.accepted)
-        for each in self.settled:
-            found[each.verdict] += each.number
-        return found
+        return by_verdict(
+            (lock for lock in self.counted if not lock.verdict.accepted), self.settled
+        )

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from msgspec import Struct
@@ -35,6 +36,18 @@ class SettledLocks(Struct, frozen=True, kw_only=True):
 
 def number_held(locks: Sequence[LockReport], settled: Sequence[SettledLocks]) -> int:
     """Return the number of locks that have a holder."""
-    known = (lock.lock for lock in locks if lock.lock.kind is not Kind.UNKNOWN)
-    examined = sum(lock.holder is not None for lock in known)
+    known = (lock for lock in locks if lock.lock.kind is not Kind.UNKNOWN)
+    examined = sum(lock.number for lock in known if lock.lock.holder)
     return examined + sum(each.number for each in settled)
+
+
+def by_verdict(
+    locks: Iterable[LockReport], settled: Iterable[SettledLocks]
+) -> Counter[VerdictKind]:
+    """Return the number of locks for each verdict."""
+    found: Counter[VerdictKind] = Counter()
+    for lock in locks:
+        found[lock.verdict.kind] += lock.number
+    for each in settled:
+        found[each.verdict] += each.number
+    return found

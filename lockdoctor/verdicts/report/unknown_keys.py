@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from lockdoctor.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.locks.locks import Kind
+from lockdoctor.verdicts.report.findings import all_locks
 
 if TYPE_CHECKING:
     from lockdoctor.locks.locks import LockKey
@@ -33,7 +34,7 @@ def is_unknown(report: LockReport) -> bool:
 
 def unknown_groups(locks: Iterable[LockReport]) -> tuple[UnknownGroup, ...]:
     """Return the groups of keys of unknown kind, the largest first."""
-    keys = [key for each in locks if is_unknown(each) for key in each.lock.contenders]
+    keys = [key for lock in all_locks(filter(is_unknown, locks)) for key in lock.contenders]
     on_lease = Counter(key.lease_id for key in keys if key.lease_id != NO_LEASE)
     numbers: Counter[tuple[LeaseId | None, bytes]] = Counter()
     first: dict[tuple[LeaseId | None, bytes], bytes] = {}

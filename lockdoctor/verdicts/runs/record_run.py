@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from lockdoctor.evidence.past.past import RevisionMark, joined_hold
@@ -13,9 +12,9 @@ from lockdoctor.evidence.past.settled import SettledRecord
 from lockdoctor.evidence.processes import OpenerPlace
 from lockdoctor.evidence.queue import LossSeenBefore
 from lockdoctor.evidence.verdicts import VerdictKind
-from lockdoctor.locks.leases import LeaseId, Reading
 from lockdoctor.locks.locks import Hold, KeySnapshot, Kind, Lock
 from lockdoctor.locks.recipes.grouping import queue_of
+from lockdoctor.verdicts.report.findings import all_locks
 from lockdoctor.verdicts.report.report import Report
 from lockdoctor.verdicts.runs.ended_holds import ended_holds
 from lockdoctor.verdicts.runs.recurring_findings import finding_seen
@@ -38,15 +37,15 @@ def run_record(facts: ScanFacts, report: Report, command: str, judged_by: str) -
         severity=report.severity,
         endpoint=facts.cluster.endpoint,
         probes=facts.probes,
-        holds=_Holds(facts, _began_at(report), _came_at(report)),
+        holds=tuple(_holds_seen(facts, report)),
         whole_holds={
             each.lock.id: ended.whole[queue_of(each.lock)]
-            for each in report.locks
+            for each in report.judged
             if each.lock.kind is Kind.LOCK and queue_of(each.lock) in ended.whole
         },
         ends=ended.others,
         kept_out=dict(_kept_out(facts, report)),
-        readings=_Present(facts),
+        readings={lease_id: facts.present(lease_id) for lease_id in facts.readings},
         pages=facts.pages.values(),
         openers={
             process.name: [
@@ -66,17 +65,17 @@ def run_record(facts: ScanFacts, report: Report, command: str, judged_by: str) -
 
 def _kept_out(facts: ScanFacts, report: Report) -> Iterator[tuple[Hold, float]]:
     """Yield the holds during which others wanted the lock, and since when."""
-    for each in report.locks:
-        holder, is_wanted = each.lock.holder, each.lock.waiters or each.kept_out_s
-        if each.lock.kind is Kind.LOCK and holder and is_wanted:
-            yield holder.hold, facts.ended_at - each.kept_out_s
+    for each in report.judged:
+        if each.lock.kind is Kind.LOCK and (each.lock.waiters or each.kept_out_s):
+            since_at = facts.ended_at - each.kept_out_s
+            yield from ((lock.holder.hold, since_at) for lock in all_locks([each]) if lock.holder)
 
 
 def _settled(facts: ScanFacts, report: Report) -> SettledRecord | None:
     """Return what the next checks need of the settled locks; None for other runs."""
     if facts.settled is None:
         return None
-    return replace(facts.settled, added=newly_settled(facts, report.locks))
+    return replace(facts.settled, added=newly_settled(facts, report.judged))
 
 
 def _new_findings(report: Report) -> Iterator[FindingSeen]:
@@ -105,65 +104,35 @@ def _mark(snapshot: KeySnapshot) -> RevisionMark:
     )
 
 
-class _Holds(Struct, frozen=True):
-    """Every hold, combined from the readings of the keys during iteration."""
-
-    facts: ScanFacts
-    began_at: Mapping[Hold, float]
-    came_at: Mapping[Hold, float]
-
-    def __iter__(self) -> Iterator[HoldSeen]:
-        for seen in self._between_readings():
-            began_at, came_at = self.began_at.get(seen.hold), self.came_at.get(seen.hold)
-            if began_at is None and came_at is None:
-                yield seen
-                continue
-            times = (at for at in (began_at, came_at, seen.first_answered_at) if at is not None)
-            held_at = seen.held_first_answered_at if began_at is None else began_at
-            yield replace(seen, first_answered_at=min(times), held_first_answered_at=held_at)
-
-    def _between_readings(self) -> Iterator[HoldSeen]:
-        for prefix in self.facts.prefixes:
-            first, last = self.facts.locks[prefix.prefix]
-            if last is first:
-                yield from _holds(prefix.first, first)
-                continue
-            before = {each.hold: each for each in _holds(prefix.first, first)}
-            for each in _holds(prefix.end, last):
-                earlier = before.pop(each.hold, None)
-                yield each if earlier is None else joined_hold(each, earlier)
-            yield from before.values()
+def _holds_seen(facts: ScanFacts, report: Report) -> Iterator[HoldSeen]:
+    """Yield every hold, by the readings of the keys and by the watch."""
+    began = {
+        hold: how.seen_at for each in report.judged for hold, how in each.activity.began.items()
+    }
+    came = {hold: at for each in report.judged for hold, at in each.activity.came_at.items()}
+    for seen in _between_readings(facts):
+        began_at, came_at = began.get(seen.hold), came.get(seen.hold)
+        if began_at is None and came_at is None:
+            yield seen
+            continue
+        times = (at for at in (began_at, came_at, seen.first_answered_at) if at is not None)
+        held_at = seen.held_first_answered_at if began_at is None else began_at
+        yield replace(seen, first_answered_at=min(times), held_first_answered_at=held_at)
 
 
-def _began_at(report: Report) -> dict[Hold, float]:
-    """Return when the watch saw holds begin that exist now."""
-    return {hold: how.seen_at for each in report.locks for hold, how in each.activity.began.items()}
-
-
-def _came_at(report: Report) -> dict[Hold, float]:
-    """Return when the watch saw keys join their queues that exist now."""
-    return {hold: at for each in report.locks for hold, at in each.activity.came_at.items()}
-
-
-class _Present(Mapping[LeaseId, Sequence[Reading]]):
-    """The run's own readings of each lease, combined on access."""
-
-    def __init__(self, facts: ScanFacts) -> None:
-        self._facts = facts
-
-    def __getitem__(self, lease_id: LeaseId) -> Sequence[Reading]:
-        return self._facts.present(lease_id)
-
-    def __iter__(self) -> Iterator[LeaseId]:
-        return iter(self._facts.readings)
-
-    def __len__(self) -> int:
-        return len(self._facts.readings)
+def _between_readings(facts: ScanFacts) -> Iterator[HoldSeen]:
+    for prefix in facts.prefixes:
+        first, last = facts.locks[prefix.prefix]
+        before = {} if last is first else {each.hold: each for each in _holds(prefix.first, first)}
+        for each in _holds(prefix.end, last):
+            earlier = before.pop(each.hold, None)
+            yield each if earlier is None else joined_hold(each, earlier)
+        yield from before.values()
 
 
 def _holds(snapshot: KeySnapshot, locks: Iterable[Lock]) -> Iterator[HoldSeen]:
     for lock in locks:
-        waiting = {key.hold for key in lock.waiters}
+        waiting = {key.key for key in lock.waiters}
         for key in lock.keys[1:] if lock.foreign_holder else lock.keys:
             yield HoldSeen(
                 hold=key.hold,
@@ -172,7 +141,7 @@ def _holds(snapshot: KeySnapshot, locks: Iterable[Lock]) -> Iterator[HoldSeen]:
                 lock=lock.id,
                 first_answered_at=snapshot.answered_at,
                 last_asked_at=snapshot.asked_at,
-                held_first_answered_at=None if key.hold in waiting else snapshot.answered_at,
+                held_first_answered_at=None if key.key in waiting else snapshot.answered_at,
             )
 
 

@@ -9,7 +9,7 @@ from functools import cached_property
 from lockdoctor.evidence.inference.hold_age import (
     HoldAge,
     HoldTimes,
-    estimate,
+    WriteRate,
     hold_age_bounds,
     stood_at_least_s,
     was_seen_waiting,
@@ -99,7 +99,7 @@ class SeenHolds:
             at_least_s=at_least_s,
             at_most_s=at_most_s,
             stood_at_least_s=stood_s,
-            about_s=self._about_s(lock.holder),
+            about_s=self.write_rate.age_s(lock.holder.create_revision),
             claimed_s=self.facts.ended_at - written_at if written_at is not None else None,
         )
 
@@ -118,12 +118,11 @@ class SeenHolds:
             return max(0.0, self.prefix.end.asked_at - began.seen_at) if began else 0.0
         return self.seen_s(key, lock)
 
-    def _about_s(self, key: LockKey) -> float | None:
-        first, last = self.prefix.first, self.prefix.last
-        if last is None:
-            return None
-        return estimate(
-            key.create_revision,
+    @cached_property
+    def write_rate(self) -> WriteRate:
+        """Return the writes between the first reading of the keys and the last."""
+        first, last = self.prefix.first, self.prefix.end
+        return WriteRate(
             now=last.revision,
             written=last.revision - first.revision,
             over_s=last.answered_at - first.answered_at,
@@ -139,7 +138,7 @@ class SeenHolds:
             last_asked_at=last.asked_at,
             last_answered_at=last.answered_at,
             held_throughout=held_throughout,
-            can_wait=self._can_have_waited(key, lock),
+            can_wait=self.can_have_waited(key, lock),
             was_elsewhere=not held_throughout and self._was_elsewhere(key, lock),
             began_at=began.seen_at if began else None,
             began_after=self._marked_before(began.revision) if began else -math.inf,
@@ -159,7 +158,7 @@ class SeenHolds:
         at = bisect_left(marks, revision, key=lambda mark: mark.revision)
         return marks[at - 1].asked_at if at else -math.inf
 
-    def _can_have_waited(self, key: LockKey, lock: Lock) -> bool:
+    def can_have_waited(self, key: LockKey, lock: Lock) -> bool:
         """
         Return whether a key might be older than its hold.
 

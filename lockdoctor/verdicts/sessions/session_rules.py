@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from itertools import chain
@@ -34,6 +35,7 @@ from lockdoctor.locks.policy import Thresholds
 from lockdoctor.verdicts.report.findings import SessionReport
 from lockdoctor.verdicts.sessions.opener_rules import ended_openers
 from lockdoctor.verdicts.unproven import leader_change, of_lease
+from lockdoctor.wording import coarse
 
 PARTS = 3
 """The number of parts of the window; growth in more than one of them is no start-up."""
@@ -293,7 +295,8 @@ def _verdict(case: SessionCase) -> Verdict:
 
 def renewed(trace: RenewalTrace) -> Renewed:
     """Return the renewals that the readings prove."""
-    return Renewed(trace.renewals, trace.watched_s, trace.at_most_every_s)
+    every_s = trace.at_most_every_s
+    return Renewed(trace.renewals, coarse(trace.watched_s), every_s and coarse(every_s, math.ceil))
 
 
 def not_renewed(trace: RenewalTrace, granted_s: int) -> NotRenewed:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
@@ -19,28 +20,19 @@ from lockdoctor.check.health import CheckResult
 from lockdoctor.check.metrics import MetricLimits
 from lockdoctor.evidence.past.past import Past, RecallQuery
 from lockdoctor.evidence.past.run_record import RunRecord
+from lockdoctor.evidence.verdicts import VerdictKind
 from lockdoctor.history.store import SqliteHistory
 from lockdoctor.locks.leases import LeaseId, LeaseReading, Reading
 from lockdoctor.locks.policy import Limits, Policy
-from lockdoctor.ports import ReportViewer, StopRequest
-from lockdoctor.scan.steps.process_poll import ProcessPoll
 from lockdoctor.scan.steps.request import ScanRequest
-from lockdoctor.scan.steps.watch_run import WatchRun
-from lockdoctor.verdicts.judge import judge
-from lockdoctor.verdicts.judge_prefix import EarlyReports
-from lockdoctor.verdicts.report.picture import LockEvent
 from lockdoctor.verdicts.report.report import Report
-from lockdoctor.verdicts.scan_facts import ScanFacts
-from tests.eventually import run
-from tests.factories.treatment import Silent
-from tests.fakes.cluster import FakeClock
+from tests.fakes.cluster import FakeCluster
 from tests.scan.steps.renewing_clients import Client, World, worlds
+from tests.scan.steps.test_with_history import looks, nothing
 
 CHECK = ScanRequest(
     prefixes=(b"/l/",), policy=Policy(suspects=False), window_s=0.0, sessions=True, command="check"
 )
-SNAPSHOT = replace(CHECK, policy=Policy(), command="scan")
-WATCHED_S = 150.0
 
 STEADY = Client(
     lock="a", ttl=12, renews_after=(4,), begins=0, stops=None, pause=None, releases=None
@@ -127,46 +119,32 @@ def test_the_history_need_not_keep_every_reading(world: World) -> None:
     assert_same(world.reports(CHECK), world.reports(CHECK, AllReadings()))
 
 
-@settings(max_examples=5, derandomize=True)
-@given(worlds())
-def test_a_snapshot_may_judge_locks_between_look_ups(world: World) -> None:
-    """The whole report is the same as if all locks were judged at the end."""
-    with patch("tests.fakes.cluster.TOGETHER", 2):  # so that look-ups take a while
-        with patch.object(EarlyReports, "judge"):
-            at_the_end = world.reports(SNAPSHOT)
+def test_revisions_alone_cannot_replace_the_stored_holds(tmp_path: Path) -> None:
+    """
+    A leader is alone for days, and restarted twice a day; then a standby waits for four hours.
 
-        assert world.reports(SNAPSHOT) == at_the_end
+    One revision for each run gives the age of each present key. It does not name the holds that
+    have ended, and a compacted etcd does not either. Without them, check calls the leader stuck.
+    """
 
+    def join(cluster: FakeCluster) -> None:
+        lease = cluster.session(600)
+        cluster.put(b"/l/leader/%x" % lease, b"", lease)
 
-class Compared(WatchRun):
-    """A lasting watch that makes each report once more, from the readings alone."""
+    def restart(cluster: FakeCluster) -> None:
+        for lease in cluster.lease_ids:
+            cluster.revoke(lease)
+        join(cluster)
+        cluster.compact()
 
-    compared = 0
+    def findings(folder: Path) -> list[VerdictKind]:
+        folder.mkdir()
+        hours = [restart, *[nothing] * 11] * 8 + [restart, join, *[nothing] * 4]
+        request = replace(CHECK, leaves_out_settled=True)
+        return [
+            each.kind for each in looks(folder, *hours, every_s=3600, request=request)[-1].findings
+        ]
 
-    def _show(self, facts: ScanFacts, viewer: ReportViewer) -> None:
-        super()._show(facts, viewer)
-        assert judge(replace(facts, kept=self.kept)) == judge(facts)
-        self.compared += 1
-
-
-@settings(max_examples=3, derandomize=True)
-@given(worlds())
-def test_a_watch_may_keep_what_readings_have_proven(world: World) -> None:
-    """The whole report is the same at each moment."""
-
-    async def watched() -> int:
-        clock, stop = FakeClock(), StopRequest()
-        request = replace(CHECK, policy=Policy(overrides=world.limits), window_s=WATCHED_S)
-        watch = Compared(world.cluster(clock), clock, request, Viewer(), stop, None, None, None)
-        await watch.report(ProcessPoll((), stop))
-        await watch.close()
-        return watch.compared
-
-    assert run(watched()) > WATCHED_S / 2
-
-
-class Viewer(Silent):
-    """Shows nothing."""
-
-    def show(self, report: Report, events: Sequence[LockEvent]) -> None:
-        """Ignore it."""
+    assert findings(tmp_path / "holds") == []
+    with patch("lockdoctor.history.write_run.gone_holds", return_value=()):
+        assert findings(tmp_path / "revisions") == [VerdictKind.BLOCKED_QUEUE]

@@ -147,7 +147,7 @@ def test_a_check_of_young_locks_has_their_ages_and_waiters() -> None:
 
     report = replace(scanned(queue, replace(ONE_LOOK, prefixes=(b"/my-lock/",))), past_runs=1)
     healthy = a_lock_report(None, a_verdict(VerdictKind.HEALTHY))
-    report = replace(report, locks=(*report.locks, healthy))
+    report = replace(report, judged=(*report.locks, healthy))
     out = io.StringIO()
     write_nagios(checked(report), out)
 

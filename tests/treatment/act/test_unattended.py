@@ -205,7 +205,7 @@ def as_of_a_check(report: Report) -> Report:
         for lock in report.locks
         for lease_id, found in lock.traces.items()
     }
-    return replace(report, locks=tuple(replace(lock, traces=traces) for lock in report.locks))
+    return replace(report, judged=tuple(replace(lock, traces=traces) for lock in report.locks))
 
 
 def test_a_lease_is_watched_until_it_is_seen_to_be_renewed() -> None:

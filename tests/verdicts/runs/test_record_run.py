@@ -267,6 +267,6 @@ def test_an_accepted_finding_is_kept_as_one() -> None:
     accepted = a_lock_report(
         lock.lock, replace(lock.verdict, accepted=Accepted(date(2027, 1, 1), "why"))
     )
-    kept = run_record(gathered, replace(report, locks=(lock, accepted)), "scan", "limits")
+    kept = run_record(gathered, replace(report, judged=(lock, accepted)), "scan", "limits")
 
     assert [each.is_accepted for each in kept.findings] == [False, True]

@@ -287,7 +287,7 @@ def test_each_session_says_how_that_is_known_and_what_to_do() -> None:
     assert told(29) == (
         Confidence.UNDETERMINED,
         WatchLonger(12),
-        (Unobservable(12.0, 30, 0.0, shows_within_s=11.75),),
+        (Unobservable(12.0, 30, 0.0, shows_within_s=12.0),),
     )
 
 

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import io
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import nullcontext
 from typing import TextIO
 
+from msgspec import Struct
 from rich import box
-from rich.console import Console, RenderableType
+from rich.console import Console, ConsoleOptions, RenderableType
 from rich.padding import Padding
+from rich.segment import Segment
 from rich.table import Table
 from rich.text import Text
 
@@ -65,9 +67,22 @@ def draw(
     return text.encode(encoding, "backslashreplace").decode(encoding).split("\n")
 
 
-def bullets(lines: Iterable[str]) -> Padding:
+class Indented(Struct, frozen=True):
+    """Sentences, each after a mark. `make bench`: a table for each of many findings is slower."""
+
+    mark: str
+    sentences: Sequence[str]
+
+    def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[Segment]:
+        width, between = max(1, options.max_width - len(self.mark)), "\n" + " " * len(self.mark)
+        for each in self.sentences:
+            lines = Text(each).wrap(console, width, overflow="fold")
+            yield Segment(self.mark + between.join(line.plain for line in lines) + "\n")
+
+
+def bullets(lines: Iterable[str]) -> Indented:
     """Return lines as a list."""
-    return grid((("-", Text(line)) for line in lines), gap=1)
+    return Indented("  - ", list(lines))
 
 
 def grid(rows: Iterable[Sequence[RenderableType]], *, gap: int = 2, first: str = "") -> Padding:
@@ -96,6 +111,6 @@ def severity_text(severity: Severity) -> Text:
     return Text(severity.name, style=styles.get(severity, ""))
 
 
-def indented(line: str) -> Padding:
+def indented(line: str) -> Indented:
     """Return a sentence indented below a heading."""
-    return Padding(Text(line, overflow="fold"), (0, 0, 0, 2))
+    return Indented("  ", [line])
