@@ -181,6 +181,18 @@ def by(at: float, now: float) -> str:
     return f"{_when(at):%H:%M} {zone()}" if is_today else moment(at)
 
 
+def between(after_at: float, by_at: float, now: float) -> str:
+    """Return when something happened: at 10:22:36 UTC, between 10:20:00 and 10:25:01 UTC."""
+
+    def on(at: float, known_at: float) -> str:
+        is_known = _when(at).date() == _when(known_at).date()
+        return clock_time(at) if is_known else date_to_the_second(at)
+
+    if by_at - after_at < 1:
+        return f"at {on(by_at, now)} {zone()}"
+    return f"between {on(after_at, now)} and {on(math.ceil(by_at), after_at)} {zone()}"
+
+
 def _when(at: float) -> datetime:
     return datetime.fromtimestamp(at, _ZONE.get())
 

@@ -83,17 +83,17 @@ class LossSeenBefore(Evidence, frozen=True, tag="loss-seen-before"):
     """An earlier run saw that the lock was lost."""
 
     run_at: float
-    """When that run began: POSIX seconds."""
+    """When that run saw the key deleted: POSIX seconds."""
     ago_s: float
 
     def sentence(self) -> str:
         return (
-            f"The run at {moment(self.run_at)}, {duration(self.ago_s)} ago, saw that the holder's"
-            " lease most likely expired. Its client had renewed it before."
+            f"An earlier run saw that the holder's lease most likely expired, at"
+            f" {moment(self.run_at)}, {duration(self.ago_s)} ago. Its client had renewed it before."
         )
 
     def clause(self) -> str:
-        return f"seen by the run at {moment(self.run_at)}"
+        return f"lost at {moment(self.run_at)}"
 
 
 class Waiters(Evidence, frozen=True, tag="waiting"):

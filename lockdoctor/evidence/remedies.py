@@ -20,6 +20,7 @@ class Advice(enum.Enum):
     FIND_PURPOSE_OF_KEY = enum.auto()
     FIND_PURPOSE_OF_BLOCKING_KEY = enum.auto()
     DELETE_KEY = enum.auto()
+    ASK_CANDIDATES = enum.auto()
     DELETE_REGISTRATION = enum.auto()
     FIND_ELECTIONS = enum.auto()
     FREE_AND_FIX = enum.auto()

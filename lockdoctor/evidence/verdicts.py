@@ -28,6 +28,7 @@ class VerdictKind(enum.Enum):
     SUSPECTED_LEAK = "suspected-leak"
     SELF_DEADLOCK = "self-deadlock"
     SESSION_PILE_UP = "session-pile-up"
+    NO_LEADER = "no-leader"
     LOST_LOCK = "lost-lock"
     LEAKED_SESSION = "leaked-session"
     GHOST_LEASE = "ghost-lease"

@@ -1,4 +1,4 @@
-"""The commands `history runs`, `show`, `prune` and `export`."""
+"""The commands `history runs`, `show`, `changes`, `prune`, `export` and `copy`."""
 
 from __future__ import annotations
 
@@ -45,6 +45,13 @@ def show(subject: SubjectFlags, form: FormatFlags, file: StoredFlags) -> int:
     return run.show_stored(subject, file, form)
 
 
+def changes(form: FormatFlags, file: StoredFlags) -> int:
+    """List changed leaders, ended registrations, and etcd's outages."""
+    from lockdoctor.history import run  # noqa: PLC0415  # as above
+
+    return run.list_changes(file, form)
+
+
 def prune(limits: PruneFlags, form: FormatFlags, file: StoredFlags) -> int:
     """
     Delete old runs now, and shrink the file.
@@ -59,7 +66,7 @@ def prune(limits: PruneFlags, form: FormatFlags, file: StoredFlags) -> int:
 
 def export(file: StoredFlags) -> int:
     """
-    Write everything that is stored as JSON lines.
+    Write the stored runs, holds and findings as JSON lines.
 
     "record" is the kind of a line: run, hold, lease or finding.
     """
@@ -95,5 +102,5 @@ def history(context: typer.Context) -> None:
         raise typer.Exit(ExitStatus.BAD_USAGE)
 
 
-for _command in (runs, show, prune, export, copy):
+for _command in (runs, show, changes, prune, export, copy):
     group.command(_command.__name__, cls=PanelledCommand)(to_click_command(_command))

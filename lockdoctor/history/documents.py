@@ -8,9 +8,11 @@ from typing import Any, TextIO
 
 from msgspec.structs import asdict
 
+from lockdoctor.evidence.changes import ClusterChange
 from lockdoctor.evidence.past.fleet import FleetCluster, shared_locks, shared_openers
 from lockdoctor.evidence.past.stored import Stored, StoredRun
 from lockdoctor.locks.leases import NO_LEASE, hex_id
+from lockdoctor.pages.json.evidence import change_json
 from lockdoctor.pages.json.values import (
     SCHEMA_VERSION,
     dumped,
@@ -26,6 +28,15 @@ from lockdoctor.wording import safe
 def write_runs(runs: Sequence[StoredRun], out: TextIO) -> None:
     """Write one document with one line per run, the latest run first."""
     write_list("runs", (_record(asdict(run)) for run in runs), out)
+
+
+def write_changes(found: Mapping[int, Sequence[ClusterChange]], out: TextIO) -> None:
+    """Write one document with the changes of each cluster."""
+    clusters = [
+        {"cluster_id": f"{cluster:x}", "changes": list(map(change_json, each))}
+        for cluster, each in found.items()
+    ]
+    write_indented({"schema_version": SCHEMA_VERSION, "clusters": clusters}, out)
 
 
 def write_stored(name: bytes, stored: Stored, out: TextIO) -> None:

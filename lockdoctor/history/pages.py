@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TypeVar
 
 from rich.console import RenderableType
 from rich.table import Table
 from rich.text import Text
 
+from lockdoctor.evidence.changes import ClusterChange
 from lockdoctor.evidence.past.stored import (
     Stored,
     StoredFinding,
@@ -19,7 +20,7 @@ from lockdoctor.evidence.past.stored import (
     StoredUsualHold,
 )
 from lockdoctor.locks.leases import hex_id
-from lockdoctor.pages.table.parts.layout import severity_text, table
+from lockdoctor.pages.table.parts.layout import bullets, severity_text, table
 from lockdoctor.pages.text.stored import ago, hold_lines
 from lockdoctor.wording import (
     IN_JSON,
@@ -45,6 +46,16 @@ MAX_ROWS = 50
 _EXPORT = "history export has them all"
 
 Row = TypeVar("Row")
+
+
+def changes_parts(found: Mapping[int, Sequence[ClusterChange]]) -> Iterator[RenderableType]:
+    """Yield the changes of each cluster, in their order."""
+    if not found:
+        yield Text("No run has seen a leader or a registration end")
+    for cluster_id, changes in found.items():
+        yield Text(f"{count(len(changes), 'change')} on cluster {cluster_id:x}", style="bold")
+        yield bullets(each.sentence() for each in changes[-MAX_ROWS:])
+        yield from _more(len(changes) - MAX_ROWS, "earlier change", IN_JSON)
 
 
 def runs_parts(runs: Sequence[StoredRun], now: float) -> Iterator[RenderableType]:

@@ -13,6 +13,7 @@ from lockdoctor.history import csv
 from lockdoctor.history.copying import copy_history
 from lockdoctor.history.database.paths import named_place
 from lockdoctor.history.documents import (
+    write_changes,
     write_lines,
     write_numbers,
     write_pruned,
@@ -20,7 +21,7 @@ from lockdoctor.history.documents import (
     write_stored,
 )
 from lockdoctor.history.options import CopyFlags, PruneFlags, SubjectFlags
-from lockdoctor.history.pages import runs_parts, stored_parts
+from lockdoctor.history.pages import changes_parts, runs_parts, stored_parts
 from lockdoctor.history.pruning import KEEP_S, MAX_BYTES, Pruned, prune_whole
 from lockdoctor.history.reader import HistoryReader, open_reader
 from lockdoctor.history.settings import chosen_place
@@ -60,6 +61,14 @@ def show_stored(subject: SubjectFlags, file: StoredFlags, form: FormatFlags) -> 
         )
     page = stored_parts(name, stored, SystemClock().now())
     write_result(form.format, WHAT, partial(write_stored, name, stored), page)
+    return ExitStatus.NOTHING_FOUND
+
+
+def list_changes(file: StoredFlags, form: FormatFlags) -> ExitStatus:
+    """Write what changed among the leaders and registrations of each cluster."""
+    with _reader(file) as reader:
+        found = reader.changes(SystemClock().now())
+    write_result(form.format, WHAT, partial(write_changes, found), changes_parts(found))
     return ExitStatus.NOTHING_FOUND
 
 

@@ -18,6 +18,7 @@ from lockdoctor.history.gone_holds import gone_holds
 from lockdoctor.history.lease_lists import record_list
 from lockdoctor.history.lineage import lineage_of
 from lockdoctor.history.settled import record_settled
+from lockdoctor.history.tenures import LAST_BYTES, write_tenures
 from lockdoctor.history.write_hold_records import add_to_records
 from lockdoctor.history.write_readings import write_readings
 from lockdoctor.history.write_usual_holds import add_usual_holds
@@ -26,10 +27,6 @@ SWEEP_RUNS = 50
 """
 The number of later runs over the same prefixes after which a row that they did not see is deleted.
 """
-
-
-LAST_BYTES = b"\xff" * 32
-"""No key with a prefix comes after the prefix with these bytes."""
 
 
 def record(
@@ -65,6 +62,7 @@ def record(
     rows.put("put_hold", _holds(rows, run))
     rows.put("put_page", _pages(rows, run))
     _write_openers(rows, run)
+    write_tenures(rows, run)
     write_readings(rows, run.readings)
     if run.listed is not None:
         record_list(rows, run.listed)
@@ -223,7 +221,7 @@ def _kept_out(rows: RunWriter, run: RunRecord) -> Iterator[dict[str, Any]]:
 
 def _write_findings(rows: RunWriter, run: RunRecord) -> None:
     for finding in dict.fromkeys(run.findings):
-        row = {**_finding(finding), "since_at": rows.at(run.started_at)}
+        row = {**_finding(finding), "since_at": rows.at(finding.at or run.started_at)}
         if not _repeat(rows, finding, row):
             rows.ask("add_finding", **row)
 

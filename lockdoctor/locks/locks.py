@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import enum
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import ClassVar, NamedTuple
 
 from msgspec import Struct
@@ -190,8 +190,8 @@ class KeySnapshot(Struct, frozen=True, kw_only=True):
     keys: tuple[LockKey, ...]
     left_out: int = 0
     """The number of keys that were read and need not be examined."""
-    plain: int = 0
-    """How many of these are plain data."""
+    plain: Mapping[bytes, int] = {}
+    """How many of these are plain data, by top folder."""
 
 
 class LockId(NamedTuple):
@@ -295,6 +295,10 @@ class Lock(Struct, frozen=True, kw_only=True, gc=False):
 
     def _is_foreign(self, key: LockKey) -> bool:
         return self.foreign_holder and key is self.holder
+
+
+WHOLE_CLUSTER = frozenset({b"", b"/"})
+"""The prefixes with which people ask for a whole cluster."""
 
 
 def outermost(prefixes: Iterable[bytes]) -> tuple[bytes, ...]:

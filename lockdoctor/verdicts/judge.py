@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
+from lockdoctor.evidence.changes import changes
 from lockdoctor.evidence.inference.lease_origin import group_by_origin, origin
 from lockdoctor.evidence.inference.lookup_schedule import needed_window_s
 from lockdoctor.evidence.inference.queue_activity import QueueActivity
@@ -20,14 +21,16 @@ from lockdoctor.evidence.sessions import SessionsAlike
 from lockdoctor.evidence.unseen import Part, Unseen
 from lockdoctor.evidence.verdicts import Confidence, Severity, Verdict, VerdictKind
 from lockdoctor.locks.leases import LeaseId, LeaseNotFound, LeaseReading, NoReading, Reading
-from lockdoctor.locks.locks import CONTENDED_FOR
+from lockdoctor.locks.locks import CONTENDED_FOR, WHOLE_CLUSTER
 from lockdoctor.locks.policy import is_below
 from lockdoctor.locks.recipes.grouping import queue_of, released_lock
 from lockdoctor.verdicts.deadlock_rules import judge_waits
 from lockdoctor.verdicts.judge_prefix import PrefixView
+from lockdoctor.verdicts.leaders import tenures, with_missing_leaders
 from lockdoctor.verdicts.lease_rules import judge_expiry
 from lockdoctor.verdicts.locks.nested_locks import with_shared_verdicts
 from lockdoctor.verdicts.report.findings import LockReport, all_locks, place
+from lockdoctor.verdicts.report.instances import Instance, instances
 from lockdoctor.verdicts.report.kept_kinds import kept_kinds
 from lockdoctor.verdicts.report.report import Report
 from lockdoctor.verdicts.report.settled import SettledLocks
@@ -71,6 +74,8 @@ def judge(facts: ScanFacts) -> Report:
     judged = with_shared_verdicts(judged)
     if not facts.policy.suspects:
         judged = list(_with_past_losses(map(_calm, judged), facts))
+    seen = tuple(tenures(facts).values())
+    judged = list(with_missing_leaders(judged, facts, seen))
     ranked = sorted(map(recurring.with_durations, judged), key=place)
     return Report(
         started_at=facts.started_at,
@@ -92,10 +97,22 @@ def judge(facts: ScanFacts) -> Report:
         session_verdicts=tuple(map(recurring.with_duration, verdicts)),
         unseen=tuple(unseen),
         settled=tuple(_settled(facts)),
+        instances=_instances(facts, ranked),
+        tenures=seen,
+        changes=changes(seen, facts.breaks, facts.ended_at),
         past_runs=facts.past.runs if facts.past else None,
         gone=recurring.gone(ranked, _Ended(facts)),
         notes=tuple(kept_kinds(all_locks(ranked), facts.policy)),
     )
+
+
+def _instances(facts: ScanFacts, reports: Iterable[LockReport]) -> tuple[Instance, ...]:
+    """Return the map, if the run has examined a whole cluster."""
+    if facts.settled is not None or not facts.locks.keys() & WHOLE_CLUSTER:
+        return ()
+    locks = (lock for _, last in facts.locks.values() for lock in last)
+    plain = sum((Counter(each.end.plain) for each in facts.prefixes), Counter[bytes]())
+    return instances(reports, locks, plain, facts.policy.recipes, facts.earlier_leaders)
 
 
 def _settled(facts: ScanFacts) -> Iterator[SettledLocks]:

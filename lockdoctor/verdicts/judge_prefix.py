@@ -105,7 +105,7 @@ class PrefixView:
             if locks:
                 count = sum(len(lock.contenders) for lock in self.last if lock.id in locks)
                 if why is UnseenReason.LOOKS_LIKE_DATA:
-                    count += self.prefix.end.plain
+                    count += sum(self.prefix.end.plain.values())
                 yield Unseen(what=Part.KEYS_WITHOUT_LEASE, count=count, why=why)
         for event in self.prefix.events:
             if isinstance(event, WatchGap):

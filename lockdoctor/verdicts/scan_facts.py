@@ -5,11 +5,13 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping, Sequence
 from functools import cached_property
+from itertools import pairwise
 from typing import NamedTuple
 
 from msgspec import Struct
 
 from lockdoctor.evidence import Evidence
+from lockdoctor.evidence.changes import BreakKind, EtcdBreak
 from lockdoctor.evidence.inference.leadership import Leadership
 from lockdoctor.evidence.inference.queue_activity import WatchEvent
 from lockdoctor.evidence.inference.renewals import Traces
@@ -18,7 +20,7 @@ from lockdoctor.evidence.past.settled import SettledRecord
 from lockdoctor.evidence.process_data import SessionOpener
 from lockdoctor.evidence.unseen import Unseen
 from lockdoctor.locks.leases import LeadershipProbe, LeaseId, NoReading, Reading
-from lockdoctor.locks.locks import KeySnapshot, Lock, LockId
+from lockdoctor.locks.locks import KeySnapshot, Lock, LockId, LockKey
 from lockdoctor.locks.pages import PageReading
 from lockdoctor.locks.policy import Policy
 from lockdoctor.locks.recipes.grouping import locks
@@ -103,6 +105,21 @@ class ScanFacts(Struct, frozen=True, kw_only=True, dict=True):
     """The settled locks that the run did not examine; None where it examined every lock."""
     earlier: Mapping[LockId, Evidence] = {}
     """How long others held the locks before that keep others out now."""
+
+    earlier_leaders: Mapping[LockId, LockKey] = {}
+    """Of some elections, a key that led before, by etcd's old revisions."""
+
+    @property
+    def breaks(self) -> tuple[EtcdBreak, ...]:
+        """Return what happened to etcd, by earlier runs and by the raft terms of this one."""
+        probes = (LeadershipProbe(mark.asked_at, mark.raft_term) for mark in self.marks)
+        answers = sorted({each[:2] for each in (*self.probes, *probes)})
+        own = (
+            EtcdBreak(kind=BreakKind.NEW_TERM, after_at=after_at, by_at=by_at)
+            for (after_at, before), (by_at, term) in pairwise(answers)
+            if term > before
+        )
+        return (*self.known_past.breaks, *own)
 
     @cached_property
     def traces(self) -> Traces:

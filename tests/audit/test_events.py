@@ -7,11 +7,12 @@ import pytest
 from lockdoctor.verdicts.report.picture import EventKind
 from tests.audit.events import OF_CLUSTER, OF_KEY, watched
 from tests.audit.scenes import SCENES
+from tests.factories.pictures import CHANGES
 
 
 def test_every_kind_of_event_has_a_predicate() -> None:
     """A new kind fails here until it has one."""
-    assert {*OF_KEY, *OF_CLUSTER} == set(EventKind)
+    assert {*OF_KEY, *OF_CLUSTER, *CHANGES} == set(EventKind)
 
 
 @pytest.mark.slow

@@ -182,7 +182,7 @@ def test_no_subcommand_shows_the_help(capsys: pytest.CaptureFixture[str]) -> Non
 
     out = capsys.readouterr().out
     assert "lockdoctor history show /my-lock/orders" in out
-    assert "  export  Write everything" in out
+    assert "  export   Write the stored" in out
 
 
 @pytest.mark.parametrize(

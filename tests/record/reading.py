@@ -107,6 +107,7 @@ def check(shell: Shell) -> None:
 def history(shell: Shell) -> None:
     """List, show, copy and prune what runs stored; compare the clusters of all checks."""
     shell.run("runs", "lockdoctor history runs")
+    shell.run("changes", "lockdoctor history changes")
     shell.run("fleet", "lockdoctor fleet")
     for _ in range(3):
         shell.run("checks", "lockdoctor check /my-lock/ --max-hold 5m")

@@ -176,7 +176,9 @@ async def play(kind: str, random: Random, history: Path) -> None:
     cluster = mixture(random, clock)
     rules = tuple(Rule(each, random.choice(LIMITS)) for each in FOLDERS)
     request = replace(ONE_LOOK, policy=Policy(rules=rules, suspects=suspects), window_s=window_s)
-    request = replace(request, leaves_out_settled=kind == "check")
+    request = replace(
+        request, leaves_out_settled=kind == "check", prefixes=(random.choice([b"/l/", b""]),)
+    )
     await clock.sleep(1)
     if kind == "watch":
         cluster.at(START + 80, stop.end_watch)

@@ -11,7 +11,7 @@ from lockdoctor.pages.json.values import SCHEMA_VERSION, Json, moment_json, text
 from lockdoctor.wording import count, printable, safe
 
 TEST_S = 300.0
-"""How long an alert of --notify-test lasts, in seconds."""
+"""How long an alert lasts that is no finding, in seconds."""
 
 
 MAX_CHANGES = 10
@@ -44,7 +44,7 @@ def webhook_json(cluster: str, changes: Sequence[Change], text: str, page_url: s
 
 def _details(changes: Sequence[Change]) -> Iterator[str]:
     for change in changes[:MAX_CHANGES]:
-        yield f"{change.severity.name}: {WORDS[change.kind]}{change.notice.text}"
+        yield f"{change.label}: {WORDS[change.kind]}{change.notice.text}"
         yield from (f"  {line}" for line in change.notice.details)
     if changes[MAX_CHANGES:]:
         yield f"... and {count(len(changes) - MAX_CHANGES, 'more change')}"
@@ -74,7 +74,7 @@ def _alerts(
     notice = change.notice
     if change.before and change.before is not notice.severity:
         yield _alert(cluster, change, change.before, at, page_url)
-    ends_at = at + (TEST_S if change.kind is ChangeKind.TEST else stands_s)
+    ends_at = at + (TEST_S if notice.severity is Health.OK else stands_s)
     if change.kind is ChangeKind.GONE:
         ends_at = at
     yield _alert(cluster, change, notice.severity, ends_at, page_url)

@@ -33,7 +33,7 @@ def title(cluster: str, changes: Sequence[Change]) -> str:
     alike, *others = _alike(changes)
     left = sum(map(len, others))
     more = f", and {count(left, 'more change')}" if left else ""
-    return f"{alike[0].severity.name} {safe(cluster)}: {_headline(alike)}{more}"
+    return f"{alike[0].label} {safe(cluster)}: {_headline(alike)}{more}"
 
 
 def body(changes: Sequence[Change], page_url: str | None, max_chars: int = MAX_CHARS) -> str:
@@ -99,7 +99,7 @@ def _word(alike: Sequence[Change]) -> str:
 
 def _lines(alike: Sequence[Change]) -> Iterator[str]:
     first = alike[0]
-    yield f"{first.severity.name}: {_headline(alike)}."
+    yield f"{first.label}: {_headline(alike)}."
     if finding := first.notice.finding:
         story = lock_story(finding)
         facts = list(filter(None, (each.clause() for each in finding.verdict.evidence)))

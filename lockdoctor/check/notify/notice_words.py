@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from msgspec.structs import replace
+
 from lockdoctor.check.health import AnyCheckResult, CheckResult, FailedCheck, Health
-from lockdoctor.check.nagios import exceeded_text, finding_lines, status_line
+from lockdoctor.check.nagios import exceeded_text, finding_lines, recent_changes, status_line
 from lockdoctor.check.notify.notices import (
     Change,
     ChangeKind,
@@ -14,12 +16,14 @@ from lockdoctor.check.notify.notices import (
     digest,
     subject_of,
 )
+from lockdoctor.evidence.changes import EtcdBreak, LeaderEnded, RegistrationsEnded
 from lockdoctor.evidence.verdicts import VerdictKind
 from lockdoctor.locks.alarms import KNOWN_ALARMS
 from lockdoctor.pages.text.headline import phrase
 from lockdoctor.pages.text.next_step import closing_of_finding
 from lockdoctor.pages.text.remedies import alarm_remedy, alarm_text, first_step
 from lockdoctor.verdicts.report.findings import Finding
+from lockdoctor.verdicts.report.report import Report
 from lockdoctor.wording import lock_title
 
 
@@ -32,7 +36,7 @@ def current_notices(checked: AnyCheckResult, *, with_unknown: bool) -> CurrentNo
         notices.append(Notice(subject=unknown, severity=Health.UNKNOWN, text=text))
     if isinstance(checked, FailedCheck):
         return CurrentNotices(notices=tuple(notices))
-    notices += _findings(checked)
+    notices += [*_findings(checked), *_changes(checked.report)]
     is_whole = not (checked.is_partial or checked.is_first)
     return CurrentNotices(
         notices=tuple(notices),
@@ -66,6 +70,17 @@ def _findings(checked: CheckResult) -> Iterator[Notice]:
             steps=tuple(_steps(finding, checked)),
             finding=finding,
         )
+
+
+def _changes(report: Report) -> Iterator[Notice]:
+    """Yield what happened to etcd, to the leaders of known products, and to whole services."""
+    for each in recent_changes(report):
+        is_routine = isinstance(each, RegistrationsEnded) and each.is_routine
+        if not (is_routine or (isinstance(each, LeaderEnded) and not each.before.instance)):
+            told = replace(each, effects=0) if isinstance(each, EtcdBreak) else each
+            yield Notice(
+                subject=digest(b"change", each.identity), severity=Health.OK, text=told.sentence()
+            )
 
 
 def _steps(finding: Finding, checked: CheckResult) -> Iterator[str]:

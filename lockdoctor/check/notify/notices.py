@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from lockdoctor.check.health import Health
 from lockdoctor.check.metrics import OF_A_HOLD
 from lockdoctor.evidence.past.notices import StoredNotice
+from lockdoctor.evidence.past.past import LOSS_TOLD_S
 from lockdoctor.evidence.verdicts import OF_SESSIONS, VerdictKind
 from lockdoctor.locks.policy import is_below
 from lockdoctor.verdicts.report.findings import Finding
@@ -33,6 +34,7 @@ class Notice(Struct, frozen=True, kw_only=True):
     subject: str
     """What it is about: see `subject_of`."""
     severity: Health
+    """OK for something that happened: it is reported once, and has no end."""
     text: str
     lock_name: bytes | None = None
     details: tuple[str, ...] = ()
@@ -75,6 +77,12 @@ class Change(Struct, frozen=True, kw_only=True):
     def severity(self) -> Health:
         """Return the severity that it has now."""
         return Health.OK if self.kind is ChangeKind.GONE else self.notice.severity
+
+    @property
+    def label(self) -> str:
+        """Return its severity for people."""
+        is_event = self.kind is ChangeKind.NEW and self.severity is Health.OK
+        return "CHANGED" if is_event else self.severity.name
 
 
 class Message(Struct, frozen=True, kw_only=True):
@@ -137,7 +145,9 @@ def plan(
             row = replace(row, claimed_until=until)
         rows.append(row)
     for row in earlier.values():
-        if row.claimed_until > at or not current.shows_end_of(row):
+        if row.severity == Health.OK.value:
+            rows += [row] if at - row.since_at < LOSS_TOLD_S else []
+        elif row.claimed_until > at or not current.shows_end_of(row):
             rows.append(row)
         elif row.sent_at is not None and row.subject != subject_of(
             VerdictKind.LOST_LOCK, row.lock_name
@@ -191,7 +201,8 @@ def _kind(row: StoredNotice, notice: Notice, at: float, repeat_s: float) -> Chan
         return ChangeKind.NEW
     if notice.severity.value > row.severity:
         return ChangeKind.WORSE
-    return ChangeKind.REMINDER if row.sent_at + repeat_s <= at else None
+    is_due = notice.severity is not Health.OK and row.sent_at + repeat_s <= at
+    return ChangeKind.REMINDER if is_due else None
 
 
 def _one_per_subject(notices: Iterable[Notice]) -> Iterable[Notice]:

@@ -14,6 +14,7 @@ from typing import TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
+from lockdoctor.evidence.changes import EtcdBreak, Tenure
 from lockdoctor.evidence.past.hold_record import HoldRecord
 from lockdoctor.evidence.past.usual_holds import UsualHold
 from lockdoctor.evidence.verdicts import VerdictKind
@@ -113,7 +114,7 @@ class PastLoss(Struct, frozen=True, kw_only=True):
     key: bytes
     """The key of the hold that ended."""
     run_at: float
-    """When that run began."""
+    """When that run saw the key deleted."""
 
 
 class Listing(Struct, frozen=True, kw_only=True):
@@ -161,6 +162,10 @@ class Past(Struct, frozen=True, kw_only=True):
     """Of each present hold during which others wanted the lock, when that was seen first."""
     freed: Mapping[LockId, float] = {}
     """When lockdoctor has last freed each lock: POSIX seconds."""
+    tenures: tuple[Tenure, ...] = ()
+    """Those of leaders and registrations that go on, or ended in the last day."""
+    breaks: tuple[EtcdBreak, ...] = ()
+    """Of the last day, with one that this run is the first to find."""
     probes: tuple[LeadershipProbe, ...] = ()
     """Of each raft term and leader, the last answer that named it: they confirm past readings."""
     keyless_since: Mapping[LeaseId, float] = {}

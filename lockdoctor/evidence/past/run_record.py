@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
+from lockdoctor.evidence.changes import EtcdBreak, Tenure
 from lockdoctor.evidence.past.past import PastHold, RevisionMark
 from lockdoctor.evidence.past.settled import SettledRecord
 from lockdoctor.evidence.past.usual_holds import WholeHolds
@@ -58,6 +59,8 @@ class FindingSeen(NamedTuple):
     """Of a finding on leases without keys, those that it names."""
     is_accepted: bool = False
     """lockdoctor.toml accepts it."""
+    at: float | None = None
+    """When it happened, where the run saw that."""
 
 
 class ListedLeases(Struct, frozen=True, kw_only=True):
@@ -106,6 +109,8 @@ class RunRecord(Struct, frozen=True, kw_only=True):
     """Of each hold that has kept others out, since when."""
     readings: Mapping[LeaseId, Sequence[Reading]] = {}
     """Of each lease in the order in which they were asked."""
+    tenures: Sequence[Tenure] = ()
+    breaks: Sequence[EtcdBreak] = ()
     pages: Iterable[PageReading] = ()
     openers: Mapping[str, Sequence[OpenerPlace]] = {}
     """Of each process whose profile shows who opened its sessions, by its name."""

@@ -27,7 +27,7 @@ OWN_FIELDS = (
 )
 """The keys of a [[recipe]] in lockdoctor.toml that decide what a key is."""
 
-DESCRIBING_FIELDS = ("source", "product", "role", "instance", "owner", "loss")
+DESCRIBING_FIELDS = ("source", "product", "role", "instance", "owner", "loss", "leader")
 """Those that only describe it: they change no finding."""
 
 _BUILT_IN_FIELDS = (*OWN_FIELDS, *DESCRIBING_FIELDS, "recipe", "likely", "several_uses", "beside")
@@ -173,9 +173,9 @@ def _renewal(table: Mapping[str, Any]) -> Renewal:
 def _in_product(table: Mapping[str, Any], pattern: KeyPattern, kind: Kind) -> InProduct | None:
     """Return what such keys are in their product; the kind is the role that most need."""
     texts = {key: _text(table, key) for key in ("product", "role", "loss") if key in table}
-    templates = {key: _template(table, key, pattern) for key in ("instance", "owner")}
+    templates = {key: _template(table, key, pattern) for key in ("instance", "owner", "leader")}
     if "product" not in texts:
-        for key in ("role", "instance", "owner", "loss"):
+        for key in ("role", "instance", "owner", "loss", "leader"):
             if key in table:
                 _refuse(key, "has no effect without product. Add product, or remove it")
         return None

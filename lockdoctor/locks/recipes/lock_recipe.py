@@ -149,11 +149,13 @@ class LockRecipe:
 
     def product_key(self, lock: bytes, key: LockKey | None) -> ProductKey | None:
         """Return what a key is in its product; by the lock's name alone if it is gone."""
+        if self.in_product is None:
+            return None
         found = self.match.split(key.key) if key else None
         if key is None or found is None:
             key = LockKey(self.name_of_a_key(lock), 0, 0, 0, NO_LEASE)
             found = self.match.split(key.key)
-        return self.in_product.describe(found, key) if self.in_product and found else None
+        return self.in_product.describe(found, key) if found else None
 
     def name_of_a_key(self, lock: bytes) -> bytes:
         """Return a name that a key of a lock can have."""

@@ -31,6 +31,8 @@ class ProductKey(NamedTuple):
     """Who wrote the key, such as pg2; empty where neither its name nor its value shows it."""
     loss: str
     """What it means if the key is gone, in one sentence; empty where it means little."""
+    leader: bytes = b""
+    """Of a candidate: the key that the leader of its election has."""
 
 
 class TemplateError(ValueError):
@@ -51,7 +53,9 @@ class Template(Struct, frozen=True):
     def fill(self, found: re.Match[bytes], value: bytes) -> bytes:
         """Return the text for one key; empty if the key lacks one of the parts."""
         names = [_part(name, found, value) for name in self.parts[1::2]]
-        if not all(names):
+        if not all(
+            text or name == ROOT for name, text in zip(self.parts[1::2], names, strict=True)
+        ):
             return b""
         texts = [text.encode() for text in self.parts[::2]]
         return texts[0] + b"".join(map(bytes.__add__, names, texts[1:]))
@@ -64,6 +68,7 @@ class InProduct(Struct, frozen=True):
     role: str
     instance: Template
     owner: Template
+    leader: Template
     loss: str = ""
 
     def describe(self, found: re.Match[bytes], key: LockKey) -> ProductKey:
@@ -76,6 +81,7 @@ class InProduct(Struct, frozen=True):
             role=self.role,
             owner=self.owner.fill(found, value),
             loss=self.loss,
+            leader=self.leader.fill(found, value),
         )
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime, timezone
 from importlib import resources
 from typing import TextIO
@@ -16,6 +16,7 @@ from lockdoctor.evidence.unseen import unseen_text
 from lockdoctor.pages.html.findings import accepted_text, article
 from lockdoctor.pages.html.locks import Title, lock_table
 from lockdoctor.pages.html.markup import Markup, facts, folded, items, joined, tag
+from lockdoctor.pages.text.cluster_map import map_rows
 from lockdoctor.pages.text.headline import answer
 from lockdoctor.pages.text.processes import process_lines
 from lockdoctor.pages.text.remedies import alarm_remedy
@@ -100,6 +101,9 @@ def sections(
     """
     if subject is None:
         yield from _findings(report, title)
+        changed = [each.sentence() for each in report.changes[-MAX_LINES:]]
+        rows = list(map(": ".join, map_rows(report)))
+        yield from _listed({"Changed in the last 24 h": changed, "On this etcd": rows})
         if report.known:
             yield joined((tag("h2", "All locks"), lock_table(report.known, title)))
     for lock in report.locks if subject is not None else ():
@@ -139,6 +143,10 @@ def _lists(report: Report) -> Iterator[Markup]:
         "Not examined": map(unseen_text, report.unseen),
         "Notes": map(note_text, report.notes),
     }
+    return _listed(lists)
+
+
+def _listed(lists: Mapping[str, Iterable[str]]) -> Iterator[Markup]:
     for title, found in lists.items():
         lines = list(found)
         more = [and_more(len(lines) - MAX_LINES, "more line")] if lines[MAX_LINES:] else []

@@ -9,8 +9,9 @@ from msgspec import Struct
 from msgspec.structs import FieldInfo, fields
 
 from lockdoctor.evidence import Fact
+from lockdoctor.evidence.changes import ClusterChange, EtcdBreak, LeaderEnded, RegistrationsEnded
 from lockdoctor.locks.leases import LeaseId, hex_id
-from lockdoctor.pages.json.values import Json, moment_json, plain, text_and_base64
+from lockdoctor.pages.json.values import Json, moment_json, picked, plain, text_and_base64
 
 _fields: Callable[[type[Struct]], tuple[FieldInfo, ...]] = cache(fields)
 
@@ -37,3 +38,22 @@ def fields_json(part: Struct) -> Json:
         else:
             entry[field.name] = hex_id(value) if field.type is LeaseId else plain(value)
     return entry
+
+
+def change_json(change: ClusterChange) -> Json:
+    """Return a change among leaders and registrations, or a break of etcd."""
+    ended, later = change.ended if isinstance(change, RegistrationsEnded) else (), None
+    if isinstance(change, LeaderEnded):
+        ended, later = (change.before,), change.next
+    return {
+        "kind": change.json_name(),
+        "text": change.sentence(),
+        "after_at": moment_json(change.after_at),
+        "by_at": moment_json(change.by_at),
+        "cause": change.kind.value if isinstance(change, EtcdBreak) else None,
+        "ended": [
+            text_and_base64("lock", each.lock_name) | picked(each, "instance", "owner")
+            for each in ended
+        ],
+        "next_owner": plain(later.owner) if later else None,
+    }

@@ -23,7 +23,7 @@ from lockdoctor.evidence.unseen import Unseen, part_text, reason_text
 from lockdoctor.evidence.verdicts import Accepted, Verdict
 from lockdoctor.locks.leases import LeaseId, LeaseReading, Reading, hex_id
 from lockdoctor.locks.locks import Lock, LockKey
-from lockdoctor.pages.json.evidence import evidence_json, fields_json
+from lockdoctor.pages.json.evidence import change_json, evidence_json, fields_json
 from lockdoctor.pages.json.processes import process_json, server_json
 from lockdoctor.pages.json.values import (
     SCHEMA_VERSION,
@@ -38,10 +38,12 @@ from lockdoctor.pages.json.values import (
     rounded,
     text_and_base64,
 )
+from lockdoctor.pages.text.cluster_map import map_rows
 from lockdoctor.pages.text.remedies import remedy_text
 from lockdoctor.pages.text.report import note_text
 from lockdoctor.verdicts.graph.blocking_tree import BlockedLock
 from lockdoctor.verdicts.report.findings import LockReport, SessionReport, in_order
+from lockdoctor.verdicts.report.instances import Instance
 from lockdoctor.verdicts.report.report import Report
 from lockdoctor.verdicts.report.unknown_keys import UnknownGroup
 from lockdoctor.wording import printable, safe
@@ -93,6 +95,8 @@ def _lists(report: Report) -> Iterator[tuple[str, Iterable[Iterable[str]]]]:
     yield "processes", _whole(process_json, report.processes)
     yield "blocking", _whole(_blocked, report.blocking)
     yield "unseen", _whole(_unseen, report.unseen)
+    yield "instances", _whole(_instance, zip(report.instances, map_rows(report), strict=True))
+    yield "changes", _whole(change_json, report.changes)
     yield "notes", _whole(note_text, report.notes)
 
 
@@ -106,6 +110,23 @@ def _unknown(group: UnknownGroup) -> Json:
         **text_and_base64("folder", group.folder),
         "keys": group.keys,
         **text_and_base64("sample", group.sample),
+    }
+
+
+def _instance(with_row: tuple[Instance, tuple[str, str]]) -> Json:
+    instance, row = with_row
+    return {
+        "product": plain(instance.product or None),
+        **text_and_base64("instance", instance.name),
+        **text_and_base64("root", instance.root),
+        "text": ": ".join(row),
+        "leaders": [
+            {**text_and_base64("lock", each.lock_name), "owner": each.owner, "earlier": each.before}
+            for each in instance.leaders
+        ],
+        "registrations": instance.registrations.total(),
+        **picked(instance, "lacks_leader", "standbys", "held", "waiters", "unknown", "leased"),
+        "findings": instance.findings,
     }
 
 

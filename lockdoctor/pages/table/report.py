@@ -15,8 +15,9 @@ from lockdoctor.evidence.unseen import unseen_text
 from lockdoctor.evidence.verdicts import Verdict
 from lockdoctor.locks.leases import hex_id
 from lockdoctor.pages.table.parts import wait_graph
-from lockdoctor.pages.table.parts.layout import NoWrapText, bullets, indented, write
+from lockdoctor.pages.table.parts.layout import NoWrapText, bullets, grid, indented, write
 from lockdoctor.pages.table.parts.locks import left_out, lock_table, verdict_style
+from lockdoctor.pages.text.cluster_map import MAX_INSTANCES, change_lines, map_rows
 from lockdoctor.pages.text.headline import headline, how_many, verdict_phrase
 from lockdoctor.pages.text.next_step import Closing, closing
 from lockdoctor.pages.text.processes import process_lines, server_line
@@ -27,7 +28,7 @@ from lockdoctor.pages.text.unjudged import unjudged_text, unknown_text
 from lockdoctor.verdicts.report.findings import Finding, LockReport
 from lockdoctor.verdicts.report.given import GivenFlags
 from lockdoctor.verdicts.report.report import Report
-from lockdoctor.wording import IN_JSON, WITH_ALL, and_more, count, lock_title, name, safe
+from lockdoctor.wording import IN_JSON, WITH_ALL, and_more, count, lock_title, name, safe, shortened
 
 MAX_FINDINGS = 20
 """Maximum findings and locks, the worst first, unless all are requested."""
@@ -63,6 +64,7 @@ def _parts(report: Report, width: int, most: int) -> Iterator[RenderableType]:
         yield from _prefix(prefix, report.locks_of(prefix), width, most)
     yield from wait_graph.tree(report)
     yield from _findings(report, most)
+    yield from map_parts(report, shows_all=True)
     yield from listed("Accepted", list(map(_accepted, report.accepted)))
     yield from listed("Ended since the last run", list(map(gone_text, report.gone)))
     yield from listed("Undetermined", list(map(unjudged_text, report.unjudged_groups)))
@@ -72,6 +74,18 @@ def _parts(report: Report, width: int, most: int) -> Iterator[RenderableType]:
     yield from listed("Not examined", list(map(unseen_text, report.unseen)))
     yield from listed("Notes", list(map(note_text, report.notes)))
     yield from closing_parts(closing(report))
+
+
+def map_parts(report: Report, *, shows_all: bool) -> Iterator[RenderableType]:
+    """Yield what changed in the last day, and a line for each instance of a whole cluster."""
+    yield from listed("Changed in the last 24 h", change_lines(report, shows_all=shows_all))
+    rows = list(map_rows(report))
+    shown = rows if shows_all else rows[:MAX_INSTANCES]
+    if rows:
+        yield Text("")
+        yield grid(((shortened(title, 36), Text(text)) for title, text in shown), first="bold")
+    if more := len(rows) - len(shown):
+        yield indented(and_more(more, "more line", WITH_ALL))
 
 
 def closing_parts(closing: Closing) -> Iterator[RenderableType]:

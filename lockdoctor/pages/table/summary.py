@@ -16,6 +16,7 @@ from lockdoctor.pages.table.report import (
     alarm_remedies,
     closing_parts,
     headline_style,
+    map_parts,
 )
 from lockdoctor.pages.text.headline import answer, verdict_phrase
 from lockdoctor.pages.text.next_step import closing, next_step
@@ -80,6 +81,7 @@ def _parts(report: Report, first: str | None, *, shows_all: bool) -> Iterator[Re
         for number, finding in enumerate(findings[:MAX_IN_FULL], start=1):
             yield from _finding(number, finding, report)
     yield from _rest(findings[MAX_IN_FULL:], shows_all=shows_all)
+    yield from map_parts(report, shows_all=shows_all)
     yield from _others(report)
     yield from closing_parts(closing(report))
 
@@ -123,11 +125,11 @@ def _rest(findings: Sequence[Finding], *, shows_all: bool) -> Iterator[Renderabl
 def _others(report: Report) -> Iterator[RenderableType]:
     """Yield all that is not a finding, in one line each."""
     lines = []
-    if (locks := other_locks(report)) is not None and report.findings:
+    if (locks := other_locks(report)) is not None and report.findings and not report.instances:
         lines.append(f"Other locks: {locks}")
     known = list(as_before(report))
     lines += known
-    if not (known or report.findings or report.open_question):
+    if not (known or report.findings or report.open_question or report.instances):
         lines += _busiest(report)
     if not report.findings and (report.open_question is None or report.undetermined[1:]):
         of_locks = [group for group in report.unjudged_groups if group.verdicts[0].lock]

@@ -30,6 +30,8 @@ def event_text(event: LockEvent, width: int = BRIEF_WIDTH) -> str:
     Args:
         width: The maximum number of characters for the name of the lock.
     """
+    if event.change is not None:
+        return event.change.sentence().rstrip(".")
     if event.kind in _OF_CLUSTER:
         return _OF_CLUSTER[event.kind]
     seconds = event.held_s if event.waited_s is None else event.waited_s

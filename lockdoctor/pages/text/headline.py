@@ -45,6 +45,7 @@ NOUNS = {
     VerdictKind.DANGLING: Noun("key whose lease is gone", "keys whose leases are gone"),
     VerdictKind.GHOST_LEASE: Noun("list of ghost leases", "lists of ghost leases"),
     VerdictKind.SHARED_LEASE: Noun("shared lease", "shared leases"),
+    VerdictKind.NO_LEADER: Noun("election without a leader", "elections without a leader"),
     VerdictKind.LOST_LOCK: Noun("lost lock", "lost locks"),
     VerdictKind.LEAKED_SESSION: Noun("leak of sessions", "leaks of sessions"),
     VerdictKind.SESSION_PILE_UP: Noun("pile-up of sessions", "pile-ups of sessions"),

@@ -22,6 +22,7 @@ from lockdoctor.pages.text.suggested_commands import (
 )
 from lockdoctor.verdicts.report.findings import Finding, LockReport, busiest
 from lockdoctor.verdicts.report.given import GivenFlags
+from lockdoctor.verdicts.report.notes import KeysOutside
 from lockdoctor.verdicts.report.report import Report
 from lockdoctor.wording import duration, lock_title, safe, time
 
@@ -50,7 +51,11 @@ def next_step(finding: Finding, given: GivenFlags) -> NextStep:
     """
     is_proven = finding.verdict.confidence is not Confidence.POSSIBLE
     step = _free(finding, given) if is_proven or finding.lock is None else None
-    if step is None and finding.lock is not None:
+    if (
+        step is None
+        and finding.lock is not None
+        and finding.verdict.kind is not VerdictKind.NO_LEADER
+    ):
         return _show(finding.lock, given)
     return step or _explain(finding.verdict)
 
@@ -212,6 +217,10 @@ def _watch_longer(report: Report, window_s: int, command: Callable[..., str]) ->
 
 
 def _without_findings(report: Report) -> NextStep:
+    if any(
+        isinstance(each, KeysOutside) and each.leases != 0 and each.keys for each in report.notes
+    ):
+        return NextStep("To scan the keys outside /, too", _scan(report, prefix=b""))
     window_s = _deciding_window_s(report)
     if window_s is not None:
         return _watch_longer(report, window_s, partial(_scan, report))

@@ -60,6 +60,10 @@ ADVICE: Mapping[Advice, str] = {
         "If the process that wrote the key has ended, delete the key. Prevent it by writing the key"
         " with a lease."
     ),
+    Advice.ASK_CANDIDATES: (
+        "Read in the logs of the candidates why they do not take the lead. Do not write the key by"
+        " hand."
+    ),
     Advice.DELETE_REGISTRATION: (
         "If its service has ended, delete the key. Prevent it by writing the key with a lease."
     ),

@@ -11,6 +11,7 @@ from lockdoctor.verdicts.report.notes import (
     EmptyPrefix,
     HistoryNotPruned,
     KeysLeftOut,
+    KeysOutside,
     KindKept,
     NamedData,
     Note,
@@ -93,6 +94,8 @@ def note_text(note: Note) -> str:
             return f"This run is stored, but the history was not pruned: {safe(why)}"
         case KeysLeftOut(number):
             return f"{number:,} more keys of the lease were not examined"
+        case KeysOutside():
+            return _outside(note)
         case KindKept():
             return _kind_kept(note)
         case NamedData(key, product, holders):
@@ -104,6 +107,14 @@ def note_text(note: Note) -> str:
         return f"{what} until {note.until} matches no finding"
     now = "it still matches a finding" if note.is_found else "it matches no finding"
     return f"{what} expired after {note.until}, and {now}"
+
+
+def _outside(note: KeysOutside) -> str:
+    if note.keys is None:
+        return "Keys that do not begin with / were not examined: this user may not read all of them"
+    leases = "" if note.leases is None else f" ({count(note.leases, 'lease')})"
+    verb = "does" if note.keys == 1 else "do"
+    return f"{count(note.keys, 'key')}{leases} {verb} not begin with /: lockdoctor scan --all-keys"
 
 
 def _kind_kept(note: KindKept) -> str:

@@ -9,6 +9,7 @@ from typing import NamedTuple
 from lockdoctor.evidence import Evidence, age, held, processes, queue
 from lockdoctor.evidence.held import before
 from lockdoctor.evidence.inference.deadlines import deadline, is_usable
+from lockdoctor.evidence.keys import NoLeader
 from lockdoctor.evidence.processes import line_to_correct
 from lockdoctor.evidence.remedies import WatchLonger
 from lockdoctor.evidence.unseen import Part, UnseenReason, unseen_text
@@ -103,6 +104,10 @@ def facts(finding: Finding, report: Report, *, is_only: bool = False) -> Iterato
         lock = None
     else:
         yield from _of_lease(finding)
+    for each in verdict.evidence:
+        if isinstance(each, NoLeader):
+            lock = None
+            yield from [Fact("means", safe(each.loss))] if each.loss else ()
     if verdict.kind in SESSION_LEAKS and (ends_at := _end_of(verdict, report)) is not None:
         yield Fact("ends", f"by {time(ends_at)}, if their process has ended meanwhile")
     known = [each for kind in _CLIENT for each in verdict.evidence if isinstance(each, kind)]

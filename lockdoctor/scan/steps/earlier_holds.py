@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterator, Sequence
+from itertools import islice
 
 from lockdoctor.errors import ClusterError
 from lockdoctor.evidence import Evidence
@@ -10,7 +12,9 @@ from lockdoctor.evidence.held import PastUnread, WhyUnread
 from lockdoctor.evidence.inference.queue_activity import KeyPut
 from lockdoctor.evidence.past.earlier_holds import PastSearch
 from lockdoctor.evidence.past.past import RevisionMark
-from lockdoctor.locks.locks import Hold, KeySnapshot, Kind, Lock, LockId, Recipe
+from lockdoctor.locks.locks import Hold, KeySnapshot, Kind, Lock, LockId, LockKey, Recipe
+from lockdoctor.locks.recipes.lock_recipe import LockRecipe
+from lockdoctor.locks.recipes.registry import RecipeBook
 from lockdoctor.ports import Clock, Cluster
 from lockdoctor.verdicts.scan_facts import PrefixFacts
 
@@ -47,6 +51,7 @@ class EarlierHoldsReader:
         self._of_all = of_all
         self._cluster = cluster
         self._clock = clock
+        self._until = 0.0
         self._known: dict[Hold, PastSearch | PastUnread] = {}
 
     async def read(
@@ -58,7 +63,7 @@ class EarlierHoldsReader:
         Args:
             marks: Of this run and of earlier ones: they make seconds of writes.
         """
-        until = self._clock.now() + MAX_S
+        self._until = self._clock.now() + MAX_S
         timed = sorted({mark.revision for mark in marks})
         wanted = [(lock, prefix) for prefix in prefixes for lock in self._wanted(prefix)]
         wanted.sort(key=lambda each: -len(each[0].waiters))
@@ -70,7 +75,7 @@ class EarlierHoldsReader:
             known = before.get(hold)
             if not isinstance(known, PastSearch):
                 known = PastSearch(hold, lock.name, prefix.first.revision, now)
-                known = await self._search(known, lock.name + b"/", timed, until) or known
+                known = await self._search(known, lock.name + b"/", timed) or known
             self._known[hold] = known
             if isinstance(known, PastSearch):
                 known.see_held(now)
@@ -83,8 +88,36 @@ class EarlierHoldsReader:
                 found[lock.id] = known
         return found
 
+    async def leaders(self, prefix: PrefixFacts, book: RecipeBook) -> dict[LockId, LockKey]:
+        """Return a key that led before, of the elections whose leaders have names."""
+        named = (
+            (lock, lock.holder)
+            for lock in prefix.first_locks
+            if lock.kind is Kind.ELECTION and lock.holder
+            if (entry := book.product_key(lock)) and entry.owner
+        )
+        found = {}
+        with contextlib.suppress(ClusterError):
+            for lock, holder in islice(named, MAX_LOCKS):
+                if key := await self._led_before(holder, lock.name, book.named(lock.layout)):
+                    found[lock.id] = key
+        return found
+
+    async def _led_before(self, holder: LockKey, name: bytes, rules: LockRecipe) -> LockKey | None:
+        """Read ever older revisions, across the time without a leader."""
+        below, back = rules.queue_prefix(name), 1
+        if self._clock.now() >= self._until or await self._is_slow(below, holder.mod_revision):
+            return None
+        while back < holder.create_revision and self._clock.now() < self._until:
+            read = await self._cluster.oldest_key(below, holder.create_revision - back)
+            if read is None or read.keys:
+                keys = read.keys if read else ()
+                return next((key for key in keys if rules.lock_name(key) == name), None)
+            back += 1 + back // 2
+        return None
+
     async def _search(
-        self, search: PastSearch, below: bytes, timed: Sequence[int], until: float
+        self, search: PastSearch, below: bytes, timed: Sequence[int]
     ) -> PastUnread | None:
         """Read old revisions until enough is known; return why that was given up."""
         try:
@@ -93,7 +126,7 @@ class EarlierHoldsReader:
             for number, revision in enumerate(search.revisions(timed)):
                 if number == MAX_READS:
                     break
-                if self._clock.now() >= until:
+                if self._clock.now() >= self._until:
                     return PastUnread(WhyUnread.NO_TIME)
                 read = await self._cluster.oldest_key(below, revision)
                 if read is not None:

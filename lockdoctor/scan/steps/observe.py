@@ -15,6 +15,7 @@ from lockdoctor.scan.steps.pausing import pause
 from lockdoctor.scan.steps.process_poll import ProcessPoll
 from lockdoctor.scan.steps.request import ScanRequest
 from lockdoctor.scan.steps.watch_run import WatchRun
+from lockdoctor.verdicts.report.lock_events import ChangeEvents
 from lockdoctor.verdicts.report.picture import EngineHealth, EventKind, LockEvent, Picture
 from lockdoctor.verdicts.report.report import Report
 
@@ -78,6 +79,7 @@ class _Engine:
         self._events: list[LockEvent] = []
         self._event_number = 0
         self._raft_term = 0
+        self._news = ChangeEvents(clock.now())
         self._health = EngineHealth()
         self._lookups_before = 0
         self._before: WatchRun | None = None
@@ -133,7 +135,7 @@ class _Engine:
             except ClusterError as failed:
                 self._fail(str(failed))
             except WrongClusterError as other:
-                run.past = None  # what was seen before is about other data
+                run.keep_last_report()
                 self._fail(str(other))
             else:
                 self._lookups_before += report.lookups
@@ -143,6 +145,7 @@ class _Engine:
                 linked.cancel()
                 if run.left is None:
                     await run.close()
+        run.health = self._health
         return run
 
     def update(self, progress: ScanProgress) -> None:
@@ -155,7 +158,7 @@ class _Engine:
         if 0 < self._raft_term < term:
             self._add(LockEvent(at=now, kind=EventKind.LEADER_CHANGED))
         self._raft_term = max(self._raft_term, term)
-        for event in events:
+        for event in (*events, *self._news.of(report)):
             self._add(event)
         self._health = replace(
             self._health,

@@ -6,7 +6,13 @@ import contextlib
 from collections.abc import Callable, Iterator
 
 from lockdoctor.errors import AccessDeniedError, WrongClusterError
-from lockdoctor.evidence.inference.queue_activity import KeyDeleted, WatchEvent, gave_up_at, replay
+from lockdoctor.evidence.inference.queue_activity import (
+    KeyDeleted,
+    KeyPut,
+    WatchEvent,
+    gave_up_at,
+    replay,
+)
 from lockdoctor.evidence.past.past import Past
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import KeySnapshot, Kind, Lock, LockKey
@@ -14,7 +20,12 @@ from lockdoctor.locks.policy import Policy
 from lockdoctor.locks.recipes.grouping import locks
 from lockdoctor.ports import Clock, Cluster, StopRequest
 from lockdoctor.scan.steps.queue_watch import KeyEventCollector, is_after
-from lockdoctor.verdicts.report.notes import EmptyPrefix, SimilarPrefix, similar_prefixes
+from lockdoctor.verdicts.report.notes import (
+    EmptyPrefix,
+    KeysOutside,
+    SimilarPrefix,
+    similar_prefixes,
+)
 from lockdoctor.verdicts.scan_facts import PrefixFacts
 from lockdoctor.verdicts.sessions.replaced_leases import replaced_at
 
@@ -96,6 +107,12 @@ class PrefixReader:
         until = self._last.revision
         return tuple(event for event in self._watch.events if not is_after(event, until))
 
+    @property
+    def leases(self) -> set[LeaseId]:
+        """Return the leases that had a key below the prefix during the run."""
+        later = (each.key for each in self.events if isinstance(each, KeyPut))
+        return {key.lease_id for key in (*self.first.keys, *later)}
+
     def gave_up(self) -> Iterator[LeaseId]:
         """Yield the sessions that have lost their key without having held a lock."""
         if any(isinstance(event, KeyDeleted) for event in self.events):
@@ -159,3 +176,12 @@ async def note_on_empty(prefix: bytes, cluster: Cluster) -> EmptyPrefix | Simila
             if number > 0:
                 return SimilarPrefix(prefix=prefix, similar=similar, keys=number)
     return EmptyPrefix(prefix)
+
+
+async def note_on_outside(cluster: Cluster) -> KeysOutside | None:
+    """Return a note on the keys that do not begin with /; None without any."""
+    try:
+        number = await cluster.count_keys(b"/", outside=True)
+    except AccessDeniedError:
+        return KeysOutside(None)
+    return KeysOutside(number) if number else None

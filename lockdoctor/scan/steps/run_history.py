@@ -101,10 +101,10 @@ class RunHistory:
     def _query(
         self, status: MemberStatus, snapshots: Collection[KeySnapshot], keys: Sequence[LockKey]
     ) -> RecallQuery:
-        """Return the query; the member of the status can lag, that of a reading cannot."""
+        """Return the query; the status can lag, and a watch has its keys from the run before."""
         return RecallQuery(
             cluster_id=status.cluster_id,
-            revision=min((each.revision for each in snapshots), default=status.revision),
+            revision=max([status.revision, *(each.revision for each in snapshots)]),
             raft_term=max(status.raft_term, *(each.raft_term for each in snapshots), 0),
             prefixes=self._request.prefixes,
             judged_by=self._request.judged_by,

@@ -17,7 +17,7 @@ from lockdoctor.evidence.inference.session_growth import growth_over_runs
 from lockdoctor.evidence.past.past import NO_PAST, Past
 from lockdoctor.evidence.unseen import Part, Stage, Unseen, UnseenReason
 from lockdoctor.locks.leases import LeaseId, Reading
-from lockdoctor.locks.locks import Kind, Lock, LockId
+from lockdoctor.locks.locks import WHOLE_CLUSTER, Kind, Lock, LockId, LockKey
 from lockdoctor.ports import (
     Clock,
     Cluster,
@@ -35,14 +35,14 @@ from lockdoctor.scan.steps.holder_progress import HolderProgress
 from lockdoctor.scan.steps.lease_sampler import MAX_PAUSE_S, LeaseSampler
 from lockdoctor.scan.steps.next_holders import NextHolders
 from lockdoctor.scan.steps.pausing import pause
-from lockdoctor.scan.steps.prefix_reader import PrefixReader, note_on_empty
+from lockdoctor.scan.steps.prefix_reader import PrefixReader, note_on_empty, note_on_outside
 from lockdoctor.scan.steps.process_poll import ProcessPoll
 from lockdoctor.scan.steps.request import ScanRequest
 from lockdoctor.scan.steps.run_history import RunHistory
 from lockdoctor.scan.steps.settled_locks import SettledFilter
 from lockdoctor.verdicts.build_case import needed_renewals
 from lockdoctor.verdicts.judge import judge
-from lockdoctor.verdicts.report.notes import EmptyPrefix, SimilarPrefix
+from lockdoctor.verdicts.report.notes import EmptyPrefix, KeysOutside, SimilarPrefix
 from lockdoctor.verdicts.report.report import Report
 from lockdoctor.verdicts.runs.record_run import own_marks
 from lockdoctor.verdicts.scan_facts import ScanFacts
@@ -131,6 +131,8 @@ class Scan:
         self.earlier_holds = EarlierHoldsReader(cluster, clock, of_all=request.whole_queue)
         self.next_holders = NextHolders()
         self.earlier: Mapping[LockId, Evidence] = {}
+        self.earlier_leaders: dict[LockId, LockKey] = {}
+        self.outside: KeysOutside | None = None
 
     async def report(self, poll: ProcessPoll) -> Report:
         """Take all steps, and return the report."""
@@ -159,7 +161,7 @@ class Scan:
             Stage.CHOOSE_LEASES: self._follow_locks,
             Stage.LIST_LEASES: self._list_leases,
             Stage.READ_HISTORY: self._recall,
-            Stage.COUNT_KEYS: self._find_similar_prefixes,
+            Stage.COUNT_KEYS: self._count_other_keys,
             Stage.READ_LEASES: self._sample,
             Stage.CONFIRM_TERM: self._confirm,
             Stage.WAIT_FOR_LIMIT: self._grow_old,
@@ -168,7 +170,12 @@ class Scan:
         }
 
     def _noted(self, report: Report) -> Report:
-        return replace(report, notes=(*self.without_keys, *report.notes, *self.cluster.notes))
+        outside = [self.outside] if self.outside else []
+        if self.outside and self.outside.keys and report.lists_sessions:
+            leases = (self.sampler.in_use & self.sampler.lists.at_start) - self.prefixes[0].leases
+            outside = [replace(self.outside, leases=len(leases))]
+        notes = (*self.without_keys, *outside, *report.notes, *self.cluster.notes)
+        return replace(report, notes=notes)
 
     def _record(self, facts: ScanFacts, report: Report) -> Report:
         return self.history.record(facts, report)
@@ -237,12 +244,14 @@ class Scan:
                 if earlier[0].asked_at < since:
                     self.sampler.count_from(holder.lease_id, since)
 
-    async def _find_similar_prefixes(self) -> None:
-        """Find which prefixes are probably mistyped: no run has seen keys below them."""
+    async def _count_other_keys(self) -> None:
+        """Count the keys beside a prefix that is probably mistyped, and those outside /."""
         seen = (self.history.past or NO_PAST).seen_below
         for keys in self.prefixes:
             if not (keys.first.keys or keys.first.left_out) and keys.prefix not in seen:
                 self.without_keys.append(await note_on_empty(keys.prefix, self.cluster))
+        if self.request.prefixes == (b"/",) and self.request.command != "check":
+            self.outside = await note_on_outside(self.cluster)
 
     def _has_doubts(self) -> bool:
         """
@@ -350,6 +359,10 @@ class Scan:
         past = (self.history.past or NO_PAST).last_marks
         marks = [*past, *own_marks(prefixes)]
         self.earlier = await self.earlier_holds.read(prefixes, marks)
+        for prefix in prefixes if self.request.command == "scan" else ():
+            if prefix.prefix in WHOLE_CLUSTER:
+                book = self.request.policy.recipes
+                self.earlier_leaders |= await self.earlier_holds.leaders(prefix, book)
 
     async def _tick(self) -> None:
         """Report the progress, once it is known how long the watch takes."""
@@ -443,6 +456,7 @@ class Scan:
             progress=self.work.keys,
             pages=self.work.pages,
             earlier=self.earlier,
+            earlier_leaders=self.earlier_leaders,
         )
 
     def _unseen(self) -> Iterator[Unseen]:

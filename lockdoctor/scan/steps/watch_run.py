@@ -6,9 +6,10 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from lockdoctor.evidence.changes import BreakKind, EtcdBreak, after_restore
 from lockdoctor.evidence.inference.lookup_schedule import keep_alive_period_s
 from lockdoctor.evidence.inference.reading_spans import few, last_keyless
-from lockdoctor.evidence.past.past import Past
+from lockdoctor.evidence.past.past import NO_PAST, Past
 from lockdoctor.evidence.unseen import Stage
 from lockdoctor.locks.leases import LeaseId, LeaseReading, Reading
 from lockdoctor.locks.locks import Lock, LockKey
@@ -19,6 +20,7 @@ from lockdoctor.scan.steps.scan import Scan
 from lockdoctor.verdicts.judge import judge
 from lockdoctor.verdicts.report.findings import all_locks
 from lockdoctor.verdicts.report.lock_events import SETTLE_S, LockEvents
+from lockdoctor.verdicts.report.picture import EngineHealth
 from lockdoctor.verdicts.report.report import Report
 from lockdoctor.verdicts.runs.joined_runs import for_next_run, joined
 from lockdoctor.verdicts.scan_facts import ScanFacts
@@ -142,6 +144,9 @@ class WatchRun(Scan):
         self._events: list[LockEvents] = []
         self._failed_before = before.history.failures if before else ()
         self._seen_revision = before.seen_revision if before else 0
+        self.health: EngineHealth = before.health if before else EngineHealth()
+        """When etcd last answered before this run, and whether it has failed since."""
+        self._shown: ScanFacts | None = None
 
     @property
     def seen_revision(self) -> int:
@@ -165,12 +170,41 @@ class WatchRun(Scan):
     async def _read_keys(self) -> None:
         if self.before is None:
             await super()._read_keys()
-            if any(keys.first.revision < self._seen_revision for keys in self.prefixes):
-                self.past = self.history.past = None  # the cluster was set up again
+            self._note_break()
         policy = self.request.policy
         self._events = [
             LockEvents(keys.locks, keys.first.answered_at, policy) for keys in self.prefixes
         ]
+
+    def _note_break(self) -> None:
+        """Add to the past that etcd did not answer until now, or has gone back."""
+        past, first, since_at = (
+            self.past or NO_PAST,
+            self.prefixes[0].first,
+            self.health.last_success_at,
+        )
+        new = EtcdBreak(
+            kind=BreakKind.OUTAGE, after_at=since_at or self.started_at, by_at=first.answered_at
+        )
+        if first.revision < self._seen_revision:
+            new = replace(
+                new,
+                kind=BreakKind.RESTORE,
+                from_revision=self._seen_revision,
+                to_revision=first.revision,
+            )
+            keys = (key for each in self.prefixes for key in each.first.keys)
+            past = Past(tenures=after_restore(past.tenures, new, keys), breaks=past.breaks)
+        elif since_at is None or self.health.error is None:
+            return
+        self.past = self.history.past = replace(past, breaks=(*past.breaks, new))
+
+    def keep_last_report(self) -> None:
+        """Store what was seen until etcd had other data; only leaders and registrations go on."""
+        if self._shown is not None:
+            report = super()._record(self._shown, judge(self._shown))
+            self.past = self.history.past_after(self._shown, report)
+        self.past = self.past and Past(tenures=self.past.tenures, breaks=self.past.breaks)
 
     @property
     def _is_mistyped(self) -> bool:
@@ -197,6 +231,7 @@ class WatchRun(Scan):
     def _show(self, facts: ScanFacts, viewer: ReportViewer) -> None:
         if self.has_gap:  # the keys are unknown until they are read again
             return
+        self._shown = facts
         report = self._judge_with_before(facts, viewer, SETTLE_S)
         self._follow(all_locks(report.judged))
 

@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 
+from msgspec.structs import replace
+
+from lockdoctor.evidence.changes import TOGETHER_S, BreakKind, ClusterChange, EtcdBreak, LeaderEnded
 from lockdoctor.evidence.inference.hold_end import end_of_hold
 from lockdoctor.evidence.inference.queue_activity import (
     EndedHold,
@@ -23,6 +26,7 @@ from lockdoctor.locks.locks import CONTENDED_FOR, Hold, Lock, LockId
 from lockdoctor.locks.policy import Policy
 from lockdoctor.locks.recipes.grouping import released_lock
 from lockdoctor.verdicts.report.picture import EventKind, LockEvent
+from lockdoctor.verdicts.report.report import Report
 
 SETTLE_S = 2.0
 """Seconds to wait for the look-up that shows how a hold ended."""
@@ -112,3 +116,33 @@ def _event(
         held_s=lasted_s if has_held else None,
         waited_s=None if has_held else lasted_s,
     )
+
+
+class ChangeEvents:
+    """Makes one event of each change that happens during a watch."""
+
+    def __init__(self, since_at: float) -> None:
+        self._since_at = since_at
+        self._told: set[bytes] = set()
+
+    def of(self, report: Report) -> Iterator[LockEvent]:
+        """Yield the new changes of a report that are complete."""
+        self._told &= {each.identity for each in report.changes}
+        for each in report.changes:
+            is_new = each.after_at >= self._since_at and each.identity not in self._told
+            if is_new and _is_complete(each, report.ended_at):
+                self._told.add(each.identity)
+                yield LockEvent(
+                    at=each.by_at,
+                    kind=EventKind(each.json_name()),
+                    key=each.before.key if isinstance(each, LeaderEnded) else b"",
+                    change=replace(each, effects=0) if isinstance(each, EtcdBreak) else each,
+                )
+
+
+def _is_complete(change: ClusterChange, now: float) -> bool:
+    """Return whether neither a next leader nor the end of more registrations is to be awaited."""
+    if isinstance(change, EtcdBreak):
+        return change.kind is not BreakKind.NEW_TERM  # that has an event of its own
+    has_next = isinstance(change, LeaderEnded) and change.next is not None
+    return has_next or now - change.by_at > TOGETHER_S

@@ -52,6 +52,15 @@ class EmptyPrefix(Struct, frozen=True):
     prefix: bytes
 
 
+class KeysOutside(Struct, frozen=True):
+    """A scan of / does not read the keys that begin otherwise."""
+
+    keys: int | None
+    """None where this user may not count them."""
+    leases: int | None = None
+    """The number of leases that have only such keys; None where leases were not listed."""
+
+
 class KindKept(Struct, frozen=True):
     """Keys to which the stated kind does not apply: of known kinds, or data."""
 
@@ -98,6 +107,7 @@ Note: TypeAlias = (
     | EmptyPrefix
     | HistoryNotPruned
     | KeysLeftOut
+    | KeysOutside
     | KindKept
     | NamedData
     | SimilarPrefix

@@ -6,6 +6,7 @@ import enum
 
 from msgspec import Struct
 
+from lockdoctor.evidence.changes import ClusterChange
 from lockdoctor.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.locks.locks import LockId
 from lockdoctor.verdicts.report.report import Report
@@ -39,6 +40,11 @@ class EventKind(enum.Enum):
     """The holder or a waiter wrote its key again, and keeps its place."""
     LEADER_CHANGED = "leader-changed"
     """A new leader may have reset every TTL."""
+    LEADER_ENDED = "leader-ended"
+    """An election has another leader, or none."""
+    REGISTRATIONS_ENDED = "registrations-ended"
+    ETCD_BREAK = "etcd-break"
+    """etcd did not answer, or went back."""
     GAP = "gap"
     """The watch missed events; everything was read anew."""
 
@@ -60,6 +66,8 @@ class LockEvent(Struct, frozen=True, kw_only=True):
     """Of a hold that ended: for how long it was seen at least."""
     waited_s: float | None = None
     """Of a waiter that got the lock or gave up: for how long it was seen to wait at least."""
+    change: ClusterChange | None = None
+    """What changed among leaders and registrations, or happened to etcd."""
 
 
 class EngineHealth(Struct, frozen=True, kw_only=True):

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec import Struct
 
+from lockdoctor.evidence.changes import ClusterChange, Tenure
 from lockdoctor.evidence.unseen import Part, UnseenReason
 from lockdoctor.evidence.verdicts import Confidence, Severity, Verdict, VerdictKind
 from lockdoctor.verdicts.report.findings import (
@@ -21,6 +22,7 @@ from lockdoctor.verdicts.report.findings import (
     rank,
 )
 from lockdoctor.verdicts.report.given import NONE_GIVEN, GivenFlags
+from lockdoctor.verdicts.report.instances import Instance
 from lockdoctor.verdicts.report.notes import EmptyPrefix, SimilarPrefix
 from lockdoctor.verdicts.report.settled import by_verdict
 from lockdoctor.verdicts.report.unknown_keys import UnknownGroup, is_unknown, unknown_groups
@@ -91,6 +93,11 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
     """The locks that are blocked behind one another: each root, then the locks behind it."""
     settled: tuple[SettledLocks, ...] = ()
     """The locks that the run did not examine, since their verdicts cannot have changed."""
+    instances: tuple[Instance, ...] = ()
+    """The map of a whole cluster; empty for other prefixes, and for a check."""
+    tenures: tuple[Tenure, ...] = ()
+    changes: tuple[ClusterChange, ...] = ()
+    """Of the last day, in their order."""
     past_runs: int | None = None
     """The earlier runs over the same prefixes that it uses; None without a history."""
     gone: tuple[PastFinding, ...] = ()
@@ -172,6 +179,7 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
             for part in self.unseen
             if part.what not in {Part.HISTORY, Part.OWN_RUN}
             if part.why is not UnseenReason.NOT_REQUESTED
+            if not (part.what is Part.KEYS_WITHOUT_LEASE and self.instances)  # the map has them
         )
 
     @property

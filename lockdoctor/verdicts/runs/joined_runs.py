@@ -12,6 +12,7 @@ from itertools import chain
 
 from msgspec.structs import replace
 
+from lockdoctor.evidence.changes import TOLD_S, joined_tenures
 from lockdoctor.evidence.inference.leadership import Leadership
 from lockdoctor.evidence.inference.reading_spans import few
 from lockdoctor.evidence.past.past import Past, PastHold, joined_hold
@@ -84,7 +85,15 @@ def past_after(run: RunRecord, past: Past) -> Past:
         )
         for seen in with_earlier(run, past.holds).holds
     }
-    return replace(past, runs=past.runs + 1, holds=holds, kept_out=run.kept_out)
+    since_at = run.ended_at - TOLD_S
+    return replace(
+        past,
+        runs=past.runs + 1,
+        holds=holds,
+        kept_out=run.kept_out,
+        tenures=tuple(each for each in run.tenures if (each.ended_at or since_at) >= since_at),
+        breaks=tuple(each for each in run.breaks if each.by_at >= since_at),
+    )
 
 
 def with_earlier(run: RunRecord, holds: Mapping[Hold, PastHold]) -> RunRecord:
@@ -103,4 +112,6 @@ def joined_past(stored: Past, before: Past) -> Past:
         stored,
         holds={**stored.holds, **holds},
         kept_out={**before.kept_out, **stored.kept_out},
+        tenures=tuple(joined_tenures(before.tenures, stored.tenures).values()),
+        breaks=tuple(dict.fromkeys((*before.breaks, *stored.breaks))),
     )

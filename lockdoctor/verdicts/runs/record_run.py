@@ -6,11 +6,12 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
+from lockdoctor.evidence.changes import joined_tenures
 from lockdoctor.evidence.past.past import RevisionMark, joined_hold
 from lockdoctor.evidence.past.run_record import FindingSeen, HoldSeen, ListedLeases, RunRecord
 from lockdoctor.evidence.past.settled import SettledRecord
 from lockdoctor.evidence.processes import OpenerPlace
-from lockdoctor.evidence.queue import LossSeenBefore
+from lockdoctor.evidence.queue import HoldExpired, LossSeenBefore
 from lockdoctor.evidence.verdicts import VerdictKind
 from lockdoctor.locks.locks import Hold, KeySnapshot, Kind, Lock
 from lockdoctor.locks.recipes.grouping import queue_of
@@ -46,6 +47,8 @@ def run_record(facts: ScanFacts, report: Report, command: str, judged_by: str) -
         ends=ended.others,
         kept_out=dict(_kept_out(facts, report)),
         readings={lease_id: facts.present(lease_id) for lease_id in facts.readings},
+        tenures=tuple(joined_tenures(facts.known_past.tenures, report.tenures).values()),
+        breaks=facts.breaks,
         pages=facts.pages.values(),
         openers={
             process.name: [
@@ -83,7 +86,8 @@ def _new_findings(report: Report) -> Iterator[FindingSeen]:
     for finding in (*report.located_findings, *report.accepted):
         if not any(isinstance(each, LossSeenBefore) for each in finding.verdict.evidence):
             is_accepted = finding.verdict.accepted is not None
-            yield finding_seen(*finding)._replace(is_accepted=is_accepted)
+            lost_at = (e.seen_at for e in finding.verdict.evidence if isinstance(e, HoldExpired))
+            yield finding_seen(*finding)._replace(is_accepted=is_accepted, at=next(lost_at, None))
 
 
 def own_marks(prefixes: Iterable[PrefixFacts]) -> Iterator[RevisionMark]:

@@ -296,7 +296,9 @@ def _verdict(case: SessionCase) -> Verdict:
 def renewed(trace: RenewalTrace) -> Renewed:
     """Return the renewals that the readings prove."""
     every_s = trace.at_most_every_s
-    return Renewed(trace.renewals, coarse(trace.watched_s), every_s and coarse(every_s, math.ceil))
+    return Renewed(
+        trace.renewals, coarse(trace.watched_s, math.ceil), every_s and coarse(every_s, math.ceil)
+    )
 
 
 def not_renewed(trace: RenewalTrace, granted_s: int) -> NotRenewed:

@@ -75,6 +75,7 @@ class Product(Client):
                 )
         kind = row["kind"]
         purpose = Purpose.DATA if kind == "unknown" else Purpose(kind)
+        is_known = kind != "unknown" and not key.endswith(b"/session/id")  # only beside a session
         is_taken = purpose in {Purpose.LOCK, Purpose.ELECTION}
         life = truth.put(
             key,
@@ -82,10 +83,10 @@ class Product(Client):
             session,
             purpose,
             queue=key if is_taken else None,
-            proves_itself=kind != "unknown",
+            proves_itself=is_known,
         )
         if life is not None:
-            life.proves_itself = kind != "unknown"  # also on its next lease
+            life.proves_itself = is_known  # also on its next lease
 
 
 @dataclass(frozen=True, kw_only=True)

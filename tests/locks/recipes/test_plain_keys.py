@@ -53,7 +53,7 @@ def test_each_lock_has_the_same_holder_without_them(
     kept, left_out = sifted(every, Policy().may_matter)
 
     assert of_go(locks(kept, b"", Policy())) == of_go(locks(every, b"", Policy()))
-    assert len(kept) + left_out == len(every)
+    assert len(kept) + left_out.total() == len(every)
 
 
 def test_few_plain_keys_are_kept() -> None:
@@ -63,7 +63,7 @@ def test_few_plain_keys_are_kept() -> None:
     kept, left_out = sifted(every, Policy().may_matter)
 
     assert kept == every[:MAX_PLAIN]
-    assert left_out == 1000 - MAX_PLAIN
+    assert left_out.total() == 1000 - MAX_PLAIN
 
 
 def test_what_can_be_a_lock_without_its_lease_is_kept() -> None:

@@ -66,6 +66,7 @@ EVIDENCE = {
     "slow-by-design",
     "standing",
     "term-unconfirmed",
+    "no-leader",
     "unknown-shape",
     "unobservable",
     "unread",

@@ -154,7 +154,9 @@ def test_checks_report_a_lost_lock_for_an_hour(tmp_path: Path) -> None:
         (verdict,) = lost(check)
         assert verdict.lock == lost(first)[0].lock
         assert verdict.key == lost(first)[0].key
-        assert any(isinstance(each, LossSeenBefore) for each in verdict.evidence)
+        (told,) = (each for each in verdict.evidence if isinstance(each, LossSeenBefore))
+        (seen,) = (each for each in lost(first)[0].evidence if isinstance(each, HoldExpired))
+        assert told.run_at == pytest.approx(seen.seen_at, abs=0.01)
     assert lost(fourth) == []
     assert [report.gone for report in (second, third, fourth)] == [(), (), ()]
 

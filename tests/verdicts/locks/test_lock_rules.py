@@ -68,8 +68,8 @@ def of_kind(case: LockCase, kind: VerdictKind) -> Verdict:
 
 def test_a_renewal_is_told_with_its_numbers() -> None:
     """How many, over which time, and how far apart at most."""
-    assert (RENEWED.renewals, RENEWED.watched_s) == (2, 43.0)
-    assert RENEWED.at_most_every_s == 22.0 != None
+    assert (RENEWED.renewals, RENEWED.watched_s) == (2, 44.0)
+    assert RENEWED.at_most_every_s == 22.0
 
 
 def test_a_leak_rests_on_its_age_its_renewals_and_its_queue() -> None:

@@ -1,0 +1,77 @@
+"""Store who led and who was registered, and when etcd went back or did not answer."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec import convert
+from msgspec.structs import asdict, replace
+
+from lockdoctor.evidence.changes import TOLD_S, BreakKind, EtcdBreak, Tenure, after_restore
+from lockdoctor.evidence.past.past import NO_PAST, Past, RecallQuery
+from lockdoctor.evidence.past.run_record import RunRecord
+from lockdoctor.history.clocks import ClockTranslator, RunWriter
+from lockdoctor.history.database.columns import id_text
+from lockdoctor.history.database.queries import Connection, sql
+from lockdoctor.history.write_readings import NOT_YET_S
+
+LAST_BYTES = b"\xff" * 32
+"""No key with a prefix comes after the prefix with these bytes."""
+
+
+def with_tenures(
+    past: Past, connection: Connection, timeline: ClockTranslator, query: RecallQuery, now: float
+) -> Past:
+    """Add the tenures and breaks of the last day; those of a cluster that went back, too."""
+    cluster = {"cluster_id": id_text(query.cluster_id)}
+    last = connection.execute(sql("last_run_of_cluster"), cluster).fetchone()
+    if last is None or not query.prefixes:
+        return past
+    went_back = query.revision < last["revision"] or query.raft_term < last["raft_term"]
+    if past is NO_PAST and not went_back:  # other data, for an unknown reason
+        return past
+    prefixes = (b"",) if past is NO_PAST else query.prefixes  # the next lineage takes all
+    tenures, breaks = stored_tenures(connection, last["lineage_id"], now - TOLD_S, prefixes)
+    tenures = tuple(  # a clock that was ahead proves no time
+        replace(each, last_at=min(each.first_at, now)) if each.last_at > now + NOT_YET_S else each
+        for each in tenures
+        if (each.ended_at or now) <= now + NOT_YET_S
+    )
+    breaks = tuple(each for each in breaks if each.by_at <= now + NOT_YET_S)
+    if past is not NO_PAST and query.raft_term <= last["raft_term"]:
+        return replace(past, tenures=tenures, breaks=breaks)
+    marks = connection.execute(sql("last_marks"), {"lineage_id": last["lineage_id"]}).fetchall()
+    seen_at = (timeline.at(mark["last_clock_id"], mark["last_asked_at"]) for mark in marks[:1])
+    after_at = min([now, *seen_at])  # a run can end after the break
+    new = EtcdBreak(kind=BreakKind.NEW_TERM, after_at=after_at, by_at=now)
+    if past is NO_PAST:
+        new = replace(
+            new, kind=BreakKind.RESTORE, from_revision=last["revision"], to_revision=query.revision
+        )
+        tenures = after_restore(tenures, new, query.keys)
+    return replace(past, tenures=tenures, breaks=(*breaks, new))
+
+
+def stored_tenures(
+    connection: Connection,
+    lineage_id: int,
+    since_at: float = 0.0,
+    prefixes: Sequence[bytes] = (b"",),
+) -> tuple[tuple[Tenure, ...], tuple[EtcdBreak, ...]]:
+    """Return the tenures and the breaks of a lineage that had not ended at some moment."""
+    asked = {"lineage_id": lineage_id, "since_at": since_at}
+    keys = {"first_key": min(prefixes), "last_key": max(prefixes) + LAST_BYTES}
+    tenures = connection.execute(sql("tenures"), {**asked, **keys}).fetchall()
+    breaks = connection.execute(sql("etcd_breaks"), asked).fetchall()
+    return (
+        tuple(convert(dict(row), Tenure, strict=False) for row in tenures),
+        tuple(convert(dict(row), EtcdBreak) for row in breaks),
+    )
+
+
+def write_tenures(rows: RunWriter, run: RunRecord) -> None:
+    """Store the tenures and the breaks of a run."""
+    rows.put(
+        "put_tenure", (asdict(each) | {"is_leader": int(each.is_leader)} for each in run.tenures)
+    )
+    rows.put("put_etcd_break", (asdict(each) | {"kind": each.kind.value} for each in run.breaks))
