@@ -15,16 +15,17 @@ import typer
 
 from lockdoctor import __version__
 from lockdoctor.errors import ConfigError, LockdoctorError, OutputError
-from lockdoctor.runtime.exit_codes import ExitStatus, error_message, status_of
-from lockdoctor.runtime.options.completion import CommandName, in_any_zshrc
 from lockdoctor.runtime.options.groups import CommandGroup, Job, click_command
-from lockdoctor.runtime.options.similar import did_you_mean
+from lockdoctor.runtime.options.types import CommandName, did_you_mean, in_any_zshrc
 from lockdoctor.runtime.signals import any_received, clear_received, interrupt_at_once
 from lockdoctor.runtime.terminal import (
+    ExitStatus,
     discard_stdout,
+    error_message,
     give_up_what_is_closed,
     print_message,
     replace_closed_streams,
+    status_of,
 )
 
 DEBUG = "LOCKDOCTOR_DEBUG"
@@ -61,20 +62,20 @@ MODULES = {
     "watch": "lockdoctor.watch.command",
     "check": "lockdoctor.check.command",
     "serve": "lockdoctor.serve.command",
-    "revoke": "lockdoctor.treatment.revoke.command",
-    "show": "lockdoctor.commands.show.command",
+    "revoke": "lockdoctor.treatment.revoke_command",
+    "show": "lockdoctor.commands.show",
     "demo": "lockdoctor.demo.command",
     "history": "lockdoctor.history.command",
     "fleet": "lockdoctor.fleet.command",
     "lint": "lockdoctor.lint.command",
     "guard": "lockdoctor.guard.command",
-    "explain": "lockdoctor.commands.explain.command",
+    "explain": "lockdoctor.commands.explain",
     "selfcheck": "lockdoctor.selfcheck.command",
-    "journal": "lockdoctor.treatment.journal.command",
+    "journal": "lockdoctor.treatment.journal_command",
     "version": "lockdoctor.commands.version",
     "schema": "lockdoctor.commands.schema",
     "help": "lockdoctor.commands.help",
-    "man": "lockdoctor.commands.man.command",
+    "man": "lockdoctor.commands.man",
 }
 """Where each command is; loading one loads no other."""
 
@@ -213,7 +214,7 @@ def _without_flags(argv: Sequence[str]) -> tuple[list[str], set[str]]:
 
 def _show_help(words: list[str]) -> int:
     """Print the help of a command, of a topic, or of the program."""
-    from lockdoctor.runtime.options.topics import TOPICS  # noqa: PLC0415  # all options
+    from lockdoctor.runtime.options.run import TOPICS  # noqa: PLC0415  # all options
 
     if words and words[0] in TOPICS:
         return _topic_help(words[0])
@@ -225,7 +226,7 @@ def _show_help(words: list[str]) -> int:
 
 def _topic_help(name: str) -> int:
     """Print the options of a topic, which the help of some commands only mentions."""
-    from lockdoctor.runtime.options.topics import topic_command  # noqa: PLC0415  # all options
+    from lockdoctor.runtime.options.run import topic_command  # noqa: PLC0415  # all options
 
     command = topic_command(name)
     context = command.make_context(name, [], resilient_parsing=True)
@@ -273,7 +274,7 @@ _COMPLETION_HELP = {
 
 def _cluster_names(config: Path | None) -> list[str]:
     """Return the names that --cluster takes; none where the file cannot be read."""
-    from lockdoctor.runtime.config.file import find_config, read_config  # noqa: PLC0415  # for few
+    from lockdoctor.runtime.config import find_config, read_config  # noqa: PLC0415  # for few
 
     try:
         return list(read_config(find_config(config, os.environ)).clusters)

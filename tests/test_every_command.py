@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.main import COMMANDS, load, main
-from lockdoctor.pages.json.schemas import OF_COMMANDS, schema_names
-from lockdoctor.runtime.exit_codes import ExitStatus
-from lockdoctor.treatment.record.file import FileJournal
+from lockdoctor.pages.schemas import OF_COMMANDS, schema_names
+from lockdoctor.runtime.terminal import ExitStatus
+from lockdoctor.treatment.journal import FileJournal
 from tests.factories.history import a_run, stored
 from tests.factories.reports import an_intent
 from tests.folders import ROOT

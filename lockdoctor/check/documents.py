@@ -5,12 +5,11 @@ from __future__ import annotations
 import io
 from typing import TextIO
 
-from lockdoctor.check.clusters import Checked, ClusterChecks
-from lockdoctor.check.health import AnyCheckResult, CheckResult, FailedCheck
+from lockdoctor.check.health import AnyCheckResult, Checked, CheckResult, ClusterChecks, FailedCheck
 from lockdoctor.check.metrics import ExceededLimit
 from lockdoctor.check.nagios import status_line
-from lockdoctor.pages.json.report import write_document
-from lockdoctor.pages.json.values import (
+from lockdoctor.pages.json_report import write_document
+from lockdoctor.pages.json_values import (
     SCHEMA_VERSION,
     Json,
     dumped,
@@ -20,11 +19,10 @@ from lockdoctor.pages.json.values import (
     text_and_base64,
     texts,
 )
-from lockdoctor.treatment.act.words import lock_of, outcome
-from lockdoctor.treatment.plan.plan import Refusal, Target
-from lockdoctor.treatment.plan.refusals import NOT_TREATED, failure_text, refusal_texts
-from lockdoctor.treatment.plan.results import ActionResult
+from lockdoctor.treatment.plan.plan import ActionResult, Refusal, Target
 from lockdoctor.treatment.plan.unattended import SkippedLock, UnattendedResult
+from lockdoctor.treatment.plan.words import NOT_TREATED, failure_text, refusal_texts
+from lockdoctor.treatment.words import lock_of, outcome
 from lockdoctor.wording import safe
 
 

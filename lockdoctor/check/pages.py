@@ -7,14 +7,13 @@ from typing import TextIO
 from msgspec.structs import replace
 from rich.text import Text
 
-from lockdoctor.check.clusters import Checked, ClusterChecks
-from lockdoctor.check.health import CheckResult, FailedCheck, Health
+from lockdoctor.check.health import Checked, CheckResult, ClusterChecks, FailedCheck, Health
 from lockdoctor.check.nagios import cluster_line, status_line
-from lockdoctor.pages.table.parts.layout import write
+from lockdoctor.pages.table.layout import write
 from lockdoctor.pages.table.summary import write_summary
 from lockdoctor.pages.text.headline import findings_answer
-from lockdoctor.treatment.act.words import unattended_details
-from lockdoctor.verdicts.report.report import Report
+from lockdoctor.treatment.words import unattended_details
+from lockdoctor.verdicts.report import Report
 
 
 def write_check(checked: Checked, out: TextIO, *, width: int, colour: bool) -> None:

@@ -15,15 +15,12 @@ from typing import TextIO
 from prometheus_client import CollectorRegistry, Gauge, generate_latest
 
 from lockdoctor.check import metrics
-from lockdoctor.check.clusters import Checked, ClusterChecks
-from lockdoctor.check.health import AnyCheckResult, CheckResult, FailedCheck
+from lockdoctor.check.health import AnyCheckResult, Checked, CheckResult, ClusterChecks, FailedCheck
 from lockdoctor.evidence.verdicts import HARMLESS, OF_SESSIONS, Severity, VerdictKind
-from lockdoctor.locks.actions import Result
-from lockdoctor.locks.alarms import KNOWN_ALARMS
+from lockdoctor.locks.actions import KNOWN_ALARMS, Result
 from lockdoctor.treatment.plan.unattended import UnattendedResult
-from lockdoctor.verdicts.report.findings import Finding, LockReport
-from lockdoctor.verdicts.report.report import Report
-from lockdoctor.verdicts.report.settled import SettledLocks, by_verdict, number_held
+from lockdoctor.verdicts.findings import Finding, LockReport, SettledLocks, by_verdict, number_held
+from lockdoctor.verdicts.report import Report
 from lockdoctor.wording import printable
 
 NO_PREFIX = ""

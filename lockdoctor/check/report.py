@@ -15,30 +15,36 @@ from typing import TYPE_CHECKING, TextIO
 
 from msgspec import Struct
 
-from lockdoctor.check.clusters import Checked
-from lockdoctor.check.health import FailedCheck, Health
+from lockdoctor import files
+from lockdoctor.check.command import CheckFlags, CheckFormat, ReportFlags
+from lockdoctor.check.health import Checked, FailedCheck, Health
 from lockdoctor.check.nagios import status_line, write_nagios
-from lockdoctor.check.options import CheckFlags, CheckFormat, ReportFlags
 from lockdoctor.errors import ConfigError, FileRefusedError, OutputError
-from lockdoctor.files import kinds as file_kinds
-from lockdoctor.files.outputs import require_place, write_file
+from lockdoctor.files import require_place, write_file
 from lockdoctor.runtime.clock import SystemClock
-from lockdoctor.runtime.exit_codes import ExitStatus, error_message, is_foreseen
-from lockdoctor.runtime.terminal import discard_stdout, in_colour, print_message, write_output
+from lockdoctor.runtime.terminal import (
+    ExitStatus,
+    discard_stdout,
+    error_message,
+    in_colour,
+    is_foreseen,
+    print_message,
+    write_output,
+)
 
 if TYPE_CHECKING:
-    from lockdoctor.check.notify.run import Notifier
+    from lockdoctor.check.notify import Notifier
     from lockdoctor.check.ping import Ping
-    from lockdoctor.runtime.config.file import Config
+    from lockdoctor.runtime.config import Config
 
 WIDTH = 120
 """Columns of a table that is not written to a terminal."""
 
 _KINDS = {
-    CheckFormat.NAGIOS: file_kinds.STATUS,
-    CheckFormat.TABLE: file_kinds.STATUS,  # it begins with the status line
-    CheckFormat.JSON: file_kinds.DOCUMENT,
-    CheckFormat.PROMETHEUS: file_kinds.TEXTFILE,
+    CheckFormat.NAGIOS: files.STATUS,
+    CheckFormat.TABLE: files.STATUS,  # it begins with the status line
+    CheckFormat.JSON: files.DOCUMENT,
+    CheckFormat.PROMETHEUS: files.TEXTFILE,
 }
 
 
@@ -136,7 +142,7 @@ def notifier_of(flags: CheckFlags, file: Config, cluster: str = "") -> Notifier 
     """Return what reports the findings to people, if that is requested."""
     if not (flags.notify or os.environ.get("LOCKDOCTOR_NOTIFY")):
         return None
-    from lockdoctor.check.notify.run import notifier  # noqa: PLC0415  # loads an HTTP client
+    from lockdoctor.check.notify import notifier  # noqa: PLC0415  # loads an HTTP client
 
     return notifier(flags, file, cluster)
 

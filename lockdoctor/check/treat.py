@@ -12,11 +12,11 @@ from lockdoctor.locks.policy import MIN_RUNS, Policy, Rule
 from lockdoctor.ports import StopRequest
 from lockdoctor.runtime.signals import Signals
 from lockdoctor.runtime.terminal import print_message
-from lockdoctor.treatment.act.connecting import connected_context
-from lockdoctor.treatment.act.unattended import treat_unattended
+from lockdoctor.treatment.connecting import connected_context
+from lockdoctor.treatment.journal import FileJournal
 from lockdoctor.treatment.plan.unattended import UnattendedResult, choose
-from lockdoctor.treatment.record.file import FileJournal
-from lockdoctor.verdicts.report.report import Report
+from lockdoctor.treatment.unattended import treat_unattended
+from lockdoctor.verdicts.report import Report
 from lockdoctor.wording import printable
 
 ENDED = "Stopped by a signal. The journal lists the completed actions"

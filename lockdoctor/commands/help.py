@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from lockdoctor.runtime.options.topics import complete_page
+from lockdoctor.runtime.options.run import complete_page
 from lockdoctor.runtime.options.types import argument
 
 EXAMPLES = """\b

@@ -6,10 +6,8 @@ import json
 from dataclasses import dataclass
 
 from lockdoctor.errors import ConfigError
-from lockdoctor.runtime.exit_codes import ExitStatus
-from lockdoctor.runtime.options.similar import did_you_mean
-from lockdoctor.runtime.options.types import argument
-from lockdoctor.runtime.terminal import write_output
+from lockdoctor.runtime.options.types import argument, did_you_mean
+from lockdoctor.runtime.terminal import ExitStatus, write_output
 
 EXAMPLES = """\b
 Examples:
@@ -23,7 +21,7 @@ Exit status: 0, 2 bad usage.
 
 
 def _complete(incomplete: str) -> list[str]:
-    from lockdoctor.pages.json.schemas import OF_COMMANDS, schema_names  # noqa: PLC0415  # reads a folder
+    from lockdoctor.pages.schemas import OF_COMMANDS, schema_names  # noqa: PLC0415  # reads a folder
 
     return [name for name in (*schema_names(), *OF_COMMANDS) if name.startswith(incomplete)]
 
@@ -46,7 +44,7 @@ def schema(flags: SchemaFlags) -> int:
 
     Each command that has --format json has one. docs/json.md describes them.
     """
-    from lockdoctor.pages.json.schemas import OF_COMMANDS, schema_names, schema_text  # noqa: PLC0415  # as above
+    from lockdoctor.pages.schemas import OF_COMMANDS, schema_names, schema_text  # noqa: PLC0415  # as above
 
     names = schema_names()
     asked = "-".join(flags.name)

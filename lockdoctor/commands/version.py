@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-from lockdoctor.runtime.exit_codes import ExitStatus
-from lockdoctor.runtime.options.format import FormatFlags, OutputFormat
-from lockdoctor.runtime.terminal import write_output
+from collections.abc import Mapping
+from typing import TextIO
+
+from lockdoctor.etcd.versions import line_names
+from lockdoctor.runtime.options.types import FormatFlags, OutputFormat
+from lockdoctor.runtime.terminal import ExitStatus, write_output
 
 EXAMPLES = """\b
 Examples:
@@ -18,8 +21,6 @@ Exit status: 0, 2 bad usage.
 
 def version(form: FormatFlags) -> int:
     """Print the versions of lockdoctor, Python, libraries and tested etcd releases."""
-    from lockdoctor.commands.version_document import write_version  # noqa: PLC0415  # as above
-    from lockdoctor.etcd.versions import line_names  # noqa: PLC0415  # as above
     from lockdoctor.runtime.diagnostics import versions  # noqa: PLC0415  # reads the metadata
 
     found = versions()
@@ -30,3 +31,18 @@ def version(form: FormatFlags) -> int:
         lines += f"tested with etcd {', '.join(line_names())}\n"
         write_output("the version", lambda out: out.write(lines))
     return ExitStatus.NOTHING_FOUND
+
+
+def write_version(versions: Mapping[str, str], out: TextIO) -> None:
+    """Write the versions as one document; they are in the order of `versions`."""
+    from lockdoctor.pages import json_values  # noqa: PLC0415  # not for a help
+
+    lockdoctor, python, *libraries = versions.items()
+    document = {
+        "schema_version": json_values.SCHEMA_VERSION,
+        "lockdoctor": lockdoctor[1],
+        "python": python[1],
+        "libraries": dict(libraries),
+        "etcd_tested": line_names(),
+    }
+    json_values.write_indented(document, out)

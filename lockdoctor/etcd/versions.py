@@ -43,7 +43,7 @@ class LeaseBug(Struct, frozen=True, kw_only=True):
     not named never had it.
     """
     source: str
-    """The issue; selfcheck/words has what the bug does."""
+    """The issue; selfcheck/pages has what the bug does."""
 
     def is_in(self, version: Version) -> bool:
         """Return whether a release has the bug."""

@@ -21,7 +21,7 @@ class Fact(Struct, frozen=True):
 
 
 class Evidence(Fact, frozen=True):
-    """A fact behind a verdict; pages/json/schemas/evidence.json describes its fields."""
+    """A fact behind a verdict; pages/evidence.json describes its fields."""
 
     def clause(self) -> str | None:
         """Return the clause for a headline; None for evidence that is too long there."""

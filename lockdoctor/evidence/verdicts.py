@@ -4,15 +4,122 @@ from __future__ import annotations
 
 import enum
 from datetime import date
+from typing import NamedTuple
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from lockdoctor.evidence import Evidence
-from lockdoctor.evidence.remedies import Remedy
-from lockdoctor.evidence.unjudged import Unjudged
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import Basis, KnownKind, LockId
+
+# What an operator can do about a verdict; pages/text has the sentences.
+
+
+class Advice(enum.Enum):
+    """A remedy without a parameter."""
+
+    NOTHING = enum.auto()
+    NOTHING_TO_DO_LEASE_ENDED = enum.auto()
+    NOTHING_TO_DO_LOCK_FREED = enum.auto()
+    NOTHING_TO_DO_EXPIRES = enum.auto()
+    NOTHING_TO_DO_UNLESS_RENEWED = enum.auto()
+    NOTHING_TO_DO_FOR_ONE = enum.auto()
+    NOTHING_TO_DO_YOUNG = enum.auto()
+    KEYS_GO_WITH_LEASE = enum.auto()
+    FIND_PURPOSE_OF_KEY = enum.auto()
+    FIND_PURPOSE_OF_BLOCKING_KEY = enum.auto()
+    DELETE_KEY = enum.auto()
+    ASK_CANDIDATES = enum.auto()
+    DELETE_REGISTRATION = enum.auto()
+    FIND_ELECTIONS = enum.auto()
+    FREE_AND_FIX = enum.auto()
+    STATE_LIMIT = enum.auto()
+    STATE_KIND = enum.auto()
+    ASK_HOLDER = enum.auto()
+    FIND_STALLED_WORK = enum.auto()
+    STOP_OLD_HOLDER = enum.auto()
+    FIND_SERVICE = enum.auto()
+    FREE_OTHER_LOCK_FIRST = enum.auto()
+    SCAN_WHOLE_LOCK = enum.auto()
+    ALLOW_READING = enum.auto()
+    SCAN_AGAIN = enum.auto()
+    SCAN_AGAIN_KEY_ENDS = enum.auto()
+    SCAN_AGAIN_PAST_LIMIT = enum.auto()
+    SCAN_AGAIN_STEADY_LEADER = enum.auto()
+    LET_RUN_END = enum.auto()
+    CLOSE_SESSIONS = enum.auto()
+    CLOSE_SESSIONS_UNLESS_POOLED = enum.auto()
+    CLOSE_SESSIONS_UNLESS_SCALED_UP = enum.auto()
+    CLOSE_SESSIONS_UNLESS_KEPT = enum.auto()
+    FIND_FAILING_REVOKES = enum.auto()
+    FIND_FAILING_REVOKES_AND_REVOKE = enum.auto()
+    COMPARE_LEASE_LISTS = enum.auto()
+    COMPARE_MEMBERS = enum.auto()
+    RENEW_EARLIER = enum.auto()
+    SHORTEN_TTL = enum.auto()
+    KEEP_ONE_LEASE = enum.auto()
+    RESIGN = enum.auto()
+    NEVER_LOCK_ABOVE = enum.auto()
+    END_NAMED_SESSION = enum.auto()
+    END_SESSIONS_ONE_BY_ONE = enum.auto()
+
+
+MAX_WINDOW_S = 900
+"""The longest window that is worth a wait at the terminal, in seconds."""
+
+
+class WatchLonger(NamedTuple):
+    """The window of this run was too short to see a renewal."""
+
+    window_s: int
+    """A window that suffices, in seconds."""
+
+
+Remedy = Advice | WatchLonger
+
+
+# The reasons for which a lock or a session is undetermined.
+
+
+class Unjudged(enum.Enum):
+    """Why the evidence does not suffice; the verdict's remedy is what would decide."""
+
+    KIND_UNKNOWN = "kind-unknown"
+    """Neither a recipe nor the policy gives the kind of the key."""
+    QUEUE_CUT = "queue-cut"
+    """The scanned prefix might leave out keys of the queue."""
+    NO_LEASE = "no-lease"
+    """The key has no lease, and its kind does not make that a fault."""
+    READ_DENIED = "read-denied"
+    READ_TIMED_OUT = "read-timed-out"
+    READ_FAILED = "read-failed"
+    """etcd refused the look-up with another error."""
+    RUN_ENDED = "run-ended"
+    """The run ended early, before the lease was looked up."""
+    NOT_FOLLOWED = "not-followed"
+    """The key got its present lease during the run, after the leases were chosen."""
+    NO_TTL = "no-ttl"
+    """The member that answered was not the leader: its answers have no remaining TTL."""
+    LEASE_GONE = "lease-gone"
+    """The lease ended, and its key existed still when the keys were last read."""
+    BLOCKED_BY_OTHER_KIND = "blocked-by-other-kind"
+    """The key that blocks the queue is renewed, but is not known to be a lock."""
+    LIMIT_NOT_PASSED = "limit-not-passed"
+    """The hold is renewed, and not proven to be longer or shorter than its stated limit."""
+    NOT_OLD = "not-old"
+    """The hold is renewed and not proven to be old, and no limit is stated: for checks only."""
+    FEW_RENEWALS = "few-renewals"
+    """Too few renewals are proven since the hold was first seen."""
+    NEW_LEADER = "new-leader"
+    """The raft term rose: a rise of the TTL might be the work of a new leader."""
+    TERM_UNCONFIRMED = "term-unconfirmed"
+    """A rise of the TTL was seen, but nothing confirmed that etcd kept its leader."""
+    NO_RENEWAL_SEEN = "no-renewal-seen"
+    """The next renewal could not show yet."""
+
+
+# The terms of a diagnosis: verdict, severity, confidence.
 
 
 class VerdictKind(enum.Enum):

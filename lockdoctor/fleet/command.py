@@ -8,10 +8,9 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from lockdoctor.runtime.exit_codes import ExitStatus
-from lockdoctor.runtime.options.format import FormatFlags
 from lockdoctor.runtime.options.run import StoredFlags
-from lockdoctor.runtime.options.types import option
+from lockdoctor.runtime.options.types import FormatFlags, option
+from lockdoctor.runtime.terminal import ExitStatus
 
 EXAMPLES = """\b
 Examples:
@@ -40,12 +39,15 @@ def fleet(form: FleetFlags, place: StoredFlags) -> int:
     probably leak in the same code.
     """
     from lockdoctor.errors import NotFoundError  # noqa: PLC0415  # as above
-    from lockdoctor.files.kinds import HTML  # noqa: PLC0415  # as above
-    from lockdoctor.files.outputs import require_place, write_file  # noqa: PLC0415  # as above
+    from lockdoctor.files import (  # noqa: PLC0415  # as above
+        HTML,  # as above
+        require_place,
+        write_file,
+    )
     from lockdoctor.fleet.pages import fleet_parts  # noqa: PLC0415  # as above
-    from lockdoctor.history.documents import write_fleet  # noqa: PLC0415  # as above
+    from lockdoctor.history.pages import write_fleet  # noqa: PLC0415  # as above
     from lockdoctor.history.reader import open_reader  # noqa: PLC0415  # as above
-    from lockdoctor.history.settings import chosen_place  # noqa: PLC0415  # loads sqlite3
+    from lockdoctor.history.store import chosen_place  # noqa: PLC0415  # loads sqlite3
     from lockdoctor.runtime.clock import SystemClock  # noqa: PLC0415  # as above
     from lockdoctor.runtime.terminal import print_message, write_result  # noqa: PLC0415  # loads rich
 
@@ -57,9 +59,9 @@ def fleet(form: FleetFlags, place: StoredFlags) -> int:
     if not clusters:
         raise NotFoundError("The history has no check. Run `lockdoctor check` with it first.")
     if form.html:
-        from lockdoctor.fleet.html import write_fleet_page  # noqa: PLC0415  # as above
-        from lockdoctor.pages.html.page import Origin  # noqa: PLC0415  # as above
-        from lockdoctor.runtime.command_line import command_line  # noqa: PLC0415  # for few
+        from lockdoctor.fleet.pages import write_fleet_page  # noqa: PLC0415  # as above
+        from lockdoctor.pages.html import Origin  # noqa: PLC0415  # as above
+        from lockdoctor.runtime.connection import command_line  # noqa: PLC0415  # for few
 
         origin = Origin(command=command_line(sys.argv[1:]))
         write_file(form.html, HTML, partial(write_fleet_page, clusters, clock.now(), origin))

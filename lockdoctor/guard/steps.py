@@ -10,10 +10,11 @@ from typing import cast
 from msgspec import Struct
 
 from lockdoctor.errors import AccessDeniedError, WrongClusterError
-from lockdoctor.evidence.inference.leadership import TERM_CONFIRM_DELAY_S, Leadership
-from lockdoctor.evidence.inference.queue_activity import KeyPut, WatchEvent, WatchGap, WatchProgress
+from lockdoctor.evidence.inference.deadlines import TERM_CONFIRM_DELAY_S, Leadership
+from lockdoctor.evidence.inference.queues import KeyPut, WatchEvent, WatchGap, WatchProgress
 from lockdoctor.evidence.inference.renewals import Traces
 from lockdoctor.guard.leftovers import (
+    GuardReport,
     Leftover,
     Picture,
     leftover_keys,
@@ -22,14 +23,12 @@ from lockdoctor.guard.leftovers import (
     rank,
     settle_s,
 )
-from lockdoctor.guard.report import GuardReport
 from lockdoctor.locks.leases import FailedReading, LeadershipProbe, LeaseId, LeaseReading, Reading
 from lockdoctor.locks.locks import Hold, Recipe
 from lockdoctor.locks.policy import Policy
 from lockdoctor.locks.recipes.grouping import claim, locks
 from lockdoctor.ports import Clock, Cluster, Progress, ScanProgress
-from lockdoctor.processes.comparison import ProcessData, openers_of
-from lockdoctor.processes.port import ProcessSource
+from lockdoctor.processes.comparison import ProcessData, ProcessSource, openers_of
 
 FIRST_WAIT_S = 0.1
 """The first pause between two looks; each one is twice as long as the one before, up to ..."""

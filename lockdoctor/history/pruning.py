@@ -9,7 +9,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from lockdoctor.evidence.past.past import ClockMark
+from lockdoctor.evidence.past import ClockMark
 from lockdoctor.history.clocks import step_s
 from lockdoctor.history.database import paths
 from lockdoctor.history.database.connection import (

@@ -8,13 +8,11 @@ from typing import Any
 
 from msgspec.structs import asdict
 
-from lockdoctor.evidence.past.past import ClockMark, RecallQuery
-from lockdoctor.evidence.past.settled import SettledLock, SettledRecord, SettledState, StoredSettled
+from lockdoctor.evidence.past import ClockMark, RecallQuery
+from lockdoctor.evidence.run_record import SettledLock, SettledRecord, SettledState, StoredSettled
 from lockdoctor.evidence.verdicts import VerdictKind
-from lockdoctor.history.clocks import ClockTranslator, RunWriter
-from lockdoctor.history.database.columns import prefixes_text
-from lockdoctor.history.database.queries import Connection, inserted, sql
-from lockdoctor.history.lineage import last_lineage
+from lockdoctor.history.clocks import ClockTranslator, RunWriter, last_lineage
+from lockdoctor.history.database.queries import Connection, inserted, prefixes_text, sql
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import Kind, LockKey
 

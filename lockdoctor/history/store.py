@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
+import contextlib
 import sqlite3
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn, TypeVar, overload
 
-from lockdoctor.errors import HistoryError
-from lockdoctor.evidence.past.notices import UpdateNotices
-from lockdoctor.evidence.past.past import ClockMark, Past, RecallQuery
-from lockdoctor.evidence.past.run_record import FreedHold, RunRecord
-from lockdoctor.evidence.past.settled import StoredSettled
-from lockdoctor.files.own_files import behind_links
-from lockdoctor.files.paths import HistoryPlace
+from lockdoctor.errors import ConfigError, HistoryError
+from lockdoctor.evidence.past import ClockMark, Past, RecallQuery
+from lockdoctor.evidence.run_record import FreedHold, RunRecord, StoredSettled, UpdateNotices
+from lockdoctor.files import HistoryPlace, behind_links, require_writable
 from lockdoctor.history import pruning, read_past, write_run
 from lockdoctor.history.database import paths
 from lockdoctor.history.database.connection import (
@@ -25,12 +23,16 @@ from lockdoctor.history.database.connection import (
     translating_errors,
     validating_rows,
 )
-from lockdoctor.history.database.temp_tables import temporary_tables
+from lockdoctor.history.database.paths import HISTORY, OPENING, is_open, named_place
+from lockdoctor.history.database.queries import temporary_tables
 from lockdoctor.history.pruning import KEEP_S, MAX_BYTES
 from lockdoctor.history.settled import recall_settled
+from lockdoctor.runtime.config import find_config, read_config
+from lockdoctor.runtime.options.run import HistoryFlags
 
 if TYPE_CHECKING:
-    from lockdoctor.history.postgres.store import PostgresHistory
+    from lockdoctor.history.postgres import PostgresHistory
+
 
 WAIT_S = 5.0
 """
@@ -64,7 +66,7 @@ def open_history(
     """
     if isinstance(place, Path):
         return SqliteHistory(place, clock_mark, wait_s)
-    from lockdoctor.history.postgres.store import PostgresHistory  # noqa: PLC0415  # an extra
+    from lockdoctor.history.postgres import PostgresHistory  # noqa: PLC0415  # an extra
 
     return PostgresHistory(place, clock_mark, wait_s)
 
@@ -213,3 +215,41 @@ class UnavailableHistory:
 
     def close(self) -> None:
         """Do nothing."""
+
+
+# Finds the history that a command uses.
+
+
+def chosen_place(
+    named: HistoryPlace | None, environ: Mapping[str, str], config: Path | None = None
+) -> HistoryPlace:
+    """
+    Return the place of the history.
+
+    The order is: --history, LOCKDOCTOR_HISTORY, lockdoctor.toml, the XDG state folder.
+    """
+    if named is None and not environ.get("LOCKDOCTOR_HISTORY"):
+        named = read_config(find_config(config, environ)).history
+    return named_place(named, environ)
+
+
+def history_path(flags: HistoryFlags, environ: Mapping[str, str]) -> HistoryPlace | None:
+    """
+    Return the place of the history; None without one.
+
+    An unusable history of lockdoctor's does not stop the run.
+
+    Raises:
+        ConfigError: The options request a history and also exclude it.
+        FileRefusedError: The file is not lockdoctor's, or its folder is missing.
+    """
+    if flags.no_history:
+        if flags.history:
+            raise ConfigError("--history and --no-history exclude each other. Give one of them.")
+        return None
+    place = chosen_place(flags.history, environ, getattr(flags, "config", None))
+    if isinstance(place, Path):
+        with OPENING, contextlib.suppress(OSError):
+            if not is_open(place):
+                require_writable(place, HISTORY, environ)
+    return place

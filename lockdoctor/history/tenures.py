@@ -8,12 +8,11 @@ from msgspec import convert
 from msgspec.structs import asdict, replace
 
 from lockdoctor.evidence.changes import TOLD_S, BreakKind, EtcdBreak, Tenure, after_restore
-from lockdoctor.evidence.past.past import NO_PAST, Past, RecallQuery
-from lockdoctor.evidence.past.run_record import RunRecord
+from lockdoctor.evidence.past import NO_PAST, Past, RecallQuery
+from lockdoctor.evidence.run_record import RunRecord
 from lockdoctor.history.clocks import ClockTranslator, RunWriter
-from lockdoctor.history.database.columns import id_text
-from lockdoctor.history.database.queries import Connection, sql
-from lockdoctor.history.write_readings import NOT_YET_S
+from lockdoctor.history.database.queries import Connection, id_text, sql
+from lockdoctor.history.leases import NOT_YET_S
 
 LAST_BYTES = b"\xff" * 32
 """No key with a prefix comes after the prefix with these bytes."""

@@ -7,21 +7,30 @@ from typing import Any
 
 from msgspec.structs import asdict
 
-from lockdoctor.evidence.past.notices import StoredNotice, UpdateNotices
-from lockdoctor.evidence.past.past import ClockMark, RecallQuery
-from lockdoctor.evidence.past.run_record import FindingSeen, FreedHold, RunRecord
-from lockdoctor.history.clocks import ClockTranslator, RunWriter
-from lockdoctor.history.database.columns import id_text, leases_of, leases_text, prefixes_text
-from lockdoctor.history.database.queries import Connection, Cursor, inserted, sql
-from lockdoctor.history.database.temp_tables import set_requested_holds
-from lockdoctor.history.gone_holds import gone_holds
-from lockdoctor.history.lease_lists import record_list
-from lockdoctor.history.lineage import lineage_of
+from lockdoctor.evidence.past import ClockMark, RecallQuery
+from lockdoctor.evidence.run_record import (
+    FindingSeen,
+    FreedHold,
+    RunRecord,
+    StoredNotice,
+    UpdateNotices,
+)
+from lockdoctor.history.clocks import ClockTranslator, RunWriter, lineage_of
+from lockdoctor.history.database.queries import (
+    Connection,
+    Cursor,
+    id_text,
+    inserted,
+    leases_of,
+    leases_text,
+    prefixes_text,
+    set_requested_holds,
+    sql,
+)
+from lockdoctor.history.ended_holds import add_to_records, add_usual_holds, gone_holds
+from lockdoctor.history.leases import record_list, write_readings
 from lockdoctor.history.settled import record_settled
 from lockdoctor.history.tenures import LAST_BYTES, write_tenures
-from lockdoctor.history.write_hold_records import add_to_records
-from lockdoctor.history.write_readings import write_readings
-from lockdoctor.history.write_usual_holds import add_usual_holds
 
 SWEEP_RUNS = 50
 """

@@ -22,8 +22,7 @@ def lint_paths(paths: Collection[Path], *, notes: bool = False) -> LintReport:
         ConfigError: A path cannot be read, or tree-sitter is not installed.
     """
     try:
-        from lockdoctor.lint.engine import lint_sources  # noqa: PLC0415  # needs the extra `lint`
-        from lockdoctor.lint.files import read_sources  # noqa: PLC0415  # as above
+        from lockdoctor.lint.engine import lint_sources, read_sources  # noqa: PLC0415  # an extra
     except ImportError as error:
         raise ConfigError(
             f"Reading Go sources needs the extra `lint` ({error}). {install_extra('lint')}"

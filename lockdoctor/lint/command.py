@@ -3,18 +3,12 @@
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, TextIO
 
-from lockdoctor.lint.findings import Severity
-from lockdoctor.runtime.exit_codes import ExitStatus
+from lockdoctor.lint.findings import Severity, without_known
 from lockdoctor.runtime.options.types import argument, choices, option
-from lockdoctor.runtime.terminal import write_output, write_page
-
-if TYPE_CHECKING:
-    from lockdoctor.lint.findings import LintReport
+from lockdoctor.runtime.terminal import ExitStatus, write_output, write_page
 
 EXAMPLES = """\b
 Examples:
@@ -75,38 +69,19 @@ def lint(flags: LintFlags) -> int:
     checkout, pipx install --force '.[lint]'. `lockdoctor explain RULE` has the code that leaks and
     the code that does not. docs/lint.md describes how to ignore a finding.
     """
-    from lockdoctor.lint import lint_paths  # noqa: PLC0415  # takes long, as all below
+    from lockdoctor.lint import lint_paths, pages  # noqa: PLC0415  # takes long
 
     known = None
     if flags.baseline is not None:
-        from lockdoctor.lint.sarif import read_baseline  # noqa: PLC0415
-
-        known = read_baseline(flags.baseline)
+        known = pages.read_baseline(flags.baseline)
     report = lint_paths(flags.paths, notes=flags.notes)
     if known is not None:
-        from lockdoctor.lint.baseline import without_known  # noqa: PLC0415
-
         report = without_known(report, known)
     if flags.format == LintFormat.TEXT:
-        from lockdoctor.lint.text import lint_parts  # noqa: PLC0415
-
-        write_page(lint_parts(report), "the findings")
+        write_page(pages.lint_parts(report), "the findings")
     else:
-        write = _writer(flags.format)
+        writers = {"json": pages.write_lint_json, "sarif": pages.write_sarif}
+        write = writers.get(flags.format, pages.write_annotations)
         write_output("the findings", lambda out: write(report, out))
     has_failed = report.has(Severity(flags.fail_on)) and not flags.exit_zero
     return ExitStatus.FINDINGS if has_failed else ExitStatus.NOTHING_FOUND
-
-
-def _writer(form: str) -> Callable[[LintReport, TextIO], None]:
-    if form == LintFormat.JSON:
-        from lockdoctor.lint.json import write_lint_json  # noqa: PLC0415
-
-        return write_lint_json
-    if form == LintFormat.SARIF:
-        from lockdoctor.lint.sarif import write_sarif  # noqa: PLC0415
-
-        return write_sarif
-    from lockdoctor.lint.annotations import write_annotations  # noqa: PLC0415
-
-    return write_annotations

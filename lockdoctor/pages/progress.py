@@ -15,8 +15,8 @@ if TYPE_CHECKING:
     from rich.progress import TaskID
     from rich.text import Text
 
-    from lockdoctor.verdicts.report.picture import LockEvent
-    from lockdoctor.verdicts.report.report import Report
+    from lockdoctor.verdicts.events import LockEvent
+    from lockdoctor.verdicts.report import Report
 
 Preview: TypeAlias = "Callable[[Report], str]"
 """Draws the lines for a report that is not final."""

@@ -15,10 +15,9 @@ from typing import IO, Protocol
 from lockdoctor.errors import ConfigError, ProcessReadError
 from lockdoctor.evidence.unseen import SourcePart, Unseen
 from lockdoctor.locks.leases import LeaseId
-from lockdoctor.processes.addresses import LeaseClient
-from lockdoctor.processes.capture_file import packets
 from lockdoctor.processes.comparison import ProcessData
-from lockdoctor.processes.keepalive_packets import KeepAliveFinder
+from lockdoctor.processes.evidence import LeaseClient
+from lockdoctor.processes.packets import KeepAliveFinder, packets
 from lockdoctor.runtime.thread import run_in_thread
 
 TIMEOUT_S = 20.0

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
+from typing import Protocol
 
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -28,11 +29,16 @@ from lockdoctor.evidence.processes import (
 from lockdoctor.evidence.unseen import ProcessPart, Unseen
 from lockdoctor.evidence.verdicts import Verdict, VerdictKind
 from lockdoctor.locks.leases import LeaseId
-from lockdoctor.processes.addresses import LeaseClient, add_addresses
-from lockdoctor.processes.openers import Sightings, session_openers, sites
-from lockdoctor.processes.server_counters import compare
-from lockdoctor.verdicts.report.findings import LockReport, all_locks
-from lockdoctor.verdicts.report.report import Report
+from lockdoctor.processes.evidence import (
+    LeaseClient,
+    Sightings,
+    add_addresses,
+    compare,
+    session_openers,
+    sites,
+)
+from lockdoctor.verdicts.findings import LockReport, all_locks
+from lockdoctor.verdicts.report import Report
 
 LEAKS = frozenset({VerdictKind.LEAKED_SESSION, VerdictKind.SESSION_PILE_UP})
 
@@ -273,3 +279,22 @@ def _counted(server: CounterChanges | None) -> Iterator[ServerCounted]:
         expired=server.expired,
         watched_s=server.watched_s,
     )
+
+
+# The interface of additional data sources: processes, and etcd's metrics.
+
+
+class ProcessSource(Protocol):
+    """An additional data source: goroutines of a process, or etcd's metrics."""
+
+    @property
+    def name(self) -> str:
+        """Return the name of the source for the list of what could not be read."""
+
+    async def poll(self, *, is_last: bool) -> ProcessData:
+        """
+        Read the source once; a failed read is part of the result, never raised.
+
+        Args:
+            is_last: The window ends, so a more detailed read is worth its cost.
+        """

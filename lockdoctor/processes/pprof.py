@@ -19,8 +19,8 @@ from lockdoctor.evidence.process_data import GoroutineCounts
 from lockdoctor.evidence.unseen import ProcessPart, Unseen
 from lockdoctor.ports import Clock
 from lockdoctor.processes.comparison import ProcessData, ProcessSnapshot
+from lockdoctor.processes.evidence import Sightings
 from lockdoctor.processes.goroutine_profile import MAX_BYTES, counts_of
-from lockdoctor.processes.openers import Sightings
 from lockdoctor.runtime.http_client import Address, get, parse_address
 from lockdoctor.runtime.thread import run_in_thread
 

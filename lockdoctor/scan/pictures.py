@@ -9,14 +9,13 @@ from functools import partial
 from msgspec.structs import replace
 
 from lockdoctor.etcd.client import connect
-from lockdoctor.etcd.connection.identity import ClusterIdentity
-from lockdoctor.etcd.connection.settings import ConnectionSettings
+from lockdoctor.etcd.connection.settings import ClusterIdentity, ConnectionSettings
 from lockdoctor.ports import StopRequest
 from lockdoctor.runtime.clock import SystemClock
+from lockdoctor.scan.observe import observe
+from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.run import RunDependencies, completed, opened_history, read_progress
-from lockdoctor.scan.steps.observe import observe
-from lockdoctor.scan.steps.request import ScanRequest
-from lockdoctor.verdicts.report.picture import Picture
+from lockdoctor.verdicts.events import Picture
 
 WAIT_S = 0.5
 """The maximum time to wait for a locked history, in seconds: the server and the keys wait, too."""

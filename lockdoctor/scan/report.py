@@ -10,21 +10,18 @@ from msgspec.structs import replace
 
 from lockdoctor.errors import ConfigError
 from lockdoctor.etcd.connection.settings import ConnectionSettings
-from lockdoctor.files.kinds import HTML
-from lockdoctor.files.outputs import require_place
-from lockdoctor.history.settings import history_path
+from lockdoctor.files import HTML, require_place
+from lockdoctor.history.store import history_path
 from lockdoctor.locks.policy import Policy
-from lockdoctor.runtime.config.file import Config, find_config, read_config
-from lockdoctor.runtime.config.given import for_scan, given_flags
-from lockdoctor.runtime.exit_codes import ExitStatus, scan_status
-from lockdoctor.runtime.options.format import OutputFormat
-from lockdoctor.runtime.options.prefixes import prefixes
-from lockdoctor.runtime.options.processes import ProcessFlags
+from lockdoctor.runtime.config import Config, find_config, read_config
+from lockdoctor.runtime.connection import for_scan, given_flags
+from lockdoctor.runtime.options.flags import ProcessFlags, prefixes
 from lockdoctor.runtime.options.run import LockFlags, ScanFlags
-from lockdoctor.runtime.terminal import in_colour, width, write_output
+from lockdoctor.runtime.options.types import OutputFormat
+from lockdoctor.runtime.terminal import ExitStatus, in_colour, scan_status, width, write_output
+from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.run import MARGIN_S, RunDependencies, examine, settings_of, write_html
-from lockdoctor.scan.steps.request import ScanRequest
-from lockdoctor.verdicts.report.report import Report
+from lockdoctor.verdicts.report import Report
 
 if TYPE_CHECKING:
     from lockdoctor.lint.findings import LintReport
@@ -116,12 +113,12 @@ def _linted(flags: ProcessFlags) -> LintReport | None:
 
 def _write(flags: ScanFlags, report: Report, out: TextIO) -> None:
     if flags.format == OutputFormat.JSON:
-        from lockdoctor.pages.json.report import write_document  # noqa: PLC0415  # not needed by a check
+        from lockdoctor.pages.json_report import write_document  # noqa: PLC0415  # not needed by a check
 
         write_document(report, out)
         return
     if flags.format == OutputFormat.CSV:
-        from lockdoctor.pages.csv.report import write_report as write_csv  # noqa: PLC0415  # as above
+        from lockdoctor.pages.csv import write_report as write_csv  # noqa: PLC0415  # as above
 
         write_csv(report, out)
         return

@@ -19,26 +19,23 @@ from lockdoctor.errors import ClusterError, ConfigError, HistoryError
 from lockdoctor.etcd.client import connect
 from lockdoctor.etcd.connection.endpoints import parse_endpoint
 from lockdoctor.etcd.connection.settings import ConnectionSettings
-from lockdoctor.files.kinds import HTML
-from lockdoctor.files.outputs import write_file
-from lockdoctor.files.paths import HistoryPlace
+from lockdoctor.files import HTML, HistoryPlace, write_file
 from lockdoctor.history.store import WAIT_S, SqliteHistory, UnavailableHistory, open_history
 from lockdoctor.pages.progress import progress
 from lockdoctor.ports import History, StopRequest
-from lockdoctor.processes.port import ProcessSource
+from lockdoctor.processes.comparison import ProcessSource
 from lockdoctor.runtime.clock import SystemClock
-from lockdoctor.runtime.command_line import command_line
-from lockdoctor.runtime.config.connection import (
+from lockdoctor.runtime.config import Config
+from lockdoctor.runtime.connection import (
     ConnectionValues,
+    command_line,
     connection_settings,
     from_environment,
     from_flags,
     from_old_variables,
     unknown_variables,
 )
-from lockdoctor.runtime.config.file import Config
-from lockdoctor.runtime.options.connection import ConnectionFlags
-from lockdoctor.runtime.options.processes import NO_PROCESSES, ProcessFlags
+from lockdoctor.runtime.options.flags import NO_PROCESSES, ConnectionFlags, ProcessFlags
 from lockdoctor.runtime.signals import Signals, run_with_timeout
 from lockdoctor.runtime.terminal import (
     HINT,
@@ -49,17 +46,17 @@ from lockdoctor.runtime.terminal import (
     print_message,
     width,
 )
-from lockdoctor.scan.steps.request import ScanRequest
-from lockdoctor.scan.steps.scan import scan
+from lockdoctor.scan.request import ScanRequest
+from lockdoctor.scan.steps import scan
 from lockdoctor.verdicts.accepted_findings import Acceptance, accept
-from lockdoctor.verdicts.report.given import NONE_GIVEN, GivenFlags
-from lockdoctor.verdicts.report.report import Report
+from lockdoctor.verdicts.notes import NONE_GIVEN, GivenFlags
+from lockdoctor.verdicts.report import Report
 
 if TYPE_CHECKING:
-    from lockdoctor.history.postgres.store import PostgresHistory
+    from lockdoctor.history.postgres import PostgresHistory
     from lockdoctor.lint.findings import LintReport
-    from lockdoctor.locks.pages import PageReading
-    from lockdoctor.scan.steps.named import NamedRequest
+    from lockdoctor.locks.policy import PageReading
+    from lockdoctor.scan.named import NamedRequest
 
 MARGIN_S = 120.0
 """Seconds for a run beside its window: connection, key reads, last reading."""
@@ -229,7 +226,7 @@ async def _examine(
 
 
 def _preview(terminal: TextIO, report: Report) -> str:
-    from lockdoctor.pages.table.preview import preview  # noqa: PLC0415  # only for a terminal
+    from lockdoctor.pages.table.summary import preview  # noqa: PLC0415  # only for a terminal
 
     colour = in_colour(terminal, os.environ)
     return preview(report, terminal, width=width(), height=height(), colour=colour)
@@ -266,7 +263,7 @@ def _sources(
 
 async def read_progress(clock: SystemClock, url: str) -> PageReading:
     """Return what the page at a URL says of a holder's progress."""
-    from lockdoctor.processes.progress_page import read_page  # noqa: PLC0415  # loads HTTP clients
+    from lockdoctor.processes.sources import read_page  # noqa: PLC0415  # loads HTTP clients
 
     return await read_page(url, clock)
 
@@ -278,7 +275,7 @@ def write_html(report: Report, path: Path, subject: bytes | None = None) -> None
     Args:
         subject: The lock or lease that was named, if one was.
     """
-    from lockdoctor.pages.html.page import Origin, write_page  # noqa: PLC0415  # for few
+    from lockdoctor.pages.html import Origin, write_page  # noqa: PLC0415  # for few
 
     origin = Origin(command=command_line(sys.argv[1:]), subject=subject)
     write_file(path, HTML, partial(write_page, report, origin))

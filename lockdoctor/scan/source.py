@@ -11,9 +11,9 @@ from msgspec.structs import replace
 from lockdoctor.evidence.process_data import SessionOpener
 from lockdoctor.evidence.processes import KeptAliveBy, LeakingCode, ProcessSessions
 from lockdoctor.evidence.verdicts import Verdict, VerdictKind
+from lockdoctor.lint.engine import OF_SESSIONS, addition, finding_of
 from lockdoctor.lint.findings import Finding, LintReport
-from lockdoctor.lint.openers import OF_SESSIONS, addition, finding_of
-from lockdoctor.verdicts.report.report import Report
+from lockdoctor.verdicts.report import Report
 
 LEAKS = frozenset(
     {

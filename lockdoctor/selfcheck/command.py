@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from lockdoctor.runtime.options.connection import ConnectionFlags
-from lockdoctor.runtime.options.format import FormatFlags
-from lockdoctor.runtime.options.prefixes import PositionalPrefixFlags
+from lockdoctor.runtime.options.flags import ConnectionFlags, PositionalPrefixFlags
 from lockdoctor.runtime.options.run import HistoryFlags, JournalFlags
+from lockdoctor.runtime.options.types import FormatFlags
 
 EXAMPLES = """\b
 Examples:

@@ -16,7 +16,7 @@ from lockdoctor.etcd.versions import (
     guards_leases,
     parse_version,
 )
-from lockdoctor.locks.alarms import ClusterAlarm
+from lockdoctor.locks.actions import ClusterAlarm
 
 DAY_S = 86_400.0
 CERTIFICATE_SOON_S = 14 * DAY_S
@@ -181,7 +181,7 @@ SelfCheckFact: TypeAlias = (
     | EndpointFault
     | Permission
 )
-"""What an item reports; selfcheck/words has the sentences."""
+"""What an item reports; selfcheck/pages has the sentences."""
 
 
 class CheckItem(Struct, frozen=True, kw_only=True):

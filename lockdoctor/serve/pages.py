@@ -10,19 +10,23 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from lockdoctor import __version__
-from lockdoctor.evidence.past.fleet import FleetCluster
-from lockdoctor.evidence.past.stored import Stored, StoredHold
-from lockdoctor.fleet.html import fleet_sections
+from lockdoctor.evidence.stored import (
+    DAYS,
+    FleetCluster,
+    Stored,
+    StoredFinding,
+    StoredHold,
+    worst_first,
+)
+from lockdoctor.fleet.pages import fleet_sections
 from lockdoctor.locks.locks import Lock
-from lockdoctor.pages.html.locks import table
-from lockdoctor.pages.html.markup import Markup, facts, items, joined, tag
-from lockdoctor.pages.html.page import alarm_list, lock_article, sections
-from lockdoctor.pages.text.events import event_text
+from lockdoctor.pages.html import alarm_list, html_table, lock_article, sections
+from lockdoctor.pages.markup import Markup, facts, items, joined, tag
 from lockdoctor.pages.text.headline import answer
+from lockdoctor.pages.text.lock import ago, hold_state
 from lockdoctor.pages.text.report import context
-from lockdoctor.pages.text.stored import ago, hold_state
-from lockdoctor.serve.watched import watched_fleet
-from lockdoctor.serve.words import (
+from lockdoctor.pages.text.story import event_text
+from lockdoctor.serve.metrics import (
     ALL_CLUSTERS,
     LIVE,
     LOST,
@@ -32,9 +36,67 @@ from lockdoctor.serve.words import (
     NOT_HELD_NOW,
     outdated_text,
 )
-from lockdoctor.verdicts.report.picture import LockEvent, Picture
-from lockdoctor.verdicts.report.report import Report
+from lockdoctor.verdicts.events import LockEvent, Picture
+from lockdoctor.verdicts.findings import Finding
+from lockdoctor.verdicts.report import Report
 from lockdoctor.wording import date_to_the_second, lease_name, lock_title, name, safe, time
+
+# The clusters that a server watches, beside the others of its history.
+
+
+def watched_fleet(
+    pictures: Mapping[str, Picture], stored: Iterable[FleetCluster]
+) -> tuple[FleetCluster, ...]:
+    """
+    Return the clusters of a history, the worst first.
+
+    Those that are watched are as in their last report, and have their names.
+    """
+    others = {cluster.cluster_id: cluster for cluster in stored}
+    watched = [
+        _present(name, picture.report, others.pop(picture.report.cluster.cluster_id, None))
+        for name, picture in pictures.items()
+        if picture.report
+    ]
+    return worst_first((*watched, *others.values()))
+
+
+def _present(name: str, report: Report, stored: FleetCluster | None) -> FleetCluster:
+    """Return the state of a report; the history has since when its findings last."""
+    before = {(each.verdict, each.lock_name): each for each in stored.findings} if stored else {}
+    findings = []
+    for finding in report.located_findings:
+        new = _new(finding, report)
+        known = before.get((new.verdict, new.lock_name))
+        findings.append(replace(known, last_at=new.last_at) if known else new)
+    *earlier, today = stored.trend if stored else (None,) * DAYS
+    return FleetCluster(
+        cluster_id=report.cluster.cluster_id,
+        endpoint=name,
+        severity=report.severity,
+        checked_at=report.ended_at,
+        findings=tuple(findings),
+        trend=(*earlier, max(today or 0, len(findings))),
+        openers=stored.openers if stored else (),
+    )
+
+
+def _new(finding: Finding, report: Report) -> StoredFinding:
+    lock = finding.lock.lock if finding.lock else None
+    return StoredFinding(
+        cluster_id=report.cluster.cluster_id,
+        lineage=0,
+        verdict=finding.verdict.kind.value,
+        lock_name=lock.name if lock else None,
+        recipe=lock.recipe.value if lock else None,
+        since_at=report.ended_at,
+        last_at=report.ended_at,
+        runs=1,
+    )
+
+
+# Writes the pages of a running server: all clusters, one cluster, and one lock.
+
 
 MAX_EVENTS = 50
 """Maximum events on a page, the last ones; the API has more."""
@@ -239,7 +301,7 @@ def _holds(stored: Iterable[StoredHold], picture: Picture) -> Iterator[Markup]:
         return
     held.sort(key=lambda hold: hold.last_asked_at, reverse=True)
     yield tag("h2", "History of holds")
-    yield table(
+    yield html_table(
         ("Seen since", "Last seen", "Lease", "State"),
         (
             (

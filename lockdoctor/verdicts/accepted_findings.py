@@ -8,13 +8,13 @@ from datetime import date
 from msgspec import Struct
 from msgspec.structs import replace
 
-from lockdoctor.evidence.age import WithinLimit
+from lockdoctor.evidence.held import WithinLimit
 from lockdoctor.evidence.verdicts import OF_SESSIONS, Accepted, Severity, Verdict, VerdictKind
 from lockdoctor.locks.locks import Lock
 from lockdoctor.locks.policy import is_below
-from lockdoctor.verdicts.report.findings import LockReport, all_locks
-from lockdoctor.verdicts.report.notes import AcceptanceWithoutEffect, Note
-from lockdoctor.verdicts.report.report import Report
+from lockdoctor.verdicts.findings import LockReport, all_locks
+from lockdoctor.verdicts.notes import AcceptanceWithoutEffect, Note
+from lockdoctor.verdicts.report import Report
 
 WEAKER = {
     VerdictKind.LEAKED_LOCK: VerdictKind.SUSPECTED_LEAK,

@@ -10,23 +10,21 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from lockdoctor.evidence import Evidence
-from lockdoctor.evidence.deadlock import (
+from lockdoctor.evidence.inference.lookup_schedule import is_overdue
+from lockdoctor.evidence.queue import (
+    Blocks,
     CheapestBreak,
     CycleEdge,
     HolderWaits,
     NoSingleBreak,
     WaitCycle,
 )
-from lockdoctor.evidence.inference.lookup_schedule import is_overdue
-from lockdoctor.evidence.queue import Blocks
-from lockdoctor.evidence.remedies import Advice
-from lockdoctor.evidence.verdicts import Confidence, Severity, Verdict, VerdictKind
+from lockdoctor.evidence.verdicts import Advice, Confidence, Severity, Verdict, VerdictKind
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import LockId, LockKey
-from lockdoctor.verdicts.graph.blocking_tree import BlockedLock
-from lockdoctor.verdicts.graph.cycle import Cycle, WaitEdge
-from lockdoctor.verdicts.graph.wait_graph import WaitGraph
-from lockdoctor.verdicts.report.findings import LockReport
+from lockdoctor.verdicts.blocking_tree import BlockedLock
+from lockdoctor.verdicts.findings import LockReport
+from lockdoctor.verdicts.wait_graph import Cycle, WaitEdge, WaitGraph
 
 SeenDuration = Callable[[LockReport, LockKey], float]
 """The time that a key was seen in its place, in seconds; 0 where it was seen once only."""
@@ -188,3 +186,33 @@ def _as_blocked(report: LockReport, other: LockId) -> LockReport:
     if first.kind is VerdictKind.SUSPECTED_LEAK:
         first = replace(first, confidence=Confidence.POSSIBLE, remedy=Advice.FREE_OTHER_LOCK_FIRST)
     return replace(report, verdicts=(first.with_evidence(HolderWaits(other.name)), *others))
+
+
+# Join the findings on one key that blocks several queues.
+#
+# Go's Mutex waits for every older key below its name.
+
+
+SHARED = frozenset({VerdictKind.LEAKED_LOCK, VerdictKind.SUSPECTED_LEAK, VerdictKind.ETERNAL_LOCK})
+"""The verdicts on the key itself, which are the same in each of its queues."""
+
+
+def with_shared_verdicts(reports: Sequence[LockReport]) -> list[LockReport]:
+    """
+    Give all queues that one key blocks the same verdict, so that it is listed once.
+
+    It is that of the queue with the most waiters, which names the key.
+    """
+    blocked = [report for report in reports if report.lock.foreign_holder]
+    shared: dict[tuple[bytes | None, VerdictKind], Verdict] = {}
+    for report in sorted(blocked, key=lambda report: -len(report.lock.waiters)):
+        verdict = report.verdict
+        if verdict.kind in SHARED:
+            shared.setdefault((verdict.key, verdict.kind), verdict)
+    if not shared:
+        return list(reports)
+
+    def same(verdict: Verdict) -> Verdict:
+        return shared.get((verdict.key, verdict.kind), verdict)
+
+    return [replace(report, verdicts=tuple(map(same, report.verdicts))) for report in reports]

@@ -9,41 +9,37 @@ from collections.abc import Iterable, Iterator, Mapping
 from msgspec.structs import replace
 
 from lockdoctor.evidence.changes import changes
-from lockdoctor.evidence.inference.lease_origin import group_by_origin, origin
-from lockdoctor.evidence.inference.lookup_schedule import needed_window_s
-from lockdoctor.evidence.inference.queue_activity import QueueActivity
-from lockdoctor.evidence.inference.reading_spans import last_keyless
+from lockdoctor.evidence.inference.lookup_schedule import last_keyless, needed_window_s
+from lockdoctor.evidence.inference.queues import QueueActivity
 from lockdoctor.evidence.inference.renewals import RenewalTrace
-from lockdoctor.evidence.past.past import PastFinding, PastLoss
+from lockdoctor.evidence.inference.sessions import group_by_origin, origin
+from lockdoctor.evidence.keys import SessionsAlike
+from lockdoctor.evidence.past import PastFinding, PastLoss
 from lockdoctor.evidence.queue import LossSeenBefore
-from lockdoctor.evidence.remedies import Advice
-from lockdoctor.evidence.sessions import SessionsAlike
 from lockdoctor.evidence.unseen import Part, Unseen
-from lockdoctor.evidence.verdicts import Confidence, Severity, Verdict, VerdictKind
+from lockdoctor.evidence.verdicts import Advice, Confidence, Severity, Verdict, VerdictKind
 from lockdoctor.locks.leases import LeaseId, LeaseNotFound, LeaseReading, NoReading, Reading
 from lockdoctor.locks.locks import CONTENDED_FOR, WHOLE_CLUSTER
 from lockdoctor.locks.policy import is_below
 from lockdoctor.locks.recipes.grouping import queue_of, released_lock
-from lockdoctor.verdicts.deadlock_rules import judge_waits
+from lockdoctor.verdicts.deadlock_rules import judge_waits, with_shared_verdicts
+from lockdoctor.verdicts.findings import LockReport, SettledLocks, all_locks, place
+from lockdoctor.verdicts.instances import Instance, instances
 from lockdoctor.verdicts.judge_prefix import PrefixView
 from lockdoctor.verdicts.leaders import tenures, with_missing_leaders
 from lockdoctor.verdicts.lease_rules import judge_expiry
-from lockdoctor.verdicts.locks.nested_locks import with_shared_verdicts
-from lockdoctor.verdicts.report.findings import LockReport, all_locks, place
-from lockdoctor.verdicts.report.instances import Instance, instances
-from lockdoctor.verdicts.report.kept_kinds import kept_kinds
-from lockdoctor.verdicts.report.report import Report
-from lockdoctor.verdicts.report.settled import SettledLocks
-from lockdoctor.verdicts.runs.recurring_findings import RecurringFindings
-from lockdoctor.verdicts.runs.settled import summary
+from lockdoctor.verdicts.notes import kept_kinds
+from lockdoctor.verdicts.record_run import RecurringFindings
+from lockdoctor.verdicts.report import Report
 from lockdoctor.verdicts.scan_facts import ScanFacts
-from lockdoctor.verdicts.sessions.session_rules import (
+from lockdoctor.verdicts.session_rules import (
     SessionCase,
     Watch,
     is_renewed,
     judge_sessions,
     report_session,
 )
+from lockdoctor.verdicts.settled import summary
 
 MAX_GROUPS = 3
 """The maximum number of groups of leaked sessions that are listed."""

@@ -2,24 +2,200 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from itertools import chain
 
 from msgspec.structs import replace
 
-from lockdoctor.evidence.inference.queue_activity import GapReason, WatchGap, gave_up_at, replay
+from lockdoctor.evidence.inference.deadlines import is_late
+from lockdoctor.evidence.inference.lookup_schedule import is_overdue, needed_window_s
+from lockdoctor.evidence.inference.queues import GapReason, WatchGap, gave_up_at, replay
+from lockdoctor.evidence.inference.renewals import RenewalTrace
+from lockdoctor.evidence.past import NO_PAST, Past
 from lockdoctor.evidence.unseen import Part, Unseen, UnseenReason
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.locks.locks import Kind, Lock, LockId
+from lockdoctor.evidence.verdicts import Severity, Verdict, VerdictKind
+from lockdoctor.locks.leases import NO_LEASE, LeaseId, LeaseReading, Reading
+from lockdoctor.locks.locks import Hold, Kind, Lock, LockId, Renewal
+from lockdoctor.locks.recipes.data import data_beside, is_plain
 from lockdoctor.locks.recipes.grouping import queue_of, released_lock
-from lockdoctor.locks.recipes.product_data import data_beside, is_plain
-from lockdoctor.verdicts.alike import alike_groups
-from lockdoctor.verdicts.build_case import LockCaseBuilder
-from lockdoctor.verdicts.judge_lock import diagnose
-from lockdoctor.verdicts.report.findings import LockReport
+from lockdoctor.verdicts import lease_rules, lock_rules
+from lockdoctor.verdicts.build_case import LockCaseBuilder, needed_renewals
+from lockdoctor.verdicts.findings import LockReport
+from lockdoctor.verdicts.lease_rules import renewed_late
+from lockdoctor.verdicts.lock_case import LockCase, Rule
 from lockdoctor.verdicts.scan_facts import PrefixFacts, ScanFacts
-from lockdoctor.verdicts.sessions.replaced_leases import replaced_at
+from lockdoctor.verdicts.session_rules import of_lease, renewed, replaced_at
+
+# Judge one lock with one small rule per verdict; diagnose() applies them all.
+
+
+STATE_RULES: tuple[Rule, ...] = (
+    lock_rules.eternal_lock,
+    lock_rules.eternal_registration,
+    lease_rules.dangling_holder,
+    lease_rules.overdue,
+    lock_rules.leaked_lock,
+    lease_rules.reset_by_elections,
+    lock_rules.likely_leak,
+    lease_rules.slow_by_design,
+    lock_rules.expiring,
+    lock_rules.healthy,
+    lock_rules.suspected_leak,
+    lock_rules.undetermined,
+)
+"""Exactly one of them names the state: the first that applies, and the last always does."""
+
+OTHER_RULES = (
+    lease_rules.lost_lock,
+    lock_rules.same_candidate,
+    lock_rules.stalled_holder,
+    lock_rules.blocked_queue,
+    lock_rules.eternal_waiter,
+    lease_rules.dangling_waiter,
+    lease_rules.late_renewal,
+    lease_rules.long_ttl,
+    lease_rules.leases_left_behind,
+    lease_rules.shared_lease,
+)
+"""Other problems, whatever the state."""
+
+
+REPLACING = frozenset(
+    {VerdictKind.LOST_LOCK, VerdictKind.SELF_DEADLOCK, VerdictKind.STALLED_HOLDER}
+)
+"""Verdicts beside which a state without a finding is not reported."""
+
+
+def diagnose(case: LockCase) -> tuple[Verdict, ...]:
+    """
+    Return the verdicts on one lock, the worst first.
+
+    A lock that was lost, or whose holder makes no progress, is not healthy beside that.
+    """
+    state = next(verdict for rule in STATE_RULES if (verdict := rule(case)))
+    others = [verdict for rule in OTHER_RULES if (verdict := rule(case, state))]
+    if state.severity is Severity.OK and any(v.kind in REPLACING for v in others):
+        return tuple(sorted(others, key=lambda verdict: -verdict.severity))
+    return tuple(sorted([state, *others], key=lambda verdict: -verdict.severity))
+
+
+# Find the locks that differ in their names only: a few are judged, and the others counted.
+#
+# Nearly all locks of a large cluster have one key, on a lease of its own, and nothing happens to
+# them. Their likeness has all else that a rule reads of them. So a rule that reads something new
+# needs it here, too; tests/verdicts/test_alike.py compares with judging each lock.
+#
+# Measured by `make bench`.
+
+
+MIN_TOOK_S, MAX_TOOK_S = 2e-5, 0.099
+"""Between these, the time that a single look-up took changes no evidence: it is rounded."""
+
+
+def alike_groups(locks: Iterable[Lock], cases: LockCaseBuilder) -> Iterator[list[Lock]]:
+    """Yield each of the present locks once, with those that get the same verdicts, in order."""
+    by_hold = _by_hold(locks, cases)
+    yield from ([lock] for lock in by_hold.pop(None, ()))
+    for same in by_hold.values():
+        by_lease = _by_lease(same, cases)
+        yield from ([lock] for lock in by_lease.pop(None, ()))
+        yield from by_lease.values()
+
+
+def _by_hold(locks: Iterable[Lock], cases: LockCaseBuilder) -> dict[Hashable, list[Lock]]:
+    """Group locks by recipe, limits, age and past; those under None are like no other."""
+    facts, holds, activity = cases.facts, cases.holds, cases.activity
+    policy, past = facts.policy, facts.known_past
+    queues = (lock for _, last in facts.locks.values() for lock in last if lock.waiters)
+    leases = {key.lease_id for lock in queues for key in lock.keys}
+    leases.update(cases.gave_up_in, facts.unread, facts.openers)
+    names = {name for name, _ in (*activity.moved, *facts.earlier, *past.freed)}
+    names.update(loss.lock.name for loss in past.losses)
+    revisions = [mark.revision for mark in past.marks]
+    found: dict[Hashable, list[Lock]] = defaultdict(list)
+    for lock in locks:
+        key, rules = lock.holder, policy.recipes.of(lock.recipe)
+        if (
+            key is None
+            or key.version > 1
+            or key.lease_id in leases
+            or lock.name in names
+            or lock.sharers
+            or lock.renewal is not Renewal.USUAL
+            or holds.held_before(lock) != key
+            or rules.written_at(key) is not None
+        ):
+            found[None].append(lock)
+            continue
+        likeness = (
+            lock.layout,
+            lock.recipe,
+            id(lock.kind),  # an enumeration is slow to hash
+            id(lock.basis),
+            lock.queue_is_whole,
+            id(policy.rule_for(lock.name)),
+            rules.can_wait or holds.can_have_waited(key, lock),
+            bisect_left(revisions, key.create_revision),
+            past is NO_PAST or _past(lock.id, key.hold, past),
+        )
+        found[likeness].append(lock)
+    return found
+
+
+def _past(lock: LockId, hold: Hold, past: Past) -> Hashable:
+    return (
+        past.holds.get(hold),
+        past.kept_out.get(hold),
+        past.usual.get(lock),
+        past.records.get(lock),
+    )
+
+
+def _by_lease(locks: list[Lock], cases: LockCaseBuilder) -> dict[Hashable, list[Lock]]:
+    """Group locks with alike holds by what the readings of their leases prove."""
+    facts, age = cases.facts, cases.holds.age(locks[0])
+    held_since = cases.prefix.end.asked_at - (age.at_least_s if age else 0.0)
+    needed = needed_renewals(locks[0], facts.policy.thresholds_for(locks[0].name))
+    found: dict[Hashable, list[Lock]] = defaultdict(list)
+    by_reading: dict[Hashable, list[Lock]] = {}
+    for lock in locks:
+        lease_id = lock.holder.lease_id if lock.holder else NO_LEASE
+        only = _only_reading(facts.readings.get(lease_id, ()))
+        if only is None or only not in by_reading:
+            by_reading[only] = found[_proven(facts.traces.get(lease_id), held_since, needed)]
+        by_reading[only].append(lock)
+    return found
+
+
+def _only_reading(readings: Sequence[Reading]) -> Hashable:
+    """Return all that matters of a lease that was read once, as in a snapshot; else None."""
+    only = readings[0] if len(readings) == 1 else None
+    if (
+        isinstance(only, LeaseReading)
+        and MIN_TOOK_S < only.answered_at - only.asked_at < MAX_TOOK_S
+    ):
+        keys = len(only.attached_keys or ())
+        return only.granted_ttl_s, only.remaining_ttl_s, only.raft_term, keys
+    return None
+
+
+def _proven(trace: RenewalTrace | None, held_since: float, needed: int) -> Hashable:
+    """Return the evidence on a lease that lives as usual; None for any other."""
+    last = trace.readings[-1] if trace and trace.readings else None
+    if trace is None or not isinstance(last, LeaseReading) or trace.attached_keys[1:]:
+        return None
+    if trace.unconfirmed or is_late(last) or is_overdue(trace) or renewed_late(trace):
+        return None
+    renewals = trace.renewals and (renewed(trace), trace.renewals_since(held_since))
+    unproven = of_lease(trace, needed_window_s(last, needed))
+    return last.granted_ttl_s, last.raft_term, renewals, unproven
+
+
+# Judge the locks of one prefix by everything that the run gathered.
+
 
 _GAPS = {
     GapReason.COMPACTED: UnseenReason.COMPACTED,

@@ -9,19 +9,17 @@ from itertools import takewhile
 from msgspec.structs import replace
 
 from lockdoctor.evidence.changes import Tenure, joined_tenures
-from lockdoctor.evidence.inference.queue_activity import QueueActivity, WatchGap, moves
-from lockdoctor.evidence.inference.queue_state import Move, Queues
+from lockdoctor.evidence.inference.queues import Move, QueueActivity, Queues, WatchGap, moves
 from lockdoctor.evidence.keys import NoLeader
-from lockdoctor.evidence.remedies import Advice
-from lockdoctor.evidence.verdicts import Confidence, Severity, Verdict, VerdictKind
+from lockdoctor.evidence.verdicts import Advice, Confidence, Severity, Verdict, VerdictKind
 from lockdoctor.locks.locks import Hold, KeySnapshot, Kind, Lock, LockKey
 from lockdoctor.locks.policy import Policy
 from lockdoctor.locks.recipes.grouping import QueueId, locks, neighbors_in, queue_of, released_lock
-from lockdoctor.verdicts.locks.lock_rules import BY_DESIGN
-from lockdoctor.verdicts.report.findings import LockReport, all_locks
-from lockdoctor.verdicts.report.instances import instance_title, owner_name
+from lockdoctor.verdicts.findings import LockReport, all_locks
+from lockdoctor.verdicts.instances import instance_title, owner_name
+from lockdoctor.verdicts.lock_rules import BY_DESIGN
 from lockdoctor.verdicts.scan_facts import PrefixFacts, ScanFacts
-from lockdoctor.verdicts.sessions.session_rules import is_renewed
+from lockdoctor.verdicts.session_rules import is_renewed
 
 HAND_OVER_S = 15.0
 """An election may be without a leader for this many seconds: Patroni's members try every 10 s."""

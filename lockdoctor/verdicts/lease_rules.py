@@ -5,12 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 
 from lockdoctor.evidence import Evidence
-from lockdoctor.evidence.inference.deadlines import is_usable, last_refresh
-from lockdoctor.evidence.inference.lease_expiry import CONFIRM_AFTER_S, expired_for_s, gone_since
+from lockdoctor.evidence.inference.deadlines import (
+    CONFIRM_AFTER_S,
+    expired_for_s,
+    gone_since,
+    is_usable,
+    last_refresh,
+)
 from lockdoctor.evidence.inference.lookup_schedule import LATE_SHARE, is_overdue, overdue_after_s
 from lockdoctor.evidence.inference.renewals import RenewalTrace
 from lockdoctor.evidence.queue import EndOfHold, HoldExpired
-from lockdoctor.evidence.remedies import Advice
 from lockdoctor.evidence.renewals import (
     Expired,
     KeyWithoutLease,
@@ -20,11 +24,11 @@ from lockdoctor.evidence.renewals import (
     ResetByLeaders,
     SlowByDesign,
 )
-from lockdoctor.evidence.verdicts import Confidence, Severity, Verdict, VerdictKind
+from lockdoctor.evidence.verdicts import Advice, Confidence, Severity, Verdict, VerdictKind
 from lockdoctor.locks.leases import LeaseId, LeaseReading
 from lockdoctor.locks.locks import CONTENDED_FOR, Kind, Renewal
-from lockdoctor.verdicts.locks.lock_case import LockCase
-from lockdoctor.verdicts.sessions.session_rules import renewed
+from lockdoctor.verdicts.lock_case import LockCase
+from lockdoctor.verdicts.session_rules import renewed
 
 MANY_LEASES = 100
 """The minimum number of leases left behind by one key that is a finding."""

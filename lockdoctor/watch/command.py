@@ -2,7 +2,30 @@
 
 from __future__ import annotations
 
-from lockdoctor.watch.options import WatchCommandFlags
+from dataclasses import dataclass
+
+from lockdoctor.runtime.options.flags import ConnectionFlags, LimitFlags, PositionalPrefixFlags
+from lockdoctor.runtime.options.run import HistoryFlags, LockFlags, LookupFlags
+from lockdoctor.runtime.options.types import FormatFlags
+
+# The options of `watch`.
+
+
+@dataclass(frozen=True, kw_only=True)
+class WatchCommandFlags(
+    LockFlags,
+    PositionalPrefixFlags,
+    FormatFlags,
+    LookupFlags,
+    HistoryFlags,
+    LimitFlags,
+    ConnectionFlags,
+):
+    """The options of `watch`."""
+
+
+# The command `watch`.
+
 
 EXAMPLES = """\b
 Examples:

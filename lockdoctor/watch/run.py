@@ -5,28 +5,62 @@ from __future__ import annotations
 import os
 import signal
 import sys
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from functools import partial
+from typing import TextIO
 
 from lockdoctor.errors import ClusterError
+from lockdoctor.pages.json_values import dumped, event_json
+from lockdoctor.pages.text.headline import answer
+from lockdoctor.pages.text.story import event_text
+from lockdoctor.pages.text.summary import where
 from lockdoctor.ports import StopRequest
 from lockdoctor.runtime.clock import SystemClock
-from lockdoctor.runtime.config.file import find_config, read_config
-from lockdoctor.runtime.exit_codes import ExitStatus
-from lockdoctor.runtime.options.format import OutputFormat
+from lockdoctor.runtime.config import find_config, read_config
+from lockdoctor.runtime.options.types import OutputFormat
 from lockdoctor.runtime.signals import Signals
-from lockdoctor.runtime.terminal import in_colour, is_live_terminal, print_message, write_output
+from lockdoctor.runtime.terminal import (
+    ExitStatus,
+    in_colour,
+    is_live_terminal,
+    print_message,
+    write_output,
+)
 from lockdoctor.scan.pictures import pictures
 from lockdoctor.scan.report import scan_dependencies, scan_request
 from lockdoctor.scan.run import settings_of
-from lockdoctor.verdicts.report.picture import Picture
-from lockdoctor.watch.lines import begin_text, write_events
-from lockdoctor.watch.live import LiveScreen, follow
-from lockdoctor.watch.options import WatchCommandFlags
+from lockdoctor.verdicts.events import LockEvent, Picture
+from lockdoctor.verdicts.report import Report
+from lockdoctor.watch.command import WatchCommandFlags
+from lockdoctor.watch.live import LiveScreen, Terminal, follow
 from lockdoctor.watch.screen import frame
 from lockdoctor.watch.state import Ui
-from lockdoctor.watch.terminal import Terminal
-from lockdoctor.wording import local_times
+from lockdoctor.wording import NAME_WIDTH, date_to_the_second, local_times, zone
+
+# Writes events as lines, for a pipe or a file.
+
+
+def begin_text(report: Report) -> str:
+    """Return what is watched, for the user who waits for the first event."""
+    if not report.known:
+        text = answer(report)
+        return f"{text}{'' if text.endswith('?') else '.'} Events follow."
+    return f"Watching {where(report)}. Events follow."
+
+
+def write_events(events: Iterable[LockEvent], out: TextIO, *, as_json: bool) -> None:
+    """Write each event as a line, and flush: the reader might wait for it."""
+    for event in events:
+        if as_json:
+            out.write(dumped(event_json(event)) + "\n")
+        else:
+            when = f"{date_to_the_second(event.at)} {zone()}"
+            out.write(f"{when}  {event_text(event, NAME_WIDTH)}\n")
+    out.flush()
+
+
+# Runs `watch`: a live screen on a terminal, else a line per event.
+
 
 OTHER_SIGNALS = (signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2, signal.SIGALRM)
 """They end the program, too, and would leave the terminal without a cursor."""

@@ -5,24 +5,141 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 from functools import partial
+from typing import NamedTuple
 
 from msgspec.structs import replace
-from rich.cells import cell_len
+from rich.cells import cell_len, set_cell_size
 from rich.console import RenderableType
 from rich.text import Text
 
-from lockdoctor.pages.table.parts.layout import draw
+from lockdoctor.evidence.inference.renewals import recent_chart
+from lockdoctor.locks.leases import hex_id
+from lockdoctor.pages.table.charts import chart_lines, chart_row
+from lockdoctor.pages.table.layout import draw, verdict_style
 from lockdoctor.pages.table.report import headline_style
-from lockdoctor.pages.text.events import event_text
-from lockdoctor.pages.text.headline import answer
+from lockdoctor.pages.table.summary import facts_grid, queue_table
+from lockdoctor.pages.text.headline import answer, verdict_phrase
 from lockdoctor.pages.text.next_step import NextStep
+from lockdoctor.pages.text.report import gave_up_text
+from lockdoctor.pages.text.story import event_text
 from lockdoctor.pages.text.summary import where
-from lockdoctor.verdicts.report.picture import LockEvent
-from lockdoctor.verdicts.report.report import Report
-from lockdoctor.watch.lock_page import lock_parts
+from lockdoctor.verdicts.events import LockEvent
+from lockdoctor.verdicts.findings import Finding, LockReport
+from lockdoctor.verdicts.report import Report
 from lockdoctor.watch.state import Size, Ui, place
-from lockdoctor.watch.table import HEADER_ROWS, lock_lines
-from lockdoctor.wording import clock_time, count, name, safe, time
+from lockdoctor.wording import at_least, clock_time, count, lock_title, name, safe, time
+
+# Draws the locks that fit on the screen, one line each.
+
+
+WIDE = 110
+"""Minimum width in columns for the holders' leases and long charts."""
+
+HEADER_ROWS = 2
+
+CHART_OF_TTL = 8
+"""The columns of a chart that cover one granted TTL."""
+
+
+class Widths(NamedTuple):
+    """The widths of the columns that depend on that of the screen."""
+
+    lock: int
+    verdict: int
+    chart: int
+    has_holder: bool
+
+
+def lock_lines(
+    locks: Sequence[LockReport], marked: LockReport | None, now: float, width: int
+) -> Iterator[Text]:
+    """
+    Yield the header of the table, and a line for each lock.
+
+    Rich's own tables measure every cell, which takes several times as long.
+
+    Args:
+        locks: Those that fit, in order.
+        now: The right end of the charts.
+    """
+    verdict, chart, has_holder = (28, 24, True) if width >= WIDE else (20, 8, False)
+    rest = len(_numbers("", "", "", "", has_holder=has_holder)) + 3
+    widths = Widths(width - verdict - chart - rest, verdict, chart, has_holder)
+    first = _numbers("Held at", "", "", "Gave", has_holder=has_holder)
+    second = _numbers("least", "Holder's lease", "Waiters", "up", has_holder=has_holder)
+    yield Text(f"{'':{width - chart - len(first)}}{first}", style="dim")
+    yield Text(f"  {'Lock':{widths.lock}} {'Verdict':{verdict}}{second}TTL", style="dim")
+    for lock in locks:
+        yield _line(lock, widths, now, is_marked=lock is marked)
+
+
+def _line(lock: LockReport, widths: Widths, now: float, *, is_marked: bool) -> Text:
+    name = set_cell_size(lock_title(lock.lock, widths.lock), widths.lock)
+    line = Text(f"{'>' if is_marked else ' '} {name} ", style="reverse" if is_marked else "")
+    verdict = f"{_verdict(lock, widths.verdict):{widths.verdict}}"
+    line.append(verdict, style=verdict_style(lock.verdict))
+    held = at_least(lock.held_s) if lock.age else "-"
+    waiters, gave_up = f"{len(lock.lock.waiters):,}", gave_up_text(lock) or "-"
+    line.append(_numbers(held, _holder(lock), waiters, gave_up, has_holder=widths.has_holder))
+    return line.append(_ttl(lock, now, widths.chart))
+
+
+def _numbers(held: str, holder: str, waiters: str, gave_up: str, *, has_holder: bool) -> str:
+    lease = f" {holder:16}" if has_holder else ""
+    return f" {held:>10}{lease} {waiters:>7} {gave_up:>5} "
+
+
+def _verdict(lock: LockReport, width: int) -> str:
+    """Return the verdict, with the confidence of a finding if there is room for it."""
+    phrase = verdict_phrase(Finding(lock.verdict, lock))
+    is_short = lock.verdict.severity and len(phrase) <= width
+    return phrase if is_short else phrase.partition(" (")[0][:width]
+
+
+def _holder(lock: LockReport) -> str:
+    holder = lock.lock.holder
+    if holder is None:
+        return "-"
+    return hex_id(holder.lease_id) if holder.has_lease else "none"
+
+
+def _ttl(lock: LockReport, now: float, plot: int) -> str:
+    chart = recent_chart(lock.holder_trace, now, plot / CHART_OF_TTL)
+    return chart_row(chart, plot) if chart else "-"
+
+
+# Draws the page of one lock: its facts, the chart of its TTL, and its queue.
+
+
+TTLS = 4.0
+"""How many granted TTLs the chart covers."""
+
+
+WITH_CHART = 20
+"""Minimum number of rows for a chart of several lines."""
+
+
+def lock_parts(
+    lock: LockReport, report: Report, now: float, columns: int, rows: int
+) -> Iterator[RenderableType]:
+    """Yield the parts of the page; the screen may cut the end of the queue."""
+    finding = Finding(lock.verdict, lock)
+    title = f"{lock_title(lock.lock)}: {verdict_phrase(finding)}"
+    yield Text(title, style=verdict_style(lock.verdict) or "bold")
+    yield facts_grid(finding, report)
+    chart = recent_chart(lock.holder_trace, now, TTLS)
+    if chart is not None and rows < WITH_CHART:
+        yield Text(f"  ttl    {chart_row(chart, columns - 10)}")
+    elif chart is not None:
+        yield Text("\nRemaining TTL of the holder's lease", style="dim")
+        yield Text("\n".join(chart_lines(chart, columns)))
+    if lock.lock.holder is not None:
+        yield Text("")
+        yield queue_table(lock)
+
+
+# Composes the lines of the whole screen, and no more than fit on it.
+
 
 MIN_SIZE = Size(60, 14)
 

@@ -8,17 +8,17 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from lockdoctor.evidence.past.past import ClockMark
-from lockdoctor.evidence.past.run_record import FreedHold
+from lockdoctor.evidence.past import ClockMark
+from lockdoctor.evidence.run_record import FreedHold
 from lockdoctor.history.store import open_history
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import LockId, Recipe
 from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.pages.table.summary import write_summary
 from lockdoctor.ports import ScanProgress, StopRequest
-from lockdoctor.scan.steps.request import ScanRequest
-from lockdoctor.scan.steps.scan import scan
-from lockdoctor.verdicts.report.report import Report
+from lockdoctor.scan.request import ScanRequest
+from lockdoctor.scan.steps import scan
+from lockdoctor.verdicts.report import Report
 from tests.eventually import run
 from tests.fakes.cluster import START, FakeClock, FakeCluster
 

@@ -6,10 +6,9 @@ import io
 from collections.abc import Callable
 from functools import partial, reduce
 
-from lockdoctor.watch.keys import Key
-from lockdoctor.watch.lines import write_events
+from lockdoctor.watch.run import write_events
 from lockdoctor.watch.screen import frame
-from lockdoctor.watch.state import Size, Ui, step
+from lockdoctor.watch.state import Key, Size, Ui, step
 from tests.factories.pictures import a_picture, every_event
 from tests.factories.report_examples import everything
 

@@ -20,7 +20,7 @@ from typing import NamedTuple
 from rich.console import Console
 from rich.table import Table
 
-from lockdoctor.demo.lock_client import LockClient, Session
+from lockdoctor.demo.scenarios import LockClient, Session
 from tests.bench.figures import Spread
 from tests.bench.scans import EXAMINED, PREFIX, TIMEOUT
 from tests.bench.usage import BenchError, RunSpread, Usage, measured

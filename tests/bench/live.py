@@ -10,7 +10,7 @@ import tempfile
 from contextlib import closing
 from pathlib import Path
 
-from lockdoctor.demo.lock_client import LockClient, Mutex
+from lockdoctor.demo.scenarios import LockClient, Mutex
 from tests.bench.scans import LOCKDOCTOR, PREFIX
 from tests.etcd_servers import EtcdServer
 from tests.terminal import InFront

@@ -11,7 +11,7 @@ from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
-from lockdoctor.demo.lock_client import LockClient, Mutex
+from lockdoctor.demo.scenarios import LockClient, Mutex
 from tests.bench.usage import Usage, measured
 from tests.etcd_servers import EtcdServer
 

@@ -12,7 +12,7 @@ import time
 from contextlib import closing
 from pathlib import Path
 
-from lockdoctor.demo.lock_client import LockClient, Mutex
+from lockdoctor.demo.scenarios import LockClient, Mutex
 from tests.bench.live import TTL_S, cpu_s
 from tests.bench.scans import LOCKDOCTOR, PREFIX
 from tests.etcd_servers import EtcdServer

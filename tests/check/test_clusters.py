@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from lockdoctor.check.clusters import ClusterChecks
-from lockdoctor.check.health import Health
+from lockdoctor.check.health import ClusterChecks, Health
 from tests.factories.checks import FAILED, a_checkup, a_healthy_lock, some_clusters
 
 

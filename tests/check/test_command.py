@@ -11,13 +11,13 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.check import run as check_run
+from lockdoctor.check.command import CheckFlags, StatusFlags
 from lockdoctor.check.metrics import NAMES
-from lockdoctor.check.options import CheckFlags, StatusFlags
 from lockdoctor.check.run import limits_of
 from lockdoctor.errors import ConfigError
 from lockdoctor.locks.policy import Rule
 from lockdoctor.main import main
-from lockdoctor.runtime.config.file import Config
+from lockdoctor.runtime.config import Config
 from lockdoctor.scan.report import scan_request
 from tests.folders import ROOT
 

@@ -10,11 +10,10 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from lockdoctor.check.health import CheckResult, FailedCheck, Health
-from lockdoctor.check.metrics import MetricLimits
-from lockdoctor.check.ranges import parse_range
+from lockdoctor.check.metrics import MetricLimits, parse_range
 from lockdoctor.evidence.unseen import Part, Unseen
 from lockdoctor.evidence.verdicts import Confidence, Severity, VerdictKind
-from lockdoctor.verdicts.report.findings import LockReport
+from lockdoctor.verdicts.findings import LockReport
 from tests.factories.reports import NOON, a_lock_report, a_report, a_verdict
 
 FINE = a_lock_report(None, a_verdict(VerdictKind.HEALTHY))

@@ -7,13 +7,12 @@ from datetime import date
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.check.metrics import IN_SECONDS, NAMES, MetricLimits, metrics
-from lockdoctor.check.ranges import parse_range
-from lockdoctor.evidence.inference.hold_age import HoldAge
+from lockdoctor.check.metrics import IN_SECONDS, NAMES, MetricLimits, metrics, parse_range
+from lockdoctor.evidence.inference.holds import HoldAge
 from lockdoctor.evidence.unseen import Part, Unseen
 from lockdoctor.evidence.verdicts import Accepted, Severity, VerdictKind
 from lockdoctor.locks.locks import Kind
-from lockdoctor.verdicts.report.report import Report
+from lockdoctor.verdicts.report import Report
 from tests.factories.reports import a_lock, a_lock_report, a_report, a_session, a_verdict
 
 LEAK = a_lock_report(a_lock(waiters=2), age=HoldAge(at_least_s=400.0))

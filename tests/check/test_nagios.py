@@ -7,8 +7,7 @@ import re
 
 import pytest
 
-from lockdoctor.check.clusters import Checked, ClusterChecks
-from lockdoctor.check.health import FailedCheck
+from lockdoctor.check.health import Checked, ClusterChecks, FailedCheck
 from lockdoctor.check.nagios import status_line, write_nagios
 from lockdoctor.evidence.unseen import Part, Unseen
 from lockdoctor.evidence.verdicts import Confidence, VerdictKind

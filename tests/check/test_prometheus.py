@@ -8,10 +8,10 @@ import pytest
 from msgspec.structs import replace
 from prometheus_client.parser import text_string_to_metric_families
 
-from lockdoctor.check.clusters import Checked
+from lockdoctor.check.health import Checked
 from lockdoctor.check.prometheus import write_prometheus
 from lockdoctor.evidence.verdicts import VerdictKind
-from lockdoctor.verdicts.report.report import Report
+from lockdoctor.verdicts.report import Report
 from lockdoctor.wording import printable
 from tests.factories.checks import FAILED, a_checkup, a_healthy_lock, a_leak, some_clusters
 from tests.factories.report_examples import HOSTILE, an_accepted_leak

@@ -8,7 +8,7 @@ from contextlib import closing
 
 import pytest
 
-from lockdoctor.demo.lock_client import LockClient, Mutex, Session
+from lockdoctor.demo.scenarios import LockClient, Mutex, Session
 from tests.etcd_servers import EtcdServer
 from tests.lock_clients import eventually
 

@@ -9,12 +9,12 @@ from typing import NamedTuple
 
 import pytest
 
-from lockdoctor.demo.lock_client import LockClient
 from lockdoctor.demo.scenarios import (
     EARLIER_HOLDS,
     HEALTHY,
     ORDERS,
     WORKERS,
+    LockClient,
     OrdersIncident,
     elect,
     running,

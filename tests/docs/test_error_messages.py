@@ -53,12 +53,12 @@ ADVICE = re.compile(r"[.?] [A-Z<`]")
 
 NO_ADVICE = {
     ("check/run.py", "<> <>: <>."): "the reason says which values are valid",
-    ("runtime/config/connection.py", "<>: <>."): "as above",
-    ("runtime/config/toml_table.py", "<>: <><>"): "as above",
-    ("treatment/journal/run_restore.py", "cannot be restored"): "there is nothing to do",
-    ("treatment/revoke/run.py", "Cannot read the plan"): "the system's reason says it",
+    ("runtime/connection.py", "<>: <>."): "as above",
+    ("runtime/toml.py", "<>: <><>"): "as above",
+    ("treatment/restore.py", "cannot be restored"): "there is nothing to do",
+    ("treatment/revoke_run.py", "Cannot read the plan"): "the system's reason says it",
     ("runtime/terminal.py", "Cannot write"): "the system's reason says it",
-    ("files/outputs.py", "Cannot write"): "the system's reason says it",
+    ("files.py", "Cannot write"): "the system's reason says it",
 }
 """Places (module, part of the text) where an error ends with its reason, and why."""
 

@@ -5,8 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lockdoctor.etcd.convert import EVERYTHING, range_of, reading
-from lockdoctor.etcd.protos import rpc
+from lockdoctor.etcd.protos import EVERYTHING, range_of, reading, rpc
 from lockdoctor.locks.leases import LeaseId, LeaseNotFound, LeaseReading, Reading
 
 

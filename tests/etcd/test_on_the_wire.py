@@ -12,10 +12,9 @@ import grpc
 import grpc.aio
 import pytest
 
-from lockdoctor.etcd.connection.endpoints import parse_endpoint
+from lockdoctor.etcd.connection.endpoints import TlsFiles, parse_endpoint
 from lockdoctor.etcd.connection.member import KeepAlive, Member
 from lockdoctor.etcd.connection.settings import ConnectionSettings
-from lockdoctor.etcd.connection.tls import TlsFiles
 from lockdoctor.etcd.protos import rpc
 from tests.etcd.certificates import Authority, self_signed
 from tests.etcd_servers import EtcdServer, ServerTls

@@ -13,7 +13,7 @@ from lockdoctor.locks.locks import LockId, Recipe
 from lockdoctor.locks.policy import Policy
 from lockdoctor.locks.recipes.grouping import locks
 from lockdoctor.runtime.clock import SystemClock
-from lockdoctor.scan.steps.earlier_holds import EarlierHoldsReader
+from lockdoctor.scan.earlier_holds import EarlierHoldsReader
 from lockdoctor.verdicts.scan_facts import PrefixFacts
 from tests.etcd.connections import connected, writing
 from tests.etcd.etcd_writer import Writer

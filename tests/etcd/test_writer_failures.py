@@ -11,9 +11,9 @@ from lockdoctor.errors import ClusterUnreachableError
 from lockdoctor.etcd.client import EtcdCluster
 from lockdoctor.etcd.connection.errors import WriteOutcomeUnknownError
 from lockdoctor.etcd.writer import EtcdWriter
+from lockdoctor.locks.actions import WriteOutcome
 from lockdoctor.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.locks.locks import LockKey
-from lockdoctor.locks.write_result import WriteOutcome
 from lockdoctor.runtime.clock import SystemClock
 from tests.etcd.connections import connected, writing
 from tests.etcd.grpc_proxy import grpc_proxy

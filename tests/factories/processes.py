@@ -26,7 +26,7 @@ from lockdoctor.evidence.processes import (
     WrittenFrom,
 )
 from lockdoctor.locks.leases import LeaseId
-from lockdoctor.processes.server_counters import of_all
+from lockdoctor.processes.evidence import of_all
 
 
 def live_sessions(**fields: Any) -> ProcessSessions:

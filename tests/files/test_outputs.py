@@ -12,8 +12,7 @@ from typing import TextIO
 import pytest
 
 from lockdoctor.errors import OutputError
-from lockdoctor.files.kinds import TEXTFILE
-from lockdoctor.files.outputs import write_file
+from lockdoctor.files import TEXTFILE, write_file
 
 OLD, NEW = "lockdoctor_up 0.0\n", "lockdoctor_up 1.0\n"
 

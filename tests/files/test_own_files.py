@@ -18,13 +18,13 @@ from lockdoctor.check.documents import write_check_json
 from lockdoctor.check.health import AnyCheckResult, FailedCheck
 from lockdoctor.check.nagios import write_nagios
 from lockdoctor.check.prometheus import write_prometheus
-from lockdoctor.history.database.migrations import APPLICATION_ID
+from lockdoctor.history.database.queries import APPLICATION_ID
 from lockdoctor.main import main
-from lockdoctor.pages.html.page import Origin, write_page
+from lockdoctor.pages.html import Origin, write_page
 from lockdoctor.pages.svg import svg
-from lockdoctor.treatment.act.documents import write_plan_file
+from lockdoctor.treatment.journal import FileJournal
 from lockdoctor.treatment.plan.plan import RevokePlan
-from lockdoctor.treatment.record.file import FileJournal
+from lockdoctor.treatment.words import write_plan_file
 from tests.factories.history import a_run, recalled, stored
 from tests.factories.reports import NOON, a_report, an_intent
 from tests.history.database.test_paths import somebody_else, store_and_die

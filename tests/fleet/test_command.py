@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.evidence.past.run_record import FindingSeen
+from lockdoctor.evidence.run_record import FindingSeen
 from lockdoctor.evidence.verdicts import Severity, VerdictKind
 from lockdoctor.main import main
 from tests.factories.history import ORDERS, a_clock, a_run, stored

@@ -4,8 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from lockdoctor.guard.baseline import entries_of, parse_baseline, without_known
-from lockdoctor.guard.leftovers import Leftover, LeftoverKind
+from lockdoctor.guard.leftovers import (
+    Leftover,
+    LeftoverKind,
+    entries_of,
+    parse_baseline,
+    without_known,
+)
 
 LOCK = Leftover(kind=LeftoverKind.LOCK)
 SESSION = Leftover(kind=LeftoverKind.SESSION)

@@ -17,7 +17,7 @@ import pytest
 from jsonschema import Draft202012Validator
 
 from lockdoctor.main import main
-from lockdoctor.pages.json.schemas import schema_text
+from lockdoctor.pages.schemas import schema_text
 from tests.etcd_servers import EtcdServer
 from tests.folders import ROOT
 from tests.go_programs import NoGoError, build

@@ -9,8 +9,7 @@ from collections.abc import Callable
 import pytest
 
 from lockdoctor.errors import WrongClusterError
-from lockdoctor.guard.leftovers import LeftoverKind
-from lockdoctor.guard.report import GuardReport
+from lockdoctor.guard.leftovers import GuardReport, LeftoverKind
 from lockdoctor.guard.steps import GuardRequest, find_leftovers, take_picture
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.policy import Policy

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.evidence.past.run_record import FindingSeen
+from lockdoctor.evidence.run_record import FindingSeen
 from lockdoctor.evidence.verdicts import Severity, VerdictKind
 from lockdoctor.history.store import open_history
 from lockdoctor.locks.locks import Hold, LockId, Recipe

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from lockdoctor.evidence.verdicts import Severity
-from lockdoctor.history.documents import write_lines, write_runs
+from lockdoctor.history.pages import write_lines, write_runs
 from lockdoctor.locks.leases import LeaseId
 from tests.factories.reports import NOON
 from tests.factories.stored import a_stored_run

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from lockdoctor.evidence.past.stored import Stored, StoredRun
+from lockdoctor.evidence.stored import Stored, StoredRun
 from lockdoctor.evidence.verdicts import Severity
 from lockdoctor.history.pages import MAX_RUNS, runs_parts, stored_parts
 from lockdoctor.locks.leases import LeaseId

@@ -13,7 +13,7 @@ import pytest
 
 from lockdoctor.errors import HistoryBusyError, HistoryError, HistoryTooNewError
 from lockdoctor.history.database.connection import HistoryDamagedError, connect, connect_to_read
-from lockdoctor.history.database.migrations import APPLICATION_ID, STEPS
+from lockdoctor.history.database.queries import APPLICATION_ID, STEPS
 from lockdoctor.history.pruning import KEEP_S, MAX_BYTES, Pruned, prune_whole
 from lockdoctor.history.reader import open_reader
 from lockdoctor.history.store import open_history

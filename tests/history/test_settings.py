@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.errors import ConfigError
-from lockdoctor.history.settings import history_path
+from lockdoctor.history.store import history_path
 from lockdoctor.runtime.options.run import HistoryFlags
 
 

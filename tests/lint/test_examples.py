@@ -8,8 +8,7 @@ import subprocess
 
 import pytest
 
-from lockdoctor.lint.engine import lint_sources
-from lockdoctor.lint.files import Source
+from lockdoctor.lint.engine import Source, lint_sources
 from lockdoctor.lint.findings import OPTIONAL, Rule
 from lockdoctor.verdict_docs import RULES, explanations
 from tests.etcd_servers import EtcdServer

@@ -10,8 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.lint.engine import lint_sources
-from lockdoctor.lint.files import Source
+from lockdoctor.lint.engine import Source, lint_sources
 from tests.go_programs import SOURCES
 
 FORMS = Path(__file__).with_name("forms")

@@ -6,9 +6,8 @@ from typing import Any, cast
 
 import pytest
 
-from lockdoctor.locks.digest import digest
 from lockdoctor.locks.locks import Kind
-from lockdoctor.locks.policy import Limits, Policy, Rule
+from lockdoctor.locks.policy import Limits, Policy, Rule, digest
 from lockdoctor.locks.recipes.declaration import OWN_FIELDS, own_recipe
 from lockdoctor.locks.recipes.registry import built_in
 

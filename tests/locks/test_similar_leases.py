@@ -6,8 +6,7 @@ import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
-from lockdoctor.locks.leases import LeaseId, hex_id
-from lockdoctor.locks.similar_leases import is_whole, might_be_lease, similar_leases
+from lockdoctor.locks.leases import LeaseId, hex_id, is_whole, might_be_lease, similar_leases
 
 HOLDER, WAITER, OTHER = map(LeaseId, (0x5258A2A73D3F071E, 0x5258A2A73D3F0722, 0x45A2A8CD736703))
 ALIVE = frozenset({HOLDER, WAITER, OTHER})

@@ -8,8 +8,8 @@ import time
 import pytest
 
 from lockdoctor.evidence.process_data import Frame, GoroutineCounts, OpenerSite
+from lockdoctor.processes.evidence import Sightings, session_openers, sites
 from lockdoctor.processes.goroutine_profile import counts_of
-from lockdoctor.processes.openers import Sightings, session_openers, sites
 from tests.processes.recordings import Recording, recordings
 
 ALL = {each.build: each for each in recordings()}

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from lockdoctor.evidence.process_data import CounterChanges, MemberCounters
-from lockdoctor.processes.server_counters import COUNTERS, compare
+from lockdoctor.processes.evidence import COUNTERS, compare
 
 
 def counters(read_at: float, **fields: Any) -> MemberCounters:

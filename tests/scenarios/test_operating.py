@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.demo.lock_client import LockClient, Mutex
+from lockdoctor.demo.scenarios import LockClient, Mutex
 from tests.docs.alerts import fires, rules, samples
 from tests.docs.operating import PROGRAM, cron_command, unit
 from tests.etcd_servers import EtcdServer

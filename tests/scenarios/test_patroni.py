@@ -18,7 +18,7 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.etcd.server.etcd_server import reserve_port
+from lockdoctor.etcd.server import reserve_port
 from lockdoctor.main import main
 from tests.etcd_servers import EtcdServer
 from tests.postgres_server import find_postgres, unprivileged

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from lockdoctor.etcd.server.etcd_server import LOOPBACK, reserve_port
+from lockdoctor.etcd.server import LOOPBACK, reserve_port
 from lockdoctor.pages.text.suggested_commands import role_commands
 from tests.etcd.certificates import Authority
 from tests.etcd.connections import writing

@@ -8,10 +8,16 @@ from typing import Any
 
 from jsonschema import Draft202012Validator
 
-from lockdoctor.pages.json.schemas import schema_text
+from lockdoctor.pages.schemas import schema_text
 from lockdoctor.pages.text.suggested_commands import role_commands
-from lockdoctor.selfcheck.document import write_json
-from lockdoctor.selfcheck.pages import selfcheck_parts
+from lockdoctor.selfcheck.pages import (
+    STEP_NOTES,
+    STEPS,
+    fact_text,
+    selfcheck_parts,
+    subject_text,
+    write_json,
+)
 from lockdoctor.selfcheck.rules import (
     ClusterDenied,
     LogIn,
@@ -24,7 +30,6 @@ from lockdoctor.selfcheck.rules import (
     StepNote,
     judge,
 )
-from lockdoctor.selfcheck.words import STEP_NOTES, STEPS, fact_text, subject_text
 from tests.factories.pages import page
 from tests.factories.reports import NOON
 

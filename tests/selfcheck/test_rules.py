@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from lockdoctor.selfcheck.pages import fact_text
 from lockdoctor.selfcheck.rules import (
     CERTIFICATE_SOON_S,
     CLOCKS_APART_S,
@@ -16,7 +17,6 @@ from lockdoctor.selfcheck.rules import (
     Step,
     judge,
 )
-from lockdoctor.selfcheck.words import fact_text
 from tests.factories.reports import NOON
 
 READ = Permission(what=Step.READ_KEYS, prefix=b"/my-lock/")

@@ -8,14 +8,14 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.evidence.age import WithinLimit
+from lockdoctor.evidence.held import WithinLimit
 from lockdoctor.evidence.unseen import Part, Unseen, UnseenReason
 from lockdoctor.evidence.verdicts import Accepted, Severity, Verdict, VerdictKind
 from lockdoctor.locks.locks import Recipe
 from lockdoctor.verdicts.accepted_findings import Acceptance, accept
-from lockdoctor.verdicts.report.findings import LockReport
-from lockdoctor.verdicts.report.notes import AcceptanceWithoutEffect
-from lockdoctor.verdicts.report.report import Report
+from lockdoctor.verdicts.findings import LockReport
+from lockdoctor.verdicts.notes import AcceptanceWithoutEffect
+from lockdoctor.verdicts.report import Report
 from tests.factories.report_examples import a_mentioned_hold
 from tests.factories.reports import a_key, a_lock, a_lock_report, a_report, a_verdict
 

@@ -17,22 +17,22 @@ from lockdoctor.check.health import CheckResult
 from lockdoctor.check.metrics import MetricLimits
 from lockdoctor.check.nagios import write_nagios
 from lockdoctor.check.prometheus import write_prometheus
-from lockdoctor.evidence.past.past import ClockMark
+from lockdoctor.evidence.past import ClockMark
 from lockdoctor.history.store import open_history
 from lockdoctor.locks.locks import Kind
 from lockdoctor.locks.policy import Limits, Policy, Rule
-from lockdoctor.pages.json.report import write_document
+from lockdoctor.pages.json_report import write_document
 from lockdoctor.pages.table.summary import write_summary
 from lockdoctor.ports import StopRequest
-from lockdoctor.scan.steps.observe import observe
-from lockdoctor.scan.steps.scan import scan
+from lockdoctor.scan.observe import observe
+from lockdoctor.scan.steps import scan
 from lockdoctor.verdicts.judge import judge
-from lockdoctor.verdicts.report.report import Report
-from lockdoctor.verdicts.runs.settled import newly_settled
+from lockdoctor.verdicts.report import Report
 from lockdoctor.verdicts.scan_facts import ScanFacts
+from lockdoctor.verdicts.settled import newly_settled
 from tests.eventually import run
 from tests.fakes.cluster import START, FakeClock, FakeCluster
-from tests.scan.steps.test_with_history import ONE_LOOK, Nobody, looks
+from tests.scan.test_with_history import ONE_LOOK, Nobody, looks
 
 CLAIM = uuid.UUID("a3c9f1e0-a1b2-11f0-8000-0242ac120002").bytes
 """As python-etcd3 writes it: the time of the client is in it."""
@@ -182,7 +182,7 @@ async def play(kind: str, random: Random, history: Path) -> None:
     await clock.sleep(1)
     if kind == "watch":
         cluster.at(START + 80, stop.end_watch)
-        with patch("lockdoctor.scan.steps.scan.REPORT_INTERVAL_S", 15):
+        with patch("lockdoctor.scan.steps.REPORT_INTERVAL_S", 15):
             async for _ in observe(cluster, clock, request, stop):
                 pass
         return
@@ -225,8 +225,8 @@ def test_counting_changes_no_report(kind: str, tmp_path: Path) -> None:
         return report
 
     with (
-        patch("lockdoctor.scan.steps.scan.judge", compared),
-        patch("lockdoctor.scan.steps.watch_run.judge", compared),
+        patch("lockdoctor.scan.steps.judge", compared),
+        patch("lockdoctor.scan.observe.judge", compared),
     ):
         for seed in range(MIXTURES):
             run(play(kind, Random(f"{kind}{seed}"), tmp_path / str(seed)))  # noqa: S311 - no secret

@@ -19,20 +19,20 @@ from hypothesis import strategies as st
 
 from lockdoctor.errors import ClusterError
 from lockdoctor.evidence.changes import EtcdBreak, LeaderEnded
-from lockdoctor.files.paths import HistoryPlace
+from lockdoctor.files import HistoryPlace
 from lockdoctor.history.reader import open_reader
 from lockdoctor.history.store import open_history
 from lockdoctor.locks.locks import KeySnapshot
 from lockdoctor.locks.policy import Policy
-from lockdoctor.locks.recipes.plain_keys import MayMatter
+from lockdoctor.locks.recipes.data import MayMatter
 from lockdoctor.main import main
-from lockdoctor.pages.json.schemas import schema_text
-from lockdoctor.pages.text.events import event_text
+from lockdoctor.pages.schemas import schema_text
+from lockdoctor.pages.text.story import event_text
 from lockdoctor.ports import StopRequest
-from lockdoctor.scan.steps.observe import RUN_S, observe
-from lockdoctor.scan.steps.request import ScanRequest
-from lockdoctor.scan.steps.scan import scan
-from lockdoctor.verdicts.report.report import Report
+from lockdoctor.scan.observe import RUN_S, observe
+from lockdoctor.scan.request import ScanRequest
+from lockdoctor.scan.steps import scan
+from lockdoctor.verdicts.report import Report
 from lockdoctor.wording import time
 from tests.approval import Approval
 from tests.eventually import run
@@ -41,7 +41,7 @@ from tests.factories.products import run_products
 from tests.fakes.cluster import START, FakeClock, FakeCluster
 from tests.http_sink import http_sink
 from tests.record.machine import machine
-from tests.scan.steps.test_with_history import Nobody
+from tests.scan.test_with_history import Nobody
 
 LEADER = b"/service/shop-db/leader"
 
@@ -243,7 +243,7 @@ def watched(
         pictures = observe(etcd, etcd.clock, request, stop, opened)
         return [event_text(e) async for each in pictures for e in each.events if e.change]
 
-    with patch("lockdoctor.scan.steps.scan.REPORT_INTERVAL_S", 4):
+    with patch("lockdoctor.scan.steps.REPORT_INTERVAL_S", 4):
         return run(story())
 
 

@@ -11,27 +11,26 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from lockdoctor.evidence.age import SeenInEarlierRuns
-from lockdoctor.evidence.inference.lease_origin import CYCLE_MS, LeaseOrigin
+from lockdoctor.evidence.held import SeenInEarlierRuns
 from lockdoctor.evidence.inference.lookup_schedule import needed_window_s
-from lockdoctor.evidence.inference.queue_activity import KeyDeleted, KeyPut, WatchEvent
-from lockdoctor.evidence.past.past import NO_PAST, Listing, PastFinding
-from lockdoctor.evidence.process_data import SessionOpener
-from lockdoctor.evidence.remedies import WatchLonger
-from lockdoctor.evidence.sessions import (
+from lockdoctor.evidence.inference.queues import KeyDeleted, KeyPut, WatchEvent
+from lockdoctor.evidence.inference.sessions import CYCLE_MS, LeaseOrigin
+from lockdoctor.evidence.keys import (
     AbandonedSessions,
     ReplacedSessions,
     SessionsAlike,
     SessionsGrew,
     SessionsIdle,
 )
+from lockdoctor.evidence.past import NO_PAST, Listing, PastFinding
+from lockdoctor.evidence.process_data import SessionOpener
 from lockdoctor.evidence.unseen import Part, Unseen
-from lockdoctor.evidence.verdicts import Severity, VerdictKind
+from lockdoctor.evidence.verdicts import Severity, VerdictKind, WatchLonger
 from lockdoctor.locks.leases import LeaseId, LeaseNotFound, LeaseReading, Reading
 from lockdoctor.locks.locks import LockId, Recipe
 from lockdoctor.locks.policy import Limits, Policy
+from lockdoctor.verdicts.findings import LockReport
 from lockdoctor.verdicts.judge import judge
-from lockdoctor.verdicts.report.findings import LockReport
 from lockdoctor.verdicts.scan_facts import ScanFacts, SessionFacts
 from tests.factories.reports import a_key, a_lock, a_lock_report, a_verdict, an_observation
 from tests.factories.scans import HOLDER, READINGS, scan_facts

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from lockdoctor.watch.keys import Key, keys
+from lockdoctor.watch.state import Key, keys
 
 
 @pytest.mark.parametrize(

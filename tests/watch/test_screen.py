@@ -9,10 +9,9 @@ from functools import reduce
 import pytest
 from rich.cells import cell_len
 
-from lockdoctor.verdicts.report.given import GivenFlags
-from lockdoctor.watch.keys import Key
+from lockdoctor.verdicts.notes import GivenFlags
 from lockdoctor.watch.screen import MIN_SIZE, frame, shell_lines
-from lockdoctor.watch.state import Size, Ui, step
+from lockdoctor.watch.state import Key, Size, Ui, step
 from tests.factories.pictures import a_picture, an_event, every_event
 from tests.factories.report_examples import HOSTILE, a_leak, everything
 from tests.factories.reports import NOON, a_report

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from functools import reduce
 
-from lockdoctor.verdicts.report.findings import LockReport
-from lockdoctor.watch.keys import Key
-from lockdoctor.watch.state import MAX_EVENTS, Size, Sort, Ui, step
+from lockdoctor.verdicts.findings import LockReport
+from lockdoctor.watch.state import MAX_EVENTS, Key, Size, Sort, Ui, step
 from tests.factories.pictures import a_picture, an_event
 from tests.factories.report_examples import a_healthy_lock, a_leak
 from tests.factories.reports import a_report

@@ -15,10 +15,9 @@ import ssl
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from lockdoctor.etcd.connection.call_log import logged_call
-from lockdoctor.etcd.connection.endpoints import Endpoint
+from lockdoctor.etcd.connection.endpoints import Endpoint, TlsFiles
 from lockdoctor.etcd.connection.errors import one_line
-from lockdoctor.etcd.connection.tls import TlsFiles
+from lockdoctor.etcd.connection.member import logged_call
 
 ONLY_HTTP = "this port of etcd serves only HTTP: use an address of its --listen-client-urls"
 """With --listen-client-http-urls, etcd serves HTTP and gRPC on different ports."""

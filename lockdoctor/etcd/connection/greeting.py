@@ -20,7 +20,6 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 from msgspec import Struct
 
 from lockdoctor.errors import AccessDeniedError, ClusterError, ClusterUnreachableError
-from lockdoctor.etcd.connection.auth import metadata_of
 from lockdoctor.etcd.connection.diagnose import ONLY_HTTP, explain
 from lockdoctor.etcd.connection.errors import (
     access_denied,
@@ -33,9 +32,9 @@ from lockdoctor.etcd.connection.errors import (
     one_line,
 )
 from lockdoctor.etcd.connection.member import Member
-from lockdoctor.etcd.connection.settings import ConnectionSettings
+from lockdoctor.etcd.connection.settings import ConnectionSettings, metadata_of
 from lockdoctor.etcd.protos import rpc
-from lockdoctor.locks.alarms import ClusterAlarm, worst_first
+from lockdoctor.locks.actions import ClusterAlarm, worst_first
 from lockdoctor.locks.leases import NO_LEASE
 
 ERRORS_FIELD = 8

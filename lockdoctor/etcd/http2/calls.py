@@ -13,11 +13,24 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import ClassVar
 
 from lockdoctor.etcd.http2 import frames as h2
-from lockdoctor.etcd.http2.call import OK, UNAVAILABLE, PartialResponse, UnaryCall
-from lockdoctor.etcd.http2.frames import FrameReader, ProtocolError, frame
-from lockdoctor.etcd.http2.headers import Fields, HeaderBlock, HeaderDecoder, ResponseHeaders
-from lockdoctor.etcd.http2.send import RequestWriter
-from lockdoctor.etcd.http2.templates import ResponseTemplate, response_template
+from lockdoctor.etcd.http2.call import (
+    OK,
+    UNAVAILABLE,
+    PartialResponse,
+    RequestWriter,
+    ResponseTemplate,
+    UnaryCall,
+    response_template,
+)
+from lockdoctor.etcd.http2.frames import (
+    Fields,
+    FrameReader,
+    HeaderBlock,
+    HeaderDecoder,
+    ProtocolError,
+    ResponseHeaders,
+    frame,
+)
 
 STREAM_WINDOW = 1 << 20
 """

@@ -15,10 +15,15 @@ from lockdoctor.errors import (
     HistoryError,
     HistoryTooNewError,
 )
-from lockdoctor.files.own_files import behind_links, require_own
-from lockdoctor.history.database import migrations, paths
-from lockdoctor.history.database.open_files import OPENING, HistoryConnection, is_open
-from lockdoctor.history.database.ownership import HISTORY, has_our_schema
+from lockdoctor.files import behind_links, require_own
+from lockdoctor.history.database import paths, queries
+from lockdoctor.history.database.paths import (
+    HISTORY,
+    OPENING,
+    HistoryConnection,
+    has_our_schema,
+    is_open,
+)
 from lockdoctor.history.database.queries import sql
 
 _ELSEWHERE = "use another file with --history"
@@ -83,7 +88,7 @@ def connect_to_read(path: Path, wait_s: float) -> sqlite3.Connection:
             if not is_whole:
                 raise
             connection = _opened(target, wait_s, "ro&immutable=1", _set_up_to_read)
-    if migrations.version(connection) == len(migrations.STEPS):
+    if queries.version(connection) == len(queries.STEPS):
         return connection
     with contextlib.closing(connection), translating_errors(path):
         return _migrated_copy(connection)
@@ -126,10 +131,10 @@ def transaction(connection: sqlite3.Connection, *, writes: bool = True) -> Itera
 
 def add_tables(connection: sqlite3.Connection) -> None:
     """Create the additional tables that are missing."""
-    if migrations.ADDITIONS.keys() <= {row[1] for row in connection.execute(sql("schema"))}:
+    if queries.ADDITIONS.keys() <= {row[1] for row in connection.execute(sql("schema"))}:
         return
     with transaction(connection):
-        for statement in migrations.ADDITIONS.values():
+        for statement in queries.ADDITIONS.values():
             connection.execute(statement)
 
 
@@ -227,21 +232,21 @@ def _opened(
 
 def _set_up(connection: sqlite3.Connection, path: Path, journal: str = "WAL") -> None:
     is_new = _is_new(connection, path)
-    if migrations.application(connection) != migrations.APPLICATION_ID:
+    if queries.application(connection) != queries.APPLICATION_ID:
         # Before a -wal takes it up: the file is recognized by it, wherever this run is killed.
         # SQLite takes the other one only before a transaction has read or written anything.
         with transaction(connection, writes=False):
             if is_new:
                 connection.execute("PRAGMA auto_vacuum = INCREMENTAL")
-            connection.execute(f"PRAGMA application_id = {migrations.APPLICATION_ID}")
-    if is_new or migrations.version(connection) < len(migrations.STEPS):
+            connection.execute(f"PRAGMA application_id = {queries.APPLICATION_ID}")
+    if is_new or queries.version(connection) < len(queries.STEPS):
         connection.execute(f"PRAGMA journal_mode = {journal}")
     connection.execute("PRAGMA synchronous = NORMAL")
     connection.execute("PRAGMA foreign_keys = ON")
     connection.execute("PRAGMA temp_store = MEMORY")
     connection.execute("PRAGMA cell_size_check = ON")
     connection.execute("PRAGMA trusted_schema = OFF")
-    migrations.migrate(connection)
+    queries.migrate(connection)
     add_tables(connection)
 
 
@@ -258,7 +263,7 @@ def _migrated_copy(connection: sqlite3.Connection) -> sqlite3.Connection:
     copy.row_factory = sqlite3.Row
     try:
         connection.backup(copy)
-        migrations.migrate(copy)
+        queries.migrate(copy)
     except BaseException:
         copy.close()
         raise
@@ -276,10 +281,10 @@ def _is_new(connection: sqlite3.Connection, path: Path) -> bool:
     Both are checked in one transaction, since another run can create the history between two reads.
     """
     with transaction(connection, writes=False):
-        written, known = migrations.version(connection), len(migrations.STEPS)
+        written, known = queries.version(connection), len(queries.STEPS)
         is_empty = not connection.execute(sql("count_tables")).fetchone()[0]
-        application = migrations.application(connection)
-        is_ours = application == migrations.APPLICATION_ID or (
+        application = queries.application(connection)
+        is_ours = application == queries.APPLICATION_ID or (
             not application and (is_empty or has_our_schema(connection))
         )
     if not is_ours:

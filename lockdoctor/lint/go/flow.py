@@ -6,12 +6,44 @@ import enum
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from functools import cache
 
+import tree_sitter_go
 from msgspec import Struct
 from msgspec.structs import replace
-from tree_sitter import Node
+from tree_sitter import Language, Node, Parser
 
-from lockdoctor.lint.go.parse import text
+# The only importer of tree-sitter's parser: bytes in, syntax tree out.
+
+
+@cache
+def _go() -> Parser:
+    return Parser(Language(tree_sitter_go.language()))
+
+
+def parse_go(source: bytes) -> Node:
+    """Return the root of the syntax tree; syntax that is unknown becomes ERROR nodes."""
+    return _go().parse(source).root_node
+
+
+def text(node: Node | None) -> str:
+    """Return the source of a node, empty for None."""
+    return "" if node is None or node.text is None else node.text.decode(errors="replace")
+
+
+def part(node: Node | None, *fields: str) -> Node | None:
+    """Return the node that a chain of fields leads to."""
+    for name in fields:
+        node = None if node is None else node.child_by_field_name(name)
+    return node
+
+
+def items(node: Node | None) -> list[Node]:
+    """Return the parts of a list without comments."""
+    return [] if node is None else [c for c in node.named_children if c.type != "comment"]
+
+
+# The paths of a Go function: its statements as steps, each with the next ones.
 
 
 class Ends(enum.Enum):

@@ -9,10 +9,8 @@ from dataclasses import dataclass
 from msgspec import Struct
 from tree_sitter import Node
 
-from lockdoctor.lint.go.kinds import is_endless
-from lockdoctor.lint.go.openings import Opening, context_of
-from lockdoctor.lint.go.packages import Package
-from lockdoctor.lint.go.parse import items, part, text
+from lockdoctor.lint.go.flow import items, part, text
+from lockdoctor.lint.go.packages import Opening, Package, context_of, is_endless
 from lockdoctor.lint.go.scopes import Function, variable_value
 from lockdoctor.lint.go.states import End, State
 from lockdoctor.lint.go.uses import Handle, place

@@ -12,23 +12,35 @@ from typing import NamedTuple
 from msgspec.structs import replace
 from tree_sitter import Node
 
-from lockdoctor.lint.go.conditions import decisive, error_name, holds, is_gone, kept, learned
-from lockdoctor.lint.go.flow import Ends, Step
-from lockdoctor.lint.go.kinds import RELEASERS, TAKERS
-from lockdoctor.lint.go.names import SHARED, is_promoted, is_started_in, outlives
-from lockdoctor.lint.go.packages import Package
-from lockdoctor.lint.go.parse import items, part, text
+from lockdoctor.lint.go.flow import Ends, Step, items, part, text
+from lockdoctor.lint.go.packages import RELEASERS, TAKERS, Package
 from lockdoctor.lint.go.scopes import Function
 from lockdoctor.lint.go.states import (
     End,
     Fate,
     State,
+    decisive,
+    error_name,
+    holds,
+    is_gone,
     is_within,
+    kept,
+    learned,
     returned,
     succeeds,
     with_result,
 )
-from lockdoctor.lint.go.uses import Does, Handle, Use, follow, received
+from lockdoctor.lint.go.uses import (
+    SHARED,
+    Does,
+    Handle,
+    Use,
+    follow,
+    is_promoted,
+    is_started_in,
+    outlives,
+    received,
+)
 
 _RELEASES = re.compile(rf"\.({'|'.join(RELEASERS)})\(")
 _MAX_STATES = 2000

@@ -6,20 +6,30 @@ from collections.abc import Iterable, Mapping
 from typing import Any, NoReturn
 
 from lockdoctor.locks.locks import CONTENDED_FOR, Basis, Kind, Recipe, Renewal
-from lockdoctor.locks.recipes.conditions import (
+from lockdoctor.locks.recipes.lock_recipe import (
+    HolderRule,
+    InProduct,
+    LockRecipe,
+    Template,
+    TemplateError,
+    parse_template,
+)
+from lockdoctor.locks.recipes.pattern import (
+    LEASE,
+    LOCK,
     Beside,
     Condition,
     HasLease,
     JsonFields,
     JsonLease,
+    KeyPattern,
     OwnLease,
+    PatternError,
     ValueBegins,
     ValueForm,
     ValueIs,
+    parse_pattern,
 )
-from lockdoctor.locks.recipes.lock_recipe import HolderRule, LockRecipe
-from lockdoctor.locks.recipes.pattern import LEASE, LOCK, KeyPattern, PatternError, parse_pattern
-from lockdoctor.locks.recipes.products import InProduct, Template, TemplateError, parse_template
 
 OWN_FIELDS = (
     *("name", "match", "kind", "holder", "waiters"),

@@ -8,26 +8,31 @@ from typing import TextIO
 from rich.console import RenderableType
 from rich.text import Text
 
-from lockdoctor.evidence.deadlock import WaitCycle
-from lockdoctor.evidence.remedies import Advice
-from lockdoctor.evidence.sessions import sessions_alike
+from lockdoctor.evidence.keys import sessions_alike
+from lockdoctor.evidence.queue import WaitCycle
 from lockdoctor.evidence.unseen import unseen_text
-from lockdoctor.evidence.verdicts import Verdict
+from lockdoctor.evidence.verdicts import Advice, Verdict
 from lockdoctor.locks.leases import hex_id
-from lockdoctor.pages.table.parts import wait_graph
-from lockdoctor.pages.table.parts.layout import NoWrapText, bullets, grid, indented, write
-from lockdoctor.pages.table.parts.locks import left_out, lock_table, verdict_style
+from lockdoctor.pages.table import charts
+from lockdoctor.pages.table.layout import (
+    NoWrapText,
+    bullets,
+    grid,
+    indented,
+    left_out,
+    lock_table,
+    verdict_style,
+    write,
+)
 from lockdoctor.pages.text.cluster_map import MAX_INSTANCES, change_lines, map_rows
 from lockdoctor.pages.text.headline import headline, how_many, verdict_phrase
 from lockdoctor.pages.text.next_step import Closing, closing
-from lockdoctor.pages.text.processes import process_lines, server_line
-from lockdoctor.pages.text.remedies import alarm_remedy, remedy_text
-from lockdoctor.pages.text.report import context, gone_text, note_text
+from lockdoctor.pages.text.remedies import alarm_remedy, remedy_text, unjudged_text, unknown_text
+from lockdoctor.pages.text.report import context, gone_text, note_text, process_lines, server_line
 from lockdoctor.pages.text.suggested_commands import steps
-from lockdoctor.pages.text.unjudged import unjudged_text, unknown_text
-from lockdoctor.verdicts.report.findings import Finding, LockReport
-from lockdoctor.verdicts.report.given import GivenFlags
-from lockdoctor.verdicts.report.report import Report
+from lockdoctor.verdicts.findings import Finding, LockReport
+from lockdoctor.verdicts.notes import GivenFlags
+from lockdoctor.verdicts.report import Report
 from lockdoctor.wording import IN_JSON, WITH_ALL, and_more, count, lock_title, name, safe, shortened
 
 MAX_FINDINGS = 20
@@ -62,7 +67,7 @@ def _parts(report: Report, width: int, most: int) -> Iterator[RenderableType]:
         yield Text(server_line(report.server), style="dim")
     for prefix in report.prefixes:
         yield from _prefix(prefix, report.locks_of(prefix), width, most)
-    yield from wait_graph.tree(report)
+    yield from charts.tree(report)
     yield from _findings(report, most)
     yield from map_parts(report, shows_all=True)
     yield from listed("Accepted", list(map(_accepted, report.accepted)))
@@ -138,7 +143,7 @@ def finding_parts(finding: Finding, heading: str, given: GivenFlags) -> Iterator
     what = f"{verdict_phrase(finding)}, {verdict.severity.name.lower()}"
     yield Text(heading, style="bold").append(what, style=verdict_style(verdict))
     cycle = next((each for each in verdict.evidence if isinstance(each, WaitCycle)), None)
-    yield wait_graph.cycle(cycle) if cycle else indented(", ".join(_subject(finding)))
+    yield charts.cycle(cycle) if cycle else indented(", ".join(_subject(finding)))
     yield bullets(each.sentence() for each in verdict.evidence)
     yield indented(f"What to do: {remedy_text(verdict.remedy, verdict.lock)}")
     for step in steps(finding, given):

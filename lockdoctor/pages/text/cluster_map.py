@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from lockdoctor.evidence.changes import EtcdBreak, roles
-from lockdoctor.verdicts.report.instances import Instance, Leader
-from lockdoctor.verdicts.report.report import Report
+from lockdoctor.verdicts.instances import Instance, Leader
+from lockdoctor.verdicts.report import Report
 from lockdoctor.wording import WITH_ALL, and_more, brief, by, count, safe
 
 MAX_INSTANCES = 30

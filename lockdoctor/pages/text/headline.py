@@ -5,17 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from lockdoctor.evidence.deadlock import WaitCycle
-from lockdoctor.evidence.queue import Waiters
+from lockdoctor.evidence.queue import WaitCycle, Waiters
 from lockdoctor.evidence.verdicts import Confidence, Verdict, VerdictKind
 from lockdoctor.locks.leases import hex_id
 from lockdoctor.locks.locks import Kind, Lock
 from lockdoctor.pages.text.remedies import alarm_text
 from lockdoctor.pages.text.report import empty_prefix_text, similar_prefix_text
 from lockdoctor.pages.text.story import lock_story
-from lockdoctor.verdicts.report.findings import Finding, LockReport
-from lockdoctor.verdicts.report.report import Report
-from lockdoctor.verdicts.report.settled import number_held
+from lockdoctor.verdicts.findings import Finding, LockReport, number_held
+from lockdoctor.verdicts.report import Report
 from lockdoctor.wording import BRIEF_WIDTH, at_least, brief, count, lock_title, safe
 
 ONLY_ACCEPTED = "Only accepted findings"

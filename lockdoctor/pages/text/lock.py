@@ -7,17 +7,27 @@ import json
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from lockdoctor.evidence.inference.hold_age import HoldAge
-from lockdoctor.evidence.inference.lease_origin import LeaseOrigin, origin
-from lockdoctor.evidence.inference.renewals import RenewalTrace
-from lockdoctor.evidence.inference.ttl_timeline import TtlChart
-from lockdoctor.evidence.past.usual_holds import UsualHold
+from lockdoctor.evidence.inference.holds import HoldAge
+from lockdoctor.evidence.inference.renewals import RenewalTrace, TtlChart
+from lockdoctor.evidence.inference.sessions import LeaseOrigin, origin
+from lockdoctor.evidence.past import UsualHold
+from lockdoctor.evidence.stored import StoredHold
 from lockdoctor.locks.leases import LeaseReading, hex_id
 from lockdoctor.locks.locks import Lock, LockKey
-from lockdoctor.locks.recipes.owner_notes import NoteKind, OwnerNote, owner_notes
-from lockdoctor.verdicts.report.findings import LockReport
-from lockdoctor.verdicts.report.report import Report
-from lockdoctor.wording import and_more, at_least, at_most, count, duration, moment, name, safe
+from lockdoctor.locks.recipes.values import NoteKind, OwnerNote, owner_notes
+from lockdoctor.verdicts.findings import LockReport
+from lockdoctor.verdicts.report import Report
+from lockdoctor.wording import (
+    and_more,
+    at_least,
+    at_most,
+    count,
+    duration,
+    lease_name,
+    moment,
+    name,
+    safe,
+)
 
 MAX_QUEUED = 30
 """Maximum keys of a queue in the list; JSON has all of them."""
@@ -142,3 +152,29 @@ def attached_texts(report: LockReport) -> Iterator[str]:
     yield from map(name, attached[:MAX_KEYS])
     if attached[MAX_KEYS:]:
         yield and_more(len(attached) - MAX_KEYS, "more key")
+
+
+# Returns what the history has on a hold, in words.
+
+
+def hold_lines(hold: StoredHold, now: float) -> Iterator[str]:
+    """Yield the lock, the key, the lease, and how long the hold was seen."""
+    key = hold.hold.key
+    yield name(hold.lock_name or key)
+    if key not in (hold.lock_name, b"%s/%x" % (hold.lock_name, hold.lease_id)):
+        yield f"key {name(key)}"
+    yield f"{lease_name(hold.lease_id)}, create revision {hold.hold.create_revision}"
+    yield f"{hold_state(hold)}, last seen {ago(hold.last_asked_at, now)}"
+
+
+def hold_state(hold: StoredHold) -> str:
+    """Return for how long a key was seen to hold the lock, or to wait for it."""
+    if hold.held_first_answered_at is None:
+        seen_s = hold.last_asked_at - hold.first_answered_at
+        return f"in the queue for at least {at_least(seen_s)}, never seen as holder"
+    return f"held for at least {at_least(hold.last_asked_at - hold.held_first_answered_at)}"
+
+
+def ago(at: float, now: float) -> str:
+    """Return how long ago a moment was."""
+    return f"{duration(max(0.0, now - at))} ago"

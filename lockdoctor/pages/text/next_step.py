@@ -8,11 +8,10 @@ from typing import NamedTuple
 
 from lockdoctor.evidence.held import MovesByExpiry
 from lockdoctor.evidence.processes import LeakingCode
-from lockdoctor.evidence.remedies import MAX_WINDOW_S, WatchLonger
-from lockdoctor.evidence.verdicts import Confidence, Verdict, VerdictKind
+from lockdoctor.evidence.verdicts import MAX_WINDOW_S, Confidence, Verdict, VerdictKind, WatchLonger
 from lockdoctor.locks.leases import hex_id
 from lockdoctor.pages.text.headline import ONLY_ACCEPTED, phrase
-from lockdoctor.pages.text.holder import holder_name
+from lockdoctor.pages.text.story import holder_name
 from lockdoctor.pages.text.suggested_commands import (
     complete,
     prefix_flag,
@@ -20,10 +19,9 @@ from lockdoctor.pages.text.suggested_commands import (
     shell_word,
     steps,
 )
-from lockdoctor.verdicts.report.findings import Finding, LockReport, busiest
-from lockdoctor.verdicts.report.given import GivenFlags
-from lockdoctor.verdicts.report.notes import KeysOutside
-from lockdoctor.verdicts.report.report import Report
+from lockdoctor.verdicts.findings import Finding, LockReport, busiest
+from lockdoctor.verdicts.notes import GivenFlags, KeysOutside
+from lockdoctor.verdicts.report import Report
 from lockdoctor.wording import duration, lock_title, safe, time
 
 SHORT = 30

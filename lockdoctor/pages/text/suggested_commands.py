@@ -8,13 +8,13 @@ from collections.abc import Iterator, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
-from lockdoctor.evidence.deadlock import CheapestBreak, HolderWaits
 from lockdoctor.evidence.keys import OtherKeys
+from lockdoctor.evidence.queue import CheapestBreak, HolderWaits
 from lockdoctor.evidence.verdicts import VerdictKind
 from lockdoctor.locks.durations import format_duration
 from lockdoctor.locks.leases import LeaseId, hex_id
-from lockdoctor.verdicts.report.findings import Finding, LockReport
-from lockdoctor.verdicts.report.given import NONE_GIVEN, GivenFlags
+from lockdoctor.verdicts.findings import Finding, LockReport
+from lockdoctor.verdicts.notes import NONE_GIVEN, GivenFlags
 from lockdoctor.wording import printable
 
 MAX_SHOWN = 3

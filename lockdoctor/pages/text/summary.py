@@ -6,25 +6,22 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from lockdoctor.evidence import Evidence, age, held, processes, queue
+from lockdoctor.evidence import Evidence, held, processes, queue
 from lockdoctor.evidence.held import before
 from lockdoctor.evidence.inference.deadlines import deadline, is_usable
 from lockdoctor.evidence.keys import NoLeader
 from lockdoctor.evidence.processes import line_to_correct
-from lockdoctor.evidence.remedies import WatchLonger
 from lockdoctor.evidence.unseen import Part, UnseenReason, unseen_text
-from lockdoctor.evidence.verdicts import Verdict, VerdictKind
+from lockdoctor.evidence.verdicts import Verdict, VerdictKind, WatchLonger
 from lockdoctor.locks.leases import hex_id
 from lockdoctor.locks.recipes.grouping import hides_waiters
-from lockdoctor.pages.text.deadlock import cycle_of, session_lines
 from lockdoctor.pages.text.headline import how_many
-from lockdoctor.pages.text.holder import holder_name
 from lockdoctor.pages.text.next_step import LEAKS, is_question
-from lockdoctor.pages.text.remedies import first_step
+from lockdoctor.pages.text.remedies import REASONS, first_step
 from lockdoctor.pages.text.report import gave_up_text
-from lockdoctor.pages.text.unjudged import REASONS
-from lockdoctor.verdicts.report.findings import Finding, LockReport, number_of
-from lockdoctor.verdicts.report.report import Report
+from lockdoctor.pages.text.story import cycle_of, holder_name, session_lines
+from lockdoctor.verdicts.findings import Finding, LockReport, number_of
+from lockdoctor.verdicts.report import Report
 from lockdoctor.wording import (
     BRIEF_WIDTH,
     and_more,
@@ -49,7 +46,7 @@ MAX_NAMED = 3
 MAX_UNSEEN = 2
 """Maximum parts that were not examined in one line."""
 
-_HELD = (age.Held, age.SeenInEarlierRuns, queue.NoHandOver)
+_HELD = (held.Held, held.SeenInEarlierRuns, queue.NoHandOver)
 _BEFORE = (held.EarlierHolds, held.PastUnread)
 _STORY = (held.FreedBefore,)
 _QUEUE = (queue.Waiters, queue.GaveUp)

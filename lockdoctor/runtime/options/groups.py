@@ -17,9 +17,7 @@ from typing import Annotated, Any, TypeAlias, get_args, get_origin, get_type_hin
 import typer
 from typer.core import TyperCommand, TyperGroup
 
-from lockdoctor.runtime.options.completion import without_help
-from lockdoctor.runtime.options.similar import did_you_mean
-from lockdoctor.runtime.options.types import CONNECTION
+from lockdoctor.runtime.options.types import CONNECTION, did_you_mean, without_help
 
 Job: TypeAlias = Callable[[], int]
 """A command with all its options, ready to run; it returns the exit status."""

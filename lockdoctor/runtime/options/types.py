@@ -1,15 +1,23 @@
-"""Declares options, and reads their values: durations, counts, words."""
+"""The types of options, their completion, and the words that might be meant."""
 
 from __future__ import annotations
 
+import contextlib
+import difflib
 import enum
-from collections.abc import Callable
-from dataclasses import MISSING, field
-from typing import Any, TypeVar
+import io
+import sys
+from collections.abc import Callable, Iterable
+from dataclasses import MISSING, dataclass, field
+from pathlib import Path
+from typing import Any, ClassVar, NamedTuple, TypeAlias, TypeVar
 
 import typer
 
 from lockdoctor.locks.durations import parse_duration
+
+# Declares options, and reads their values: durations, counts, words.
+
 
 CONNECTION = "Connection"
 """The heading of the options that every command with a connection has."""
@@ -129,3 +137,123 @@ def one_of(*members: _Choice) -> Callable[[str], _Choice]:
         return by_value[name]
 
     return choice
+
+
+# The options for the format of a result.
+
+
+RUN = "This run"
+"""The heading of the options that are about one run."""
+
+
+class OutputFormat(str, enum.Enum):
+    """The formats of most commands; CSV is for those that list."""
+
+    TABLE = "table"
+    JSON = "json"
+    CSV = "csv"
+
+
+@dataclass(frozen=True, kw_only=True)
+class FormatFlags:
+    """The format of the result."""
+
+    heading: ClassVar[str] = RUN
+    format: str = option(
+        "-o --format table|json",
+        "Output format (default table).",
+        OutputFormat.TABLE,
+        **choices(OutputFormat.TABLE, OutputFormat.JSON),
+    )
+
+
+@dataclass(frozen=True, kw_only=True)
+class ListFormatFlags(FormatFlags):
+    """The format of a list."""
+
+    format: str = option(
+        "-o --format FORMAT",
+        "table, json or csv (default table).",
+        OutputFormat.TABLE,
+        **choices(*OutputFormat),
+    )
+
+
+# What a shell can complete: names of commands and of clusters.
+
+
+ClusterNames: TypeAlias = Callable[[Path | None], list[str]]
+"""Reads the names of the clusters in a configuration file; None is the default file."""
+
+
+_REGISTRATION = "compdef _lockdoctor_completion lockdoctor"
+"""The line of typer's script for zsh that fails before compinit."""
+
+_LATER = f"""\
+if (( $+functions[compdef] )); then
+  {_REGISTRATION}
+else
+  _lockdoctor_later() {{
+    precmd_functions=(${{precmd_functions:#_lockdoctor_later}})
+    (( $+functions[compdef] )) || {{ autoload -Uz compinit && compinit -i }}
+    {_REGISTRATION}
+  }}
+  precmd_functions+=(_lockdoctor_later)
+fi"""
+"""The same once .zshrc has ended; it can call compinit below, which drops earlier registrations."""
+
+
+class CommandName(NamedTuple):
+    """One name to complete, with the fields of click's CompletionItem."""
+
+    value: str
+    help: None = None
+    type: str = "plain"
+
+
+def cluster_names(ctx: typer.Context, incomplete: str) -> list[str]:
+    """Complete the name of a cluster, read by the function that the program passes."""
+    read: ClusterNames | None = ctx.find_root().obj
+    names = [] if read is None else read(ctx.params.get("config"))
+    return [name for name in names if name.startswith(incomplete)]
+
+
+def without_help(items: list[Any]) -> list[Any]:
+    """Remove the descriptions: typer loads rich to print them in zsh and fish."""
+    for item in items:
+        item.help = None
+    return items
+
+
+def in_any_zshrc(show: Callable[..., Any]) -> Callable[..., Any]:
+    """Return the callback of --show-completion with a script for any line of .zshrc."""
+
+    def callback(*values: Any) -> Any:
+        script = io.StringIO()
+        try:
+            with contextlib.redirect_stdout(script):
+                return show(*values)
+        finally:  # it ends the program
+            if text := script.getvalue():  # each command comes here, and most ask for no script
+                sys.stdout.write(text.replace(_REGISTRATION, _LATER))
+
+    return callback
+
+
+# Suggests the name that was probably meant.
+
+
+MEANT = {
+    **dict.fromkeys(("free", "unlock", "release", "delete", "kill"), "revoke"),
+    **dict.fromkeys(("list", "ls", "status", "find"), "scan"),
+}
+"""What people type for a command of another name."""
+
+
+def did_you_mean(given: str, names: Iterable[str]) -> str | None:
+    """Return a question that names the most similar name, if one is similar."""
+    known = list(names)
+    near = [MEANT[given.lower()]] if given.lower() in MEANT else []
+    near = [each for each in near if each in known]
+    near = near or difflib.get_close_matches(given.lower(), known, n=1)
+    return f"Did you mean {near[0]}?" if near else None

@@ -10,7 +10,7 @@ from msgspec import Struct
 from lockdoctor.evidence import Fact
 from lockdoctor.evidence.unseen import reason_text
 from lockdoctor.evidence.verdicts import VerdictKind
-from lockdoctor.locks.alarms import NOSPACE
+from lockdoctor.locks.actions import NOSPACE
 from lockdoctor.locks.leases import NoReading
 from lockdoctor.wording import at_least, count, duration, name, safe
 

@@ -21,8 +21,8 @@ from lockdoctor.treatment.plan.reasons import (
     RefusalReason,
     TooYoung,
 )
-from lockdoctor.verdicts.report.findings import LockReport
-from lockdoctor.verdicts.report.report import Report
+from lockdoctor.verdicts.findings import LockReport
+from lockdoctor.verdicts.report import Report
 
 
 class QueuedKey(Struct, frozen=True, kw_only=True):

@@ -16,20 +16,18 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from lockdoctor.evidence.age import SeenInEarlierRuns
-from lockdoctor.evidence.held import EarlierHolds
+from lockdoctor.evidence.held import EarlierHolds, SeenInEarlierRuns
 from lockdoctor.evidence.inference.lookup_schedule import keep_alive_period_s
 from lockdoctor.evidence.verdicts import Confidence, VerdictKind
 from lockdoctor.locks.actions import Result
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import Basis
 from lockdoctor.locks.policy import Policy, Treatment
-from lockdoctor.treatment.plan.plan import Refusal, Target
+from lockdoctor.treatment.plan.entry import Entry
+from lockdoctor.treatment.plan.plan import ActionResult, Refusal, Target
 from lockdoctor.treatment.plan.reasons import FailureReason
-from lockdoctor.treatment.plan.results import ActionResult
-from lockdoctor.treatment.record.entry import Entry
-from lockdoctor.verdicts.report.findings import Finding, LockReport
-from lockdoctor.verdicts.report.report import Report
+from lockdoctor.verdicts.findings import Finding, LockReport
+from lockdoctor.verdicts.report import Report
 
 DAY_S = 86_400.0
 

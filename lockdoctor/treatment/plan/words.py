@@ -2,17 +2,35 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 
+from lockdoctor.evidence.unseen import reason_text
+from lockdoctor.evidence.verdicts import VerdictKind
 from lockdoctor.locks.actions import Action, Result
 from lockdoctor.locks.leases import NO_LEASE, hex_id
 from lockdoctor.locks.recipes.grouping import hides_waiters
 from lockdoctor.pages.text.headline import verdict_name
 from lockdoctor.pages.text.report import empty_prefix_text
-from lockdoctor.treatment.plan.plan import ApprovedHold, Refusal, RevokePlan, Target
-from lockdoctor.treatment.plan.reasons import REVOKES_WHEN_FULL
-from lockdoctor.treatment.plan.results import TreatmentReport
-from lockdoctor.wording import at_least, count, duration, lease_name, name
+from lockdoctor.pages.text.suggested_commands import complete, lease_word, prefix_flag, shell_word
+from lockdoctor.treatment.plan import reasons
+from lockdoctor.treatment.plan.plan import (
+    ApprovedHold,
+    Refusal,
+    RestoreSkipReason,
+    RevokePlan,
+    Target,
+    TreatmentReport,
+)
+from lockdoctor.treatment.plan.reasons import (
+    REVOKES_WHEN_FULL,
+    Failure,
+    FailureKind,
+    FailureReason,
+    RefusalReason,
+)
+from lockdoctor.treatment.plan.unattended import TreatmentSkipReason
+from lockdoctor.verdicts.notes import GivenFlags
+from lockdoctor.wording import at_least, count, duration, lease_name, name, safe
 
 RESULTS = {
     Result.DONE: "done",
@@ -167,3 +185,117 @@ def report_headline(report: TreatmentReport) -> str:
     refused = [each for each in report.plan.refused if not each.is_gone]
     more = f"; {len(refused):,} refused in the plan" if refused else ""
     return f"{done}{already}{more}."
+
+
+# Returns why a target is refused or skipped, and the flag that allows it.
+
+
+def refusal_text(reason: RefusalReason) -> str:
+    """Return why a target is refused, and what to do."""
+    return f"{reason.sentence()} {reason.advice()}".rstrip()
+
+
+def refusal_texts(found: Iterable[RefusalReason]) -> str:
+    """Return all reasons against a target in one text."""
+    return " ".join(map(refusal_text, found))
+
+
+def failure_text(failure: FailureReason) -> str:
+    """Return why an action failed: a message as it is, or the sentence for a failure."""
+    if isinstance(failure, Failure):
+        return safe(FAILURES[failure.kind].format(reason_text(failure.detail)))
+    return safe(failure)
+
+
+NOT_TREATED: Mapping[TreatmentSkipReason, str] = {
+    TreatmentSkipReason.RUN_CUT_SHORT: "the run ended early",
+    TreatmentSkipReason.NOT_PROVEN: "the leak is not proven",
+    TreatmentSkipReason.NEVER_RELEASED: (
+        "no client was seen to release it before, so it might be no lock"
+    ),
+    TreatmentSkipReason.NO_CONTENDER: "the key that blocks the queue is not of the lock",
+    TreatmentSkipReason.HELD_TOO_BRIEFLY: "it is not held for `treat_min_held` yet",
+    TreatmentSkipReason.IN_TOO_FEW_RUNS: "found in fewer runs in a row than `treat_min_runs`",
+    TreatmentSkipReason.RENEWAL_UNSEEN: (
+        "no renewal was seen between two readings less than a TTL apart"
+    ),
+    TreatmentSkipReason.ENOUGH_IN_THIS_RUN: "`treat_max_per_run` is reached",
+    TreatmentSkipReason.ENOUGH_TODAY: "`treat_max_per_day` is reached",
+}
+"""Why a leaked lock was not treated unattended."""
+
+NOT_RESTORED: Mapping[RestoreSkipReason, str] = {
+    RestoreSkipReason.EXISTS: "it exists now",
+    RestoreSkipReason.CUT: "the journal has only the beginning of its value",
+    RestoreSkipReason.REFUSED: "etcd refused the write",
+    RestoreSkipReason.UNCLEAR: "no response arrived, so the outcome is unknown",
+    RestoreSkipReason.NOT_REACHED: "the run ended before it",
+}
+"""Why a key was not put back."""
+
+FAILURES: Mapping[FailureKind, str] = {
+    FailureKind.CUT_OFF: "The run was interrupted a second time before the response arrived",
+    FailureKind.FULL: "{}",
+    FailureKind.LEASE_NOT_READ: "The lease could not be read again: {}",
+    FailureKind.NEW_LEASE_ENDED: "The new lease has ended",
+    FailureKind.STOPPED: "Stopped by {}",
+    FailureKind.JOURNAL_NEWER: (
+        "A newer lockdoctor wrote lines of the journal, so today's actions cannot be counted."
+        " Update lockdoctor."
+    ),
+}
+"""Why an action failed; the detail replaces the braces."""
+
+
+# Returns the command that would act on a target that a plan refuses.
+
+
+_NEEDS_KEY = (reasons.KeysUnseen, reasons.KindUnknown)
+"""Reasons for which the lease does not suffice as a name."""
+
+
+def allowing_command(refusal: Refusal, given: GivenFlags) -> str | None:
+    """Return the command that plans a refused target, if a flag allows it."""
+    flags: dict[str, None] = {}
+    for reason in refusal.reasons:
+        allowing = _allowing(reason)
+        if allowing is None:
+            return None
+        flags |= dict.fromkeys(allowing)
+    by_key = refusal.lease_id == NO_LEASE or any(isinstance(r, _NEEDS_KEY) for r in refusal.reasons)
+    target = lease_word(refusal.lease_id)
+    if by_key:
+        key = shell_word(refusal.key) if refusal.key is not None else None
+        if key is None:
+            return None
+        target = f"--lock-key {key}"
+    return complete(" ".join(("lockdoctor revoke", *given.limits, *flags, target)), given)
+
+
+def including_command(kind: VerdictKind, plan: RevokePlan, given: GivenFlags) -> str:
+    """Return the command that also plans what was judged so below the same prefixes."""
+    where = (prefix_flag(prefix) for prefix in plan.prefixes)
+    words = ("lockdoctor revoke", *given.limits, f"--verdict {kind.value}", *where)
+    return complete(" ".join(words), given)
+
+
+def _allowing(reason: RefusalReason) -> tuple[str, ...] | None:
+    """Return the flags that allow what a reason forbids; None if none does."""
+    match reason:
+        case reasons.NotJudged(VerdictKind.SUSPECTED_LEAK | VerdictKind.ETERNAL_LOCK as verdict):
+            return (f"--verdict {verdict.value}",)
+        case reasons.NotJudged() | reasons.HolderIsWaiting() | reasons.ProductKeys():
+            return ("--even-if-healthy",)
+        case reasons.KindUnknown():
+            return ("--kind lock", "--even-if-healthy")
+        case reasons.TooManyKeys() | reasons.OutsideKeys() | reasons.UnjudgedKeys():
+            return ("--how release",)
+        case reasons.KeysUnseen() | reasons.QueuePositionLost():
+            return ("--how release",)
+        case reasons.NothingToRelease():
+            return ("--how revoke",)
+        case reasons.LeaseGoneAlready():
+            return None
+        case reasons.Change() | reasons.TooYoung():
+            return ()  # a new plan does not have this reason
+    return None

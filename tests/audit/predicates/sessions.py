@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from itertools import pairwise
 
-from lockdoctor.evidence import keys, sessions
+from lockdoctor.evidence import keys
 from tests.audit.play import MEMBERS
 from tests.audit.predicates.registry import NEAR_S, Claim, holds
 from tests.audit.truth import MEMBER, NO_LEASE, LeaseLife
@@ -21,7 +21,7 @@ def _keyless(claim: Claim) -> bool | None:
     return claim.lease is not None and is_keyless(claim, claim.lease)
 
 
-@holds(sessions.SessionsGrew)
+@holds(keys.SessionsGrew)
 def _sessions_grew(claim: Claim) -> bool | None:
     said, end, leases = claim.said, claim.run.ended_at, claim.named_leases
     since = end - said.watched_s - NEAR_S
@@ -33,7 +33,7 @@ def _sessions_grew(claim: Claim) -> bool | None:
     return new >= said.new and said.ended <= ended
 
 
-@holds(sessions.SessionsAlike)
+@holds(keys.SessionsAlike)
 def _sessions_alike(claim: Claim) -> bool | None:
     said = claim.said
     named = claim.named_leases or [
@@ -51,7 +51,7 @@ def _sessions_alike(claim: Claim) -> bool | None:
     )
 
 
-@holds(sessions.AbandonedSessions)
+@holds(keys.AbandonedSessions)
 def _abandoned_sessions(claim: Claim) -> bool | None:
     since, until = claim.run.started_at - NEAR_S, claim.run.ended_at + NEAR_S
     left = (life for life in claim.truth.lives if since <= life.gave_up_at <= until)
@@ -59,7 +59,7 @@ def _abandoned_sessions(claim: Claim) -> bool | None:
     return _renewed_since(claim, left_at) >= claim.said.sessions
 
 
-@holds(sessions.ReplacedSessions)
+@holds(keys.ReplacedSessions)
 def _replaced_sessions(claim: Claim) -> bool | None:
     since, until = claim.run.started_at - NEAR_S, claim.run.ended_at + NEAR_S
     left_at = {
@@ -78,7 +78,7 @@ def _renewed_since(claim: Claim, left_at: Mapping[int, float]) -> int:
     return sum(bool(leases[each].renewed_between(at, until)) for each, at in left_at.items())
 
 
-@holds(sessions.SessionsIdle)
+@holds(keys.SessionsIdle)
 def _sessions_idle(claim: Claim) -> bool | None:
     said, leases = claim.said, claim.named_leases
     lived_s = [claim.run.ended_at - lease.granted_at for lease in leases]

@@ -12,7 +12,7 @@ from lockdoctor.errors import ClusterUnreachableError, install_extra
 from lockdoctor.etcd.connection.endpoints import discover
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.main import main
-from lockdoctor.runtime.config.connection import (
+from lockdoctor.runtime.connection import (
     ConnectionValues,
     connection_settings,
     from_environment,

@@ -25,7 +25,7 @@ from lockdoctor.etcd.connection.errors import (
     translate,
     translate_write,
 )
-from lockdoctor.locks.write_result import WriteOutcome
+from lockdoctor.locks.actions import WriteOutcome
 from tests.etcd.connection.etcd_errors import (
     ETCD,
     FULL,

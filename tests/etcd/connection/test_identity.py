@@ -11,12 +11,12 @@ import pytest
 
 from lockdoctor.errors import ClusterError, WrongClusterError
 from lockdoctor.etcd.client import EtcdCluster
-from lockdoctor.etcd.connection.identity import ClusterIdentity
+from lockdoctor.etcd.connection.settings import ClusterIdentity
 from lockdoctor.etcd.protos import kv, rpc
 from lockdoctor.etcd.writer import EtcdWriter
+from lockdoctor.locks.actions import WriteOutcome
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import LockKey
-from lockdoctor.locks.write_result import WriteOutcome
 from lockdoctor.runtime.clock import SystemClock
 from tests.etcd.connections import connected, writing
 from tests.etcd.grpc_proxy import grpc_proxy

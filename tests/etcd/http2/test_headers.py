@@ -7,8 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lockdoctor.etcd.http2.frames import ProtocolError
-from lockdoctor.etcd.http2.headers import HeaderDecoder, HeaderEncoder
+from lockdoctor.etcd.http2.frames import HeaderDecoder, HeaderEncoder, ProtocolError
 
 FIELDS = (
     (":method", "POST"),

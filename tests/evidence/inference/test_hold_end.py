@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from lockdoctor.evidence.inference.hold_end import end_of_hold
-from lockdoctor.evidence.inference.leadership import Leadership
-from lockdoctor.evidence.inference.queue_activity import EndedHold
+from lockdoctor.evidence.inference.deadlines import Leadership
+from lockdoctor.evidence.inference.holds import end_of_hold
+from lockdoctor.evidence.inference.queues import EndedHold
 from lockdoctor.evidence.inference.renewals import trace
 from lockdoctor.evidence.queue import EndOfHold
 from lockdoctor.locks.leases import LeaseNotFound

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lockdoctor.evidence.inference.lease_expiry import CONFIRM_AFTER_S, expired_for_s, gone_since
+from lockdoctor.evidence.inference.deadlines import CONFIRM_AFTER_S, expired_for_s, gone_since
 from lockdoctor.evidence.inference.lookup_schedule import next_look
 from lockdoctor.evidence.inference.renewals import RenewalTrace
 from lockdoctor.evidence.renewals import Expired, ListedNotFound

@@ -6,7 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lockdoctor.evidence.inference.lease_origin import (
+from lockdoctor.evidence.inference.renewals import RenewalTrace
+from lockdoctor.evidence.inference.sessions import (
     CYCLE_MS,
     FIRST_ETCD_AT,
     LeaseOrigin,
@@ -14,8 +15,7 @@ from lockdoctor.evidence.inference.lease_origin import (
     origin,
     period_at_most_s,
 )
-from lockdoctor.evidence.inference.renewals import RenewalTrace
-from lockdoctor.evidence.sessions import SessionsAlike
+from lockdoctor.evidence.keys import SessionsAlike
 from lockdoctor.locks.leases import LeaseId
 from tests.factories.reports import NOON, a_trace
 

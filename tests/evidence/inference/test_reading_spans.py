@@ -11,10 +11,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lockdoctor.evidence.inference.deadlines import CLOCK_DRIFT
-from lockdoctor.evidence.inference.leadership import Leadership
-from lockdoctor.evidence.inference.lookup_schedule import is_overdue
-from lockdoctor.evidence.inference.reading_spans import compress
+from lockdoctor.evidence.inference.deadlines import CLOCK_DRIFT, Leadership
+from lockdoctor.evidence.inference.lookup_schedule import compress, is_overdue
 from lockdoctor.evidence.inference.renewals import RenewalTrace, trace
 from lockdoctor.locks.leases import LeadershipProbe, Reading
 from tests.factories.reports import NOON, an_observation

@@ -6,10 +6,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from lockdoctor.evidence.inference.deadlines import Interval, deadline, last_refresh
-from lockdoctor.evidence.inference.leadership import (
+from lockdoctor.evidence.inference.deadlines import (
     TERM_CONFIRM_DELAY_S,
+    Interval,
     Leadership,
+    deadline,
+    last_refresh,
     shows_promotion,
 )
 from lockdoctor.evidence.inference.renewals import RenewalTrace, trace

@@ -8,8 +8,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from lockdoctor.evidence.inference.lookup_schedule import ASSUME_STEADY_LEADER
-from lockdoctor.evidence.inference.renewals import trace
-from lockdoctor.evidence.inference.ttl_timeline import segments
+from lockdoctor.evidence.inference.renewals import segments, trace
 from lockdoctor.locks.leases import LeaseReading
 from tests.factories.reports import an_observation
 from tests.simulated_lease import LEASE, SimulatedLease

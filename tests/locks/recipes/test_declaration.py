@@ -11,10 +11,10 @@ from hypothesis import strategies as st
 from lockdoctor.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.locks.locks import Basis, Kind, KnownKind, Lock, LockKey
 from lockdoctor.locks.policy import Policy, Rule
-from lockdoctor.locks.recipes.conditions import ValueForm
 from lockdoctor.locks.recipes.declaration import DeclarationError, own_recipe
 from lockdoctor.locks.recipes.grouping import locks
 from lockdoctor.locks.recipes.lock_recipe import HolderRule
+from lockdoctor.locks.recipes.pattern import ValueForm
 from lockdoctor.locks.recipes.registry import built_in
 from tests.factories.reports import a_key
 

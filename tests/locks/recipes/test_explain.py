@@ -7,7 +7,6 @@ import pytest
 from lockdoctor.locks.leases import NO_LEASE
 from lockdoctor.locks.locks import Kind
 from lockdoctor.locks.policy import Policy, Rule
-from lockdoctor.locks.recipes.conditions import Beside, HasLease, OwnLease, ValueForm, ValueIs
 from lockdoctor.locks.recipes.explain import (
     Explanation,
     Outcome,
@@ -16,6 +15,7 @@ from lockdoctor.locks.recipes.explain import (
     explain_name,
     prefix_to_explain,
 )
+from lockdoctor.locks.recipes.pattern import Beside, HasLease, OwnLease, ValueForm, ValueIs
 from lockdoctor.locks.recipes.registry import built_in
 from tests.factories.reports import a_key
 from tests.locks.recipes.test_built_in import EXAMPLES

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from lockdoctor.locks.locks import LockKey
-from lockdoctor.locks.recipes.owner_notes import NoteKind, OwnerNote, owner_notes
+from lockdoctor.locks.recipes.values import NoteKind, OwnerNote, owner_notes
 from tests.factories.reports import a_key
 
 LOCK_UUID = uuid.UUID("5a2b4c6e-1f2d-11ef-8a3b-0242ac120002")

@@ -7,7 +7,7 @@ import uuid
 
 import pytest
 
-from lockdoctor.locks.recipes.process_names import MAX_NAME, names_process
+from lockdoctor.locks.recipes.values import MAX_NAME, names_process
 
 UUID = "0e4ff2cc-6d3c-4f2b-8d1c-0123456789ab"
 

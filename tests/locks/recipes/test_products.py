@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from lockdoctor.locks.locks import Kind, Lock, LockKey
 from lockdoctor.locks.policy import Policy
 from lockdoctor.locks.recipes.grouping import claim, locks, released_lock
+from lockdoctor.locks.recipes.lock_recipe import TemplateError, parse_template
 from lockdoctor.locks.recipes.pattern import parse_pattern
-from lockdoctor.locks.recipes.products import TemplateError, parse_template
 from lockdoctor.locks.recipes.registry import built_in
 from tests.factories.reports import a_key
 

@@ -7,7 +7,7 @@ import io
 import pytest
 
 from lockdoctor.pages.progress import progress
-from lockdoctor.pages.table.preview import BESIDE, preview
+from lockdoctor.pages.table.summary import BESIDE, preview
 from lockdoctor.ports import ReportViewer, ScanProgress
 from tests.factories.reports import a_lock, a_lock_report, a_report
 

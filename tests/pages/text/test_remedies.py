@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from lockdoctor.evidence.remedies import Advice, WatchLonger
+from lockdoctor.evidence.verdicts import Advice, WatchLonger
 from lockdoctor.locks.locks import LockId, Recipe
 from lockdoctor.pages.text.remedies import ADVICE, remedy_text
 

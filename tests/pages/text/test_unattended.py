@@ -18,14 +18,14 @@ from lockdoctor.check.nagios import write_nagios
 from lockdoctor.check.pages import write_check
 from lockdoctor.check.prometheus import write_prometheus
 from lockdoctor.locks.actions import Action, Result
-from lockdoctor.treatment.act.words import unattended_summary
 from lockdoctor.treatment.plan.unattended import SkippedLock, TreatmentSkipReason, UnattendedResult
-from lockdoctor.verdicts.report.findings import Finding
+from lockdoctor.treatment.words import unattended_summary
+from lockdoctor.verdicts.findings import Finding
 from tests.factories.checks import a_checkup, a_leak
 from tests.factories.plans import a_refusal, a_target, a_treated, an_approved_hold
 from tests.factories.report_examples import HOSTILE
 from tests.factories.reports import a_lock, a_lock_report
-from tests.pages.json.test_report import SCHEMA
+from tests.pages.test_json_report import SCHEMA
 
 MAIL = a_lock_report(a_lock(b"/my-lock/mail"))
 DONE = UnattendedResult(

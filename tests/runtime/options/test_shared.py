@@ -9,7 +9,7 @@ import typer
 
 from lockdoctor.locks.locks import Kind
 from lockdoctor.locks.policy import Limits
-from lockdoctor.runtime.options.limits import LimitFlags
+from lockdoctor.runtime.options.flags import LimitFlags
 from lockdoctor.runtime.options.types import count, duration, one_of, switch
 
 

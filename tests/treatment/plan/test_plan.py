@@ -8,16 +8,15 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.evidence.deadlock import HolderWaits
+from lockdoctor.evidence.queue import HolderWaits
 from lockdoctor.evidence.verdicts import Accepted, Confidence, VerdictKind
 from lockdoctor.locks.actions import Action
 from lockdoctor.locks.leases import NO_LEASE, FailedReading, LeaseId, LeaseNotFound, Reading
 from lockdoctor.locks.locks import Basis, Kind, LockKey, Recipe
 from lockdoctor.locks.recipes.declaration import own_recipe
 from lockdoctor.locks.recipes.registry import RecipeBook, built_in
-from lockdoctor.treatment.plan.approval import FreshReadings, approve
+from lockdoctor.treatment.plan.approval import CurrentState, FreshReadings, approve, changes
 from lockdoctor.treatment.plan.plan import NAMEABLE, ApprovedHold, Refusal, Selection, Target
-from lockdoctor.treatment.plan.preconditions import CurrentState, changes
 from lockdoctor.treatment.plan.reasons import (
     AcceptedFinding,
     HolderIsWaiting,
@@ -32,7 +31,7 @@ from lockdoctor.treatment.plan.reasons import (
     UnjudgedKeys,
 )
 from lockdoctor.treatment.plan.selection import Candidate, select
-from lockdoctor.verdicts.report.findings import LockReport
+from lockdoctor.verdicts.findings import LockReport
 from tests.factories.plans import a_plan, a_target
 from tests.factories.reports import (
     HOLDER,

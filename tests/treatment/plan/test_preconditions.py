@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from lockdoctor.locks.actions import Action
 from lockdoctor.locks.leases import FailedReading, LeaseId, LeaseNotFound
 from lockdoctor.locks.locks import Lock, LockKey, Recipe
+from lockdoctor.treatment.plan.approval import CurrentState, changes
 from lockdoctor.treatment.plan.plan import Target
-from lockdoctor.treatment.plan.preconditions import CurrentState, changes
 from lockdoctor.treatment.plan.reasons import (
     Change,
     HolderChanged,

@@ -1,1 +1,0 @@
-"""Reports the changes of a check to people and to other programs."""

@@ -1,1 +1,0 @@
-"""Looks up many leases: rate limit, batches, the gRPC and the fast reader."""

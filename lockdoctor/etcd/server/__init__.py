@@ -1,1 +1,0 @@
-"""An etcd server of its own, for `demo` and `guard --start-etcd`."""

@@ -1,1 +1,0 @@
-"""What earlier runs saw, as data."""

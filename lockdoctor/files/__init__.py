@@ -1,1 +1,0 @@
-"""Which files may be written, how, and where they are."""

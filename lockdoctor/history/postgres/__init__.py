@@ -1,1 +1,0 @@
-"""One history of many machines, in PostgreSQL."""

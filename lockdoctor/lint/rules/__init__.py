@@ -1,1 +1,0 @@
-"""The rules of the linter: each takes a package and yields findings."""

@@ -1,1 +1,0 @@
-"""Lists as comma-separated values; described in docs/json.md."""

@@ -1,1 +1,0 @@
-"""The report as a JSON document, and what all documents share."""

@@ -1,0 +1,214 @@
+"""What other programs' data shows: addresses, openers of sessions, etcd's counters."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple, TypeVar
+
+from msgspec.structs import replace
+
+from lockdoctor.evidence.process_data import (
+    CounterChanges,
+    Frame,
+    GoroutineCounts,
+    MemberCounterChanges,
+    MemberCounters,
+    OpenerSite,
+    SessionOpener,
+)
+from lockdoctor.evidence.processes import KeptAliveFrom, WrittenFrom
+from lockdoctor.evidence.verdicts import Verdict
+from lockdoctor.locks.leases import LeaseId
+from lockdoctor.verdicts.report import Report
+
+# Add the addresses of clients to the verdicts on their leases.
+
+
+T = TypeVar("T")
+
+MAX_ADDRESSES = 3
+"""The maximum number of addresses for one verdict, those of most leases first."""
+
+
+class LeaseClient(NamedTuple):
+    """What a client at one address did with one lease."""
+
+    lease_id: LeaseId
+    address: str
+    times: int
+    """How often it renewed the lease, or wrote a key with it."""
+    every_s: float | None
+    """The average time between two renewals, in seconds; None where it has only one."""
+    wrote: bool = False
+    """It wrote keys; otherwise it renewed the lease."""
+
+
+def add_addresses(report: Report, clients: Iterable[LeaseClient]) -> Report:
+    """Add the addresses of the leases' clients to every verdict on a lease."""
+    by_lease: dict[LeaseId, list[LeaseClient]] = defaultdict(list)
+    for client in clients:
+        by_lease[client.lease_id].append(client)
+    if not by_lease:
+        return report
+
+    def added(verdict: Verdict) -> Verdict:
+        found = [each for lease in verdict.leases for each in by_lease.get(lease, ())]
+        return verdict.with_evidence(*_evidence(found, len(verdict.leases))) if found else verdict
+
+    return replace(
+        report,
+        judged=tuple(
+            replace(lock, verdicts=tuple(map(added, lock.verdicts))) for lock in report.locks
+        ),
+        sessions=tuple(replace(each, verdict=added(each.verdict)) for each in report.sessions),
+        session_verdicts=tuple(map(added, report.session_verdicts)),
+    )
+
+
+def _evidence(found: Iterable[LeaseClient], of: int) -> Iterator[KeptAliveFrom | WrittenFrom]:
+    """
+    Yield the addresses of the clients.
+
+    That a client wrote a key says nothing new if it renews the lease, too.
+    """
+    renewing, writing = defaultdict[str, list[LeaseClient]](list), defaultdict[str, int](int)
+    for client in found:
+        if client.wrote:
+            writing[client.address] += 1
+        else:
+            renewing[client.address].append(client)
+    for address, group in _most(renewing, len):
+        periods = [client.every_s for client in group if client.every_s is not None]
+        yield KeptAliveFrom(
+            address=address,
+            times=sum(client.times for client in group),
+            every_s=max(periods, default=None),
+            kept=len(group),
+            of=of,
+        )
+    for address, kept in _most(writing, int):
+        if address not in renewing:
+            yield WrittenFrom(address=address, kept=kept, of=of)
+
+
+def _most(by_address: Mapping[str, T], size: Callable[[T], int]) -> list[tuple[str, T]]:
+    ranked = sorted(by_address.items(), key=lambda each: (-size(each[1]), each[0]))
+    return ranked[:MAX_ADDRESSES]
+
+
+# Find which goroutines opened the sessions of a process, and where.
+
+
+MAX_SITES = 5
+"""The maximum number of places that are listed, those that added most sessions first."""
+
+
+@dataclass(slots=True, kw_only=True)
+class Sightings:
+    """The openers of one process in all profiles so far that list each goroutine."""
+
+    first: GoroutineCounts | None = None
+    seen: dict[int, tuple[Frame, ...]] = field(default_factory=dict)
+    """By goroutine: where it was when it was last seen, the innermost call first."""
+    profiles: int = 0
+    paused_at_most_s: float = 0.0
+    """The time for which Go stopped the process, for all of them together."""
+
+    def add(self, counts: GoroutineCounts, took_s: float) -> None:
+        """Add a profile, and the time that it took."""
+        self.first = self.first or counts
+        self.profiles += 1
+        self.paused_at_most_s += took_s
+        self.seen |= {n: opener.frames for n, opener in counts.openers.items() if opener.frames}
+
+
+def session_openers(
+    process: str, counts: GoroutineCounts, seen: Mapping[int, tuple[Frame, ...]]
+) -> Iterator[tuple[LeaseId, SessionOpener]]:
+    """Yield the opener of each session whose lease the profile names."""
+    for lease, number in counts.opened_by.items():
+        opener = counts.openers[number]
+        frames = opener.frames or seen.get(number, ())
+        yield lease, SessionOpener(process, number, opener.has_ended, frames)
+
+
+def sites(counts: GoroutineCounts, sightings: Sightings) -> tuple[OpenerSite, ...]:
+    """Return the places of the code that opened the live sessions."""
+    first = sightings.first.openers if sightings.first else {}
+    totals: dict[Frame | None, Counter[str]] = defaultdict(Counter)
+    for number, opener in counts.openers.items():
+        frames = opener.frames or sightings.seen.get(number, ())
+        total = totals[frames[0] if frames else None]
+        total["sessions"] += opener.sessions
+        total["ended"] += opener.sessions * opener.has_ended
+        before = first[number].sessions if number in first else 0
+        total["added"] += max(0, opener.sessions - before)
+    found = [
+        OpenerSite(
+            frame=frame,
+            sessions=total["sessions"],
+            added=total["added"] if sightings.profiles > 1 else None,
+            ended=total["ended"],
+        )
+        for frame, total in totals.items()
+    ]
+    return tuple(sorted(found, key=_most_added)[:MAX_SITES])
+
+
+def _most_added(site: OpenerSite) -> tuple[int, int, str]:
+    return (-(site.added or 0), -site.sessions, site.frame.text if site.frame else "")
+
+
+# Compare etcd's own lease counters, read at both ends of the window.
+
+
+def compare(
+    before: Iterable[MemberCounters], after: Iterable[MemberCounters]
+) -> CounterChanges | None:
+    """Compare two readings of the same members; None if no member answered both times."""
+    first = {counters.member: counters for counters in before}
+    pairs = [(first[counters.member], counters) for counters in after if counters.member in first]
+    return of_all([_view(*pair) for pair in pairs]) if pairs else None
+
+
+COUNTERS = ("granted", "revoked", "expired", "renewed", "leader_changes")
+
+
+def of_all(members: Sequence[MemberCounterChanges]) -> CounterChanges:
+    """Return the highest counts: each member counts all, fewer where it lags behind."""
+    usable = [member for member in members if not member.was_restarted]
+    known = {name: [getattr(member, name) for member in usable] for name in COUNTERS}
+    streams = [each.keepalive_streams for each in members if each.keepalive_streams is not None]
+    return CounterChanges(
+        members=tuple(members),
+        watched_s=min(member.watched_s for member in usable or members),
+        keepalive_streams=sum(streams) if streams else None,
+        **{
+            name: max((number for number in numbers if number is not None), default=None)
+            for name, numbers in known.items()
+        },
+    )
+
+
+def _view(before: MemberCounters, after: MemberCounters) -> MemberCounterChanges:
+    rises = {name: _rise(getattr(before, name), getattr(after, name)) for name in COUNTERS}
+    was_restarted = before.started_at != after.started_at or any(
+        rise is not None and rise < 0 for rise in rises.values()
+    )
+    if was_restarted:
+        rises = dict.fromkeys(rises)
+    elif not (before.is_leader and after.is_leader and not rises["leader_changes"]):
+        rises |= {"expired": None, "renewed": None}
+    return MemberCounterChanges(
+        member=after.member,
+        watched_s=after.read_at - before.read_at,
+        keepalive_streams=after.keepalive_streams,
+        was_restarted=was_restarted,
+        **rises,
+    )
+
+
+def _rise(before: int | None, after: int | None) -> int | None:
+    return None if before is None or after is None else after - before

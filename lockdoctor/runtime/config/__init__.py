@@ -1,1 +1,0 @@
-"""Flags, environment and lockdoctor.toml, and their order of precedence."""

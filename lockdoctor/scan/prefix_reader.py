@@ -1,0 +1,233 @@
+"""Read the keys of one prefix at both ends of a scan, and watch them in between."""
+
+from __future__ import annotations
+
+import contextlib
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
+
+from lockdoctor.errors import AccessDeniedError, WrongClusterError
+from lockdoctor.evidence.inference.deadlines import deadline, is_usable
+from lockdoctor.evidence.inference.lookup_schedule import ASSUME_STEADY_LEADER
+from lockdoctor.evidence.inference.queues import (
+    KeyDeleted,
+    KeyPut,
+    WatchEvent,
+    gave_up_at,
+    replay,
+)
+from lockdoctor.evidence.inference.renewals import trace
+from lockdoctor.evidence.past import Past
+from lockdoctor.locks.leases import LeaseId, Reading
+from lockdoctor.locks.locks import KeySnapshot, Kind, Lock, LockId, LockKey
+from lockdoctor.locks.policy import Policy
+from lockdoctor.locks.recipes.grouping import locks
+from lockdoctor.ports import Clock, Cluster, StopRequest
+from lockdoctor.scan.queue_watch import KeyEventCollector, is_after
+from lockdoctor.verdicts.notes import (
+    EmptyPrefix,
+    KeysOutside,
+    SimilarPrefix,
+    similar_prefixes,
+)
+from lockdoctor.verdicts.scan_facts import PrefixFacts
+from lockdoctor.verdicts.session_rules import replaced_at
+
+
+class PrefixReader:
+    """The keys of one prefix: first reading, events, last reading."""
+
+    def __init__(self, prefix: bytes, first: KeySnapshot, policy: Policy) -> None:
+        self.prefix = prefix
+        self._policy = policy
+        self.first = first
+        self.locks = locks(first.keys, prefix, policy)
+        self._later: tuple[tuple[LockKey, ...], list[Lock]] = first.keys, self.locks
+        """The last keys that the watch had, and the locks that they form."""
+        self._last: KeySnapshot | None = None
+        self._watch: KeyEventCollector | None = None
+
+    def watch(
+        self, cluster: Cluster, on_left: Callable[[LeaseId], None], stop: StopRequest
+    ) -> None:
+        """Start the watch; see KeyEventCollector."""
+        self._watch = KeyEventCollector(
+            cluster, self.prefix, self.first, self._policy.may_matter, on_left, stop
+        )
+
+    @property
+    def has_gap(self) -> bool:
+        """Return whether the watch missed events."""
+        return self._watch is not None and self._watch.has_gap
+
+    @property
+    def revision(self) -> int:
+        """Return the last revision that was seen."""
+        return self._watch.revision if self._watch else self.first.revision
+
+    def next_run(
+        self, policy: Policy, on_left: Callable[[LeaseId], None], stop: StopRequest
+    ) -> PrefixReader | None:
+        """Return a reader that continues from the last reading, with the same watch."""
+        if self._watch is None or self._last is None:
+            return None
+        later = PrefixReader(self.prefix, self._last, policy)
+        later._watch, self._watch = self._watch, None
+        later._watch.hand_over(self._last, on_left, stop)
+        return later
+
+    def confirm(self, mark: KeySnapshot) -> None:
+        """See KeyEventCollector."""
+        if self._watch is not None:
+            self._watch.confirm(mark)
+
+    async def read_again(self, cluster: Cluster, clock: Clock) -> None:
+        """
+        Read the watched keys once more, and wait for the events until then.
+
+        Raises:
+            WrongClusterError: The data are not those of before: etcd's revision went back, or a
+                key has another lease although it was not written again.
+        """
+        if self._watch is not None:
+            last = await cluster.keys(self.prefix, self._policy.may_matter)
+            if _is_other_data(self.first, last):
+                raise WrongClusterError.replaced()
+            self._last = last
+            await self._watch.catch_up(last, clock)
+
+    def require_right_cluster(self) -> None:
+        """Raise an error if the watched cluster is not the cluster of the run."""
+        if self._watch is not None:
+            self._watch.require_right_cluster()
+
+    @property
+    def events(self) -> tuple[WatchEvent, ...]:
+        """Return the events so far, until the last reading."""
+        if self._watch is None:
+            return ()
+        if self._last is None:
+            return self._watch.events
+        until = self._last.revision
+        return tuple(event for event in self._watch.events if not is_after(event, until))
+
+    @property
+    def leases(self) -> set[LeaseId]:
+        """Return the leases that had a key below the prefix during the run."""
+        later = (each.key for each in self.events if isinstance(each, KeyPut))
+        return {key.lease_id for key in (*self.first.keys, *later)}
+
+    def gave_up(self) -> Iterator[LeaseId]:
+        """Yield the sessions that have lost their key without having held a lock."""
+        if any(isinstance(event, KeyDeleted) for event in self.events):
+            since, book = self.first.answered_at, self._policy.recipes
+            yield from gave_up_at(replay(self.locks, self.events, since, book))
+        yield from replaced_at(self.first.keys, self.events)
+
+    def stated_limits(self, past: Past) -> Iterator[tuple[Lock, float]]:
+        """Yield the locks with a stated limit, and when the hold exceeds it."""
+        for lock in (lock for lock in self.locks if lock.kind is Kind.LOCK):
+            limit_s = self._policy.thresholds_for(lock.name).stated_limit_s
+            if limit_s is not None:
+                yield lock, limit_s + past.held_since(lock.holder, self.first.answered_at)
+
+    def facts(self, watched_until: float | None = None) -> PrefixFacts:
+        """
+        Return what was read; without a watch, the first reading is the last one, too.
+
+        Args:
+            watched_until: The present moment, to take the last keys from the watch.
+        """
+        last, last_locks = self._last if self._watch else self.first, None
+        if self._watch is not None and watched_until is not None:
+            last = self._watch.snapshot(watched_until)
+            last_locks = self._grouped(last.keys)
+        return PrefixFacts(
+            prefix=self.prefix,
+            first=self.first,
+            last=last,
+            events=self.events,
+            first_locks=self.locks,
+            last_locks=last_locks,
+        )
+
+    def _grouped(self, keys: tuple[LockKey, ...]) -> list[Lock]:
+        """Return the locks that the last keys form; group them only if a key has changed."""
+        if self._later[0] is not keys:
+            self._later = keys, locks(keys, self.prefix, self._policy)
+        return list(self._later[1])
+
+    async def close(self) -> None:
+        """Stop watching."""
+        if self._watch is not None:
+            await self._watch.close()
+
+
+def _is_other_data(first: KeySnapshot, last: KeySnapshot) -> bool:
+    leases = {(key.key, key.mod_revision): key.lease_id for key in first.keys}
+    return last.revision < first.revision or any(
+        leases.get((key.key, key.mod_revision), key.lease_id) != key.lease_id for key in last.keys
+    )
+
+
+async def note_on_empty(prefix: bytes, cluster: Cluster) -> EmptyPrefix | SimilarPrefix:
+    """Return a note on a prefix without keys; find a similar one that has keys."""
+    for similar in similar_prefixes(prefix):
+        with contextlib.suppress(AccessDeniedError):
+            number = await cluster.count_keys(similar)
+            if number and prefix.startswith(similar):  # without those that came meanwhile
+                number -= await cluster.count_keys(prefix)
+            if number > 0:
+                return SimilarPrefix(prefix=prefix, similar=similar, keys=number)
+    return EmptyPrefix(prefix)
+
+
+async def note_on_outside(cluster: Cluster) -> KeysOutside | None:
+    """Return a note on the keys that do not begin with /; None without any."""
+    try:
+        number = await cluster.count_keys(b"/", outside=True)
+    except AccessDeniedError:
+        return KeysOutside(None)
+    return KeysOutside(number) if number else None
+
+
+# Find who gets a lock whose holder had ended: its queue may move only because leases end.
+
+
+ENOUGH = 4
+"""The number of holders that show how a queue moves."""
+
+MAX_FOLLOWED = 100
+"""The maximum number of such queues that a run follows."""
+
+EARLY_S = 1.0
+"""How much earlier than its deadline the end of a lease may seem to come, in seconds."""
+
+
+class NextHolders:
+    """The holders that the run has to look at, too."""
+
+    def __init__(self) -> None:
+        self._followed: Counter[LockId] = Counter()
+
+    def after(
+        self,
+        lease_id: LeaseId,
+        readings: Sequence[Reading],
+        prefixes: Iterable[PrefixReader],
+        now: float,
+    ) -> Iterator[LockKey]:
+        """Yield the holders that keep others out, if a lease ended that no client had renewed."""
+        last = trace(lease_id, readings, ASSUME_STEADY_LEADER) if readings else None
+        if last is None or last.last is None or last.renewals or not is_usable(last.last):
+            return
+        if deadline(last.last).earliest - EARLY_S > now or len(self._followed) >= MAX_FOLLOWED:
+            return
+        for keys in prefixes:
+            for lock in keys.facts(now).last_locks or ():
+                holder, is_wanted = lock.holder, lock.kind is Kind.LOCK and lock.waiters
+                if holder is None or not (is_wanted and holder.has_lease):
+                    continue
+                if self._followed[lock.id] < ENOUGH:
+                    self._followed[lock.id] += 1
+                    yield holder

@@ -1,0 +1,65 @@
+"""The request of a scan."""
+
+from __future__ import annotations
+
+import asyncio
+
+from msgspec import Struct
+
+from lockdoctor.locks.leases import LeaseId
+from lockdoctor.locks.policy import Policy, digest
+from lockdoctor.ports import Clock, StopRequest
+from lockdoctor.verdicts.accepted_findings import Acceptance
+
+
+class ScanRequest(Struct, frozen=True, kw_only=True):
+    """What to scan, and for how long."""
+
+    prefixes: tuple[bytes, ...]
+    """No prefix of another one; b"" alone for every key."""
+    policy: Policy
+    window_s: float
+    """The maximum time to watch, in seconds; 0 for one reading only."""
+    command: str = "scan"
+    """The name of this run's command in the history."""
+    sessions: bool
+    """Look up the leases without keys as well, of the whole cluster."""
+    all_sessions: bool = False
+    """
+    Decide each lease without keys, for a caller that acts on single ones; else only where they
+    might be a leak together.
+    """
+    leases: tuple[LeaseId, ...] = ()
+    """Look up these leases, which have no keys, and no other leases without keys."""
+    leaves_out_settled: bool = False
+    """
+    Do not examine locks whose verdicts cannot have changed since an earlier run; only count them.
+    """
+    cluster: str = ""
+    """The cluster's name in lockdoctor.toml, for the history."""
+    acceptances: tuple[Acceptance, ...] = ()
+    """The history stores which findings these accept; the caller marks them in the report."""
+    whole_queue: bool = False
+    """Watch the leases of waiters as closely as the holder's."""
+
+    @property
+    def judged_by(self) -> str:
+        """
+        Return a text that differs where the limits or options of verdicts differ.
+
+        Runs with other limits are not compared.
+        """
+        sessions = "" if self.sessions else " --no-sessions"
+        return f"{self.command}{sessions} {digest(self.policy)}"
+
+
+# Wait for a time, or until the watch is to end.
+
+
+async def pause(clock: Clock, stop: StopRequest, seconds: float) -> None:
+    """Wait for some seconds, or until the watch is to end."""
+    sleep = asyncio.ensure_future(clock.sleep(max(0.0, seconds)))
+    asked = asyncio.ensure_future(stop.wait_watch_end())
+    _, pending = await asyncio.wait({sleep, asked}, return_when=asyncio.FIRST_COMPLETED)
+    for task in pending:
+        task.cancel()

@@ -1,1 +1,0 @@
-"""The steps of a scan: keys, look-ups of leases, the queue watch, processes."""

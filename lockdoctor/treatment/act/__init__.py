@@ -1,1 +1,0 @@
-"""Acting on one target after the other, and finding the result."""

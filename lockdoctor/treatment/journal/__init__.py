@@ -1,1 +1,0 @@
-"""The command `journal`: it shows the record, and restores deleted keys."""

@@ -1,0 +1,158 @@
+"""The commands `journal list`, `journal show` and `journal restore`."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+from typing import Any, ClassVar
+
+import typer
+
+from lockdoctor.runtime.options.flags import ConnectionFlags
+from lockdoctor.runtime.options.groups import CommandGroup, PanelledCommand, to_click_command
+from lockdoctor.runtime.options.run import JournalFlags
+from lockdoctor.runtime.options.types import (
+    RUN,
+    FormatFlags,
+    ListFormatFlags,
+    argument,
+    count,
+    duration,
+    option,
+)
+
+# The options of the journal's commands.
+
+
+MAX_TTL_S = 9_000_000_000
+"""
+Maximum TTL of a lease in seconds.
+
+Source: MaxLeaseTTL in etcd's server/lease/lessor.go.
+"""
+
+
+def ttl(given: str | int) -> int:
+    """Return a lease's TTL from text; etcd counts it in whole seconds."""
+    if isinstance(given, int):
+        return given
+    seconds = duration(given)
+    if not 1 <= seconds <= MAX_TTL_S:
+        raise typer.BadParameter(f"{given!r} is no TTL; etcd takes 1s up to 9000000000s")
+    return math.ceil(seconds)
+
+
+@dataclass(frozen=True, kw_only=True)
+class ListFlags:
+    """The maximum number of entries."""
+
+    heading: ClassVar[str] = RUN
+    limit: int = option(
+        "--limit N", "Maximum number of entries, the newest ones (default 20).", 20, parser=count
+    )
+
+
+@dataclass(frozen=True, kw_only=True)
+class EntryFlags:
+    """The entry to show."""
+
+    entry: str = argument("ENTRY", "ID of an entry, or a unique beginning of it.")
+
+
+@dataclass(frozen=True, kw_only=True)
+class RestoreFlags:
+    """The keys to restore, and whether to ask."""
+
+    heading: ClassVar[str] = "What to restore"
+    only: list[str] = option("--only KEY", "Restore only this key; repeatable.", [])
+    ttl_s: int | None = option(
+        "--ttl TIME",
+        "Put the keys on a new lease that is not renewed (default: no lease).",
+        parser=ttl,
+    )
+    yes: bool = option("--yes", "Restore without asking.", False)
+    dry_run: bool = option("--dry-run", "Print the plan only.", False)
+
+
+# The commands `journal list`, `journal show` and `journal restore`.
+
+
+EXAMPLES = """\b
+Examples:
+  lockdoctor journal
+  lockdoctor journal list --format json | jq '.entries[] | .result'
+  lockdoctor journal show 5f0c
+  lockdoctor journal restore 5f0c                  # what would be restored
+  lockdoctor journal restore 5f0c --only /app/config --yes
+
+\b
+Exit status: 0 done or planned, 1 a key was not restored, 2 bad usage,
+3 the journal or etcd could not be read, 130 interrupted.
+"""
+
+
+def list_entries(flags: ListFlags, form: ListFormatFlags, journal: JournalFlags) -> int:
+    """List what was done to etcd, the newest entry first."""
+    from lockdoctor.treatment import journal_run  # noqa: PLC0415  # loads rich
+
+    return journal_run.list_entries(flags, form, journal)
+
+
+def show(entry: EntryFlags, form: FormatFlags, journal: JournalFlags) -> int:
+    """
+    Show one entry: who did it and why, its keys, and its outcome.
+
+    The keys are shown as they were right before.
+    """
+    from lockdoctor.treatment import journal_run  # noqa: PLC0415  # loads rich
+
+    return journal_run.show(entry, form, journal)
+
+
+def restore(
+    entry: EntryFlags,
+    flags: RestoreFlags,
+    form: FormatFlags,
+    journal: JournalFlags,
+    connection: ConnectionFlags,
+) -> int:
+    """
+    Restore keys that an entry deleted, if they do not exist now.
+
+    Prints the plan, and executes it after you type the name or the number
+    that it asks for, or with --yes. A restored key is not on its old lease. A
+    lock's key is a new hold at the end of the queue.
+    """
+    from lockdoctor.treatment import restore as run_restore  # noqa: PLC0415  # loads grpc and rich
+
+    return run_restore.restore_entry(entry, flags, form, journal, connection)
+
+
+class _ListByDefault(CommandGroup):
+    """A command group that runs `list` without a command."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """Insert the command if it is missing, but not while a shell completes its name."""
+        if not args and ctx.resilient_parsing:
+            return super().parse_args(ctx, args)
+        if not args or (args[0].startswith("-") and args[0] not in ctx.help_option_names):
+            args = ["list", *args]
+        return super().parse_args(ctx, args)
+
+
+group = typer.Typer(cls=_ListByDefault, rich_markup_mode=None, add_completion=False)
+
+
+@group.callback(epilog=EXAMPLES)
+def journal() -> None:
+    """
+    List what lockdoctor did to etcd, and restore keys that it deleted.
+
+    Without a command it lists. Only restore writes to etcd, after a question
+    or with --yes.
+    """
+
+
+group.command("list", cls=PanelledCommand)(to_click_command(list_entries))
+group.command("show", cls=PanelledCommand)(to_click_command(show))
+group.command("restore", cls=PanelledCommand)(to_click_command(restore))

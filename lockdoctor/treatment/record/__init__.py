@@ -1,1 +1,0 @@
-"""What was done to etcd: the intent before, the outcome after."""

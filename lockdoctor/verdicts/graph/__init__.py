@@ -1,1 +1,0 @@
-"""Which sessions wait for which: cycles, and the tree of blocked locks."""

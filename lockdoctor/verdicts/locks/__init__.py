@@ -1,1 +1,0 @@
-"""The rules on one lock, and the values that they share."""

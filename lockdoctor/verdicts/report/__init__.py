@@ -1,1 +1,0 @@
-"""The report and its parts, as data."""

@@ -1,1 +1,0 @@
-"""What a run adds to earlier ones, and takes from them."""

@@ -1,1 +1,0 @@
-"""The rules on sessions: leases that clients renew, with and without keys."""

@@ -1,0 +1,77 @@
+"""Processes and etcd's own counters in the reports."""
+
+from __future__ import annotations
+
+import io
+import json
+
+from jsonschema import Draft202012Validator
+
+from lockdoctor.evidence.process_data import CallSite, Frame, MemberCounterChanges
+from lockdoctor.pages.json_report import write_document
+from lockdoctor.pages.schemas import schema_text
+from lockdoctor.pages.table.report import write_report
+from lockdoctor.pages.text.headline import headline
+from lockdoctor.pages.text.report import server_line
+from tests.factories.processes import (
+    a_member,
+    a_process,
+    a_server,
+    goroutine_counts,
+    live_sessions,
+)
+from tests.factories.report_examples import a_leak, leaked_sessions
+from tests.factories.reports import a_report, a_verdict
+
+HOSTILE = Frame("main.\x1b[31m\nred", "a\u202e.go:1")
+SCHEMA = json.loads(schema_text("report"))
+
+
+def test_the_table_has_both() -> None:
+    """The counters stand below the headline, the processes below the findings; nothing escapes."""
+    process = a_process(counts=goroutine_counts(callers=(CallSite("Lock", HOSTILE, 2),)))
+    out = io.StringIO()
+    report = a_report(a_leak(), processes=(process,), server=a_server())
+    write_report(report, out, width=200, colour=False)
+
+    lines = out.getvalue().splitlines()
+    assert lines[2] == server_line(a_server())
+    assert (
+        r"  - orders-7f: 2 goroutines in Lock, called by main.\x1b[31m\nred (a\u202e.go:1)" in lines
+    )
+
+
+def test_the_document_has_both() -> None:
+    """The sections are as the schema says, the numbers those of the report."""
+    process = a_process(counts=goroutine_counts(callers=(CallSite("Lock", HOSTILE, 2),)))
+    out = io.StringIO()
+    write_document(a_report(processes=(process,), server=a_server()), out)
+    document = json.loads(out.getvalue())
+
+    Draft202012Validator(SCHEMA).validate(document)
+    (told,) = document["processes"]
+    assert (told["name"], told["sessions"], told["keyless_kept"]) == ("orders-7f", 5_812, 5_801)
+    assert told["callers"][0]["function"] == r"main.\x1b[31m\nred"
+    assert (document["server"]["granted"], document["server"]["revoked"]) == (112, 0)
+    assert document["server"]["members"][0]["member"] == "http://10.0.0.1:2379/metrics"
+
+
+def test_the_headline_names_the_culprit() -> None:
+    """A leak whose leases all are one process's is said to be that process's."""
+    leaks = leaked_sessions()
+    verdict = a_verdict(
+        leaks.kind, leases=leaks.leases, evidence=(*leaks.evidence, live_sessions(kept=5_800))
+    )
+
+    assert "leaked by orders-7f" in headline(a_report(session_verdicts=(verdict,)))
+
+
+def test_no_member_counts_twice() -> None:
+    """Members count the same leases, streams each its own."""
+    both = a_server(a_member(), _follower())
+
+    assert (both.granted, both.renewed, both.keepalive_streams) == (112, 12_500, 8)
+
+
+def _follower() -> MemberCounterChanges:
+    return a_member(granted=111, expired=None, renewed=None, keepalive_streams=5)

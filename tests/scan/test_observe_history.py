@@ -1,0 +1,72 @@
+"""A lasting watch whose history cannot be written for a while."""
+
+from __future__ import annotations
+
+import contextlib
+import sqlite3
+from collections.abc import Iterator
+from pathlib import Path
+
+from lockdoctor.errors import HistoryError
+from lockdoctor.evidence.past import ClockMark
+from lockdoctor.evidence.unseen import Part
+from lockdoctor.history.store import UnavailableHistory, open_history
+from lockdoctor.ports import History, StopRequest
+from lockdoctor.scan.observe import RUN_S, observe
+from lockdoctor.verdicts.events import Picture
+from tests.eventually import run
+from tests.fakes.cluster import START, FakeClock, FakeCluster
+from tests.scan.test_observe import REQUEST, the_lock
+from tests.scan.test_scan import leak
+
+
+def watched(place: Path, for_s: float, locked: tuple[float, float]) -> tuple[list[Picture], float]:
+    """Watch a leak, then start anew; another program locks the history for some time."""
+
+    async def story() -> tuple[list[Picture], float]:
+        clock = FakeClock()
+        cluster = FakeCluster(clock)
+
+        @contextlib.contextmanager
+        def opened() -> Iterator[History]:
+            mark = ClockMark(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
+            try:
+                history = open_history(place, mark, wait_s=0.01)
+            except HistoryError as failed:
+                yield UnavailableHistory(failed)
+                return
+            with history:
+                yield history
+
+        async def pictures(until: float) -> list[Picture]:
+            stop = StopRequest()
+            cluster.at(until, stop.end_watch)
+            return [each async for each in observe(cluster, clock, REQUEST, stop, opened)]
+
+        leak(cluster)
+        other = sqlite3.connect(place, isolation_level=None)
+        cluster.at(START + locked[0], lambda: other.execute("BEGIN IMMEDIATE"))
+        cluster.at(START + locked[1], lambda: other.execute("ROLLBACK"))
+        first = await pictures(START + for_s)
+        (*_, last) = await pictures(clock.now() + 10.0)
+        other.close()
+        age = the_lock(last).age
+        assert age is not None
+        return first, clock.now() - START - age.at_least_s
+
+    return run(story())
+
+
+def test_a_locked_history_loses_nothing(tmp_path: Path) -> None:
+    """The ages go on, the reports have the reason, and a new start knows all of it later."""
+    pictures, unknown_s = watched(tmp_path / "history", 5.5 * RUN_S, (10.0, 3.5 * RUN_S))
+    ages = [(each.at - START, the_lock(each).age) for each in pictures if each.report]
+    failed = [
+        each.at - START
+        for each in pictures
+        if each.report and any(part.what is Part.OWN_RUN for part in each.report.unseen)
+    ]
+
+    assert all(age is not None and age.at_least_s > at - 3.0 for at, age in ages)
+    assert failed
+    assert unknown_s < 3.0

@@ -1,0 +1,150 @@
+"""
+Shortcuts save time, never truth: each report is the same as without them.
+
+The long way runs beside: the same clients, the same moments.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+from hypothesis import example, given, settings
+from msgspec.structs import replace
+
+from lockdoctor.check.health import CheckResult
+from lockdoctor.check.metrics import MetricLimits
+from lockdoctor.evidence.past import Past, RecallQuery
+from lockdoctor.evidence.run_record import RunRecord
+from lockdoctor.evidence.verdicts import VerdictKind
+from lockdoctor.history.store import SqliteHistory
+from lockdoctor.locks.leases import LeaseId, LeaseReading, Reading
+from lockdoctor.locks.policy import Limits, Policy
+from lockdoctor.scan.request import ScanRequest
+from lockdoctor.verdicts.report import Report
+from tests.fakes.cluster import FakeCluster
+from tests.scan.renewing_clients import Client, World, worlds
+from tests.scan.test_with_history import looks, nothing
+
+CHECK = ScanRequest(
+    prefixes=(b"/l/",), policy=Policy(suspects=False), window_s=0.0, sessions=True, command="check"
+)
+
+STEADY = Client(
+    lock="a", ttl=12, renews_after=(4,), begins=0, stops=None, pause=None, releases=None
+)
+A_HOLD_OF_FIVE_MINUTES = World(
+    clients=(STEADY,), elections=(), distances=(12,) * 6, limits=Limits()
+)
+"""Its renewals since the last look-up are not confirmed when a check mentions it first."""
+
+
+class AllReadings:
+    """A history that gives every reading back, where the real one keeps few."""
+
+    def __init__(self) -> None:
+        """Begin without readings."""
+        self._readings: dict[LeaseId, list[Reading]] = defaultdict(list)
+
+    def __call__(self, history: SqliteHistory) -> AllReadings:
+        """Serve a run."""
+        self._history = history
+        return self
+
+    def __getattr__(self, name: str) -> Any:
+        """Do the rest as the real one."""
+        return getattr(self._history, name)
+
+    def record(self, run: RunRecord) -> None:
+        """Store a run, and its readings as they are."""
+        for lease_id, found in run.readings.items():
+            self._readings[lease_id] += map(without_keys, found)
+        self._history.record(run)
+
+    def recall(self, query: RecallQuery) -> Past:
+        """Return the past, with all readings."""
+        past = self._history.recall(query)
+        known = {lease: tuple(self._readings[lease]) for lease in query.lease_ids}
+        return replace(past, readings={lease: found for lease, found in known.items() if found})
+
+
+def without_keys(reading: Reading) -> Reading:
+    """Return what the history stores of a reading."""
+    return replace(reading, attached_keys=None) if isinstance(reading, LeaseReading) else reading
+
+
+def said(report: Report) -> dict[str, object]:
+    """What a report says: findings, verdicts, exit status, numbers, ages, what has ended."""
+    result = CheckResult(
+        report=report,
+        took_s=0.0,
+        limits=MetricLimits(warning={}, critical={}),
+        first_run_unknown=False,
+    )
+    findings = [(v.kind, v.lock, v.severity, v.confidence, v.leases) for v in report.findings]
+    return {
+        "findings": sorted(findings, key=repr),
+        "verdicts": {kind: number for kind, number in report.counts.items() if number},
+        "health": result.health,
+        "numbers": replace(result.metrics, lookups=0, oldest_hold_s=0.0),
+        "oldest since": pytest.approx(report.ended_at - result.metrics.oldest_hold_s, abs=0.1),
+        "ended": sorted((gone.kind.value, gone.runs) for gone in report.gone),
+    }
+
+
+def assert_same(few: Sequence[Report], every: Sequence[Report]) -> None:
+    for short, long in zip(few, every, strict=True):
+        assert said(short) == said(long)
+
+
+@settings(max_examples=10, derandomize=True)
+@given(worlds())
+@example(A_HOLD_OF_FIVE_MINUTES)
+def test_a_check_need_not_examine_settled_locks(world: World) -> None:
+    """Their verdicts are those that a look-up of each lease gives."""
+    assert_same(
+        world.reports(replace(CHECK, leaves_out_settled=True)),
+        world.reports(CHECK),
+    )
+
+
+@settings(max_examples=10, derandomize=True)
+@given(worlds())
+def test_the_history_need_not_keep_every_reading(world: World) -> None:
+    """The few that it keeps prove the same."""
+    assert_same(world.reports(CHECK), world.reports(CHECK, AllReadings()))
+
+
+def test_revisions_alone_cannot_replace_the_stored_holds(tmp_path: Path) -> None:
+    """
+    A leader is alone for days, and restarted twice a day; then a standby waits for four hours.
+
+    One revision for each run gives the age of each present key. It does not name the holds that
+    have ended, and a compacted etcd does not either. Without them, check calls the leader stuck.
+    """
+
+    def join(cluster: FakeCluster) -> None:
+        lease = cluster.session(600)
+        cluster.put(b"/l/leader/%x" % lease, b"", lease)
+
+    def restart(cluster: FakeCluster) -> None:
+        for lease in cluster.lease_ids:
+            cluster.revoke(lease)
+        join(cluster)
+        cluster.compact()
+
+    def findings(folder: Path) -> list[VerdictKind]:
+        folder.mkdir()
+        hours = [restart, *[nothing] * 11] * 8 + [restart, join, *[nothing] * 4]
+        request = replace(CHECK, leaves_out_settled=True)
+        return [
+            each.kind for each in looks(folder, *hours, every_s=3600, request=request)[-1].findings
+        ]
+
+    assert findings(tmp_path / "holds") == []
+    with patch("lockdoctor.history.write_run.gone_holds", return_value=()):
+        assert findings(tmp_path / "revisions") == [VerdictKind.BLOCKED_QUEUE]

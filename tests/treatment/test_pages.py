@@ -1,0 +1,84 @@
+"""What `revoke` writes for people: whole, at the widths of a small and of a large terminal."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from lockdoctor.locks.actions import Action, Result
+from lockdoctor.treatment.pages import plan_parts, report_parts, undone_parts
+from lockdoctor.treatment.plan.reasons import KeyGone, LeaseGoneAlready
+from lockdoctor.treatment.words import queue_after
+from tests.factories.pages import page
+from tests.factories.plans import (
+    a_plan,
+    a_target,
+    an_undone,
+    everything_planned,
+    everything_treated,
+    hostile_plan,
+)
+
+
+@pytest.mark.parametrize("width", [40, 80, 160])
+def test_no_line_is_wider_than_the_terminal(width: int) -> None:
+    """Nothing but a command line to copy is longer."""
+    for parts in (plan_parts(everything_planned()), report_parts(everything_treated())):
+        lines = page(parts, width).splitlines()
+        assert all(len(line) <= width or "lockdoctor revoke" in line for line in lines)
+
+
+def test_a_quarantine_frees_its_lock_when_it_ends() -> None:
+    """Until then the key keeps its place in the queue."""
+    text = page(plan_parts(a_plan(a_target(Action.QUARANTINE))), 160)
+
+    assert text.startswith(
+        "Plan: quarantine 1 hold, which frees 1 lock for 3 waiters after 60 s. etcd is not changed"
+    )
+
+
+def test_a_later_waiter_can_hold_a_freed_lock_at_once() -> None:
+    """The next one can be done before the queue is read: no word on who waited."""
+    (queue,) = everything_treated().treated[0].queues
+    later = replace(queue, holder=b"/my-lock/orders/b2", was_waiting=False)
+
+    assert queue_after(queue).endswith("/my-lock/orders/a1, the next in the queue.")
+    assert queue_after(later).endswith("/my-lock/orders/b2.")
+
+
+def test_nothing_of_a_key_reaches_the_terminal_raw() -> None:
+    """No markup, no escape sequence, no line break of a key's is obeyed."""
+    text = page(plan_parts(hostile_plan()), 160)
+
+    assert "\x1b" not in text
+    assert all(char.isprintable() for char in text.replace("\n", ""))
+    assert "[red]" in text
+
+
+def test_colours_are_colours_only() -> None:
+    """The words are the same without them."""
+    treated = everything_treated()
+
+    assert "\x1b[" in page(report_parts(treated), colour=True)
+    assert "\x1b[" not in page(report_parts(treated))
+
+
+@pytest.mark.parametrize(
+    ("result", "fields", "says"),
+    [
+        (Result.DONE, {}, "The hold was restored, on lease 32698f1c0a1b2c3d."),
+        (Result.ALREADY_GONE, {}, "Already done."),
+        (Result.REFUSED, {"changed": (LeaseGoneAlready(),)}, "The lease has ended."),
+        (Result.REFUSED, {"changed": (KeyGone(b"/k"),)}, "/k was deleted"),
+        (Result.PARTLY, {"failure": "no"}, "Only some of the keys were restored. no."),
+        (Result.DONE, {"unrecorded": "no room"}, "The journal has only the intent: no room."),
+    ],
+)
+def test_what_came_of_an_undo(result: Result, fields: dict[str, Any], says: str) -> None:
+    """The lock, and whether its hold is back."""
+    text = page(undone_parts(an_undone(result, **fields)), 160)
+
+    assert text.startswith("/my-lock/orders: ")
+    assert says in text
