@@ -22,6 +22,7 @@ from msgspec.structs import fields as fields_of
 
 import lockdoctor
 from lockdoctor.evidence import Evidence, held, keys, processes, queue, renewals
+from lockdoctor.evidence.verdicts import VerdictKind
 from lockdoctor.locks.leases import LeaseId
 
 # The schema of each kind of evidence: types from the classes, descriptions from evidence.json.
@@ -47,10 +48,14 @@ _WORDS = {
 
 
 def evidence_schema() -> dict[str, Any]:
-    """Return the definition `evidence`, in the short form of the schemas."""
+    """Return the definitions `evidence` and `verdict_kind`, in the short form of the schemas."""
     order = list(_descriptions())
     kinds = sorted(KINDS, key=lambda kind: order.index(kind.json_name()))
-    return {"evidence": {"oneOf": list(map(_of_kind, kinds))}}
+    verdicts = {
+        "description": "The name of a verdict; `lockdoctor explain NAME` describes it.",
+        "enum": [kind.value for kind in VerdictKind],
+    }
+    return {"evidence": {"oneOf": list(map(_of_kind, kinds))}, "verdict_kind": verdicts}
 
 
 def _of_kind(kind: type[Evidence]) -> dict[str, Any]:
