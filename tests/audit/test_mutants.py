@@ -10,6 +10,7 @@ from tests.audit.play import play
 from tests.audit.scenes import MUTANT_WORLDS
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda each: each.what)
 def test_a_planted_fault_is_found_by_its_predicate(
     mutant: Mutant, monkeypatch: pytest.MonkeyPatch

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.audit.draw import smallest, world
 from tests.audit.judge import judged
 from tests.audit.world import FAULTS, World
@@ -10,6 +12,7 @@ WORLDS = 20
 """Enough for a fault that any change makes at once; `make audit-short` has 1,000."""
 
 
+@pytest.mark.slow
 def test_no_sentence_is_false_in_any_world() -> None:
     """Nor is a registration, or a holder within its stated limit, ever planned or treated."""
     tally = judged(range(WORLDS))

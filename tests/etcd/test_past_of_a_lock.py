@@ -94,6 +94,7 @@ def test_no_statement_is_false(etcd: EtcdServer, prefix: bytes, seed: int) -> No
     assert found.longest_at_most >= max((each.ended - each.began for each in earlier), default=0)
 
 
+@pytest.mark.slow
 @pytest.mark.etcd
 def test_thousands_of_waiters_are_no_burden(etcd: EtcdServer, prefix: bytes) -> None:
     """Each read returns one key, whatever the queue."""

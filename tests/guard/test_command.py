@@ -126,7 +126,8 @@ def test_bad_usage_runs_nothing(words: list[str]) -> None:
 def test_a_signal(number: signal.Signals, tmp_path: Path) -> None:
     """It reaches the command once. The etcd and its files go even where guard is killed."""
     script = (
-        'trap "echo caught" INT TERM; echo $$ $ETCD_ENDPOINTS; sleep 30 >/dev/null & wait; exit 5'
+        'trap "echo caught; seen=1" INT TERM; echo $$ $ETCD_ENDPOINTS;'
+        ' until [ "$seen" ]; do sleep 0.1; done; sleep 0.3; exit 5'
     )
     with subprocess.Popen(
         [sys.executable, "-m", "lockdoctor", "guard", "--start-etcd", "--", "sh", "-c", script],

@@ -33,6 +33,7 @@ def test_a_form_has_the_findings_that_its_comments_want(path: Path) -> None:
     assert [(each.place.line, each.rule.value) for each in report.findings] == wanted
 
 
+@pytest.mark.slow
 @pytest.mark.go
 @pytest.mark.skipif(not shutil.which("go") and not os.environ.get("CI"), reason="needs Go")
 def test_every_form_compiles(tmp_path: Path) -> None:

@@ -47,11 +47,13 @@ def main() -> int:
     """Run all of it; return 1 where something is wrong, or where CI lacks a release."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--cuts", type=int, default=CUTS, help="of each command (%(default)s)")
-    cuts = parser.parse_args().cuts
+    parser.add_argument("releases", nargs="*", help=f"some of {', '.join(RELEASES)}")
+    given = parser.parse_args()
+    cuts = given.cuts
     rows, missing = [], []
-    for release, find in RELEASES.items():
+    for release in given.releases or RELEASES:
         try:
-            binary = find(release)
+            binary = RELEASES[release](release)
         except (NotHereError, NoGoError, BuildError) as error:
             missing.append(f"etcd {release} is missing: {error}")
             continue
@@ -61,7 +63,7 @@ def main() -> int:
         rows.append(row)
     if missing:
         say(*missing)
-    if cuts >= CUTS and not missing:
+    if cuts >= CUTS and not (missing or given.releases):
         header = ("etcd", "directly", "through its gRPC proxy")
         write_table(ROOT / "docs" / "installing.md", "make test-real-life", header, rows)
     is_right = all(cell == RIGHT for _, *cells in rows for cell in cells)

@@ -199,6 +199,7 @@ def played(place: Path, seed: int) -> tuple[Jobs, Watchers, Past]:
     return run(story())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_no_sum_says_more_than_was_true(
     tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch

@@ -71,6 +71,7 @@ ENDS = pytest.mark.parametrize("ends", [idle, new, waiter, dropped_out])
 Ends = Callable[[FakeCluster, random.Random], None]
 
 
+@pytest.mark.slow
 @ENDS
 @pytest.mark.parametrize("sessions", [True, False])
 def test_the_end_of_a_lease_takes_at_most_five_look_ups(ends: Ends, *, sessions: bool) -> None:

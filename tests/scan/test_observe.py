@@ -108,6 +108,7 @@ def test_a_hold_that_began_meanwhile_is_a_leak_at_its_limit() -> None:
     assert age.at_most_s == pytest.approx(last.at - START - 10.0, abs=2.5)
 
 
+@pytest.mark.slow
 def test_times_count_from_the_first_run_of_the_watch() -> None:
     """A job of many runs, and a client that waited for it all the time."""
     over_s = 3.5 * RUN_S
@@ -192,6 +193,7 @@ def test_runs_follow_each_other_without_a_seam() -> None:
     assert pictures[-1].health.lookups < 250
 
 
+@pytest.mark.slow
 def test_no_finding_names_a_session_that_is_about_to_be_closed() -> None:
     """A worker closes each session soon after its unlock, beside a client that never does."""
     healthy: set[LeaseId] = set()
@@ -250,6 +252,7 @@ def test_a_pooled_session_is_idle_since_its_last_lock() -> None:
     assert all(idle_s <= at - last_at for at, idle_s in idle)
 
 
+@pytest.mark.slow
 def test_a_session_takes_as_much_memory_after_hours_as_after_minutes() -> None:
     """Its readings do not pile up, and each run frees what the run before has gathered."""
 
@@ -363,6 +366,7 @@ def written_anew(cluster: FakeCluster) -> None:
     cluster.at(cluster.now + 10.0, lambda: written_anew(cluster))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("register", [renewed_at_half_of_the_ttl, written_anew])
 def test_a_client_with_another_rhythm_is_not_said_to_end(
     register: Callable[[FakeCluster], None],

@@ -7,6 +7,8 @@ import sqlite3
 from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
+
 from lockdoctor.errors import HistoryError
 from lockdoctor.evidence.past import ClockMark
 from lockdoctor.evidence.unseen import Part
@@ -57,6 +59,7 @@ def watched(place: Path, for_s: float, locked: tuple[float, float]) -> tuple[lis
     return run(story())
 
 
+@pytest.mark.slow
 def test_a_locked_history_loses_nothing(tmp_path: Path) -> None:
     """The ages go on, the reports have the reason, and a new start knows all of it later."""
     pictures, unknown_s = watched(tmp_path / "history", 5.5 * RUN_S, (10.0, 3.5 * RUN_S))

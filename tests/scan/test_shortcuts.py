@@ -119,6 +119,7 @@ def test_the_history_need_not_keep_every_reading(world: World) -> None:
     assert_same(world.reports(CHECK), world.reports(CHECK, AllReadings()))
 
 
+@pytest.mark.slow
 def test_revisions_alone_cannot_replace_the_stored_holds(tmp_path: Path) -> None:
     """
     A leader is alone for days, and restarted twice a day; then a standby waits for four hours.

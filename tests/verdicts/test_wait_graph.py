@@ -7,6 +7,7 @@ import time
 import tracemalloc
 from collections.abc import Sequence
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
@@ -252,6 +253,7 @@ def test_locks_behind_a_cycle_hang_on_it() -> None:
     ]
 
 
+@pytest.mark.slow
 def test_a_hundred_thousand_waiters_cost_little() -> None:
     """One queue of 100,000 behind a cycle: seconds at most, and no recursion."""
     leases = list(range(10, 100_010))
