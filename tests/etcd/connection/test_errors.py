@@ -144,6 +144,12 @@ def test_what_another_member_may_answer_better() -> None:
     assert not is_transient(failure(CODES.PERMISSION_DENIED, "etcdserver: permission denied"))
 
 
+def test_a_stream_that_breaks_while_it_is_written_to() -> None:
+    """A watch is opened again, though gRPC for Python calls this break an internal error."""
+    assert is_transient(failure(CODES.INTERNAL, "Internal error from Core"))
+    assert not is_transient(failure(CODES.INTERNAL, "Exception deserializing response!"))
+
+
 @pytest.mark.parametrize(
     ("user", "keys", "is_prefix", "sentence"),
     [
