@@ -16,8 +16,6 @@ from lockdoctor.runtime.options.flags import (
 from lockdoctor.runtime.options.run import HistoryFlags, JournalFlags, LockFlags, LookupFlags
 from lockdoctor.runtime.options.types import RUN, choices, count, duration, option
 
-# The options of `check`.
-
 
 class CheckFormat(str, enum.Enum):
     """The formats that `check` can write."""
@@ -130,9 +128,6 @@ class CheckFlags(
     ConnectionFlags,
 ):
     """The options of `check`."""
-
-
-# The command `check`.
 
 
 EXAMPLES = """\b

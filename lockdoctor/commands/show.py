@@ -10,8 +10,6 @@ from lockdoctor.runtime.options.flags import AddressFlags, ConnectionFlags, Limi
 from lockdoctor.runtime.options.run import HistoryFlags, WatchFlags
 from lockdoctor.runtime.options.types import RUN, argument, option
 
-# The options of `show`.
-
 
 @dataclass(frozen=True, kw_only=True)
 class ShowFlags(WatchFlags, HistoryFlags, LimitFlags, AddressFlags, ConnectionFlags):
@@ -28,9 +26,6 @@ class ShowFlags(WatchFlags, HistoryFlags, LimitFlags, AddressFlags, ConnectionFl
     )
     svg: Path | None = option("--svg FILE", "Also write the page as SVG.")
     html: Path | None = option("--html FILE", "Also write an HTML page, for a ticket.")
-
-
-# The command `show`.
 
 
 EXAMPLES = """\b

@@ -59,7 +59,8 @@ from lockdoctor.runtime.signals import Signals
 from lockdoctor.runtime.terminal import ExitStatus, print_message, show_status, width, write_result
 from lockdoctor.scan.named import NamedRequest, Subject, examine_named
 from lockdoctor.scan.run import MARGIN_S, RunDependencies, examine, settings_of, write_html
-from lockdoctor.treatment.journal import FileJournal, journal_path, known, not_found_text
+from lockdoctor.treatment.journal import FileJournal, journal_path
+from lockdoctor.treatment.not_found import known, not_found_text
 from lockdoctor.wording import count, printable, safe, size
 
 # Sentences on recipes: what a recipe requires of a key, and how a kind is known.

@@ -10,8 +10,6 @@ from lockdoctor.runtime.options.flags import CodeFlags, ConnectionFlags, PrefixF
 from lockdoctor.runtime.options.run import WatchFlags
 from lockdoctor.runtime.options.types import argument, option
 
-# The options of `guard`.
-
 
 @dataclass(frozen=True, kw_only=True)
 class GuardFlags(PrefixFlags, WatchFlags, CodeFlags, ConnectionFlags):
@@ -32,9 +30,6 @@ class GuardFlags(PrefixFlags, WatchFlags, CodeFlags, ConnectionFlags):
         "--require-writes", "Exit with 3 if the command wrote no key: cached results.", False
     )
     junit: Path | None = option("--junit FILE", "Also write a JUnit report.")
-
-
-# The command `guard`.
 
 
 EXAMPLES = """\b

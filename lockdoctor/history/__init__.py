@@ -1,5 +1,5 @@
 """
-Store runs in one SQLite file, and read them back.
+Store runs in SQLite or PostgreSQL, and read them back.
 
 No other package imports sqlite3.
 """

@@ -20,9 +20,6 @@ from lockdoctor.runtime.options.types import (
 )
 from lockdoctor.runtime.terminal import ExitStatus
 
-# The options of the history's commands.
-
-
 _UNITS = {"B": 1, "kB": 10**3, "MB": 10**6, "GB": 10**9}
 _SIZE = re.compile(r"(\d+(?:\.\d+)?)\s*([kMG]?B)", re.ASCII | re.IGNORECASE)
 
@@ -66,9 +63,6 @@ class PruneFlags:
         "Delete old runs, but the last, above this size (default 200MB).",
         parser=size,
     )
-
-
-# The commands `history runs`, `show`, `changes`, `prune`, `export` and `copy`.
 
 
 EXAMPLES = """\b

@@ -75,9 +75,6 @@ def without_path(path: str, raw: bytes, urls: Iterable[PublicUrl]) -> tuple[str,
     return path[len(longest) :], b"/" + rest[0] if rest else b""
 
 
-# The options of `serve`.
-
-
 @dataclass(frozen=True, kw_only=True)
 class ServerFlags:
     """The server's address, and who may read it."""
@@ -128,9 +125,6 @@ class ServeFlags(
     ConnectionFlags,
 ):
     """The options of `serve`."""
-
-
-# The command `serve`.
 
 
 EXAMPLES = """\b

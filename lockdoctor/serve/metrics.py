@@ -13,7 +13,10 @@ from lockdoctor.check.metrics import MetricLimits
 from lockdoctor.check.prometheus import MetricsPage
 from lockdoctor.verdicts.events import EngineHealth, LockEvent, Picture
 from lockdoctor.verdicts.findings import Finding, rank
-from lockdoctor.wording import lock_title, moment, printable, safe
+from lockdoctor.wording import lock_title, printable
+
+NO_REPORT = "No report yet. The first one follows the first reading of etcd."
+
 
 # Counts what happens to locks while a server runs, by prefix and never by lock.
 
@@ -77,34 +80,6 @@ def _rise(before: int, now: int) -> int:
 
 def _prefix(event: LockEvent, prefixes: tuple[bytes, ...]) -> str:
     return next((printable(each) for each in prefixes if event.key.startswith(each)), "")
-
-
-# The sentences of the pages that a running server shows.
-
-
-NO_REPORT = "No report yet. The first one follows the first reading of etcd."
-
-NO_EVENT = "No event since the server started."
-
-ALL_CLUSTERS = "All clusters"
-
-NO_HISTORY = (
-    "Without a history, this page has no earlier days, and only the clusters that this server"
-    " watches."
-)
-
-LIVE = "Live: this page follows etcd."
-
-LOST = "Not live: lockdoctor does not answer. The page shows the last state."
-
-NOT_HELD_NOW = "No key of this lock exists now."
-
-
-def outdated_text(health: EngineHealth) -> str:
-    """Return why etcd cannot be read, and from when the page is."""
-    last = health.last_success_at
-    since = f" This page shows the state of {moment(last)}." if last is not None else ""
-    return f"{safe(health.error or '')}{since}"
 
 
 # Writes the page for Prometheus: the metrics of `check`, counters and locks.

@@ -26,20 +26,37 @@ from lockdoctor.pages.text.headline import answer
 from lockdoctor.pages.text.lock import ago, hold_state
 from lockdoctor.pages.text.report import context
 from lockdoctor.pages.text.story import event_text
-from lockdoctor.serve.metrics import (
-    ALL_CLUSTERS,
-    LIVE,
-    LOST,
-    NO_EVENT,
-    NO_HISTORY,
-    NO_REPORT,
-    NOT_HELD_NOW,
-    outdated_text,
-)
-from lockdoctor.verdicts.events import LockEvent, Picture
+from lockdoctor.serve.metrics import NO_REPORT
+from lockdoctor.verdicts.events import EngineHealth, LockEvent, Picture
 from lockdoctor.verdicts.findings import Finding
 from lockdoctor.verdicts.report import Report
-from lockdoctor.wording import date_to_the_second, lease_name, lock_title, name, safe, time
+from lockdoctor.wording import date_to_the_second, lease_name, lock_title, moment, name, safe, time
+
+# The sentences of the pages that a running server shows.
+
+
+NO_EVENT = "No event since the server started."
+
+ALL_CLUSTERS = "All clusters"
+
+NO_HISTORY = (
+    "Without a history, this page has no earlier days, and only the clusters that this server"
+    " watches."
+)
+
+LIVE = "Live: this page follows etcd."
+
+LOST = "Not live: lockdoctor does not answer. The page shows the last state."
+
+NOT_HELD_NOW = "No key of this lock exists now."
+
+
+def outdated_text(health: EngineHealth) -> str:
+    """Return why etcd cannot be read, and from when the page is."""
+    last = health.last_success_at
+    since = f" This page shows the state of {moment(last)}." if last is not None else ""
+    return f"{safe(health.error or '')}{since}"
+
 
 # The clusters that a server watches, beside the others of its history.
 

@@ -19,7 +19,7 @@ import time
 from collections.abc import Iterator, Mapping
 from datetime import datetime, timezone
 from pathlib import Path
-from typing import Annotated, NamedTuple
+from typing import Annotated
 
 import msgspec
 
@@ -27,13 +27,11 @@ from lockdoctor.errors import (
     ConfigError,
     FileRefusedError,
     ForeignJournalError,
-    HistoryError,
     JournalError,
     NotFoundError,
 )
 from lockdoctor.files import (
     FileKind,
-    HistoryPlace,
     behind_links,
     make_state_folder,
     may_write_in,
@@ -42,12 +40,8 @@ from lockdoctor.files import (
     require_writable,
     state_folder,
 )
-from lockdoctor.history.reader import open_reader
 from lockdoctor.locks.actions import Action, Result
-from lockdoctor.locks.leases import LeaseId, hex_id, lease_id_of
 from lockdoctor.pages.json_values import Json, lease, lease_of_json
-from lockdoctor.pages.text.suggested_commands import complete, folder_of, prefix_word, shell_word
-from lockdoctor.runtime.clock import SystemClock
 from lockdoctor.treatment.plan.entry import (
     Actor,
     Entry,
@@ -59,8 +53,6 @@ from lockdoctor.treatment.plan.entry import (
     entries,
     is_cut,
 )
-from lockdoctor.verdicts.notes import GivenFlags
-from lockdoctor.wording import printable
 
 # Encode and decode one line of a journal: a JSON object in ASCII.
 #
@@ -186,7 +178,7 @@ def journal_path(given: Path | None, environ: Mapping[str, str]) -> Path:
 
 class FileJournal:
     """
-    A Journal (see treatment/record/port) in a file, opened again for each call.
+    A Journal (see treatment/plan/entry) in a file, opened again for each call.
 
     A line that is cut off, because its writer was killed or the disk was full, stays as it is. The
     next line begins on a line of its own. A reader reports the cut line and continues.
@@ -400,68 +392,3 @@ def this_actor(environ: Mapping[str, str]) -> Actor:
         host=socket.gethostname(),
         pid=os.getpid(),
     )
-
-
-# Returns why a name was not found: a free lock, a prefix, or unknown.
-
-
-class Known(NamedTuple):
-    """What earlier runs and actions have of a name in one cluster."""
-
-    as_lock: bool = False
-    in_history: bool = False
-
-
-def not_found_text(
-    missing: NotFoundError, known: Known, given: GivenFlags, *, acts: bool = False
-) -> str:
-    """
-    Return what a name without a lease, key or lock is, and the command that helps.
-
-    Args:
-        given: The flags that the command repeats.
-        acts: Whether the name is a target. Then no similar lock is named: it might be healthy.
-    """
-    name = missing.name or b""
-    if not name:
-        return "No lock has the empty name. Add the name of a lock, a key or a lease."
-    if missing.is_prefix:
-        scan = _scan(name.rstrip(b"/") + b"/", given)
-        return f"{printable(name)} is a prefix, not a lock. To scan it: `{scan}`"
-    if known.as_lock:
-        return f"{printable(name)} is free: no key holds it or waits for it."
-    text = f"No lease, key or lock named {printable(name)} exists now."
-    if missing.similar_leases:
-        first, *others = map(hex_id, map(LeaseId, missing.similar_leases))
-        more = f", or one of {len(others):,} more with a similar ID" if others else ""
-        return f"{text} Did you mean lease {first}{more}?"
-    if known.in_history:
-        line = complete(f"lockdoctor history show {shell_word(name)}", given)
-        return f"{text} For earlier runs: `{line}`"
-    if missing.similar is None:
-        return f"{text} Check the name and the cluster."
-    if acts:
-        return f"{text} To find leaked locks: `{_scan(folder_of(name), given)}`"
-    return f"{text} Did you mean {printable(missing.similar)}?"
-
-
-def known(
-    name: bytes, cluster_id: int | None, history: HistoryPlace | None, journal: FileJournal
-) -> Known:
-    """Return what history and journal have of a name; unreadable files have nothing."""
-    as_lock = in_history = False
-    with contextlib.suppress(JournalError):
-        intents = [entry.intent for entry in journal.entries()]
-        as_lock = any(name in each.locks and each.cluster_id == cluster_id for each in intents)
-    with contextlib.suppress(HistoryError):
-        if history is not None:
-            with open_reader(history, SystemClock().mark()) as reader:
-                holds = reader.about(name, lease_id_of(name.decode("latin-1"))).holds
-            holds = tuple(each for each in holds if each.cluster_id == cluster_id)
-            as_lock = as_lock or any(each.lock_name == name for each in holds)
-            in_history = bool(holds)
-    return Known(as_lock, in_history)
-
-
-def _scan(prefix: bytes, given: GivenFlags) -> str:
-    return complete(f"lockdoctor scan {prefix_word(prefix)}", given)

@@ -21,9 +21,6 @@ from lockdoctor.runtime.options.types import (
     option,
 )
 
-# The options of the journal's commands.
-
-
 MAX_TTL_S = 9_000_000_000
 """
 Maximum TTL of a lease in seconds.
@@ -72,9 +69,6 @@ class RestoreFlags:
     )
     yes: bool = option("--yes", "Restore without asking.", False)
     dry_run: bool = option("--dry-run", "Print the plan only.", False)
-
-
-# The commands `journal list`, `journal show` and `journal restore`.
 
 
 EXAMPLES = """\b

@@ -25,9 +25,6 @@ if TYPE_CHECKING:
     from lockdoctor.evidence.verdicts import VerdictKind
 
 
-# The options of `revoke`.
-
-
 def _selectable() -> Sequence[VerdictKind]:
     from lockdoctor.treatment.plan.plan import NAMEABLE  # noqa: PLC0415  # takes long
 
@@ -141,9 +138,6 @@ class RevokeFlags(
     ConnectionFlags,
 ):
     """The options of `revoke`."""
-
-
-# The command `revoke`.
 
 
 EXAMPLES = """\b

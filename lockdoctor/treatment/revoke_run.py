@@ -42,7 +42,8 @@ from lockdoctor.scan.steps import scan
 from lockdoctor.treatment.after import note_freed, undo, watch_for_relapse
 from lockdoctor.treatment.connecting import TreatmentRunner, asked, may_ask, plan_question
 from lockdoctor.treatment.context import TreatmentContext
-from lockdoctor.treatment.journal import FileJournal, journal_path, known, not_found_text
+from lockdoctor.treatment.journal import FileJournal, journal_path
+from lockdoctor.treatment.not_found import known, not_found_text
 from lockdoctor.treatment.pages import plan_parts, report_parts, undone_parts
 from lockdoctor.treatment.plan.document import read_plan
 from lockdoctor.treatment.plan.entry import Entry, EntryId

@@ -8,8 +8,6 @@ from lockdoctor.runtime.options.flags import ConnectionFlags, LimitFlags, Positi
 from lockdoctor.runtime.options.run import HistoryFlags, LockFlags, LookupFlags
 from lockdoctor.runtime.options.types import FormatFlags
 
-# The options of `watch`.
-
 
 @dataclass(frozen=True, kw_only=True)
 class WatchCommandFlags(
@@ -22,9 +20,6 @@ class WatchCommandFlags(
     ConnectionFlags,
 ):
     """The options of `watch`."""
-
-
-# The command `watch`.
 
 
 EXAMPLES = """\b

@@ -13,7 +13,7 @@ from lockdoctor.locks.leases import LeaseId, hex_id
 from lockdoctor.locks.policy import Policy
 from lockdoctor.ports import StopRequest
 from lockdoctor.scan.named import NamedRequest, Subject, examine_named
-from lockdoctor.treatment.journal import Known, not_found_text
+from lockdoctor.treatment.not_found import Known, not_found_text
 from lockdoctor.treatment.plan.plan import Selection
 from lockdoctor.treatment.plan.selection import select
 from lockdoctor.verdicts.notes import NONE_GIVEN
