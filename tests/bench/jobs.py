@@ -62,7 +62,10 @@ def _locks(address: str, size: int, _: ExitStack) -> None:
 
 def _renewed(address: str, size: int, clients: ExitStack) -> None:
     client = clients.enter_context(closing(LockClient(address)))
-    client.sessions |= {Session(client, each, 60) for each in take_locks(address, PREFIX, size, 60)}
+    for number, lease_id in enumerate(take_locks(address, PREFIX, size, 60)):
+        session = Session(client, lease_id, 60)
+        session.renew_at -= number % 20  # all at once, this client would renew seconds too late
+        client.sessions.add(session)
 
 
 def _data(address: str, size: int, _: ExitStack) -> None:
