@@ -25,6 +25,7 @@ from lockdoctor.pages.svg import svg
 from lockdoctor.treatment.journal import FileJournal
 from lockdoctor.treatment.plan.plan import RevokePlan
 from lockdoctor.treatment.words import write_plan_file
+from tests.effort import pairs
 from tests.factories.history import a_run, recalled, stored
 from tests.factories.reports import NOON, a_report, an_intent
 from tests.history.database.test_paths import somebody_else, store_and_die
@@ -195,8 +196,7 @@ def test_a_history_is_begun_beside_what_a_killed_run_has_left(folder: Path) -> N
     assert recalled(path, NOON + 300).runs == 1
 
 
-@pytest.mark.parametrize("what", FOREIGN)
-@pytest.mark.parametrize("command", COMMANDS)
+@pytest.mark.parametrize(("command", "what"), pairs(COMMANDS, FOREIGN))
 def test_what_is_not_ours_is_refused_and_not_changed(
     command: str, what: str, folder: Path, config: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -273,8 +273,7 @@ def option_of(command: str) -> str:
     return SAME.get(f"--{option}", f"--{option}")
 
 
-@pytest.mark.parametrize("other", OURS)
-@pytest.mark.parametrize("command", COMMANDS)
+@pytest.mark.parametrize(("command", "other"), pairs(COMMANDS, OURS))
 def test_another_kind_of_ours_is_refused(
     command: str, other: str, folder: Path, config: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -12,11 +12,12 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from lockdoctor.errors import ConfigError, ProcessReadError
 from lockdoctor.runtime.http_client import Address, get, parse_address
+from tests.effort import examples
 from tests.eventually import run
 from tests.processes.http_server import Reply, Serving, http, raw, serving, serving_paths
 from tests.processes.mutations import mutated
@@ -236,7 +237,7 @@ def test_plain_http_behind_https() -> None:
         st.binary(max_size=100),
     )
 )
-@settings(max_examples=60)
+@examples(60)
 def test_any_answer_ends_in_a_body_or_a_refusal(answer: bytes) -> None:
     """Whatever bytes come back, they are a body, or a failure in words, and soon."""
     with serving(page=raw(answer)) as server, contextlib.suppress(ProcessReadError):

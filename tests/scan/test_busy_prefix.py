@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from functools import partial
 
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from lockdoctor.evidence.verdicts import Confidence, VerdictKind
@@ -15,6 +15,7 @@ from lockdoctor.ports import StopRequest
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.steps import scan
 from lockdoctor.verdicts.report import Report
+from tests.effort import examples
 from tests.eventually import run
 from tests.fakes.cluster import START, FakeClock, FakeCluster
 
@@ -104,7 +105,7 @@ LOADS = st.builds(
 )
 
 
-@settings(max_examples=60, deadline=None)
+@examples(60)
 @given(LOADS)
 def test_a_busy_lock_is_never_called_a_likely_leak(load: Load) -> None:
     """Jobs of less than half a minute, whoever waits or gives up, whenever one looks."""

@@ -7,7 +7,7 @@ from random import Random
 from typing import NamedTuple
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from lockdoctor.evidence import Evidence
@@ -19,6 +19,7 @@ from lockdoctor.locks.policy import Policy
 from lockdoctor.locks.recipes.grouping import locks
 from lockdoctor.scan.earlier_holds import MAX_READS, EarlierHoldsReader
 from lockdoctor.verdicts.scan_facts import PrefixFacts
+from tests.effort import examples
 from tests.fakes.cluster import FakeClock, FakeCluster
 
 NAME = b"/l/q"
@@ -155,7 +156,7 @@ def random_past(world: World, random: Random) -> None:
     world.noise(random.randrange(300), random.choice([1.0, 5000.0]))
 
 
-@settings(max_examples=60, deadline=None)
+@examples(60)
 @given(st.integers(0, 10**9))
 def test_no_statement_is_false(seed: int) -> None:
     """Each bound holds for all holds of a random past, also for those that no look met."""

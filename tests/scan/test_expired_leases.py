@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import partial
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
@@ -20,6 +20,7 @@ from lockdoctor.scan.lease_sampler import LeaseSampler
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.steps import scan
 from lockdoctor.verdicts.report import Report
+from tests.effort import examples
 from tests.eventually import run
 from tests.fakes.cluster import START, FakeClock, FakeCluster
 
@@ -153,7 +154,7 @@ def test_attempts_that_leave_their_sessions_hint_at_a_phantom(closes: bool) -> N
 SPANS = st.tuples(st.floats(0.0, 50.0), st.floats(0.0, 15.0), st.sampled_from(["close", "crash"]))
 
 
-@settings(max_examples=40, deadline=None)
+@examples(40)
 @given(spans=st.lists(SPANS, max_size=25), lag_s=st.floats(0.0, 4.0), sessions=st.booleans())
 def test_churn_is_never_odd(
     spans: list[tuple[float, float, str]],

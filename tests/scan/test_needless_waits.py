@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import partial
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
@@ -15,6 +15,7 @@ from lockdoctor.evidence.verdicts import VerdictKind
 from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.verdicts.report import Report
+from tests.effort import examples
 from tests.fakes.cluster import START, FakeCluster
 from tests.scan.test_observe import observed
 from tests.scan.test_progress import leaked, watched
@@ -177,7 +178,7 @@ def findings(report: Report) -> list[tuple[VerdictKind, bytes | None]]:
     )
 
 
-@settings(max_examples=40, deadline=None)
+@examples(40)
 @given(
     ttls=st.lists(st.integers(2, 70), max_size=3),
     crashed=st.lists(st.integers(2, 70), max_size=2),

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
@@ -23,6 +23,7 @@ from lockdoctor.ports import ScanProgress, StopRequest
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.steps import scan
 from lockdoctor.verdicts.report import Report
+from tests.effort import examples
 from tests.eventually import run
 from tests.fakes.cluster import FakeClock, FakeCluster
 
@@ -275,7 +276,7 @@ def test_a_session_that_had_a_key_is_not_idle_since_before(tmp_path: Path, key: 
     keyless=st.lists(st.sets(st.integers(0, 5)), min_size=5, max_size=9),
     commands=st.lists(st.sampled_from([CHECK, SCAN, PATIENT]), min_size=9, max_size=9),
 )
-@settings(max_examples=10, deadline=None)
+@examples(10)
 def test_a_healthy_pool_never_alarms(keyless: list[set[int]], commands: list[ScanRequest]) -> None:
     """Six sessions that take and put down locks of their own, beside services that stay."""
     pool: list[LeaseId] = []

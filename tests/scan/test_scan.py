@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import partial
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
@@ -24,6 +24,7 @@ from lockdoctor.ports import ScanProgress, StopRequest
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.steps import scan
 from lockdoctor.verdicts.report import Report
+from tests.effort import examples
 from tests.eventually import run
 from tests.fakes.cluster import START, FakeClock, FakeCluster
 
@@ -187,7 +188,7 @@ def test_a_leader_change_in_the_middle_invents_no_renewal() -> None:
     assert report.cluster.leader_changes == 1
 
 
-@settings(max_examples=40, deadline=None)
+@examples(40)
 @given(
     ttl_s=st.integers(2, 20),
     changes=st.lists(st.tuples(st.floats(0.0, 60.0), st.floats(0.0, 0.9)), max_size=4),
@@ -208,7 +209,7 @@ def test_a_lease_that_nobody_renews_never_shows_a_renewal(
     assert scanned(crash).renewals == 0
 
 
-@settings(max_examples=40, deadline=None)
+@examples(40)
 @given(ttl_s=st.integers(2, 70), phase_s=st.floats(0.0, 20.0), latency_s=st.floats(1e-4, 0.1))
 def test_a_leak_is_always_found(ttl_s: int, phase_s: float, latency_s: float) -> None:
     """A session that is kept alive while another one waits for its lock is a finding."""

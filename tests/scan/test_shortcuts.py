@@ -13,7 +13,7 @@ from typing import Any
 from unittest.mock import patch
 
 import pytest
-from hypothesis import example, given, settings
+from hypothesis import example, given
 from msgspec.structs import replace
 
 from lockdoctor.check.health import CheckResult
@@ -26,6 +26,7 @@ from lockdoctor.locks.leases import LeaseId, LeaseReading, Reading
 from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.verdicts.report import Report
+from tests.effort import examples
 from tests.fakes.cluster import FakeCluster
 from tests.scan.renewing_clients import Client, World, worlds
 from tests.scan.test_with_history import looks, nothing
@@ -101,7 +102,7 @@ def assert_same(few: Sequence[Report], every: Sequence[Report]) -> None:
         assert said(short) == said(long)
 
 
-@settings(max_examples=10, derandomize=True)
+@examples(10)
 @given(worlds())
 @example(A_HOLD_OF_FIVE_MINUTES)
 def test_a_check_need_not_examine_settled_locks(world: World) -> None:
@@ -112,7 +113,7 @@ def test_a_check_need_not_examine_settled_locks(world: World) -> None:
     )
 
 
-@settings(max_examples=10, derandomize=True)
+@examples(10)
 @given(worlds())
 def test_the_history_need_not_keep_every_reading(world: World) -> None:
     """The few that it keeps prove the same."""

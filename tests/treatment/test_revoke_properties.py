@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from lockdoctor.locks.actions import Action, WriteOutcome, WriteResult
@@ -14,6 +14,7 @@ from lockdoctor.locks.locks import Hold, LockKey
 from lockdoctor.treatment.plan.entry import Line
 from lockdoctor.treatment.plan.plan import Selection
 from lockdoctor.treatment.steps import ExecutionOptions
+from tests.effort import examples
 from tests.factories.treatment import WAYS, Room, key_of, tell
 from tests.fakes.cluster import FakeClock, FakeCluster, FakeJournal
 from tests.fakes.key_writer import FakeKeyWriter
@@ -145,7 +146,7 @@ FAULT = st.dictionaries(
 )
 
 
-@settings(max_examples=200)
+@examples(200)
 @given(
     action=st.sampled_from(WAYS),
     first=st.lists(CONTENDER, min_size=1, max_size=6, unique=True),

@@ -14,7 +14,7 @@ from unittest.mock import patch
 
 import jsonschema
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from lockdoctor.errors import ClusterError
@@ -35,6 +35,7 @@ from lockdoctor.scan.steps import scan
 from lockdoctor.verdicts.report import Report
 from lockdoctor.wording import time
 from tests.approval import Approval
+from tests.effort import examples
 from tests.eventually import run
 from tests.factories.history import a_clock
 from tests.factories.products import run_products
@@ -289,7 +290,7 @@ def test_writes_between_the_reads_of_two_prefixes_are_no_restore(tmp_path: Path)
     assert watched(Busy(), RUN_S + 20, tmp_path / "history", (b"/service/", b"v1/")) == []
 
 
-@settings(max_examples=15, derandomize=True)
+@examples(15)
 @given(
     st.lists(st.tuples(st.integers(1, 20), st.sampled_from([b"pg1", b"pg2", 0, 10])), max_size=10)
 )

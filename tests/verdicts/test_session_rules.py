@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import accumulate, pairwise
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
@@ -42,6 +42,7 @@ from lockdoctor.verdicts.session_rules import (
     not_renewed,
     report_session,
 )
+from tests.effort import examples
 
 NO_LIMITS = Thresholds()
 
@@ -510,7 +511,7 @@ def test_a_pool_never_grows(keyless: list[set[int]], others: int) -> None:
 
 
 @given(added=st.lists(st.integers(1, 60), max_size=30), before=st.integers(0, 9))
-@settings(max_examples=40)
+@examples(40)
 def test_a_leak_is_found_from_its_third_growing_run_on(added: list[int], before: int) -> None:
     """Each run adds sessions that never end: said in each run from the third, of the new ones."""
     new = in_order([before, *added])
@@ -523,7 +524,7 @@ def test_a_leak_is_found_from_its_third_growing_run_on(added: list[int], before:
 
 
 @given(st.lists(st.integers(1, 239), min_size=5, max_size=5))
-@settings(max_examples=30)
+@examples(30)
 def test_a_service_that_is_scaled_up_is_a_likely_leak_at_most(scaled: list[int]) -> None:
     """2 sessions become 7 in 20 hours, checks every 5 min: never a pile-up, only new ones named."""
     new = in_order([2, *(scaled.count(run) for run in range(1, 240))])

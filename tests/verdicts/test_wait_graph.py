@@ -8,13 +8,14 @@ import tracemalloc
 from collections.abc import Sequence
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from lockdoctor.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.locks.locks import Kind, Lock, Recipe
 from lockdoctor.verdicts.wait_graph import Cycle, WaitGraph
+from tests.effort import examples
 from tests.factories.reports import a_key
 from tests.verdicts.graphs import mutually_reachable, reach_from
 
@@ -166,7 +167,7 @@ def some_queues(draw: st.DrawFn) -> Queues:
 
 
 @given(some_queues())
-@settings(max_examples=400, deadline=None)
+@examples(400)
 def test_cycles_against_brute_force(queues: Queues) -> None:
     """Exactly those who can come back to themselves are caught; the break is the best there is."""
     waits = {
@@ -188,7 +189,6 @@ def test_cycles_against_brute_force(queues: Queues) -> None:
 
 
 @given(some_queues())
-@settings(max_examples=100, deadline=None)
 def test_the_order_of_the_locks_does_not_matter(queues: Queues) -> None:
     """The same waits end in the same answer."""
     backwards = dict(reversed(queues.items()))
@@ -197,7 +197,7 @@ def test_the_order_of_the_locks_does_not_matter(queues: Queues) -> None:
 
 
 @given(some_queues())
-@settings(max_examples=200, deadline=None)
+@examples(200)
 def test_the_tree_has_each_lock_once_behind_one_that_its_holder_waits_for(queues: Queues) -> None:
     """Roots block what a brute force counts, and come in that order."""
     rows = WaitGraph(the_locks(queues)).tree()

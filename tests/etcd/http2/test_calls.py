@@ -7,13 +7,14 @@ from collections.abc import Callable
 
 import hpack
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from lockdoctor.etcd.http2 import frames as h2
 from lockdoctor.etcd.http2.call import DEADLINE_EXCEEDED, OK, OPEN, UNAVAILABLE, UnaryCall
 from lockdoctor.etcd.http2.calls import STREAM_WINDOW, Http2Client
 from lockdoctor.etcd.http2.frames import ProtocolError, frame
+from tests.effort import examples
 from tests.etcd.http2_server import HEADERS, TRAILERS, Peer, Request, data_frames, greeting
 
 FIELDS = ((":method", "POST"), (":path", "/service/method"), ("content-type", "application/grpc"))
@@ -364,7 +365,7 @@ def conversation(seed: int) -> tuple[Talk, list[UnaryCall], bytes]:
     return talk, asked, b"".join(said)
 
 
-@settings(max_examples=60)
+@examples(60)
 @given(st.integers(0, 10**6), st.lists(st.integers(1, 60), max_size=60))
 def test_chunks_change_nothing(seed: int, sizes: list[int]) -> None:
     """The same bytes bring the same answers, wherever they are cut."""
@@ -398,7 +399,7 @@ def mutilated(said: bytes, chance: random.Random) -> bytes:
     return bytes(data)
 
 
-@settings(max_examples=300)
+@examples(300)
 @given(st.integers(0, 10**9))
 def test_broken_bytes_end_in_an_error_or_an_answer(seed: int) -> None:
     """Never in another exception; and every call that has ended is told of exactly once."""
@@ -423,7 +424,7 @@ def frames_at_random() -> st.SearchStrategy[bytes]:
     return st.builds(frame, *parts)
 
 
-@settings(max_examples=300)
+@examples(300)
 @given(st.lists(frames_at_random(), max_size=12))
 def test_frames_without_sense_end_in_an_error_or_an_answer(said: list[bytes]) -> None:
     """Never in another exception, and never with a message that the server did not send."""

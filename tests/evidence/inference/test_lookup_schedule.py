@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hypothesis import example, given, settings
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from lockdoctor.evidence.inference.lookup_schedule import (
@@ -13,6 +13,7 @@ from lockdoctor.evidence.inference.lookup_schedule import (
 )
 from lockdoctor.evidence.inference.renewals import trace
 from lockdoctor.locks.leases import LeaseNotFound, LeaseReading, Reading
+from tests.effort import examples
 from tests.simulated_lease import LEASE, SimulatedLease, kept_alive
 
 
@@ -25,7 +26,7 @@ def follow(life: SimulatedLease, needed: int, *, until: float, latency_s: float)
     return readings
 
 
-@settings(max_examples=400)
+@examples(400)
 @given(
     granted=st.integers(2, 600),
     phase=st.floats(0.0, 0.999),
@@ -47,7 +48,7 @@ def test_a_kept_lease_is_proven_within_the_needed_window(
     assert len(readings) <= needed + 1
 
 
-@settings(max_examples=300)
+@examples(300)
 @given(granted=st.integers(2, 600), age=st.floats(0.0, 0.95), latency_s=st.floats(0.0, 0.1))
 def test_a_lease_left_alone_is_seen_to_end_in_few_looks(
     granted: int, age: float, latency_s: float

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from lockdoctor.evidence.inference.deadlines import (
@@ -16,6 +16,7 @@ from lockdoctor.evidence.inference.deadlines import (
 )
 from lockdoctor.evidence.inference.renewals import RenewalTrace, trace
 from lockdoctor.locks.leases import FOREVER_S, LeadershipProbe, LeaseNotFound, LeaseReading
+from tests.effort import examples
 from tests.simulated_lease import LEASE, SimulatedLease
 
 
@@ -248,7 +249,7 @@ def lives(draw: st.DrawFn) -> SimulatedLease:
     )
 
 
-@settings(max_examples=500)
+@examples(500)
 @given(
     life=lives(),
     moments=st.lists(times(0.0, 400.0), min_size=2, max_size=12),
@@ -294,7 +295,7 @@ def _on_another_clock(
     )
 
 
-@settings(max_examples=300)
+@examples(300)
 @given(life=lives(), moments=st.lists(times(0.0, 400.0), min_size=2, max_size=12))
 def test_what_the_samples_prove_is_not_missed(life: SimulatedLease, moments: list[float]) -> None:
     """Under one leader, a deadline that moved by more than the rounding is always noticed."""
@@ -308,7 +309,7 @@ def test_what_the_samples_prove_is_not_missed(life: SimulatedLease, moments: lis
         assert found.renewals >= (last - first - 2.2) / steady.granted_ttl_s
 
 
-@settings(max_examples=300)
+@examples(300)
 @given(life=lives(), moments=st.lists(times(0.0, 400.0), min_size=1, max_size=12))
 def test_a_lease_is_never_said_to_be_unrenewed_for_too_long(
     life: SimulatedLease, moments: list[float]
