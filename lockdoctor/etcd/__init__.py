@@ -1,4 +1,4 @@
-"""Access to etcd: the only part that imports etcd3 and grpc."""
+"""Access to etcd: besides the demo, the only part that imports etcd3 and grpc."""
 
 import os
 

@@ -174,7 +174,7 @@ def change_json(change: ClusterChange) -> Json:
 
 
 def event_json(event: LockEvent) -> Json:
-    """Return one event as an object; schemas/event.schema.json describes it."""
+    """Return one event as an object; watch/event.schema.json describes it."""
     return {
         "schema_version": SCHEMA_VERSION,
         "number": event.number,

@@ -63,7 +63,7 @@ BUGS = {
     ),
     "etcd issue 12291": "leases do not end after the server's clock was set back",
 }
-"""What each known bug does, by its source; etcd_versions has the releases."""
+"""What each known bug does, by its source; etcd/versions has the releases."""
 
 
 STEPS = {

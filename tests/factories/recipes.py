@@ -26,7 +26,7 @@ class Layouts:
     """
     Writes each layout below one prefix, and keeps its leases alive until it is closed.
 
-    Source: the shapes as their products write them; see shapes.py for where each comes from.
+    Source: the shapes as their products write them; locks/recipes names each source.
     """
 
     def __init__(self, address: str, base: bytes) -> None:

@@ -188,7 +188,7 @@ class Journal(Protocol):
         Write an intent or an outcome, durable against a crash of the machine.
 
         Write the intent before the action on etcd. Values are cut to the length that
-        domain.journal.kept allows.
+        kept() allows.
         """
 
     def entries(self) -> tuple[Entry, ...]:
