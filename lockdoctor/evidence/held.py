@@ -37,13 +37,13 @@ class KeptOut(Evidence, frozen=True, tag="kept-out"):
 class FreedBefore(Evidence, frozen=True, tag="freed-before"):
     """lockdoctor has freed the lock before, and it is held again."""
 
-    at: float
-    """When that was: POSIX seconds."""
+    freed_at: float
+    """POSIX seconds."""
 
     def sentence(self) -> str:
         return (
-            f"It was freed with lockdoctor at {moment(self.at)}, and is held again by another"
-            " session: freeing alone may not help."
+            f"It was freed with lockdoctor at {moment(self.freed_at)}, and is held again by"
+            " another session: freeing alone may not help."
         )
 
 

@@ -274,6 +274,7 @@ def _settle(settings: RevokeSettings, plan: RevokePlan) -> int:
         if acting.plan is not None:
             line = f"lockdoctor revoke --from-plan {shlex.quote(str(acting.plan))}"
             hint = f"Saved. To execute it: {complete(line, settings.given)}"
+            hint = hint if plan.targets else "The saved plan is empty."
         write_page(plan_parts(plan, hint, settings.given), "the plan")
     if settings.asks and plan.targets:
         acts = asked(*plan_question(plan), sys.stdin, sys.stderr)
@@ -297,7 +298,6 @@ def _act(settings: RevokeSettings, plan: RevokePlan) -> int:
         write = partial(write_treatment, plan, done)
         page = report_parts(done, settings.given)
         write_result(settings.acting.format, "the report", write, page)
-        note_freed(settings.acting, plan.cluster_id, done.treated)
         return done.is_fine
 
     return settings.runner.act(partial(_carry_out, settings.acting, plan), report)
@@ -316,6 +316,7 @@ async def _carry_out(
             print_message(f"{len(completed)} of {len(plan.targets)}: {line}")
 
     report = await execute_plan(context, plan, options, stop, on_result)
+    note_freed(acting, plan.cluster_id, report.treated)
     if acting.verify_s is None or stop.reason:
         return report
     print_message(f"watching for {duration(acting.verify_s)} whether the leak comes back")

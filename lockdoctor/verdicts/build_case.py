@@ -280,7 +280,8 @@ class LockCaseBuilder:
         freed_at = self.facts.known_past.freed.get(lock.id)
         if freed_at is None or age is None or freed_at > self.prefix.end.asked_at - age.at_least_s:
             return None
-        return FreedBefore(freed_at)
+        is_session = lock.holder and lock.holder.has_lease  # a restored key has no lease
+        return FreedBefore(freed_at) if is_session else None
 
     def _kept_out_s(self, lock: Lock, age: HoldAge | None, activity: QueueActivity) -> float:
         """

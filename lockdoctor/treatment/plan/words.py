@@ -166,8 +166,9 @@ def left_out(plan: RevokePlan) -> Iterator[str]:
     """Yield how many targets are not in the plan, and the flag that includes them."""
     for kind, number in plan.unnamed:
         were = "lock was" if number == 1 else "locks were"
+        why = ": no leak is proven" if kind is VerdictKind.SUSPECTED_LEAK else ""
         yield (
-            f"{number:,} {were} judged {kind.value} and not selected. Add"
+            f"{number:,} {were} judged {kind.value} and not selected{why}. Add"
             f" `--verdict {kind.value}` to include {'it' if number == 1 else 'them'}."
         )
     if plan.too_young and plan.targets:
