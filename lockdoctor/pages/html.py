@@ -18,7 +18,7 @@ from lockdoctor.evidence.verdicts import Severity, Verdict
 from lockdoctor.locks.leases import hex_id
 from lockdoctor.locks.locks import Lock
 from lockdoctor.pages.markup import Markup, facts, folded, items, joined, tag, ttl_chart
-from lockdoctor.pages.text.cluster_map import map_rows
+from lockdoctor.pages.text.cluster_map import CHANGES_TITLE, MAP_TITLE, map_rows
 from lockdoctor.pages.text.headline import answer, verdict_phrase
 from lockdoctor.pages.text.lock import (
     ATTACHED,
@@ -273,7 +273,7 @@ def sections(
         yield from _findings(report, title)
         changed = [each.sentence() for each in report.changes[-MAX_LINES:]]
         rows = list(map(": ".join, map_rows(report)))
-        yield from _listed({"Changed in the last 24 h": changed, "On this etcd": rows})
+        yield from _listed({CHANGES_TITLE: changed, MAP_TITLE: rows})
         if report.known:
             yield joined((tag("h2", "All locks"), lock_table(report.known, title)))
     for lock in report.locks if subject is not None else ():

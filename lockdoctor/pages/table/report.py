@@ -24,7 +24,13 @@ from lockdoctor.pages.table.layout import (
     verdict_style,
     write,
 )
-from lockdoctor.pages.text.cluster_map import MAX_INSTANCES, change_lines, map_rows
+from lockdoctor.pages.text.cluster_map import (
+    CHANGES_TITLE,
+    MAP_TITLE,
+    MAX_INSTANCES,
+    change_lines,
+    map_rows,
+)
 from lockdoctor.pages.text.headline import headline, how_many, verdict_phrase
 from lockdoctor.pages.text.next_step import Closing, closing
 from lockdoctor.pages.text.remedies import alarm_remedy, remedy_text, unjudged_text, unknown_text
@@ -83,11 +89,11 @@ def _parts(report: Report, width: int, most: int) -> Iterator[RenderableType]:
 
 def map_parts(report: Report, *, shows_all: bool) -> Iterator[RenderableType]:
     """Yield what changed in the last day, and a line for each instance of a whole cluster."""
-    yield from listed("Changed in the last 24 h", change_lines(report, shows_all=shows_all))
+    yield from listed(CHANGES_TITLE, change_lines(report, shows_all=shows_all))
     rows = list(map_rows(report))
     shown = rows if shows_all else rows[:MAX_INSTANCES]
     if rows:
-        yield Text("")
+        yield Text(f"\n{MAP_TITLE}", style="bold")
         yield grid(((shortened(title, 36), Text(text)) for title, text in shown), first="bold")
     if more := len(rows) - len(shown):
         yield indented(and_more(more, "more line", WITH_ALL))

@@ -12,6 +12,10 @@ from lockdoctor.verdicts.instances import Instance, Leader
 from lockdoctor.verdicts.report import Report
 from lockdoctor.wording import WITH_ALL, and_more, brief, by, count, safe
 
+CHANGES_TITLE = "Changes seen in the last 24 h"
+
+MAP_TITLE = "On this etcd"
+
 MAX_INSTANCES = 30
 """The maximum number of lines of a map without --all."""
 
@@ -41,7 +45,9 @@ def _parts(instance: Instance, report: Report) -> Iterator[str]:
     if instance.leaders[1:]:
         yield count(len(instance.leaders), "leader")
     elif instance.leaders:
-        yield _leads(instance.leaders[0], report)
+        (leader,) = instance.leaders
+        of = "" if instance.product else f"{brief(leader.lock_name)}: "
+        yield of + _leads(leader, report)
     if instance.standbys:
         yield count(instance.standbys, "standby")
     yield from (roles(number, role) for role, number in sorted(instance.registrations.items()))
