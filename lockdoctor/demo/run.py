@@ -138,7 +138,7 @@ The demo's etcd is stopped. To try commands on it: lockdoctor demo --keep"""
 KEPT_UNTIL_NOW = "\nThe demo's etcd is stopped, and its data is deleted."
 
 INVITATION = f"""
-etcd stays up, and {LOCK} stays stuck, until Ctrl-C. In another terminal:
+{LOCK} stays stuck until Ctrl-C. In another terminal:
   export ETCDCTL_ENDPOINTS={{address}}
   lockdoctor scan {BELOW}
   lockdoctor show {LOCK}
