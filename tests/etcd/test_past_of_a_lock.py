@@ -96,10 +96,21 @@ def test_no_statement_is_false(etcd: EtcdServer, prefix: bytes, seed: int) -> No
 
 @pytest.mark.slow
 @pytest.mark.etcd
-def test_thousands_of_waiters_are_no_burden(etcd: EtcdServer, prefix: bytes) -> None:
-    """Each read returns one key, whatever the queue."""
+def test_thousands_of_waiters_are_no_burden(
+    etcd: EtcdServer, prefix: bytes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each read returns one key, whatever the queue. The speed of the machine is not tested."""
+    monkeypatch.setattr("lockdoctor.scan.earlier_holds.MAX_S", 60.0)
+    monkeypatch.setattr("lockdoctor.scan.earlier_holds.MAX_READ_S", 60.0)
+
+    async def oldest() -> int:
+        async with connected(etcd.endpoint) as cluster:
+            read = await cluster.oldest_key(prefix, queue.revision)
+            return len(read.keys) if read else 0
+
     found, queue = run(told(etcd, prefix, 1, waiters=3000))
 
+    assert run(oldest()) == 1
     assert isinstance(found, EarlierHolds)
     assert found.this_at_least <= queue.revision - queue.began
 

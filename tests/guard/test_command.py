@@ -183,7 +183,7 @@ def test_the_story_in_its_own_test(capfd: pytest.CaptureFixture[str]) -> None:
     if shutil.which("go") is None:
         (pytest.fail if os.environ.get("CI") else pytest.skip)("go is not in PATH")
     story = ROOT / "tests" / "clients" / "story"
-    words = ["go", "test", "-C", str(story), "-count=1", "-vet=off", "."]
+    words = ["go", "test", "-C", str(story), "-trimpath", "-count=1", "-vet=off", "."]
 
     assert main(["guard", "--start-etcd", "--source", str(story), "-o", "json", "--", *words]) == 1
 

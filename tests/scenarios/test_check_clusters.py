@@ -111,9 +111,8 @@ def test_snapshot_restored_between_two_checks(
     third = checker.here(SHORT_S)
 
     assert (first.status, second.status, third.status) == (0, 0, 0), third.stdout
-    assert third.line.startswith(
-        "LOCKDOCTOR OK - first run: 1 lock recorded; proof needs a later run"
-    )
+    assert third.line.startswith("LOCKDOCTOR OK - etcd went back from revision 3 to 2 ")
+    assert "as after a restore; first run: 1 lock recorded; proof needs a later run" in third.line
 
 
 def test_etcd_that_answers_nothing(own: EtcdServer, prefix: bytes, tmp_path: Path) -> None:

@@ -19,6 +19,8 @@ pytestmark = [pytest.mark.etcd, pytest.mark.go, pytest.mark.slow, pytest.mark.ti
 TTL_S = 3
 POOL = 5
 SOAK_S = 25.0
+MIN_CHECKS = 11
+"""Also where a busy machine makes fewer in that time."""
 EXPIRES_TIMEOUT_S = 3.0
 """etcd looks for expired leases twice a second."""
 LIMIT = "--max-hold=20s"
@@ -56,13 +58,12 @@ def test_healthy_clients(checker: Checker, go: GoClient, etcd: EtcdServer) -> No
         for client, event, count in others:
             client.wait_for(event, count)
         until = time.monotonic() + SOAK_S
-        while time.monotonic() < until:
+        while time.monotonic() < until or len(found) < MIN_CHECKS:
             with python_lock(etcd.address, f"soak-{len(found)}", ttl=TTL_S) as python:
                 python.wait_for("locked")
                 found.append(checker.here(LIMIT))
             time.sleep(0.3)
 
-    assert len(found) > 10
     assert [each.stdout for each in found if each.status] == []
     assert not any("Ended since" in each.stdout for each in found)
 
