@@ -8,7 +8,7 @@ import socket
 import tempfile
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, TypeAlias
 
@@ -182,13 +182,15 @@ class Relay:
         self.target = f"unix:{path}"
         """The target for gRPC."""
         self._calls: set[asyncio.Task[None]] = set()
-        self._serving = asyncio.ensure_future(self._serve())
+        self._socket.setblocking(False)
+        # Not sock_accept(): cancelled, it can lose a connection that it has accepted.
+        asyncio.get_running_loop().add_reader(self._socket, self._accept)
 
     async def close(self) -> None:
         """Close all connections."""
-        self._serving.cancel()
+        asyncio.get_running_loop().remove_reader(self._socket)
         # The wait lets each new call begin: one that is cancelled before would leave its socket.
-        await asyncio.gather(self._serving, return_exceptions=True)
+        await asyncio.sleep(0)
         calls = tuple(self._calls)
         for call in calls:
             call.cancel()
@@ -196,11 +198,9 @@ class Relay:
         self._socket.close()
         self._folder.cleanup()
 
-    async def _serve(self) -> None:
-        loop = asyncio.get_running_loop()
-        self._socket.setblocking(False)
-        while True:
-            near, _ = await loop.sock_accept(self._socket)
+    def _accept(self) -> None:
+        with suppress(OSError):  # gRPC connects again
+            near, _ = self._socket.accept()
             task = asyncio.ensure_future(self._connect(near))
             self._calls.add(task)
             task.add_done_callback(self._calls.discard)
