@@ -54,6 +54,15 @@ async def writing(address: str, token: str | None = None) -> AsyncIterator[Write
 
 def watchers(etcd: EtcdServer) -> float:
     """How many watches the server serves now."""
+    return _metric(etcd, rb"etcd_debugging_mvcc_watcher_total")
+
+
+def lookups(etcd: EtcdServer) -> float:
+    """How many look-ups of leases the server has begun to answer."""
+    return _metric(etcd, rb"grpc_server_started_total.*LeaseTimeToLive.*")
+
+
+def _metric(etcd: EtcdServer, name: bytes) -> float:
     with urllib.request.urlopen(f"{etcd.endpoint}/metrics", timeout=10) as answer:  # noqa: S310  # our own server
-        line = re.search(rb"^etcd_debugging_mvcc_watcher_total (\S+)$", answer.read(), re.MULTILINE)
+        line = re.search(rb"^%s (\S+)$" % name, answer.read(), re.MULTILINE)
     return float(line[1]) if line else 0.0

@@ -27,10 +27,13 @@ QUOTA_BYTES = 2_000_000
 
 @pytest.fixture(scope="module")
 def full(etcd_binary: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[EtcdServer]:
-    """A server with a lock, whose database is full."""
-    folder, flags = tmp_path_factory.mktemp("full"), [f"--quota-backend-bytes={QUOTA_BYTES}"]
-    with EtcdServer(folder, binary=etcd_binary, flags=flags) as server:
+    """A server with a lock, whose database is over its quota: just below, etcd still deletes."""
+    flags: list[str] = []
+    with EtcdServer(tmp_path_factory.mktemp("full"), binary=etcd_binary, flags=flags) as server:
         run(_take(server, b"orders", b"stock"))
+        run(_write_more_than_the_quota(server))
+        flags.append(f"--quota-backend-bytes={QUOTA_BYTES}")
+        server.restart()
         run(_fill(server))
         yield server
 
@@ -49,6 +52,12 @@ async def _take(server: EtcdServer, *names: bytes) -> None:
         for name in names:
             lease = await writer.grant(600)
             await writer.put(PREFIX.encode() + name + b"/%x" % lease, lease_id=lease)
+
+
+async def _write_more_than_the_quota(server: EtcdServer) -> None:
+    async with writing(server.address) as writer:
+        for number in range(3):
+            await writer.put(b"/large/%d" % number, b"x" * (QUOTA_BYTES // 2))
 
 
 async def _fill(server: EtcdServer) -> None:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import time
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.etcd.connections import watchers
+from tests.etcd.connections import lookups, watchers
 from tests.etcd_servers import EtcdServer
 from tests.lock_clients import GoClient, eventually
 from tests.scenarios.run_scan import finish_scan, start_scan
@@ -15,8 +15,15 @@ from tests.scenarios.run_scan import finish_scan, start_scan
 pytestmark = [pytest.mark.etcd, pytest.mark.go, pytest.mark.slow, pytest.mark.timeout(300)]
 
 TTL_S = 18
-STOP_AFTER_S = 9.0
-"""Seconds of the scan: it has read a renewal by then, which comes every TTL/3."""
+UNTIL_RENEWED = 3
+"""Look-ups: of the holder, of the waiter, and of the holder again, which shows a renewal."""
+
+
+@pytest.fixture
+def etcd(etcd_binary: Path, tmp_path: Path) -> Iterator[EtcdServer]:
+    """A server without the leases of other tests, which a scan would look up, too."""
+    with EtcdServer(tmp_path / "etcd", binary=etcd_binary) as server:
+        yield server
 
 
 def test_stopped_holder_loses_its_lock(
@@ -26,14 +33,11 @@ def test_stopped_holder_loses_its_lock(
     name, history = prefix + b"orders", f"--history={tmp_path / 'history'}"
     with go.start("leak", name, ttl=TTL_S) as holder:
         (locked,) = holder.wait_for("locked")
-        before = watchers(etcd)
         with go.start("leak", name, ttl=TTL_S) as waiter:
             waiter.wait_for("session")
+            eventually(lambda: watchers(etcd), within_s=40)  # it waits
             running = start_scan(etcd.endpoint, prefix, "--format", "json", "--window=50s", history)
-            eventually(
-                lambda: watchers(etcd) >= before + 2, within_s=40
-            )  # the waiter's, the scan's
-            time.sleep(STOP_AFTER_S)
+            eventually(lambda: lookups(etcd) >= UNTIL_RENEWED, within_s=60)
             holder.pause()
             found = finish_scan(running)
 
