@@ -168,7 +168,11 @@ def test_every_event_comes_once_with_what_it_proves() -> None:
 
 
 def test_runs_follow_each_other_without_a_seam() -> None:
-    """No event is lost or told twice, no verdict changes, and the look-ups stay few."""
+    """
+    No event is lost or told twice, no verdict changes, and the look-ups stay few.
+
+    It takes seconds, since a seam needs whole runs: no cheaper test has one.
+    """
 
     def churn(cluster: FakeCluster) -> None:
         leak(cluster, b"/l/leaked")
@@ -228,6 +232,7 @@ def test_no_finding_names_a_session_that_is_about_to_be_closed() -> None:
     assert all(before <= now for before, now in pairwise(named)), "a run forgot leaked sessions"
 
 
+@pytest.mark.slow
 def test_a_pooled_session_is_idle_since_its_last_lock() -> None:
     """It takes a lock every minute, and none after some time."""
     last_at = 230.0
