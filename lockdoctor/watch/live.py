@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import TextIO, TypeAlias
 
 from lockdoctor.ports import Clock, StopRequest
+from lockdoctor.runtime.terminal import give_up_what_is_closed
 from lockdoctor.verdicts.events import Picture
 from lockdoctor.watch.state import Key, Size, Ui, keys, step
 
@@ -71,8 +72,10 @@ class Terminal:
 
     def restore(self) -> None:
         """Give the terminal to the shell as it was."""
-        with contextlib.suppress(OSError):  # the terminal might be gone
+        try:
             self._write(LEAVE)
+        except OSError:  # the terminal is gone, and what stays in the buffer would fail later
+            give_up_what_is_closed()
         with contextlib.suppress(termios.error):
             termios.tcsetattr(self.number, termios.TCSAFLUSH, self._before)
 
