@@ -1,1 +1,0 @@
-"""The small commands, one file or folder each."""
