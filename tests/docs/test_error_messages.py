@@ -52,13 +52,13 @@ ADVICE = re.compile(r"[.?] [A-Z<`]")
 """A second sentence after what failed and why."""
 
 NO_ADVICE = {
-    ("check/run.py", "<> <>: <>."): "the reason says which values are valid",
-    ("runtime/connection.py", "<>: <>."): "as above",
-    ("runtime/toml.py", "<>: <><>"): "as above",
-    ("treatment/restore.py", "cannot be restored"): "there is nothing to do",
-    ("treatment/revoke_run.py", "Cannot read the plan"): "the system's reason says it",
+    ("check/runner.py", "<> <>: <>."): "the reason says which values are valid",
+    ("config/connection.py", "<>: <>."): "as above",
+    ("config/toml_reader.py", "<>: <><>"): "as above",
+    ("remediation/restore.py", "cannot be restored"): "there is nothing to do",
+    ("remediation/revoke.py", "Cannot read the plan"): "the system's reason says it",
     ("runtime/terminal.py", "Cannot write"): "the system's reason says it",
-    ("files.py", "Cannot write"): "the system's reason says it",
+    ("safe_files.py", "Cannot write"): "the system's reason says it",
 }
 """Places (module, part of the text) where an error ends with its reason, and why."""
 
