@@ -17,6 +17,7 @@ LockdoctorError
 ├── ProcessReadError
 ├── NotFoundError
 ├── ConfigError
+│   └── InputError (InputMissingError, InputTooLargeError)
 ├── DemoError
 └── OutputError
 
@@ -160,6 +161,23 @@ class NotFoundError(LockdoctorError):
 
 class ConfigError(LockdoctorError):
     """A flag or a line of lockdoctor.toml is invalid."""
+
+
+class InputError(ConfigError):
+    """An input file cannot be read."""
+
+    def __init__(self, kind: str, file: object, reason: str, advice: str = "") -> None:
+        """Build the message, and keep the reason for callers that word their own."""
+        super().__init__(f"Cannot read the {kind} {file}: {reason}. {advice}".rstrip())
+        self.reason = reason
+
+
+class InputMissingError(InputError):
+    """An input file does not exist."""
+
+
+class InputTooLargeError(InputError):
+    """An input file is over the size limit of its kind."""
 
 
 class DemoError(LockdoctorError):

@@ -1,0 +1,209 @@
+"""
+Reads every input file, with one policy for encodings and one table of size limits.
+
+Text is UTF-8, with or without a byte order mark, or UTF-16 with one (PowerShell redirects to
+that). Lines may end in LF, CRLF or CR. The limits are documented in docs/installing.md.
+"""
+
+from __future__ import annotations
+
+import codecs
+import contextlib
+import gzip
+import io
+import os
+import stat
+import zlib
+from collections.abc import Iterator
+from typing import TypeAlias, cast
+
+from msgspec import Struct
+
+from lockdoctor.errors import InputError, InputMissingError, InputTooLargeError
+
+FileName: TypeAlias = "str | os.PathLike[str]"
+
+KIB, MIB = 1 << 10, 1 << 20
+STDIN = "-"
+
+_GZIP_MAGIC = b"\x1f\x8b"
+_UTF16_MARKS = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
+
+
+class InputKind(Struct, frozen=True):
+    """A kind of input file, and how it is read."""
+
+    name: str
+    max_bytes: int
+    """The size limit, after decompression."""
+    per: str = "file"
+    """What the limit applies to. A kind that is limited per line or packet is streamed."""
+    allows_gzip: bool = False
+    allows_stdin: bool = False
+    """Whether the name `-` means standard input."""
+    errors: str = "strict"
+    """What to do with bytes that are not text, as in `bytes.decode`."""
+
+
+CONFIG = InputKind("config file", 4 * MIB)
+RECIPES = InputKind("recipe file", 4 * MIB)
+WEB_CONFIG = InputKind("web config", 1 * MIB)
+PASSWORD = InputKind("password file", 64 * KIB)
+TOKEN = InputKind("token file", 64 * KIB)
+CERTIFICATE = InputKind("certificate", 16 * MIB)
+PRIVATE_KEY = InputKind("private key", 1 * MIB)
+PLAN = InputKind("plan", 256 * MIB)
+GUARD_BASELINE = InputKind("guard baseline", 64 * MIB)
+LINT_BASELINE = InputKind("lint baseline", 256 * MIB)
+SOURCE = InputKind("source file", 16 * MIB, errors="replace")
+GOROUTINE_DUMP = InputKind(
+    "goroutine dump", 64 * MIB, allows_gzip=True, allows_stdin=True, errors="replace"
+)
+JOURNAL = InputKind("journal", 256 * MIB, per="line", errors="surrogateescape")
+ETCD_LOG = InputKind(
+    "etcd log", 1 * MIB, per="line", allows_gzip=True, allows_stdin=True, errors="replace"
+)
+CAPTURE = InputKind("packet capture", 16 * MIB, per="packet", allows_gzip=True, allows_stdin=True)
+
+
+def read_text(file: FileName, kind: InputKind) -> str:
+    r"""
+    Return the text of a file, without a byte order mark and with \n for every line ending.
+
+    Raises:
+        InputError: The file is missing, unreadable, too large, or not text.
+    """
+    raw = read_bytes(file, kind)
+    try:
+        return decode(raw, kind)
+    except UnicodeDecodeError as error:
+        line = error.object[: error.start].decode(error.encoding, "replace").count("\n") + 1
+    # Raised outside the handler: the decoder's error holds the content, which may be a secret.
+    raise InputError(kind.name, file, f"line {line} is not UTF-8 text", "Save the file as UTF-8.")
+
+
+def read_bytes(file: FileName, kind: InputKind) -> bytes:
+    """
+    Return the content of a file, decompressed if its kind allows gzip.
+
+    A regular file over the limit is refused unread. A pipe or device is read up to the limit.
+
+    Raises:
+        InputError: The file is missing, unreadable or too large.
+    """
+    with open_input(file, kind) as opened, _explained(file, kind):
+        status = os.fstat(opened.fileno())
+        if stat.S_ISREG(status.st_mode) and status.st_size > kind.max_bytes:
+            raise _too_large(file, kind)
+        stream = _decompressed(opened, kind)
+        chunks, size = [], 0
+        # In chunks, because read(n) allocates n bytes however small the file is.
+        while chunk := stream.read(64 * KIB):
+            chunks.append(chunk)
+            size += len(chunk)
+            if size > kind.max_bytes:
+                raise _too_large(file, kind)
+        return b"".join(chunks)
+
+
+def decode(raw: bytes, kind: InputKind) -> str:
+    """
+    Decode bytes as `read_text` does, for a kind that is either binary or text.
+
+    Raises:
+        UnicodeDecodeError: The bytes are not text, and the kind is strict.
+    """
+    text = raw.decode(_encoding(raw), kind.errors)
+    return text.replace("\r\n", "\n").replace("\r", "\n")
+
+
+def open_input(file: FileName, kind: InputKind) -> io.BufferedReader:
+    """
+    Open a file for `streamed` or `read_lines`, without reading from it. The caller closes it.
+
+    Raises:
+        InputError: The file cannot be opened, or it is standard input and that is a terminal.
+    """
+    with _explained(file, kind):
+        if not (kind.allows_stdin and os.fspath(file) == STDIN):
+            return open(file, "rb")  # noqa: PTH123  # lint opens tens of thousands; Path is slower
+        if os.isatty(0):
+            raise InputError(kind.name, file, "standard input is a terminal", "Pipe the data in.")
+        return open(0, "rb", closefd=False)
+
+
+@contextlib.contextmanager
+def streamed(
+    opened: io.BufferedReader, file: FileName, kind: InputKind
+) -> Iterator[io.BufferedReader]:
+    """
+    Yield the bytes of an open file or pipe as a stream, decompressed if its kind allows gzip.
+
+    Raises:
+        InputError: A read inside the block failed.
+    """
+    with _explained(file, kind):
+        yield _decompressed(opened, kind)
+
+
+def read_lines(opened: io.BufferedReader, file: FileName, kind: InputKind) -> Iterator[str]:
+    r"""
+    Yield the lines of an open file or pipe as they arrive, in constant memory.
+
+    A complete line ends in \n. A line over the limit is truncated, and has no \n.
+
+    Raises:
+        InputError: A read failed.
+    """
+    with streamed(opened, file, kind) as stream:
+        text = io.TextIOWrapper(stream, _encoding(stream.peek(2)), kind.errors)
+        try:
+            while line := text.readline(kind.max_bytes):
+                yield line
+                while line and not line.endswith("\n"):
+                    line = text.readline(kind.max_bytes)
+        except UnicodeError:
+            raise InputError(kind.name, file, "it is not UTF-8 or UTF-16 text") from None
+        finally:
+            if not stream.closed:
+                text.detach()  # or the wrapper would close the caller's file
+
+
+def format_size(size: int) -> str:
+    """Format a limit as the docs and errors show it: 64 KiB, 4 MiB."""
+    return f"{size // MIB} MiB" if size >= MIB else f"{size // KIB} KiB"
+
+
+def _begins_with(head: bytes, magic: bytes) -> bool:
+    # Peeking at a pipe may return a single byte. No text or capture starts with these first bytes.
+    return bool(head) and magic.startswith(head[: len(magic)])
+
+
+def _encoding(head: bytes) -> str:
+    return "utf-16" if any(_begins_with(head, mark) for mark in _UTF16_MARKS) else "utf-8-sig"
+
+
+def _decompressed(opened: io.BufferedReader, kind: InputKind) -> io.BufferedReader:
+    if kind.allows_gzip and _begins_with(opened.peek(2), _GZIP_MAGIC):
+        return cast("io.BufferedReader", gzip.GzipFile(fileobj=opened))
+    return opened
+
+
+def _too_large(file: FileName, kind: InputKind) -> InputTooLargeError:
+    reason = f"it is larger than the limit of {format_size(kind.max_bytes)}"
+    return InputTooLargeError(kind.name, file, reason, "Check that it is the right file.")
+
+
+@contextlib.contextmanager
+def _explained(file: FileName, kind: InputKind) -> Iterator[None]:
+    try:
+        yield
+    except FileNotFoundError as error:
+        raise InputMissingError(kind.name, file, "no such file", "Check the path.") from error
+    except EOFError as error:
+        raise InputError(kind.name, file, "the gzip data is truncated") from error
+    except (gzip.BadGzipFile, zlib.error) as error:
+        raise InputError(kind.name, file, "the gzip data is corrupt") from error
+    except OSError as error:
+        reason = (error.strerror or str(error)).lower()
+        raise InputError(kind.name, file, reason, "Check the path and its permissions.") from error
