@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import functools
 import math
+import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -21,10 +22,10 @@ from lockdoctor.locks.leases import NO_LEASE, LeaseId, hex_id
 from lockdoctor.locks.locks import Lock
 
 IN_JSON = "--format json has them all"
-"""Where all of a list is that a page cuts."""
+"""Where to find the rest of a truncated list."""
 
 WITH_ALL = "--all lists them"
-"""The same for lists that a flag of the command completes."""
+"""Where to find the rest of a truncated list, in commands that have --all."""
 
 _NAMED = {"\n": r"\n", "\r": r"\r", "\t": r"\t"}
 
@@ -37,8 +38,6 @@ Source: Default_Ignorable_Code_Point in Unicode, and the empty Braille pattern.
 
 MINUTES_FROM_S = 120.0
 """Shorter durations are given in seconds, like TTLs and periods."""
-
-_UNITS = {"second": "s", "minute": "min", "hour": "h", "day": "day"}
 
 _PRECISION = ((10.0, 0.1), (3600.0, 1.0), (86400.0, 60.0), (30 * 86400.0, 3600.0))
 """Limit and step in seconds: a duration below a limit is rounded to its step."""
@@ -109,14 +108,14 @@ def lease_name(lease_id: LeaseId) -> str:
 
 
 def duration(seconds: float, rounding: Callable[[float], int] = round) -> str:
-    """Return a duration: 1.7 s, 60 s, 3 min 20 s, 3 h 20 min, 2 days 4 h, 412 days."""
+    """Format a duration like Go, without zero units: 1.7s, 60s, 6m25s, 3h, 2d4h."""
     step = next((step for limit, step in _PRECISION if abs(seconds) < limit), 86400.0)
     exact = rounding(round(seconds / step, 6)) * step
-    return _worded(exact)
+    return _go_duration(exact)
 
 
 def coarse(seconds: float, rounding: Callable[[float], int] = round) -> float:
-    """Return seconds as exact as a sentence has them, but to a second at least."""
+    """Round seconds to a tenth below 10s, and to a whole second above."""
     parts = 10 if seconds < _PRECISION[0][0] else 1
     return rounding(round(seconds * parts, 5)) / parts
 
@@ -124,6 +123,11 @@ def coarse(seconds: float, rounding: Callable[[float], int] = round) -> float:
 def at_least(seconds: float) -> str:
     """Return a duration that was reached, rounded down."""
     return duration(max(0.0, seconds), math.floor)
+
+
+def plus(seconds: float) -> str:
+    """Format a lower bound, rounded down and marked with a plus sign: 41s+, 6m25s+."""
+    return f"{at_least(math.floor(seconds) if seconds >= 1 else seconds)}+"
 
 
 def at_most(seconds: float) -> str:
@@ -203,8 +207,8 @@ def size(number: int) -> str:
 
 
 def took(seconds: float) -> str:
-    """Return the duration of requests: 4 ms, 1.7 s."""
-    return f"{seconds * 1000:.0f} ms" if seconds < 1 else duration(seconds)
+    """Return the duration of requests: 4ms, 1.7s."""
+    return f"{seconds * 1000:.0f}ms" if seconds < 1 else duration(seconds)
 
 
 def and_more(number: int, noun: str, where: str = "") -> str:
@@ -218,19 +222,20 @@ def count(number: int, noun: str, plural: str | None = None) -> str:
 
 
 def times(number: int) -> str:
-    """Return a frequency: once, 2 times."""
-    return "once" if number == 1 else f"{humanize.intcomma(number)} times"
+    """Return a frequency: once, twice, 3 times."""
+    return {1: "once", 2: "twice"}.get(number) or f"{humanize.intcomma(number)} times"
 
 
 @functools.lru_cache(maxsize=4096)
-def _worded(seconds: float) -> str:
-    """Return a rounded duration in words; many findings have few different ones (`make bench`)."""
+def _go_duration(seconds: float) -> str:
+    """Format a rounded duration. Cached: humanize is slow, and large reports repeat a few."""
     if abs(seconds) < MINUTES_FROM_S:
-        return f"{seconds:g} s"
+        return f"{seconds:g}s"
     words = humanize.precisedelta(
-        timedelta(seconds=seconds), suppress=["years", "months"], format="%g"
+        timedelta(seconds=abs(seconds)), suppress=["years", "months"], format="%g"
     )
-    return " ".join(map(_short_unit, words.replace(" and ", ", ").split(", ")))
+    parts = re.findall(r"(\d+) ([dhms])", words.replace(",", ""))
+    return "-" * (seconds < 0) + "".join(number + unit for number, unit in parts)
 
 
 def _is_plain(text: str) -> bool:
@@ -256,9 +261,3 @@ def _visible(char: str) -> str:
     if code < 0x80:  # noqa: PLR2004 - ASCII
         return rf"\x{code:02x}"
     return rf"\u{code:04x}" if code <= 0xFFFF else rf"\U{code:08x}"  # noqa: PLR2004 - the BMP
-
-
-def _short_unit(part: str) -> str:
-    number, unit = part.split(" ")
-    short = _UNITS[unit.removesuffix("s")]
-    return f"{number} {unit if short == 'day' else short}"

@@ -1,0 +1,301 @@
+"""The lock table as plain values, shared by the terminal and the HTML pages."""
+
+from __future__ import annotations
+
+import math
+import re
+from bisect import bisect_left
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from msgspec import Struct
+
+from lockdoctor import formatting
+from lockdoctor.analysis.findings import LockReport, in_order
+from lockdoctor.locks.leases import LeaseId, hex_id
+from lockdoctor.locks.locks import Kind, Lock
+from lockdoctor.locks.recipes.values import NoteKind, owner_notes
+from lockdoctor.output.status import Tone, kind_status, lock_status, lock_tone
+from lockdoctor.output.ttl_history import TtlHistory, ttl_history
+
+if TYPE_CHECKING:
+    from lockdoctor.analysis.report import Report
+    from lockdoctor.evidence.process_data import SessionOpener
+
+MAX_ROWS = 12
+"""With this many rows, the summary and the findings still fit on a 24-line screen."""
+
+NONE = "-"
+"""The text of a cell that has no value."""
+
+_NOUNS = {
+    Kind.LOCK: "lock",
+    Kind.ELECTION: "election",
+    Kind.REGISTRATION: "registration",
+    Kind.DATA: "data key",
+    Kind.UNKNOWN: "unrecognized key",
+}
+
+_NUMBERED = re.compile(rb"(?<![0-9A-Za-z])[a-f]+[0-9][0-9a-f]{3}|[0-9]")
+"""Where the variable part of a name starts: at a hexadecimal ID, or at the first digit."""
+
+_MAX_STEMS = 50
+"""Equivalent locks with more name patterns than this fold into one row."""
+
+
+class Row(Struct, frozen=True, kw_only=True):
+    """One line of the table: a lock, or several similar locks folded together."""
+
+    name: str
+    """Escaped and safe to print. A folded row has a pattern and a count: /shard-* (168)."""
+    status: str
+    tone: Tone
+    kind: Kind = Kind.LOCK
+    count: int = 1
+    lease_id: LeaseId | None = None
+    """The holder's lease; None for a folded row, a free lock, or a key without a lease."""
+    ttl: TtlHistory | None = None
+    held_s: float | None = None
+    """A lower bound; the longest in a folded row. None if the lock is free."""
+    is_held_exact: bool = False
+    """The hold was seen to begin, so held_s is its age."""
+    waiters: int = 0
+    releases: int = 0
+    holder: str = ""
+    """The holding process, if a profile or the key's value names it. Safe to print."""
+    is_accepted: bool = False
+    report: LockReport | None = None
+    """None for a folded row."""
+
+    @property
+    def lease_text(self) -> str:
+        """Return the LEASE cell, as etcdctl prints lease IDs."""
+        return NONE if self.lease_id is None else hex_id(self.lease_id)
+
+    @property
+    def ttl_text(self) -> str:
+        """Return the TTL cell: 58/60s, or 58m/1h for a long lease."""
+        return ttl_text(self.ttl)
+
+    @property
+    def held_text(self) -> str:
+        """Return the HELD cell: 41s+ for a lower bound, 0.2s for a hold that was seen to begin."""
+        if self.held_s is None or not (self.held_s or self.is_held_exact):
+            return NONE
+        return (formatting.duration if self.is_held_exact else formatting.plus)(self.held_s)
+
+
+def ttl_text(history: TtlHistory | None) -> str:
+    """Format the remaining and the granted TTL: 58/60s."""
+    if history is None:
+        return NONE
+    left_s, granted_s = history.samples[-1].ttl_s, history.granted_s
+    if granted_s < 1000:  # noqa: PLR2004 - three digits stay readable
+        return f"{left_s}/{granted_s}s"
+    rounded_s = left_s // 60 * 60 if left_s >= formatting.MINUTES_FROM_S else left_s
+    return f"{formatting.duration(rounded_s)}/{formatting.duration(granted_s)}"
+
+
+def lock_row(
+    lock: LockReport,
+    since: float = -math.inf,
+    openers: Mapping[LeaseId, SessionOpener] | None = None,
+) -> Row:
+    """Return the row of one lock, with its TTL samples from the POSIX time `since` on."""
+    key = None if lock.is_released else lock.lock.holder
+    lease_id = key.lease_id if key and key.has_lease else None
+    trace = None if lease_id is None else lock.traces.get(lease_id)
+    opener = openers.get(lease_id) if openers and lease_id else None
+    age = lock.age if key else None
+    return Row(
+        name=formatting.lock_title(lock.lock),
+        status=lock_status(lock),
+        tone=lock_tone(lock),
+        kind=lock.lock.kind,
+        lease_id=lease_id,
+        ttl=None if trace and trace.is_gone else ttl_history(trace, since),
+        held_s=age.at_least_s if age else None,
+        is_held_exact=bool(key and key.hold in lock.activity.began),
+        waiters=len(lock.lock.waiters),
+        releases=lock.activity.releases,
+        holder=formatting.safe(opener.process) if opener else holder_name(lock.lock),
+        is_accepted=lock.verdict.accepted is not None and not lock.has_finding,
+        report=lock,
+    )
+
+
+def holder_name(lock: Lock) -> str:
+    """Return what the holder wrote about itself in the key's value, or an empty string."""
+    if lock.holder is None or lock.may_be_data(lock.holder):
+        return ""
+    named = {NoteKind.FIELD, NoteKind.TEXT}
+    notes = (note for note in owner_notes(lock.holder) if note.what in named)
+    return formatting.safe(" ".join(str(note.value) for note in notes))
+
+
+def report_rows(report: Report, max_rows: int | None = MAX_ROWS) -> list[Row]:
+    """Return the table of a report, with the TTL samples of this run. See `lock_rows`."""
+    return lock_rows(report.counted, max_rows, report.started_at, report.openers)
+
+
+def lock_rows(
+    locks: Sequence[LockReport],
+    max_rows: int | None = MAX_ROWS,
+    since: float = -math.inf,
+    openers: Mapping[LeaseId, SessionOpener] | None = None,
+) -> list[Row]:
+    """
+    Return one row per lock, folding similar locks if there are more than max_rows.
+
+    Locks must be sorted worst first, as in a report. Every lock is counted in exactly one row.
+    Locks with different statuses never share a row, even if that takes more than max_rows.
+    """
+    if max_rows is None or sum(lock.number for lock in locks) <= max_rows:
+        return [lock_row(report.of(lock), since, openers) for lock, report in in_order(locks)]
+    return [
+        lock_row(fold.first_report.of(fold.first), since, openers)
+        if fold.count == 1
+        else fold.row()
+        for fold in _fold(locks, max_rows)
+    ]
+
+
+@dataclass(slots=True)
+class _Fold:
+    """Locks of one status and kind whose names start with `stem`."""
+
+    stem: bytes
+    first: Lock
+    first_report: LockReport
+    count: int
+    held_s: float
+    waiters: int
+    releases: int
+
+    @classmethod
+    def of(cls, stem: bytes, first: Lock, report: LockReport, count: int) -> _Fold:
+        waiters, releases = len(first.waiters), report.activity.releases
+        return cls(stem, first, report, count, report.held_s, waiters, releases)
+
+    def add(self, other: _Fold) -> None:
+        if self.stem != other.stem:
+            self.stem = _common_prefix(self.stem, other.stem)
+        self.count += other.count
+        self.held_s = max(self.held_s, other.held_s)
+        self.waiters += other.waiters
+        self.releases += other.releases
+
+    def row(self) -> Row:
+        report = self.first_report
+        stem = formatting.name(self.stem) if self.stem else ""
+        return Row(
+            name=f"{stem}* ({self.count:,})",
+            status=lock_status(report),
+            tone=lock_tone(report),
+            kind=report.lock.kind,
+            count=self.count,
+            held_s=self.held_s or None,
+            waiters=self.waiters,
+            releases=self.releases,
+            is_accepted=report.verdict.accepted is not None and not report.has_finding,
+        )
+
+
+def _fold(locks: Sequence[LockReport], max_rows: int) -> list[_Fold]:
+    """Fold locks by name pattern, then by status, until they fit. The worst keep their own rows."""
+    classes: dict[tuple[str, Tone, Kind], list[LockReport]] = {}
+    for lock in locks:
+        classes.setdefault((lock_status(lock), lock_tone(lock), lock.lock.kind), []).append(lock)
+    spare = max_rows - len(classes)
+    folds: list[_Fold] = []
+    for index, ((_, tone, _), members) in enumerate(classes.items()):
+        # A class leaves some of the spare rows to the classes below it.
+        share = max(0, spare - min(spare // 3, len(classes) - 1 - index))
+        rows = _fold_class(members, 1 + share, is_finding=tone in {Tone.CRITICAL, Tone.WARNING})
+        spare -= len(rows) - 1
+        folds += rows
+    return folds
+
+
+def _fold_class(locks: list[LockReport], max_rows: int, *, is_finding: bool) -> list[_Fold]:
+    """Fold locks of one status and kind. Findings and locks with waiters get rows first."""
+    wanted = [lock for lock in locks if is_finding or lock.lock.waiters]
+    if len(wanted) < len(locks) or sum(lock.number for lock in locks) > max_rows:
+        wanted = sorted(wanted, key=lambda lock: -len(lock.lock.waiters))[: max_rows // 2]
+    own = {id(lock) for lock in wanted if not lock.alike}
+    singles = [_Fold.of(lock.lock.name, lock.lock, lock, 1) for lock in wanted if id(lock) in own]
+    by_stem: dict[bytes, _Fold] = {}
+    for lock in locks:
+        for fold in () if id(lock) in own else _split_by_stem(lock):
+            if by_stem.setdefault(fold.stem, fold) is not fold:
+                by_stem[fold.stem].add(fold)
+    folds = sorted(by_stem.values(), key=lambda fold: (-fold.count, fold.stem))
+    room = max(1, max_rows - len(singles))
+    for fold in folds[room:]:
+        folds[room - 1].add(fold)
+    return singles + folds[:room]
+
+
+def _split_by_stem(report: LockReport) -> Iterator[_Fold]:
+    """Split equivalent locks by name pattern. They are sorted, so this skips over each run."""
+    yield _Fold.of(_stem(report.lock.name), report.lock, report, 1)
+    locks, start = report.alike, 0
+    for _ in range(_MAX_STEMS):
+        if start == len(locks):
+            return
+        stem = _stem(locks[start].name)
+        end = bisect_left(locks, True, start, key=lambda lock: not lock.name.startswith(stem))
+        yield _Fold.of(stem, locks[start], report, end - start)
+        start = end
+    if start < len(locks):
+        stem = _common_prefix(locks[start].name, locks[-1].name)
+        yield _Fold.of(stem, locks[start], report, len(locks) - start)
+
+
+def _common_prefix(first: bytes, second: bytes) -> bytes:
+    while not second.startswith(first):
+        first = first[:-1]
+    return first
+
+
+def _stem(name: bytes) -> bytes:
+    """Return the part of a name that similar locks share: up to a number, else the directory."""
+    directory = name[: name.rstrip(b"/").rfind(b"/") + 1]
+    number = _NUMBERED.search(name, len(directory)) or _NUMBERED.search(name)
+    return name[: number.start()] if number else directory
+
+
+def count_kinds(report: Report) -> Counter[Kind]:
+    """Count locks, elections and registrations separately, cached verdicts included."""
+    counts: Counter[Kind] = Counter()
+    for lock in report.counted:
+        counts[lock.lock.kind] += lock.number
+    for cached in report.settled:
+        counts[cached.kind] += cached.number
+    return counts
+
+
+def count_statuses(report: Report) -> Counter[str]:
+    """Count the locks of each status, worst first, cached verdicts included."""
+    counts: Counter[str] = Counter()
+    for lock in report.counted:
+        counts[lock_status(lock)] += lock.number
+    for cached in report.settled:
+        counts[kind_status(cached.verdict, cached.kind)] += cached.number
+    return counts
+
+
+def kinds_text(counts: Mapping[Kind, int]) -> str:
+    """Format counts by kind: 190 locks, 10 elections."""
+    parts = (formatting.count(counts[kind], _NOUNS[kind]) for kind in _NOUNS if counts.get(kind))
+    return ", ".join(parts) or "0 locks"
+
+
+def row_kinds(rows: Iterable[Row]) -> Counter[Kind]:
+    """Count the locks, elections and registrations that some rows stand for."""
+    counts: Counter[Kind] = Counter()
+    for row in rows:
+        counts[row.kind] += row.count
+    return counts

@@ -1,0 +1,103 @@
+"""The STATUS word of a lock. Every command uses the same word for the same state."""
+
+from __future__ import annotations
+
+import enum
+from typing import TYPE_CHECKING
+
+from lockdoctor.evidence.queue import HandedOver
+from lockdoctor.locks.locks import Kind
+from lockdoctor.model.verdict import Severity, Verdict, VerdictKind
+
+if TYPE_CHECKING:
+    from lockdoctor.analysis.findings import LockReport
+
+ACTIVE, OK, LEADER, REGISTERED = "active", "ok", "leader", "registered"
+LEAKED, BLOCKING, SUSPECT, UNKNOWN = "leaked", "blocking", "suspect", "unknown"
+
+_SHORT_WORDS = {
+    VerdictKind.LEAKED_LOCK: LEAKED,
+    VerdictKind.BLOCKED_QUEUE: BLOCKING,
+    VerdictKind.SUSPECTED_LEAK: SUSPECT,
+    VerdictKind.ETERNAL_LOCK: "no-lease",
+    VerdictKind.ETERNAL_REGISTRATION: "no-lease",
+    VerdictKind.STALLED_HOLDER: "stalled",
+    VerdictKind.LOST_LOCK: "lost",
+    VerdictKind.UNDETERMINED: UNKNOWN,
+}
+
+_BLOCKING_EVIDENCE = frozenset({"Waiters", "GaveUp", "GaveUpEarlier"})
+
+
+class Tone(enum.Enum):
+    """How a status is colored. The values double as CSS classes."""
+
+    CRITICAL = "critical"
+    WARNING = "warning"
+    NEUTRAL = "neutral"
+    """Neither a finding nor known to be healthy."""
+    GOOD = "good"
+
+
+def kind_status(kind: VerdictKind, key_kind: Kind = Kind.LOCK) -> str:
+    """Return the status word for a verdict kind, for callers that have no evidence at hand."""
+    if kind is VerdictKind.HEALTHY:
+        return {Kind.ELECTION: LEADER, Kind.REGISTRATION: REGISTERED}.get(key_kind, OK)
+    return _SHORT_WORDS.get(kind) or str(kind.value)
+
+
+STATUS_KINDS: dict[str, tuple[VerdictKind, ...]] = {
+    **{
+        word: tuple(kind for kind in VerdictKind if kind_status(kind) == word)
+        for word in map(kind_status, VerdictKind)
+    },
+    BLOCKING: (VerdictKind.BLOCKED_QUEUE, VerdictKind.SUSPECTED_LEAK),
+    ACTIVE: (VerdictKind.HEALTHY,),
+    LEADER: (VerdictKind.HEALTHY,),
+    REGISTERED: (VerdictKind.HEALTHY,),
+}
+"""Every status word, with the verdict kinds that can appear under it."""
+
+
+def verdict_status(verdict: Verdict, kind: Kind = Kind.LOCK) -> str:
+    """Return the status word for one verdict on a key of the given kind."""
+    if verdict.kind is VerdictKind.SUSPECTED_LEAK:
+        is_blocking = any(type(item).__name__ in _BLOCKING_EVIDENCE for item in verdict.evidence)
+        return BLOCKING if is_blocking else SUSPECT
+    if verdict.kind is VerdictKind.HEALTHY and any(
+        isinstance(item, HandedOver) for item in verdict.evidence
+    ):
+        return ACTIVE
+    return kind_status(verdict.kind, kind)
+
+
+def main_verdict(lock: LockReport) -> Verdict:
+    """Return the verdict that a lock's status comes from: the worst that is not accepted."""
+    if not lock.verdict.accepted:
+        return lock.verdict
+    return next((verdict for verdict in lock.verdicts if verdict.is_finding), lock.verdict)
+
+
+def lock_status(lock: LockReport) -> str:
+    """Return the status word of a lock."""
+    verdict = main_verdict(lock)
+    status = verdict_status(verdict, lock.lock.kind)
+    if status == SUSPECT and any(v.kind is VerdictKind.BLOCKED_QUEUE for v in lock.verdicts):
+        return BLOCKING
+    return status
+
+
+def verdict_tone(verdict: Verdict) -> Tone:
+    """Return the color class of a verdict. A suspect is never green, even before check warns."""
+    if verdict.accepted:
+        return Tone.NEUTRAL
+    if verdict.severity is Severity.CRITICAL:
+        return Tone.CRITICAL
+    if verdict.severity is Severity.WARNING or verdict.kind is VerdictKind.SUSPECTED_LEAK:
+        return Tone.WARNING
+    return Tone.GOOD if verdict.kind is VerdictKind.HEALTHY else Tone.NEUTRAL
+
+
+def lock_tone(lock: LockReport) -> Tone:
+    """Return the color class of a lock's status."""
+    return verdict_tone(main_verdict(lock))

@@ -1,0 +1,202 @@
+"""Plain aligned tables, like kubectl's, and the lock table that every command shares."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from typing import NamedTuple
+
+from msgspec import Struct
+from rich.cells import cell_len
+from rich.console import Console, ConsoleOptions
+from rich.segment import Segment
+from rich.style import Style
+from rich.text import Text
+
+from lockdoctor.locks.locks import Kind
+from lockdoctor.output.rows import NONE, Row
+from lockdoctor.output.status import Tone
+from lockdoctor.output.terminal.layout import encodable
+from lockdoctor.output.ttl_history import sparkline
+
+TONE_STYLES = {
+    Tone.CRITICAL: "bold red",
+    Tone.WARNING: "bold yellow",
+    Tone.NEUTRAL: "cyan",
+    Tone.GOOD: "green",
+}
+
+GUTTER = 2
+MIN_NAME_WIDTH = 16
+MIN_BARS = 3
+"""A shorter sparkline shows nothing that the TTL column does not."""
+
+SHORT_LEASE_DIGITS = 6
+SHORT_SPARKLINE = 7
+HOLDER_WIDTH = 28
+WIDE = 110
+"""From this width on, the lock table always has a KIND column."""
+
+
+class Column(NamedTuple):
+    """A heading and one cell per row. Cells must already be safe to print."""
+
+    title: str
+    cells: Sequence[str]
+    is_numeric: bool = False
+    """Align the cells to the right."""
+    styles: Sequence[str] = ()
+    """A rich style for each cell; empty for none."""
+
+    @property
+    def width(self) -> int:
+        """Return the width of the widest cell or the heading, in terminal columns."""
+        return max(len(self.title), max(map(_width, self.cells), default=0))
+
+
+class PlainTable(Struct, frozen=True):
+    """A rich renderable with one line per row. Only the first column is elided to fit."""
+
+    columns: Sequence[Column]
+
+    def lines(self, width: int, encoding: str = "utf-8") -> list[Text]:
+        """Return the heading and the rows, for callers that place each line themselves."""
+        return [Text.assemble(*line) for line in self._cells(width, encoding)]
+
+    def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[Segment]:
+        # Segments skip rich's wrapping, which would take minutes for 100,000 rows.
+        for line in self._cells(options.max_width, options.encoding):
+            if console.color_system:
+                yield from (Segment(text, Style.parse(style or "none")) for text, style in line)
+                yield Segment.line()
+            else:
+                yield Segment("".join(text for text, _ in line) + "\n")
+
+    def _fitted(self, width: int, encoding: str) -> list[Column]:  # noqa: ARG002 - LockTable uses it
+        return [_encoded(column, encoding) for column in self.columns]
+
+    def _cells(self, width: int, encoding: str) -> Iterator[list[tuple[str, str]]]:
+        first, *others = self._fitted(width, encoding)
+        room = width - _total_width(others) - GUTTER
+        room = max(room, min(MIN_NAME_WIDTH, width // 3), len(first.title))
+        columns = [first._replace(cells=[elide(cell, room) for cell in first.cells]), *others]
+        widths = [column.width for column in columns]
+        for index in range(-1, len(first.cells)):
+            line = []
+            for column, size in zip(columns, widths, strict=True):
+                text = column.title if index < 0 else column.cells[index]
+                style = "bold" if index < 0 else column.styles[index] if column.styles else ""
+                padding = " " * (size - _width(text))
+                before, after = (padding, "") if column.is_numeric else ("", padding)
+                line += [(before + text, style), (after + " " * GUTTER, "")]
+            yield line[:-1]
+
+
+class LockTable(PlainTable, frozen=True):
+    """The lock table, which gives up detail step by step to fit the width. See `lock_table`."""
+
+    rows: Sequence[Row] = ()
+
+    def _fitted(self, width: int, encoding: str) -> list[Column]:
+        columns = {column.title: column for column in super()._fitted(width, encoding)}
+        if width < WIDE and all(row.kind is Kind.LOCK for row in self.rows):
+            columns.pop("KIND", None)
+        for title in ("KIND", "HOLDER", "RESETS", "TTL HISTORY", "RELEASES", "LEASE"):
+            if _total_width(columns.values()) <= width:
+                break
+            if title in columns and (shorter := _shortened(columns[title])):
+                columns[title] = shorter
+            else:
+                columns.pop(title, None)
+        name, *_ = columns.values()
+        elidable = max(0, name.width - MIN_NAME_WIDTH)
+        for title in ("TTL HISTORY", "TTL", "LEASE"):
+            if _total_width(columns.values()) - elidable > width:
+                columns.pop(title, None)
+        return list(columns.values())
+
+
+def lock_table(
+    rows: Sequence[Row], *, without: Collection[str] = (), extra: Sequence[Column] = ()
+) -> LockTable:
+    """
+    Return the table of locks. Optional columns that are empty in every row are left out.
+
+    Args:
+        without: The titles of columns to leave out, such as "TTL HISTORY".
+        extra: Columns to append.
+    """
+    columns = [
+        Column("LOCK", [row.name for row in rows]),
+        status_column(rows),
+        Column("LEASE", [row.lease_text for row in rows]),
+        Column("TTL", [row.ttl_text for row in rows]),
+        *_optional(history_column(rows)),
+        *_optional(_count_column("RESETS", [row.ttl.resets if row.ttl else None for row in rows])),
+        *_optional(_count_column("RELEASES", [row.releases for row in rows])),
+        Column("HELD", [row.held_text for row in rows], is_numeric=True),
+        _count_column("WAITERS", [row.waiters for row in rows]),
+        Column("KIND", [row.kind.value for row in rows]),
+        *_optional(Column("HOLDER", [elide(row.holder, HOLDER_WIDTH) or NONE for row in rows])),
+    ]
+    return LockTable([*(column for column in columns if column.title not in without), *extra], rows)
+
+
+def status_column(rows: Sequence[Row]) -> Column:
+    """Return the colored STATUS column."""
+    words = [f"{row.status} (accepted)" if row.is_accepted else row.status for row in rows]
+    return Column("STATUS", words, styles=[TONE_STYLES[row.tone] for row in rows])
+
+
+def history_column(rows: Sequence[Row]) -> Column:
+    """Return the TTL HISTORY column."""
+    lines = (sparkline(row.ttl) for row in rows)
+    return Column("TTL HISTORY", [line if len(line) >= MIN_BARS else NONE for line in lines])
+
+
+def elide(text: str, width: int) -> str:
+    """Cut out the middle of a text that is wider than `width` terminal columns."""
+    if _width(text) <= width:
+        return text
+    tail = _leading(text[::-1], width // 2)[::-1]
+    return f"{_leading(text, width - 1 - _width(tail))}…{tail}"
+
+
+def _leading(text: str, width: int) -> str:
+    """Return the longest start of a text that fits, without splitting a wide character."""
+    text = text[:width]
+    while _width(text) > width:
+        text = text[:-1]
+    return text
+
+
+def _width(text: str) -> int:
+    return len(text) if text.isascii() else cell_len(text)
+
+
+def _total_width(columns: Collection[Column]) -> int:
+    return sum(column.width + GUTTER for column in columns) - GUTTER
+
+
+def _encoded(column: Column, encoding: str) -> Column:
+    """Escape what the stream cannot encode before measuring, so that the columns stay aligned."""
+    if encoding.startswith("utf"):
+        return column
+    return column._replace(cells=[encodable(cell, encoding) for cell in column.cells])
+
+
+def _count_column(title: str, counts: Sequence[int | None]) -> Column:
+    return Column(title, [NONE if n is None else f"{n:,}" for n in counts], is_numeric=True)
+
+
+def _optional(column: Column) -> list[Column]:
+    return [column] if any(cell not in {NONE, "0"} for cell in column.cells) else []
+
+
+def _shortened(column: Column) -> Column | None:
+    """Return the narrow form of a column, or None if it has none."""
+    if column.title == "TTL HISTORY":
+        return Column("HISTORY", [cell[-SHORT_SPARKLINE:] for cell in column.cells])
+    if column.title == "LEASE":
+        cells = [c if c == NONE else f"…{c[-SHORT_LEASE_DIGITS:]}" for c in column.cells]
+        return column._replace(cells=cells)
+    return None

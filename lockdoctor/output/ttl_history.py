@@ -1,0 +1,141 @@
+"""The sampled TTL of one lease: its samples, its resets, and a sparkline."""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_left
+from itertools import pairwise
+from typing import TYPE_CHECKING, NamedTuple
+
+from msgspec import Struct
+
+from lockdoctor.inference.deadlines import is_usable
+from lockdoctor.locks.leases import LeaseReading
+
+if TYPE_CHECKING:
+    from lockdoctor.inference.renewals import RenewalTrace
+
+BARS = "▁▂▃▄▅▆▇█"
+GAP = "·"
+"""Drawn where the TTL is not known, so that a gap never looks like a TTL of zero."""
+
+SPARKLINE_WIDTH = 10
+
+MAX_STEP_S = 2.5
+"""Samples at most this far apart count as continuous."""
+
+
+class TtlSample(NamedTuple):
+    """The remaining TTL, in etcd's whole seconds, at a POSIX time."""
+
+    at: float
+    ttl_s: int
+
+
+class TtlHistory(Struct, frozen=True, kw_only=True):
+    """The samples of one lease, oldest first. There is always at least one."""
+
+    granted_s: int
+    samples: tuple[TtlSample, ...]
+    resets: int = 0
+    """The number of keepalives that the samples prove."""
+    reset_times: tuple[float, ...] = ()
+    """When each TTL increase happened. One increase can stand for several keepalives."""
+    interval_s: float | None = None
+    """The time between keepalives; None unless it was measured and is regular."""
+    leader_changes: tuple[float, ...] = ()
+    """When a new raft term was first seen. A new etcd leader resets every TTL."""
+
+    @property
+    def floor_s(self) -> int:
+        """Return the bottom of a chart's scale. Clients usually renew at 2/3 of the TTL."""
+        lowest_s = min(sample.ttl_s for sample in self.samples)
+        return max(0, min(lowest_s, self.granted_s * 2 // 3))
+
+    def ttl_at(self, at: float) -> float | None:
+        """Return the remaining TTL at a time; None where the samples do not determine it."""
+        index = bisect_left(self.samples, (at,))
+        if index == len(self.samples):
+            return None
+        after = self.samples[index]
+        # The TTL counts down, so a sample also gives its value back to the previous keepalive.
+        counted_back = after.ttl_s + after.at - at
+        if counted_back <= self.granted_s:
+            return counted_back
+        if index and after.at - self.samples[index - 1].at <= MAX_STEP_S:
+            return self.samples[index - 1].ttl_s
+        return None
+
+    def levels(self, since: float, until: float, columns: int) -> list[float | None]:
+        """Return the TTL at evenly spaced times, scaled from 0 (floor) to 1 (full)."""
+        floor_s = self.floor_s
+        # etcd rounds down, so a lease that was just renewed reads one second below its TTL.
+        range_s = max(1, self.granted_s - 1 - floor_s)
+        step_s = (until - since) / max(1, columns - 1)
+        ttls = (self.ttl_at(until - step_s * back) for back in reversed(range(columns)))
+        return [
+            None if ttl_s is None else min(1.0, max(0.0, (ttl_s - floor_s) / range_s))
+            for ttl_s in ttls
+        ]
+
+
+def ttl_history(trace: RenewalTrace | None, since: float = -math.inf) -> TtlHistory | None:
+    """Return a lease's history from a POSIX time on; None if it has no sample in that time."""
+    if trace is None:
+        return None
+    readings = [
+        reading
+        for reading in trace.readings
+        if isinstance(reading, LeaseReading) and is_usable(reading) and reading.answered_at >= since
+    ]
+    if not readings:
+        return None
+    rises = [rise for rise in trace.rises if rise.last.latest >= since]
+    return TtlHistory(
+        granted_s=readings[-1].granted_ttl_s,
+        samples=tuple(TtlSample(item.answered_at, item.remaining_ttl_s) for item in readings),
+        resets=sum(rise.renewals for rise in rises),
+        reset_times=tuple(
+            (max(rise.last.earliest, rise.asked_at) + rise.last.latest) / 2 for rise in rises
+        ),
+        interval_s=_keepalive_interval(trace, readings),
+        leader_changes=tuple(
+            after.answered_at
+            for before, after in pairwise(readings)
+            if before.raft_term != after.raft_term
+        ),
+    )
+
+
+def _keepalive_interval(trace: RenewalTrace, readings: list[LeaseReading]) -> float | None:
+    """
+    Measure the time between keepalives from the resets that were sampled on both sides.
+
+    Between sparse samples any number of keepalives can hide. So can those of a client that renews
+    faster than we sample, whose TTL is never seen to fall.
+    """
+    proven_after = {rise.asked_at for rise in trace.rises}
+    intervals = []
+    for before, after in pairwise(readings):
+        step_s = after.asked_at - before.asked_at
+        has_fallen = before.remaining_ttl_s <= before.granted_ttl_s - 2
+        has_risen = after.remaining_ttl_s > before.remaining_ttl_s
+        if before.asked_at in proven_after and step_s <= MAX_STEP_S and has_fallen and has_risen:
+            intervals.append(step_s + after.remaining_ttl_s - before.remaining_ttl_s)
+    if not intervals:
+        return None
+    mean_s = sum(intervals) / len(intervals)
+    is_regular = max(intervals) - min(intervals) <= max(MAX_STEP_S, mean_s / 4)
+    return float(round(mean_s)) if is_regular else None
+
+
+def sparkline(history: TtlHistory | None, width: int = SPARKLINE_WIDTH) -> str:
+    """Draw about the last two keepalive cycles, at most one bar per second of samples."""
+    if history is None:
+        return ""
+    until = history.samples[-1].at
+    span_s = min(until - history.samples[0].at, max(width - 1, history.granted_s * 0.75))
+    levels = history.levels(until - span_s, until, min(width, round(span_s) + 1))
+    return "".join(
+        GAP if level is None else BARS[round(level * (len(BARS) - 1))] for level in levels
+    )
