@@ -97,7 +97,7 @@ def test_from_the_first_reading_to_the_end(
     reloaded = "lockdoctor_config_last_reload_successful"
     serving.wait_until(lambda: f"{reloaded} 0.0" in serving.get("/metrics"))
     assert held in serving.get("/metrics")
-    assert "Not reloaded" in serving.log
+    assert "Reload failed" in serving.log
 
     config.write_text(text.replace("dead", "gone"))
     serving.wait_until(lambda: f"{reloaded} 1.0" in serving.get("/metrics"))
