@@ -47,6 +47,8 @@ class Opener(NamedTuple):
     Where it is in the process's own code, the innermost call first. Of one that has ended: where it
     opened them, if GODEBUG=tracebackancestors=1 is set.
     """
+    parked_in: str = ""
+    """The statement that blocks it forever, such as `select {}`; empty if it can still run."""
 
 
 class SessionOpener(NamedTuple):
@@ -58,6 +60,8 @@ class SessionOpener(NamedTuple):
     has_ended: bool
     frames: tuple[Frame, ...]
     """As above, or where it was in an earlier profile; empty where it was never seen."""
+    parked_in: str = ""
+    """The statement that blocks it forever, such as `select {}`; empty if it can still run."""
 
 
 class OpenerSite(Struct, frozen=True, kw_only=True):
@@ -180,6 +184,8 @@ class ProcessReport(Struct, frozen=True, kw_only=True):
     """The profile was saved earlier, so that its counts are not of this moment."""
     sessions_before: int | None
     """Live sessions at the beginning of the window; None where the process was not read then."""
+    goroutines_before: int | None = None
+    """Goroutines at the start of the window; None if the process was not read then."""
     watched_s: float
     """Seconds from the first reading of it to the last."""
     keyless_kept: int | None
@@ -197,3 +203,29 @@ class ProcessReport(Struct, frozen=True, kw_only=True):
     """The profiles for which Go stopped the process ..."""
     paused_at_most_s: float = 0.0
     """... and the time that all of them took, in seconds."""
+
+
+class LocalProcess(Struct, frozen=True, kw_only=True):
+    """A process on this host that --pid named or --local found."""
+
+    pid: int
+    """In lockdoctor's own PID namespace."""
+    program: str
+    """The name of the executable, without its directory or arguments."""
+    user: str
+    """The user's name on this host, or the numeric ID."""
+    container: str | None = None
+    """The first 12 digits of the container ID, from the cgroup."""
+    pod: str | None = None
+    """The UID of the Kubernetes pod, from the cgroup."""
+    unit: str | None = None
+    """The systemd service, from the cgroup."""
+    leases: frozenset[LeaseId] = frozenset()
+    """The scanned leases that a Go client in this process keeps alive."""
+    is_candidate: bool = False
+    """It is connected to etcd but is not a Go program, so its leases are unknown."""
+
+    @property
+    def name(self) -> str:
+        """Return the name that reports use: `orders (pid 4711)`."""
+        return f"{self.program} (pid {self.pid})"

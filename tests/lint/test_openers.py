@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.lint.engine import Addition, addition, finding_of
 from lockdoctor.lint.findings import Finding, Place, Rule, Severity, Why
+from lockdoctor.lint.locate import Addition, addition, finding_of
 
 FOUND = Finding(
     rule=Rule.SESSION_NOT_CLOSED,
