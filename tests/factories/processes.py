@@ -19,6 +19,7 @@ from lockdoctor.evidence.processes import (
     KeptAliveFrom,
     LeakingCode,
     OpenerEnded,
+    OpenerParked,
     OpenerPlace,
     ProcessSessions,
     ServerCounted,
@@ -50,6 +51,7 @@ def live_sessions(**fields: Any) -> ProcessSessions:
 WITNESS_EVIDENCE: tuple[Evidence, ...] = (
     KeptAliveBy(process="orders-7f", kept=1, of=1, saved=False),
     KeptAliveBy(process="dump.txt\x1b", kept=40, of=1_000, saved=True),
+    KeptAliveBy(process="orders (pid 4711)", kept=3, of=5, saved=False, pid=4711),
     KeptAliveBy(process="a", kept=5, of=5, saved=False),
     KeptAliveFrom("10.0.3.7:46730", times=3, every_s=20.1, kept=1, of=1),
     KeptAliveFrom("[fd00::7]:46730", times=1, every_s=None, kept=1, of=1),
@@ -67,6 +69,7 @@ WITNESS_EVIDENCE: tuple[Evidence, ...] = (
             OpenerPlace("main.retry", "retry.go:9", 1),
         ),
     ),
+    OpenerParked("orders-7f", "select {}", "main.main", "main.go:28"),
     LeakingCode("a/orders.go", 31, "request", "session-not-closed", 4, 34, "defer s.Close()"),
     LeakingCode("a/orders.go", 31, "request", "lock-not-released", 0, None, None),
     live_sessions(before=5_700, watched_s=45.2, waiting=11, kept=5_801),
