@@ -46,11 +46,10 @@ class InputKind(Struct, frozen=True):
 
 
 CONFIG = InputKind("config file", 4 * MIB)
-RECIPES = InputKind("recipe file", 4 * MIB)
 WEB_CONFIG = InputKind("web config", 1 * MIB)
 PASSWORD = InputKind("password file", 64 * KIB)
 TOKEN = InputKind("token file", 64 * KIB)
-CERTIFICATE = InputKind("certificate", 16 * MIB)
+CERTIFICATE = InputKind("certificate", 16 * MIB, errors="replace")
 PRIVATE_KEY = InputKind("private key", 1 * MIB)
 PLAN = InputKind("plan", 256 * MIB)
 GUARD_BASELINE = InputKind("guard baseline", 64 * MIB)

@@ -129,6 +129,13 @@ MAX_VALUE_BYTES = 4096
 EVERYTHING = b"\x00"
 """As the end of a range: no end. As its beginning: the smallest possible key."""
 
+LATEST = -1
+"""
+The revision of a Range that reads the newest data. etcd takes any revision up to 0 for that.
+
+etcd's gRPC proxy caches the response for 0, but not for -1 (Add in grpcproxy/cache/store.go).
+"""
+
 
 def lock_key(key_value: Any, max_value_bytes: int | None = MAX_VALUE_BYTES) -> LockKey:
     """Convert a KeyValue with the beginning of its value; None for the whole value."""

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import re
 import ssl
-from pathlib import Path
 from typing import TypeAlias
 from urllib.parse import urlsplit
 
@@ -14,6 +13,7 @@ from msgspec.structs import replace
 
 from lockdoctor.errors import ClusterUnreachableError, ConfigError, install_extra
 from lockdoctor.etcd.connection.errors import one_line
+from lockdoctor.input_files import CERTIFICATE, PRIVATE_KEY, read_bytes, read_text
 
 # Reads endpoints in etcdctl's forms: URLs, host:port, DNS SRV records.
 
@@ -217,9 +217,9 @@ class TlsFiles(Struct, frozen=True, kw_only=True):
     def roots(self) -> bytes | None:
         """Read the trusted certificates; None if the system has no file of them."""
         if self.cacert is not None:
-            return _read(self.cacert, "CA certificate")
-        found = system_roots()
-        return Path(found).read_bytes() if found else None
+            return _read_pem(self.cacert)
+        bundle = system_roots()
+        return _read_pem(bundle) if bundle else None
 
     def client_pair(self) -> tuple[bytes, bytes] | tuple[None, None]:
         """
@@ -232,7 +232,7 @@ class TlsFiles(Struct, frozen=True, kw_only=True):
             return None, None
         if self.cert is None or self.key is None:
             raise ConfigError("A client certificate needs its key. Give both --cert and --key.")
-        return _read(self.cert, "client certificate"), _read(self.key, "client key")
+        return read_bytes(self.cert, CERTIFICATE), read_bytes(self.key, PRIVATE_KEY)
 
     def context(self) -> ssl.SSLContext:
         """Build the context for Python's ssl module, which also checks the files."""
@@ -251,7 +251,7 @@ class TlsFiles(Struct, frozen=True, kw_only=True):
 
     def _load_roots(self, context: ssl.SSLContext, roots: bytes) -> None:
         try:
-            context.load_verify_locations(cadata=roots.decode("utf-8", errors="replace"))
+            context.load_verify_locations(cadata=roots.decode("ascii"))
         except (ssl.SSLError, ValueError) as error:
             raise ConfigError(
                 f"The CA certificate {self.cacert} has no certificates in PEM form. Check --cacert."
@@ -268,10 +268,6 @@ class TlsFiles(Struct, frozen=True, kw_only=True):
             ) from error
 
 
-def _read(file: PathName, what: str) -> bytes:
-    try:
-        return Path(file).read_bytes()
-    except OSError as error:
-        raise ConfigError(
-            f"Cannot read the {what} {file}: {error.strerror}. Check its option."
-        ) from error
+def _read_pem(file: PathName) -> bytes:
+    """Read a CA bundle as ASCII. Python's ssl refuses anything else, even in a comment."""
+    return read_text(file, CERTIFICATE).encode("ascii", errors="ignore")

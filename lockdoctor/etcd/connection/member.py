@@ -314,6 +314,8 @@ class Member:
         self.maintenance = stubs.MaintenanceStub(channel)
         self.shows_status = True
         """False once the member has denied its status to this user."""
+        self.is_grpc_proxy: bool | None = None
+        """None until Connection.is_grpc_proxy has asked."""
 
     async def close(self) -> None:
         """Close the channel."""

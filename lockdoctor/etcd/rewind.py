@@ -1,0 +1,73 @@
+"""
+Reads keys at a past revision through etcd's gRPC proxy without filling its cache.
+
+The proxy keeps the last 2,048 Range responses, whatever their size, and never invalidates one that
+names a revision (etcd's server/proxy/grpcproxy/cache/store.go). Pages of 1 MiB at a fixed revision
+would grow it toward 2 GiB. So a page is read at LATEST, which is not cached, and then rewound:
+only the keys that changed since are read at the past revision, in small responses.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any
+
+from lockdoctor.etcd.protos import rpc
+
+MAX_CACHED_BYTES = 4 << 10
+"""The intended size of a response that the proxy caches: 8 MiB when its cache is full of them."""
+
+
+class Rewinder:
+    """Turns pages that were read at a later revision into the keys at one past revision."""
+
+    def __init__(self, read: Callable[[Any], Awaitable[Any]], revision: int) -> None:
+        """Take a function that sends a RangeRequest and returns the RangeResponse."""
+        self._read = read
+        self._revision = revision
+        self._limit = 1
+
+    async def rewind(self, page: Any, start: bytes, end: bytes) -> Sequence[Any]:
+        """Return the keys in [start, end) at the past revision, given a page with all of them."""
+        if page.header.revision == self._revision:
+            return list(page.kvs)
+        self._fit_limit(page)
+        unchanged = [key for key in page.kvs if key.mod_revision <= self._revision]
+        return await self._complete(unchanged, start, end, await self._count(start, end))
+
+    async def _complete(
+        self, unchanged: list[Any], start: bytes, end: bytes, count: int
+    ) -> list[Any]:
+        """Add the keys that were rewritten or deleted since, which bisecting the counts finds."""
+        if len(unchanged) == count:
+            return unchanged
+        if len(unchanged) <= self._limit:
+            return await self._read_past(start, end)
+        half = len(unchanged) // 2
+        middle = unchanged[half].key
+        lower_count = await self._count(start, middle)
+        lower = await self._complete(unchanged[:half], start, middle, lower_count)
+        return lower + await self._complete(unchanged[half:], middle, end, count - lower_count)
+
+    async def _count(self, start: bytes, end: bytes) -> int:
+        request = rpc.RangeRequest(
+            key=start, range_end=end, revision=self._revision, count_only=True
+        )
+        return int((await self._read(request)).count)
+
+    async def _read_past(self, start: bytes, end: bytes) -> list[Any]:
+        keys: list[Any] = []
+        while True:
+            page = await self._read(
+                rpc.RangeRequest(
+                    key=start, range_end=end, revision=self._revision, limit=self._limit
+                )
+            )
+            keys += page.kvs
+            self._fit_limit(page)
+            if not page.more:
+                return keys
+            start = keys[-1].key + b"\0"
+
+    def _fit_limit(self, page: Any) -> None:
+        self._limit = max(1, MAX_CACHED_BYTES * len(page.kvs) // page.ByteSize())
