@@ -91,6 +91,13 @@ def duration(given: str | float) -> float:
         raise typer.BadParameter(str(error)) from error
 
 
+def time_limit(raw: str | float) -> float:
+    """Return a limit in seconds. Zero often means "no limit", but would flag every lock."""
+    if not (seconds := duration(raw)):
+        raise typer.BadParameter("must be greater than zero; for no limit, leave the option out")
+    return seconds
+
+
 def count(given: str | int) -> int:
     """Return a whole number of at least 1, with one error text for all typer versions."""
     try:
@@ -245,7 +252,8 @@ def in_any_zshrc(show: Callable[..., Any]) -> Callable[..., Any]:
 
 MEANT = {
     **dict.fromkeys(("free", "unlock", "release", "delete", "kill"), "revoke"),
-    **dict.fromkeys(("list", "ls", "status", "find"), "scan"),
+    **dict.fromkeys(("status", "find"), "scan"),
+    "ls": "list",
 }
 """What people type for a command of another name."""
 
