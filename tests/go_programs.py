@@ -8,7 +8,7 @@ import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -19,6 +19,8 @@ CACHE = Path(
 )
 """Outside the tree, so that a fresh clone finds what an earlier one has built."""
 
+STRIPPED = ("-ldflags=-s -w",)
+
 
 class NoGoError(Exception):
     """There is no Go that could build the program; the message says what is missing."""
@@ -28,23 +30,35 @@ class BuildError(Exception):
     """Go could not build the program; the message carries what Go said."""
 
 
-def build(program: str, folder: Path | None = None) -> Path:
+def build(
+    program: str,
+    folder: Path | None = None,
+    *,
+    toolchain: str | None = None,
+    flags: Sequence[str] = STRIPPED,
+) -> Path:
     """
     Build the Go module in tests/clients/PROGRAM or in a folder, unless that has been done.
 
     Processes that ask for the same program at the same time build it once.
+
+    Args:
+        toolchain: A Go release such as go1.22.12, which Go downloads; by default, the one in PATH.
+        flags: Flags of `go build`.
 
     Raises:
         NoGoError: Go is missing, or too old for the module.
         BuildError: Go failed.
     """
     folder = folder or SOURCES / program
-    binary = CACHE / f"{program}-{_digest(folder, _go_version(folder))}"
+    variant = "" if (toolchain, flags) == (None, STRIPPED) else f"{toolchain} {flags}"
+    binary = CACHE / f"{program}-{_digest(folder, _go_version(folder) + variant)}"
     CACHE.mkdir(parents=True, exist_ok=True)
     with _locked(CACHE / f"{program}.lock"):
         if not binary.exists():
             unfinished = binary.with_suffix(".unfinished")
-            _go(folder, "build", "-trimpath", "-ldflags=-s -w", "-o", str(unfinished), ".")
+            words = ("build", "-trimpath", *flags, "-o", str(unfinished), ".")
+            _go(folder, *words, toolchain=toolchain)
             unfinished.rename(binary)
     return binary
 
@@ -59,8 +73,11 @@ def _go_version(folder: Path) -> str:
         raise NoGoError(str(error)) from error
 
 
-def _go(folder: Path, *words: str) -> str:
-    done = subprocess.run(["go", *words], cwd=folder, capture_output=True, text=True, check=False)
+def _go(folder: Path, *words: str, toolchain: str | None = None) -> str:
+    env = {**os.environ, "GOTOOLCHAIN": toolchain} if toolchain else None
+    done = subprocess.run(
+        ["go", *words], cwd=folder, env=env, capture_output=True, text=True, check=False
+    )
     if done.returncode != 0:
         raise BuildError(f"go {words[0]} in {folder.name}: {done.stderr.strip()}")
     return done.stdout
