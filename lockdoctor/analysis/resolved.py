@@ -1,0 +1,64 @@
+"""Decide which findings of the previous run are resolved."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from lockdoctor.analysis.findings import LockReport, all_locks
+from lockdoctor.analysis.history_record import RecurringFindings
+from lockdoctor.analysis.scan_data import ScanData
+from lockdoctor.inference.lookup_schedule import is_overdue
+from lockdoctor.locks.leases import LeaseId
+from lockdoctor.locks.locks import LockId
+from lockdoctor.model.prior_runs import PastFinding
+from lockdoctor.model.verdict import Verdict
+
+
+def resolved_findings(
+    recurring: RecurringFindings,
+    reports: Sequence[LockReport],
+    other_verdicts: Sequence[Verdict],
+    facts: ScanData,
+) -> tuple[PastFinding, ...]:
+    """
+    Return the previous run's findings whose cause is gone and has not come back.
+
+    Args:
+        other_verdicts: This run's verdicts that are not about one lock.
+    """
+    if not facts.known_past.findings:
+        return ()
+    # After a restart, the next request may leak the lock again. A scan can wait and see, so it
+    # confirms nothing while the new holder is undecided. In a check every new holder is undecided.
+    open_reports = (
+        report
+        for report in reports
+        if report.has_finding or (facts.policy.suspects and report.is_undetermined)
+    )
+    still_open: set[LockId | None] = {lock.id for lock in all_locks(open_reports)}
+    if any(verdict.is_finding for verdict in other_verdicts):
+        still_open.add(None)
+    return recurring.gone(still_open, _HasEnded(facts))
+
+
+class _HasEnded:
+    """Tells whether the subject of an earlier finding is gone, or no longer kept alive."""
+
+    def __init__(self, facts: ScanData) -> None:
+        self._facts = facts
+        wanted = {finding.hold for finding in facts.known_past.findings}
+        keys = (key for prefix in facts.prefixes for key in prefix.end.keys)
+        self._holds = {key.hold for key in keys if key.hold in wanted}
+        self._listed = frozenset(facts.sessions.listed)
+
+    def __call__(self, finding: PastFinding) -> bool:
+        """Return whether a finding has ended. What was not stored or not read has not."""
+        if finding.hold is not None:
+            return finding.hold not in self._holds
+        if not (self._facts.sessions.is_counted and finding.leases):
+            return False
+        return all(map(self._is_dead, self._listed.intersection(finding.leases)))
+
+    def _is_dead(self, lease_id: LeaseId) -> bool:
+        trace = self._facts.traces.get(lease_id)
+        return trace is not None and (trace.is_gone or is_overdue(trace))

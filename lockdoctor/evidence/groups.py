@@ -1,0 +1,42 @@
+"""Evidence on groups of keys that are a problem only together."""
+
+from __future__ import annotations
+
+from lockdoctor.evidence import Evidence
+from lockdoctor.formatting import brief, duration, safe
+
+
+class LocksPileUp(Evidence, frozen=True, tag="locks-pile-up"):
+    """Locks whose names differ only by an ID keep being acquired, and none is released."""
+
+    pattern: bytes
+    """Their name, with `*` in place of each ID."""
+    before: int
+    """How many of them were held when the first was seen, `over_s` seconds ago."""
+    count: int
+    """How many are held now."""
+    over_s: float
+
+    def sentence(self) -> str:
+        return (
+            f"Held locks named {brief(self.pattern)} grew from {self.before:,} to {self.count:,} in"
+            f" {duration(self.over_s)}, and no release was seen."
+        )
+
+    def clause(self) -> str:
+        return f"{brief(self.pattern)} grew from {self.before:,} to {self.count:,} held locks"
+
+
+class RegisteredRepeatedly(Evidence, frozen=True, tag="registered-repeatedly"):
+    """One address is registered under several keys, each on a lease that is kept alive."""
+
+    prefix: bytes
+    """The directory that contains the keys."""
+    address: str
+    count: int
+
+    def sentence(self) -> str:
+        return f"{self.clause()}, and each of the leases is kept alive."
+
+    def clause(self) -> str:
+        return f"{safe(self.address)} is registered {self.count:,} times under {brief(self.prefix)}"

@@ -1,0 +1,42 @@
+"""Evidence on session leaks: keyless leases that are kept alive."""
+
+from __future__ import annotations
+
+from lockdoctor.evidence import Evidence
+from lockdoctor.formatting import brief, count, duration
+
+
+class SessionLeak(Evidence, frozen=True, tag="session-leak"):
+    """The size and growth of a session leak. Reports quote this count and no other."""
+
+    count: int
+    """Live keyless leases now. One too young for a keepalive counts; one overdue does not."""
+    before: int
+    """How many there were `over_s` seconds ago; equal to `count` if they did not grow."""
+    over_s: float
+    rate_per_s: float
+    """Net growth per second; 0 if they did not grow."""
+    locks: tuple[bytes, ...] = ()
+    """The locks on which some of these sessions gave up waiting, the most frequent first."""
+
+    def sentence(self) -> str:
+        text = self.clause()
+        text = f"{text[0].upper()}{text[1:]}."
+        if not self.locks:
+            return text
+        return f"{text} Waiters that gave up on {', '.join(map(brief, self.locks))} left some open."
+
+    def clause(self) -> str:
+        if not self.rate_per_s:
+            return f"{count(self.count, 'keyless lease')} kept alive"
+        return (
+            f"keyless leases grew from {self.before:,} to {self.count:,} in"
+            f" {duration(self.over_s)} ({growth_rate(self.rate_per_s)})"
+        )
+
+
+def growth_rate(per_s: float) -> str:
+    """Format a rate in the smallest unit that gives about 1 or more: +1.4/s, +12/min, +3/h."""
+    rates = ((per_s, "s"), (per_s * 60, "min"), (per_s * 3600, "h"))
+    rate, unit = next((pair for pair in rates if round(pair[0], 1) >= 1), rates[-1])
+    return f"+{rate:,.0f}/{unit}" if rate >= 10 else f"+{round(rate, 1):g}/{unit}"  # noqa: PLR2004

@@ -1,0 +1,73 @@
+"""
+Find waiters that gave up behind the current holder before the run began.
+
+etcd keeps old revisions until it is compacted. A key that was queued behind the holder at an old
+revision, and is gone while that holder still holds the lock, never acquired it. Only a sample of
+revisions is read, so the result is a lower bound.
+"""
+
+from __future__ import annotations
+
+import heapq
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Sequence
+from random import Random
+
+from lockdoctor.locks.locks import LockKey
+
+MAX_LOCKS = 8
+"""The maximum number of locks searched in one run."""
+
+REVISIONS_PER_ATTEMPT = 2
+"""An attempt that gave up wrote its key and deleted it."""
+
+
+def holders_to_search(
+    holders: Iterable[LockKey], present: Iterable[LockKey], revision: int
+) -> list[LockKey]:
+    """
+    Choose the holders behind which a waiter may have come and gone.
+
+    The choice changes with the cluster's revision, so repeated checks reach all of them.
+
+    Args:
+        present: Keys that exist now. The revisions that wrote them belong to no such waiter.
+    """
+    explained = sorted({key.mod_revision for key in present})
+
+    def has_room(holder: LockKey) -> bool:
+        later = len(explained) - bisect_right(explained, holder.create_revision)
+        return revision - holder.create_revision - later >= REVISIONS_PER_ATTEMPT
+
+    return heapq.nsmallest(
+        MAX_LOCKS,
+        filter(has_room, holders),
+        key=lambda holder: hash((holder.create_revision, revision)),
+    )
+
+
+def revisions_to_read(created: int, recent: int, now: int, reads: int) -> list[int]:
+    """
+    Choose at most `reads` revisions between the holder's creation and now, the newest first.
+
+    Args:
+        recent: Half of the reads go to revisions from this one on. Otherwise a hold that has lasted
+            for weeks would dilute the last few minutes.
+    """
+    everything = range(created + 1, now)
+    if len(everything) <= reads:
+        return list(reversed(everything))
+    # Random, not evenly spaced: puts and deletes alternate, and an even stride can miss every put.
+    choose = Random(now).sample  # noqa: S311 - not a secret
+    latest = range(max(recent, everything.start), now)
+    chosen = {*choose(latest, min(len(latest), reads // 2))}
+    chosen.update(choose(everything, reads - len(chosen)))
+    return sorted(chosen, reverse=True)
+
+
+def queued_behind(holder: LockKey, queue: Sequence[LockKey]) -> Iterator[LockKey]:
+    """Yield the waiters in an old state of the queue, if the holder already held the lock then."""
+    if queue and queue[0].hold == holder.hold:
+        name = holder.key.rpartition(b"/")[0]
+        # Keys further down belong to other locks.
+        yield from (key for key in queue[1:] if key.key.rpartition(b"/")[0] == name)

@@ -1,0 +1,75 @@
+"""Read old revisions to find waiters that gave up before the run began."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator, Sequence
+
+from lockdoctor.analysis.outlier_rules import BLOCKING_WARNS_AFTER_S
+from lockdoctor.errors import ClusterError
+from lockdoctor.inference.earlier_waiters import holders_to_search, queued_behind, revisions_to_read
+from lockdoctor.interfaces import Clock, Cluster
+from lockdoctor.locks.locks import Hold, Kind, LockKey, Recipe
+from lockdoctor.locks.policy import Policy
+from lockdoctor.model.prior_runs import RevisionTime
+from lockdoctor.scan.prefix_reader import PrefixReader
+from lockdoctor.scan.previous_holds import are_old_reads_slow
+
+MAX_READS = 64
+"""The maximum number of old revisions read in one run, for all locks together."""
+
+MAX_KEYS = 50
+"""The maximum number of keys returned by one read."""
+
+MAX_S = 0.5
+"""The maximum time spent on the search, in seconds."""
+
+
+async def read_earlier_waiters(
+    cluster: Cluster,
+    clock: Clock,
+    prefixes: Sequence[PrefixReader],
+    policy: Policy,
+    checkpoints: Sequence[RevisionTime],
+) -> dict[Hold, tuple[LockKey, ...]]:
+    """
+    Return the keys that gave up behind each holder. A failed read only makes the result smaller.
+
+    Args:
+        checkpoints: Revisions whose times earlier runs stored.
+    """
+    if not prefixes:
+        return {}
+    present = [key for reader in prefixes for key in reader.first.keys]
+    # Each prefix is read at its own revision. Up to the oldest of them, no watch sees the waiters.
+    now = min(reader.first.revision for reader in prefixes)
+    holders = holders_to_search(_suspect_holders(prefixes, policy), present, now)
+    if not holders:
+        return {}
+    recent_at = clock.now() - BLOCKING_WARNS_AFTER_S
+    recent = max((old.revision for old in checkpoints if old.answered_at <= recent_at), default=0)
+    standing, until = {key.hold for key in present}, clock.now() + MAX_S
+    gave_up: dict[Hold, dict[Hold, LockKey]] = {}
+    with contextlib.suppress(ClusterError):
+        for holder in holders:
+            queue = holder.key.rpartition(b"/")[0] + b"/"
+            if clock.now() >= until or await are_old_reads_slow(cluster, queue, now):
+                continue
+            reads = MAX_READS // len(holders)
+            for revision in revisions_to_read(holder.create_revision, recent, now, reads):
+                old = await cluster.oldest_key(queue, revision, MAX_KEYS)
+                for key in queued_behind(holder, old.keys if old else ()):
+                    if key.hold not in standing:
+                        gave_up.setdefault(holder.hold, {})[key.hold] = key
+                if old is None or clock.now() >= until:  # older revisions are compacted, too
+                    break
+    return {hold: tuple(keys.values()) for hold, keys in gave_up.items()}
+
+
+def _suspect_holders(prefixes: Sequence[PrefixReader], policy: Policy) -> Iterator[LockKey]:
+    """Yield the holders of Go mutexes without a limit: only their verdicts depend on waiters."""
+    for lock in (lock for reader in prefixes for lock in reader.locks):
+        is_mutex = lock.kind is Kind.LOCK and lock.recipe is Recipe.GO_MUTEX
+        holder = lock.holder if lock.queue_is_whole and not lock.foreign_holder else None
+        if is_mutex and holder and policy.thresholds_for(lock.name).stated_limit_s is None:
+            yield holder
