@@ -84,3 +84,21 @@ def _write_anew(cluster: FakeCluster, key: bytes, text: bytes) -> None:
         cluster.at(cluster.now + 10, write)
 
     write()
+
+
+def a_kubernetes_lease(holder: bytes, renewed_at: int) -> bytes:
+    """Return a Lease object of 15s in the protobuf encoding that the API server stores."""
+    spec = _field(1, holder) + _field(2, 15) + _field(4, _field(1, renewed_at) + _field(2, 0))
+    lease = _field(1, _field(1, b"kube-scheduler")) + _field(2, spec + _field(5, 3))
+    type_meta = _field(1, b"coordination.k8s.io/v1") + _field(2, b"Lease")
+    return b"k8s\0" + _field(1, type_meta) + _field(2, lease) + _field(3, b"") + _field(4, b"")
+
+
+def _field(number: int, content: bytes | int) -> bytes:
+    if isinstance(content, int):
+        return _varint(number << 3) + _varint(content)
+    return _varint(number << 3 | 2) + _varint(len(content)) + content
+
+
+def _varint(number: int) -> bytes:
+    return bytes([number]) if number < 128 else bytes([number & 127 | 128]) + _varint(number >> 7)

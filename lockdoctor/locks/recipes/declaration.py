@@ -1,4 +1,4 @@
-"""Recipes as a TOML file declares them, built-in ones and those of one's own."""
+"""Parse and validate [[recipe]] tables, both built-in and user-defined."""
 
 from __future__ import annotations
 
@@ -38,10 +38,15 @@ OWN_FIELDS = (
 """The keys of a [[recipe]] in lockdoctor.toml that decide what a key is."""
 
 DESCRIBING_FIELDS = ("source", "product", "role", "instance", "owner", "loss", "leader")
-"""Those that only describe it: they change no finding."""
+"""The keys of a [[recipe]] that describe its product, for the cluster map."""
 
-_BUILT_IN_FIELDS = (*OWN_FIELDS, *DESCRIBING_FIELDS, "recipe", "likely", "several_uses", "beside")
-"""The keys of a built-in recipe; products.toml says what the last four mean."""
+_BUILT_IN_FIELDS = (
+    *OWN_FIELDS,
+    *DESCRIBING_FIELDS,
+    *("recipe", "likely", "several_uses", "beside"),
+    *("paused", "loss_if_paused", "leader_command", "records_leader"),
+)
+"""The keys of a built-in recipe; products.toml explains the extra ones."""
 
 _OWN_KINDS = (Kind.LOCK, Kind.ELECTION, Kind.REGISTRATION, Kind.DATA)
 _ROLES = {
@@ -82,7 +87,7 @@ def own_recipe(table: Mapping[str, Any], taken: Iterable[str]) -> LockRecipe:
     kind = _kind(table, _OWN_KINDS)
     name = _name(table)
     if name in set(taken):
-        _refuse("name", f"there is a recipe {name!r} already. Choose another name")
+        _refuse("name", f"a recipe named {name!r} already exists. Choose another name")
     return _recipe(table, name, kind, Basis.OWN_RECIPE, _OWN_HOLDERS)
 
 
@@ -120,6 +125,7 @@ def _recipe(
         renewal=_renewal(table),
         source=_text(table, "source") if "source" in table else "",
         has_several_uses=bool(table.get("several_uses")),
+        records_leader=bool(table.get("records_leader")),
         in_product=_in_product(table, pattern, kind),
     )
 
@@ -131,18 +137,18 @@ def _refuse(key: str | None, reason: str) -> NoReturn:
 def _text(table: Mapping[str, Any], key: str) -> str:
     text = table[key]
     if not isinstance(text, str) or not text:
-        _refuse(key, "must be a text in quotes, and not empty")
+        _refuse(key, "must be a non-empty string")
     return text
 
 
 def _texts(table: Mapping[str, Any], key: str) -> tuple[str, ...]:
     texts = table[key]
-    given = [texts] if isinstance(texts, str) else texts
-    if not isinstance(given, list) or not given or not all(isinstance(t, str) for t in given):
-        _refuse(key, 'must be a text, or a list of texts, like ["conn_url", "api_url"]')
-    if not all(given):
-        _refuse(key, "has an empty text. Leave it out")
-    return tuple(given)
+    raw = [texts] if isinstance(texts, str) else texts
+    if not isinstance(raw, list) or not raw or not all(isinstance(t, str) for t in raw):
+        _refuse(key, 'must be a string or a list of strings, like ["conn_url", "api_url"]')
+    if not all(raw):
+        _refuse(key, "must not contain an empty string")
+    return tuple(raw)
 
 
 def _switch(table: Mapping[str, Any], key: str) -> bool:
@@ -157,7 +163,7 @@ def _name(table: Mapping[str, Any]) -> str:
         _refuse(None, "each [[recipe]] needs a name")
     name = _text(table, "name")
     if not name.isprintable():
-        _refuse("name", "has a character that cannot be printed. Use letters, digits and -")
+        _refuse("name", "contains an unprintable character. Use letters, digits and -")
     return name
 
 
@@ -174,16 +180,18 @@ def _renewal(table: Mapping[str, Any]) -> Renewal:
     if "renewed" not in table:
         return Renewal.USUAL
     known = {renewal.value: renewal for renewal in (Renewal.RARE, Renewal.NEVER)}
-    given = table["renewed"]
-    if not isinstance(given, str) or given not in known:
-        _refuse("renewed", f"must be {' or '.join(known)}. Leave it out for all other clients")
-    return known[given]
+    raw = table["renewed"]
+    if not isinstance(raw, str) or raw not in known:
+        _refuse("renewed", f"must be {' or '.join(known)}. Omit it for a normal keepalive")
+    return known[raw]
 
 
 def _in_product(table: Mapping[str, Any], pattern: KeyPattern, kind: Kind) -> InProduct | None:
-    """Return what such keys are in their product; the kind is the role that most need."""
+    """Return the recipe's product description; the role defaults to a noun for the kind."""
     texts = {key: _text(table, key) for key in ("product", "role", "loss") if key in table}
-    templates = {key: _template(table, key, pattern) for key in ("instance", "owner", "leader")}
+    templates = {
+        key: _template(table, key, pattern) for key in ("instance", "owner", "leader", "paused")
+    }
     if "product" not in texts:
         for key in ("role", "instance", "owner", "loss", "leader"):
             if key in table:
@@ -193,6 +201,8 @@ def _in_product(table: Mapping[str, Any], pattern: KeyPattern, kind: Kind) -> In
         product=texts["product"],
         role=texts.get("role", _ROLES[kind]),
         loss=texts.get("loss", ""),
+        loss_if_paused=table.get("loss_if_paused", ""),
+        leader_command=table.get("leader_command", ""),
         **templates,
     )
 
@@ -208,10 +218,10 @@ def _template(table: Mapping[str, Any], key: str, pattern: KeyPattern) -> Templa
 
 def _pattern(table: Mapping[str, Any]) -> KeyPattern:
     if "match" not in table:
-        _refuse(None, 'each [[recipe]] needs a match, such as "/jobs/{lock}/{lease:hex}"')
+        _refuse(None, 'each [[recipe]] needs a match, like "/jobs/{lock}/{lease:hex}"')
     text = table["match"]
     if not isinstance(text, str):
-        _refuse("match", 'must be a text in quotes, such as "/jobs/{lock}/{lease:hex}"')
+        _refuse("match", 'must be a string, like "/jobs/{lock}/{lease:hex}"')
     try:
         return parse_pattern(text)
     except PatternError as error:
@@ -226,16 +236,16 @@ def _holder(
     holder = HolderRule.ONLY_KEY
     if "holder" in table:
         known = {rule.value: rule for rule in holders}
-        given = table["holder"]
-        if not isinstance(given, str) or given not in known:
+        raw = table["holder"]
+        if not isinstance(raw, str) or raw not in known:
             _refuse("holder", f"must be one of {', '.join(known)}")
-        holder = known[given]
+        holder = known[raw]
     elif has_queue and kind in CONTENDED_FOR:
         holder = HolderRule.LOWEST_CREATE_REVISION
     if holder is not HolderRule.ONLY_KEY:
         _require_queue(pattern, holder, has_queue=has_queue)
     if "waiters" in table:
-        _require_waiters(_switch(table, "waiters"), holder)
+        _require_waiters(holder, waiters=_switch(table, "waiters"))
     return holder
 
 
@@ -250,7 +260,7 @@ def _require_queue(pattern: KeyPattern, holder: HolderRule, *, has_queue: bool) 
     if not has_queue:
         _refuse(
             "holder",
-            f"{holder.value} needs a queue, and each key of this match is a lock of its own. Add"
+            f"{holder.value} needs a queue, but each key of this match is a separate lock. Add"
             f" {{lease:hex}} or another placeholder after {{lock}}, or use"
             f" {HolderRule.ONLY_KEY.value}",
         )
@@ -259,40 +269,40 @@ def _require_queue(pattern: KeyPattern, holder: HolderRule, *, has_queue: bool) 
         if not before.endswith("/"):
             _refuse("match", "no / before {lease}. Add {lock} where the name of the lock ends")
     elif LEASE in names and names.index(LEASE) < names.index(LOCK):
-        _refuse("match", "{lease} comes before {lock}; the keys of one queue must begin alike")
+        _refuse("match", "{lease} comes before {lock}; the keys of a queue must share a prefix")
 
 
-def _require_waiters(waiters: bool, holder: HolderRule) -> None:  # noqa: FBT001 - its value in the file
+def _require_waiters(holder: HolderRule, *, waiters: bool) -> None:
     if waiters and holder is HolderRule.ONLY_KEY:
         _refuse(
             "waiters",
-            f'true contradicts holder = "{holder.value}": a waiter has a key of its own. Use'
+            f'true contradicts holder = "{holder.value}": each waiter needs its own key. Use'
             f' holder = "{HolderRule.LOWEST_CREATE_REVISION.value}"',
         )
     if not waiters and holder is not HolderRule.ONLY_KEY:
         _refuse(
             "waiters",
-            f'false contradicts holder = "{holder.value}": the younger keys of a queue wait. Use'
+            f'false contradicts holder = "{holder.value}": a queue has waiters. Use'
             f' holder = "{HolderRule.ONLY_KEY.value}"',
         )
 
 
 def _conditions(table: Mapping[str, Any], pattern: KeyPattern) -> tuple[Condition, ...]:
     """Return the conditions; the cheap ones first."""
-    found: list[Condition] = []
+    conditions: list[Condition] = []
     if "lease" in table:
-        found.append(HasLease(_switch(table, "lease")))
+        conditions.append(HasLease(_switch(table, "lease")))
     if lease := pattern.placeholder(LEASE):
-        found.append(OwnLease(lease.type))
+        conditions.append(OwnLease(lease.type))
     if "value" in table:
         forms = {form.value: form for form in ValueForm}
         if not isinstance(table["value"], str) or table["value"] not in forms:
             _refuse("value", f"must be one of {', '.join(forms)}")
-        found.append(ValueIs(forms[table["value"]]))
+        conditions.append(ValueIs(forms[table["value"]]))
     if "value_begins" in table:
-        found.append(ValueBegins(_texts(table, "value_begins")))
+        conditions.append(ValueBegins(_texts(table, "value_begins")))
     if "json_fields" in table:
-        found.append(JsonFields(_texts(table, "json_fields")))
+        conditions.append(JsonFields(_texts(table, "json_fields")))
     if "json_lease" in table:
-        found.append(JsonLease(_text(table, "json_lease")))
-    return tuple(found)
+        conditions.append(JsonLease(_text(table, "json_lease")))
+    return tuple(conditions)

@@ -27,22 +27,19 @@ from lockdoctor.locks.recipes.pattern import (
     ValueForm,
     ValueIs,
 )
-from lockdoctor.locks.recipes.values import json_object, uuid1_written_at
-
-# What a key is in the product that wrote it: for a map of who uses a cluster.
-
+from lockdoctor.locks.recipes.values import json_members, uuid1_written_at
 
 _VALUE = "value"
 _NAME = re.compile(r"\{([^{}]*)\}")
 
 
 class ProductKey(NamedTuple):
-    """What one key is in its product. What etcd holds is bytes, as everywhere."""
+    """The role of one key in the product that wrote it."""
 
     product: str
     """Its name, such as Patroni."""
     root: bytes
-    """The place of the product, such as /service: one name below two roots is two instances."""
+    """Its prefix, such as /service. The same name under two roots is two instances."""
     instance: bytes
     """The name that its users gave it, such as shop-db; empty where a root has one instance."""
     role: str
@@ -52,7 +49,11 @@ class ProductKey(NamedTuple):
     loss: str
     """What it means if the key is gone, in one sentence; empty where it means little."""
     leader: bytes = b""
-    """Of a candidate: the key that the leader of its election has."""
+    """For a candidate: the leader key of its election."""
+    is_paused: bool = False
+    """Whether this key says that automatic failover is turned off."""
+    leader_command: str = ""
+    """The product's command that names its leader."""
 
 
 class TemplateError(ValueError):
@@ -70,38 +71,46 @@ class Template(Struct, frozen=True):
     parts: tuple[str, ...]
     """Text and names in turns; text comes first and last."""
 
-    def fill(self, found: re.Match[bytes], value: bytes) -> bytes:
-        """Return the text for one key; empty if the key lacks one of the parts."""
-        names = [_part(name, found, value) for name in self.parts[1::2]]
-        if not all(
-            text or name == ROOT for name, text in zip(self.parts[1::2], names, strict=True)
-        ):
+    def fill(self, match: re.Match[bytes], key: LockKey) -> bytes:
+        """Return the text for one key, or nothing if the key lacks one of the parts."""
+        names = self.parts[1::2]
+        values = [_part(name, match, key) for name in names]
+        if not all(value or name == ROOT for name, value in zip(names, values, strict=True)):
             return b""
         texts = [text.encode() for text in self.parts[::2]]
-        return texts[0] + b"".join(map(bytes.__add__, names, texts[1:]))
+        return texts[0] + b"".join(map(bytes.__add__, values, texts[1:]))
 
 
 class InProduct(Struct, frozen=True):
-    """What a recipe declares of the product that writes its keys."""
+    """What a recipe declares about the product that writes its keys."""
 
     product: str
     role: str
     instance: Template
     owner: Template
     leader: Template
+    paused: Template
     loss: str = ""
+    loss_if_paused: str = ""
+    leader_command: str = ""
 
-    def describe(self, found: re.Match[bytes], key: LockKey) -> ProductKey:
-        """Return what one key is; `found` has the parts of its name."""
-        value = key.value if len(key.value) == key.value_size else b""
+    def describe(self, match: re.Match[bytes], key: LockKey) -> ProductKey:
+        """Return the role of one key; `match` has the parts of its name."""
+        root, instance = match.groupdict().get(ROOT) or b"", self.instance.fill(match, key)
+        parent, _, directory = root.rpartition(b"/")
+        if instance.isdigit() and parent:
+            # A number alone names nothing. With Citus, Patroni writes /service/shop-db/0/leader.
+            root, instance = parent, directory + b"/" + instance
         return ProductKey(
             product=self.product,
-            root=found.groupdict().get(ROOT) or b"",
-            instance=self.instance.fill(found, value),
+            root=root,
+            instance=instance,
             role=self.role,
-            owner=self.owner.fill(found, value),
+            owner=self.owner.fill(match, key),
             loss=self.loss,
-            leader=self.leader.fill(found, value),
+            leader=self.leader.fill(match, key),
+            is_paused=self.paused.fill(match, key) == b"true",
+            leader_command=self.leader_command,
         )
 
 
@@ -118,25 +127,24 @@ def parse_template(text: str, placeholders: list[str]) -> Template:
             known = ", ".join(f"{{{each}}}" for each in (*placeholders, _VALUE))
             raise TemplateError(f"{{{name}}} is not in the match. Use one of {known}")
     if any(brace in text for text in parts[::2] for brace in "{}"):
-        raise TemplateError("it has a single brace. Write {name} for a part of the key")
+        raise TemplateError("unmatched brace. Write {name} for a part of the key")
     return Template(parts)
 
 
-def _part(name: str, found: re.Match[bytes], value: bytes) -> bytes:
-    if name in found.re.groupindex:
-        return found[name]
+def _part(name: str, match: re.Match[bytes], key: LockKey) -> bytes:
+    if name in match.re.groupindex:
+        return match[name]
     _, *fields = name.split(".")
     if not fields:
-        return value
-    said: Any = json_object(value)
+        return key.value if len(key.value) == key.value_size else b""
+    value: Any = json_members(key)
     for field in fields:
-        said = said.get(field) if isinstance(said, Mapping) else None
-    if isinstance(said, list):
-        said = ", ".join(map(str, said))
-    return str(said).encode(errors="backslashreplace") if isinstance(said, str | int) else b""
-
-
-# LockRecipe: how one client library stores a lock as keys.
+        value = value.get(field) if isinstance(value, Mapping) else None
+    if isinstance(value, list):
+        value = ", ".join(map(str, value))
+    elif isinstance(value, bool):
+        value = str(value).lower()
+    return str(value).encode(errors="backslashreplace") if isinstance(value, str | int) else b""
 
 
 class HolderRule(enum.Enum):
@@ -167,9 +175,11 @@ class LockRecipe:
     beside: Beside | None = None
     renewal: Renewal = Renewal.USUAL
     has_several_uses: bool = False
-    """Others write such keys for another purpose, so a stated kind replaces this one."""
+    """Other programs use this layout for another purpose, so a configured kind overrides it."""
+    records_leader: bool = False
+    """A data key that names a leader in its value, so a scan keeps it."""
     source: str = ""
-    """Where the layout can be read."""
+    """Where the layout is defined."""
     in_product: InProduct | None = None
     """What such a key is in its product; None for a library that many programs use."""
 
@@ -184,7 +194,7 @@ class LockRecipe:
         return self.holder is not HolderRule.ONLY_KEY
 
     def may_take(self, *, has_lease: bool, begins: bytes) -> bool:
-        """Return whether a key can be of this recipe, by its lease and first byte."""
+        """Return whether a key might match, judging by its lease and its value's first byte."""
         return all(_may_hold(each, has_lease, begins) for each in self.conditions)
 
     @cached_property

@@ -6,7 +6,7 @@ import enum
 import re
 from collections.abc import Callable, Mapping
 from functools import cached_property, lru_cache
-from typing import Any, TypeAlias
+from typing import TypeAlias
 
 from msgspec import Struct
 
@@ -14,6 +14,7 @@ from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import LockKey
 from lockdoctor.locks.recipes.values import (
     UUID_BYTES,
+    json_members,
     json_object,
     names_process,
     uuid1_written_at,
@@ -21,13 +22,10 @@ from lockdoctor.locks.recipes.values import (
     uuid_in_base64,
 )
 
-# The pattern language of recipes: which keys a recipe takes, and their parts.
-
-
 LOCK = "lock"
 """The name of the lock ends here."""
 ROOT = "root"
-"""The place that the users of a product choose for it."""
+"""The prefix under which a product is installed."""
 LEASE = "lease"
 """The ID of the key's own lease."""
 REST = "rest"
@@ -40,13 +38,15 @@ TYPES: Mapping[str, str] = {
     "dec": r"[0-9]+",
     "uuid": r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}",
     "ns": r"[0-9]{19}",
+    "int64": r"[1-9][0-9]{14,18}",
     "url": r"[a-z][a-z0-9+.-]*%3A%2F%2F[^/]+",
 }
 """
 The types of placeholders, with their regular expressions.
 
 segment: one byte or more, no slash. path: any bytes, also none. ns: a time in nanoseconds since
-1970, as Go's UnixNano prints it. url: a URL, escaped.
+1970, as Go's UnixNano prints it. int64: a decimal number as large as etcd's lease IDs. url: a
+percent-encoded URL.
 """
 
 _LEASE_TYPES: Mapping[str, str] = {
@@ -125,12 +125,12 @@ class KeyPattern(Struct, frozen=True, dict=True):
         return re.compile(regex.encode(), re.DOTALL)
 
     def folder(self, key: bytes) -> bytes | None:
-        """Return what a key shares with its neighbors: its text up to the first name."""
+        """Return the key up to the end of its first placeholder after {root}."""
         found = self.split(key)
         return key[: found.end(self._first_name)] if found else None
 
     def beginning(self, folder: bytes) -> bytes:
-        """Return what all keys have in common that are in one folder."""
+        """Return the prefix of this pattern's keys in one directory."""
         names = [part if isinstance(part, str) else part.name for part in self.parts]
         after = self.parts[names.index(self._first_name) + 1 :]
         return folder + (after[0].encode() if after and isinstance(after[0], str) else b"")
@@ -180,7 +180,9 @@ def may_be_lost_lease(text: bytes, form: str) -> bool:
 
 def _parts(text: str) -> list[str | Placeholder]:
     if not text:
-        raise PatternError("it is empty. Write the whole key, such as /jobs/{lock}/{lease:hex}")
+        raise PatternError(
+            "must not be empty. Describe the whole key, like /jobs/{lock}/{lease:hex}"
+        )
     parts: list[str | Placeholder] = []
     end = 0
     for found in _PLACEHOLDER.finditer(text):
@@ -193,7 +195,11 @@ def _parts(text: str) -> list[str | Placeholder]:
 
 def _add_text(parts: list[str | Placeholder], text: str) -> None:
     if "{" in text or "}" in text:
-        raise PatternError("it has a single brace. A placeholder is {name} or {name:type}")
+        raise PatternError("unmatched brace. A placeholder is {name} or {name:type}")
+    if "*" in text:
+        raise PatternError(
+            "* is not a wildcard here. Use {name} for one path segment, or {name:path} for several"
+        )
     if text:
         parts.append(text)
 
@@ -201,20 +207,18 @@ def _add_text(parts: list[str | Placeholder], text: str) -> None:
 def _placeholder(inside: str) -> Placeholder:
     name, colon, form = inside.partition(":")
     if not _NAME.fullmatch(name):
-        raise PatternError(
-            f"{{{inside}}} has no valid name. Use small letters, digits and _, such as {{lock}}"
-        )
+        raise PatternError(f"{{{inside}}} has an invalid name. Use lowercase letters, digits and _")
     if not colon:
         form = {REST: "path", LEASE: "hex"}.get(name, "segment")
     if name == LEASE and form not in _LEASE_TYPES:
         raise PatternError(
-            f"{{{inside}}} has the type {form}. A lease is {{lease:hex}} or {{lease:dec}}"
+            f"{{{inside}}} cannot have the type {form}. Use {{lease:hex}} or {{lease:dec}}"
         )
     if form not in TYPES and not _WORDS.fullmatch(form):
         known = ", ".join(TYPES)
         raise PatternError(
             f"{{{inside}}} has the unknown type {form!r}. Use one of {known},"
-            " or words with | between them"
+            " or alternatives like read|write"
         )
     return Placeholder(name, form)
 
@@ -223,27 +227,27 @@ def _require_one_way(parts: tuple[str | Placeholder, ...]) -> None:
     """Refuse a pattern that could split one key in two ways."""
     names = [part.name for part in parts if isinstance(part, Placeholder)]
     if twice := {name for name in names if names.count(name) > 1}:
-        raise PatternError(f"{{{min(twice)}}} is there twice. Give each placeholder its own name")
+        raise PatternError(f"{{{min(twice)}}} appears twice. Give each placeholder its own name")
     paths = [p for p in parts if isinstance(p, Placeholder) and p.type == "path"]
     if len(paths) > 1:
         both = " and ".join(f"{{{path.name}}}" for path in paths)
-        raise PatternError(f"{both} can both have slashes. Only one placeholder may be a path")
+        raise PatternError(f"{both} can both match slashes. Only one placeholder may be a path")
     if REST in names and parts[-1] != Placeholder(REST, "path"):
-        raise PatternError("{rest} is not at the end. Use {name:path} elsewhere")
+        raise PatternError("{rest} must come last. Use {name:path} elsewhere")
     since_slash: str | None = None
     for part in parts:
         if isinstance(part, str):
             since_slash = None if "/" in part or "\0" in part else since_slash
         elif since_slash is not None:
             raise PatternError(
-                f"{{{since_slash}}} and {{{part.name}}} have no / between them, so a key could be"
-                " split in two ways. Put a / between them"
+                f"{{{since_slash}}} and {{{part.name}}} could split a key in two ways."
+                " Put a / between them"
             )
         else:
             since_slash = part.name
 
 
-# What a recipe requires of a key besides its name.
+# Conditions on a key besides its name
 
 
 class ValueForm(enum.Enum):
@@ -273,7 +277,7 @@ class OwnLease(Struct, frozen=True):
     form: str
 
     def holds(self, key: LockKey, found: re.Match[bytes]) -> bool:
-        """Return whether the key has this."""
+        """Return whether the key meets the condition."""
         if key.has_lease:
             return found[LEASE] == lease_text(key.lease_id, self.form)
         return may_be_lost_lease(found[LEASE], self.form)
@@ -285,7 +289,7 @@ class HasLease(Struct, frozen=True):
     wanted: bool
 
     def holds(self, key: LockKey, _: re.Match[bytes]) -> bool:
-        """Return whether the key has this."""
+        """Return whether the key meets the condition."""
         return key.has_lease is self.wanted
 
 
@@ -295,7 +299,7 @@ class ValueIs(Struct, frozen=True):
     form: ValueForm
 
     def holds(self, key: LockKey, _: re.Match[bytes]) -> bool:
-        """Return whether the key has this; False where only a part of the value was read."""
+        """Return whether the key meets the condition; a truncated value has no known form."""
         if self.form is ValueForm.NOT_EMPTY:
             return key.value_size > 0
         return key.value_size == len(key.value) and _FORMS[self.form](key.value)
@@ -307,7 +311,7 @@ class ValueBegins(Struct, frozen=True):
     texts: tuple[str, ...]
 
     def holds(self, key: LockKey, _: re.Match[bytes]) -> bool:
-        """Return whether the key has this."""
+        """Return whether the key meets the condition."""
         return key.value.startswith(tuple(text.encode() for text in self.texts))
 
 
@@ -317,10 +321,10 @@ class JsonFields(Struct, frozen=True):
     names: tuple[str, ...]
 
     def holds(self, key: LockKey, _: re.Match[bytes]) -> bool:
-        """Return whether the key has this."""
+        """Return whether the key meets the condition."""
         if not all(name.encode() in key.value for name in self.names):  # as a quick test
             return False
-        return set(self.names) <= _whole_object(key).keys()
+        return set(self.names) <= json_members(key).keys()
 
 
 class JsonLease(Struct, frozen=True):
@@ -329,28 +333,23 @@ class JsonLease(Struct, frozen=True):
     name: str
 
     def holds(self, key: LockKey, _: re.Match[bytes]) -> bool:
-        """Return whether the key has this."""
+        """Return whether the key meets the condition."""
         if not key.has_lease or self.name.encode() not in key.value:
             return False
-        return _whole_object(key).get(self.name) == key.lease_id
+        return json_members(key).get(self.name) == key.lease_id
 
 
 class Beside(Struct, frozen=True):
     """
     A key of another recipe is beside it: both begin alike, up to the first name after `{root}`.
 
-    One key alone cannot show this: `grouping` does, which has all of them.
+    This takes more than one key, so `grouping` checks it.
     """
 
     names: tuple[str, ...]
 
 
 Condition: TypeAlias = OwnLease | HasLease | ValueIs | ValueBegins | JsonFields | JsonLease
-
-
-def _whole_object(key: LockKey) -> dict[str, Any]:
-    """Return the value as a dictionary; an empty one where only a part of it was read."""
-    return json_object(key.value) or {} if key.value_size == len(key.value) else {}
 
 
 _DIGITS = re.compile(rb"[0-9]+")

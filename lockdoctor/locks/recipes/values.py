@@ -1,22 +1,20 @@
-"""What the value of a key says: its form, and who wrote it."""
+"""Parse the values of keys: their format, and what they say about their writer."""
 
 from __future__ import annotations
 
 import base64
 import binascii
+import contextlib
 import enum
 import json
 import re
 import uuid
 from collections.abc import Iterator, Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 from msgspec import Struct
 
 from lockdoctor.locks.locks import LockKey
-
-# Read what clients write as values: JSON objects and UUIDs.
-
 
 UUID_EPOCH_OFFSET_100NS = 0x01B21DD213814000
 """From 1582-10-15, where uuid1 counts from, to 1970-01-01. Source: RFC 9562, section 5.1."""
@@ -25,15 +23,96 @@ UUID_BYTES = 16
 
 
 def json_object(value: bytes) -> dict[str, Any] | None:
-    """Return the JSON object that a value is; None if it is none."""
+    """Parse a value as a JSON object; return None if it is not one."""
     try:
         return json.loads(value) if value.startswith(b"{") else None
     except (ValueError, RecursionError):
         return None
 
 
+_JSON_MEMBER = re.compile(r'\s*[{,]\s*("(?:[^"\\]|\\.)*")\s*:\s*')
+
+
+def json_members(key: LockKey) -> dict[str, Any]:
+    """
+    Return the members of a key's JSON object, as far as its value was read.
+
+    Only the start of a large value is kept. The member that is cut off maps to None.
+    """
+    if key.value_size == len(key.value):
+        return json_object(key.value) or {}
+    text = key.value.decode("utf-8", "replace") if key.value.startswith(b"{") else ""
+    members: dict[str, Any] = {}
+    decoder, position = json.JSONDecoder(), 0
+    with contextlib.suppress(ValueError, RecursionError):
+        while member := _JSON_MEMBER.match(text, position):
+            name = json.loads(member[1])
+            members[name] = None
+            value, position = decoder.raw_decode(text, member.end())
+            if text[position:].lstrip()[:1] in {",", "}"}:  # otherwise a number may be cut short
+                members[name] = value
+    return members
+
+
+class KubernetesLease(NamedTuple):
+    """The leader that a Kubernetes Lease object records."""
+
+    holder: bytes
+    """The holder's host, without the UUID that client-go appends."""
+    renewed_at: float
+    """POSIX seconds, by the holder's clock."""
+    duration_s: int
+
+
+_KUBERNETES_MAGIC = b"k8s\0"
+
+
+def kubernetes_lease(value: bytes) -> KubernetesLease | None:
+    """
+    Parse a Lease object as the API server stores it; return None if it has no holder.
+
+    Source: runtime.Unknown in k8s.io/apimachinery, and LeaseSpec in k8s.io/api/coordination/v1.
+    """
+    if not value.startswith(_KUBERNETES_MAGIC):
+        return None
+    lease = _protobuf(value.removeprefix(_KUBERNETES_MAGIC)).get(2)
+    spec = _protobuf(_protobuf(lease).get(2))
+    match spec.get(1), _protobuf(spec.get(4)).get(1), spec.get(2):
+        case bytes(holder), int(renewed_at), int(duration_s) if holder:
+            host, _, suffix = holder.rpartition(b"_")
+            return KubernetesLease(host if uuid_in(suffix) else holder, renewed_at, duration_s)
+    return None
+
+
+_VARINT = re.compile(rb"[\x80-\xff]{0,9}[\x00-\x7f]")
+_WIRE_VARINT, _WIRE_BYTES = 0, 2
+
+
+def _protobuf(message: bytes | int | None) -> dict[int, bytes | int]:
+    """Return a message's integer and length-delimited fields by number, up to any other field."""
+    fields: dict[int, bytes | int] = {}
+    if not isinstance(message, bytes):
+        return fields
+    position = 0
+    while (tag := _VARINT.match(message, position)) and (head := _VARINT.match(message, tag.end())):
+        (number, wire_type), integer = divmod(_varint(tag[0]), 8), _varint(head[0])
+        position = head.end()
+        if wire_type == _WIRE_VARINT:
+            fields[number] = integer
+        elif wire_type == _WIRE_BYTES and position + integer <= len(message):
+            fields[number] = message[position : position + integer]
+            position += integer
+        else:
+            break
+    return fields
+
+
+def _varint(raw: bytes) -> int:
+    return sum((byte & 0x7F) << 7 * index for index, byte in enumerate(raw))
+
+
 def uuid_in(value: bytes) -> uuid.UUID | None:
-    """Return the UUID in a value, as 16 bytes or as text; None if it is none."""
+    """Return the UUID in a value, as 16 bytes or as text; None if there is none."""
     try:
         if len(value) != UUID_BYTES:
             text = value.decode("ascii")
@@ -47,7 +126,7 @@ def uuid_in(value: bytes) -> uuid.UUID | None:
 
 
 def uuid_in_base64(value: bytes) -> uuid.UUID | None:
-    """Return the UUID in a Base64 value; None if it is none."""
+    """Return the UUID in a Base64 value; None if there is none."""
     try:
         raw = base64.b64decode(value, validate=True)
     except binascii.Error:
@@ -70,7 +149,7 @@ def uuid1_written_at(value: bytes) -> float | None:
     return (found.time - UUID_EPOCH_OFFSET_100NS) / 1e7
 
 
-# Find out whether a value names one process.
+# Values that name one process
 
 
 MAX_NAME = 200
@@ -134,7 +213,7 @@ def _in_fields(said: Mapping[str, Any]) -> bool:
     return any(isinstance(name, str) and _is_name(name.encode()) for name in names)
 
 
-# Read what a client wrote into its key about itself.
+# What a client wrote about itself
 
 
 _MULTICAST = 1 << 40

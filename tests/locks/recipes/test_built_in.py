@@ -51,6 +51,27 @@ EXAMPLES: dict[str, tuple[LockKey, KnownKind]] = {
         key(f"v1/mdc/llm/backend/generate/{LEASE:x}/adapter", a_json(type="Model")),
         REGISTRATION,
     ),
+    "dynamo-record": (
+        key(f"v1/future/llm/{LEASE:x}", a_json(type="Future", instance_id=LEASE)),
+        REGISTRATION,
+    ),
+    "dynamo-card": (key(f"v1/mdc/llm/{LEASE:x}", a_json(display_name="qwen")), REGISTRATION),
+    "sensu-backend": (key(f"/sensu.io/backends/{LEASE:x}", b"%x" % LEASE), REGISTRATION),
+    "mayastor": (key(f"/openebs.io/mayastor/StoreLeaseLock/CoreAgent/{LEASE:x}"), ELECTION),
+    "valkeyrie-leader": (
+        key(f"traefik/leader___lock/{LEASE:x}"),
+        KnownKind(Kind.ELECTION, Basis.LIKELY),
+    ),
+    "kubernetes-leader": (key("/registry/leases/kube-system/kube-scheduler", MAGIC, 0), DATA),
+    "flannel-reservation": (
+        key("/coreos.com/network/subnets/10.5.1.0-24", a_json(PublicIP="10.0.0.7"), NO_LEASE),
+        DATA,
+    ),
+    "cilium-heartbeat": (key("cilium/.heartbeat", b"2026-12-24T10:00:00Z"), DATA),
+    "cilium-mesh": (key("cilium/cache/nodes/v1/other/node-a", a_json(Name="node-a")), DATA),
+    "teleport-nested": (key("/teleport.locks/A/b/c", base64.b64encode(RANDOM)), LOCK),
+    "teleport-grouped": (key("/prod/teleport/.locks/A/b", base64.b64encode(RANDOM)), LOCK),
+    "go-zero-unleased": (key("user.rpc/7", b"10.0.0.7:8080", NO_LEASE), REGISTRATION),
     "go-etcd-lock-reader": (
         key(f"/go-etcd-lock-rw/readers/L2V0Y2QtbG9jay9h/{LEASE:x}"),
         REGISTRATION,
@@ -204,7 +225,11 @@ def test_each_recipe_knows_the_keys_of_its_product(name: str) -> None:
     assert lock.known_kind == known
 
 
-@pytest.mark.parametrize("name", sorted(set(EXAMPLES) - {"mutex", "rw-mutex", "vitess"}))
+KNOWN_BY_VALUE = {"dynamo-card", "dynamo-record"}
+"""With an empty value, their keys are exactly those of a mutex."""
+
+
+@pytest.mark.parametrize("name", sorted(set(EXAMPLES) - KNOWN_BY_VALUE))
 def test_a_registration_is_never_called_a_lock(name: str) -> None:
     """Whatever its value: only locks of known clients are locks."""
     example, known = EXAMPLES[name]

@@ -143,24 +143,24 @@ def test_who_holds_follows_from_the_pattern() -> None:
 
 WRONG: list[tuple[dict[str, Any], str | None, str]] = [
     ({"name": None}, None, "each [[recipe]] needs a name"),
-    ({"name": ""}, "name", "must be a text in quotes, and not empty"),
-    ({"name": "mutex"}, "name", "there is a recipe 'mutex' already. Choose another name"),
+    ({"name": ""}, "name", "must be a non-empty string"),
+    ({"name": "mutex"}, "name", "a recipe named 'mutex' already exists. Choose another name"),
     (
         {"name": "a\nb"},
         "name",
-        "has a character that cannot be printed. Use letters, digits and -",
+        "contains an unprintable character. Use letters, digits and -",
     ),
     (
         {"match": None},
         None,
-        'each [[recipe]] needs a match, such as "/jobs/{lock}/{lease:hex}"',
+        'each [[recipe]] needs a match, like "/jobs/{lock}/{lease:hex}"',
     ),
     (
         {"match": 7},
         "match",
-        'must be a text in quotes, such as "/jobs/{lock}/{lease:hex}"',
+        'must be a string, like "/jobs/{lock}/{lease:hex}"',
     ),
-    ({"match": "/{a}/{a}"}, "match", "{a} is there twice. Give each placeholder its own name"),
+    ({"match": "/{a}/{a}"}, "match", "{a} appears twice. Give each placeholder its own name"),
     (
         {"kind": None},
         None,
@@ -176,14 +176,14 @@ WRONG: list[tuple[dict[str, Any], str | None, str]] = [
         {"match": "/jobs/{lock}", "holder": "lowest-create-revision"},
         "holder",
         (
-            "lowest-create-revision needs a queue, and each key of this match is a lock of its"
-            " own. Add {lease:hex} or another placeholder after {lock}, or use only-key"
+            "lowest-create-revision needs a queue, but each key of this match is a separate"
+            " lock. Add {lease:hex} or another placeholder after {lock}, or use only-key"
         ),
     ),
     (
         {"match": "/jobs/{lease:hex}/{lock}/x", "holder": "lowest-create-revision"},
         "match",
-        "{lease} comes before {lock}; the keys of one queue must begin alike",
+        "{lease} comes before {lock}; the keys of a queue must share a prefix",
     ),
     (
         {"match": "/jobs/a-{lease:hex}"},
@@ -195,7 +195,7 @@ WRONG: list[tuple[dict[str, Any], str | None, str]] = [
         {"match": "/jobs/{lock}", "waiters": True},
         "waiters",
         (
-            'true contradicts holder = "only-key": a waiter has a key of its own. Use'
+            'true contradicts holder = "only-key": each waiter needs its own key. Use'
             ' holder = "lowest-create-revision"'
         ),
     ),
@@ -203,7 +203,7 @@ WRONG: list[tuple[dict[str, Any], str | None, str]] = [
         {"waiters": False},
         "waiters",
         (
-            'false contradicts holder = "lowest-create-revision": the younger keys of a queue wait.'
+            'false contradicts holder = "lowest-create-revision": a queue has waiters.'
             ' Use holder = "only-key"'
         ),
     ),
@@ -213,11 +213,11 @@ WRONG: list[tuple[dict[str, Any], str | None, str]] = [
         "value",
         f"must be one of {', '.join(form.value for form in ValueForm)}",
     ),
-    ({"value_begins": ""}, "value_begins", "has an empty text. Leave it out"),
+    ({"value_begins": ""}, "value_begins", "must not contain an empty string"),
     (
         {"json_fields": [7]},
         "json_fields",
-        'must be a text, or a list of texts, like ["conn_url", "api_url"]',
+        'must be a string or a list of strings, like ["conn_url", "api_url"]',
     ),
 ]
 

@@ -126,40 +126,37 @@ def test_other_keys_are_left(pattern: str, key: bytes) -> None:
 @pytest.mark.parametrize(
     ("pattern", "reason"),
     [
-        ("", "it is empty. Write the whole key, such as /jobs/{lock}/{lease:hex}"),
-        ("/a/{lock", "it has a single brace. A placeholder is {name} or {name:type}"),
-        ("/a/{{lock}}", "it has a single brace. A placeholder is {name} or {name:type}"),
+        ("", "must not be empty. Describe the whole key, like /jobs/{lock}/{lease:hex}"),
+        ("/a/{lock", "unmatched brace. A placeholder is {name} or {name:type}"),
+        ("/a/{{lock}}", "unmatched brace. A placeholder is {name} or {name:type}"),
         (
             "/a/{}",
-            "{} has no valid name. Use small letters, digits and _, such as {lock}",
+            "{} has an invalid name. Use lowercase letters, digits and _",
         ),
         (
             "/a/{Lock}",
-            "{Lock} has no valid name. Use small letters, digits and _, such as {lock}",
+            "{Lock} has an invalid name. Use lowercase letters, digits and _",
         ),
         (
             "/a/{lock:int}",
             (
                 "{lock:int} has the unknown type 'int'. Use one of segment, path, hex, dec, uuid,"
-                " ns, url, or words with | between them"
+                " ns, int64, url, or alternatives like read|write"
             ),
         ),
         (
             "/a/{lease:uuid}",
-            "{lease:uuid} has the type uuid. A lease is {lease:hex} or {lease:dec}",
+            "{lease:uuid} cannot have the type uuid. Use {lease:hex} or {lease:dec}",
         ),
-        ("/{a}/{a}", "{a} is there twice. Give each placeholder its own name"),
+        ("/{a}/{a}", "{a} appears twice. Give each placeholder its own name"),
         (
             "{a:path}/{b:path}",
-            "{a} and {b} can both have slashes. Only one placeholder may be a path",
+            "{a} and {b} can both match slashes. Only one placeholder may be a path",
         ),
-        ("/{rest}/x", "{rest} is not at the end. Use {name:path} elsewhere"),
+        ("/{rest}/x", "{rest} must come last. Use {name:path} elsewhere"),
         (
             "/{a}-{b}",
-            (
-                "{a} and {b} have no / between them, so a key could be split in two ways. Put a /"
-                " between them"
-            ),
+            ("{a} and {b} could split a key in two ways. Put a / between them"),
         ),
     ],
 )

@@ -81,6 +81,7 @@ def test_a_lock_of_a_library_is_of_no_product() -> None:
         ("{value.a}@{name}", b'{"b": "x"}', b""),
         ("{value.a}", b'{"a": "\\ud800"}', b"\\ud800"),
         ("{value.a}", b"no json", b""),
+        ("{value.a}", b'{"a": true}', b"true"),
     ],
 )
 def test_a_template_takes_parts_of_the_key(template: str, value: bytes, text: bytes) -> None:
@@ -88,7 +89,7 @@ def test_a_template_takes_parts_of_the_key(template: str, value: bytes, text: by
     found = parse_pattern("/x/{name}").split(b"/x/k")
 
     assert found is not None
-    assert parse_template(template, ["name"]).fill(found, value) == text
+    assert parse_template(template, ["name"]).fill(found, a_key(b"/x/k", value=value)) == text
 
 
 @pytest.mark.parametrize("template", ["{scope}", "{name", "}{name}"])

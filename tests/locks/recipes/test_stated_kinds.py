@@ -31,7 +31,12 @@ def test_a_stated_kind_never_overrides_a_known_product(name: str, policy: Policy
     A flag is for all keys: it makes no lock of a key that is likely a registration.
     """
     key, known = EXAMPLES[name]
-    has_several_uses = name in {"node-election", "go-zero-other", "go-zero-own-id"}
+    has_several_uses = name in {
+        "node-election",
+        "go-zero-other",
+        "go-zero-own-id",
+        "valkeyrie-leader",
+    }
     found = kind_of(key, policy)
 
     is_open = has_several_uses and policy is PREFIX

@@ -1,0 +1,52 @@
+"""Render the cluster map and the recent changes for a terminal."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from rich.console import RenderableType
+from rich.text import Text
+
+from lockdoctor.analysis.report import Report
+from lockdoctor.formatting import WITH_ALL, and_more
+from lockdoctor.output.messages.cluster_map import (
+    CHANGES_TITLE,
+    LEADER_CAVEAT,
+    MAX_INSTANCES,
+    change_lines,
+    instance_rows,
+)
+from lockdoctor.output.terminal.layout import bullets
+from lockdoctor.output.terminal.table import TONE_STYLES, Column, PlainTable, elide
+
+MAX_LEADER_WIDTH = 24
+
+
+def render_map(report: Report, *, shows_all: bool = False) -> Iterator[RenderableType]:
+    """Yield a table with one row per product instance; nothing unless the scan was cluster-wide."""
+    rows = instance_rows(report)
+    shown = rows if shows_all else rows[:MAX_INSTANCES]
+    if not shown:
+        return
+    has_leaders = any(instance.leaders for instance in report.instances[: len(shown)])
+    leaders = [row.leader if shows_all else elide(row.leader, MAX_LEADER_WIDTH) for row in shown]
+    styles = [TONE_STYLES[row.tone] for row in shown]
+    yield PlainTable(
+        [
+            Column("NAME", [row.name for row in shown]),
+            Column("STATUS", [row.status for row in shown], styles=styles),
+            *([Column("LEADER", leaders)] if has_leaders else []),
+            Column("KEYS", [row.keys for row in shown]),
+        ]
+    )
+    if omitted := len(rows) - len(shown):
+        yield Text(and_more(omitted, "more row", WITH_ALL))
+    if has_leaders:
+        yield Text(LEADER_CAVEAT, style="dim")
+
+
+def render_changes(report: Report, *, shows_all: bool = False) -> Iterator[RenderableType]:
+    """Yield a blank line and the recent changes of leaders and registrations, if there are any."""
+    if lines := change_lines(report, shows_all=shows_all):
+        yield Text(f"\n{CHANGES_TITLE}:", style="bold")
+        yield bullets(lines)
