@@ -8,7 +8,7 @@ from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec import Struct
 
@@ -17,7 +17,14 @@ from lockdoctor.analysis.findings import LockReport, in_order
 from lockdoctor.locks.leases import LeaseId, hex_id
 from lockdoctor.locks.locks import Kind, Lock
 from lockdoctor.locks.recipes.values import NoteKind, owner_notes
-from lockdoctor.output.status import Tone, kind_status, lock_status, lock_tone
+from lockdoctor.output.status import (
+    Tone,
+    kind_status,
+    lock_status,
+    lock_tone,
+    verdict_status,
+    verdict_tone,
+)
 from lockdoctor.output.ttl_history import TtlHistory, ttl_history
 
 if TYPE_CHECKING:
@@ -40,6 +47,9 @@ _NOUNS = {
 
 _NUMBERED = re.compile(rb"(?<![0-9A-Za-z])[a-f]+[0-9][0-9a-f]{3}|[0-9]")
 """Where the variable part of a name starts: at a hexadecimal ID, or at the first digit."""
+
+_NAME_FIELDS = ("host", "service", "name", "address", "id")
+"""The fields of a JSON value that can name its process, the clearest first."""
 
 _MAX_STEMS = 50
 """Equivalent locks with more name patterns than this fold into one row."""
@@ -130,9 +140,12 @@ def holder_name(lock: Lock) -> str:
     """Return what the holder wrote about itself in the key's value, or an empty string."""
     if lock.holder is None or lock.may_be_data(lock.holder):
         return ""
-    named = {NoteKind.FIELD, NoteKind.TEXT}
-    notes = (note for note in owner_notes(lock.holder) if note.what in named)
-    return formatting.safe(" ".join(str(note.value) for note in notes))
+    notes = owner_notes(lock.holder)
+    fields = {note.field: note.value for note in notes if note.what is NoteKind.FIELD}
+    names = [fields[field] for field in _NAME_FIELDS if field in fields]
+    if lock.kind is not Kind.LOCK:  # the whole value of a lock may be its secret token
+        names += [note.value for note in notes if note.what is NoteKind.TEXT]
+    return formatting.safe(str(names[0])) if names else ""
 
 
 def report_rows(report: Report, max_rows: int | None = MAX_ROWS) -> list[Row]:
@@ -299,3 +312,49 @@ def row_kinds(rows: Iterable[Row]) -> Counter[Kind]:
     for row in rows:
         counts[row.kind] += row.count
     return counts
+
+
+class LeaseRow(NamedTuple):
+    """One line of the lease table."""
+
+    lease_id: LeaseId
+    role: str
+    """holder, waiter or keyless."""
+    status: str
+    tone: Tone
+    ttl: TtlHistory | None
+    lock: str
+    """The locks that it has keys in; safe to print."""
+
+
+def lease_rows(report: Report) -> list[LeaseRow]:
+    """Return one row per lease: holders and waiters in the order of their locks, then keyless."""
+    rows: dict[LeaseId, LeaseRow] = {}
+    memberships: Counter[LeaseId] = Counter()
+    for lock in report.locks:
+        keys = () if lock.is_released else lock.lock.keys
+        for place, key in enumerate(keys):
+            is_holder = place < len(lock.lock.owners)
+            memberships[key.lease_id] += 1
+            known = rows.get(key.lease_id)
+            if key.has_lease and (known is None or (is_holder and known.role == "waiter")):
+                rows[key.lease_id] = LeaseRow(
+                    key.lease_id,
+                    "holder" if is_holder else "waiter",
+                    lock_status(lock) if is_holder else NONE,
+                    lock_tone(lock) if is_holder else Tone.NEUTRAL,
+                    ttl_history(lock.traces.get(key.lease_id), report.started_at),
+                    formatting.lock_title(lock.lock),
+                )
+    for lease_id, row in rows.items():
+        if others := memberships[lease_id] - 1:
+            rows[lease_id] = row._replace(lock=f"{row.lock} (+{others:,})")
+    findings = {lease: verdict for verdict in report.session_verdicts for lease in verdict.leases}
+    for session in report.sessions:
+        trace = session.trace
+        verdict = findings.get(trace.lease_id, session.verdict)
+        if not trace.is_gone and trace.lease_id not in rows:
+            ttl = ttl_history(trace, report.started_at)
+            word, tone = verdict_status(verdict), verdict_tone(verdict)
+            rows[trace.lease_id] = LeaseRow(trace.lease_id, "keyless", word, tone, ttl, NONE)
+    return list(rows.values())

@@ -5,7 +5,8 @@ from __future__ import annotations
 import enum
 from typing import TYPE_CHECKING
 
-from lockdoctor.evidence.queue import HandedOver
+from lockdoctor.evidence.holds import KeptOut
+from lockdoctor.evidence.queue import GaveUp, GaveUpEarlier, HandedOver, Waiters
 from lockdoctor.locks.locks import Kind
 from lockdoctor.model.verdict import Severity, Verdict, VerdictKind
 
@@ -26,7 +27,7 @@ _SHORT_WORDS = {
     VerdictKind.UNDETERMINED: UNKNOWN,
 }
 
-_BLOCKING_EVIDENCE = frozenset({"Waiters", "GaveUp", "GaveUpEarlier"})
+_BLOCKING_EVIDENCE = (Waiters, GaveUp, GaveUpEarlier, KeptOut)
 
 
 class Tone(enum.Enum):
@@ -62,13 +63,11 @@ STATUS_KINDS: dict[str, tuple[VerdictKind, ...]] = {
 def verdict_status(verdict: Verdict, kind: Kind = Kind.LOCK) -> str:
     """Return the status word for one verdict on a key of the given kind."""
     if verdict.kind is VerdictKind.SUSPECTED_LEAK:
-        is_blocking = any(type(item).__name__ in _BLOCKING_EVIDENCE for item in verdict.evidence)
+        is_blocking = any(isinstance(fact, _BLOCKING_EVIDENCE) for fact in verdict.evidence)
         return BLOCKING if is_blocking else SUSPECT
-    if verdict.kind is VerdictKind.HEALTHY and any(
-        isinstance(item, HandedOver) for item in verdict.evidence
-    ):
-        return ACTIVE
-    return kind_status(verdict.kind, kind)
+    word = kind_status(verdict.kind, kind)
+    is_active = word == OK and any(isinstance(fact, HandedOver) for fact in verdict.evidence)
+    return ACTIVE if is_active else word
 
 
 def main_verdict(lock: LockReport) -> Verdict:
@@ -80,11 +79,7 @@ def main_verdict(lock: LockReport) -> Verdict:
 
 def lock_status(lock: LockReport) -> str:
     """Return the status word of a lock."""
-    verdict = main_verdict(lock)
-    status = verdict_status(verdict, lock.lock.kind)
-    if status == SUSPECT and any(v.kind is VerdictKind.BLOCKED_QUEUE for v in lock.verdicts):
-        return BLOCKING
-    return status
+    return verdict_status(main_verdict(lock), lock.lock.kind)
 
 
 def verdict_tone(verdict: Verdict) -> Tone:

@@ -90,7 +90,7 @@ def ttl_history(trace: RenewalTrace | None, since: float = -math.inf) -> TtlHist
     ]
     if not readings:
         return None
-    rises = [rise for rise in trace.rises if rise.last.latest >= since]
+    rises = [rise for rise in trace.rises if rise.asked_at >= readings[0].asked_at]
     return TtlHistory(
         granted_s=readings[-1].granted_ttl_s,
         samples=tuple(TtlSample(item.answered_at, item.remaining_ttl_s) for item in readings),

@@ -12,8 +12,9 @@ from rich.segment import Segment
 from rich.style import Style
 from rich.text import Text
 
+from lockdoctor.locks.leases import hex_id
 from lockdoctor.locks.locks import Kind
-from lockdoctor.output.rows import NONE, Row
+from lockdoctor.output.rows import NONE, LeaseRow, Row, ttl_text
 from lockdoctor.output.status import Tone
 from lockdoctor.output.terminal.layout import encodable
 from lockdoctor.output.ttl_history import sparkline
@@ -54,9 +55,11 @@ class Column(NamedTuple):
 
 
 class PlainTable(Struct, frozen=True):
-    """A rich renderable with one line per row. Only the first column is elided to fit."""
+    """A rich renderable with one line per row. Only one column is elided to fit."""
 
     columns: Sequence[Column]
+    elastic: int = 0
+    """The index of the column that is elided."""
 
     def lines(self, width: int, encoding: str = "utf-8") -> list[Text]:
         """Return the heading and the rows, for callers that place each line themselves."""
@@ -75,12 +78,13 @@ class PlainTable(Struct, frozen=True):
         return [_encoded(column, encoding) for column in self.columns]
 
     def _cells(self, width: int, encoding: str) -> Iterator[list[tuple[str, str]]]:
-        first, *others = self._fitted(width, encoding)
-        room = width - _total_width(others) - GUTTER
-        room = max(room, min(MIN_NAME_WIDTH, width // 3), len(first.title))
-        columns = [first._replace(cells=[elide(cell, room) for cell in first.cells]), *others]
+        columns = self._fitted(width, encoding)
+        names = columns[self.elastic]
+        room = width - _total_width(columns) + names.width
+        room = max(room, min(MIN_NAME_WIDTH, width // 3), len(names.title))
+        columns[self.elastic] = names._replace(cells=[elide(cell, room) for cell in names.cells])
         widths = [column.width for column in columns]
-        for index in range(-1, len(first.cells)):
+        for index in range(-1, len(names.cells)):
             line = []
             for column, size in zip(columns, widths, strict=True):
                 text = column.title if index < 0 else column.cells[index]
@@ -138,7 +142,22 @@ def lock_table(
         Column("KIND", [row.kind.value for row in rows]),
         *_optional(Column("HOLDER", [elide(row.holder, HOLDER_WIDTH) or NONE for row in rows])),
     ]
-    return LockTable([*(column for column in columns if column.title not in without), *extra], rows)
+    shown = [column for column in columns if column.title not in without]
+    return LockTable([*shown, *extra], rows=rows)
+
+
+def lease_table(rows: Sequence[LeaseRow]) -> PlainTable:
+    """Return the table of leases."""
+    styles = [TONE_STYLES[row.tone] for row in rows]
+    columns = [
+        Column("LEASE", [hex_id(row.lease_id) for row in rows]),
+        Column("ROLE", [row.role for row in rows]),
+        Column("STATUS", [row.status for row in rows], styles=styles),
+        Column("TTL", [ttl_text(row.ttl) for row in rows]),
+        *_optional(history_column(rows)),
+        Column("LOCK", [row.lock for row in rows]),
+    ]
+    return PlainTable(columns, elastic=-1)
 
 
 def status_column(rows: Sequence[Row]) -> Column:
@@ -147,7 +166,7 @@ def status_column(rows: Sequence[Row]) -> Column:
     return Column("STATUS", words, styles=[TONE_STYLES[row.tone] for row in rows])
 
 
-def history_column(rows: Sequence[Row]) -> Column:
+def history_column(rows: Sequence[Row | LeaseRow]) -> Column:
     """Return the TTL HISTORY column."""
     lines = (sparkline(row.ttl) for row in rows)
     return Column("TTL HISTORY", [line if len(line) >= MIN_BARS else NONE for line in lines])

@@ -1,0 +1,85 @@
+"""The detailed lines on goroutine dumps and on etcd's own counters."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from lockdoctor.evidence.process_data import CallSite, CounterChanges, OpenerSite, ProcessReport
+from lockdoctor.evidence.processes import MAX_CALL, ended_leases
+from lockdoctor.formatting import at_least, count, duration, safe, shortened, times, took
+
+
+def process_lines(process: ProcessReport) -> Iterator[str]:
+    """Yield what a process's goroutine dump shows: a summary, then one line per call site."""
+    name = safe(process.name)
+    yield f"{name}: {'; '.join(_facts(process))}"
+    for caller in process.counts.callers:
+        if caller.call != "NewSession" or not process.openers:
+            yield f"{name}: {_caller(caller)}"
+    for site in process.openers:
+        yield f"{name}: {_site(site)}"
+
+
+def server_line(server: CounterChanges) -> str:
+    """Return how etcd's own counters changed during the scan."""
+    changes = [
+        count(server.granted, "lease") + " granted" if server.granted is not None else "",
+        ended_leases(server.revoked, server.expired) if server.revoked is not None else "",
+        count(server.renewed, "keepalive") if server.renewed is not None else "",
+    ]
+    parts = []
+    if counted := ", ".join(filter(None, changes)):
+        parts.append(f"etcd counted {counted} in {duration(server.watched_s)}")
+    if server.keepalive_streams is not None:
+        parts.append(f"{count(server.keepalive_streams, 'keepalive stream')} open")
+    if server.leader_changes:
+        parts.append(f"the leader changed {times(server.leader_changes)}")
+    if restarted := [member.member for member in server.members if member.was_restarted]:
+        parts.append(f"restarted during the scan: {', '.join(map(safe, restarted))}")
+    return "; ".join(parts)
+
+
+def _facts(process: ProcessReport) -> Iterator[str]:
+    counts = process.counts
+    least = "" if counts.is_whole else "at least "
+    waiting = f" ({counts.waiting:,} waiting)" if counts.waiting else ""
+    yield f"{least}{count(counts.sessions, 'open session')}{waiting}"
+    if process.sessions_before is not None and process.sessions_before != counts.sessions:
+        yield f"{count(process.sessions_before, 'session')} {duration(process.watched_s)} earlier"
+    if counts.beyond_sessions:
+        yield f"at least {count(counts.beyond_sessions, 'lease')} kept alive without a session"
+    yield count(counts.clients, "client")
+    if counts.oldest_keepalive_s:
+        yield f"the oldest keepalive has run for at least {at_least(counts.oldest_keepalive_s)}"
+    if process.locks_held:
+        yield f"holds {count(process.locks_held, 'lock')}"
+    if process.keyless_kept:
+        yield f"keeps at least {count(process.keyless_kept, 'keyless lease')} alive"
+    if counts.oldest_keepalive_s is None and counts.keepalives:
+        yield "this dump has no lease IDs (use debug=2)"
+    elif counts.named_keepalives < counts.keepalives:
+        named = f"{counts.named_keepalives:,} of {counts.keepalives:,}"
+        yield f"{named} keepalives show their lease ID, so only counts are compared"
+    if process.is_saved:
+        yield "from a saved dump"
+    elif process.profiles:
+        dumps = count(process.profiles, "dump")
+        yield f"paused for at most {took(process.paused_at_most_s)} by {dumps}"
+
+
+def _site(site: OpenerSite) -> str:
+    text = f"{count(site.sessions, 'session')} created by goroutines"
+    if site.frame is None:
+        text += " that appear in no dump"
+    else:
+        text += f" seen in {shortened(safe(site.frame.text), MAX_CALL)}"
+    if site.added:
+        text += f", {site.added:,} of them during the scan"
+    return f"{text}; {site.ended:,} outlived their goroutine" if site.ended else text
+
+
+def _caller(caller: CallSite) -> str:
+    place = shortened(safe(caller.frame.text), MAX_CALL)
+    if caller.call == "NewSession":
+        return f"{count(caller.goroutines, 'session')} created by goroutines now in {place}"
+    return f"{count(caller.goroutines, 'goroutine')} in {caller.call}, called from {place}"

@@ -1,0 +1,258 @@
+"""The next steps of a report: at most three, chosen from its verdicts and evidence."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import islice
+from typing import NamedTuple
+
+from lockdoctor.analysis.findings import Finding, LockReport
+from lockdoctor.analysis.notes import GivenFlags, KeysOutside
+from lockdoctor.analysis.report import Report
+from lockdoctor.evidence.holds import FreedBefore, MovesByExpiry
+from lockdoctor.evidence.queue import HolderWaits
+from lockdoctor.formatting import duration, safe, time
+from lockdoctor.model.verdict import MAX_WINDOW_S, Confidence, VerdictKind, WatchLonger
+from lockdoctor.output.config_snippets import leader_snippet, max_hold_snippet
+from lockdoctor.output.messages import suggested_commands as commands
+from lockdoctor.output.messages.findings import (
+    LEAKS,
+    SESSION_LEAKS,
+    evidence_of,
+    finding_status,
+    group_findings,
+    looks_like_leader,
+    underlying_leak,
+)
+from lockdoctor.output.messages.holder import holder_lines, names_code, names_holder
+from lockdoctor.output.messages.remedies import remedy_text
+from lockdoctor.output.messages.suggested_commands import Flags, Placeholder
+
+MAX_STEPS = 3
+
+DEFAULT_WINDOW_S = 60
+
+
+class Step(NamedTuple):
+    """A label with a command, a sentence, or config lines. All are safe to print."""
+
+    label: str
+    """Without the colon."""
+    command: str = ""
+    """Pastes as it is, so it is never wrapped."""
+    note: str = ""
+    """A short remark on the command, without parentheses."""
+    snippet: tuple[str, ...] = ()
+    """Lines for lockdoctor.toml."""
+    text: str = ""
+    is_revoke: bool = False
+
+
+def next_steps(report: Report) -> list[Step]:
+    """Return what to do about a scan's worst finding, or how to get a result if it has none."""
+    answer = holder_steps(report)
+    groups = group_findings(report.located_findings)
+    if not groups:
+        return [*answer, *islice(_steps_without_findings(report), 1)]
+    if names_code(report) and underlying_leak(groups[0][0]).verdict.kind in LEAKS | SESSION_LEAKS:
+        return answer  # it ends with the fix
+    first, *others = groups[0]
+    steps = finding_steps(first, report)
+    if others and underlying_leak(first).verdict.kind in LEAKS and report.prefixes:
+        release = _release_all(groups[0], report)
+        steps = [release if step.is_revoke else step for step in steps]
+    return [*answer, *steps]
+
+
+def holder_steps(report: Report) -> list[Step]:
+    """Return what --local, --pprof and the other process sources show: Holder, Code and Fix."""
+    return [
+        Step(line.label, line.text) if line.is_command else Step(line.label, text=line.text)
+        for line in holder_lines(report)
+    ]
+
+
+def finding_steps(finding: Finding, report: Report) -> list[Step]:
+    """Return up to three steps for one finding, and the config lines that would settle it."""
+    verdict, lock = finding = underlying_leak(finding)
+    if lock is None:
+        return list(_group_steps(finding, report))
+    if verdict.kind not in LEAKS:
+        return list(_other_steps(finding, lock, report))[:MAX_STEPS]
+    given = report.given
+    leaks_sessions = any(other.kind in SESSION_LEAKS for other in report.findings)
+    is_open = is_open_question(finding) and not leaks_sessions
+    if is_open and looks_like_leader(lock) and not names_holder(report):
+        label = f"If it is a leader, add to {safe(given.config)}"
+        show = Step("Otherwise", commands.show_command(lock.lock, given))
+        return [Step(label, snippet=leader_snippet(lock.lock)), show]
+    prefixes = [commands.lock_prefix(lock.lock)]
+    steps: list[Step] = []
+    if leaks_sessions:
+        steps += _find_code(prefixes, report)
+    elif not names_holder(report):
+        steps.append(_find_holder(prefixes, report))
+    if is_open and lock.max_hold_s is None:
+        limit = {"--max-hold": Placeholder("longest job")}
+        steps.append(Step("Confirm a leak", commands.scan_command(prefixes, given, limit)))
+    steps += release_steps(finding, given, may_recur=leaks_sessions)
+    return [*steps, *(config_steps(lock, given) if is_open else ())]
+
+
+def is_open_question(finding: Finding) -> bool:
+    """Return whether etcd alone cannot tell this hold from a long job or a leader."""
+    verdict = finding.verdict
+    return (
+        verdict.kind is VerdictKind.SUSPECTED_LEAK
+        and verdict.confidence is Confidence.POSSIBLE
+        and evidence_of([verdict], HolderWaits) is None
+    )
+
+
+def config_steps(lock: LockReport, given: GivenFlags) -> Iterator[Step]:
+    """Yield the lines that declare a lock to be a leader, or set its limit."""
+    if lock.max_hold_s is None:
+        *table, kind = leader_snippet(lock.lock)
+        either = f"{kind}   # or: {max_hold_snippet(lock.lock)[-1]}"
+        label = f"If it is a leader or a long job, add to {safe(given.config)}"
+        yield Step(label, snippet=(*table, either))
+
+
+def release_steps(
+    finding: Finding, given: GivenFlags, *, may_recur: bool = False
+) -> Iterator[Step]:
+    """Yield the revoke that ends a finding, if there is a safe one."""
+    is_deadlock = finding.verdict.kind in {VerdictKind.DEADLOCK, VerdictKind.SELF_DEADLOCK}
+    note = "asks first"
+    if may_recur or evidence_of([finding.verdict], FreedBefore):
+        note = "the next holder may leak too"
+    for suggestion in commands.steps(finding, given):
+        if suggestion.is_revoke:
+            label = "Break it" if is_deadlock else "Release it"
+            yield Step(label, suggestion.lines[0], note, is_revoke=True)
+
+
+def _release_all(findings: Sequence[Finding], report: Report) -> Step:
+    line = commands.revoke_command(report.given, prefixes=report.prefixes, count=len(findings))
+    is_confirmed = findings[0].verdict.kind is VerdictKind.LEAKED_LOCK
+    note = "asks first" if is_confirmed else "asks for each"
+    return Step("Release them", line, note, is_revoke=True)
+
+
+def _find_holder(prefixes: Sequence[bytes], report: Report) -> Step:
+    if holder_lines(report) and not report.processes:  # --local or --pid did not find it
+        flags = {"--pprof": Placeholder("url")}
+        return Step("Find the holder", commands.scan_command(prefixes, report.given, flags))
+    line = commands.scan_command(prefixes, report.given, {"--local": True})
+    return Step("Find the holder", line, "or --pprof URL")
+
+
+def _find_code(prefixes: Sequence[bytes], report: Report) -> Iterator[Step]:
+    if not names_code(report):
+        flags = {"--pprof": Placeholder("url"), "--source": Placeholder("dir")}
+        yield Step("Find the code", commands.scan_command(prefixes, report.given, flags))
+
+
+def _group_steps(finding: Finding, report: Report) -> Iterator[Step]:
+    """Yield the steps for a finding that is about many leases or locks together."""
+    if finding.verdict.kind in SESSION_LEAKS:
+        yield from _find_code(report.prefixes, report)
+        if finding.verdict.confidence is Confidence.POSSIBLE:
+            limit = {"--max-idle-session": Placeholder("longest idle time")}
+            yield Step(
+                "Confirm a leak", commands.scan_command(report.prefixes, report.given, limit)
+            )
+        yield Step("Fix", text="close every session, then restart the process. Its leases expire.")
+    else:
+        yield fix_step(finding)
+        yield _explain(finding)
+
+
+def _other_steps(finding: Finding, lock: LockReport, report: Report) -> Iterator[Step]:
+    release = list(release_steps(finding, report.given))
+    if finding.verdict.kind is VerdictKind.DEADLOCK and release:
+        yield from release
+        yield Step("Fix", text="acquire locks in the same order everywhere, or use a timeout.")
+        return
+    yield fix_step(finding)
+    is_holder_at_fault = finding.verdict.kind in {
+        VerdictKind.BLOCKED_QUEUE,
+        VerdictKind.STALLED_HOLDER,
+    } and not evidence_of([finding.verdict], MovesByExpiry)
+    if is_holder_at_fault and not names_holder(report):
+        yield _find_holder([commands.lock_prefix(lock.lock)], report)
+    yield from release
+    if lock.lock.holder is not None:
+        yield Step("Inspect it", commands.show_command(lock.lock, report.given))
+    else:
+        yield _explain(finding)
+
+
+def fix_step(finding: Finding) -> Step:
+    """Return a verdict's remedy as a step."""
+    return Step("What to do", text=remedy_text(finding.verdict.remedy, finding.verdict.lock))
+
+
+def _explain(finding: Finding) -> Step:
+    return Step("Learn more", f"lockdoctor explain {finding_status(finding)}")
+
+
+def _steps_without_findings(report: Report) -> Iterator[Step]:
+    """Yield the commands that would get a result, the most useful first."""
+    if report.similar_prefixes:
+        yield Step("Scan it", _rescan(report, prefixes=[report.similar_prefixes[0].similar]))
+    if any(
+        isinstance(note, KeysOutside) and note.keys and note.leases != 0 for note in report.notes
+    ):
+        yield Step("Scan all keys", _rescan(report, prefixes=[b""]))
+    window_s = deciding_window_s(report)
+    if window_s is not None:
+        if window_s > MAX_WINDOW_S and report.past_runs is not None:
+            yield Step(f"Scan again in {duration(window_s)}", _rescan(report))
+        yield Step("Sample for longer", _rescan(report, window_flags(window_s)))
+    lock = report.open_question
+    if lock and lock.max_hold_s is not None and report.past_runs is not None and lock.held_s:
+        at = report.ended_at + lock.max_hold_s - lock.held_s
+        yield Step(f"Scan again after {time(at)}", _rescan(report), "it is then over the limit")
+    if report.interrupted or report.is_unjudged:
+        yield Step("Scan again", _rescan(report))
+    if report.unknown_groups and not report.counted:
+        yield _unknown_keys_step(report)
+    if not report.judged and report.empty_prefixes and b"/" not in report.prefixes:
+        yield Step("Find other locks", _rescan(report, prefixes=[b"/"]))
+
+
+def _unknown_keys_step(report: Report) -> Step:
+    # --kind applies only to keys with a lease. The others are probably data.
+    if any(key.has_lease for lock in report.judged for key in lock.lock.contenders):
+        return Step("If they are locks", _rescan(report, {"--kind": "lock"}))
+    return Step("Inspect a key", commands.show_command(report.judged[0].lock, report.given))
+
+
+def deciding_window_s(report: Report) -> int | None:
+    """
+    Return a window that would classify the undetermined locks; None if none would.
+
+    A client that renews once a day is no reason to wait a day, unless the report is about it.
+    """
+    lock = report.open_question
+    windows = [
+        verdict.remedy.window_s
+        for undetermined in ([lock] if lock else report.undetermined)
+        for verdict in undetermined.verdicts
+        if isinstance(verdict.remedy, WatchLonger)
+    ]
+    return max((window_s for window_s in windows if lock or window_s <= MAX_WINDOW_S), default=None)
+
+
+def window_flags(window_s: int) -> Flags:
+    """Return the --window flag for a window, unless the default is long enough."""
+    return {"--window": f"{window_s}s"} if window_s > DEFAULT_WINDOW_S else {}
+
+
+def _rescan(
+    report: Report, flags: Flags | None = None, prefixes: Sequence[bytes] | None = None
+) -> str:
+    if prefixes is None:
+        prefixes = report.prefixes if report.given.prefixes else ()  # else the config has them
+    return commands.scan_command(prefixes, report.given, flags)

@@ -1,0 +1,87 @@
+"""The labeled blocks below a table: messages, facts and next steps."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+
+from msgspec import Struct
+from rich.cells import cell_len
+from rich.console import Console, ConsoleOptions, RenderableType
+from rich.segment import Segment
+from rich.style import Style
+from rich.text import Text
+
+from lockdoctor.output.messages.findings import Message
+from lockdoctor.output.messages.steps import Step
+from lockdoctor.output.terminal.table import GUTTER, TONE_STYLES
+
+INDENT = "  "
+MIN_TEXT_WIDTH = 20
+
+
+class Labeled(Struct, frozen=True):
+    """A label, and a text that wraps with a hanging indent."""
+
+    label: str
+    """With its padding."""
+    text: str | Text
+    style: str = "none"
+    """Of the label."""
+
+    def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[Segment]:
+        indent = cell_len(self.label)
+        width = max(MIN_TEXT_WIDTH, options.max_width - indent)
+        text = Text(self.text) if isinstance(self.text, str) else self.text
+        for number, line in enumerate(text.wrap(console, width, overflow="fold")):
+            yield Segment(" " * indent) if number else Segment(self.label, Style.parse(self.style))
+            yield from line.render(console)
+            yield Segment.line()
+
+
+def message_parts(messages: Iterable[Message]) -> Iterator[RenderableType]:
+    """Yield a blank line, then the messages with their colored labels aligned."""
+    messages = list(messages)
+    if messages:
+        yield Text("")
+    width = max((len(message.label) for message in messages), default=0) + GUTTER
+    for message in messages:
+        yield Labeled(message.label.ljust(width), message.text, TONE_STYLES[message.tone])
+
+
+class Steps(Struct, frozen=True):
+    """Next steps after a blank line. Commands are never wrapped, so that they can be pasted."""
+
+    steps: Sequence[Step]
+
+    def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[Segment]:
+        if not self.steps:
+            return
+        yield Segment.line()
+        labels = [step.label for step in self.steps if not step.snippet]
+        column = len(INDENT) + max(map(cell_len, labels), default=0) + len(":") + GUTTER
+        room = options.max_width - column
+        is_stacked = any(cell_len(step.command) > room for step in self.steps)
+        for step in self.steps:
+            label = f"{INDENT}{step.label}:"
+            if step.text and (not is_stacked or room >= 2 * MIN_TEXT_WIDTH):
+                padded = f"{label} " if is_stacked else label.ljust(column)
+                yield from Labeled(padded, step.text).__rich_console__(console, options)
+            elif step.command and not is_stacked:
+                yield Segment(f"{label.ljust(column)}{step.command}")
+                if step.note:
+                    fits = cell_len(f"{step.command}   ({step.note})") <= room
+                    yield Segment(("   " if fits else "\n" + " " * column) + f"({step.note})")
+                yield Segment.line()
+            else:
+                if step.snippet and step is not self.steps[0]:
+                    yield Segment.line()
+                yield from _stacked(step, console, options)
+
+
+def _stacked(step: Step, console: Console, options: ConsoleOptions) -> Iterator[Segment]:
+    label = f"{step.label} ({step.note}):" if step.note else f"{step.label}:"
+    yield from Labeled(INDENT, label).__rich_console__(console, options)
+    if step.text:
+        yield from Labeled(INDENT * 2, step.text).__rich_console__(console, options)
+    for line in filter(None, (step.command, *step.snippet)):
+        yield Segment(f"{INDENT * 2}{line}\n")
