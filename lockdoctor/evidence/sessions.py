@@ -20,8 +20,12 @@ class SessionLeak(Evidence, frozen=True, tag="session-leak"):
     """The locks on which some of these sessions gave up waiting, the most frequent first."""
 
     def sentence(self) -> str:
-        text = self.clause()
-        text = f"{text[0].upper()}{text[1:]}."
+        text = f"{self.clause()}."
+        if self.rate_per_s:
+            text = (
+                f"Keyless leases grew from {self.before:,} to {self.count:,} in"
+                f" {duration(self.over_s)} ({growth_rate(self.rate_per_s)})."
+            )
         if not self.locks:
             return text
         return f"{text} Waiters that gave up on {', '.join(map(brief, self.locks))} left some open."
@@ -29,10 +33,7 @@ class SessionLeak(Evidence, frozen=True, tag="session-leak"):
     def clause(self) -> str:
         if not self.rate_per_s:
             return f"{count(self.count, 'keyless lease')} kept alive"
-        return (
-            f"keyless leases grew from {self.before:,} to {self.count:,} in"
-            f" {duration(self.over_s)} ({growth_rate(self.rate_per_s)})"
-        )
+        return f"{count(self.count, 'keyless lease')} ({growth_rate(self.rate_per_s)})"
 
 
 def growth_rate(per_s: float) -> str:
