@@ -1,4 +1,4 @@
-"""Judge a cluster's members and the permissions of the present user."""
+"""Rate what `selfcheck` found: the cluster's members and the current user's permissions."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ CERTIFICATE_SOON_S = 14 * DAY_S
 """A certificate that expires within this time is reported: two weeks to issue a new one."""
 
 CLOCKS_APART_S = 5.0
-"""Clocks further apart, in seconds, make ages that clients wrote misleading."""
+"""A larger clock skew makes the timestamps that clients write misleading."""
 
 
 class CheckLevel(enum.Enum):
@@ -76,8 +76,19 @@ class LogIn(NamedTuple):
     user: str
 
 
+class LocalFile(NamedTuple):
+    """The history or the journal."""
+
+    kind: str
+    location: str
+
+
+Subject: TypeAlias = Step | LogIn | LocalFile | str
+"""What a check is about. A string is an endpoint, or a fixed label such as "cluster"."""
+
+
 class StepNote(enum.Enum):
-    """Why a step is refused, or what else came of it."""
+    """Why a step was denied or could not be tried."""
 
     KEYS_OF_LEASES_DENIED = enum.auto()
     LEASE_LIST_DENIED = enum.auto()
@@ -98,13 +109,9 @@ class NotTried(NamedTuple):
 
 
 class Permission(Struct, frozen=True, kw_only=True):
-    """
-    One step of a scan, tried.
+    """The outcome of trying one step of a scan."""
 
-    Text is of this machine's own items, or an error's message.
-    """
-
-    what: Step | LogIn | str
+    what: Subject
     prefix: bytes | None = None
     """The prefix with which it was tried; None where that makes no difference."""
     refusal: StepNote | ClusterDenied | str | None = None
@@ -145,7 +152,7 @@ class UnreadableVersion(NamedTuple):
 
 
 class UntestedVersion(NamedTuple):
-    """A version older than each with which lockdoctor is tested."""
+    """A version older than any that lockdoctor is tested with."""
 
     version: str
 
@@ -181,13 +188,13 @@ SelfCheckFact: TypeAlias = (
     | EndpointFault
     | Permission
 )
-"""What an item reports; selfcheck/pages has the sentences."""
+"""What one check reports; render.py turns it into text."""
 
 
 class CheckItem(Struct, frozen=True, kw_only=True):
     """One line of the result."""
 
-    about: Step | LogIn | str
+    about: Subject
     prefix: bytes | None = None
     mark: CheckLevel
     fact: SelfCheckFact
@@ -222,7 +229,7 @@ def judge(facts: SelfCheckFacts) -> SelfCheck:
     remarks += [remark for member in facts.members for remark in _member(member, facts.now)]
     remarks += _cluster(facts.members)
     tried = [*([facts.login] if facts.login else []), *facts.permissions, *facts.local]
-    remarks += [_permission(each) for each in tried]
+    remarks += map(_permission, tried)
     return SelfCheck(facts=facts, remarks=tuple(remarks))
 
 

@@ -1,0 +1,116 @@
+"""Baselines: accepted leftovers, one per line, in a file that people review and edit."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+
+from lockdoctor.formatting import printable
+from lockdoctor.guard.leftovers import KnownLeftover, Leftover, LeftoverKind
+
+WILDCARD = "*"
+
+_HEADER = (
+    "# lockdoctor guard: known leftovers",
+    r"# COUNT KIND NAME; in NAME, * matches any text and \x2a is a literal *",
+)
+_KINDS = {kind.value: kind for kind in LeftoverKind}
+_COUNT = re.compile(r"[1-9][0-9]{0,17}")
+
+_Pattern = tuple[LeftoverKind, str]
+
+
+def parse_baseline(text: str) -> tuple[KnownLeftover, ...]:
+    """
+    Return the entries of a baseline, skipping blank lines and comments.
+
+    Raises:
+        ValueError: A line is malformed; the message is meant for the user.
+    """
+    lines = enumerate(map(str.strip, text.splitlines()), 1)
+    return tuple(_parse_line(line, number) for number, line in lines if line[:1] not in {"", "#"})
+
+
+def _parse_line(line: str, number: int) -> KnownLeftover:
+    count, kind, name = (*line.split(maxsplit=2), "", "")[:3]
+    if not _COUNT.fullmatch(count) or kind not in _KINDS:
+        raise ValueError(f"line {number} is not COUNT KIND NAME (KIND: {', '.join(_KINDS)})")
+    return KnownLeftover(count=int(count), kind=_KINDS[kind], name=name)
+
+
+def baseline_for(leftovers: Iterable[Leftover]) -> tuple[KnownLeftover, ...]:
+    """Return the baseline that accepts exactly these leftovers."""
+    counts = Counter((leftover.kind, _escaped_name(leftover)) for leftover in leftovers)
+    return tuple(
+        KnownLeftover(count=count, kind=kind, name=name)
+        for (kind, name), count in sorted(counts.items(), key=lambda item: item[0][1])
+    )
+
+
+def format_baseline(entries: Iterable[KnownLeftover]) -> str:
+    """Return the text of a baseline file."""
+    return "".join(f"{line}\n" for line in (*_HEADER, *(entry.line for entry in entries)))
+
+
+def apply_baseline(
+    leftovers: Iterable[Leftover], entries: Sequence[KnownLeftover]
+) -> tuple[list[Leftover], tuple[KnownLeftover, ...]]:
+    """Return the leftovers that no entry accepts, and the entries that match no leftover."""
+    room: Counter[_Pattern] = Counter()
+    for entry in entries:
+        room[entry.kind, entry.name] += entry.count
+    index = _PatternIndex(room)
+    used: set[_Pattern] = set()
+    new = []
+    for leftover in leftovers:
+        matching = list(index.matching(leftover.kind, _escaped_name(leftover)))
+        used.update(matching)
+        if pattern := next((pattern for pattern in matching if room[pattern]), None):
+            room[pattern] -= 1
+        else:
+            new.append(leftover)
+    return new, tuple(entry for entry in entries if (entry.kind, entry.name) not in used)
+
+
+def _escaped_name(leftover: Leftover) -> str:
+    return printable(leftover.name).replace(WILDCARD, r"\x2a")
+
+
+class _PatternIndex:
+    """Finds the patterns that match a name without trying each of them."""
+
+    def __init__(self, patterns: Iterable[_Pattern]) -> None:
+        self._exact: set[_Pattern] = set()
+        # By kind and by the text before the first and after the last wildcard.
+        self._globs: dict[tuple[LeftoverKind, str, str], list[tuple[int, str]]] = defaultdict(list)
+        for position, (kind, name) in enumerate(patterns):
+            parts = name.split(WILDCARD)
+            if len(parts) == 1:
+                self._exact.add((kind, name))
+            else:
+                self._globs[kind, parts[0], parts[-1]].append((position, name))
+        self._lengths = {(len(start), len(end)) for _, start, end in self._globs}
+
+    def matching(self, kind: LeftoverKind, name: str) -> Iterator[_Pattern]:
+        """Yield the exact match first, which nothing else can use, then globs in file order."""
+        if (kind, name) in self._exact:
+            yield kind, name
+        globs = (
+            (position, glob)
+            for start, end in self._lengths
+            if start + end <= len(name)
+            for position, glob in self._globs.get((kind, name[:start], name[len(name) - end :]), ())
+            if _contains_in_order(name[start : len(name) - end], glob.split(WILDCARD)[1:-1])
+        )
+        yield from ((kind, glob) for _, glob in sorted(globs))
+
+
+def _contains_in_order(text: str, parts: Iterable[str]) -> bool:
+    position = 0
+    for part in parts:
+        position = text.find(part, position)
+        if position < 0:
+            return False
+        position += len(part)
+    return True
