@@ -116,7 +116,7 @@ def run(cluster, tmp_path, capfd):
 
 def hold(cluster, name):
     """Acquire a mutex, and return it as a scan would."""
-    lease = cluster.session(3)
+    lease = cluster.session(15)
     key = a_key(b"%b/%x" % (name, lease), lease_id=lease)
     cluster.put(key.key, b"", lease)
     (lock,) = locks([key], b"", Policy())
