@@ -8,8 +8,6 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-# The actions on a lock or lease, and their results.
-
 
 class Action(enum.Enum):
     """The action of one journal entry."""
@@ -42,9 +40,6 @@ class Result(enum.Enum):
     """The result is unknown: there is no outcome, or no reading could find it."""
 
 
-# The result of one write to etcd: done, refused by its guard, or unknown.
-
-
 class WriteOutcome(enum.Enum):
     """The outcome of one write."""
 
@@ -74,9 +69,6 @@ class WriteResult(Struct, frozen=True, kw_only=True):
     answered_at: float
     why: str = ""
     """The message of etcd or of the connection where only a reading shows the effect."""
-
-
-# The alarms of an etcd cluster, and the writes that etcd refuses for them.
 
 
 NOSPACE = "NOSPACE"

@@ -1,1 +1,1 @@
-"""All that acts on etcd: plans, guarded writes, their journal, and their undoing."""
+"""The commands that write to etcd: revoke, journal restore and check --treat."""

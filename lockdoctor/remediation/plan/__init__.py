@@ -1,1 +1,1 @@
-"""What may be done to a lock or a lease, and why not."""
+"""What may be revoked, and why the rest may not."""

@@ -1,12 +1,13 @@
 """
 Entries of the journal: an intent before each action, an outcome after it.
 
-An intent is on disk before the request to etcd. An action without an outcome was done or not, for
-whatever reason the run ended: its result is UNKNOWN, and is never taken for done or for not done.
+The intent is on disk before the request is sent to etcd. An action without an outcome may or may
+not have happened, so its result is UNKNOWN, and nothing treats it as done or as not done.
 """
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Iterable
 from typing import NewType, Protocol, TypeAlias
 
@@ -129,20 +130,22 @@ class Entry(Struct, frozen=True):
         return self.intent.keys if is_possible else ()
 
 
-def entries(lines: Iterable[Line]) -> tuple[Entry, ...]:
+def entries(lines: Iterable[Line], limit: int | None = None) -> tuple[Entry, ...]:
     """
-    Join intents to their outcomes, in the order of the intents.
+    Join intents to their outcomes, in the order of the intents; keep only the last `limit`.
 
-    Of several outcomes the last one counts: a later reading can find what an earlier one could not.
-    Outcomes without an intent are left out.
+    Of several outcomes the last one counts, because a later read can settle what an earlier one
+    could not. Outcomes without an intent are left out.
     """
-    found: dict[EntryId, Entry] = {}
+    joined: OrderedDict[EntryId, Entry] = OrderedDict()
     for line in lines:
         if isinstance(line, Intent):
-            found[line.entry_id] = Entry(line, None)
-        elif line.entry_id in found:
-            found[line.entry_id] = Entry(found[line.entry_id].intent, line)
-    return tuple(found.values())
+            joined[line.entry_id] = Entry(line, None)
+            if limit is not None and len(joined) > limit:
+                joined.popitem(last=False)
+        elif line.entry_id in joined:
+            joined[line.entry_id] = Entry(joined[line.entry_id].intent, line)
+    return tuple(joined.values())
 
 
 def cut(line: Line) -> Line:
@@ -163,9 +166,6 @@ def kept(keys: Iterable[LockKey]) -> tuple[LockKey, ...]:
         left -= len(value)
         short.append(replace(key, value=value))
     return tuple(short)
-
-
-# The interface of the journal: the record of what was done to a cluster.
 
 
 class Journal(Protocol):
