@@ -81,6 +81,8 @@ class LockUse:
     patience_s: float
     """Their time-out; 0 for those that do not wait."""
     is_family: bool = False
+    is_held_by_design: bool = False
+    """A leader's lock, or one that is held for as long as a user is connected."""
 
 
 @dataclass
@@ -226,7 +228,8 @@ class Company:
     def _owner_lock(self, _: bool) -> LockUse:  # noqa: FBT001 - as each kind of lock
         """A lock for each user, device or open file: held for as long as it is connected."""
         own, median_s = self._habits(is_leaky=False), self.of(MINUTE_S, 3 * DAY_S)
-        sigma, lock = self.random.uniform(0.5, 2), LockUse([], own, 1e-7, 0.0, is_family=True)
+        sigma = self.random.uniform(0.5, 2)
+        lock = LockUse([], own, 1e-7, 0.0, is_family=True, is_held_by_design=True)
         for number, came in enumerate(self._arrivals(self.of(50, 2000) / SPAN_S)):
             restart = own.restart_after(came)
             end = min(came + median_s * self.random.lognormvariate(0, sigma), restart)
@@ -268,7 +271,7 @@ class Company:
         if retries:
             patience_s = 0.0 if self.has(0.75) else self.of(1, 30)
         shards, has_lapsed = int(self.of(3, 30)) if self.has(0.25) else 1, self.has(0.5)
-        lock = LockUse([], own, per_s, patience_s, is_family=shards > 1)
+        lock = LockUse([], own, per_s, patience_s, is_family=shards > 1, is_held_by_design=True)
         for shard in range(shards):
             changes = [0.0]
             for deploy in own.deploys:  # each holder in turn is restarted during the rollout

@@ -23,11 +23,19 @@ from tests.audit.clients.locking import (
     Job,
     Leak,
     Nested,
+    NewNames,
     Requests,
     Workers,
 )
 from tests.audit.clients.products import Product, Readers, rows
-from tests.audit.clients.serving import Election, Pool, Registrations, Spoiler, Writer
+from tests.audit.clients.serving import (
+    Election,
+    Pool,
+    Registrations,
+    Reregistering,
+    Spoiler,
+    Writer,
+)
 from tests.audit.world import FAULTS, Fault, Limits, Look, World
 
 Options = dict[str, Sequence[Any]]
@@ -84,6 +92,11 @@ CLIENTS: tuple[tuple[Callable[..., Client], Options], ...] = (
     ),
     (DeadQueue, {**_SESSION, "ttl_s": (10, 15), "every_s": (2.0, 4.0, 9.0)}),
     (Deadlock, _SESSION),
+    (NewNames, {**_SESSION, "every_s": (2.0, 4.0, 25.0), "job_s": (None, None, 3.0, 21.0)}),
+    (
+        Reregistering,
+        {**_SESSION, "every_s": (3.0, 20.0), "old_lease": ("kept", "closed", "abandoned")},
+    ),
     (
         Nested,
         {**_SESSION, "is_one_session": YES_OR_NO, "note_for_s": (None, None, 9.0, 100.0)},

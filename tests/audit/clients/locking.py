@@ -168,7 +168,7 @@ class Crash(Holder):
 
 @dataclass(frozen=True, kw_only=True)
 class Requests(Leak):
-    """The mission's program: beside a leak, requests give up and leave their sessions open."""
+    """The per-request leak: requests time out behind a leaked lock and leave their sessions."""
 
     every_s: float = 10.0
     patience_s: float = 3.0
@@ -199,6 +199,30 @@ class Requests(Leak):
             patience_s=self.patience_s,
             on_give_up=leave,
         )
+
+
+@dataclass(frozen=True, kw_only=True)
+class NewNames(Leak):
+    """Locks a new name for each job, and either releases it or leaks every one."""
+
+    every_s: float = 4.0
+    count: int = 12
+    job_s: float | None = None
+    """None if it never unlocks."""
+
+    def begin(self, truth: Truth) -> None:
+        """Start one job after another."""
+        for number in range(self.count):
+            truth.after(number * self.every_s, partial(self._start_job, truth, number))
+
+    def _start_job(self, truth: Truth, number: int) -> None:
+        def work(life: KeyLife) -> None:
+            truth.after(self.job_s, lambda: release(truth, life))
+            truth.after(self.job_s + 0.1, lambda: truth.revoke(session))
+
+        session = self.open(truth)
+        hold = partial(self.hold, truth) if self.job_s is None else work
+        acquire(truth, Layout.GO, self.lock + b"-%d" % number, session, hold)
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -53,6 +53,32 @@ class Registrations(Client):
 
 
 @dataclass(frozen=True, kw_only=True)
+class Reregistering(Client):
+    """Registers its address again after each reconnect, under a new key and lease."""
+
+    every_s: float = 3.0
+    count: int = 6
+    old_lease: str = "kept"
+    """What happens to the previous lease: `kept` alive (the leak), `closed` or `abandoned`."""
+
+    def begin(self, truth: Truth) -> None:
+        """Register for the first time."""
+        self._register(truth, self.count)
+
+    def _register(self, truth: Truth, remaining: int) -> None:
+        def reconnect() -> None:
+            ends = {"kept": truth.forget, "closed": truth.revoke, "abandoned": truth.stop}
+            ends[self.old_lease](session)
+            self._register(truth, remaining - 1)
+
+        session = self.open(truth)
+        key = self.home + b"shop.rpc/%d" % session.id
+        truth.put(key, b"192.0.2.11:3031", session, Purpose.REGISTRATION, proves_itself=True)
+        if remaining > 1:
+            truth.after(self.every_s, reconnect)
+
+
+@dataclass(frozen=True, kw_only=True)
 class Election(Client):
     """Candidates for one leadership; the leader stays, resigns, crashes, or loses its lease."""
 

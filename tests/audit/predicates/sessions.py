@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from itertools import pairwise
 
 from lockdoctor.evidence import keys
+from lockdoctor.evidence.sessions import SessionLeak
 from tests.audit.play import MEMBERS
 from tests.audit.predicates.registry import NEAR_S, Claim, holds
 from tests.audit.truth import MEMBER, NO_LEASE, LeaseLife
@@ -31,6 +32,31 @@ def _sessions_grew(claim: Claim) -> bool | None:
     )
     ended = sum(since <= each.ended_at <= end + NEAR_S for each in claim.truth.leases.values())
     return new >= said.new and said.ended <= ended
+
+
+@holds(SessionLeak)
+def _session_leak(claim: Claim) -> bool | None:
+    """So many were keyless, so many are new, and waiters of each named lock left their session."""
+    said, truth, end = claim.said, claim.truth, claim.run.ended_at + NEAR_S
+    start = claim.run.started_at
+    live = (lease for lease in truth.leases.values() if lease.granted_at <= end)
+    keyless = [lease for lease in live if lease.ended_at > start and is_keyless(claim, lease)]
+    since, grown = end - said.over_s - 2 * NEAR_S, said.count - said.before
+    new = sum(
+        lease.granted_at >= since or bool(truth.keys_on(lease.id, since)) for lease in keyless
+    )
+    ids = {lease.id for lease in keyless}
+    gave_up_on = {
+        life.queue
+        for life in truth.lives
+        if life.ended_at <= min(end, life.held_from) and life.leases[-1][1] in ids
+    }
+    return (
+        said.count <= len(keyless)
+        and 0 <= grown <= new
+        and abs(said.rate_per_s * said.over_s - grown) < 0.5
+        and gave_up_on.issuperset(said.locks)
+    )
 
 
 @holds(keys.SessionsAlike)
