@@ -20,7 +20,7 @@ from lockdoctor.evidence.holds import (
     ReleasedAfter,
     WarnsAfter,
 )
-from lockdoctor.evidence.keys import ForeignHolder, NoLease, OtherLeaseNamed
+from lockdoctor.evidence.keys import ForeignHolder, NoLeader, NoLease, OtherLeaseNamed
 from lockdoctor.evidence.queue import (
     Blocks,
     HandedOver,
@@ -93,6 +93,8 @@ _PREDICATES = {
     VerdictKind.ETERNAL_REGISTRATION: "never expires",
 }
 """How a finding's sentence starts, after the lock's name, if not with `is STATUS`."""
+
+_ADJECTIVES = {"deadlock": "deadlocked"}
 
 _CAVEATS = (FreedBefore, HolderWaits, ForeignHolder, OtherLeaseNamed, WaitersNotRenewed)
 """Evidence that changes what the reader should do, so it is shown even without --details."""
@@ -190,7 +192,7 @@ def finding_context(finding: Finding) -> Iterator[str]:
 def _session_leak_context(leak: SessionLeak, verdict: Verdict) -> str:
     if leak.locks:
         locks = listing([brief(lock) for lock in leak.locks])
-        return f"Waiters on {locks} gave up and left them open: NewSession without Close."
+        return f"Waiters on {locks} give up without closing their sessions."
     if leak.rate_per_s:
         return "This is typical of NewSession without Close in a request handler."
     if verdict.confidence is Confidence.POSSIBLE:
@@ -224,6 +226,10 @@ def verdict_reason(verdict: Verdict, lock: LockReport, report: Report) -> str:
             return expiring_reason(verdict)
     if verdict.unjudged is not None:
         return REASONS[verdict.unjudged]
+    if vacancy := evidence_of([verdict], NoLeader):
+        candidates = count(vacancy.candidates, "candidate")
+        text = f"its key is missing, with {candidates} alive. {safe(vacancy.loss)}"
+        return text.rstrip(". ")
     if no_lease := evidence_of([verdict], NoLease):
         whose = "a waiter's" if evidence_of([verdict], OnlyWaits) else "its"
         return f"{whose} key has no lease" + ("" if no_lease.in_lock_shape else " and may be data")
@@ -396,12 +402,18 @@ def summary_text(report: Report, *, with_statuses: bool = False) -> str:
         )
         return f"No locks{under} on {endpoint}."
     counts = kinds_text(count_kinds(report))
-    if report.leases and live_sessions(report):
-        counts += f", {count(report.leases, 'lease')}"
     if not with_statuses:
         return f"{counts}, {how} on {endpoint}."
-    statuses = ", ".join(f"{n:,} {word}" for word, n in count_statuses(report).items())
-    return f"{counts}: {statuses}. {how.capitalize()} on {endpoint}."
+    return f"{counts}: {_status_counts(count_statuses(report))}. {how.capitalize()} on {endpoint}."
+
+
+def _status_counts(counts: Counter[str]) -> str:
+    return ", ".join(
+        count(number, word)
+        if word == status.LEADER
+        else f"{number:,} {_ADJECTIVES.get(word, word)}"
+        for word, number in counts.items()
+    )
 
 
 def live_sessions(report: Report) -> list[SessionReport]:
@@ -432,8 +444,7 @@ def outcome_text(report: Report) -> str:
     elif _is_all_clear(report):
         text = f"{kinds_text(count_kinds(report))}, no findings."
     elif report.lock_number:
-        statuses = ", ".join(f"{n:,} {word}" for word, n in count_statuses(report).items())
-        text = f"{kinds_text(count_kinds(report))}: {statuses}."
+        text = f"{kinds_text(count_kinds(report))}: {_status_counts(count_statuses(report))}."
     else:
         hints = [note_text(note) for note in report.similar_prefixes]
         text = " ".join(hints) or "No locks."
@@ -468,9 +479,7 @@ def _finding_messages(report: Report, *, shows_all: bool) -> Iterator[Message]:
         yield message
     if rest := [finding for group in groups[len(shown) :] for finding in group]:
         worst = max((finding.verdict for finding in rest), key=lambda verdict: verdict.severity)
-        counts = ", ".join(
-            f"{n:,} {word}" for word, n in Counter(map(finding_status, rest)).items()
-        )
+        counts = _status_counts(Counter(map(finding_status, rest)))
         text = f"{count(len(rest), 'more finding')} ({counts}). Use --all to list them."
         yield Message(worst.severity.name, status.verdict_tone(worst), text)
 
@@ -543,8 +552,7 @@ def _health_sentences(counts: Counter[str], releases: int) -> Iterator[str]:
 def resolved_text(past: PastFinding) -> str:
     """Name a finding of the last run that no longer holds."""
     if past.kind in SESSION_LEAKS:
-        leases = f" ({count(len(past.leases), 'keyless lease')})" if past.leases else ""
-        return f"the session leak{leases}"
+        return "the session leak"
     word = status.kind_status(past.kind)
     if past.lock is None:
         return f"the {word} finding"

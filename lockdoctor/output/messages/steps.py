@@ -61,6 +61,10 @@ def next_steps(report: Report) -> list[Step]:
     if others and underlying_leak(first).verdict.kind in LEAKS and report.prefixes:
         release = _release_all(groups[0], report)
         steps = [release if step.is_revoke else step for step in steps]
+    leaked = [group for group in groups[1:] if group[0].verdict.kind is VerdictKind.LEAKED_LOCK]
+    if leaked and len(steps) < MAX_STEPS:
+        release_it = release_steps(leaked[0][0], report.given)
+        steps += [step._replace(label="Release the leak") for step in release_it]
     return [*answer, *steps]
 
 
@@ -159,9 +163,8 @@ def _group_steps(finding: Finding, report: Report) -> Iterator[Step]:
         yield from _find_code(report.prefixes, report)
         if finding.verdict.confidence is Confidence.POSSIBLE:
             limit = {"--max-idle-session": Placeholder("longest idle time")}
-            yield Step(
-                "Confirm a leak", commands.scan_command(report.prefixes, report.given, limit)
-            )
+            line = commands.scan_command(report.prefixes, report.given, limit)
+            yield Step("Confirm a leak", line, "for a pool, raise pile_up")
         yield Step("Fix", text="close every session, then restart the process. Its leases expire.")
     else:
         yield fix_step(finding)
@@ -200,32 +203,32 @@ def _explain(finding: Finding) -> Step:
 def _steps_without_findings(report: Report) -> Iterator[Step]:
     """Yield the commands that would get a result, the most useful first."""
     if report.similar_prefixes:
-        yield Step("Scan it", _rescan(report, prefixes=[report.similar_prefixes[0].similar]))
+        yield Step("Scan it", rescan(report, prefixes=[report.similar_prefixes[0].similar]))
     if any(
         isinstance(note, KeysOutside) and note.keys and note.leases != 0 for note in report.notes
     ):
-        yield Step("Scan all keys", _rescan(report, prefixes=[b""]))
+        yield Step("Scan all keys", rescan(report, prefixes=[b""]))
     window_s = deciding_window_s(report)
     if window_s is not None:
         if window_s > MAX_WINDOW_S and report.past_runs is not None:
-            yield Step(f"Scan again in {duration(window_s)}", _rescan(report))
-        yield Step("Sample for longer", _rescan(report, window_flags(window_s)))
+            yield Step(f"Scan again in {duration(window_s)}", rescan(report))
+        yield Step("Sample for longer", rescan(report, window_flags(window_s)))
     lock = report.open_question
     if lock and lock.max_hold_s is not None and report.past_runs is not None and lock.held_s:
         at = report.ended_at + lock.max_hold_s - lock.held_s
-        yield Step(f"Scan again after {time(at)}", _rescan(report), "it is then over the limit")
+        yield Step(f"Scan again after {time(at)}", rescan(report), "it is then over the limit")
     if report.interrupted or report.is_unjudged:
-        yield Step("Scan again", _rescan(report))
+        yield Step("Scan again", rescan(report))
     if report.unknown_groups and not report.counted:
         yield _unknown_keys_step(report)
     if not report.judged and report.empty_prefixes and b"/" not in report.prefixes:
-        yield Step("Find other locks", _rescan(report, prefixes=[b"/"]))
+        yield Step("Find other locks", rescan(report, prefixes=[b"/"]))
 
 
 def _unknown_keys_step(report: Report) -> Step:
     # --kind applies only to keys with a lease. The others are probably data.
     if any(key.has_lease for lock in report.judged for key in lock.lock.contenders):
-        return Step("If they are locks", _rescan(report, {"--kind": "lock"}))
+        return Step("If they are locks", rescan(report, {"--kind": "lock"}))
     return Step("Inspect a key", commands.show_command(report.judged[0].lock, report.given))
 
 
@@ -250,9 +253,11 @@ def window_flags(window_s: int) -> Flags:
     return {"--window": f"{window_s}s"} if window_s > DEFAULT_WINDOW_S else {}
 
 
-def _rescan(
+def rescan(
     report: Report, flags: Flags | None = None, prefixes: Sequence[bytes] | None = None
 ) -> str:
+    """Return the command that repeats a scan, with other flags or prefixes."""
     if prefixes is None:
-        prefixes = report.prefixes if report.given.prefixes else ()  # else the config has them
+        are_from_config = report.prefixes[1:] and not report.given.prefixes
+        prefixes = () if are_from_config else report.prefixes
     return commands.scan_command(prefixes, report.given, flags)
