@@ -118,7 +118,7 @@ def _keepalive_interval(trace: RenewalTrace, readings: list[LeaseReading]) -> fl
     intervals = []
     for before, after in pairwise(readings):
         step_s = after.asked_at - before.asked_at
-        has_fallen = before.remaining_ttl_s <= before.granted_ttl_s - 2
+        has_fallen = before.granted_ttl_s - before.remaining_ttl_s >= max(2, round(2 * step_s))
         has_risen = after.remaining_ttl_s > before.remaining_ttl_s
         if before.asked_at in proven_after and step_s <= MAX_STEP_S and has_fallen and has_risen:
             intervals.append(step_s + after.remaining_ttl_s - before.remaining_ttl_s)

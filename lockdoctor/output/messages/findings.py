@@ -277,21 +277,26 @@ def _blocking_reason(lock: LockReport) -> str:
         return f"one holder has kept waiters out for {plus(kept_out.at_least_s)}{now}"
     if activity.gave_up:
         none = "" if activity.releases else " and none acquired it"
-        return (
-            f"{count(activity.gave_up, 'waiter')} gave up{none} in {duration(activity.watched_s)}"
-        )
+        gave_up_now = f"{_at_least(lock)}{count(activity.gave_up, 'waiter')}"
+        return f"{gave_up_now} gave up{none} in {duration(activity.watched_s)}"
     if gave_up := lock.gave_up:
         return f"at least {count(gave_up, 'waiter')} gave up behind its holder"
     waited_s = max(lock.waited_s, default=0.0)
     waited = f" for {plus(waited_s)}" if waited_s >= 1 else ""
     queued = f"{count(waiters, 'waiter')} {'has' if waiters == 1 else 'have'} been queued{waited}"
-    return f"{queued}, and none gave up" if activity.watched_s and not activity.releases else queued
+    saw_all = activity.watched_s and not (activity.releases or activity.has_gap)
+    return f"{queued}, and none gave up" if saw_all else queued
+
+
+def _at_least(lock: LockReport) -> str:
+    """Qualify a count of queue events if the watch missed some."""
+    return "at least " if lock.activity.has_gap else ""
 
 
 def _healthy_reason(verdict: Verdict, lock: LockReport) -> str:
     if released := evidence_of([verdict], HandedOver):
         within = f" in {duration(released.watched_s)}" if released.watched_s >= 1 else ""
-        return f"released {times(released.releases)}{within}"
+        return f"released {_at_least(lock)}{times(released.releases)}{within}"
     if lock.lock.kind in {Kind.ELECTION, Kind.REGISTRATION}:
         is_renewed = evidence_of([verdict], Renewed) is not None
         seen = "its lease is kept alive" if is_renewed else "its key was written recently"

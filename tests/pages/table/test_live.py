@@ -8,21 +8,33 @@ import pytest
 
 from lockdoctor.interfaces import ReportViewer, ScanProgress
 from lockdoctor.output.progress import progress
-from lockdoctor.output.terminal.preview import BESIDE, preview
+from lockdoctor.output.terminal.live import live_view
+from lockdoctor.output.terminal.summary import scan_parts
+from tests.factories.pages import page
 from tests.factories.reports import a_lock, a_lock_report, a_report
 
 
-def test_the_longest_queue_comes_first_and_the_page_fits() -> None:
-    """Nothing scrolls, so that the terminal can be drawn anew."""
+@pytest.mark.parametrize("height", [6, 12, 50])
+def test_the_live_view_fits_the_terminal(height: int) -> None:
+    """Lines that scroll away could not be redrawn."""
     quiet = [a_lock_report(a_lock(b"/my-lock/%02d" % n)) for n in range(40)]
     stuck = a_lock_report(a_lock(b"/my-lock/stuck", waiters=3))
     terminal = io.TextIOWrapper(io.BytesIO(), encoding="ascii")
-    page = preview(a_report(*quiet, stuck), terminal, width=140, height=20, colour=False)
-    lines = page.splitlines()
+    view = live_view(a_report(*quiet, stuck), terminal, width=140, height=height, colour=False)
+    lines = view.split("\n")
 
-    assert len(lines) <= 20 - BESIDE + 2
-    assert "/my-lock/stuck" in lines[4]
-    assert page.isascii()
+    assert len(lines) <= height - 2
+    assert lines[1].startswith("/my-lock/stuck")
+    assert view.isascii()
+
+
+def test_the_live_view_is_the_table_of_the_final_screen() -> None:
+    report = a_report(a_lock_report())
+    view = live_view(
+        report, io.TextIOWrapper(io.BytesIO(), "utf-8"), width=80, height=24, colour=False
+    )
+
+    assert page(scan_parts(report)).startswith(view)
 
 
 def test_the_preview_stands_above_the_progress(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -37,5 +49,5 @@ def test_the_preview_stands_above_the_progress(monkeypatch: pytest.MonkeyPatch) 
         bar.show(a_report(a_lock_report()), ())
         drawn = err.getvalue()
 
-    assert drawn.index("1 so far") < drawn.rindex("Watching")
+    assert drawn.index("1 so far") < drawn.rindex("Sampling")
     assert err.getvalue().rstrip().endswith("\x1b[2K")
