@@ -1,4 +1,4 @@
-"""The clients of the demo: one forgets to release its lock, others are healthy."""
+"""The clients of the demo: a service that leaks its lock, a healthy worker and an election."""
 
 from __future__ import annotations
 
@@ -6,9 +6,11 @@ import contextlib
 import math
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, final
+from functools import partial
+from types import MappingProxyType
+from typing import Any, TypeAlias, final
 
 import grpc
 
@@ -16,17 +18,13 @@ from lockdoctor.etcd.protos import rpc
 from lockdoctor.locks.leases import LeaseId
 
 import etcd3  # isort: skip  # loads on a current protobuf only after etcd.protos
-from collections.abc import Iterator, Mapping
-from functools import partial
-from types import MappingProxyType
-from typing import TypeAlias
 
 # Clients like those of Go's concurrency package, on python-etcd3's client.
 
 
 KEEP_ALIVE_LOOP_S = 0.5
 """
-Period of a client's keep-alive loop, as in Go.
+Period of a client's keepalive loop, as in Go.
 
 Source: retryConnWait, the period of sendKeepAliveLoop in etcd's client/v3/lease.go.
 """
@@ -36,7 +34,7 @@ POLL_S = 0.2
 
 RPC_TIMEOUT_S = 5
 MAX_AT_ONCE = 16
-"""Maximum threads of one client: its keep-alive loop, its workers and waiters."""
+"""Maximum threads of one client: its keepalive loop, its workers and waiters."""
 
 
 @final
@@ -50,7 +48,7 @@ class LockClient:
 
     def __init__(self, address: str) -> None:
         """
-        Start the keep-alive loop, without any session yet.
+        Start the keepalive loop, without any session yet.
 
         Args:
             address: Host and port of an etcd without TLS.
@@ -78,7 +76,7 @@ class LockClient:
         return not self._closing.wait(seconds)
 
     def close(self) -> None:
-        """End like a killed process: no more renewals, and no lease is revoked."""
+        """Stop like a killed process: keepalives stop, and no lease is revoked."""
         self._closing.set()
         # The threads first: a call on a closed channel would raise.
         self._threads.shutdown(cancel_futures=True)
@@ -168,7 +166,7 @@ class Mutex:
         Write the key, and wait for the lock.
 
         Returns:
-            False after the time-out; the key is deleted, and the session continues.
+            False after the timeout; the key is deleted, and the session continues.
         """
         self.queue_up()
         until = time.monotonic() + timeout_s
@@ -183,78 +181,81 @@ class Mutex:
         self._etcd.delete(self.key)
 
 
-# The clients of the demo: one forgets to release its lock, others are healthy.
+# The incident
 
 
 PREFIX = b"/my-lock/"
-ORDERS = b"orders"
-"""The lock of the incident, below the prefix."""
+"""The scanned prefix, and also the name of the lock that leaks."""
 
-TTL_S = 5
-"""Seconds, so that two renewals are seen in about 7 s; Go's default TTL is 60 s."""
+TTL_S = 10
+"""Short, so that a scan sees two keepalives in about 8s. Go's default is 60s."""
 
-WORKERS = 3
-EARLIER_HOLDS = 20
 JOB_S = 0.05
 BREAK_S = 1.0
 LONG_JOB_S = 0.8
 SHORT_BREAK_S = 0.2
-REQUEST_INTERVAL_S = 0.8
+REQUEST_INTERVAL_S = 0.5
 REQUEST_TIMEOUT_S = 2.5
 
 Starter: TypeAlias = Callable[[LockClient, bytes], None]
-"""Starts the work of a client on the lock of that name."""
+"""Starts a client's work on the lock with the given name."""
 
 
 @final
-class OrdersIncident:
-    """A service that can forget to release its lock, and the clients that wait for it then."""
+class Service:
+    """A service whose request handler never unlocks and never closes its session."""
 
     def __init__(self, address: str, lock: bytes) -> None:
-        """
-        Connect the clients, without any work yet.
-
-        Args:
-            address: Host and port of etcd.
-            lock: The name of the lock.
-        """
+        """Connect to etcd at `address` (host:port), without serving requests yet."""
         self._address = address
         self._lock = lock
-        self._service = LockClient(address)
-        self._others = LockClient(address)
+        self._client = LockClient(address)
 
-    def handle_orders(self) -> None:
-        """Take the lock for each order, and release it: this is the past of the lock."""
-        session = self._service.session(TTL_S)
-        mutex = Mutex(session, self._lock)
-        for _ in range(EARLIER_HOLDS):
-            mutex.lock()
-            self._service.pause(JOB_S)
-            mutex.unlock()
-        session.close()
+    def leak_lock(self) -> None:
+        """Handle the first request, which acquires the lock and keeps it."""
+        _leaky_handler(self._client, self._lock)
 
-    def forget_to_unlock(self) -> None:
-        """Take the lock for one more order, and keep it: this is the service's bug."""
-        Mutex(self._service.session(TTL_S), self._lock).lock()
+    def serve_requests(self) -> None:
+        """Handle further requests. Each one waits, times out and leaks its session."""
+        self._client.run(partial(_serve, self._client, self._lock, _leaky_handler))
 
-    def start_others(self) -> None:
-        """Start workers, and requests that give up where the lock is not free in time."""
-        for _ in range(WORKERS):
-            work_in_turns(self._others, self._lock)
-        self._others.run(partial(_send_requests, self._others, self._lock))
+    def pile_up(self) -> None:
+        """Serve requests, and return once the first few have timed out."""
+        self.serve_requests()
+        self._client.pause(REQUEST_TIMEOUT_S + 4 * REQUEST_INTERVAL_S)
 
-    def restart_corrected(self) -> None:
-        """End the service, which closes its sessions, and start it without its bug."""
-        for session in list(self._service.sessions):
-            session.close()
-        self._service.close()
-        self._service = LockClient(self._address)
-        work_in_turns(self._service, self._lock)
+    def restart_fixed(self) -> None:
+        """Replace the process with one whose handler unlocks and closes its session."""
+        self._client.close()
+        leaked, self._client = self._client.sessions, LockClient(self._address)
+        for session in leaked:  # they would expire within the TTL; the demo does not wait
+            with contextlib.suppress(grpc.RpcError):  # already revoked
+                self._client.etcd.revoke_lease(session.lease_id)
+        self._client.run(partial(_serve, self._client, self._lock, _fixed_handler))
 
     def close(self) -> None:
-        """End all clients."""
-        self._service.close()
-        self._others.close()
+        """Stop the service."""
+        self._client.close()
+
+
+def _serve(client: LockClient, name: bytes, handler: Starter) -> None:
+    while True:
+        client.run(partial(handler, client, name))
+        if not client.pause(REQUEST_INTERVAL_S):
+            return
+
+
+def _leaky_handler(client: LockClient, name: bytes) -> None:
+    Mutex(client.session(TTL_S), name).lock(REQUEST_TIMEOUT_S)
+
+
+def _fixed_handler(client: LockClient, name: bytes) -> None:
+    session = client.session(TTL_S)
+    mutex = Mutex(session, name)
+    if mutex.lock(REQUEST_TIMEOUT_S):
+        client.pause(JOB_S)
+        mutex.unlock()
+    session.close()
 
 
 def work_in_turns(
@@ -276,41 +277,32 @@ HEALTHY: Mapping[bytes, Starter] = MappingProxyType(
         b"leader": elect,
     }
 )
-"""Locks beside that of the incident, by their names below the prefix."""
+"""The healthy locks, by their names under the prefix."""
 
 
 @contextlib.contextmanager
 def running(
-    address: str, prefix: bytes = PREFIX, healthy: Mapping[bytes, Starter] = HEALTHY
-) -> Iterator[OrdersIncident]:
+    address: str,
+    prefix: bytes = PREFIX,
+    healthy: Mapping[bytes, Starter] = HEALTHY,
+    *,
+    with_requests: bool = True,
+) -> Iterator[Service]:
     """
-    Run healthy clients and a lock with a past, and yield when that is stuck; the keys stay in etcd.
+    Start the healthy clients and the service, and yield once the service has leaked its lock.
 
     Args:
         address: Host and port of etcd.
+        with_requests: Whether further requests arrive from the start.
     """
     with contextlib.ExitStack() as clients:
         for name, start in healthy.items():
             start(clients.enter_context(contextlib.closing(LockClient(address))), prefix + name)
-        incident = OrdersIncident(address, prefix + ORDERS)
-        clients.callback(incident.close)
-        incident.handle_orders()
-        incident.forget_to_unlock()
-        incident.start_others()
-        yield incident
-
-
-def _send_requests(client: LockClient, name: bytes) -> None:
-    while client.pause(REQUEST_INTERVAL_S):
-        client.run(partial(_handle_request, client, name))
-
-
-def _handle_request(client: LockClient, name: bytes) -> None:
-    session = client.session(TTL_S)
-    mutex = Mutex(session, name)
-    if mutex.lock(REQUEST_TIMEOUT_S):
-        mutex.unlock()
-    session.close()
+        service = clients.enter_context(contextlib.closing(Service(address, prefix)))
+        service.leak_lock()
+        if with_requests:
+            service.serve_requests()
+        yield service
 
 
 def _work(client: LockClient, mutex: Mutex, job_s: float, break_s: float) -> None:

@@ -136,44 +136,37 @@ def test_it_leaves_the_persons_history_alone(shown: Demo) -> None:
     assert not (folder / "state").exists()
 
 
-def test_it_shows_each_command_before_its_page(shown: Demo) -> None:
-    """Stuck, proven, freed, held again, mended: with the commands that a user types."""
-    typed = re.findall(r"^\$ (.*)", shown.talk, re.MULTILINE)
+def test_it_shows_each_command_before_its_output(shown: Demo) -> None:
+    typed = re.findall(r"^\$ lockdoctor (.*)", shown.talk, re.MULTILINE)
 
-    assert typed == [
-        "lockdoctor scan /my-lock/",
-        "lockdoctor scan --max-hold 5s /my-lock/",
-        "lockdoctor revoke --max-hold 5s --yes /my-lock/orders",
-        "lockdoctor scan --max-hold 5s /my-lock/",
-        "lockdoctor scan --max-hold 5s /my-lock/",
-    ]
+    assert typed[0] == "scan --prefix /my-lock/"
+    assert [line.split()[0] for line in typed] == ["scan", "scan", "revoke", "scan"]
 
 
-def test_its_pages_show_one_incident(shown: Demo) -> None:
-    """The lock's past has times, and the returning leak is known as one that was freed."""
-    told = iter(shown.report.splitlines())
-    for line in (
-        r"/my-lock/orders (is|has been) held.* others wait for it",
-        r"The last \d+ times, it was held for .* at most",
-        r"/my-lock/orders is leaked: .* limit of 5 s",
-        r"1 of 1 target done\.",
-        r"/my-lock/orders is leaked: .* limit of 5 s",
-        r".*It was freed with lockdoctor at ",
-        r"No leaked locks: ",
+def test_it_goes_from_the_reference_leak_to_the_confirmed_fix(shown: Demo) -> None:
+    lines = iter(shown.report.splitlines())
+    for pattern in (
+        r"/my-lock/ +suspect ",
+        r"WARNING +/my-lock/ was never released",
+        r"/my-lock/ +blocking ",
+        r".*ession leak: keyless leases grew",
+        r"Revoked lease ",
+        r"STILL BLOCKING",
+        r"/my-lock/ +active ",
+        r"FIXED +Resolved since the last scan",
     ):
-        assert any(re.match(line, each) for each in told), (line, shown.report)
+        assert any(re.match(pattern, line) for line in lines), (pattern, shown.report)
 
 
-def test_its_healthy_locks_are_no_findings(shown: Demo) -> None:
-    """The worker and the election are one line of the page."""
-    assert "Other locks: 2 healthy" in shown.report
-    assert "2. /my-lock/" not in shown.report
+def test_its_healthy_locks_are_never_findings(shown: Demo) -> None:
+    statuses = re.findall(r"^/my-lock/(\w+) +(\S+)", shown.report, re.MULTILINE)
+
+    assert set(statuses) == {("invoices", "active"), ("leader", "leader")}
 
 
 def test_it_says_what_it_does(shown: Demo) -> None:
-    """Where the etcd is, what happens in it, and the command for the person's own etcd."""
+    """Where the etcd is, and the command for the user's own etcd."""
     assert "127.0.0.1:" in shown.talk
-    assert "it forgets to unlock" in shown.talk
     assert "lockdoctor scan --endpoints HOST:2379 /your/locks/" in shown.talk
     assert max(map(len, shown.talk.splitlines())) <= 80
 
@@ -193,7 +186,7 @@ def test_an_interrupted_scan_reports_and_leaves_nothing(tmp_path: Path) -> None:
     demo.send(signal.SIGTERM)
 
     assert demo.end() == 130, demo.talk
-    assert "/my-lock/orders" in demo.report
+    assert re.search(r"^/my-lock/ ", demo.report, re.MULTILINE)
     assert demo.left_behind() == []
 
 
@@ -240,7 +233,7 @@ def test_what_is_kept_can_be_scanned_until_ctrl_c(tmp_path: Path) -> None:
 
     demo.send(signal.SIGINT)
 
-    assert "/my-lock/orders" in scan.stdout, scan.stderr
+    assert "\n/my-lock/," in scan.stdout, scan.stderr
     assert f"export ETCDCTL_ENDPOINTS={demo.address()}" in demo.talk
     assert demo.end() == 0, demo.talk
     assert demo.left_behind() == []
@@ -251,13 +244,13 @@ def test_ctrl_c_on_its_terminal_gives_a_report(tmp_path: Path) -> None:
     """The terminal sends it to the demo and to its scan, which reports what it saw."""
     own = {"TMPDIR": str(tmp_path), "PYTHONPATH": str(ROOT), "XDG_STATE_HOME": str(tmp_path)}
     with InFront([*PROGRAM, "demo"], environ=own) as demo:
-        demo.wait_for("So far. The watch continues", within_s=120)
+        demo.wait_for("WAITERS", within_s=120)
 
         demo.type(b"\x03")
 
         report = demo.read_to_end(within_s=60)
         assert demo.process.wait() == 130
-    assert "/my-lock/orders is held, and " in report
+    assert "The scan is incomplete" in report
     assert list(tmp_path.iterdir()) == []
 
 

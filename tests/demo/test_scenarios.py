@@ -10,12 +10,9 @@ from typing import NamedTuple
 import pytest
 
 from lockdoctor.demo.scenarios import (
-    EARLIER_HOLDS,
     HEALTHY,
-    ORDERS,
-    WORKERS,
     LockClient,
-    OrdersIncident,
+    Service,
     elect,
     running,
     work_in_turns,
@@ -42,9 +39,9 @@ def client(etcd: EtcdServer) -> Iterator[LockClient]:
 
 
 @pytest.fixture
-def incident(etcd: EtcdServer, prefix: bytes) -> Iterator[OrdersIncident]:
-    """A service and its workers that have not done anything yet."""
-    with closing(OrdersIncident(etcd.address, prefix + ORDERS)) as made:
+def service(etcd: EtcdServer, prefix: bytes) -> Iterator[Service]:
+    """A service that has handled no request yet."""
+    with closing(Service(etcd.address, prefix)) as made:
         yield made
 
 
@@ -64,64 +61,37 @@ def revision(client: LockClient) -> int:
     return int(client.etcd.get_response("nothing").header.revision)
 
 
-def test_an_order_takes_and_releases_the_lock(
-    client: LockClient, incident: OrdersIncident, prefix: bytes
+def test_the_first_request_keeps_the_lock_and_later_ones_leak_their_sessions(
+    client: LockClient, service: Service, prefix: bytes
 ) -> None:
-    """The past of the lock: two writes for each order, and no key and no session afterwards."""
-    before = revision(client)
-
-    incident.handle_orders()
-
-    assert revision(client) >= before + 2 * EARLIER_HOLDS
-    assert queue(client, prefix) == []
-
-
-def test_a_forgotten_lock_keeps_the_workers_out(
-    client: LockClient, incident: OrdersIncident, prefix: bytes
-) -> None:
-    """The service's key stays the oldest one, on a lease that is renewed; requests give up."""
-    incident.forget_to_unlock()
+    service.leak_lock()
     [holder] = queue(client, prefix)
 
-    incident.start_others()
+    service.serve_requests()
 
     seen: set[Key] = set()
 
-    def requests_gave_up() -> bool:
+    def left_the_queue() -> set[Key]:
         now = queue(client, prefix)
         seen.update(now)
-        return len(now) > WORKERS and len(seen) > len(now)
+        return seen - set(now)
 
-    eventually(requests_gave_up, within_s=30)
+    gave_up, *_ = eventually(left_the_queue, within_s=30)
     assert queue(client, prefix)[0] == holder
-    eventually(lambda: client.etcd.get_lease_info(holder.lease_id).TTL >= 4, within_s=20)
+    eventually(lambda: client.etcd.get_lease_info(gave_up.lease_id).TTL >= 4, within_s=20)
 
 
-def test_the_workers_go_on_once_the_lock_is_freed(
-    client: LockClient, incident: OrdersIncident, prefix: bytes
+def test_the_fixed_service_leaves_no_old_lease_and_releases_the_lock(
+    client: LockClient, service: Service, prefix: bytes
 ) -> None:
-    """Revoking the holder's lease lets every worker do its jobs."""
-    incident.forget_to_unlock()
-    incident.start_others()
-    eventually(lambda: len(queue(client, prefix)) > WORKERS, within_s=20)
+    service.leak_lock()
+    [leaked] = queue(client, prefix)
+    before = revision(client)
 
-    client.etcd.revoke_lease(queue(client, prefix)[0].lease_id)
+    service.restart_fixed()
 
-    eventually(lambda: not queue(client, prefix), within_s=30)
-
-
-def test_a_corrected_service_releases_the_lock(
-    client: LockClient, incident: OrdersIncident, prefix: bytes
-) -> None:
-    """The restart ends the session that held it, and the new service leaves it free in turns."""
-    incident.forget_to_unlock()
-    [forgotten] = queue(client, prefix)
-
-    incident.restart_corrected()
-
-    assert forgotten not in queue(client, prefix)
-    eventually(lambda: queue(client, prefix), within_s=30)
-    eventually(lambda: not queue(client, prefix), within_s=30)
+    assert client.etcd.get_lease_info(leaked.lease_id).TTL == -1
+    eventually(lambda: revision(client) > before + 4 and not queue(client, prefix), within_s=30)
 
 
 def test_a_healthy_worker_takes_the_lock_again_and_again(client: LockClient, prefix: bytes) -> None:
@@ -153,5 +123,5 @@ def test_the_healthy_locks_are_beside_the_stuck_one(
 ) -> None:
     """All of them have keys while the lock is stuck."""
     with running(etcd.address, prefix):
-        for name in (ORDERS, *HEALTHY):
+        for name in (b"/", *HEALTHY):
             eventually(partial(queue, client, prefix + name), within_s=20)

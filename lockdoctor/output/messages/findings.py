@@ -530,26 +530,34 @@ def _is_all_clear(report: Report) -> bool:
 def _all_clear_text(report: Report) -> str:
     counts, locks = count_statuses(report), report.counted
     if report.lock_number == 1 and locks:
-        (lock,) = locks
-        text = _healthy_reason(lock.verdict, lock)
-        sentences = [f"{text[0].upper()}{text[1:]}."]
-    else:
-        sentences = list(_health_sentences(counts, sum(lock.activity.releases for lock in locks)))
-    if counts[status.ACTIVE]:
-        gave_up = sum(lock.activity.gave_up for lock in locks)
-        if gave_up or not any(lock.activity.has_gap for lock in locks):
-            sentences.append(f"{count(gave_up, 'waiter') if gave_up else 'No waiter'} gave up.")
-    return " ".join(sentences)
+        text = _healthy_reason(locks[0].verdict, locks[0])
+        gave_up = _gave_up_sentence(locks) if counts[status.ACTIVE] else ()
+        return " ".join([f"{text[0].upper()}{text[1:]}.", *gave_up])
+    return " ".join(_health_sentences(counts, locks))
 
 
-def _health_sentences(counts: Counter[str], releases: int) -> Iterator[str]:
+def _gave_up_sentence(locks: Sequence[LockReport]) -> Iterator[str]:
+    if gave_up := sum(lock.activity.gave_up for lock in locks):
+        yield f"{count(gave_up, 'waiter')} gave up."
+    elif not any(lock.activity.has_gap for lock in locks):
+        yield "No waiter gave up."
+
+
+def _health_sentences(counts: Counter[str], locks: Sequence[LockReport]) -> Iterator[str]:
     if active := counts[status.ACTIVE]:
-        yield f"{count(releases, 'release')} seen on {count(active, 'lock')}."
+        # A lock that is gone was released, even if the watch missed the event.
+        releases = sum(
+            max(1, lock.activity.releases)
+            for lock in locks
+            if status.lock_status(lock) == status.ACTIVE
+        )
+        yield f"{count(active, 'lock')} released {times(releases)}."
+        yield from _gave_up_sentence(locks)
     if within := counts[status.OK]:
         yield f"{count(within, 'lock')} within max_hold or the usual hold time."
     by_design = {"leader": counts[status.LEADER], "registration": counts[status.REGISTERED]}
     if kept := [count(number, noun) for noun, number in by_design.items() if number]:
-        yield f"Keepalives seen for {' and '.join(kept)}."
+        yield f"{' and '.join(kept)} with a live lease."
     if counts[status.LEADER]:
         yield _PROGRESS_HINT
 

@@ -29,4 +29,4 @@ def live_view(report: Report, terminal: TextIO, *, width: int, height: int, colo
         if isinstance(note, SimilarPrefix | EmptyPrefix)
     ]
     lines = draw(parts, width=width, colour=colour, encoding=terminal.encoding)
-    return "\n".join(lines[: room + 1]) + "\n" if parts else ""
+    return "\n".join(lines[: room + 1])

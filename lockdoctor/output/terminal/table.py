@@ -104,7 +104,7 @@ class LockTable(PlainTable, frozen=True):
         columns = {column.title: column for column in super()._fitted(width, encoding)}
         if width < WIDE and all(row.kind is Kind.LOCK for row in self.rows):
             columns.pop("KIND", None)
-        for title in ("KIND", "HOLDER", "RESETS", "TTL HISTORY", "RELEASES", "LEASE"):
+        for title in ("KIND", "HOLDER", "RESETS", "RELEASES", "TTL HISTORY", "LEASE"):
             if _total_width(columns.values()) <= width:
                 break
             if title in columns and (shorter := _shortened(columns[title])):

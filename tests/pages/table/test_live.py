@@ -23,7 +23,7 @@ def test_the_live_view_fits_the_terminal(height: int) -> None:
     view = live_view(a_report(*quiet, stuck), terminal, width=140, height=height, colour=False)
     lines = view.split("\n")
 
-    assert len(lines) <= height - 2
+    assert len(lines) <= height - 3
     assert lines[1].startswith("/my-lock/stuck")
     assert view.isascii()
 
