@@ -34,6 +34,8 @@ if TYPE_CHECKING:
 MAX_ROWS = 12
 """With this many rows, the summary and the findings still fit on a 24-line screen."""
 
+MIN_HELD_S = 0.1
+
 NONE = "-"
 """The text of a cell that has no value."""
 
@@ -90,11 +92,18 @@ class Row(Struct, frozen=True, kw_only=True):
         return ttl_text(self.ttl)
 
     @property
+    def is_held_bound(self) -> bool:
+        """Return whether HELD shows a lower bound. One below a tenth of a second says nothing."""
+        return not self.is_held_exact and (self.held_s or 0.0) >= MIN_HELD_S
+
+    @property
     def held_text(self) -> str:
         """Return the HELD cell: 41s+ for a lower bound, 0.2s for a hold that was seen to begin."""
-        if self.held_s is None or not (self.held_s or self.is_held_exact):
+        if self.held_s is None:
             return NONE
-        return (formatting.duration if self.is_held_exact else formatting.plus)(self.held_s)
+        if self.is_held_exact:
+            return formatting.duration(self.held_s)
+        return formatting.plus(self.held_s) if self.is_held_bound else NONE
 
 
 def ttl_text(history: TtlHistory | None) -> str:

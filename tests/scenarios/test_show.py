@@ -30,14 +30,14 @@ def test_the_story_of_a_leaked_lock(
     html = tmp_path / "orders.html"
     with go.start("leak", name, ttl=TTL_S) as leak:
         lease = leak.wait_for("locked")[0]["lease"]
-        status, out, _ = shown(etcd, name, "--max-hold=1s", "--window=8s", f"--html={html}")
+        status, out, _ = shown(etcd, name, "--max-hold=1s", "--window=4s", f"--html={html}")
         by_lease, document, _ = shown(etcd, lease, "--window=0", "--format=json")
 
     assert status == 1
-    assert out.startswith(f"{name} is leaked: held for at least ")
-    assert re.search(rf"holder +{lease.zfill(16)} +at least", out)
+    assert re.match(rf"Lock: +{name} .*\nStatus: +leaked: ", out)
+    assert re.search(rf"Lease: +{lease.zfill(16)} +TTL ", out)
     assert "█" in out
-    assert "leaked lock" in html.read_text()
+    assert "leaked" in html.read_text()
     assert by_lease == 0
     (lock,) = json.loads(document)["locks"]
     assert lock["name"] == name
