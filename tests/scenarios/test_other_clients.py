@@ -23,13 +23,13 @@ TTL_S = 3
 
 
 def test_etcdctl_lock_left_running(etcdctl: Path, etcd: EtcdServer, prefix: bytes) -> None:
-    """`etcdctl lock` in a forgotten terminal is held, and keeps no client out."""
+    """`etcdctl lock` in a forgotten terminal is a suspect until it is stopped."""
     name = prefix + b"deploy"
     with etcdctl_lock(etcdctl, etcd.endpoint, name.decode(), ttl=TTL_S) as forgotten:
         forgotten.wait_for("locked")
         found = scan(etcd.endpoint, prefix)
 
-        assert (found.status, found.verdicts) == (0, {name: "healthy"})
+        assert (found.status, found.verdicts) == (1, {name: "suspected-leak"})
         assert found.lock(name)["recipe"] == "mutex"
 
         forgotten.stop()
@@ -46,7 +46,7 @@ def test_python_etcd3_lock(etcd: EtcdServer, prefix: bytes) -> None:
         holder.wait_for("locked")
         found = scan(etcd.endpoint, place)
 
-        assert (found.status, found.verdicts) == (0, {b"/locks/" + name: "healthy"})
+        assert (found.status, found.verdicts) == (1, {b"/locks/" + name: "suspected-leak"})
         assert found.lock(b"/locks/" + name)["recipe"] == "python-etcd3"
 
         holder.stop()
@@ -94,7 +94,7 @@ def test_python_etcd3_attempts_drop_their_leases(etcd: EtcdServer, prefix: bytes
             ended.set()
             attempts.join()
 
-    assert found.findings == []
+    assert found.findings == ["suspected-leak"]  # the holder, and no session leak
     assert len(found.document["sessions"]) >= 3
     assert {session["verdict"] for session in found.document["sessions"]} <= {
         "expiring",
