@@ -16,13 +16,13 @@ class Recipe:
     """
     The name of a recipe: how a client library stores a lock as keys.
 
-    A file of the user can add names. One name is one object, so `is` compares two of them.
+    The config file can add names. Names are interned, so they can be compared with `is`.
     """
 
     __slots__ = ("value",)
 
     value: str
-    """In JSON, in the history and on screen."""
+    """As it appears in JSON, in the history and on screen."""
 
     _known: ClassVar[dict[str, Recipe]] = {}
 
@@ -84,31 +84,28 @@ class Kind(enum.Enum):
     DATA = "data"
     """Data of a known product, which no client competes for."""
     IGNORE = "ignore"
-    """Not examined, by the policy."""
+    """Skipped, by config."""
     UNKNOWN = "unknown"
-    """
-    Neither a recipe that only locks have nor the policy gives the kind: never judged, never
-    treated.
-    """
+    """No recipe or config gives the kind, so it gets no verdict and is never acted on."""
 
 
 class Basis(enum.Enum):
     """How the kind of a key is known; a verdict is never more confident."""
 
     POLICY = "policy"
-    """The operator stated it: `--kind`, or a [[prefix]] of lockdoctor.toml."""
+    """Configured with --kind, a [[lock]] or a [[prefix]]."""
     OWN_RECIPE = "own-recipe"
-    """The operator stated it: a [[recipe]] of lockdoctor.toml."""
+    """Configured with a [[recipe]]."""
     LAYOUT = "layout"
     """Proven: no other use of etcd writes such keys."""
     LIKELY = "likely"
-    """The name is usual for it. Other uses are possible."""
+    """The layout usually means this, but has other uses."""
     UNKNOWN = "unknown"
-    """Not known: the key is never judged."""
+    """The key gets no verdict."""
 
     @property
     def is_certain(self) -> bool:
-        """Return whether the kind is stated or proven: it limits no confidence."""
+        """Return whether the kind is configured or proven, and so does not cap confidence."""
         return self in {Basis.POLICY, Basis.OWN_RECIPE, Basis.LAYOUT}
 
 
@@ -120,7 +117,7 @@ class Renewal(enum.Enum):
     RARE = "rarely"
     """After hours: a scan sees no renewal."""
     NEVER = "never"
-    """The lock ends with its lease."""
+    """The lock is meant to expire with its lease."""
 
 
 class KnownKind(NamedTuple):
@@ -131,12 +128,12 @@ class KnownKind(NamedTuple):
 
     @property
     def may_be_planned(self) -> bool:
-        """Return whether a proven leak of it may be in a plan by default, and be treated."""
+        """Return whether `revoke` and --treat may act on a confirmed leak of it by default."""
         return self.kind is Kind.LOCK and self.basis.is_certain
 
 
 CONTENDED_FOR = (Kind.LOCK, Kind.ELECTION)
-"""One holder at a time: a key that never expires keeps all others out."""
+"""The kinds with one holder at a time, where a key that never expires blocks everyone."""
 
 
 class LockKey(
@@ -153,7 +150,7 @@ class LockKey(
     version: int
     lease_id: LeaseId
     value: bytes = b""
-    """The value's beginning; no lock recipe needs more."""
+    """The start of the value; no recipe needs more."""
     value_size: int = 0
     """Bytes in the whole value."""
 
@@ -170,10 +167,9 @@ class LockKey(
 
 class Hold(NamedTuple):
     """
-    One life of one key in a queue, from creation to deletion.
+    One key in a queue, from its creation to its deletion.
 
-    A session that unlocks and locks again reuses key and lease; the create revision separates the
-    lives.
+    A session that unlocks and locks again reuses its key and lease, with a new create revision.
     """
 
     key: bytes
@@ -218,23 +214,23 @@ class Lock(Struct, frozen=True, kw_only=True, gc=False):
     """In the order in which they get the lock."""
     foreign_holder: bool = False
     """
-    The holder is a key that only lies below the lock's name.
+    The holder is not part of the queue, but an unrelated key under the lock's name.
 
-    Go's Mutex waits for every older key below its name, of any client.
+    Go's Mutex waits for every older key under its name, whoever wrote it.
     Source: getOwner in etcd's client/v3/concurrency/mutex.go.
     """
     foreign_kind: Kind = Kind.UNKNOWN
-    """What that foreign key is for: a registration below the name blocks the queue, too."""
+    """What that foreign key is for: even a registration blocks the queue."""
     basis: Basis = Basis.LAYOUT
     """How the kind is known; UNKNOWN where the kind is."""
     foreign_basis: Basis = Basis.UNKNOWN
     """How the kind of that foreign key is known."""
     has_fixed_kind: bool = False
-    """A known product keeps a leader, a registration or data there: no stated kind replaces it."""
+    """It is a known product's leader, registration or data, which config cannot override."""
     renewal: Renewal = Renewal.USUAL
     """When clients of its recipe renew their leases."""
     layout: str = ""
-    """The name in the recipe book of the one recipe that knows it; several share `recipe`."""
+    """The unique name of the recipe that matched; several recipes share one `recipe`."""
     queue_is_whole: bool = True
     """False where the scanned range might miss keys of the queue: the holder is uncertain."""
 
@@ -245,7 +241,7 @@ class Lock(Struct, frozen=True, kw_only=True, gc=False):
 
     @property
     def id(self) -> LockId:
-        """Return the lock's identity across readings."""
+        """Return the lock's identity across snapshots."""
         return LockId(self.name, self.recipe)
 
     @property
@@ -270,7 +266,7 @@ class Lock(Struct, frozen=True, kw_only=True, gc=False):
 
     @property
     def judged_kind(self) -> KnownKind:
-        """Return the weaker of the kinds that a verdict on the holder rests on."""
+        """Return the less certain of the lock's kind and its foreign holder's."""
         if self.foreign_holder and not self.foreign_basis.is_certain:
             return KnownKind(self.foreign_kind, self.foreign_basis)
         return self.known_kind
@@ -302,10 +298,10 @@ WHOLE_CLUSTER = frozenset({b"", b"/"})
 
 
 def outermost(prefixes: Iterable[bytes]) -> tuple[bytes, ...]:
-    """Return the prefixes without those inside another and repetitions, in order."""
-    given = list(prefixes)
+    """Return the prefixes in order, without duplicates and those nested in another."""
+    candidates = list(prefixes)
 
     def is_inside_another(prefix: bytes) -> bool:
-        return any(prefix != other and prefix.startswith(other) for other in given)
+        return any(prefix != other and prefix.startswith(other) for other in candidates)
 
-    return tuple(dict.fromkeys(prefix for prefix in given if not is_inside_another(prefix)))
+    return tuple(dict.fromkeys(prefix for prefix in candidates if not is_inside_another(prefix)))

@@ -1,4 +1,4 @@
-"""LockRecipe: how one client library stores a lock as keys."""
+"""A recipe: how one client library or product stores a lock as keys."""
 
 from __future__ import annotations
 
@@ -124,7 +124,7 @@ def parse_template(text: str, placeholders: list[str]) -> Template:
     parts = tuple(_NAME.split(text))
     for name in parts[1::2]:
         if name not in placeholders and name.partition(".")[0] != _VALUE:
-            known = ", ".join(f"{{{each}}}" for each in (*placeholders, _VALUE))
+            known = ", ".join(f"{{{part}}}" for part in (*placeholders, _VALUE))
             raise TemplateError(f"{{{name}}} is not in the match. Use one of {known}")
     if any(brace in text for text in parts[::2] for brace in "{}"):
         raise TemplateError("unmatched brace. Write {name} for a part of the key")
@@ -195,7 +195,7 @@ class LockRecipe:
 
     def may_take(self, *, has_lease: bool, begins: bytes) -> bool:
         """Return whether a key might match, judging by its lease and its value's first byte."""
-        return all(_may_hold(each, has_lease, begins) for each in self.conditions)
+        return all(_may_hold(condition, has_lease, begins) for condition in self.conditions)
 
     @cached_property
     def queue_ending(self) -> bytes:
@@ -211,17 +211,17 @@ class LockRecipe:
 
     def lock_name(self, key: LockKey) -> bytes | None:
         """Return the name of the key's lock, or None if the key is not of this recipe."""
-        found = self.match.regex.fullmatch(key.key)
-        if found is None:
+        match = self.match.regex.fullmatch(key.key)
+        if match is None:
             return None
         for condition in self.conditions:
-            if not condition.holds(key, found):
+            if not condition.holds(key, match):
                 return None
         if self._after_name:
-            return key.key[: found.start(self._after_name) - 1]
+            return key.key[: match.start(self._after_name) - 1]
         if not self.can_wait:
             return key.key
-        return key.key[: found.end(LOCK)]
+        return key.key[: match.end(LOCK)]
 
     def may_be_unleased(self, key: bytes) -> bool:
         """Return whether a key without a lease can be of this recipe, whatever its value."""
@@ -229,9 +229,11 @@ class LockRecipe:
 
     def failed(self, key: LockKey) -> Iterator[Condition]:
         """Yield the conditions that the key does not meet, where its name matches."""
-        found = self.match.split(key.key)
-        if found is not None:
-            yield from (each for each in self.conditions if not each.holds(key, found))
+        match = self.match.split(key.key)
+        if match is not None:
+            yield from (
+                condition for condition in self.conditions if not condition.holds(key, match)
+            )
 
     def folder(self, key: bytes) -> bytes | None:
         """Return the beginning that a key shares with its neighbors."""
@@ -252,17 +254,16 @@ class LockRecipe:
 
     @cached_property
     def proves_without_lease(self) -> bool:
-        """Return whether keys without a lease, and without leased ones, show the kind."""
+        """Return whether the kind is certain even if no key of the queue has a lease."""
         is_stated = self.basis is Basis.OWN_RECIPE
         return is_stated or not self.can_wait or HasLease(wanted=False) in self.conditions
 
     @cached_property
     def has_fixed_kind(self) -> bool:
         """
-        Return whether no stated kind replaces the kind of such a key.
+        Return whether a configured kind cannot override this recipe.
 
-        The kind of a lock can always be replaced: only its users know whether it is held for as
-        long as its process lives.
+        A lock can always be redeclared: only its users know whether it is really a leader.
         """
         is_other = self.kind not in {Kind.LOCK, Kind.UNKNOWN}
         return is_other and self.basis is not Basis.OWN_RECIPE and not self.has_several_uses
@@ -276,11 +277,11 @@ class LockRecipe:
         """Return what a key is in its product; by the lock's name alone if it is gone."""
         if self.in_product is None:
             return None
-        found = self.match.split(key.key) if key else None
-        if key is None or found is None:
+        match = self.match.split(key.key) if key else None
+        if key is None or match is None:
             key = LockKey(self.name_of_a_key(lock), 0, 0, 0, NO_LEASE)
-            found = self.match.split(key.key)
-        return self.in_product.describe(found, key) if found else None
+            match = self.match.split(key.key)
+        return self.in_product.describe(match, key) if match else None
 
     def name_of_a_key(self, lock: bytes) -> bytes:
         """Return a name that a key of a lock can have."""
@@ -313,8 +314,8 @@ class LockRecipe:
         return self.match.placeholder("time") is not None
 
     def _part(self, key: LockKey, name: str) -> bytes | None:
-        found = self.match.split(key.key)
-        return found[name] if found else None
+        match = self.match.split(key.key)
+        return match[name] if match else None
 
 
 def _may_hold(condition: Condition, has_lease: bool, begins: bytes) -> bool:  # noqa: FBT001 - two facts on a key

@@ -126,8 +126,8 @@ class KeyPattern(Struct, frozen=True, dict=True):
 
     def folder(self, key: bytes) -> bytes | None:
         """Return the key up to the end of its first placeholder after {root}."""
-        found = self.split(key)
-        return key[: found.end(self._first_name)] if found else None
+        match = self.split(key)
+        return key[: match.end(self._first_name)] if match else None
 
     def beginning(self, folder: bytes) -> bytes:
         """Return the prefix of this pattern's keys in one directory."""
@@ -185,10 +185,10 @@ def _parts(text: str) -> list[str | Placeholder]:
         )
     parts: list[str | Placeholder] = []
     end = 0
-    for found in _PLACEHOLDER.finditer(text):
-        _add_text(parts, text[end : found.start()])
-        parts.append(_placeholder(found[1]))
-        end = found.end()
+    for match in _PLACEHOLDER.finditer(text):
+        _add_text(parts, text[end : match.start()])
+        parts.append(_placeholder(match[1]))
+        end = match.end()
     _add_text(parts, text[end:])
     return parts
 
@@ -276,11 +276,11 @@ class OwnLease(Struct, frozen=True):
 
     form: str
 
-    def holds(self, key: LockKey, found: re.Match[bytes]) -> bool:
+    def holds(self, key: LockKey, match: re.Match[bytes]) -> bool:
         """Return whether the key meets the condition."""
         if key.has_lease:
-            return found[LEASE] == lease_text(key.lease_id, self.form)
-        return may_be_lost_lease(found[LEASE], self.form)
+            return match[LEASE] == lease_text(key.lease_id, self.form)
+        return may_be_lost_lease(match[LEASE], self.form)
 
 
 class HasLease(Struct, frozen=True):
@@ -356,8 +356,8 @@ _DIGITS = re.compile(rb"[0-9]+")
 
 
 def _is_uuid1_text(value: bytes) -> bool:
-    found = uuid_in(value) if len(value) != UUID_BYTES else None
-    return found is not None and found.version == 1
+    match = uuid_in(value) if len(value) != UUID_BYTES else None
+    return match is not None and match.version == 1
 
 
 _FORMS: Mapping[ValueForm, Callable[[bytes], bool]] = {

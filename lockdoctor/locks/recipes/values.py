@@ -116,13 +116,13 @@ def uuid_in(value: bytes) -> uuid.UUID | None:
     try:
         if len(value) != UUID_BYTES:
             text = value.decode("ascii")
-            found = uuid.UUID(text)
-            return found if str(found) == text.lower() else None
-        found = uuid.UUID(bytes=value)
+            parsed = uuid.UUID(text)
+            return parsed if str(parsed) == text.lower() else None
+        parsed = uuid.UUID(bytes=value)
     except ValueError:
         return None
-    is_usual = found.version is not None and found.variant == uuid.RFC_4122
-    return found if is_usual else None
+    is_usual = parsed.version is not None and parsed.variant == uuid.RFC_4122
+    return parsed if is_usual else None
 
 
 def uuid_in_base64(value: bytes) -> uuid.UUID | None:
@@ -143,10 +143,10 @@ def uuid1_written_at(value: bytes) -> float | None:
 
     Source: Lock in python-etcd3's etcd3/locks.py; RFC 9562, section 5.1.
     """
-    found = uuid_in(value) if len(value) == UUID_BYTES else None
-    if found is None or found.version != 1:
+    parsed = uuid_in(value) if len(value) == UUID_BYTES else None
+    if parsed is None or parsed.version != 1:
         return None
-    return (found.time - UUID_EPOCH_OFFSET_100NS) / 1e7
+    return (parsed.time - UUID_EPOCH_OFFSET_100NS) / 1e7
 
 
 # Values that name one process
@@ -189,9 +189,11 @@ def names_process(value: bytes) -> bool:
     """
     if uuid_in(value) is not None:
         return True
-    said = json_object(value.strip())
-    if said is not None:
-        return _in_fields({re.sub("[-_]", "", name.lower()): each for name, each in said.items()})
+    fields = json_object(value.strip())
+    if fields is not None:
+        return _in_fields(
+            {re.sub("[-_]", "", name.lower()): member for name, member in fields.items()}
+        )
     return _is_name(value)
 
 
@@ -206,10 +208,10 @@ def _is_name(value: bytes) -> bool:
     return bool(_PROCESS.fullmatch(text)) or any(uuid_in(part.encode()) for part in parts)
 
 
-def _in_fields(said: Mapping[str, Any]) -> bool:
-    if said.keys() & _HOSTS and said.keys() & _IDS_ON_HOST:
+def _in_fields(fields: Mapping[str, Any]) -> bool:
+    if fields.keys() & _HOSTS and fields.keys() & _IDS_ON_HOST:
         return True
-    names = (said[name] for name in _NAMES & said.keys())
+    names = (fields[name] for name in _NAMES & fields.keys())
     return any(isinstance(name, str) and _is_name(name.encode()) for name in names)
 
 
@@ -272,8 +274,8 @@ def owner_notes(key: LockKey) -> tuple[OwnerNote, ...]:
     """
     if not key.value or key.value_size != len(key.value):
         return ()
-    said = json_object(key.value.lstrip()) or {}
-    return tuple(_uuid(key.value) or list(_fields(said)) or _text(key.value))
+    fields = json_object(key.value.lstrip()) or {}
+    return tuple(_uuid(key.value) or list(_fields(fields)) or _text(key.value))
 
 
 def _uuid(value: bytes) -> list[OwnerNote]:
@@ -287,16 +289,16 @@ def _uuid(value: bytes) -> list[OwnerNote]:
     written_at = uuid1_written_at(raw)
     if written_at is None:
         return []
-    found = [OwnerNote(NoteKind.CREATED_AT, written_at)]
+    notes = [OwnerNote(NoteKind.CREATED_AT, written_at)]
     node = uuid.UUID(bytes=raw).node
     if not node & _MULTICAST:
         address = ":".join(f"{byte:02x}" for byte in node.to_bytes(6, "big"))
-        found.append(OwnerNote(NoteKind.NETWORK_CARD, address))
-    return found
+        notes.append(OwnerNote(NoteKind.NETWORK_CARD, address))
+    return notes
 
 
-def _fields(said: dict[str, Any]) -> Iterator[OwnerNote]:
-    for name, text in said.items():
+def _fields(fields: dict[str, Any]) -> Iterator[OwnerNote]:
+    for name, text in fields.items():
         label = _OWNER_FIELDS.get(name.lower())
         if label and isinstance(text, str | int | float) and text != "":
             yield OwnerNote(NoteKind.FIELD, str(text)[:MAX_TEXT], label)
