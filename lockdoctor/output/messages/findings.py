@@ -59,7 +59,6 @@ from lockdoctor.output.messages.remedies import (
     REASONS,
     alarm_remedy,
     alarm_text,
-    unjudged_reason,
 )
 from lockdoctor.output.messages.run_notes import note_text
 from lockdoctor.output.rows import count_kinds, count_statuses, kinds_text
@@ -449,7 +448,9 @@ def outcome_text(report: Report) -> str:
     elif _is_all_clear(report):
         text = f"{kinds_text(count_kinds(report))}, no findings."
     elif report.lock_number:
-        text = f"{kinds_text(count_kinds(report))}: {_status_counts(count_statuses(report))}."
+        accepted = f" {count(len(report.accepted), 'finding')} accepted." if report.accepted else ""
+        statuses = _status_counts(count_statuses(report))
+        text = f"{kinds_text(count_kinds(report))}: {statuses}.{accepted}"
     else:
         hints = [note_text(note) for note in report.similar_prefixes]
         text = " ".join(hints) or "No locks."
@@ -491,14 +492,12 @@ def _finding_messages(report: Report, *, shows_all: bool) -> Iterator[Message]:
 
 def _state_messages(report: Report) -> Iterator[Message]:
     """Yield the locks that are neither findings nor known to be healthy."""
-    groups = [
-        group
-        for group in report.unjudged_groups
-        if group.verdicts[0].lock and group.reason is not UndeterminedReason.KIND_UNKNOWN
-    ]
-    if groups:
-        text = " ".join(map(unjudged_reason, groups[:MAX_LISTED]))
-        yield Message("UNKNOWN", Tone.NEUTRAL, text)
+    by_reason: dict[UndeterminedReason, list[LockReport]] = {}
+    for lock in report.undetermined:
+        if lock.verdict.unjudged is not None:  # otherwise it has a finding, which says more
+            by_reason.setdefault(lock.verdict.unjudged, []).append(lock)
+    if reasons := [f"{_lock_listing(locks)}: {REASONS[why]}." for why, locks in by_reason.items()]:
+        yield Message("UNKNOWN", Tone.NEUTRAL, " ".join(reasons[:MAX_LISTED]))
     for kind in (VerdictKind.SUSPECTED_LEAK, VerdictKind.EXPIRING):
         locks = [
             lock
