@@ -14,7 +14,7 @@ from lockdoctor.evidence.process_data import CallSite, Frame, GoroutineCounts, O
 from lockdoctor.locks.leases import LeaseId
 
 _CLIENT = (
-    r"(?:^|/)(?:github\.com/coreos/etcd/clientv3"  # up to 3.3
+    r"(?<![\w.-])(?:github\.com/coreos/etcd/clientv3"  # up to 3.3
     r"|go\.etcd\.io/etcd/(?:v\d+/)?clientv3"  # 3.4
     r"|go\.etcd\.io/etcd/client/v\d+)"  # 3.5 and later
 )
@@ -35,6 +35,13 @@ _NOT_THE_CALLER = re.compile(
     r"|^(?:runtime|sync|internal|context|time|syscall|os|io|net|bufio|fmt|reflect)[./]"
     r"|^google\.golang\.org/grpc[./]"
 )
+
+_PARKED_FOREVER = {
+    "select (no cases)": "select {}",
+    "chan receive (nil chan)": "a receive from a nil channel",
+    "chan send (nil chan)": "a send on a nil channel",
+}
+"""The states that a goroutine never leaves. Source: waitReasonStrings in runtime/runtime2.go."""
 
 MAX_CALLERS = 3
 """The maximum number of places named of each kind, the most frequent first."""
@@ -63,6 +70,8 @@ class Stack(Struct, frozen=True, kw_only=True):
     """The number of the goroutine that started it."""
     origin: tuple[Frame, ...] = ()
     """Where that one was then; only with GODEBUG=tracebackancestors=1."""
+    state: str = ""
+    """What it waits for, as Go prints it: `select`, `chan receive`."""
     blocked_s: int | None = None
     """The minimum time in place, in whole minutes; None where the profile has no time."""
     words: frozenset[int] = frozenset()
@@ -93,7 +102,7 @@ def count_goroutines(stacks: Iterable[Stack], *, is_whole: bool = True) -> Gorou
     """
     counts: Counter[str] = Counter()
     callers: Counter[tuple[str, Frame]] = Counter()
-    stacks_of: dict[int, tuple[Frame, ...]] = {}
+    stacks_of: dict[int, Stack] = {}
     origins: dict[int, tuple[Frame, ...]] = {}
     openers: Counter[int] = Counter()
     opened_by: dict[LeaseId, int] = {}
@@ -105,7 +114,7 @@ def count_goroutines(stacks: Iterable[Stack], *, is_whole: bool = True) -> Gorou
         counts[role] += stack.count
         caller = _caller(stack.frames)
         if stack.number is not None:
-            stacks_of[stack.number] = stack.frames
+            stacks_of[stack.number] = stack
         if role in _WAITERS and caller is not None:
             callers[_WAITERS[role], caller] += stack.count
         if role == "session" and stack.started_by is not None:
@@ -119,11 +128,7 @@ def count_goroutines(stacks: Iterable[Stack], *, is_whole: bool = True) -> Gorou
             if stack.started_by is not None:
                 opened_by |= {_lease(w): stack.started_by for w in stack.words if w >= MIN_LEASE_ID}
     found = {
-        number: Opener(
-            sessions=sessions,
-            has_ended=number not in stacks_of,
-            frames=_own_code(origins[number] or stacks_of.get(number, ())),
-        )
+        number: _opener(sessions, stacks_of.get(number), origins[number])
         for number, sessions in openers.items()
     }
     for opener in found.values():
@@ -176,6 +181,15 @@ def _role(frames: tuple[Frame, ...]) -> str:
         if waits and sign in _WAITERS:
             return sign
     return "other"
+
+
+def _opener(sessions: int, stack: Stack | None, origin: tuple[Frame, ...]) -> Opener:
+    """Describe the creator of some sessions; its stack is None if it has exited."""
+    if stack is None:
+        return Opener(sessions, has_ended=True, frames=_own_code(origin))
+    parked_in = _PARKED_FOREVER.get(stack.state, "")
+    frames = stack.frames if parked_in else origin or stack.frames
+    return Opener(sessions, has_ended=False, frames=_own_code(frames), parked_in=parked_in)
 
 
 def _lease(word: int) -> LeaseId:

@@ -22,6 +22,7 @@ from lockdoctor.evidence.processes import (
 from lockdoctor.formatting import BRIEF_WIDTH, count, duration, lock_title, safe, shortened
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import Lock
+from lockdoctor.model.verdict import VerdictKind
 
 T = TypeVar("T")
 
@@ -30,6 +31,11 @@ CANDIDATES, FIND_PROCESS, NOT_READ = "Candidates", "Find it", "Not read"
 
 MAX_LISTED = 3
 """The most processes, addresses or places that are listed; JSON has all of them."""
+
+MIN_KEYLESS = 3
+"""A process with fewer keyless leases is not named for them: an idle session or two are normal."""
+
+_DUMPS_HIDE = "A dump can hide lease IDs; --pid shows them all."
 
 _LINT_PROBLEMS = {
     "session-not-closed": "the session is never closed",
@@ -114,7 +120,7 @@ def source_problems(report: Report) -> list[str]:
 def _clients(report: Report) -> Iterator[_Client]:
     """Yield each process once: a dump and a local process that share a lease are the same."""
     dumps = list(report.processes)
-    for local in getattr(report, "local_processes", None) or ():
+    for local in report.local_processes or ():
         dump = next((dump for dump in dumps if dump.counts.words & local.leases), None)
         if dump:
             dumps.remove(dump)
@@ -129,7 +135,8 @@ def _holders(report: Report) -> list[tuple[_Client, str]]:
     if not clients:
         return []
     locks = _locks_of_interest(report)
-    keyless = _keyless_of_interest(report)
+    keyless = {session.trace.lease_id for session in report.sessions}
+    leaked = {lease for leak in report.session_verdicts if leak.severity for lease in leak.leases}
     by_count = {
         sessions.process: sessions
         for sessions in _evidence(report, ProcessSessions)
@@ -139,8 +146,10 @@ def _holders(report: Report) -> list[tuple[_Client, str]]:
     for client in clients:
         held = [lock for lock in locks if lock.holder and lock.holder.lease_id in client.leases]
         kept = len(keyless & client.leases)
-        if held or kept:
-            facts = _holdings(report, client, held, kept, is_all=kept == len(keyless))
+        # A dump can hide leases, so a single leaked one is worth naming.
+        enough = min(MIN_KEYLESS, len(leaked) or MIN_KEYLESS) if client.local else 1
+        if held or kept >= MIN_KEYLESS or len(leaked & client.leases) >= enough:
+            facts = _holdings(report, client, held, kept, len(keyless))
         elif client.dump and client.dump.name in by_count:
             sessions = count(client.dump.counts.sessions, "open session")
             facts = f"has {sessions}; its dump does not show their lease IDs."
@@ -153,28 +162,29 @@ def _holders(report: Report) -> list[tuple[_Client, str]]:
 
 def _locks_of_interest(report: Report) -> list[Lock]:
     """Return the held locks that have a finding, or all held locks if there is no finding."""
-    held = [lock for lock in report.known if lock.lock.holder]
+    held = [
+        lock
+        for lock in report.known
+        if lock.lock.holder and lock.verdict.kind is not VerdictKind.EXPIRING
+    ]
     return [lock.lock for lock in held if lock.has_finding or not report.findings]
 
 
-def _keyless_of_interest(report: Report) -> frozenset[LeaseId]:
-    return frozenset(session.trace.lease_id for session in report.sessions)
-
-
 def _holdings(
-    report: Report, client: _Client, held: Sequence[Lock], kept: int, *, is_all: bool
+    report: Report, client: _Client, held: Sequence[Lock], kept: int, keyless: int
 ) -> str:
     is_saved = client.local is None and client.dump is not None and client.dump.is_saved
     holds, keeps = ("held", "kept") if is_saved else ("holds", "keeps")
+    may_hide = client.local is None and 0 < kept < keyless
     facts = []
     if held:
         which = "the lock" if report.lock_number == 1 else lock_title(held[0], BRIEF_WIDTH)
         others = f" and {count(len(held) - 1, 'other lock')}" if held[1:] else ""
         facts.append(f"{holds} {which}{others}")
     if kept:
-        at_least = "" if client.local or is_all else "at least "
-        facts.append(f"{keeps} {at_least}{count(kept, 'keyless lease')} alive")
-    return " and ".join(facts) + (" when the dump was taken." if is_saved else ".")
+        facts.append(f"{keeps} {'at least ' * may_hide}{count(kept, 'keyless lease')} alive")
+    text = " and ".join(facts) + (" when the dump was taken." if is_saved else ".")
+    return f"{text} {_DUMPS_HIDE}" if may_hide and kept < MIN_KEYLESS <= keyless else text
 
 
 def _title(client: _Client) -> str:
@@ -229,7 +239,7 @@ def _ss_command(address: str) -> str | None:
 def _not_found_lines(report: Report, *, is_any_named: bool) -> Iterator[HolderLine]:
     """Say so if the inspected processes do not account for a lock, and list the candidates."""
     clients = list(_clients(report))
-    if not clients and getattr(report, "local_processes", None) is None:
+    if not clients and report.local_processes is None:
         return
     known = frozenset[LeaseId]().union(*(client.leases for client in clients))
     unknown = [
@@ -246,12 +256,9 @@ def _not_found_lines(report: Report, *, is_any_named: bool) -> Iterator[HolderLi
         what = "not found"
         if is_any_named:
             more = f" and {count(len(unknown) - 1, 'other lock')}" if unknown[1:] else ""
-            what = f"that of {lock_title(unknown[0], BRIEF_WIDTH)}{more} was not found"
-        hidden = any(
-            client.dump and not client.local and not client.dump.counts.names_all_leases
-            for client in searched
-        )
-        why = "A dump can hide lease IDs; try --pid." if hidden else "It may be another process."
+            what = f"unknown for {lock_title(unknown[0], BRIEF_WIDTH)}{more}: not found"
+        has_dump = any(client.local is None for client in searched)
+        why = _DUMPS_HIDE if has_dump else "It may be on another host, or not use Go's KeepAlive."
         yield HolderLine(HOLDER, f"{what} in {which}. {why}")
     elif not candidates and not is_any_named and not source_problems(report):
         yield HolderLine(HOLDER, "no process on this host is connected to the cluster.")

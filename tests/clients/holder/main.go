@@ -33,7 +33,7 @@ func main() {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	check(err)
 	go http.Serve(listener, nil)
-	fmt.Printf("{\"event\": \"pprof\", \"address\": %q}\n", listener.Addr())
+	fmt.Printf("{\"event\": \"started\", \"pprof\": %q, \"pid\": %d}\n", listener.Addr(), os.Getpid())
 	fillHeap()
 	roles := map[string]func(*clientv3.Client, string){
 		"leak": leak, "wait": wait, "observe": observe, "keepalive": keepAlive,

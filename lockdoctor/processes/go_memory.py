@@ -1,0 +1,212 @@
+"""
+Finds the leases that a Go etcd client keeps alive, in the memory of a running process.
+
+clientv3's lessor has `keepAlives map[LeaseID]*keepAlive`. The search looks for a lease ID whose
+map value points to a live keepAlive. It needs no symbols and nothing of Go's heap layout. Memory
+is opened read-only, the process is never stopped, and only lease IDs leave this module.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import struct
+import time
+from collections.abc import Collection, Iterable, Iterator
+from pathlib import Path
+from typing import NamedTuple, Protocol
+
+from lockdoctor.locks.leases import LeaseId
+
+CHUNK_BYTES = 1 << 18
+"""Bytes searched at a time; small enough to stay in the CPU's cache."""
+
+PAGEMAP_BYTES = 1 << 28
+"""Bytes of address space whose page table entries are read at a time."""
+
+VALUE_OFFSETS = (8, 64)
+"""From a map key to its value: adjacent since Go 1.24, after a bucket's 8 keys before that."""
+
+_WORD = 8
+_YEAR_1885 = -2_682_288_000
+"""The epoch of the wall clock in a time.Time with a monotonic reading, in POSIX seconds."""
+
+_KEEP_ALIVE = struct.Struct("<12Q")
+_HEAP = re.compile(rb"([0-9a-f]+)-([0-9a-f]+) rw-p \S+ \S+ 0 *(?:\[anon:[^\n]*)?$")
+"""A private anonymous mapping in /proc/PID/maps. Go 1.25 and later name theirs."""
+
+_PRESENT = re.compile(rb"[\x80-\xff]+")
+_NONZERO = re.compile(rb"[^\0]")
+
+
+class Memory(Protocol):
+    """The address space of a process."""
+
+    def read(self, address: int, size: int) -> bytes:
+        """Return `size` bytes, with zeros for what is not mapped."""
+
+    def chunks(self) -> Iterable[tuple[int, bytes]]:
+        """Yield the address and content of each piece of the heap; both are word-aligned."""
+
+
+class SearchResult(NamedTuple):
+    """The leases found, and whether all of the heap was searched."""
+
+    leases: frozenset[LeaseId]
+    is_complete: bool
+
+
+class ProcessMemory:
+    """The memory of a running process, through /proc/PID/mem."""
+
+    def __init__(self, directory: Path) -> None:
+        """
+        Open the memory of the process with this /proc directory.
+
+        Raises:
+            OSError: The process is gone, or this user lacks ptrace permission.
+        """
+        self._directory = directory
+        self._descriptor = os.open(directory / "mem", os.O_RDONLY)
+        self._page_bytes = os.sysconf("SC_PAGE_SIZE")
+
+    def close(self) -> None:
+        """Close the memory file."""
+        os.close(self._descriptor)
+
+    def read(self, address: int, size: int) -> bytes:
+        """
+        Return `size` bytes, with zeros for what is not mapped: most pointers tried are guesses.
+
+        Raises:
+            ProcessLookupError: The process has exited.
+        """
+        try:
+            data = os.pread(self._descriptor, size, address)
+        except (OSError, OverflowError):
+            return bytes(size)
+        if not data:  # an unmapped address is an error; only a dead address space is empty
+            raise ProcessLookupError
+        return data.ljust(size, b"\0")
+
+    def chunks(self) -> Iterator[tuple[int, bytes]]:
+        """Yield the resident pages of the heap. Reading any other page would fault it in."""
+        with (self._directory / "maps").open("rb") as maps:
+            regions = [(int(m[1], 16), int(m[2], 16)) for m in map(_HEAP.match, maps) if m]
+        for start, end in regions:
+            for first, last in self._resident(start, end):
+                for address in range(first, last, CHUNK_BYTES):
+                    yield address, self.read(address, min(CHUNK_BYTES, last - address))
+        self.read(0, 1)  # a process that exited has no resident pages, which is not "no leases"
+
+    def _resident(self, start: int, end: int) -> Iterator[tuple[int, int]]:
+        """Yield the resident ranges. The client walks its map twice a second, so it is in one."""
+        page = self._page_bytes
+        try:
+            pagemap = (self._directory / "pagemap").open("rb", buffering=0)
+        except FileNotFoundError:  # gVisor, and kernels without CONFIG_PROC_PAGE_MONITOR
+            yield start, end
+            return
+        with pagemap:
+            for base in range(start, end, PAGEMAP_BYTES):
+                pages = min(PAGEMAP_BYTES, end - base) // page
+                entries = os.pread(pagemap.fileno(), pages * _WORD, base // page * _WORD)
+                for run in _PRESENT.finditer(entries[_WORD - 1 :: _WORD]):  # bit 63 of each
+                    yield base + run.start() * page, base + run.end() * page
+
+
+def find_kept_alive(memory: Memory, leases: Collection[LeaseId], until: float) -> SearchResult:
+    """
+    Return which of the leases a Go client in this memory keeps alive.
+
+    Freed map entries stay in memory, so a lease that the same process stopped keeping alive can
+    be included until etcd expires it. Pass only leases that etcd still has.
+
+    Args:
+        until: The time.monotonic() at which to stop, with what was found so far.
+
+    Raises:
+        OSError: The process has exited.
+    """
+    finder = WordFinder(leases)
+    found: set[LeaseId] = set()
+    for address, chunk in memory.chunks():
+        for offset, lease in finder.find(chunk):
+            if lease not in found and _is_map_key(memory, address + offset):
+                found.add(lease)
+        if time.monotonic() > until:
+            return SearchResult(frozenset(found), is_complete=False)
+    return SearchResult(frozenset(found), is_complete=True)
+
+
+class WordFinder:
+    """
+    Finds many 64-bit words in one pass, at C speed.
+
+    The IDs that one etcd member grants share their upper half, which is its member ID and its
+    start time. Each distinct upper half gets one bit of a byte. A table maps each of the upper
+    bytes to the bits of the halves that have it, and a word can match only if one bit survives
+    all four tables. This is a Bloom filter, applied to a whole chunk with bytes.translate.
+    """
+
+    def __init__(self, leases: Collection[LeaseId]) -> None:
+        """Prepare the search. IDs that fit in 32 bits are skipped: memory is full of those."""
+        self._leases = {
+            lease.to_bytes(_WORD, "little", signed=True): lease
+            for lease in leases
+            if lease >> 32 not in (0, -1)
+        }
+        self._tables = {position: bytearray(256) for position in (7, 6, 5, 4)}
+        for number, half in enumerate({word[4:] for word in self._leases}):
+            for position, table in self._tables.items():
+                table[half[position - 4]] |= 1 << number % 8
+
+    def find(self, chunk: bytes) -> Iterator[tuple[int, LeaseId]]:
+        """Yield the offset and value of each aligned word that is one of the leases."""
+        mask = -1
+        for position, table in self._tables.items():
+            mask &= int.from_bytes(chunk[position::_WORD].translate(table), "little")
+            if not mask:
+                return
+        for match in _NONZERO.finditer(mask.to_bytes(len(chunk) // _WORD, "little")):
+            offset = match.start() * _WORD
+            if lease := self._leases.get(chunk[offset : offset + _WORD]):
+                yield offset, lease
+
+
+def _is_map_key(memory: Memory, address: int) -> bool:
+    return any(_is_keep_alive(memory, _word(memory, address + gap)) for gap in VALUE_OFFSETS)
+
+
+def _is_keep_alive(memory: Memory, address: int) -> bool:
+    """
+    Return whether a live clientv3.keepAlive is at this address.
+
+    The struct is the same in clients 3.3 to 3.7 (client/v3/lease.go):
+
+        chs []chan<- *LeaseKeepAliveResponse
+        ctxs []context.Context
+        deadline, nextKeepAlive time.Time
+    """
+    if not address or address % _WORD:
+        return False
+    words = _KEEP_ALIVE.unpack(memory.read(address, _KEEP_ALIVE.size))
+    channels, length, capacity, _, contexts, _, deadline, _, zone, next_at, _, next_zone = words
+    return bool(
+        0 < length == contexts <= capacity
+        and zone == next_zone
+        and deadline >> 63 == next_at >> 63 == 1  # both have a monotonic reading
+        # Only a keepalive response from etcd moves the deadline, so it proves a renewal.
+        and (deadline >> 30 & (1 << 33) - 1) + _YEAR_1885 + 1 >= time.time()
+        and _is_open_channel(memory, _word(memory, channels))
+    )
+
+
+def _is_open_channel(memory: Memory, address: int) -> bool:
+    """Check runtime.hchan: its elements are pointers, and it is not closed."""
+    element_size, closed = struct.unpack("<H2xI", memory.read(address + 3 * _WORD, _WORD))
+    return bool(element_size == _WORD and not closed)
+
+
+def _word(memory: Memory, address: int) -> int:
+    return int.from_bytes(memory.read(address, _WORD), "little")
