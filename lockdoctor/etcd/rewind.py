@@ -9,13 +9,14 @@ only the keys that changed since are read at the past revision, in small respons
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
 from lockdoctor.etcd.protos import rpc
 
-MAX_CACHED_BYTES = 4 << 10
-"""The intended size of a response that the proxy caches: 8 MiB when its cache is full of them."""
+MAX_CACHED_BYTES = 8 << 10
+"""The intended size of a response that the proxy caches: 16 MiB when its cache is full of them."""
 
 
 class Rewinder:
@@ -32,22 +33,32 @@ class Rewinder:
         if page.header.revision == self._revision:
             return list(page.kvs)
         self._fit_limit(page)
-        unchanged = [key for key in page.kvs if key.mod_revision <= self._revision]
-        return await self._complete(unchanged, start, end, await self._count(start, end))
+        survivors = [key for key in page.kvs if key.create_revision <= self._revision]
+        return await self._restore(survivors, start, end, await self._count(start, end))
 
-    async def _complete(
-        self, unchanged: list[Any], start: bytes, end: bytes, count: int
+    async def _restore(
+        self, survivors: list[Any], start: bytes, end: bytes, count: int
     ) -> list[Any]:
-        """Add the keys that were rewritten or deleted since, which bisecting the counts finds."""
-        if len(unchanged) == count:
-            return unchanged
-        if len(unchanged) <= self._limit:
+        """
+        Bisect a range down to the keys that were rewritten or deleted, and read those in the past.
+
+        Args:
+            survivors: The keys of the range that existed then and still do, as they are now.
+            count: The number of keys that the range had then.
+        """
+        has_deletions = len(survivors) < count
+        if not has_deletions and all(key.mod_revision <= self._revision for key in survivors):
+            return survivors
+        if len(survivors) <= self._limit:
             return await self._read_past(start, end)
-        half = len(unchanged) // 2
-        middle = unchanged[half].key
-        lower_count = await self._count(start, middle)
-        lower = await self._complete(unchanged[:half], start, middle, lower_count)
-        return lower + await self._complete(unchanged[half:], middle, end, count - lower_count)
+        half = len(survivors) // 2
+        middle = survivors[half].key
+        lower_count = await self._count(start, middle) if has_deletions else half
+        lower, upper = await asyncio.gather(
+            self._restore(survivors[:half], start, middle, lower_count),
+            self._restore(survivors[half:], middle, end, count - lower_count),
+        )
+        return lower + upper
 
     async def _count(self, start: bytes, end: bytes) -> int:
         request = rpc.RangeRequest(
