@@ -3,7 +3,7 @@ Reads a member's identity: from its status, or from another answer's header.
 
 etcd 3.4.42 to 3.4.45, 3.5.28 to 3.5.31 and 3.6.0 to 3.6.11 show the status only to root where
 authentication is on. From 3.6.14 and 3.7.1 on a token suffices (etcd issues 21466 and 21663). A
-look-up of a lease without its keys needs no permission on any key in any release. Its answer's
+lookup of a lease without its keys needs no permission on any key in any release. Its answer's
 header names cluster, member, raft term and revision. Tested in
 tests/scenarios/test_least_role.py.
 """
@@ -41,6 +41,8 @@ ERRORS_FIELD = 8
 IN_USE_FIELD = 9
 IS_LEARNER_FIELD = 10
 """The field number in StatusResponse, since etcd 3.4; etcd3's messages are older."""
+
+NO_LEADER = "it has no leader"
 
 _ALARM = re.compile(rb"(?:memberID:\s*(\d+)\s+)?alarm:\s*(\w+)")
 """An alarm in those errors, as Go prints AlarmMember; Go omits a member of 0."""
@@ -105,8 +107,8 @@ class Identity(Struct, frozen=True):
         """Return the alarms of the cluster; None if the status is hidden."""
         if not self.shows_status:
             return None
-        found = _ALARM.findall(b"\n".join(self._newer_fields(ERRORS_FIELD)))
-        return worst_first(ClusterAlarm(name.decode(), int(member or 0)) for member, name in found)
+        alarms = _ALARM.findall(b"\n".join(self._newer_fields(ERRORS_FIELD)))
+        return worst_first(ClusterAlarm(name.decode(), int(member or 0)) for member, name in alarms)
 
     @property
     def can_serve(self) -> bool:
@@ -141,7 +143,7 @@ class StatusReply(Identity, frozen=True):
 
 
 class UnreachableMember(NamedTuple):
-    """An endpoint that did not answer the greeting."""
+    """An endpoint that did not answer the first request."""
 
     member: Member
     error: Any
@@ -192,10 +194,17 @@ async def no_member_error(
     reasons = await asyncio.gather(*(_reason(answer, token) for answer in answers))
     named = zip(answers, reasons, strict=True)
     listed = "; ".join(f"{answer.member.endpoint.shown}: {why}" for answer, why in named)
+    if NO_LEADER in reasons:
+        return ClusterUnreachableError(
+            f"The etcd cluster has no quorum: {listed}. Restart the members that are down, or"
+            " restore the network between them."
+        )
     remedy = "Use `--endpoints HOST:2379`, or set ETCDCTL_ENDPOINTS."
     if settings.endpoints == ConnectionSettings().endpoints:
-        remedy = "This is the default endpoint. To use yours: `export ETCDCTL_ENDPOINTS=HOST:2379`"
-    return ClusterUnreachableError(f"No etcd member reached: {listed}. {remedy}")
+        remedy = (
+            "That is the default endpoint. To use another: `export ETCDCTL_ENDPOINTS=HOST:2379`"
+        )
+    return ClusterUnreachableError(f"Cannot reach etcd: {listed}. {remedy}")
 
 
 async def status_or_reason(
@@ -215,19 +224,19 @@ async def _reason(answer: StatusReply | UnreachableMember, token: str | None) ->
     if not_etcd is not None:
         return not_etcd
     if isinstance(answer, StatusReply):
-        return "it is only a learner" if answer.leader_id else "it has no leader"
+        return "it is a learner, which serves no reads" if answer.leader_id else NO_LEADER
     if is_without_leader(answer.error):
-        return "it has no leader"
+        return NO_LEADER
     if is_of_learner(answer.error):
-        return "it is only a learner"
+        return "it is a learner, which serves no reads"
     member = answer.member
     if is_http(answer.error):
         otherwise = ONLY_HTTP
     elif is_timeout(answer.error):
-        otherwise = f"no answer within {member.dial_timeout_s:g} s"
+        otherwise = f"no answer within {member.dial_timeout_s:g}s"
     else:
         details = one_line(answer.error.details() or "")
-        otherwise = f"etcd, but not as its clients see it ({details}): is the port right?"
+        otherwise = f"this is etcd, but not its client port ({details}): check the port"
     return await explain(member.endpoint, member.tls, member.dial_timeout_s, otherwise)
 
 
