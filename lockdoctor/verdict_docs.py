@@ -1,4 +1,4 @@
-"""Reads the pages on verdicts and on the linter's rules, section by section."""
+"""Reads the sections of docs/verdicts.md, lint.md and glossary.md, which the package ships."""
 
 from __future__ import annotations
 
@@ -9,28 +9,28 @@ from msgspec import Struct
 
 _PACKAGE = Path(__file__).parent
 PLACES = (_PACKAGE / "verdicts.md", _PACKAGE.parent / "docs" / "verdicts.md")
-"""The path of the page on verdicts in an installed package and in a checkout."""
+"""Where the verdicts are documented: in an installed package, and in a checkout."""
 
 RULES = (_PACKAGE / "lint.md", _PACKAGE.parent / "docs" / "lint.md")
-"""The same for the page on the rules of `lockdoctor lint`."""
+TERMS = (_PACKAGE / "glossary.md", _PACKAGE.parent / "docs" / "glossary.md")
 
 _SECTION = re.compile(r"^## (\S+)\n(.*?)(?=^## |\Z)", re.MULTILINE | re.DOTALL)
-_MEANS = re.compile(r"\*\*Means\.\*\* (.+?\.)(?:\s|$)", re.DOTALL)
+_MEANING = re.compile(r"\*\*Mean(?:ing|s)\.\*\* (.+?\.)(?:\s|$)", re.DOTALL)
 
 
 class Explanation(Struct, frozen=True):
-    """The section on one verdict or rule."""
+    """The section on one verdict, lint rule or term."""
 
     verdict: str
-    """The verdict, or the rule."""
+    """The section's heading."""
     text: str
     """Markdown."""
 
     @property
     def summary(self) -> str:
         """Return the first sentence of the meaning, on one line."""
-        found = _MEANS.search(self.text)
-        return " ".join(found[1].split()).replace("`", "").replace("*", "") if found else ""
+        match = _MEANING.search(self.text)
+        return " ".join(match[1].split()).replace("`", "").replace("*", "") if match else ""
 
 
 def explanations(places: tuple[Path, ...] = PLACES) -> tuple[Explanation, ...]:
