@@ -22,7 +22,7 @@ LockdoctorError
 └── OutputError
 
 Each message is one sentence for the person on call: what failed, and what to try next.
-An expected answer (a lease that is gone, a refused look-up) is a value, not an error.
+An expected answer (a lease that is gone, a refused request) is a value, not an error.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class LockdoctorError(Exception):
 
 
 class ClusterError(LockdoctorError):
-    """etcd could not be examined."""
+    """etcd could not be read."""
 
 
 class ClusterUnreachableError(ClusterError):
@@ -54,9 +54,9 @@ class AccessDeniedError(ClusterError):
 
 class WrongClusterError(LockdoctorError):
     """
-    Another etcd cluster than the run's has answered; the run ends.
+    A different etcd cluster has answered than at the start of the run, which ends the run.
 
-    This is no ClusterError: code that continues without an answer must not continue here.
+    This is not a ClusterError, so that code that tolerates a missing answer does not catch it.
     """
 
     @classmethod
@@ -77,18 +77,18 @@ class WrongClusterError(LockdoctorError):
 
     @classmethod
     def replaced(cls) -> WrongClusterError:
-        """Return the error for revisions that do not continue those of before."""
+        """Return the error for revisions that do not continue the earlier ones."""
         return cls(
-            "etcd's data were replaced during the run, as after a restore: its revisions are not"
-            " those of before. Run the command again."
+            "etcd's data was replaced during the run, probably by a restore: its revisions do not"
+            " continue the earlier ones. Run the command again."
         )
 
 
 NO_ANSWER = (ClusterError, WrongClusterError)
 """
-The errors after which a step has no answer of its cluster.
+The errors that leave a step without an answer from its cluster.
 
-Completed steps are reported all the same.
+Completed steps are still reported.
 """
 
 
@@ -128,7 +128,7 @@ class ProcessReadError(LockdoctorError):
 
 
 class NotSentError(LockdoctorError):
-    """A message was not accepted; the text has no secret of its destination."""
+    """A notification was not delivered. The text contains no secret from its URL."""
 
 
 class NotFoundError(LockdoctorError):
@@ -149,7 +149,7 @@ class NotFoundError(LockdoctorError):
         Args:
             name: What was named.
             similar: The most similar name of a lock in the same folder.
-            similar_leases: The living leases that the name might mean.
+            similar_leases: The live leases that the name might mean.
             is_prefix: Whether keys exist in the folder of this name.
         """
         super().__init__(message)

@@ -1,4 +1,4 @@
-"""Which files may be written, and where."""
+"""Decides which files lockdoctor may write, and writes them atomically."""
 
 from __future__ import annotations
 
@@ -15,8 +15,6 @@ from urllib.parse import quote, urlencode
 from msgspec import Struct
 
 from lockdoctor.errors import ConfigError, FileRefusedError, OutputError
-
-# The state folder for files between runs, and addresses of databases.
 
 
 def state_folder(environ: Mapping[str, str]) -> Path:
@@ -53,8 +51,8 @@ def make_state_folder(path: Path) -> tuple[Path, ...]:
     if folder != Path(os.path.realpath(state_folder(os.environ))):
         return ()
     made = tuple(reversed(list(_missing(folder))))
-    for each in made:
-        each.mkdir(mode=0o700, exist_ok=True)
+    for directory in made:
+        directory.mkdir(mode=0o700, exist_ok=True)
     return made
 
 
@@ -88,8 +86,8 @@ class DatabaseAddress:
         found = _ADDRESS.fullmatch(whole)
         if not found:
             raise ConfigError(
-                "The address of the history is invalid. Write postgresql://USER@HOST/DATABASE, and"
-                " in a password %40 for @, %2F for / and %3F for ?."
+                "The history URL is invalid. Write postgresql://USER@HOST/DATABASE."
+                " In a password, write %40 for @, %2F for / and %3F for ?."
             )
         self.whole = whole
         user = f"{found['user']}@" if found["user"] else ""
@@ -141,11 +139,8 @@ def _unquoted(value: str) -> str:
     return re.sub(r"\\(.)", r"\1", inner, flags=re.DOTALL)
 
 
-# Decides whether a file may be written: it is new, or lockdoctor wrote it.
-
-
 _WHAT = {
-    stat.S_IFDIR: "folder",
+    stat.S_IFDIR: "directory",
     stat.S_IFIFO: "pipe",
     stat.S_IFCHR: "device",
     stat.S_IFBLK: "device",
@@ -185,7 +180,7 @@ def require_writable(path: Path, kind: FileKind, environ: Mapping[str, str] = os
     folder = target.parent
     if not folder.is_dir() and folder != Path(os.path.realpath(state_folder(environ))):
         raise FileRefusedError(
-            f"Cannot write {path}: No such file or directory: {folder}. Create this folder,"
+            f"Cannot write {path}: No such file or directory: {folder}. Create this directory,"
             f" or use another file with {kind.option}."
         )
     other = None if target.exists() and target.stat().st_size else kind.in_the_way(target)
@@ -257,9 +252,6 @@ def _require_regular(path: Path, kind: FileKind, mode: int) -> None:
         )
 
 
-# Recognizes files that outputs have written, by their first bytes.
-
-
 _METRIC = re.compile(rb"(# (HELP|TYPE) )?lockdoctor_")
 _TEXTFILE_BYTES = 16 * 2**20
 
@@ -299,9 +291,6 @@ JUNIT = _kind("JUnit report", "--junit", re.compile(rb'<testsuites name="lockdoc
 BASELINE = _kind("baseline", "--baseline", re.compile(b"# lockdoctor guard: known leftovers"))
 
 
-# Writes an output to a file.
-
-
 MODE = 0o644
 """File mode: node_exporter and a web server run as other users than the check."""
 
@@ -324,7 +313,7 @@ def require_place(path: Path, kind: FileKind) -> None:
         folder = require_writable(path, kind).parent
         if not may_write_in(folder):
             raise OutputError(
-                f"Cannot write {path}: permission denied in {folder}. Use another folder."
+                f"Cannot write {path}: permission denied in {folder}. Use another directory."
             )
     except OSError as error:
         raise _unwritable(path, error) from error

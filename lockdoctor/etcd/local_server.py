@@ -19,9 +19,6 @@ from typing import IO
 
 from lockdoctor.errors import DemoError, install_extra
 
-# Finds an etcd server binary.
-
-
 BINARY_VARIABLE = "LOCKDOCTOR_ETCD"
 
 
@@ -43,7 +40,7 @@ def find_etcd(binary: str | os.PathLike[str] | None = None) -> Path:
     found_path = next(_in_path(), None) or _in_package()
     if found_path is None:
         raise DemoError(
-            f"No etcd server found: PATH has no etcd, and {BINARY_VARIABLE} is not set."
+            f"No etcd server found: etcd is not in PATH, and {BINARY_VARIABLE} is not set."
             f" {install_extra('demo')}, or install an etcd server."
         )
     return found_path
@@ -71,9 +68,6 @@ def _in_package() -> Path | None:
     folders = (spec.submodule_search_locations or []) if spec else []
     paths = [Path(folder) / "etcdbin" / "etcd" for folder in folders]
     return next((path for path in paths if os.access(path, os.X_OK)), None)
-
-
-# Runs an etcd server on loopback ports.
 
 
 LOOPBACK = "127.0.0.1"
@@ -252,9 +246,6 @@ def _start_watchdog(pid: int, folder: Path) -> subprocess.Popen[bytes]:
         stderr=subprocess.DEVNULL,
         start_new_session=True,
     )
-
-
-# Runs a temporary etcd: a server in a temporary folder, deleted afterwards.
 
 
 @contextlib.contextmanager

@@ -120,9 +120,6 @@ stubs = SimpleNamespace(
 )
 
 
-# Converts etcd's messages to lockdoctor's values, and prefixes to key ranges.
-
-
 MAX_VALUE_BYTES = 4096
 """No lock recipe needs more of a value, and 100,000 locks must fit into memory."""
 

@@ -16,7 +16,7 @@ _UNITS_S = {
     "d": 86400.0,
     "w": 604800.0,
 }
-"""Those of Go, then days and weeks."""
+"""Go's units, plus days and weeks."""
 
 _WORDS = {
     "μs": "us",  # the Greek letter, which looks like the sign
@@ -28,7 +28,7 @@ _WORDS = {
 }
 
 _NEXT = {"w": "d", "d": "h", "h": "m", "m": "s"}
-"""The unit that 1h30 lacks at its end."""
+"""The next smaller unit, which a duration like 1h30 is missing."""
 
 _PART = re.compile(r"([0-9]+(?:[.,][0-9]*)?|\.[0-9]+)\s*([a-zµ]+)", re.IGNORECASE)
 _BETWEEN = re.compile(r"\s*,?\s*(?:and\s+)?", re.IGNORECASE)
@@ -39,49 +39,48 @@ def parse_duration(text: str) -> float:
     """
     Return the seconds of a duration such as 90s, 5m, 1h30m, 2d, 1.5h, "2 hours".
 
-    Returns:
-        Seconds.
-
     Raises:
-        ValueError: In one sentence for the person who wrote it; the text is quoted in it.
+        ValueError: The text is not a duration. The message quotes it and suggests a fix.
 
     Source: ParseDuration of Go's time package. The units d and w, blanks, words for units and a
     decimal comma are lockdoctor's: each of them can mean one thing only.
     """
-    given = text.strip(" \t\r\n\"'")
-    if given == "0":
+    stripped = text.strip(" \t\r\n\"'")
+    if stripped == "0":
         return 0.0
-    if given.startswith("-"):
+    if stripped.startswith("-"):
         raise ValueError(f"{text!r} is negative; write a duration like 90s")
-    if re.fullmatch(r"[0-9]+\.?[0-9]*|\.[0-9]+", given):
-        raise ValueError(f"{text!r} has no unit; write {given}s for seconds, {given}m for minutes")
-    seconds = _seconds(given, text)
+    if re.fullmatch(r"[0-9]+\.?[0-9]*|\.[0-9]+", stripped):
+        raise ValueError(
+            f"{text!r} has no unit; write {stripped}s for seconds, {stripped}m for minutes"
+        )
+    seconds = _seconds(stripped, text)
     if not math.isfinite(seconds):
         raise ValueError(f"{text[:20] + '...'!r} is too long; write a shorter duration")
     return seconds
 
 
-def _seconds(given: str, text: str) -> float:
+def _seconds(stripped: str, text: str) -> float:
     """Add the parts of a duration, such as 1h and 30m; `text` is for the message."""
     seconds, at, unit = 0.0, 0, None
-    while at < len(given) or not at:
-        part, larger = _PART.match(given, at), unit
+    while at < len(stripped) or not at:
+        part, larger = _PART.match(stripped, at), unit
         unit = _unit(part[2]) if part else None
         if part is None or unit is None:
-            is_cut = larger in _NEXT and re.fullmatch("[0-9]+", given[at:])
-            remedy = f"{given}{_NEXT[larger]}" if larger and is_cut else "90s, 5m, 1h30m or 2d"
+            is_cut = larger in _NEXT and re.fullmatch("[0-9]+", stripped[at:])
+            remedy = f"{stripped}{_NEXT[larger]}" if larger and is_cut else "90s, 5m, 1h30m or 2d"
             raise ValueError(f"{text!r} is not a duration; write {remedy}")
         number, at = part[1], part.end()
         if part[2] == "M":  # months, or mega, for some programs
             raise ValueError(
-                f"{text!r} has the unit M; write {given.replace('M', 'm')} for minutes"
+                f"{text!r} has the unit M; write {stripped.replace('M', 'm')} for minutes"
             )
         if _THOUSANDS.fullmatch(number):
             plain, point = number.replace(",", ""), number.replace(",", ".")
             raise ValueError(f"{text!r} has a comma; write {plain}{unit} or {point}{unit}")
         seconds += float(number.replace(",", ".")) * _UNITS_S[unit]
-        between = _BETWEEN.match(given, at)
-        if between and between.end() < len(given):
+        between = _BETWEEN.match(stripped, at)
+        if between and between.end() < len(stripped):
             at = between.end()
     return seconds
 

@@ -16,9 +16,6 @@ import typer
 
 from lockdoctor.locks.durations import parse_duration
 
-# Declares options, and reads their values: durations, counts, words.
-
-
 CONNECTION = "Connection"
 """The heading of the options that every command with a connection has."""
 
@@ -39,20 +36,20 @@ def option(
         settings: Other arguments of typer.Option.
     """
     words = usage.split()
-    found = typer.Option(
+    parameter = typer.Option(
         *(word for word in words if word.startswith("-")),
         metavar=next((word for word in words if not word.startswith("-")), None),
         help=help_text,
         show_default=False,
         **settings,
     )
-    return _field(found, default, secret=secret)
+    return _field(parameter, default, secret=secret)
 
 
 def argument(metavar: str, help_text: str, default: Any = MISSING, **settings: Any) -> Any:
     """Return a field for a word without a flag; without a default it is required."""
-    found = typer.Argument(metavar=metavar, help=help_text, show_default=False, **settings)
-    return _field(found, default)
+    parameter = typer.Argument(metavar=metavar, help=help_text, show_default=False, **settings)
+    return _field(parameter, default)
 
 
 def _field(parameter: Any, default: Any, *, secret: bool = False) -> Any:
@@ -81,12 +78,12 @@ def words(*members: enum.Enum) -> Callable[[str], list[str]]:
     return complete
 
 
-def duration(given: str | float) -> float:
+def duration(raw: str | float) -> float:
     """Return an option's duration in seconds; a default in seconds is unchanged."""
-    if isinstance(given, float):
-        return given
+    if isinstance(raw, float):
+        return raw
     try:
-        return parse_duration(given)
+        return parse_duration(raw)
     except ValueError as error:
         raise typer.BadParameter(str(error)) from error
 
@@ -98,14 +95,14 @@ def time_limit(raw: str | float) -> float:
     return seconds
 
 
-def count(given: str | int) -> int:
+def count(raw: str | int) -> int:
     """Return a whole number of at least 1, with one error text for all typer versions."""
     try:
-        number = int(given)
+        number = int(raw)
     except ValueError:
         number = 0
     if number < 1:
-        raise typer.BadParameter(f"{given!r} is not a whole number, 1 or more")
+        raise typer.BadParameter(f"{raw!r} is not a positive integer")
     return number
 
 
@@ -125,10 +122,10 @@ def parse_switch(text: str) -> bool:
     raise ValueError(f"{text!r} is not true or false")
 
 
-def switch(given: str) -> bool:
+def switch(raw: str) -> bool:
     """Return the value of an option that is true or false."""
     try:
-        return parse_switch(given)
+        return parse_switch(raw)
     except ValueError as error:
         raise typer.BadParameter(str(error)) from error
 
@@ -137,16 +134,13 @@ def one_of(*members: _Choice) -> Callable[[str], _Choice]:
     """Return a reader for some members of an enumeration, by their values."""
     by_value = {member.value: member for member in members}
 
-    def choice(given: str) -> _Choice:
-        name = given.strip().lower()
+    def choice(raw: str) -> _Choice:
+        name = raw.strip().lower()
         if name not in by_value:
-            raise typer.BadParameter(f"{given!r} is not one of: {', '.join(by_value)}")
+            raise typer.BadParameter(f"{raw!r} is not one of: {', '.join(by_value)}")
         return by_value[name]
 
     return choice
-
-
-# The options for the format of a result.
 
 
 RUN = "This run"
@@ -168,7 +162,7 @@ class FormatFlags:
     heading: ClassVar[str] = RUN
     format: str = option(
         "-o --format table|json",
-        "Output format (default table).",
+        "Output format (default: table).",
         OutputFormat.TABLE,
         **choices(OutputFormat.TABLE, OutputFormat.JSON),
     )
@@ -180,13 +174,10 @@ class ListFormatFlags(FormatFlags):
 
     format: str = option(
         "-o --format FORMAT",
-        "table, json or csv (default table).",
+        "table, json or csv (default: table).",
         OutputFormat.TABLE,
         **choices(*OutputFormat),
     )
-
-
-# What a shell can complete: names of commands and of clusters.
 
 
 ClusterNames: TypeAlias = Callable[[Path | None], list[str]]
@@ -207,7 +198,7 @@ else
   }}
   precmd_functions+=(_lockdoctor_later)
 fi"""
-"""The same once .zshrc has ended; it can call compinit below, which drops earlier registrations."""
+"""Registers at the first prompt instead, since a later compinit in .zshrc drops registrations."""
 
 
 class CommandName(NamedTuple):
@@ -247,21 +238,18 @@ def in_any_zshrc(show: Callable[..., Any]) -> Callable[..., Any]:
     return callback
 
 
-# Suggests the name that was probably meant.
-
-
 MEANT = {
     **dict.fromkeys(("free", "unlock", "release", "delete", "kill"), "revoke"),
     **dict.fromkeys(("status", "find"), "scan"),
     "ls": "list",
 }
-"""What people type for a command of another name."""
+"""Words that people try, and the command that does what they want."""
 
 
-def did_you_mean(given: str, names: Iterable[str]) -> str | None:
+def did_you_mean(raw: str, names: Iterable[str]) -> str | None:
     """Return a question that names the most similar name, if one is similar."""
     known = list(names)
-    near = [MEANT[given.lower()]] if given.lower() in MEANT else []
-    near = [each for each in near if each in known]
-    near = near or difflib.get_close_matches(given.lower(), known, n=1)
+    near = [MEANT[raw.lower()]] if raw.lower() in MEANT else []
+    near = [name for name in near if name in known]
+    near = near or difflib.get_close_matches(raw.lower(), known, n=1)
     return f"Did you mean {near[0]}?" if near else None

@@ -14,16 +14,16 @@ from lockdoctor.errors import ProcessReadError
 T = TypeVar("T")
 
 
-async def run_in_thread(work: Callable[[], T], *, until: float, late: str = "no answer") -> T:
+async def run_in_thread(work: Callable[[], T], *, until: float, late: str = "") -> T:
     """
     Run work in its own thread, and return its result.
 
-    The thread is a daemon. So the end of the program does not wait for a name look-up, as it would
-    for a thread of asyncio's.
+    The thread is a daemon. So the end of the program does not wait for a name lookup, as it would
+    for asyncio's executor.
 
     Args:
         until: The moment of time.monotonic() at which to give up.
-        late: The text of the error when the work takes longer.
+        late: What did not happen "in time", for the error message.
 
     Raises:
         ProcessReadError: The work takes too long. The work's own exceptions are raised too.
@@ -51,4 +51,4 @@ async def run_in_thread(work: Callable[[], T], *, until: float, late: str = "no 
     try:
         return await asyncio.wait_for(outcome, until - time.monotonic())
     except (TimeoutError, asyncio.TimeoutError):
-        raise ProcessReadError(f"{late} in time") from None
+        raise ProcessReadError(f"{late} in time" if late else "timed out") from None

@@ -105,7 +105,7 @@ def test_a_proxy_has_only_the_text_of_an_error(own: EtcdServer, tmp_path: Path) 
                 await key_writer.revoke(hold_lease),
             ):
                 assert written.effect is WriteOutcome.ERROR
-                assert "does not permit this user" in written.why
+                assert "is not allowed" in written.why
             assert (await key_writer.revoke(LeaseId(77))).effect is WriteOutcome.NO_LEASE
             assert await key_writer.key(KEY) == hold
 

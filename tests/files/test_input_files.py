@@ -1,5 +1,6 @@
 """The reader of input files: encodings, size limits, gzip and pipes."""
 
+import ast
 import codecs
 import gzip
 import os
@@ -20,12 +21,14 @@ from lockdoctor.input_files import (
     MIB,
     PASSWORD,
     InputKind,
+    format_size,
     open_input,
     read_bytes,
     read_lines,
     read_text,
     streamed,
 )
+from tests.folders import ROOT
 
 KINDS = [value for value in vars(input_files).values() if isinstance(value, InputKind)]
 WHOLE_KINDS = [kind for kind in KINDS if kind.per == "file"]
@@ -143,3 +146,54 @@ def test_truncated_gzip_is_reported_while_streaming(file):
         streamed(opened, file, CAPTURE) as stream,
     ):
         stream.read(200)
+
+
+def test_the_docs_list_exactly_these_limits():
+    def row(kind):
+        per = "" if kind.per == "file" else f" per {kind.per}"
+        allowed = ("yes" if flag else "no" for flag in (kind.allows_gzip, kind.allows_stdin))
+        return f"| {kind.name} | {format_size(kind.max_bytes)}{per} | {' | '.join(allowed)} |"
+
+    section = (ROOT / "docs/installing.md").read_text().partition("## Input files")[2]
+    lines = section.partition("\n## ")[0].splitlines()
+    assert [line for line in lines if line.startswith("|")][2:] == list(map(row, KINDS))
+
+
+NOT_USER_INPUT = {
+    "input_files.py": "the reader itself",
+    "safe_files.py": "writes outputs",
+    "verdict_docs.py": "package data",
+    "etcd/protos.py": "package data of etcd3",
+    "history/database/queries.py": "package data",
+    "locks/recipes/registry.py": "package data",
+    "output/html.py": "package data",
+    "output/schemas.py": "package data",
+    "serve/app.py": "package data",
+    "etcd/local_server.py": "the demo's etcd binary and its log",
+    "history/database/paths.py": "the headers of SQLite's files",
+    "remediation/journal_file.py": "opens the journal under a lock, and passes it to the reader",
+    "runtime/clock.py": "the kernel's boot ID",
+    "runtime/http_client.py": "opens a URL",
+    "runtime/terminal.py": "/dev/null",
+    "watch/tui.py": "/dev/null",
+}
+
+
+def test_no_module_reads_an_input_file_by_itself():
+    def is_read(call):
+        if isinstance(call.func, ast.Name):
+            return call.func.id == "open"
+        name, owner = getattr(call.func, "attr", ""), getattr(call.func, "value", None)
+        if getattr(owner, "id", "") in {"input_files", "os"}:
+            return False
+        has_arguments = bool(call.args or call.keywords)
+        return name in {"read_text", "read_bytes"} or (name == "open" and has_arguments)
+
+    package = ROOT / "lockdoctor"
+    readers = {
+        str(path.relative_to(package))
+        for path in package.rglob("*.py")
+        for node in ast.walk(ast.parse(path.read_bytes()))
+        if isinstance(node, ast.Call) and is_read(node)
+    }
+    assert readers - NOT_USER_INPUT.keys() == set()

@@ -29,7 +29,7 @@ def connection_to(cluster: FakeCluster, clock: FakeClock) -> type:
         async def open(self) -> None:
             clock.advance(CONNECT_S)
             if self.endpoints[0] == AWAY:
-                raise ClusterUnreachableError(f"No etcd member reached: {AWAY}: no answer.")
+                raise ClusterUnreachableError(f"Cannot reach etcd: {AWAY}: no answer.")
             self.identity.require(cluster.cluster_id, self.endpoints[0])
 
         async def close(self) -> None:

@@ -102,7 +102,7 @@ def test_what_is_no_address(text: str) -> None:
 def test_a_password_that_looks_like_a_path(text: str) -> None:
     """Half of it would be asked for, and shown: how to write it is told instead."""
     with pytest.raises(
-        ConfigError, match="--pprof has a password with special characters"
+        ConfigError, match="--pprof contains a password with special characters"
     ) as refused:
         parse_address(text, "--pprof")
     assert SECRET not in str(refused.value)
@@ -152,7 +152,7 @@ def test_slow_answers(slow: Callable[[Serving, socket.socket], None]) -> None:
     with serving(page=lambda connection: slow(servers[0], connection)) as server:
         servers.append(server)
         started = time.monotonic()
-        with pytest.raises(ProcessReadError, match="no answer in time"):
+        with pytest.raises(ProcessReadError, match="timed out"):
             got(server.url, timeout_s=0.3, max_bytes=1 << 40)
         assert time.monotonic() - started < 5
         if slow is not silence:
@@ -172,30 +172,30 @@ def reset(connection: socket.socket) -> None:
 @pytest.mark.parametrize(
     ("reply", "why"),
     [
-        (http(b"x" * 2_000_000), "bigger than 1 MiB"),
-        (raw(b"HTTP/1.1 200 OK\r\n\r\n" + b"x" * 2_000_000), "bigger than 1 MiB"),
-        (raw(GO_ON * 50), "bigger than 1 MiB"),
-        (raw(CHUNKED + b"200000\r\n" + b"x" * 2_000_000), "bigger than 1 MiB"),
-        (raw(CHUNKED + b"-5\r\n" + b"x" * 50), "cut off|not answer as an HTTP server"),
-        (raw(CHUNKED + b"z\r\n"), "cut off|not answer as an HTTP server"),
-        (raw(b"<html>HTTP/0.9 has no headers</html>"), "not answer as an HTTP server"),
-        (raw(b"HTTP/1.1 99999999999 OK\r\n\r\n"), "not answer as an HTTP server"),
-        (raw(b"HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\n"), "cut off"),
+        (http(b"x" * 2_000_000), "larger than 1 MiB"),
+        (raw(b"HTTP/1.1 200 OK\r\n\r\n" + b"x" * 2_000_000), "larger than 1 MiB"),
+        (raw(GO_ON * 50), "larger than 1 MiB"),
+        (raw(CHUNKED + b"200000\r\n" + b"x" * 2_000_000), "larger than 1 MiB"),
+        (raw(CHUNKED + b"-5\r\n" + b"x" * 50), "truncated|is not HTTP"),
+        (raw(CHUNKED + b"z\r\n"), "truncated|is not HTTP"),
+        (raw(b"<html>HTTP/0.9 has no headers</html>"), "is not HTTP"),
+        (raw(b"HTTP/1.1 99999999999 OK\r\n\r\n"), "is not HTTP"),
+        (raw(b"HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\n"), "truncated"),
         (reset, "Connection reset by peer|cut off"),
         (http(b"", "302 Found", Location="file:///etc/passwd"), "redirects .* not followed"),
         (
             http(b"", "307 Temporary Redirect", Location="http://127.0.0.1:1/"),
             "redirects .* not followed",
         ),
-        (http(b"who?", "401 Unauthorized"), "another user or password"),
-        (http(b"", "404 Not Found"), "no such page"),
-        (http(b"", "500 Internal Server Error"), "the error HTTP 500"),
-        (raw(b"HTTP/1.1 200 OK\r\nContent-Length: 99\r\n\r\nshort"), "cut off"),
-        (raw(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n9\r\nx"), "cut off"),
-        (raw(b"SSH-2.0-OpenSSH_9.2\r\n"), "not answer as an HTTP server"),
-        (raw(b""), "not answer as an HTTP server"),
-        (raw(b"HTTP/1.1 200 OK\r\n" + b"A: b\r\n" * 1_000 + b"\r\n"), "not answer as an HTTP"),
-        (raw(b"HTTP/1.1 200 OK\r\nA: " + b"b" * 100_000), "not answer as an HTTP server"),
+        (http(b"who?", "401 Unauthorized"), "check the user and password"),
+        (http(b"", "404 Not Found"), "not found"),
+        (http(b"", "500 Internal Server Error"), "returned HTTP 500"),
+        (raw(b"HTTP/1.1 200 OK\r\nContent-Length: 99\r\n\r\nshort"), "truncated"),
+        (raw(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n9\r\nx"), "truncated"),
+        (raw(b"SSH-2.0-OpenSSH_9.2\r\n"), "is not HTTP"),
+        (raw(b""), "is not HTTP"),
+        (raw(b"HTTP/1.1 200 OK\r\n" + b"A: b\r\n" * 1_000 + b"\r\n"), "is not HTTP"),
+        (raw(b"HTTP/1.1 200 OK\r\nA: " + b"b" * 100_000), "is not HTTP"),
     ],
 )
 def test_bad_answers(reply: Reply, why: str) -> None:

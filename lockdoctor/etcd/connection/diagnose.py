@@ -19,7 +19,7 @@ from lockdoctor.etcd.connection.endpoints import Endpoint, TlsFiles
 from lockdoctor.etcd.connection.errors import one_line
 from lockdoctor.etcd.connection.member import logged_call
 
-ONLY_HTTP = "this port of etcd serves only HTTP: use an address of its --listen-client-urls"
+ONLY_HTTP = "this etcd port serves only HTTP, not gRPC: use an address from --listen-client-urls"
 """With --listen-client-http-urls, etcd serves HTTP and gRPC on different ports."""
 
 HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
@@ -46,7 +46,7 @@ MAX_NAMES = 8
 
 
 async def uses_no_tls(endpoint: Endpoint, timeout_s: float) -> bool:
-    """Return whether an endpoint takes gRPC without TLS."""
+    """Return whether an endpoint accepts gRPC without TLS."""
     try:
         return await asyncio.wait_for(_serves_http2(endpoint), timeout_s)
     except (TimeoutError, asyncio.TimeoutError, OSError):
@@ -59,16 +59,16 @@ async def explain(endpoint: Endpoint, tls: TlsFiles, timeout_s: float, otherwise
 
     Args:
         tls: The trusted certificates and the client's own, for an endpoint with TLS.
-        otherwise: The text where the endpoint seems to be a sound etcd member.
+        otherwise: The text where the endpoint looks like a working etcd member.
     """
     try:
         return await asyncio.wait_for(_explain(endpoint, tls, otherwise), timeout_s)
     except (TimeoutError, asyncio.TimeoutError):
-        return f"no answer within {timeout_s:g} s"
+        return f"no answer within {timeout_s:g}s"
     except socket.gaierror:
         return f"the name {one_line(endpoint.host)} cannot be resolved"
     except ConnectionRefusedError:
-        return "connection refused, no server listens there"
+        return "connection refused"
     except OSError as error:
         return one_line(error.strerror or str(error))
 
@@ -82,8 +82,8 @@ async def _explain(endpoint: Endpoint, tls: TlsFiles, otherwise: str) -> str:
         only_http = is_etcd and not await _serves_http2(endpoint)
         return ONLY_HTTP if only_http else _what_answers(answer, otherwise)
     if await _speaks_tls(endpoint):
-        return f"it speaks TLS: write {endpoint.with_scheme('https')}"
-    return "it answers, but not as etcd does: is the port right?"
+        return f"it expects TLS: use {endpoint.with_scheme('https')}"
+    return "the server is not etcd: check the port"
 
 
 async def _explain_tls(endpoint: Endpoint, tls: TlsFiles, otherwise: str) -> str:
@@ -104,14 +104,14 @@ async def _explain_certificate(
     if code in {WRONG_HOST, WRONG_ADDRESS}:
         return await _explain_name(endpoint, tls)
     if code == EXPIRED:
-        return "its certificate, or its CA's, has expired: renew it, or correct this host's clock"
+        return "its certificate, or its CA's, has expired: renew it, or fix this host's clock"
     if code == NOT_YET_VALID:
         return "its certificate is not valid yet: compare the clocks of both hosts"
     problem = f"its certificate is not trusted ({one_line(error.verify_message)})"
     if code == SELF_SIGNED:
-        return f"{problem}: give the certificate itself with --cacert"
+        return f"{problem}: pass the certificate itself as --cacert"
     if tls.cacert is None:
-        return f"{problem}: give the CA that signed it with --cacert"
+        return f"{problem}: pass the CA that signed it as --cacert"
     return f"{problem}: {one_line(str(tls.cacert))} is not the CA that signed it, check --cacert"
 
 
@@ -120,13 +120,13 @@ async def _explain_name(endpoint: Endpoint, tls: TlsFiles) -> str:
     try:
         names = await _certified_names(endpoint, tls)
     except OSError:  # the server wants a client certificate before it shows its own
-        return f"{problem}: connect by a name in the certificate"
+        return f"{problem}: use a name from the certificate"
     listed = ", ".join(names[:MAX_NAMES]) + (" ..." if len(names) > MAX_NAMES else "")
     if not names:
-        return f"{problem}: it has no subject alternative name, so issue it again with one"
+        return f"{problem}: it has no subject alternative name, so reissue it with one"
     if tls.server_name is not None:
-        return f"{problem}, which --insecure-discovery=false demands, but for {listed}"
-    return f"{problem}: connect by a name in the certificate: {listed}"
+        return f"{problem}, which --insecure-discovery=false requires, but for {listed}"
+    return f"{problem}: use a name from the certificate: {listed}"
 
 
 async def _certified_names(endpoint: Endpoint, tls: TlsFiles) -> list[str]:
@@ -145,10 +145,10 @@ async def _explain_alert(endpoint: Endpoint, tls: TlsFiles, reason: str) -> str:
     """Distinguish a server that wants another client certificate from one without TLS."""
     if any(part in reason for part in REFUSED_CERTIFICATE):
         if tls.cert is not None:
-            return "it does not accept our client certificate: check --cert and --key"
-        return "it demands a client certificate: give --cert and --key"
+            return "it rejected the client certificate: check --cert and --key"
+        return "it requires a client certificate: pass --cert and --key"
     if await _probe_without_tls(endpoint):
-        return f"it speaks plain HTTP: write {endpoint.with_scheme('http')}"
+        return f"it does not use TLS: use {endpoint.with_scheme('http')}"
     return (
         "it does not speak TLS"
         if reason in NOT_TLS
@@ -160,8 +160,8 @@ def _what_answers(answer: bytes, otherwise: str) -> str:
     if b"etcdserver" in answer:
         return otherwise
     if re.match(rb"HTTP/\d", answer):
-        return "an HTTP server answers there, but not etcd: is the port right?"
-    return "something answers there, but not etcd: is the port right?"
+        return "the server speaks HTTP, but is not etcd: check the port"
+    return "the server is not etcd: check the port"
 
 
 async def _probe_without_tls(endpoint: Endpoint) -> bytes:
@@ -229,7 +229,7 @@ async def _read(reader: asyncio.StreamReader) -> bytes:
 
 
 async def _serves_http2(endpoint: Endpoint) -> bool:
-    """Return whether a server without TLS takes HTTP/2, which gRPC needs."""
+    """Return whether a server without TLS accepts HTTP/2, which gRPC needs."""
     with logged_call("HTTP/2", endpoint):
         reader, writer = await asyncio.open_connection(endpoint.host, endpoint.port)
         try:

@@ -15,9 +15,6 @@ from lockdoctor.errors import ClusterUnreachableError, ConfigError, install_extr
 from lockdoctor.etcd.connection.errors import one_line
 from lockdoctor.input_files import CERTIFICATE, PRIVATE_KEY, read_bytes, read_text
 
-# Reads endpoints in etcdctl's forms: URLs, host:port, DNS SRV records.
-
-
 DEFAULT_PORT = 2379
 MAX_PORT = 65535
 LOOPBACK = "127.0.0.1"
@@ -84,7 +81,7 @@ def parse_endpoint(text: str, *, bare_uses_tls: bool) -> Endpoint:
     """
     if "@" in text:
         raise ConfigError(
-            "An endpoint contains '@', but takes no user and password. Give them with"
+            "An endpoint must not contain a user or password. Pass them with"
             " --user and --password-file."
         )
     scheme, has_scheme, _ = text.lower().partition("://")
@@ -96,17 +93,17 @@ def parse_endpoint(text: str, *, bare_uses_tls: bool) -> Endpoint:
         host, port = None, 0
     is_known = not has_scheme or scheme in SCHEMES
     if not host or host.isdecimal() or not is_known or not _API.fullmatch(parts.path):
-        raise ConfigError(f"{text!r} is not an endpoint. Write {_meant(text)}.")
+        raise ConfigError(f"{text!r} is not a valid endpoint. Write {_meant(text)}.")
     return Endpoint(text, host, port, scheme == "https" if has_scheme else bare_uses_tls)
 
 
 def _meant(text: str) -> str:
     """Return the endpoint that a text probably means, else an example."""
-    found = _ADDRESS.fullmatch(text)
-    if found is None or int(found[3]) > MAX_PORT:
+    match = _ADDRESS.fullmatch(text)
+    if match is None or int(match[3]) > MAX_PORT:
         return "it like https://10.0.0.1:2379"
-    scheme, host = (found[1] or "").lower(), (found[2] or LOOPBACK).strip("[]")
-    meant = Endpoint(text, host, int(found[3]), uses_tls=scheme == "https")
+    scheme, host = (match[1] or "").lower(), (match[2] or LOOPBACK).strip("[]")
+    meant = Endpoint(text, host, int(match[3]), uses_tls=scheme == "https")
     return meant.with_scheme(scheme) if scheme in SCHEMES else meant.address
 
 
@@ -142,20 +139,17 @@ def discover(domain: str, name: str = "") -> tuple[str, ...]:
         except DNSException as error:
             failures.append(f"{record}: {one_line(str(error))}")
         else:
-            found = sorted(answer, key=lambda each: (each.priority, -each.weight, each.target))
+            targets = sorted(answer, key=lambda srv: (srv.priority, -srv.weight, srv.target))
             endpoints += (
-                f"{scheme}://{each.target.to_text(omit_final_dot=True)}:{each.port}"
-                for each in found
+                f"{scheme}://{srv.target.to_text(omit_final_dot=True)}:{srv.port}"
+                for srv in targets
             )
     if not endpoints:
         raise ClusterUnreachableError(
-            f"No endpoint found by SRV records: {'; '.join(failures)}. Check --discovery-srv and"
+            f"No endpoints found in SRV records: {'; '.join(failures)}. Check --discovery-srv and"
             " --discovery-srv-name."
         )
     return tuple(endpoints)
-
-
-# The settings of a TLS connection, with its PEM files checked before use.
 
 
 PathName: TypeAlias = str | os.PathLike[str]
@@ -231,7 +225,7 @@ class TlsFiles(Struct, frozen=True, kw_only=True):
         if self.cert is None and self.key is None:
             return None, None
         if self.cert is None or self.key is None:
-            raise ConfigError("A client certificate needs its key. Give both --cert and --key.")
+            raise ConfigError("A client certificate needs its key. Pass both --cert and --key.")
         return read_bytes(self.cert, CERTIFICATE), read_bytes(self.key, PRIVATE_KEY)
 
     def context(self) -> ssl.SSLContext:
@@ -254,7 +248,7 @@ class TlsFiles(Struct, frozen=True, kw_only=True):
             context.load_verify_locations(cadata=roots.decode("ascii"))
         except (ssl.SSLError, ValueError) as error:
             raise ConfigError(
-                f"The CA certificate {self.cacert} has no certificates in PEM form. Check --cacert."
+                f"The CA certificate {self.cacert} contains no PEM certificates. Check --cacert."
             ) from error
 
     def _load_pair(self, context: ssl.SSLContext) -> None:
@@ -263,8 +257,8 @@ class TlsFiles(Struct, frozen=True, kw_only=True):
             context.load_cert_chain(str(self.cert), str(self.key), password=lambda: b"")
         except ssl.SSLError as error:
             raise ConfigError(
-                f"{self.cert} and {self.key} are not a certificate and its unencrypted key in "
-                "PEM form. Check --cert and --key."
+                f"{self.cert} and {self.key} are not a PEM certificate and its unencrypted "
+                "key. Check --cert and --key."
             ) from error
 
 

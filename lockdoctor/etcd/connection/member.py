@@ -66,10 +66,10 @@ def logged_channel(channel: Any, endpoint: Endpoint) -> Any:
 
 
 class LookupLog:
-    """Counts the answers of one batch of look-ups, which are too many for a line each."""
+    """Counts the answers of one batch of lookups, which are too many for a line each."""
 
     def __init__(self) -> None:
-        """Begin when the first look-up is sent."""
+        """Begin when the first lookup is sent."""
         self._started_at = _now()
         self._answers: dict[Endpoint, Counter[str]] = {}
 
@@ -144,9 +144,6 @@ def _write(method: str, endpoint: Endpoint, outcome: str, started_at: float) -> 
     address = one_line(endpoint.target.removeprefix("dns:///"))
     took_ms = (_now() - started_at) * 1000
     LOG.info("%s at %s: %s after %.1f ms", method, address, outcome, took_ms)
-
-
-# A connection for gRPC to a member whose certificate is not verified.
 
 
 ALPN = "h2"
@@ -250,12 +247,9 @@ def _folder() -> tempfile.TemporaryDirectory[str]:
 
 def _no_socket(error: OSError) -> ConfigError:
     return ConfigError(
-        "Cannot make the socket that --insecure-skip-tls-verify needs in"
-        f" {tempfile.gettempdir()}: {error.strerror or error}. Set TMPDIR to another folder."
+        "Cannot create the socket that --insecure-skip-tls-verify needs in"
+        f" {tempfile.gettempdir()}: {error.strerror or error}. Set TMPDIR to another directory."
     )
-
-
-# One endpoint: its channel, and etcd's services on it.
 
 
 Options: TypeAlias = "list[tuple[str, int | str]]"
@@ -263,7 +257,7 @@ Options: TypeAlias = "list[tuple[str, int | str]]"
 
 MIN_KEEPALIVE_TIME_S = 10.0
 """
-Minimum keep-alive time of etcdctl too. Source: grpc-go's dialoptions.go.
+Minimum keepalive time of etcdctl too. Source: grpc-go's dialoptions.go.
 
 gRPC for Go raises a lower value to this one.
 """
@@ -276,7 +270,7 @@ class KeepAlive(Struct, frozen=True):
     timeout_s: float
 
     def options(self) -> Options:
-        """Return the keep-alive options of a channel."""
+        """Return the keepalive options of a channel."""
         return [
             ("grpc.keepalive_time_ms", int(max(self.time_s, MIN_KEEPALIVE_TIME_S) * 1000)),
             ("grpc.keepalive_timeout_ms", int(self.timeout_s * 1000)),
@@ -345,7 +339,7 @@ def _options(dial_timeout_s: float) -> Options:
         # etcd is called directly, never through a proxy from the environment.
         ("grpc.enable_http_proxy", 0),
         ("grpc.use_local_subchannel_pool", 1),
-        # A restarted member must be found within a call's time-out.
+        # A restarted member must be found within a call's timeout.
         ("grpc.initial_reconnect_backoff_ms", 100),
         ("grpc.min_reconnect_backoff_ms", int(dial_timeout_s * 1000)),
         ("grpc.max_reconnect_backoff_ms", 1000),

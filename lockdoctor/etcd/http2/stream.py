@@ -203,7 +203,7 @@ def _headers(stream: int, block: bytes) -> bytes:
 #
 # Nearly all are such: the same headers, one short message and the same trailers, in three
 # consecutive frames. To compare a response as a whole takes a fifth of the time to parse it:
-# `make bench` has the CPU of a look-up.
+# `make bench` has the CPU of a lookup.
 
 
 SIZES = range(PREFIX.size, 256)

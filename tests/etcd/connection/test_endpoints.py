@@ -61,7 +61,7 @@ def test_what_is_no_endpoint(text: str, advice: str) -> None:
     with pytest.raises(ConfigError) as refused:
         parse_endpoint(text, bare_uses_tls=False)
 
-    assert str(refused.value) == f"{text!r} is not an endpoint. Write {advice}."
+    assert str(refused.value) == f"{text!r} is not a valid endpoint. Write {advice}."
 
 
 def test_a_port_that_was_not_written() -> None:
@@ -74,6 +74,6 @@ def test_a_port_that_was_not_written() -> None:
 @pytest.mark.parametrize("text", ["http://ops:secret@a:1", "ops:secret@a:1", "x://ops:secret@[::1"])
 def test_a_password_in_an_endpoint_is_refused_and_not_repeated(text: str) -> None:
     """It would stand in each report; etcdctl ignores it there."""
-    with pytest.raises(ConfigError, match="An endpoint contains '@'") as refused:
+    with pytest.raises(ConfigError, match="must not contain a user or password") as refused:
         parse_endpoint(text, bare_uses_tls=False)
     assert "secret" not in str(refused.value)

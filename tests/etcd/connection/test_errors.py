@@ -47,7 +47,12 @@ def failure(code: grpc.StatusCode, text: str = "") -> grpc.aio.AioRpcError:
 @pytest.mark.parametrize(
     ("code", "text", "kind", "says"),
     [
-        (CODES.PERMISSION_DENIED, "etcdserver: permission denied", AccessDeniedError, "not permit"),
+        (
+            CODES.PERMISSION_DENIED,
+            "etcdserver: permission denied",
+            AccessDeniedError,
+            "not allowed",
+        ),
         (CODES.INVALID_ARGUMENT, "etcdserver: user name is empty", AccessDeniedError, "--user"),
         (
             CODES.INVALID_ARGUMENT,
@@ -55,7 +60,7 @@ def failure(code: grpc.StatusCode, text: str = "") -> grpc.aio.AioRpcError:
             AccessDeniedError,
             "--password",
         ),
-        (CODES.DEADLINE_EXCEEDED, "Deadline Exceeded", ClusterTimeoutError, "in time"),
+        (CODES.DEADLINE_EXCEEDED, "Deadline Exceeded", ClusterTimeoutError, "timed out"),
         (CODES.UNAVAILABLE, "etcdserver: no leader", ClusterUnreachableError, "no leader"),
         (CODES.UNAVAILABLE, "Socket closed", ClusterUnreachableError, "Socket closed"),
         (CODES.RESOURCE_EXHAUSTED, "etcdserver: too many", ClusterError, "too many"),

@@ -1,0 +1,115 @@
+"""Time limits in lockdoctor.toml, and config files that are large or malformed."""
+
+import math
+import os
+import time
+
+import pytest
+
+from lockdoctor.cli.main import main
+from lockdoctor.config.file import read_config
+from lockdoctor.errors import ConfigError
+from lockdoctor.etcd.local_server import reserve_port
+from lockdoctor.locks.policy import Policy, Thresholds
+
+LIMITS = ("max_hold", "critical_hold", "max_wait", "max_ttl", "max_stall", "max_idle_session")
+TABLES = {
+    "accept": 'lock = "/a/{0}"\nverdict = "leaked-lock"\nuntil = 2030-01-01\nreason = "known"',
+    "prefix": 'prefix = "/a/{0}/"\nmax_hold = "5m"',
+    "lock": 'name = "/a/{0}"\nkind = "election"',
+    "recipe": 'name = "own-{0}"\nmatch = "/a{0}/{{name}}"\nkind = "lock"',
+}
+
+
+@pytest.fixture
+def read(tmp_path):
+    def read_text(text):
+        file = tmp_path / "lockdoctor.toml"
+        file.write_text(text)
+        return read_config(file)
+
+    return read_text
+
+
+@pytest.mark.parametrize("key", [*LIMITS, "suspect_after"])
+@pytest.mark.parametrize("zero", ['"0"', '"0s"', '"0.0h"', "0"])
+def test_a_limit_of_zero_is_refused(read, key, zero):
+    with pytest.raises(ConfigError, match=f"line 3: {key}: must be .*greater than zero"):
+        read(f'[[prefix]]\nprefix = "/a/"\n{key} = {zero}\n')
+
+
+def test_a_short_limit_is_accepted(read):
+    (rule,) = read('[[prefix]]\nprefix = "/a/"\nmax_hold = "1ms"\n').rules
+    assert rule.limits == {"max_hold_s": 0.001}
+
+
+@pytest.mark.parametrize(
+    ("top", "default_s"),
+    [
+        ("", Thresholds().suspect_after_s),
+        ('suspect_after = "2h"', 7200),
+        ('suspect_after = "off"', math.inf),
+    ],
+)
+def test_suspect_after_applies_from_the_most_specific_place(read, top, default_s):
+    config = read(
+        f"{top}\n"
+        '[[prefix]]\nprefix = "/plain/"\nmax_wait = "1m"\n'
+        '[[prefix]]\nprefix = "/own/"\nsuspect_after = "5m"\n'
+        '[[lock]]\nname = "/own/leader"\nsuspect_after = "off"\n'
+        '[[lock]]\nname = "/own/job"\nmax_wait = "1m"\n'
+        '[[lock]]\nname = "/lone"\nmax_wait = "1m"\n'
+    )
+    expected = {
+        **dict.fromkeys([b"/other/a", b"/plain/a", b"/lone"], default_s),
+        b"/own/a": 300,
+        b"/own/job": 300,
+        b"/own/leader": math.inf,
+    }
+    policy = Policy(rules=config.rules)
+    assert {name: policy.thresholds_for(name).suspect_after_s for name in expected} == expected
+
+
+def test_an_invalid_suspect_after_names_its_line(read):
+    with pytest.raises(ConfigError, match=r'line 2: suspect_after: .* or "off"'):
+        read('\nsuspect_after = "never"\n')
+
+
+@pytest.mark.parametrize("table", TABLES)
+def test_ten_times_the_tables_cost_about_ten_times_the_cpu(read, table):
+    def cpu_s(count, run):
+        text = "".join(f"[[{table}]]\n{TABLES[table].format(n)}\n" for n in range(count))
+        started = time.thread_time()
+        read(f"{text}# {run}")
+        return time.thread_time() - started
+
+    small, large = (min(cpu_s(count, run) for run in range(3)) for count in (60, 600))
+    assert large < 30 * small  # quadratic would be 100
+
+
+@pytest.mark.parametrize("value", ["[" * 5000, "9" * 5000, '"' + "x" * 100_000])
+def test_a_pathological_value_is_refused_briefly(read, value):
+    with pytest.raises(ConfigError) as raised:
+        read(f"history = {value}\n")
+    assert len(str(raised.value)) < 500
+
+
+@pytest.mark.parametrize(
+    "flags",
+    [
+        "--config",
+        "--user ops --password-file",
+        "--auth-token-file",
+        "--cacert",
+        "--key /dev/null --cert",
+        "--cert /dev/null --key",
+    ],
+)
+def test_a_huge_file_is_refused_before_connecting(tmp_path, capsys, flags):
+    file = tmp_path / "huge"
+    file.touch()
+    os.truncate(file, 2 << 30)
+    endpoint = f"127.0.0.1:{reserve_port()}"
+
+    assert main(["scan", "/a/", "--endpoints", endpoint, *flags.split(), str(file)]) == 2
+    assert f"{file}: it is larger than the limit" in capsys.readouterr().err
