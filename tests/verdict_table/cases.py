@@ -41,6 +41,7 @@ CASES = {
     "rewritten-over-limit": Case(
         "rewritten-lock", "/teleport/.locks/init", config='max_hold = "12s"', own_etcd=True
     ),
+    "over-limit-alone": Case("early-return", "/alone-over-limit/", config='max_hold = "5s"'),
     "over-limit": Case("stuck-queue", "/over-limit/", config='max_hold = "5s"'),
     "job-queue-hangs": Case("job-queue", "/job-queue-hangs/", earlier_jobs_min=3),
     "cron-job-hangs": Case("cron-job", "/cron-job-hangs/", earlier_jobs_min=3),

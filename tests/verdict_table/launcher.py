@@ -2,13 +2,14 @@
 Runs lockdoctor commands in forked processes, with a clock that is ahead of the real one.
 
 The table needs about 300 commands, and starting Python for each would cost minutes of CPU. So one
-server imports lockdoctor and forks for each command. The child enters through the same function
-as the installed program.
+server imports lockdoctor and forks for each command. The child parses its arguments, reads
+its config and prints its report as the installed program does.
 """
 
 from __future__ import annotations
 
 import contextlib
+import functools
 import gc
 import importlib
 import json
@@ -24,8 +25,11 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from lockdoctor.cli import main
+from lockdoctor.locks.recipes.registry import built_in
+
+COMMANDS = ("scan", "show", "check", "revoke")
 PRELOADED = (
-    *(f"lockdoctor.cli.{name}" for name in ("main", "scan", "show", "check", "revoke")),
     *(f"lockdoctor.{name}.runner" for name in ("scan", "show", "check")),
     "lockdoctor.remediation.revoke",
     "lockdoctor.output.json_report",
@@ -104,7 +108,7 @@ class _Command(socketserver.StreamRequestHandler):
             os.dup2(stdout.fileno(), 1)
             os.dup2(stderr.fileno(), 2)
             try:
-                importlib.import_module("lockdoctor.__main__").start()
+                main.run()
             except SystemExit as done:
                 stdout.seek(0)
                 stderr.seek(0)
@@ -122,11 +126,23 @@ class _Server(socketserver.ForkingMixIn, socketserver.UnixStreamServer):
             os.killpg(0, signal.SIGKILL)
 
 
-if __name__ == "__main__":
+def _warm_up() -> None:
+    """Do once what every command would do alike: import, build its parser, compile the recipes."""
     for module in PRELOADED:
         importlib.import_module(module)
-    importlib.import_module("lockdoctor.locks.recipes.registry").built_in()
+    main.load, main.program = functools.cache(main.load), functools.cache(main.program)
+    main.program()
+    for command in COMMANDS:
+        main.load(command)
+    recipes = built_in()
+    for name, attribute in vars(type(recipes)).items():
+        if isinstance(attribute, functools.cached_property):
+            getattr(recipes, name)
     gc.freeze()
+
+
+if __name__ == "__main__":
+    _warm_up()
     with _Server(sys.argv[1], _Command) as forking_server:
         os.write(1, b"ready\n")
         forking_server.serve_forever()

@@ -28,7 +28,7 @@ pytestmark = [pytest.mark.etcd, pytest.mark.go, pytest.mark.timeout(400)]
 NAGIOS_CODES = {"OK": 0, "WARNING": 1, "CRITICAL": 2}
 SESSION_LEAKS = {"leaked-session", "session-pile-up"}
 FIXES = {"per-request": "fixed-handler", "stuck-queue": "busy"}
-STAGGER_S = 0.25
+STAGGER_S = 0.6
 """The pause between the starts of two cases, so that their CPU peaks do not starve an etcd."""
 
 
