@@ -3,7 +3,7 @@ Measures both sides of the default alarms: leaks found, their delay, and false a
 
 Each sample draws two weeks of a lock's holds from a simulated company, and replays some holds of
 the second week on a fake etcd. lockdoctor's own `check` runs on it as if from cron, with a real
-history and no configuration. Only alarms about the lock count: keyless leases are not scanned.
+history and no configuration. The clients leak no sessions, so every alarm is about the lock.
 
 Replaying every hold and every check would take hours, so a replay leaves out what cannot change
 the result. Of the earlier holds, it has only the longest of each kind. Of a healthy hold, it has
@@ -39,7 +39,7 @@ from lockdoctor.scan.single_scan import scan
 from tests.audit.companies import HOUR_S, MINUTE_S, NEVER, SPAN_S, Company, LockUse, Use, Work
 from tests.audit.play import MEMORY
 from tests.factories.treatment import Silent
-from tests.fakes.cluster import START, FakeClock, FakeCluster
+from tests.fakes.cluster import REVOKED_AFTER_S, START, FakeClock, FakeCluster
 
 CRON_S = 5 * MINUTE_S
 LONG_LEAK_S = HOUR_S + 2 * CRON_S
@@ -55,11 +55,11 @@ CHECK = ScanRequest(
     policy=Policy(suspects=False),
     window_s=0.0,
     command="check",
-    sessions=False,
+    sessions=True,
     leaves_out_settled=True,
 )
 SERVE = ScanRequest(
-    prefixes=CHECK.prefixes, policy=CHECK.policy, window_s=0.0, command="serve", sessions=False
+    prefixes=CHECK.prefixes, policy=CHECK.policy, window_s=0.0, command="serve", sessions=True
 )
 
 
@@ -167,7 +167,7 @@ def _add_leak(alarms: Alarms, random: Random) -> None:
     use = random.choice(leaks)
     wanted_at = use.start + random.expovariate(lock.per_s)
     for setup in Setup:
-        warnings = _replay(lock, use, wanted_at, setup, _leak_checks(use))
+        warnings = replay(lock, use, wanted_at, setup, _leak_checks(use))
         first_at = min((at for at, warns in warnings.items() if warns), default=math.inf)
         leak = Leak(
             delay_s=None if first_at == math.inf else first_at - use.start,
@@ -192,7 +192,7 @@ def _add_healthy_lock(alarms: Alarms, random: Random) -> None:
         moments = {_next_check(use.start), _next_check(wanted_at), _last_check(use)}
         checks = sorted(at for at in moments if use.start < at < _end(use))
         for setup in Setup:
-            counts[setup] += weight * any(_replay(lock, use, wanted_at, setup, checks).values())
+            counts[setup] += weight * any(replay(lock, use, wanted_at, setup, checks).values())
 
 
 def _stratified_sample(lock: LockUse, holds: list[Use], random: Random) -> list[tuple[Use, float]]:
@@ -244,13 +244,13 @@ def _leak_checks(use: Use) -> Iterator[float]:
     yield _last_check(use)
 
 
-def _replay(
+def replay(
     lock: LockUse, use: Use, wanted_at: float, setup: Setup, checks: Iterable[float]
 ) -> dict[float, bool]:
     """Return whether each check warned. After the first warning, only the last check runs."""
     with tempfile.TemporaryDirectory(dir=MEMORY if MEMORY.is_dir() else None) as directory:
-        replay = _Replay(lock, Path(directory) / "history")
-        return asyncio.run(replay.run(use, wanted_at, setup, list(checks)))
+        player = _Replay(lock, Path(directory) / "history")
+        return asyncio.run(player.run(use, wanted_at, setup, list(checks)))
 
 
 class _Cluster(FakeCluster):
@@ -263,7 +263,7 @@ class _Cluster(FakeCluster):
 
     def _read(self, lease_id, asked_at, answered_at, *, with_keys):
         lease = self._leases.get(lease_id)
-        if lease is None:
+        if lease is None or lease.deadline < math.inf:
             return super()._read(lease_id, asked_at, answered_at, with_keys=with_keys)
         lease.deadline = asked_at + lease.granted_ttl_s - asked_at % (lease.granted_ttl_s / 3)
         reading = super()._read(lease_id, asked_at, answered_at, with_keys=with_keys)
@@ -306,15 +306,23 @@ class _Replay:
 
     async def _hold_earlier(self, use: Use, setup: Setup, next_at: float) -> None:
         await self._advance(use.start)
-        self._cluster.at(START + use.end, partial(self._end_hold, use, *self._enqueue(use)))
+        key, lease = self._enqueue(use)
+        stops_at = gone_at = use.end
+        if use.has_lapsed:  # this last keepalive gives the lease a deadline again
+            expires_in_s = self._lock.own.ttl_s + REVOKED_AFTER_S
+            stops_at = max(use.start, use.end - expires_in_s)
+            gone_at = stops_at + expires_in_s
+            self._cluster.at(START + stops_at, partial(self._cluster.keep_alive, lease))
+        else:
+            self._cluster.at(START + use.end, partial(self._release, use, key, lease))
         for at in sorted({_next_check(use.start), _last_check(use)}):
             if use.start < at < use.end:
                 await self._check(at)
         if setup is Setup.SERVE:
-            await self._serve(use.end - SERVE_S, use.end + SERVE_S)
+            await self._serve(stops_at - SERVE_S, gone_at + SERVE_S)
         elif _next_check(use.end) < next_at:
             await self._check(_next_check(use.end))
-        await self._advance(use.end)
+        await self._advance(gone_at)
 
     def _enqueue(self, use: Use) -> tuple[bytes, LeaseId]:
         lease = self._cluster.open_session(self._lock.own.ttl_s)
@@ -322,11 +330,12 @@ class _Replay:
         self._cluster.put(key, lease_id=lease)
         return key, lease
 
-    def _end_hold(self, use: Use, key: bytes, lease: LeaseId) -> None:
+    def _release(self, use: Use, key: bytes, lease: LeaseId) -> None:
+        """End a job, or a leak: a person revokes it, or its session locks again and unlocks."""
         closes = self._lock.own.per_attempt
-        if not (use.has_lapsed or (use.work.is_leak and closes)):
+        if not (use.work.is_leak and closes):
             self._cluster.delete(key)
-        if use.has_lapsed or closes:
+        if closes:
             self._cluster.revoke(lease)
 
     def _plan_attempts(self, use: Use, wanted_at: float, checks: list[float]) -> None:
