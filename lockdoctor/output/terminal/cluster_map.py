@@ -13,6 +13,7 @@ from lockdoctor.output.messages.cluster_map import (
     CHANGES_TITLE,
     LEADER_CAVEAT,
     MAX_INSTANCES,
+    NONE,
     change_lines,
     instance_rows,
 )
@@ -30,18 +31,20 @@ def render_map(report: Report, *, shows_all: bool = False) -> Iterator[Renderabl
         return
     has_leaders = any(instance.leaders for instance in report.instances[: len(shown)])
     leaders = [row.leader if shows_all else elide(row.leader, MAX_LEADER_WIDTH) for row in shown]
+    held = [row.held for row in shown]
     styles = [TONE_STYLES[row.tone] for row in shown]
     yield PlainTable(
         [
             Column("NAME", [row.name for row in shown]),
             Column("STATUS", [row.status for row in shown], styles=styles),
             *([Column("LEADER", leaders)] if has_leaders else []),
+            *([Column("HELD", held, is_numeric=True)] if set(held) != {NONE} else []),
             Column("KEYS", [row.keys for row in shown]),
         ]
     )
     if omitted := len(rows) - len(shown):
         yield Text(and_more(omitted, "more row", WITH_ALL))
-    if has_leaders:
+    if has_leaders and report.findings:  # otherwise the OK line says so
         yield Text(LEADER_CAVEAT, style="dim")
 
 
