@@ -29,7 +29,7 @@ def max_hold_snippet(lock: Lock, max_hold_s: float | None = None) -> tuple[str, 
 
 
 def never_suspect_snippet(lock: Lock) -> tuple[str, ...]:
-    """Return the lines that silence the suspect warning for a lock while it has no waiters."""
+    """Return the lines that stop check and serve from warning of a lock without waiters."""
     return _lock_table(lock.name, "suspect_after", "off")
 
 

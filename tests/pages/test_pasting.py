@@ -187,8 +187,13 @@ def test_an_unfilled_max_hold_is_refused(tmp_path):
         pasted_config(tmp_path, max_hold_snippet(a_lock()))
 
 
-@pytest.mark.parametrize("snippet", [leader_snippet, never_suspect_snippet])
-def test_a_pasted_snippet_ends_the_warning_for_its_lock_only(cluster, run, tmp_path, snippet):
+@pytest.mark.parametrize(
+    ("snippet", "commands"),
+    [(leader_snippet, ["scan", "check", "check", "scan"]), (never_suspect_snippet, ["check"] * 3)],
+)
+def test_a_pasted_snippet_ends_the_warning_for_its_lock_only(
+    cluster, run, tmp_path, snippet, commands
+):
     lock = hold(cluster, b"/jobs/orders")
     hold(cluster, b"/jobs/orders-archive")
 
@@ -198,5 +203,5 @@ def test_a_pasted_snippet_ends_the_warning_for_its_lock_only(cluster, run, tmp_p
 
     assert flagged("scan") == flagged("check") == {"/jobs/orders", "/jobs/orders-archive"}
     pasted_config(tmp_path, snippet(lock), before="")
-    for name in ("scan", "check", "check", "scan"):
+    for name in commands:
         assert flagged(name) == {"/jobs/orders-archive"}
