@@ -27,7 +27,7 @@ _SHORT_WORDS = {
     VerdictKind.UNDETERMINED: UNKNOWN,
 }
 
-_BLOCKING_EVIDENCE = (Waiters, GaveUp, GaveUpEarlier, KeptOut)
+_BLOCKING_EVIDENCE = frozenset({Waiters, GaveUp, GaveUpEarlier, KeptOut})
 
 
 class Tone(enum.Enum):
@@ -63,8 +63,7 @@ STATUS_KINDS: dict[str, tuple[VerdictKind, ...]] = {
 def verdict_status(verdict: Verdict, kind: Kind = Kind.LOCK) -> str:
     """Return the status word for one verdict on a key of the given kind."""
     if verdict.kind is VerdictKind.SUSPECTED_LEAK:
-        is_blocking = any(isinstance(fact, _BLOCKING_EVIDENCE) for fact in verdict.evidence)
-        return BLOCKING if is_blocking else SUSPECT
+        return SUSPECT if _BLOCKING_EVIDENCE.isdisjoint(map(type, verdict.evidence)) else BLOCKING
     word = kind_status(verdict.kind, kind)
     is_active = word == OK and any(isinstance(fact, HandedOver) for fact in verdict.evidence)
     return ACTIVE if is_active else word

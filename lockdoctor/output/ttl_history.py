@@ -24,6 +24,9 @@ SPARKLINE_WIDTH = 10
 MAX_STEP_S = 2.5
 """Samples at most this far apart count as continuous."""
 
+_ROUNDED_OFF_S = 0.5
+"""etcd rounds the remaining TTL down to whole seconds, so by half a second on average."""
+
 
 class TtlSample(NamedTuple):
     """The remaining TTL, in etcd's whole seconds, at a POSIX time."""
@@ -59,18 +62,18 @@ class TtlHistory(Struct, frozen=True, kw_only=True):
             return None
         after = self.samples[index]
         # The TTL counts down, so a sample also gives its value back to the previous keepalive.
-        counted_back = after.ttl_s + after.at - at
-        if counted_back <= self.granted_s:
+        counted_back = after.ttl_s + _ROUNDED_OFF_S + after.at - at
+        if counted_back <= self.granted_s or after.at == at:
             return counted_back
-        if index and after.at - self.samples[index - 1].at <= MAX_STEP_S:
-            return self.samples[index - 1].ttl_s
+        before = self.samples[index - 1]
+        if index and after.at - before.at <= MAX_STEP_S:
+            return before.ttl_s + _ROUNDED_OFF_S - (at - before.at)
         return None
 
     def levels(self, since: float, until: float, columns: int) -> list[float | None]:
         """Return the TTL at evenly spaced times, scaled from 0 (floor) to 1 (full)."""
         floor_s = self.floor_s
-        # etcd rounds down, so a lease that was just renewed reads one second below its TTL.
-        range_s = max(1, self.granted_s - 1 - floor_s)
+        range_s = max(1, self.granted_s - floor_s)
         step_s = (until - since) / max(1, columns - 1)
         ttls = (self.ttl_at(until - step_s * back) for back in reversed(range(columns)))
         return [

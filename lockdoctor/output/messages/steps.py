@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import NamedTuple
 
-from lockdoctor.analysis.findings import Finding, LockReport
+from lockdoctor.analysis.findings import Finding, LockReport, number_of
 from lockdoctor.analysis.notes import GivenFlags, KeysOutside
 from lockdoctor.analysis.report import Report
 from lockdoctor.evidence.holds import FreedBefore, MovesByExpiry
@@ -137,7 +137,8 @@ def release_steps(
 
 
 def _release_all(findings: Sequence[Finding], report: Report) -> Step:
-    line = commands.revoke_command(report.given, prefixes=report.prefixes, count=len(findings))
+    number = number_of(finding.lock for finding in findings if finding.lock)
+    line = commands.revoke_command(report.given, prefixes=report.prefixes, count=number)
     is_confirmed = findings[0].verdict.kind is VerdictKind.LEAKED_LOCK
     note = "asks first" if is_confirmed else "asks for each"
     return Step("Release them", line, note, is_revoke=True)
