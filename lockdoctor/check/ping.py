@@ -1,4 +1,4 @@
-"""Reports a check's begin and end to a monitoring service like healthchecks.io."""
+"""Report a check's start and end to a monitoring service like healthchecks.io."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from urllib.parse import SplitResult, urlsplit, urlunsplit
 from lockdoctor.errors import ProcessReadError
 from lockdoctor.runtime.http_client import Request
 
-LATE = "no answer in time"
+LATE = "timed out"
 
 TIMEOUT_S = 5.0
-"""Maximum seconds for one ping, with the look-up of the host's name."""
+"""Maximum seconds for one ping, including DNS."""
 
 
 class Ping:
@@ -55,7 +55,7 @@ class Ping:
         return why and f"the ping to {self._url.hostname} failed: {why}"
 
     def _begin(self, what: str, text: str, failures: list[str]) -> threading.Thread:
-        """Send in a daemon thread, since name look-ups have no time-out."""
+        """Send in a daemon thread, since name lookups have no timeout."""
         thread = threading.Thread(target=self._send, args=(what, text, failures), daemon=True)
         thread.start()
         return thread
@@ -81,5 +81,5 @@ def _checked(url: str) -> SplitResult:
         is_sound = False
     is_plain = url.isascii() and url.isprintable() and " " not in url
     if not is_sound or not is_plain or parts.username is not None:
-        raise ValueError("is not a URL like https://hc-ping.com/..., without a user and a password")
+        raise ValueError("must look like https://hc-ping.com/..., without user or password")
     return parts

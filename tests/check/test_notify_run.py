@@ -71,4 +71,4 @@ def test_two_signals_lose_no_result(tmp_path: Path) -> None:
             connection.close()
 
     assert running.returncode == 130
-    assert out.startswith("LOCKDOCTOR UNKNOWN - No etcd member reached")
+    assert out.startswith("LOCKDOCTOR UNKNOWN - Cannot reach etcd")

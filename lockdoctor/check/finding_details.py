@@ -1,0 +1,52 @@
+"""A finding's evidence and next steps as plain lines, for plugin output and notifications."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from lockdoctor.analysis.findings import Finding
+from lockdoctor.analysis.report import Report
+from lockdoctor.evidence.holds import Held
+from lockdoctor.evidence.queue import GaveUp, GaveUpEarlier, NoHandOver, WaitCycle, Waiters
+from lockdoctor.locks.leases import hex_id
+from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.output.config_snippets import never_suspect_snippet
+from lockdoctor.output.messages.findings import LEAKS, cycle_lines, finding_context, finding_text
+from lockdoctor.output.messages.steps import Step, finding_steps, is_open_question
+
+_WITH_OWN_SENTENCE = LEAKS | {VerdictKind.DEADLOCK}
+_SUMMARIZED = (Held, NoHandOver, Waiters, GaveUp, GaveUpEarlier, WaitCycle)
+"""The evidence that the sentence of those verdicts already states."""
+
+
+def finding_lines(finding: Finding, report: Report) -> Iterator[str]:
+    """Yield a finding with its severity, then indented, its evidence and its next steps."""
+    yield f"{finding.verdict.severity.name}: {finding_text(finding, report)}"
+    yield from (f"  {line}" for line in evidence_lines(finding))
+    yield from (f"  {line}" for step in step_texts(finding, report) for line in step.split("\n"))
+
+
+def evidence_lines(finding: Finding) -> Iterator[str]:
+    """Yield the holder's lease, and the evidence that the finding's own sentence leaves out."""
+    verdict = finding.verdict
+    if len(verdict.leases) == 1:
+        yield f"Lease {hex_id(verdict.leases[0])}."
+    yield from cycle_lines(verdict)
+    summarized = _SUMMARIZED if verdict.kind in _WITH_OWN_SENTENCE else ()
+    # Other findings quote their first piece of evidence.
+    facts = verdict.evidence if summarized else verdict.evidence[1:]
+    context = set(finding_context(finding))
+    sentences = (fact.sentence() for fact in facts if not isinstance(fact, summarized))
+    yield from (sentence for sentence in sentences if sentence not in context)
+
+
+def step_texts(finding: Finding, report: Report) -> Iterator[str]:
+    """Yield each next step. A command ends its line, so it can be pasted; config lines follow."""
+    steps, lock = finding_steps(finding, report), finding.lock
+    if lock and is_open_question(finding) and not lock.is_blocking:
+        label = "Or, to warn only when it blocks others"
+        steps.append(Step(label, snippet=never_suspect_snippet(lock.lock)))
+    for step in steps:
+        label = f"{step.label} ({step.note}):" if step.note else f"{step.label}:"
+        first = " ".join(filter(None, (label, step.text, step.command)))
+        yield "\n  ".join((first, *step.snippet))

@@ -1,0 +1,243 @@
+"""The status line of a check: the worst finding, or what is known when there is none."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from lockdoctor.analysis.findings import Finding, LockReport
+from lockdoctor.analysis.report import Report
+from lockdoctor.check.health import (
+    AnyCheckResult,
+    Checked,
+    CheckResult,
+    ClusterChecks,
+    FailedCheck,
+    Health,
+)
+from lockdoctor.check.metrics import IN_SECONDS, ExceededLimit
+from lockdoctor.evidence.cluster_changes import BreakKind, ClusterChange, Disruption, LeaderEnded
+from lockdoctor.evidence.coverage import CoverageGap, numbered_part, reason_text
+from lockdoctor.evidence.holds import WarnsAfter
+from lockdoctor.formatting import (
+    BRIEF_WIDTH,
+    brief,
+    count,
+    duration,
+    lock_title,
+    plus,
+    safe,
+    shortened,
+)
+from lockdoctor.locks.locks import Lock
+from lockdoctor.model.prior_runs import LOSS_TOLD_S
+from lockdoctor.model.verdict import Confidence, VerdictKind
+from lockdoctor.output.messages.remedies import alarm_text
+from lockdoctor.output.messages.run_notes import empty_prefix_text, similar_prefix_text
+from lockdoctor.output.rows import count_kinds, kinds_text
+from lockdoctor.output.status import verdict_status
+
+MAX_WIDTH = 1000
+"""Leaves room for the perfdata: monitoring systems truncate long status lines."""
+
+MAX_NAMES = 3
+"""How many clusters or leaders one part of the status line names."""
+
+WHOLE_MINUTES_FROM_S = 600.0
+"""Checks run minutes apart, so the seconds of a longer hold are noise."""
+
+_LONG_HOLDS = frozenset(
+    {VerdictKind.LEAKED_LOCK, VerdictKind.SUSPECTED_LEAK, VerdictKind.BLOCKED_QUEUE}
+)
+
+
+class _Suspect(NamedTuple):
+    """A suspect lock that is not a finding yet, or several equivalent ones."""
+
+    lock: Lock
+    number: int
+    held_s: float
+    queue: str
+    warns_at_s: float
+
+
+def status_line(checked: Checked) -> str:
+    """Return the status line without its perfdata."""
+    return f"LOCKDOCTOR {checked.health.name} - {_summary(checked)}"
+
+
+def cluster_line(name: str, checked: AnyCheckResult) -> str:
+    """Return the status of one of several clusters, after its name."""
+    return f"{without_bars(safe(name))}: {checked.health.name} - {_summary(checked)}"
+
+
+def without_bars(text: str) -> str:
+    r"""
+    Escape `|`, which starts the perfdata on any line of a plugin's output.
+
+    Backslashes in names are already doubled, so \x7c is unambiguous. Suggested commands and config
+    lines never contain a literal bar, so they still paste.
+    """
+    return text.replace("|", r"\x7c")
+
+
+def finding_summary(finding: Finding, report: Report) -> str:
+    """Describe a finding for a status line: /my-lock/ leaked: held 16m+ (max 30s), 5 waiters."""
+    verdict, lock = finding
+    # A queue can also be blocked by a succession of dead holders, none of which holds for long.
+    if lock is None or verdict.kind not in _LONG_HOLDS or not _is_held_long(lock):
+        from lockdoctor.output.messages.findings import finding_headline  # noqa: PLC0415  # few checks need it
+
+        return finding_headline(finding, report).removesuffix(".")
+    is_outlier = verdict.kind is VerdictKind.SUSPECTED_LEAK and (
+        verdict.confidence is Confidence.LIKELY
+    )
+    status = "likely leaked" if is_outlier else verdict_status(verdict)
+    limit = "" if lock.max_hold_s is None else f" (max {duration(lock.max_hold_s)})"
+    title = lock_title(lock.lock, BRIEF_WIDTH)
+    return f"{title} {status}: held {_age(lock.held_s)}{limit}, {_queue(lock)}"
+
+
+def exceeded_text(exceeded: ExceededLimit) -> str:
+    """Describe a metric that is outside its -w or -c range."""
+    value = duration(exceeded.value) if exceeded.metric in IN_SECONDS else f"{exceeded.value:,.0f}"
+    return f"{exceeded.metric} is {value} (limit {exceeded.limit.text})"
+
+
+def gap_text(gap: CoverageGap) -> str:
+    """Describe what was not scanned, and why."""
+    return f"{numbered_part(gap)} ({reason_text(gap.why).rstrip('.')})"
+
+
+def recent_changes(report: Report) -> list[ClusterChange]:
+    """Return the cluster changes that a check still reports."""
+    return [change for change in report.changes if report.ended_at - change.by_at < LOSS_TOLD_S]
+
+
+def _summary(checked: Checked) -> str:
+    if isinstance(checked, FailedCheck):
+        summary = safe(checked.why)
+    elif isinstance(checked, ClusterChecks):
+        summary = "; ".join(_of_clusters(checked))
+    else:
+        summary = "; ".join(_of_result(checked))
+    return without_bars(shortened(summary, MAX_WIDTH))
+
+
+def _of_clusters(checks: ClusterChecks) -> Iterator[str]:
+    """Yield the number of clusters in each status, then the summaries of those that are not OK."""
+    bad = sorted(checks.counts.keys() - {Health.OK}, key=lambda health: -health.weight)
+    counts = ", ".join(f"{checks.counts[health]} {health.name}" for health in bad)
+    number = count(len(checks.by_name), "cluster")
+    yield f"{counts} of {number}" if counts else f"{number}, all OK"
+    yield from map(safe, checks.problems)
+    by_summary: dict[str, list[str]] = {}
+    for name, checked in checks.worst_first:
+        if checked.health is not Health.OK:
+            by_summary.setdefault(_summary(checked), []).append(safe(name))
+    for summary, names in by_summary.items():
+        more = f" and {len(names) - MAX_NAMES} more" if len(names) > MAX_NAMES else ""
+        yield f"{', '.join(names[:MAX_NAMES])}{more}: {summary}"
+
+
+def _of_result(result: CheckResult) -> Iterator[str]:
+    """Yield the parts of one cluster's summary: first whatever makes its status not OK."""
+    report = result.report
+    yield from map(alarm_text, report.cluster.alarms or ())
+    yield from _restore(report)
+    yield from _findings(result)
+    yield from map(exceeded_text, result.alarms)
+    if report.interrupted is not None:
+        yield f"incomplete: {safe(report.interrupted)}"
+    yield from (f"could not scan {gap_text(failure)}" for failure in result.failures)
+    yield from map(safe, result.problems)
+    if result.unattended:
+        from lockdoctor.remediation.messages import unattended_summary  # noqa: PLC0415  # few checks treat
+
+        yield from unattended_summary(result.unattended)
+    yield from map(similar_prefix_text, report.similar_prefixes)
+    if not result.alarming and (report.lock_number or not report.similar_prefixes):
+        yield from _without_findings(result)
+    if report.accepted:
+        yield count(len(report.accepted), "accepted finding")
+
+
+def _restore(report: Report) -> Iterator[str]:
+    """Yield that etcd was just restored to an earlier state, and which leaders that removed."""
+    changes = recent_changes(report)
+    for index, change in enumerate(changes):
+        if isinstance(change, Disruption) and change.kind is BreakKind.RESTORE:
+            yield replace(change, effects=0).sentence().rstrip(".")
+            ended = (later for later in changes[index:] if isinstance(later, LeaderEnded))
+            gone = [later.before for later in ended if later.next is None]
+            yield from (f"{brief(leader.lock_name)} is gone" for leader in gone[:MAX_NAMES])
+
+
+def _findings(result: CheckResult) -> Iterator[str]:
+    """Yield the finding that decides the status, then a count of the others."""
+    if not result.alarming:
+        return
+    worst, *others = sorted(result.alarming, key=lambda finding: -finding.verdict.severity)
+    yield finding_summary(worst, result.report)
+    if counts := Counter(verdict_status(finding.verdict) for finding in others):
+        yield "also " + ", ".join(f"{number:,} {status}" for status, number in counts.items())
+
+
+def _without_findings(result: CheckResult) -> Iterator[str]:
+    report, metrics = result.report, result.metrics
+    counts = f"{kinds_text(count_kinds(report))}, {count(metrics.waiters, 'waiter')}"
+    suspects = sorted(_suspects(report), key=lambda s: (s.warns_at_s - s.held_s, -s.held_s))
+    if suspects:
+        first, more = suspects[0], sum(suspect.number for suspect in suspects) - 1
+        yield f"{lock_title(first.lock, BRIEF_WIDTH)} held {_age(first.held_s)}, {first.queue}"
+        if math.isfinite(first.warns_at_s):
+            yield f"warns at {duration(first.warns_at_s)}"
+        if more:
+            yield count(more, "more suspect")
+    elif not report.lock_number:
+        yield ": ".join(["0 locks", *map(empty_prefix_text, report.empty_prefixes[:1])])
+    elif metrics.oldest_hold_s >= 1:
+        yield f"{counts}, longest held {_age(metrics.oldest_hold_s)}"
+    else:
+        yield counts
+    if keys := sum(group.keys for group in report.unknown_groups):
+        yield f"skipped {count(keys, 'unrecognized key')}"
+    if report.findings:
+        yield count(len(report.findings), "unconfirmed finding")
+    if report.past_runs is None:
+        yield "no history, so hold times are not tracked"
+    elif result.is_first and not report.interrupted:
+        yield "first run, hold times count from now"
+
+
+def _suspects(report: Report) -> Iterator[_Suspect]:
+    for lock in report.judged:
+        verdict = lock.verdict
+        if verdict.kind is VerdictKind.SUSPECTED_LEAK and not verdict.severity:
+            ages_s = (fact.after_s for fact in verdict.evidence if isinstance(fact, WarnsAfter))
+            warns_at_s = next(ages_s, math.inf)
+            yield _Suspect(lock.lock, lock.number, lock.held_s, _queue(lock), warns_at_s)
+    for cached in report.settled:
+        if cached.verdict is VerdictKind.SUSPECTED_LEAK:
+            yield _Suspect(
+                cached.oldest, cached.number, cached.oldest_s, "no waiters", cached.warns_at_s
+            )
+
+
+def _is_held_long(lock: LockReport) -> bool:
+    kinds = {verdict.kind for verdict in lock.verdicts}
+    return not kinds.isdisjoint({VerdictKind.LEAKED_LOCK, VerdictKind.SUSPECTED_LEAK})
+
+
+def _queue(lock: LockReport) -> str:
+    waiters = len(lock.lock.waiters)
+    text = count(waiters, "waiter") if waiters else "no waiters"
+    return f"{text}, {lock.gave_up:,}+ gave up" if lock.gave_up else text
+
+
+def _age(held_s: float) -> str:
+    return plus(held_s // 60 * 60 if held_s >= WHOLE_MINUTES_FROM_S else held_s)
