@@ -1,14 +1,15 @@
-// Replaces the main part of the page after each change. Without this script the page is complete, but stands still.
+// Refreshes <main> whenever the server reports a change. Without this script the page is complete but static.
 "use strict";
 
-const PAUSE_MS = 2000; // the least time between two changes of the page
-const RETRY_MS = 10000; // after an answer that is no stream; the browser retries a lost connection itself
+const PAUSE_MS = 2000; // the minimum time between refreshes
+const RETRY_MS = 10000; // after an error response; the browser itself retries a dropped connection
 
 const state = document.getElementById("live");
 let source = null;
 let timer = null;
 
-function names(element) {
+// Identifies an element across refreshes, to restore what was open or focused. Counts may change.
+function identity(element) {
   const article = element.closest("article");
   const summary = element.querySelector("summary") || element;
   const title = article ? article.querySelector("h3").textContent : "";
@@ -16,7 +17,7 @@ function names(element) {
 }
 
 function isInUse() {
-  const selection = document.getSelection(); // of a command that is being copied, for example
+  const selection = document.getSelection(); // the user may be copying a command
   return selection && !selection.isCollapsed;
 }
 
@@ -43,15 +44,15 @@ async function refresh() {
     return;
   }
   const main = document.querySelector("main");
-  const open = new Set([...main.querySelectorAll("details[open]")].map(names));
-  const focused = main.contains(document.activeElement) ? names(document.activeElement) : null;
-  next.querySelectorAll("details").forEach((each) => (each.open = open.has(names(each))));
+  const open = new Set([...main.querySelectorAll("details[open]")].map(identity));
+  const focused = main.contains(document.activeElement) ? identity(document.activeElement) : null;
+  next.querySelectorAll("details").forEach((details) => (details.open = open.has(identity(details))));
   main.replaceWith(next);
   const clusters = document.querySelector("nav");
   if (clusters && !clusters.contains(document.activeElement)) {
     clusters.replaceWith(page.querySelector("nav") || "");
   }
-  const again = [...next.querySelectorAll("a, summary")].find((each) => names(each) === focused);
+  const again = [...next.querySelectorAll("a, summary")].find((element) => identity(element) === focused);
   if (focused !== null && again) {
     again.focus({ preventScroll: true });
   }
@@ -66,9 +67,13 @@ function follow() {
     source.close();
   }
   source = new EventSource(state.dataset.stream);
-  source.addEventListener("open", () => (state.textContent = state.dataset.live));
+  source.addEventListener("open", () => {
+    state.textContent = state.dataset.live;
+    state.className = "good";
+  });
   source.addEventListener("error", () => {
     state.textContent = state.dataset.lost;
+    state.className = "critical";
     if (source.readyState === EventSource.CLOSED && !document.hidden) {
       setTimeout(follow, RETRY_MS);
     }
@@ -76,7 +81,7 @@ function follow() {
   source.addEventListener("change", schedule);
 }
 
-// A browser keeps at most six connections to one server: a hidden tab gives its own back.
+// A browser keeps at most six connections to one server: a hidden tab closes its own.
 document.addEventListener("visibilitychange", () => {
   if (document.hidden) {
     source.close();

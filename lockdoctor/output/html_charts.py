@@ -1,0 +1,170 @@
+"""
+Draw a lease's TTL history as inline SVG: a line chart, and a sparkline for the table.
+
+The drawings stretch to any width, so labels are HTML and strokes do not scale. They have no style
+attributes, which the Content-Security-Policy of `serve` forbids.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple
+
+from lockdoctor.formatting import clock_time, count, duration, time
+from lockdoctor.inference.renewals import RenewalTrace
+from lockdoctor.output.html_builder import Markup, tag
+from lockdoctor.output.ttl_history import MAX_STEP_S, TtlHistory, TtlSample, ttl_history
+
+WIDTH, HEIGHT = 1000, 100
+"""The coordinate space of a drawing."""
+
+CHART_TTLS, MIN_CHART_S = 3, 60.0
+"""A chart covers at most this many granted TTLs, but can always cover this many seconds."""
+
+MIN_SPARKLINE_S = 10.0
+
+MAX_DRIFT_S = 1.5
+"""etcd reports whole seconds, so the expiry that two samples imply can differ without a reset."""
+
+
+class Point(NamedTuple):
+    """The remaining TTL at a POSIX time."""
+
+    at: float
+    ttl_s: float
+
+
+def ttl_lines(history: TtlHistory) -> list[list[Point]]:
+    """
+    Return the TTL as polylines, with a break wherever the samples do not determine it.
+
+    Between keepalives the TTL falls by one second per second, so each countdown is one straight
+    segment. A sample also gives the TTL back to the keepalive before it.
+    """
+    lines: list[list[Point]] = []
+    for first, last in _countdowns(history.samples):
+        end = Point(*last)
+        if not lines:
+            lines.append([Point(*first), end])
+            continue
+        previous = lines[-1][-1]
+        reset_at = max(previous.at, first.at - max(0, history.granted_s - 1 - first.ttl_s))
+        top = Point(reset_at, first.ttl_s + first.at - reset_at)
+        if first.at - previous.at <= MAX_STEP_S:
+            lines[-1] += [Point(reset_at, previous.ttl_s - (reset_at - previous.at)), top, end]
+        else:
+            lines.append([top, end])
+    return lines
+
+
+def _countdowns(samples: Sequence[TtlSample]) -> Iterator[tuple[TtlSample, TtlSample]]:
+    """Yield the first and last sample of each stretch in which the lease's expiry did not move."""
+    first = last = samples[0]
+    for sample in samples[1:]:
+        has_moved = abs(sample.at + sample.ttl_s - first.at - first.ttl_s) > MAX_DRIFT_S
+        if has_moved or sample.ttl_s > last.ttl_s:
+            yield first, last
+            first = sample
+        last = sample
+    yield first, last
+
+
+def sparkline(history: TtlHistory | None) -> Markup | None:
+    """Draw about the last three keepalive cycles; None without a second of samples."""
+    if history is None:
+        return None
+    since = history.samples[-1].at - max(MIN_SPARKLINE_S, history.granted_s)
+    recent = TtlHistory(
+        granted_s=history.granted_s,
+        samples=tuple(sample for sample in history.samples if sample.at >= since),
+    )
+    if not _is_drawable(recent):
+        return None
+    return _svg("spark", "TTL history", _Plot(recent).lines())
+
+
+def ttl_chart(trace: RenewalTrace | None, since: float) -> Markup | None:
+    """Draw the recent TTL of a lease with its resets; None without a second of samples."""
+    if trace is None or trace.last is None:
+        return None
+    span_s = max(MIN_CHART_S, CHART_TTLS * trace.last.granted_ttl_s)
+    history = ttl_history(trace, max(since, trace.last.answered_at - span_s))
+    if history is None or not _is_drawable(history):
+        return None
+    plot, caption = _Plot(history), _caption(history)
+    y_labels = (duration(history.granted_s), duration(history.floor_s))
+    x_labels = (clock_time(plot.since), time(plot.until))
+    return tag(
+        "figure",
+        tag("div", *(tag("span", label) for label in y_labels), class_="y-axis"),
+        _svg("chart", caption, (*plot.areas(), *plot.lines(), *plot.markers())),
+        tag("div", *(tag("span", label) for label in x_labels), class_="x-axis"),
+        tag("figcaption", caption),
+    )
+
+
+def _is_drawable(history: TtlHistory) -> bool:
+    return history.samples[-1].at - history.samples[0].at >= 1
+
+
+def _caption(history: TtlHistory) -> str:
+    resets = count(history.resets, "reset") if history.resets else "no reset"
+    if history.resets:
+        resets += " (●)" if len(history.reset_times) == history.resets else " or more (●)"
+    apart = f", {duration(history.interval_s)} apart" if history.interval_s else ""
+    notes = [f"Remaining TTL: {resets}{apart}."]
+    if len(ttl_lines(history)) > 1:
+        notes.append("Gaps were not sampled.")
+    if history.leader_changes:
+        notes.append("Dashed: etcd elected a new leader, which resets every TTL.")
+    return " ".join(notes)
+
+
+def _svg(kind: str, label: str, shapes: Iterable[Markup]) -> Markup:
+    return tag(
+        "svg",
+        *shapes,
+        class_=kind,
+        viewBox=f"0 0 {WIDTH} {HEIGHT}",
+        preserveAspectRatio="none",
+        role="img",
+        aria_label=label,
+    )
+
+
+class _Plot:
+    """Maps one history to the drawing's coordinates."""
+
+    def __init__(self, history: TtlHistory) -> None:
+        self.since, self.until = history.samples[0].at, history.samples[-1].at
+        self._history = history
+        self._floor_s = history.floor_s
+        self._lines = ttl_lines(history)
+
+    def lines(self) -> Iterator[Markup]:
+        return (tag("polyline", points=self._points(line)) for line in self._lines)
+
+    def areas(self) -> Iterator[Markup]:
+        for line in self._lines:
+            base = (Point(line[-1].at, self._floor_s), Point(line[0].at, self._floor_s))
+            yield tag("polygon", points=self._points((*line, *base)))
+
+    def markers(self) -> Iterator[Markup]:
+        for at in self._history.leader_changes:
+            yield tag("path", d=f"M{self._x(at):.1f} 0V{HEIGHT}", class_="election")
+        # The peaks of the line. A reset that the samples prove is marked on the nearest one.
+        points = [point for line in self._lines for point in line]
+        for at in self._history.reset_times:
+            peak = min(points, key=lambda point: (round(abs(point.at - at), 3), -point.ttl_s))
+            # A zero-length stroke with round caps stays a circle when the drawing is stretched.
+            yield tag("path", d=f"M{self._points([peak])}h0", class_="reset")
+
+    def _points(self, points: Iterable[Point]) -> str:
+        return " ".join(f"{self._x(at):.1f},{self._y(ttl_s):.1f}" for at, ttl_s in points)
+
+    def _x(self, at: float) -> float:
+        return (at - self.since) / (self.until - self.since) * WIDTH
+
+    def _y(self, ttl_s: float) -> float:
+        share = (ttl_s - self._floor_s) / max(1, self._history.granted_s - self._floor_s)
+        return HEIGHT * (1 - min(1.0, max(0.0, share)))
