@@ -23,7 +23,7 @@ files: []
 # Further variables, such as LOCKDOCTOR_NOTIFY from a Secret.
 env: []
 
-# The history in a volume. Without one, each check is the first, and can prove no leak.
+# The history in a volume. Without one, each check is the first, and cannot tell how long a lock has been held.
 persistence:
   enabled: true
   existingClaim: ""

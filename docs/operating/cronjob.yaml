@@ -17,7 +17,7 @@ data:
     prefix = "/my-lock/"
     max_hold = "5m"
 ---
-# The CA that signed etcd's certificates. Where etcd has no TLS, remove it with its volume, its mount,
+# The CA that signed etcd's certificates. If etcd has no TLS, remove it with its volume, its mount,
 # and cacert above.
 apiVersion: v1
 kind: ConfigMap
@@ -38,7 +38,7 @@ type: Opaque
 stringData:
   password: change-me
 ---
-# The history: a proof needs two runs. 200 MB at most, plus SQLite's own files.
+# The history: hold times come from comparing runs. 200 MB at most, plus SQLite's own files.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -63,7 +63,7 @@ spec:
   failedJobsHistoryLimit: 3
   jobTemplate:
     spec:
-      # Any exit status other than 0 fails the job. An immediate retry gives no new result.
+      # A nonzero exit status fails the job. Retrying at once would give the same result.
       backoffLimit: 0
       activeDeadlineSeconds: 300
       template:

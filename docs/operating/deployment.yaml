@@ -22,7 +22,7 @@ metadata:
     app.kubernetes.io/name: lockdoctor-serve
 spec:
   replicas: 1
-  # The old pod ends before the new one mounts the history.
+  # The old pod stops before the new one mounts the history.
   strategy:
     type: Recreate
   selector:
@@ -59,7 +59,7 @@ spec:
               path: /-/healthy
               port: http
             timeoutSeconds: 5
-          # Not /-/ready: while etcd is down, people need the page with the reason.
+          # Not /-/ready: while etcd is down, the UI must stay reachable to show why.
           readinessProbe:
             httpGet:
               path: /-/healthy

@@ -4,7 +4,7 @@ scrape_configs:
     scrape_interval: 30s
     static_configs:
       - targets: ["127.0.0.1:9817"]
-    # With a web file that has TLS and passwords:
+    # With a --web-config that has TLS and passwords:
     # scheme: https
     # tls_config: {ca_file: /etc/prometheus/lockdoctor-ca.pem}
     # basic_auth: {username: prometheus, password_file: /etc/prometheus/lockdoctor-password}

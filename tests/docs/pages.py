@@ -53,8 +53,9 @@ class Page:
         return [link for link in found if not link.startswith(("http://", "https://"))]
 
     def anchors(self) -> set[str]:
-        """Give the headings as a link names them."""
-        return {anchor(heading) for heading in HEADING.findall(self.prose)}
+        """Return the link targets: headings, and explicit HTML anchors."""
+        headings = {anchor(heading) for heading in HEADING.findall(self.prose)}
+        return headings | set(re.findall(r'<a id="([^"]+)">', self.prose))
 
 
 def arguments(line: str) -> Iterator[list[str]]:

@@ -89,7 +89,7 @@ def test_from_the_first_reading_to_the_end(
     serving.wait_until(lambda: held in serving.get("/metrics"))
     assert len(json.loads(serving.get("/api/v1/report?cluster=prod"))["locks"]) == 3
     assert 'lockdoctor_up{cluster="dead"} 0.0' in serving.get("/metrics")
-    assert "dead: No etcd member reached" in serving.log
+    assert "dead: Cannot reach etcd" in serving.log
 
     text = config.read_text()
     config.write_text("[nonsense]")

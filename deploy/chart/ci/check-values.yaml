@@ -1,4 +1,4 @@
-# Checks with a password, a CA, and messages to people.
+# Checks with a password, a CA, and notifications.
 files:
   - { secret: lockdoctor-etcd, path: /etc/etcd-password }
   - { configMap: etcd-ca, path: /etc/etcd-tls }

@@ -66,7 +66,7 @@ containers:
         containerPort: 9817
     livenessProbe:
       {{- include "lockdoctor.probe" $root | nindent 6 }}
-    # Not /-/ready: while etcd is down, people need the page with the reason.
+    # Not /-/ready: while etcd is down, the UI must stay reachable to show why.
     readinessProbe:
       {{- include "lockdoctor.probe" $root | nindent 6 }}
     {{- end }}

@@ -16,7 +16,7 @@ spec:
   failedJobsHistoryLimit: 3
   jobTemplate:
     spec:
-      # Any exit status other than 0 fails the job. An immediate retry gives no new result.
+      # A nonzero exit status fails the job. Retrying at once would give the same result.
       backoffLimit: 0
       activeDeadlineSeconds: {{ .Values.check.deadlineSeconds }}
       template:

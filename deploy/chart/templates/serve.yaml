@@ -22,7 +22,7 @@ metadata:
     {{- include "lockdoctor.labels" . | nindent 4 }}
 spec:
   replicas: 1
-  # The old pod ends before the new one mounts the history.
+  # The old pod stops before the new one mounts the history.
   strategy:
     type: Recreate
   selector:

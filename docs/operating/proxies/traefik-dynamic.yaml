@@ -1,5 +1,5 @@
-# Traefik in front of `lockdoctor serve`, for a whole host and below a path. Keep one of the two.
-# Copy it to the folder of Traefik's file provider (--providers.file.directory). The entry point `websecure` is that of
+# Traefik in front of `lockdoctor serve`, for a whole host and under a path. Keep one of the two.
+# Copy it to the directory of Traefik's file provider (--providers.file.directory). The entry point `websecure` is that of
 # port 443. The server is started with
 #   lockdoctor serve /my-lock/ --public-url https://locks.example.org/
 #   lockdoctor serve /my-lock/ --public-url https://ops.example.org/etcd-locks/
