@@ -109,7 +109,7 @@ class JournalError(LockdoctorError):
 
 
 class FileRefusedError(LockdoctorError):
-    """A file may not be written: it is not lockdoctor's, or its folder is missing."""
+    """A file may not be written: it is not lockdoctor's, or its directory is missing."""
 
 
 class ForeignHistoryError(HistoryError, FileRefusedError):
@@ -148,9 +148,9 @@ class NotFoundError(LockdoctorError):
 
         Args:
             name: What was named.
-            similar: The most similar name of a lock in the same folder.
+            similar: The most similar name of a lock in the same directory.
             similar_leases: The live leases that the name might mean.
-            is_prefix: Whether keys exist in the folder of this name.
+            is_prefix: Whether keys exist in the directory of this name.
         """
         super().__init__(message)
         self.name = name

@@ -19,7 +19,7 @@ from lockdoctor.errors import ConfigError, FileRefusedError, OutputError
 
 def state_folder(environ: Mapping[str, str]) -> Path:
     """
-    Return the path of `lockdoctor` in the XDG state folder.
+    Return the path of `lockdoctor` in the XDG state directory.
 
     Source: the XDG base directory specification, which ignores a relative path.
     """
@@ -31,7 +31,7 @@ def state_folder(environ: Mapping[str, str]) -> Path:
 
 def expanded(path: str | os.PathLike[str]) -> Path:
     """
-    Return a path with the home folder in the place of a leading ~.
+    Return a path with the home directory in the place of a leading ~.
 
     A shell leaves the ~ as it is in --flag=~/file, and no shell reads a file or a unit.
     """
@@ -40,12 +40,12 @@ def expanded(path: str | os.PathLike[str]) -> Path:
 
 def make_state_folder(path: Path) -> tuple[Path, ...]:
     """
-    Create the state folder and its parents if a file is written to it.
+    Create the state directory and its parents if a file is written to it.
 
-    No other folder is created: its name might be a typo.
+    No other directory is created: its name might be a typo.
 
     Returns:
-        The created folders, the outermost first.
+        The created directories, the outermost first.
     """
     folder = Path(os.path.realpath(path)).parent
     if folder != Path(os.path.realpath(state_folder(os.environ))):
@@ -83,17 +83,19 @@ class DatabaseAddress:
         Raises:
             ConfigError: It is no such address, or a part of a password could be taken for another.
         """
-        found = _ADDRESS.fullmatch(whole)
-        if not found:
+        match = _ADDRESS.fullmatch(whole)
+        if not match:
             raise ConfigError(
                 "The history URL is invalid. Write postgresql://USER@HOST/DATABASE."
                 " In a password, write %40 for @, %2F for / and %3F for ?."
             )
         self.whole = whole
-        user = f"{found['user']}@" if found["user"] else ""
-        settings = (found["settings"] or "").split("&")
-        shown = "&".join(each for each in settings if each.partition("=")[0] in _NO_SECRETS)
-        self._shown = f"postgresql://{user}{found['where']}{'?' if shown else ''}{shown}"
+        user = f"{match['user']}@" if match["user"] else ""
+        settings = (match["settings"] or "").split("&")
+        shown = "&".join(
+            setting for setting in settings if setting.partition("=")[0] in _NO_SECRETS
+        )
+        self._shown = f"postgresql://{user}{match['where']}{'?' if shown else ''}{shown}"
 
     def __str__(self) -> str:
         """Return the address to show and to copy."""
@@ -118,18 +120,18 @@ _SETTING = re.compile(r"\s*(\w+)\s*=\s*('(?:\\.|[^'\\])*'|(?:\\.|[^\s'\\])*)(?=\
 """Source: section "Keyword/Value Connection Strings" of libpq's manual."""
 
 
-def history_place(given: str) -> HistoryPlace:
+def history_place(text: str) -> HistoryPlace:
     """
     Return the place that a text names: a file, or a database in PostgreSQL.
 
     A database has a URL, or libpq's settings: host=db.example.org dbname=ops.
     """
-    if scheme := _URL.match(given):
-        return DatabaseAddress(f"postgresql:{given[scheme.end() :]}")
-    settings = _SETTING.findall(given)
+    if scheme := _URL.match(text):
+        return DatabaseAddress(f"postgresql:{text[scheme.end() :]}")
+    settings = _SETTING.findall(text)
     is_database = {"host", "hostaddr", "dbname", "service"} & {name for name, _ in settings}
-    if not is_database or _SETTING.sub("", given).strip() or Path(given).exists():
-        return expanded(given)
+    if not is_database or _SETTING.sub("", text).strip() or Path(text).exists():
+        return expanded(text)
     pairs = [(name, _unquoted(value)) for name, value in settings]
     return DatabaseAddress(f"postgresql://?{urlencode(pairs, quote_via=quote, safe='/:,')}")
 
@@ -170,7 +172,7 @@ def require_writable(path: Path, kind: FileKind, environ: Mapping[str, str] = os
     Return the file behind a path if it may be written.
 
     A file may be written if it is new, empty, or recognized as lockdoctor's and of this kind.
-    Its folder must exist. Only the state folder can be missing: the writer creates it.
+    Its directory must exist. Only the state directory can be missing: the writer creates it.
 
     Raises:
         FileRefusedError: It may not be written. It was not changed.
@@ -223,9 +225,9 @@ def require_own_content(path: Path, kind: FileKind, file: int) -> None:
         FileRefusedError: It is another file, or not a regular file. It was not changed.
         OSError: It cannot be read.
     """
-    found = os.fstat(file)
-    _require_regular(path, kind, found.st_mode)
-    if found.st_size and not kind.is_ours(behind_links(path), os.pread(file, kind.reads, 0)):
+    status = os.fstat(file)
+    _require_regular(path, kind, status.st_mode)
+    if status.st_size and not kind.is_ours(behind_links(path), os.pread(file, kind.reads, 0)):
         raise FileRefusedError(
             f"{path} is not a lockdoctor {kind.name}. It was not changed."
             f" Use another file with {kind.option}."
@@ -238,7 +240,7 @@ def behind_links(path: Path) -> Path:
 
 
 def may_write_in(folder: Path) -> bool:
-    """Return whether files can be created in a folder."""
+    """Return whether files can be created in a directory."""
     has_effective = os.access in os.supports_effective_ids
     return os.access(folder, os.W_OK | os.X_OK, effective_ids=has_effective)
 
@@ -304,8 +306,8 @@ def require_place(path: Path, kind: FileKind) -> None:
     Check before the run whether a file can be written.
 
     Raises:
-        FileRefusedError: It is not lockdoctor's, or its folder is missing. It was not changed.
-        OutputError: Its folder may not be written to.
+        FileRefusedError: It is not lockdoctor's, or its directory is missing. It was not changed.
+        OutputError: Its directory may not be written to.
     """
     if _stream(path) is not None:
         return

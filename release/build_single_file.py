@@ -36,7 +36,7 @@ OF_THIS_MACHINE = {"direct_url.json", "uv_cache.json", "INSTALLER", "RECORD", "R
 
 
 def main(wheel: str, folder: Path, target: Path) -> None:
-    """Install the wheel with its libraries into a new folder, and pack that into the target."""
+    """Install the wheel with its libraries into a new directory, and pack that into the target."""
     shutil.rmtree(folder, ignore_errors=True)
     _install(folder, PYTHONS[0], MACHINES[0], f"{wheel}[{EXTRAS}]")
     shutil.rmtree(folder / "bin")
@@ -44,9 +44,9 @@ def main(wheel: str, folder: Path, target: Path) -> None:
         if path.name in OF_THIS_MACHINE or path.suffix == ".so":
             path.unlink()
     compiled = [
-        f"{each.name}=={each.version}"
-        for each in distributions(path=[str(folder)])
-        if "Root-Is-Purelib: false" in (each.read_text("WHEEL") or "")
+        f"{package.name}=={package.version}"
+        for package in distributions(path=[str(folder)])
+        if "Root-Is-Purelib: false" in (package.read_text("WHEEL") or "")
     ]
     for python, machine in itertools.product(PYTHONS, MACHINES):
         with tempfile.TemporaryDirectory() as place:

@@ -24,11 +24,13 @@ OLD_NAMES = {
 
 
 def main(folder: str) -> int:
-    """Return 1 where a library in a folder has another license."""
-    found = {each.name: _license(each.metadata) for each in distributions(path=[folder])}
-    del found["lockdoctor"]
+    """Return 1 where a library in a directory has another license."""
+    licenses = {
+        package.name: _license(package.metadata) for package in distributions(path=[folder])
+    }
+    del licenses["lockdoctor"]
     others = {
-        name: terms for name, terms in found.items() if set(terms.split(" AND ")) - COMPATIBLE
+        name: terms for name, terms in licenses.items() if set(terms.split(" AND ")) - COMPATIBLE
     }
     if others:
         sys.stderr.write(f"The single file must not have these libraries: {others}\n")

@@ -60,11 +60,11 @@ def _test(python: str) -> bool:
         == 0
         for options in RUNS
     )
-    found = json.loads(
+    versions = json.loads(
         subprocess.check_output(["lockdoctor", "version", "-o", "json"], env=environ)
     )
-    libraries = [found["libraries"][library] for library in LIBRARIES]
-    row = [found["python"], *libraries, "passed" if passed else "FAILED"]
+    libraries = [versions["libraries"][library] for library in LIBRARIES]
+    row = [versions["python"], *libraries, "passed" if passed else "FAILED"]
     (place / "row.json").write_text(json.dumps(row))
     return passed
 

@@ -33,10 +33,10 @@ def find_etcd(binary: str | os.PathLike[str] | None = None) -> Path:
     """
     for asked_by, choice in (("asked for", binary), (BINARY_VARIABLE, _from_environment())):
         if choice is not None:
-            found = shutil.which(choice)
-            if found is None:
+            binary = shutil.which(choice)
+            if binary is None:
                 raise DemoError(f"{choice} ({asked_by}) is not an executable etcd server.")
-            return Path(found).resolve()
+            return Path(binary).resolve()
     found_path = next(_in_path(), None) or _in_package()
     if found_path is None:
         raise DemoError(
@@ -52,9 +52,9 @@ def _from_environment() -> str | None:
 
 def _in_path() -> Iterator[Path]:
     for folder in os.get_exec_path():
-        found = shutil.which("etcd", path=folder)
-        if found is not None and not _wraps_package(Path(found)):
-            yield Path(found).resolve()
+        binary = shutil.which("etcd", path=folder)
+        if binary is not None and not _wraps_package(Path(binary)):
+            yield Path(binary).resolve()
 
 
 def _wraps_package(path: Path) -> bool:
@@ -86,7 +86,7 @@ processes with threads. It also follows the thread, not the process.
 
 class EtcdServer:
     """
-    One etcd process on free loopback ports, with its own folder for data and log.
+    One etcd process on free loopback ports, with its own directory for data and log.
 
     It ends with this process, and a Ctrl-C in the terminal does not reach it.
     The ports stay the same after a restart.
@@ -97,7 +97,7 @@ class EtcdServer:
         Choose binary and ports; start() starts the process.
 
         Args:
-            folder: Parent of the folder `data` and the file `etcd.log`; created if missing.
+            folder: Parent of the directory `data` and the file `etcd.log`; created if missing.
         """
         self.folder = folder
         self.binary = find_etcd(binary)
@@ -250,7 +250,7 @@ def _start_watchdog(pid: int, folder: Path) -> subprocess.Popen[bytes]:
 
 @contextlib.contextmanager
 def own_etcd() -> Iterator[EtcdServer]:
-    """Run a server; its process and folder are removed in every case."""
+    """Run a server; its process and directory are removed in every case."""
     with tempfile.TemporaryDirectory(prefix="lockdoctor-demo-") as folder:
         server = EtcdServer(Path(folder))
         try:

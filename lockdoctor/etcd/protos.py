@@ -68,10 +68,10 @@ def _serialized_descriptor(name: str) -> bytes:
 
     Only this literal is parsed: parsing the whole file would take longer than the rest of a check.
     """
-    found = SERIALIZED.search(_source(name))
-    if found is None:
+    match = SERIALIZED.search(_source(name))
+    if match is None:
         raise ImportError(f"etcd3's {name}.py carries no descriptor")
-    text = ast.literal_eval(found[1])
+    text = ast.literal_eval(match[1])
     return text.encode("latin-1") if isinstance(text, str) else bytes(text)
 
 
@@ -116,7 +116,7 @@ kv, rpc = (
     for name in (f"{PACKAGE}.kv_pb2", f"{PACKAGE}.rpc_pb2")
 )
 stubs = SimpleNamespace(
-    **{f"{name}Stub": _stub(each) for name, each in rpc.DESCRIPTOR.services_by_name.items()}
+    **{f"{name}Stub": _stub(service) for name, service in rpc.DESCRIPTOR.services_by_name.items()}
 )
 
 

@@ -72,8 +72,8 @@ _DELETES_WHEN_FULL = {(3, 4): 20, (3, 5): 7}
 
 def parse_version(text: str) -> Version | None:
     """Return the version in etcd's text, 3.5.1 or 3.6.0-rc.1, or None."""
-    found = re.match(r"(\d{1,9})\.(\d{1,9})\.(\d{1,9})(?!\d)", text, re.ASCII)
-    return Version(*map(int, found.groups())) if found else None
+    match = re.match(r"(\d{1,9})\.(\d{1,9})\.(\d{1,9})(?!\d)", text, re.ASCII)
+    return Version(*map(int, match.groups())) if match else None
 
 
 def bugs_in(version: Version) -> tuple[LeaseBug, ...]:

@@ -48,9 +48,9 @@ def versions() -> dict[str, str]:
     """Return each version by name: lockdoctor, Python, then the libraries."""
     from importlib.metadata import PackageNotFoundError, requires, version  # noqa: PLC0415  # slow
 
-    found = {"lockdoctor": __version__, "Python": platform.python_version()}
+    installed = {"lockdoctor": __version__, "Python": platform.python_version()}
     for requirement in requires("lockdoctor") or ():
         name = re.split(r"[^\w.-]", requirement)[0]
         with contextlib.suppress(PackageNotFoundError):  # of an extra, or of another Python
-            found.setdefault(name, version(name))  # the extra `all` names lockdoctor itself
-    return found
+            installed.setdefault(name, version(name))  # the extra `all` names lockdoctor itself
+    return installed

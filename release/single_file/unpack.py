@@ -1,7 +1,7 @@
 """
-Unpacks the libraries of the single file: Python loads compiled ones from folders only.
+Unpacks the libraries of the single file: Python loads compiled ones from directories only.
 
-The first start fills a folder in the user's cache; each later one uses it.
+The first start fills a directory in the user's cache; each later one uses it.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ SUFFIX = EXTENSION_SUFFIXES[0]
 
 
 def unpacked(archive: str) -> str:
-    """Return the folder with the libraries for this Python; fill it if it does not exist."""
+    """Return the directory with the libraries for this Python; fill it if it does not exist."""
     cache = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
     if not os.path.isabs(cache):  # this user has no home
         cache = os.devnull  # no folder can be created in it
@@ -50,7 +50,7 @@ def _unpack(archive: Path, folder: Path) -> Path:
         except OSError as error:
             sys.exit(
                 f"Cannot unpack lockdoctor into {new}: {error.strerror}."
-                " Set XDG_CACHE_HOME to a folder with 100 MB of free space."
+                " Set XDG_CACHE_HOME to a directory with 100 MB of free space."
             )
     try:
         return new.rename(folder)

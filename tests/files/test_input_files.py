@@ -197,3 +197,17 @@ def test_no_module_reads_an_input_file_by_itself():
         if isinstance(node, ast.Call) and is_read(node)
     }
     assert readers - NOT_USER_INPUT.keys() == set()
+
+
+def test_streaming_ten_times_the_lines_takes_no_more_memory(file):
+    def peak_bytes(count):
+        file.write_bytes(gzip.compress(b"a line of an etcd log\n" * count))
+        tracemalloc.start()
+        try:
+            with open_input(file, ETCD_LOG) as opened:
+                assert sum(1 for _ in read_lines(opened, file, ETCD_LOG)) == count
+            return tracemalloc.get_traced_memory()[1]
+        finally:
+            tracemalloc.stop()
+
+    assert peak_bytes(100_000) < 2 * peak_bytes(10_000)

@@ -261,9 +261,9 @@ class HeaderDecoder:
         Raises:
             ProtocolError: It is not HPACK, or invalid in gRPC.
         """
-        found = self._kept.get(block)
-        if found is not None:
-            return found
+        head = self._kept.get(block)
+        if head is not None:
+            return head
         was_stateless = self._is_stateless
         try:
             head = _head(self._decoder.decode(block, raw=True))
@@ -292,12 +292,12 @@ def _is_reference(byte: int) -> bool:
 
 
 def _head(fields: Iterable[tuple[bytes | str, bytes | str]]) -> ResponseHeaders:
-    found: dict[bytes, bytes] = dict(fields)  # type: ignore[arg-type]  # raw means bytes
+    headers: dict[bytes, bytes] = dict(fields)  # type: ignore[arg-type]  # raw means bytes
     return ResponseHeaders(
-        http_status=_number(found.get(b":status")),
-        is_grpc=found.get(b"content-type", b"").startswith(b"application/grpc"),
-        grpc_status=_number(found.get(b"grpc-status")),
-        grpc_message=unquote_to_bytes(found.get(b"grpc-message", b"")).decode("utf-8", "replace"),
+        http_status=_number(headers.get(b":status")),
+        is_grpc=headers.get(b"content-type", b"").startswith(b"application/grpc"),
+        grpc_status=_number(headers.get(b"grpc-status")),
+        grpc_message=unquote_to_bytes(headers.get(b"grpc-message", b"")).decode("utf-8", "replace"),
     )
 
 
