@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Keep a history and a journal that this version has written, for the tests of all later ones.
-# LOCKDOCTOR is the program (default: that of .venv); a release runs this once, before its tag.
+# Save a history and a journal written by this version, for the upgrade tests of later versions.
+# LOCKDOCTOR is the program (default: the one in .venv). Run this once per release, before tagging.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -20,7 +20,7 @@ export ETCDCTL_ENDPOINTS
 
 $lockdoctor scan /my-lock/ --max-hold 5s || [ $? = 1 ]
 $lockdoctor check /my-lock/ --max-hold 5s || [ $? -le 2 ]
-$lockdoctor revoke /my-lock/orders --max-hold 5s --how quarantine --yes
+$lockdoctor revoke /my-lock/ --max-hold 5s --how quarantine --yes
 $lockdoctor revoke --undo "$($lockdoctor journal list | grep -m 1 -oE '\b[0-9a-f]{12}\b')" --yes || [ $? = 1 ]
 sed -i 's/"host":"[^"]*"/"host":"example"/' "$LOCKDOCTOR_JOURNAL"
 ls -l "$folder"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Check the sums in dist/, install each file in a fresh environment, and let it find the leaks of the
-# demo from an empty folder. PYTHON is the interpreter (default python3).
+# Verify the checksums in dist/, install each file into a fresh environment, and run the demo from an
+# empty directory. PYTHON is the interpreter (default python3).
 set -euo pipefail
 
 root=$(cd "$(dirname "$0")/.." && pwd)
@@ -15,13 +15,13 @@ install_fresh() { # NAME FILE
   "$place/$1/bin/pip" install --quiet --disable-pip-version-check "$2[demo]"
 }
 
-run() { # COMMAND...: with an empty folder, a home of its own, and nothing else of this shell
+run() { # COMMAND...: in an empty directory, with its own HOME and a clean environment
   (cd "$place/empty" && env -i HOME="$place" PATH=/usr/bin:/bin LOCKDOCTOR_ETCD="$etcd" "$@")
 }
 
 demo() { # NAME COMMAND...
   run "${@:2}" demo >"$place/$1.txt" 2>&1 || { cat "$place/$1.txt"; return 1; }
-  grep -m 1 '^/my-lock/orders is leaked' "$place/$1.txt" | sed "s/^/$1: /"
+  grep -m 1 '^/my-lock/  *blocking ' "$place/$1.txt" | sed "s/^/$1: /"
 }
 
 install_fresh wheel "$(echo "$root"/dist/*.whl)"

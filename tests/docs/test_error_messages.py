@@ -34,7 +34,7 @@ FRAGMENTS = {
 }
 """Errors whose text is a part of a sentence, each with the reason."""
 
-MENDABLE = {
+FIXABLE = {
     "ConfigError",
     "FileRefusedError",
     "HistoryBusyError",
@@ -46,17 +46,17 @@ MENDABLE = {
     "OutputError",
     "PatternError",
 }
-"""Errors that the reader can mend without a change of etcd."""
+"""Errors that the reader can fix without changing etcd."""
 
-ADVICE = re.compile(r"[.?] [A-Z<`]")
-"""A second sentence after what failed and why."""
+ADVICE = re.compile(r"[.?] [A-Z<`]|^--[\w-]+ (needs|cannot be combined with) ")
+"""A second sentence after what failed and why, or a rule about flags, which is its own advice."""
 
 NO_ADVICE = {
     ("check/runner.py", "<> <>: <>."): "the reason says which values are valid",
     ("config/connection.py", "<>: <>."): "as above",
     ("config/toml_reader.py", "<>: <><>"): "as above",
-    ("remediation/restore.py", "cannot be restored"): "there is nothing to do",
-    ("remediation/revoke.py", "Cannot read the plan"): "the system's reason says it",
+    ("guard/runner.py", "Cannot run"): "the system's reason says it",
+    ("remediation/restore.py", "Nothing to restore"): "there is nothing to do",
     ("runtime/terminal.py", "Cannot write"): "the system's reason says it",
     ("safe_files.py", "Cannot write"): "the system's reason says it",
 }
@@ -90,6 +90,8 @@ def errors() -> Iterator[Message]:
             if not isinstance(node, ast.Call) or not node.args:
                 continue
             name = getattr(node.func, "attr", getattr(node.func, "id", ""))
+            if name.startswith("Input"):  # InputError builds the sentence from its parts
+                continue
             text = text_of(node.args[0])
             if (name.endswith("Error") or name == "BadParameter") and " " in text:
                 yield Message(str(path.relative_to(PACKAGE)), node.lineno, name, text)
@@ -103,8 +105,8 @@ def test_an_error_is_a_sentence() -> None:
 
 
 def test_an_error_says_what_to_do() -> None:
-    """What a person can mend is followed by a sentence with the command, flag or file to use."""
-    silent = [each for each in errors() if each.error in MENDABLE and not ADVICE.search(each.text)]
+    """What a person can fix is followed by a sentence with the command, flag or file to use."""
+    silent = [each for each in errors() if each.error in FIXABLE and not ADVICE.search(each.text)]
 
     def is_allowed(message: Message) -> bool:
         return any(message.module == at and part in message.text for at, part in NO_ADVICE)

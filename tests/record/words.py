@@ -94,7 +94,7 @@ REFUSED = {
         "check",
         "check /my-lock/ -w nope=5",
         "check --treat /my-lock/",
-        "explain leaked",
+        "explain leeked",
         "schema nope",
         "help nope",
         "guard /my-lock/ -- true",
