@@ -30,10 +30,11 @@ def resolved_findings(
         return ()
     # After a restart, the next request may leak the lock again. A scan can wait and see, so it
     # confirms nothing while the new holder is undecided. In a check every new holder is undecided.
+    has_waited = facts.policy.suspects and facts.window_s > 0
     open_reports = (
         report
         for report in reports
-        if report.has_finding or (facts.policy.suspects and report.is_undetermined)
+        if report.has_finding or (has_waited and report.is_undetermined)
     )
     still_open: set[LockId | None] = {lock.id for lock in all_locks(open_reports)}
     if any(verdict.is_finding for verdict in other_verdicts):

@@ -36,7 +36,7 @@ class RegisteredRepeatedly(Evidence, frozen=True, tag="registered-repeatedly"):
     count: int
 
     def sentence(self) -> str:
-        return f"{self.clause()}, and each of the leases is kept alive."
+        return f"{self.clause()} under {brief(self.prefix)}, and each lease is kept alive."
 
     def clause(self) -> str:
-        return f"{safe(self.address)} is registered {self.count:,} times under {brief(self.prefix)}"
+        return f"{safe(self.address)} is registered {self.count:,} times"

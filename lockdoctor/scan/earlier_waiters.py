@@ -21,8 +21,8 @@ MAX_READS = 64
 MAX_KEYS = 50
 """The maximum number of keys returned by one read."""
 
-MAX_S = 0.5
-"""The maximum time spent on the search, in seconds."""
+MAX_S = 3.0
+"""The maximum time spent on the search, in seconds. It takes this long only on a slow network."""
 
 
 async def read_earlier_waiters(

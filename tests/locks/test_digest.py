@@ -65,9 +65,10 @@ def test_stored_runs_stay_comparable(stored: str) -> None:
 
 def test_every_limit_counts() -> None:
     """One that is new has a word in the digest, too; a URL has none, as it can have a password."""
-    assert EVERY_LIMIT.keys() | {"progress_url"} == Limits.__annotations__.keys()
+    limits = {**EVERY_LIMIT, "suspect_after_s": 60.0}
+    assert limits.keys() | {"progress_url"} == Limits.__annotations__.keys()
 
-    every = [cast("Limits", {name: value}) for name, value in EVERY_LIMIT.items()]
+    every = [cast("Limits", {name: value}) for name, value in limits.items()]
     assert len({digest(a_policy(overrides=limits)) for limits in every}) == len(every)
 
 
