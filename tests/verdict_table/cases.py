@@ -66,3 +66,19 @@ CASES = {
     "limit-but-start-unseen": Case("long-job", "/start-unseen/", config='max_hold = "2h"'),
     "undeclared-leader": Case("mutex-leader", "/undeclared-leader/"),
 }
+
+SLOW = {
+    "early-return",
+    "gave-up-between-checks",
+    "rewritten-lock",
+    "over-limit-alone",
+    "job-queue-hangs",
+    "cron-job-hangs",
+    "deadlock",
+    "shared-value",
+    "first-long-job",
+    "silenced-long-job",
+    "limit-but-start-unseen",
+    "undeclared-leader",
+}
+"""Left to `make test-slow`. `make test` keeps twelve leaks and twelve healthy programs."""

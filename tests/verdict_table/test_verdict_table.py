@@ -19,7 +19,7 @@ import pytest
 from lockdoctor.output.status import STATUS_KINDS
 from tests.etcd_servers import EtcdServer
 from tests.go_programs import NoGoError, build
-from tests.verdict_table.cases import CASES
+from tests.verdict_table.cases import CASES, SLOW
 from tests.verdict_table.harness import CHECKS_MIN, Bench, observe, observe_fix
 from tests.verdict_table.launcher import start_launcher
 
@@ -50,7 +50,11 @@ TABLE = read_table()
 
 
 def rows_with(column):
-    return [name for name, row in TABLE.items() if column in row]
+    return [
+        pytest.param(name, marks=[pytest.mark.slow] if name in SLOW else [])
+        for name, row in TABLE.items()
+        if column in row
+    ]
 
 
 def commands_of(name):
@@ -105,7 +109,8 @@ def test_the_table_holds_both_sides():
     leaks = [row for row in TABLE.values() if row["section"] == "leaks"]
     healthy = [row for row in TABLE.values() if row["section"] == "healthy"]
 
-    assert min(len(leaks), len(healthy)) >= 12
+    for side in (leaks, healthy):
+        assert sum(row["case"] not in SLOW for row in side) >= 12
     assert all(row["scan"].endswith("/1") and row.get("65m") != "OK" for row in leaks)
     assert all(row["scan"].endswith("/0") and row["65m"] == "OK" for row in healthy)
     assert all(row["revoke"] == "nothing" for row in healthy)
@@ -168,7 +173,9 @@ def test_revoke(case, results):
         assert len(targets) == (expected == "planned"), str(runs["revoke unattended"])
 
 
-@pytest.mark.parametrize("leak", FIXES)
+@pytest.mark.parametrize(
+    "leak", ["per-request", pytest.param("stuck-queue", marks=pytest.mark.slow)]
+)
 def test_a_restart_with_the_fix_resolves_the_leak(leak, results):
     """The dead process's leases outlive it by up to a TTL, and must not count as kept alive."""
     runs = results[leak, "fixed"].result()
