@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 from lockdoctor.evidence.groups import LocksPileUp, RegisteredRepeatedly
+from lockdoctor.evidence.queue import SimilarReleased
 from lockdoctor.model.verdict import VerdictKind
-from tests.audit.predicates.reasons import without_ids
+from tests.audit.predicates.reasons import RELEASED, without_ids
 from tests.audit.predicates.registry import NEAR_S, Claim, holds
+
+WATCH_LAG_S = 0.55
+"""The simulated watch delivers events twice a second."""
 
 
 @holds(VerdictKind.LOCK_PILE_UP, VerdictKind.DUPLICATE_REGISTRATION)
@@ -27,6 +31,22 @@ def _locks_pile_up(claim: Claim) -> bool:
     since = claim.run.ended_at - said.over_s - NEAR_S
     new = sum(life.held_from >= since for life in holders)
     return len(holders) >= said.count and new >= said.count - said.before > 0
+
+
+@holds(SimilarReleased)
+def _similar_released(claim: Claim) -> bool:
+    """So many holds of its family were released in the run; one of them took that long."""
+    since, until = claim.run.started_at - NEAR_S, claim.run.ended_at + NEAR_S
+    released = [
+        life
+        for life in claim.truth.lives
+        if life.queue and without_ids(life.queue) == without_ids(claim.name)
+        if life.end in RELEASED and max(since, life.held_from) <= life.ended_at <= until
+    ]
+    lengths_s = (life.ended_at - life.held_from for life in released)
+    return len(released) >= claim.said.releases and any(
+        abs(length_s - claim.said.longest_s) <= WATCH_LAG_S for length_s in lengths_s
+    )
 
 
 @holds(RegisteredRepeatedly)
