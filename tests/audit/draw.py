@@ -42,7 +42,7 @@ Options = dict[str, Sequence[Any]]
 
 YES_OR_NO = (False, True)
 RARELY = (*[False] * 7, True)
-EVENTFUL = (Crash, Requests, Election)
+EVENTFUL = (Crash, Requests, Election, NewNames)
 """What they do soon after their beginning is seldom seen otherwise."""
 QUIET_S = 200.0
 """The end of each world, without faults: what stands is to be told then."""
@@ -92,7 +92,10 @@ CLIENTS: tuple[tuple[Callable[..., Client], Options], ...] = (
     ),
     (DeadQueue, {**_SESSION, "ttl_s": (10, 15), "every_s": (2.0, 4.0, 9.0)}),
     (Deadlock, _SESSION),
-    (NewNames, {**_SESSION, "every_s": (2.0, 4.0, 25.0), "job_s": (None, None, 3.0, 21.0)}),
+    (
+        NewNames,
+        {**_SESSION, "every_s": (2.0, 4.0, 25.0), "count": (12, 30), "job_s": (None, 3.0, 21.0)},
+    ),
     (
         Reregistering,
         {**_SESSION, "every_s": (3.0, 20.0), "old_lease": ("kept", "closed", "abandoned")},

@@ -46,6 +46,7 @@ SCENES: dict[str, World] = {
     "the reference leak, on the lock's first acquisition": World((Leak(ttl_s=60),), SCAN),
     "the per-request leak": World((Requests(every_s=1.0, count=40),), SCAN),
     "locks with ever new names": World((NewNames(from_s=4.0),), SCAN),
+    "a new name for each short job": World((NewNames(every_s=2.0, count=30, job_s=3.0),), SCAN),
     "one address that is registered again and again": World((Reregistering(),), SCAN),
     "a service that crashes in a loop": World((Reregistering(old_lease="abandoned"),), SCAN),
     "registrations with empty and uuid values, several on a lease": World(

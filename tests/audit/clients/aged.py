@@ -182,7 +182,7 @@ class LockWithPast(Client):
         def leave() -> None:
             if lock.own.leaves:
                 truth.forget(session)
-            elif lock.own.per_attempt:
+            else:  # a session that is reused does not add up either
                 truth.revoke(session)
 
         patience_s = None if waits else max(0.01, lock.patience_s)
