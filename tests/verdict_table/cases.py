@@ -19,7 +19,7 @@ class Case:
     own_etcd: bool = False
     """Keyless leases belong to no prefix, so a program that has any would affect other rows."""
     every_minute: bool = False
-    """Growth takes five checks to establish, so cron also runs at minutes 1, 2 and 3."""
+    """Growth takes five or six checks to establish, so cron also runs at minutes 1, 2 and 3."""
     earlier_jobs_min: int = 0
     """If set, cron has already seen two jobs of this many minutes, and every command knows it."""
 
