@@ -1,4 +1,4 @@
-"""Finds the code that leaks sessions and locks of etcd: sources in, findings out."""
+"""Static analysis of Go and Python source for leaked etcd sessions, leases and locks."""
 
 from __future__ import annotations
 
@@ -14,9 +14,10 @@ if TYPE_CHECKING:
 
 def lint_paths(paths: Collection[Path], *, notes: bool = False) -> LintReport:
     """
-    Return what the rules find in the sources at or below some paths.
+    Lint source files, and directories recursively.
 
-    notes: whether to apply the rules whose notes are shown only on request, too.
+    Args:
+        notes: Whether to include the optional rules.
 
     Raises:
         ConfigError: A path cannot be read, or tree-sitter is not installed.
@@ -25,6 +26,6 @@ def lint_paths(paths: Collection[Path], *, notes: bool = False) -> LintReport:
         from lockdoctor.lint.engine import lint_sources, read_sources  # noqa: PLC0415  # an extra
     except ImportError as error:
         raise ConfigError(
-            f"Reading Go sources needs the extra `lint` ({error}). {install_extra('lint')}"
+            f"Linting needs the `lint` extra ({error}). {install_extra('lint')}"
         ) from error
     return lint_sources(read_sources(paths), notes=notes)

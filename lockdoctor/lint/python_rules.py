@@ -27,10 +27,10 @@ def judge_python(path: str, source: bytes) -> Iterator[Finding]:
         SyntaxError: It is not Python, or of a newer version.
     """
     tree = ast.parse(source)
-    made = _made(tree)
+    made, lines = _made(tree), source.splitlines()
     for function in ast.walk(tree):
         if isinstance(function, _FUNCTIONS):
-            place = _Where(path, source, getattr(function, "name", ""))
+            place = _Where(path, lines, getattr(function, "name", ""))
             for name in _locks(function, made):
                 yield from _Lock(place, function, name).judge()
             yield from _entered(place, function, made)
@@ -40,7 +40,7 @@ class _Where(Struct, frozen=True):
     """A function in its file."""
 
     path: str
-    source: bytes
+    lines: Sequence[bytes]
     function: str
 
     def finding(
@@ -52,7 +52,7 @@ class _Where(Struct, frozen=True):
         leaves: Sequence[ast.stmt] = (),
     ) -> Finding:
         """Return a finding at a call."""
-        line = self.source.splitlines()[call.lineno - 1]
+        line = self.lines[call.lineno - 1]
         column = len(line[: call.col_offset].decode(errors="replace")) + 1
         name = ast.unparse(call.func)
         places = (Place(self.path, each.lineno) for each in leaves[:3])

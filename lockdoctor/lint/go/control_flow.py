@@ -54,6 +54,8 @@ class Ends(enum.Enum):
     """Deferred calls run."""
     EXIT = enum.auto()
     """The process ends, and deferred calls do not run."""
+    PARK = enum.auto()
+    """`select {}` blocks forever."""
 
 
 class Test(Struct, frozen=True):
@@ -192,7 +194,7 @@ def _select(node: Node, after: Step, jumps: _Jumps) -> Step:
         if case.type in ("communication_case", "default_case"):
             entry = _block(_statements(case), after, inner)
             head.next.append((_simple(case.child_by_field_name("communication"), entry), None))
-    return head
+    return head if head.next else Step(node, Ends.PARK)
 
 
 def _breakable(after: Step, jumps: _Jumps) -> _Jumps:
