@@ -1,4 +1,4 @@
-"""The data of processes and of etcd's members in the report."""
+"""What a report holds about client processes and about etcd's own counters."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ class Frame(NamedTuple):
     function: str
     """As Go writes it: main.request, github.com/acme/jobs.(*Queue).Take."""
     place: str
-    """The file, without its folder, and the line; empty where the profile has neither."""
+    """The file name and line; empty if the dump has neither."""
     folder: str = ""
-    """The file's folder where it was built; only for openers of sessions."""
+    """The file's directory at build time; kept only for the creators of sessions."""
 
     @property
     def text(self) -> str:
@@ -37,10 +37,10 @@ class CallSite(NamedTuple):
 
 
 class Opener(NamedTuple):
-    """A goroutine that opened sessions."""
+    """A goroutine that created sessions."""
 
     sessions: int
-    """Those of them that live."""
+    """The number of its sessions that are still open."""
     has_ended: bool
     frames: tuple[Frame, ...]
     """
@@ -52,14 +52,14 @@ class Opener(NamedTuple):
 
 
 class SessionOpener(NamedTuple):
-    """The goroutine that opened the session of one lease."""
+    """The goroutine that created the session of one lease."""
 
     process: str
     number: int
-    """Of the goroutine; Go uses each once."""
+    """The goroutine's ID, which Go never reuses."""
     has_ended: bool
     frames: tuple[Frame, ...]
-    """As above, or where it was in an earlier profile; empty where it was never seen."""
+    """Its stack in the last dump that showed it, innermost first; empty if none did."""
     parked_in: str = ""
     """The statement that blocks it forever, such as `select {}`; empty if it can still run."""
 
@@ -71,13 +71,13 @@ class OpenerSite(Struct, frozen=True, kw_only=True):
     """None for openers that were never seen."""
     sessions: int
     added: int | None
-    """Those opened since the first profile; None where there is one profile."""
+    """Sessions created since the first dump; None if there was only one dump."""
     ended: int
-    """Those whose opener has ended."""
+    """Sessions whose creator has exited."""
 
 
 class GoroutineCounts(Struct, frozen=True, kw_only=True):
-    """The goroutines of one process that are about etcd's locks."""
+    """What one goroutine dump shows of etcd sessions, keepalives and locks."""
 
     goroutines: int
     sessions: int
@@ -89,7 +89,7 @@ class GoroutineCounts(Struct, frozen=True, kw_only=True):
     """
     named_keepalives: int
     """
-    Of the keep-alives, those whose arguments show the lease's ID. Which Go shows it depends on its
+    Of the keepalives, those whose arguments show the lease's ID. Which Go shows it depends on its
     version and on the client's.
     """
     clients: int
@@ -99,7 +99,7 @@ class GoroutineCounts(Struct, frozen=True, kw_only=True):
     """Goroutines that wait to win an election."""
     oldest_keepalive_s: int | None
     """
-    The minimum time that the oldest keep-alive has run, in whole minutes; None where the profile
+    The minimum time that the oldest keepalive has run, in whole minutes; None where the profile
     has no time.
     """
     callers: tuple[CallSite, ...]
@@ -109,7 +109,7 @@ class GoroutineCounts(Struct, frozen=True, kw_only=True):
     pointers. One that is also a lease of etcd is no coincidence.
     """
     is_whole: bool
-    """False where the profile was cut off, so that every number is the fewest."""
+    """False if the dump is truncated, so that every count is a lower bound."""
     openers: Mapping[int, Opener] = {}
     """By their goroutine numbers; Go 1.21 and later have them, in a whole profile with debug=2."""
     opened_by: Mapping[LeaseId, int] = {}
@@ -194,15 +194,15 @@ class ProcessReport(Struct, frozen=True, kw_only=True):
     the leases could not be read, or the profile does not show the ID of each lease kept alive.
     """
     locks_held: int | None
-    """The number of the report's locks that it holds, by the IDs of their leases; None as above."""
+    """The report's locks that it holds; None unless the dump shows every lease ID."""
     agreement: CountComparison | None
-    """By their numbers; None where the leases without keys could not be read."""
+    """How its session count compares with etcd's keyless leases; None if those are unknown."""
     openers: tuple[OpenerSite, ...] = ()
     """Where its live sessions were opened."""
     profiles: int = 0
-    """The profiles for which Go stopped the process ..."""
+    """The number of dumps for which Go paused the process."""
     paused_at_most_s: float = 0.0
-    """... and the time that all of them took, in seconds."""
+    """An upper bound on the total of those pauses."""
 
 
 class LocalProcess(Struct, frozen=True, kw_only=True):

@@ -296,11 +296,15 @@ def test_pprof_and_lint_explain_the_reference_leak(server, start):
     lines = (source / "main.go").read_text().splitlines()
     parked_at = lines.index("\tselect {}") + 1
 
-    text = screen(server.endpoint, "scan", LOCK, f"--pprof=app={holder.pprof}", "--no-metrics")
+    text = screen(
+        server.endpoint, "scan", LOCK, f"--pprof=app={holder.pprof}", f"--source={source}"
+    )
 
     assert "app holds the lock" in text
     assert f"main.go:{parked_at} in main.leak" in text
     assert "parked forever in select {}" in text
+    assert f"main.go:{parked_at - 2} in leak: the lock is never released" in text
+    assert "before it parks" in text
 
 
 @pytest.mark.parametrize("program", [programs.current, programs.older])

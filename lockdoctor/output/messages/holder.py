@@ -92,7 +92,7 @@ def holder_name(report: Report, lease_id: LeaseId) -> str | None:
 
 
 def names_holder(report: Report) -> bool:
-    """Return whether a process or address is named, so that nobody is advised to find it."""
+    """Return whether a process or address is named, so that the advice to find it can go."""
     return bool(
         _holders(report) or _evidence(report, KeptAliveFrom) or _evidence(report, WrittenFrom)
     )
@@ -274,36 +274,37 @@ def _not_found_lines(report: Report, *, is_any_named: bool) -> Iterator[HolderLi
 
 def _code_lines(report: Report, program: str) -> Iterator[HolderLine]:
     """Yield the line that leaks and its fix, or else what the dump shows of the creators."""
-    leaks = {(code.file, code.line): code for code in _evidence(report, LeakingCode)}
-    for code in list(leaks.values())[:MAX_LISTED]:
-        problem = _LINT_PROBLEMS.get(code.rule, f"lint reports {code.rule}")
-        guess = "" if code.sessions else "probably "
-        yield HolderLine(
-            CODE, f"{guess}{safe(code.file)}:{code.line} in {safe(code.function)}: {problem}."
-        )
-        change = f"add `{safe(code.add or '')}` after line {code.after_line}"
-        if code.add is None:
-            change = f"change it as `lockdoctor explain {code.rule}` shows"
-        yield HolderLine(FIX, f"{change}, then restart {program}.")
-    for parked in _evidence(report, OpenerParked)[:1]:
+    parked = next(iter(_evidence(report, OpenerParked)), None)
+    if parked:
         yield HolderLine(
             CODE,
             f"{_place(parked.function, parked.place)}: the goroutine that created the session is"
             f" parked forever in {safe(parked.statement)}. A deliberate singleton looks the same.",
         )
-    if leaks:
-        return
+    leaks = {(code.file, code.line): code for code in _evidence(report, LeakingCode)}
+    for code in list(leaks.values())[:MAX_LISTED]:
+        place = f"{'' if code.sessions else 'probably '}{safe(code.file)}:{code.line}"
+        problem = _LINT_PROBLEMS.get(code.rule, f"lint reports {code.rule}")
+        yield HolderLine(CODE, f"{place} in {safe(code.function)}: {problem}.")
+        if code.add is not None:
+            change = f"add `{safe(code.add)}` after line {code.after_line}"
+        elif parked:
+            change = "unlock and close the session before it parks"
+        else:
+            change = f"apply the fix that `lockdoctor lint` suggests there ({code.rule})"
+        yield HolderLine(FIX, f"{change}, then restart {program}.")
+    if not leaks:
+        yield from _exited_creators(report)
+
+
+def _exited_creators(report: Report) -> Iterator[HolderLine]:
+    """Yield where most of the goroutines were last seen whose sessions outlived them."""
     places: Counter[tuple[str, str]] = Counter()
-    for ended in _evidence(report, OpenerEnded):
-        places.update(
-            {(opener.function, opener.place): opener.sessions for opener in ended.openers}
-        )
+    for exited in _evidence(report, OpenerEnded):
+        places.update({(site.function, site.place): site.sessions for site in exited.openers})
     for (function, place), _ in places.most_common(1):
-        yield HolderLine(
-            CODE,
-            f"near {_place(function, place)}: goroutines seen there exited with their sessions"
-            " still open. Add --source DIR for the exact line.",
-        )
+        text = "goroutines seen there exited with their sessions still open"
+        yield HolderLine(CODE, f"near {_place(function, place)}: {text}.")
 
 
 def _evidence(report: Report, kind: type[T]) -> list[T]:

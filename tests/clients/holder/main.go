@@ -46,8 +46,9 @@ func main() {
 func leak(client *clientv3.Client, lock string) {
 	session, err := concurrency.NewSession(client, concurrency.WithTTL(ttl))
 	check(err)
-	check(concurrency.NewMutex(session, lock).Lock(context.Background()))
-	ready(session.Lease())
+	mutex := concurrency.NewMutex(session, lock)
+	check(mutex.Lock(context.Background()))
+	fmt.Printf("{\"event\": \"ready\", \"lease\": \"%016x\"}\n", session.Lease())
 	select {}
 }
 
