@@ -134,6 +134,18 @@ class Leadership(Struct, frozen=True):
             self.confirmed or self._is_confirmed(earlier, later)
         )
 
+    @property
+    def confirmed_until(self) -> float:
+        """
+        Return the time up to which every TTL increase is known to be a renewal.
+
+        After any sign of a leader change it is minus infinity, and each lease needs its own check.
+        """
+        leaders = max(map(len, self.leaders_under.values()), default=1)
+        if len(self.last_asked_under) != 1 or self.marks or leaders > 1:
+            return -math.inf
+        return max(self.last_asked_under.values()) - TERM_CONFIRM_DELAY_S
+
     def rose_after(self, raft_term: int) -> bool:
         """Return whether an answer had a higher term or another leader."""
         highest = max(self.last_asked_under, default=raft_term)

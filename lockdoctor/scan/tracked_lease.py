@@ -1,0 +1,63 @@
+"""The sampler's state for one lease."""
+
+from __future__ import annotations
+
+import enum
+import math
+from collections.abc import Sequence
+
+from msgspec import Struct
+
+from lockdoctor.inference.lookup_schedule import ASSUME_STEADY_LEADER, next_look
+from lockdoctor.inference.renewals import TraceBuilder
+from lockdoctor.locks.leases import Reading
+
+
+class Role(enum.Enum):
+    """Why a lease is being sampled."""
+
+    LOCK = "lock"
+    """It carries a key under the scanned prefixes."""
+    SESSION = "session"
+    """It may be a keyless session. Each sample also asks for its keys."""
+    DROPPED = "dropped"
+    """It is no longer sampled: its key was deleted, it has keys elsewhere, or a request failed."""
+
+
+class TrackedLease(Struct, gc=False):
+    """What the sampler still wants to know about one lease."""
+
+    role: Role
+    needed: int
+    """How many proven renewals decide it; 0 if a single sample is enough."""
+    counts_from: float = -math.inf
+    """Renewals before this time decide nothing, for example those of a holder while it waited."""
+    is_leaving: bool = False
+    """Its key was just deleted. One more sample shows whether the lease went with it."""
+    _builder: TraceBuilder | None = None
+    """The renewals so far, updated with each sample. Freed once the lease is decided."""
+
+    def count_from(self, at: float) -> None:
+        """Ignore renewals before a time."""
+        self.counts_from, self._builder = max(at, self.counts_from), None
+
+    def counted(self, readings: Sequence[Reading]) -> Sequence[Reading]:
+        """Return the samples since `counts_from`, or all of them if there is none that recent."""
+        if readings[0].asked_at >= self.counts_from:
+            return readings
+        return tuple(item for item in readings if item.asked_at >= self.counts_from) or readings
+
+    def add(self, reading: Reading) -> None:
+        """Update the renewal count with a new sample."""
+        if self._builder is not None:
+            self._builder.add(reading)
+
+    def next_sample_at(self, readings: Sequence[Reading]) -> float | None:
+        """Return when another sample could decide the lease; None if it is decided."""
+        counted = self.counted(readings)
+        builder = self._builder or TraceBuilder(ASSUME_STEADY_LEADER, counted)
+        at = next_look(counted, self.needed, builder)
+        # A sample that was in flight when `counts_from` moved is only a stand-in.
+        is_reusable = at is not None and counted[0].asked_at >= self.counts_from
+        self._builder = builder if is_reusable else None
+        return at
