@@ -13,6 +13,9 @@ from lockdoctor import __version__
 CALLS = "lockdoctor.etcd"
 """The logger of calls to etcd."""
 
+SAMPLER = "lockdoctor.sampler"
+"""The logger of the sampler's decisions, which answers "why is it still waiting?"."""
+
 
 class _StderrHandler(logging.Handler):
     """Writes to the present standard error, which a progress bar replaces for a time."""
@@ -40,6 +43,7 @@ def start_logging(*, failures: bool, calls: bool) -> None:
     """
     log_on_stderr()
     logging.getLogger(CALLS).setLevel(logging.INFO if calls else logging.WARNING)
+    logging.getLogger(SAMPLER).setLevel(logging.DEBUG if calls else logging.WARNING)
     if failures:
         logging.getLogger("lockdoctor").setLevel(logging.DEBUG)
 

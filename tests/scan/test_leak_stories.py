@@ -149,7 +149,7 @@ def test_only_a_released_hold_makes_the_next_one_usual(story, was_released):
         story.cluster.stop_renewing(first.lease_id)
     story.run(CHECK, after_s=2 * MINUTE)
     check = story.run(CHECK, after_s=25 * MINUTE)
-    (lock,) = story.run().locks
+    (lock,) = story.run(replace(SCAN, prefixes=(b"/l/job/",))).locks  # as `show` reads it
 
     assert kinds(check) == ([] if was_released else [VerdictKind.BLOCKED_QUEUE])
     assert any(isinstance(item, ReleasedAfter) for item in lock.verdict.evidence) is was_released
@@ -263,8 +263,7 @@ def test_new_lock_in_a_family_of_short_holds_is_healthy(story):
         story.later(1.5, partial(story.cluster.revoke, key.lease_id))
 
     story.every(0.5, order)
-    story.lock(b"/l/other", ttl_s=15)
-    locks = [lock for lock in story.run().locks if lock.lock.name != b"/l/other"]
+    locks = story.run(after_s=2.2).locks
 
     assert not all(lock.is_released for lock in locks)
     assert {lock.verdict.kind for lock in locks} == {VerdictKind.HEALTHY}
@@ -349,3 +348,22 @@ def test_suspect_is_never_more_than_possible_without_a_history(story):
     (finding,) = story.run().findings
 
     assert (finding.severity, finding.confidence) == (Severity.WARNING, Confidence.POSSIBLE)
+
+
+def test_dead_waiters_of_the_restarted_process_are_not_lost_locks(story):
+    story.lock(ttl_s=15)
+    for number in range(3):
+        story.later(1.0 + number, partial(story.lock, ttl_s=15))
+    story.run(replace(SCAN, whole_queue=True), after_s=5.0)
+    story.kill()
+
+    assert story.run(replace(SCAN, whole_queue=True)).findings == ()
+
+
+def test_verbose_log_says_what_the_scan_waits_for(story, caplog):
+    caplog.set_level("DEBUG", logger="lockdoctor.sampler")
+    key = story.lock()
+    story.run()
+
+    assert f"{key.lease_id:016x} (lock) needs 2 TTL resets" in caplog.messages[0]
+    assert caplog.messages[-1].startswith(f"lease {key.lease_id:016x}: decided")
