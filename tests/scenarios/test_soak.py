@@ -65,7 +65,7 @@ def test_healthy_clients(checker: Checker, go: GoClient, etcd: EtcdServer) -> No
             time.sleep(0.3)
 
     assert [each.stdout for each in found if each.status] == []
-    assert not any("Ended since" in each.stdout for each in found)
+    assert not any("Resolved" in each.stdout for each in found)
 
 
 def test_sessions_that_leak_from_check_to_check(checker: Checker, go: GoClient) -> None:
