@@ -6,7 +6,7 @@ import math
 import re
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -313,14 +313,6 @@ def kinds_text(counts: Mapping[Kind, int]) -> str:
     """Format counts by kind: 190 locks, 10 elections."""
     parts = (formatting.count(counts[kind], _NOUNS[kind]) for kind in _NOUNS if counts.get(kind))
     return ", ".join(parts) or "0 locks"
-
-
-def row_kinds(rows: Iterable[Row]) -> Counter[Kind]:
-    """Count the locks, elections and registrations that some rows stand for."""
-    counts: Counter[Kind] = Counter()
-    for row in rows:
-        counts[row.kind] += row.count
-    return counts
 
 
 class LeaseRow(NamedTuple):

@@ -148,7 +148,7 @@ def test_in_the_window_of_a_scan(
         ("scan", ("--prefix", "{}", "--window=0", "--no-history"), "2 locks"),
         ("check", ("--prefix", "{}"), "LOCKDOCTOR "),
         ("show", ("{}0", "--window=0", "--no-history"), "{}0"),
-        ("selfcheck", ("--prefix", "{}"), "not tried: ended by "),
+        ("selfcheck", ("--prefix", "{}"), "not tried: stopped by "),
     ],
 )
 def test_while_something_is_read(
@@ -251,7 +251,7 @@ def test_twice_before_a_write(
     found = signalled(running, gate, signal.SIGINT, times=2)
 
     assert found.status == 130
-    assert "To check whether etcd was changed: `lockdoctor journal`" in found.stderr
+    assert "To see what was changed: `lockdoctor journal`" in found.stderr
     assert (operator.lines, held(etcd, prefix)) == ([], 2)
 
 
@@ -278,7 +278,7 @@ def test_while_it_watches_for_a_relapse(
     hold(etcd, prefix)
     running = operator.start("--format=json", *below(prefix), "--yes", "--pause=0s", "--verify=1h")
     assert running.stderr is not None
-    while "watching for" not in running.stderr.readline():
+    while "Verifying for" not in running.stderr.readline():
         pass
     running.send_signal(signal.SIGINT)
     found = finish(running)
@@ -413,7 +413,7 @@ def test_at_the_question(
     """Nothing was done, and that is said."""
     hold(etcd, prefix, 1)
     words = ["revoke", "--endpoints", etcd.endpoint, *below(prefix)]
-    status, screen = at_a_terminal(words, b"Anything else cancels: ", send(number), tmp_path)
+    status, screen = at_a_terminal(words, b" to confirm: ", send(number), tmp_path)
 
     assert (status, held(etcd, prefix)) == (130, 1)
     assert b"Interrupted. etcd was not changed." in screen
@@ -429,7 +429,7 @@ def test_at_the_question_of_a_restore(
     entry = operator.revoke(*below(prefix), "--yes").targets[0]["entry"]
     where = ("--endpoints", etcd.endpoint, "--journal", str(operator.journal))
     words = ["journal", "restore", entry, *where]
-    status, screen = at_a_terminal(words, b"Anything else cancels: ", send(signal.SIGINT), tmp_path)
+    status, screen = at_a_terminal(words, b" to restore ", send(signal.SIGINT), tmp_path)
 
     assert (status, held(etcd, prefix)) == (130, 0)
     assert b"etcd was not changed" in screen

@@ -295,7 +295,9 @@ def _at_least(lock: LockReport) -> str:
 def _healthy_reason(verdict: Verdict, lock: LockReport) -> str:
     if released := evidence_of([verdict], HandedOver):
         within = f" in {duration(released.watched_s)}" if released.watched_s >= 1 else ""
-        return f"released {_at_least(lock)}{times(released.releases)}{within}"
+        longest_s = lock.activity.longest_hold_s
+        longest = "" if longest_s is None else f" (longest hold {duration(longest_s)})"
+        return f"released {_at_least(lock)}{times(released.releases)}{within}{longest}"
     if lock.lock.kind in {Kind.ELECTION, Kind.REGISTRATION}:
         is_renewed = evidence_of([verdict], Renewed) is not None
         seen = "its lease is kept alive" if is_renewed else "its key was written recently"
