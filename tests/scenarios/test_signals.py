@@ -277,9 +277,7 @@ def test_while_it_watches_for_a_relapse(
     """What was done is reported."""
     hold(etcd, prefix)
     running = operator.start("--format=json", *below(prefix), "--yes", "--pause=0s", "--verify=1h")
-    assert running.stderr is not None
-    while "Verifying for" not in running.stderr.readline():
-        pass
+    eventually(lambda: len(operator.lines) == 4, within_s=60)  # an intent and an outcome for each
     running.send_signal(signal.SIGINT)
     found = finish(running)
 
