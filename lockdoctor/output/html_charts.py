@@ -8,6 +8,7 @@ attributes, which the Content-Security-Policy of `serve` forbids.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import pairwise
 from typing import NamedTuple
 
 from lockdoctor.formatting import clock_time, count, duration, time
@@ -48,7 +49,7 @@ def ttl_lines(history: TtlHistory) -> list[list[Point]]:
             lines.append([Point(*first), end])
             continue
         previous = lines[-1][-1]
-        reset_at = max(previous.at, first.at - max(0, history.granted_s - 1 - first.ttl_s))
+        reset_at = max(previous.at, first.at - max(0, history.granted_s - first.ttl_s))
         top = Point(reset_at, first.ttl_s + first.at - reset_at)
         if first.at - previous.at <= MAX_STEP_S:
             lines[-1] += [Point(reset_at, previous.ttl_s - (reset_at - previous.at)), top, end]
@@ -92,7 +93,7 @@ def ttl_chart(trace: RenewalTrace | None, since: float) -> Markup | None:
     if history is None or not _is_drawable(history):
         return None
     plot, caption = _Plot(history), _caption(history)
-    y_labels = (duration(history.granted_s), duration(history.floor_s))
+    y_labels = (duration(history.granted_s), duration(plot.floor_s))
     x_labels = (clock_time(plot.since), time(plot.until))
     return tag(
         "figure",
@@ -138,24 +139,26 @@ class _Plot:
     def __init__(self, history: TtlHistory) -> None:
         self.since, self.until = history.samples[0].at, history.samples[-1].at
         self._history = history
-        self._floor_s = history.floor_s
         self._lines = ttl_lines(history)
+        lowest_s = min(point.ttl_s for line in self._lines for point in line)
+        self.floor_s = max(0, min(history.floor_s, round(lowest_s)))
 
     def lines(self) -> Iterator[Markup]:
         return (tag("polyline", points=self._points(line)) for line in self._lines)
 
     def areas(self) -> Iterator[Markup]:
         for line in self._lines:
-            base = (Point(line[-1].at, self._floor_s), Point(line[0].at, self._floor_s))
+            base = (Point(line[-1].at, self.floor_s), Point(line[0].at, self.floor_s))
             yield tag("polygon", points=self._points((*line, *base)))
 
     def markers(self) -> Iterator[Markup]:
         for at in self._history.leader_changes:
             yield tag("path", d=f"M{self._x(at):.1f} 0V{HEIGHT}", class_="election")
-        # The peaks of the line. A reset that the samples prove is marked on the nearest one.
-        points = [point for line in self._lines for point in line]
-        for at in self._history.reset_times:
-            peak = min(points, key=lambda point: (round(abs(point.at - at), 3), -point.ttl_s))
+        peaks = [line[0] for line in self._lines[1:]]
+        peaks += [b for line in self._lines for a, b in pairwise(line) if b.ttl_s > a.ttl_s]
+        # Only proven resets are marked: a rise can also be the work of a new etcd leader.
+        for at in self._history.reset_times if peaks else ():
+            peak = min(peaks, key=lambda point: abs(point.at - at))
             # A zero-length stroke with round caps stays a circle when the drawing is stretched.
             yield tag("path", d=f"M{self._points([peak])}h0", class_="reset")
 
@@ -166,5 +169,5 @@ class _Plot:
         return (at - self.since) / (self.until - self.since) * WIDTH
 
     def _y(self, ttl_s: float) -> float:
-        share = (ttl_s - self._floor_s) / max(1, self._history.granted_s - self._floor_s)
+        share = (ttl_s - self.floor_s) / max(1, self._history.granted_s - self.floor_s)
         return HEIGHT * (1 - min(1.0, max(0.0, share)))

@@ -12,7 +12,7 @@ let timer = null;
 function identity(element) {
   const article = element.closest("article");
   const summary = element.querySelector("summary") || element;
-  const title = article ? article.querySelector("h3").textContent : "";
+  const title = article ? article.firstElementChild.textContent : "";
   return title + "|" + summary.textContent.replace(/[\d,]+/g, "") + "|" + (element.getAttribute("href") || "");
 }
 
