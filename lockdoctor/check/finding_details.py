@@ -14,7 +14,10 @@ from lockdoctor.output.config_snippets import never_suspect_snippet
 from lockdoctor.output.messages.findings import LEAKS, cycle_lines, finding_context, finding_text
 from lockdoctor.output.messages.steps import Step, finding_steps, is_open_question
 
-_WITH_OWN_SENTENCE = LEAKS | {VerdictKind.DEADLOCK}
+MAX_STEP_CHARS = 1000
+"""Longer steps are left out: a monitoring system might truncate one to a different command."""
+
+_WITH_OWN_SENTENCE = LEAKS | {VerdictKind.DEADLOCK, VerdictKind.BLOCKED_QUEUE}
 _SUMMARIZED = (Held, NoHandOver, Waiters, GaveUp, GaveUpEarlier, WaitCycle)
 """The evidence that the sentence of those verdicts already states."""
 
@@ -29,8 +32,14 @@ def finding_lines(finding: Finding, report: Report) -> Iterator[str]:
 def evidence_lines(finding: Finding) -> Iterator[str]:
     """Yield the holder's lease, and the evidence that the finding's own sentence leaves out."""
     verdict = finding.verdict
-    if len(verdict.leases) == 1:
-        yield f"Lease {hex_id(verdict.leases[0])}."
+    holder = finding.lock.lock.holder if finding.lock else None
+    # The lease of a blocked queue's verdict is that of its first waiter, which is not at fault.
+    is_blocked = verdict.kind is VerdictKind.BLOCKED_QUEUE
+    if holder and holder.has_lease and (is_blocked or verdict.leases == (holder.lease_id,)):
+        yield f"The holder's lease is {hex_id(holder.lease_id)}."
+    elif len(verdict.leases) == 1 and not is_blocked:
+        whose = " (not the holder's)" if holder else ""
+        yield f"The affected lease is {hex_id(verdict.leases[0])}{whose}."
     yield from cycle_lines(verdict)
     summarized = _SUMMARIZED if verdict.kind in _WITH_OWN_SENTENCE else ()
     # Other findings quote their first piece of evidence.
@@ -49,4 +58,6 @@ def step_texts(finding: Finding, report: Report) -> Iterator[str]:
     for step in steps:
         label = f"{step.label} ({step.note}):" if step.note else f"{step.label}:"
         first = " ".join(filter(None, (label, step.text, step.command)))
-        yield "\n  ".join((first, *step.snippet))
+        text = "\n  ".join((first, *step.snippet))
+        if len(text) <= MAX_STEP_CHARS:
+            yield text
