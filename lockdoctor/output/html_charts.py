@@ -115,7 +115,7 @@ def _caption(history: TtlHistory) -> str:
     apart = f", {duration(history.interval_s)} apart" if history.interval_s else ""
     notes = [f"Remaining TTL: {resets}{apart}."]
     if len(ttl_lines(history)) > 1:
-        notes.append("Gaps were not sampled.")
+        notes.append("Dotted: not sampled.")
     if history.leader_changes:
         notes.append("Dashed: etcd elected a new leader, which resets every TTL.")
     return " ".join(notes)
@@ -144,7 +144,9 @@ class _Plot:
         self.floor_s = max(0, min(history.floor_s, round(lowest_s)))
 
     def lines(self) -> Iterator[Markup]:
-        return (tag("polyline", points=self._points(line)) for line in self._lines)
+        yield from (tag("polyline", points=self._points(line)) for line in self._lines)
+        for before, after in pairwise(self._lines):
+            yield tag("polyline", points=self._points((before[-1], after[0])), class_="gap")
 
     def areas(self) -> Iterator[Markup]:
         for line in self._lines:
