@@ -36,7 +36,7 @@ def test_a_history_that_fails_concerns_findings_only(tmp_path: Path) -> None:
         assert to.send(a_checkup(a_healthy_lock())) == []
         (problem,) = to.send(a_checkup(a_leak()))
 
-    assert problem.startswith("not sent to webhook 127.0.0.1:")
+    assert problem.startswith("cannot notify webhook 127.0.0.1:")
     assert "SECRET" not in problem
     assert sink.posts == []
 

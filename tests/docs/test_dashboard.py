@@ -26,7 +26,7 @@ from tests.running_site import RunningSite
 
 START_S = 60.0
 
-OF_CHECKS = {"What a check takes"}
+OF_CHECKS = {"Check duration"}
 """Panels on metrics that only `check --textfile` writes."""
 
 

@@ -52,15 +52,13 @@ def test_etcd_restarted_between_two_checks(
 
         def is_leaked() -> bool:
             said.append(checker.here(SHORT_S))
-            return f"1 leaked lock (proven): {prefix.decode()}leak," in said[-1].line
+            return f" - {prefix.decode()}leak leaked: " in said[-1].line
 
         eventually(is_leaked, within_s=30)
 
     assert before.status == 0, before.stdout
     assert "locks=2;" in after.line
-    assert not any(
-        re.search(r"2 leaked locks|leaked lock[^:]*: \S*crashed", each.line) for each in said
-    )
+    assert not any(re.search(r"also \d+ leaked|crashed leaked", each.line) for each in said)
 
 
 @pytest.mark.slow
@@ -112,7 +110,7 @@ def test_snapshot_restored_between_two_checks(
 
     assert (first.status, second.status, third.status) == (0, 0, 0), third.stdout
     assert third.line.startswith("LOCKDOCTOR OK - etcd went back from revision 3 to 2 ")
-    assert "as after a restore; first run: 1 lock recorded; proof needs a later run" in third.line
+    assert "; 1 lock, 0 waiters; first run" in third.line
 
 
 def test_etcd_that_answers_nothing(own: EtcdServer, prefix: bytes, tmp_path: Path) -> None:

@@ -84,7 +84,7 @@ def test_a_leak_is_mailed_and_alerted_and_its_end_is_too(
             return machine.run(cron_command()).stdout
 
         mail = eventually(mailed, within_s=30)
-        assert mail.startswith("LOCKDOCTOR CRITICAL - 1 leaked lock (proven) blocks 1 waiter: ")
+        assert mail.startswith(f"LOCKDOCTOR CRITICAL - {prefix.decode()}orders leaked: held ")
         assert machine.run(systemd).returncode == 2
         assert alerts(page) == ["EtcdLockFindingCritical"]
     finally:

@@ -49,13 +49,13 @@ def test_any_machine_proves_what_another_one_saw_first(
         postgres.start()
         third = check("c")
 
-    assert first.line.startswith("LOCKDOCTOR OK - first run: 1 lock recorded;"), first
+    assert first.line.startswith("LOCKDOCTOR OK - 1 lock, 0 waiters; first run"), first
     assert second.status == third.status == 1, (second, third)
-    assert "1 leaked lock (proven)" in second.line
+    assert "orders leaked: held " in second.line
     assert " lookups=1;" in second.line
-    assert "since 20" in third.line
+    assert "since 20" in third.stdout
     assert away.status == 3
-    assert "could not examine history of earlier runs" in away.line
+    assert "could not scan history of earlier runs" in away.line
     assert not list(tmp_path.iterdir())
     with open_reader(place, SystemClock().mark()) as reader:
         runs = [run for run in reader.runs() if run.prefixes == (prefix,)]
