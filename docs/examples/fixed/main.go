@@ -1,0 +1,62 @@
+// Command orders saves one order a second under an etcd lock.
+//
+// This is ../leaky with the fix from docs/tutorial.md.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"log"
+	"net/http"
+	_ "net/http/pprof"
+	"os"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/concurrency"
+)
+
+func saveOrder(client *clientv3.Client, id int) error {
+	session, err := concurrency.NewSession(client, concurrency.WithTTL(10))
+	if err != nil {
+		return err
+	}
+	defer session.Close() // revokes the lease, which releases the lock
+	mutex := concurrency.NewMutex(session, "/my-lock/orders")
+	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
+	defer cancel()
+	if err := mutex.Lock(ctx); err != nil {
+		return err
+	}
+	return write(id)
+}
+
+// write stands in for the real work. Every fifth order is invalid.
+func write(id int) error {
+	time.Sleep(700 * time.Millisecond)
+	if id%5 == 0 {
+		return errors.New("invalid address")
+	}
+	return nil
+}
+
+func main() {
+	pprof := flag.String("pprof", "127.0.0.1:6060", "address of the pprof endpoint")
+	flag.Parse()
+	client, err := clientv3.NewFromURL(os.Getenv("ETCDCTL_ENDPOINTS"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	go func() { log.Fatal(http.ListenAndServe(*pprof, nil)) }()
+	for id := 1; ; id++ {
+		go func() {
+			if err := saveOrder(client, id); err != nil {
+				log.Printf("order %d failed: %v", id, err)
+				return
+			}
+			log.Printf("order %d saved", id)
+		}()
+		time.Sleep(time.Second)
+	}
+}
