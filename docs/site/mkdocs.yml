@@ -1,11 +1,12 @@
-# `make docs` builds the site into build/site, in a folder for its version. It works from a folder, too: no page loads anything from elsewhere.
+# `make docs` builds the site into build/site, in one directory per version. It also works offline: no page loads an external resource.
 site_name: lockdoctor
-site_description: Finds leaked etcd locks, with proof, and frees them safely
+site_description: Find leaked etcd locks and orphaned leases, and release them safely
 docs_dir: ..
 site_dir: ../../build/site  # pages.py adds the version
 exclude_docs: |
   /site/
   *.py
+  /examples/go.*
 hooks: [pages.py]
 use_directory_urls: false
 

@@ -2,7 +2,7 @@
 Adapts the pages for mkdocs: they are written to be read in the repository.
 
 The navigation is the index docs/README.md. Files outside docs that a page links to are added to the
-site, below `repository`.
+site, under `repository`.
 """  # noqa: INP001  # a hook, no package
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from mkdocs.structure.files import File, Files
 
 ROOT = Path(__file__).parents[2]
 SITES = ROOT / "build" / "site"
-"""Has a folder for each version. Where a web server has them all, each page offers the others."""
+"""One directory per version. When all are served, each page has a version selector."""
 
 OUTSIDE = "repository"
 CODE = re.compile(r"^```.*?^```$|`[^`\n]+`", re.MULTILINE | re.DOTALL)
@@ -64,7 +64,7 @@ def on_files(files: Files, config: Any) -> Files:
 
 
 def on_page_markdown(markdown: str, page: Any, **_: Any) -> str:
-    """Point the links to the places on the site, and mend pipes in the code of tables."""
+    """Point the links to the places on the site, and unescape pipes in tables' code spans."""
     uri = page.file.src_uri
     source = uri.removeprefix(f"{OUTSIDE}/") if uri.startswith(OUTSIDE) else f"docs/{uri}"
 
@@ -92,7 +92,7 @@ def on_post_page(output: str, page: Any, **_: Any) -> str:
 
 
 def on_post_build(**_: Any) -> None:
-    """List the versions for the theme, and lead from the folder of all to the newest one."""
+    """List the versions for the theme, and redirect the site's root to the newest one."""
     folders = (path.parent.name for path in SITES.glob("*/index.html"))
     versions = sorted(folders, key=lambda name: [int(part) for part in name.split(".")])[::-1]
     listed = [{"version": name, "title": name, "aliases": []} for name in versions]
