@@ -62,6 +62,7 @@ func lockPerOrder(prefix string) func() {
 	workers := loop(4, func() func() {
 		worker++
 		order, session := worker*1_000_000, newSession()
+		time.Sleep(200 * time.Millisecond) // out of step, so that some lock is always held
 		return func() {
 			order++
 			work(lock(session, fmt.Sprint(prefix, order)), time.Second)
