@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import itertools
+import re
 from pathlib import Path
 
 import pytest
@@ -11,7 +13,7 @@ from tests.etcd.connections import connected, writing
 from tests.etcd_servers import EtcdServer
 from tests.eventually import run
 from tests.lock_clients import GoClient, eventually
-from tests.scenarios.run_revoke import Operator, raw
+from tests.scenarios.run_revoke import Operator, finish, raw
 
 pytestmark = [pytest.mark.etcd, pytest.mark.timeout(300)]
 
@@ -197,6 +199,40 @@ def test_a_leak_that_comes_back_is_told(go: GoClient, prefix: bytes, operator: O
     (relapse,) = done.document["treatment"]["relapses"]
     assert (raw(relapse, "lock"), relapse["was_waiting"]) == (name, False)
     assert relapse["renewals"] >= 1
+
+
+@pytest.mark.slow
+@pytest.mark.go
+def test_the_result_is_printed_before_a_verification_that_finds_the_lock_still_blocking(
+    go: GoClient, etcd: EtcdServer, prefix: bytes, operator: Operator
+) -> None:
+    name = prefix + b"orders"
+    with go.start("leak", name, ttl=TTL_S) as leak:
+        leak.wait_for("locked")
+        with go.start("leak", name, ttl=TTL_S), go.start("leak", name, ttl=TTL_S):
+            eventually(lambda: len(keys(etcd, name)) == 3, within_s=30)
+            running = operator.start(name, "--verdict=blocking", "--yes", "--verify=6s")
+            before = list(itertools.takewhile(lambda line: "Verifying" not in line, running.stdout))
+            assert running.poll() is None
+            assert any(line.startswith("Revoked lease ") for line in before)
+            done = finish(running)
+
+    assert done.status == 1
+    assert done.stdout.startswith("STILL BLOCKING")
+
+
+@pytest.mark.slow
+@pytest.mark.go
+def test_the_plan_names_the_process_of_the_holder(
+    go: GoClient, prefix: bytes, operator: Operator
+) -> None:
+    with go.start("leak", prefix + b"orders", ttl=TTL_S) as leak:
+        leak.wait_for("locked")
+        plan = operator.here(prefix + b"orders", "--dry-run", f"--pid={leak._process.pid}")
+
+    assert re.search(rf"^Holder: .*\(pid {leak._process.pid}\b", plan.stdout, re.MULTILINE), (
+        plan.stdout
+    )
 
 
 @pytest.mark.slow

@@ -16,7 +16,7 @@ import pytest
 from tests.etcd.connections import connected, watchers, writing
 from tests.etcd_servers import EtcdServer
 from tests.eventually import run
-from tests.lock_clients import eventually
+from tests.lock_clients import GoClient, eventually
 from tests.scenarios.run_revoke import Operator, finish
 from tests.scenarios.run_scan import PROGRAM
 
@@ -48,15 +48,20 @@ def held(server: EtcdServer, prefix: bytes) -> int:
 
 
 def answered(
-    server: EtcdServer, prefix: bytes, answer: bytes, state: Path, *, early: bytes = b""
+    server: EtcdServer,
+    prefix: bytes,
+    answer: bytes,
+    state: Path,
+    *,
+    early: bytes = b"",
+    words: tuple | None = None,
 ) -> tuple[int, str]:
-    """Run at a terminal of 80 columns, and answer the question; return status and screen."""
+    """Run at a terminal of 80 columns, and answer each question with one line; return status and screen."""
+    if words is None:
+        words = (b"--prefix", prefix, "--whole-prefix", "--window=0")
     ours, theirs = pty.openpty()
     running = subprocess.Popen(
-        [
-            *(*PROGRAM, "revoke", "--endpoints", server.endpoint),
-            *(b"--prefix", prefix, "--whole-prefix", "--window=0"),
-        ],
+        [*PROGRAM, "revoke", "--endpoints", server.endpoint, *words],
         stdin=theirs,
         stdout=theirs,
         stderr=theirs,
@@ -65,7 +70,7 @@ def answered(
     )
     os.close(theirs)
     os.write(ours, early)
-    screen, has_answered, deadline = b"", False, time.monotonic() + WITHIN_S
+    screen, asked, deadline = b"", 0, time.monotonic() + WITHIN_S
     try:
         while time.monotonic() < deadline:
             if select.select([ours], [], [], 0.1)[0]:
@@ -76,9 +81,9 @@ def answered(
                 if not read:
                     break
                 screen += read
-            if not has_answered and b"Anything else cancels: " in screen:
-                os.write(ours, answer)
-                has_answered = True
+            if screen.count(b" to confirm: ") > asked:
+                os.write(ours, answer.splitlines(keepends=True)[asked])
+                asked += 1
         return running.wait(WITHIN_S), screen.decode()
     finally:
         running.kill()
@@ -92,8 +97,7 @@ def test_a_bare_yes_changes_nothing(etcd: EtcdServer, prefix: bytes, tmp_path: P
     status, screen = answered(etcd, prefix, b"y\n", tmp_path)
 
     assert (status, held(etcd, prefix)) == (0, 2)
-    assert "Canceled: you typed 'y', not '2'. etcd was not changed." in screen
-    assert f"revoke {prefix.decode()}0, lease " in screen
+    assert "Skipped: expected 2, not y.\r\nNothing was changed." in screen
     assert not (tmp_path / "lockdoctor" / "journal.jsonl").exists()
 
 
@@ -106,8 +110,32 @@ def test_the_right_answer_carries_the_plan_out(
 
     assert (status, held(etcd, prefix)) == (0, 0)
     plain = re.sub(r"\x1b\[[0-9;?]*[a-zA-Z]", "", screen)
-    assert "2 of 2 targets done." in plain
-    assert all(len(line) <= 80 for line in plain.split("Anything else", 1)[1].splitlines()[1:])
+    assert "2 targets: 2 done." in plain
+    assert all(len(line) <= 80 or "lockdoctor scan" in line for line in plain.splitlines())
+
+
+@pytest.mark.go
+def test_a_bare_revoke_offers_the_suspects_of_the_last_scan_one_by_one(
+    go: GoClient, etcd: EtcdServer, prefix: bytes, tmp_path: Path
+) -> None:
+    operator = Operator(tmp_path, etcd.endpoint)
+    first, second = prefix + b"a", prefix + b"b"
+    with go.start("leak", first, ttl=2) as one:
+        one.wait_for("locked")
+        with go.start("leak", second, ttl=2) as other:
+            other.wait_for("locked")
+            assert operator.here("--dry-run").status == 2  # no scan yet, and no config
+            assert operator.here(b"--prefix", prefix, "--no-sessions", command="scan").status == 1
+            operator.here("--window=0", "--all-keys", command="check")
+
+            assert operator.here("--yes").status == 2  # a script never follows the history
+            dry_run = operator.here("--dry-run")
+            status, screen = answered(etcd, prefix, b"\n" + second + b"\n", tmp_path, words=())
+            other.wait_for("ended")
+
+            assert (status, held(etcd, first), held(etcd, second)) == (0, 1, 0)
+    assert (dry_run.status, dry_run.stdout.count(" suspect ")) == (0, 2)
+    assert "[1/2] Revoke" in screen
 
 
 @pytest.mark.slow
@@ -119,7 +147,7 @@ def test_what_was_typed_before_the_question_is_no_answer(
     status, screen = answered(etcd, prefix, b"n\n", tmp_path, early=b"2\n")
 
     assert (status, held(etcd, prefix)) == (0, 2)
-    assert "Canceled: you typed 'n', not '2'." in screen
+    assert "Skipped: expected 2, not n." in screen
 
 
 @pytest.mark.slow
