@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from lockdoctor.evidence.coverage import CoverageGap, Part, ProcessPart
 from lockdoctor.evidence.process_data import LocalProcess
 from lockdoctor.evidence.processes import KeptAliveBy, KeptAliveFrom, LeakingCode, WrittenFrom
+from lockdoctor.model.verdict import Severity, VerdictKind
 from lockdoctor.output.messages.holder import holder_lines, holder_name, names_holder
 from lockdoctor.processes.correlate import ProcessData, add_local_evidence, live_leases
 from tests.factories.processes import a_process, goroutine_counts
@@ -55,6 +56,16 @@ def test_names_the_holder_but_not_a_waiter_or_a_process_with_an_idle_session():
     assert [fact.pid for fact in report.findings[0].evidence if isinstance(fact, KeptAliveBy)] == [
         3
     ]
+
+
+def test_names_the_holder_of_locks_that_are_a_finding_only_as_a_group():
+    lock = replace(LOCK, verdicts=(replace(LOCK.verdict, severity=Severity.OK),))
+    group = replace(LOCK.verdict, kind=VerdictKind.LOCK_PILE_UP, lock=None)
+
+    report = with_local(process(3, HELD), report=a_report(lock, group_verdicts=(group,)))
+
+    assert lines(report) == [("Holder", "orders (pid 3, user app) holds the lock.")]
+    assert report.group_verdicts[0].evidence[-1].pid == 3
 
 
 def test_a_dump_and_a_process_that_share_a_lease_are_one_line():

@@ -122,6 +122,12 @@ def test_names_the_holder_and_never_the_waiter_or_an_observer(program, server, s
     assert holder_pids(scanned) == set()
 
 
+def test_plan_of_revoke_names_the_holder(server, start):
+    holder = start(server.endpoint, "leak")
+
+    assert f"(pid {holder.pid})" in screen(server.endpoint, "revoke", LOCK, "--local", "--dry-run")
+
+
 def test_names_the_holder_over_tls(etcd_binary, tmp_path, start):
     authority = Authority(tmp_path, "ca")
     pair = authority.sign("server")

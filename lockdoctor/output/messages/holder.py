@@ -161,13 +161,20 @@ def _holders(report: Report) -> list[tuple[_Client, str]]:
 
 
 def _locks_of_interest(report: Report) -> list[Lock]:
-    """Return the held locks that have a finding, or all held locks if there is no finding."""
+    """Return the held locks that a finding is about, or all held locks if there is no finding."""
     held = [
         lock
         for lock in report.known
         if lock.lock.holder and lock.verdict.kind is not VerdictKind.EXPIRING
     ]
-    return [lock.lock for lock in held if lock.has_finding or not report.findings]
+    if not report.findings:
+        return [lock.lock for lock in held]
+    piled_up = {lease for verdict in report.group_verdicts for lease in verdict.leases}
+    return [
+        lock.lock
+        for lock in held
+        if lock.has_finding or (lock.lock.holder and lock.lock.holder.lease_id in piled_up)
+    ]
 
 
 def _holdings(
@@ -247,7 +254,8 @@ def _not_found_lines(report: Report, *, is_any_named: bool) -> Iterator[HolderLi
         for lock in _locks_of_interest(report)
         if lock.holder and lock.holder.has_lease and lock.holder.lease_id not in known
     ]
-    if not unknown and (is_any_named or not report.findings):
+    has_session_leak = any(verdict.is_finding for verdict in report.session_verdicts)
+    if not unknown and (is_any_named or not has_session_leak):
         return
     candidates = [client for client in clients if client.local and client.local.is_candidate]
     searched = [client for client in clients if client not in candidates]
