@@ -27,7 +27,7 @@ reason = "moves on Friday"
 
 def revoke(shell: Shell) -> None:
     """Plan, save the plan, execute it, see that the lock is held again, and look it up."""
-    shell.run("plan", "lockdoctor revoke --prefix /my-lock/ --verdict suspected-leak --dry-run")
+    shell.run("plan", "lockdoctor revoke --prefix /my-lock/ --dry-run")
     shell.run("plan", "lockdoctor revoke --prefix /my-lock/ --whole-prefix --dry-run")
     shell.run("plan_json", "lockdoctor revoke 0001a0bf2a100000 --verdict suspected-leak -o json")
     shell.run(

@@ -56,7 +56,7 @@ def answered(
     early: bytes = b"",
     words: tuple | None = None,
 ) -> tuple[int, str]:
-    """Run at a terminal of 80 columns, and answer each question with one line; return status and screen."""
+    """Run on a terminal, answer each question with one line, and return status and screen."""
     if words is None:
         words = (b"--prefix", prefix, "--whole-prefix", "--window=0")
     ours, theirs = pty.openpty()
