@@ -15,7 +15,7 @@ RULES = (_PACKAGE / "lint.md", _PACKAGE.parent / "docs" / "lint.md")
 TERMS = (_PACKAGE / "glossary.md", _PACKAGE.parent / "docs" / "glossary.md")
 
 _SECTION = re.compile(r"^## (\S+)\n(.*?)(?=^## |\Z)", re.MULTILINE | re.DOTALL)
-_MEANING = re.compile(r"\*\*Mean(?:ing|s)\.\*\* (.+?\.)(?:\s|$)", re.DOTALL)
+_MEANING = re.compile(r"\*\*Meaning\.\*\* (.+?\.)(?:\s|$)", re.DOTALL)
 
 
 class Explanation(Struct, frozen=True):
