@@ -12,6 +12,7 @@ from lockdoctor.analysis.report import Report
 from lockdoctor.evidence.holds import FreedBefore, MovesByExpiry
 from lockdoctor.evidence.queue import HolderWaits
 from lockdoctor.formatting import duration, safe, time
+from lockdoctor.locks.locks import Kind
 from lockdoctor.model.verdict import MAX_WINDOW_S, Confidence, VerdictKind, WatchLonger
 from lockdoctor.output.config_snippets import leader_snippet, max_hold_snippet
 from lockdoctor.output.messages import suggested_commands as commands
@@ -246,7 +247,9 @@ def deciding_window_s(report: Report) -> int | None:
         for verdict in undetermined.verdicts
         if isinstance(verdict.remedy, WatchLonger)
     ]
-    return max((window_s for window_s in windows if lock or window_s <= MAX_WINDOW_S), default=None)
+    # Only for a lock is a wait of hours worth suggesting: a registration is held by design.
+    is_lock = lock is not None and lock.lock.kind is Kind.LOCK
+    return max((wait_s for wait_s in windows if is_lock or wait_s <= MAX_WINDOW_S), default=None)
 
 
 def window_flags(window_s: int) -> Flags:

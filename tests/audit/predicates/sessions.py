@@ -41,7 +41,8 @@ def _session_leak(claim: Claim) -> bool | None:
     start = claim.run.started_at
     live = (lease for lease in truth.leases.values() if lease.granted_at <= end)
     keyless = [lease for lease in live if lease.ended_at > start and is_keyless(claim, lease)]
-    since, grown = end - said.over_s - 2 * NEAR_S, said.count - said.before
+    # Growth within a run is measured from its start to its last sample.
+    since, grown = min(start, end - said.over_s) - 2 * NEAR_S, said.count - said.before
     new = sum(
         lease.granted_at >= since or bool(truth.keys_on(lease.id, since)) for lease in keyless
     )
