@@ -16,7 +16,7 @@ from lockdoctor import formatting
 from lockdoctor.analysis.findings import LockReport, in_order
 from lockdoctor.locks.leases import LeaseId, hex_id
 from lockdoctor.locks.locks import Kind, Lock
-from lockdoctor.locks.recipes.values import NoteKind, owner_notes
+from lockdoctor.locks.recipes.values import NoteKind, names_process, owner_notes
 from lockdoctor.output.status import (
     Tone,
     kind_status,
@@ -145,14 +145,21 @@ def lock_row(
     )
 
 
-def holder_name(lock: Lock) -> str:
-    """Return what the holder wrote about itself in the key's value, or an empty string."""
+def holder_name(lock: Lock, *, is_requested: bool = False) -> str:
+    """
+    Return what the holder wrote about itself in the key's value, or an empty string.
+
+    Args:
+        is_requested: The user asked about this one key. Tables end up in logs and chats, so they
+            show a free-form value only if it looks like the name of a process.
+    """
     if lock.holder is None or lock.may_be_data(lock.holder):
         return ""
     notes = owner_notes(lock.holder)
     fields = {note.field: note.value for note in notes if note.what is NoteKind.FIELD}
     names = [fields[field] for field in _NAME_FIELDS if field in fields]
-    if lock.kind is not Kind.LOCK:  # the whole value of a lock may be its secret token
+    # The whole value of a lock may be its secret token.
+    if lock.kind is not Kind.LOCK and (is_requested or names_process(lock.holder.value)):
         names += [note.value for note in notes if note.what is NoteKind.TEXT]
     return formatting.safe(str(names[0])) if names else ""
 

@@ -40,6 +40,7 @@ def scan(shell: Shell) -> None:
 def scan_alone(shell: Shell) -> None:
     """Look without a history: once, below one lock, below others, and until Ctrl-C."""
     shell.run("one_look", "lockdoctor scan /my-lock/ --window 0 --no-history")
+    shell.run("list", "lockdoctor list /my-lock/ --no-history")
     shell.run("one_lock", "lockdoctor scan /my-lock/orders --no-history --no-sessions")
     shell.run("healthy", "lockdoctor scan /my-lock/invoices /leader/ /services/ --no-history")
     shell.run("unknown_kind", "lockdoctor scan /app/ --no-history")

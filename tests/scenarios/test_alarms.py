@@ -106,16 +106,16 @@ def lockdoctor(server: EtcdServer, folder: Path, *words: str) -> tuple[int, str]
 
 
 @pytest.mark.parametrize("alarm", ["NOSPACE", "CORRUPT"])
-def test_who_reads_sees_it_first(
+def test_every_read_only_command_reports_an_alarm(
     full: EtcdServer, damaged: EtcdServer, alarm: str, tmp_path: Path
 ) -> None:
-    """Scan, check, show and selfcheck; reading works on, whatever the alarm. Fault B21."""
+    """Scan, check, show and selfcheck; reading works on, whatever the alarm."""
     server = full if alarm == "NOSPACE" else damaged
     below, textfile = f"--prefix={PREFIX}", tmp_path / "lockdoctor.prom"
 
     status, out = lockdoctor(server, tmp_path, "scan", below, "--window=0")
-    assert (status, out.split(" (")[0]) == (1, f"etcd alarm {alarm}")
-    assert "2 locks below" in out
+    assert (status, f"CRITICAL  etcd alarm {alarm} (" in out) == (1, True), out
+    assert "2 locks, " in out
 
     status, out = lockdoctor(server, tmp_path, "check", below, f"--textfile={textfile}")
     assert status == 2
@@ -125,10 +125,10 @@ def test_who_reads_sees_it_first(
         assert re.search(rf'etcd_alarm{{alarm="{name}",.*}} {float(name == alarm)}', gauges)
 
     status, out = lockdoctor(server, tmp_path, "show", f"{PREFIX}stock", "--window=0")
-    assert (status, out.split(" (")[0]) == (1, f"etcd alarm {alarm}")
+    assert (status, f"CRITICAL  etcd alarm {alarm} (" in out) == (1, True), out
 
     status, out = lockdoctor(server, tmp_path, "selfcheck", below)
-    assert (status, out.split(" (")[0]) == (1, f"1 problem: cluster: etcd alarm {alarm}")
+    assert (status, f"etcd alarm {alarm} (" in out) == (1, True), out
 
     _, out = lockdoctor(server, tmp_path, "scan", below, "--window=0", "--format=json")
     (told,) = json.loads(out)["cluster"]["alarms"]

@@ -17,6 +17,7 @@ from pathlib import Path
 
 import pytest
 
+from lockdoctor.remediation.prompt import NOTHING_CHANGED
 from lockdoctor.runtime.signals import NUMBERS
 from tests.etcd.connections import connected, watchers, writing
 from tests.etcd.relay import Relay
@@ -414,7 +415,7 @@ def test_at_the_question(
     status, screen = at_a_terminal(words, b" to confirm: ", send(number), tmp_path)
 
     assert (status, held(etcd, prefix)) == (130, 1)
-    assert b"Interrupted. etcd was not changed." in screen
+    assert f"Interrupted. {NOTHING_CHANGED}".encode() in screen
     assert b"Traceback" not in screen
 
 

@@ -65,7 +65,12 @@ def test_the_value_of_a_lock_is_not_printed_but_a_leader_is_named():
     key = a_key(value=b"s3cret")
 
     assert not holder_name(a_lock(holder=key))
-    assert holder_name(a_lock(holder=key, kind=Kind.ELECTION)) == "s3cret"
+    assert not holder_name(a_lock(holder=key), is_requested=True)
+    assert not holder_name(a_lock(holder=key, kind=Kind.ELECTION))
+    assert holder_name(a_lock(holder=key, kind=Kind.ELECTION), is_requested=True) == "s3cret"
+    assert (
+        holder_name(a_lock(holder=a_key(value=b"api-1:8080"), kind=Kind.ELECTION)) == "api-1:8080"
+    )
 
 
 def equivalent(names):
