@@ -11,9 +11,10 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor import formatting
-from lockdoctor.analysis.findings import LockReport, in_order
+from lockdoctor.analysis.findings import LockReport, in_order, place
 from lockdoctor.locks.leases import LeaseId, hex_id
 from lockdoctor.locks.locks import Kind, Lock
 from lockdoctor.locks.recipes.values import NoteKind, names_process, owner_notes
@@ -250,6 +251,8 @@ def _fold(locks: Sequence[LockReport], max_rows: int) -> list[_Fold]:
 
 def _fold_class(locks: list[LockReport], max_rows: int, *, is_finding: bool) -> list[_Fold]:
     """Fold locks of one status and kind. Findings and locks with waiters get rows first."""
+    if is_finding and any(lock.alike for lock in locks):
+        locks = sorted(_with_own_reports(locks, max_rows), key=place)
     wanted = [lock for lock in locks if is_finding or lock.lock.waiters]
     if len(wanted) < len(locks) or sum(lock.number for lock in locks) > max_rows:
         wanted = sorted(wanted, key=lambda lock: -len(lock.lock.waiters))[: max_rows // 2]
@@ -265,6 +268,14 @@ def _fold_class(locks: list[LockReport], max_rows: int, *, is_finding: bool) -> 
     for fold in folds[room:]:
         folds[room - 1].add(fold)
     return singles + folds[:room]
+
+
+def _with_own_reports(reports: list[LockReport], count: int) -> Iterator[LockReport]:
+    """Give the first locks of each equivalent group their own report, so that they can get rows."""
+    for report in reports:
+        yield from map(report.of, (report.lock, *report.alike[:count]))
+        if rest := report.alike[count:]:
+            yield replace(report.of(rest[0]), alike=rest[1:], write_rate=report.write_rate)
 
 
 def _split_by_stem(report: LockReport) -> Iterator[_Fold]:
@@ -341,8 +352,8 @@ def lease_rows(report: Report) -> list[LeaseRow]:
     memberships: Counter[LeaseId] = Counter()
     for lock in report.locks:
         keys = () if lock.is_released else lock.lock.keys
-        for place, key in enumerate(keys):
-            is_holder = place < len(lock.lock.owners)
+        for position, key in enumerate(keys):
+            is_holder = position < len(lock.lock.owners)
             memberships[key.lease_id] += 1
             known = rows.get(key.lease_id)
             if key.has_lease and (known is None or (is_holder and known.role == "waiter")):

@@ -149,7 +149,7 @@ def test_it_goes_from_the_reference_leak_to_the_confirmed_fix(shown: Demo) -> No
         r"/my-lock/ +suspect ",
         r"WARNING +/my-lock/ was never released",
         r"/my-lock/ +blocking ",
-        r".*ession leak: keyless leases grew",
+        r".*ession leak: \d+ keyless leases \(\+",
         r"Revoked lease ",
         r"STILL BLOCKING",
         r"/my-lock/ +active ",

@@ -46,10 +46,10 @@ def test_leader_killed_during_a_scan(three: EtcdServers, lockclient: Path) -> No
         found = finish_scan(running)
 
     cluster = found.document["cluster"]
-    assert (found.status, found.document["run"]["partial"]) == (0, False)
+    assert (found.status, found.document["run"]["partial"]) == (1, False)
     assert cluster["leader_changes"] >= 1
-    assert found.verdicts[LEAKED] == "healthy"
-    assert found.verdicts[CRASHED] != "healthy"
+    assert found.verdicts[LEAKED] == "suspected-leak"
+    assert found.verdicts[CRASHED] not in {"healthy", "suspected-leak"}
     holder = found.lock(CRASHED)["holder"]
     assert (holder["lease"], holder["renewals"]) == (lost["lease"], 0)
 

@@ -121,4 +121,4 @@ def test_raw_lease_kept_alive(go: GoClient, etcd: EtcdServer, prefix: bytes) -> 
         said = scan(etcd.endpoint, prefix, "--kind=lock")
 
         assert (unsaid.status, unsaid.verdicts) == (0, {prefix + b"mine": "undetermined"})
-        assert (said.status, said.verdicts) == (0, {prefix + b"mine": "healthy"})
+        assert (said.status, said.verdicts) == (1, {prefix + b"mine": "suspected-leak"})

@@ -15,8 +15,8 @@ from tests.scenarios.run_scan import finish_scan, start_scan
 pytestmark = [pytest.mark.etcd, pytest.mark.go, pytest.mark.slow, pytest.mark.timeout(300)]
 
 TTL_S = 18
-UNTIL_RENEWED = 3
-"""Look-ups: of the holder, of the waiter, and of the holder again, which shows a renewal."""
+UNTIL_RENEWED = 1 + TTL_S // 3 + 4
+"""Samples: one of the waiter, and one a second of the holder until a keepalive must have shown."""
 
 
 @pytest.fixture

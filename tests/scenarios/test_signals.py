@@ -431,7 +431,7 @@ def test_at_the_question_of_a_restore(
     status, screen = at_a_terminal(words, b" to restore ", send(signal.SIGINT), tmp_path)
 
     assert (status, held(etcd, prefix)) == (130, 0)
-    assert b"etcd was not changed" in screen
+    assert NOTHING_CHANGED.encode() in screen
 
 
 @pytest.mark.slow
@@ -446,7 +446,7 @@ def test_at_the_question_for_a_password(etcd: EtcdServer, tmp_path: Path) -> Non
         echoes.append(bool(termios.tcgetattr(ours)[3] & termios.ECHO))
 
     words = ["scan", "--endpoints", etcd.endpoint, "--user", "ops", "--prefix", "/l/"]
-    status, screen = at_a_terminal(words, b"Password of", then, tmp_path)
+    status, screen = at_a_terminal(words, b"Password for", then, tmp_path)
 
     assert (status, echoes) == (130, [True])
     assert b"Traceback" not in screen
@@ -479,7 +479,7 @@ def test_a_dropped_session_in_a_treatment(etcd: EtcdServer, prefix: bytes, tmp_p
     """The report has nowhere to go; the journal has the outcome, and the status is 130."""
     hold(etcd, prefix, 3)
     words = ["revoke", "--endpoints", etcd.endpoint, *below(prefix), "--yes", "--pause=1m"]
-    status, _ = at_a_terminal(words, b"lockdoctor: 1 of 3", hang_up, tmp_path)
+    status, _ = at_a_terminal(words, b"(journal entry ", hang_up, tmp_path)
 
     lines = (tmp_path / "lockdoctor" / "journal.jsonl").read_text(encoding="utf-8").splitlines()
     assert (status, held(etcd, prefix), len(lines)) == (130, 2, 2)
