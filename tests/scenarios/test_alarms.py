@@ -163,7 +163,7 @@ def test_freeing_works_while_etcd_is_full(
     if how == "release" and might_refuse:
         assert (found.status, target["result"]) == (1, "failed")
         assert "database space exceeded" in target["failure"]
-        assert "`--how revoke` is still possible" in target["text"]
+        assert "--how revoke still works" in target["text"]
         assert run(_holder(full, name)) == key
     else:
         assert (found.status, target["result"]) == (0, "done")
