@@ -105,11 +105,13 @@ func lock(session *concurrency.Session, name string) *concurrency.Mutex {
 
 // lockWithin returns nil if the attempt timed out.
 func lockWithin(session *concurrency.Session, name string, timeout time.Duration) *concurrency.Mutex {
-	attempt, cancel := context.WithTimeout(ctx, timeout)
+	deadline := time.Now().Add(timeout)
+	attempt, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	mutex := concurrency.NewMutex(session, name)
 	err := mutex.Lock(attempt)
-	if err != nil && attempt.Err() != nil {
+	// Not attempt.Err(): etcd enforces the deadline too, and can answer before our timer fires.
+	if err != nil && !time.Now().Before(deadline) {
 		// The timeout can strike after etcd has written the key and before the client knows.
 		must(client.Delete(ctx, fmt.Sprintf("%s/%x", name, session.Lease())))
 		return nil
