@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from lockdoctor.options.common import ListFlags
+from lockdoctor.options.run import ListFlags
 
 EXAMPLES = """\b
 Examples:

@@ -1,16 +1,12 @@
-"""Flags that several commands share, and the help topics that describe them."""
+"""The flags of a run: sampling, report, history and journal, and their sets for scan and list."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, ClassVar
 
-import typer
-
 from lockdoctor.options.cluster import (
-    PROCESSES_HELP,
     SOURCES,
     AddressFlags,
     CodeFlags,
@@ -22,7 +18,6 @@ from lockdoctor.options.cluster import (
     ProcessFlags,
 )
 from lockdoctor.options.parsers import RUN, FormatFlags, ListFormatFlags, count, duration, option
-from lockdoctor.options.typer_adapter import click_command
 from lockdoctor.safe_files import history_place
 
 DEFAULT_WINDOW_S = 60.0
@@ -165,75 +160,3 @@ class ScanFlags(
     ConnectionFlags,
 ):
     """The options of `scan`."""
-
-
-# The topics of `lockdoctor help TOPIC`: options that several commands accept.
-
-
-def connection(connection: ConnectionFlags) -> int:  # noqa: ARG001  # parsed for its help alone
-    """
-    List the connection options. Every command that reads etcd accepts them.
-
-    They match etcdctl's. Flags and --cluster override environment variables.
-    """
-    return 0
-
-
-def limits(limits: LimitFlags) -> int:  # noqa: ARG001  # as above
-    """
-    List the limits. scan, check, show and revoke accept them.
-
-    They apply to every prefix of the run. TIME is a duration such as 90s, 5m or 1h30m.
-    """
-    return 0
-
-
-def run(run: RunFlags, lookups: LookupFlags, history: HistoryFlags, journal: JournalFlags) -> int:  # noqa: ARG001  # as above
-    """List the options of a run. Not every command accepts all of them."""
-    return 0
-
-
-def processes(processes: ProcessFlags) -> int:  # noqa: ARG001  # as above
-    """Find the process and the line of code behind a lease."""
-    return 0
-
-
-TOPICS: dict[str, Callable[..., int]] = {
-    topic.__name__: topic for topic in (connection, limits, run, processes)
-}
-
-DETAILS = {
-    "limits": """\b
---max-ttl: after its holder crashes, a lock stays held for up to its TTL.
---kind: elections and registrations are held as long as their process runs.
-lockdoctor.toml sets limits per [[prefix]], or per [[lock]] (an exact name).
-Its suspect_after sets when check warns of a lock that is never released.
-""",
-    "run": """\b
---window: without it, sampling stops as soon as every lock is classified. With
-it, suspects are sampled until it ends. One sample cannot show a keepalive.
---timeout: on timeout, the results so far are reported.
---max-rate: the first tenth of N is sent in one burst.
---history: lets a run know how long a lock has been held. Default:
-lockdoctor/history.sqlite3 in the XDG state directory (~/.local/state).
-Use postgresql://USER@HOST/DATABASE to share one history between machines.
---journal: records each write to etcd, before and after it is sent. Default:
-lockdoctor/journal.jsonl in the same directory.
-""",
-    "processes": PROCESSES_HELP,
-}
-"""The notes below the options of each topic."""
-
-
-def topic_command(name: str) -> Any:
-    """Return a topic as a command of click, whose help has every option."""
-    command = click_command(name, TOPICS[name], add_help_option=False, epilog=DETAILS.get(name))
-    command.brief = {}
-    return command
-
-
-def complete_page(ctx: typer.Context, incomplete: str) -> list[str]:
-    """Complete what has a help and a manual page: the commands, and the topics."""
-    program: Any = ctx.find_root()
-    names = (*program.command.list_commands(program), *TOPICS)
-    return [name for name in names if name.startswith(incomplete)]
