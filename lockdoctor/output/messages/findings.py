@@ -138,7 +138,7 @@ def group_findings(findings: Sequence[Finding]) -> list[list[Finding]]:
 
 
 def looks_like_leader(lock: LockReport) -> bool:
-    """Return whether others wait patiently for a lock, as the standbys of a leader do."""
+    """Return whether a lock has patient waiters, like the standbys of a leader."""
     is_abandoned = evidence_of(lock.verdicts, WaitersNotRenewed) is not None
     return bool(lock.lock.waiters) and not lock.gave_up and not is_abandoned
 
