@@ -33,7 +33,7 @@ EXPLAINED = frozenset({VerdictKind.SUSPECTED_LEAK, VerdictKind.BLOCKED_QUEUE})
 """The verdicts that a deadlock explains; a proven one explains a leaked lock as well."""
 
 
-def judge_waits(
+def analyze_waits(
     reports: Sequence[LockReport], in_place_s: SeenDuration
 ) -> tuple[list[LockReport], list[BlockedLock]]:
     """
@@ -46,12 +46,12 @@ def judge_waits(
     Returns:
         The reports with these verdicts, and the locks that are blocked behind one another.
     """
-    judge = _Judge([report for report in reports if report.age is not None], in_place_s)
+    analyze = _WaitAnalyzer([report for report in reports if report.age is not None], in_place_s)
     deadlocks: dict[LockId, list[_Deadlock]] = {}
-    for deadlock in judge.deadlocks():
+    for deadlock in analyze.deadlocks():
         for lock in deadlock.locks:
             deadlocks.setdefault(lock, []).append(deadlock)
-    tree, behind = judge.graph.tree(), judge.graph.behind()
+    tree, behind = analyze.graph.tree(), analyze.graph.behind()
     roots = {row.lock for row in tree if not row.level}
 
     def judged(report: LockReport) -> LockReport:
@@ -62,7 +62,7 @@ def judge_waits(
             return _with_deadlocks(report, deadlocks[lock])
         if lock in behind:
             return _as_blocked(report, behind[lock])
-        return _as_root(report, judge.blocks([lock])) if lock in roots else report
+        return _as_root(report, analyze.blocks([lock])) if lock in roots else report
 
     return [judged(report) for report in reports], tree
 
@@ -77,7 +77,7 @@ class _Deadlock(NamedTuple):
     """The keys of its sessions in those locks."""
 
 
-class _Judge:
+class _WaitAnalyzer:
     """Makes verdicts of cycles."""
 
     def __init__(self, held: Sequence[LockReport], in_place_s: SeenDuration) -> None:

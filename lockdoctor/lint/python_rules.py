@@ -19,7 +19,7 @@ _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Module)
 _Function = ast.FunctionDef | ast.AsyncFunctionDef | ast.Module
 
 
-def judge_python(path: str, source: bytes) -> Iterator[Finding]:
+def check_python(path: str, source: bytes) -> Iterator[Finding]:
     """
     Yield the findings in one file.
 
@@ -32,7 +32,7 @@ def judge_python(path: str, source: bytes) -> Iterator[Finding]:
         if isinstance(function, _FUNCTIONS):
             place = _Where(path, lines, getattr(function, "name", ""))
             for name in _locks(function, made):
-                yield from _Lock(place, function, name).judge()
+                yield from _Lock(place, function, name).analyze()
             yield from _entered(place, function, made)
 
 
@@ -127,7 +127,7 @@ class _Lock:
     taken: ast.Call | None = None
     leaks: list[ast.stmt] = field(default_factory=list)
 
-    def judge(self) -> Iterator[Finding]:
+    def analyze(self) -> Iterator[Finding]:
         """Yield what is wrong with the lock."""
         calls = list(self._calls())
         acquired = [call for method, call in calls if method == "acquire"]

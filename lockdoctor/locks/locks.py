@@ -265,7 +265,7 @@ class Lock(Struct, frozen=True, kw_only=True, gc=False):
         return KnownKind(self.kind, self.basis)
 
     @property
-    def judged_kind(self) -> KnownKind:
+    def effective_kind(self) -> KnownKind:
         """Return the less certain of the lock's kind and its foreign holder's."""
         if self.foreign_holder and not self.foreign_basis.is_certain:
             return KnownKind(self.foreign_kind, self.foreign_basis)

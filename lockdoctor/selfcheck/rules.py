@@ -223,7 +223,7 @@ class SelfCheck(Struct, frozen=True, kw_only=True):
         return any(guards_leases(version) for version in versions if version)
 
 
-def judge(facts: SelfCheckFacts) -> SelfCheck:
+def analyze(facts: SelfCheckFacts) -> SelfCheck:
     """Return the level of everything that was examined."""
     remarks = [*_alarms(facts.alarms or ())]
     remarks += [remark for member in facts.members for remark in _member(member, facts.now)]

@@ -72,7 +72,7 @@ class Soak:
         """Return whether all was true, the leak was told, and the memory stood still."""
         return bool(self.told) and not (self.false or self.missed_at) and self.growth <= MAX_GROWTH
 
-    def judge(self, world: World, report: dict[str, Any], age_s: float) -> None:
+    def analyze(self, world: World, report: dict[str, Any], age_s: float) -> None:
         """Hold the findings of one report against the truth; age_s: that of the leak then."""
         self.asked += 1
         verdicts = {finding["verdict"] for finding in report["findings"]}
@@ -115,7 +115,7 @@ def soaked(minutes: float, locks: int, folder: Path) -> Soak:
                 _get(f"{url}/")
                 report, age_s = _get(f"{url}/api/v1/report"), time.monotonic() - world.leaked_at
                 time.sleep(ASK_EVERY_S)  # until the clients have told what they did before
-                soak.judge(world, json.loads(report), age_s)
+                soak.analyze(world, json.loads(report), age_s)
                 soak.memory_mb.append(_memory_mb(serving.pid))
             soak.cpu_share = cpu_s(serving.pid) / (time.monotonic() - began)
         say((folder / "log").read_text())
