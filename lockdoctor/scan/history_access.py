@@ -146,7 +146,7 @@ class RunHistory:
         An unread history is harmless if the run judged everything by its own readings.
         """
         for unseen in self._failures:
-            is_harmless = unseen.what is Part.HISTORY and not report.unjudged_groups
+            is_harmless = unseen.what is Part.HISTORY and not report.undetermined_groups
             yield replace(unseen, is_failure=not is_harmless)
 
     def _note_failure(self, what: Part, failed: HistoryError) -> None:

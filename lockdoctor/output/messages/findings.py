@@ -223,8 +223,8 @@ def verdict_reason(verdict: Verdict, lock: LockReport, report: Report) -> str:
             return _healthy_reason(verdict, lock)
         case VerdictKind.EXPIRING:
             return expiring_reason(verdict)
-    if verdict.unjudged is not None:
-        return REASONS[verdict.unjudged]
+    if verdict.undetermined_reason is not None:
+        return REASONS[verdict.undetermined_reason]
     if vacancy := evidence_of([verdict], NoLeader):
         candidates = count(vacancy.candidates, "candidate")
         text = f"its key is missing, with {candidates} alive. {safe(vacancy.loss)}"
@@ -330,8 +330,8 @@ def expiring_reason(verdict: Verdict) -> str:
 def session_reason(session: SessionReport) -> str:
     """Return why a keyless lease has its verdict."""
     verdict = session.verdict
-    if verdict.unjudged is not None:
-        return REASONS[verdict.unjudged]
+    if verdict.undetermined_reason is not None:
+        return REASONS[verdict.undetermined_reason]
     if verdict.kind is VerdictKind.EXPIRING:
         return expiring_reason(verdict)
     if evidence_of([verdict], Renewed):
@@ -496,8 +496,10 @@ def _state_messages(report: Report) -> Iterator[Message]:
     """Yield the locks that are neither findings nor known to be healthy."""
     by_reason: dict[UndeterminedReason, list[LockReport]] = {}
     for lock in report.undetermined:
-        if lock.verdict.unjudged is not None:  # otherwise it has a finding, which says more
-            by_reason.setdefault(lock.verdict.unjudged, []).append(lock)
+        if (
+            lock.verdict.undetermined_reason is not None
+        ):  # otherwise it has a finding, which says more
+            by_reason.setdefault(lock.verdict.undetermined_reason, []).append(lock)
     if reasons := [f"{_lock_listing(locks)}: {REASONS[why]}." for why, locks in by_reason.items()]:
         yield Message("UNKNOWN", Tone.NEUTRAL, " ".join(reasons[:MAX_LISTED]))
     for kind in (VerdictKind.SUSPECTED_LEAK, VerdictKind.EXPIRING):

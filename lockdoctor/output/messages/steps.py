@@ -219,7 +219,7 @@ def _steps_without_findings(report: Report) -> Iterator[Step]:
     if lock and lock.max_hold_s is not None and report.past_runs is not None and lock.held_s:
         at = report.ended_at + lock.max_hold_s - lock.held_s
         yield Step(f"Scan again after {time(at)}", rescan(report), "it is then over the limit")
-    if report.interrupted or report.is_unjudged:
+    if report.interrupted or report.is_all_undetermined:
         yield Step("Scan again", rescan(report))
     if report.unknown_groups and not report.counted:
         yield _unknown_keys_step(report)
