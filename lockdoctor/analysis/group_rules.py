@@ -52,7 +52,7 @@ class _Held(NamedTuple):
 
 
 def lock_pile_ups(
-    reports: Sequence[LockReport], facts: ScanData
+    reports: Sequence[LockReport], data: ScanData
 ) -> tuple[list[Verdict], list[LockReport]]:
     """
     Find families of locks that grow while none of their locks is released.
@@ -61,7 +61,7 @@ def lock_pile_ups(
         One verdict per family, and the reports. A lock in a pile-up is no longer a finding of its
         own, unless it blocks others or is likely leaked.
     """
-    held = list(_uncleared(reports, facts))
+    held = list(_uncleared(reports, data))
     if len(held) <= MIN_ARRIVALS or _steps({item.since_at for item in held}) < MIN_STEPS:
         return [], list(reports)  # skips the costly grouping by name in a first scan
     families: dict[LockId, list[_Held]] = defaultdict(list)
@@ -73,9 +73,9 @@ def lock_pile_ups(
     verdicts, piled_up = [], set[Hold]()
     for family, members in families.items():
         # Holds from before the family's last release say nothing about a leak since then.
-        record = facts.known_past.records.get(family)
+        record = data.known_past.records.get(family)
         pile = [item for item in members if not record or item.since_at > record.last_ended_at]
-        if evidence := _growth(family, pile, facts.ended_at):
+        if evidence := _growth(family, pile, data.ended_at):
             holders = [item.holder for item in pile]
             verdicts.append(
                 _verdict(VerdictKind.LOCK_PILE_UP, evidence, holders, Advice.RELEASE_EACH_LOCK)
@@ -84,10 +84,10 @@ def lock_pile_ups(
     return verdicts, [_without_own_finding(report, piled_up) for report in reports]
 
 
-def _uncleared(reports: Iterable[LockReport], facts: ScanData) -> Iterator[_Held]:
+def _uncleared(reports: Iterable[LockReport], data: ScanData) -> Iterator[_Held]:
     """Yield the held locks that have no limit and are not known to be healthy."""
-    now = facts.ended_at
-    read_at = {prefix.prefix: prefix.end.asked_at for prefix in facts.prefixes}
+    now = data.ended_at
+    read_at = {prefix.prefix: prefix.end.asked_at for prefix in data.prefixes}
     for report in reports:
         if report.lock.kind is not Kind.LOCK or report.max_hold_s is not None or not report.age:
             continue
@@ -96,7 +96,7 @@ def _uncleared(reports: Iterable[LockReport], facts: ScanData) -> Iterator[_Held
         for lock in all_locks([report]) if kinds else ():
             if lock.holder and not lock.foreign_holder:
                 yield _Held(since_at, lock.id, lock.holder, VerdictKind.SUSPECTED_LEAK in kinds)
-    for key, state in facts.settled.kept if facts.settled else ():
+    for key, state in data.settled.kept if data.settled else ():
         if state.kind is Kind.LOCK and state.verdict is VerdictKind.SUSPECTED_LEAK:
             lock_id = LockId(key.key.rpartition(b"/")[0], Recipe.GO_MUTEX)
             yield _Held(state.held_since, lock_id, key, is_kept_alive=True)
@@ -134,7 +134,7 @@ def _without_own_finding(report: LockReport, piled_up: set[Hold]) -> LockReport:
     return replace(report, verdicts=tuple(sorted(verdicts, key=lambda item: -item.severity)))
 
 
-def duplicate_registrations(reports: Iterable[LockReport], facts: ScanData) -> Iterator[Verdict]:
+def duplicate_registrations(reports: Iterable[LockReport], data: ScanData) -> Iterator[Verdict]:
     """
     Yield a verdict for each address that is registered repeatedly in one directory.
 
@@ -148,7 +148,7 @@ def duplicate_registrations(reports: Iterable[LockReport], facts: ScanData) -> I
         address = own_address(value) if len(keys) >= MIN_REGISTRATIONS else None
         if address is None:
             continue
-        traces = ((facts.traces.get(lease_id), key) for lease_id, key in keys.items())
+        traces = ((data.traces.get(lease_id), key) for lease_id, key in keys.items())
         alive = [key for trace, key in traces if trace and is_renewed(trace)]
         if len(alive) >= MIN_REGISTRATIONS:
             evidence = RegisteredRepeatedly(directory, address, len(alive))

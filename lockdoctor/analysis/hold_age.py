@@ -6,7 +6,7 @@ import math
 from bisect import bisect_left
 from functools import cached_property
 
-from lockdoctor.analysis.scan_data import PrefixFacts, ScanData
+from lockdoctor.analysis.scan_data import PrefixData, ScanData
 from lockdoctor.inference.holds import (
     HoldAge,
     HoldTimes,
@@ -32,11 +32,11 @@ then it shows that the lock changes hands.
 class SeenHolds:
     """The keys of one prefix, by its readings, its watch and earlier runs."""
 
-    def __init__(self, facts: ScanData, prefix: PrefixFacts, activity: QueueActivityIndex) -> None:
-        self.facts = facts
+    def __init__(self, data: ScanData, prefix: PrefixData, activity: QueueActivityIndex) -> None:
+        self.data = data
         self.prefix = prefix
         self.activity = activity
-        self.first, self.last = facts.locks[prefix.prefix]
+        self.first, self.last = data.locks[prefix.prefix]
         self._first_by_id: dict[LockId, Lock] = {}
         if self.last is not self.first:
             self._first_by_id = {lock.id: lock for lock in self.first}
@@ -58,7 +58,7 @@ class SeenHolds:
 
     def is_written_again(self, lock: Lock) -> bool:
         """Return whether the holder's key was written again since a run first saw it."""
-        key, known = lock.holder, self.facts.known_past
+        key, known = lock.holder, self.data.known_past
         if key is None or key.version == 1 or (past := known.holds.get(key.hold)) is None:
             return False
         return any(
@@ -76,7 +76,7 @@ class SeenHolds:
     def existed_at(self, key: LockKey, moment: float) -> bool:
         """Return whether the key existed at a moment, on the lease that it has now."""
         before = self._first_holds.get(key.hold)
-        past = self.facts.known_past.holds.get(key.hold)
+        past = self.data.known_past.holds.get(key.hold)
         if before is None or before.lease_id != key.lease_id:
             return False
         return self.prefix.first.answered_at <= moment or (
@@ -89,11 +89,11 @@ class SeenHolds:
             return None
         held_throughout = self.held_before(lock) is not None
         times = self._times(lock.holder, lock, held_throughout=held_throughout)
-        past = self.facts.known_past
+        past = self.data.known_past
         at_least_s, at_most_s = hold_age_bounds(times, past)
         if was_seen_waiting(lock.holder.hold, past):  # the key is older
             return HoldAge(at_least_s=at_least_s, at_most_s=at_most_s, stood_at_least_s=at_least_s)
-        written_at = self.facts.policy.recipes.of(lock.recipe).written_at(lock.holder)
+        written_at = self.data.policy.recipes.of(lock.recipe).written_at(lock.holder)
         stood_s = (
             stood_at_least_s(times, past) if held_throughout else self.seen_s(lock.holder, lock)
         )
@@ -102,7 +102,7 @@ class SeenHolds:
             at_most_s=at_most_s,
             stood_at_least_s=stood_s,
             about_s=self.write_rate.age_s(lock.holder.create_revision),
-            claimed_s=self.facts.ended_at - written_at if written_at is not None else None,
+            claimed_s=self.data.ended_at - written_at if written_at is not None else None,
         )
 
     def seen_s(self, key: LockKey, lock: Lock) -> float:
@@ -111,7 +111,7 @@ class SeenHolds:
             came_at = self.activity.of(lock).came_at.get(key.hold)
             return 0.0 if came_at is None else max(0.0, self.prefix.end.asked_at - came_at)
         times = self._times(key, lock, held_throughout=True)
-        return stood_at_least_s(times, self.facts.known_past)
+        return stood_at_least_s(times, self.data.known_past)
 
     def in_place_s(self, key: LockKey, lock: Lock) -> float:
         """Return how long a key was seen in its place; 0 if it came or moved up meanwhile."""
@@ -156,7 +156,7 @@ class SeenHolds:
 
     def _marked_before(self, revision: int) -> float:
         """Return the last moment at which the cluster had not reached a revision."""
-        marks = self.facts.marks
+        marks = self.data.marks
         at = bisect_left(marks, revision, key=lambda mark: mark.revision)
         return marks[at - 1].asked_at if at else -math.inf
 
@@ -166,6 +166,6 @@ class SeenHolds:
 
         One that ends in a lease's ID might have waited with others, which are gone.
         """
-        if self.facts.policy.recipes.of(lock.recipe).can_wait:
+        if self.data.policy.recipes.of(lock.recipe).can_wait:
             return True
         return may_be_lost_lease(key.key.rpartition(b"/")[2], "hex")

@@ -18,7 +18,7 @@ def resolved_findings(
     recurring: RecurringFindings,
     reports: Sequence[LockReport],
     other_verdicts: Sequence[Verdict],
-    facts: ScanData,
+    data: ScanData,
 ) -> tuple[PastFinding, ...]:
     """
     Return the previous run's findings whose cause is gone and has not come back.
@@ -26,11 +26,11 @@ def resolved_findings(
     Args:
         other_verdicts: This run's verdicts that are not about one lock.
     """
-    if not facts.known_past.findings:
+    if not data.known_past.findings:
         return ()
     # After a restart, the next request may leak the lock again. A scan can wait and see, so it
     # confirms nothing while the new holder is undecided. In a check every new holder is undecided.
-    has_waited = facts.policy.suspects and facts.window_s > 0
+    has_waited = data.policy.suspects and data.window_s > 0
     open_reports = (
         report
         for report in reports
@@ -39,18 +39,18 @@ def resolved_findings(
     still_open: set[LockId | None] = {lock.id for lock in all_locks(open_reports)}
     if any(verdict.is_finding for verdict in other_verdicts):
         still_open.add(None)
-    return recurring.gone(still_open, _HasEnded(facts))
+    return recurring.gone(still_open, _HasEnded(data))
 
 
 class _HasEnded:
     """Tells whether the subject of an earlier finding is gone, or no longer kept alive."""
 
-    def __init__(self, facts: ScanData) -> None:
-        self._facts = facts
-        wanted = {finding.hold for finding in facts.known_past.findings}
-        keys = (key for prefix in facts.prefixes for key in prefix.end.keys)
+    def __init__(self, data: ScanData) -> None:
+        self._facts = data
+        wanted = {finding.hold for finding in data.known_past.findings}
+        keys = (key for prefix in data.prefixes for key in prefix.end.keys)
         self._holds = {key.hold for key in keys if key.hold in wanted}
-        self._listed = frozenset(facts.sessions.listed)
+        self._listed = frozenset(data.sessions.listed)
 
     def __call__(self, finding: PastFinding) -> bool:
         """Return whether a finding has ended. What was not stored or not read has not."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 
-from lockdoctor.analysis.report import ClusterFacts
+from lockdoctor.analysis.report import ClusterInfo
 from lockdoctor.errors import ClusterError
 from lockdoctor.interfaces import Cluster, MemberStatus
 from lockdoctor.locks.leases import LeadershipProbe
@@ -48,10 +48,10 @@ class ClusterState:
         """Return the answers that name a raft term, but only the last mark of each."""
         return (*self._probes, *{mark.raft_term: _probe(mark) for mark in self.marks}.values())
 
-    def facts(self) -> ClusterFacts:
+    def data(self) -> ClusterInfo:
         """Return what the report has about the cluster."""
         status, terms = self.status, {probe.raft_term for probe in self.probes}
-        return ClusterFacts(
+        return ClusterInfo(
             cluster_id=status.cluster_id,
             version=status.version,
             endpoint=status.endpoint,

@@ -109,18 +109,18 @@ class RunHistory:
             keys=keys,
         )
 
-    def past_after(self, facts: ScanData, report: Report) -> PriorRuns:
+    def past_after(self, data: ScanData, report: Report) -> PriorRuns:
         """Return what the next run of a lasting watch needs to know."""
-        return past_after(self._run(facts, report), self.past or NO_PRIOR_RUNS)
+        return past_after(self._run(data, report), self.past or NO_PRIOR_RUNS)
 
-    def record(self, facts: ScanData, report: Report) -> Report:
+    def record(self, data: ScanData, report: Report) -> Report:
         """Store the run, and return the report with any failure."""
         if self._history is None:
             return report
         notes: list[HistoryNotPruned] = []
         if self.past is not None and self._request.prefixes:  # else no keys were read
             try:
-                self._history.record(self._run(facts, report))
+                self._history.record(self._run(data, report))
             except HistoryError as failed:
                 self._note_failure(Part.OWN_RUN, failed)
             else:
@@ -131,11 +131,11 @@ class RunHistory:
             notes=(*report.notes, *self._history.notes, *notes),
         )
 
-    def _run(self, facts: ScanData, report: Report) -> RunRecord:
+    def _run(self, data: ScanData, report: Report) -> RunRecord:
         request = self._request
         today = datetime.fromtimestamp(report.started_at, timezone.utc).date()
         report = accept(report, request.acceptances, today)
-        record = run_record(facts, report, request.command, request.judged_by)
+        record = run_record(data, report, request.command, request.judged_by)
         record = replace(record, endpoint=request.cluster or record.endpoint)
         return with_earlier(record, self._unstored)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 
-from lockdoctor.analysis.scan_data import SessionFacts
+from lockdoctor.analysis.scan_data import SessionData
 from lockdoctor.interfaces import LeaseList
 from lockdoctor.locks.leases import LeaseId
 
@@ -76,11 +76,11 @@ class LeaseLists:
             del self.still_listed[lease_id]
         return ended
 
-    def facts(
+    def data(
         self, keyless: set[LeaseId], in_use: Iterable[LeaseId], requested: Iterable[LeaseId]
-    ) -> SessionFacts:
+    ) -> SessionData:
         """Return what the lists show; the requested leases count as listed."""
-        return SessionFacts(
+        return SessionData(
             first_listed_at=self.first_listed_at,
             at_start=(self.at_start & keyless).union(requested),
             is_counted=self.has_any,

@@ -53,7 +53,7 @@ class NextHolders:
         if is_over_budget or self._successions[lock_id] >= MAX_HOLDERS:
             return
         self._successions[lock_id] += 1
-        for lock in reader.facts(now).last_locks or ():
+        for lock in reader.data(now).last_locks or ():
             if lock.id == lock_id and lock.holder and lock.holder.has_lease:
                 self._lock_of[lock.holder.lease_id] = reader, lock_id
                 yield lock
