@@ -73,7 +73,7 @@ def lock_pile_ups(
     verdicts, piled_up = [], set[Hold]()
     for family, members in families.items():
         # Holds from before the family's last release say nothing about a leak since then.
-        record = data.known_past.records.get(family)
+        record = data.prior_runs.records.get(family)
         pile = [item for item in members if not record or item.since_at > record.last_ended_at]
         if evidence := _growth(family, pile, data.ended_at):
             holders = [item.holder for item in pile]

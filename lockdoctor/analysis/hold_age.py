@@ -58,7 +58,7 @@ class SeenHolds:
 
     def is_written_again(self, lock: Lock) -> bool:
         """Return whether the holder's key was written again since a run first saw it."""
-        key, known = lock.holder, self.data.known_past
+        key, known = lock.holder, self.data.prior_runs
         if key is None or key.version == 1 or (past := known.holds.get(key.hold)) is None:
             return False
         return any(
@@ -76,7 +76,7 @@ class SeenHolds:
     def existed_at(self, key: LockKey, moment: float) -> bool:
         """Return whether the key existed at a moment, on the lease that it has now."""
         before = self._first_holds.get(key.hold)
-        past = self.data.known_past.holds.get(key.hold)
+        past = self.data.prior_runs.holds.get(key.hold)
         if before is None or before.lease_id != key.lease_id:
             return False
         return self.prefix.first.answered_at <= moment or (
@@ -89,7 +89,7 @@ class SeenHolds:
             return None
         held_throughout = self.held_before(lock) is not None
         times = self._times(lock.holder, lock, held_throughout=held_throughout)
-        past = self.data.known_past
+        past = self.data.prior_runs
         at_least_s, at_most_s = hold_age_bounds(times, past)
         if was_seen_waiting(lock.holder.hold, past):  # the key is older
             return HoldAge(at_least_s=at_least_s, at_most_s=at_most_s, stood_at_least_s=at_least_s)
@@ -111,7 +111,7 @@ class SeenHolds:
             came_at = self.activity.of(lock).came_at.get(key.hold)
             return 0.0 if came_at is None else max(0.0, self.prefix.end.asked_at - came_at)
         times = self._times(key, lock, held_throughout=True)
-        return stood_at_least_s(times, self.data.known_past)
+        return stood_at_least_s(times, self.data.prior_runs)
 
     def in_place_s(self, key: LockKey, lock: Lock) -> float:
         """Return how long a key was seen in its place; 0 if it came or moved up meanwhile."""

@@ -35,7 +35,7 @@ from lockdoctor.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.locks.locks import CONTENDED_FOR, Hold, Lock, LockId
 from lockdoctor.locks.policy import Policy
 from lockdoctor.locks.recipes.grouping import released_lock
-from lockdoctor.model.prior_runs import PastHold
+from lockdoctor.model.prior_runs import PriorHold
 
 
 class EventKind(enum.Enum):
@@ -162,7 +162,7 @@ class LockEvents:
         self,
         seen: Sequence[WatchEvent],
         traces: Mapping[LeaseId, RenewalTrace],
-        past: Mapping[Hold, PastHold],
+        past: Mapping[Hold, PriorHold],
         settled_at: float,
     ) -> Iterator[LockEvent]:
         """
@@ -200,7 +200,7 @@ class LockEvents:
 
 
 def _event(
-    event: KeyPut | KeyDeleted, move: KeyMove, kind: EventKind, lock: LockId, past: PastHold | None
+    event: KeyPut | KeyDeleted, move: KeyMove, kind: EventKind, lock: LockId, past: PriorHold | None
 ) -> LockEvent:
     has_held, lasted_s = move.move is Move.ENDED, move.lasted_s
     if past is not None and lasted_s is not None:

@@ -10,7 +10,7 @@ from lockdoctor.analysis.scan_data import ScanData
 from lockdoctor.inference.lookup_schedule import is_overdue
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import LockId
-from lockdoctor.model.prior_runs import PastFinding
+from lockdoctor.model.prior_runs import PriorFinding
 from lockdoctor.model.verdict import Verdict
 
 
@@ -19,14 +19,14 @@ def resolved_findings(
     reports: Sequence[LockReport],
     other_verdicts: Sequence[Verdict],
     data: ScanData,
-) -> tuple[PastFinding, ...]:
+) -> tuple[PriorFinding, ...]:
     """
     Return the previous run's findings whose cause is gone and has not come back.
 
     Args:
         other_verdicts: This run's verdicts that are not about one lock.
     """
-    if not data.known_past.findings:
+    if not data.prior_runs.findings:
         return ()
     # After a restart, the next request may leak the lock again. A scan can wait and see, so it
     # confirms nothing while the new holder is undecided. In a check every new holder is undecided.
@@ -47,12 +47,12 @@ class _HasEnded:
 
     def __init__(self, data: ScanData) -> None:
         self._facts = data
-        wanted = {finding.hold for finding in data.known_past.findings}
+        wanted = {finding.hold for finding in data.prior_runs.findings}
         keys = (key for prefix in data.prefixes for key in prefix.end.keys)
         self._holds = {key.hold for key in keys if key.hold in wanted}
         self._listed = frozenset(data.sessions.listed)
 
-    def __call__(self, finding: PastFinding) -> bool:
+    def __call__(self, finding: PriorFinding) -> bool:
         """Return whether a finding has ended. What was not stored or not read has not."""
         if finding.hold is not None:
             return finding.hold not in self._holds

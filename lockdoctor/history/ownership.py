@@ -17,7 +17,7 @@ from lockdoctor.evidence.cluster_changes import (
 from lockdoctor.history.clocks import ClockTranslator, RunWriter
 from lockdoctor.history.database.queries import Connection, id_text, sql
 from lockdoctor.history.leases import NOT_YET_S
-from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, PriorRuns, RecallQuery
+from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, HistoryQuery, PriorRuns
 from lockdoctor.model.run_record import RunRecord
 
 LAST_BYTES = b"\xff" * 32
@@ -28,7 +28,7 @@ def with_tenures(
     past: PriorRuns,
     connection: Connection,
     timeline: ClockTranslator,
-    query: RecallQuery,
+    query: HistoryQuery,
     now: float,
 ) -> PriorRuns:
     """Add the tenures and breaks of the last day; those of a cluster that went back, too."""

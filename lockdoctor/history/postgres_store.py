@@ -13,8 +13,8 @@ from lockdoctor.history import save_run as write_run
 from lockdoctor.history.database.postgres import PostgresConnection, connect
 from lockdoctor.history.database.queries import id_text, sql
 from lockdoctor.history.retention import KEEP_S, OLD_RUNS, Pruned
-from lockdoctor.history.verdict_cache import recall_settled
-from lockdoctor.model.prior_runs import ClockMark, PriorRuns, RecallQuery
+from lockdoctor.history.verdict_cache import load_cached_verdicts
+from lockdoctor.model.prior_runs import ClockMark, HistoryQuery, PriorRuns
 from lockdoctor.model.run_record import FreedHold, RunRecord, StoredSettled, UpdateNotices
 from lockdoctor.safe_files import DatabaseAddress
 
@@ -121,19 +121,19 @@ class PostgresHistory(AbstractContextManager["PostgresHistory"]):
         """Close the connection."""
         self._connection.close()
 
-    def recall(self, query: RecallQuery) -> PriorRuns:
+    def load_prior_runs(self, query: HistoryQuery) -> PriorRuns:
         """Return what earlier runs saw of these keys and leases, in this run's time."""
 
         def ask(connection: PostgresConnection) -> PriorRuns:
             _make_temporary_tables(connection)
-            return read_past.recall(connection, self._present, query, self._last_runs)
+            return read_past.load_prior_runs(connection, self._present, query, self._last_runs)
 
         return self._do(ask, "ISOLATION LEVEL REPEATABLE READ")
 
-    def recall_settled(self, query: RecallQuery) -> StoredSettled:
+    def load_cached_verdicts(self, query: HistoryQuery) -> StoredSettled:
         """Return the settled locks among these keys, and the leases in use elsewhere."""
         return self._do(
-            lambda connection: recall_settled(connection, self._present, query),
+            lambda connection: load_cached_verdicts(connection, self._present, query),
             "ISOLATION LEVEL REPEATABLE READ",
         )
 

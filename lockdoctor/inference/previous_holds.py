@@ -32,7 +32,7 @@ LATEST = 5
 """... and so many earlier holders were met."""
 
 
-class PastSearch:
+class PreviousHoldsSearch:
     """Chooses the revisions to read, and says what the reads prove."""
 
     def __init__(self, holder: Hold, name: bytes, first_seen: int, now: int) -> None:

@@ -12,7 +12,7 @@ from lockdoctor.evidence.processes import OpenerPlace
 from lockdoctor.locks.leases import LeadershipProbe, LeaseId, Reading
 from lockdoctor.locks.locks import Hold, Kind, LockId, LockKey
 from lockdoctor.locks.policy import PageReading
-from lockdoctor.model.prior_runs import PastHold, RevisionTime, WholeHolds
+from lockdoctor.model.prior_runs import PriorHold, RevisionTime, WholeHolds
 from lockdoctor.model.verdict import Severity, VerdictKind
 
 # Settled locks: those whose verdict cannot change before a known moment.
@@ -71,7 +71,7 @@ class SettledRecord(Struct, frozen=True, kw_only=True):
 # What one run stores in the history.
 
 
-class HoldSeen(PastHold, frozen=True, kw_only=True):
+class HoldSeen(PriorHold, frozen=True, kw_only=True):
     """All that one run saw of one hold."""
 
     hold: Hold

@@ -12,13 +12,13 @@ from lockdoctor.analysis.accepted_findings import accept
 from lockdoctor.analysis.history_record import run_record
 from lockdoctor.analysis.notes import HistoryNotPruned
 from lockdoctor.analysis.report import Report
-from lockdoctor.analysis.scan_data import ScanData, joined_past, past_after, with_earlier
+from lockdoctor.analysis.scan_data import ScanData, merge_prior_runs, prior_runs_after, with_earlier
 from lockdoctor.errors import HistoryError
 from lockdoctor.evidence.coverage import CoverageGap, Part
 from lockdoctor.interfaces import History, MemberStatus
 from lockdoctor.locks.leases import LeaseId, Reading
 from lockdoctor.locks.locks import Hold, KeySnapshot, LockKey
-from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, PastHold, PriorRuns, RecallQuery
+from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, HistoryQuery, PriorHold, PriorRuns
 from lockdoctor.model.run_record import RunRecord, StoredSettled
 from lockdoctor.scan.request import ScanRequest
 
@@ -43,7 +43,7 @@ class RunHistory:
         """What earlier runs saw, without their readings; None where it was not read."""
         self._history = history
         self._request = request
-        self._unstored: Mapping[Hold, PastHold] = {}
+        self._unstored: Mapping[Hold, PriorHold] = {}
         self._failures: list[CoverageGap] = []
 
     @property
@@ -51,7 +51,7 @@ class RunHistory:
         """Return why the history failed, which stops no lasting watch."""
         return tuple(replace(each, is_failure=False) for each in self._failures)
 
-    def recall(
+    def load_prior_runs(
         self,
         status: MemberStatus,
         snapshots: Collection[KeySnapshot],
@@ -78,14 +78,14 @@ class RunHistory:
         before = self.past or NO_PRIOR_RUNS
         self._unstored = before.holds
         try:
-            past = self._history.recall(query)
+            past = self._history.load_prior_runs(query)
         except HistoryError as failed:
             self._note_failure(Part.HISTORY, failed)
             return {}
-        self.past = joined_past(replace(past, readings={}), before)
+        self.past = merge_prior_runs(replace(past, readings={}), before)
         return past.readings
 
-    def recall_settled(
+    def load_cached_verdicts(
         self, status: MemberStatus, snapshots: Collection[KeySnapshot]
     ) -> StoredSettled:
         """Read which locks are settled; none if the history fails, which recall() reports."""
@@ -93,14 +93,14 @@ class RunHistory:
             return StoredSettled()
         keys = [key for snapshot in snapshots for key in snapshot.keys]
         with contextlib.suppress(HistoryError):
-            return self._history.recall_settled(self._query(status, snapshots, keys))
+            return self._history.load_cached_verdicts(self._query(status, snapshots, keys))
         return StoredSettled()
 
     def _query(
         self, status: MemberStatus, snapshots: Collection[KeySnapshot], keys: Sequence[LockKey]
-    ) -> RecallQuery:
+    ) -> HistoryQuery:
         """Return the query; the status can lag, and a watch has its keys from the run before."""
-        return RecallQuery(
+        return HistoryQuery(
             cluster_id=status.cluster_id,
             revision=max([status.revision, *(each.revision for each in snapshots)]),
             raft_term=max(status.raft_term, *(each.raft_term for each in snapshots), 0),
@@ -109,9 +109,9 @@ class RunHistory:
             keys=keys,
         )
 
-    def past_after(self, data: ScanData, report: Report) -> PriorRuns:
+    def prior_runs_after(self, data: ScanData, report: Report) -> PriorRuns:
         """Return what the next run of a lasting watch needs to know."""
-        return past_after(self._run(data, report), self.past or NO_PRIOR_RUNS)
+        return prior_runs_after(self._run(data, report), self.past or NO_PRIOR_RUNS)
 
     def record(self, data: ScanData, report: Report) -> Report:
         """Store the run, and return the report with any failure."""

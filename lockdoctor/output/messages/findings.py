@@ -45,7 +45,7 @@ from lockdoctor.formatting import (
 )
 from lockdoctor.locks.leases import hex_id
 from lockdoctor.locks.locks import Kind
-from lockdoctor.model.prior_runs import PastFinding
+from lockdoctor.model.prior_runs import PriorFinding
 from lockdoctor.model.verdict import (
     OF_SESSIONS,
     Confidence,
@@ -565,7 +565,7 @@ def _health_sentences(counts: Counter[str], locks: Sequence[LockReport]) -> Iter
         yield _PROGRESS_HINT
 
 
-def resolved_text(past: PastFinding) -> str:
+def resolved_text(past: PriorFinding) -> str:
     """Name a finding of the last run that no longer holds."""
     if past.kind in SESSION_LEAKS:
         return "the session leak"
