@@ -96,7 +96,7 @@ def _uncleared(reports: Iterable[LockReport], data: ScanData) -> Iterator[_Held]
         for lock in all_locks([report]) if kinds else ():
             if lock.holder and not lock.foreign_holder:
                 yield _Held(since_at, lock.id, lock.holder, VerdictKind.SUSPECTED_LEAK in kinds)
-    for key, state in data.settled.kept if data.settled else ():
+    for key, state in data.cached.kept if data.cached else ():
         if state.kind is Kind.LOCK and state.verdict is VerdictKind.SUSPECTED_LEAK:
             lock_id = LockId(key.key.rpartition(b"/")[0], Recipe.GO_MUTEX)
             yield _Held(state.held_since, lock_id, key, is_kept_alive=True)

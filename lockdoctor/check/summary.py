@@ -221,7 +221,7 @@ def _suspects(report: Report) -> Iterator[_Suspect]:
             ages_s = (fact.after_s for fact in verdict.evidence if isinstance(fact, WarnsAfter))
             warns_at_s = next(ages_s, math.inf)
             yield _Suspect(lock.lock, lock.number, lock.held_s, _queue(lock), warns_at_s)
-    for cached in report.settled:
+    for cached in report.cached:
         if cached.verdict is VerdictKind.SUSPECTED_LEAK:
             yield _Suspect(
                 cached.oldest, cached.number, cached.oldest_s, "no waiters", cached.warns_at_s

@@ -15,7 +15,7 @@ from lockdoctor.history.database.queries import id_text, sql
 from lockdoctor.history.retention import KEEP_S, OLD_RUNS, Pruned
 from lockdoctor.history.verdict_cache import load_cached_verdicts
 from lockdoctor.model.prior_runs import ClockMark, HistoryQuery, PriorRuns
-from lockdoctor.model.run_record import FreedHold, RunRecord, StoredSettled, UpdateNotices
+from lockdoctor.model.run_record import FreedHold, RunRecord, StoredCache, UpdateNotices
 from lockdoctor.safe_files import DatabaseAddress
 
 # Delete old runs from a history in PostgreSQL, a few at a time.
@@ -130,7 +130,7 @@ class PostgresHistory(AbstractContextManager["PostgresHistory"]):
 
         return self._do(ask, "ISOLATION LEVEL REPEATABLE READ")
 
-    def load_cached_verdicts(self, query: HistoryQuery) -> StoredSettled:
+    def load_cached_verdicts(self, query: HistoryQuery) -> StoredCache:
         """Return the settled locks among these keys, and the leases in use elsewhere."""
         return self._do(
             lambda connection: load_cached_verdicts(connection, self._present, query),

@@ -21,7 +21,7 @@ from lockdoctor.model.verdict import Severity, VerdictKind
 # leases exist, and a lease that exists after its earlier end was renewed.
 
 
-class SettledState(NamedTuple):
+class CachedVerdict(NamedTuple):
     """What the last look-up of a lock's lease has shown."""
 
     kind: Kind
@@ -37,15 +37,15 @@ class SettledState(NamedTuple):
     raft_term: int
 
 
-SettledLock = tuple[LockKey, SettledState]
+CachedLock = tuple[LockKey, CachedVerdict]
 
 
-class StoredSettled(Struct, frozen=True, kw_only=True):
+class StoredCache(Struct, frozen=True, kw_only=True):
     """What earlier checks, judged by the same limits, stored for the present one."""
 
     turn: int = 0
     """The number of these checks."""
-    locks: Sequence[SettledLock] = ()
+    locks: Sequence[CachedLock] = ()
     """Those whose key has not been written since."""
     gone: Sequence[bytes] = ()
     """The keys of the others."""
@@ -55,16 +55,16 @@ class StoredSettled(Struct, frozen=True, kw_only=True):
     """The names of the locks that an earlier run saw lost."""
 
 
-class SettledRecord(Struct, frozen=True, kw_only=True):
+class CacheUpdate(Struct, frozen=True, kw_only=True):
     """What a check stores for the next ones."""
 
     turn: int
     """As it was read: a concurrent check may have stored its own since."""
-    kept: Sequence[SettledLock] = ()
+    kept: Sequence[CachedLock] = ()
     """The locks that the check left out."""
     dropped: Sequence[bytes] = ()
     """The keys of the locks that were settled until this check."""
-    added: Mapping[bytes, SettledLock] = {}
+    added: Mapping[bytes, CachedLock] = {}
     """The examined locks that are settled now, by their keys."""
 
 
@@ -172,7 +172,7 @@ class RunRecord(Struct, frozen=True, kw_only=True):
     """Renewed leases without keys; None where the run could not count them."""
     listed: ListedLeases | None = None
     """None where the run had no list."""
-    settled: SettledRecord | None = None
+    cached: CacheUpdate | None = None
     """None where the run examined every lock."""
 
 

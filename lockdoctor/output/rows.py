@@ -312,7 +312,7 @@ def count_kinds(report: Report) -> Counter[Kind]:
     counts: Counter[Kind] = Counter()
     for lock in report.counted:
         counts[lock.lock.kind] += lock.number
-    for cached in report.settled:
+    for cached in report.cached:
         counts[cached.kind] += cached.number
     return counts
 
@@ -322,7 +322,7 @@ def count_statuses(report: Report) -> Counter[str]:
     counts: Counter[str] = Counter()
     for lock in report.counted:
         counts[lock_status(lock)] += lock.number
-    for cached in report.settled:
+    for cached in report.cached:
         counts[kind_status(cached.verdict, cached.kind)] += cached.number
     return counts
 

@@ -19,7 +19,7 @@ from lockdoctor.interfaces import History, MemberStatus
 from lockdoctor.locks.leases import LeaseId, Reading
 from lockdoctor.locks.locks import Hold, KeySnapshot, LockKey
 from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, HistoryQuery, PriorHold, PriorRuns
-from lockdoctor.model.run_record import RunRecord, StoredSettled
+from lockdoctor.model.run_record import RunRecord, StoredCache
 from lockdoctor.scan.request import ScanRequest
 
 
@@ -87,14 +87,14 @@ class RunHistory:
 
     def load_cached_verdicts(
         self, status: MemberStatus, snapshots: Collection[KeySnapshot]
-    ) -> StoredSettled:
+    ) -> StoredCache:
         """Read which locks are settled; none if the history fails, which recall() reports."""
         if self._history is None:
-            return StoredSettled()
+            return StoredCache()
         keys = [key for snapshot in snapshots for key in snapshot.keys]
         with contextlib.suppress(HistoryError):
             return self._history.load_cached_verdicts(self._query(status, snapshots, keys))
-        return StoredSettled()
+        return StoredCache()
 
     def _query(
         self, status: MemberStatus, snapshots: Collection[KeySnapshot], keys: Sequence[LockKey]

@@ -56,7 +56,7 @@ CHECK = ScanRequest(
     window_s=0.0,
     command="check",
     sessions=True,
-    leaves_out_settled=True,
+    uses_verdict_cache=True,
 )
 SERVE = ScanRequest(
     prefixes=CHECK.prefixes, policy=CHECK.policy, window_s=0.0, command="serve", sessions=True

@@ -7,7 +7,7 @@ import io
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis.findings import SettledLocks
+from lockdoctor.analysis.findings import CachedLocks
 from lockdoctor.check.health import Health
 from lockdoctor.check.nagios import write_nagios
 from lockdoctor.check.notify_messages import current_notices
@@ -60,7 +60,7 @@ def test_the_status_line_leads_with_the_lock_that_decides_it(locks, line):
 
 
 def test_a_cached_suspect_reads_like_a_sampled_one():
-    cached = SettledLocks(
+    cached = CachedLocks(
         prefix=b"/my-lock/",
         kind=Kind.LOCK,
         verdict=VerdictKind.SUSPECTED_LEAK,
@@ -71,7 +71,7 @@ def test_a_cached_suspect_reads_like_a_sampled_one():
         warns_at_s=3600.0,
     )
 
-    assert status_line(a_checkup(settled=(cached,))) == status_line(a_checkup(a_suspect()))
+    assert status_line(a_checkup(cached=(cached,))) == status_line(a_checkup(a_suspect()))
 
 
 @pytest.mark.parametrize(

@@ -26,7 +26,7 @@ from tests.fakes.cluster import FakeClock, FakeCluster
 
 SCAN = ScanRequest(prefixes=(b"/l/",), policy=Policy(), window_s=60.0, sessions=True)
 CHECK = replace(
-    SCAN, policy=Policy(suspects=False), window_s=0.0, command="check", leaves_out_settled=True
+    SCAN, policy=Policy(suspects=False), window_s=0.0, command="check", uses_verdict_cache=True
 )
 MINUTE = 60.0
 

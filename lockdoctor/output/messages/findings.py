@@ -526,7 +526,7 @@ def _is_all_clear(report: Report) -> bool:
     is_partial = report.interrupted or any(gap.is_failure for gap in report.blind_to)
     if is_partial or report.findings or report.cluster.alarms or report.similar_prefixes:
         return False
-    kinds = {lock.verdict.kind for lock in report.counted} | {c.verdict for c in report.settled}
+    kinds = {lock.verdict.kind for lock in report.counted} | {c.verdict for c in report.cached}
     return kinds == {VerdictKind.HEALTHY}
 
 
