@@ -61,7 +61,7 @@ class LocalProcesses:
         """Search the processes for the leases. A process that cannot be read is a coverage gap."""
         if not _is_supported():
             why = "needs 64-bit little-endian Linux with /proc. Use --pprof or --pcap instead"
-            return ProcessData(unseen=(_gap(SourcePart(self.name), why),))
+            return ProcessData(coverage_gaps=(_gap(SourcePart(self.name), why),))
         own, advertised = await asyncio.gather(_resolve(self._endpoints), _resolve(client_urls))
         endpoints = cluster_addresses(own, advertised)
         until = time.monotonic() + TOTAL_TIMEOUT_S
@@ -73,7 +73,7 @@ class LocalProcesses:
             results = [_gap(SourcePart(self.name), f"{error}. Name one process with --pid")]
         return ProcessData(
             local=tuple(result for result in results if isinstance(result, LocalProcess)),
-            unseen=tuple(result for result in results if isinstance(result, CoverageGap)),
+            coverage_gaps=tuple(result for result in results if isinstance(result, CoverageGap)),
         )
 
     def _search(

@@ -127,7 +127,7 @@ class RunHistory:
                 notes = _pruned(self._history)
         return replace(
             report,
-            unseen=(*report.unseen, *self._unseen(report)),
+            coverage_gaps=(*report.coverage_gaps, *self._coverage_gap(report)),
             notes=(*report.notes, *self._history.notes, *notes),
         )
 
@@ -139,15 +139,15 @@ class RunHistory:
         record = replace(record, endpoint=request.cluster or record.endpoint)
         return with_earlier(record, self._unstored)
 
-    def _unseen(self, report: Report) -> Iterator[CoverageGap]:
+    def _coverage_gap(self, report: Report) -> Iterator[CoverageGap]:
         """
         Yield the failures.
 
         An unread history is harmless if the run judged everything by its own readings.
         """
-        for unseen in self._failures:
-            is_harmless = unseen.what is Part.HISTORY and not report.undetermined_groups
-            yield replace(unseen, is_failure=not is_harmless)
+        for coverage_gaps in self._failures:
+            is_harmless = coverage_gaps.what is Part.HISTORY and not report.undetermined_groups
+            yield replace(coverage_gaps, is_failure=not is_harmless)
 
     def _note_failure(self, what: Part, failed: HistoryError) -> None:
         self._failures.append(CoverageGap(what=what, count=None, why=str(failed), is_failure=True))

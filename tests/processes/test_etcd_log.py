@@ -70,7 +70,7 @@ FORMS = {
 def read(file):
     (source,) = recordings([], [str(file)])
     data = asyncio.run(source.poll(is_last=True))
-    return {(client.lease_id, client.address) for client in data.clients}, data.unseen
+    return {(client.lease_id, client.address) for client in data.clients}, data.coverage_gaps
 
 
 @pytest.mark.parametrize("form", FORMS)

@@ -100,7 +100,7 @@ def test_no_connection_is_claimed_only_if_every_process_was_visible():
     other = CoverageGap(what=Part.HISTORY, count=None, why="locked")
 
     assert "no process on this host" in lines(with_local())[0][1]
-    assert lines(replace(with_local(), unseen=(gap, other))) == [
+    assert lines(replace(with_local(), coverage_gaps=(gap, other))) == [
         ("Not read", "pid 7: permission denied. Run as root.")
     ]
 

@@ -99,12 +99,12 @@ def test_other_languages_are_candidates_only_if_connected_and_are_never_read(
     assert [(process.pid, process.is_candidate) for process in data.local] == [
         (cat.pid, True)
     ] * is_connected
-    assert ["not connected" in gap.why for gap in data.unseen] == [True] * (not is_connected)
+    assert ["not connected" in gap.why for gap in data.coverage_gaps] == [True] * (not is_connected)
 
 
 @on_linux
 def test_missing_process_is_one_gap_with_a_remedy():
-    (gap,) = search([1 << 23] * 2).unseen  # above the kernel's largest PID
+    (gap,) = search([1 << 23] * 2).coverage_gaps  # above the kernel's largest PID
 
     assert gap.why.startswith("no such process")
     assert not gap.is_failure
@@ -113,7 +113,7 @@ def test_missing_process_is_one_gap_with_a_remedy():
 def test_other_platforms_get_one_gap_with_a_remedy(monkeypatch, tmp_path):
     monkeypatch.setattr(procfs, "PROC", tmp_path)
 
-    (gap,) = search([1 << 23]).unseen
+    (gap,) = search([1 << 23]).coverage_gaps
 
     assert "Linux" in gap.why
     assert "--pprof" in gap.why

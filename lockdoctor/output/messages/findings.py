@@ -10,7 +10,7 @@ from typing import NamedTuple, TypeVar
 from lockdoctor.analysis.findings import Finding, LockReport, SessionReport, number_of
 from lockdoctor.analysis.report import Report
 from lockdoctor.evidence import Evidence
-from lockdoctor.evidence.coverage import CoverageGapReason, Part, unseen_text
+from lockdoctor.evidence.coverage import CoverageGapReason, Part, gap_text
 from lockdoctor.evidence.holds import (
     EarlierHolds,
     FarBeyondPast,
@@ -612,8 +612,8 @@ def keyless_text(report: Report) -> str | None:
 def coverage_messages(report: Report) -> Iterator[Message]:
     """Yield why a run is incomplete, what it could not read, and its notes."""
     gaps = [
-        unseen_text(gap).rstrip(".")
-        for gap in report.unseen
+        gap_text(gap).rstrip(".")
+        for gap in report.coverage_gaps
         if not is_source_gap(gap)  # the holder lines report it
         if gap in report.blind_to or gap.is_failure or gap.what is Part.HISTORY
         # A mistyped prefix ends the run on purpose.

@@ -112,7 +112,7 @@ def source_problems(report: Report) -> list[str]:
     """Return one line, with the remedy, for each process, capture or log that was not read."""
     return [
         f"{safe(gap.what.name)}: {reason_text(gap.why).rstrip('.')}."
-        for gap in report.unseen
+        for gap in report.coverage_gaps
         if isinstance(gap.what, ProcessPart | SourcePart)
     ]
 
