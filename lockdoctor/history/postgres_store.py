@@ -14,7 +14,7 @@ from lockdoctor.history.database.postgres import PostgresConnection, connect
 from lockdoctor.history.database.queries import id_text, sql
 from lockdoctor.history.retention import KEEP_S, OLD_RUNS, Pruned
 from lockdoctor.history.verdict_cache import load_cached_verdicts
-from lockdoctor.model.prior_runs import ClockMark, HistoryQuery, PriorRuns
+from lockdoctor.model.prior_runs import ClockAnchor, HistoryQuery, PriorRuns
 from lockdoctor.model.run_record import FreedHold, RunRecord, StoredCache, UpdateNotices
 from lockdoctor.safe_files import DatabaseAddress
 
@@ -104,12 +104,12 @@ class PostgresHistory(AbstractContextManager["PostgresHistory"]):
     Runs on one cluster are stored one after the other, those on different clusters at once.
     """
 
-    def __init__(self, address: DatabaseAddress, clock_mark: ClockMark, wait_s: float) -> None:
+    def __init__(self, address: DatabaseAddress, clock_anchor: ClockAnchor, wait_s: float) -> None:
         """Open the history; the runs that are stored from now on overlap the present one."""
         self.notes: list[str] = []
         """Notes for the user, one sentence each."""
         self._address = address
-        self._present = clock_mark
+        self._present = clock_anchor
         self._wait_s = wait_s
         self._connection = _connected(address)
         self._last_runs = self._do(_last_runs)

@@ -18,7 +18,7 @@ from lockdoctor.history.database.sqlite import (
     transaction,
     translating_errors,
 )
-from lockdoctor.model.prior_runs import ClockMark
+from lockdoctor.model.prior_runs import ClockAnchor
 
 KEEP_S = timedelta(days=30).total_seconds()
 """The age from which runs are deleted unless the user gives another, in seconds."""
@@ -50,7 +50,7 @@ class Pruned(Struct, frozen=True, kw_only=True):
 
 
 def prune_whole(
-    path: Path, clock_mark: ClockMark, *, keep_s: float, max_bytes: int, wait_s: float
+    path: Path, clock_anchor: ClockAnchor, *, keep_s: float, max_bytes: int, wait_s: float
 ) -> Pruned:
     """
     Delete all old rows, with no time limit, and give all free space back.
@@ -67,7 +67,7 @@ def prune_whole(
         runs = left = _runs(connection)
         while True:
             with transaction(connection):
-                forget(connection, clock_mark, keep_s, max_bytes)
+                forget(connection, clock_anchor, keep_s, max_bytes)
             left, last = _runs(connection), left
             if left == last:
                 break
@@ -77,7 +77,7 @@ def prune_whole(
 
 
 def forget(
-    connection: sqlite3.Connection, present: ClockMark, keep_s: float, max_bytes: int
+    connection: sqlite3.Connection, present: ClockAnchor, keep_s: float, max_bytes: int
 ) -> None:
     """Delete old rows, within a transaction of the caller."""
     _forget_runs(connection, _last_old_run(connection, present, keep_s), OLD_RUNS)
@@ -99,7 +99,7 @@ def _forget_runs(connection: sqlite3.Connection, run_id: int, runs: int) -> None
         connection.execute(sql("forget_runs"), last)
 
 
-def _last_old_run(connection: sqlite3.Connection, present: ClockMark, keep_s: float) -> int:
+def _last_old_run(connection: sqlite3.Connection, present: ClockAnchor, keep_s: float) -> int:
     """
     Return the last run that is proven to be old; earlier runs are older still.
 

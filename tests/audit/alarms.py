@@ -32,7 +32,7 @@ from lockdoctor.history.sqlite_store import SqliteHistory, open_history
 from lockdoctor.interfaces import StopRequest
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.policy import Policy
-from lockdoctor.model.prior_runs import ClockMark
+from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.scan.continuous_scan import observe
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan
@@ -361,7 +361,9 @@ class _Replay:
     @contextlib.contextmanager
     def _open_history(self) -> Iterator[SqliteHistory]:
         now = self._clock.now()
-        with open_history(self._history, ClockMark(wall_at=now, boot_id="a", steady_at=now)) as db:
+        with open_history(
+            self._history, ClockAnchor(wall_at=now, boot_id="a", steady_at=now)
+        ) as db:
             yield db
 
     async def _check(self, moment: float) -> bool:

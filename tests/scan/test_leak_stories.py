@@ -16,7 +16,7 @@ from lockdoctor.evidence.sessions import SessionLeak
 from lockdoctor.history.sqlite_store import open_history
 from lockdoctor.interfaces import StopRequest
 from lockdoctor.locks.policy import Limits, Policy
-from lockdoctor.model.prior_runs import ClockMark
+from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.model.verdict import Confidence, Severity, VerdictKind
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan
@@ -45,7 +45,7 @@ class Story:
         """Let time pass, then scan or check."""
         self.clock.advance(after_s)
         now = self.clock.now()
-        mark = ClockMark(wall_at=now, boot_id="boot", steady_at=now)
+        mark = ClockAnchor(wall_at=now, boot_id="boot", steady_at=now)
         with open_history(self._history, mark) as history:
             return run(scan(self.cluster, self.clock, request, Silent(), StopRequest(), history))
 
