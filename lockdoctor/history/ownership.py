@@ -24,7 +24,7 @@ LAST_BYTES = b"\xff" * 32
 """No key with a prefix comes after the prefix with these bytes."""
 
 
-def with_tenures(
+def with_ownerships(
     past: PriorRuns,
     connection: Connection,
     timeline: ClockTranslator,
@@ -40,15 +40,15 @@ def with_tenures(
     if past is NO_PRIOR_RUNS and not went_back:  # other data, for an unknown reason
         return past
     prefixes = (b"",) if past is NO_PRIOR_RUNS else query.prefixes  # the next lineage takes all
-    tenures, breaks = stored_tenures(connection, last["lineage_id"], now - TOLD_S, prefixes)
-    tenures = tuple(  # a clock that was ahead proves no time
+    ownerships, breaks = stored_ownerships(connection, last["lineage_id"], now - TOLD_S, prefixes)
+    ownerships = tuple(  # a clock that was ahead proves no time
         replace(each, last_at=min(each.first_at, now)) if each.last_at > now + NOT_YET_S else each
-        for each in tenures
+        for each in ownerships
         if (each.ended_at or now) <= now + NOT_YET_S
     )
     breaks = tuple(each for each in breaks if each.by_at <= now + NOT_YET_S)
     if past is not NO_PRIOR_RUNS and query.raft_term <= last["raft_term"]:
-        return replace(past, tenures=tenures, breaks=breaks)
+        return replace(past, ownerships=ownerships, breaks=breaks)
     marks = connection.execute(sql("last_marks"), {"lineage_id": last["lineage_id"]}).fetchall()
     seen_at = (timeline.at(mark["last_clock_id"], mark["last_asked_at"]) for mark in marks[:1])
     after_at = min([now, *seen_at])  # a run can end after the break
@@ -57,11 +57,11 @@ def with_tenures(
         new = replace(
             new, kind=BreakKind.RESTORE, from_revision=last["revision"], to_revision=query.revision
         )
-        tenures = after_restore(tenures, new, query.keys)
-    return replace(past, tenures=tenures, breaks=(*breaks, new))
+        ownerships = after_restore(ownerships, new, query.keys)
+    return replace(past, ownerships=ownerships, breaks=(*breaks, new))
 
 
-def stored_tenures(
+def stored_ownerships(
     connection: Connection,
     lineage_id: int,
     since_at: float = 0.0,
@@ -70,17 +70,17 @@ def stored_tenures(
     """Return the tenures and the breaks of a lineage that had not ended at some moment."""
     asked = {"lineage_id": lineage_id, "since_at": since_at}
     keys = {"first_key": min(prefixes), "last_key": max(prefixes) + LAST_BYTES}
-    tenures = connection.execute(sql("tenures"), {**asked, **keys}).fetchall()
+    ownerships = connection.execute(sql("tenures"), {**asked, **keys}).fetchall()
     breaks = connection.execute(sql("etcd_breaks"), asked).fetchall()
     return (
-        tuple(convert(dict(row), OwnershipPeriod, strict=False) for row in tenures),
+        tuple(convert(dict(row), OwnershipPeriod, strict=False) for row in ownerships),
         tuple(convert(dict(row), Disruption) for row in breaks),
     )
 
 
-def write_tenures(rows: RunWriter, run: RunRecord) -> None:
+def write_ownerships(rows: RunWriter, run: RunRecord) -> None:
     """Store the tenures and the breaks of a run."""
     rows.put(
-        "put_tenure", (asdict(each) | {"is_leader": int(each.is_leader)} for each in run.tenures)
+        "put_tenure", (asdict(each) | {"is_leader": int(each.is_leader)} for each in run.ownerships)
     )
     rows.put("put_etcd_break", (asdict(each) | {"kind": each.kind.value} for each in run.breaks))

@@ -162,7 +162,7 @@ class RunRecord(Struct, frozen=True, kw_only=True):
     """Of each hold that has kept others out, since when."""
     readings: Mapping[LeaseId, Sequence[Reading]] = {}
     """Of each lease in the order in which they were asked."""
-    tenures: Sequence[OwnershipPeriod] = ()
+    ownerships: Sequence[OwnershipPeriod] = ()
     breaks: Sequence[Disruption] = ()
     pages: Iterable[PageReading] = ()
     openers: Mapping[str, Sequence[OpenerPlace]] = {}
