@@ -12,9 +12,9 @@ from msgspec.structs import replace
 from lockdoctor.analysis.report import Report
 from lockdoctor.evidence.cluster_changes import (
     TOGETHER_S,
-    BreakKind,
     ClusterChange,
     Disruption,
+    DisruptionKind,
     LeaderEnded,
 )
 from lockdoctor.evidence.queue import EndOfHold
@@ -242,6 +242,6 @@ class ChangeEvents:
 def _is_complete(change: ClusterChange, now: float) -> bool:
     """Return whether neither a next leader nor the end of more registrations is to be awaited."""
     if isinstance(change, Disruption):
-        return change.kind is not BreakKind.NEW_TERM  # that has an event of its own
+        return change.kind is not DisruptionKind.NEW_TERM  # that has an event of its own
     has_next = isinstance(change, LeaderEnded) and change.next is not None
     return has_next or now - change.by_at > TOGETHER_S

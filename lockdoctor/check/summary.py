@@ -20,7 +20,12 @@ from lockdoctor.check.health import (
     Health,
 )
 from lockdoctor.check.metrics import IN_SECONDS, ExceededLimit
-from lockdoctor.evidence.cluster_changes import BreakKind, ClusterChange, Disruption, LeaderEnded
+from lockdoctor.evidence.cluster_changes import (
+    ClusterChange,
+    Disruption,
+    DisruptionKind,
+    LeaderEnded,
+)
 from lockdoctor.evidence.coverage import CoverageGap, numbered_part, reason_text
 from lockdoctor.evidence.holds import WarnsAfter
 from lockdoctor.formatting import (
@@ -170,7 +175,7 @@ def _restore(report: Report) -> Iterator[str]:
     """Yield that etcd was just restored to an earlier state, and which leaders that removed."""
     changes = recent_changes(report)
     for index, change in enumerate(changes):
-        if isinstance(change, Disruption) and change.kind is BreakKind.RESTORE:
+        if isinstance(change, Disruption) and change.kind is DisruptionKind.RESTORE:
             yield replace(change, effects=0).sentence().rstrip(".")
             ended = (later for later in changes[index:] if isinstance(later, LeaderEnded))
             gone = [later.before for later in ended if later.next is None]

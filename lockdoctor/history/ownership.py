@@ -9,8 +9,8 @@ from msgspec.structs import asdict, replace
 
 from lockdoctor.evidence.cluster_changes import (
     TOLD_S,
-    BreakKind,
     Disruption,
+    DisruptionKind,
     OwnershipPeriod,
     after_restore,
 )
@@ -40,25 +40,30 @@ def with_ownerships(
     if past is NO_PRIOR_RUNS and not went_back:  # other data, for an unknown reason
         return past
     prefixes = (b"",) if past is NO_PRIOR_RUNS else query.prefixes  # the next lineage takes all
-    ownerships, breaks = stored_ownerships(connection, last["lineage_id"], now - TOLD_S, prefixes)
+    ownerships, disruptions = stored_ownerships(
+        connection, last["lineage_id"], now - TOLD_S, prefixes
+    )
     ownerships = tuple(  # a clock that was ahead proves no time
         replace(each, last_at=min(each.first_at, now)) if each.last_at > now + NOT_YET_S else each
         for each in ownerships
         if (each.ended_at or now) <= now + NOT_YET_S
     )
-    breaks = tuple(each for each in breaks if each.by_at <= now + NOT_YET_S)
+    disruptions = tuple(each for each in disruptions if each.by_at <= now + NOT_YET_S)
     if past is not NO_PRIOR_RUNS and query.raft_term <= last["raft_term"]:
-        return replace(past, ownerships=ownerships, breaks=breaks)
+        return replace(past, ownerships=ownerships, disruptions=disruptions)
     marks = connection.execute(sql("last_marks"), {"lineage_id": last["lineage_id"]}).fetchall()
     seen_at = (timeline.at(mark["last_clock_id"], mark["last_asked_at"]) for mark in marks[:1])
     after_at = min([now, *seen_at])  # a run can end after the break
-    new = Disruption(kind=BreakKind.NEW_TERM, after_at=after_at, by_at=now)
+    new = Disruption(kind=DisruptionKind.NEW_TERM, after_at=after_at, by_at=now)
     if past is NO_PRIOR_RUNS:
         new = replace(
-            new, kind=BreakKind.RESTORE, from_revision=last["revision"], to_revision=query.revision
+            new,
+            kind=DisruptionKind.RESTORE,
+            from_revision=last["revision"],
+            to_revision=query.revision,
         )
         ownerships = after_restore(ownerships, new, query.keys)
-    return replace(past, ownerships=ownerships, breaks=(*breaks, new))
+    return replace(past, ownerships=ownerships, disruptions=(*disruptions, new))
 
 
 def stored_ownerships(
@@ -71,10 +76,10 @@ def stored_ownerships(
     asked = {"lineage_id": lineage_id, "since_at": since_at}
     keys = {"first_key": min(prefixes), "last_key": max(prefixes) + LAST_BYTES}
     ownerships = connection.execute(sql("tenures"), {**asked, **keys}).fetchall()
-    breaks = connection.execute(sql("etcd_breaks"), asked).fetchall()
+    disruptions = connection.execute(sql("etcd_breaks"), asked).fetchall()
     return (
         tuple(convert(dict(row), OwnershipPeriod, strict=False) for row in ownerships),
-        tuple(convert(dict(row), Disruption) for row in breaks),
+        tuple(convert(dict(row), Disruption) for row in disruptions),
     )
 
 
@@ -83,4 +88,6 @@ def write_ownerships(rows: RunWriter, run: RunRecord) -> None:
     rows.put(
         "put_tenure", (asdict(each) | {"is_leader": int(each.is_leader)} for each in run.ownerships)
     )
-    rows.put("put_etcd_break", (asdict(each) | {"kind": each.kind.value} for each in run.breaks))
+    rows.put(
+        "put_etcd_break", (asdict(each) | {"kind": each.kind.value} for each in run.disruptions)
+    )

@@ -163,7 +163,7 @@ class RunRecord(Struct, frozen=True, kw_only=True):
     readings: Mapping[LeaseId, Sequence[Reading]] = {}
     """Of each lease in the order in which they were asked."""
     ownerships: Sequence[OwnershipPeriod] = ()
-    breaks: Sequence[Disruption] = ()
+    disruptions: Sequence[Disruption] = ()
     pages: Iterable[PageReading] = ()
     openers: Mapping[str, Sequence[OpenerPlace]] = {}
     """Of each process whose profile shows who opened its sessions, by its name."""
