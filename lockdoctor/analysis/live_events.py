@@ -111,7 +111,7 @@ class EngineHealth(Struct, frozen=True, kw_only=True):
     """Why etcd cannot be read now, for the user; None while it can."""
 
 
-class Picture(Struct, frozen=True, kw_only=True):
+class LiveState(Struct, frozen=True, kw_only=True):
     """The state of a lasting watch at one moment."""
 
     number: int
