@@ -96,7 +96,7 @@ class LockEvent(Struct, frozen=True, kw_only=True):
     """What changed among leaders and registrations, or happened to etcd."""
 
 
-class EngineHealth(Struct, frozen=True, kw_only=True):
+class ScanHealth(Struct, frozen=True, kw_only=True):
     """Whether the watch itself works."""
 
     restarts: int = 0
@@ -121,7 +121,7 @@ class LiveState(Struct, frozen=True, kw_only=True):
     """None until the first one stands; the last one while etcd cannot be read."""
     events: tuple[LockEvent, ...] = ()
     """New since the picture before."""
-    health: EngineHealth
+    health: ScanHealth
 
 
 # Turn what a watch saw on the keys of a prefix into events on its locks.

@@ -33,7 +33,7 @@ from lockdoctor.interfaces import StopRequest
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.policy import Policy
 from lockdoctor.model.prior_runs import ClockAnchor
-from lockdoctor.scan.continuous_scan import observe
+from lockdoctor.scan.continuous_scan import scan_continuously
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan
 from tests.audit.companies import HOUR_S, MINUTE_S, NEVER, SPAN_S, Company, LockUse, Use, Work
@@ -378,5 +378,7 @@ class _Replay:
         await self._advance(since)
         stop = StopRequest()
         self._cluster.at(START + until, stop.end_watch)
-        async for _ in observe(self._cluster, self._clock, SERVE, stop, self._open_history):
+        async for _ in scan_continuously(
+            self._cluster, self._clock, SERVE, stop, self._open_history
+        ):
             pass

@@ -88,7 +88,9 @@ class Machine:
         return self.launcher.run(*args, endpoint=self.endpoint, home=self.home, ahead_s=ahead_s)
 
 
-def observe(bench: Bench, case: Case, commands: dict[str, tuple[str, ...]]) -> dict[str, Result]:
+def scan_continuously(
+    bench: Bench, case: Case, commands: dict[str, tuple[str, ...]]
+) -> dict[str, Result]:
     """
     Run `check` as cron would, and then the given commands side by side.
 

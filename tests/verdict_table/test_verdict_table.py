@@ -20,7 +20,7 @@ from lockdoctor.output.status import STATUS_KINDS
 from tests.etcd_servers import EtcdServer
 from tests.go_programs import NoGoError, build
 from tests.verdict_table.cases import CASES, SLOW
-from tests.verdict_table.harness import CHECKS_MIN, Bench, observe, observe_fix
+from tests.verdict_table.harness import CHECKS_MIN, Bench, observe_fix, scan_continuously
 from tests.verdict_table.launcher import start_launcher
 
 pytestmark = [pytest.mark.etcd, pytest.mark.go, pytest.mark.timeout(400)]
@@ -89,7 +89,7 @@ def results(request, etcd_binary, tmp_path_factory):
     ):
         bench = Bench(workloads, launcher, etcd, directory)
         for name in dict.fromkeys(param["case"] for param in params if "case" in param):
-            futures[name] = pool.submit(observe, bench, CASES[name], commands_of(name))
+            futures[name] = pool.submit(scan_continuously, bench, CASES[name], commands_of(name))
             time.sleep(STAGGER_S)
         for name in dict.fromkeys(param["leak"] for param in params if "leak" in param):
             futures[name, "fixed"] = pool.submit(observe_fix, bench, name, FIXES[name])
