@@ -81,7 +81,7 @@ def group_by_origin(
         granted_by = origin(trace.lease_id, members, now)
         key = (granted_by and granted_by.member_bits, trace.granted_ttl_s, _is_frequent(trace))
         groups.setdefault(key, []).append((trace, granted_by))
-    alike = map(_sessions_alike, groups.values())
+    alike = map(_similar_sessions, groups.values())
     return tuple(sorted(alike, key=lambda group: (-group.sessions, -group.granted_ttl_s)))
 
 
@@ -113,7 +113,7 @@ def _is_frequent(trace: RenewalTrace) -> bool:
     return every_s is not None and every_s <= (trace.granted_ttl_s or 0) * FREQUENT_SHARE
 
 
-def _sessions_alike(group: list[tuple[RenewalTrace, LeaseOrigin | None]]) -> SessionsAlike:
+def _similar_sessions(group: list[tuple[RenewalTrace, LeaseOrigin | None]]) -> SessionsAlike:
     first, granted_by = group[0]
     periods = [p for trace, _ in group if (p := period_at_most_s(trace)) is not None]
     bounds = [granted.not_before_at for _, granted in group if granted]
@@ -212,6 +212,6 @@ def _alike(listings: Iterable[Listing]) -> Iterator[Listing]:
     ended = 0
     for listing in listings:
         new, ended = new | listing.new, ended + listing.ended
-        if listing.is_alike:
+        if listing.is_comparable:
             yield replace(listing, new=new, ended=ended)
             new, ended = frozenset(), 0

@@ -61,7 +61,7 @@ def _session_leak(claim: Claim) -> bool | None:
 
 
 @holds(keys.SessionsAlike)
-def _sessions_alike(claim: Claim) -> bool | None:
+def _similar_sessions(claim: Claim) -> bool | None:
     said = claim.said
     named = claim.named_leases or [
         claim.truth.leases[each.trace.lease_id] for each in claim.run.report.sessions
