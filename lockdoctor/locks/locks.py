@@ -272,7 +272,7 @@ class Lock(Struct, frozen=True, kw_only=True, gc=False):
         return self.known_kind
 
     @property
-    def kind_is_stated(self) -> bool:
+    def kind_is_configured(self) -> bool:
         """Return whether a flag or the policy gave the kind, against the keys' own recipe."""
         return self.basis is Basis.POLICY
 

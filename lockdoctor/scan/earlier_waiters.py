@@ -71,5 +71,5 @@ def _suspect_holders(prefixes: Sequence[PrefixReader], policy: Policy) -> Iterat
     for lock in (lock for reader in prefixes for lock in reader.locks):
         is_mutex = lock.kind is Kind.LOCK and lock.recipe is Recipe.GO_MUTEX
         holder = lock.holder if lock.queue_is_whole and not lock.foreign_holder else None
-        if is_mutex and holder and policy.thresholds_for(lock.name).stated_limit_s is None:
+        if is_mutex and holder and policy.thresholds_for(lock.name).configured_limit_s is None:
             yield holder

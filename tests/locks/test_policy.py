@@ -83,4 +83,4 @@ def test_only_a_limit_that_is_stated_is_one(
     for policy in (Policy(rules=(Rule(b"/a/", limits),)), Policy(overrides=limits)):
         found = policy.thresholds_for(b"/a/x")
 
-        assert (found.stated_limit_s, found.limit_s) == (stated_s, limit_s)
+        assert (found.configured_limit_s, found.limit_s) == (stated_s, limit_s)
