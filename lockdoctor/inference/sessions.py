@@ -94,9 +94,9 @@ def period_at_most_s(trace: RenewalTrace) -> float | None:
     """
     spans = [] if trace.at_most_every_s is None else [trace.at_most_every_s]
     spans += [
-        (rise.last.latest - rise.asked_at) / (rise.renewals - 1)
-        for rise in trace.rises
-        if rise.renewals > 1
+        (increase.last.latest - increase.asked_at) / (increase.renewals - 1)
+        for increase in trace.increases
+        if increase.renewals > 1
     ]
     return min(spans, default=None)
 

@@ -93,13 +93,16 @@ def ttl_history(trace: RenewalTrace | None, since: float = -math.inf) -> TtlHist
     ]
     if not readings:
         return None
-    rises = [rise for rise in trace.rises if rise.asked_at >= readings[0].asked_at]
+    increases = [
+        increase for increase in trace.increases if increase.asked_at >= readings[0].asked_at
+    ]
     return TtlHistory(
         granted_s=readings[-1].granted_ttl_s,
         samples=tuple(TtlSample(item.answered_at, item.remaining_ttl_s) for item in readings),
-        resets=sum(rise.renewals for rise in rises),
+        resets=sum(increase.renewals for increase in increases),
         reset_times=tuple(
-            (max(rise.last.earliest, rise.asked_at) + rise.last.latest) / 2 for rise in rises
+            (max(increase.last.earliest, increase.asked_at) + increase.last.latest) / 2
+            for increase in increases
         ),
         interval_s=_keepalive_interval(trace, readings),
         leader_changes=tuple(
@@ -117,7 +120,7 @@ def _keepalive_interval(trace: RenewalTrace, readings: list[LeaseReading]) -> fl
     Between sparse samples any number of keepalives can hide. So can those of a client that renews
     faster than we sample, whose TTL is never seen to fall.
     """
-    proven_after = {rise.asked_at for rise in trace.rises}
+    proven_after = {increase.asked_at for increase in trace.increases}
     intervals = []
     for before, after in pairwise(readings):
         step_s = after.asked_at - before.asked_at

@@ -20,7 +20,8 @@ def _renewed(claim: Claim) -> bool | None:
     if said.at_most_every_s is None:
         return True
     first, last = (
-        claim.run.true(t) for t in (trace.rises[0].last.earliest, trace.rises[-1].last.latest)
+        claim.run.true(t)
+        for t in (trace.increases[0].last.earliest, trace.increases[-1].last.latest)
     )
     between = lease.renewed_between(first - NEAR_S, last + NEAR_S)
     mean = (between[-1] - between[0]) / (len(between) - 1) if len(between) > 1 else float("inf")
@@ -104,8 +105,8 @@ def _leader_changed(claim: Claim) -> bool | None:
     if lease is None or trace is None:
         return False
     first = claim.run.true(trace.readings[0].asked_at)
-    rises = [*claim.truth.elections, *lease.renewals]
-    return any(first <= at <= claim.run.ended_at for at in rises)
+    increases = [*claim.truth.elections, *lease.renewals]
+    return any(first <= at <= claim.run.ended_at for at in increases)
 
 
 def ran_out(claim: Claim) -> bool:
