@@ -36,8 +36,8 @@ AGENTS: dict[str, Any] = {
 
 
 def a_policy(*rules: Rule, own: tuple[dict[str, Any], ...] = (), **fields: Any) -> Policy:
-    book = built_in().with_own(tuple(own_recipe(table, ()) for table in own))
-    return Policy(rules=rules, recipes=book, **fields)
+    registry = built_in().with_own(tuple(own_recipe(table, ()) for table in own))
+    return Policy(rules=rules, recipes=registry, **fields)
 
 
 STORED = {
