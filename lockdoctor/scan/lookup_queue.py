@@ -13,7 +13,7 @@ for long.
 """
 
 
-class LookupPlan:
+class SampleQueue:
     """At most one planned look-up for each lease, and the leases to wait for."""
 
     def __init__(self) -> None:

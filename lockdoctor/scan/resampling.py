@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from lockdoctor.inference.lookup_schedule import few, keep_alive_period_s, last_keyless
+from lockdoctor.inference.lookup_schedule import compact_readings, keep_alive_period_s, last_keyless
 from lockdoctor.locks.leases import LeaseReading, Reading
 
 OVERDUE_SHOWS_S = 2.5
@@ -37,7 +37,9 @@ class Resampling(Struct, frozen=True):
         keyless = last_keyless(readings)
         if len(keyless) > RECENT_KEYLESS:
             with_key = readings[: -len(keyless)]
-            return with_key + few(keyless[:-RECENT_KEYLESS]) + keyless[-RECENT_KEYLESS:]
+            return (
+                with_key + compact_readings(keyless[:-RECENT_KEYLESS]) + keyless[-RECENT_KEYLESS:]
+            )
         if not keyless and len(readings) > 2 * RECENT_CHARTED:
-            return few(readings[:-RECENT_CHARTED]) + readings[-RECENT_CHARTED:]
+            return compact_readings(readings[:-RECENT_CHARTED]) + readings[-RECENT_CHARTED:]
         return readings

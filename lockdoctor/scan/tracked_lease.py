@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from lockdoctor.inference.lookup_schedule import ASSUME_STEADY_LEADER, next_look
+from lockdoctor.inference.lookup_schedule import ASSUME_STEADY_LEADER, next_sample_at
 from lockdoctor.inference.renewals import TraceBuilder
 from lockdoctor.locks.leases import Reading
 
@@ -56,7 +56,7 @@ class TrackedLease(Struct, gc=False):
         """Return when another sample could decide the lease; None if it is decided."""
         counted = self.counted(readings)
         builder = self._builder or TraceBuilder(ASSUME_STEADY_LEADER, counted)
-        at = next_look(counted, self.needed, builder)
+        at = next_sample_at(counted, self.needed, builder)
         # A sample that was in flight when `counts_from` moved is only a stand-in.
         is_reusable = at is not None and counted[0].asked_at >= self.counts_from
         self._builder = builder if is_reusable else None
