@@ -15,7 +15,7 @@ from lockdoctor.history.database.queries import id_text, sql
 from lockdoctor.history.retention import KEEP_S, OLD_RUNS, Pruned
 from lockdoctor.history.verdict_cache import load_cached_verdicts
 from lockdoctor.model.prior_runs import ClockAnchor, HistoryQuery, PriorRuns
-from lockdoctor.model.run_record import FreedHold, RunRecord, StoredCache, UpdateNotices
+from lockdoctor.model.run_record import FreedHold, RunRecord, StoredCache, UpdateNotifications
 from lockdoctor.safe_files import DatabaseAddress
 
 # Delete old runs from a history in PostgreSQL, a few at a time.
@@ -157,12 +157,12 @@ class PostgresHistory(AbstractContextManager["PostgresHistory"]):
 
         self._do(note)
 
-    def update_notices(self, scope: str, update: UpdateNotices) -> None:
+    def update_notifications(self, scope: str, update: UpdateNotifications) -> None:
         """Replace the notices of one scope, in one transaction."""
 
         def replace(connection: PostgresConnection) -> None:
             connection.ask("lock", what=f"notice {scope}")
-            write_run.replace_notices(connection, scope, update)
+            write_run.replace_notifications(connection, scope, update)
 
         self._do(replace)
 

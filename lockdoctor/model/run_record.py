@@ -179,7 +179,7 @@ class RunRecord(Struct, frozen=True, kw_only=True):
 # What earlier runs reported to one destination, so that no message is sent twice.
 
 
-class StoredNotice(Struct, frozen=True, kw_only=True):
+class StoredNotification(Struct, frozen=True, kw_only=True):
     """A finding that is reported to a destination; its times are POSIX seconds."""
 
     subject: str
@@ -198,5 +198,7 @@ class StoredNotice(Struct, frozen=True, kw_only=True):
     """Until then, the run that stored this sends its message; 0 where no run does."""
 
 
-UpdateNotices: TypeAlias = Callable[[tuple[StoredNotice, ...]], Iterable[StoredNotice]]
+UpdateNotifications: TypeAlias = Callable[
+    [tuple[StoredNotification, ...]], Iterable[StoredNotification]
+]
 """Takes the notices of one destination and cluster, and returns those to store instead."""

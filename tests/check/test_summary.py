@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from lockdoctor.analysis.findings import CachedLocks
 from lockdoctor.check.health import Health
 from lockdoctor.check.nagios import write_nagios
-from lockdoctor.check.notify_messages import current_notices
+from lockdoctor.check.notify_messages import current_notifications
 from lockdoctor.check.notify_state import ChangeKind, plan, settle
 from lockdoctor.check.prometheus import write_prometheus
 from lockdoctor.check.summary import status_line
@@ -119,7 +119,7 @@ def test_each_group_is_notified_once_and_resolved_only_by_its_own_prefix(prefix)
 
     def changes(stored, prefixes, *verdicts):
         checked = a_checkup(group_verdicts=verdicts, prefixes=prefixes)
-        current = current_notices(checked, with_unknown=False)
+        current = current_notifications(checked, with_unknown=False)
         return plan(stored, current, at=NOON, repeat_s=3600, until=NOON)
 
     new, rows = changes([], (prefix,), *groups)
