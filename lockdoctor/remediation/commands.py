@@ -13,7 +13,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from lockdoctor.analysis.notes import NONE_GIVEN, GivenFlags
+from lockdoctor.analysis.notes import NO_USER_FLAGS, UserFlags
 from lockdoctor.locks.durations import format_duration
 from lockdoctor.options.cluster import from_hex, prefixes
 from lockdoctor.output.messages.suggested_commands import (
@@ -57,7 +57,7 @@ _FLAG_NAMES = {
     "pid": "--pid",
     "local": "--local",
 }
-"""The flags to repeat, by field. `GivenFlags` has the connection, the journal and the limits."""
+"""The flags to repeat, by field. `UserFlags` has the connection, the journal and the limits."""
 
 _HISTORY = ("--history", "--no-history")
 _EXECUTION = ("--verify", "--pause", "--continue-on-error", *_HISTORY)
@@ -68,7 +68,7 @@ class Commands(Struct, frozen=True):
     """Builds the follow-up commands of one run."""
 
     flags: RevokeFlags = _DEFAULTS
-    given: GivenFlags = NONE_GIVEN
+    given: UserFlags = NO_USER_FLAGS
 
     def allowing(self, refusal: Refusal) -> str | None:
         """Return the command that plans just this refused target; None if there is no safe one."""

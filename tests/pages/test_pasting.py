@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from lockdoctor.analysis.notes import NONE_GIVEN, GivenFlags
+from lockdoctor.analysis.notes import NO_USER_FLAGS, UserFlags
 from lockdoctor.cli.main import main
 from lockdoctor.config.file import read_config
 from lockdoctor.errors import ConfigError
@@ -74,7 +74,7 @@ def paste(shell, lines):
 @given(st.lists(WORDS, min_size=10, max_size=30))
 def test_a_shell_passes_on_exactly_the_bytes(shell, words):
     lines = [
-        command("show", GivenFlags(("--config", os.fsdecode(word))), [word], {"--prefix": word})
+        command("show", UserFlags(("--config", os.fsdecode(word))), [word], {"--prefix": word})
         for word in words
     ]
 
@@ -89,7 +89,7 @@ def test_a_shell_passes_on_exactly_the_bytes(shell, words):
 def test_a_command_with_an_unfilled_placeholder_does_not_run(shell):
     flags = {"--pprof": Placeholder("url"), "--local": True, "--source": Placeholder("dir")}
 
-    assert paste(shell, [scan_command([b"/a/"], GivenFlags(("--cluster", "lab")), flags)]) == []
+    assert paste(shell, [scan_command([b"/a/"], UserFlags(("--cluster", "lab")), flags)]) == []
 
 
 @pytest.fixture
@@ -134,9 +134,9 @@ def test_a_pasted_command_selects_only_its_lock(cluster, run, name):
     cluster.put(name or b"data", b"the data that the lock guards")
     report = replace(a_lock_report(lock, a_verdict(lock=lock)), max_hold_s=1.0)
     lines = (
-        show_command(lock, NONE_GIVEN),
-        scan_command([lock_prefix(lock)], NONE_GIVEN),
-        release_command(report, NONE_GIVEN),
+        show_command(lock, NO_USER_FLAGS),
+        scan_command([lock_prefix(lock)], NO_USER_FLAGS),
+        release_command(report, NO_USER_FLAGS),
     )
     show, scan, revoke = paste("bash", lines)
 

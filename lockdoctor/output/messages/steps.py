@@ -7,7 +7,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from lockdoctor.analysis.findings import Finding, LockReport, number_of
-from lockdoctor.analysis.notes import GivenFlags, KeysOutside
+from lockdoctor.analysis.notes import KeysOutside, UserFlags
 from lockdoctor.analysis.report import Report
 from lockdoctor.evidence.holds import FreedBefore, MovesByExpiry
 from lockdoctor.evidence.queue import HolderWaits
@@ -114,7 +114,7 @@ def is_open_question(finding: Finding) -> bool:
     )
 
 
-def config_steps(lock: LockReport, given: GivenFlags) -> Iterator[Step]:
+def config_steps(lock: LockReport, given: UserFlags) -> Iterator[Step]:
     """Yield the lines that declare a lock to be a leader, or set its limit."""
     if lock.max_hold_s is None:
         *table, kind = leader_snippet(lock.lock)
@@ -123,9 +123,7 @@ def config_steps(lock: LockReport, given: GivenFlags) -> Iterator[Step]:
         yield Step(label, snippet=(*table, either))
 
 
-def release_steps(
-    finding: Finding, given: GivenFlags, *, may_recur: bool = False
-) -> Iterator[Step]:
+def release_steps(finding: Finding, given: UserFlags, *, may_recur: bool = False) -> Iterator[Step]:
     """Yield the revoke that ends a finding, if there is a safe one."""
     is_deadlock = finding.verdict.kind in {VerdictKind.DEADLOCK, VerdictKind.SELF_DEADLOCK}
     note = "asks first"
