@@ -6,7 +6,7 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from lockdoctor.locks.leases import LeaseId, LeaseNotFound, LeaseReading, Reading
+from lockdoctor.locks.leases import LeaseId, LeaseNotFound, LeaseSample, Sample
 
 LEASE = LeaseId(0x32698F1C)
 ELECTION_TIMEOUT_S = 1.0
@@ -52,7 +52,7 @@ class SimulatedLease:
             for at in self.renewals
         )
 
-    def read(self, moment: float, *, asked_s: float, answered_s: float) -> Reading:
+    def read(self, moment: float, *, asked_s: float, answered_s: float) -> Sample:
         """Answer a look-up at a moment, asked so long before and answered so long after it."""
         term = 2 + sum(at + self.term_lag_s <= moment for at in self.promotions)
         deadline = self.deadline_at(moment)
@@ -63,7 +63,7 @@ class SimulatedLease:
                 answered_at=moment + answered_s,
                 raft_term=term,
             )
-        return LeaseReading(
+        return LeaseSample(
             lease_id=LEASE,
             asked_at=moment - asked_s,
             answered_at=moment + answered_s,

@@ -13,7 +13,7 @@ from typing import Any
 
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
-from lockdoctor.locks.leases import LeaseId, LeaseNotFound, LeaseReading, Reading
+from lockdoctor.locks.leases import LeaseId, LeaseNotFound, LeaseSample, Sample
 from lockdoctor.locks.locks import LockKey
 
 # Loads etcd3's messages and stubs on a current protobuf.
@@ -147,9 +147,9 @@ def lock_key(key_value: Any, max_value_bytes: int | None = MAX_VALUE_BYTES) -> L
     )
 
 
-def reading(
+def sample(
     answer: Any, lease_id: LeaseId, asked_at: float, answered_at: float, *, with_keys: bool
-) -> Reading:
+) -> Sample:
     """
     Convert the answer to a LeaseTimeToLive.
 
@@ -165,7 +165,7 @@ def reading(
             lease_id=lease_id, asked_at=asked_at, answered_at=answered_at, raft_term=raft_term
         )
     keys = tuple(sorted(answer.keys)) if with_keys else None
-    return LeaseReading(
+    return LeaseSample(
         lease_id,
         asked_at,
         answered_at,

@@ -9,7 +9,7 @@ from itertools import takewhile
 
 from msgspec import Struct
 
-from lockdoctor.locks.leases import FOREVER_S, LeadershipProbe, LeaseNotFound, LeaseReading, Reading
+from lockdoctor.locks.leases import FOREVER_S, LeadershipProbe, LeaseNotFound, LeaseSample, Sample
 
 # Find the interval in which a lease's deadline lies, from one reading of it.
 #
@@ -38,26 +38,26 @@ class Interval(Struct, frozen=True, gc=False):
         return Interval(self.earliest - seconds, self.latest - seconds)
 
 
-def deadline(reading: LeaseReading) -> Interval:
+def deadline(sample: LeaseSample) -> Interval:
     """
     Return the interval in which the lease will end, unless it is renewed before.
 
     The remaining time is cut toward zero, so 0 means any value between -1 and 1.
     """
-    remaining = reading.remaining_ttl_s
+    remaining = sample.remaining_ttl_s
     min_s = remaining if remaining >= 1 else remaining - 1
     max_s = remaining + 1 if remaining >= 0 else remaining
-    return Interval(reading.asked_at + min_s, reading.answered_at + max_s)
+    return Interval(sample.asked_at + min_s, sample.answered_at + max_s)
 
 
-def last_refresh(reading: LeaseReading) -> Interval:
+def last_refresh(sample: LeaseSample) -> Interval:
     """Return the interval of the last grant or renewal, where no leader interfered."""
-    return deadline(reading).before(reading.granted_ttl_s)
+    return deadline(sample).before(sample.granted_ttl_s)
 
 
-def is_usable(reading: LeaseReading) -> bool:
+def is_usable(sample: LeaseSample) -> bool:
     """Return whether the reading is usable; a former leader reports no end."""
-    return reading.remaining_ttl_s < FOREVER_S
+    return sample.remaining_ttl_s < FOREVER_S
 
 
 def fewest_renewals(from_deadline: Interval, to_deadline: Interval, granted_ttl_s: int) -> int:
@@ -108,11 +108,11 @@ class Leadership(Struct, frozen=True):
     """Take each term as confirmed: for planning, before the answers that confirm it arrive."""
 
     @classmethod
-    def of(cls, readings: Iterable[Reading], probes: Iterable[LeadershipProbe] = ()) -> Leadership:
+    def of(cls, samples: Iterable[Sample], probes: Iterable[LeadershipProbe] = ()) -> Leadership:
         """Return the leadership by every reading and every other answer of the run."""
         seen = SeenLeadership()
-        for reading in readings:
-            seen.add(reading)
+        for sample in samples:
+            seen.add(sample)
         return seen.with_probes(probes)
 
     def joined(self, other: Leadership) -> Leadership:
@@ -124,7 +124,7 @@ class Leadership(Struct, frozen=True):
             leaders[term] = known | leaders.get(term, set())
         return Leadership(last_asked, tuple(sorted({*self.marks, *other.marks})), leaders)
 
-    def is_steady(self, earlier: LeaseReading, later: LeaseReading) -> bool:
+    def is_steady(self, earlier: LeaseSample, later: LeaseSample) -> bool:
         """
         Return whether one leader led from before the first reading to after the other.
 
@@ -151,7 +151,7 @@ class Leadership(Struct, frozen=True):
         highest = max(self.last_asked_under, default=raft_term)
         return highest > raft_term or len(self.leaders_under.get(raft_term, ())) > 1
 
-    def _is_confirmed(self, earlier: LeaseReading, later: LeaseReading) -> bool:
+    def _is_confirmed(self, earlier: LeaseSample, later: LeaseSample) -> bool:
         return (
             self.last_asked_under.get(later.raft_term, -math.inf)
             >= later.answered_at + TERM_CONFIRM_DELAY_S
@@ -171,12 +171,12 @@ class SeenLeadership:
         self._last_asked: dict[int, float] = {}
         self._marks: set[float] = set()
 
-    def add(self, reading: Reading) -> None:
+    def add(self, sample: Sample) -> None:
         """Take one more reading."""
-        term = reading.raft_term
-        self._last_asked[term] = max(reading.asked_at, self._last_asked.get(term, -math.inf))
-        if isinstance(reading, LeaseReading) and shows_promotion(reading):
-            self._marks.add(reading.answered_at)
+        term = sample.raft_term
+        self._last_asked[term] = max(sample.asked_at, self._last_asked.get(term, -math.inf))
+        if isinstance(sample, LeaseSample) and shows_promotion(sample):
+            self._marks.add(sample.answered_at)
 
     def with_probes(self, probes: Iterable[LeadershipProbe]) -> Leadership:
         """Return the leadership by the readings and some other answers."""
@@ -190,14 +190,14 @@ class SeenLeadership:
         return Leadership(last_asked, tuple(sorted(self._marks)), leaders)
 
 
-def shows_promotion(reading: LeaseReading) -> bool:
+def shows_promotion(sample: LeaseSample) -> bool:
     """
     Return whether only a new leader can have caused this reading.
 
     After a grant or a renewal, a reading shows at most the granted TTL - 1, since the time is
     rounded down.
     """
-    return reading.remaining_ttl_s >= reading.granted_ttl_s
+    return sample.remaining_ttl_s >= sample.granted_ttl_s
 
 
 # Find leases that etcd failed to end, lost, or lists though they are gone.
@@ -215,40 +215,40 @@ When 4,800 leases expired at once, etcd 3.4 and 3.5 were three seconds late with
 """
 
 
-def expired_for_s(readings: Sequence[Reading]) -> float | None:
+def expired_for_s(samples: Sequence[Sample]) -> float | None:
     """
     Return the minimum time by which etcd is late to end a lease, in seconds.
 
     Returns:
         None where etcd is not late, or where it was not seen twice.
     """
-    is_confirmed = _confirmed_since(readings, is_late) is not None
-    last = readings[-1] if is_confirmed else None
-    return float(-last.remaining_ttl_s) if isinstance(last, LeaseReading) else None
+    is_confirmed = _confirmed_since(samples, is_late) is not None
+    last = samples[-1] if is_confirmed else None
+    return float(-last.remaining_ttl_s) if isinstance(last, LeaseSample) else None
 
 
-def gone_since(readings: Sequence[Reading]) -> float | None:
+def gone_since(samples: Sequence[Sample]) -> float | None:
     """
     Return since when a lease is gone, if two readings apart in time found it gone.
 
     Returns:
         When the first of them was answered.
     """
-    return _confirmed_since(readings, _is_gone)
+    return _confirmed_since(samples, _is_gone)
 
 
-def is_late(reading: Reading) -> bool:
+def is_late(sample: Sample) -> bool:
     """Return whether the lease's TTL had expired, though etcd had it still."""
-    return isinstance(reading, LeaseReading) and is_usable(reading) and reading.remaining_ttl_s < 0
+    return isinstance(sample, LeaseSample) and is_usable(sample) and sample.remaining_ttl_s < 0
 
 
-def _is_gone(reading: Reading) -> bool:
-    return isinstance(reading, LeaseNotFound)
+def _is_gone(sample: Sample) -> bool:
+    return isinstance(sample, LeaseNotFound)
 
 
-def _confirmed_since(readings: Sequence[Reading], shows: Callable[[Reading], bool]) -> float | None:
+def _confirmed_since(samples: Sequence[Sample], shows: Callable[[Sample], bool]) -> float | None:
     """Return when the first of the last successive readings that show it was answered."""
-    successive = list(takewhile(shows, reversed(readings)))
+    successive = list(takewhile(shows, reversed(samples)))
     if not successive:
         return None
     last, first = successive[0], successive[-1]

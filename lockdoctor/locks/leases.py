@@ -23,7 +23,7 @@ the lease. Source: Remaining() in etcd's lease/lessor.go; etcd PR 17642.
 """
 
 
-class LeaseReading(Struct, frozen=True, gc=False):
+class LeaseSample(Struct, frozen=True, gc=False):
     """
     One reading of one lease that exists.
 
@@ -51,7 +51,7 @@ class LeaseNotFound(Struct, frozen=True, kw_only=True):
     raft_term: int
 
 
-class NoReading(enum.Enum):
+class NoSample(enum.Enum):
     """Why a lease has no usable reading, where no error's message says it."""
 
     DENIED = "denied"
@@ -65,16 +65,16 @@ class NoReading(enum.Enum):
     """A member without the lead answered: its answer has no remaining TTL."""
 
 
-class FailedReading(Struct, frozen=True, kw_only=True):
+class FailedSample(Struct, frozen=True, kw_only=True):
     """One look-up that brought no reading: refused, or out of time."""
 
     lease_id: LeaseId
     asked_at: float
-    reason: NoReading | str
+    reason: NoSample | str
     """Text is an error's message, which can quote a server."""
 
 
-Reading: TypeAlias = LeaseReading | LeaseNotFound
+Sample: TypeAlias = LeaseSample | LeaseNotFound
 
 
 def hex_id(lease_id: LeaseId) -> str:

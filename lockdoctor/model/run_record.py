@@ -9,9 +9,9 @@ from msgspec import Struct
 
 from lockdoctor.evidence.cluster_changes import Disruption, OwnershipPeriod
 from lockdoctor.evidence.processes import OpenerPlace
-from lockdoctor.locks.leases import LeadershipProbe, LeaseId, Reading
+from lockdoctor.locks.leases import LeadershipProbe, LeaseId, Sample
 from lockdoctor.locks.locks import Hold, Kind, LockId, LockKey
-from lockdoctor.locks.policy import PageReading
+from lockdoctor.locks.policy import PageSample
 from lockdoctor.model.prior_runs import PriorHold, RevisionTime, WholeHolds
 from lockdoctor.model.verdict import Severity, VerdictKind
 
@@ -160,11 +160,11 @@ class RunRecord(Struct, frozen=True, kw_only=True):
     """Of the holds that had begun before, those that ended while the run watched them."""
     kept_out: Mapping[Hold, float] = {}
     """Of each hold that has kept others out, since when."""
-    readings: Mapping[LeaseId, Sequence[Reading]] = {}
+    samples: Mapping[LeaseId, Sequence[Sample]] = {}
     """Of each lease in the order in which they were asked."""
     ownerships: Sequence[OwnershipPeriod] = ()
     disruptions: Sequence[Disruption] = ()
-    pages: Iterable[PageReading] = ()
+    pages: Iterable[PageSample] = ()
     openers: Mapping[str, Sequence[OpenerPlace]] = {}
     """Of each process whose profile shows who opened its sessions, by its name."""
     findings: Sequence[FindingSeen] = ()

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec import Struct
 
 from lockdoctor.inference.deadlines import is_usable
-from lockdoctor.locks.leases import LeaseReading
+from lockdoctor.locks.leases import LeaseSample
 
 if TYPE_CHECKING:
     from lockdoctor.inference.renewals import RenewalTrace
@@ -86,34 +86,34 @@ def ttl_history(trace: RenewalTrace | None, since: float = -math.inf) -> TtlHist
     """Return a lease's history from a POSIX time on; None if it has no sample in that time."""
     if trace is None:
         return None
-    readings = [
-        reading
-        for reading in trace.readings
-        if isinstance(reading, LeaseReading) and is_usable(reading) and reading.answered_at >= since
+    samples = [
+        sample
+        for sample in trace.samples
+        if isinstance(sample, LeaseSample) and is_usable(sample) and sample.answered_at >= since
     ]
-    if not readings:
+    if not samples:
         return None
     increases = [
-        increase for increase in trace.increases if increase.asked_at >= readings[0].asked_at
+        increase for increase in trace.increases if increase.asked_at >= samples[0].asked_at
     ]
     return TtlHistory(
-        granted_s=readings[-1].granted_ttl_s,
-        samples=tuple(TtlSample(item.answered_at, item.remaining_ttl_s) for item in readings),
+        granted_s=samples[-1].granted_ttl_s,
+        samples=tuple(TtlSample(item.answered_at, item.remaining_ttl_s) for item in samples),
         resets=sum(increase.renewals for increase in increases),
         reset_times=tuple(
             (max(increase.last.earliest, increase.asked_at) + increase.last.latest) / 2
             for increase in increases
         ),
-        interval_s=_keepalive_interval(trace, readings),
+        interval_s=_keepalive_interval(trace, samples),
         leader_changes=tuple(
             after.answered_at
-            for before, after in pairwise(readings)
+            for before, after in pairwise(samples)
             if before.raft_term != after.raft_term
         ),
     )
 
 
-def _keepalive_interval(trace: RenewalTrace, readings: list[LeaseReading]) -> float | None:
+def _keepalive_interval(trace: RenewalTrace, samples: list[LeaseSample]) -> float | None:
     """
     Measure the time between keepalives from the resets that were sampled on both sides.
 
@@ -122,7 +122,7 @@ def _keepalive_interval(trace: RenewalTrace, readings: list[LeaseReading]) -> fl
     """
     proven_after = {increase.asked_at for increase in trace.increases}
     intervals = []
-    for before, after in pairwise(readings):
+    for before, after in pairwise(samples):
         step_s = after.asked_at - before.asked_at
         has_fallen = before.granted_ttl_s - before.remaining_ttl_s >= max(2, round(2 * step_s))
         has_risen = after.remaining_ttl_s > before.remaining_ttl_s

@@ -16,7 +16,7 @@ from lockdoctor.analysis.scan_data import ScanData, merge_prior_runs, prior_runs
 from lockdoctor.errors import HistoryError
 from lockdoctor.evidence.coverage import CoverageGap, Part
 from lockdoctor.interfaces import History, MemberStatus
-from lockdoctor.locks.leases import LeaseId, Reading
+from lockdoctor.locks.leases import LeaseId, Sample
 from lockdoctor.locks.locks import Hold, KeySnapshot, LockKey
 from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, HistoryQuery, PriorHold, PriorRuns
 from lockdoctor.model.run_record import RunRecord, StoredCache
@@ -57,7 +57,7 @@ class RunHistory:
         snapshots: Collection[KeySnapshot],
         lease_ids: Collection[LeaseId],
         others: Collection[LeaseId],
-    ) -> Mapping[LeaseId, Sequence[Reading]]:
+    ) -> Mapping[LeaseId, Sequence[Sample]]:
         """
         Read what earlier runs saw of the keys, their leases, and other leases.
 
@@ -82,8 +82,8 @@ class RunHistory:
         except HistoryError as failed:
             self._note_failure(Part.HISTORY, failed)
             return {}
-        self.past = merge_prior_runs(replace(past, readings={}), before)
-        return past.readings
+        self.past = merge_prior_runs(replace(past, samples={}), before)
+        return past.samples
 
     def load_cached_verdicts(
         self, status: MemberStatus, snapshots: Collection[KeySnapshot]

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from lockdoctor.inference.deadlines import deadline, is_usable
-from lockdoctor.locks.leases import LeaseId, LeaseReading, Reading
+from lockdoctor.locks.leases import LeaseId, LeaseSample, Sample
 from lockdoctor.locks.locks import Kind, Lock, LockId
 from lockdoctor.scan.prefix_reader import PrefixReader
 
@@ -35,12 +35,12 @@ class NextHolders:
     def after(
         self,
         lease_id: LeaseId,
-        readings: Sequence[Reading],
+        samples: Sequence[Sample],
         prefixes: Sequence[PrefixReader],
         now: float,
     ) -> Iterator[Lock]:
         """Yield the lock that this lease held, if it may have expired and has a successor."""
-        if not _may_have_expired(readings, now):
+        if not _may_have_expired(samples, now):
             return
         if not self._lock_of:
             for reader in prefixes:
@@ -59,7 +59,7 @@ class NextHolders:
                 yield lock
 
 
-def _may_have_expired(readings: Sequence[Reading], now: float) -> bool:
+def _may_have_expired(samples: Sequence[Sample], now: float) -> bool:
     """Return whether a lease's last known deadline has passed, or it ended before any sample."""
-    samples = [item for item in readings if isinstance(item, LeaseReading) and is_usable(item)]
-    return not samples or deadline(samples[-1]).earliest - EARLY_S <= now
+    usable = [item for item in samples if isinstance(item, LeaseSample) and is_usable(item)]
+    return not usable or deadline(usable[-1]).earliest - EARLY_S <= now

@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from lockdoctor.inference.lookup_schedule import ASSUME_STEADY_LEADER, next_sample_at
 from lockdoctor.inference.renewals import TraceBuilder
-from lockdoctor.locks.leases import Reading
+from lockdoctor.locks.leases import Sample
 
 
 class Role(enum.Enum):
@@ -41,20 +41,20 @@ class TrackedLease(Struct, gc=False):
         """Ignore renewals before a time."""
         self.counts_from, self._builder = max(at, self.counts_from), None
 
-    def counted(self, readings: Sequence[Reading]) -> Sequence[Reading]:
+    def counted(self, samples: Sequence[Sample]) -> Sequence[Sample]:
         """Return the samples since `counts_from`, or all of them if there is none that recent."""
-        if readings[0].asked_at >= self.counts_from:
-            return readings
-        return tuple(item for item in readings if item.asked_at >= self.counts_from) or readings
+        if samples[0].asked_at >= self.counts_from:
+            return samples
+        return tuple(item for item in samples if item.asked_at >= self.counts_from) or samples
 
-    def add(self, reading: Reading) -> None:
+    def add(self, sample: Sample) -> None:
         """Update the renewal count with a new sample."""
         if self._builder is not None:
-            self._builder.add(reading)
+            self._builder.add(sample)
 
-    def next_sample_at(self, readings: Sequence[Reading]) -> float | None:
+    def next_sample_at(self, samples: Sequence[Sample]) -> float | None:
         """Return when another sample could decide the lease; None if it is decided."""
-        counted = self.counted(readings)
+        counted = self.counted(samples)
         builder = self._builder or TraceBuilder(ASSUME_STEADY_LEADER, counted)
         at = next_sample_at(counted, self.needed, builder)
         # A sample that was in flight when `counts_from` moved is only a stand-in.

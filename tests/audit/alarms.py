@@ -266,9 +266,9 @@ class _Cluster(FakeCluster):
         if lease is None or lease.deadline < math.inf:
             return super()._read(lease_id, asked_at, answered_at, with_keys=with_keys)
         lease.deadline = asked_at + lease.granted_ttl_s - asked_at % (lease.granted_ttl_s / 3)
-        reading = super()._read(lease_id, asked_at, answered_at, with_keys=with_keys)
+        sample = super()._read(lease_id, asked_at, answered_at, with_keys=with_keys)
         lease.deadline = math.inf
-        return reading
+        return sample
 
 
 class _Replay:

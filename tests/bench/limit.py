@@ -14,7 +14,7 @@ from collections import Counter
 
 from lockdoctor.etcd.client import connect
 from lockdoctor.etcd.connection.settings import ConnectionSettings
-from lockdoctor.locks.leases import LeaseReading
+from lockdoctor.locks.leases import LeaseSample
 from lockdoctor.locks.policy import Policy
 from lockdoctor.runtime.clock import SystemClock
 
@@ -29,7 +29,7 @@ async def main(address: str, prefix: bytes) -> None:
         locks = {key.lease_id: key for key in keys if key.key.endswith(b"/%x" % key.lease_id)}
         alike: Counter[object] = Counter()
         async for read in cluster.read_leases(locks, with_keys=True):
-            if isinstance(read, LeaseReading):
+            if isinstance(read, LeaseSample):
                 alike[read.granted_ttl_s, read.raft_term, len(read.attached_keys or ()) > 1] += 1
     sys.stdout.writelines(f"{number} {kind}\n" for kind, number in alike.items())
 

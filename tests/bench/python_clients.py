@@ -21,7 +21,7 @@ import grpc.aio
 from lockdoctor.etcd.client import connect
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.etcd.protos import rpc, stubs
-from lockdoctor.locks.leases import LeaseId, LeaseReading
+from lockdoctor.locks.leases import LeaseId, LeaseSample
 from lockdoctor.runtime.clock import SystemClock
 
 AT_ONCE = 64
@@ -56,7 +56,7 @@ async def lockdoctor(
             pass  # connects
         watch = Stopwatch()
         answers = [answer async for answer in cluster.read_leases(leases, with_keys=False)]
-        found = sum(isinstance(answer, LeaseReading) for answer in answers)
+        found = sum(isinstance(answer, LeaseSample) for answer in answers)
         return watch.result(0 if cluster.notes else found)  # a note means another way was taken
     finally:
         await cluster.close()

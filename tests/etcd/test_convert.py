@@ -5,8 +5,8 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lockdoctor.etcd.protos import EVERYTHING, range_of, reading, rpc
-from lockdoctor.locks.leases import LeaseId, LeaseNotFound, LeaseReading, Reading
+from lockdoctor.etcd.protos import EVERYTHING, range_of, rpc, sample
+from lockdoctor.locks.leases import LeaseId, LeaseNotFound, LeaseSample, Sample
 
 
 @given(prefix=st.binary(min_size=1, max_size=8), key=st.binary(max_size=12))
@@ -24,15 +24,15 @@ def test_the_range_of_everything() -> None:
     assert range_of(b"") == (b"\x00", b"\x00")
 
 
-def answered(remaining_ttl_s: int, granted_ttl_s: int) -> Reading:
+def answered(remaining_ttl_s: int, granted_ttl_s: int) -> Sample:
     answer = rpc.LeaseTimeToLiveResponse(TTL=remaining_ttl_s, grantedTTL=granted_ttl_s)
-    return reading(answer, LeaseId(7), 1.0, 2.0, with_keys=True)
+    return sample(answer, LeaseId(7), 1.0, 2.0, with_keys=True)
 
 
 def test_only_minus_one_of_nothing_is_gone() -> None:
     """A lease that etcd is late in expiring has a negative TTL too, and exists."""
     assert isinstance(answered(-1, 0), LeaseNotFound)
     overdue = answered(-1, 8)
-    assert isinstance(overdue, LeaseReading)
+    assert isinstance(overdue, LeaseSample)
     assert overdue.remaining_ttl_s == -1
-    assert isinstance(answered(0, 8), LeaseReading)
+    assert isinstance(answered(0, 8), LeaseSample)

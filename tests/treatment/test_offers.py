@@ -7,7 +7,7 @@ from lockdoctor.inference.holds import HoldAge
 from lockdoctor.locks.leases import hex_id
 from lockdoctor.model.prior_runs import HoldRecord
 from lockdoctor.model.verdict import Confidence, VerdictKind
-from lockdoctor.remediation.plan.approval import FreshReadings, approve
+from lockdoctor.remediation.plan.approval import FreshSamples, approve
 from lockdoctor.remediation.plan.model import Refusal, Selection
 from lockdoctor.remediation.plan.refusals import GuardedByQueue, KindUnknown, NotJudged
 from lockdoctor.remediation.plan.selection import select
@@ -184,7 +184,7 @@ def test_a_stuck_holder_is_planned_if_proven_and_else_only_offered(kind, confide
     report = a_report(a_lock_report(lock, a_verdict(kind, lock=lock, confidence=confidence)))
     selection = Selection(names=(lock.name,), offers=offers)
     (candidate,) = select(report, selection).candidates
-    fresh = FreshReadings(
+    fresh = FreshSamples(
         lease=an_observation(attached_keys=(lock.holder.key,)), keys={lock.holder.key: lock.holder}
     )
     planned = approve(candidate, fresh, selection, (b"/my-lock/",), Room().context.recipes)

@@ -129,13 +129,13 @@ def _method(path: str) -> str:
 
 def _outcome(call: Any) -> str:
     """Name the status of a stream that has ended: its code is there without waiting."""
-    reading = call.code()
+    sample = call.code()
     try:
-        reading.send(None)
+        sample.send(None)
     except StopIteration as answer:
         return str(answer.value.name)
     finally:
-        reading.close()
+        sample.close()
     return "ENDED"
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from lockdoctor.evidence import renewals
-from lockdoctor.locks.leases import NoReading
+from lockdoctor.locks.leases import NoSample
 from tests.audit.predicates.registry import NEAR_S, Claim, holds
 from tests.audit.truth import End
 
@@ -13,7 +13,7 @@ def _renewed(claim: Claim) -> bool | None:
     said, lease, trace = claim.said, claim.lease, claim.trace
     if lease is None or trace is None:
         return None if lease else False
-    end = claim.run.true(trace.readings[-1].answered_at)
+    end = claim.run.true(trace.samples[-1].answered_at)
     true = lease.renewed_between(end - said.watched_s - NEAR_S, end)
     if len(true) < said.renewals:
         return False
@@ -94,7 +94,7 @@ def _unobservable(claim: Claim) -> bool | None:
 
 @holds(renewals.ReadFailed)
 def _read_failed(claim: Claim) -> bool | None:
-    if claim.said.reason is NoReading.NOT_FOLLOWED:
+    if claim.said.reason is NoSample.NOT_FOLLOWED:
         return claim.key is not None and claim.key.leases[-1][0] >= claim.run.started_at
     return claim.lease_id in claim.played.denied_leases
 
@@ -104,7 +104,7 @@ def _leader_changed(claim: Claim) -> bool | None:
     lease, trace = claim.lease, claim.trace
     if lease is None or trace is None:
         return False
-    first = claim.run.true(trace.readings[0].asked_at)
+    first = claim.run.true(trace.samples[0].asked_at)
     increases = [*claim.truth.elections, *lease.renewals]
     return any(first <= at <= claim.run.ended_at for at in increases)
 
@@ -123,6 +123,6 @@ def _reset_by_leaders(claim: Claim) -> bool | None:
     said, lease, trace = claim.said, claim.lease, claim.trace
     if lease is None or trace is None:
         return False
-    end = claim.run.true(trace.readings[-1].answered_at)
+    end = claim.run.true(trace.samples[-1].answered_at)
     changes = [at for at in claim.truth.elections if end - said.over_s - NEAR_S <= at <= end]
     return len(changes) >= said.leader_changes and lease.ttl_s == said.granted_s

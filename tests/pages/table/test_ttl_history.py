@@ -92,11 +92,11 @@ def test_each_reset_is_marked_below_its_jump(width):
 
 
 def test_a_new_etcd_leader_is_not_a_reset():
-    readings = [
+    samples = [
         an_observation(at=NOON + at, remaining_ttl_s=ttl_s, raft_term=term)
         for at, ttl_s, term in [(0, 45, 2), (1, 44, 2), (2, 60, 3), (3, 59, 3)]
     ]
-    history = ttl_history(a_trace(readings=readings))
+    history = ttl_history(a_trace(samples=samples))
     axis = ttl_chart(history, 80)[3]
 
     assert (history.resets, axis.count("^"), axis.count("!")) == (0, 0, 1)
