@@ -18,7 +18,7 @@ RESERVED_LINES = 4
 """The prompt, the table's heading, a blank line and the progress bar."""
 
 
-def live_view(report: Report, terminal: TextIO, *, width: int, height: int, colour: bool) -> str:
+def live_view(report: Report, terminal: TextIO, *, width: int, height: int, color: bool) -> str:
     """Return the lines above the progress bar. More than a screenful could not be redrawn."""
     room = max(1, height - RESERVED_LINES)
     rows = report_rows(report, min(MAX_ROWS, room))
@@ -28,5 +28,5 @@ def live_view(report: Report, terminal: TextIO, *, width: int, height: int, colo
         for note in report.notes
         if isinstance(note, SimilarPrefix | EmptyPrefix)
     ]
-    lines = draw(parts, width=width, colour=colour, encoding=terminal.encoding)
+    lines = draw(parts, width=width, color=color, encoding=terminal.encoding)
     return "\n".join(lines[: room + 1])

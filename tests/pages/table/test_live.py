@@ -20,7 +20,7 @@ def test_the_live_view_fits_the_terminal(height: int) -> None:
     quiet = [a_lock_report(a_lock(b"/my-lock/%02d" % n)) for n in range(40)]
     stuck = a_lock_report(a_lock(b"/my-lock/stuck", waiters=3))
     terminal = io.TextIOWrapper(io.BytesIO(), encoding="ascii")
-    view = live_view(a_report(*quiet, stuck), terminal, width=140, height=height, colour=False)
+    view = live_view(a_report(*quiet, stuck), terminal, width=140, height=height, color=False)
     lines = view.split("\n")
 
     assert len(lines) <= height - 3
@@ -31,7 +31,7 @@ def test_the_live_view_fits_the_terminal(height: int) -> None:
 def test_the_live_view_is_the_table_of_the_final_screen() -> None:
     report = a_report(a_lock_report())
     view = live_view(
-        report, io.TextIOWrapper(io.BytesIO(), "utf-8"), width=80, height=24, colour=False
+        report, io.TextIOWrapper(io.BytesIO(), "utf-8"), width=80, height=24, color=False
     )
 
     assert page(scan_parts(report)).startswith(view)

@@ -122,7 +122,7 @@ def test_equivalent_locks_are_folded_without_a_report_for_each(monkeypatch):
 
 def table(report, width, encoding="utf-8"):
     return draw(
-        [lock_table(report_rows(report, None))], width=width, colour=False, encoding=encoding
+        [lock_table(report_rows(report, None))], width=width, color=False, encoding=encoding
     )
 
 
