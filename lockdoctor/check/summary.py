@@ -39,7 +39,7 @@ from lockdoctor.formatting import (
     shortened,
 )
 from lockdoctor.locks.locks import Lock
-from lockdoctor.model.prior_runs import LOSS_TOLD_S
+from lockdoctor.model.prior_runs import LOSS_REPORTED_FOR_S
 from lockdoctor.model.verdict import Confidence, VerdictKind
 from lockdoctor.output.messages.remedies import alarm_text
 from lockdoctor.output.messages.run_notes import empty_prefix_text, similar_prefix_text
@@ -120,7 +120,9 @@ def gap_text(gap: CoverageGap) -> str:
 
 def recent_changes(report: Report) -> list[ClusterChange]:
     """Return the cluster changes that a check still reports."""
-    return [change for change in report.changes if report.ended_at - change.by_at < LOSS_TOLD_S]
+    return [
+        change for change in report.changes if report.ended_at - change.by_at < LOSS_REPORTED_FOR_S
+    ]
 
 
 def _summary(checked: Checked) -> str:

@@ -8,7 +8,7 @@ from msgspec import convert
 from msgspec.structs import asdict, replace
 
 from lockdoctor.evidence.cluster_changes import (
-    TOLD_S,
+    REPORTED_FOR_S,
     Disruption,
     DisruptionKind,
     OwnershipPeriod,
@@ -41,7 +41,7 @@ def with_ownerships(
         return past
     prefixes = (b"",) if past is NO_PRIOR_RUNS else query.prefixes  # the next lineage takes all
     ownerships, disruptions = stored_ownerships(
-        connection, last["lineage_id"], now - TOLD_S, prefixes
+        connection, last["lineage_id"], now - REPORTED_FOR_S, prefixes
     )
     ownerships = tuple(  # a clock that was ahead proves no time
         replace(each, last_at=min(each.first_at, now)) if each.last_at > now + NOT_YET_S else each
