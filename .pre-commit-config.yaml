@@ -1,7 +1,7 @@
 # Fast checks before each commit: `pip install pre-commit && pre-commit install`.
 # The local hooks use the tools of .venv (`make setup`), so they agree with `make lint`.
 minimum_pre_commit_version: "3.2.0"
-exclude: ^(constraints\.txt|docs/.*\.svg|tests/approved/.*\.txt$)
+exclude: ^(constraints\.txt|docs/.*\.svg|tests/golden/approved/.*\.txt$)
 
 repos:
   - repo: local

@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 lockdoctor=${LOCKDOCTOR:-.venv/bin/lockdoctor}
-folder=tests/release/files/$($lockdoctor --version | cut -d ' ' -f 2)
+folder=tests/project/release/files/$($lockdoctor --version | cut -d ' ' -f 2)
 mkdir -p "$folder"
 export LOCKDOCTOR_HISTORY=$folder/history.sqlite3 LOCKDOCTOR_JOURNAL=$folder/journal.jsonl
 rm -f "$folder"/*

@@ -5,7 +5,7 @@ etcd 3.4.42 to 3.4.45, 3.5.28 to 3.5.31 and 3.6.0 to 3.6.11 show the status only
 authentication is on. From 3.6.14 and 3.7.1 on a token suffices (etcd issues 21466 and 21663). A
 lookup of a lease without its keys needs no permission on any key in any release. Its answer's
 header names cluster, member, raft term and revision. Tested in
-tests/scenarios/test_least_role.py.
+tests/e2e/scenarios/test_least_role.py.
 """
 
 from __future__ import annotations

@@ -1,0 +1,102 @@
+"""An etcd in daily use: others write, take locks and wait for them, and one lock is leaked."""
+
+from __future__ import annotations
+
+import re
+from contextlib import ExitStack
+from pathlib import Path
+from typing import final
+
+from tests.benchmarks.writes import put_data
+from tests.support.etcd.servers import EtcdServer, GrpcProxy
+from tests.support.go_programs import build
+from tests.support.lock_clients import GoClient, etcdctl_lock, find_etcdctl, python_lock
+
+PREFIX = "/my-lock/"
+LEAKED = f"{PREFIX}orders"
+WRITES_PER_S = 200
+
+DATA_KEYS = 3000
+"""Enough for several pages: from the third on, they are read in another way."""
+
+ERRORS = re.compile(
+    r'^(?:panic|fatal error): .*|^.*"level":"(?:error|dpanic|panic|fatal)".*|^.* [EC] \| .*',
+    re.MULTILINE,
+)
+"""Lines of etcd's log: of Go itself, of 3.5 and later, and of 3.4."""
+
+ERROR_CHARACTERS = 200
+
+
+@final
+class Scene:
+    """A server of some release with its clients; lockdoctor connects to it or to its proxy."""
+
+    def __init__(self, folder: Path, binary: Path, *, ttl_s: int, has_proxy: bool = False) -> None:
+        """
+        Choose the server; the context starts it and the clients.
+
+        Args:
+            ttl_s: The TTL of all leases, on which the length of a scan depends.
+            has_proxy: Whether lockdoctor connects to the release's own gRPC proxy.
+        """
+        self.server = EtcdServer(folder, binary=binary)
+        self.folder = folder
+        self.held: dict[str, str] = {}
+        """The key of the holder of each lock that is held for as long as this lasts."""
+        self._ttl_s = ttl_s
+        self._proxy = GrpcProxy(self.server) if has_proxy else None
+        self._clients = ExitStack()
+
+    @property
+    def address(self) -> str:
+        """Return where lockdoctor connects."""
+        return self._proxy.address if self._proxy else self.server.address
+
+    def faults(self) -> list[str]:
+        """Return what is wrong with the servers: ended, or errors in their logs."""
+        found = [] if self.server.is_running else ["etcd has ended"]
+        logs = [self.folder / "etcd.log"]
+        if self._proxy:
+            found += [] if self._proxy.is_running else ["the proxy has ended"]
+            logs.append(self._proxy.log)
+        for log in logs:
+            errors = ERRORS.findall(log.read_text("utf-8", errors="replace"))
+            found += [f"{log.name} has {errors[0][:ERROR_CHARACTERS]}"] if errors else []
+        return found
+
+    def __enter__(self) -> Scene:
+        """Start all of it, and wait until the locks are held."""
+        with ExitStack() as started:
+            started.enter_context(self.server)
+            if self._proxy:
+                started.enter_context(self._proxy)
+            put_data(self.server.address, f"{PREFIX}done/".encode(), DATA_KEYS, size=100)
+            self._start_clients(started)
+            self._clients = started.pop_all()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        """End the clients and the servers."""
+        self._clients.close()
+
+    def _start_clients(self, started: ExitStack) -> None:
+        etcdctl = find_etcdctl()
+        assert etcdctl is not None
+        go, ttl_s = GoClient(build("lockclient"), self.server.endpoint), self._ttl_s
+        holders = {
+            LEAKED: go.start("leak", LEAKED, ttl=ttl_s),
+            f"{PREFIX}upload": etcdctl_lock(
+                etcdctl, self.server.endpoint, f"{PREFIX}upload", ttl=ttl_s
+            ),
+            "/locks/report": python_lock(self.server.address, "report", ttl=ttl_s),
+        }
+        for holder in holders.values():
+            started.enter_context(holder)
+        for name, holder in holders.items():
+            (locked,) = holder.wait_for("locked")
+            self.held[name] = locked["key"]
+        healthy = {"n": 4, "locks": 2, "hold": "50ms", "pause": "50ms"}
+        started.enter_context(go.start("wait", LEAKED, ttl=ttl_s, n=2)).wait_for("session", 2)
+        started.enter_context(go.start("work", f"{PREFIX}job", ttl=ttl_s, **healthy))
+        started.enter_context(go.start("write", f"{PREFIX}state/", rate=WRITES_PER_S, n=10))

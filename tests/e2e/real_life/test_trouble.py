@@ -1,0 +1,35 @@
+"""A scan on a terminal while its server is in trouble."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.real_life.checks import faults_of
+from tests.e2e.real_life.runs import MAX_RUN_S, PROGRAM, Run, variables
+from tests.e2e.real_life.scene import LEAKED, PREFIX, Scene
+from tests.support.terminal import InFront
+
+pytestmark = [pytest.mark.etcd, pytest.mark.go, pytest.mark.slow]
+
+HANGS_S = 1.0
+
+
+def test_a_server_that_hangs_and_restarts(etcd_binary: Path, tmp_path: Path) -> None:
+    """The scan goes on after both, and its report is whole."""
+    words = ("scan", PREFIX, "--format=json")
+    with Scene(tmp_path, etcd_binary, ttl_s=5) as scene:
+        environ = variables(scene, scene.address)
+        with InFront([PROGRAM, *words], environ=environ) as running:
+            running.wait_for(LEAKED)
+            scene.server.freeze()
+            time.sleep(HANGS_S)
+            scene.server.thaw()
+            scene.server.restart()
+            printed = running.read_to_end(within_s=MAX_RUN_S)
+        status = running.process.returncode
+        run = Run(words=words, cut=None, status=status, printed=printed, calls=frozenset())
+        faults = faults_of(run, scene)
+    assert not faults, "\n".join(faults)

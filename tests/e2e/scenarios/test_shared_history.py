@@ -1,0 +1,63 @@
+"""Checks on several machines that share one PostgreSQL, while checks and the server are killed."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+
+import pytest
+
+from lockdoctor.history.reader import open_reader
+from lockdoctor.runtime.clock import SystemClock
+from tests.support.commands.check import Checked, Checker, finished
+from tests.support.etcd.servers import EtcdServer
+from tests.support.lock_clients import GoClient
+from tests.support.postgres_server import PASSWORD, PostgresServer
+
+pytestmark = [pytest.mark.etcd, pytest.mark.slow, pytest.mark.go]
+
+
+def test_any_machine_proves_what_another_one_saw_first(
+    etcd: EtcdServer,
+    postgres: PostgresServer,
+    go: GoClient,
+    prefix: bytes,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Neither a killed check nor a crashed database loses a run that was reported as stored."""
+    place = postgres.new_history()
+    monkeypatch.setenv("PGPASSWORD", PASSWORD)
+    checker = Checker(endpoint=etcd.endpoint, prefix=prefix, history=place)
+
+    def check(machine: str) -> Checked:
+        monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / machine))
+        return checker.by_cron("--max-hold=2s", "--no-sessions")
+
+    with go.start("leak", prefix + b"orders", ttl=2) as leak:
+        leak.wait_for("locked")
+        first = check("a")
+        time.sleep(3)  # longer than the TTL
+        second = check("b")
+        for pause_s in (0.5, 1.0):
+            killed = checker.started("--max-hold=2s")
+            time.sleep(pause_s)
+            killed.kill()
+            finished(killed)
+        postgres.stop()
+        away = check("c")
+        postgres.start()
+        third = check("c")
+
+    assert first.line.startswith("LOCKDOCTOR OK - 1 lock, 0 waiters; first run"), first
+    assert second.status == third.status == 1, (second, third)
+    assert "orders leaked: held " in second.line
+    assert " lookups=1;" in second.line
+    assert "since 20" in third.stdout
+    assert away.status == 3
+    assert "could not scan history of earlier runs" in away.line
+    assert not list(tmp_path.iterdir())
+    with open_reader(place, SystemClock().mark()) as reader:
+        runs = [run for run in reader.runs() if run.prefixes == (prefix,)]
+    assert 3 <= len(runs) <= 5
+    assert len({run.lineage for run in runs}) == 1

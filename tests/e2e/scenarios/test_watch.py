@@ -1,0 +1,144 @@
+"""`lockdoctor watch` on a real terminal and in a pipe, with a real etcd and real clients."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+from collections.abc import Callable
+
+import pytest
+from jsonschema import Draft202012Validator
+
+from lockdoctor.output.schemas import schema_text
+from lockdoctor.watch.tui import ENTER, LEAVE
+from tests.support.commands.scan import PROGRAM
+from tests.support.etcd.servers import EtcdServer
+from tests.support.lock_clients import GoClient
+from tests.support.terminal import InFront
+
+pytestmark = pytest.mark.etcd
+
+TTL_S = 3
+
+
+def command(etcd: EtcdServer, prefix: bytes, *flags: str) -> list[str]:
+    return [*PROGRAM, "watch", prefix.decode(), "--endpoints", etcd.endpoint, *flags]
+
+
+@pytest.mark.go
+def test_a_leak_is_seen_and_its_command_remains(
+    go: GoClient, etcd: EtcdServer, prefix: bytes
+) -> None:
+    """The first lock is the leaked one; r shows how to free it, and q prints that again."""
+    name = prefix + b"orders"
+    with (
+        go.start("leak", name, ttl=TTL_S) as leak,
+        go.start("work", prefix + b"fine", ttl=TTL_S, hold="100ms", pause="50ms"),
+    ):
+        lease = leak.wait_for("locked")[0]["lease"]
+        with (
+            go.start("leak", name, ttl=TTL_S),
+            InFront(command(etcd, prefix)) as screen,
+        ):
+            screen.wait_for("1 blocking")
+            screen.type(b"\r")
+            screen.wait_for("create revision")
+            screen.wait_for(lease)
+            screen.type(b"r")
+            screen.wait_for("Esc hides it")
+            screen.type(b"q")
+            screen.wait_for(LEAVE)
+            screen.wait_for(f"lockdoctor revoke {name.decode()} ")
+
+            assert screen.ended() == 0
+
+
+def typed(keys: bytes) -> Callable[[InFront], None]:
+    return lambda screen: screen.type(keys)
+
+
+def sent(number: signal.Signals) -> Callable[[InFront], None]:
+    return lambda screen: screen.process.send_signal(number)
+
+
+@pytest.mark.parametrize(
+    ("end", "status"),
+    [
+        pytest.param(typed(b"q"), 0, id="q"),
+        pytest.param(typed(b"\x03"), 130, id="Ctrl-C"),
+        pytest.param(typed(b"\x1c"), 130, id="Ctrl-backslash", marks=pytest.mark.slow),
+        pytest.param(sent(signal.SIGTERM), 130, id="SIGTERM", marks=pytest.mark.slow),
+        pytest.param(sent(signal.SIGHUP), 130, id="SIGHUP", marks=pytest.mark.slow),
+        pytest.param(sent(signal.SIGUSR1), 130, id="SIGUSR1", marks=pytest.mark.slow),
+    ],
+)
+def test_the_terminal_is_as_before(
+    end: Callable[[InFront], None], status: int, etcd: EtcdServer, prefix: bytes
+) -> None:
+    """Its cursor, its first screen and its line mode, however the watch ends."""
+    with InFront(command(etcd, prefix, "--no-history")) as screen:
+        screen.wait_for(ENTER)
+        screen.wait_for("No lock is held")
+        end(screen)
+        screen.wait_for(LEAVE)
+
+        assert screen.ended() == status
+
+
+@pytest.mark.slow
+def test_ctrl_z_gives_the_terminal_to_the_shell(etcd: EtcdServer, prefix: bytes) -> None:
+    """And fg draws all of it again, in the size of by then."""
+    with InFront(command(etcd, prefix, "--no-history")) as screen:
+        screen.wait_for("No lock is held")
+        screen.type(b"\x1a")
+        screen.wait_for(LEAVE)
+        os.waitpid(screen.process.pid, os.WUNTRACED)  # until it has stopped
+        screen.resize(30, 10)
+        screen.process.send_signal(signal.SIGCONT)
+        screen.wait_for(ENTER)
+        screen.wait_for("too small")
+        screen.resize(100, 30)
+        screen.wait_for("No lock is held")
+        screen.type(b"q")
+
+        assert screen.ended() == 0
+
+
+@pytest.mark.slow
+def test_a_closed_terminal_ends_the_watch(etcd: EtcdServer, prefix: bytes) -> None:
+    """It does not run on unseen."""
+    with InFront(command(etcd, prefix, "--no-history")) as screen:
+        screen.wait_for("No lock is held")
+        screen.close()
+
+        assert screen.process.wait(20) == 130
+
+
+@pytest.mark.go
+@pytest.mark.parametrize("form", ["table", "json"])
+def test_a_pipe_gets_a_line_per_event(
+    form: str, go: GoClient, etcd: EtcdServer, prefix: bytes
+) -> None:
+    """As it happens; a reader that goes ends the watch."""
+    name = prefix + b"orders"
+    words = command(etcd, prefix, "--no-history", "-o", form)
+    with (
+        go.start("work", name, ttl=TTL_S, hold="100ms", pause="50ms") as work,
+        subprocess.Popen(words, stdout=subprocess.PIPE, text=True) as watch,
+    ):
+        assert watch.stdout is not None
+        lines = [watch.stdout.readline() for _ in range(4)]
+        lease = work.wait_for("locked")[0]["lease"]
+        watch.stdout.close()
+
+        assert watch.wait(20) == 141
+        if form == "table":
+            assert all(f"{name.decode()}: " in line and lease in line for line in lines)
+            return
+        events = list(map(json.loads, lines))
+        schema = Draft202012Validator(json.loads(schema_text("event")))
+        assert not [error for event in events for error in schema.iter_errors(event)]
+        assert "taken" in {event["event"] for event in events}
+        assert {(event["lock"], event["lease"]) for event in events} == {(name.decode(), lease)}

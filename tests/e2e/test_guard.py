@@ -1,0 +1,255 @@
+"""`lockdoctor guard` with a real etcd and real clients: statuses, reports, signals."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+from pathlib import Path
+from xml.etree import ElementTree as ET
+
+import pytest
+from jsonschema import Draft202012Validator
+
+from lockdoctor.cli.main import main
+from lockdoctor.output.schemas import schema_text
+from tests.support.etcd.servers import EtcdServer
+from tests.support.go_programs import NoGoError, build
+from tests.support.lock_clients import eventually
+from tests.support.paths import CLIENTS, ROOT
+
+pytestmark = pytest.mark.etcd
+
+LEAK = """
+import os, sys
+import lockdoctor.etcd.protos
+import etcd3
+host, port = os.environ["ETCD_ENDPOINTS"].split(":")
+etcd3.client(host=host, port=int(port)).lock("orders", ttl=5).acquire()
+sys.exit(int(sys.argv[1]))
+"""
+"""A lock of python-etcd3 that is not released; the test has the given status."""
+
+
+SERVICE = """
+import json, os, subprocess, sys, urllib.request
+program, folder = sys.argv[1:]
+service = subprocess.Popen(
+    [program, os.environ["ETCD_ENDPOINTS"], "/my-lock/orders"], stdout=subprocess.PIPE
+)
+open(f"{folder}/pid", "w").write(str(service.pid))
+url = "http://" + json.loads(service.stdout.readline())["address"]
+urllib.request.urlopen(f"{url}/order", timeout=20).close()
+profile = urllib.request.urlopen(f"{url}/debug/pprof/goroutine?debug=2", timeout=20).read()
+open(f"{folder}/orders", "wb").write(profile)
+"""
+"""A suite that starts a service, makes one request, saves its goroutines, and leaves it running."""
+
+
+@pytest.fixture
+def leak(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """A Python program that leaks; add its exit status."""
+    monkeypatch.setenv("PYTHONPATH", str(ROOT))
+    (tmp_path / "leak.py").write_text(LEAK)
+    return [sys.executable, str(tmp_path / "leak.py")]
+
+
+def test_a_prefix_in_place_of_the_command(capsys: pytest.CaptureFixture[str]) -> None:
+    """Other commands take it there; the message has the option."""
+    assert main(["guard", "/my-lock/", "--", "true"]) == 2
+    assert capsys.readouterr().err.endswith(" For a key prefix, use --prefix /my-lock/\n")
+
+
+def test_guard_runs_without_the_lint_extra(etcd: EtcdServer) -> None:
+    """Only --source needs tree-sitter, and then the error names the extra."""
+    script = (
+        "import sys; sys.modules['tree_sitter'] = None\n"
+        "from lockdoctor.cli.main import main\n"
+        "print([+main([*sys.argv[1:], *x, '--', 'true']) for x in ([], ['--source', '.'])])"
+    )
+    words = ["guard", "--endpoints", etcd.endpoint, "--prefix", "/my-lock/"]
+    done = subprocess.run(
+        [sys.executable, "-c", script, *words], capture_output=True, text=True, check=True, cwd=ROOT
+    )
+
+    assert done.stdout == "[0, 2]\n"
+    assert "lint" in done.stderr
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_a_baseline_saved_on_windows(
+    etcd: EtcdServer, tmp_path: Path, capfd: pytest.CaptureFixture[str], encoding: str
+) -> None:
+    (tmp_path / "known").write_text("1 lock /my-lock/a\r\n", encoding=encoding)
+    words = ["guard", "--endpoints", etcd.endpoint, "--prefix", "/my-lock/"]
+
+    assert main([*words, "--baseline", str(tmp_path / "known"), "--", "true"]) == 0
+    assert "Unused baseline entry: 1 lock /my-lock/a\n" in capfd.readouterr().err
+
+
+def test_a_huge_baseline_is_refused(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    with (tmp_path / "known").open("wb") as file:
+        file.truncate(2**31)
+
+    assert main(["guard", "--start-etcd", "--baseline", file.name, "--", "true"]) == 2
+    assert "64 MiB" in capfd.readouterr().err
+
+
+def test_a_leak_in_python(
+    leak: list[str], tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    """The command passed, and guard fails it; with a baseline it does not."""
+    junit, known = tmp_path / "guard.xml", tmp_path / "known"
+    base = ["guard", "--start-etcd", "--baseline", str(known)]
+
+    assert main([*base, "--write-baseline", "--", *leak, "0"]) == 0
+    assert known.read_text().splitlines()[2:] == ["1 lock /locks/orders"]
+    assert main([*base, "--", *leak, "0"]) == 0
+
+    capfd.readouterr()
+    words = ["guard", "--start-etcd", "-o", "json", "--junit", str(junit), "--", *leak]
+    assert main([*words, "0"]) == 1
+    document = json.loads(capfd.readouterr().out)
+    Draft202012Validator(json.loads(schema_text("guard"))).validate(document)
+    (left,) = document["leftovers"]
+    assert (left["kind"], left["lock"], left["renewed"]) == ("lock", "/locks/orders", False)
+    (case,) = ET.parse(junit).getroot().iter("testcase")  # noqa: S314  # our own
+    assert [each.get("type") for each in case] == ["lock"]
+
+
+def test_a_failed_command_keeps_its_status(
+    leak: list[str], capfd: pytest.CaptureFixture[str]
+) -> None:
+    """What it left is reported as well."""
+    assert main(["guard", "--start-etcd", "--", *leak, "7"]) == 7
+    assert "/locks/orders" in capfd.readouterr().err
+
+
+def test_a_command_without_writes(etcd: EtcdServer, capfd: pytest.CaptureFixture[str]) -> None:
+    """Cached results prove nothing; --require-writes makes that a failure."""
+    words = ["guard", "--endpoints", etcd.endpoint, "--prefix", "/my-lock/"]
+
+    assert main([*words, "--", "true"]) == 0
+    assert "The command wrote no keys under /my-lock/." in capfd.readouterr().err
+    assert main([*words, "--require-writes", "--", "true"]) == 3
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        ["--start-etcd", "--", "no-such-program"],
+        ["--start-etcd", "--", "go test ./..."],
+        ["--start-etcd", "--endpoints", "127.0.0.1:1", "--", "true"],
+        ["--start-etcd", "--write-baseline", "--", "true"],
+        ["--start-etcd", "--baseline", "no-such-file", "--", "true"],
+        ["--start-etcd", "--junit", __file__, "--", "true"],
+        ["--", "true"],
+        ["--start-etcd"],
+    ],
+)
+def test_bad_usage_runs_nothing(words: list[str]) -> None:
+    """A program that does not exist, options that contradict each other, no prefix."""
+    assert main(["guard", *words]) == 2
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGKILL])
+def test_a_signal(number: signal.Signals, tmp_path: Path) -> None:
+    """It reaches the command once. The etcd and its files go even where guard is killed."""
+    script = (
+        'trap "echo caught; seen=1" INT TERM; echo $$ $ETCD_ENDPOINTS;'
+        ' until [ "$seen" ]; do sleep 0.1; done; sleep 0.3; exit 5'
+    )
+    with subprocess.Popen(
+        [sys.executable, "-m", "lockdoctor", "guard", "--start-etcd", "--", "sh", "-c", script],
+        stdout=subprocess.PIPE,
+        stderr=subprocess.DEVNULL,
+        cwd=ROOT,
+        env=os.environ | {"TMPDIR": str(tmp_path)},
+        text=True,
+    ) as guard:
+        assert guard.stdout is not None
+        group, address = guard.stdout.readline().split()
+        host, port = address.split(":")
+        guard.send_signal(number)
+        if number is signal.SIGKILL:
+            assert guard.wait() == -signal.SIGKILL
+            os.killpg(int(group), signal.SIGKILL)  # guard never ends what the command started
+        else:
+            assert guard.stdout.read() == "caught\n"
+            assert guard.wait() == 5
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(int(group), signal.SIGKILL)
+
+    def refuses() -> bool:
+        with socket.socket() as client:
+            return client.connect_ex((host, int(port))) != 0
+
+    eventually(refuses, within_s=10)
+    eventually(lambda: not list(tmp_path.iterdir()), within_s=10)
+
+
+def test_a_second_signal_kills() -> None:
+    """For a command that goes on after the first one."""
+    script = 'trap "echo caught" TERM; echo ready; while :; do sleep 0.1; done'
+    with subprocess.Popen(
+        [sys.executable, "-m", "lockdoctor", "guard", "--start-etcd", "--", "sh", "-c", script],
+        stdout=subprocess.PIPE,
+        stderr=subprocess.DEVNULL,
+        cwd=ROOT,
+        text=True,
+    ) as guard:
+        assert guard.stdout is not None
+        for line in ("ready\n", "caught\n"):
+            assert guard.stdout.readline() == line
+            guard.send_signal(signal.SIGTERM)
+        assert guard.wait() == 128 + signal.SIGKILL
+
+
+@pytest.mark.go
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+def test_the_story_in_its_own_test(capfd: pytest.CaptureFixture[str]) -> None:
+    """The test passes; guard names the lock that it leaves, and the line that lint finds, too."""
+    if shutil.which("go") is None:
+        (pytest.fail if os.environ.get("CI") else pytest.skip)("go is not in PATH")
+    story = CLIENTS / "story"
+    words = ["go", "test", "-C", str(story), "-trimpath", "-count=1", "-vet=off", "."]
+
+    assert main(["guard", "--start-etcd", "--source", str(story), "-o", "json", "--", *words]) == 1
+
+    document = json.loads(capfd.readouterr().out)
+    assert document["command_status"] == 0
+    assert [(left["kind"], left["lock"]) for left in document["leftovers"]] == [
+        ("lock", "/guard/orders")
+    ]
+    (code,) = document["code"]
+    source = (story / "orders.go").read_text().splitlines()
+    assert "concurrency.NewSession" in source[code["line"] - 1]
+
+
+@pytest.mark.go
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+def test_a_service_that_still_runs(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    """Its lease is renewed, guard does not end it, and its profile has who opened the session."""
+    try:
+        program = build("story")
+    except NoGoError as error:
+        (pytest.fail if os.environ.get("CI") else pytest.skip)(str(error))
+    words = ["guard", "--start-etcd", "--pprof-file", str(tmp_path / "orders"), "-o", "json"]
+    command = [sys.executable, "-c", SERVICE, str(program), str(tmp_path)]
+    try:
+        assert main([*words, "--", *command]) == 1
+    finally:
+        os.kill(int((tmp_path / "pid").read_text()), signal.SIGKILL)  # it must be there
+
+    document = json.loads(capfd.readouterr().out)
+    Draft202012Validator(json.loads(schema_text("guard"))).validate(document)
+    (left,) = document["leftovers"]
+    assert (left["lock"], left["renewed"]) == ("/my-lock/orders", True)
+    assert left["opener"]["process"] == "orders"

@@ -1,0 +1,55 @@
+"""What `lockdoctor scan` writes of a real etcd: JSON as in its schema, CSV, and a page."""
+
+from __future__ import annotations
+
+import csv
+import json
+import os
+import re
+import subprocess
+import sys
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from jsonschema import Draft202012Validator, FormatChecker
+
+from lockdoctor.demo.scenarios import LockClient, Mutex, running
+from lockdoctor.output.schemas import schema_text
+from tests.support.commands.scan import scan
+from tests.support.etcd.servers import EtcdServer
+
+pytestmark = [pytest.mark.etcd, pytest.mark.slow]
+
+
+def test_the_document_of_a_real_scan(etcd: EtcdServer, prefix: bytes, tmp_path: Path) -> None:
+    """Locks of every kind, sessions and findings are in it, and it is valid."""
+    with running(etcd.address, prefix), closing(LockClient(etcd.address)) as client:
+        crashed = client.session(12)
+        Mutex(crashed, prefix + b"backup").queue_up()
+        crashed.orphan()
+        client.session(12)  # it stays without a key
+        client.etcd.put(prefix + b"stuck", b"")  # neither a lease nor data: a lock, if stated so
+        scanned = scan(etcd.endpoint, prefix)
+        words = ("--kind", "lock", "--window", "0", "--no-history", "-o", "csv", "--html", "x.html")
+        listed = subprocess.run(
+            [sys.executable, "-m", "lockdoctor", "scan", prefix, *words],
+            env={**os.environ, "ETCDCTL_ENDPOINTS": etcd.endpoint},
+            cwd=tmp_path,
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+
+    schema = json.loads(schema_text("report"))
+    Draft202012Validator(schema, format_checker=FormatChecker()).validate(scanned.document)
+    assert scanned.status == 1, scanned.stderr
+    assert {"expiring", "undetermined", "healthy", "suspected-leak"} <= {*scanned.verdicts.values()}
+    assert scanned.document["sessions"]
+
+    names = {line["lock"] for line in csv.DictReader(listed.stdout.splitlines(), strict=True)}
+    page = (tmp_path / "x.html").read_text()
+    assert prefix.decode() in names, listed.stderr
+    # The page's reader has another shell, without ETCDCTL_ENDPOINTS.
+    command = f"--lock-key {prefix.decode()}stuck --endpoints {etcd.endpoint}"
+    assert command in re.sub("<[^>]*>", "", page)

@@ -1,0 +1,168 @@
+"""What `check` prints for a monitoring system."""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from msgspec.structs import replace
+
+from lockdoctor.analysis.findings import LockReport
+from lockdoctor.check.health import Checked, CheckResult, ClusterChecks
+from lockdoctor.check.nagios import write_nagios
+from lockdoctor.check.notify_messages import a_test, body, current_notifications, title
+from lockdoctor.check.notify_state import Change, ChangeKind, CurrentNotifications, plan, settle
+from lockdoctor.check.prometheus import write_prometheus
+from lockdoctor.evidence.coverage import CoverageGap, Part
+from lockdoctor.evidence.holds import KeptOut
+from lockdoctor.locks.actions import ClusterAlarm
+from lockdoctor.model.verdict import Confidence, VerdictKind
+from tests.support.factories.checks import (
+    FAILED,
+    LIMITS,
+    a_checkup,
+    a_duplicate,
+    a_healthy_lock,
+    a_leak,
+    a_pile_up,
+    a_suspect,
+    some_clusters,
+)
+from tests.support.factories.remediation_examples import UNATTENDED
+from tests.support.factories.report_examples import a_later_run, an_accepted_leak
+from tests.support.factories.reports import NOON, a_lock, a_lock_report, a_verdict
+
+
+def _doubtful() -> Checked:
+    verdict = a_verdict(VerdictKind.ETERNAL_LOCK, confidence=Confidence.POSSIBLE)
+    return a_checkup(a_lock_report(None, verdict), past_runs=0)
+
+
+def _not_seen() -> Checked:
+    failed = CoverageGap(
+        what=Part.LEASES, count=3, why="etcd did not answer in time.", is_failure=True
+    )
+    return a_checkup(
+        a_healthy_lock(), coverage_gaps=(failed,), problems=("Cannot write a.prom: x",)
+    )
+
+
+def _alarm() -> Checked:
+    checkup = a_checkup(a_leak())
+    cluster = replace(checkup.report.cluster, alarms=(ClusterAlarm("NOSPACE", 0xA1),))
+    return replace(checkup, report=replace(checkup.report, cluster=cluster))
+
+
+CHECKS: dict[str, Callable[[], Checked]] = {
+    "leak": lambda: a_checkup(a_leak(), a_healthy_lock(), limits=LIMITS),
+    "suspect_young": lambda: a_checkup(a_suspect()),
+    "suspect_old": lambda: a_checkup(a_suspect(held_s=3700.0, warns=True)),
+    "blocking": lambda: a_checkup(a_suspect(waiters=5, gave_up=180)),
+    "groups": lambda: a_checkup(a_suspect(), group_verdicts=(a_pile_up(), a_duplicate())),
+    "healthy": lambda: a_checkup(a_healthy_lock()),
+    "first_run": lambda: a_checkup(a_healthy_lock(), past_runs=0),
+    "first_run_leak": lambda: a_checkup(a_leak(), past_runs=0),
+    "first_run_doubt": _doubtful,
+    "no_history": lambda: a_checkup(a_healthy_lock(), past_runs=None),
+    "not_seen": _not_seen,
+    "timed_out": lambda: a_checkup(
+        a_healthy_lock(), interrupted="stopped by `--timeout 30s` while reading the leases"
+    ),
+    "failed": lambda: FAILED,
+    "gone": lambda: a_checkup(gone=a_later_run().gone, notes=("A new one was begun.",)),
+    "accepted": lambda: a_checkup(an_accepted_leak()),
+    "alarm": _alarm,
+    "clusters": some_clusters,
+    "clusters_ok": lambda: ClusterChecks(by_name={"ams1": a_checkup(a_healthy_lock())}, took_s=1),
+    "treated": lambda: replace(a_checkup(a_leak()), unattended=UNATTENDED[1]),
+    "not_treated": lambda: replace(a_checkup(a_leak()), unattended=UNATTENDED[2]),
+}
+
+
+def nagios(checked: Callable[[], Checked]) -> str:
+    out = io.StringIO()
+    write_nagios(checked(), out)
+    return out.getvalue()
+
+
+def prometheus_help() -> str:
+    """Return the explanation of each metric; the values are asserted elsewhere."""
+    out = io.StringIO()
+    write_prometheus(replace(a_checkup(a_leak()), unattended=UNATTENDED[1]), out, {})
+    lines = out.getvalue().splitlines(keepends=True)
+    return "".join(line for line in lines if line.startswith("# HELP"))
+
+
+def message(reported: Callable[[], list[Change]]) -> str:
+    """Return what a person reads of changes."""
+    changes = reported()
+    return f"{title('ams1', changes)}\n\n{body(changes, 'https://wiki.example.org/locks')}\n"
+
+
+def _reported(*locks: LockReport, **fields: Any) -> list[Change]:
+    return _changes(a_checkup(*locks, **fields))
+
+
+def _changes(checked: CheckResult) -> list[Change]:
+    return plan([], current_notifications(checked, with_unknown=True), **_times(NOON))[0]
+
+
+def _many() -> list[Change]:
+    alike = [a_lock(b"/my-lock/job-%d" % number) for number in range(11)]
+    return _reported(*(a_lock_report(lock, a_verdict(lock=lock)) for lock in alike), a_leak())
+
+
+def _ended() -> list[Change]:
+    """Return the changes of the next check, which finds nothing."""
+    reported, until = _many(), NOON + 60
+    rows = plan(
+        [],
+        CurrentNotifications(notifications=tuple(c.notification for c in reported)),
+        **_times(until),
+    )[1]
+    stored = settle(rows, reported, until=until, sent_at=NOON)
+    return plan(stored, CurrentNotifications(notifications=(), prefixes=(b"/",)), **_times(until))[
+        0
+    ]
+
+
+def _reminder() -> list[Change]:
+    """Return the changes of a check that finds the same hours later."""
+    return [replace(change, kind=ChangeKind.REMINDER) for change in _many()]
+
+
+def _times(until: float) -> dict[str, float]:
+    return {"at": NOON, "repeat_s": 3600.0, "until": until}
+
+
+def _question() -> list[Change]:
+    lock = a_lock(waiters=2)
+    kind, confidence = VerdictKind.BLOCKED_QUEUE, Confidence.PROVEN
+    verdict = a_verdict(kind, confidence=confidence, lock=lock, evidence=(KeptOut(11_000.0),))
+    no_lease = a_verdict(VerdictKind.ETERNAL_LOCK, lock=a_lock(b"/my-lock/mail"))
+    return _reported(
+        a_lock_report(lock, verdict), a_lock_report(a_lock(b"/my-lock/mail"), no_lease)
+    )
+
+
+MESSAGES: dict[str, Callable[[], list[Change]]] = {
+    "one": lambda: _reported(a_leak()),
+    "blocking": lambda: _reported(a_suspect(waiters=5, gave_up=180)),
+    "groups": lambda: _reported(group_verdicts=(a_pile_up(), a_duplicate())),
+    "many": _many,
+    "question": _question,
+    "gone": _ended,
+    "reminder": _reminder,
+    "treated": lambda: _changes(replace(a_checkup(a_leak()), unattended=UNATTENDED[1])),
+    "unknown": lambda: _reported(a_healthy_lock(), interrupted="stopped by `--timeout 30s`"),
+    "test": lambda: [a_test(NOON)],
+}
+
+
+PAGES: dict[str, Callable[[], str]] = {
+    **{f"nagios/{name}": partial(nagios, checked) for name, checked in CHECKS.items()},
+    **{f"message/{name}": partial(message, changes) for name, changes in MESSAGES.items()},
+    "prometheus/help": prometheus_help,
+}

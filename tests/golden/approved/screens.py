@@ -1,0 +1,46 @@
+"""The live screen of `watch`, in terminals of different sizes, and its events as lines."""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Callable
+from functools import partial, reduce
+
+from lockdoctor.analysis.live_events import EventKind
+from lockdoctor.watch.runner import write_events
+from lockdoctor.watch.screen import frame
+from lockdoctor.watch.state import Key, Size, Ui, step
+from tests.support.factories.live_states import a_picture, an_event, every_event
+from tests.support.factories.report_examples import everything
+
+
+def screen(columns: int, rows: int, *pressed: Key | str, error: str | None = None) -> str:
+    """Return a screen with something in every part, with a frame that shows its size."""
+    repeated = (an_event(EventKind.GAVE_UP, number) for number in range(20, 33))
+    live_state = a_picture(everything(), *every_event(), *repeated, error=error)
+    ui = reduce(step, pressed, step(Ui(size=Size(columns, rows)), live_state))
+    lines = frame(ui, live_state.at, color=False)
+    return "\n".join([*lines, "=" * columns, ""])
+
+
+def events() -> str:
+    out = io.StringIO()
+    write_events(every_event(), out, as_json=False)
+    write_events(every_event()[:3], out, as_json=True)
+    return out.getvalue()
+
+
+AWAY = "Cannot reach etcd: 10.0.0.1:2379: connection refused."
+
+PAGES: dict[str, Callable[[], str]] = {
+    "watch/80x24": partial(screen, 80, 24),
+    "watch/140x40": partial(screen, 140, 40),
+    "watch/filter_80x24": partial(screen, 80, 24, *"/orders"),
+    "watch/help_80x24": partial(screen, 80, 24, "?"),
+    "watch/20x6": partial(screen, 20, 6),
+    "watch/lock_80x24": partial(screen, 80, 24, Key.OPEN),
+    "watch/lock_140x40": partial(screen, 140, 40, Key.OPEN),
+    "watch/command_80x24": partial(screen, 80, 24, Key.REVOKE),
+    "watch/paused_without_etcd": partial(screen, 80, 24, Key.PAUSE, error=AWAY),
+    "watch/events": events,
+}

@@ -1,0 +1,134 @@
+"""One sentence of each kind: evidence, headlines, refusals, reasons, commands to copy."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+
+from lockdoctor.analysis.findings import Finding
+from lockdoctor.locks.locks import LockId
+from lockdoctor.model.verdict import Advice, WatchLonger
+from lockdoctor.output.messages.findings import outcome_text
+from lockdoctor.output.messages.process_details import process_lines, server_line
+from lockdoctor.output.messages.remedies import RELEASES, remedy_text
+from lockdoctor.output.messages.suggested_commands import role_commands, steps
+from lockdoctor.output.status import STATUS_KINDS
+from lockdoctor.remediation.messages import (
+    old_client,
+    outcome,
+    queue_after,
+    reacquired,
+    unattended_details,
+    unattended_summary,
+)
+from lockdoctor.remediation.plan.messages import NOT_REMEDIATED, NOT_RESTORED, refusal_text
+from tests.support.factories import commands
+from tests.support.factories.evidence import EVIDENCE
+from tests.support.factories.headlines import HEADLINES
+from tests.support.factories.plans import everything_planned, everything_treated
+from tests.support.factories.processes import a_member, a_process, a_server, goroutine_counts
+from tests.support.factories.remediation_examples import OUTCOMES, REASONS, UNATTENDED
+
+
+def evidence() -> Iterator[str]:
+    for each in EVIDENCE:
+        yield f"{type(each).__name__}: {each.sentence()}"
+        short = each.clause()
+        if short is not None:
+            yield f"    in a headline: {short}"
+
+
+def statuses() -> Iterator[str]:
+    for word, kinds in STATUS_KINDS.items():
+        yield f"{word}: {', '.join(kind.value for kind in kinds)}"
+
+
+def suggested(findings: Iterable[tuple[str, Finding]]) -> Iterator[str]:
+    for title, finding in findings:
+        yield title
+        for step in steps(finding):
+            yield f"  {step.purpose}"
+            yield from (f"    {line}" for line in step.lines)
+
+
+def treated() -> Iterator[str]:
+    for each in OUTCOMES:
+        yield f"{type(each.target).__name__} {each.result.value}: {outcome(each)}"
+    report = everything_treated()
+    yield from (f"QueueState: {queue_after(q)}" for each in report.treated for q in each.queues)
+    yield from (f"Reacquired: {reacquired(each)}" for each in report.relapses)
+    for target in everything_planned().targets:
+        yield f"after {target.action.value}: {old_client(target)}"
+
+
+def unattended() -> Iterator[str]:
+    for each in UNATTENDED:
+        yield "; ".join(unattended_summary(each)) or "(no summary)"
+        yield from (f"  {line}" for line in unattended_details(each))
+
+
+def remedies() -> Iterator[str]:
+    for advice in Advice:
+        yield f"{advice.name}: {remedy_text(advice)}"
+    for recipe in RELEASES:
+        lock = LockId(b"/my-lock/orders", recipe)
+        yield f"{recipe.value}: {remedy_text(Advice.FREE_AND_FIX, lock)}"
+    yield f"WatchLonger: {remedy_text(WatchLonger(602))}"
+
+
+def processes() -> Iterator[str]:
+    cut = goroutine_counts(
+        sessions=1,
+        keepalives=3,
+        lock_waiters=0,
+        named_keepalives=0,
+        oldest_keepalive_s=None,
+        callers=(),
+        is_whole=False,
+        words=frozenset(),
+    )
+    hidden = goroutine_counts(named_keepalives=5_000)
+    yield from process_lines(a_process())
+    yield from process_lines(
+        a_process(
+            counts=cut, is_saved=True, sessions_before=None, keyless_kept=None, locks_held=None
+        )
+    )
+    yield next(process_lines(a_process(counts=hidden, keyless_kept=None)))
+    yield server_line(a_server())
+    yield server_line(a_server(a_member(renewed=None, expired=None, leader_changes=1, revoked=4)))
+    restarted = a_member(
+        was_restarted=True,
+        granted=None,
+        revoked=None,
+        expired=None,
+        renewed=None,
+        keepalive_streams=1,
+    )
+    yield server_line(a_server(restarted))
+
+
+def _page(lines: Callable[[], Iterable[str]]) -> Callable[[], str]:
+    return lambda: "".join(f"{line}\n" for line in lines())
+
+
+PAGES = {
+    "sentences/evidence": _page(evidence),
+    "sentences/headlines": _page(
+        lambda: (f"{title}: {outcome_text(report)}" for title, report in HEADLINES.items())
+    ),
+    "sentences/statuses": _page(statuses),
+    "sentences/refusals": _page(
+        lambda: (f"{type(reason).__name__}: {refusal_text(reason)}" for reason in REASONS)
+    ),
+    "sentences/skipped": _page(
+        lambda: (
+            f"{why.name}: {text}" for why, text in [*NOT_REMEDIATED.items(), *NOT_RESTORED.items()]
+        )
+    ),
+    "sentences/outcomes": _page(treated),
+    "sentences/unattended": _page(unattended),
+    "sentences/remedies": _page(remedies),
+    "sentences/commands": _page(lambda: suggested(commands.findings())),
+    "sentences/role": _page(lambda: role_commands([b"/my-lock/", b"", b"a\0b", b"c\xff"])),
+    "sentences/processes": _page(processes),
+}

@@ -1,0 +1,57 @@
+"""Reads the pages of `lockdoctor serve` at one moment, and ends it."""
+
+from __future__ import annotations
+
+import signal
+import socket
+import threading
+import urllib.error
+import urllib.request
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from typing import Any
+
+import pytest
+
+from tests.golden.record.readable import readable
+from tests.golden.record.shell import Shell
+
+WITHIN_S = 60.0
+
+
+@contextmanager
+def visitor(shell: Shell, paths: Mapping[str, str], *, after_s: float) -> Iterator[None]:
+    """Add the answer of each path to a page, as it is when the server has run for a time."""
+    listeners: list[socket.socket] = []
+    listen, is_time = socket.create_server, shell.clock.stand_at(shell.clock.now() + after_s)
+    answers: dict[str, str] = {}
+
+    def create_server(*args: Any, **options: Any) -> socket.socket:
+        listeners.append(listen(*args, **options))
+        return listeners[-1]
+
+    def visit() -> None:
+        try:
+            if is_time.wait(WITHIN_S):
+                url = f"http://127.0.0.1:{listeners[0].getsockname()[1]}/"
+                answers.update({page: _answer(url + path) for page, path in paths.items()})
+        finally:
+            signal.raise_signal(signal.SIGTERM)
+
+    thread = threading.Thread(target=visit)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(socket, "create_server", create_server)
+        thread.start()
+        yield
+    thread.join()
+    for page, path in paths.items():
+        shell.add(page, f"GET /{path}", readable(answers[page]))
+
+
+def _answer(url: str) -> str:
+    try:
+        with urllib.request.urlopen(url, timeout=WITHIN_S) as got:  # noqa: S310  # our own server
+            return str(got.read(), "utf-8")
+    except urllib.error.HTTPError as refused:
+        with refused:
+            return f"{refused.code} {refused.reason}\n{refused.read().decode()}"

@@ -1,0 +1,105 @@
+"""Commands that write to etcd, and the files that they leave."""
+
+from __future__ import annotations
+
+from functools import partial
+from pathlib import Path
+
+from tests.golden.record.cluster import queue_up
+from tests.golden.record.shell import Shell
+
+POLICY = """
+[[prefix]]
+prefix = "/my-lock/"
+kind = "lock"
+max_hold = "5m"
+treat = "release"
+treat_min_held = "5m"
+treat_min_runs = 2
+
+[[accept]]
+lock = "/my-lock/backup"
+verdict = "eternal-lock"
+until = 2026-12-31
+reason = "moves on Friday"
+"""
+
+
+def revoke(shell: Shell) -> None:
+    """Plan, save the plan, execute it, see that the lock is held again, and look it up."""
+    shell.run("plan", "lockdoctor revoke --prefix /my-lock/ --dry-run")
+    shell.run("plan", "lockdoctor revoke --prefix /my-lock/ --whole-prefix --dry-run")
+    shell.run("plan_json", "lockdoctor revoke 0001a0bf2a100000 --verdict suspected-leak -o json")
+    shell.run(
+        "saved", "lockdoctor revoke /my-lock/orders --verdict suspected-leak --plan plan.json"
+    )
+    shell.show("saved", "plan.json")
+    shell.run("done", "lockdoctor revoke --from-plan plan.json --yes --verify 30s")
+    shell.run("done", "lockdoctor revoke --from-plan plan.json --yes")
+    eternal = "--verdict eternal-lock --lock-key /my-lock/backup/694d71ddacfda227"
+    shell.run("done_json", f"lockdoctor revoke {eternal} --yes -o json")
+    for form in ("table", "json", "csv"):
+        shell.run("journal", f"lockdoctor journal list -o {form}")
+    shell.run("journal", "lockdoctor journal show 000000000001")
+    shell.run("restored", "lockdoctor journal restore 000000000002")
+    shell.run("restored", "lockdoctor journal restore 000000000002 --yes --ttl 1h")
+    shell.run("restored", "lockdoctor journal restore 000000000002 --yes -o json")
+    shell.show("journal", "journal.jsonl")
+
+
+def quarantine(shell: Shell) -> None:
+    """Take a lock away for a time, and give it back; answer the question at a terminal."""
+    lock = "/my-lock/price --even-if-healthy --how quarantine --quarantine-for 10m"
+    shell.run("asked", f"lockdoctor revoke {lock}", typed="yes\n")
+    shell.run("asked", f"lockdoctor revoke {lock}", typed="/my-lock/price\n")
+    shell.run("undone", "lockdoctor revoke --undo 000000000001")
+    shell.run("undone", "lockdoctor revoke --undo 000000000001 -o json")
+    shell.show("undone", "journal.jsonl")
+
+
+def treat(shell: Shell) -> None:
+    """Let a check free what the configuration file allows; one finding is accepted."""
+    Path("lockdoctor.toml").write_text(POLICY, encoding="utf-8")
+    for form in ("nagios", "nagios", "table"):
+        shell.run(form, f"lockdoctor check --treat -o {form}")
+    shell.show("journal", "journal.jsonl")
+
+
+def guard(shell: Shell) -> None:
+    """Name what a command leaves in etcd; here it is another client, which takes no notice."""
+    for name, line in {
+        "text": "lockdoctor guard --prefix /my-lock/ --junit guard.xml -- true",
+        "json": "lockdoctor guard --prefix /my-lock/ -o json -- true",
+        "baseline": "lockdoctor guard --prefix /my-lock/ --baseline known --write-baseline -- true",
+        "failed": "lockdoctor guard --prefix /other/ -- false",
+    }.items():
+        lock = b"/my-lock/" + name.encode()
+        during = shell.clock.now() + 1.5
+        shell.cluster.at(during, partial(queue_up, shell.cluster, lock))
+        shell.cluster.at(during, partial(shell.cluster.session, 60))
+        shell.run(name, line)
+    shell.show("text", "guard.xml")
+    shell.show("baseline", "known")
+
+
+def mistyped(shell: Shell) -> None:
+    """Name what does not exist: nothing is called gone that nobody has seen."""
+    for word in (
+        "0001a0bf2a10",
+        "1a0bf2a10000e",
+        "ffffffffffffffff",
+        "feed",
+        "--prefix my-lock/",
+        "--prefix /my-lok/",
+        "--prefix /my-lock/ 0001a0bf2a10",
+    ):
+        shell.run("revoke", f"lockdoctor revoke --verdict suspected-leak {word}")
+    shell.run("show", "lockdoctor show 0001a0bf2a10")
+    lock = "/my-lock/price --even-if-healthy --how quarantine --quarantine-for 1h --yes"
+    shell.run("undo", f"lockdoctor revoke {lock}")
+    shell.run("undo", "lockdoctor revoke --undo ''")
+    shell.run("undo", "lockdoctor revoke --undo 0001")
+    shell.run("undo", "lockdoctor revoke --undo 0000")
+
+
+STORIES = (revoke, quarantine, treat, guard, mistyped)

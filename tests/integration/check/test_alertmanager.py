@@ -1,0 +1,61 @@
+"""What Alertmanager itself makes of the alerts."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import time
+import urllib.request
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from lockdoctor.check.notify import destination
+from lockdoctor.check.notify_state import ChangeKind
+from lockdoctor.etcd.local_server import reserve_port
+from lockdoctor.runtime.clock import SystemClock
+from tests.support.programs import installed
+from tests.unit.check.test_notify_messages import LINK, a_message
+
+
+@pytest.fixture
+def alertmanager(tmp_path: Path) -> Iterator[str]:
+    """The address of a server that informs no receiver."""
+    program = installed("prometheus-alertmanager", "prometheus-alertmanager")
+    (tmp_path / "alertmanager.yml").write_text("{route: {receiver: a}, receivers: [{name: a}]}")
+    host = f"127.0.0.1:{reserve_port()}"
+    flags = ["--config.file=alertmanager.yml", "--storage.path=data", "--cluster.listen-address="]
+    with subprocess.Popen(
+        [program, *flags, f"--web.listen-address={host}"], cwd=tmp_path, stderr=subprocess.PIPE
+    ) as running:
+        try:
+            assert running.stderr is not None
+            assert any(b"Listening on" in line for line in running.stderr)
+            yield host
+        finally:
+            running.kill()
+
+
+def alerts(host: str) -> Any:
+    with urllib.request.urlopen(f"http://{host}/api/v2/alerts") as answer:
+        return json.load(answer)
+
+
+def test_alertmanager_takes_the_alerts_and_ends_them(alertmanager: str) -> None:
+    """One for each finding, which it groups itself."""
+    to, at = destination(f"alertmanager+http://{alertmanager}"), SystemClock().now()
+    changes = [replace(change, since_at=at - 60) for change in a_message().changes]
+    message = replace(a_message(), at=at, changes=changes)
+
+    to.send(message, time.monotonic() + 10)
+    found = alerts(alertmanager)
+    ended = [replace(change, kind=ChangeKind.GONE) for change in changes]
+    to.send(replace(message, changes=ended), time.monotonic() + 10)
+
+    assert [each["labels"]["severity"] for each in found].count("critical") == 1
+    assert len(found) == 12
+    assert {each["generatorURL"] for each in found} == {LINK}
+    assert alerts(alertmanager) == []

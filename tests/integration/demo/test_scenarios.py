@@ -1,0 +1,127 @@
+"""The clients of the demo leave in a real etcd what it says."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+from functools import partial
+from typing import NamedTuple
+
+import pytest
+
+from lockdoctor.demo.scenarios import (
+    HEALTHY,
+    LockClient,
+    Service,
+    elect,
+    running,
+    work_in_turns,
+)
+from tests.support.etcd.servers import EtcdServer
+from tests.support.lock_clients import eventually
+
+pytestmark = pytest.mark.etcd
+
+
+class Key(NamedTuple):
+    """A key as etcd has it."""
+
+    key: bytes
+    value: bytes
+    lease_id: int
+
+
+@pytest.fixture
+def client(etcd: EtcdServer) -> Iterator[LockClient]:
+    """A client that has ended when the test has."""
+    with closing(LockClient(etcd.address)) as made:
+        yield made
+
+
+@pytest.fixture
+def service(etcd: EtcdServer, prefix: bytes) -> Iterator[Service]:
+    """A service that has handled no request yet."""
+    with closing(Service(etcd.address, prefix)) as made:
+        yield made
+
+
+def queue(client: LockClient, name: bytes) -> list[Key]:
+    """Read the keys below a lock's name, the oldest first."""
+    found = client.etcd.get_prefix(name, sort_order="ascend", sort_target="create")
+    return [Key(key.key, value, key.lease_id) for value, key in found]
+
+
+def renewed_leases(client: LockClient) -> set[int]:
+    """Name the leases that the client keeps alive."""
+    return {session.lease_id for session in list(client.sessions)}
+
+
+def revision(client: LockClient) -> int:
+    """Return the number of writes to this etcd."""
+    return int(client.etcd.get_response("nothing").header.revision)
+
+
+def test_the_first_request_keeps_the_lock_and_later_ones_leak_their_sessions(
+    client: LockClient, service: Service, prefix: bytes
+) -> None:
+    service.leak_lock()
+    [holder] = queue(client, prefix)
+
+    service.serve_requests()
+
+    seen: set[Key] = set()
+
+    def left_the_queue() -> set[Key]:
+        now = queue(client, prefix)
+        seen.update(now)
+        return seen - set(now)
+
+    gave_up, *_ = eventually(left_the_queue, within_s=30)
+    assert queue(client, prefix)[0] == holder
+    eventually(lambda: client.etcd.get_lease_info(gave_up.lease_id).TTL >= 4, within_s=20)
+
+
+def test_the_fixed_service_leaves_no_old_lease_and_releases_the_lock(
+    client: LockClient, service: Service, prefix: bytes
+) -> None:
+    service.leak_lock()
+    [leaked] = queue(client, prefix)
+    before = revision(client)
+
+    service.restart_fixed()
+
+    assert client.etcd.get_lease_info(leaked.lease_id).TTL == -1
+    eventually(lambda: revision(client) > before + 4 and not queue(client, prefix), within_s=30)
+
+
+def test_a_healthy_worker_takes_the_lock_again_and_again(client: LockClient, prefix: bytes) -> None:
+    """The same session holds the lock, lets it go, and holds it anew."""
+    work_in_turns(client, prefix + b"invoices")
+    create_revisions = set()
+
+    def has_held_twice() -> bool:
+        for _, key in client.etcd.get_prefix(prefix):
+            create_revisions.add(key.create_revision)
+        return len(create_revisions) > 1
+
+    eventually(has_held_twice, within_s=30)
+
+    eventually(lambda: not queue(client, prefix), within_s=20)
+    assert len(renewed_leases(client)) == 1
+
+
+def test_an_election_has_a_leader_and_a_candidate(client: LockClient, prefix: bytes) -> None:
+    """Two keys of the mutex's layout with the candidates as values, the leader's the older."""
+    elect(client, prefix + b"leader")
+
+    assert [key.value for key in queue(client, prefix)] == [b"node-a", b"node-b"]
+    assert {key.lease_id for key in queue(client, prefix)} == renewed_leases(client)
+
+
+def test_the_healthy_locks_are_beside_the_stuck_one(
+    etcd: EtcdServer, client: LockClient, prefix: bytes
+) -> None:
+    """All of them have keys while the lock is stuck."""
+    with running(etcd.address, prefix):
+        for name in (b"/", *HEALTHY):
+            eventually(partial(queue, client, prefix + name), within_s=20)

@@ -1,0 +1,99 @@
+"""A history moves from a file to PostgreSQL and back, and nothing of it changes."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from lockdoctor.errors import HistoryError
+from lockdoctor.history import runner as copying
+from lockdoctor.history.reader import open_reader
+from lockdoctor.history.runner import copy_history
+from lockdoctor.locks.leases import LeaseId
+from lockdoctor.model.run_record import FindingSeen, ListedLeases
+from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.safe_files import HistoryPlace
+from tests.support.factories.history import (
+    ORDERS,
+    a_clock,
+    a_run,
+    a_sight,
+    by_lease,
+    recalled,
+    stored,
+)
+from tests.support.factories.reports import NOON, an_observation
+from tests.support.postgres_server import PostgresServer
+
+
+@pytest.fixture
+def old(tmp_path: Path) -> Path:
+    """A file with a few runs that have rows in most tables."""
+    path = tmp_path / "old.sqlite3"
+    for at in (NOON, NOON + 300, NOON + 600):
+        run = a_run(
+            at,
+            holds=[a_sight(at)],
+            samples=by_lease(an_observation(at=at)),
+            findings=[FindingSeen(VerdictKind.LEAKED_LOCK, ORDERS)],
+            listed=ListedLeases(lease_ids={LeaseId(1)}, sessions=[LeaseId(1)]),
+        )
+        stored(path, run)
+    return path
+
+
+def exported(place: HistoryPlace) -> list[dict[str, object]]:
+    with open_reader(place, a_clock(NOON + 900)) as history:
+        return list(history.export())
+
+
+def test_a_copy_there_and_back_is_the_same(
+    old: Path, postgres: PostgresServer, tmp_path: Path
+) -> None:
+    """Runs continue each copy as they would have continued the first one."""
+    shared, back = postgres.new_database(), tmp_path / "back.sqlite3"
+
+    there = copy_history(old, shared)
+    again = copy_history(old, shared)
+    copy_history(shared, back)
+
+    assert (there.runs, there.was_begun, again) == (3, False, there._replace(was_begun=True))
+    assert exported(old) == exported(shared) == exported(back)
+    for place in (old, shared, back):
+        stored(place, a_run(NOON + 900))
+        past = recalled(place, NOON + 1200)
+        assert (past.runs, [finding.runs for finding in past.findings]) == (4, [])
+
+
+def test_an_interrupted_copy_is_continued(
+    old: Path, history_place: HistoryPlace, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The tables that are complete stay."""
+    insert = copying._insert
+
+    def interrupted(table: str, columns: list[str]) -> str:
+        if table == "hold":
+            raise KeyboardInterrupt
+        return insert(table, columns)
+
+    monkeypatch.setattr(copying, "_insert", interrupted)
+    with pytest.raises(KeyboardInterrupt):
+        copy_history(old, history_place)
+    monkeypatch.undo()
+
+    assert copy_history(old, history_place).was_begun
+    assert exported(history_place) == exported(old)
+
+
+def test_a_history_with_runs_of_its_own_is_not_overwritten(
+    old: Path, history_place: HistoryPlace
+) -> None:
+    """Nothing is added to it, either."""
+    stored(history_place, a_run(cluster_id=1))
+    before = exported(history_place)
+
+    with pytest.raises(HistoryError, match="already contains other runs"):
+        copy_history(old, history_place)
+
+    assert exported(history_place) == before

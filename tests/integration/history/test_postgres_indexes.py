@@ -1,0 +1,54 @@
+"""What a check asks of a history of weeks is answered by indexes, however much is stored."""
+
+from __future__ import annotations
+
+import re
+
+from lockdoctor.history.sqlite_store import open_history
+from lockdoctor.locks.leases import LeaseId
+from lockdoctor.locks.locks import Hold
+from lockdoctor.model.run_record import ListedLeases, RunRecord
+from tests.support.factories.history import a_clock, a_run, a_sight, ask, by_lease
+from tests.support.factories.reports import NOON, an_observation
+from tests.support.paths import DATA
+from tests.support.postgres_server import PostgresServer
+
+MONTH = DATA / "history" / "month.sql"
+LOCKS = range(1, 101)
+HOLDS = [Hold(b"/my-lock/%d/1" % number, number) for number in LOCKS]
+
+
+def a_check(at: float) -> RunRecord:
+    leases = frozenset(map(LeaseId, LOCKS))
+    return a_run(
+        at,
+        holds=[a_sight(at, hold, lease_id=hold.create_revision) for hold in HOLDS],
+        samples=by_lease(*(an_observation(at=at, lease_id=lease) for lease in LOCKS)),
+        listed=ListedLeases(lease_ids=leases, sessions=()),
+    )
+
+
+def test_no_large_table_is_read_as_a_whole(postgres: PostgresServer) -> None:
+    """PostgreSQL itself logs the plan of each query of a run that reads, stores and prunes."""
+    place = postgres.new_history()
+    name = place.whole.rpartition("/")[2]
+    with open_history(place, a_clock()) as history:
+        history.record(a_check(NOON))
+    fill = MONTH.read_text().replace(":clusters", "20").replace(":days", "2")
+    postgres.ask(fill, name)
+    postgres.ask(
+        f"ALTER DATABASE {name} SET session_preload_libraries = 'auto_explain';"
+        f"ALTER DATABASE {name} SET auto_explain.log_min_duration = 0;"
+        f"ALTER DATABASE {name} SET auto_explain.log_nested_statements = on"
+    )
+    before = len(postgres.log())
+
+    with open_history(place, a_clock(NOON + 300)) as history:
+        past = ask(history, HOLDS, lease_ids=tuple(map(LeaseId, LOCKS)))
+        history.record(a_check(NOON + 300))
+        history.prune()
+
+    plans = postgres.log()[before:]
+    assert past.runs > 500
+    assert "hold_pkey" in plans
+    assert not re.findall(r"Seq Scan on (?:run|hold|stretch|mark|listed_lease)\b.*", plans)

@@ -1,0 +1,108 @@
+"""The pages behind real proxies, configured by the files of the docs."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Iterator
+from html import unescape
+from pathlib import Path
+from urllib.parse import urljoin
+
+import pytest
+
+from tests.support.factories.live_states import an_event
+from tests.support.factories.report_examples import everything
+from tests.support.factories.reports import a_report
+from tests.support.serve.proxies import COMMANDS, Proxy, running
+from tests.support.serve.site import RunningSite
+
+HOST = "locks.example.org", "/"
+BELOW_A_PATH = "ops.example.org", "/etcd-locks/"
+PLACES = pytest.mark.parametrize("place", [HOST, BELOW_A_PATH], ids=["host", "path"])
+
+
+@pytest.fixture(scope="module")
+def site() -> Iterator[RunningSite]:
+    """A server that is started as the files say."""
+    with RunningSite(
+        public_urls=[f"https://{host}{path}" for host, path in (HOST, BELOW_A_PATH)]
+    ) as site:
+        site.show(everything())
+        yield site
+
+
+@pytest.fixture(scope="module", params=list(COMMANDS))
+def proxy(
+    request: pytest.FixtureRequest, site: RunningSite, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Proxy]:
+    """Each proxy, with its file of the docs."""
+    folder = tmp_path_factory.mktemp("proxy")
+    with running(request.param, site.url.removeprefix("http://"), folder) as started:
+        yield started
+
+
+def follow(proxy: Proxy, host: str, start: str) -> None:
+    """Read the first page with its style, then the page of the first lock."""
+    first = proxy.get(host, start)
+    style = re.search(r'href="([^"]+\.css)"', first.text)
+    link = re.search(r'href="(locks/[^"]+)"', first.text)
+    assert first.status == 200
+    assert style is not None
+    assert link is not None
+    of_lock = proxy.get(host, urljoin(start, unescape(link[1])))
+
+    assert proxy.get(host, urljoin(start, style[1])).status == 200
+    assert "<h1>/my-lock/" in of_lock.text
+
+
+@PLACES
+def test_links_lead_on(proxy: Proxy, place: tuple[str, str]) -> None:
+    """To the style and to a lock, whose name has slashes."""
+    follow(proxy, *place)
+
+
+@PLACES
+def test_events_arrive_at_once(proxy: Proxy, place: tuple[str, str], site: RunningSite) -> None:
+    """No proxy collects them."""
+    host, start = place
+    connection = proxy.connect(host)
+    connection.request("GET", f"{start}api/v1/events", headers={"Accept": "text/event-stream"})
+    stream = connection.getresponse()
+    assert stream.readline().startswith(b"retry: ")
+
+    asked_at = time.monotonic()
+    site.show(everything(), an_event(number=1))
+    while not stream.readline().startswith(b"event: lock"):
+        pass
+    connection.close()
+
+    assert time.monotonic() - asked_at < 10
+
+
+def test_a_path_without_its_slash(proxy: Proxy) -> None:
+    """It leads to the page, whose links need the slash."""
+    host, start = BELOW_A_PATH
+    answer = proxy.get(host, start.rstrip("/"))
+
+    assert answer.status in {301, 308}
+    assert urljoin(f"https://{host}{start[:-1]}", answer.location).endswith(start)
+
+
+def test_a_proxy_that_changes_the_path(site: RunningSite, tmp_path: Path) -> None:
+    """With a path behind its address, nginx removes its own, and joins the slashes of names."""
+    server = site.url.removeprefix("http://")
+    change = "proxy_pass http://127.0.0.1:9817;", "proxy_pass http://127.0.0.1:9817/;"
+    with running("nginx.conf", server, tmp_path, lambda text: text.replace(*change)) as proxy:
+        follow(proxy, *HOST)
+        follow(proxy, *BELOW_A_PATH)
+
+
+def test_an_unknown_name_is_told_how_to_be_known() -> None:
+    """The server listens on this machine only: the answer has the flag for the proxy's name."""
+    with RunningSite() as site:
+        site.show(a_report())
+        refused = site.get("/", Host="Locks.example.org:8443")
+
+    assert refused.status == 403
+    assert "lockdoctor serve --public-url https://locks.example.org/\n" in refused.text

@@ -1,0 +1,81 @@
+"""Writes docs/cli.md, the reference of the command line, from the pages of `lockdoctor man`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+
+from lockdoctor.manual.man import Page
+
+URL = re.compile(r"\S*https?://[\w.:-]*\w")
+BEGINNING = """\
+# Command line
+
+Every command and option, in the words of `lockdoctor help`. `lockdoctor man`, with a command, shows
+the same as a manual page. `pytest tests/project/docs/test_cli_reference.py --update`
+writes this page.
+"""
+
+
+def markdown(pages: Iterable[Page]) -> str:
+    """Return the whole page."""
+    program, *others = pages
+    topics = [page for page in others if page.is_topic]
+    commands = [page for page in others if not page.is_topic]
+    parts = [
+        BEGINNING,
+        _table(
+            ("command", "does"),
+            ((f"[{_name(p)}](#{'-'.join(p.words)})", p.summary) for p in commands),
+        ),
+        *_options(program, ()),
+        *(part for page in commands for part in _section(page, topics)),
+        "## Options of several commands\n",
+        *(part for page in topics for part in _section(page, ())),
+    ]
+    return "\n".join(parts)
+
+
+def _section(page: Page, topics: Iterable[Page]) -> Iterator[str]:
+    yield f"{'###' if page.is_topic else '##'} {_name(page)}\n"
+    for text in page.description:
+        yield f"{text}\n"
+    if not page.is_topic:
+        yield f"```text\nlockdoctor {_name(page)} {page.usage}\n```\n"
+    yield from _options(page, topics)
+    if page.examples:
+        yield f"```sh\n{page.examples}\n```\n"
+    for text in page.notes:
+        yield f"{text}\n"
+    if page.status:
+        yield f"Exit status: {page.status}\n"
+
+
+def _options(page: Page, topics: Iterable[Page]) -> Iterator[str]:
+    """Give a table for each heading, or a link where a topic has the same options."""
+    for heading, records in page.options.items():
+        topic = next((t for t in topics if set(records) <= set(t.options.get(heading, ()))), None)
+        if topic is None:
+            rows = ((f"`{_cell(flags)}`", URL.sub(r"`\g<0>`", text)) for flags, text in records)
+            yield _table((heading, "meaning"), rows)
+            continue
+        names = ", ".join(f"`{_flag(flags)}`" for flags, _ in records)
+        which = "all" if records == topic.options[heading] else names
+        yield f"{heading}: {which} of [{_name(topic)}](#{_name(topic)}).\n"
+
+
+def _table(heads: tuple[str, str], rows: Iterable[tuple[str, str]]) -> str:
+    lines = (heads, ("---", "---"), *((name, _cell(text)) for name, text in rows))
+    return "".join(f"| {left} | {right} |\n" for left, right in lines)
+
+
+def _name(page: Page) -> str:
+    return " ".join(page.words)
+
+
+def _flag(flags: str) -> str:
+    return next((w for w in flags.split() if w.startswith("--")), flags)
+
+
+def _cell(text: str) -> str:
+    return text.replace("|", "\\|")

@@ -1,0 +1,114 @@
+"""What a program says when it fails: each error is a sentence, and says what to do."""
+
+from __future__ import annotations
+
+import ast
+import re
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from tests.support.paths import ROOT
+
+PACKAGE = ROOT / "lockdoctor"
+
+ENDS = (".", "?", "`", ">")
+"""The ends of an error: of a sentence, a command to copy, or another error's text (`>`)."""
+
+FRAGMENTS = {
+    "ValueError": "the caller adds the flag or line, and the period",
+    "PatternError": "the caller adds the key and the line, and the period",
+    "TemplateError": "as PatternError",
+    "BadParameter": "typer adds the option, the command the period",
+    "ProtocolError": "a reason, quoted in a note",
+    "ProcessReadError": "a reason, quoted after the name of the process",
+    "NotSentError": "a reason, quoted after the name of the destination",
+    "WriteOutcomeUnknownError": "a reason, quoted in an outcome",
+    "LeaseNotFoundError": "a reason, quoted in an outcome",
+    "RevisionCompactedError": "read again by the caller",
+    "AssertionError": "a fault of the program",
+    "ImportError": "a fault of the installation",
+    "PermissionError": "the text of the system",
+    "BlockingIOError": "the text of the system",
+    "ConnectionResetError": "a reason, quoted in a note",
+    "TimeoutError": "a reason, quoted in a note",
+}
+"""Errors whose text is a part of a sentence, each with the reason."""
+
+FIXABLE = {
+    "ConfigError",
+    "FileRefusedError",
+    "HistoryBusyError",
+    "HistoryDamagedError",
+    "HistoryError",
+    "HistoryTooNewError",
+    "JournalError",
+    "NotFoundError",
+    "OutputError",
+    "PatternError",
+}
+"""Errors that the reader can fix without changing etcd."""
+
+ADVICE = re.compile(r"[.?] [A-Z<`]|^--[\w-]+ (needs|cannot be combined with) ")
+"""A second sentence after what failed and why, or a rule about flags, which is its own advice."""
+
+NO_ADVICE = {
+    ("check/runner.py", "<> <>: <>."): "the reason says which values are valid",
+    ("config/connection.py", "<>: <>."): "as above",
+    ("config/toml_reader.py", "<>: <><>"): "as above",
+    ("guard/runner.py", "Cannot run"): "the system's reason says it",
+    ("remediation/restore.py", "Nothing to restore"): "there is nothing to do",
+    ("runtime/terminal.py", "Cannot write"): "the system's reason says it",
+    ("safe_files.py", "Cannot write"): "the system's reason says it",
+}
+"""Places (module, part of the text) where an error ends with its reason, and why."""
+
+
+class Message(NamedTuple):
+    """An error that is raised with a text."""
+
+    module: str
+    line: int
+    error: str
+    text: str
+
+
+def text_of(node: ast.expr) -> str:
+    """Return a text, with <> for each part that is not literal."""
+    if isinstance(node, ast.Constant):
+        return node.value if isinstance(node.value, str) else ""
+    if isinstance(node, ast.JoinedStr):
+        return "".join(map(text_of, node.values))
+    if isinstance(node, ast.BinOp):
+        return text_of(node.left) + text_of(node.right)
+    return "<>"
+
+
+def errors() -> Iterator[Message]:
+    """Give every error that is raised with a sentence."""
+    for path in sorted(PACKAGE.rglob("*.py")):
+        for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
+            if not isinstance(node, ast.Call) or not node.args:
+                continue
+            name = getattr(node.func, "attr", getattr(node.func, "id", ""))
+            if name.startswith("Input"):  # InputError builds the sentence from its parts
+                continue
+            text = text_of(node.args[0])
+            if (name.endswith("Error") or name == "BadParameter") and " " in text:
+                yield Message(str(path.relative_to(PACKAGE)), node.lineno, name, text)
+
+
+def test_an_error_is_a_sentence() -> None:
+    """It ends with a period, a question or a command; what is quoted elsewhere does not."""
+    assert [
+        each for each in errors() if not each.text.endswith(ENDS) and each.error not in FRAGMENTS
+    ] == []
+
+
+def test_an_error_says_what_to_do() -> None:
+    """What a person can fix is followed by a sentence with the command, flag or file to use."""
+    silent = [each for each in errors() if each.error in FIXABLE and not ADVICE.search(each.text)]
+
+    def is_allowed(message: Message) -> bool:
+        return any(message.module == at and part in message.text for at, part in NO_ADVICE)
+
+    assert [each for each in silent if not is_allowed(each)] == []

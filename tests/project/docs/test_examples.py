@@ -1,0 +1,133 @@
+"""Every example of the documentation that can run here does run, on a lock that is leaked."""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import json
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from lockdoctor.cli.main import main
+from lockdoctor.demo.scenarios import running
+from lockdoctor.etcd.local_server import own_etcd
+from lockdoctor.remediation.journal_file import FileJournal
+from tests.project.docs.pages import PAGES, Page
+from tests.support.factories.reports import an_intent, an_outcome
+from tests.support.postgres_server import PostgresServer
+
+COMMANDS = sorted({" ".join(words): words for p in PAGES for words in Page(p).examples()}.items())
+
+ELSEWHERE = {
+    "demo": "test_demo.py runs it",
+    "guard": "runs the tests of another project; test_guard.py runs it",
+    "serve": "runs until it is ended; tests/unit/serve runs it",
+    "watch": "runs until q is pressed; the scenarios run it",
+    "man --install": "test_man.py runs it",
+    "http": "needs a program at that address",
+    "--user": "needs a user in etcd",
+    "--pcap": "needs a capture of packets",
+    "--pprof": "needs a Go process, or its profile",
+    "--baseline": "needs an earlier report",
+    "--from-plan": "watches for 30 s; the scenarios run it",
+    "--only": "needs a lease with that key; the scenarios run it",
+    "/var/lib": "needs the folders of a server",
+    "/etc": "as above; test_schedulers.py reads the file",
+}
+"""Parts of the commands that do not run here, each with its reason."""
+
+DATABASE = ("postgresql://", "$LOCKDOCTOR_HISTORY")
+"""How the words begin that name a database."""
+
+ENTRY = "5f0c1a2b3c4d"
+LEASE = "32698f1c0a1b2c3d"
+"""What the examples call an entry of the journal, and the lease of the leaked lock."""
+
+
+def examples(*, with_database: bool) -> list[Any]:
+    """The commands that can run here, by whether they name a database."""
+    return [
+        pytest.param(words, id=line)
+        for line, words in COMMANDS
+        if not any(part in line for part in ELSEWHERE)
+        if any(part in line for part in DATABASE) is with_database
+    ]
+
+
+@pytest.fixture(scope="module")
+def lease(
+    etcd_binary: Path,  # noqa: ARG001  # skips the test without one
+    tmp_path_factory: pytest.TempPathFactory,
+) -> Iterator[str]:
+    """Leak a lock, store a run and an entry, and return the lease of the lock."""
+    state = tmp_path_factory.mktemp("state")
+    with (
+        own_etcd() as server,
+        running(server.address, b"/my-lock/orders", healthy={}),
+        running(server.address, b"/my-lock/", healthy={}),
+        pytest.MonkeyPatch.context() as variables,
+    ):
+        variables.setenv("XDG_STATE_HOME", str(state))
+        variables.setenv("ETCDCTL_ENDPOINTS", server.address)
+        with contextlib.redirect_stdout(io.StringIO()) as out:
+            main(["check", "/my-lock/"])
+            out.truncate(out.seek(0))
+            main(["scan", "/my-lock/", "--window", "0", "-o", "json"])
+        report = json.loads(out.getvalue())
+        journal = FileJournal(state / "lockdoctor" / "journal.jsonl")
+        journal.write(an_intent(ENTRY, cluster_id=int(report["cluster"]["cluster_id"], 16)))
+        journal.write(an_outcome(ENTRY))
+        yield f"{server.address} {state} {report['locks'][0]['holder']['lease']}"
+
+
+@pytest.mark.etcd
+@pytest.mark.slow
+@pytest.mark.parametrize("words", examples(with_database=False))
+def test_the_example_runs(
+    words: list[str], lease: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """
+    It is done, or has findings.
+
+    What would watch gets one reading, which is too little to judge the lock: that is 3 for a scan.
+    """
+    address, state, found = lease.split()
+    monkeypatch.setenv("XDG_STATE_HOME", state)
+    monkeypatch.setenv("ETCDCTL_ENDPOINTS", address)
+    monkeypatch.chdir(tmp_path)
+    Path("main.go").write_text("package main\n")
+    watches = words[0] in {"scan", "show", "revoke"} and "--explain-kind" not in words
+    given = [found if word == LEASE else word for word in words]
+
+    status = main([*given, *(("--window", "0") if watches else ())])
+
+    assert status in ({0, 1, 3} if words[0] == "scan" else {0, 1})
+
+
+@pytest.mark.etcd
+@pytest.mark.slow
+@pytest.mark.parametrize("words", examples(with_database=True))
+def test_the_example_with_a_database_runs(
+    words: list[str], lease: str, postgres: PostgresServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """With a database of our own in place of the one that it names."""
+    address, state, _ = lease.split()
+    monkeypatch.setenv("ETCDCTL_ENDPOINTS", address)
+    database = postgres.new_database().whole
+    copy = ["history", "copy", f"{state}/lockdoctor/history.sqlite3", database]
+    if words[:2] == copy[:2]:
+        assert [Path(words[2]).name, words[3].startswith(DATABASE)] == ["history.sqlite3", True]
+        given = copy
+    else:
+        main(copy)
+        given = [database if word.startswith(DATABASE) else word for word in words]
+
+    assert main(given) in {0, 1}
+
+
+def test_every_exception_is_needed() -> None:
+    """Each part is in a command; else its entry is deleted."""
+    assert [part for part in ELSEWHERE if not any(part in line for line, _ in COMMANDS)] == []

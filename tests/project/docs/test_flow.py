@@ -1,0 +1,95 @@
+"""The tutorial's commands, run against its Go programs, find the leak and confirm the fix."""
+
+from __future__ import annotations
+
+import contextlib
+import difflib
+import json
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from lockdoctor.cli.main import main
+from lockdoctor.etcd.local_server import own_etcd
+from tests.project.docs.pages import Page
+from tests.support.go_programs import NoGoError, build
+from tests.support.paths import ROOT
+from tests.support.terminal import on_terminal
+
+TUTORIAL = Page(ROOT / "docs" / "tutorial.md")
+EXAMPLES = ROOT / "docs" / "examples"
+
+
+@contextlib.contextmanager
+def service(version: str, *, until: str) -> Iterator[subprocess.Popen[str]]:
+    """Run one version of the example, and yield once its log contains `until`."""
+    try:
+        binary = build(f"orders-{version}", EXAMPLES / version)
+    except NoGoError as error:
+        pytest.skip(str(error))
+    command = [binary, "-pprof", "127.0.0.1:0"]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
+        try:
+            assert any(until in line for line in process.stderr)
+            yield process
+        finally:
+            process.kill()
+
+
+def pprof_address(pid: int) -> str:
+    """Return the address on which the process listens."""
+    sockets = {str(fd.readlink()) for fd in Path(f"/proc/{pid}/fd").iterdir()}
+    rows = map(str.split, Path(f"/proc/{pid}/net/tcp").read_text().splitlines()[1:])
+    (local,) = (row[1] for row in rows if row[3] == "0A" and f"socket:[{row[9]}]" in sockets)
+    return f"127.0.0.1:{int(local.partition(':')[2], 16)}"
+
+
+@pytest.mark.etcd
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform != "linux", reason="--local needs /proc")
+@pytest.mark.usefixtures("etcd_binary")
+def test_the_tutorial_leads_from_the_leak_to_the_fix(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    scan, locate, revoke, confirm, check = TUTORIAL.examples()
+    monkeypatch.setenv("PYTHONPATH", str(ROOT))
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    monkeypatch.chdir(EXAMPLES)
+
+    with own_etcd() as server:
+        monkeypatch.setenv("ETCDCTL_ENDPOINTS", server.address)
+        with service("leaky", until="deadline exceeded") as leaky:
+            assert main([*scan, "-o", "json"]) == 1
+            findings = json.loads(capsys.readouterr().out)["findings"]
+            assert {f["verdict"] for f in findings} == {"suspected-leak", "leaked-session"}
+
+            locate[locate.index("--pprof") + 1] = pprof_address(leaky.pid)
+            assert main(locate) == 1
+            answer = " ".join(capsys.readouterr().out.split())
+            for line in ("leaky/main.go:21 in saveOrder", "`defer session.Close()` after line 24"):
+                assert line in answer
+                assert line in TUTORIAL.path.read_text()
+
+            command = [sys.executable, "-m", "lockdoctor", *revoke]
+            assert "Revoked lease" in on_terminal(command, {b"confirm:": b"/my-lock/orders\n"})
+            assert any("saved" in line for line in leaky.stderr)
+
+        # By order 16 the old leases have expired, and order 15 has taken the error path.
+        with service("fixed", until="order 16 "):
+            assert main([*confirm, "-o", "json"]) == 0
+            assert json.loads(capsys.readouterr().out)["findings"] == []
+            assert main(check) == 0
+
+
+def test_the_tutorial_shows_the_whole_fix() -> None:
+    leaky, fixed = (
+        (EXAMPLES / version / "main.go").read_text().partition("package main")[2].splitlines()
+        for version in ("leaky", "fixed")
+    )
+    changes = [line[0] + line[2:] for line in difflib.ndiff(leaky, fixed) if line[0] in "+-"]
+    (shown,) = TUTORIAL.blocks("diff")
+
+    assert sorted(changes) == sorted(line for line in shown.splitlines() if line[0] in "+-")

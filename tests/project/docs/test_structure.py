@@ -1,0 +1,51 @@
+"""The pages as a whole: the index, and the README in two languages."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from tests.project.docs.pages import Page
+from tests.support.paths import ROOT
+
+ENGLISH = Page(ROOT / "README.md")
+CHINESE = Page(ROOT / "docs" / "README.zh-CN.md")
+COMMENT = re.compile(r"\s+# .*")
+
+
+def test_the_index_has_every_page() -> None:
+    """A page that docs/README.md does not name is found by no reader."""
+    index = Page(ROOT / "docs" / "README.md").links()
+    pages = {page.name for page in (ROOT / "docs").glob("*.md")}
+
+    assert pages - {"README.md"} <= set(index)
+
+
+def test_both_readmes_have_the_same_headings() -> None:
+    """The same number, at the same levels, in the same order."""
+
+    def levels(page: Page) -> list[str]:
+        return re.findall(r"^#+(?= )", page.prose, re.MULTILINE)
+
+    assert levels(CHINESE) == levels(ENGLISH)
+
+
+@pytest.mark.parametrize("language", ["sh", "console", "toml"])
+def test_both_readmes_have_the_same_commands(language: str) -> None:
+    """Only the comments are translated."""
+
+    def lines(page: Page) -> list[str]:
+        return [COMMENT.sub("", line) for b in page.blocks(language) for line in b.splitlines()]
+
+    assert lines(CHINESE) == lines(ENGLISH)
+
+
+def test_both_readmes_link_to_the_same_pages() -> None:
+    """In the same order, but for the link to each other and to pictures."""
+
+    def targets(page: Page) -> list[str]:
+        paths = [(page.path.parent / link).resolve() for link in page.links()]
+        return [p.name for p in paths if p not in {ENGLISH.path, CHINESE.path}]
+
+    assert targets(CHINESE) == targets(ENGLISH)

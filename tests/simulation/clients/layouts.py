@@ -1,0 +1,96 @@
+"""How clients lay their locks out as keys, and how they take and give them back."""
+
+from __future__ import annotations
+
+import enum
+import uuid
+from collections.abc import Callable
+
+from tests.simulation.truth import KeyLife, LeaseLife, Purpose, Truth
+
+UUID_EPOCH_S = 12_219_292_800
+"""From 1582-10-15, where the time of a uuid1 begins, to 1970."""
+POLL_S = 1.0
+
+
+class Layout(enum.Enum):
+    """The keys of one client library."""
+
+    GO = enum.auto()
+    VITESS = enum.auto()
+    PYTHON = enum.auto()
+    SINGLE = enum.auto()
+    """One key with an empty value, which registrations have, too."""
+
+
+def uuid1_bytes(moment: float) -> bytes:
+    """Return what python-etcd3 writes into its lock."""
+    ticks = int((moment + UUID_EPOCH_S) * 10_000_000)
+    low, mid, high = ticks & 0xFFFFFFFF, (ticks >> 32) & 0xFFFF, (ticks >> 48) & 0x0FFF | 0x1000
+    return uuid.UUID(fields=(low, mid, high, 0x80, 1, 0x0242AC110002)).bytes
+
+
+def acquire(
+    truth: Truth,
+    layout: Layout,
+    name: bytes,
+    lease: LeaseLife,
+    then: Callable[[KeyLife], object],
+    *,
+    patience_s: float | None = None,
+    on_give_up: Callable[[], object] = lambda: None,
+) -> None:
+    """Take a lock when it is free; give up after a while, if told so."""
+    if layout in {Layout.PYTHON, Layout.SINGLE}:
+        _poll(truth, layout, name, lease, then, truth.now + (patience_s or 1e9), on_give_up)
+        return
+    folder = name + (b"/" if layout is Layout.GO else b"/locks/")
+    key = folder + (b"%x" if layout is Layout.GO else b"%d") % lease.id
+    life = truth.put(key, b"", lease, Purpose.LOCK, queue=name, folder=folder, proves_itself=True)
+    if life is None:
+        return
+    truth.wait_for(life, lambda: then(life))
+    if patience_s is not None:
+
+        def give_up() -> None:
+            if life.held_from > truth.now:
+                truth.give_up(life)
+                on_give_up()
+
+        truth.after(patience_s, give_up)
+
+
+def _poll(
+    truth: Truth,
+    layout: Layout,
+    name: bytes,
+    lease: LeaseLife,
+    then: Callable[[KeyLife], object],
+    until: float,
+    on_give_up: Callable[[], object],
+) -> None:
+    if truth.now > until:
+        on_give_up()
+        return
+    if name in truth.keys:
+        truth.after(POLL_S, lambda: _poll(truth, layout, name, lease, then, until, on_give_up))
+        return
+    is_python = layout is Layout.PYTHON
+    value = uuid1_bytes(truth.now) if is_python else b""
+    life = truth.put(
+        name,
+        value,
+        lease,
+        Purpose.LOCK,
+        queue=name,
+        proves_itself=is_python,
+        written_at=truth.now if is_python else None,
+    )
+    if life is not None:
+        then(life)
+
+
+def release(truth: Truth, life: KeyLife) -> None:
+    """Give a lock back, if it is still the same hold."""
+    if truth.keys.get(life.key) is life:
+        truth.delete(life.key)

@@ -1,0 +1,291 @@
+"""
+Draws worlds at random, each by its number, and makes one smaller that shows a fault.
+
+Plain choices, where hypothesis prefers small examples and repeats them with little changes: of 250
+of its worlds, 45 had clients of different kinds.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import replace
+from random import Random
+from typing import Any
+
+from tests.simulation.clients.aged import LONG_S, SHORT_S, LockWithPast
+from tests.simulation.clients.layouts import Layout
+from tests.simulation.clients.locking import (
+    Client,
+    Crash,
+    Deadlock,
+    DeadQueue,
+    Job,
+    Leak,
+    Nested,
+    NewNames,
+    Requests,
+    Workers,
+)
+from tests.simulation.clients.products import Product, Readers, rows
+from tests.simulation.clients.serving import (
+    Election,
+    Pool,
+    Registrations,
+    Reregistering,
+    Spoiler,
+    Writer,
+)
+from tests.simulation.world import FAULTS, Fault, Limits, Look, World
+
+Options = dict[str, Sequence[Any]]
+
+YES_OR_NO = (False, True)
+RARELY = (*[False] * 7, True)
+EVENTFUL = (Crash, Requests, Election, NewNames)
+"""What they do soon after their beginning is seldom seen otherwise."""
+QUIET_S = 200.0
+"""The end of each world, without faults: what stands is to be told then."""
+
+_SESSION: Options = {
+    "from_s": (0.01, 2.013, 10.027, 40.031),
+    "ttl_s": (6, 10, 15, 30, 60),
+    "renewed": (*[1 / 3] * 6, 0.5, 0.85, 1.0),
+}
+_LOCK: Options = {**_SESSION, "layout": tuple(Layout)}
+_QUEUE: Options = {
+    **_LOCK,
+    "waiters": (0, 1, 2),
+    "wait_after_s": (1.5, 20.0),
+    "extra_keys": (0, 0, 0, 2),
+}
+_SHORT = (0.3, 2.0, 7.0, 21.0)
+
+CLIENTS: tuple[tuple[Callable[..., Client], Options], ...] = (
+    (
+        Workers,
+        {
+            **_LOCK,
+            "count": (1, 2, 3),
+            "job_s": _SHORT,
+            "rest_s": _SHORT,
+            "patience_s": (None, None, 4.0),
+            "closes": YES_OR_NO,
+        },
+    ),
+    (Job, {**_QUEUE, "job_s": (19.0, 55.0, 130.0, 420.0)}),
+    (Leak, _QUEUE),
+    (
+        Crash,
+        {**_QUEUE, "after_s": (5.0, 20.0, 200.0), "resumes_after_s": (None, None, 3.0, 40.0)},
+    ),
+    (
+        Requests,
+        {
+            **_LOCK,
+            "layout": (Layout.GO, Layout.GO, Layout.VITESS, Layout.PYTHON),
+            "every_s": (1.0, 4.0, 15.0),
+            "patience_s": (0.2, 3.0),
+            "count": range(2, 13),
+            "closes": RARELY,
+        },
+    ),
+    (DeadQueue, {**_SESSION, "ttl_s": (10, 15), "every_s": (2.0, 4.0, 9.0)}),
+    (Deadlock, _SESSION),
+    (
+        NewNames,
+        {**_SESSION, "every_s": (2.0, 4.0, 25.0), "count": (12, 30), "job_s": (None, 3.0, 21.0)},
+    ),
+    (
+        Reregistering,
+        {**_SESSION, "every_s": (3.0, 20.0), "old_lease": ("kept", "closed", "abandoned")},
+    ),
+    (
+        Nested,
+        {**_SESSION, "is_one_session": YES_OR_NO, "note_for_s": (None, None, 9.0, 100.0)},
+    ),
+    (
+        Registrations,
+        {
+            **_SESSION,
+            "keys": (1, 1, 3, 12),
+            "value": ("empty", "uuid", "kratos"),
+            "restarts_every_s": (None, None, 45.0),
+            "leaves_key": (False, False, True),
+        },
+    ),
+    (
+        Readers,
+        {**_SESSION, "count": (1, 3), "have_value": YES_OR_NO, "stays_s": (None, None, 20.0)},
+    ),
+    (Product, {**_SESSION, "product": sorted(rows()), "ends_after_s": (None, None, 30.0)}),
+    (
+        Election,
+        {
+            **_SESSION,
+            "candidates": (1, 2, 3),
+            "leads_s": (None, 7.0, 50.0),
+            "crashes": YES_OR_NO,
+            "forgets": (False, False, True),
+            "drops_lease_after_s": (None, None, None, 30.0),
+        },
+    ),
+    (
+        Pool,
+        {
+            **_SESSION,
+            "sessions": range(1, 7),
+            "lock_every_s": (4.0, 9.0, 33.0),
+            "renews_one_every_s": (None, None, 25.0),
+            "grows_every_s": (None, None, 40.0, 8.0),
+        },
+    ),
+    (
+        Writer,
+        {
+            **_SESSION,
+            "renewed": (1 / 3,),
+            "what": ("data", "short", "fresh", "beat"),
+            "every_s": (1.0, 5.0, 31.0),
+        },
+    ),
+    (Spoiler, {**_SESSION, "is_waiter": YES_OR_NO, "moves": YES_OR_NO, "after_s": (3.0, 31.0)}),
+)
+
+_PASTS: Options = {
+    "least_s": (LONG_S, LONG_S, LONG_S, SHORT_S),
+    "writes_per_s": (0.0, 0.1, 5.0),
+}
+
+_LIMITS: Options = {
+    "max_hold_s": (None, None, 20.0, 60.0, 300.0),
+    "critical_hold_s": (None, None, 120.0),
+    "max_wait_s": (None, None, 30.0),
+    "max_ttl_s": (None, None, 20.0),
+    "max_idle_session_s": (None, None, 45.0),
+    "pile_up": (None, None, 4),
+}
+
+
+def world(number: int) -> World:
+    """Return the world of a number; in every other one, locks have a past of two weeks."""
+    random = Random(number)  # noqa: S311  # no secret
+    return _world_with_pasts(random) if number % 2 else _world(random)
+
+
+def _world(random: Random) -> World:
+    """Draw a world: first its kinds of clients and faults, then the rest."""
+    kinds = random.sample(CLIENTS, random.randint(1, 4))
+    clients = _at_home(_made(random, *random.choice(kinds)) for _ in range(random.randint(1, 5)))
+    busy_s = random.choice([60.0, 240.0, 420.0])
+    limits = tuple(_made(random, Limits, _LIMITS) for _ in range(random.randint(1, 2)))
+    looks = _looks(random, busy_s, len(limits), clients)
+    return World(
+        clients,
+        looks,
+        limits,
+        tuple(_faults(random, busy_s, [look.at_s for look in looks if look.window_s])),
+        kinds_stated=random.choice((False, False, False, True)),
+        lease_list_denied=random.choice(RARELY),
+        keys_of_leases_denied=random.choice(RARELY),
+        leases_denied=3 * random.choice(RARELY),
+        treats=random.choice(YES_OR_NO),
+    )
+
+
+def _world_with_pasts(random: Random) -> World:
+    """Draw locks of companies. No limit is stated: only their past can show a leak."""
+    pasts = [_made(random, LockWithPast, _PASTS) for _ in range(3)]
+    pasts = [replace(each, number=random.randrange(10**9)) for each in pasts]
+    others = [_made(random, *random.choice(CLIENTS)) for _ in range(random.choice((0, 0, 1)))]
+    scan = Look(5.5, window_s=random.choice((0.0, 45.0)))
+    looks = scan, *(Look(at_s, sessions=scan.window_s > 0) for at_s in (70.5, 130.5, 190.5))
+    faults = tuple(_faults(random, 60.0, [5.5])) if random.choice(RARELY) else ()
+    return World(_at_home([*pasts, *others]), looks, faults=faults, treats=True)
+
+
+def _at_home(clients: Iterable[Client]) -> tuple[Client, ...]:
+    """Give each client a folder of its own; one product has one folder."""
+    found: dict[bytes, Client] = {}
+    for place, client in enumerate(clients):
+        at_home = dataclasses.replace(client, home=b"/l/%d/" % place)
+        found.setdefault(at_home.prefix, at_home)
+    return tuple(found.values())
+
+
+def _made(random: Random, make: Callable[..., Any], options: Options) -> Any:
+    return make(**{name: random.choice(each) for name, each in options.items()})
+
+
+def _looks(
+    random: Random, busy_s: float, limits: int, clients: Sequence[Client]
+) -> tuple[Look, ...]:
+    """
+    Draw runs of lockdoctor on a grid or a millisecond beside it, then three in the quiet.
+
+    Half of the worlds have a scan that begins soon after a client, if possible an eventful one.
+    """
+    clocks = random.choice([(0.0,)] * 4 + [(0.0, 3600.0, -600.0)])
+    runs = [
+        (random.randint(0, int(busy_s * 2)) / 2, random.choice((0.0, 12.0, 45.0)))
+        for _ in range(random.randint(0, 4))
+    ]
+    if random.randint(0, 1):
+        watched = [each for each in clients if isinstance(each, EVENTFUL)] or clients
+        runs.append((random.choice(watched).from_s + random.choice((0.5, 5.5)), 45.0))
+    looks: list[Look] = []
+    for at_s, window_s in sorted(runs):
+        looks.append(
+            Look(
+                at_s=_after(looks, at_s + random.choice((0.0, 0.001, -0.001))),
+                window_s=window_s,
+                limits=random.randrange(limits),
+                clock_s=random.choice(clocks),
+                boot=random.choice((0, 0, 0, 1)) if len(clocks) == 1 else 0,
+                sessions=random.choice((True, True, True, False)),
+            )
+        )
+    quiet_s = random.choice((QUIET_S, QUIET_S + 133.7))
+    first = _after(looks, busy_s + 1.0)
+    return (*looks, Look(first), Look(first + quiet_s / 2 + 0.25), Look(first + quiet_s + 0.5))
+
+
+def _after(looks: list[Look], at_s: float) -> float:
+    """Return a time that is not before the end of the last run."""
+    return max([at_s, 0.0, *(look.at_s + look.window_s + 6.5 for look in looks)])
+
+
+def _faults(random: Random, busy_s: float, scanned: list[float]) -> Iterator[Fault]:
+    """Draw faults at any time, and as often while a scan watches."""
+    what = random.sample(sorted(FAULTS), random.randint(0, 2))
+    for _ in range(random.randint(1, 4) if what else 0):
+        at_s = busy_s * random.randint(1, 19) / 20
+        if scanned and random.randint(0, 1):
+            at_s = random.choice(scanned) + random.randint(1, 9)
+        yield Fault(random.choice(what), min(at_s, busy_s) + 0.07, random.randint(0, 5))
+
+
+def smallest(found: World, is_wrong: Callable[[World], bool], tries: int = 60) -> World:
+    """Leave out what can be left out of a world that is still wrong; it plays some worlds."""
+    plain: dict[str, Any] = {
+        "kinds_stated": False,
+        "lease_list_denied": False,
+        "keys_of_leases_denied": False,
+    }
+    plain |= {"leases_denied": 0, "treats": False}
+    is_smaller = True
+    while is_smaller:
+        is_smaller = False
+        candidates = [dataclasses.replace(found, **{name: value}) for name, value in plain.items()]
+        for name in ("clients", "faults", "looks"):
+            parts = getattr(found, name)
+            less = (parts[:at] + parts[at + 1 :] for at in range(len(parts)))
+            candidates += [dataclasses.replace(found, **{name: each}) for each in less]
+        for each in candidates:
+            if each == found or not (each.clients and each.looks) or not tries:
+                continue
+            tries -= 1
+            if is_wrong(each):
+                found, is_smaller = each, True
+                break
+    return found

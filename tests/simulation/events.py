@@ -1,0 +1,169 @@
+"""Holds the reports and the events of a lasting watch against the truth of a world."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from typing import TypeAlias
+from unittest import mock
+
+from msgspec.structs import replace
+
+from lockdoctor.analysis.live_events import EventKind, LockEvent
+from lockdoctor.analysis.report import Report
+from lockdoctor.errors import ClusterUnreachableError
+from lockdoctor.inference.queue_activity import WatchEvent
+from lockdoctor.interfaces import StopRequest
+from lockdoctor.locks.locks import KeySnapshot
+from lockdoctor.locks.recipes.plain_keys import MayMatter
+from lockdoctor.scan.continuous_scan import scan_continuously
+from tests.simulation.judge import Tally
+from tests.simulation.play import Played, PlayedCluster, Run, deny, request_of
+from tests.simulation.predicates.verdicts import has_happened
+from tests.simulation.truth import START, End, KeyLife, Truth
+from tests.simulation.world import PREFIX, Look, World
+from tests.support.fakes import cluster as fakes
+from tests.support.fakes.cluster import FakeClock
+
+WATCHED_S = 60.0
+SEEN_WITHIN_S = 3.0
+"""A watch shows an event so soon; an end waits for a look-up."""
+NEAR_S = 0.55
+"""The simulated watch reads the events twice a second."""
+
+
+class WatchedCluster(PlayedCluster):
+    """Notes at which moment the keys were as a report has them: its watch lags a little."""
+
+    polled_at = keys_at = START
+    polled_revision = 1
+    watched_since = 0
+    """The number of the cluster, of those that were set up, in which the watch began."""
+
+    async def watch(self, prefix: bytes, from_revision: int) -> AsyncIterator[WatchEvent]:
+        """Begin a watch."""
+        self.watched_since = self.rebuilds
+        async for event in super().watch(prefix, from_revision):
+            yield event
+
+    def _events(self, prefix: bytes, from_revision: int) -> Iterator[WatchEvent]:
+        self.polled_at, self.polled_revision = self._clock.now(), self._revision
+        return super()._events(prefix, from_revision)
+
+    async def mark(self, prefix: bytes) -> KeySnapshot:
+        """A report follows at once, with the events so far; a wipe ends each connection."""
+        if self.rebuilds != self.watched_since:
+            raise ClusterUnreachableError("etcd does not answer")
+        answer = await super().mark(prefix)
+        if prefix != PREFIX:  # the past of one lock is read
+            return answer
+        is_current = answer.revision == self.polled_revision
+        self.keys_at = answer.answered_at if is_current else self.polled_at
+        return answer
+
+    async def keys(self, prefix: bytes, may_matter: MayMatter | None = None) -> KeySnapshot:
+        """The keys of the first report of a run, and of its last."""
+        answer = await super().keys(prefix, may_matter)
+        self.keys_at = answer.answered_at
+        return answer
+
+
+def watched(world: World) -> Tally:
+    """Watch the beginning of a world, and judge every report and every event."""
+    played, tally = Played(world, world.lived()), Tally(watches=1)
+    look = Look(0.0, window_s=1.0)
+    # One prefix, so that all keys of a report are of one moment.
+    request = replace(request_of(world, look), prefixes=(PREFIX,))
+
+    async def story() -> None:
+        clock, stop = FakeClock(played.truth.began_at), StopRequest()
+        cluster = WatchedCluster(clock, played.truth)
+        await clock.sleep(START - clock.now())
+        deny(played, cluster)
+        cluster.at(START + WATCHED_S, stop.end_watch)
+        last: Report | None = None
+        async for live_state in scan_continuously(cluster, clock, request, stop):
+            for event in live_state.events:
+                is_true = _is_true(event, played.truth)
+                tally.add_answer(str(event.kind), event, is_true=is_true)
+            if live_state.report is not None and live_state.report is not last:
+                last = live_state.report
+                run = Run(look, world.limits[0], last.started_at, request)
+                run.report, run.keys_read_at = last, [last.started_at, cluster.keys_at]
+                played.runs = [run]
+                tally.add_report(played, run)  # at once: later readings go into the same traces
+
+    with mock.patch.object(fakes, "POLL_S", 0.5):
+        asyncio.run(story())
+    return tally
+
+
+def _is_true(event: LockEvent, truth: Truth) -> bool:
+    """Return whether an event has happened, and lasted for as long as it says."""
+    if event.change is not None:
+        return has_happened(event.change, truth, SEEN_WITHIN_S)
+    if event.kind in OF_CLUSTER:
+        return any(at <= event.at for at in OF_CLUSTER[event.kind](truth))
+    return any(_happened(event, truth, life) for life in truth.lives)
+
+
+def _happened(event: LockEvent, truth: Truth, life: KeyLife) -> bool:
+    if life.key != event.key:
+        return False
+    lasted_s = (event.held_s if event.waited_s is None else event.waited_s) or 0.0
+    began_at = life.created_at if event.held_s is None else life.held_from
+    return any(
+        event.at - SEEN_WITHIN_S <= at <= event.at + NEAR_S and lasted_s <= at - began_at + NEAR_S
+        for at in OF_KEY[event.kind](truth, life)
+    )
+
+
+Moments: TypeAlias = Callable[[Truth, KeyLife], Sequence[float]]
+
+
+def _ended_with_lease(*ends: End) -> Moments:
+    """Of a client that deletes its key and closes its session at once, only the latter shows."""
+
+    def ended(truth: Truth, life: KeyLife) -> Sequence[float]:
+        lease = truth.leases.get(life.leases[-1][1])
+        return [life.ended_at] if lease is not None and lease.end in ends else []
+
+    return ended
+
+
+def _has_waited(truth: Truth, life: KeyLife) -> bool:
+    """Return whether an older key stood in its way."""
+    folder = truth.folders.get(life.queue or life.key, life.key)
+    older = (
+        each for each in truth.lives if each.key.startswith(folder) and each.order < life.order
+    )
+    return any(each.created_at <= life.created_at <= each.ended_at for each in older)
+
+
+def _ended_when_due(truth: Truth, life: KeyLife) -> Sequence[float]:
+    """A renewal after the last look-up does not show, so that a lease seems to end when due."""
+    lease = truth.leases.get(life.leases[-1][1])
+    if lease is not None and lease.end is End.RAN_OUT:
+        return [life.ended_at]
+    refreshed = [lease.granted_at, *lease.renewals] if lease else []
+    late_s = (life.ended_at - at - lease.ttl_s for at in refreshed if lease)
+    return [life.ended_at] if any(-1.0 < each < 5.0 for each in late_s) else []
+
+
+OF_KEY: dict[EventKind, Moments] = {
+    EventKind.TAKEN: lambda _, life: [life.created_at] * (life.held_from == life.created_at),
+    EventKind.WAITING: lambda truth, life: [life.created_at] * _has_waited(truth, life),
+    EventKind.HANDED_OVER: lambda truth, life: [life.held_from] * _has_waited(truth, life),
+    EventKind.RELEASED: lambda _, life: [life.ended_at] * (life.end is End.DELETED),
+    EventKind.REVOKED: _ended_with_lease(End.REVOKED, End.LOST),
+    EventKind.EXPIRED: _ended_when_due,
+    EventKind.ENDED: lambda _, life: [life.ended_at],
+    EventKind.GAVE_UP: lambda _, life: [life.ended_at] * (life.held_from > life.ended_at),
+    EventKind.WRITTEN_AGAIN: lambda _, life: life.writes[1:],
+}
+"""Of each kind: when it happened to a key."""
+
+OF_CLUSTER: dict[EventKind, Callable[[Truth], Sequence[float]]] = {
+    EventKind.LEADER_CHANGED: lambda truth: truth.elections,
+    EventKind.GAP: lambda truth: [a.at for a in truth.acts if a.name in {"compact", "rebuild"}],
+}

@@ -1,0 +1,111 @@
+"""Faults planted in lockdoctor, each with the sentence or the gate that must find it."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+import pytest
+from msgspec.structs import replace
+
+from lockdoctor.analysis import hold_age, lock_rules
+from lockdoctor.analysis.lock_context import LockContext
+from lockdoctor.inference import holds, renewals
+from lockdoctor.inference.deadlines import Leadership, fewest_renewals
+from lockdoctor.inference.holds import hold_age_bounds
+from lockdoctor.locks.leases import LeaseSample
+from lockdoctor.locks.locks import Basis, Kind, Lock
+from lockdoctor.locks.policy import Policy, Thresholds
+from lockdoctor.locks.recipes import grouping
+from lockdoctor.model.verdict import Advice, Confidence, Severity, Verdict, VerdictKind
+from lockdoctor.remediation.plan.selection import QueuedKey
+from tests.simulation.predicates.reasons import REASON
+
+Plant = Callable[[pytest.MonkeyPatch], object]
+
+
+PROVEN_LEAK = "VerdictKind.LEAKED_LOCK (proven)"
+
+
+class Mutant(NamedTuple):
+    """One planted fault."""
+
+    what: str
+    plant: Plant
+    found_by: str
+    """The predicate that must say that something is false."""
+
+
+def _flipped_comparison(patch: pytest.MonkeyPatch) -> None:
+    def one_more(*args: Any) -> int:
+        return fewest_renewals(*args) + 1
+
+    patch.setattr(renewals, "fewest_renewals", one_more)
+
+
+def _no_term_check(patch: pytest.MonkeyPatch) -> None:
+    def always(*_: object) -> bool:
+        return True
+
+    add = renewals.TraceBuilder.add
+
+    def under_one_term(self: Any, sample: Any) -> None:
+        add(self, replace(sample, raft_term=2) if isinstance(sample, LeaseSample) else sample)
+
+    patch.setattr(Leadership, "is_steady", always)
+    patch.setattr(renewals.TraceBuilder, "add", under_one_term)
+
+
+def _age_without_rounding(patch: pytest.MonkeyPatch) -> None:
+    def older(*args: Any) -> tuple[float, float | None]:
+        at_least, at_most = hold_age_bounds(*args)
+        return at_least + 5.0, at_most
+
+    patch.setattr(hold_age, "hold_age_bounds", older)
+
+
+def _key_age_as_hold_age(patch: pytest.MonkeyPatch) -> None:
+    def from_the_key(seen: Any, past: Any) -> tuple[float, float | None]:
+        at_least = holds.stood_at_least_s(seen, past)
+        return at_least, None
+
+    patch.setattr(hold_age, "hold_age_bounds", from_the_key)
+
+
+def _limit_ignored(patch: pytest.MonkeyPatch) -> None:
+    limit = property(lambda self: math.inf if self.max_hold_s is None else 1.0)
+    patch.setattr(Thresholds, "stated_limit_s", limit)
+    within = property(lambda _: False)
+    patch.setattr(LockContext, "is_within_limit", within)
+
+
+def _gate_without_kind(patch: pytest.MonkeyPatch) -> None:
+    def always_a_lock(lock: Lock, *_: object, **__: object) -> Lock:
+        is_unknown = lock.kind is Kind.UNKNOWN
+        return replace(lock, kind=Kind.LOCK, basis=Basis.LAYOUT) if is_unknown else lock
+
+    patch.setattr(Policy, "states_kinds", True)
+    patch.setattr(grouping, "with_stated_kind", always_a_lock)
+    patch.setattr(QueuedKey, "needs_name", property(lambda _: False))
+
+
+def _cleared_without_reason(patch: pytest.MonkeyPatch) -> None:
+    """Call every lock healthy that is merely kept alive."""
+
+    def healthy(context: LockContext, *_: object) -> Verdict:
+        kind, confidence = VerdictKind.HEALTHY, Confidence.POSSIBLE
+        return context.verdict(kind, Severity.OK, [], Advice.NOTHING, confidence=confidence)
+
+    patch.setattr(lock_rules, "_leak", healthy)
+
+
+MUTANTS = (
+    Mutant("a leaked lock is called healthy", _cleared_without_reason, REASON),
+    Mutant("one renewal more than the readings prove", _flipped_comparison, "Renewed"),
+    Mutant("a new leader's reset counts as a renewal", _no_term_check, "Renewed"),
+    Mutant("a hold is five seconds older than seen", _age_without_rounding, "Held"),
+    Mutant("the time in the queue counts as held", _key_age_as_hold_age, "Held"),
+    Mutant("the stated limit is ignored", _limit_ignored, PROVEN_LEAK),
+    Mutant("the gate does not ask for the kind", _gate_without_kind, "target"),
+)

@@ -1,0 +1,394 @@
+"""Plays the calls of a world on the fake cluster, while lockdoctor's own workflows look at it."""
+
+from __future__ import annotations
+
+import asyncio
+import tempfile
+from collections.abc import AsyncIterator, Iterable
+from dataclasses import asdict, dataclass, field
+from functools import cached_property
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+from msgspec.structs import replace
+
+from lockdoctor.analysis.report import Report
+from lockdoctor.errors import ClusterUnreachableError, WrongClusterError
+from lockdoctor.history.sqlite_store import open_history
+from lockdoctor.inference.queue_activity import WatchEvent
+from lockdoctor.interfaces import LeaseList, MemberStatus, StopRequest
+from lockdoctor.locks.actions import Action
+from lockdoctor.locks.leases import FailedSample, LeaseId, Sample
+from lockdoctor.locks.locks import KeySnapshot, Kind, LockKey
+from lockdoctor.locks.policy import Limits, Policy, RemediationRule, Rule
+from lockdoctor.locks.recipes.plain_keys import MayMatter
+from lockdoctor.locks.recipes.registry import built_in
+from lockdoctor.model.prior_runs import ClockAnchor
+from lockdoctor.remediation.context import RemediationContext
+from lockdoctor.remediation.executor import plan_revocation
+from lockdoctor.remediation.plan.model import Selection, Target
+from lockdoctor.remediation.unattended import remediate_unattended
+from lockdoctor.scan.request import ScanRequest
+from lockdoctor.scan.single_scan import scan
+from tests.simulation.clients.aged import LockWithPast
+from tests.simulation.clients.locking import Client, Holder
+from tests.simulation.clients.products import Readers
+from tests.simulation.clients.serving import Election, Registrations, Reregistering, Writer
+from tests.simulation.earlier_runs import EarlierRuns
+from tests.simulation.truth import START, Truth
+from tests.simulation.world import PREFIX, Look, World
+from tests.simulation.world import Limits as Stated
+from tests.support.factories.remediation import NOBODY, Silent, result_name
+from tests.support.fakes import cluster as fakes
+from tests.support.fakes.cluster import FakeClock, FakeCluster, FakeJournal
+from tests.support.fakes.key_writer import FakeKeyWriter
+
+MEMBERS = frozenset({0x8E9E05C52164694D, 2, 3})
+MIN_HELD_S = 20.0
+MEMORY = Path("/dev/shm")  # noqa: S108  # a folder of random name in it
+
+
+@dataclass
+class Run:
+    """One run of lockdoctor, and what it said."""
+
+    look: Look
+    limits: Stated
+    """What the operator stated for it."""
+    started_at: float
+    """In true time, as every moment here."""
+    request: ScanRequest
+    report: Report = field(init=False)
+    keys_read_at: list[float] = field(default_factory=list)
+    last_read_at: dict[bytes, float] = field(default_factory=dict)
+    """Of each prefix, when its keys were read for the last time."""
+
+    @property
+    def judged_by(self) -> str:
+        """Return what its verdicts depend on besides etcd."""
+        return self.request.judged_by
+
+    @property
+    def policy(self) -> Policy:
+        """Return what was stated."""
+        return self.request.policy
+
+    @property
+    def read_at(self) -> float:
+        """Return when the keys were read for the last time."""
+        return self.keys_read_at[-1]
+
+    def true(self, moment: float) -> float:
+        """Return the true time of a moment on the run's clock."""
+        return moment - self.look.clock_s
+
+    @cached_property
+    def ended_at(self) -> float:
+        """Return when the run had read everything."""
+        return self.true(self.report.started_at) + self.report.watched_s
+
+
+@dataclass
+class Played:
+    """A world that has been played: the truth, and all that was said and done."""
+
+    world: World
+    truth: Truth
+    runs: list[Run] = field(default_factory=list)
+    treated: list[tuple[float, LockKey]] = field(default_factory=list)
+    """Every key that the last run deleted or changed, and when."""
+    targets: list[tuple[Run, Target]] = field(default_factory=list)
+    """Everything that was planned by default, or treated."""
+    denied_leases: frozenset[int] = frozenset()
+    difference: str | None = None
+    """Where the two etcds differ, which would make every predicate worthless."""
+
+
+class PlayedCluster(FakeCluster):
+    """The fake cluster, on which the recorded calls happen; it notes when keys are read."""
+
+    def __init__(self, clock: FakeClock, truth: Truth) -> None:
+        """Plan all calls."""
+        super().__init__(clock)
+        self.run: Run | None = None
+        self.rebuilds = 0
+        acts = {
+            "grant": self.grant,
+            "put": self.put,
+            "delete": self.delete,
+            "revoke": self.revoke,
+            "keep_alive": self.keep_alive,
+            "keep": self._keep,
+            "write_elsewhere": self._write_elsewhere,
+            "change_leader": lambda lag: self.change_leader(term_lag_s=lag),
+            "compact": self.compact,
+            "lose": self.lose,
+            "haunt": self.ghosts.add,
+            "rebuild": self._rebuild,
+            "break_revokes": lambda: setattr(self, "is_unable_to_revoke", True),
+        }
+        self._agenda = [
+            (act.at, number - len(truth.acts), lambda a=act: acts[a.name](*a.args))  # type: ignore[misc, operator]
+            for number, act in enumerate(truth.acts)
+        ]
+
+    async def keys(self, prefix: bytes, may_matter: MayMatter | None = None) -> KeySnapshot:
+        """Note the moment."""
+        snapshot = await super().keys(prefix, may_matter)
+        if self.run is not None:
+            self.run.keys_read_at.append(snapshot.answered_at)
+            self.run.last_read_at[prefix] = snapshot.answered_at
+        return snapshot
+
+    async def members(self) -> frozenset[int]:
+        """Tell of the member whose IDs the leases have."""
+        await super().members()
+        return MEMBERS
+
+    async def watch(self, prefix: bytes, from_revision: int) -> AsyncIterator[WatchEvent]:
+        """Break where the cluster is set up anew: of its events nothing more is seen."""
+        before = self.rebuilds
+        async for event in super().watch(prefix, from_revision):
+            if self.rebuilds != before:
+                raise ClusterUnreachableError("etcd does not answer")
+            yield event
+
+    def _keep(self, lease_id: LeaseId, until: float) -> None:
+        lease = self._leases[lease_id]
+        lease.deadline = until + lease.granted_ttl_s
+        self._plan_expiry(lease_id)
+
+    def _write_elsewhere(self, writes: int) -> None:
+        self._revision += writes
+
+    def _rebuild(self, is_another: bool) -> None:  # noqa: FBT001  # as the act has it
+        self.rebuilds += 1
+        self.cluster_id += is_another
+        if is_another and self.run is not None:  # each answer's cluster ID is compared
+            self.unreachable = WrongClusterError("another cluster has answered")
+        self._keys, self._leases, self._log = {}, {}, []
+        self.ghosts, self._compacted = set(), 0
+        self._revision, self._term, self._term_before = 1, 2, 2
+
+
+class ShiftedClock(FakeClock):
+    """The clock of a machine that is off, by the time of the world."""
+
+    def __init__(self, clock: FakeClock, by_s: float) -> None:
+        """Show another time than the world's clock."""
+        super().__init__()
+        self._true, self._by_s = clock, by_s
+
+    def now(self) -> float:
+        """Return the shifted time."""
+        return self._true.now() + self._by_s
+
+    async def sleep(self, seconds: float) -> None:
+        """Sleep in the world's time."""
+        await self._true.sleep(seconds)
+
+
+class ShiftedCluster:
+    """The cluster as a machine with another wall clock reads it."""
+
+    def __init__(self, cluster: PlayedCluster, by_s: float) -> None:
+        """Shift every moment of every answer."""
+        self._cluster, self._by_s = cluster, by_s
+        self.notes: list[str] = []
+
+    async def status(self) -> MemberStatus:
+        """Read the status."""
+        return self._shifted(await self._cluster.status())
+
+    async def keys(self, prefix: bytes, may_matter: MayMatter | None = None) -> KeySnapshot:
+        """Read keys."""
+        return self._shifted(await self._cluster.keys(prefix, may_matter))
+
+    async def count_keys(self, prefix: bytes, *, outside: bool = False) -> int:
+        """Count keys."""
+        return await self._cluster.count_keys(prefix, outside=outside)
+
+    async def mark(self, prefix: bytes) -> KeySnapshot:
+        """Read the revision."""
+        return self._shifted(await self._cluster.mark(prefix))
+
+    async def oldest_key(self, prefix: bytes, revision: int, limit: int = 1) -> KeySnapshot | None:
+        """Read the oldest keys at a revision."""
+        found = await self._cluster.oldest_key(prefix, revision, limit)
+        return found and self._shifted(found)
+
+    async def leases(self) -> LeaseList:
+        """List the leases."""
+        return self._shifted(await self._cluster.leases())
+
+    async def members(self) -> frozenset[int]:
+        """Read the members."""
+        return await self._cluster.members()
+
+    async def watch(self, prefix: bytes, from_revision: int) -> AsyncIterator[WatchEvent]:
+        """Watch a prefix."""
+        async for event in self._cluster.watch(prefix, from_revision):
+            yield replace(event, seen_at=event.seen_at + self._by_s)
+
+    async def read_leases(
+        self, lease_ids: Iterable[LeaseId], *, with_keys: bool
+    ) -> AsyncIterator[Sample | FailedSample]:
+        """Look up leases."""
+        async for sample in self._cluster.read_leases(lease_ids, with_keys=with_keys):
+            yield self._shifted(sample)
+
+    async def close(self) -> None:
+        """Do nothing."""
+
+    def _shifted(self, answer: Any) -> Any:
+        moments = {
+            name: getattr(answer, name) + self._by_s
+            for name in ("asked_at", "answered_at")
+            if hasattr(answer, name)
+        }
+        return replace(answer, **moments)
+
+
+KIND_OF = {
+    Registrations: Kind.REGISTRATION,
+    Reregistering: Kind.REGISTRATION,
+    Readers: Kind.REGISTRATION,
+    Election: Kind.ELECTION,
+}
+"""Products have keys of known kinds, which no stated kind replaces."""
+
+
+def _kind(client: Client) -> Kind:
+    if isinstance(client, Writer):
+        return Kind.REGISTRATION if client.what == "beat" else Kind.IGNORE
+    return KIND_OF.get(type(client), Kind.LOCK)
+
+
+def _stated_for(client: Client) -> bytes:
+    """Return the keys for which a kind is stated: a client's other keys are no locks."""
+    return client.lock if isinstance(client, Holder | LockWithPast) else client.prefix
+
+
+def policy_of(world: World, look: Look) -> Policy:
+    """Return what the operator of a world has stated for one run."""
+    stated = {k: v for k, v in asdict(world.limits[look.limits]).items() if v is not None}
+    of_all = Limits(**stated)  # type: ignore[typeddict-item]  # the same names
+    treatment = RemediationRule(
+        how=Action.RELEASE, min_held_s=MIN_HELD_S, min_runs=2, max_per_run=9, max_per_day=9
+    )
+    rules = [Rule(PREFIX, {}, treatment if world.treats else None)]
+    if world.kinds_stated:
+        for client in world.clients:
+            of_client = Limits(kind=_kind(client))
+            rules.append(Rule(_stated_for(client), of_client, rules[0].treatment))
+    return Policy(rules=tuple(rules), overrides=of_all, suspects=look.window_s > 0)
+
+
+def request_of(world: World, look: Look) -> ScanRequest:
+    """Return what one run of a world asks."""
+    return ScanRequest(
+        prefixes=world.prefixes,
+        policy=policy_of(world, look),
+        window_s=look.window_s,
+        command="scan" if look.window_s else "check",
+        uses_verdict_cache=not (look.window_s or world.examines_all),
+        sessions=look.sessions,
+    )
+
+
+def play(world: World) -> Played:
+    """Let a world happen, and lockdoctor look at it."""
+    played = Played(world, world.lived())
+    place = MEMORY if MEMORY.is_dir() else None
+    # Watches need no finer time here, and each look costs time.
+    coarse = mock.patch.object(fakes, "POLL_S", 0.5)
+    with coarse, tempfile.TemporaryDirectory(dir=place) as home:
+        asyncio.run(_play(played, Path(home) / "history"))
+    return played
+
+
+async def _play(played: Played, history: Path) -> None:
+    world, truth = played.world, played.truth
+    clock = FakeClock(truth.began_at)
+    cluster = PlayedCluster(clock, truth)
+    deny(played, cluster)
+    for look in world.looks:
+        await clock.sleep(START + look.at_s - clock.now())
+        run = Run(look, world.limits[look.limits], clock.now(), request_of(world, look))
+        try:
+            await _look(run, cluster, clock, history, truth)
+        except WrongClusterError:
+            continue  # it ended with an error: nothing was said
+        played.runs.append(run)
+        await _remediate(
+            played, run, cluster, clock, treats=world.treats and look is world.looks[-1]
+        )
+        if not played.treated:
+            played.difference = played.difference or difference(truth, cluster)
+
+
+def deny(played: Played, cluster: PlayedCluster) -> None:
+    """Deny lockdoctor's user what a world denies it."""
+    world = played.world
+    cluster.lease_list_denied = world.lease_list_denied
+    cluster.attached_keys_denied = world.keys_of_leases_denied
+    if world.leases_denied:
+        played.denied_leases = frozenset(list(played.truth.leases)[:: world.leases_denied])
+        cluster.denied_leases = {LeaseId(each) for each in played.denied_leases}
+
+
+async def _look(
+    run: Run, cluster: PlayedCluster, clock: FakeClock, history: Path, truth: Truth
+) -> None:
+    by_s, boot = run.look.clock_s, f"boot-{run.look.boot}"
+    own_clock = ShiftedClock(clock, by_s) if by_s else clock
+    seen = ShiftedCluster(cluster, by_s) if by_s else cluster
+    mark = ClockAnchor(wall_at=own_clock.now(), boot_id=boot, steady_at=clock.now())
+    cluster.run = run
+    try:
+        with open_history(history, mark) as store:
+            earlier = EarlierRuns(store, truth, own_clock, clock.now()) if truth.aged else store
+            run.report = await scan(seen, own_clock, run.request, Silent(), StopRequest(), earlier)
+    finally:
+        cluster.run = cluster.unreachable = None
+
+
+async def _remediate(
+    played: Played, run: Run, cluster: PlayedCluster, clock: FakeClock, *, treats: bool
+) -> None:
+    """Plan by default, and let the last run treat what its policy allows."""
+    by_s = run.look.clock_s
+    key_writer = FakeKeyWriter(cluster, clock)
+    context = RemediationContext(
+        cluster=ShiftedCluster(cluster, by_s) if by_s else cluster,
+        key_writer=key_writer,
+        journal=FakeJournal(),
+        clock=ShiftedClock(clock, by_s) if by_s else clock,
+        outcome_text=result_name,
+        who=NOBODY,
+        recipes=built_in(),
+    )
+    for selection in (Selection(), Selection(sessions=True)):  # the holds, then the sessions
+        plan = await plan_revocation(context, run.report, selection)
+        played.targets += [(run, target) for target in plan.targets]
+    if treats:
+        done = await remediate_unattended(context, run.report, run.policy, StopRequest())
+        played.targets += [(run, result.target) for result in done.treated]
+        played.treated += [(clock.now(), key) for _, key in key_writer.touched]
+
+
+def difference(truth: Truth, cluster: FakeCluster) -> str | None:
+    """Return where the two etcds differ; None where they agree."""
+    cluster._settle()
+    now = cluster.now
+    mine = {life.key: (life.create_revision, life.lease_at(now)) for life in truth.keys_at(now)}
+    its = {key: (each.create_revision, each.lease_id) for key, each in cluster._keys.items()}
+    if mine != its:
+        return f"keys at {now - START}: {mine} and {its}"
+    living = {lease.id for lease in truth.leases.values() if lease.lives_at(now)}
+    if living != set(cluster._leases):
+        return f"leases at {now - START}: {living ^ set(cluster._leases)}"
+    if truth.revision_at(now) != cluster.revision:
+        return f"revision at {now - START}: {truth.revision_at(now)} and {cluster.revision}"
+    return None

@@ -1,0 +1,61 @@
+"""Statements about groups of keys: held locks that pile up, and repeated registrations."""
+
+from __future__ import annotations
+
+from lockdoctor.evidence.groups import LocksPileUp, RegisteredRepeatedly
+from lockdoctor.evidence.queue import SimilarReleased
+from lockdoctor.model.verdict import VerdictKind
+from tests.simulation.predicates.reasons import RELEASED, without_ids
+from tests.simulation.predicates.registry import NEAR_S, Claim, holds
+
+WATCH_LAG_S = 0.55
+"""The simulated watch delivers events twice a second."""
+
+
+@holds(VerdictKind.LOCK_PILE_UP, VerdictKind.DUPLICATE_REGISTRATION)
+def _group_has_leaked(claim: Claim) -> bool:
+    """Most of its leases will never be closed."""
+    leaked = [lease.forgotten_at <= claim.run.ended_at for lease in claim.named_leases]
+    return sum(leaked) * 2 > len(leaked)
+
+
+@holds(LocksPileUp)
+def _locks_pile_up(claim: Claim) -> bool:
+    """So many are held, and the growth happened within the stated time."""
+    said = claim.said
+    holders = [
+        life
+        for life in claim.truth.keys_at(claim.at)
+        if life.queue and without_ids(life.queue) == said.pattern and life.held_from <= claim.at
+    ]
+    since = claim.run.ended_at - said.over_s - NEAR_S
+    new = sum(life.held_from >= since for life in holders)
+    return len(holders) >= said.count and new >= said.count - said.before > 0
+
+
+@holds(SimilarReleased)
+def _similar_released(claim: Claim) -> bool:
+    """So many holds of its family were released in the run; one of them took that long."""
+    since, until = claim.run.started_at - NEAR_S, claim.run.ended_at + NEAR_S
+    released = [
+        life
+        for life in claim.truth.lives
+        if life.queue and without_ids(life.queue) == without_ids(claim.name)
+        if life.end in RELEASED and max(since, life.held_from) <= life.ended_at <= until
+    ]
+    lengths_s = (life.ended_at - life.held_from for life in released)
+    return len(released) >= claim.said.releases and any(
+        abs(length_s - claim.said.longest_s) <= WATCH_LAG_S for length_s in lengths_s
+    )
+
+
+@holds(RegisteredRepeatedly)
+def _registered_repeatedly(claim: Claim) -> bool:
+    """So many keys have the address, each on a lease of its own that has been kept alive."""
+    said = claim.said
+    leases = {
+        life.lease_at(claim.at)
+        for life in claim.truth.keys_at(claim.at)
+        if life.key.startswith(said.prefix) and said.address.encode() in life.value
+    }
+    return sum(bool(claim.truth.leases[lease].renewals) for lease in leases) >= said.count

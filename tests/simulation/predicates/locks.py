@@ -1,0 +1,395 @@
+"""What is said of one lock: its age, its queue, its keys, the signs of a leak."""
+
+from __future__ import annotations
+
+from math import inf
+
+from lockdoctor.analysis import notes
+from lockdoctor.analysis.findings import CachedLocks
+from lockdoctor.evidence import holds as held
+from lockdoctor.evidence import keys, queue
+from lockdoctor.locks.leases import LeaseId
+from lockdoctor.locks.locks import Kind
+from lockdoctor.model.verdict import VerdictKind
+from tests.simulation.clients.products import WORKERS
+from tests.simulation.predicates.registry import NEAR_S, Claim, holds
+from tests.simulation.truth import End, KeyLife, Purpose, looks_like_data
+
+LEFT = frozenset({End.DELETED, End.REVOKED, End.RAN_OUT})
+"""A watch does not show whether the client of a waiter deleted its key, or has ended."""
+
+
+@holds(held.Held)
+def _held(claim: Claim) -> bool | None:
+    said, held_s = claim.said, claim.held_s
+    if held_s is None:
+        return False
+    is_long_enough = said.at_least_s <= held_s + NEAR_S
+    return is_long_enough and (said.at_most_s is None or held_s <= said.at_most_s + NEAR_S)
+
+
+@holds("held since")
+def _held_since(claim: Claim) -> bool | None:
+    since = claim.truth.held_since(claim.name, claim.at)
+    said_ago_s = claim.run.report.ended_at - claim.said  # the wall clock of a run can be off
+    return since is not None and since <= claim.run.ended_at - said_ago_s + NEAR_S
+
+
+@holds(CachedLocks)
+def _cached(claim: Claim) -> bool | None:
+    """The oldest of them stands for all: alone in its queue, and held for so long."""
+    said, (first, *waiters) = claim.said, claim.truth.queue_at(claim.said.oldest.name, claim.at)
+    held_s = claim.at - first.held_from
+    return not waiters and said.oldest_s - NEAR_S <= held_s <= said.longest_s + NEAR_S
+
+
+@holds(held.ClaimedAge)
+def _claimed_age(claim: Claim) -> bool | None:
+    key = claim.queue[0] if claim.queue else None
+    if key is None or key.written_at is None:
+        return False
+    own_clock = claim.run.ended_at + claim.run.look.clock_s
+    return abs(own_clock - key.written_at - claim.said.claimed_s) < 1.0
+
+
+@holds(held.WithinLimit)
+def _within_limit(claim: Claim) -> bool | None:
+    return claim.held_s is not None and claim.held_s <= claim.said.limit_s + NEAR_S
+
+
+@holds(held.SeenInEarlierRuns)
+def _seen_in_earlier_runs(claim: Claim) -> bool | None:
+    said, verdict = claim.said, claim.verdict
+    runs = claim.played.runs
+    earlier = [r for r in runs[: runs.index(claim.run)] if r.judged_by == claim.run.judged_by]
+    before = earlier[-(said.runs - 1) :] if said.runs > 1 else []
+    assert verdict is not None
+    any_key = verdict.kind is VerdictKind.BLOCKED_QUEUE  # it names a waiter, and those come and go
+    return (
+        len(before) == said.runs - 1
+        and all(
+            any(
+                (each.kind, each.lock) == (verdict.kind, verdict.lock)
+                and (any_key or each.key == verdict.key)
+                for each in run.report.findings
+            )
+            for run in before
+        )
+        and claim.run.ended_at - before[0].started_at >= said.for_s - NEAR_S
+    )
+
+
+@holds(queue.NoHandOver)
+def _no_hand_over(claim: Claim) -> bool | None:
+    return claim.held_s is not None and claim.held_s >= claim.said.watched_s - NEAR_S
+
+
+@holds(queue.HandedOver)
+def _handed_over(claim: Claim) -> bool | None:
+    return len(_holds_ended(claim, claim.said.watched_s)) >= claim.said.releases
+
+
+def _holds_ended(claim: Claim, within_s: float) -> list[KeyLife]:
+    """Return the holds that ended; a key that is no lock's has one holder."""
+    since, until = claim.watched(within_s)
+    folder = claim.truth.folders.get(claim.name, claim.name)
+    return [
+        life
+        for life in claim.truth.lives
+        if life.key == claim.name
+        or (life.key.startswith(folder) and life.held_from <= life.ended_at < inf)
+        if since <= life.ended_at <= until
+    ]
+
+
+@holds(queue.HoldEnded)
+def _hold_ended(claim: Claim) -> bool | None:
+    ends = {
+        "deleted": {End.DELETED},
+        "deleted-with-others": {End.DELETED},
+        "revoked": {End.REVOKED},
+        "expired": {End.RAN_OUT},
+        "unknown": set(End),
+    }[claim.said.how]
+    ended = _holds_ended(claim, claim.run.ended_at - claim.run.started_at)
+    leases = [claim.truth.leases.get(life.leases[-1][1]) for life in ended]
+    if claim.said.how == "revoked" and any(each and each.end in _EARLY for each in leases):
+        return True
+    if claim.said.how == "expired" and any(_ended_as_read(claim, life) for life in ended):
+        return True
+    return any(life.end in ends for life in ended)
+
+
+_EARLY = {End.REVOKED, End.LOST}
+"""Damage looks like a revocation, which is said to be most likely only."""
+
+
+def _ended_as_read(claim: Claim, life: KeyLife) -> bool:
+    """Return whether a hold ended when the TTL of its lease, as last read, was over."""
+    assert claim.lock is not None
+    trace = claim.lock.traces.get(LeaseId(life.leases[-1][1]))
+    if trace is None or trace.last is None:
+        return False
+    deadline = claim.run.true(trace.last.asked_at) + trace.last.remaining_ttl_s
+    return deadline - NEAR_S <= life.ended_at <= deadline + 5.0
+
+
+@holds(queue.HoldExpired)
+def _hold_expired(claim: Claim) -> bool | None:
+    ended = _holds_ended(claim, claim.run.ended_at - claim.run.started_at)
+    return any(_expired_as_said(claim, life) for life in ended)
+
+
+def _expired_as_said(claim: Claim, life: KeyLife) -> bool:
+    said, lease = claim.said, claim.truth.leases.get(life.leases[-1][1])
+    if lease is None or lease.ttl_s != said.granted_s:
+        return False
+    ran_out = lease.end is End.RAN_OUT and lease.ended_at <= claim.run.ended_at
+    if life.end is not End.RAN_OUT and (
+        said.is_certain or not (ran_out or _ended_as_read(claim, life))
+    ):
+        return False
+    assert claim.lock is not None
+    trace = claim.lock.traces.get(LeaseId(lease.id))
+    if trace is None:  # a lasting watch has no use for its readings any more
+        return life.end is End.RAN_OUT and bool(lease.renewals)
+    last = trace.last
+    read_at = claim.run.true(last.answered_at) if last else 0.0
+    renewed = [at for at in lease.renewals if at <= read_at]
+    return bool(renewed) and read_at - renewed[-1] >= said.unrenewed_for_s - NEAR_S
+
+
+@holds(queue.LossSeenBefore)
+def _loss_seen_before(claim: Claim) -> bool | None:
+    return any(
+        -1.0 < claim.run.true(claim.said.run_at) - run.started_at < run.report.watched_s + 1.0
+        and any(
+            verdict.kind is VerdictKind.LOST_LOCK
+            for lock in run.report.locks
+            if lock.lock.name == claim.name
+            for verdict in lock.verdicts
+        )
+        for run in claim.played.runs
+    )
+
+
+@holds(queue.WaitersNotRenewed)
+def _waiters_not_renewed(claim: Claim) -> bool | None:
+    assert claim.lock is not None
+    for waiter in claim.lock.lock.waiters:
+        trace, lease = claim.lock.traces.get(waiter.lease_id), claim.truth.leases[waiter.lease_id]
+        if trace is None or trace.last is None:
+            return False
+        read = claim.run.true(trace.last.asked_at)
+        if lease.renewed_between(read - claim.said.for_s + NEAR_S, read):
+            return False
+    return True
+
+
+@holds(queue.Waiters)
+def _waiters(claim: Claim) -> bool | None:
+    waiting = claim.queue[1:]
+    longest_s = max((claim.at - life.created_at for life in waiting), default=0.0)
+    return len(waiting) == claim.said.waiters and (
+        longest_s >= claim.said.longest_at_least_s - NEAR_S
+    )
+
+
+@holds(queue.OnlyWaits)
+def _only_waits(claim: Claim) -> bool | None:
+    key = claim.key
+    waits = key is not None and key in claim.queue[1:]
+    return (
+        waits and key is not None and (claim.at - key.created_at >= claim.said.at_least_s - NEAR_S)
+    )
+
+
+@holds(queue.GaveUp)
+def _gave_up(claim: Claim) -> bool | None:
+    return len(_left(claim, claim.said.watched_s)) >= claim.said.attempts
+
+
+def _left(claim: Claim, within_s: float) -> list[KeyLife]:
+    """Return the attempts on the lock that left its queue without it."""
+    since, until = claim.watched(within_s)
+    return [
+        life
+        for life in claim.truth.lives
+        if life.queue == claim.name and life.end in LEFT and life.held_from > life.ended_at
+        if since <= life.ended_at <= until
+    ]
+
+
+@holds(queue.GaveUpEarlier)
+def _gave_up_earlier(claim: Claim) -> bool | None:
+    """At least so many left the queue behind this holder before the run first read the keys."""
+    if not claim.queue:
+        return False
+    holder, folder = claim.queue[0], claim.truth.folders.get(claim.name, claim.name)
+    gave_up = sum(
+        holder.held_from <= life.ended_at <= claim.run.keys_read_at[0] + NEAR_S
+        for life in claim.truth.lives
+        if life.key.startswith(folder) and life.order > holder.order
+    )
+    return gave_up >= claim.said.count
+
+
+@holds(queue.PossibleAbandonedKey)
+def _possible_abandoned_key(claim: Claim) -> bool | None:
+    left = _left(claim, claim.run.ended_at - claim.run.started_at)
+    leases = {claim.truth.leases[life.leases[-1][1]] for life in left} if left else set()
+    unclosed = sum(lease.lives_at(claim.at) for lease in leases)
+    since, until = claim.run.started_at - NEAR_S, claim.run.ended_at + NEAR_S
+    elsewhere = any(
+        life.leases[-1][1] == claim.lease_id and life.queue != claim.name
+        for life in claim.truth.lives
+        if since <= life.gave_up_at <= until
+    )
+    return unclosed >= claim.said.unclosed and (elsewhere or not claim.said.gave_up_elsewhere)
+
+
+@holds(queue.Blocks)
+def _blocks(claim: Claim) -> bool | None:
+    assert claim.verdict is not None
+    found = [each for each in claim.verdict.evidence if isinstance(each, queue.WaitCycle)]
+    names = {edge.waits_for for each in found for edge in each.ring} or {claim.name}
+    blocked: set[bytes] = set()
+    todo = set(names)
+    while todo:
+        name = todo.pop()
+        waiting = claim.truth.queue_at(name, claim.at)[1:]
+        blocked |= {life.key for life in waiting}
+        leases = {life.lease_at(claim.at) for life in waiting}
+        behind = {
+            other
+            for other in claim.truth.folders
+            if (members := claim.truth.queue_at(other, claim.at))[1:]
+            and members[0].lease_at(claim.at) in leases
+        }
+        todo |= behind - names
+        names |= behind
+    return len(blocked) == claim.said.waiters
+
+
+@holds(keys.NoLease)
+def _no_lease(claim: Claim) -> bool | None:
+    key = claim.key
+    is_bare = key is not None and not key.lease_at(claim.at)
+    may_say = claim.played.world.kinds_stated or not claim.said.in_lock_shape
+    return is_bare and (may_say or (key is not None and key.purpose is not Purpose.DATA))
+
+
+@holds(keys.ForeignHolder)
+def _foreign_holder(claim: Claim) -> bool | None:
+    first = claim.queue[0] if claim.queue else None
+    return first is not None and first.key == claim.said.key
+
+
+@holds(keys.OtherLeaseNamed)
+def _other_lease_named(claim: Claim) -> bool | None:
+    key = claim.queue[0] if claim.queue else None
+    is_own = key is not None and f"{key.leases[0][1]:x}" == claim.said.named
+    return key is not None and is_own and key.lease_at(claim.at) != key.leases[0][1]
+
+
+@holds(keys.OtherKeys)
+def _other_keys(claim: Claim) -> bool | None:
+    own = {life.key for life in claim.queue}
+    others = (claim.truth.keys_on(claim.lease_id, at) - own for at in claim.moments)
+    return any(
+        len(each) == claim.said.count and each.issuperset(claim.said.keys) for each in others
+    )
+
+
+@holds(keys.ByDesign)
+def _by_design(claim: Claim) -> bool | None:
+    """Workers look like candidates of an election, unless their kind is stated."""
+    key = claim.key
+    if claim.name.endswith(WORKERS):
+        return key is not None
+    return key is not None and key.purpose.value == claim.said.key_kind
+
+
+@holds(keys.Rewritten)
+def _rewritten(claim: Claim) -> bool | None:
+    key = claim.key
+    since, until = claim.at - claim.said.watched_s - NEAR_S, claim.at
+    return key is not None and (sum(since <= at <= until for at in key.writes) >= claim.said.times)
+
+
+@holds(keys.LeasesLeftBehind)
+def _leases_left_behind(claim: Claim) -> bool | None:
+    """So many writes had a lease of their own, and as many leases live on that nobody renews."""
+    said, key = claim.said, claim.key
+    since = claim.run.started_at - NEAR_S
+    new = {lease for at, lease in key.leases if since <= at <= claim.at} if key else set()
+    alike = [each for each in claim.truth.leases.values() if each.ttl_s == said.granted_s]
+    left = [each for each in alike if each.ended_at > since and not each.renewals]
+    return len(new) >= said.times and len(left) >= said.leases
+
+
+@holds(keys.UnknownRecipe)
+def _unknown_recipe(claim: Claim) -> bool | None:
+    return claim.key is not None and not claim.key.proves_itself
+
+
+@holds(queue.WaitCycle)
+def wait_cycle(claim: Claim) -> bool | None:
+    """Return whether each session of a cycle waits behind the next one."""
+    for edge in claim.said.ring:
+        members = claim.truth.queue_at(edge.waits_for, claim.at)
+        places = {life.lease_at(claim.at): number for number, life in enumerate(members)}
+        own = [life for life in members if life.lease_at(claim.at) == edge.waiter]
+        before = [life for life in members if life.lease_at(claim.at) == edge.behind]
+        if not own or not before or before[0].order >= own[-1].order:
+            return False
+        if edge.is_holder and edge.waiter != edge.behind and places[edge.behind] != 0:
+            return False
+        stood = claim.at - claim.said.stood_s + NEAR_S
+        if max(own[-1].created_at, before[0].created_at) > stood:
+            return False
+    return True
+
+
+@holds(queue.SameCandidate)
+def _same_candidate(claim: Claim) -> bool | None:
+    """Workers can all have one value, and nobody waits."""
+    if claim.name.endswith(WORKERS):
+        return False
+    waiting = {life.value for life in claim.queue[1:]}
+    return bool(claim.queue) and claim.queue[0].value in waiting
+
+
+@holds(queue.CheapestBreak)
+def _cheapest_break(claim: Claim) -> bool | None:
+    counts = {len(claim.truth.keys_on(claim.said.lease, at)) for at in claim.moments}
+    return max(counts) >= claim.said.keys
+
+
+@holds(queue.HolderWaits)
+def _holder_waits(claim: Claim) -> bool | None:
+    waiting = claim.truth.queue_at(claim.said.lock, claim.at)[1:]
+    return any(life.lease_at(claim.at) == claim.lease_id for life in waiting)
+
+
+@holds(notes.EmptyPrefix)
+def _empty_prefix(claim: Claim) -> bool | None:
+    """Return whether there was a moment of the run without a key below the prefix."""
+    moments = (claim.run.started_at, *claim.moments)
+    below = claim.said.prefix
+    return any(
+        not any(life.key.startswith(below) for life in claim.truth.keys_at(at)) for at in moments
+    )
+
+
+@holds(notes.KindKept)
+def _kind_kept(claim: Claim) -> bool | None:
+    """The stated kind does not answer for this key: it is known otherwise, or looks like data."""
+    said, truth = claim.said, claim.truth
+    if claim.run.policy.kind_of(said.example) is not said.stated:
+        return False
+    keys = (next(iter(truth.queue_at(said.example, at)), None) for at in claim.moments)
+    key = next((each for each in keys if each), None)
+    if key is None or said.known is Kind.UNKNOWN:
+        return key is not None and looks_like_data(key, claim.at)
+    return key.purpose.value == said.known.value and said.keys > 0

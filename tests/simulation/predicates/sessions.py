@@ -1,0 +1,117 @@
+"""What is said of leases without keys, one by one and together."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from itertools import pairwise
+
+from lockdoctor.evidence import keys
+from lockdoctor.evidence.sessions import SessionLeak
+from tests.simulation.play import MEMBERS
+from tests.simulation.predicates.registry import NEAR_S, Claim, holds
+from tests.simulation.truth import MEMBER, NO_LEASE, LeaseLife
+
+
+def is_keyless(claim: Claim, lease: LeaseLife) -> bool:
+    """Return whether a lease had no key at a moment of the run."""
+    return any(not claim.truth.keys_on(lease.id, at) for at in claim.moments)
+
+
+@holds(keys.Keyless)
+def _keyless(claim: Claim) -> bool | None:
+    return claim.lease is not None and is_keyless(claim, claim.lease)
+
+
+@holds(keys.SessionsGrew)
+def _sessions_grew(claim: Claim) -> bool | None:
+    said, end, leases = claim.said, claim.run.ended_at, claim.named_leases
+    since = end - said.watched_s - NEAR_S
+    new = sum(
+        since <= lease.granted_at and bool(lease.renewals) and is_keyless(claim, lease)
+        for lease in leases
+    )
+    ended = sum(since <= each.ended_at <= end + NEAR_S for each in claim.truth.leases.values())
+    return new >= said.new and said.ended <= ended
+
+
+@holds(SessionLeak)
+def _session_leak(claim: Claim) -> bool | None:
+    """So many were keyless, so many are new, and waiters of each named lock left their session."""
+    said, truth, end = claim.said, claim.truth, claim.run.ended_at + NEAR_S
+    start = claim.run.started_at
+    live = (lease for lease in truth.leases.values() if lease.granted_at <= end)
+    keyless = [lease for lease in live if lease.ended_at > start and is_keyless(claim, lease)]
+    # Growth within a run is measured from its start to its last sample.
+    since, grown = min(start, end - said.over_s) - 2 * NEAR_S, said.count - said.before
+    new = sum(
+        lease.granted_at >= since or bool(truth.keys_on(lease.id, since)) for lease in keyless
+    )
+    ids = {lease.id for lease in keyless}
+    gave_up_on = {
+        life.queue
+        for life in truth.lives
+        if life.ended_at <= min(end, life.held_from) and life.leases[-1][1] in ids
+    }
+    return (
+        said.count <= len(keyless)
+        and 0 <= grown <= new
+        and abs(said.rate_per_s * said.over_s - grown) < 0.5
+        and gave_up_on.issuperset(said.locks)
+    )
+
+
+@holds(keys.SessionsAlike)
+def _similar_sessions(claim: Claim) -> bool | None:
+    said = claim.said
+    named = claim.named_leases or [
+        claim.truth.leases[each.trace.lease_id] for each in claim.run.report.sessions
+    ]
+    alike = [lease for lease in named if lease.ttl_s == said.granted_ttl_s]
+    own_clock = said.granted_after_at
+    gaps = [b - a for each in alike for a, b in pairwise([each.granted_at, *each.renewals])]
+    return (
+        len(alike) >= said.sessions
+        and (said.member is None or said.member in {f"{each:x}" for each in MEMBERS})
+        and (said.member_bits is None or said.member_bits == f"{MEMBER:04x}")
+        and (own_clock is None or all(own_clock <= each.granted_at for each in alike))
+        and (said.every_at_most_s is None or min(gaps) <= said.every_at_most_s + NEAR_S)
+    )
+
+
+@holds(keys.AbandonedSessions)
+def _abandoned_sessions(claim: Claim) -> bool | None:
+    since, until = claim.run.started_at - NEAR_S, claim.run.ended_at + NEAR_S
+    left = (life for life in claim.truth.lives if since <= life.gave_up_at <= until)
+    left_at = {life.leases[-1][1]: life.gave_up_at for life in left}
+    return _renewed_since(claim, left_at) >= claim.said.sessions
+
+
+@holds(keys.ReplacedSessions)
+def _replaced_sessions(claim: Claim) -> bool | None:
+    since, until = claim.run.started_at - NEAR_S, claim.run.ended_at + NEAR_S
+    left_at = {
+        before: at
+        for life in claim.truth.lives
+        for (_, before), (at, now) in pairwise(life.leases)
+        if since <= at <= until and before not in {NO_LEASE, now}
+    }
+    return _renewed_since(claim, left_at) >= claim.said.sessions
+
+
+def _renewed_since(claim: Claim, left_at: Mapping[int, float]) -> int:
+    """Count the sessions that were renewed after their key was gone; one may have ended since."""
+    until = claim.run.ended_at + NEAR_S
+    leases = claim.truth.leases
+    return sum(bool(leases[each].renewed_between(at, until)) for each, at in left_at.items())
+
+
+@holds(keys.SessionsIdle)
+def _sessions_idle(claim: Claim) -> bool | None:
+    said, leases = claim.said, claim.named_leases
+    lived_s = [claim.run.ended_at - lease.granted_at for lease in leases]
+    return (
+        len(leases) == said.sessions
+        and min(lived_s) >= said.limit_s - NEAR_S
+        and max(lived_s) >= said.longest_at_least_s - NEAR_S
+        and all(is_keyless(claim, lease) for lease in leases)
+    )

@@ -1,0 +1,285 @@
+"""What a verdict, its advice, and the lines around the verdicts say."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from lockdoctor.evidence import queue
+from lockdoctor.evidence.cluster_changes import (
+    ClusterChange,
+    Disruption,
+    DisruptionKind,
+    LeaderEnded,
+    RegistrationsEnded,
+)
+from lockdoctor.evidence.coverage import Part
+from lockdoctor.evidence.holds import KeptOut, MovesByExpiry
+from lockdoctor.evidence.queue import HandedOver
+from lockdoctor.model.verdict import Advice, Confidence, VerdictKind
+from tests.simulation.predicates.leases import ran_out
+from tests.simulation.predicates.locks import wait_cycle
+from tests.simulation.predicates.registry import NEAR_S, Claim, holds
+from tests.simulation.predicates.sessions import is_keyless
+from tests.simulation.truth import End, Purpose, Truth
+
+
+@holds(VerdictKind.LEAKED_LOCK)
+def _leaked_lock(claim: Claim) -> bool | None:
+    """A lock, held longer than its stated limit, and renewed since."""
+    limit_s = claim.stated.hold_s
+    held_s, first, lease = claim.held_s, next(iter(claim.queue), None), claim.lease
+    if held_s is None or first is None or lease is None or limit_s is None:
+        return False
+    renewed = lease.renewed_between(claim.at - held_s - NEAR_S, claim.run.ended_at)
+    renewed += first.writes[1:]  # a rewrite on a new lease keeps the hold alive, too
+    return first.purpose is Purpose.LOCK and held_s >= limit_s - NEAR_S and bool(renewed)
+
+
+@holds(VerdictKind.SUSPECTED_LEAK)
+def _suspected_leak(claim: Claim) -> bool | None:
+    """Nobody will ever give it back."""
+    return bool(claim.queue) and claim.queue[0].forgotten_at <= claim.at
+
+
+@holds(VerdictKind.ETERNAL_LOCK)
+def _eternal_lock(claim: Claim) -> bool | None:
+    key = claim.key
+    contended = {Purpose.LOCK, Purpose.ELECTION}
+    return key is not None and not key.lease_at(claim.at) and key.purpose in contended
+
+
+@holds(VerdictKind.ETERNAL_REGISTRATION)
+def _eternal_registration(claim: Claim) -> bool | None:
+    key = claim.key
+    is_bare = key is not None and not key.lease_at(claim.at)
+    return is_bare and key is not None and key.purpose is Purpose.REGISTRATION
+
+
+@holds(VerdictKind.RESET_BY_ELECTIONS)
+def _reset_by_elections(claim: Claim) -> bool | None:
+    """Nobody renews it any more."""
+    return claim.lease is not None and not claim.lease.renewer
+
+
+@holds(VerdictKind.LOST_LOCK)
+def _lost_lock(claim: Claim) -> bool | None:
+    """A holder's lease ran out, and its client had renewed it."""
+    since = claim.run.started_at - 3600.0 - claim.run.look.window_s
+    return any(
+        life.end is End.RAN_OUT and claim.truth.leases[life.leases[-1][1]].renewals
+        for life in claim.truth.lives
+        if life.queue == claim.name and since <= life.ended_at <= claim.run.ended_at + NEAR_S
+    )
+
+
+@holds(VerdictKind.OVERDUE)
+def _overdue(claim: Claim) -> bool | None:
+    first, last = claim.run.started_at, claim.run.ended_at
+    late = [claim.truth.expired_for_s(lease, first, last) for lease in claim.named_leases]
+    return claim.truth.revokes_fail and min(late) > 0.0
+
+
+@holds(VerdictKind.DANGLING)
+def _dangling(claim: Claim) -> bool | None:
+    ends = {lease.end for lease in claim.named_leases}
+    return claim.key is not None and ends == {End.LOST}
+
+
+@holds(VerdictKind.DEADLOCK, VerdictKind.SELF_DEADLOCK)
+def _deadlock(claim: Claim) -> bool | None:
+    """The cycle that it names exists, and names its leases."""
+    assert claim.verdict is not None
+    found = (each for each in claim.verdict.evidence if isinstance(each, queue.WaitCycle))
+    ring = next(found, None)
+    if ring is None:  # a candidate behind its own key, which other evidence names
+        return claim.key is not None
+    leases = {lease for edge in ring.ring for lease in (edge.waiter, edge.behind)}
+    return leases == set(claim.verdict.leases) and wait_cycle(replace(claim, said=ring))
+
+
+@holds(VerdictKind.SESSION_PILE_UP, VerdictKind.LEAKED_SESSION)
+def _leaked_session(claim: Claim) -> bool | None:
+    """Proven by a stated limit; likely where most of them were forgotten."""
+    assert claim.verdict is not None
+    if claim.verdict.confidence is Confidence.PROVEN:
+        return all(is_keyless(claim, lease) for lease in claim.named_leases)
+    if claim.verdict.confidence is Confidence.POSSIBLE:
+        return bool(claim.named_leases)  # the evidence has the fact
+    forgotten = [lease.forgotten_at <= claim.run.ended_at for lease in claim.named_leases]
+    return sum(forgotten) * 2 > len(forgotten)
+
+
+@holds(VerdictKind.GHOST_LEASE)
+def _ghost_lease(claim: Claim) -> bool | None:
+    return all(lease.id in claim.truth.ghosts for lease in claim.named_leases)
+
+
+@holds(VerdictKind.BLOCKED_QUEUE)
+def _blocked_queue(claim: Claim) -> bool | None:
+    """Others wait for longer than stated, or the evidence has another fact."""
+    assert claim.verdict is not None
+    if any(isinstance(each, KeptOut | MovesByExpiry) for each in claim.verdict.evidence):
+        return bool(claim.queue)
+    wait_s = claim.stated.max_wait_s
+    return wait_s is not None and any(
+        claim.at - life.created_at >= wait_s - NEAR_S for life in claim.queue[1:]
+    )
+
+
+@holds(VerdictKind.LATE_RENEWAL, VerdictKind.LONG_TTL, VerdictKind.SHARED_LEASE)
+def _of_lease(claim: Claim) -> bool | None:
+    """The evidence has the fact; the lease must be the holder's."""
+    assert claim.lock is not None
+    first = next(iter(claim.queue), None)
+    is_released = claim.lock.age is None
+    return is_released or (first is not None and first.lease_at(claim.at) == claim.lease_id)
+
+
+@holds(VerdictKind.EXPIRING)
+def _expiring(claim: Claim) -> bool | None:
+    assert claim.verdict is not None
+    if claim.verdict.confidence is Confidence.PROVEN:
+        return claim.lease is None or claim.lease.ended_at <= claim.run.ended_at + NEAR_S
+    return ran_out(claim)
+
+
+@holds(VerdictKind.IDLE_SESSION)
+def _idle_session(claim: Claim) -> bool | None:
+    lease = claim.lease
+    return lease is not None and bool(lease.renewals) and is_keyless(claim, lease)
+
+
+@holds(VerdictKind.UNDETERMINED)
+def _undetermined(claim: Claim) -> bool | None:
+    """It says nothing; its reason is evidence, and what it misses counts as recall."""
+    return claim.verdict is not None
+
+
+@holds(VerdictKind.HEALTHY)
+def _healthy(claim: Claim) -> bool | None:
+    """It changed hands in the run, or was not held longer than its stated limit."""
+    assert claim.lock is not None
+    assert claim.verdict is not None
+    if claim.lock.age is None:
+        return claim.key is None
+    limit_s = claim.stated.hold_s
+    held_s = claim.held_s
+    if held_s is not None and any(isinstance(e, HandedOver) for e in claim.verdict.evidence):
+        return held_s <= claim.run.report.watched_s + NEAR_S
+    is_lock = bool(claim.queue) and claim.queue[0].purpose is Purpose.LOCK
+    return not (is_lock and limit_s is not None and held_s is not None and held_s > limit_s + 1.0)
+
+
+@holds("holder")
+def _holder(claim: Claim) -> bool | None:
+    """The lock's line: who holds it, and who waits."""
+    assert claim.lock is not None
+    lock = claim.lock.lock
+    if lock.kind.value not in {"lock", "election"} or not lock.queue_is_whole:
+        return True
+    said = [] if claim.lock.age is None else [key.key for key in lock.keys]
+    is_known = any(life.proves_itself for life in claim.queue)  # else it is shown as another key
+    return said == [life.key for life in claim.queue] or not (said or is_known)
+
+
+@holds("changed")
+def _changed(claim: Claim) -> bool | None:
+    """Its times are those of the machines' clocks, and count where all of these are right."""
+    are_right = not any(run.look.clock_s for run in claim.played.runs)
+    return has_happened(claim.said, claim.truth, 1.0 if are_right else 1e12)
+
+
+def has_happened(change: ClusterChange, truth: Truth, slack_s: float) -> bool:
+    """Return whether each key of a change ended within its times, or etcd had that break."""
+
+    def is_within(at: float) -> bool:
+        return change.after_at - slack_s <= at <= change.by_at + slack_s
+
+    if isinstance(change, Disruption):
+        elections = truth.elections if change.kind is DisruptionKind.NEW_TERM else ()
+        return any(map(is_within, (*truth.rebuilt_at, *elections)))
+    assert isinstance(change, LeaderEnded | RegistrationsEnded)
+    ended = {(each.key, each.create_revision) for each in truth.lives if is_within(each.ended_at)}
+    named = [change.before] if isinstance(change, LeaderEnded) else change.ended
+    return all(each.hold in ended for each in named)
+
+
+@holds("ended")
+def _ended(claim: Claim) -> bool | None:
+    """`Ended since the last run`: its hold, or all of its leases, have ended."""
+    finding, truth = claim.said, claim.truth
+    if finding.hold is not None:
+        lives = (
+            life for life in truth.lives if (life.key, life.create_revision) == tuple(finding.hold)
+        )
+        return not any(life.lives_at(claim.at) for life in lives)
+    return not any(truth.leases[each].lives_at(claim.run.ended_at) for each in finding.leases)
+
+
+def _lease_ended(claim: Claim) -> bool | None:
+    return claim.lease is not None and claim.lease.ended_at <= claim.run.ended_at + NEAR_S
+
+
+@holds(Advice.NOTHING_TO_DO_LOCK_FREED)
+def _lock_freed(claim: Claim) -> bool | None:
+    return _lease_ended(claim) and claim.key is None
+
+
+@holds(Advice.NOTHING_TO_DO_EXPIRES, Advice.NOTHING_TO_DO_UNLESS_RENEWED)
+def _expires(claim: Claim) -> bool | None:
+    """It says what etcd does; whether a client renews it is judged as NotRenewed."""
+    return claim.lease is not None
+
+
+@holds(Advice.NOTHING_TO_DO_YOUNG)
+def _young(claim: Claim) -> bool | None:
+    limit_s = claim.stated.long_hold_s
+    return (
+        claim.lock is not None
+        and claim.lock.age is not None
+        and (claim.lock.age.at_least_s < limit_s)
+    )
+
+
+@holds(Advice.KEYS_GO_WITH_LEASE)
+def _keys_go_with_lease(claim: Claim) -> bool | None:
+    return any(len(claim.truth.keys_on(claim.lease_id, at)) > 1 for at in claim.moments)
+
+
+@holds(Advice.ALLOW_READING)
+def _allow_reading(claim: Claim) -> bool | None:
+    return claim.lease_id in claim.played.denied_leases
+
+
+@holds(Part.LEASE_LIST)
+def _lease_list(claim: Claim) -> bool | None:
+    return claim.played.world.lease_list_denied
+
+
+@holds(Part.KEYLESS_LEASES)
+def _keyless_leases(claim: Claim) -> bool | None:
+    return not claim.run.look.sessions
+
+
+@holds(Part.LEASES)
+def _leases(claim: Claim) -> bool | None:
+    if claim.played.world.keys_of_leases_denied:
+        return True
+    return (claim.said.count or 0) <= len(claim.played.denied_leases)
+
+
+@holds(Part.KEYS)
+def _keys(claim: Claim) -> bool | None:
+    """Ignored, as lockdoctor.toml says."""
+    return claim.played.world.kinds_stated
+
+
+@holds(Part.KEYS_WITHOUT_LEASE)
+def _keys_without_lease(claim: Claim) -> bool | None:
+    bare = [life for life in claim.truth.keys_at(claim.at) if not life.lease_at(claim.at)]
+    return len(bare) >= (claim.said.count or 0)
+
+
+@holds(Part.QUEUE_CHANGES)
+def _queue_changes(claim: Claim) -> bool | None:
+    return any(act.name in {"compact", "rebuild"} for act in claim.truth.acts)

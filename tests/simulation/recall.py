@@ -1,0 +1,64 @@
+"""What the readings could have shown at the end of a world, and whether it was said."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from lockdoctor.locks.locks import Kind
+from lockdoctor.model.verdict import VerdictKind
+from tests.simulation.play import Played, Run
+from tests.simulation.truth import KeyLife, Purpose
+
+
+class Recall(NamedTuple):
+    """One thing that stands in the quiet end of a world."""
+
+    verdict: str
+    what: bytes
+    is_told: bool
+
+
+EXPLAINED_BY = frozenset({VerdictKind.DEADLOCK, VerdictKind.SELF_DEADLOCK})
+
+
+def recalled(played: Played) -> Iterator[Recall]:
+    """Yield what the last run could have said: two readings of the quiet end show it."""
+    if len(played.runs) < 3:  # the others ended with an error
+        return
+    last, before = played.runs[-1], played.runs[-3]
+    said: dict[bytes, set[VerdictKind]] = {}
+    for lock in last.report.locks:
+        for verdict in lock.verdicts:
+            said.setdefault(lock.lock.name, set()).add(verdict.kind)
+    cached = {group.verdict for group in last.report.cached}  # counted, not listed
+    for name in played.truth.folders:
+        members = played.truth.queue_at(name, last.read_at)
+        stood = [life for life in members if life.created_at < before.started_at]
+        if stood and stood[0] is members[0] and members[0].proves_itself:
+            for kind in _could_say(played, last, before, members[0]):
+                told = said.get(name, cached)
+                yield Recall(kind.value, name, bool(told & {kind, *EXPLAINED_BY}))
+
+
+def _could_say(played: Played, last: Run, before: Run, first: KeyLife) -> Iterator[VerdictKind]:
+    if last.policy.kind_of(first.queue or first.key) is Kind.IGNORE:
+        return
+    lease = played.truth.leases.get(first.lease_at(last.read_at))
+    if lease is None:
+        if first.purpose in {Purpose.LOCK, Purpose.ELECTION}:
+            yield VerdictKind.ETERNAL_LOCK
+        return
+    if lease.id in played.denied_leases or not lease.lives_at(last.read_at):
+        return
+    limits = last.limits
+    held_s = last.read_at - max(first.held_from, before.started_at)
+    is_renewed = len(lease.renewed_between(before.read_at, last.read_at)) > 1
+    if first.purpose is Purpose.LOCK and is_renewed and lease.renewer:
+        limit_s = limits.hold_s
+        if limit_s is not None and held_s > limit_s + 1.0:
+            yield VerdictKind.LEAKED_LOCK
+        elif limit_s is None and first.forgotten_at < before.started_at:
+            yield VerdictKind.SUSPECTED_LEAK
+    if first.purpose is Purpose.LOCK and lease.ttl_s > (limits.max_ttl_s or 600.0):
+        yield VerdictKind.LONG_TTL

@@ -1,0 +1,52 @@
+"""The one gate for action: what may be planned by default, or treated without being asked."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from lockdoctor.remediation.plan.model import Target
+from tests.simulation.play import Played, Run
+from tests.simulation.truth import Purpose, Truth
+
+NEAR_S = 0.5
+"""From the last reading to the plan, and a predicate's rounding."""
+
+
+def wrong_targets(played: Played) -> Iterator[str]:
+    """Yield everything that was planned by default or treated, and should not have been."""
+    for run, target in played.targets:
+        for hold in target.holds:
+            why = _why_wrong(played.truth, run, hold.key)
+            if why is not None:
+                yield f"{hold.key!r} at {run.look}: {why}"
+        if not target.holds:
+            yield from _wrong_session(played, run, target)
+    for at, key in played.treated:
+        why = _why_wrong(played.truth, played.runs[-1], key.key)
+        if why is not None:
+            yield f"{key.key!r} was treated at {at}: {why}"
+
+
+def _why_wrong(truth: Truth, run: Run, key: bytes) -> str | None:
+    life = truth.key_at(key, run.read_at)
+    if life is None:
+        return "no such key"
+    if life.purpose is not Purpose.LOCK:
+        return f"it is a {life.purpose.value}"
+    stated = run.policy.kind_of(life.queue or key)
+    queue = truth.queue_at(life.queue, run.read_at) if life.queue else [life]
+    is_proven = any(each.proves_itself or run.read_at < each.proven_until for each in queue)
+    if not is_proven and stated is None:
+        return "its kind is unknown"
+    limit_s = run.limits.hold_s
+    if limit_s is None:
+        return "no limit is stated"
+    held_s = run.read_at - life.held_from
+    return f"held for {held_s} s, limit {limit_s} s" if held_s < limit_s - NEAR_S else None
+
+
+def _wrong_session(played: Played, run: Run, target: Target) -> Iterator[str]:
+    """A session without keys is planned only where a stated idle limit proves it leaked."""
+    keys = played.truth.keys_on(target.lease_id, run.ended_at)
+    if keys:
+        yield f"lease {target.lease_id:x} at {run.look}: it carries {keys}"

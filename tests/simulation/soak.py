@@ -1,0 +1,161 @@
+"""
+`lockdoctor serve` for a long time, beside clients of known truth, with Prometheus' questions.
+
+Each finding must be about a client that leaks, each leak must be told within its limit, and the
+memory must stand still after a third of the time. `make soak` runs it.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import json
+import re
+import subprocess
+import sys
+import tempfile
+import time
+import urllib.error
+import urllib.request
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+from tests.benchmarks.live import cpu_s
+from tests.benchmarks.writes import take_locks
+from tests.integration.etcd_matrix import LINES, say
+from tests.simulation.real import LIMIT_S, PREFIX, SETTLES_S, World
+from tests.support.etcd.servers import EtcdServer
+from tests.support.go_programs import build
+from tests.support.lock_clients import eventually
+
+ASK_EVERY_S = 5.0
+LOAD_TTL_S = 300
+"""Seconds after which the locks of the load end, and as many others are taken."""
+
+LATE_S = 15
+"""A busy machine judges thousands of locks less often than once a second."""
+
+MAX_GROWTH = 1.25
+"""
+The memory at the end, as a share of that after a third of the time.
+
+One of the clients leaks a session a second, and the server knows all of them.
+"""
+
+PAGE_BYTES = 4096
+
+
+@dataclass
+class Soak:
+    """What was said, what of it was wrong, and what it cost."""
+
+    asked: int = 0
+    findings: int = 0
+    false: list[str] = field(default_factory=list)
+    missed_at: list[float] = field(default_factory=list)
+    """Seconds after the leak began, for each report that had to have it and did not."""
+    told: int = 0
+    memory_mb: list[float] = field(default_factory=list)
+    cpu_share: float = 0.0
+
+    @property
+    def growth(self) -> float:
+        """Return the memory at the end, as a share of that after a third of the time."""
+        third, last = len(self.memory_mb) // 3, max(len(self.memory_mb) // 10, 1)
+        early = sorted(self.memory_mb[third : third + last])
+        late = sorted(self.memory_mb[-last:])
+        return late[len(late) // 2] / early[len(early) // 2]
+
+    @property
+    def is_right(self) -> bool:
+        """Return whether all was true, the leak was told, and the memory stood still."""
+        return bool(self.told) and not (self.false or self.missed_at) and self.growth <= MAX_GROWTH
+
+    def analyze(self, world: World, report: dict[str, Any], age_s: float) -> None:
+        """Hold the findings of one report against the truth; age_s: that of the leak then."""
+        self.asked += 1
+        verdicts = {finding["verdict"] for finding in report["findings"]}
+        self.findings += len(report["findings"])
+        self.false += [
+            f"after {age_s:.0f} s, of no leak:"
+            f" {sorted({*finding['leases']} - world.leaked_leases)}: {json.dumps(finding)[:600]}"
+            for finding in report["findings"]
+            if not world.is_true(finding)
+        ]
+        if "leaked-lock" in verdicts:
+            self.told += 1
+        elif age_s > SETTLES_S + LATE_S:
+            self.missed_at.append(round(age_s))
+
+
+def soaked(minutes: float, locks: int, folder: Path) -> Soak:
+    """Let the server watch, and ask it every few seconds."""
+    soak = Soak()
+    with EtcdServer(folder / "etcd", binary=LINES["3.5"]("3.5")) as server:
+        with contextlib.ExitStack() as stack:
+            world = World(server, build("lockclient"), stack)
+            log = stack.enter_context((folder / "log").open("w+"))
+            words = ["serve", PREFIX, "--listen=127.0.0.1:0", f"--max-hold={LIMIT_S}s"]
+            words += ["--endpoints", server.address, "--history", str(folder / "history.sqlite3")]
+            serving = subprocess.Popen([sys.executable, "-m", "lockdoctor", *words], stderr=log)
+            stack.callback(serving.wait)
+            stack.callback(serving.terminate)
+            url = eventually(
+                lambda: re.findall(r"http://\S+:\d+", (folder / "log").read_text()), within_s=60
+            )[0]
+            eventually(lambda: _is_ready(url), within_s=60)
+            began = loaded = time.monotonic()
+            take_locks(server.address, PREFIX.encode() + b"load-", locks, LOAD_TTL_S)
+            while (now := time.monotonic()) < began + minutes * 60:
+                if now > loaded + LOAD_TTL_S:
+                    loaded = now
+                    take_locks(server.address, PREFIX.encode() + b"load-", locks, LOAD_TTL_S)
+                _get(f"{url}/metrics")
+                _get(f"{url}/")
+                report, age_s = _get(f"{url}/api/v1/report"), time.monotonic() - world.leaked_at
+                time.sleep(ASK_EVERY_S)  # until the clients have told what they did before
+                soak.analyze(world, json.loads(report), age_s)
+                soak.memory_mb.append(_memory_mb(serving.pid))
+            soak.cpu_share = cpu_s(serving.pid) / (time.monotonic() - began)
+        say((folder / "log").read_text())
+    return soak
+
+
+def _is_ready(url: str) -> bool:
+    with contextlib.suppress(urllib.error.HTTPError):
+        return bool(_get(f"{url}/-/ready"))
+    return False
+
+
+def _get(url: str) -> str:
+    with urllib.request.urlopen(url, timeout=60) as answer:  # noqa: S310  # our own server
+        text: str = answer.read().decode()
+        return text
+
+
+def _memory_mb(pid: int) -> float:
+    """Return the resident memory. Source: /proc/PID/statm in proc(5)."""
+    return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * PAGE_BYTES / 1e6
+
+
+def main() -> int:
+    """Soak, and write the figures; 1 where anything was false, missed or grew."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--minutes", type=float, default=40.0)
+    parser.add_argument("--locks", type=int, default=2000, help="beside those of the clients")
+    given = parser.parse_args()
+    with tempfile.TemporaryDirectory() as folder:
+        soak = soaked(given.minutes, given.locks, Path(folder))
+    say(
+        f"{soak.asked} reports with {soak.findings} findings: {len(soak.false)} false; the leak was"
+        f" told {soak.told} times, and missed after {soak.missed_at} s;"
+        f" {soak.memory_mb[-1]:.0f} MB, {soak.growth:.2f} times as much as after a third;"
+        f" {soak.cpu_share:.1%} of a core",
+        *soak.false[:10],
+    )
+    return 0 if soak.is_right else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,120 @@
+"""Health checks that more than one test shows."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec.structs import replace
+
+from lockdoctor.analysis.findings import LockReport
+from lockdoctor.check.health import CheckResult, ClusterChecks, FailedCheck
+from lockdoctor.check.metrics import MetricLimits, parse_range
+from lockdoctor.evidence.groups import LocksPileUp, RegisteredRepeatedly
+from lockdoctor.evidence.holds import Held, KeptOut, SeenInEarlierRuns, WarnsAfter
+from lockdoctor.evidence.queue import GaveUpEarlier, NoHandOver, Waiters
+from lockdoctor.evidence.renewals import Renewed
+from lockdoctor.inference.holds import HoldAge
+from lockdoctor.inference.queue_activity import QueueActivity
+from lockdoctor.model.verdict import Advice, Confidence, Severity, Verdict, VerdictKind
+from tests.support.factories.reports import NOON, a_lock, a_lock_report, a_report, a_verdict
+
+FAILED = FailedCheck(at=NOON, took_s=2.0, why="Cannot reach etcd at 127.0.0.1:1: nobody listens")
+LIMITS = MetricLimits(
+    warning={"waiters": parse_range("3"), "oldest_hold": parse_range("~:3600")},
+    critical={"waiters": parse_range("20")},
+)
+
+
+def a_checkup(*locks: LockReport, **fields: Any) -> CheckResult:
+    """The second check of a prefix, or what the fields say."""
+    return CheckResult(
+        took_s=fields.pop("took_s", 0.1234),
+        limits=fields.pop("limits", MetricLimits(warning={}, critical={})),
+        first_run_unknown=False,
+        problems=fields.pop("problems", ()),
+        report=a_report(*locks, **{"window_s": 0.0, "lookups": 5, "past_runs": 1, **fields}),
+    )
+
+
+def a_leak() -> LockReport:
+    """The lock of the story: held for hours, renewed, four wait."""
+    lock = a_lock(waiters=4)
+    verdict = a_verdict(
+        lock=lock,
+        severity=Severity.CRITICAL,
+        evidence=(
+            Held(12_000.0, 12_300.0),
+            Renewed(61, 3900.0, 63.0),
+            NoHandOver(12_000.0),
+            Waiters(4, 3900.0),
+            SeenInEarlierRuns(3, 600.0, NOON),
+        ),
+    )
+    return a_lock_report(lock, verdict, age=HoldAge(at_least_s=12_000.0, at_most_s=12_300.0))
+
+
+def a_suspect(name=b"/my-lock/", *, held_s=970.0, warns=False, waiters=0, gave_up=0):
+    """A lock that is kept alive and never released; with waiters, it has blocked for long."""
+    lock, blocks = a_lock(name, waiters=waiters), bool(waiters or gave_up)
+    queue = (Waiters(waiters, 4.0), GaveUpEarlier(gave_up)) if blocks else ()
+    quiet = () if warns or blocks else (WarnsAfter(3600.0),)
+    facts = (Renewed(48, held_s, 21.0), NoHandOver(held_s), *queue, Held(held_s, None))
+    verdicts = [
+        a_verdict(
+            VerdictKind.SUSPECTED_LEAK,
+            lock=lock,
+            severity=Severity.WARNING if warns else Severity.OK,
+            confidence=Confidence.POSSIBLE,
+            evidence=(*quiet, *facts),
+        )
+    ]
+    if blocks:
+        first = (
+            {"key": lock.waiters[0].key, "leases": (lock.waiters[0].lease_id,)} if waiters else {}
+        )
+        evidence = (KeptOut(held_s), *queue)
+        verdicts.insert(
+            0, a_verdict(VerdictKind.BLOCKED_QUEUE, lock=lock, evidence=evidence, **first)
+        )
+    age, activity = HoldAge(at_least_s=held_s), QueueActivity(watched_s=0.0)
+    report = a_lock_report(lock, *verdicts, age=age, activity=activity)
+    return replace(report, gave_up_earlier=gave_up, kept_out_s=held_s if blocks else 0.0)
+
+
+def a_pile_up(pattern=b"/my-lock/job-*"):
+    """Held locks with ever new names."""
+    return Verdict(
+        kind=VerdictKind.LOCK_PILE_UP,
+        severity=Severity.WARNING,
+        confidence=Confidence.LIKELY,
+        key=pattern.replace(b"*", b"1/a1"),
+        leases=(0xA1, 0xA2, 0xA3),
+        evidence=(LocksPileUp(pattern, 3, 40, 900.0),),
+        remedy=Advice.RELEASE_EACH_LOCK,
+    )
+
+
+def a_duplicate(address="10.0.0.7:80"):
+    """One address that is registered many times."""
+    return replace(
+        a_pile_up(b"/my-lock/services/*"),
+        kind=VerdictKind.DUPLICATE_REGISTRATION,
+        evidence=(RegisteredRepeatedly(b"/my-lock/services/", address, 3),),
+        remedy=Advice.REGISTER_ONCE,
+    )
+
+
+def a_healthy_lock(name: bytes = b"/my-lock/mail") -> LockReport:
+    """A lock that was handed over."""
+    lock = a_lock(name)
+    return a_lock_report(
+        lock, a_verdict(VerdictKind.HEALTHY, lock=lock), age=HoldAge(at_least_s=0.0)
+    )
+
+
+def some_clusters() -> ClusterChecks:
+    """One cluster that is well, one that leaks, one that does not answer."""
+    return ClusterChecks(
+        by_name={"ams1": a_checkup(a_healthy_lock()), "fra1": a_checkup(a_leak()), "lon|1": FAILED},
+        took_s=2.25,
+    )

@@ -1,0 +1,72 @@
+"""What a run gathered on one lock: a mutex, its holder's lease and its age."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec.structs import replace
+
+from lockdoctor.analysis.lock_context import HoldContext, LeaseContext, LockContext, QueueContext
+from lockdoctor.inference.deadlines import TERM_CONFIRM_DELAY_S, Leadership
+from lockdoctor.inference.holds import HoldAge
+from lockdoctor.inference.queue_activity import QueueActivity
+from lockdoctor.inference.renewals import RenewalTrace, trace
+from lockdoctor.locks.leases import LeadershipProbe
+from lockdoctor.locks.locks import Kind, Lock, Recipe
+from lockdoctor.locks.policy import Thresholds
+from tests.support.factories.reports import a_key
+from tests.support.simulated_lease import LEASE, SimulatedLease, kept_alive
+
+HOLDER = a_key(lock=b"/l/q", lease_id=LEASE, create_revision=10)
+WAITER = a_key(lock=b"/l/q", lease_id=77, create_revision=20)
+MUTEX = Lock(name=b"/l/q", recipe=Recipe.GO_MUTEX, kind=Kind.LOCK, holder=HOLDER)
+CONTENDED = replace(MUTEX, waiters=(WAITER,))
+
+
+def seen(life: SimulatedLease, *moments: float) -> RenewalTrace:
+    """What readings at these moments prove, confirmed."""
+    samples = [life.read(at, asked_s=0.01, answered_s=0.01) for at in moments]
+    probe = LeadershipProbe(moments[-1] + 2 * TERM_CONFIRM_DELAY_S, samples[-1].raft_term)
+    return trace(LEASE, samples, Leadership.of(samples, [probe]))
+
+
+KEPT = seen(kept_alive(60, phase_s=1.0, until=100.0), 0.0, 22.0, 43.0)
+KEPT_ONCE = seen(kept_alive(60, phase_s=1.0, until=100.0), 0.0, 22.0)
+SEEN_ONCE = seen(kept_alive(60, phase_s=1.0, until=100.0), 0.0)
+LEFT_ALONE = seen(SimulatedLease(60, -5.0), 0.0, 22.0, 43.0)
+
+
+_RENAMED = {"renewals_of_hold": "renewals", "is_new_hold": "is_new", "history_s": "span_s"}
+"""Keyword arguments that would be ambiguous without the name of their group."""
+
+
+def changed(context: LockContext, **changes: Any) -> LockContext:
+    """Replace fields of a context, in whichever of its groups they are."""
+    changes = {_RENAMED.get(name, name): value for name, value in changes.items()}
+    for name in ("hold", "lease", "queue", "history", "progress"):
+        group = getattr(context, name)
+        own = {field: changes.pop(field) for field in group._fields if field in changes}
+        changes[name] = group._replace(**own)
+    return context._replace(**changes)
+
+
+def a_context(lock: Lock, thresholds: Thresholds, **fields: Any) -> LockContext:
+    """A context with only these fields set."""
+    parts = HoldContext(None, 0), LeaseContext(None), QueueContext(QueueActivity())
+    return changed(LockContext(lock, thresholds, *parts), **fields)
+
+
+def a_case(lock: Lock = MUTEX, **changes: Any) -> LockContext:
+    """A mutex whose holder stood still and was renewed twice in 43 s."""
+    context = a_context(
+        lock=lock,
+        thresholds=Thresholds(),
+        trace=KEPT,
+        age=HoldAge(at_least_s=43.0),
+        renewals_of_hold=2,
+        activity=QueueActivity(watched_s=43.0),
+        watched_s=43.0,
+        waited_s=tuple(0.0 for _ in lock.waiters),
+        needed_window_s=43.5,
+    )
+    return changed(context, **changes)

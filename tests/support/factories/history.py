@@ -1,0 +1,117 @@
+"""Runs for the tests of the history: say what matters, the rest is filled in sanely."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from lockdoctor.history.sqlite_store import open_history
+from lockdoctor.interfaces import History
+from lockdoctor.locks.leases import LeadershipProbe, LeaseId, Sample
+from lockdoctor.locks.locks import Hold, LockId, LockKey, Recipe
+from lockdoctor.model.prior_runs import ClockAnchor, HistoryQuery, PriorRuns, RevisionTime
+from lockdoctor.model.run_record import HoldSeen, RunRecord
+from lockdoctor.model.verdict import Severity
+from lockdoctor.safe_files import HistoryPlace
+from tests.support.factories.reports import HOLDER, NOON
+
+CLUSTER = 0xCDF818194E3A8C32
+PREFIX = b"/my-lock/"
+ORDERS = LockId(b"/my-lock/orders", Recipe.GO_MUTEX)
+HOLD = Hold(b"/my-lock/orders/32698f1c0a1b2c3d", 10)
+BOOT = "46e32284-aea7-4160-a82f-e91ce855ded5"
+REWRITTEN = 10**6
+"""The last write of a key that may have come onto another lease since."""
+SINCE_BOOT_S = 5000.0
+"""What the steady clock showed at noon."""
+
+
+def a_clock(at: float = NOON, *, boot_id: str | None = BOOT, stepped_s: float = 0.0) -> ClockAnchor:
+    """The moment `at` of a wall clock that was set forward by so much since the boot."""
+    return ClockAnchor(wall_at=at, boot_id=boot_id, steady_at=at - NOON + SINCE_BOOT_S - stepped_s)
+
+
+def a_mark(at: float = NOON, revision: int = 100) -> RevisionTime:
+    return RevisionTime(asked_at=at, answered_at=at + 0.01, revision=revision)
+
+
+def a_sight(
+    at: float = NOON,
+    hold: Hold = HOLD,
+    *,
+    lock: LockId = ORDERS,
+    lease_id: int = HOLDER,
+    is_holder: bool = True,
+) -> HoldSeen:
+    return HoldSeen(
+        hold=hold,
+        mod_revision=hold.create_revision,
+        lease_id=LeaseId(lease_id),
+        lock=lock,
+        first_answered_at=at + 0.01,
+        last_asked_at=at,
+        held_first_answered_at=at + 0.01 if is_holder else None,
+    )
+
+
+def a_run(at: float = NOON, **fields: Any) -> RunRecord:
+    """A check that began at a moment, took a second, and saw the one hold and what is said."""
+    return RunRecord(
+        **{
+            "command": "check",
+            "judged_by": "check",
+            "started_at": at,
+            "ended_at": at + 1.0,
+            "cluster_id": CLUSTER,
+            "prefixes": (PREFIX,),
+            "raft_term": 2,
+            "marks": (a_mark(at),),
+            "severity": Severity.OK,
+            "probes": (LeadershipProbe(at + 0.9, 2, 7),),
+            "holds": (a_sight(at),),
+            **fields,
+        }
+    )
+
+
+def by_lease(*samples: Sample) -> dict[LeaseId, list[Sample]]:
+    leases: dict[LeaseId, list[Sample]] = {}
+    for sample in samples:
+        leases.setdefault(sample.lease_id, []).append(sample)
+    return leases
+
+
+def stored(path: HistoryPlace, run: RunRecord, clock: ClockAnchor | None = None) -> None:
+    """Store a run as its own process would."""
+    with open_history(path, clock or a_clock(run.started_at)) as history:
+        history.record(run)
+
+
+def recalled(path: HistoryPlace, clock: ClockAnchor | float, **asked: Any) -> PriorRuns:
+    """What a run that begins at a moment is told."""
+    mark = clock if isinstance(clock, ClockAnchor) else a_clock(clock)
+    with open_history(path, mark) as history:
+        return ask(history, **asked)
+
+
+def a_key(hold: Hold, lease_id: int = HOLDER, **fields: Any) -> LockKey:
+    """The key of a hold, as it was created."""
+    key, revision = hold
+    written = {"create_revision": revision, "mod_revision": revision, "version": 1, **fields}
+    return LockKey(key=key, lease_id=LeaseId(lease_id), **written)
+
+
+def ask(history: History, holds: Iterable[Hold] = (HOLD,), **asked: Any) -> PriorRuns:
+    query = HistoryQuery(
+        **{
+            "cluster_id": CLUSTER,
+            "revision": 100,
+            "raft_term": 2,
+            "prefixes": (PREFIX,),
+            "keys": [a_key(hold, mod_revision=REWRITTEN) for hold in holds],
+            "lease_ids": (HOLDER,),
+            "judged_by": "check",
+            **asked,
+        }
+    )
+    return history.load_prior_runs(query)

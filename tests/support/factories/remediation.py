@@ -1,0 +1,186 @@
+"""A fake cluster with somebody to be treated, and all that a treatment of it needs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine
+from typing import Any
+
+from msgspec.structs import replace
+
+from lockdoctor.analysis.notes import UserFlags
+from lockdoctor.cli import main
+from lockdoctor.config.connection import limit_words
+from lockdoctor.config.file import Config
+from lockdoctor.interfaces import ScanProgress, StopRequest
+from lockdoctor.locks.actions import Action
+from lockdoctor.locks.leases import LeaseId
+from lockdoctor.locks.locks import LockKey
+from lockdoctor.locks.policy import Limits, Policy
+from lockdoctor.locks.recipes.registry import built_in
+from lockdoctor.remediation.commands import Commands
+from lockdoctor.remediation.context import RemediationContext
+from lockdoctor.remediation.executor import ExecutionOptions, execute_plan, plan_revocation
+from lockdoctor.remediation.plan.journal_entry import Actor, Entry, EntryId
+from lockdoctor.remediation.plan.model import (
+    ActionResult,
+    AnyTarget,
+    Reacquired,
+    RemediationReport,
+    RevokePlan,
+    Selection,
+    Target,
+)
+from lockdoctor.remediation.revoke import is_interactive, request_of, selection_of, validate_flags
+from lockdoctor.remediation.verify_undo import undo, verify
+from lockdoctor.scan.request import ScanRequest
+from lockdoctor.scan.resolve_target import NamedRequest, scan_named
+from lockdoctor.scan.single_scan import scan
+from tests.support.eventually import run
+from tests.support.fakes.cluster import FakeClock, FakeCluster, FakeJournal
+from tests.support.fakes.key_writer import FakeKeyWriter
+
+PREFIX = b"/l/"
+ORDERS = b"/l/orders"
+NOBODY = Actor(user="ops", host="bastion", pid=4711)
+TTL_S = 9
+MAX_HOLD_S = 10.0
+WAYS = [Action.REVOKE, Action.RELEASE, Action.QUARANTINE]
+
+
+Story = Callable[["Room"], Coroutine[Any, Any, None]]
+
+
+def result_name(treated: ActionResult[AnyTarget]) -> str:
+    """Name an outcome where a test does not read its sentence."""
+    return treated.result.value
+
+
+class Silent:
+    """Somebody who does not want to know how far a scan has come."""
+
+    def update(self, progress: ScanProgress) -> None:
+        """Take no notice."""
+
+
+class Room:
+    """A fake cluster and everything around a treatment of it."""
+
+    def __init__(self) -> None:
+        """Start with an empty cluster and a journal that takes all."""
+        self.clock = FakeClock()
+        self.cluster = FakeCluster(self.clock)
+        self.key_writer = FakeKeyWriter(self.cluster, self.clock)
+        self.journal = FakeJournal()
+        self.stop = StopRequest()
+
+    @property
+    def context(self) -> RemediationContext:
+        """What a treatment works with."""
+        return RemediationContext(
+            cluster=self.cluster,
+            key_writer=self.key_writer,
+            journal=self.journal,
+            clock=self.clock,
+            outcome_text=result_name,
+            who=NOBODY,
+            recipes=built_in(),
+        )
+
+    def session(self, ttl_s: int = TTL_S) -> LeaseId:
+        """Open a session that is renewed for ever."""
+        return self.cluster.session(ttl_s)
+
+    def lock(self, lease_id: LeaseId, name: bytes = ORDERS) -> LockKey:
+        """Contend for a Go mutex."""
+        return self.cluster.put(name + b"/%x" % lease_id, lease_id=lease_id)
+
+    def leak(self, name: bytes = ORDERS) -> LeaseId:
+        """Take a lock and never give it back."""
+        lease_id = self.session()
+        self.lock(lease_id, name)
+        return lease_id
+
+    @property
+    def keys(self) -> set[bytes]:
+        """Every key of the cluster."""
+        return set(self.cluster._keys)
+
+    @property
+    def leases(self) -> set[LeaseId]:
+        """Every lease of the cluster."""
+        self.cluster._settle()
+        return set(self.cluster._leases)
+
+    async def plan(
+        self,
+        selection: Selection | None = None,
+        prefixes: tuple[bytes, ...] = (PREFIX,),
+        window_s: float = 30.0,
+        **fields: Any,
+    ) -> RevokePlan:
+        """Scan, by default for as long as proves a leak, and plan."""
+        wanted = replace(selection or Selection(), **fields)
+        request = ScanRequest(
+            prefixes=prefixes,
+            policy=Policy(overrides=Limits(max_hold_s=MAX_HOLD_S)),
+            window_s=window_s,
+            sessions=wanted.sessions or bool(wanted.leases),
+            all_sessions=True,
+        )
+        report = await scan(self.cluster, self.clock, request, Silent(), StopRequest())
+        return await plan_revocation(self.context, report, wanted)
+
+    async def command(self, *words: str) -> tuple[RevokePlan, Commands]:
+        """Parse `lockdoctor revoke WORDS`, scan as it does, and return its plan and suggestions."""
+        flags = flags_of("revoke", *words)["flags"]
+        selection = selection_of(flags, asks=is_interactive(flags))
+        validate_flags(selection, flags)
+        request = request_of(flags, selection, Config())
+        workflow = scan_named if isinstance(request, NamedRequest) else scan
+        report = await workflow(self.cluster, self.clock, request, Silent(), StopRequest())
+        plan = await plan_revocation(self.context, report, selection)
+        return plan, Commands(flags, UserFlags(limits=limit_words(flags)))
+
+    async def treat(
+        self,
+        plan: RevokePlan,
+        options: ExecutionOptions | None = None,
+        on_result: Callable[[ActionResult[Target]], None] = lambda _: None,
+    ) -> RemediationReport:
+        """Carry a plan out."""
+        return await execute_plan(
+            self.context, plan, options or ExecutionOptions(), self.stop, on_result
+        )
+
+    async def watch(self, treatment: RemediationReport, seconds: float) -> tuple[Reacquired, ...]:
+        """Watch whether the leak comes back."""
+        return (await self.verify(treatment, seconds)).relapses
+
+    async def verify(self, treatment: RemediationReport, seconds: float) -> RemediationReport:
+        """Run --verify."""
+        return await verify(self.context, treatment, seconds, self.stop)
+
+    async def undo(self, entry_id: EntryId) -> ActionResult[Entry]:
+        """Undo a quarantine."""
+        return await undo(self.context, entry_id, self.stop)
+
+
+def flags_of(*words: str) -> dict[str, Any]:
+    """Parse a command line, and return its groups of options."""
+    return main._parse(list(words)).keywords
+
+
+def tell(story: Story) -> None:
+    """Run a story in a room of its own."""
+    run(story(Room()))
+
+
+def only(treatment: RemediationReport) -> ActionResult[Target]:
+    """The one target that was treated."""
+    (treated,) = treatment.treated
+    return treated
+
+
+def key_of(lease_id: LeaseId, name: bytes = ORDERS) -> bytes:
+    """The key of a contender for a Go mutex."""
+    return name + b"/%x" % lease_id

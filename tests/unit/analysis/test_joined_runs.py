@@ -1,0 +1,183 @@
+"""Successive runs of a lasting watch are judged as one, and leave little to the next."""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+from lockdoctor.analysis.analyze import analyze
+from lockdoctor.analysis.history_record import run_record
+from lockdoctor.analysis.scan_data import (
+    ScanData,
+    SessionData,
+    for_next_run,
+    joined,
+    merge_prior_runs,
+    prior_runs_after,
+)
+from lockdoctor.inference.deadlines import Leadership
+from lockdoctor.inference.lookup_schedule import compact_samples
+from lockdoctor.inference.queue_activity import KeyDeleted, KeyPut, WatchEvent
+from lockdoctor.locks.leases import LeadershipProbe, LeaseId, LeaseSample
+from lockdoctor.locks.policy import Policy
+from lockdoctor.locks.recipes.grouping import locks
+from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, PriorHold
+from tests.support.factories.reports import a_key
+from tests.support.factories.scans import HOLDER, READINGS, a_snapshot, scan_data_of
+from tests.support.simulated_lease import LEASE
+
+WAITER = a_key(lock=b"/l/q", lease_id=77, create_revision=30)
+OTHER = a_key(lock=b"/l/r", lease_id=78, create_revision=40)
+EVENTS: tuple[WatchEvent, ...] = (
+    KeyPut(seen_at=5.0, key=WAITER),
+    KeyPut(seen_at=15.0, key=OTHER),
+    KeyDeleted(seen_at=25.0, key=WAITER.key, revision=400),
+)
+KEYS = ([HOLDER], [HOLDER, WAITER], [HOLDER, WAITER, OTHER], [HOLDER, OTHER])
+"""At the beginning, and after each event."""
+
+
+@given(events=st.integers(0, 3), looks=st.integers(0, 3))
+def test_two_runs_without_a_gap_are_as_one(events: int, looks: int) -> None:
+    """Wherever the whole run is cut: the second part has the readings of the first."""
+    probes = LeadershipProbe(20.0, 1, 5), LeadershipProbe(44.5, 2, 7)
+    marks = [a_snapshot(at=at) for at in (10.0, 40.0)]
+    whole = scan_data_of(KEYS[0], KEYS[-1], *EVENTS)
+    whole = replace(whole, probes=probes, marks=(*marks,), unread={LeaseId(77): "denied"})
+    whole = replace(whole, leadership=Leadership.of(READINGS, probes))
+    whole = replace(whole, samples={LEASE: READINGS, LeaseId(6): READINGS[:1]})
+    (prefix,) = whole.prefixes
+    middle = a_snapshot(*KEYS[events], at=30.0)
+    first = replace(
+        whole,
+        ended_at=30.0,
+        probes=probes[:1],
+        marks=(marks[0],),
+        prefixes=(replace(prefix, last=middle, events=EVENTS[:events]),),
+        samples={LEASE: READINGS[:looks], LeaseId(6): READINGS[:1]},
+        unread={LeaseId(77): "timed out", LEASE: "timed out"},
+        leadership=Leadership.of(READINGS[:looks], probes[:1]),
+    )
+    grouped = locks(middle.keys, b"/l/", Policy())
+    second = replace(
+        whole,
+        started_at=30.0,
+        probes=probes[1:],
+        marks=(marks[1],),
+        samples={LEASE: READINGS},
+        prefixes=(replace(prefix, first=middle, first_locks=grouped, events=EVENTS[events:]),),
+        leadership=Leadership.of(READINGS[looks:], probes[1:]),
+    )
+
+    assert joined(first, second) == whole
+    denied = replace(first, unread={LeaseId(5): "denied"})
+    assert joined(denied, second).unread == {5: "denied", 77: "denied"}
+
+
+def leases(*ids: int) -> frozenset[LeaseId]:
+    return frozenset(map(LeaseId, ids))
+
+
+def test_a_session_of_the_first_run_counts_while_it_is_listed() -> None:
+    """The second run says what became of each: new, in use, idle or ended."""
+    idle, closed, taken, used, put_down, ended, new, late, released = map(LeaseId, range(1, 10))
+    first = SessionData(
+        first_listed_at={idle: 0.0, closed: 0.0, taken: 5.0},
+        at_start=leases(idle, closed),
+        listed=(idle, closed, taken, used, put_down, ended, released),
+        keyless=leases(idle, closed, taken),
+        in_use=leases(used, put_down, ended),
+    )
+    second = SessionData(
+        first_listed_at={late: 70.0, taken: 45.0},
+        at_start=leases(put_down, new, released),
+        listed=(idle, taken, used, put_down, new, late, released),
+        keyless=leases(put_down, new, late),
+        in_use=leases(taken),
+    )
+    data = scan_data_of([HOLDER])
+    found = joined(
+        replace(data, sessions=first), replace(data, started_at=45.0, sessions=second)
+    ).sessions
+
+    assert found == replace(
+        second,
+        first_listed_at={idle: 0.0, closed: 0.0, taken: 5.0, new: 45.0, late: 70.0},
+        at_start=leases(idle, put_down, released),
+        keyless=leases(idle, put_down, new, late),
+        in_use=leases(taken, used),
+    )
+
+
+def test_the_next_run_needs_few_readings_of_the_leases_that_exist() -> None:
+    """The first two and the last two of this run; else those of the run before."""
+    idle, gone = LeaseId(5), LeaseId(6)
+    data = scan_data_of([HOLDER, WAITER])
+    before = [replace(each, raft_term=1) for each in READINGS if isinstance(each, LeaseSample)]
+    older = dict.fromkeys((LEASE, WAITER.lease_id, idle, gone), before)
+    sessions = SessionData(listed=(idle,), keyless=leases(idle, gone))
+    probes = (LeadershipProbe(44.5, 2, 7),)
+    now = replace(data, sessions=sessions, probes=probes)
+    left = for_next_run(replace(data, samples=older), now)
+
+    assert left.samples == {
+        LEASE: compact_samples(READINGS),
+        WAITER.lease_id: before,
+        idle: before,
+    }
+    assert left.leadership == Leadership.of([*before, *READINGS], probes)
+    assert for_next_run(None, now).samples == {LEASE: compact_samples(READINGS)}
+
+
+def left_by(data: ScanData, known: PriorHold | None) -> PriorHold:
+    """What a run leaves of its only hold, which earlier runs may have seen."""
+    other = {OTHER.hold: a_hold(-9.0, -1.0, None)}  # it is gone
+    past = replace(
+        NO_PRIOR_RUNS, runs=4, holds={**other, **({HOLDER.hold: known} if known else {})}
+    )
+    after = prior_runs_after(run_record(data, analyze(data), "scan", "limits"), past)
+    assert (after.runs, list(after.holds)) == (5, [HOLDER.hold])
+    return after.holds[HOLDER.hold]
+
+
+def a_hold(first: float, last: float, held: float | None) -> PriorHold:
+    return PriorHold(first_answered_at=first, last_asked_at=last, held_first_answered_at=held)
+
+
+@pytest.mark.parametrize(
+    ("known", "left"),
+    [
+        (None, a_hold(0.0, 45.0, 0.0)),
+        (a_hold(-9.0, -1.0, None), a_hold(-9.0, 45.0, 0.0)),
+        (a_hold(-9.0, -1.0, -5.0), a_hold(-9.0, 45.0, -5.0)),
+        (a_hold(3.0, 4.0, 3.0), a_hold(0.0, 45.0, 0.0)),
+    ],
+)
+def test_a_run_leaves_since_when_its_holds_exist(known: PriorHold | None, left: PriorHold) -> None:
+    """As the first run saw them, whether or not there is a history."""
+    assert left_by(scan_data_of([HOLDER]), known) == left
+
+
+@pytest.mark.parametrize(
+    ("stored", "seen", "both"),
+    [
+        (a_hold(1.0, 5.0, 2.0), a_hold(3.0, 9.0, 4.0), a_hold(1.0, 9.0, 2.0)),
+        (a_hold(3.0, 9.0, 4.0), a_hold(1.0, 5.0, 2.0), a_hold(1.0, 9.0, 2.0)),
+        (a_hold(1.0, 5.0, None), a_hold(3.0, 9.0, 4.0), a_hold(1.0, 9.0, 4.0)),
+        (a_hold(1.0, 5.0, None), a_hold(3.0, 9.0, None), a_hold(1.0, 9.0, None)),
+        (None, a_hold(3.0, 9.0, 4.0), a_hold(3.0, 9.0, 4.0)),
+    ],
+)
+def test_the_history_and_the_watch_know_a_hold_since_the_earlier_of_both(
+    stored: PriorHold | None, seen: PriorHold, both: PriorHold
+) -> None:
+    """What else the history has stays."""
+    other = {OTHER.hold: a_hold(0.0, 1.0, 0.0)}
+    known = {HOLDER.hold: stored} if stored else {}
+    past = replace(NO_PRIOR_RUNS, runs=7, holds={**other, **known})
+
+    assert merge_prior_runs(past, replace(NO_PRIOR_RUNS, holds={HOLDER.hold: seen})) == replace(
+        past, holds={**other, HOLDER.hold: both}
+    )

@@ -1,0 +1,287 @@
+"""A hold and its lock's history: usual, suspect, likely leaked or blocking, at each threshold."""
+
+from __future__ import annotations
+
+import math
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from lockdoctor.analysis.diagnose import diagnose
+from lockdoctor.analysis.lock_context import LockContext, WatchedEnd
+from lockdoctor.analysis.outlier_rules import blocked_too_long, far_beyond_history, moves_by_expiry
+from lockdoctor.evidence.holds import (
+    EarlierHold,
+    EarlierHolds,
+    FarBeyondPast,
+    KeptOut,
+    MovesByExpiry,
+    ReleasedAfter,
+    WarnsAfter,
+)
+from lockdoctor.evidence.processes import OpenerEnded
+from lockdoctor.evidence.queue import EndOfHold
+from lockdoctor.inference.holds import HoldAge
+from lockdoctor.inference.queue_activity import EndedHold, QueueActivity
+from lockdoctor.locks.policy import Thresholds
+from lockdoctor.model.prior_runs import HoldRecord
+from lockdoctor.model.verdict import Confidence, Severity, Verdict, VerdictKind
+from tests.support.factories.contexts import KEPT, LEFT_ALONE, a_context, changed
+from tests.support.factories.reports import a_key, a_lock, a_trace
+from tests.support.simulated_lease import LEASE
+
+MINUTE, HOUR, DAY = 60.0, 3600.0, 86400.0
+ALONE, CONTENDED = a_lock(), a_lock(waiters=1)
+ENDED = OpenerEnded("orders", 1, ())
+
+
+def a_record(**changes: Any) -> HoldRecord:
+    """Twenty holds of a minute, in five different hours."""
+    known = {"since_at": 0.0, "released": 20, "hours": 5, "longest_s": MINUTE}
+    return HoldRecord(**{**known, **changes})
+
+
+def a_case(held_s: float = 43.0, **changes: Any) -> LockContext:
+    """A hold that is renewed, of which nothing else is known."""
+    context = a_context(
+        lock=ALONE,
+        thresholds=Thresholds(),
+        trace=a_trace(),
+        age=HoldAge(at_least_s=held_s),
+        renewals_of_hold=2,
+        activity=QueueActivity(watched_s=43.0),
+    )
+    return changed(context, **changes)
+
+
+def known(held_s: float, history_s: float = 3 * DAY, **record: Any) -> LockContext:
+    return a_case(held_s, record=a_record(**record), history_s=history_s)
+
+
+def state(context: LockContext) -> tuple[VerdictKind, Severity, Confidence]:
+    first: Verdict = diagnose(context)[0]
+    return first.kind, first.severity, first.confidence
+
+
+def test_who_keeps_others_out_is_asked_about() -> None:
+    """A scan has a finding, a health check has none."""
+    question = (VerdictKind.SUSPECTED_LEAK, Severity.WARNING, Confidence.POSSIBLE)
+    calm = a_case(lock=CONTENDED, thresholds=Thresholds(suspects=False))
+
+    assert state(a_case(lock=CONTENDED)) == question
+    assert state(calm) == (VerdictKind.SUSPECTED_LEAK, Severity.OK, Confidence.POSSIBLE)
+
+
+@pytest.mark.parametrize(
+    ("context", "is_leak"),
+    [
+        (known(12 * HOUR), True),
+        (known(12 * HOUR - 1), False),
+        (known(12 * HOUR, longest_s=24 * MINUTE), True),
+        (known(12 * HOUR, longest_s=24 * MINUTE + 1), False),
+        (known(12 * HOUR, released=19), False),
+        (known(12 * HOUR, hours=4), False),
+        (known(12 * HOUR, history_s=3 * DAY - 1), False),
+        (changed(known(6 * HOUR, released=5, hours=3), opener_ended=ENDED), True),
+        (changed(known(6 * HOUR - 1, released=5, hours=3), opener_ended=ENDED), False),
+        (changed(known(6 * HOUR, released=4, hours=3), opener_ended=ENDED), False),
+        (changed(known(6 * HOUR, released=5, hours=2), opener_ended=ENDED), False),
+        (changed(known(6 * HOUR, longest_s=36 * MINUTE), opener_ended=ENDED), True),
+        (changed(known(6 * HOUR, longest_s=36 * MINUTE + 1), opener_ended=ENDED), False),
+        (known(30 * DAY, history_s=60 * DAY), True),
+        (a_case(12 * HOUR, opener_ended=ENDED), False),
+        (a_case(30 * DAY, opener_ended=ENDED), False),
+    ],
+)
+def test_only_its_past_makes_a_leak_likely(context: LockContext, *, is_leak: bool) -> None:
+    """Just under, at and over each threshold."""
+    assert bool(far_beyond_history(context)) is is_leak
+    likely = (VerdictKind.SUSPECTED_LEAK, Severity.WARNING, Confidence.LIKELY)
+    assert (state(context) == likely) is is_leak
+
+
+def test_the_evidence_has_the_numbers_that_decided() -> None:
+    """A page says how long, and how often."""
+    leak = known(12 * HOUR, released=23, longest_s=90.0)
+
+    assert far_beyond_history(leak) == FarBeyondPast(released=23, longest_s=90.0)
+    assert blocked_too_long(a_case(9 * HOUR, kept_out_s=4 * HOUR)) == KeptOut(4 * HOUR)
+
+
+def an_end(how: EndOfHold = EndOfHold.EXPIRED, *, was_renewed: bool = False) -> WatchedEnd:
+    """A hold that ended while the run watched, and the readings of its lease."""
+    seen_at = 55.5 if how is EndOfHold.EXPIRED else 53.0  # the lease runs out at 55 s
+    ended = EndedHold(a_key(lease_id=LEASE), seen_at, with_others=False)
+    return WatchedEnd(ended, how, KEPT if was_renewed else LEFT_ALONE)
+
+
+def unsampled(lived_s: float) -> WatchedEnd:
+    """A hold that ended before its lease was sampled."""
+    return WatchedEnd(an_end().ended._replace(lived_s=lived_s), EndOfHold.UNKNOWN, None)
+
+
+@pytest.mark.parametrize(
+    ("ended", "waiters", "is_dead"),
+    [
+        ([an_end()] * 3, 1, True),
+        ([an_end()] * 4, 1, True),
+        ([an_end()] * 2, 1, False),
+        ([an_end()] * 3, 0, False),
+        ([*[an_end(EndOfHold.DELETED)] * 2, *[an_end()] * 3], 1, False),
+        ([*[an_end()] * 3, an_end(was_renewed=True)], 1, False),
+        ([an_end(was_renewed=True)] * 3, 1, False),
+        ([an_end(EndOfHold.DELETED)] * 3, 1, False),
+        ([an_end()._replace(trace=None)] * 3, 1, False),
+        ([*[an_end()] * 3, unsampled(60.0)], 1, True),
+        ([*[an_end()] * 3, unsampled(2.0)], 1, False),
+    ],
+)
+def test_a_queue_of_ended_clients(ended: list[WatchedEnd], waiters: int, *, is_dead: bool) -> None:
+    """It moves, but no client ever gets the lock. One that works shows that it is none."""
+    context = a_case(lock=a_lock(waiters=waiters), ended=tuple(ended))
+    found = moves_by_expiry(context)
+
+    sampled = [end for end in ended if end.trace]
+    expected = MovesByExpiry(holds=len(sampled) - 1, watched_s=43.0)  # the first began before
+    assert found == (expected if is_dead else None)
+
+
+@given(
+    held_s=st.floats(0, 30 * DAY),
+    longest_s=st.floats(0, 10 * DAY),
+    history_s=st.floats(0, 30 * DAY),
+    longer_s=st.floats(0, 10 * DAY),
+)
+def test_a_likely_leak_stays_one_as_it_ages(
+    held_s: float, longest_s: float, history_s: float, longer_s: float
+) -> None:
+    """A verdict does not weaken because somebody looks longer."""
+    now = known(held_s, max(history_s, held_s), longest_s=longest_s)
+    later = known(held_s + longer_s, max(history_s, held_s) + longer_s, longest_s=longest_s)
+
+    if far_beyond_history(now):
+        assert far_beyond_history(later)
+
+
+LEAKED = known(12 * HOUR)
+"""A leak, as far as its past can show it."""
+
+
+@pytest.mark.parametrize(
+    ("context", "kind"),
+    [
+        (LEAKED, VerdictKind.SUSPECTED_LEAK),
+        (changed(LEAKED, renewals_of_hold=1), VerdictKind.UNDETERMINED),
+        (
+            changed(LEAKED, renewals_of_hold=1, thresholds=Thresholds(suspects=False)),
+            VerdictKind.SUSPECTED_LEAK,
+        ),
+        (
+            changed(LEAKED, is_new_hold=True, activity=QueueActivity(releases=1)),
+            VerdictKind.HEALTHY,
+        ),
+        (LEAKED._replace(thresholds=Thresholds(max_hold_s=HOUR)), VerdictKind.LEAKED_LOCK),
+        (LEAKED._replace(thresholds=Thresholds(max_hold_s=DAY)), VerdictKind.UNDETERMINED),
+        (
+            LEAKED._replace(thresholds=Thresholds(max_hold_s=DAY), lock=CONTENDED),
+            VerdictKind.UNDETERMINED,
+        ),
+    ],
+)
+def test_what_is_certain_comes_before_what_is_likely(
+    context: LockContext, kind: VerdictKind
+) -> None:
+    """A stated limit decides alone, and a guess needs two renewals of this very hold."""
+    assert state(context)[0] is kind
+
+
+def test_a_stuck_lock_is_one_finding() -> None:
+    """The question beside it is none, in a scan, too."""
+    found = diagnose(a_case(9 * HOUR, lock=CONTENDED, kept_out_s=3 * HOUR))
+
+    assert [(each.kind, each.severity) for each in found] == [
+        (VerdictKind.BLOCKED_QUEUE, Severity.WARNING),
+        (VerdictKind.SUSPECTED_LEAK, Severity.OK),
+    ]
+
+
+CHECK = Thresholds(suspects=False)
+SUSPECT = (VerdictKind.SUSPECTED_LEAK, Severity.WARNING, Confidence.POSSIBLE)
+QUIET_SUSPECT = (VerdictKind.SUSPECTED_LEAK, Severity.OK, Confidence.POSSIBLE)
+
+
+@given(held_s=st.floats(1, 400 * DAY), is_contended=st.booleans(), is_scan=st.booleans())
+def test_age_never_clears_a_lock(held_s, is_contended, is_scan):
+    lock = CONTENDED if is_contended else ALONE
+    context = a_case(held_s, lock=lock, thresholds=Thresholds(suspects=is_scan))
+
+    assert state(context) == (SUSPECT if is_scan or held_s >= HOUR else QUIET_SUSPECT)
+
+
+@pytest.mark.parametrize(
+    ("suspect_after_s", "released_after_s", "warns_at_s"),
+    [(HOUR, 0.0, HOUR), (MINUTE, 0.0, MINUTE), (HOUR, 19 * MINUTE, HOUR), (HOUR, HOUR, 3 * HOUR)],
+)
+def test_check_warns_about_a_lone_holder_at_the_age_it_announced(
+    suspect_after_s, released_after_s, warns_at_s
+):
+    limits = Thresholds(suspects=False, suspect_after_s=suspect_after_s)
+    record = a_record(released_after_s=released_after_s)
+    before = a_case(warns_at_s - 1, thresholds=limits, record=record)
+
+    assert state(before) == QUIET_SUSPECT
+    assert WarnsAfter(warns_at_s) in diagnose(before)[0].evidence
+    assert state(a_case(warns_at_s, thresholds=limits, record=record)) == SUSPECT
+
+
+def test_suspect_after_off_silences_only_locks_that_block_nobody():
+    off = a_case(9 * DAY, thresholds=Thresholds(suspects=False, suspect_after_s=math.inf))
+
+    assert state(off) == QUIET_SUSPECT
+    assert state(changed(off, kept_out_s=10 * MINUTE))[0] is VerdictKind.BLOCKED_QUEUE
+
+
+@pytest.mark.parametrize("thresholds", [CHECK, Thresholds()], ids=["check", "scan"])
+@pytest.mark.parametrize(
+    ("context", "is_blocked"),
+    [
+        (a_case(20 * MINUTE, kept_out_s=10 * MINUTE, lock=CONTENDED), True),
+        (a_case(20 * MINUTE, kept_out_s=10 * MINUTE), True),  # no waiter is queued right now
+        (a_case(20 * MINUTE, kept_out_s=10 * MINUTE - 1, lock=CONTENDED), False),
+        (changed(known(30 * MINUTE, released_after_s=10 * MINUTE), kept_out_s=HOUR), True),
+        (changed(known(30 * MINUTE, released_after_s=10 * MINUTE + 1), kept_out_s=HOUR), False),
+        (a_case(9 * HOUR), False),
+    ],
+)
+def test_ten_minutes_of_blocking_are_a_blocked_queue(context, is_blocked, thresholds):
+    kind, severity, _ = state(context._replace(thresholds=thresholds))
+
+    assert ((kind, severity) == (VerdictKind.BLOCKED_QUEUE, Severity.WARNING)) is is_blocked
+
+
+def test_configured_limit_alone_decides_about_a_blocking_lock():
+    context = a_case(HOUR, lock=CONTENDED, kept_out_s=HOUR, thresholds=Thresholds(max_hold_s=DAY))
+
+    assert not any(verdict.is_finding for verdict in diagnose(context))
+
+
+@pytest.mark.parametrize(
+    ("at_most_s", "is_usual"), [(3 * MINUTE - 1, True), (3 * MINUTE, False), (None, False)]
+)
+def test_hold_is_usual_only_if_proven_under_three_times_a_released_one(at_most_s, is_usual):
+    age = HoldAge(at_least_s=43.0, at_most_s=at_most_s)
+    verdict = diagnose(a_case(lock=CONTENDED, age=age, record=a_record(released_after_s=MINUTE)))[0]
+
+    assert (verdict.kind is VerdictKind.HEALTHY) is is_usual
+    assert (ReleasedAfter(MINUTE) in verdict.evidence) is is_usual
+
+
+def test_holds_that_merely_ended_clear_nothing():
+    """They may have been the same leak, ended by restarts."""
+    hour = EarlierHold(400, HOUR, 420, HOUR + 5)
+    earlier = EarlierHolds(5, 5, (hour,) * 5, 420, 60, 900, HOUR + 5, 8.0, 0.0)
+    age = HoldAge(at_least_s=43.0, at_most_s=50.0)
+
+    assert state(a_case(age=age, earlier=earlier, record=a_record(longest_s=HOUR))) == SUSPECT

@@ -1,0 +1,39 @@
+"""Leases that lost their last key to another lease, by the events of a watch."""
+
+from __future__ import annotations
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from lockdoctor.analysis.session_rules import replaced_at
+from lockdoctor.inference.queue_activity import KeyDeleted, KeyPut, WatchEvent
+from lockdoctor.locks.leases import NO_LEASE, LeaseId
+from tests.support.factories.reports import a_key
+
+LEASES = st.integers(0, 3)
+
+
+@given(
+    first=st.dictionaries(st.sampled_from([b"a", b"b", b"c"]), LEASES),
+    acts=st.lists(st.tuples(st.sampled_from([b"a", b"b", b"c"]), LEASES | st.none()), max_size=12),
+)
+def test_a_lease_is_replaced_when_its_last_key_gets_another_one(
+    first: dict[bytes, int], acts: list[tuple[bytes, int | None]]
+) -> None:
+    """Until it gets a key again; a key that is deleted leaves its lease to its client."""
+    keys, versions = dict(first), dict.fromkeys(first, 1)
+    events: list[WatchEvent] = []
+    expected: dict[LeaseId, float] = {}
+    for at, (key, lease) in enumerate(acts):
+        before = keys.pop(key, NO_LEASE)
+        if lease is None:
+            versions.pop(key, None)
+            events.append(KeyDeleted(seen_at=at, key=key, revision=at))
+            continue
+        keys[key], versions[key] = lease, versions.get(key, 0) + 1
+        events.append(KeyPut(seen_at=at, key=a_key(key, lease_id=lease, version=versions[key])))
+        expected.pop(LeaseId(lease), None)
+        if before and lease and before not in keys.values():
+            expected[LeaseId(before)] = at
+
+    assert replaced_at([a_key(k, lease_id=v) for k, v in first.items()], events) == expected

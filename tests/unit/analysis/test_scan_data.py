@@ -1,0 +1,57 @@
+"""What the readings of holders' progress show."""
+
+from __future__ import annotations
+
+import math
+
+import pytest
+from msgspec.structs import replace
+
+from lockdoctor.analysis.scan_data import ProgressSample
+from lockdoctor.locks.leases import LeaseId
+from lockdoctor.locks.policy import PageSample
+from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, RevisionTime
+from tests.support.factories.scans import HOLDER, scan_data_of
+
+PAGE = PageSample(
+    url="http://p/jobs", page="p", content="c", error_status=None, asked_at=40.0, answered_at=41.0
+)
+
+
+@pytest.mark.parametrize(
+    ("page", "stalled_s"),
+    [
+        (PAGE, 140.0),
+        (replace(PAGE, content="new"), 0.0),
+        (replace(PAGE, page="other"), 0.0),
+        (replace(PAGE, asked_at=-200.0), 0.0),
+        (replace(PAGE, error_status=503), math.inf),
+    ],
+)
+def test_a_page_stalls_since_its_content_was_first_read(page: PageSample, stalled_s: float) -> None:
+    """An error is the page's own word for a stall."""
+    data = replace(scan_data_of([HOLDER]), past=replace(NO_PRIOR_RUNS, pages={("p", "c"): -100.0}))
+
+    assert data.page_stalled_s(page) == stalled_s
+
+
+@pytest.mark.parametrize(
+    ("revision", "stalled_s"), [(50, 240.0), (51, 40.0), (100, 40.0), (101, 0.0)]
+)
+def test_keys_stall_since_the_first_answer_with_their_last_write(
+    revision: int, stalled_s: float
+) -> None:
+    """The clock is the cluster's revision, in this run and in earlier ones."""
+    marks = (RevisionTime(asked_at=-201.0, answered_at=-200.0, revision=50),)
+    data = replace(
+        scan_data_of([HOLDER]),
+        past=replace(NO_PRIOR_RUNS, marks=marks),
+        progress={b"/jobs/": ProgressSample(40.0, revision)},
+    )
+
+    assert data.stalled_s == {b"/jobs/": stalled_s}
+
+
+def test_a_lease_that_was_not_read_has_no_readings() -> None:
+    """Nor does a look-up of one fail."""
+    assert scan_data_of([HOLDER]).present(LeaseId(5)) == []

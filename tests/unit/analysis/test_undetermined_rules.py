@@ -1,0 +1,128 @@
+"""Why a lock is undetermined: each reason of the closed list, with the case that has it."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from lockdoctor.analysis.diagnose import diagnose
+from lockdoctor.analysis.lock_context import LockContext
+from lockdoctor.evidence import Evidence
+from lockdoctor.evidence.keys import Rewritten
+from lockdoctor.evidence.renewals import ReadFailed
+from lockdoctor.inference.deadlines import Leadership
+from lockdoctor.inference.holds import HoldAge
+from lockdoctor.inference.renewals import trace
+from lockdoctor.locks.leases import NO_LEASE, LeaseNotFound, NoSample
+from lockdoctor.locks.locks import Basis, Kind
+from lockdoctor.locks.policy import Thresholds
+from lockdoctor.model.verdict import Advice, Remedy, UndeterminedReason, VerdictKind, WatchLonger
+from tests.support.factories.contexts import CONTENDED, HOLDER, KEPT_ONCE, MUTEX, SEEN_ONCE, a_case
+from tests.support.factories.reports import an_observation
+from tests.support.simulated_lease import LEASE
+
+WITHOUT_LEASE = replace(
+    MUTEX, kind=Kind.REGISTRATION, basis=Basis.LIKELY, holder=replace(HOLDER, lease_id=NO_LEASE)
+)
+BLOCKED = replace(CONTENDED, foreign_holder=True, foreign_kind=Kind.REGISTRATION)
+NO_TTL = an_observation(remaining_ttl_s=9_223_372_036)
+STEADY = Leadership.of([])
+CHECK = Thresholds(suspects=False)
+GONE = LeaseNotFound(lease_id=LEASE, asked_at=12.0, answered_at=12.0, raft_term=2)
+
+CASES: dict[UndeterminedReason, tuple[LockContext, Remedy]] = {
+    UndeterminedReason.KIND_UNKNOWN: (a_case(replace(MUTEX, kind=Kind.UNKNOWN)), Advice.STATE_KIND),
+    UndeterminedReason.QUEUE_CUT: (
+        a_case(replace(CONTENDED, queue_is_whole=False)),
+        Advice.SCAN_WHOLE_LOCK,
+    ),
+    UndeterminedReason.NO_LEASE: (a_case(WITHOUT_LEASE, trace=None), Advice.FIND_SERVICE),
+    UndeterminedReason.READ_DENIED: (
+        a_case(trace=None, unread=NoSample.DENIED),
+        Advice.ALLOW_READING,
+    ),
+    UndeterminedReason.READ_TIMED_OUT: (
+        a_case(trace=None, unread=NoSample.TIMED_OUT),
+        Advice.SCAN_AGAIN,
+    ),
+    UndeterminedReason.READ_FAILED: (
+        a_case(trace=None, unread="etcdserver: too many requests"),
+        Advice.SCAN_AGAIN,
+    ),
+    UndeterminedReason.RUN_ENDED: (a_case(trace=None, was_cut_short=True), Advice.LET_RUN_END),
+    UndeterminedReason.NOT_FOLLOWED: (a_case(trace=None), Advice.SCAN_AGAIN),
+    UndeterminedReason.NO_TTL: (a_case(trace=trace(LEASE, [NO_TTL], STEADY)), Advice.SCAN_AGAIN),
+    UndeterminedReason.LEASE_GONE: (
+        a_case(trace=trace(LEASE, [GONE], STEADY)),
+        Advice.SCAN_AGAIN_KEY_ENDS,
+    ),
+    UndeterminedReason.BLOCKED_BY_OTHER_KIND: (
+        a_case(BLOCKED),
+        Advice.FIND_PURPOSE_OF_BLOCKING_KEY,
+    ),
+    UndeterminedReason.LIMIT_NOT_PASSED: (
+        a_case(thresholds=Thresholds(max_hold_s=300.0)),
+        Advice.SCAN_AGAIN_PAST_LIMIT,
+    ),
+    UndeterminedReason.NOT_OLD: (
+        a_case(thresholds=CHECK, trace=KEPT_ONCE, renewals_of_hold=0),
+        Advice.NOTHING_TO_DO_YOUNG,
+    ),
+    UndeterminedReason.FEW_RENEWALS: (a_case(trace=KEPT_ONCE, renewals_of_hold=1), WatchLonger(44)),
+    UndeterminedReason.NEW_LEADER: (
+        a_case(trace=replace(SEEN_ONCE, unconfirmed=2, term_rose=True)),
+        Advice.SCAN_AGAIN_STEADY_LEADER,
+    ),
+    UndeterminedReason.TERM_UNCONFIRMED: (
+        a_case(trace=replace(SEEN_ONCE, unconfirmed=2)),
+        Advice.LET_RUN_END,
+    ),
+    UndeterminedReason.NO_RENEWAL_SEEN: (a_case(trace=SEEN_ONCE), WatchLonger(44)),
+}
+
+
+@pytest.mark.parametrize("reason", UndeterminedReason)
+def test_each_reason_is_given_where_it_is_true(reason: UndeterminedReason) -> None:
+    """With what would decide. The list is closed: a new reason needs a case here."""
+    context, remedy = CASES[reason]
+    verdict = diagnose(context)[0]
+
+    assert (verdict.kind, verdict.undetermined_reason) == (VerdictKind.UNDETERMINED, reason)
+    assert verdict.remedy == remedy
+
+
+@pytest.mark.parametrize(
+    ("context", "evidence"),
+    [
+        (CASES[UndeterminedReason.READ_FAILED][0], ReadFailed("etcdserver: too many requests")),
+        (CASES[UndeterminedReason.RUN_ENDED][0], ReadFailed(NoSample.RUN_ENDED)),
+        (CASES[UndeterminedReason.NO_TTL][0], ReadFailed(NoSample.NO_TTL)),
+    ],
+)
+def test_a_lease_without_readings_has_its_reason(context: LockContext, evidence: Evidence) -> None:
+    """An error keeps its text."""
+    assert diagnose(context)[0].evidence[0] == evidence
+
+
+def test_a_key_that_was_written_again_is_not_followed() -> None:
+    """It is on another lease now, of which there is no reading."""
+    verdict = diagnose(a_case(trace=None, rewrites=1, renewals_of_hold=0))[0]
+
+    assert (verdict.undetermined_reason, verdict.remedy) == (
+        UndeterminedReason.NOT_FOLLOWED,
+        Advice.SCAN_AGAIN,
+    )
+    assert verdict.evidence[0] == Rewritten(1, 43.0)
+
+
+@pytest.mark.parametrize(
+    ("at_least_s", "reason"),
+    [(299.9, UndeterminedReason.NOT_OLD), (300.0, UndeterminedReason.FEW_RENEWALS)],
+)
+def test_an_old_hold_is_undetermined_for_its_renewals(
+    at_least_s: float, reason: UndeterminedReason
+) -> None:
+    """A check says nothing of a young one; of an old one it asks for a renewal."""
+    context = a_case(thresholds=CHECK, age=HoldAge(at_least_s=at_least_s), renewals_of_hold=0)
+
+    assert diagnose(context)[0].undetermined_reason is reason

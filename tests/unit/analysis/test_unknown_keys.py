@@ -1,0 +1,62 @@
+"""Keys of unknown kind are grouped, and are no locks in any count."""
+
+from __future__ import annotations
+
+from hypothesis import given
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+from lockdoctor.analysis.findings import LockReport, UnknownGroup, unknown_groups
+from lockdoctor.locks.leases import NO_LEASE, LeaseId
+from lockdoctor.locks.locks import Kind, Lock, LockKey, Recipe
+from lockdoctor.model.verdict import Severity, VerdictKind
+from tests.support.factories.reports import a_lock_report, a_verdict
+
+
+def unknown(key: bytes, lease: int, severity: Severity = Severity.OK) -> LockReport:
+    """A key that no recipe knows."""
+    holder = LockKey(
+        key=key,
+        create_revision=1,
+        mod_revision=1,
+        version=1,
+        lease_id=LeaseId(lease),
+        value=b"",
+        value_size=0,
+    )
+    lock = Lock(name=key, recipe=Recipe.LEASED_KEY, kind=Kind.UNKNOWN, holder=holder)
+    verdict = a_verdict(VerdictKind.UNDETERMINED, severity=severity, lock=lock)
+    return replace(a_lock_report(), lock=lock, verdicts=(verdict,))
+
+
+def test_keys_are_grouped_by_the_lease_that_carries_several_else_by_folder() -> None:
+    """Registrations have a lease each; 20,000 keys of one lease are one group. Fault B22."""
+    locks = [
+        *(unknown(b"/data/%d" % n, 7) for n in range(3)),
+        *(unknown(b"/workers/w%d" % n, 100 + n) for n in range(2)),
+        unknown(b"/conf/a", NO_LEASE),
+        unknown(b"bare", NO_LEASE),
+        unknown(b"/data/expired", 8, Severity.WARNING),
+    ]
+
+    assert unknown_groups(locks) == (
+        UnknownGroup(LeaseId(7), b"/data/", 3, b"/data/0"),
+        UnknownGroup(None, b"/workers/", 2, b"/workers/w0"),
+        UnknownGroup(None, b"/conf/", 1, b"/conf/a"),
+        UnknownGroup(None, b"", 1, b"bare"),
+    )
+
+
+@given(st.dictionaries(st.binary(min_size=1, max_size=4), st.integers(0, 4), max_size=12))
+def test_every_key_is_in_one_group(leases: dict[bytes, int]) -> None:
+    """No key is dropped, none is counted twice, and a group's lease carries its keys."""
+    groups = unknown_groups([unknown(key, lease) for key, lease in leases.items()])
+
+    assert sum(group.keys for group in groups) == len(leases)
+    assert len(
+        {(group.lease_id, group.folder if group.lease_id is None else b"") for group in groups}
+    ) == len(groups)
+    for group in groups:
+        assert group.sample.startswith(group.folder)
+        if group.lease_id is not None:
+            assert group.keys == sum(lease == group.lease_id for lease in leases.values()) > 1

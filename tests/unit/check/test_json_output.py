@@ -1,0 +1,138 @@
+"""A health check as a table and as JSON."""
+
+from __future__ import annotations
+
+import io
+import json
+from typing import Any
+
+import pytest
+from jsonschema import Draft202012Validator, FormatChecker
+
+from lockdoctor.check.health import Checked, FailedCheck
+from lockdoctor.check.json_output import write_check_json
+from lockdoctor.check.metrics import NAMES
+from lockdoctor.check.nagios import status_line
+from lockdoctor.check.render import write_check
+from lockdoctor.output.schemas import schema_text
+from tests.support.factories.checks import (
+    FAILED,
+    LIMITS,
+    a_checkup,
+    a_healthy_lock,
+    a_leak,
+    some_clusters,
+)
+from tests.support.factories.reports import NOON
+
+SCHEMA = json.loads(schema_text("report"))
+FIRST = a_checkup(a_healthy_lock(), past_runs=0, problems=("Cannot write a.prom: x",))
+
+
+def document(checked: Checked, schema: Any = SCHEMA) -> Any:
+    """Render a check and hold the document against its schema."""
+    out = io.StringIO()
+    write_check_json(checked, out)
+    found = json.loads(out.getvalue())
+    validate(found, schema)
+    return found
+
+
+def validate(found: Any, schema: Any = SCHEMA) -> None:
+    Draft202012Validator(schema, format_checker=FormatChecker()).validate(found)
+
+
+def table(checked: Checked) -> str:
+    out = io.StringIO()
+    write_check(checked, out, width=100, color=False)
+    return out.getvalue()
+
+
+def test_document_of_a_check() -> None:
+    """A scan's document, with what the check comes to."""
+    found = document(a_checkup(a_leak(), limits=LIMITS))
+
+    check = found["check"]
+    assert (check["status"], check["is_first"], check["problems"]) == ("critical", False, [])
+    assert check["summary"] == status_line(a_checkup(a_leak(), limits=LIMITS))
+    assert tuple(check["metrics"]) == NAMES
+    assert check["alarms"] == [
+        {"metric": "waiters", "severity": "warning", "value": 4, "range": "3"},
+        {"metric": "oldest_hold", "severity": "warning", "value": 12_000, "range": "~:3600"},
+    ]
+    assert found["findings"][0]["verdict"] == "leaked-lock"
+
+
+def test_document_of_a_first_check() -> None:
+    """What is not known is null; what went wrong is told."""
+    check = document(FIRST)["check"]
+
+    assert (check["status"], check["is_first"]) == ("unknown", True)
+    assert check["metrics"]["sessions"] is None
+    assert check["problems"] == ["Cannot write a.prom: x"]
+
+
+def test_document_of_a_failed_check() -> None:
+    """Nothing examined: the check alone, and why."""
+    assert document(FAILED) == {
+        "schema_version": 1,
+        "check": {
+            "status": "unknown",
+            "summary": f"LOCKDOCTOR UNKNOWN - {FAILED.why}",
+            "took_s": 2.0,
+            "is_first": None,
+            "metrics": None,
+            "alarms": [],
+            "problems": [FAILED.why],
+            "treatment": None,
+        },
+    }
+
+
+def test_schema_does_not_let_half_a_report_pass() -> None:
+    """A document without findings is one of a failed check, and says so."""
+    half = document(a_checkup(a_leak()))
+    del half["findings"]
+
+    assert not Draft202012Validator(SCHEMA).is_valid(half)
+    assert not Draft202012Validator(SCHEMA).is_valid({"schema_version": 1})
+
+
+def test_table_of_a_check() -> None:
+    """The status first, then what a scan would show."""
+    lines = table(a_checkup(a_leak())).splitlines()
+
+    assert lines[0].startswith("LOCKDOCTOR CRITICAL - /my-lock/orders leaked: held 3h20m+")
+    assert lines[2].split()[:2] == ["LOCK", "STATUS"]
+    assert "lockdoctor revoke /my-lock/orders" in lines[-1]
+
+
+@pytest.mark.parametrize("why", [FAILED.why, "two\nlines\x1b[31m"])
+def test_table_of_a_failed_check(why: str) -> None:
+    """The status alone, and nothing that a terminal would obey."""
+    (line,) = table(FailedCheck(at=NOON, took_s=2.0, why=why)).splitlines()
+
+    assert line.startswith("LOCKDOCTOR UNKNOWN - ")
+    assert line.isprintable()
+
+
+def test_document_of_several_clusters() -> None:
+    """The worst first, each with the document that a check of it alone writes."""
+    found = document(some_clusters(), json.loads(schema_text("check-clusters")))
+
+    names = [(each["cluster"], each["status"]) for each in found["clusters"]]
+    assert names == [("fra1", "critical"), ("lon|1", "unknown"), ("ams1", "ok")]
+    assert found["status"] == "critical"
+    for each in found["clusters"]:
+        validate(each["document"])
+    assert found["clusters"][0]["document"] == document(a_checkup(a_leak()))
+
+
+def test_table_of_several_clusters() -> None:
+    """A cluster that is well has one line; one that leaks has its report."""
+    text = table(some_clusters())
+
+    assert text.startswith("LOCKDOCTOR CRITICAL - 1 CRITICAL, 1 UNKNOWN of 3 clusters; fra1: ")
+    assert "\nfra1: CRITICAL - /my-lock/orders leaked: held 3h20m+, 4 waiters" in text
+    assert "lockdoctor revoke" in text
+    assert "\nams1: OK - " in text

@@ -1,0 +1,87 @@
+"""Who gets the messages of a check, by the URL."""
+
+from __future__ import annotations
+
+import socket
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from lockdoctor.cli.main import main
+from tests.support.http_sink import http_sink
+
+
+def test_a_test_message_reaches_each_destination(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """One that fails is named without the secrets of its URL, and the status is 3."""
+    with http_sink() as sink:
+        host = sink.url.removeprefix("http://")
+        urls = [
+            f"webhook+{sink.url}/a?token=SECRET",
+            f"alertmanager+{sink.url}",
+            f"json://{host}/b",
+        ]
+        monkeypatch.setenv("LOCKDOCTOR_NOTIFY", " ".join(urls))
+        assert main(["check", "--notify-test"]) == 0
+        paths = [path for path, _ in sink.posts]
+        sink.statuses = [404]
+        assert main(["check", "--notify-test", f"--notify={urls[0]}"]) == 3
+
+    out, err = capsys.readouterr()
+    assert paths == ["/a?token=SECRET", "/api/v2/alerts", "/b"]
+    assert out.splitlines() == [
+        f"webhook {host}: sent",
+        f"alertmanager {host}: sent",
+        "JSON: sent",
+        f"webhook {host}: not sent: not found (HTTP 404)",
+    ]
+    assert err == ""
+
+
+@pytest.mark.parametrize(
+    ("words", "sentence"),
+    [
+        ("--notify=webhook+ftp://h/SECRET", "Invalid --notify URL. Write it like webhook+"),
+        ("--notify=webhook+https://u:SEC/RET@h", "Invalid --notify URL."),
+        ("--notify=slak://SECRET", "Unknown service in a --notify URL. See"),
+        ("--notify=https://h/SECRET", "Unknown service in a --notify URL. For your own"),
+        ("--notify=webhook+http://h --no-history", "--notify needs the history"),
+        ("--notify-test", "--notify-test needs a destination. Add --notify URL."),
+    ],
+)
+def test_a_bad_destination_is_bad_usage(
+    words: str, sentence: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Reported before etcd is read, without the URL."""
+    assert main(["check", "/a", "--endpoints=127.0.0.1:1", *words.split()]) == 3
+
+    out, err = capsys.readouterr()
+    assert out.startswith(f"LOCKDOCTOR UNKNOWN - {sentence}")
+    assert "SECRET" not in out + err
+
+
+def test_a_proxy_reads_no_password_of_https(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It is asked for a connection to the host alone; one that refuses is named."""
+    with socket.create_server(("127.0.0.1", 0)) as proxy, ThreadPoolExecutor(1) as beside:
+        where = f"127.0.0.1:{proxy.getsockname()[1]}"
+        monkeypatch.setenv("https_proxy", f"http://user:SECRET@{where}/")
+        monkeypatch.setenv("no_proxy", "")
+        asked = beside.submit(_refused_once, proxy)
+        status = main(["check", "--notify-test", "--notify=webhook+https://a:PASSWORD@h.invalid/"])
+
+    request = asked.result()
+    assert request.startswith(b"CONNECT h.invalid:443 ")
+    assert b"\r\nAuthorization" not in request
+    why = f"the proxy could not connect: HTTP 407 (through the proxy {where} of https_proxy)"
+    assert (status, capsys.readouterr().out) == (3, f"webhook h.invalid: not sent: {why}\n")
+
+
+def _refused_once(proxy: socket.socket) -> bytes:
+    connection, _ = proxy.accept()
+    with connection:
+        request = connection.recv(10_000)
+        connection.sendall(b"HTTP/1.1 407 No\r\nContent-Length: 0\r\n\r\n")
+    return request

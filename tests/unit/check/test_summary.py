@@ -1,0 +1,133 @@
+"""What the status line says about suspects, and how group findings reach every output."""
+
+from __future__ import annotations
+
+import io
+
+import pytest
+from msgspec.structs import replace
+
+from lockdoctor.analysis.findings import CachedLocks
+from lockdoctor.check.health import Health
+from lockdoctor.check.nagios import write_nagios
+from lockdoctor.check.notify_messages import current_notifications
+from lockdoctor.check.notify_state import ChangeKind, plan, settle
+from lockdoctor.check.prometheus import write_prometheus
+from lockdoctor.check.summary import status_line
+from lockdoctor.locks.leases import hex_id
+from lockdoctor.locks.locks import Kind
+from lockdoctor.model.verdict import VerdictKind
+from tests.project.docs.alerts import fires, rules, samples
+from tests.support.factories.checks import (
+    a_checkup,
+    a_duplicate,
+    a_healthy_lock,
+    a_leak,
+    a_pile_up,
+    a_suspect,
+)
+from tests.support.factories.reports import HOLDER, NOON, a_lock
+
+
+def written(write, checked, *more):
+    out = io.StringIO()
+    write(checked, out, *more)
+    return out.getvalue()
+
+
+@pytest.mark.parametrize(
+    ("locks", "line"),
+    [
+        ([a_healthy_lock()], "OK - 1 lock, 0 waiters"),
+        ([a_suspect()], "OK - /my-lock/ held 16m+, no waiters; warns at 1h"),
+        (
+            [a_suspect(b"/a", held_s=400.0), a_suspect(b"/b")],
+            "OK - /b held 16m+, no waiters; warns at 1h; 1 more suspect",
+        ),
+        ([a_suspect(warns=True)], "WARNING - /my-lock/ suspect: held 16m+, no waiters"),
+        (
+            [a_suspect(waiters=5, gave_up=180)],
+            "WARNING - /my-lock/ blocking: held 16m+, 5 waiters, 180+ gave up",
+        ),
+        (
+            [a_suspect(waiters=9), replace(a_leak(), max_hold_s=30.0)],
+            "CRITICAL - /my-lock/orders leaked: held 3h20m+ (max 30s), 4 waiters; also 1 blocking",
+        ),
+    ],
+)
+def test_the_status_line_leads_with_the_lock_that_decides_it(locks, line):
+    assert status_line(a_checkup(*locks)) == f"LOCKDOCTOR {line}"
+
+
+def test_a_cached_suspect_reads_like_a_sampled_one():
+    cached = CachedLocks(
+        prefix=b"/my-lock/",
+        kind=Kind.LOCK,
+        verdict=VerdictKind.SUSPECTED_LEAK,
+        number=1,
+        oldest=a_lock(b"/my-lock/"),
+        oldest_s=970.0,
+        longest_s=float("inf"),
+        warns_at_s=3600.0,
+    )
+
+    assert status_line(a_checkup(cached=(cached,))) == status_line(a_checkup(a_suspect()))
+
+
+@pytest.mark.parametrize(
+    ("lock", "has_snippet"),
+    [
+        (a_suspect(warns=True), True),
+        (a_suspect(waiters=2), True),
+        (a_suspect(waiters=2, gave_up=9), True),
+        (a_suspect(), False),
+        (a_leak(), False),
+    ],
+)
+def test_only_a_warning_that_config_can_settle_prints_config_lines(lock, has_snippet):
+    assert ('kind = "election"' in written(write_nagios, a_checkup(lock))) is has_snippet
+
+
+def test_a_blocked_queue_names_the_lease_of_the_holder_and_not_of_a_waiter():
+    lock = a_suspect(waiters=1)
+
+    text = written(write_nagios, a_checkup(lock))
+
+    assert hex_id(HOLDER) in text
+    assert hex_id(lock.lock.waiters[0].lease_id) not in text
+
+
+@pytest.mark.parametrize("verdict", [a_pile_up(), a_duplicate()], ids=lambda v: v.kind.value)
+def test_a_group_finding_warns_and_alerts_under_its_prefix(verdict):
+    checked = a_checkup(group_verdicts=(verdict,), prefixes=(b"/other/", b"/my-lock/"))
+
+    page = samples(written(write_prometheus, checked, {}))
+
+    assert (checked.health, checked.metrics.findings) == (Health.WARNING, 1)
+    assert [s.labels for s in page if s.name == "lockdoctor_findings" and s.value] == [
+        {"prefix": "/my-lock/", "verdict": verdict.kind.value, "severity": "warning"}
+    ]
+    (rule,) = (rule for rule in rules() if rule["alert"] == "EtcdLockFindingWarning")
+    assert fires(rule["expr"], page)
+
+
+@pytest.mark.parametrize("prefix", [b"/my-lock/", b"/my-lock/job-1"])
+def test_each_group_is_notified_once_and_resolved_only_by_its_own_prefix(prefix):
+    groups = [a_pile_up()]
+    if prefix == b"/my-lock/":
+        groups += [a_pile_up(b"/my-lock/task-*"), a_duplicate(), a_duplicate("10.0.0.8:80")]
+
+    def changes(stored, prefixes, *verdicts):
+        checked = a_checkup(group_verdicts=verdicts, prefixes=prefixes)
+        current = current_notifications(checked, with_unknown=False)
+        return plan(stored, current, at=NOON, repeat_s=3600, until=NOON)
+
+    new, rows = changes([], (prefix,), *groups)
+    sent = settle(rows, new, until=NOON, sent_at=NOON)
+
+    assert [change.kind for change in new] == [ChangeKind.NEW] * len(groups)
+    assert changes(sent, (prefix,), *groups)[0] == []
+    assert changes(sent, (b"/other/",))[0] == []
+    assert [change.kind for change in changes(sent, (prefix,))[0]] == [ChangeKind.GONE] * len(
+        groups
+    )

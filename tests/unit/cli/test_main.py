@@ -1,0 +1,529 @@
+"""The program from the outside: help, bad usage, errors and exit statuses."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import os
+import platform
+import re
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from rich.text import Text
+
+from lockdoctor import __version__
+from lockdoctor.cli.main import COMMANDS, load, main
+from lockdoctor.etcd.connection.identify import no_member_error
+from lockdoctor.etcd.connection.settings import ConnectionSettings
+from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.options.parsers import CONNECTION
+from lockdoctor.options.topics import TOPICS
+from lockdoctor.output.terminal.layout import write
+from tests.support.factories.history import a_run, stored
+from tests.support.paths import ROOT
+
+PROGRAM = (sys.executable, "-m", "lockdoctor")
+CLOSED_PORT = "127.0.0.1:1"
+"""Nobody listens there without being root."""
+
+SCAN_OPTIONS = (
+    *("--prefix", "--prefix-hex", "--all-keys"),
+    *("--window", "--timeout", "--max-rate", "--no-sessions", "--history", "--no-history"),
+    "--format",
+    *("--pprof", "--pprof-file", "--metrics", "--no-metrics"),
+    *("--kind", "--max-hold", "--critical-hold", "--max-wait", "--max-ttl", "--max-idle-session"),
+)
+CONNECTION_OPTIONS = (
+    *("--endpoints", "--cacert", "--cert", "--key", "--user", "--password", "--password-file"),
+    *("--auth-token-file", "--insecure-skip-tls-verify", "--insecure-transport"),
+    *("--discovery-srv", "--discovery-srv-name", "--insecure-discovery"),
+    *("--keepalive-time", "--keepalive-timeout"),
+    *("--dial-timeout", "--command-timeout", "--config", "--cluster"),
+)
+VARIABLES = (
+    *("ETCDCTL_ENDPOINTS", "ETCDCTL_CACERT", "ETCDCTL_CERT", "ETCDCTL_KEY", "ETCDCTL_USER"),
+    *("ETCDCTL_PASSWORD", "ETCDCTL_DIAL_TIMEOUT", "ETCDCTL_COMMAND_TIMEOUT"),
+    *("ETCDCTL_INSECURE_SKIP_TLS_VERIFY", "ETCDCTL_INSECURE_TRANSPORT"),
+    *("ETCDCTL_DISCOVERY_SRV", "ETCDCTL_DISCOVERY_SRV_NAME", "ETCDCTL_INSECURE_DISCOVERY"),
+    *("ETCDCTL_KEEPALIVE_TIME", "ETCDCTL_KEEPALIVE_TIMEOUT", "ETCDCTL_AUTH_JWT_TOKEN"),
+    *("LOCKDOCTOR_PASSWORD_FILE", "LOCKDOCTOR_AUTH_TOKEN_FILE"),
+    "LOCKDOCTOR_CONFIG",
+)
+
+
+@pytest.fixture(autouse=True)
+def _empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep the configuration of whoever runs the tests out of them."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    monkeypatch.setenv("PYTHONPATH", str(ROOT))
+
+
+def run(*argv: str | bytes, **environ: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(
+        [*PROGRAM, *argv],
+        env=os.environ | environ,
+        capture_output=True,
+        text=True,
+        stdin=subprocess.DEVNULL,
+        timeout=60,
+        check=False,
+    )
+
+
+@pytest.mark.parametrize("flag", ["-h", "--help"])
+def test_help_names_every_option_and_variable(
+    flag: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """The help of scan fits a terminal, gives examples, and leaves the connection to its topic."""
+    assert main(["scan", flag]) == 0
+    text = capsys.readouterr().out
+    assert main(["help", "connection"]) == 0
+    connection = capsys.readouterr().out
+
+    assert named(text) >= {*SCAN_OPTIONS, "LOCKDOCTOR_HISTORY"}
+    assert "--cacert" not in named(text)
+    assert named(connection) >= {*CONNECTION_OPTIONS, *VARIABLES}
+    assert max(len(line) for line in (text + connection).splitlines()) <= 80
+    assert "lockdoctor scan /my-lock/" in text
+    assert "Connection: as etcdctl; see `lockdoctor help connection`" in text
+
+
+def every_help() -> Iterator[list[str]]:
+    """All words after which `lockdoctor help` has a page."""
+    yield []
+    for name in COMMANDS:
+        yield [name]
+        yield from ([name, inner] for inner in getattr(load(name), "commands", {}))
+    yield from ([topic] for topic in TOPICS)
+
+
+@pytest.mark.parametrize("words", [*every_help()], ids=" ".join)
+def test_every_help_fits_a_terminal(
+    words: list[str], capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("COLUMNS", "80")
+    assert main(["help", *words]) == 0
+    lines = capsys.readouterr().out.splitlines()
+
+    assert max(map(len, lines)) <= 80
+
+
+@pytest.mark.parametrize("command", ["scan", "check", "show", "revoke"])
+def test_every_option_is_in_its_help(command: str, capsys: pytest.CaptureFixture[str]) -> None:
+    """Also where a topic has the details; those of the connection are in their topic alone."""
+    assert main([command, "--help"]) == 0
+    text = capsys.readouterr().out
+
+    panels = [p for p in load(command).params if getattr(p, "rich_help_panel", None) != CONNECTION]
+    options = {opt for param in panels for opt in param.opts if opt.startswith("--")}
+    assert options <= named(text)
+
+
+@pytest.mark.parametrize("words", [[], ["scan"], ["history", "show"]])
+def test_help_is_a_command_as_well(words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+    """People type it: it prints what --help prints."""
+    assert main(["help", *words]) == 0
+    text = capsys.readouterr().out
+
+    assert main([*words, "--help"]) == 0
+    assert capsys.readouterr().out == text
+
+
+def named(text: str) -> set[str]:
+    """Return the options and variables that a text names."""
+    return set(re.findall(r"--[a-z-]+|[A-Z]+_[A-Z_]+", text))
+
+
+@pytest.mark.parametrize(
+    ("command", "usage", "argument"),
+    [
+        ("show", "KEY-OR-LEASE", r"Arguments:\n  KEY-OR-LEASE\s"),
+        ("revoke", "[LEASE-OR-LOCK]...", r"What to revoke, and how:\n  LEASE-OR-LOCK\s"),
+        ("explain", "[WORD]...", r"Arguments:\n  WORD\s"),
+        ("lint", "[PATH]...", r"Arguments:\n  PATH\s"),
+        ("history show", "LOCK-OR-LEASE", r"Arguments:\n  LOCK-OR-LEASE\s"),
+        ("journal show", "ENTRY", r"Arguments:\n  ENTRY\s"),
+        ("scan", "[PREFIX]...", r"What to scan:\n(.*\n)*  PREFIX\s"),
+        ("help", "[COMMAND-OR-TOPIC]...", ""),
+    ],
+)
+def test_help_says_what_is_to_be_given(
+    command: str, usage: str, argument: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """In words, without the types and the second brackets that typer puts around them."""
+    assert main([*command.split(), "--help"]) == 0
+
+    text = capsys.readouterr().out
+    first = text.splitlines()[0]
+    assert first == f"Usage: lockdoctor {command} [OPTIONS] {usage}".rstrip()
+    assert re.search(argument, text)
+    assert "<" not in text
+
+
+def test_help_of_the_program(capsys: pytest.CaptureFixture[str]) -> None:
+    """The program's help lists its commands, each with its first sentence whole."""
+    assert main(["--help"]) == 0
+
+    text = capsys.readouterr().out
+    assert re.search(r"^  scan +\S.*\.$", text, re.MULTILINE)
+    assert "..." not in text.rpartition("Diagnose:")[2]
+
+
+def test_no_command_shows_the_help(capsys: pytest.CaptureFixture[str]) -> None:
+    """Without a command there is nothing to do: bad usage, with the help."""
+    assert main([]) == 2
+    headings = re.findall(r"^(\w+):$", capsys.readouterr().out, re.MULTILINE)
+    assert headings == ["Diagnose", "Fix", "Monitor", "Develop", "Other", "Options"]
+
+
+def test_ls_is_an_alias_of_list(capsys: pytest.CaptureFixture[str]) -> None:
+    helps = []
+    for name in ("ls", "list"):
+        assert main(["help", name]) == 0
+        helps.append(capsys.readouterr().out.splitlines()[1:])
+    assert helps[0] == helps[1]
+
+
+def test_version(capsys: pytest.CaptureFixture[str]) -> None:
+    """--version says name and version."""
+    assert main(["--version"]) == 0
+    assert capsys.readouterr().out == f"lockdoctor {__version__}\n"
+
+
+@pytest.mark.parametrize(
+    ("argv", "sentence"),
+    [
+        ("scan", "No prefix given. Add `--prefix /my-lock/`, or list prefixes in lockdoctor.toml."),
+        ("scan --prefix=", "An empty prefix would select every key."),
+        ("scan --prefix /a --all-keys", "--all-keys cannot be combined with a prefix"),
+        ("scan /a --all-keys", "--all-keys cannot be combined with a prefix"),
+        ("scan /a -o xml", "Invalid value for '-o' / '--format': 'xml'"),
+        ("scan --prefix-hex 2f6", "--prefix-hex '2f6' is not valid hex"),
+        ("scan --prefix /a --window 60", "Invalid value for '--window': '60' has no unit;"),
+        ("scan --prefix /a --max-hold=-5s", "Invalid value for '--max-hold': '-5s' is negative"),
+        ("scan --prefix /a --dial-timeout 2", "Invalid value for '--dial-timeout': '2' has no"),
+        ("scan --prefix /a --max-rate 0", "Invalid value for '--max-rate': '0' is not a positive"),
+        (
+            "scan --prefix /a --format xml",
+            "Invalid value for '-o' / '--format': 'xml' is not one of: table,",
+        ),
+        ("scan --prefix /a --kind ignore", "Invalid value for '--kind': 'ignore' is not one of"),
+        ("scan --prefix /a --cluster x", "--cluster x needs a config file"),
+        ("scan --prefix /a --config no.toml", "Cannot read the config file no.toml: no such"),
+        ("scan --prefix /a --endpoints ,", "The list of endpoints is empty"),
+        ("scan --prefix /a --user ops", "No password for the user 'ops'. Add `--password-file"),
+        ("scan --prefix /a --cert c", "A client certificate needs its key"),
+        ("scan --prefix /a --insecure-transport=no", "Invalid value for '--insecure-transport':"),
+        ("scan --prefix /a --user o --auth-token-file f", "--user and --auth-token-file are"),
+        ("scan --prefix /a --auth-token-file no", "Cannot read the token file no: no such file"),
+        ("scan --prefix", "Option '--prefix' requires an argument. See `lockdoctor scan --help`"),
+        ("history runs /b", "Got unexpected extra argument"),
+        ("scan --windw 1s", "No such option"),
+        ("scam", "No such command 'scam'. Did you mean scan? See `lockdoctor --help`."),
+        ("xyzzy", "No such command 'xyzzy'. See `lockdoctor --help`."),
+        ("history shwo /a", "No such command 'shwo'. Did you mean show? See `lockdoctor history"),
+        ("help conection", "Unknown command or topic 'conection'. Did you mean connection?"),
+        ("help xyzzy", "Unknown command or topic 'xyzzy'. See `lockdoctor help`."),
+        (
+            "explain leaked-lok",
+            "'leaked-lok' is not a status, verdict, column or lint rule. Did you mean leaked-lock?",
+        ),
+    ],
+)
+def test_bad_usage_is_one_sentence_and_2(
+    argv: str, sentence: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Bad usage is told in one line on stderr, with status 2 and nothing on stdout."""
+    assert main(argv.split()) == 2
+
+    out, err = capsys.readouterr()
+    assert out == ""
+    assert err.startswith(f"lockdoctor: {sentence}")
+    assert err.count("\n") == 1
+
+
+def test_bad_configuration_names_its_line(capsys: pytest.CaptureFixture[str]) -> None:
+    """A bad line of lockdoctor.toml is bad usage, told with its number."""
+    Path("lockdoctor.toml").write_text('[[prefix]]\nprefix = "/a/"\nmax_hold = "5"\n')
+
+    assert main(["scan"]) == 2
+    assert capsys.readouterr().err == (
+        "lockdoctor: lockdoctor.toml line 3: max_hold: '5' has no unit;"
+        " write 5s for seconds, 5m for minutes.\n"
+    )
+
+
+def test_bad_variable_is_bad_usage(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A variable that does not make sense is named."""
+    monkeypatch.setenv("ETCDCTL_COMMAND_TIMEOUT", "5")
+
+    assert main(["scan", "--prefix", "/a"]) == 2
+    assert capsys.readouterr().err.startswith("lockdoctor: ETCDCTL_COMMAND_TIMEOUT: '5' has no")
+
+
+@pytest.mark.parametrize(
+    ("variable", "text", "sentence"),
+    [
+        ("ETCDCTL_INSECURE_TRANSPORT", "no", "ETCDCTL_INSECURE_TRANSPORT: 'no' is not true or"),
+        ("ETCDCTL_KEEPALIVE_TIME", "2", "ETCDCTL_KEEPALIVE_TIME: '2' has no unit"),
+    ],
+)
+def test_variables_that_stop_a_run(
+    variable: str,
+    text: str,
+    sentence: str,
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """What says how to connect, and cannot be read, is named: 2, and 3 for a check."""
+    monkeypatch.setenv(variable, text)
+
+    assert main(["scan", "--prefix", "/a"]) == 2
+    assert capsys.readouterr().err.startswith(f"lockdoctor: {sentence}")
+    assert main(["check", "--prefix", "/a"]) == 3
+    assert sentence in capsys.readouterr().out
+
+
+def test_what_is_ignored_or_unsafe_is_said(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A variable that etcdctl does not have, and a server that anybody may be: a line for each."""
+    monkeypatch.setenv("ETCDCTL_CA_CERT", "secret.pem")
+    monkeypatch.setenv("ETCDCTL_INSECURE_SKIP_TLS_VERIFY", "true")
+    argv = ["scan", "--prefix", "/a", "--endpoints", CLOSED_PORT, "--dial-timeout", "1s"]
+
+    assert main(argv) == 3
+    ignored, unverified, refused = capsys.readouterr().err.splitlines()
+    assert ignored == "lockdoctor: Ignored, because etcdctl has no such variable: ETCDCTL_CA_CERT."
+    assert "not verified (--insecure-skip-tls-verify)" in unverified
+    assert CLOSED_PORT in refused
+
+
+def test_errors_are_printed_without_what_a_terminal_would_obey(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    """An escape sequence or a newline in what was typed does not reach the terminal as such."""
+    assert main(["scan", "--prefix", "/a", "--config", "a\x1b[31m\nb\udcff"]) == 2
+
+    assert capsys.readouterr().err == (
+        "lockdoctor: Cannot read the config file a\\x1b[31m\\nb\\xff: no such file."
+        " Check the path.\n"
+    )
+
+
+def test_cluster_that_does_not_answer_is_3() -> None:
+    """An etcd that cannot be reached is one sentence on stderr and status 3."""
+    done = run("scan", "--prefix", "/a", "--endpoints", CLOSED_PORT, "--dial-timeout", "1s")
+
+    assert done.returncode == 3
+    assert done.stdout == ""
+    assert done.stderr.startswith("lockdoctor: ")
+    assert done.stderr.count("\n") == 1
+    assert CLOSED_PORT in done.stderr
+
+
+def test_debug_shows_where_an_error_came_from() -> None:
+    """--debug, wherever it stands, and LOCKDOCTOR_DEBUG put the traceback before the sentence."""
+    argv = ("scan", "--prefix", "/a", "--config", "no.toml")
+
+    for done in (run(*argv, "--debug"), run("--debug", *argv), run(*argv, LOCKDOCTOR_DEBUG="1")):
+        assert done.returncode == 2
+        assert done.stderr.startswith("Traceback")
+        assert done.stderr.splitlines()[-1].startswith("lockdoctor: Cannot read the config file")
+
+
+def test_secrets_are_never_shown() -> None:
+    """No password is in what is printed, not even with the traceback of a failure."""
+    environ = {"ETCDCTL_PASSWORD": "hunter2", "LOCKDOCTOR_DEBUG": "1"}
+    argv = ("scan", "--prefix", "/a", "--endpoints", CLOSED_PORT, "--dial-timeout", "1s")
+
+    for done in (
+        run(*argv, "--user", "ops", **environ),
+        run(*argv, "--user", "ops:hunter2"),
+        run(*argv, "--user", "ops", "--password", "hunter2", "--debug"),
+        run(*argv, "--user", "ops", "--password", "hunter2", "--password-file", "x", "--debug"),
+        run("scan", "--pasword=hunter2"),
+    ):
+        assert done.returncode in {2, 3}
+        assert "hunter2" not in done.stdout + done.stderr
+
+
+@pytest.mark.parametrize(
+    "words",
+    [["scan", "--help"], *(["history", "runs", "-o", each] for each in ("table", "json", "csv"))],
+)
+def test_reader_that_has_gone_is_no_error(words: list[str], tmp_path: Path) -> None:
+    """Output into a closed pipe ends the program quietly, in each format."""
+    stored(tmp_path / "history", a_run())
+    reader, writer = os.pipe()
+    os.close(reader)
+    with os.fdopen(writer, "w") as pipe:
+        done = subprocess.run(
+            [*PROGRAM, *words],
+            env={**os.environ, "LOCKDOCTOR_HISTORY": str(tmp_path / "history")},
+            stdout=pipe,
+            stderr=subprocess.PIPE,
+            timeout=60,
+            check=False,
+        )
+
+    assert done.returncode == 141
+    assert done.stderr == b""
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        ["revoke", "--yes", "--from-plan"],
+        ["scan", "--prefix", "/l/", "--no-history", "--pprof-file"],
+    ],
+    ids=lambda words: words[0],
+)
+def test_sigterm_ends_what_waits(words: list[str], tmp_path: Path) -> None:
+    """Also where nobody speaks to etcd: quietly, with 130, for nothing was done."""
+    pipe = tmp_path / "pipe"
+    os.mkfifo(pipe)
+    command = [*PROGRAM, *words, str(pipe)]
+    with (
+        subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process,
+        pipe.open("wb"),  # waits for the reader, who then waits for us
+    ):
+        out = None
+        while out is None:  # one that comes right before the read is noticed after it only
+            process.terminate()
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                out, _ = process.communicate(timeout=3)
+
+    assert (process.returncode, out) == (130, b"")
+
+
+@pytest.mark.parametrize("words", [["version"], ["version", "-o", "json"]], ids=" ".join)
+def test_version_is_a_command(words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+    """It names lockdoctor, Python and the libraries."""
+    assert main(words) == 0
+    out = capsys.readouterr().out
+
+    if words == ["version"]:
+        assert out.splitlines()[0] == f"lockdoctor {__version__}"
+        assert re.search(r"^etcd3 \d", out, re.MULTILINE)
+    else:
+        document = json.loads(out)
+        assert document["lockdoctor"] == __version__
+        assert document["python"] == platform.python_version()
+        assert "etcd3" in document["libraries"]
+
+
+@pytest.mark.parametrize(
+    "argv",
+    [
+        ("scan", "/a", "/b"),
+        ("scan", "-p", "/a", "-p", "/b"),
+        ("check", "/a", "--prefix", "/b"),
+        ("selfcheck", "/a", "/b"),
+    ],
+    ids=" ".join,
+)
+def test_prefixes_need_no_flag(argv: tuple[str, ...]) -> None:
+    """They are arguments as well as flags: the command runs, up to a closed port."""
+    parsed = load(argv[0]).make_context(argv[0], list(argv[1:]))
+
+    assert [*parsed.params["positional"], *parsed.params["prefix"]] == ["/a", "/b"]
+
+
+@pytest.mark.parametrize(
+    "argv",
+    [
+        ("scan", "/a", "-q", "-o", "json"),
+        ("check", "/a", "-q", "-ojson"),
+        ("show", "/a", "-q", "-o", "json"),
+        ("revoke", "-q", "-o", "json"),
+    ],
+    ids=" ".join,
+)
+def test_short_flags(argv: tuple[str, ...]) -> None:
+    """-q is --quiet and -o is --format."""
+    parsed = load(argv[0]).make_context(argv[0], list(argv[1:]))
+
+    assert parsed.params["quiet"] is True
+    assert parsed.params["format"] == "json"
+
+
+@pytest.mark.parametrize("words", [["version"], ["--version"], ["explain"], ["check", "/a"]])
+def test_closed_standard_output_is_one_sentence(words: list[str]) -> None:
+    """A result has no place to go, and no file takes that place."""
+    done = subprocess.run(
+        ["sh", "-c", 'exec "$@" >&-', "sh", *PROGRAM, *words],
+        stderr=subprocess.PIPE,
+        text=True,
+        timeout=60,
+        check=False,
+    )
+
+    assert done.returncode == 3
+    assert done.stderr.splitlines() == [
+        "lockdoctor: Standard output is closed. Redirect it, for example to /dev/null."
+    ]
+
+
+def test_closed_standard_input_and_error_are_no_error() -> None:
+    """A result is still written."""
+    done = subprocess.run(
+        ["sh", "-c", 'exec "$@" <&- 2>&-', "sh", *PROGRAM, "version"],
+        stdout=subprocess.PIPE,
+        text=True,
+        timeout=60,
+        check=False,
+    )
+
+    assert done.returncode == 0
+    assert done.stdout.startswith("lockdoctor ")
+
+
+@pytest.mark.parametrize("encoding", ["iso-8859-1", "ascii"])
+def test_a_page_is_drawn_with_what_the_stream_can_encode(encoding: str, tmp_path: Path) -> None:
+    """A rule of a table is made of dashes, not of escapes."""
+    page = tmp_path / "page"
+    with page.open("w", encoding=encoding) as out:
+        write([Text("─" * 10 + " │ █…")], out, width=40, color=False)
+
+    assert page.read_text(encoding) == "-" * 10 + " | #~\n"
+
+
+def test_colors_are_obeyed(monkeypatch: pytest.MonkeyPatch) -> None:
+    """FORCE_COLOR colors a pipe, too; NO_COLOR beats it."""
+    monkeypatch.delenv("NO_COLOR", raising=False)
+
+    assert "\x1b[" in run("explain", FORCE_COLOR="1").stdout
+    assert "\x1b[" not in run("explain", FORCE_COLOR="1", NO_COLOR="1").stdout
+    assert "\x1b[" not in run("explain").stdout
+
+
+def test_a_narrow_terminal_does_not_break_words() -> None:
+    """Every verdict is whole where COLUMNS is 20."""
+    text = run("explain", COLUMNS="20").stdout
+
+    assert {kind.value for kind in VerdictKind} - {"healthy", "undetermined"} <= set(text.split())
+
+
+@pytest.mark.parametrize(
+    ("endpoints", "remedy"),
+    [
+        ((), "That is the default endpoint. To use another: `export ETCDCTL_ENDPOINTS=HOST:2379`"),
+        (("10.0.0.5:2379",), "Use `--endpoints HOST:2379`, or set ETCDCTL_ENDPOINTS."),
+    ],
+)
+def test_the_default_endpoint_is_named_as_such(endpoints: tuple[str, ...], remedy: str) -> None:
+    """Its refusal comes with the flag and the variable."""
+    settings = ConnectionSettings(endpoints=endpoints) if endpoints else ConnectionSettings()
+
+    error = asyncio.run(no_member_error((), None, settings))
+
+    assert str(error).endswith(f" {remedy}")

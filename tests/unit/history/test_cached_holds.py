@@ -1,0 +1,119 @@
+"""A check that leaves settled locks out has seen their holds, as one that examines every lock."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from math import inf
+from pathlib import Path
+from random import Random
+
+import pytest
+from msgspec.structs import replace
+
+from lockdoctor.history.reader import open_reader
+from lockdoctor.history.retention import KEEP_S
+from lockdoctor.history.sqlite_store import open_history
+from lockdoctor.locks.locks import Hold, Kind
+from lockdoctor.model.prior_runs import HistoryQuery
+from lockdoctor.model.run_record import CachedVerdict, CacheUpdate, RunRecord
+from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.safe_files import HistoryPlace
+from tests.support.factories.history import CLUSTER, PREFIX, a_clock, a_key, a_mark, a_run, a_sight
+from tests.support.factories.reports import NOON
+
+RUNS = 40
+EVERY_S = 60.0
+DAY_S = 86_400.0
+
+
+def checks(choose: Random) -> Iterator[tuple[RunRecord, bool]]:
+    """Checks by two sets of limits, and scans, while locks come and go; which may leave out."""
+    holds: set[Hold] = set()
+    for number in range(RUNS):
+        at, revision = NOON + number * EVERY_S, 100 * (number + 1)
+        holds = {hold for hold in holds if choose.random() < 0.9}
+        holds |= {
+            Hold(b"/my-lock/orders/%x" % (revision + n), revision - n)
+            for n in range(choose.randrange(3))
+        }
+        run = a_run(
+            at,
+            marks=(a_mark(at, revision),),
+            holds=[a_sight(at, hold) for hold in sorted(holds)],
+            judged_by=choose.choice(["check", "check", "other"]),
+        )
+        yield run, choose.random() < 0.8
+
+
+def store(place: HistoryPlace, run: RunRecord, examined: Collection[bytes]) -> None:
+    """Store a check that leaves out the settled locks but some, and settles the others."""
+    keys = tuple(a_key(seen.hold) for seen in run.holds)
+    query = HistoryQuery(
+        cluster_id=CLUSTER,
+        revision=run.marks[0].revision,
+        raft_term=2,
+        prefixes=(PREFIX,),
+        judged_by=run.judged_by,
+        keys=keys,
+    )
+    state = CachedVerdict(Kind.LOCK, VerdictKind.HEALTHY, run.started_at, -inf, inf, inf, 2)
+    with open_history(place, a_clock(run.started_at)) as history:
+        found = history.load_cached_verdicts(query)
+        kept = [lock for lock in found.locks if lock[0].key not in examined]
+        left_out = {key.key for key, _ in kept}
+        stored = [key.key for key, _ in found.locks]
+        cached = CacheUpdate(
+            turn=found.turn,
+            kept=kept,
+            dropped=(*found.gone, *(key for key in stored if key not in left_out)),
+            added={key.key: (key, state) for key in keys if key.key not in left_out},
+        )
+        seen = [each for each in run.holds if each.hold.key not in left_out]
+        history.record(replace(run, holds=seen, cached=cached))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(4))
+def test_the_holds_are_those_of_runs_that_examine_all(
+    history_place: HistoryPlace, tmp_path: Path, seed: int
+) -> None:
+    """Each with its last sight, the number of its runs, and what it adds to the usual holds."""
+    choose, whole = Random(seed), tmp_path / "whole"  # noqa: S311 - no secret
+    for run, leaves_out in checks(choose):
+        with open_history(whole, a_clock(run.started_at)) as history:
+            history.record(run)
+        if leaves_out:
+            keys = {seen.hold.key for seen in run.holds if choose.random() < 0.1}
+            store(history_place, run, keys)
+        else:
+            with open_history(history_place, a_clock(run.started_at)) as history:
+                history.record(run)
+
+    now = a_clock(NOON + DAY_S)
+    with open_reader(whole, now) as one, open_reader(history_place, now) as other:
+        expected, found = one.about(b"/my-lock/orders"), other.about(b"/my-lock/orders")
+
+    assert len(expected.holds) > RUNS / 2
+    assert found.holds == expected.holds
+    assert expected.usual
+    assert found.usual == expected.usual
+
+
+def test_a_settled_lock_outlives_the_runs_that_examined_it(tmp_path: Path) -> None:
+    """Daily checks forget the first one after 30 days, but not since when the lock is held."""
+    place = tmp_path / "history"
+    days = int(KEEP_S / DAY_S) + 5
+    for day in range(days):
+        at = NOON + day * DAY_S
+        store(place, a_run(at, marks=(a_mark(at, 100 + day),)), ())
+        with open_history(place, a_clock(at + 2)) as history:
+            history.prune()
+
+    with open_reader(place, a_clock(NOON + days * DAY_S)) as reader:
+        (hold,) = reader.about(b"/my-lock/orders").holds
+        runs = reader.runs()
+
+    assert len(runs) < days
+    assert hold.first_answered_at == pytest.approx(NOON, abs=0.1)
+    assert hold.last_asked_at == NOON + (days - 1) * DAY_S
+    assert hold.runs == days

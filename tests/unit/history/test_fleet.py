@@ -1,0 +1,128 @@
+"""The clusters of one history, by the last checks of each."""
+
+from __future__ import annotations
+
+import io
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from lockdoctor.evidence.processes import OpenerPlace
+from lockdoctor.fleet.render import fleet_parts
+from lockdoctor.history.reader import open_reader
+from lockdoctor.history.render import write_fleet
+from lockdoctor.model.history_rows import DAYS, FleetCluster, shared_locks, shared_openers
+from lockdoctor.model.run_record import FindingSeen
+from lockdoctor.model.verdict import Severity, VerdictKind
+from lockdoctor.safe_files import HistoryPlace
+from tests.support.factories.history import ORDERS, a_clock, a_mark, a_run, stored
+from tests.support.factories.reports import NOON
+from tests.unit.output.test_json_schemas import validate
+
+DAY = 86_400.0
+LEAK = FindingSeen(VerdictKind.LEAKED_LOCK, ORDERS)
+
+
+def check(place: HistoryPlace, cluster_id: int, ago_s: float, **fields: Any) -> None:
+    at = NOON - ago_s
+    endpoint = f"etcd-{cluster_id}:2379"
+    stored(place, a_run(at, cluster_id=cluster_id, endpoint=endpoint, **fields))
+
+
+def leaks(*findings: FindingSeen) -> dict[str, Any]:
+    return {"findings": findings or (LEAK,), "severity": Severity.CRITICAL}
+
+
+def fleet(place: HistoryPlace) -> tuple[FleetCluster, ...]:
+    with open_reader(place, a_clock(NOON)) as history:
+        return history.fleet()
+
+
+def test_clusters_are_listed_the_worst_first(history_place: HistoryPlace) -> None:
+    """With their findings, since when these last, and how many there were on each day."""
+    check(history_place, 1, 60)
+    check(history_place, 2, 3 * DAY + 60, **leaks())
+    check(history_place, 2, 60, **leaks())
+
+    bad, good = fleet(history_place)
+
+    assert [(each.name, each.severity) for each in (bad, good)] == [
+        ("etcd-2:2379", Severity.CRITICAL),
+        ("etcd-1:2379", Severity.OK),
+    ]
+    assert [round(NOON - each.since_at) for each in bad.findings] == [3 * DAY + 60]
+    assert (good.trend, len(good.trend)) == ((*[None] * (DAYS - 1), 0), DAYS)
+    assert bad.trend[-4:] == (1, None, None, 1)
+
+
+def test_only_the_last_checks_count(history_place: HistoryPlace) -> None:
+    """Not scans by hand, earlier limits, a restored cluster, or prefixes that nobody checks."""
+    other = FindingSeen(VerdictKind.ETERNAL_LOCK, ORDERS)
+    check(history_place, 1, 3 * DAY, prefixes=(b"/old/",), **leaks())
+    check(history_place, 1, 600, judged_by="other limits", **leaks())
+    check(history_place, 1, 300, prefixes=(b"/b/",), severity=Severity.WARNING, findings=(other,))
+    check(history_place, 1, 200)
+    check(history_place, 1, 100, command="scan", judged_by="scan", **leaks())
+    check(history_place, 2, 900, **leaks())
+    check(history_place, 2, 300, marks=(a_mark(NOON - 300, 5),))
+
+    first, second = fleet(history_place)
+
+    assert [each.verdict for each in first.findings] == ["eternal-lock"]
+    assert (first.severity, second.severity, second.findings) == (Severity.WARNING, 0, ())
+
+
+def test_an_accepted_finding_is_left_out(history_place: HistoryPlace) -> None:
+    """As long as lockdoctor.toml accepts it; its age goes on."""
+    check(history_place, 1, 900, **leaks())
+    check(history_place, 1, 600, findings=(LEAK._replace(is_accepted=True),))
+    (accepted,) = fleet(history_place)
+    check(history_place, 1, 300, **leaks())
+    (again,) = fleet(history_place)
+
+    assert (accepted.severity, accepted.findings, accepted.trend[-1]) == (Severity.OK, (), 1)
+    assert [(each.runs, round(NOON - each.since_at)) for each in again.findings] == [(3, 900)]
+
+
+def test_code_that_leaks_in_several_processes_is_named(history_place: HistoryPlace) -> None:
+    """By the last profile of each, whatever the line; a profile without it ends it."""
+    take = OpenerPlace("acme/locks.(*Pool).Take", "pool.go:40", 12)
+    own = OpenerPlace("main.run", "main.go:9", 3)
+    check(history_place, 1, 900)
+    check(history_place, 2, 900)
+    check(history_place, 1, 600, command="scan", openers={"orders": [take, own], "old": [take]})
+    other_line = replace(take, place="pool.go:41")
+    check(history_place, 2, 500, command="scan", openers={"jobs": [other_line]})
+
+    found = shared_openers(fleet(history_place))
+    check(history_place, 1, 300, command="scan", openers={"old": []})
+    later = shared_openers(fleet(history_place))
+
+    assert found.keys() == later.keys() == {(take.function, "pool.go")}
+    (places,), (later_places,) = found.values(), later.values()
+    assert {opener.process for opener, _ in places} == {"orders", "old", "jobs"}
+    assert {(opener.process, opener.sessions) for opener, _ in later_places} == {
+        ("orders", 12),
+        ("jobs", 12),
+    }
+    page = "\n".join(str(part) for part in fleet_parts(fleet(history_place), NOON))
+    assert "acme/locks.(*Pool).Take (pool.go): " in page
+    assert "jobs in etcd-2:2379 (12 sessions, 8m19s ago)" in page
+
+
+@pytest.mark.parametrize("clusters", [1, 3])
+def test_a_lock_that_leaks_in_several_clusters_is_named(
+    history_place: HistoryPlace, clusters: int
+) -> None:
+    """It is probably the same code."""
+    for number in range(clusters):
+        check(history_place, number + 1, 60, **leaks())
+
+    found = fleet(history_place)
+    out = io.StringIO()
+    write_fleet(found, out)
+
+    shared = {name: len(them) for name, them in shared_locks(found).items()}
+    assert shared == ({ORDERS.name: 3} if clusters > 1 else {})
+    assert len(validate("fleet", out.getvalue())["clusters"]) == clusters

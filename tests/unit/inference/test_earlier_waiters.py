@@ -1,0 +1,57 @@
+"""The choice of old revisions to read, and what counts as a waiter in them."""
+
+from __future__ import annotations
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from lockdoctor.inference.earlier_waiters import (
+    MAX_LOCKS,
+    holders_to_search,
+    queued_behind,
+    revisions_to_read,
+)
+from tests.support.factories.reports import a_key
+
+REVISIONS = st.integers(1, 10**9)
+
+
+@given(REVISIONS, REVISIONS, st.integers(0, 200) | REVISIONS, st.integers(1, 64))
+def test_revisions_lie_within_the_hold_and_the_budget(created, recent, span, reads):
+    now = created + span
+    chosen = revisions_to_read(created, recent, now, reads)
+
+    assert chosen == sorted(set(chosen), reverse=True)
+    assert all(created < revision < now for revision in chosen)
+    assert min(span - 1, reads // 2) <= len(chosen) <= reads
+
+
+def test_half_of_the_reads_go_to_recent_revisions():
+    now = 10**9
+
+    assert sum(revision >= now - 500 for revision in revisions_to_read(2, now - 500, now, 64)) >= 32
+
+
+def test_holder_is_searched_only_if_two_revisions_are_unexplained():
+    holder, other = a_key(create_revision=10), a_key(lock=b"/other", create_revision=11)
+
+    assert holders_to_search([holder], [holder, other], 12) == []
+    assert holders_to_search([holder], [holder, other], 13) == [holder]
+
+
+def test_repeated_checks_reach_every_holder():
+    holders = [a_key(lease_id=number, create_revision=number) for number in range(1, 50)]
+    rounds = [holders_to_search(holders, holders, revision) for revision in range(100, 160)]
+
+    assert {len(chosen) for chosen in rounds} == {MAX_LOCKS}
+    assert {holder for chosen in rounds for holder in chosen} == set(holders)
+
+
+def test_only_keys_of_the_same_lock_behind_the_holder_are_waiters():
+    previous, holder, waiter = (
+        a_key(lock=b"/l", lease_id=number, create_revision=number) for number in (1, 2, 3)
+    )
+    nested = a_key(lock=b"/l/eu", lease_id=4, create_revision=4)
+
+    assert list(queued_behind(holder, [holder, waiter, nested])) == [waiter]
+    assert list(queued_behind(holder, [previous, holder, waiter])) == []

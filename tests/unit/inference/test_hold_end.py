@@ -1,0 +1,37 @@
+"""How a hold ended, by the readings of its lease."""
+
+from __future__ import annotations
+
+import pytest
+
+from lockdoctor.evidence.queue import EndOfHold
+from lockdoctor.inference.deadlines import Leadership
+from lockdoctor.inference.holds import end_of_hold
+from lockdoctor.inference.queue_activity import EndedHold
+from lockdoctor.inference.renewals import trace
+from lockdoctor.locks.leases import LeaseNotFound
+from tests.support.factories.contexts import HOLDER
+from tests.support.simulated_lease import LEASE, kept_alive
+
+
+def not_found(at: float) -> LeaseNotFound:
+    return LeaseNotFound(lease_id=LEASE, asked_at=at, answered_at=at + 0.001, raft_term=2)
+
+
+@pytest.mark.parametrize(
+    ("gone_at", "deleted_at", "how"),
+    [
+        (20.0, 19.9, EndOfHold.REVOKED),
+        (20.0, 20.5, EndOfHold.REVOKED),  # the watch was a little late
+        (20.0, 23.0, EndOfHold.UNKNOWN),  # damaged data: the lease took its key not with it
+    ],
+)
+def test_a_key_that_outlived_its_lease_was_not_deleted_by_a_revocation(
+    gone_at: float, deleted_at: float, how: EndOfHold
+) -> None:
+    """Etcd deletes a lease and its keys at once, so an earlier end of the lease is another one."""
+    alive = kept_alive(60, phase_s=1.0, until=100.0).read(10.0, asked_s=0.01, answered_s=0.01)
+    samples = [alive, not_found(gone_at), not_found(gone_at + 8.0)]
+
+    ended = EndedHold(HOLDER, deleted_at, with_others=False)
+    assert end_of_hold(ended, trace(LEASE, samples, Leadership.of(samples, []))) is how

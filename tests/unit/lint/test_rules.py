@@ -1,0 +1,268 @@
+"""The other rules, with near misses of each, and the comments that accept findings."""
+
+from __future__ import annotations
+
+import pytest
+
+from lockdoctor.lint.engine import Source, lint_sources
+from tests.unit.lint.test_sessions import HEAD, OPEN, SIGNATURE, lint
+
+LOCKED = (
+    "\tdefer s.Close()\n\tm := concurrency.NewMutex(s, x)\n"
+    "\tif err := m.Lock(ctx); err != nil {\n\t\treturn err\n\t}\n"
+)
+PARAMETER = "func f(ctx context.Context, s *concurrency.Session, r *http.Request) error {\n"
+OF_CALLER = (
+    "func own(x T) *S {\n\ts, err := concurrency.NewSession(c)\n\ts.Orphan()\n\treturn s\n}\n"
+)
+MADE = "\tm := concurrency.NewMutex(s, x)\n"
+
+
+def rules(code: str) -> list[str]:
+    """Return the rules that a file breaks."""
+    return [each.rule.value for each in lint(code)]
+
+
+@pytest.mark.parametrize(
+    ("body", "expected"),
+    [
+        (
+            "TAKEN;if g() {\nreturn nil\n}\nreturn m.Unlock(c)",
+            True,
+        ),
+        (
+            "TAKEN;defer m.Unlock(c)\nreturn g()",
+            False,
+        ),
+        ("TAKEN;return g()", True),
+        ("return m.Lock(ctx)", False),
+        ("lock = func() error { return m.Lock(ctx) }\nreturn nil", False),
+        ("e := concurrency.NewElection(s, x)\nreturn e.Campaign(ctx, x)", False),
+        (
+            "switch err := m.TryLock(ctx); err {\ncase nil:\nreturn m.Unlock(c)\n}\nreturn nil",
+            False,
+        ),
+        (
+            "err := m.TryLock(ctx)\nif err == X { return err }\nreturn m.Unlock(c)",
+            False,
+        ),
+        ("if err := m.Lock(ctx); err == nil { defer m.Unlock(c) }\nreturn nil", False),
+        ("for {\nTAKEN;defer m.Unlock(c)\n}", True),
+        ("TAKEN;k.m = m\nreturn nil", False),
+        (
+            "e := m.TryLock(ctx)\nok := e == nil\nif !ok { return e }\ndefer m.Unlock(c)\nreturn e",
+            False,
+        ),
+        ("err := m.Lock(ctx)\nerr = wrap(err)\nif err != nil { return err }\nm.Unlock(c)", False),
+    ],
+)
+def test_locks_of_a_session_of_others(body: str, expected: bool) -> None:  # noqa: FBT001  # a case
+    """Judged if this function made the lock, or releases it on some path."""
+    taken = "if err := m.Lock(ctx); err != nil { return err }"
+    body = body.replace("TAKEN", taken)
+    assert rules(f"{PARAMETER}{MADE}{body}\n}}\n") == ["lock-not-released"] * expected
+
+
+@pytest.mark.parametrize(
+    ("body", "expected"),
+    [
+        ("m.Lock(ctx)\nreturn m.Unlock(c)", ["ignored-lock-error"]),
+        ("go m.Lock(ctx)\nreturn m.Unlock(c)", []),
+        ("_ = m.Lock(ctx)\nreturn m.Unlock(c)", ["ignored-lock-error"]),
+        ("var mu sync.Mutex\nmu.Lock()\nreturn nil", []),
+        ("l := concurrency.NewLocker(s, x)\nl.Lock()\nl.Unlock()\nreturn nil", []),
+        ("err := m.Lock(ctx)\ndefer m.Unlock(r.Context())\nreturn err", ["canceled-release"]),
+        ("err := m.Lock(ctx)\n<-ctx.Done()\nm.Unlock(ctx)\nreturn err", ["canceled-release"]),
+        ("err := m.Lock(ctx)\ndefer m.Unlock(ctx)\n<-ctx.Done()\nreturn err", ["canceled-release"]),
+        ("err := m.Lock(ctx)\ndefer m.Unlock(ctx)\nreturn err", []),
+        (
+            "defer func() { ctx, _ := context.WithTimeout(b, t); m.Unlock(ctx) }()\n<-ctx.Done()",
+            [],
+        ),
+        ("t, x := context.WithTimeout(b, d)\nerr := m.Lock(t)\nm.Unlock(t)", ["canceled-release"]),
+        ("err := m.Lock(ctx)\nt, x := context.WithTimeout(b, d)\nm.Unlock(t)", []),
+        ("t, x := context.WithTimeout(b, d)\nTIMED\ndefer n.Close()", ["canceled-release"]),
+        ("t := ctx\nTIMED\ndefer n.Close()\nt, x := context.WithTimeout(b, d)", []),
+        ("func() { t, x := context.WithTimeout(b, d) }()\nTIMED\ndefer n.Close()", []),
+        ("c.Put(ctx, m.Key(), v)\nreturn nil", ["key-loses-lease"]),
+        ("k := m.Key()\nc.Put(ctx, k, v)\nreturn nil", ["key-loses-lease"]),
+        ("c.Put(ctx, m.Key(), v, clientv3.WithLease(s.Lease()))\nreturn nil", []),
+        ("c.Put(ctx, m.Key(), v, options...)\nreturn nil", []),
+        ("c.Put(ctx, other.Key(), v)\nreturn nil", []),
+    ],
+)
+def test_errors_contexts_and_keys(body: str, expected: list[str]) -> None:
+    """Each rule, and what only looks like it."""
+    timed = "n, err := concurrency.NewSession(c, concurrency.WithContext(t))"
+    assert rules(f"{PARAMETER}{MADE}{body}\n}}\n".replace("TIMED", timed)) == expected
+
+
+def test_a_closed_session_releases_the_lock_all_the_same() -> None:
+    """So a context that is done does no damage."""
+    signature = SIGNATURE.replace("(ctx", "(r *http.Request, ctx")
+    body = f"{LOCKED}defer m.Unlock(r.Context())\nreturn nil"
+
+    assert rules(f"{signature}{{\n{OPEN}{body}\n}}\n") == []
+
+
+@pytest.mark.parametrize(
+    ("code", "expected"),
+    [
+        (f"func main() {{\n{OPEN}{MADE}\terr = m.Lock(ctx)\n\tselect {{}}\n}}", "parks"),
+        (f"func main() {{\n{OPEN}{MADE}\terr = m.Lock(ctx)\n\treturn\n}}", "exits"),
+        (f"func main() {{\n\tdefer c.Close()\n{OPEN}{MADE}\terr = m.Lock(ctx)\n}}", "exits"),
+        (f"func main() {{\n{OPEN}{MADE}\tdefer s.Close()\n\terr = m.Lock(ctx)\n}}", None),
+        (f"{SIGNATURE}{{\n{OPEN}{MADE}\tch <- s\n\treturn m.Lock(ctx)\n}}", None),
+        (f"{SIGNATURE}{{\n{OPEN}{MADE}\ts.Orphan()\n\treturn m.Lock(ctx)\n}}", None),
+        (f"{SIGNATURE}{{\n{OPEN}{MADE}\tkeep(m)\n\treturn m.Lock(ctx)\n}}", "returns"),
+        (f"{SIGNATURE}{{\n{OPEN}{MADE}\treturn m.Lock(ctx)\n}}", "returns"),
+        (f"{OF_CALLER}{SIGNATURE}{{\n\ts := own(ctx)\n{MADE}\terr = m.Lock(ctx)\n}}\n", None),
+        (
+            "type K struct {\n\tm *concurrency.Mutex\n}\n\nfunc (k *K) f() {\n\tk.m.Lock(ctx)\n}",
+            "found",
+        ),
+    ],
+)
+def test_locks_of_a_session_of_this_function(code: str, expected: str | None) -> None:
+    """One report for both, a note in main; a field is known by its type."""
+    found = lint(code, HEAD.replace("package app", "package main"))
+    whys = {each.why.value for each in found}
+
+    assert whys - {"found"} == ({expected} - {"found"} if expected else set())
+    assert "found" in whys or expected != "found"
+
+
+ON_LEASE = "\ts, err := concurrency.NewSession(c, concurrency.WithLease(l.ID))\n"
+GRANT = "\tl, err := c.Grant(ctx, 5)\n"
+RENEW = "\tk, err := c.KeepAlive(context.Background(), l.ID)\n\tgo drain(k)\n"
+
+
+@pytest.mark.parametrize(
+    ("body", "expected"),
+    [
+        (f"{GRANT}{RENEW}\treturn nil", []),
+        (f"{GRANT}{RENEW}\treturn work(ctx)", ["lease-not-revoked"]),
+        (
+            f"{GRANT}{RENEW}\tif !g() {{\n\t\treturn errBusy\n\t}}\n\treturn nil",
+            ["lease-not-revoked"],
+        ),
+        (f"{GRANT}{RENEW}\tdefer c.Revoke(ctx, l.ID)\n\treturn nil", []),
+        (f"{GRANT}{RENEW}\tw.id = l.ID\n\treturn nil", []),
+        (f"{GRANT}\tkeep(l)\n{RENEW}\treturn nil", []),
+        (f"{RENEW}\treturn work(ctx)", []),
+        (f"{GRANT}\tdefer c.Revoke(ctx, l.ID)\n{ON_LEASE}{MADE}\treturn m.Lock(ctx)", []),
+        (f"{RENEW}\treturn c.Close()", []),
+        ("\tk, err := c.KeepAlive(ctx, l.ID)\n\tgo drain(k)\n\treturn nil", []),
+        ("\t_, err := c.KeepAlive(ctx, l.ID)\n\treturn err", ["keep-alive-not-stopped"]),
+        ("\tp.KeepAlive(ctx)\n\treturn nil", []),
+    ],
+)
+def test_leases(body: str, expected: list[str]) -> None:
+    """A success may leave a registration, an error may not; someone has to read the answers."""
+    assert rules(f"{SIGNATURE}{{\n{body}\n}}\n") == expected
+
+
+@pytest.mark.parametrize(
+    ("names", "expected"),
+    [
+        (('"/a"', '"/a/b"'), ['"/a"']),
+        (('"/a"', '"/a/"'), ['"/a"']),
+        (('"/a"', '"/ab"'), []),
+        (('"/a"', '"/a"'), []),
+        (("outer", "outer + x"), []),
+        (("outer", '"/a/b"'), ["outer"]),
+    ],
+)
+def test_nested_names(names: tuple[str, str], expected: list[str]) -> None:
+    """Go's client waits for each older key below the name and a slash; constants are read."""
+    returns = "func f{}(s *concurrency.Session) any {{ return concurrency.NewMutex(s, {}) }}\n"
+    code = 'const outer = "/a"\n' + "".join(returns.format(*each) for each in enumerate(names))
+    found = lint(code)
+
+    assert [each.source.split(", ")[1].rstrip(") }") for each in found] == expected
+    assert all(each.rule.value == "nested-lock-names" for each in found)
+
+
+@pytest.mark.parametrize(
+    ("comment", "expected"),
+    [
+        ("// lockdoctor: ignore[session-not-closed] as long as the process", []),
+        ("// lockdoctor:ignore[repeated-session, session-not-closed] why", []),
+        ("// lockdoctor: ignore[session-not-closed]", ["no-reason", "returns"]),
+        ("// lockdoctor: ignore[sesion-not-closed] why", ["returns", "unknown-rule"]),
+        ("// lockdoctor: ignore why", ["returns", "unknown-rule"]),
+        ("// lockdoctor: ignore[lock-not-released] why", ["returns", "unused"]),
+    ],
+)
+def test_ignore_comments(comment: str, expected: list[str]) -> None:
+    """On the line of the finding or above it; each needs a rule, a reason and a finding."""
+    body = OPEN + "\treturn nil\n}\n"
+    above = f"{SIGNATURE}{{\n\t{comment}\n{body}"
+    behind = f"{SIGNATURE}{{\n{body}".replace("(c)", f"(c) {comment}", 1)
+    for code in (above, behind):
+        report = lint_sources([Source("app/a.go", (HEAD + code).encode())])
+        assert sorted(each.why.value for each in report.findings) == expected
+        reason = comment.rpartition("] ")[2]
+        assert [each.reason for each in report.ignored] == [reason] * (not expected)
+
+
+PYTHON = "import etcd3\n\ndef f(client):\n    lock = client.lock('orders')\n"
+
+
+@pytest.mark.parametrize(
+    ("body", "expected"),
+    [
+        ("    lock.acquire()\n    g()\n", ["ignored-lock-error", "lock-not-released"]),
+        (
+            "    if not lock.acquire():\n        return\n    g()\n    lock.release()\n",
+            ["lock-not-released"],
+        ),
+        (
+            (
+                "    if not lock.acquire():\n        return\n    try:\n        g()\n"
+                "    finally:\n        lock.release()\n"
+            ),
+            [],
+        ),
+        (
+            "    if lock.acquire():\n        if g():\n            return\n        lock.release()\n",
+            ["lock-not-released"],
+        ),
+        ("    try:\n        if lock.acquire(): return g()\n    finally: lock.release()\n", []),
+        ("    ok = lock.acquire()\n    return lock\n", []),
+        ("    ok = lock.acquire()\n    g(lock)\n", []),
+        ("    with lock:\n        g()\n", []),
+        ("    with client.lock('x'):\n        g()\n", []),
+    ],
+)
+def test_python(body: str, expected: list[str]) -> None:
+    """`acquire` without `release`, or with its result ignored."""
+    report = lint_sources([Source("a.py", (PYTHON + body).encode())])
+
+    assert sorted(each.rule.value for each in report.findings) == expected
+
+
+@pytest.mark.parametrize(
+    ("imports", "makes", "expected"),
+    [
+        ("import etcd3", "etcd3.Lock", ["lock-not-released"]),
+        ("from etcd3gw.lock import Lock", "Lock", ["lock-not-released"]),
+        ("from etcd3 import Lock as Mutex", "Mutex", ["lock-not-released"]),
+        ("import etcd3\nfrom threading import Lock", "Lock", []),
+    ],
+)
+def test_locks_of_python(imports: str, makes: str, expected: list[str]) -> None:
+    """A lock can be made without a client's method."""
+    code = f"{imports}\n\ndef f(c):\n    lock = {makes}('a')\n    if lock.acquire():\n        g()\n"
+    report = lint_sources([Source("a.py", code.encode())])
+
+    assert [each.rule.value for each in report.findings] == expected
+
+
+def test_what_cannot_be_parsed_is_named() -> None:
+    """New syntax of Go and Python; the rest of the file is judged."""
+    go = f"{HEAD}func f() {{\n\tx = 1 2\n}}\n\n{SIGNATURE}{{\n{OPEN}\treturn nil\n}}\n"
+    report = lint_sources([Source("a.go", go.encode()), Source("a.py", b"import etcd3\nx = = 1\n")])
+
+    assert [(place.file, place.line) for place in report.unread] == [("a.py", 2), ("a.go", 14)]
+    assert len(report.findings) == 1

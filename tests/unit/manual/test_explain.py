@@ -1,0 +1,143 @@
+"""`lockdoctor explain`: every verdict, from the page of the documentation."""
+
+from __future__ import annotations
+
+import ast
+import json
+import re
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from lockdoctor.cli.main import main
+from lockdoctor.manual.explain import SYNONYMS
+from lockdoctor.model.verdict import Confidence, Severity, VerdictKind
+from lockdoctor.output.status import STATUS_KINDS
+from lockdoctor.verdict_docs import PLACES, explanations
+from tests.project.docs.pages import Page
+from tests.support.paths import ROOT
+
+PAGE = Page(ROOT / "docs" / "verdicts.md")
+
+
+def test_every_verdict_is_explained_in_the_words_of_the_page(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Means, evidence and remedy of the page come out, whatever the width."""
+    monkeypatch.setenv("COLUMNS", "80")
+    for kind in VerdictKind:
+        assert main(["explain", kind.value]) == 0
+        out = capsys.readouterr().out
+
+        assert out.startswith(f"{kind.value}\n\nMeaning.")
+        assert max(map(len, out.splitlines())) <= 80
+    assert {told.verdict for told in explanations()} == {kind.value for kind in VerdictKind}
+
+
+def test_a_remedy_comes_with_code(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The code that does not leak can be copied as it stands on the page, at 80 columns."""
+    monkeypatch.setenv("COLUMNS", "80")
+    main(["explain", "leaked-lock"])
+    out = capsys.readouterr().out
+
+    assert "    defer session.Close() // revokes the lease and releases the lock" in out
+    assert "lock.refresh()" in out
+
+
+def test_without_a_verdict_all_are_named(capsys: pytest.CaptureFixture[str]) -> None:
+    """One short text for each: never empty, and without Markdown."""
+    assert main(["explain"]) == 0
+    out = capsys.readouterr().out
+
+    assert all(kind.value in out for kind in VerdictKind)
+    assert all(told.summary.endswith(".") for told in explanations())
+    assert "**" not in out
+
+
+def test_an_unknown_verdict_is_bad_usage(capsys: pytest.CaptureFixture[str]) -> None:
+    """The one that comes nearest is offered."""
+    assert main(["explain", "leeked-lock"]) == 2
+    assert capsys.readouterr().err == (
+        "lockdoctor: 'leeked-lock' is not a status, verdict, column or lint rule."
+        " Did you mean leaked-lock?\n"
+    )
+
+
+def explained(capsys, *words):
+    assert main(["explain", *words, "-o", "json"]) == 0, words
+    document = json.loads(capsys.readouterr().out)
+    return [item["term"] for item in document["terms"]], {
+        item["verdict"] for item in document["verdicts"]
+    }
+
+
+def test_a_status_is_explained_with_the_verdicts_behind_it(capsys):
+    for status, kinds in STATUS_KINDS.items():
+        terms, verdicts = explained(capsys, status)
+        assert verdicts == {kind.value for kind in kinds}
+        assert terms == ([] if status in verdicts else [status])
+
+
+def test_every_column_of_the_lock_table_is_explained(capsys):
+    source = (ROOT / "lockdoctor/output/terminal/table.py").read_text()
+    titles = set(re.findall(r'[cC]olumn\("([A-Z ]+)"', source))
+    assert {"TTL HISTORY", "WAITERS"} <= titles
+    for title in titles | {"DELETES", "ROLE", "WAITER", "WAITING"}:
+        terms, _ = explained(capsys, *title.split())
+        assert len(terms) == 1
+
+
+def test_severities_confidences_and_synonyms_are_explained(capsys):
+    words = [level.name for level in Severity] + [level.value for level in Confidence]
+    for word in (
+        *words,
+        *SYNONYMS,
+        "NOTE",
+        "FIXED",
+        "PARTIAL",
+        "Held:",
+        "(accepted)",
+        "leaked_lock",
+    ):
+        assert any(explained(capsys, word)), word
+
+
+def test_the_page_is_found_in_a_package_first() -> None:
+    """An installed program needs no checkout; a checkout has the page only once."""
+    packaged, in_checkout = PLACES
+
+    assert packaged.parent.name == "lockdoctor"
+    assert in_checkout == ROOT / "docs" / "verdicts.md"
+    assert not packaged.exists()
+
+
+def test_the_python_of_the_page_is_python() -> None:
+    """Every example parses."""
+    examples = PAGE.blocks("python")
+
+    assert examples
+    for example in examples:
+        ast.parse(example)
+
+
+@pytest.mark.go
+@pytest.mark.skipif(not shutil.which("gofmt"), reason="gofmt is not in PATH; install Go")
+def test_the_go_of_the_page_is_go(tmp_path: Path) -> None:
+    """Every example parses, and is laid out as gofmt does it."""
+    examples = PAGE.blocks("go")
+
+    assert examples
+    for number, example in enumerate(examples):
+        body = example if re.match(r"func ", example) else f"func f() {{\n{_indented(example)}}}\n"
+        file = tmp_path / f"{number}.go"
+        file.write_text(f"package p\n\n{body}")
+        done = subprocess.run(["gofmt", "-l", file], capture_output=True, text=True, check=False)
+        assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
+
+
+def _indented(code: str) -> str:
+    return "".join(f"\t{line}\n" if line else "\n" for line in code.splitlines())

@@ -1,0 +1,128 @@
+"""An alarm of etcd comes first in whatever people and programs read."""
+
+from __future__ import annotations
+
+import io
+import json
+
+import pytest
+from msgspec.structs import replace
+
+from lockdoctor.analysis.findings import LockReport
+from lockdoctor.analysis.report import Report
+from lockdoctor.check.health import CheckResult
+from lockdoctor.check.nagios import write_nagios
+from lockdoctor.locks.actions import ClusterAlarm
+from lockdoctor.output.json_report import write_document
+from lockdoctor.output.messages.findings import report_messages
+from lockdoctor.output.terminal.layout import write
+from lockdoctor.output.terminal.show import show_parts
+from lockdoctor.remediation.messages import write_remediation
+from lockdoctor.remediation.plan.refusals import AlarmForbids
+from lockdoctor.remediation.render import plan_parts
+from lockdoctor.selfcheck.render import selfcheck_parts
+from lockdoctor.selfcheck.rules import SelfCheckFacts, analyze
+from tests.support.factories.checks import a_checkup, a_healthy_lock, a_leak
+from tests.support.factories.output import page
+from tests.support.factories.plans import a_plan, a_refusal, a_target
+from tests.support.factories.reports import NOON, a_report, a_session
+from tests.unit.check.test_prometheus import samples, value
+
+FULL = ClusterAlarm("NOSPACE", 0xA1)
+SENTENCE = (
+    "etcd alarm NOSPACE (member a1): its database is full, so etcd refuses new leases and new keys"
+)
+TO_DO = "compact and defragment etcd, then run `etcdctl alarm disarm`"
+
+
+def alarmed(report: Report, *alarms: ClusterAlarm) -> Report:
+    return replace(report, cluster=replace(report.cluster, alarms=alarms))
+
+
+def checked(checkup: CheckResult, *alarms: ClusterAlarm) -> list[str]:
+    out = io.StringIO()
+    write_nagios(replace(checkup, report=alarmed(checkup.report, *alarms)), out)
+    return out.getvalue().splitlines()
+
+
+@pytest.mark.parametrize("locks", [(), (a_leak(),), (a_healthy_lock(),)])
+def test_it_is_the_first_message_of_a_scan(locks: tuple[LockReport, ...]) -> None:
+    """A cluster that refuses writes is never called OK."""
+    first, *others = report_messages(alarmed(a_report(*locks), FULL))
+
+    assert (first.label, first.text) == ("CRITICAL", f"{SENTENCE}. To clear it, {TO_DO}.")
+    assert "OK" not in [message.label for message in others]
+
+
+def test_the_page_of_a_lease_begins_with_it() -> None:
+    """One without keys has a headline of its own."""
+    out = io.StringIO()
+    report = alarmed(a_report(sessions=(a_session(),), prefixes=()), FULL)
+    write(show_parts(report, 200), out, width=200, color=False)
+
+    assert out.getvalue().startswith(f"CRITICAL  {SENTENCE}. ")
+
+
+@pytest.mark.parametrize("past_runs", [0, 3])
+def test_a_status_line_begins_with_it(past_runs: int) -> None:
+    """With findings and without, in the first run too; never twice."""
+    for locks in ((), (a_leak(),), (a_healthy_lock(),)):
+        first, second, third, *_ = checked(a_checkup(*locks, past_runs=past_runs), FULL)
+
+        assert first.startswith(f"LOCKDOCTOR CRITICAL - {SENTENCE}; ")
+        assert first.count("NOSPACE") == 1
+        assert second == f"CRITICAL: {SENTENCE}"
+        assert third == f"  What to do: {TO_DO}"
+
+
+def test_the_gauge() -> None:
+    """1 where it is raised, 0 where it is not, and no sample where it could not be seen."""
+    checkup = a_checkup(a_healthy_lock())
+    raised = samples(replace(checkup, report=alarmed(checkup.report, FULL)))
+    well = samples(replace(checkup, report=alarmed(checkup.report)))
+
+    assert value(raised, "etcd_alarm", alarm="NOSPACE") == 1
+    assert value(raised, "etcd_alarm", alarm="CORRUPT") == 0
+    assert value(well, "etcd_alarm", alarm="NOSPACE") == 0
+    assert value(samples(checkup), "etcd_alarm", alarm="NOSPACE") is None
+
+
+def test_the_document_of_a_scan() -> None:
+    """A list, null where it could not be seen."""
+
+    def document(report: Report) -> object:
+        out = io.StringIO()
+        write_document(report, out)
+        return json.loads(out.getvalue())["cluster"]["alarms"]
+
+    corrupt = ClusterAlarm("CORRUPT", 0)
+    assert document(a_report()) is None
+    assert document(alarmed(a_report())) == []
+    assert document(alarmed(a_report(), corrupt, FULL)) == [
+        {"alarm": "CORRUPT", "member": None},
+        {"alarm": "NOSPACE", "member": "a1"},
+    ]
+
+
+def test_a_self_check_does_not_say_that_everything_works() -> None:
+    """The alarm is the problem that the first line names."""
+    found = analyze(SelfCheckFacts(now=NOON, members=(), alarms=(FULL,)))
+    text = page(selfcheck_parts(found, ()), 200)
+
+    assert text.splitlines()[1] == f"cluster  problem  {SENTENCE}"
+
+
+def test_a_plan_begins_with_it() -> None:
+    """As text and as JSON; what it forbids says so, and names what is left."""
+    refusal = a_refusal(reasons=(AlarmForbids("NOSPACE"),))
+    plan = a_plan(a_target(), refused=(refusal,), alarms=(FULL,))
+    text, document = page(plan_parts(plan), 200), io.StringIO()
+    write_remediation(plan, None, document)
+
+    first, second, *_ = text.splitlines()
+    assert (first, second.strip()) == (SENTENCE, f"What to do: {TO_DO}")
+    assert "etcd rejects this write while the NOSPACE alarm is active." in text
+    told = json.loads(document.getvalue())["plan"]
+    assert told["alarms"] == [{"alarm": "NOSPACE", "member": "a1"}]
+    (reason,) = told["refused"][0]["reasons"]
+    assert (reason["kind"], reason["alarm"]) == ("alarm-forbids", "NOSPACE")

@@ -1,0 +1,186 @@
+"""The commands that a report offers, and that a shell reads them as meant."""
+
+from __future__ import annotations
+
+import shlex
+
+import pytest
+from msgspec.structs import replace
+
+from lockdoctor.analysis.findings import Finding
+from lockdoctor.analysis.notes import NO_USER_FLAGS, UserFlags
+from lockdoctor.cli import main
+from lockdoctor.locks.locks import Basis, Kind, Recipe
+from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.output.messages.suggested_commands import (
+    DEFAULT_MAX_TARGETS,
+    complete,
+    revoke_command,
+    steps,
+)
+from lockdoctor.remediation.revoke_options import SelectionFlags
+from tests.support.factories.report_examples import a_deadlock, an_eternal_lock, leaked_sessions
+from tests.support.factories.reports import a_finding, a_key, a_lock, a_lock_report, a_verdict
+
+LOOK = "etcdctl lease timetolive --keys 32698f1c0a1b2c3d"
+
+
+def _lines(finding: Finding) -> list[str]:
+    return [line for step in steps(finding) for line in step.lines]
+
+
+REVOKE = "lockdoctor revoke"
+NAME = a_lock().name.decode()
+
+
+def test_a_leak_is_looked_at_and_then_ended() -> None:
+    """The treatment comes second; what made the verdict goes with it."""
+    leak = a_lock_report()
+    limited = replace(leak, max_hold_s=90.0)
+    suspected = a_lock_report(None, a_verdict(VerdictKind.SUSPECTED_LEAK))
+
+    assert _lines(a_finding(leak)) == [LOOK, f"{REVOKE} {NAME}"]
+    assert _lines(a_finding(limited))[1] == f"{REVOKE} {NAME} --max-hold 90s"
+    assert _lines(a_finding(suspected))[1] == f"{REVOKE} {NAME}"
+    assert [step.is_revoke for step in steps(a_finding(leak))] == [False, True]
+
+
+def test_a_key_without_a_lease_is_named_by_its_key() -> None:
+    """There is no lease to revoke; a key that begins with a dash is no flag."""
+    assert _lines(a_finding(an_eternal_lock(b"-it's"))) == [
+        """etcdctl get -w json -- '-it'"'"'s'""",
+        f"""{REVOKE} --lock-key '-it'"'"'s'""",
+    ]
+
+
+def test_a_key_that_no_shell_can_carry_is_written_in_hexadecimal() -> None:
+    """NUL ends an argument, so a shortened key would be deleted instead."""
+    assert _lines(a_finding(an_eternal_lock(b"a\x00b"))) == [f"{REVOKE} --lock-key-hex 610062"]
+
+
+def test_nothing_is_offered_that_deletes_what_may_be_data() -> None:
+    """Whatever was found of it: one looks at it, and no more."""
+    bare = a_key(b"data", lease_id=0)
+    for key in (bare, a_key(b"data")):
+        own = a_lock(b"data", holder=key, kind=Kind.UNKNOWN, recipe=Recipe.LEASED_KEY)
+        blocked = a_lock(b"x", holder=key, foreign_holder=True, foreign_kind=Kind.REGISTRATION)
+        for lock in (own, blocked):
+            for kind in VerdictKind:
+                report = a_lock_report(lock, a_verdict(kind, lock=lock))
+                (line,) = _lines(a_finding(report))
+
+                look = (
+                    "etcdctl get -w json --" if key is bare else "etcdctl lease timetolive --keys"
+                )
+                assert line.startswith(look)
+
+
+def test_a_kind_that_was_stated_is_stated_again() -> None:
+    """Or the plan would not know the key as a lock's."""
+    lock = a_lock(b"x", holder=a_key(b"x"), recipe=Recipe.SINGLE_KEY, basis=Basis.POLICY)
+
+    assert _lines(a_finding(a_lock_report(lock, a_verdict(lock=lock))))[-1] == (
+        f"{REVOKE} --lock-key x --kind lock"
+    )
+
+
+@pytest.mark.parametrize("prefix", [b"", b"/a b/", b"-x", b"a\x00", b"\xff"])
+def test_lockdoctor_takes_what_is_offered(prefix: bytes) -> None:
+    """Its own parser knows every option, and reads the same bytes again."""
+    for lock in (a_lock_report(prefix=prefix), an_eternal_lock(b"-it's"), an_eternal_lock(b"\x00")):
+        *_, line = _lines(a_finding(lock))
+        if "$'" not in line:  # what only a shell takes apart
+            assert callable(main._parse(shlex.split(line)[1:]))
+
+
+@pytest.mark.parametrize(
+    "kind", [VerdictKind.BLOCKED_QUEUE, VerdictKind.LATE_RENEWAL, VerdictKind.LONG_TTL]
+)
+def test_nobody_at_work_is_revoked(kind: VerdictKind) -> None:
+    """Where the holder may be at work, or a waiter is meant, one only looks at the holder."""
+    lock = a_lock(waiters=1)
+    verdict = a_verdict(
+        kind, lock=lock, key=lock.waiters[0].key, leases=(lock.waiters[0].lease_id,)
+    )
+
+    assert _lines(a_finding(a_lock_report(lock, verdict))) == [LOOK]
+
+
+def test_a_deadlock_is_ended_where_it_does_least_harm() -> None:
+    """Its sessions are looked at and one is ended; a holder stuck behind it is only looked at."""
+    deadlock, stuck = a_deadlock().located_findings
+
+    assert _lines(deadlock) == [
+        "etcdctl lease timetolive --keys 00000000000000b1",
+        "etcdctl lease timetolive --keys 00000000000000b2",
+        f"{REVOKE} 00000000000000b1",
+    ]
+    assert _lines(stuck) == ["etcdctl lease timetolive --keys 00000000000000b3"]
+
+
+def test_a_negative_lease_is_no_flag() -> None:
+    """A client may choose any 64-bit ID; etcdctl would take its minus sign for a flag."""
+    lock = a_lock(holder=a_key(lease_id=-5))
+
+    assert _lines(a_finding(a_lock_report(lock))) == [
+        "etcdctl lease timetolive --keys -- -000000000000005",
+        f"{REVOKE} {NAME}",
+    ]
+    assert revoke_command(NO_USER_FLAGS, [-5], {"--dry-run": True}) == (
+        f"{REVOKE} --dry-run -- -000000000000005"
+    )
+
+
+@pytest.mark.parametrize("kind", [VerdictKind.LEAKED_SESSION, VerdictKind.SESSION_PILE_UP])
+def test_sessions_are_counted(kind: VerdictKind) -> None:
+    """They are known to have no keys; and none is revoked: pooled sessions stand among them."""
+    verdict = replace(leaked_sessions(40), kind=kind)
+
+    assert _lines(Finding(verdict, None)) == ["etcdctl lease list | head -n 1"]
+
+
+def test_a_revoke_keeps_the_users_flags_but_always_asks() -> None:
+    given = UserFlags(("--cluster", "lab"), limits=("--max-hold", "5m"))
+    flags = {"--how": "quarantine", "--dry-run": True, "--yes": True}
+
+    assert revoke_command(given, [b"job"], flags) == (
+        f"{REVOKE} job --max-hold 5m --how quarantine --dry-run --cluster lab"
+    )
+
+
+@pytest.mark.parametrize(
+    ("count", "flags", "expected"),
+    [(10, {}, ""), (32, {}, " --max 32"), (32, {"--max": 5}, " --max 5")],
+)
+def test_a_revoke_plans_all_that_it_promises_within_the_users_limit(count, flags, expected) -> None:
+    line = revoke_command(NO_USER_FLAGS, flags=flags, prefixes=[b"/a/"], count=count)
+
+    assert line == f"{REVOKE} --prefix /a/{expected}"
+    assert SelectionFlags().most == DEFAULT_MAX_TARGETS
+
+
+@pytest.mark.parametrize(
+    ("line", "completed"),
+    [
+        ("lockdoctor revoke --undo 1a", "lockdoctor revoke --config 'my file' --undo 1a"),
+        ("etcdctl lease revoke 1a", "ETCDCTL_ENDPOINTS=a:1,b:2 etcdctl lease revoke 1a"),
+        ("# no command", "# no command"),
+    ],
+)
+def test_a_command_reaches_the_same_cluster(line: str, completed: str) -> None:
+    """With the flags that this run was given; without any it stays as it is."""
+    given = UserFlags(("--config", "my file"), ("--endpoints", "a:1,b:2"))
+
+    assert complete(line, given) == completed
+    assert complete(line, NO_USER_FLAGS) == line
+
+
+def test_every_command_of_a_finding_is_completed() -> None:
+    """Those of etcdctl, too."""
+    given = UserFlags(("--cluster", "lab"), ("--endpoints", "a:1"))
+    lines = [line for step in steps(a_finding(a_lock_report()), given) for line in step.lines]
+
+    assert lines == [
+        f"ETCDCTL_ENDPOINTS=a:1 {LOOK}",
+        f"{REVOKE} {NAME} --cluster lab",
+    ]

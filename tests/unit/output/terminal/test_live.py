@@ -1,0 +1,53 @@
+"""What a scan shows on a terminal while it watches."""
+
+from __future__ import annotations
+
+import io
+
+import pytest
+
+from lockdoctor.interfaces import ReportViewer, ScanProgress
+from lockdoctor.output.progress import progress
+from lockdoctor.output.terminal.live import live_view
+from lockdoctor.output.terminal.summary import scan_parts
+from tests.support.factories.output import page
+from tests.support.factories.reports import a_lock, a_lock_report, a_report
+
+
+@pytest.mark.parametrize("height", [6, 12, 50])
+def test_the_live_view_fits_the_terminal(height: int) -> None:
+    """Lines that scroll away could not be redrawn."""
+    quiet = [a_lock_report(a_lock(b"/my-lock/%02d" % n)) for n in range(40)]
+    stuck = a_lock_report(a_lock(b"/my-lock/stuck", waiters=3))
+    terminal = io.TextIOWrapper(io.BytesIO(), encoding="ascii")
+    view = live_view(a_report(*quiet, stuck), terminal, width=140, height=height, color=False)
+    lines = view.split("\n")
+
+    assert len(lines) <= height - 3
+    assert lines[1].startswith("/my-lock/stuck")
+    assert view.isascii()
+
+
+def test_the_live_view_is_the_table_of_the_final_screen() -> None:
+    report = a_report(a_lock_report())
+    view = live_view(
+        report, io.TextIOWrapper(io.BytesIO(), "utf-8"), width=80, height=24, color=False
+    )
+
+    assert page(scan_parts(report)).startswith(view)
+
+
+def test_the_preview_stands_above_the_progress(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It is erased with it."""
+    monkeypatch.setenv("TERM", "xterm")
+    err = io.StringIO()
+    with progress(
+        err, is_terminal=True, preview=lambda report: f"{len(report.locks)} so far"
+    ) as bar:
+        assert isinstance(bar, ReportViewer)
+        bar.update(ScanProgress(elapsed_s=1.0, total_s=42.0))
+        bar.show(a_report(a_lock_report()), ())
+        drawn = err.getvalue()
+
+    assert drawn.index("1 so far") < drawn.rindex("Sampling")
+    assert err.getvalue().rstrip().endswith("\x1b[2K")

@@ -1,0 +1,158 @@
+"""The screen of `scan --details`, on small and large terminals."""
+
+from __future__ import annotations
+
+import io
+import re
+
+import pytest
+from msgspec.structs import replace
+
+from lockdoctor.analysis.report import Report
+from lockdoctor.evidence.queue import CycleEdge, WaitCycle
+from lockdoctor.inference.holds import HoldAge
+from lockdoctor.locks.leases import LeaseId
+from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.output.terminal.layout import write
+from lockdoctor.output.terminal.summary import View, scan_parts
+from tests.support.factories.report_examples import (
+    HOSTILE,
+    a_deadlock,
+    a_freed_lock,
+    a_healthy_lock,
+    a_leak,
+    a_proven_leak,
+    an_undetermined_lock,
+    everything,
+)
+from tests.support.factories.reports import (
+    a_lock,
+    a_lock_report,
+    a_report,
+    a_trace,
+    a_verdict,
+)
+
+
+def render(report: Report, width: int = 160, *, color: bool = False) -> str:
+    out = io.StringIO()
+    write(scan_parts(report, View(details=True)), out, width=width, color=color)
+    return out.getvalue()
+
+
+@pytest.mark.parametrize("width", [40, 80, 100, 131, 132, 160, 250])
+def test_no_line_is_wider_than_the_terminal(width: int) -> None:
+    """Only a command line to copy may be longer, since it must not be broken."""
+    lines = (render(everything(), width) + render(a_deadlock(), width)).splitlines()
+
+    assert [
+        line
+        for line in lines
+        if len(line) > width and not line.lstrip().startswith(("etcdctl", "lockdoctor "))
+    ] == []
+
+
+def test_colour_adds_nothing_but_colour() -> None:
+    """Without the escape sequences the text is the same, so nothing depends on them."""
+    coloured = render(everything(), 80, color=True)
+
+    assert "\x1b[" in coloured
+    stripped = "\n".join(
+        line.rstrip() for line in re.sub(r"\x1b\[[0-9;]*m", "", coloured).splitlines()
+    )
+    assert stripped + "\n" == render(everything(), 80)
+
+
+def test_neither_the_terminal_nor_its_variables_are_asked(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The caller says width and colour; a dumb terminal or FORCE_COLOR changes nothing."""
+    before = render(everything(), 160)
+    for name, value in (("TERM", "dumb"), ("FORCE_COLOR", "1"), ("COLUMNS", "20")):
+        monkeypatch.setenv(name, value)
+
+    assert render(everything(), 160) == before
+
+
+@pytest.mark.parametrize("width", [80, 160])
+@pytest.mark.parametrize("name", HOSTILE)
+def test_hostile_names_stay_text(name: bytes, width: int) -> None:
+    """No name brings a control character or a colour along, or makes the report long."""
+    for report in (a_report(a_leak(b"/my-lock/" + name)), a_deadlock(name, b"/my-lock/" + name)):
+        text = render(report, width)
+
+        assert all(line.isprintable() for line in text.splitlines())
+        prose = [line for line in text.splitlines() if "lockdoctor " not in line]
+        assert len("".join(prose)) < 8_000
+
+
+@pytest.mark.parametrize("what", [b"[red]", b"[/]", b"[link=x]", b":smiley:"])
+def test_names_are_no_markup(what: bytes) -> None:
+    """Brackets and colons are printed as they are."""
+    assert what.decode() in render(a_report(a_leak(b"/my-lock/" + what)))
+
+
+def test_of_many_locks_the_worst_get_their_evidence_and_the_rest_are_counted() -> None:
+    fine = [a_healthy_lock(b"/my-lock/%04d" % n, lease_id=n + 1) for n in range(200)]
+    text = render(a_report(a_proven_leak(), *fine, an_undetermined_lock()), 80)
+
+    assert "/my-lock/orders: leaked (verdict leaked-lock, confidence proven)" in text
+    assert "… and 182 more locks; --all lists them" in text
+
+
+def test_a_stream_that_lacks_characters_gets_escapes() -> None:
+    """An ASCII terminal ends no report with an error."""
+    raw = io.BytesIO()
+    out = io.TextIOWrapper(raw, encoding="ascii")
+
+    write(scan_parts(a_report(a_leak("/schön".encode()))), out, width=80, color=False)
+    out.flush()
+
+    assert rb"/sch\xf6n" in raw.getvalue()
+
+
+def test_each_sample_is_listed_with_its_time() -> None:
+    trace = a_trace((0.0, 41), (1.0, 40), (2.0, 59), (3.0, 58))
+
+    assert "12:00:00 41s  12:00:01 40s  12:00:02 59s^ 12:00:03 58s" in render(
+        a_report(a_lock_report(trace=trace))
+    )
+
+
+def test_a_single_sample_claims_no_age_and_no_history() -> None:
+    lock = a_lock_report(age=HoldAge(at_least_s=0.0), trace=a_trace((0.0, 44)))
+    heading, row, *_ = render(a_report(lock, window_s=0.0, watched_s=0.01), 80).splitlines()
+
+    assert dict(zip(heading.split(), row.split(), strict=True))["HELD"] == "-"
+    assert "HISTORY" not in heading
+
+
+def test_a_verdict_on_a_waiter_names_it() -> None:
+    lock = a_lock(waiters=1)
+    verdict = a_verdict(VerdictKind.BLOCKED_QUEUE, lock=lock, key=lock.waiters[0].key)
+
+    assert "Waiter: /my-lock/orders/a1" in render(a_report(a_lock_report(lock, verdict)))
+    assert "Waiter:" not in render(a_report(a_lock_report(lock)))
+
+
+def test_a_lock_whose_lease_ended_has_no_lease_or_ttl_in_the_table() -> None:
+    lock = replace(a_freed_lock(), is_released=True)
+
+    assert render(a_report(lock), 80).splitlines()[1].split()[1:4] == ["expiring", "-", "-"]
+
+
+def test_a_cycle_of_many_is_cut() -> None:
+    """Eight parties are drawn, the rest is counted; two sessions of one client share a place."""
+    circle = WaitCycle(
+        tuple(
+            CycleEdge(LeaseId(n + 1), b"/l/%d" % n, LeaseId(n + 100), is_holder=n > 0)
+            for n in range(12)
+        ),
+        12,
+        0.0,
+    )
+    verdict = a_verdict(VerdictKind.DEADLOCK, evidence=(circle,))
+    text = render(a_report(a_lock_report(None, verdict)), 80)
+
+    assert text.count("  waits for /l/") == 8
+    assert "… and 4 more sessions" in text
+    assert "sessions 0000000000000064 and 0000000000000002, likely of one client" in text
+    assert "queued for /l/0" in text

@@ -1,0 +1,167 @@
+"""Status words, folding, and the alignment of the lock table."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from msgspec.structs import replace
+from rich.cells import cell_len
+
+from lockdoctor.analysis.findings import LockReport, place
+from lockdoctor.evidence.holds import KeptOut, WithinLimit
+from lockdoctor.evidence.queue import GaveUp, GaveUpEarlier, HandedOver, NoHandOver, Waiters
+from lockdoctor.locks.locks import Kind
+from lockdoctor.model.verdict import Severity, VerdictKind
+from lockdoctor.output.rows import count_kinds, holder_name, kinds_text, lock_rows, report_rows
+from lockdoctor.output.status import STATUS_KINDS, Tone, lock_status, verdict_status, verdict_tone
+from lockdoctor.output.terminal.layout import draw
+from lockdoctor.output.terminal.table import lock_table
+from tests.support.factories.report_examples import HOSTILE, a_healthy_lock, a_leak, an_election
+from tests.support.factories.reports import (
+    a_key,
+    a_lock,
+    a_lock_report,
+    a_report,
+    a_trace,
+    a_verdict,
+)
+
+SUSPECTED, HEALTHY = VerdictKind.SUSPECTED_LEAK, VerdictKind.HEALTHY
+
+
+@pytest.mark.parametrize(
+    ("verdict", "evidence", "kind", "word"),
+    [
+        (SUSPECTED, NoHandOver(41), Kind.LOCK, "suspect"),
+        (SUSPECTED, Waiters(1, 0), Kind.LOCK, "blocking"),
+        (SUSPECTED, GaveUp(1, 9), Kind.LOCK, "blocking"),
+        (SUSPECTED, GaveUpEarlier(5), Kind.LOCK, "blocking"),
+        (SUSPECTED, KeptOut(60), Kind.LOCK, "blocking"),
+        (HEALTHY, HandedOver(1, 9), Kind.LOCK, "active"),
+        (HEALTHY, WithinLimit(60), Kind.LOCK, "ok"),
+        (HEALTHY, HandedOver(1, 9), Kind.ELECTION, "leader"),
+        (HEALTHY, HandedOver(1, 9), Kind.REGISTRATION, "registered"),
+        (VerdictKind.UNDETERMINED, Waiters(1, 0), Kind.ELECTION, "unknown"),
+    ],
+)
+def test_status_words(verdict, evidence, kind, word):
+    assert verdict_status(a_verdict(verdict, evidence=(evidence,)), kind) == word
+    assert verdict in STATUS_KINDS[word]
+
+
+@pytest.mark.parametrize("kind", VerdictKind)
+def test_only_a_healthy_verdict_is_green(kind):
+    verdict = a_verdict(kind, severity=Severity.OK)
+
+    assert (verdict_tone(verdict) is Tone.GOOD) == (kind is HEALTHY)
+    assert kind in STATUS_KINDS[verdict_status(verdict)]
+
+
+def test_kinds_are_counted_separately():
+    member = a_lock_report(a_lock(b"/svc/a", kind=Kind.REGISTRATION))
+    report = a_report(a_leak(), an_election(), an_election(), member)
+
+    assert kinds_text(count_kinds(report)) == "1 lock, 2 elections, 1 registration"
+
+
+def test_the_value_of_a_lock_is_not_printed_but_a_leader_is_named():
+    key = a_key(value=b"s3cret")
+
+    assert not holder_name(a_lock(holder=key))
+    assert not holder_name(a_lock(holder=key), is_requested=True)
+    assert not holder_name(a_lock(holder=key, kind=Kind.ELECTION))
+    assert holder_name(a_lock(holder=key, kind=Kind.ELECTION), is_requested=True) == "s3cret"
+    assert (
+        holder_name(a_lock(holder=a_key(value=b"api-1:8080"), kind=Kind.ELECTION)) == "api-1:8080"
+    )
+
+
+def equivalent(names):
+    """Return healthy locks as analysis does: one report that stands for all of them."""
+    first, *others = sorted(names)
+    alike = [a_lock(name) for name in others]
+    return replace(a_healthy_lock(first), alike=alike)
+
+
+_NAMES = st.builds(
+    b"/%b%d".__mod__,
+    st.tuples(st.sampled_from([b"a/", b"a/job-", b"b/x/", b"shard", b""]), st.integers(0, 300)),
+)
+
+
+@settings(max_examples=40, deadline=None, derandomize=True)
+@given(
+    st.lists(_NAMES, unique=True, min_size=14, max_size=60), st.integers(0, 12), st.integers(2, 12)
+)
+def test_folding_loses_no_lock_and_mixes_no_statuses(names, leaks, max_rows):
+    locks = sorted([*map(a_leak, names[:leaks]), equivalent(names[leaks:])], key=place)
+    rows = lock_rows(locks, max_rows)
+    counted = Counter()
+    for row in rows:
+        counted[row.status] += row.count
+        stem = row.name.partition("*")[0].encode()
+        assert sum(name.startswith(stem) for name in names) >= row.count
+
+    assert counted == +Counter(blocking=leaks, active=len(names) - leaks)
+    assert len(rows) <= max_rows
+    assert rows[0].status == lock_status(locks[0])
+
+
+def test_the_longest_queue_keeps_its_own_row():
+    locks = [a_leak(b"/l/%02d" % number, waiters=9 if number == 30 else 1) for number in range(40)]
+
+    assert lock_rows(locks)[0].name == "/l/30"
+
+
+def test_equivalent_locks_are_folded_without_a_report_for_each(monkeypatch):
+    names = [b"/%b-%d" % (stem, number) for stem in (b"job", b"shard") for number in range(500)]
+    monkeypatch.setattr(LockReport, "of", lambda *_: pytest.fail("a lock was materialized"))
+
+    assert [row.name for row in lock_rows([equivalent(names)])] == [
+        "/job-* (500)",
+        "/shard-* (500)",
+    ]
+
+
+def table(report, width, encoding="utf-8"):
+    return draw(
+        [lock_table(report_rows(report, None))], width=width, color=False, encoding=encoding
+    )
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "ascii", "latin-1"])
+@pytest.mark.parametrize("width", [60, 80, 140])
+def test_hostile_and_wide_names_keep_the_columns_aligned(width, encoding):
+    names = [*HOSTILE, "/锁/".encode() * 40, "🔒".encode() * 99]
+    heading, *lines = table(a_report(*map(a_leak, names)), width, encoding)
+
+    assert len(lines) == len(names)
+    for line in lines:
+        assert line.isprintable()
+        assert line.encode(encoding)
+        assert cell_len(line) == len(heading) or width == 140
+        assert cell_len(line) <= width
+        assert cell_len(line[: line.rindex("blocking")]) == heading.index("STATUS")
+
+
+@pytest.mark.parametrize(
+    ("width", "columns", "lease", "is_name_whole"),
+    [
+        (140, "TTL HISTORY,RESETS,HELD,WAITERS,KIND", "32698f1c0a1b2c3d", True),
+        (90, "TTL HISTORY,HELD,WAITERS", "32698f1c0a1b2c3d", True),
+        (80, "HISTORY,HELD,WAITERS", "…1b2c3d", True),
+        (70, "HISTORY,HELD,WAITERS", "…1b2c3d", False),
+    ],
+)
+def test_a_narrow_screen_gives_up_detail_in_order(width, columns, lease, is_name_whole):
+    name = "/my-lock/orders-archive"
+    trace = a_trace(*((float(at), 59 - at % 20) for at in range(42)))
+    heading, row = table(a_report(a_lock_report(a_lock(name.encode()), trace=trace)), width)
+
+    assert ",".join(re.split(" {2,}", heading)) == f"LOCK,STATUS,LEASE,TTL,{columns}"
+    assert row.split()[2] == lease
+    assert (row.split()[0] == name) == is_name_whole

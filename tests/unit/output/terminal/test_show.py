@@ -1,0 +1,156 @@
+"""The page of one lock or lease, on a terminal and as files."""
+
+from __future__ import annotations
+
+import io
+import re
+from xml.etree import ElementTree as ET
+
+import pytest
+from msgspec.structs import replace
+
+from lockdoctor.analysis.report import Report
+from lockdoctor.evidence.renewals import Renewed
+from lockdoctor.inference.holds import HoldAge
+from lockdoctor.locks.locks import Kind, Recipe
+from lockdoctor.model.prior_runs import UsualHold
+from lockdoctor.output.svg import svg
+from lockdoctor.output.terminal.layout import write
+from lockdoctor.output.terminal.show import show_parts
+from tests.golden.approved import incidents
+from tests.support.factories.report_examples import a_leak, an_election
+from tests.support.factories.reports import (
+    HOLDER,
+    a_key,
+    a_lock,
+    a_lock_report,
+    a_report,
+    a_session,
+    a_trace,
+    an_observation,
+)
+
+EVIL = b"/my-lock/\x1b[31m[red]<script>&\"'\n|"
+
+
+def page(report: Report, width: int = 80, *, details: bool = True) -> str:
+    out = io.StringIO()
+    write(show_parts(report, width, details=details), out, width=width, color=False)
+    return out.getvalue()
+
+
+@pytest.mark.parametrize("name", incidents.SHOWS)
+def test_show_fits_32_lines(name: str) -> None:
+    lines = incidents.SHOWS[name](80).splitlines()
+
+    assert len(lines) <= 32
+    assert max(map(len, lines)) <= 80
+
+
+def test_a_lock_without_a_holder() -> None:
+    lock = replace(a_lock(), holder=None, waiters=())
+
+    assert "Holder:   none" in page(a_report(a_lock_report(lock, age=None)))
+
+
+def test_a_keyless_lease_is_shown_as_a_lease() -> None:
+    text = page(a_report(sessions=(a_session(),), prefixes=()))
+
+    assert text.startswith("Lease:    0000000000000051  TTL 56/60s, no keys")
+
+
+def test_other_keys_on_the_lease_are_counted_since_a_revoke_deletes_them() -> None:
+    keys = (b"/data/a", b"/data/b", a_key().key)
+    trace = a_trace(samples=[an_observation(attached_keys=keys)])
+
+    assert "2 other keys" in page(a_report(a_lock_report(trace=trace)), details=False)
+    assert "no other keys" in page(a_report(a_lock_report()), details=False)
+
+
+def test_a_leader_is_only_known_to_be_kept_alive() -> None:
+    lock = an_election()
+    lock = replace(lock, verdicts=(lock.verdict.with_evidence(Renewed(2, 42.0, 20.0)),))
+    text = page(a_report(lock), 200, details=False)
+
+    assert "leader: its lease is kept alive." in text
+    assert "`progress`" in text
+
+
+def test_what_clients_wrote_is_shown_and_escaped() -> None:
+    """A candidate, and a name that would like to be more than text."""
+    key = a_key(EVIL + b"/%x" % HOLDER, value=b"node-a")
+    lock = a_lock(EVIL, holder=key, recipe=Recipe.GO_ELECTION)
+    report = a_report(a_lock_report(replace(lock, kind=Kind.ELECTION)))
+    text = page(report)
+
+    assert ": node-a" in text
+    assert "\x1b" not in text
+    assert "[red]" in text
+
+
+@pytest.mark.parametrize(
+    ("members", "said"),
+    [
+        (frozenset({0xAB32698F1C0A1B2C}), None),
+        (frozenset({0xABCDEF0123453269}), "lease granted by member abcdef0123453269 at"),
+        (frozenset(), "lease granted at"),
+    ],
+)
+def test_what_the_ids_of_leases_tell(members: frozenset[int], said: str | None) -> None:
+    """By which member, where one fits; nothing where none can have given it."""
+    report = a_report(a_leak(waiters=0))
+    text = " ".join(page(replace(report, cluster=replace(report.cluster, members=members))).split())
+
+    assert (said in text) if said else ("lease granted" not in text)
+
+
+def test_a_long_queue_is_cut_unless_details_are_asked_for() -> None:
+    report = a_report(a_lock_report(a_lock(waiters=9)))
+
+    assert "(4 more;" in page(report, details=False)
+    assert "00000000000000a6" not in page(report, details=False)
+    assert "00000000000000a9" in page(report)
+
+
+def test_a_single_sample_is_charted_with_those_of_earlier_runs() -> None:
+    def shown(*samples: tuple[float, int]) -> str:
+        return page(a_report(a_lock_report(trace=a_trace(*samples))), details=False)
+
+    assert "TTL, 2 samples in 2h:" in shown((-7200.0, 50), (0.0, 55))
+    assert "TTL, 2 samples in 9s:" in shown((-7200.0, 50), (0.0, 55), (9.0, 46))
+    assert "┤" not in shown((0.0, 55))
+
+
+def test_what_is_the_same_of_several_clients_is_written_once() -> None:
+    """The leases of a queue were mostly granted by one member."""
+    waiters = tuple(a_key(lease_id=HOLDER + n, create_revision=10 + n) for n in (1, 2))
+    lock = replace(a_lock(), waiters=waiters)
+    text = " ".join(page(a_report(a_lock_report(lock))).split())
+
+    assert f"/my-lock/orders/{HOLDER:x} and 2 more keys: lease granted" in text
+    assert text.count("lease granted") == 1
+
+
+@pytest.mark.parametrize("evil", [EVIL, b"</text><script>alert(1)</script>", b"\xff\x00\x07"])
+def test_the_drawing_fetches_nothing_and_holds_text_only(evil: bytes) -> None:
+    """Whatever a key is called: no script, no address, and well-formed."""
+    lock = a_lock(evil, holder=a_key(evil + b"/%x" % HOLDER))
+    report = a_report(a_lock_report(lock))
+
+    drawn = svg(show_parts(report, 110))
+
+    assert "<script" not in drawn
+    assert not re.search(r"(src|href)\s*=|@import|url\((?!#)", drawn)
+    ET.fromstring(drawn)  # noqa: S314  # it is ours
+
+
+def test_what_is_usual_for_the_lock_stands_beside_this_hold() -> None:
+    """Bounds for the earlier holds, and for this one."""
+    usual = UsualHold(
+        holds=212, shortest_at_least_s=2.0, longest_at_least_s=38.0, longest_at_most_s=39.2
+    )
+    lock = replace(a_lock_report(), age=HoldAge(at_least_s=330.0), usual=usual)
+
+    text = " ".join(page(a_report(lock)).split())
+
+    assert "Held: 5m30s+ (first seen 11:55:15 UTC; previous holds: 40s max)" in text

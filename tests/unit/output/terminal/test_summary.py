@@ -1,0 +1,262 @@
+"""The screen of a scan: what it may claim, which steps it offers, and that it fits."""
+
+from __future__ import annotations
+
+import re
+import shlex
+
+import pytest
+from msgspec.structs import replace
+
+from lockdoctor.analysis.findings import LockReport
+from lockdoctor.analysis.notes import EmptyPrefix, SimilarPrefix, UserFlags
+from lockdoctor.cli import main
+from lockdoctor.evidence.coverage import CoverageGap, Part
+from lockdoctor.evidence.holds import EarlierHolds, KeptOut
+from lockdoctor.evidence.processes import KeptAliveFrom, LeakingCode
+from lockdoctor.evidence.queue import GaveUp, HolderWaits
+from lockdoctor.inference.queue_activity import QueueActivity
+from lockdoctor.model.verdict import Severity, VerdictKind
+from lockdoctor.output.messages.findings import finding_text, outcome_text, report_messages
+from lockdoctor.output.messages.steps import MAX_STEPS, next_steps
+from lockdoctor.output.terminal.summary import View, list_parts, scan_parts
+from tests.golden.approved import incidents
+from tests.support.factories.headlines import HEADLINES
+from tests.support.factories.output import page
+from tests.support.factories.report_examples import (
+    HOSTILE,
+    a_deadlock,
+    a_healthy_lock,
+    a_leak,
+    a_proven_leak,
+    an_election,
+    an_undetermined_lock,
+    everything,
+    leaked_sessions,
+)
+from tests.support.factories.reports import a_lock_report, a_report, a_session, a_verdict
+
+REPORTS = {**HEADLINES, "everything": everything(), "hostile": a_deadlock(*HOSTILE[:2])}
+GIVEN = UserFlags(("--endpoints", "a:1"), limits=("--max-hold", "2m"), prefixes=("/my-lock/",))
+
+
+def render(report, width=80, **view):
+    return page(scan_parts(report, View(**view)), width).splitlines()
+
+
+def labels(report):
+    return [message.label for message in report_messages(report)]
+
+
+def commands(report):
+    return [step.command for step in next_steps(report) if step.command]
+
+
+def suspect(*evidence):
+    """Return the reference leak as a scan reports it, with more evidence."""
+    report = incidents.sampled(incidents.reference_leak)
+    (lock,) = report.judged
+    return replace(
+        report, judged=(replace(lock, verdicts=(lock.verdict.with_evidence(*evidence),)),)
+    )
+
+
+@pytest.mark.parametrize("name", incidents.SCANS)
+def test_a_usual_scan_fits_80x24_with_its_prompt(name):
+    lines = incidents.SCANS[name](80).splitlines()
+
+    assert lines[0].startswith("LOCK ")
+    assert len(lines) <= 23
+    assert max(map(len, lines)) <= 80
+
+
+@pytest.mark.parametrize("width", [40, 80, 160])
+@pytest.mark.parametrize("name", REPORTS)
+def test_commands_are_printed_whole(name, width):
+    report = replace(REPORTS[name], given=GIVEN)
+    lines = render(report, width)
+
+    assert len(commands(report)) <= MAX_STEPS
+    for command in commands(report):
+        assert any(command in line for line in lines)
+
+
+@pytest.mark.parametrize("name", [*HEADLINES, "everything"])
+def test_commands_parse_as_printed(name):
+    for command in commands(replace(REPORTS[name], given=GIVEN)):
+        filled = re.sub(r"<longest[^>]*>", "5m", command)
+        assert callable(main._parse(shlex.split(filled)[1:]))
+
+
+@pytest.mark.parametrize("name", HOSTILE)
+def test_hostile_names_stay_text(name):
+    for report in (a_report(a_leak(name)), a_report(a_healthy_lock(name)), a_deadlock(name, b"x")):
+        lines = render(report)
+
+        assert all(line.isprintable() for line in lines)
+        assert len(lines) < 24
+        assert outcome_text(report).isprintable()
+        assert len(outcome_text(report)) < 300
+
+
+def test_ok_needs_evidence_for_every_lock():
+    healthy = a_healthy_lock()
+    denied = CoverageGap(what=Part.LEASES, count=1, why="denied", is_failure=True)
+
+    assert labels(a_report(healthy)) == ["OK"]
+    assert labels(a_report(healthy, an_undetermined_lock())) == ["UNKNOWN"]
+    assert labels(a_report(healthy, interrupted="Ctrl-C")) == ["PARTIAL"]
+    assert labels(a_report(healthy, coverage_gaps=(denied,))) == ["NOTE"]
+    assert labels(a_report()) == []
+
+
+def test_a_suspect_that_check_does_not_warn_about_yet_is_named_and_not_ok():
+    (lock,) = suspect().judged
+    young = replace(lock, verdicts=(replace(lock.verdict, severity=Severity.OK),))
+    (message,) = report_messages(a_report(young, a_healthy_lock()))
+
+    assert message.label == "NOTE"
+    assert message.text.startswith("/my-lock/ is suspect")
+
+
+@pytest.mark.parametrize("others", [(), (a_healthy_lock(),)])
+def test_a_leader_is_not_called_healthy(others):
+    (message,) = report_messages(a_report(an_election(), *others))
+
+    assert "`progress`" in message.text
+    assert "healthy" not in message.text
+
+
+def test_never_released_is_not_said_of_a_lock_with_earlier_holds():
+    earlier = EarlierHolds(5, 0, (), 7, 140, 200, None, 40.0, None)
+    first, later = suspect(), suspect(earlier)
+
+    assert "never released" in finding_text(first.located_findings[0], first)
+    assert "never" not in finding_text(later.located_findings[0], later)
+
+
+def test_a_single_keyless_lease_is_mentioned():
+    assert "1 keyless lease" in " ".join(render(a_report(sessions=(a_session(),))))
+    assert "keyless" not in " ".join(render(a_report()))
+
+
+def test_counts_after_a_gap_in_the_watch_are_lower_bounds():
+    activity = QueueActivity(watched_s=9.0, releases=3, gave_up=3, has_gap=True)
+    (lock,) = suspect(GaveUp(3, 9.0)).judged
+    stuck = replace(lock, activity=replace(activity, releases=0))
+
+    assert "at least 3 waiters gave up" in outcome_text(a_report(stuck))
+    assert "at least 3 times" in render(a_report(replace(a_healthy_lock(), activity=activity)))[-1]
+
+
+@pytest.mark.parametrize("names", [(b"/l/a", b"/l/b"), (b"/l/revoke-cert-1", b"/l/revoke-cert-2")])
+def test_steps_do_not_depend_on_what_a_lock_is_called(names):
+    report = a_deadlock(*names)
+    (lock, *_) = report.judged
+    no_way_out = replace(
+        lock, verdicts=(replace(lock.verdict, evidence=lock.verdict.evidence[:1]),)
+    )
+
+    for step in [*next_steps(report), *next_steps(a_report(no_way_out))]:
+        assert step.is_revoke == step.command.startswith("lockdoctor revoke ")
+        assert step.is_revoke == (step.label == "Break it")
+    assert any(step.is_revoke for step in next_steps(report))
+    assert not any(step.is_revoke for step in next_steps(a_report(no_way_out)))
+
+
+def test_no_step_finds_what_the_report_has_named():
+    address = KeptAliveFrom("10.0.0.7:41234", 2, 20.0, 1, 1)
+    code = LeakingCode("main.go", 19, "saveOrder", "session-not-closed", 1, 23, "defer s.Close()")
+
+    assert "Find the holder" in [step.label for step in next_steps(suspect())]
+    assert "Find the holder" not in [step.label for step in next_steps(suspect(address))]
+    assert [step.label for step in next_steps(suspect(code))] == ["Code", "Fix"]
+
+
+def test_a_holder_that_waits_for_another_lock_is_not_offered_for_release():
+    assert any(step.is_revoke for step in next_steps(suspect()))
+    assert not any(step.is_revoke for step in next_steps(suspect(HolderWaits(b"/other"))))
+
+
+def test_a_queue_blocked_for_long_offers_the_config_lines_in_the_file_in_use():
+    (lock,) = suspect().judged
+    blocked = a_verdict(VerdictKind.BLOCKED_QUEUE, lock=lock.lock, evidence=(KeptOut(900),))
+    lock = replace(lock, verdicts=(blocked, replace(lock.verdict, severity=Severity.OK)))
+    *_, release, config = next_steps(a_report(lock, given=UserFlags(config="/etc/ld.toml")))
+
+    assert release.is_revoke
+    assert config.label.endswith("/etc/ld.toml")
+    assert 'name = "/my-lock/"' in config.snippet
+
+
+def test_a_confirmed_leak_is_not_offered_a_way_to_silence_it():
+    assert not any(step.snippet for step in next_steps(a_report(a_proven_leak())))
+
+
+def test_the_flags_of_the_run_are_repeated():
+    assert commands(a_report(an_undetermined_lock(), given=GIVEN)) == [
+        "lockdoctor scan /my-lock/ --max-hold 2m --window 602s --endpoints a:1"
+    ]
+
+
+def test_a_mistyped_prefix_is_corrected():
+    note = SimilarPrefix(prefix=b"my-lock", similar=b"/my-lock/", keys=2)
+
+    assert commands(a_report(notes=(note,))) == ["lockdoctor scan /my-lock/"]
+
+
+@pytest.mark.parametrize("past_runs", [None, 3])
+def test_a_wait_of_hours_is_proposed_only_without_a_history(past_runs):
+    (command,) = commands(a_report(an_undetermined_lock(1, needed_s=28803), past_runs=past_runs))
+
+    assert ("--window" in command) is (past_runs is None)
+
+
+def test_one_slow_client_is_no_reason_to_wait():
+    assert not commands(a_report(a_healthy_lock(), an_undetermined_lock(needed_s=28803)))
+
+
+def test_a_session_leak_does_not_hide_that_a_prefix_is_empty():
+    report = a_report(session_verdicts=(leaked_sessions(),), notes=(EmptyPrefix(b"/my-lokc/"),))
+
+    assert "No key starts with '/my-lokc/'" in " ".join(render(report))
+
+
+def test_many_findings_fit_the_screen_and_all_lists_each():
+    report = a_report(*(a_leak(b"/my-lock/%d" % number) for number in range(60)))
+
+    assert len(render(report)) < 24
+    assert sum(line.startswith("/my-lock/") for line in render(report, shows_all=True)) == 60
+
+
+def test_several_leaks_are_released_by_one_command():
+    several = a_report(*[a_proven_leak()] * 12, given=GIVEN)
+
+    assert commands(several)[-1] == (
+        "lockdoctor revoke --prefix /my-lock/ --max-hold 2m --max 12 --endpoints a:1"
+    )
+
+
+def test_a_second_finding_on_a_lock_is_not_hidden_by_the_first():
+    kinds = (VerdictKind.LEAKED_LOCK, VerdictKind.LONG_TTL)
+
+    assert len(labels(a_report(a_lock_report(None, *map(a_verdict, kinds))))) == 2
+
+
+def test_locks_are_counted_without_comparing_them(monkeypatch):
+    """Searching for each of 100,000 locks among all of them would never end."""
+    report = a_report(an_undetermined_lock(), an_undetermined_lock())
+    monkeypatch.setattr(LockReport, "__eq__", lambda *_: pytest.fail("two locks were compared"))
+
+    assert labels(report) == ["UNKNOWN"]
+
+
+def test_the_lease_table_has_holders_waiters_and_keyless_leases():
+    report = a_report(a_leak(waiters=1), sessions=(a_session(),))
+    _, *rows = page(list_parts(report, View(leases=True))).split("\n\n")[0].splitlines()
+
+    assert [row.split()[:2] for row in rows] == [
+        ["32698f1c0a1b2c3d", "holder"],
+        ["00000000000000a1", "waiter"],
+        ["0000000000000051", "keyless"],
+    ]

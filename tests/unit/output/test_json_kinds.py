@@ -1,0 +1,128 @@
+"""Kinds in JSON keep their names, whatever the classes are called."""
+
+from __future__ import annotations
+
+from lockdoctor.output.schemas import KINDS
+from tests.support.factories import remediation_examples
+from tests.support.factories.kinds import EVIDENCE_KINDS, REASON_KINDS
+
+EVIDENCE = {
+    "blocks",
+    "moves-by-expiry",
+    "kept-out",
+    "leases-left-behind",
+    "freed-before",
+    "far-beyond-past",
+    "warns-after",
+    "released-after",
+    "gave-up-earlier",
+    "session-leak",
+    "locks-pile-up",
+    "registered-repeatedly",
+    "similar-released",
+    "opener-parked",
+    "by-design",
+    "claimed-age",
+    "earlier-holds",
+    "expired",
+    "foreign-holder",
+    "from-elsewhere",
+    "from-given-up-attempts",
+    "from-rewritten-keys",
+    "gave-up",
+    "handed-over",
+    "hold-ended",
+    "hold-expired",
+    "loss-seen-before",
+    "held",
+    "holder-waits",
+    "kept-alive-by",
+    "kept-alive-from",
+    "keyless",
+    "late-renewal",
+    "leader-changed",
+    "leaking-code",
+    "reset-by-leaders",
+    "lease-ended",
+    "least-harm",
+    "listed-but-gone",
+    "live-sessions",
+    "long-ttl",
+    "lost-its-lease",
+    "names-other-lease",
+    "no-hand-over",
+    "no-lease",
+    "no-single-way-out",
+    "not-renewed",
+    "only-waits",
+    "opener-ended",
+    "other-keys",
+    "past-unread",
+    "page-failed",
+    "page-unchanged",
+    "possible-phantom",
+    "queue-cut",
+    "progress-stopped",
+    "renewed",
+    "rewritten",
+    "same-candidate",
+    "server-counted",
+    "sessions-alike",
+    "sessions-grew",
+    "sessions-idle",
+    "slow-by-design",
+    "standing",
+    "term-unconfirmed",
+    "no-leader",
+    "unknown-shape",
+    "unobservable",
+    "unread",
+    "wait-circle",
+    "waiters-not-renewed",
+    "waiting",
+    "within-limit",
+    "written-from",
+}
+"""As documents have them since schema version 1."""
+
+REASONS = {
+    "accepted-as-is",
+    "guarded-by-queue",
+    "alarm-forbids",
+    "holder-changed",
+    "holder-is-stuck",
+    "key-added",
+    "key-gone",
+    "key-rewritten",
+    "key-taken-anew",
+    "keys-unseen",
+    "kind-unknown",
+    "leader-changed-since",
+    "lease-gone-already",
+    "loses-place",
+    "not-found",
+    "not-judged",
+    "nothing-to-release",
+    "other-keys",
+    "outside-keys",
+    "product-keys",
+    "too-many-keys",
+    "too-young",
+    "ttl-changed",
+}
+
+
+def test_every_kind_of_evidence_has_its_name() -> None:
+    """None is missing, and none has changed."""
+    assert set(KINDS) == EVIDENCE_KINDS
+    assert {kind.json_name() for kind in KINDS} == EVIDENCE
+
+
+def test_every_reason_has_its_name() -> None:
+    """None is missing, and none has changed."""
+    assert {reason.json_name() for reason in remediation_examples.REASONS} == REASONS
+
+
+def test_every_reason_has_an_example() -> None:
+    """The example puts its sentence into an approved page."""
+    assert {type(reason) for reason in remediation_examples.REASONS} == REASON_KINDS

@@ -1,0 +1,63 @@
+"""Processes and etcd's own counters in the reports."""
+
+from __future__ import annotations
+
+import io
+import json
+
+from jsonschema import Draft202012Validator
+
+from lockdoctor.evidence.process_data import CallSite, Frame, MemberCounterChanges
+from lockdoctor.output.json_report import write_document
+from lockdoctor.output.messages.process_details import server_line
+from lockdoctor.output.schemas import schema_text
+from lockdoctor.output.terminal.layout import write
+from lockdoctor.output.terminal.summary import View, scan_parts
+from tests.support.factories.processes import (
+    a_member,
+    a_process,
+    a_server,
+    goroutine_counts,
+)
+from tests.support.factories.report_examples import a_leak
+from tests.support.factories.reports import a_report
+
+HOSTILE = Frame("main.\x1b[31m\nred", "a\u202e.go:1")
+SCHEMA = json.loads(schema_text("report"))
+
+
+def test_the_table_has_both() -> None:
+    """--details shows etcd's counters and the processes, with hostile names escaped."""
+    process = a_process(counts=goroutine_counts(callers=(CallSite("Lock", HOSTILE, 2),)))
+    out = io.StringIO()
+    report = a_report(a_leak(), processes=(process,), server=a_server())
+    write(scan_parts(report, View(details=True)), out, width=200, color=False)
+
+    assert server_line(a_server()) in out.getvalue()
+    assert r"2 goroutines in Lock, called from main.\x1b[31m\nred (a\u202e.go:1)" in out.getvalue()
+
+
+def test_the_document_has_both() -> None:
+    """The sections are as the schema says, the numbers those of the report."""
+    process = a_process(counts=goroutine_counts(callers=(CallSite("Lock", HOSTILE, 2),)))
+    out = io.StringIO()
+    write_document(a_report(processes=(process,), server=a_server()), out)
+    document = json.loads(out.getvalue())
+
+    Draft202012Validator(SCHEMA).validate(document)
+    (told,) = document["processes"]
+    assert (told["name"], told["sessions"], told["keyless_kept"]) == ("orders-7f", 5_812, 5_801)
+    assert told["callers"][0]["function"] == r"main.\x1b[31m\nred"
+    assert (document["server"]["granted"], document["server"]["revoked"]) == (112, 0)
+    assert document["server"]["members"][0]["member"] == "http://10.0.0.1:2379/metrics"
+
+
+def test_no_member_counts_twice() -> None:
+    """Members count the same leases, streams each its own."""
+    both = a_server(a_member(), _follower())
+
+    assert (both.granted, both.renewed, both.keepalive_streams) == (112, 12_500, 8)
+
+
+def _follower() -> MemberCounterChanges:
+    return a_member(granted=111, expired=None, renewed=None, keepalive_streams=5)

@@ -1,0 +1,139 @@
+"""Each document against its schema."""
+
+from __future__ import annotations
+
+import io
+import json
+from collections.abc import Callable
+from functools import partial
+from typing import Any, TextIO
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from jsonschema import Draft202012Validator, FormatChecker
+
+from lockdoctor.cli.main import main
+from lockdoctor.history.render import write_pruned, write_runs, write_stored
+from lockdoctor.locks.actions import Result
+from lockdoctor.model.history_rows import Stored
+from lockdoctor.output.schemas import schema_names, schema_text
+from lockdoctor.remediation.journal_query import write_entries
+from lockdoctor.remediation.messages import (
+    write_plan_file,
+    write_remediation,
+    write_restore,
+    write_undone,
+)
+from lockdoctor.remediation.plan.journal_entry import Entry, Intent, Outcome
+from lockdoctor.remediation.plan.model import (
+    ActionResult,
+    RestorePlan,
+    RestoreSkipReason,
+    SkippedKey,
+)
+from lockdoctor.watch.runner import write_events
+from tests.support.factories.journal import INTENTS, OUTCOMES
+from tests.support.factories.live_states import every_event
+from tests.support.factories.plans import (
+    a_plan,
+    an_undone,
+    everything_planned,
+    everything_treated,
+    hostile_plan,
+)
+from tests.support.factories.reports import a_key, an_intent
+from tests.support.factories.stored import a_stored_lock, some_runs
+
+KEY = a_key(b"/my-lock/\xff\n")
+RESTORE = RestorePlan(
+    entry=Entry(an_intent(), None),
+    keys=(KEY,),
+    left=(SkippedKey(KEY, RestoreSkipReason.EXISTS),),
+    ttl_s=60,
+)
+RESTORED = ActionResult(target=RESTORE, result=Result.PARTLY, skipped=RESTORE.left)
+
+DOCUMENTS: dict[str, list[Callable[[TextIO], None]]] = {
+    "history-runs": [lambda out: write_runs(some_runs(), out)],
+    "history-show": [
+        lambda out: write_stored(b"/my-lock/orders", a_stored_lock(), out),
+        lambda out: write_stored(b"\xff", Stored(), out),
+    ],
+    "history-prune": [lambda out: write_pruned(1, 2, (300, 200), out)],
+    "plan": [
+        lambda out: write_plan_file(everything_planned(), out),
+        lambda out: write_plan_file(hostile_plan(), out),
+    ],
+    "revoke": [
+        lambda out: write_remediation(a_plan(), None, out),
+        lambda out: write_remediation(everything_planned(), everything_treated(), out),
+    ],
+    "event": [partial(write_events, [event], as_json=True) for event in every_event()],
+    "undo": [lambda out: write_undone(an_undone(), out)],
+    "restore": [
+        lambda out: write_restore(RESTORE, None, out),
+        lambda out: write_restore(RESTORE, RESTORED, out),
+    ],
+}
+
+
+def validate(name: str, text: str) -> Any:
+    """Hold a document against its schema, and return it."""
+    document = json.loads(text)
+    validator = Draft202012Validator(json.loads(schema_text(name)), format_checker=FormatChecker())
+    validator.validate(document)
+    return document
+
+
+@pytest.mark.parametrize(
+    ("name", "write"), [(name, write) for name, writers in DOCUMENTS.items() for write in writers]
+)
+def test_documents_match(name: str, write: Callable[[TextIO], None]) -> None:
+    """All that the writer can write."""
+    out = io.StringIO()
+    write(out)
+
+    validate(name, out.getvalue())
+
+
+@given(intent=INTENTS, outcome=st.none() | OUTCOMES, with_values=st.booleans())
+def test_any_entry_of_the_journal_matches(
+    intent: Intent, outcome: Outcome | None, *, with_values: bool
+) -> None:
+    """Also one that an older lockdoctor wrote, with empty fields."""
+    out = io.StringIO()
+    write_entries([Entry(intent, outcome)], ["a note"], out, with_values=with_values)
+
+    validate("journal", out.getvalue())
+
+
+@pytest.mark.parametrize("name", schema_names())
+def test_a_schema_is_one_and_is_printed(name: str, capsys: pytest.CaptureFixture[str]) -> None:
+    """As it is stored."""
+    assert main(["schema", name]) == 0
+
+    text = capsys.readouterr().out
+    Draft202012Validator.check_schema(json.loads(text))
+    assert text == schema_text(name)
+    assert json.loads(text)["$id"] == f"urn:lockdoctor:{name}:1"
+
+
+def test_schemas_are_listed(capsys: pytest.CaptureFixture[str]) -> None:
+    """Without a name; a mistyped name gets the most similar one."""
+    assert main(["schema"]) == 0
+    assert [line.split()[0] for line in capsys.readouterr().out.splitlines()] == schema_names()
+    assert main(["schema", "reprot"]) == 2
+    assert "Unknown schema 'reprot'. Did you mean report?" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    "words",
+    [["version"], ["explain"], ["explain", "leaked-lock"], ["show", "/a", "--explain-kind"]],
+)
+def test_documents_of_commands(words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+    """Those that need no etcd."""
+    assert main([*words, "-o", "json"]) == 0
+
+    name = "explain-kind" if "--explain-kind" in words else words[0]
+    assert validate(name, capsys.readouterr().out)["schema_version"] == 1

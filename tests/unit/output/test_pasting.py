@@ -1,0 +1,207 @@
+"""Suggested commands and snippets, pasted into real shells and the config parser."""
+
+import base64
+import json
+import os
+import shutil
+import subprocess
+from tempfile import TemporaryDirectory
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+from lockdoctor.analysis.notes import NO_USER_FLAGS, UserFlags
+from lockdoctor.cli.main import main
+from lockdoctor.config.file import read_config
+from lockdoctor.errors import ConfigError
+from lockdoctor.locks.locks import Kind
+from lockdoctor.locks.policy import Policy
+from lockdoctor.locks.recipes.grouping import locks
+from lockdoctor.options.cluster import PrefixFlags, prefixes
+from lockdoctor.output.config_snippets import (
+    leader_snippet,
+    max_hold_snippet,
+    never_suspect_snippet,
+)
+from lockdoctor.output.messages.suggested_commands import (
+    Placeholder,
+    command,
+    lock_prefix,
+    release_command,
+    scan_command,
+    show_command,
+)
+from tests.golden.record.machine import machine
+from tests.support.effort import examples
+from tests.support.factories.reports import a_key, a_lock, a_lock_report, a_verdict
+from tests.support.fakes.cluster import FakeClock, FakeCluster
+
+PIECES = [
+    *(bytes([byte]) for byte in b"a/-'\"|\\\n\t *?~=!#;&<>{},[]`\x1b\x7f\xff"),
+    *(b"$HOME", b"$(echo x)", b"=ls", b"--yes", "锁".encode(), "\u202e".encode(), b"\\x7c"),
+]
+WORDS = st.lists(st.sampled_from(PIECES), min_size=1, max_size=5).map(b"".join)
+NAMES = st.lists(st.sampled_from([*PIECES, b"\0"]), max_size=4).map(b"".join)
+
+HOSTILE = [
+    *(b"/jobs/orders", b"/my-lock/", b"/a|b", b"-x", b"--yes", b'it\'s "a"', b"/a\nb", b"/g/*"),
+    *(b"/\xff", b"a\0b", b"", b"feed", b"/l/revoke-cert-1", "/锁".encode()),
+]
+
+
+def paste(shell, lines):
+    """Return the arguments that a shell passes to lockdoctor for each line that it accepts."""
+    program = shutil.which(shell)
+    if program is None:
+        pytest.skip(f"needs {shell}")
+    script = "lockdoctor() { printf '%s\\0' \"$@\" ''; }\n" + "\n".join(lines) + "\n"
+    with TemporaryDirectory() as directory:
+        done = subprocess.run(
+            [program, "-f", "-c", script] if shell == "zsh" else [program, "-c", script],
+            capture_output=True,
+            check=False,
+            cwd=directory,
+            env={"PATH": os.defpath, "HOME": directory, "LC_ALL": "C.UTF-8"},
+        )
+        assert not os.listdir(directory)  # noqa: PTH208
+    return [call.split(b"\0") for call in done.stdout.split(b"\0\0")[:-1]]
+
+
+@pytest.mark.parametrize("shell", ["bash", "zsh"])
+@examples(40)
+@given(st.lists(WORDS, min_size=10, max_size=30))
+def test_a_shell_passes_on_exactly_the_bytes(shell, words):
+    lines = [
+        command("show", UserFlags(("--config", os.fsdecode(word))), [word], {"--prefix": word})
+        for word in words
+    ]
+
+    assert all(line.isprintable() and "|" not in line for line in lines)
+    for word, call in zip(words, paste(shell, lines), strict=True):
+        flags = [b"--prefix", word, b"--config", word]
+        arguments = [*flags, b"--", word] if word.startswith(b"-") else [word, *flags]
+        assert call == [b"show", *arguments]
+
+
+@pytest.mark.parametrize("shell", ["bash", "zsh"])
+def test_a_command_with_an_unfilled_placeholder_does_not_run(shell):
+    flags = {"--pprof": Placeholder("url"), "--local": True, "--source": Placeholder("dir")}
+
+    assert paste(shell, [scan_command([b"/a/"], UserFlags(("--cluster", "lab")), flags)]) == []
+
+
+@pytest.fixture
+def cluster():
+    cluster = FakeCluster(FakeClock())
+    cluster.latency_s = 0.0
+    return cluster
+
+
+@pytest.fixture
+def run(cluster, tmp_path, capfd):
+    """Runs lockdoctor against the cluster, and returns its JSON."""
+
+    def run(name, *arguments):
+        words = [os.fsdecode(word) for word in (name, "-o", "json", *arguments)]
+        main(words)
+        out, err = capfd.readouterr()
+        assert out, err
+        return json.loads(out)
+
+    with machine(tmp_path, cluster.clock, cluster):
+        yield run
+
+
+def hold(cluster, name):
+    """Acquire a mutex, and return it as a scan would."""
+    lease = cluster.session(15)
+    key = a_key(b"%b/%x" % (name, lease), lease_id=lease)
+    cluster.put(key.key, b"", lease)
+    (lock,) = locks([key], b"", Policy())
+    return lock
+
+
+def verdicts(document):
+    return {base64.b64decode(lock["name_base64"]): lock["verdict"] for lock in document["locks"]}
+
+
+@pytest.mark.parametrize("name", HOSTILE)
+def test_a_pasted_command_selects_only_its_lock(cluster, run, name):
+    lock = hold(cluster, name)
+    hold(cluster, name + b"-archive" if name[-1:] != b"/" else name[:-1] + b"-archive/")
+    cluster.put(name or b"data", b"the data that the lock guards")
+    report = replace(a_lock_report(lock, a_verdict(lock=lock)), max_hold_s=1.0)
+    lines = (
+        show_command(lock, NO_USER_FLAGS),
+        scan_command([lock_prefix(lock)], NO_USER_FLAGS),
+        release_command(report, NO_USER_FLAGS),
+    )
+    show, scan, revoke = paste("bash", lines)
+
+    assert list(verdicts(run(*show))) == list(verdicts(run(*scan))) == [name]
+    (target,) = run(revoke[0], "--dry-run", *revoke[1:])["plan"]["targets"]
+    assert [base64.b64decode(held["key_base64"]) for held in target["holds"]] == [lock.holder.key]
+
+
+OUTER = '[[prefix]]\nprefix = ""\nmax_ttl = "7s"\n[[prefix]]\nprefix = "other/"\n'
+
+
+def pasted_config(directory, *snippets, before=OUTER):
+    file = directory / "lockdoctor.toml"
+    file.write_text(before + "".join(f"    {line}\n" for lines in snippets for line in lines))
+    return read_config(file)
+
+
+@examples(200)
+@given(name=NAMES, suffix=WORDS)
+def test_a_snippet_changes_one_setting_of_one_lock(tmp_path_factory, name, suffix):
+    directory, lock = tmp_path_factory.getbasetemp(), a_lock(name)
+    before = Policy(rules=pasted_config(directory).rules)
+    for snippet, change in (
+        (leader_snippet(lock), {"kind": Kind.ELECTION}),
+        (max_hold_snippet(lock, 90.0), {"max_hold_s": 90.0}),
+        (never_suspect_snippet(lock), {"suspect_after_s": float("inf")}),
+    ):
+        rules = pasted_config(directory, snippet).rules
+        after = Policy(rules=rules)
+
+        assert all(line.isprintable() and "|" not in line for line in snippet)
+        assert after.thresholds_for(name) == replace(before.thresholds_for(name), **change)
+        for other in {name + suffix, name + b"/", name + b"/" + suffix, name[:-1]} - {name}:
+            assert after.thresholds_for(other) == before.thresholds_for(other)
+        assert prefixes(PrefixFlags(), rules) == (b"other/",)
+
+
+def test_snippets_for_one_lock_can_be_pasted_together_and_twice(tmp_path):
+    lock = a_lock()
+    snippets = leader_snippet(lock), never_suspect_snippet(lock), leader_snippet(lock)
+    (rule,) = pasted_config(tmp_path, *snippets, before="").rules
+
+    assert rule.limits.keys() == {"kind", "suspect_after_s"}
+
+
+def test_an_unfilled_max_hold_is_refused(tmp_path):
+    with pytest.raises(ConfigError, match="max_hold"):
+        pasted_config(tmp_path, max_hold_snippet(a_lock()))
+
+
+@pytest.mark.parametrize(
+    ("snippet", "commands"),
+    [(leader_snippet, ["scan", "check", "check", "scan"]), (never_suspect_snippet, ["check"] * 3)],
+)
+def test_a_pasted_snippet_ends_the_warning_for_its_lock_only(
+    cluster, run, tmp_path, snippet, commands
+):
+    lock = hold(cluster, b"/jobs/orders")
+    hold(cluster, b"/jobs/orders-archive")
+
+    def flagged(name):
+        cluster.clock.advance(4000)
+        return {finding["lock"] for finding in run(name, "/jobs/")["findings"]}
+
+    assert flagged("scan") == flagged("check") == {"/jobs/orders", "/jobs/orders-archive"}
+    pasted_config(tmp_path, snippet(lock), before="")
+    for name in commands:
+        assert flagged(name) == {"/jobs/orders-archive"}

@@ -1,0 +1,132 @@
+"""Who the Holder, Code and Fix lines name, and who they must not."""
+
+import shlex
+
+import pytest
+from msgspec.structs import replace
+
+from lockdoctor.evidence.coverage import CoverageGap, Part, ProcessPart
+from lockdoctor.evidence.process_data import LocalProcess
+from lockdoctor.evidence.processes import KeptAliveBy, KeptAliveFrom, LeakingCode, WrittenFrom
+from lockdoctor.model.verdict import Severity, VerdictKind
+from lockdoctor.output.messages.holder import holder_lines, holder_name, names_holder
+from lockdoctor.processes.correlate import ProcessData, add_local_evidence, live_leases
+from tests.support.factories.processes import a_process, goroutine_counts
+from tests.support.factories.report_examples import a_leak
+from tests.support.factories.reports import a_report, a_session
+
+LOCK = a_leak()
+HELD = LOCK.lock.holder.lease_id
+KEYLESS = [(7 << 56) + number for number in range(5)]
+REPORT = a_report(LOCK, sessions=tuple(map(a_session, KEYLESS)))
+
+
+def process(pid, *leases, program="orders", **fields):
+    return LocalProcess(pid=pid, program=program, user="app", leases=frozenset(leases), **fields)
+
+
+def with_local(*processes, report=REPORT):
+    return add_local_evidence(report, ProcessData(local=processes))
+
+
+def with_evidence(*evidence, report=REPORT):
+    lock = replace(LOCK, verdicts=(LOCK.verdict.with_evidence(*evidence),))
+    return replace(report, judged=(lock,))
+
+
+def lines(report):
+    return [(line.label, line.text) for line in holder_lines(report)]
+
+
+def test_nothing_is_said_without_a_source():
+    assert (lines(REPORT), names_holder(REPORT)) == ([], False)
+
+
+def test_names_the_holder_but_not_a_waiter_or_a_process_with_an_idle_session():
+    waiting = LOCK.lock.waiters[0].lease_id
+    holder = process(3, HELD, *KEYLESS[1:], container="3f9ba2af2190")
+    report = with_local(process(1, waiting), process(2, KEYLESS[0]), holder)
+
+    ((label, text),) = lines(report)
+    assert label == "Holder"
+    assert text.startswith("orders (pid 3, user app, container 3f9ba2af2190) holds the lock")
+    assert text.endswith("keeps 4 keyless leases alive.")
+    assert holder_name(report, waiting) == "orders (pid 1)"
+    assert {HELD, waiting, *KEYLESS} <= live_leases(report)
+    assert [fact.pid for fact in report.findings[0].evidence if isinstance(fact, KeptAliveBy)] == [
+        3
+    ]
+
+
+def test_names_the_holder_of_locks_that_are_a_finding_only_as_a_group():
+    lock = replace(LOCK, verdicts=(replace(LOCK.verdict, severity=Severity.OK),))
+    group = replace(LOCK.verdict, kind=VerdictKind.LOCK_PILE_UP, lock=None)
+
+    report = with_local(process(3, HELD), report=a_report(lock, group_verdicts=(group,)))
+
+    assert lines(report) == [("Holder", "orders (pid 3, user app) holds the lock.")]
+    assert report.group_verdicts[0].evidence[-1].pid == 3
+
+
+def test_a_dump_and_a_process_that_share_a_lease_are_one_line():
+    counts = goroutine_counts(goroutines=294, words=frozenset({HELD}))
+    dump = a_process(counts=counts, goroutines_before=218, watched_s=38.0)
+
+    ((_, text),) = lines(with_local(process(4711, HELD), report=replace(REPORT, processes=(dump,))))
+
+    assert text.startswith("orders-7f (pid 4711")
+    assert text.endswith("Goroutines: 218 -> 294 in 38s.")
+
+
+def test_a_count_from_a_dump_is_a_lower_bound_and_one_from_memory_is_not():
+    assert "at least 1 of these 30" in KeptAliveBy("app", 1, 30, saved=False).sentence()
+    assert "cannot be canceled" in KeptAliveBy("app", 1, 30, saved=False).sentence()
+    assert "at least" not in KeptAliveBy("app", 30, 30, saved=False).sentence()
+    assert "at least" not in KeptAliveBy("app", 1, 30, saved=False, pid=7).sentence()
+
+
+def test_candidates_are_never_the_holder():
+    report = with_local(process(1), process(2, program="java", is_candidate=True))
+
+    (_, searched), (label, candidates) = lines(report)
+
+    assert searched.startswith("not found in orders (pid 1)")
+    assert (label, candidates.partition(",")[0]) == ("Candidates", "java (pid 2")
+    assert (names_holder(report), holder_name(report, HELD)) == (False, None)
+
+
+def test_no_connection_is_claimed_only_if_every_process_was_visible():
+    gap = CoverageGap(what=ProcessPart("pid 7"), count=None, why="permission denied. Run as root")
+    other = CoverageGap(what=Part.HISTORY, count=None, why="locked")
+
+    assert "no process on this host" in lines(with_local())[0][1]
+    assert lines(replace(with_local(), coverage_gaps=(gap, other))) == [
+        ("Not read", "pid 7: permission denied. Run as root.")
+    ]
+
+
+def test_code_and_fix_follow_the_holder():
+    code = LeakingCode("main.go", 19, "saveOrder", "session-not-closed", 4, 23, "defer s.Close()")
+
+    assert lines(with_local(process(1, HELD), report=with_evidence(code)))[1:] == [
+        ("Code", "main.go:19 in saveOrder: the session is never closed."),
+        ("Fix", "add `defer s.Close()` after line 23, then restart orders."),
+    ]
+
+
+@pytest.mark.parametrize("address", ["10.0.3.7:46730", "[fd00::7]:46730"])
+def test_an_address_comes_with_its_ss_command(address):
+    report = with_evidence(KeptAliveFrom(address, times=3, every_s=20.0, kept=1, of=1))
+
+    command = holder_lines(report)[1]
+
+    assert command.is_command
+    assert shlex.split(command.text) == ["sudo", "ss", "-tnp", "src", address]
+
+
+def test_hostile_names_are_escaped_and_never_become_a_command():
+    report = with_evidence(WrittenFrom("$(reboot)\x1b:1", kept=1, of=1))
+    named = with_local(process(1, HELD, program="a\x1b[2J\n", unit="b\u202e"))
+
+    assert not any(line.is_command for line in holder_lines(report))
+    assert all(text.isprintable() for _, text in lines(report) + lines(named))

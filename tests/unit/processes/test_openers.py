@@ -1,0 +1,143 @@
+"""Who opened a session, and whether that goroutine has ended, by the Go that built the program."""
+
+from __future__ import annotations
+
+import re
+import time
+
+import pytest
+
+from lockdoctor.evidence.process_data import Frame, GoroutineCounts, OpenerSite
+from lockdoctor.processes.evidence import Sightings, session_openers, sites
+from lockdoctor.processes.pprof_parser import counts_of
+from tests.support.processes.recordings import Recording, recordings
+
+ALL = {each.build: each for each in recordings()}
+NAMES_THE_OPENER = [b for b in ALL if int(b.partition("-")[0][4:].partition(".")[0]) >= 21]
+NAMES_THE_LEASE = [build for build in NAMES_THE_OPENER if not build.startswith("go1.21")]
+
+CLIENT = "go.etcd.io/etcd/client/v3"
+ORIGIN = f"""[originating from goroutine 8]:
+{CLIENT}/concurrency.NewSession(...)
+\t/go/pkg/mod/{CLIENT}@v3.6.8/concurrency/session.go:78 +0x2c5
+main.options.session(...)
+\t/src/orders/session.go:119 +0x48
+main.(*Server[...]).request(...)
+\t/src/orders/orders.go:63 +0xa5
+created by main.requests
+\t/src/orders/orders.go:53 +0x30a
+[originating from goroutine 1]:
+main.main(...)
+\t/src/orders/main.go:5 +0x1
+"""
+
+
+def session(number: int, opener: int, lease: int, *, origin: str = "", client: str = CLIENT) -> str:
+    """The two goroutines of one session, as Go 1.26 prints them."""
+    return (
+        f"goroutine {number} [chan receive]:\n{client}/concurrency.NewSession.func1()\n"
+        f"\tsession.go:73 +0x77\ncreated by {client}/concurrency.NewSession in goroutine {opener}\n"
+        f"\tsession.go:68 +0x2c5\n{origin}\n"
+        f"goroutine {number + 1} [select]:\n{client}.(*lessor).keepAliveCtxCloser"
+        f"(0x11ca1606a8c0, {{0xc74bb8, 0x11ca16069650}}, {lease:#x}, 0x11ca16056850)\n"
+        f"\tlease.go:343 +0xc5\ncreated by {client}.(*lessor).KeepAlive in goroutine {opener}\n"
+        f"\tlease.go:309 +0x665\n{origin}\n"
+    )
+
+
+def running(number: int, *calls: str) -> str:
+    """One goroutine of the program's own code."""
+    frames = "".join(f"{call}\n\t/src/orders/orders.go:82 +0x1\n" for call in calls)
+    return f"goroutine {number} [select]:\n{frames}\n"
+
+
+def parsed(*goroutines: str) -> GoroutineCounts:
+    return counts_of("".join(goroutines).encode())
+
+
+@pytest.mark.parametrize("build", NAMES_THE_LEASE)
+def test_each_lease_has_its_opener(build: str) -> None:
+    """Requests that gave up have ended; the holder's and the waiter's opener live."""
+    found: Recording = ALL[build]
+    openers = dict(session_openers("p", counts_of(found.raw), {}))
+
+    assert set(openers) == found.leases
+    assert all(openers[lease].has_ended for lease in found.requests)
+    assert len({openers[lease].number for lease in found.requests}) == len(found.requests)
+    assert not openers[found.holder].has_ended
+    assert [frame.function for frame in openers[found.waiter].frames] == ["main.wait"]
+    assert openers[found.waiter].frames[0].folder.startswith("lockdoctor.test/")
+
+
+@pytest.mark.parametrize("build", ALL)
+def test_what_each_go_shows(build: str) -> None:
+    """Go 1.21 has the openers without the leases; older ones have neither, and nothing is said."""
+    counts = counts_of(ALL[build].raw)
+
+    assert sum(opener.sessions for opener in counts.openers.values()) == (
+        10 if build in NAMES_THE_OPENER else 0
+    )
+    assert bool(counts.opened_by) == (build in NAMES_THE_LEASE)
+
+
+def test_profile_that_was_cut_off_ends_nobody() -> None:
+    """The opener might be in the missing part."""
+    raw = ALL[NAMES_THE_LEASE[-1]].raw
+    assert counts_of(raw[: len(raw) // 2]).openers == {}
+
+
+def test_ended_opener_was_seen_before() -> None:
+    """What an earlier profile showed of it remains; the table has what was added since."""
+    before = parsed(
+        session(10, 8, 7 << 56),
+        running(8, f"{CLIENT}/concurrency.(*Mutex).Lock(0x1)", "main.Take[...](0x2)", "main.do()"),
+    )
+    after = parsed(session(10, 8, 7 << 56), session(20, 9, 8 << 56), running(30, "main.idle()"))
+    sightings = Sightings()
+    for counts in (before, after):
+        sightings.add(counts, 0.25)
+
+    (first, second) = dict(session_openers("p", after, sightings.seen)).values()
+    place = Frame("main.Take[...]", "orders.go:82", "/src/orders")
+    assert first.frames == (place, Frame("main.do", "orders.go:82", "/src/orders"))
+    assert (first.has_ended, second.has_ended, second.frames) == (True, True, ())
+    assert sites(after, sightings) == (
+        OpenerSite(frame=None, sessions=1, added=1, ended=1),
+        OpenerSite(frame=place, sessions=1, added=0, ended=1),
+    )
+    assert (sightings.profiles, sightings.paused_at_most_s) == (2, 0.5)
+
+
+def test_go_can_note_where_each_session_was_opened() -> None:
+    """With GODEBUG=tracebackancestors, the line is known although the goroutine was never seen."""
+    counts = parsed(session(10, 8, 7 << 56, origin=ORIGIN))
+
+    (opener,) = counts.openers.values()
+    assert opener.has_ended
+    assert [frame.text for frame in opener.frames] == [
+        "main.options.session (session.go:119)",
+        "main.(*Server[...]).request (orders.go:63)",
+    ]
+    assert (counts.sessions, counts.goroutines) == (1, 2)
+
+
+def test_vendored_client() -> None:
+    """A copy of the client below the program's own path is no code of the program."""
+    vendored = f"github.com/acme/orders/vendor/{CLIENT}"
+    counts = parsed(
+        session(10, 8, 7 << 56, client=vendored),
+        running(8, f"{vendored}/concurrency.(*Mutex).Lock(0x1)", "main.request(0x1)"),
+    )
+    assert [each.frames[0].function for each in counts.openers.values()] == ["main.request"]
+
+
+def test_20_000_goroutines() -> None:
+    """A profile as big as lockdoctor asks for is read in a few seconds."""
+    each = "".join(session(n, n + 1_000_000, (7 << 56) + n) for n in range(0, 20_000, 2))
+    began = time.process_time()
+    counts = parsed(each)
+
+    assert time.process_time() - began < 10
+    assert (counts.goroutines, len(counts.opened_by)) == (20_000, 10_000)
+    assert all(opener.has_ended for opener in counts.openers.values())
+    assert re.match(r"goroutine 0 ", each)

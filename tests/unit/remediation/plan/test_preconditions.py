@@ -1,0 +1,155 @@
+"""What differs from the plan right before a target is treated."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from lockdoctor.locks.actions import Action
+from lockdoctor.locks.leases import FailedSample, LeaseId, LeaseNotFound
+from lockdoctor.locks.locks import Lock, LockKey, Recipe
+from lockdoctor.remediation.plan.approval import CurrentState, changes
+from lockdoctor.remediation.plan.model import Target
+from lockdoctor.remediation.plan.refusals import (
+    Change,
+    HolderChanged,
+    KeyAdded,
+    KeyGone,
+    KeyRecreated,
+    KeyRewritten,
+    KeysUnseen,
+    LeaderChangedSince,
+    LeaseGoneAlready,
+    TtlChanged,
+)
+from tests.support.factories.plans import ORDERS, a_plan, a_target, an_approved_hold
+from tests.support.factories.reports import HOLDER, NOON, a_key, a_lock, an_observation
+
+KEY = a_key()
+OTHER = a_key(lease_id=0xA1, create_revision=11)
+GONE = LeaseNotFound(lease_id=HOLDER, asked_at=NOON, answered_at=NOON, raft_term=2)
+
+
+def now(**changed: Any) -> CurrentState:
+    """The state in which the target of the factory was planned, but for some facts."""
+    return CurrentState(
+        **{
+            "raft_term": 2,
+            "lease": an_observation(attached_keys=(KEY.key,)),
+            "keys": {KEY.key: KEY},
+            "locks": [a_lock()],
+            **changed,
+        }
+    )
+
+
+def one_key(**fields: Any) -> dict[bytes, LockKey]:
+    return {KEY.key: replace(KEY, **fields)}
+
+
+@pytest.mark.parametrize(
+    ("changed", "found"),
+    [
+        ({"raft_term": 3}, LeaderChangedSince(2, 3)),
+        ({"lease": GONE}, LeaseGoneAlready()),
+        (
+            {"lease": an_observation(granted_ttl_s=30, attached_keys=(KEY.key,))},
+            TtlChanged(60, 30),
+        ),
+        ({"lease": an_observation(attached_keys=None)}, KeysUnseen(None)),
+        ({"lease": an_observation(attached_keys=(KEY.key, b"/x"))}, KeyAdded(b"/x")),
+        ({"keys": {}}, KeyGone(KEY.key)),
+        ({"keys": one_key(create_revision=11)}, KeyRecreated(KEY.key)),
+        ({"keys": one_key(mod_revision=11)}, KeyRewritten(KEY.key)),
+        ({"keys": one_key(lease_id=LeaseId(5))}, KeyRewritten(KEY.key)),
+        ({"locks": [a_lock(holder=OTHER)]}, HolderChanged(ORDERS, OTHER.key)),
+        ({"locks": [a_lock(b"/my-lock/other")]}, HolderChanged(ORDERS, None)),
+    ],
+)
+def test_each_change_since_the_plan_is_found(changed: dict[str, Any], found: Change) -> None:
+    """Any of them stops the treatment of the target."""
+    assert changes(a_target(), a_plan(), now(**changed)) == (found,)
+
+
+@pytest.mark.parametrize(
+    ("target", "changed"),
+    [
+        (a_target(), {"raft_term": None}),
+        (a_target(), {"lease": FailedSample(lease_id=HOLDER, asked_at=NOON, reason="denied")}),
+        (a_target(Action.RELEASE), {"lease": an_observation(attached_keys=(KEY.key, b"/x"))}),
+        (a_target(Action.RELEASE), {"lease": an_observation(attached_keys=None)}),
+        (a_target(Action.RELEASE, others=(OTHER,)), {}),
+        (a_target(), {"locks": [replace(a_lock(holder=OTHER), sharers=(KEY,))]}),
+        (a_target(), {"locks": [a_lock(recipe=Recipe.GO_ELECTION)]}),
+    ],
+    ids=[
+        "no term",
+        "lease not read",
+        "another key on the lease",
+        "keys not shown",
+        "others stay",
+        "shared hold",
+        "an election by now",
+    ],
+)
+def test_what_does_not_matter_for_the_action_is_no_change(
+    target: Target, changed: dict[str, Any]
+) -> None:
+    """Only a revocation deletes the other keys of a lease."""
+    assert changes(target, a_plan(), now(**changed)) == ()
+
+
+def test_a_revocation_needs_the_other_keys_of_its_lease_unchanged() -> None:
+    """Each was approved as it was then."""
+    target = a_target(others=(OTHER,))
+    lease = an_observation(attached_keys=(KEY.key, OTHER.key))
+
+    assert changes(target, a_plan(), now(lease=lease)) == (KeyGone(OTHER.key),)
+    assert changes(target, a_plan(), now(lease=lease, keys={k.key: k for k in (KEY, OTHER)})) == ()
+
+
+def test_a_waiter_that_holds_the_lock_by_now_has_changed() -> None:
+    """To end it would release the lock."""
+    target = a_target(approved_holds=(an_approved_hold(is_holder=False),))
+
+    assert changes(target, a_plan(), now()) == (HolderChanged(ORDERS, KEY.key),)
+    assert (
+        changes(target, a_plan(), now(locks=[replace(a_lock(holder=OTHER), waiters=(KEY,))])) == ()
+    )
+
+
+@pytest.mark.parametrize(("holder", "is_same"), [(b"/my-lock/x", True), (b"/my-lock/x/1", False)])
+def test_a_lock_of_one_key_is_found_whatever_its_recipe_is_now(
+    holder: bytes,
+    is_same: bool,  # noqa: FBT001
+) -> None:
+    """Its lease or its neighbors may have changed that; a queue of that name is another lock."""
+    key = a_key(b"/my-lock/x")
+    hold = an_approved_hold(b"/my-lock/x", hold=key)
+    hold = replace(hold, lock=hold.lock._replace(recipe=Recipe.PATRONI))
+    lock: Lock = a_lock(b"/my-lock/x", holder=a_key(holder), recipe=Recipe.SINGLE_KEY)
+    state = now(lease=an_observation(attached_keys=(key.key,)), keys={key.key: key}, locks=[lock])
+
+    found = changes(a_target(approved_holds=(hold,)), a_plan(), state)
+    assert found == (() if is_same else (HolderChanged(b"/my-lock/x", None),))
+
+
+@pytest.mark.parametrize(
+    ("action", "changed", "is_gone"),
+    [
+        (Action.REVOKE, {"keys": {}, "lease": GONE}, True),
+        (Action.REVOKE, {"keys": {}}, False),
+        (Action.REVOKE, {"lease": GONE}, False),
+        (Action.RELEASE, {"keys": {}}, True),
+        (Action.RELEASE, {}, False),
+    ],
+)
+def test_a_target_is_gone_without_its_keys_and_the_lease_to_end(
+    action: Action,
+    changed: dict[str, Any],
+    is_gone: bool,  # noqa: FBT001
+) -> None:
+    """A lease matters only for a revocation."""
+    assert now(**changed).is_gone(a_target(action)) is is_gone

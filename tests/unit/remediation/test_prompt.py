@@ -1,0 +1,126 @@
+"""The confirmation on a terminal."""
+
+import io
+
+import pytest
+from msgspec.structs import replace
+
+from lockdoctor.remediation.prompt import confirm_plan, confirm_restore
+from tests.support.factories.plans import (
+    a_plan,
+    a_session,
+    a_target,
+    an_approved_hold,
+    an_unleased_key,
+    hostile_plan,
+)
+
+ORDERS = "/my-lock/orders"
+
+
+def answered(plan, typed):
+    """Return the confirmed targets, and what the user saw."""
+    prompts = io.StringIO()
+    confirmed = confirm_plan(plan, io.StringIO(typed), prompts)
+    assert confirmed.offered == ()
+    return confirmed.targets, prompts.getvalue()
+
+
+def lock(name):
+    return a_target(approved_holds=(an_approved_hold(name),))
+
+
+@pytest.mark.parametrize("typed", ["", "\n", "y\n", "yes\n", "1\n", "/my-lock/order\n"])
+def test_anything_but_the_name_changes_nothing(typed):
+    targets, screen = answered(a_plan(), typed)
+
+    assert targets == ()
+    assert screen.endswith("Nothing was changed.\n")
+
+
+def test_the_name_confirms_with_or_without_surrounding_spaces():
+    assert answered(a_plan(), f" {ORDERS} \n")[0] == a_plan().targets
+
+
+def test_several_confirmed_leaks_are_confirmed_by_their_number():
+    plan = a_plan(*[a_target()] * 12)
+
+    assert answered(plan, "12\n")[0] == plan.targets
+    assert answered(plan, "10\n")[0] == ()
+
+
+@pytest.mark.parametrize(
+    ("typed", "confirmed"),
+    [
+        ("2\n/c\n/d\n", "abcd"),
+        ("2\n", "ab"),
+        ("\n\n/d\n", "d"),
+        ("4\n4\n4\n", ""),
+        ("\n/d\n/c\n", ""),
+    ],
+)
+def test_each_offer_needs_its_own_name(typed, confirmed):
+    plan = a_plan(lock(b"/a"), lock(b"/b"), offered=(lock(b"/c"), lock(b"/d")))
+
+    assert answered(plan, typed)[0] == tuple(lock(f"/{letter}".encode()) for letter in confirmed)
+
+
+def test_offered_keyless_leases_share_one_question():
+    plan = replace(a_plan(), targets=(), offered=(a_session(),) * 3)
+
+    assert answered(plan, "3\n")[0] == plan.offered
+
+
+def test_ctrl_c_at_a_later_question_drops_the_earlier_answers():
+    class Interrupted(io.StringIO):
+        def readline(self, *_):
+            if line := super().readline():
+                return line
+            raise KeyboardInterrupt
+
+    prompts = io.StringIO()
+    with pytest.raises(KeyboardInterrupt):
+        confirm_plan(a_plan(offered=(lock(b"/c"),)), Interrupted(f"{ORDERS}\n"), prompts)
+
+    assert prompts.getvalue().endswith("\nInterrupted. Nothing was changed.\n")
+
+
+def test_an_answer_that_is_not_text_is_no_confirmation():
+    answers = io.TextIOWrapper(io.BytesIO(b"\xff\n"), "utf-8")
+
+    assert confirm_plan(a_plan(), answers, io.StringIO()).targets == ()
+
+
+@pytest.mark.parametrize(
+    ("target", "answer"),
+    [
+        (lock(b"/" + b"x" * 70), "32698f1c0a1b2c3d"),
+        (lock(b""), "32698f1c0a1b2c3d"),
+        (lock(b"/" + b"x" * 40), "/" + "x" * 40),
+        (a_session(), "0000000000000051"),
+        (an_unleased_key(), "/my-lock/stale"),
+    ],
+)
+def test_the_lease_stands_in_for_a_name_that_cannot_be_typed(target, answer):
+    targets, screen = answered(a_plan(target), f"{answer}\n")
+
+    assert targets == (target,)
+    assert answer in screen or len(answer) < 16  # the table may have elided a long one
+    assert answered(a_plan(target), "\n")[0] == ()
+
+
+def test_hostile_names_reach_the_terminal_escaped():
+    for target in hostile_plan().targets:
+        assert answered(a_plan(target), "y\n")[1].replace("\n", "").isprintable()
+
+
+def test_a_restore_asks_for_one_key_by_name_and_for_several_by_number():
+    keys = [an_approved_hold(name).hold for name in (b"/a", b"/" + b"x" * 70)]
+
+    def confirms(keys, typed):
+        return confirm_restore(keys, io.StringIO(f"{typed}\n"), io.StringIO())
+
+    assert confirms(keys[:1], keys[0].key.decode())
+    assert confirms(keys[1:], "1")
+    assert confirms(keys, "2")
+    assert not any(confirms(some, "y") for some in (keys, keys[:1], keys[1:]))

@@ -1,0 +1,318 @@
+"""Every revoke that lockdoctor suggests plans what it promises, when pasted into a real shell."""
+
+import dataclasses
+import os
+import random
+import subprocess
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from lockdoctor.analysis.notes import UserFlags
+from lockdoctor.locks.leases import LeaseId, hex_id
+from lockdoctor.locks.locks import Kind
+from lockdoctor.locks.policy import Limits, Policy
+from lockdoctor.options.cluster import ConnectionFlags, LimitFlags, prefixes
+from lockdoctor.output.messages.steps import next_steps
+from lockdoctor.output.messages.suggested_commands import steps
+from lockdoctor.remediation.commands import Commands
+from lockdoctor.remediation.journal_query import entry_parts
+from lockdoctor.remediation.plan.journal_entry import Entry
+from lockdoctor.remediation.render import plan_parts
+from lockdoctor.remediation.revoke_options import RevokeFlags
+from lockdoctor.scan.request import ScanRequest
+from lockdoctor.scan.single_scan import scan
+from tests.support.factories.output import page
+from tests.support.factories.plans import a_plan
+from tests.support.factories.remediation import PREFIX, Room, Silent, flags_of, tell
+from tests.support.factories.reports import a_key, an_intent, an_outcome
+
+LIMIT_S = 20.0
+REQUEST = ScanRequest(
+    prefixes=(PREFIX,),
+    policy=Policy(overrides=Limits(max_hold_s=LIMIT_S)),
+    window_s=60.0,
+    sessions=True,
+)
+UNLIMITED = replace(REQUEST, policy=Policy())
+
+
+def lock(room: Room, name: bytes = b"/l/orders", value: bytes = b"") -> LeaseId:
+    """Take a Go mutex, or wait for it, for ever."""
+    lease_id = room.cluster.session(9)
+    room.cluster.put(name + b"/%x" % lease_id, value, lease_id)
+    return lease_id
+
+
+def queue(room: Room) -> None:
+    for _ in range(3):
+        lock(room)
+
+
+def other_keys_on_the_lease(room: Room) -> None:
+    lease_id = lock(room)
+    room.cluster.put(b"/elsewhere/config", b"x", lease_id)
+    lock(room)
+
+
+def unseen_other_keys(room: Room) -> None:
+    """A role may read the locks, but not all keys of their leases."""
+    room.cluster.attached_keys_denied = True
+    queue(room)
+
+
+def without_a_lease(room: Room) -> None:
+    room.cluster.put(b"/l/orders/694d9f1a2b3c4d5e")
+    lock(room)
+
+
+def waiter_without_a_lease(room: Room) -> None:
+    lock(room)
+    room.cluster.put(b"/l/orders/694d9f1a2b3c4d5e")
+
+
+def election(room: Room) -> None:
+    room.cluster.put(b"/l/leader/694d9f1a2b3c4d5e", b"candidate-a")
+    lock(room, b"/l/leader", b"candidate-b")
+
+
+def python(room: Room) -> None:
+    lease_id = room.cluster.session(9)
+    value = bytes.fromhex("c0ffee00c0de11ef8a5e0242ac120002")
+    room.cluster.put(b"/l/python", value, lease_id)
+
+
+def deadlock(room: Room) -> None:
+    first, second = (room.cluster.session(9) for _ in range(2))
+    for name, lease_id in ((b"a", first), (b"b", second), (b"b", first), (b"a", second)):
+        room.cluster.put(b"/l/%s/%x" % (name, lease_id), lease_id=lease_id)
+
+
+def data_blocks(room: Room) -> None:
+    room.cluster.put(b"/l/orders/config", b"{}")
+    lock(room)
+
+
+def one_key(room: Room) -> None:
+    room.cluster.put(b"/l/worker", lease_id=room.cluster.session(9))
+
+
+def several_leaks(room: Room) -> None:
+    for name in (b"/l/a", b"/l/b"):
+        lock(room, name)
+
+
+def awkward_names(room: Room) -> None:
+    for name in (b"/l/it's $HOME", b"/l/\xff\x00", "/l/größe".encode()):
+        lock(room, name)
+    queue(room)
+
+
+WORLDS: tuple[Callable[[Room], None], ...] = (
+    queue,
+    several_leaks,
+    other_keys_on_the_lease,
+    unseen_other_keys,
+    without_a_lease,
+    waiter_without_a_lease,
+    election,
+    python,
+    deadlock,
+    data_blocks,
+    one_key,
+    awkward_names,
+)
+
+
+def pasted(line):
+    """Return the arguments that bash passes to lockdoctor for a line, after the command's name."""
+    script = f"lockdoctor() {{ printf '%s\\0' \"$@\"; }}\n{line}\n"
+    done = subprocess.run(["bash"], input=os.fsencode(script), capture_output=True, check=True)
+    assert not done.stderr
+    return [os.fsdecode(word) for word in done.stdout.split(b"\0")[:-1]]
+
+
+async def paste(room, line):
+    name, *words = pasted(line)
+    assert name == "revoke"
+    assert "--yes" not in words
+    plan, _ = await room.command(*words)
+    return plan
+
+
+def printed_commands(plan, commands):
+    lines = map(str.strip, page(plan_parts(plan, commands)).splitlines())
+    return [line for line in lines if line.startswith("lockdoctor revoke")]
+
+
+def deleted(plan):
+    return {key.key for target in (*plan.targets, *plan.offered) for key in target.affected_keys}
+
+
+def data_in(report):
+    locks = (lock.lock for lock in report.locks)
+    kinds = {key.key: lock.kind_of(key).kind for lock in locks for key in lock.keys}
+    return {key for key, kind in kinds.items() if kind in {Kind.UNKNOWN, Kind.DATA}}
+
+
+@pytest.mark.parametrize("request_", [REQUEST, UNLIMITED], ids=["limited", "unlimited"])
+@pytest.mark.parametrize("world", WORLDS, ids=lambda world: world.__name__)
+def test_what_a_scan_suggests_is_planned_and_deletes_no_data(world, request_):
+    async def story(room):
+        world(room)
+        report = await scan(room.cluster, room.clock, request_, Silent(), room.stop)
+        limits = () if request_ is UNLIMITED else ("--max-hold", "20s")
+        report = replace(report, given=UserFlags(limits=limits, prefixes=("/l/",)))
+        lines = {step.command for step in next_steps(report) if step.is_revoke}
+        for finding in report.located_findings:
+            lines |= {line for step in steps(finding) if step.is_revoke for line in step.lines}
+        for line in lines:
+            plan = await paste(room, line)
+
+            assert deleted(plan), line
+            assert plan.refused == (), line
+            assert not data_in(report) & deleted(plan)
+        if world in (queue, other_keys_on_the_lease, unseen_other_keys, without_a_lease, election):
+            assert lines
+
+    tell(story)
+
+
+@pytest.mark.parametrize("mode", [(), ("--yes",)], ids=["asking", "yes"])
+@pytest.mark.parametrize("world", WORLDS, ids=lambda world: world.__name__)
+def test_what_a_refusal_suggests_plans_exactly_the_refused_keys(world, mode):
+    async def story(room):
+        world(room)
+        report = await scan(room.cluster, room.clock, UNLIMITED, Silent(), room.stop)
+        leases = {key.lease_id for lock in report.locks for key in lock.lock.keys} - {0}
+        plan, commands = await room.command("-p", "/l/", *mode, *map(hex_id, sorted(leases)))
+        for refusal in plan.refused:
+            line = commands.allowing(refusal)
+            assert (line is None) == (refusal.key in data_in(report)), refusal
+            if line is not None:
+                again = await paste(room, line)
+                holds = {key.key for t in (*again.targets, *again.offered) for key in t.holds}
+                assert holds == {refusal.key, *refusal.more_keys}, line
+                assert not data_in(report) & deleted(again)
+
+    tell(story)
+
+
+PIECES = [
+    *(b" ", b"'", b'"', b"\\", b"$HOME", b"$(false)", b"`false`", b"!", b"*", b"?", b"|", b";"),
+    *(b"&", b"#", b"~", b"{a,b}", b"\n", b"\t", b"\x1b[31m", b"\xff", b"\0", b"-", b"--yes", b"="),
+    *("订单".encode(), b"a", b"revoke"),
+]
+
+
+def hostile(rng):
+    return b"".join(rng.choices(PIECES, k=rng.randint(1, 4)))
+
+
+def prefix_words(prefix):
+    return ("--prefix-hex", prefix.hex())
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_hostile_names_select_exactly_the_intended_locks(seed):
+    rng = random.Random(seed)  # noqa: S311
+    prefix = hostile(rng) + b"/"
+
+    async def story(room):
+        def held(name, value=b""):
+            return b"%s/%x" % (name, lock(room, name, value))
+
+        suspects = {held(prefix + b"%d" % n + hostile(rng)) for n in range(12)}
+        leader = held(prefix + b"leader" + hostile(rng), b"candidate")
+        held(prefix[:-1] + b"-archive/x")
+
+        left, commands = await room.command(*prefix_words(prefix), "--yes", "--how", "release")
+        (line,) = printed_commands(left, commands)
+        included = await paste(room, line)
+        assert (deleted(left), deleted(included)) == (set(), suspects)
+        assert {target.action.value for target in included.targets} == {"release"}
+
+        capped, commands = await room.command(*prefix_words(prefix), "--max", "3")
+        (line,) = printed_commands(capped, commands)
+        assert (len(deleted(capped)), deleted(await paste(room, line))) == (3, suspects)
+
+        refused, commands = await room.command("--lock-key-hex", leader.hex())
+        (line,) = printed_commands(refused, commands)
+        assert deleted(await paste(room, line)) == {leader}
+
+        assert deleted(await paste(room, commands.under_prefix(prefix))) <= suspects
+
+    tell(story)
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_hostile_files_and_keys_survive_the_other_commands(seed):
+    rng = random.Random(seed)  # noqa: S311
+    raw = hostile(rng).replace(b"\0", b"0")
+    path = Path(os.fsdecode(raw))
+    given = UserFlags(lockdoctor=("--journal", str(path)))
+    commands = Commands(RevokeFlags(verify_s=30.0, plan=path, how="release"), given)
+
+    execute = flags_of(*pasted(commands.from_plan(path)))["flags"]
+    assert execute == RevokeFlags(from_plan=path, journal=path, verify_s=30.0)
+    assert flags_of(*pasted(commands.undo("5f")))["flags"] == RevokeFlags(undo="5f", journal=path)
+    scanning = flags_of(*pasted(commands.scan(a_plan(prefixes=(raw + b"/",)))))["flags"]
+    assert prefixes(scanning, ()) == (raw + b"/",)
+
+    entry = Entry(an_intent("5f", keys=(a_key(), a_key(raw))), an_outcome("5f"))
+    restore = flags_of(*pasted(page(entry_parts(entry, (), given)).splitlines()[-1]))
+    assert list(map(os.fsencode, restore["flags"].only)) == [raw]
+    assert (restore["entry"].entry, restore["journal"].journal) == ("5f", path)
+
+
+def test_a_suggestion_keeps_every_flag_but_yes(tmp_path):
+    words = (
+        "revoke job -p /l/ --lock-key /l/k --sessions --verdict suspect --min-held 90s --max 3"
+        " --how quarantine --quarantine-for 2m --force --include-outside-keys --max-keys 4"
+        " --whole-prefix --dry-run --yes --plan p.json --verify 1.5s --pause 1ms"
+        f" --continue-on-error --window 0 --timeout 9s -q --history {tmp_path}/h --no-history"
+        " --pid 7 --local"
+    )
+    flags = flags_of(*words.split())["flags"]
+    given_elsewhere = {"journal", *(f.name for f in dataclasses.fields(ConnectionFlags))}
+    given_elsewhere |= {f.name for f in dataclasses.fields(LimitFlags)}
+    unset = {
+        f.name
+        for f in dataclasses.fields(flags)
+        if getattr(flags, f.name) == getattr(RevokeFlags(), f.name)
+    }
+
+    again = flags_of(*pasted(Commands(flags).beyond_max(3)))["flags"]
+
+    assert again == dataclasses.replace(flags, yes=False)
+    # A new option must be added to the line above, so that it cannot be forgotten.
+    assert unset - given_elsewhere == {
+        *("lock_key_hex", "prefix_hex", "all_keys", "from_plan", "undo", "format")
+    }
+
+
+def test_a_refused_quarantine_keeps_how_and_dry_run():
+    async def story(room):
+        lock(room, b"/l/job", b"leader")
+        plan, commands = await room.command("/l/job", "--how", "quarantine", "--dry-run")
+        (line,) = printed_commands(plan, commands)
+        flags = flags_of(*pasted(line))["flags"]
+
+        assert (flags.how, flags.dry_run, flags.even_if_healthy) == ("quarantine", True, True)
+
+    tell(story)
+
+
+def test_the_command_for_idle_sessions_plans_all_of_them_and_no_lock():
+    async def story(room):
+        idle = {room.session() for _ in range(12)}
+        lock(room)
+        plan, commands = await room.command("--sessions", "-p", "/l/", "--yes")
+        (line,) = printed_commands(plan, commands)
+
+        assert plan.targets == ()
+        assert {target.lease_id for target in (await paste(room, line)).targets} == idle
+
+    tell(story)

@@ -1,0 +1,71 @@
+"""Enter ends the watch, on a terminal that the program has for itself."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import pty
+import subprocess
+import sys
+import termios
+from pathlib import Path
+from typing import TextIO
+
+from lockdoctor.interfaces import StopRequest
+from lockdoctor.runtime.terminal import enter_ends_watch
+from tests.support.paths import ROOT
+
+PROGRAM = """
+import asyncio, sys
+from lockdoctor.runtime.terminal import enter_ends_watch
+from lockdoctor.interfaces import StopRequest
+
+async def watch():
+    stop = StopRequest()
+    with enter_ends_watch(stop, sys.stdin) as can_end:
+        print("watching", can_end, flush=True)
+        await asyncio.wait_for(stop.wait_watch_end(), 20)
+    print("ended", stop.reason, flush=True)
+
+asyncio.run(watch())
+"""
+
+
+def _echoes(terminal: int) -> bool:
+    return bool(termios.tcgetattr(terminal)[3] & termios.ECHO)
+
+
+def test_enter_ends_the_watch() -> None:
+    """The run goes on to its report; the terminal shows again what is typed."""
+    ours, theirs = pty.openpty()
+    os.write(ours, b"\n")  # typed too early: it must not count
+    # A new session gets the terminal that its first process opens.
+    in_front = f'exec "$0" -c "$1" <{os.ttyname(theirs)}'
+    with subprocess.Popen(
+        ["sh", "-c", in_front, sys.executable, PROGRAM],
+        stdout=subprocess.PIPE,
+        env={**os.environ, "PYTHONPATH": str(ROOT)},
+        start_new_session=True,
+        text=True,
+    ) as program:
+        assert program.stdout is not None
+        assert program.stdout.readline() == "watching True\n"
+        assert not _echoes(theirs)
+        os.write(ours, b"\n")
+        assert program.stdout.readline() == "ended None\n"
+    assert _echoes(theirs)
+    os.close(ours)
+    os.close(theirs)
+
+
+def test_a_file_has_no_keys() -> None:
+    """Nothing is read from a pipe or a file, nor from a terminal of another program."""
+    ours, theirs = pty.openpty()
+
+    async def watch(answers: TextIO) -> bool:
+        with enter_ends_watch(StopRequest(), answers) as can_end:
+            return can_end
+
+    with Path(os.devnull).open() as file, os.fdopen(theirs) as foreign:
+        assert [asyncio.run(watch(each)) for each in (file, foreign)] == [False, False]
+    os.close(ours)

@@ -1,0 +1,77 @@
+"""A lasting watch whose history cannot be written for a while."""
+
+from __future__ import annotations
+
+import contextlib
+import sqlite3
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from lockdoctor.analysis.live_events import LiveState
+from lockdoctor.errors import HistoryError
+from lockdoctor.evidence.coverage import Part
+from lockdoctor.history.sqlite_store import UnavailableHistory, open_history
+from lockdoctor.interfaces import History, StopRequest
+from lockdoctor.model.prior_runs import ClockAnchor
+from lockdoctor.scan.continuous_scan import RUN_S, scan_continuously
+from tests.support.eventually import run
+from tests.support.fakes.cluster import START, FakeClock, FakeCluster
+from tests.unit.scan.test_continuous_scan import REQUEST, the_lock
+from tests.unit.scan.test_single_scan import leak
+
+
+def watched(
+    place: Path, for_s: float, locked: tuple[float, float]
+) -> tuple[list[LiveState], float]:
+    """Watch a leak, then start anew; another program locks the history for some time."""
+
+    async def story() -> tuple[list[LiveState], float]:
+        clock = FakeClock()
+        cluster = FakeCluster(clock)
+
+        @contextlib.contextmanager
+        def opened() -> Iterator[History]:
+            mark = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
+            try:
+                history = open_history(place, mark, wait_s=0.01)
+            except HistoryError as failed:
+                yield UnavailableHistory(failed)
+                return
+            with history:
+                yield history
+
+        async def live_states(until: float) -> list[LiveState]:
+            stop = StopRequest()
+            cluster.at(until, stop.end_watch)
+            return [each async for each in scan_continuously(cluster, clock, REQUEST, stop, opened)]
+
+        leak(cluster)
+        other = sqlite3.connect(place, isolation_level=None)
+        cluster.at(START + locked[0], lambda: other.execute("BEGIN IMMEDIATE"))
+        cluster.at(START + locked[1], lambda: other.execute("ROLLBACK"))
+        first = await live_states(START + for_s)
+        (*_, last) = await live_states(clock.now() + 10.0)
+        other.close()
+        age = the_lock(last).age
+        assert age is not None
+        return first, clock.now() - START - age.at_least_s
+
+    return run(story())
+
+
+@pytest.mark.slow
+def test_a_locked_history_loses_nothing(tmp_path: Path) -> None:
+    """The ages go on, the reports have the reason, and a new start knows all of it later."""
+    live_states, unknown_s = watched(tmp_path / "history", 5.5 * RUN_S, (10.0, 3.5 * RUN_S))
+    ages = [(each.at - START, the_lock(each).age) for each in live_states if each.report]
+    failed = [
+        each.at - START
+        for each in live_states
+        if each.report and any(part.what is Part.OWN_RUN for part in each.report.coverage_gaps)
+    ]
+
+    assert all(age is not None and age.at_least_s > at - 3.0 for at, age in ages)
+    assert failed
+    assert unknown_s < 3.0

@@ -1,0 +1,240 @@
+"""What a scan says of a lock's own past is true, whatever that past was."""
+
+from __future__ import annotations
+
+import asyncio
+from random import Random
+from typing import NamedTuple
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from lockdoctor.analysis.scan_data import PrefixData
+from lockdoctor.evidence import Evidence
+from lockdoctor.evidence.holds import EarlierHolds, PastUnread, WhyUnread
+from lockdoctor.locks.leases import NO_LEASE
+from lockdoctor.locks.locks import Hold, KeySnapshot
+from lockdoctor.locks.policy import Policy
+from lockdoctor.locks.recipes.grouping import locks
+from lockdoctor.model.prior_runs import RevisionTime
+from lockdoctor.scan.previous_holds import MAX_READS, EarlierHoldsReader
+from tests.support.effort import examples
+from tests.support.fakes.cluster import FakeClock, FakeCluster
+
+NAME = b"/l/q"
+
+
+class TrueHold(NamedTuple):
+    """One hold as it was."""
+
+    hold: Hold
+    began: int
+    ended: int
+    began_at: float
+    ended_at: float
+
+
+class World:
+    """A cluster whose writes have times, with a lock that is taken and released."""
+
+    def __init__(self) -> None:
+        """Start with a cluster that was never written."""
+        self.clock = FakeClock()
+        self.cluster = FakeCluster(self.clock)
+        self.at = {1: self.clock.now()}
+        self.marks: list[RevisionTime] = []
+        self.said: Evidence | None = None
+        """What the last scan says of the lock's past."""
+
+    def wait(self, seconds: float) -> None:
+        """Let time pass."""
+        self.clock.advance(seconds)
+
+    def noise(self, writes: int, for_s: float = 0.0) -> None:
+        """Write to other keys, at a steady rate."""
+        for _ in range(writes):
+            self.wait(for_s / writes)
+            self.put(b"/noise")
+
+    def put(self, key: bytes) -> None:
+        """Write a key; one in the queue ends in its lease, as Go's do."""
+        lease = NO_LEASE
+        if key.startswith(NAME):
+            lease = self.cluster.grant(10**9, int(key.rpartition(b"/")[2], 16))
+        self.cluster.put(key, lease_id=lease)
+        self.at[self.cluster.revision] = self.clock.now()
+
+    def delete(self, key: bytes) -> None:
+        """Delete a key."""
+        self.cluster.delete(key)
+        self.at.setdefault(self.cluster.revision, self.clock.now())
+
+    def mark(self) -> None:
+        """Let a run see the revision."""
+        now = self.clock.now()
+        self.marks.append(
+            RevisionTime(asked_at=now, answered_at=now, revision=self.cluster.revision)
+        )
+
+    async def scan(
+        self, writes: int, compacts_after_s: float | None = None
+    ) -> tuple[EarlierHolds | None, int]:
+        """Watch the lock for a minute, then read its past; etcd may be compacted meanwhile."""
+        first = await self.cluster.keys(b"/l/")
+        self.noise(writes, 60.0)
+        last = await self.cluster.keys(b"/l/")
+        prefix = PrefixData(
+            prefix=b"/l/",
+            first=first,
+            last=last,
+            events=(),
+            first_locks=locks(first.keys, b"/l/", Policy()),
+        )
+        marks = [*self.marks, *map(_mark, (first, last))]
+        if compacts_after_s is not None:
+            self.cluster.at(self.clock.now() + compacts_after_s, self.cluster.compact)
+        found = await EarlierHoldsReader(self.cluster, self.clock).read([prefix], marks)
+        self.said = next((each for lock, each in found.items() if lock.name == NAME), None)
+        return self.said if isinstance(self.said, EarlierHolds) else None, last.revision
+
+    def holds(self, now: int) -> list[TrueHold]:
+        """Replay every write, and return who was first in the queue and when."""
+        found: list[TrueHold] = []
+        standing: dict[bytes, int] = {}
+        by_revision: dict[int, list[tuple[bytes, int | None]]] = {}
+        for revision, key, written in self.cluster._log:
+            change = (key, written.create_revision if written else None)
+            by_revision.setdefault(revision, []).append(change)
+        current: tuple[Hold, int] | None = None
+        for revision in range(1, now + 1):
+            for key, created in by_revision.get(revision, ()):
+                if key.startswith(NAME + b"/"):
+                    standing.pop(key, None)
+                    standing |= {key: created} if created else {}
+            first = min(((c, k) for k, c in standing.items()), default=None)
+            holder = Hold(first[1], first[0]) if first else None
+            if current and current[0] != holder:
+                began = current[1]
+                found.append(
+                    TrueHold(current[0], began, revision, self.at[began], self.at[revision])
+                )
+                current = None
+            if holder and current is None:
+                current = holder, revision
+        assert current
+        found.append(TrueHold(current[0], current[1], now, self.at[current[1]], self.clock.now()))
+        return [each for each in found if each.hold.key.count(b"/") == NAME.count(b"/") + 1]
+
+
+def _mark(keys: KeySnapshot) -> RevisionTime:
+    return RevisionTime(
+        asked_at=keys.asked_at, answered_at=keys.answered_at, revision=keys.revision
+    )
+
+
+def random_past(world: World, random: Random) -> None:
+    """Let clients come, wait, give up, hold and release, while etcd is written in bursts."""
+    queue: list[bytes] = []
+    for number in range(random.choice([3, 40, 150])):
+        world.wait(random.expovariate(1) * random.choice([0.01, 1, 300]))
+        world.noise(random.choice([0, 0, 1, 5, random.randrange(400)]))
+        if random.random() < 0.2:
+            world.mark()
+        if random.random() < 0.02:
+            world.cluster.compact()
+        if queue and random.random() < 0.5:
+            world.delete(queue.pop(0 if random.random() < 0.8 else -1))
+        else:  # now and then one that locks /l/q/eu, which keeps /l/q out, too
+            below = b"/eu" if random.random() < 0.1 else b""
+            queue.append(NAME + below + b"/%x" % (0x1000 + number))
+            world.put(queue[-1])
+    while queue and (queue[0].count(b"/") > NAME.count(b"/") + 1):
+        world.delete(queue.pop(0))
+    for number in range(3):
+        world.put(NAME + b"/%x" % (0x9000 + number))
+    world.noise(random.randrange(300), random.choice([1.0, 5000.0]))
+
+
+@examples(60)
+@given(st.integers(0, 10**9))
+def test_no_statement_is_false(seed: int) -> None:
+    """Each bound holds for all holds of a random past, also for those that no look met."""
+    random, world = Random(seed), World()  # noqa: S311 - a test needs no secrets
+    random_past(world, random)
+    found, now = asyncio.run(
+        world.scan(random.choice([1, 30, 500]), random.choice([None, None, 0.005, 0.03]))
+    )
+    assert world.cluster.old_reads <= 2 * (MAX_READS + 2)  # of /l/q and /l/q/eu
+    if found is None:
+        return
+    *earlier, this = world.holds(now)
+    looked_at = [each for each in earlier if each.ended > now - found.this_at_least - found.writes]
+
+    assert found.met <= len(looked_at)
+    assert found.this_at_least <= now - this.began
+    assert found.this_at_least_s <= this.ended_at - this.began_at + 1e-6
+    lengths = [each.ended - each.began for each in looked_at]
+    assert max(lengths, default=0) <= found.longest_at_most
+    assert max((each.writes for each in found.latest), default=0) <= max(lengths, default=0)
+    assert found.alike <= sum(each >= now - this.began for each in lengths)
+    seconds = [each.ended_at - each.began_at for each in looked_at]
+    assert found.longest_at_least_s <= max(seconds, default=0) + 1e-6
+    if found.longest_at_most_s is not None:
+        assert max(seconds, default=0) <= found.longest_at_most_s + 1e-6
+    if found.since_at is not None:  # whatever ended since then was looked at
+        assert all(each in looked_at for each in earlier if each.ended_at > found.since_at + 1e-6)
+
+
+@pytest.mark.parametrize(
+    ("is_compacted", "said"), [(False, None), (True, PastUnread(WhyUnread.COMPACTED))]
+)
+def test_only_a_compaction_hides_the_past(
+    is_compacted: bool,  # noqa: FBT001 - a parameter of the test
+    said: Evidence | None,
+) -> None:
+    """The first key that an etcd ever had has no past."""
+    world = World()
+    if is_compacted:
+        world.noise(9)
+        world.cluster.compact()
+    world.put(NAME + b"/1000")
+    world.put(NAME + b"/1001")
+
+    asyncio.run(world.scan(9))
+
+    assert world.said == said
+
+
+def jobs(world: World, number: int, for_s: float, writes: int) -> None:
+    """Hold the lock again and again, always with somebody who waits."""
+    world.put(NAME + b"/1000")
+    for each in range(number):
+        world.put(NAME + b"/%x" % (0x1001 + each))
+        world.noise(writes, for_s)
+        world.delete(NAME + b"/%x" % (0x1000 + each))
+    world.put(NAME + b"/ffff")
+
+
+def test_equal_jobs_are_usual() -> None:
+    """The present job has lasted for as long as those before it, or shorter."""
+    world = World()
+    jobs(world, 6, 100.0, 200)
+
+    found, _ = asyncio.run(world.scan(120))
+
+    assert found
+    assert found.alike >= 3
+
+
+def test_one_long_hold_after_short_ones_is_not() -> None:
+    """Each earlier hold ended within a few writes."""
+    world = World()
+    jobs(world, 50, 1.0, 5)
+    world.noise(1000, 300.0)
+
+    found, _ = asyncio.run(world.scan(200))
+
+    assert found
+    assert found.alike == 0
+    assert found.longest_at_most * 3 <= found.this_at_least

@@ -1,0 +1,163 @@
+"""A check looks up few leases, and finds the same as one that looks up all of them."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections import Counter
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+import pytest
+from msgspec.structs import replace
+
+from lockdoctor.analysis import verdict_cache as cached
+from lockdoctor.analysis.report import Report
+from lockdoctor.check.metrics import metrics
+from lockdoctor.locks.leases import LeaseId
+from lockdoctor.model.verdict import VerdictKind
+from tests.simulation.clients.layouts import Layout
+from tests.simulation.clients.locking import Client
+from tests.simulation.draw import world
+from tests.simulation.play import play
+from tests.simulation.world import Look, World
+from tests.support.fakes.cluster import FakeCluster
+from tests.unit.scan.test_with_history import ONE_LOOK, UNLIMITED, looks
+
+CHECK = replace(UNLIMITED, uses_verdict_cache=True)
+LIMITED = replace(ONE_LOOK, uses_verdict_cache=True)
+LOCKS = 200
+
+
+def nothing(_: FakeCluster) -> None:
+    """Let time pass."""
+
+
+def take_locks(cluster: FakeCluster) -> list[LeaseId]:
+    """Hold many locks, each in a session of its own."""
+    leases = [cluster.session(60) for _ in range(LOCKS)]
+    for number, lease_id in enumerate(leases):
+        cluster.put(b"/l/%03d/%x" % (number, lease_id), lease_id=lease_id)
+    return leases
+
+
+def test_locks_that_were_renewed_need_no_more_look_ups(tmp_path: Path) -> None:
+    """Only the sample, and what is due, is looked up; all locks are counted."""
+    first, second, third, fourth = looks(
+        tmp_path, take_locks, nothing, nothing, nothing, every_s=61.0, request=CHECK
+    )
+
+    assert first.lookups == second.lookups == LOCKS
+    compact_samples = cached.SAMPLE + LOCKS // cached.REFRESH_RUNS
+    assert third.lookups <= compact_samples + 1
+    assert fourth.lookups <= compact_samples + 1
+    assert metrics(fourth, 0.0).locks == metrics(fourth, 0.0).held == LOCKS
+    assert metrics(fourth, 0.0).oldest_hold_s == pytest.approx(183, abs=3)
+
+
+def test_a_leak_is_reported_by_the_check_that_passes_its_limit(tmp_path: Path) -> None:
+    """With look-ups of every lease that is named."""
+    reports = looks(tmp_path, take_locks, *[nothing] * 5, every_s=70.0, request=LIMITED)
+
+    assert [len(report.findings) for report in reports] == [0, 0, 0, 0, 0, LOCKS]
+    assert {verdict.kind for verdict in reports[-1].findings} == {VerdictKind.LEAKED_LOCK}
+    assert reports[-1].lookups >= LOCKS
+    assert sum(report.lookups for report in reports[2:-1]) < LOCKS
+
+
+def test_new_locks_are_looked_up(tmp_path: Path) -> None:
+    """Also a waiter, with the holder for which it waits."""
+
+    def wait(cluster: FakeCluster) -> None:
+        lease_id = cluster.session(60)
+        cluster.put(b"/l/007/%x" % lease_id, lease_id=lease_id)
+
+    reports = looks(tmp_path, take_locks, nothing, nothing, wait, every_s=61.0, request=CHECK)
+
+    (lock,) = (each for each in reports[-1].locks if each.lock.waiters)
+    assert lock.lock.name == b"/l/007"
+    assert lock.holder_trace is not None
+    assert lock.holder_trace.renewals > 0
+    assert reports[-1].lookups <= cached.SAMPLE + LOCKS // cached.REFRESH_RUNS + 3
+
+
+def test_all_leases_are_looked_up_where_etcd_ends_none(tmp_path: Path) -> None:
+    """The list, and the keys, have expired leases then; a sample shows it."""
+
+    def stop_all(cluster: FakeCluster) -> None:
+        cluster.is_unable_to_revoke = True
+        for lease_id in list(cluster._leases):
+            cluster.stop_renewing(lease_id)
+
+    steps = (take_locks, nothing, nothing, stop_all, nothing)
+    reports = looks(tmp_path, *steps, every_s=61.0, request=CHECK)
+
+    assert reports[3].lookups == LOCKS + cached.SAMPLE
+    assert reports[-1].cached == ()
+
+
+def test_the_keys_alone_suffice_where_the_role_may_not_list_leases(tmp_path: Path) -> None:
+    """A key that still has its lease shows that the lease exists."""
+
+    def take_unlisted(cluster: FakeCluster) -> None:
+        cluster.lease_list_denied = True
+        take_locks(cluster)
+
+    *_, last = looks(tmp_path, take_unlisted, *[nothing] * 3, every_s=61.0, request=CHECK)
+
+    assert last.lookups <= cached.SAMPLE + LOCKS // cached.REFRESH_RUNS + 1
+
+
+def test_leases_of_other_keys_are_looked_up_once(tmp_path: Path) -> None:
+    """A cluster can have many that carry no lock of the prefix."""
+
+    def register(cluster: FakeCluster) -> None:
+        for number in range(LOCKS):
+            cluster.put(b"/services/%d" % number, lease_id=cluster.session(60))
+
+    first, second = looks(tmp_path, register, nothing, every_s=61.0, request=CHECK)
+
+    assert first.lookups == LOCKS
+    assert second.lookups <= LOCKS // cached.REFRESH_RUNS + 1
+
+
+def checks(number: int) -> World:
+    """Draw clients that mostly hold their locks alone, and many checks in a row."""
+    drawn = world(number)
+    clients: list[Client] = []
+    for place, client in enumerate(drawn.clients):
+        changed: dict[str, Any] = {"layout": Layout.GO}
+        if hasattr(client, "waiters") and place % 3:
+            changed["waiters"] = 0
+        clients.append(dataclasses.replace(client, **changed))
+    every_s = (20.0, 61.0, 150.0)[number % 3]
+    return dataclasses.replace(
+        drawn,
+        clients=tuple(clients),
+        looks=tuple(Look(5.0 + every_s * place) for place in range(4 + number % 6)),
+        keys_of_leases_denied=False,
+        leases_denied=0,
+        treats=False,
+    )
+
+
+def said(report: Report) -> tuple[Counter[object], int, int, int]:
+    """What must not depend on the number of look-ups."""
+    findings: Counter[object] = Counter(
+        (each.kind, each.lock, each.severity) for each in report.findings
+    )
+    numbers = metrics(report, 0.0)
+    return findings, numbers.locks, numbers.held, numbers.waiters
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("first", range(0, 40, 10))
+def test_the_findings_are_those_of_a_check_that_looks_up_every_lease(first: int) -> None:
+    """In any world: leaks, crashes, elections, new leaders, lost leases, a rebuilt cluster."""
+    for each in map(checks, range(first, first + 10)):
+        with mock.patch.object(cached, "SAMPLE", 1):  # so that it misses most leases
+            compact_samples, every = play(each), play(dataclasses.replace(each, examines_all=True))
+
+        assert [said(run.report) for run in compact_samples.runs] == [
+            said(run.report) for run in every.runs
+        ]

@@ -1,0 +1,183 @@
+"""Who may read: passwords, TLS, and names that are not this machine's."""
+
+from __future__ import annotations
+
+import base64
+import http.client
+import ssl
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from lockdoctor.errors import ConfigError
+from lockdoctor.serve.auth import hash_password
+from lockdoctor.serve.web_config import read_web_config, tls_context
+from tests.support.etcd.certificates import Authority
+from tests.support.serve.site import RunningSite
+
+PASSWORD = "correct: horse"
+
+
+def as_user(name: str, password: str) -> dict[str, str]:
+    encoded = base64.b64encode(f"{name}:{password}".encode()).decode()
+    return {"Authorization": f"Basic {encoded}"}
+
+
+@pytest.fixture(scope="module")
+def web_file(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A web file with one user, whose hash is in the form that htpasswd writes."""
+    file = tmp_path_factory.mktemp("web") / "web.yml"
+    hashed = hash_password(PASSWORD).replace("$2b$", "$2y$")
+    file.write_text(f"basic_auth_users:\n  ops: {hashed}\n")
+    return file
+
+
+@pytest.fixture(scope="module")
+def guarded(web_file: Path) -> Iterator[RunningSite]:
+    with RunningSite(web=read_web_config(web_file)) as site:
+        yield site
+
+
+@pytest.mark.parametrize(
+    ("headers", "status"),
+    [
+        ({}, 401),
+        (as_user("ops", PASSWORD), 200),
+        (as_user("ops", "wrong"), 401),
+        (as_user("ops", ""), 401),
+        (as_user("ops", 100 * "x"), 401),
+        (as_user("ops", "\0"), 401),
+        (as_user("other", PASSWORD), 401),
+        ({"Authorization": "Basic ???"}, 401),
+        ({"Authorization": "Basic \xe9"}, 401),
+        ({"Authorization": "Bearer x"}, 401),
+    ],
+)
+def test_passwords(headers: dict[str, str], status: int, guarded: RunningSite) -> None:
+    """Only the user of the file gets in."""
+    for _ in range(2):  # the second time it is remembered
+        answer = guarded.get("/metrics", **headers)
+
+        assert answer.status == status
+        names = {name.lower() for name in answer.headers}
+        assert ("www-authenticate" in names) == (status == 401)
+
+
+def test_probes_need_no_password(guarded: RunningSite) -> None:
+    """An orchestrator has none."""
+    assert guarded.get("/-/healthy").status == 200
+
+
+@pytest.mark.parametrize(
+    ("host", "status"),
+    [
+        *(("localhost:9817", 200), ("127.0.0.1", 200), ("[::1]:9817", 200), ("[::1]", 200)),
+        *(("evil.example", 403), ("127.0.0.1.evil.example:9817", 403), ("", 403)),
+    ],
+)
+def test_a_page_from_elsewhere_reads_nothing(host: str, status: int, site: RunningSite) -> None:
+    """Its name may lead to this machine, but the browser sends the name."""
+    assert site.get("/metrics", Host=host).status == status
+
+
+def test_tls(tmp_path: Path) -> None:
+    """The certificate of the file, named relative to it."""
+    authority = Authority(tmp_path, "authority")
+    pair = authority.sign("server")
+    file = tmp_path / "web.yml"
+    file.write_text(
+        f"tls_server_config: {{cert_file: {pair.cert.name}, key_file: {pair.key.name}}}\n"
+    )
+    with RunningSite(web=read_web_config(file)) as site:
+        port = int(site.url.rpartition(":")[2])
+        context = ssl.create_default_context(cafile=str(authority.cert))
+        connection = http.client.HTTPSConnection("127.0.0.1", port, context=context, timeout=20)
+        connection.request("GET", "/-/healthy")
+        assert connection.getresponse().status == 200
+        connection.close()
+
+
+def test_the_file_of_an_exporter(tmp_path: Path) -> None:
+    """Every key of a hardened file of node_exporter is taken, with its effect where it has one."""
+    pair = Authority(tmp_path, "authority").sign("server")
+    file = tmp_path / "web.yml"
+    file.write_text(
+        f"""\
+tls_server_config:
+  cert_file: {pair.cert.name}
+  key_file: {pair.key.name}
+  min_version: TLS11
+  max_version: TLS12
+  client_auth_type: RequestClientCert
+  cipher_suites:
+    - TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384
+    - TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256
+    - TLS_RSA_WITH_AES_128_CBC_SHA
+  prefer_server_cipher_suites: true
+  curve_preferences: [CurveP256]
+http_server_config:
+  http2: true
+  headers:
+    Content-Security-Policy: "default-src 'none'"
+    Strict-Transport-Security: max-age=31536000
+    X-Frame-Options: deny
+rate_limit: {{interval: 1s, burst: 5}}
+"""
+    )
+    web = read_web_config(file)
+    assert web.tls is not None
+    offered = [cipher["name"] for cipher in tls_context(web.tls).get_ciphers()]
+    old = [name for name in offered if not name.startswith("TLS_")]
+    assert old == ["ECDHE-ECDSA-AES256-GCM-SHA384", "ECDHE-ECDSA-CHACHA20-POLY1305", "AES128-SHA"]
+
+    with RunningSite(web=replace(web, tls=None)) as site:
+        metrics, page = site.get("/metrics").headers, site.get("/").headers
+    names = ("strict-transport-security", "x-frame-options", "content-security-policy")
+    assert [metrics[name] for name in names] == ["max-age=31536000", "deny", "default-src 'none'"]
+    assert "script-src 'self'" in page["content-security-policy"]
+
+
+@pytest.mark.parametrize(
+    ("text", "reason"),
+    [
+        ("http_server_config: {headers: {X-Mine: a}}", "unknown key 'X-Mine'"),
+        ("http_server_config: {headers: {X-Frame-Options: d\u00ebny}}", "X-Frame-Options contains"),
+        ("a:\n\tb: 1", r":2 is not valid YAML: found character '\\t'"),
+        ("tls_server_config: {client_allowed_sans: [a]}", "unknown key 'client_allowed_sans'"),
+        (
+            "tls_server_config: {cert_file: web.yml, key_file: web.yml, cipher_suites: [X]}",
+            "Cannot",
+        ),
+        ("a: [", ":1 is not valid YAML"),
+        ("a: 2026-13-45", "is not valid YAML"),
+        ("tls_server_config: {cert_file: a, key_file: b, cipher_suites: 5}", "is not a list"),
+        ("tls_server_config: {cert_file: a, key_file: b, min_version: [1]}", "Use one of"),
+        ("- 1", "is not a mapping"),
+        ("basic_auth_user: {}", "unknown key 'basic_auth_user'"),
+        ("basic_auth_users: {ops: secret}", "not a bcrypt hash"),
+        ("tls_server_config: {cert_file: a}", "needs key_file"),
+        ("tls_server_config: {cert_file: a, key_file: b}", "Cannot read"),
+        ("tls_server_config: {cert_file: web.yml, key_file: web.yml}", "Cannot use the cert"),
+        ("tls_server_config: {cert_file: a, key_file: b, min_version: TLS9}", "Use one of"),
+        ("tls_server_config: {cert_file: a, key_file: b, client_auth_type: X}", "Use one of"),
+    ],
+)
+def test_an_invalid_file(text: str, reason: str, tmp_path: Path) -> None:
+    """One sentence with the file; never the password."""
+    file = tmp_path / "web.yml"
+    file.write_text(text)
+
+    with pytest.raises(ConfigError, match=reason) as refused:
+        read_web_config(file)
+
+    assert str(file) in str(refused.value) or "certificate" in str(refused.value)
+    assert "secret" not in str(refused.value)
+
+
+@pytest.mark.parametrize("password", ["", 73 * "x"])
+def test_a_password_that_bcrypt_cannot_take(password: str) -> None:
+    """Cutting it would let in others."""
+    with pytest.raises(ConfigError, match="bytes"):
+        hash_password(password)

@@ -1,0 +1,175 @@
+"""Words for values, and that nothing dangerous gets out."""
+
+from __future__ import annotations
+
+import re
+import time
+
+import pytest
+from hypothesis import example, given
+from hypothesis import strategies as st
+from msgspec.structs import replace
+from rich.cells import cell_len
+
+from lockdoctor import formatting as values
+from lockdoctor.formatting import (
+    at_least,
+    at_most,
+    count,
+    duration,
+    lock_title,
+    printable,
+    safe,
+    shortened,
+    times,
+)
+from lockdoctor.locks.durations import parse_duration
+from tests.support.factories.report_examples import HOSTILE
+from tests.support.factories.reports import a_key, a_lock
+
+_ESCAPE = re.compile(
+    rb"\\(?:(\\)|x([0-9a-f]{2})|u([0-9a-f]{4})|U([0-9a-f]{8})|([nrt]))",
+)
+
+
+def _unescape(text: str) -> bytes:
+    def replace(found: re.Match[bytes]) -> bytes:
+        backslash, byte, short, long, letter = found.groups()
+        if backslash:
+            return b"\\"
+        if byte:
+            return bytes([int(byte, 16)])
+        if letter:
+            return {b"n": b"\n", b"r": b"\r", b"t": b"\t"}[letter]
+        return chr(int(short or long, 16)).encode()
+
+    return _ESCAPE.sub(replace, text.encode())
+
+
+@given(st.one_of(st.binary(), st.text().map(str.encode)))
+@example(b"\x85\xc2\x85")
+@example(b"\\n\n")
+@example(b"   ")
+@example("\U000e0041\U0001f512".encode())
+def test_the_bytes_can_be_told_from_the_text(raw: bytes) -> None:
+    """No two keys look the same: unescaping gives the key back."""
+    assert _unescape(printable(raw)) == raw
+
+
+@given(st.one_of(st.binary(), st.text().map(str.encode)))
+@example("\U0001f3fb\u0903\u1160".encode())
+def test_every_character_shown_is_visible(raw: bytes) -> None:
+    """No control character, direction mark or zero-width character gets out, nor an edge space."""
+    text = printable(raw)
+
+    assert text.isprintable()
+    assert text == text.strip()
+    assert all(cell_len(char) > 0 for char in text)
+
+
+@pytest.mark.parametrize("raw", HOSTILE)
+def test_hostile_names_become_visible_text(raw: bytes) -> None:
+    """Each of the names that try something is shown in printable characters, reversibly."""
+    assert printable(raw).isprintable()
+    assert _unescape(printable(raw)) == raw
+
+
+@pytest.mark.parametrize(
+    ("raw", "text"),
+    [
+        (b"/my-lock/orders", "/my-lock/orders"),
+        ("schön 日本語".encode(), "schön 日本語"),
+        (b"[red]x[/red]", "[red]x[/red]"),
+        (b"\x1b[31m\n", r"\x1b[31m\n"),
+        ("a\u202eb".encode(), r"a\u202eb"),
+        (b"\xff\\", r"\xff\\"),
+        (b" x ", r"\x20x\x20"),
+        (b" ", r"\x20"),
+        (b"", ""),
+    ],
+)
+def test_bytes_as_text(raw: bytes, text: str) -> None:
+    """What is visible stays; the rest is escaped."""
+    assert printable(raw) == text
+
+
+def test_sentences_keep_their_backslashes() -> None:
+    """What a server says is made safe, not reversible."""
+    assert safe("C:\\etcd \x1b[31m\nend\ud800") == r"C:\etcd \x1b[31m\nend\ud800"
+
+
+@pytest.mark.parametrize(
+    ("seconds", "text"),
+    [
+        (0, "0s"),
+        (1.7, "1.7s"),
+        (42.4, "42s"),
+        (60, "60s"),
+        (90, "90s"),
+        (200, "3m20s"),
+        (3599.6, "1h"),
+        (12_000, "3h20m"),
+        (86_400, "1d"),
+        (187_200, "2d4h"),
+        (35_596_800, "412d"),
+        (9_000_000_000, "104167d"),
+    ],
+)
+def test_durations_are_written_as_in_go(seconds: float, text: str) -> None:
+    """Two units at most, as fine as matters."""
+    assert duration(seconds) == text
+
+
+def test_bounds_are_rounded_to_the_safe_side() -> None:
+    """At least is never too long, at most never too short."""
+    assert [at_least(299.9), at_most(299.1)] == ["4m59s", "5m"]
+    assert [at_least(59.99), at_most(59.01)] == ["59s", "60s"]
+    assert [at_least(45.0), at_most(45.0)] == ["45s", "45s"]
+    assert [at_least(-1.0), at_most(-1.0)] == ["0s", "0s"]
+
+
+def test_a_lower_bound_is_rounded_down_and_marked() -> None:
+    assert list(map(values.plus, (0.27, 1.9, 41.9, 385.5))) == ["0.2s+", "1s+", "41s+", "6m25s+"]
+
+
+@given(st.integers(0, 3600))
+def test_a_printed_duration_is_valid_input(seconds: int) -> None:
+    assert parse_duration(duration(seconds)) == seconds
+
+
+def test_counts_agree_with_their_noun() -> None:
+    """One is singular, thousands are grouped."""
+    assert [count(1, "lock"), count(0, "lock"), count(1234, "lock")] == [
+        "1 lock",
+        "0 locks",
+        "1,234 locks",
+    ]
+    assert [times(1), times(2), times(3)] == ["once", "twice", "3 times"]
+
+
+def test_long_names_lose_their_middle() -> None:
+    """Beginning and end tell the most; what fits stays."""
+    assert shortened("abcdefghij", 10) == "abcdefghij"
+    assert shortened("abcdefghijk", 10) == "abcde…hijk"
+
+
+def test_a_lock_without_a_name_is_called_by_its_key() -> None:
+    """The mutex of the empty name has keys that begin with a slash."""
+    assert lock_title(a_lock(b"", holder=a_key(b"/7f"))) == "/7f"
+    assert lock_title(a_lock(b"/x")) == "/x"
+    assert lock_title(replace(a_lock(b""), holder=None)) == "(empty name)"
+
+
+def test_a_terminal_shows_local_times(monkeypatch: pytest.MonkeyPatch) -> None:
+    """With their offset, which is the present one for every time of a page."""
+    at = 1_700_000_000.0  # 22:13:20 UTC
+    monkeypatch.setenv("TZ", "XYZ-05:30")
+    time.tzset()
+    try:
+        with values.local_times():
+            local = (values.moment(at), values.time(at), values.by(at - 900, at), values.zone())
+        assert local == ("2023-11-15 03:43 +05:30", "03:43:20 +05:30", "03:29 +05:30", "+05:30")
+        assert values.moment(at) == "2023-11-14 22:13 UTC"
+    finally:
+        monkeypatch.undo()
+        time.tzset()

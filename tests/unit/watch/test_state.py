@@ -1,0 +1,166 @@
+"""What keys and pictures do to the screen."""
+
+from __future__ import annotations
+
+from functools import reduce
+
+from lockdoctor.analysis.findings import LockReport
+from lockdoctor.watch.state import MAX_EVENTS, Key, Size, Sort, Ui, step
+from tests.support.factories.live_states import a_picture, an_event
+from tests.support.factories.report_examples import a_healthy_lock, a_leak
+from tests.support.factories.reports import a_report
+
+A, B, C = (a_leak(b"/a", waiters=1), a_leak(b"/b", waiters=3), a_healthy_lock(b"/c"))
+
+
+def a_ui(*locks: LockReport) -> Ui:
+    return step(Ui(size=Size(80, 24)), a_picture(a_report(*locks)))
+
+
+def press(ui: Ui, *pressed: Key) -> Ui:
+    return reduce(step, pressed, ui)
+
+
+def marked(ui: Ui) -> bytes | None:
+    return ui.marked.lock.name if ui.marked else None
+
+
+def test_the_worst_lock_is_marked_until_another_one_is_chosen() -> None:
+    """A mark that was moved stays with its lock, whatever its place is by now."""
+    ui = a_ui(A, B, C)
+    assert marked(ui) == b"/a"
+    assert marked(step(ui, a_picture(a_report(B, A, C)))) == b"/b"
+
+    moved = press(ui, Key.DOWN)
+    assert marked(moved) == b"/b"
+    assert marked(step(moved, a_picture(a_report(C, A, B)))) == b"/b"
+
+
+def test_the_mark_stays_in_its_place_when_its_lock_is_free() -> None:
+    """It does not jump to the top of a long list."""
+    ui = press(a_ui(A, B, C), Key.DOWN)
+
+    assert marked(step(ui, a_picture(a_report(A, C)))) == b"/c"
+    assert marked(step(ui, a_picture(a_report()))) is None
+
+
+def test_the_mark_stays_in_the_table() -> None:
+    """At both ends, and where there is no lock at all."""
+    ui = a_ui(A, B, C)
+
+    assert marked(press(ui, Key.UP)) == b"/a"
+    assert marked(press(ui, Key.LAST)) == marked(press(ui, Key.PAGE_DOWN, Key.DOWN)) == b"/c"
+    assert marked(press(a_ui(), *Key)) is None
+
+
+def test_the_page_of_a_lock_stays_with_it() -> None:
+    """Also when it is free; the arrows open the next one."""
+    ui = press(a_ui(A, B, C), Key.DOWN, Key.OPEN)
+    free = step(ui, a_picture(a_report(A, C)))
+
+    assert ui.is_open
+    assert free.is_open
+    assert marked(free) is None
+    assert press(free, Key.REVOKE).command is None
+    assert marked(press(ui, Key.DOWN)) == b"/c"
+    assert not press(ui, Key.BACK).is_open
+
+
+def test_a_pause_keeps_what_is_shown_and_loses_no_event() -> None:
+    """The watch goes on meanwhile."""
+    ui = press(a_ui(A), Key.PAUSE)
+    ui = step(ui, a_picture(a_report(B), an_event(number=1)))
+    ui = step(ui, a_picture(a_report(C), an_event(number=2)))
+
+    assert marked(ui) == b"/a"
+    assert ui.shown.events == ()
+    ui = press(ui, Key.PAUSE)
+    assert marked(ui) == b"/c"
+    assert [(fold.last.number, fold.count) for fold in ui.shown.events] == [(2, 2)]
+
+
+def test_only_the_latest_events_are_kept() -> None:
+    """A watch can last for weeks."""
+    events = [an_event(lock=b"/%d" % number) for number in range(MAX_EVENTS + 5)]
+    ui = step(a_ui(), a_picture(a_report(), *events))
+
+    assert [fold.last for fold in ui.shown.events] == events[5:]
+
+
+def test_each_order_is_reached_with_one_key() -> None:
+    """The worst first, then by age, by waiters, by name."""
+    ui, seen = a_ui(C, A, B), []
+    for _ in Sort:
+        seen.append((ui.sort, [lock.lock.name for lock in ui.locks]))
+        ui = press(ui, Key.SORT)
+
+    assert seen == [
+        (Sort.WORST, [b"/c", b"/a", b"/b"]),
+        (Sort.HELD, [b"/a", b"/b", b"/c"]),
+        (Sort.WAITERS, [b"/b", b"/a", b"/c"]),
+        (Sort.NAME, [b"/a", b"/b", b"/c"]),
+    ]
+    assert ui.sort is Sort.WORST
+
+
+def test_the_command_stays_until_it_is_hidden() -> None:
+    """It must not change while it is copied."""
+    ui = press(a_ui(A, B), Key.REVOKE)
+    assert ui.command
+    assert "/a" in ui.command.label
+    later = step(ui, a_picture(a_report(B)))
+
+    assert later.command == ui.command
+    assert press(later, Key.BACK).command is None
+
+
+def test_a_healthy_lock_gets_no_command_that_frees_it() -> None:
+    """But the one that shows it."""
+    ui = press(a_ui(C), Key.REVOKE)
+
+    assert ui.command
+    assert ui.command.command == "lockdoctor show /c"
+
+
+def names(ui):
+    return [lock.lock.name for lock in ui.locks]
+
+
+def test_the_filter_matches_name_status_and_lease():
+    ui = a_ui(A, B, C)
+
+    assert names(press(ui, *"//B")) == [b"/b"]
+    assert names(press(ui, *"/active")) == [b"/c"]
+    assert names(press(ui, *"/2c3d")) == [b"/a", b"/b"]
+    assert marked(press(ui, *"/nothing")) is None
+
+
+def test_shortcuts_are_text_while_a_filter_is_typed():
+    ui = press(a_ui(A, B), *"/qprs?x", Key.ERASE)
+
+    assert (ui.filter, ui.is_done, ui.is_paused, ui.command) == ("qprs?", False, False, None)
+    assert press(ui, Key.OPEN, "q").is_done
+
+
+def test_enter_keeps_the_filter_and_esc_clears_it():
+    ui = press(a_ui(A, B), *"//b", Key.OPEN)
+    assert (names(ui), ui.is_open) == ([b"/b"], False)
+
+    opened = press(ui, Key.OPEN)
+    assert marked(opened) == b"/b"
+    assert names(press(opened, Key.BACK)) == [b"/b"]
+    assert names(press(opened, Key.BACK, Key.BACK)) == [b"/a", b"/b"]
+
+
+def test_the_help_closes_with_its_key_or_with_esc():
+    ui = press(a_ui(A), "?")
+
+    assert ui.shows_help
+    assert not press(ui, "?").shows_help
+    assert not press(ui, Key.BACK).shows_help
+
+
+def test_q_ends() -> None:
+    """From every page."""
+    assert press(a_ui(A), Key.QUIT).is_done
+    assert press(a_ui(A), Key.OPEN, Key.REVOKE, Key.QUIT).is_done
