@@ -222,7 +222,7 @@ def _without_findings(result: CheckResult) -> Iterator[str]:
 
 
 def _suspects(report: Report) -> Iterator[_Suspect]:
-    for lock in report.judged:
+    for lock in report.lock_groups:
         verdict = lock.verdict
         if verdict.kind is VerdictKind.SUSPECTED_LEAK and not verdict.severity:
             ages_s = (fact.after_s for fact in verdict.evidence if isinstance(fact, WarnsAfter))

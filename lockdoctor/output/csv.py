@@ -82,7 +82,7 @@ def write_report(report: Report, out: TextIO) -> None:
 
 def _rows(report: Report) -> Iterator[dict[str, Any]]:
     nothing = dict.fromkeys(COLUMNS)
-    for lock in report.locks:
+    for lock in report.all_locks:
         yield nothing | _verdict(lock.verdict) | _lock(lock)
     for finding in report.located_findings:
         if finding.lock is None:

@@ -167,7 +167,7 @@ def holder_name(lock: Lock, *, is_requested: bool = False) -> str:
 
 def report_rows(report: Report, max_rows: int | None = MAX_ROWS) -> list[Row]:
     """Return the table of a report, with the TTL samples of this run. See `lock_rows`."""
-    return lock_rows(report.counted, max_rows, report.started_at, report.openers)
+    return lock_rows(report.recognized_groups, max_rows, report.started_at, report.openers)
 
 
 def lock_rows(
@@ -310,7 +310,7 @@ def _stem(name: bytes) -> bytes:
 def count_kinds(report: Report) -> Counter[Kind]:
     """Count locks, elections and registrations separately, cached verdicts included."""
     counts: Counter[Kind] = Counter()
-    for lock in report.counted:
+    for lock in report.recognized_groups:
         counts[lock.lock.kind] += lock.number
     for cached in report.cached:
         counts[cached.kind] += cached.number
@@ -320,7 +320,7 @@ def count_kinds(report: Report) -> Counter[Kind]:
 def count_statuses(report: Report) -> Counter[str]:
     """Count the locks of each status, worst first, cached verdicts included."""
     counts: Counter[str] = Counter()
-    for lock in report.counted:
+    for lock in report.recognized_groups:
         counts[lock_status(lock)] += lock.number
     for cached in report.cached:
         counts[kind_status(cached.verdict, cached.kind)] += cached.number
@@ -350,7 +350,7 @@ def lease_rows(report: Report) -> list[LeaseRow]:
     """Return one row per lease: holders and waiters in the order of their locks, then keyless."""
     rows: dict[LeaseId, LeaseRow] = {}
     memberships: Counter[LeaseId] = Counter()
-    for lock in report.locks:
+    for lock in report.all_locks:
         keys = () if lock.is_released else lock.lock.keys
         for position, key in enumerate(keys):
             is_holder = position < len(lock.lock.owners)

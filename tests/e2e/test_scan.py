@@ -132,7 +132,7 @@ def test_only_an_explicit_window_is_sampled_to_its_end(
         requests.append(request)
         raise ClusterError("stop")
 
-    monkeypatch.setattr(f"lockdoctor.{command}.runner.examine", record)
+    monkeypatch.setattr(f"lockdoctor.{command}.runner.execute_scan", record)
     main([command, "/my-lock/", *window])
 
     assert [(request.window_s, request.full_window) for request in requests] == [(60, bool(window))]

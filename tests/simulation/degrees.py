@@ -44,7 +44,7 @@ def degrees(played: Played) -> Iterator[Degree]:
             said
             for run in played.runs
             if _stands(played.truth, name, run)
-            for lock in run.report.locks
+            for lock in run.report.all_locks
             if lock.lock.name == name
             for verdict in lock.verdicts
             if (said := _said(verdict))

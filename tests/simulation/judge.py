@@ -182,7 +182,7 @@ def _is_said(small: World, what: str) -> bool:
 def claims(played: Played, run: Run) -> Iterator[tuple[Sentence, Claim]]:
     """Yield everything that one report says."""
     report = run.report
-    for lock in report.locks:
+    for lock in report.all_locks:
         yield from _of_lock(played, run, lock)
     of_sessions = (session.verdict for session in report.sessions)
     for verdict in (*report.group_verdicts, *report.session_verdicts, *of_sessions):

@@ -28,7 +28,7 @@ def recalled(played: Played) -> Iterator[Recall]:
         return
     last, before = played.runs[-1], played.runs[-3]
     said: dict[bytes, set[VerdictKind]] = {}
-    for lock in last.report.locks:
+    for lock in last.report.all_locks:
         for verdict in lock.verdicts:
             said.setdefault(lock.lock.name, set()).add(verdict.kind)
     cached = {group.verdict for group in last.report.cached}  # counted, not listed

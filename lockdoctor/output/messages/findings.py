@@ -10,7 +10,7 @@ from typing import NamedTuple, TypeVar
 from lockdoctor.analysis.findings import Finding, LockReport, SessionReport, number_of
 from lockdoctor.analysis.report import Report
 from lockdoctor.evidence import Evidence
-from lockdoctor.evidence.coverage import CoverageGapReason, Part, gap_text
+from lockdoctor.evidence.coverage import CoverageGap, CoverageGapReason, Part, gap_text
 from lockdoctor.evidence.holds import (
     EarlierHolds,
     FarBeyondPast,
@@ -505,7 +505,7 @@ def _state_messages(report: Report) -> Iterator[Message]:
     for kind in (VerdictKind.SUSPECTED_LEAK, VerdictKind.EXPIRING):
         locks = [
             lock
-            for lock in report.counted
+            for lock in report.recognized_groups
             if lock.verdict.kind is kind and not (lock.has_finding or lock.verdict.accepted)
         ]
         is_in_pile_up = kind is VerdictKind.SUSPECTED_LEAK and report.group_verdicts
@@ -523,15 +523,17 @@ def _state_messages(report: Report) -> Iterator[Message]:
 
 def _is_all_clear(report: Report) -> bool:
     """Return whether the run was complete, and every lock has evidence that it is healthy."""
-    is_partial = report.interrupted or any(gap.is_failure for gap in report.blind_to)
+    is_partial = report.interrupted or any(gap.is_failure for gap in _etcd_gaps(report))
     if is_partial or report.findings or report.cluster.alarms or report.similar_prefixes:
         return False
-    kinds = {lock.verdict.kind for lock in report.counted} | {c.verdict for c in report.cached}
+    kinds = {lock.verdict.kind for lock in report.recognized_groups} | {
+        c.verdict for c in report.cached
+    }
     return kinds == {VerdictKind.HEALTHY}
 
 
 def _all_clear_text(report: Report) -> str:
-    counts, locks = count_statuses(report), report.counted
+    counts, locks = count_statuses(report), report.recognized_groups
     if report.lock_number == 1 and locks:
         text = _healthy_reason(locks[0].verdict, locks[0])
         gave_up = _gave_up_sentence(locks) if counts[status.ACTIVE] else ()
@@ -615,7 +617,7 @@ def coverage_messages(report: Report) -> Iterator[Message]:
         gap_text(gap).rstrip(".")
         for gap in report.coverage_gaps
         if not is_source_gap(gap)  # the holder lines report it
-        if gap in report.blind_to or gap.is_failure or gap.what is Part.HISTORY
+        if gap in _etcd_gaps(report) or gap.is_failure or gap.what is Part.HISTORY
         # A mistyped prefix ends the run on purpose.
         if not (gap.why is CoverageGapReason.NOT_ALL_READ and report.similar_prefixes)
     ]
@@ -628,6 +630,17 @@ def coverage_messages(report: Report) -> Iterator[Message]:
         yield _note(f"Not scanned: {'; '.join(gaps[:MAX_LISTED])}{more}.")
     for note in report.notes:
         yield _note(note_text(note))
+
+
+def _etcd_gaps(report: Report) -> list[CoverageGap]:
+    """Return the parts of etcd that could not be read, other than those skipped on request."""
+    return [
+        gap
+        for gap in report.coverage_gaps
+        if gap.what not in {Part.HISTORY, Part.OWN_RUN}
+        if gap.why is not CoverageGapReason.NOT_REQUESTED
+        if not (gap.what is Part.KEYS_WITHOUT_LEASE and report.instances)  # the map shows these
+    ]
 
 
 def _note(text: str) -> Message:

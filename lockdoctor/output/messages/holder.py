@@ -164,7 +164,7 @@ def _locks_of_interest(report: Report) -> list[Lock]:
     """Return the held locks that a finding is about, or all held locks if there is no finding."""
     held = [
         lock
-        for lock in report.known
+        for lock in report.recognized_locks
         if lock.lock.holder and lock.verdict.kind is not VerdictKind.EXPIRING
     ]
     if not report.findings:
@@ -215,7 +215,7 @@ def _goroutines(dump: ProcessReport | None) -> str:
 
 def _address_lines(report: Report) -> Iterator[HolderLine]:
     """Yield the client addresses from a capture or log, and the command that maps one to a PID."""
-    verdicts = report.findings or [lock.verdict for lock in report.judged]
+    verdicts = report.findings or [lock.verdict for lock in report.lock_groups]
     sightings = {
         evidence.address: isinstance(evidence, KeptAliveFrom)
         for verdict in verdicts
@@ -317,7 +317,7 @@ def _exited_creators(report: Report) -> Iterator[HolderLine]:
 
 def _evidence(report: Report, kind: type[T]) -> list[T]:
     """Return the evidence of one kind: of the findings, or of all locks if there is no finding."""
-    verdicts = report.findings or [lock.verdict for lock in report.judged]
+    verdicts = report.findings or [lock.verdict for lock in report.lock_groups]
     return [fact for verdict in verdicts for fact in verdict.evidence if isinstance(fact, kind)]
 
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import NamedTuple
 
-from lockdoctor.analysis.findings import Finding, LockReport, number_of
+from lockdoctor.analysis.findings import Finding, LockReport, busiest, number_of
 from lockdoctor.analysis.notes import KeysOutside, UserFlags
 from lockdoctor.analysis.report import Report
 from lockdoctor.evidence.holds import FreedBefore, MovesByExpiry
@@ -213,23 +213,33 @@ def _steps_without_findings(report: Report) -> Iterator[Step]:
         if window_s > MAX_WINDOW_S and report.past_runs is not None:
             yield Step(f"Scan again in {duration(window_s)}", rescan(report))
         yield Step("Sample for longer", rescan(report, window_flags(window_s)))
-    lock = report.open_question
+    lock = undetermined_subject(report)
     if lock and lock.max_hold_s is not None and report.past_runs is not None and lock.held_s:
         at = report.ended_at + lock.max_hold_s - lock.held_s
         yield Step(f"Scan again after {time(at)}", rescan(report), "it is then over the limit")
     if report.interrupted or report.is_all_undetermined:
         yield Step("Scan again", rescan(report))
-    if report.unknown_groups and not report.counted:
+    if report.unknown_groups and not report.recognized_groups:
         yield _unknown_keys_step(report)
-    if not report.judged and report.empty_prefixes and b"/" not in report.prefixes:
+    if not report.lock_groups and report.empty_prefixes and b"/" not in report.prefixes:
         yield Step("Find other locks", rescan(report, prefixes=[b"/"]))
 
 
 def _unknown_keys_step(report: Report) -> Step:
     # --kind applies only to keys with a lease. The others are probably data.
-    if any(key.has_lease for lock in report.judged for key in lock.lock.contenders):
+    if any(key.has_lease for lock in report.lock_groups for key in lock.lock.contenders):
         return Step("If they are locks", rescan(report, {"--kind": "lock"}))
-    return Step("Inspect a key", commands.show_command(report.judged[0].lock, report.given))
+    return Step("Inspect a key", commands.show_command(report.lock_groups[0].lock, report.given))
+
+
+def undetermined_subject(report: Report) -> LockReport | None:
+    """
+    Return the undetermined lock that a report without findings is about, if any.
+
+    That is the report's only lock, or else the busiest one, provided that it has waiters.
+    """
+    lock = None if report.findings or report.accepted else busiest(report.undetermined)
+    return lock if lock and (lock.lock.waiters or report.lock_number == 1) else None
 
 
 def deciding_window_s(report: Report) -> int | None:
@@ -238,7 +248,7 @@ def deciding_window_s(report: Report) -> int | None:
 
     A client that renews once a day is no reason to wait a day, unless the report is about it.
     """
-    lock = report.open_question
+    lock = undetermined_subject(report)
     windows = [
         verdict.remedy.window_s
         for undetermined in ([lock] if lock else report.undetermined)

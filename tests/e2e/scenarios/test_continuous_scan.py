@@ -47,7 +47,7 @@ async def observing(cluster: EtcdCluster) -> AsyncIterator[list[LiveState]]:
 def names(live_state: LiveState) -> list[bytes]:
     """The locks that are held."""
     return (
-        [each.lock.name for each in live_state.report.locks if each.lock.holder]
+        [each.lock.name for each in live_state.report.all_locks if each.lock.holder]
         if live_state.report
         else []
     )

@@ -80,7 +80,7 @@ def test_churn(go: GoClient, etcd: EtcdServer, prefix: bytes) -> None:
         ]
 
     assert [report.findings for report in found] == [()] * 20
-    assert all(report.locks and report.interrupted is None for report in found)
+    assert all(report.all_locks and report.interrupted is None for report in found)
 
 
 async def _five_scans(endpoint: str, prefix: bytes) -> list[Report]:

@@ -158,7 +158,7 @@ def scanned(
             with open_history(folder / "history", mark) as history:
                 report = await scan(cluster, clock, request, Nobody(), StopRequest(), history)
             if is_freed and moment < NOW:
-                holder = next(lock.lock.holder for lock in report.locks if lock.lock.holder)
+                holder = next(lock.lock.holder for lock in report.all_locks if lock.lock.holder)
                 freed = FreedHold(holder.hold, LockId(ORDERS, Recipe.GO_MUTEX))
                 cluster.revoke(holder.lease_id)
                 with open_history(folder / "history", mark) as history:

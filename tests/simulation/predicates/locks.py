@@ -165,7 +165,7 @@ def _loss_seen_before(claim: Claim) -> bool | None:
         -1.0 < claim.run.true(claim.said.run_at) - run.started_at < run.report.watched_s + 1.0
         and any(
             verdict.kind is VerdictKind.LOST_LOCK
-            for lock in run.report.locks
+            for lock in run.report.all_locks
             if lock.lock.name == claim.name
             for verdict in lock.verdicts
         )

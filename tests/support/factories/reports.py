@@ -210,7 +210,7 @@ def a_report(*locks: LockReport, **fields: Any) -> Report:
                 leader_changes=0,
             ),
             "prefixes": (b"/my-lock/",),
-            "judged": locks,
+            "lock_groups": locks,
             "sessions": (),
             "session_verdicts": (),
             "coverage_gaps": (),

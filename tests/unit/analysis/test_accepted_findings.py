@@ -137,7 +137,7 @@ def test_accepted_locks_come_after_those_with_findings() -> None:
     known = a_lock_with(VerdictKind.LEAKED_LOCK)
     other = a_lock_with(VerdictKind.LATE_RENEWAL, name=b"/my-lock/z")
 
-    assert [lock.lock.name for lock in judged(an_acceptance(), known, other).locks] == [
+    assert [lock.lock.name for lock in judged(an_acceptance(), known, other).all_locks] == [
         b"/my-lock/z",
         b"/my-lock/orders",
     ]
@@ -198,8 +198,8 @@ def test_acceptance_that_matches_nothing_is_told() -> None:
         {"coverage_gaps": (FAILED,)},
         {"prefixes": (b"/other/",)},
         {"prefixes": (b"/my-lock/orders/deeper/",)},
-        {"judged": (a_lock_with(VerdictKind.UNDETERMINED),)},
-        {"judged": (a_mentioned_hold(b"/my-lock/orders"),)},
+        {"lock_groups": (a_lock_with(VerdictKind.UNDETERMINED),)},
+        {"lock_groups": (a_mentioned_hold(b"/my-lock/orders"),)},
     ],
 )
 def test_run_that_could_not_know_says_nothing_of_it(fields: dict[str, Any]) -> None:

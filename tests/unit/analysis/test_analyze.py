@@ -39,7 +39,7 @@ def test_a_leaked_lock_that_keeps_others_out_is_asked_about() -> None:
     assert [finding.kind for finding in report.findings] == [VerdictKind.SUSPECTED_LEAK]
     assert report.severity is Severity.WARNING
     assert report.renewals == 2
-    (lock,) = report.locks
+    (lock,) = report.all_locks
     assert lock.age is not None
     assert lock.age.at_least_s == 45.0
 
@@ -58,8 +58,8 @@ def test_a_hold_that_began_meanwhile_is_not_accused() -> None:
     report = analyze(scan_data_of([HOLDER], [again], gone, KeyPut(seen_at=21.0, key=again)))
 
     assert report.findings == ()
-    assert report.locks[0].verdict.kind is VerdictKind.HEALTHY
-    assert report.locks[0].activity.hand_overs == 1
+    assert report.all_locks[0].verdict.kind is VerdictKind.HEALTHY
+    assert report.all_locks[0].activity.hand_overs == 1
 
 
 def test_a_waiter_that_moved_up_is_not_accused() -> None:
@@ -76,14 +76,14 @@ def test_a_lock_that_is_gone_at_the_end_is_still_reported() -> None:
     gone = KeyDeleted(seen_at=20.0, key=HOLDER.key, revision=400)
     report = analyze(scan_data_of([HOLDER], [], gone))
 
-    assert [lock.verdict.kind for lock in report.locks] == [VerdictKind.HEALTHY]
+    assert [lock.verdict.kind for lock in report.all_locks] == [VerdictKind.HEALTHY]
 
 
 def test_nobody_waits_for_a_lock_that_is_gone_at_the_end() -> None:
     """Its waiter has left, too: how long it waited was not seen."""
     waiter = a_key(lock=b"/l/q", lease_id=LeaseId(3), create_revision=90)
     short = Policy(overrides=Limits(max_wait_s=5.0))
-    (lock,) = analyze(scan_data_of([HOLDER, waiter], [], policy=short)).locks
+    (lock,) = analyze(scan_data_of([HOLDER, waiter], [], policy=short)).all_locks
 
     assert [verdict.kind for verdict in lock.verdicts] == [VerdictKind.HEALTHY]
     assert lock.verdict.evidence == (HandedOver(1, watched_s=45.0),)
@@ -95,7 +95,7 @@ def test_a_lock_that_stood_only_in_between_is_reported() -> None:
         KeyPut(seen_at=5.0, key=HOLDER),
         KeyDeleted(seen_at=8.0, key=HOLDER.key, revision=300),
     )
-    (lock,) = analyze(scan_data_of([], [], *events)).locks
+    (lock,) = analyze(scan_data_of([], [], *events)).all_locks
 
     assert (lock.lock.name, lock.verdict.kind) == (b"/l/q", VerdictKind.HEALTHY)
     assert lock.activity.releases == 1
@@ -106,8 +106,8 @@ def test_a_lock_taken_after_the_last_reading_is_not_called_released() -> None:
     taken = KeyPut(seen_at=44.9, key=HOLDER)
     left = KeyDeleted(seen_at=45.0, key=HOLDER.key, revision=400)
 
-    assert analyze(scan_data_of([], [], taken)).locks == ()
-    (lock,) = analyze(scan_data_of([], [], taken, left)).locks
+    assert analyze(scan_data_of([], [], taken)).all_locks == ()
+    (lock,) = analyze(scan_data_of([], [], taken, left)).all_locks
     assert lock.activity.releases == 1
 
 
@@ -121,7 +121,7 @@ def test_attempts_that_gave_up_were_kept_out() -> None:
         events += [gone, WatchProgress(seen_at=40.0, revision=310)]
     report = analyze(scan_data_of([HOLDER], None, *events))
 
-    assert report.locks[0].activity.gave_up == 2
+    assert report.all_locks[0].activity.gave_up == 2
     assert report.findings[0].confidence is Confidence.POSSIBLE
 
 
@@ -131,8 +131,8 @@ def test_a_run_without_a_second_reading_of_the_keys_accuses_nobody() -> None:
     data = replace(data, prefixes=(replace(data.prefixes[0], last=None),), interrupted="lost")
     report = analyze(data)
 
-    assert report.locks[0].age is not None
-    assert report.locks[0].age.at_least_s == 0.0
+    assert report.all_locks[0].age is not None
+    assert report.all_locks[0].age.at_least_s == 0.0
     assert any(coverage_gaps.what == Part.KEYS_AT_END for coverage_gaps in report.coverage_gaps)
 
 
@@ -153,7 +153,7 @@ def test_leases_that_were_not_read_are_counted() -> None:
     assert [
         (coverage_gaps.what, coverage_gaps.count) for coverage_gaps in report.coverage_gaps
     ] == [(Part.LEASES, 2)]
-    assert report.locks[0].verdict.kind is VerdictKind.UNDETERMINED
+    assert report.all_locks[0].verdict.kind is VerdictKind.UNDETERMINED
 
 
 @pytest.mark.parametrize("value", [b"x", b""])
@@ -163,8 +163,10 @@ def test_data_among_the_keys_is_not_called_eternal_locks(value: bytes) -> None:
     compact_samples = analyze(scan_data_of(data[:2]))
     many = analyze(scan_data_of(data))
 
-    assert [lock.verdict.kind for lock in compact_samples.locks] == [VerdictKind.UNDETERMINED] * 2
-    assert (compact_samples.findings, many.findings, many.locks) == ((), (), ())
+    assert [lock.verdict.kind for lock in compact_samples.all_locks] == [
+        VerdictKind.UNDETERMINED
+    ] * 2
+    assert (compact_samples.findings, many.findings, many.all_locks) == ((), (), ())
     assert [(coverage_gaps.what, coverage_gaps.count) for coverage_gaps in many.coverage_gaps] == [
         (Part.KEYS_WITHOUT_LEASE, 11)
     ]
@@ -176,7 +178,7 @@ def test_numbers_that_only_look_like_leases_are_data() -> None:
     decimal = [a_key(b"/l/locks/%d" % n, value=b"{}", lease_id=NO_LEASE) for n in range(1, 7)]
     report = analyze(scan_data_of([*hexadecimal, *decimal]))
 
-    assert (report.locks, report.findings) == ((), ())
+    assert (report.all_locks, report.findings) == ((), ())
     assert [
         (coverage_gaps.what, coverage_gaps.count) for coverage_gaps in report.coverage_gaps
     ] == [(Part.KEYS_WITHOUT_LEASE, 12)]
@@ -184,7 +186,7 @@ def test_numbers_that_only_look_like_leases_are_data() -> None:
 
 def test_a_plain_key_that_is_deleted_was_no_lock_that_was_released() -> None:
     """Data come and go."""
-    assert analyze(scan_data_of([a_key(b"/l/x", lease_id=NO_LEASE)], [])).locks == ()
+    assert analyze(scan_data_of([a_key(b"/l/x", lease_id=NO_LEASE)], [])).all_locks == ()
 
 
 def a_patroni_cluster(*, leader_lease: int = NO_LEASE) -> list[LockKey]:
@@ -205,7 +207,10 @@ def test_patronis_leader_without_a_lease_is_the_finding_and_its_state_is_data() 
 
     assert (finding.kind, finding.key) == (VerdictKind.ETERNAL_LOCK, b"/l/pg/leader")
     assert (finding.severity, finding.confidence) == (Severity.CRITICAL, Confidence.PROVEN)
-    assert {lock.lock.name for lock in report.locks} == {b"/l/pg/leader", b"/l/pg/members/node-b"}
+    assert {lock.lock.name for lock in report.all_locks} == {
+        b"/l/pg/leader",
+        b"/l/pg/members/node-b",
+    }
     (coverage_gaps,) = report.coverage_gaps
     assert (coverage_gaps.what, coverage_gaps.count) == (Part.KEYS_WITHOUT_LEASE, 6)
     assert (
@@ -227,7 +232,7 @@ def test_what_a_product_keeps_beside_its_locks_is_data_whatever_is_stated(
     stated = Policy(overrides=Limits(kind=Kind.LOCK))
     report = analyze(scan_data_of([*patroni, *vitess], policy=stated))
 
-    judged = {lock.lock.name for lock in report.locks} - {b"/l/pg/leader"}
+    judged = {lock.lock.name for lock in report.all_locks} - {b"/l/pg/leader"}
     assert judged == {b"/l/pg/members/node-b", b"/l/vt/keyspaces/main"}
 
 
@@ -242,7 +247,7 @@ def test_a_check_finds_no_mere_possibility_that_the_waits_made_of_a_likely_leak(
     for suspects in (True, False):
         data = scan_data_of(keys, policy=Policy(suspects=suspects))
         report = analyze(replace(data, past=past))
-        (lock,) = (each for each in report.locks if each.lock.name == b"/l/q")
+        (lock,) = (each for each in report.all_locks if each.lock.name == b"/l/q")
         found[suspects] = lock.verdict
 
     assert {verdict.kind for verdict in found.values()} == {VerdictKind.SUSPECTED_LEAK}
@@ -255,7 +260,7 @@ def test_ignored_keys_are_counted() -> None:
     policy = Policy(rules=(Rule(b"/l/", Limits(kind=Kind.IGNORE)),))
     report = analyze(scan_data_of([HOLDER], policy=policy))
 
-    assert report.locks == ()
+    assert report.all_locks == ()
     assert [coverage_gaps.count for coverage_gaps in report.coverage_gaps] == [1]
 
 
@@ -280,7 +285,7 @@ def test_a_registration_written_anew_onto_fresh_leases_is_healthy() -> None:
     """Kubernetes renews no lease: it writes its entry again, and that is what keeps it alive."""
     entry = a_key(b"/l/masterleases/x", lease_id=5, value=b"k8s\x00", version=4)
     report = analyze(scan_data_of([entry], [replace(entry, lease_id=LeaseId(6), version=6)]))
-    (lock,) = report.locks
+    (lock,) = report.all_locks
 
     assert lock.verdict.kind is VerdictKind.HEALTHY
     assert lock.verdict.evidence == (ByDesign("registration"), Rewritten(2, 45.0))
@@ -292,7 +297,7 @@ def test_a_reader_that_outlasts_the_one_before_it_is_no_new_hold() -> None:
         a_key(b"/l/rw/read/%d" % (10**18 + n), lease_id=n, create_revision=n) for n in (3, LEASE)
     )
     gone = KeyDeleted(seen_at=20.0, key=first.key, revision=400)
-    (lock,) = analyze(scan_data_of([first, second], [second], gone)).locks
+    (lock,) = analyze(scan_data_of([first, second], [second], gone)).all_locks
 
     assert lock.verdict.confidence is Confidence.POSSIBLE
     assert lock.age is not None
@@ -326,7 +331,7 @@ def losses(data: ScanData, *names: bytes) -> dict[bytes, tuple[VerdictKind, ...]
         for name in names
     )
     data = replace(data, past=replace(NO_PRIOR_RUNS, losses=past))
-    found = analyze(data).locks
+    found = analyze(data).all_locks
     assert all((each.prefix, each.traces) == (b"/l/", data.traces) for each in found)
     return {each.lock.name: tuple(verdict.kind for verdict in each.verdicts) for each in found}
 

@@ -112,7 +112,7 @@ def _snapshot(prefix: bytes, keys: list[LockKey], at: float) -> KeySnapshot:
 
 
 def _lock(report: Report, name: bytes) -> LockReport:
-    return next(lock for lock in report.locks if lock.lock.name == name)
+    return next(lock for lock in report.all_locks if lock.lock.name == name)
 
 
 def test_a_deadlock_is_told_once_and_explains_its_locks() -> None:
@@ -137,7 +137,7 @@ def test_a_deadlock_is_told_once_and_explains_its_locks() -> None:
         CheapestBreak(LeaseId(2), keys=2, waiters=1),
         Blocks(waiters=3, locks=0),
     )
-    assert [lock.verdict.kind for lock in report.locks] == [VerdictKind.DEADLOCK] * 2
+    assert [lock.verdict.kind for lock in report.all_locks] == [VerdictKind.DEADLOCK] * 2
     assert finding.blocks == 3
 
 
@@ -234,7 +234,9 @@ def test_the_keys_of_the_circle_itself_are_no_news() -> None:
     """A session has a key in each of its locks; only a key elsewhere is told as shared."""
     attached = {1: (b"/l/a/1", b"/l/b/1"), 2: (b"/l/a/2", b"/l/b/2", b"/x")}
     report = a_run(a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 1), attached=attached)
-    kinds = {lock.lock.name: [verdict.kind for verdict in lock.verdicts] for lock in report.locks}
+    kinds = {
+        lock.lock.name: [verdict.kind for verdict in lock.verdicts] for lock in report.all_locks
+    }
 
     assert kinds == {
         b"/l/a": [VerdictKind.DEADLOCK],

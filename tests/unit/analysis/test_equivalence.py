@@ -220,15 +220,18 @@ def test_counting_changes_no_report(kind: str, seeds: range, tmp_path: Path) -> 
         report = analyze(data)
         with patch("lockdoctor.analysis.prefix.NAMED", 10**6):
             one_by_one = analyze(data)
-        assert report.locks == one_by_one.judged
+        assert report.all_locks == one_by_one.lock_groups
         assert pages(report) == pages(one_by_one)
-        assert newly_cached(data, report.judged).keys() == newly_cached(data, report.locks).keys()
-        counted.append(len(report.locks) - len(report.judged))
+        assert (
+            newly_cached(data, report.lock_groups).keys()
+            == newly_cached(data, report.all_locks).keys()
+        )
+        counted.append(len(report.all_locks) - len(report.lock_groups))
         return report
 
     with (
-        patch("lockdoctor.scan.single_scan.judge", compared),
-        patch("lockdoctor.scan.continuous_scan.judge", compared),
+        patch("lockdoctor.scan.single_scan.analyze", compared),
+        patch("lockdoctor.scan.continuous_scan.analyze", compared),
     ):
         for seed in seeds:
             run(play(kind, Random(f"{kind}{seed}"), tmp_path / str(seed)))  # noqa: S311 - no secret
@@ -246,5 +249,5 @@ def test_the_short_pages_need_no_report_on_each_lock(tmp_path: Path) -> None:
     (report,) = looks(tmp_path, begin, every_s=1.5)
 
     assert any("300 locks" in page for page in pages(report))
-    assert [each.number for each in report.judged] == [1, 1, 298]
+    assert [each.number for each in report.lock_groups] == [1, 1, 298]
     assert "locks" not in vars(report)

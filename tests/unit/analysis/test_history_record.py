@@ -262,10 +262,10 @@ def test_an_accepted_finding_is_kept_as_one() -> None:
     """A later run counts on how long it lasts, and does not report it."""
     gathered = scan_data_of([HOLDER, WAITER])
     report = analyze(gathered)
-    (lock,) = report.locks
+    (lock,) = report.all_locks
     accepted = a_lock_report(
         lock.lock, replace(lock.verdict, accepted=Accepted(date(2027, 1, 1), "why"))
     )
-    kept = run_record(gathered, replace(report, judged=(lock, accepted)), "scan", "limits")
+    kept = run_record(gathered, replace(report, lock_groups=(lock, accepted)), "scan", "limits")
 
     assert [each.is_accepted for each in kept.findings] == [False, True]

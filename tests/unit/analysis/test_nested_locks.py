@@ -32,8 +32,8 @@ def test_a_key_that_blocks_two_queues_is_one_finding() -> None:
     (finding,) = report.findings
 
     assert (finding.kind, finding.severity) == (VerdictKind.LEAKED_LOCK, Severity.CRITICAL)
-    assert [each.lock.name for each in report.locks] == [b"/l/a", b"/l/a/b"]
-    assert {each.verdict for each in report.locks} == {finding}
+    assert [each.lock.name for each in report.all_locks] == [b"/l/a", b"/l/a/b"]
+    assert {each.verdict for each in report.all_locks} == {finding}
 
 
 @pytest.mark.parametrize("inner", [Limits(max_hold_s=3600.0), Limits()])

@@ -145,7 +145,7 @@ CHECK = Policy(suspects=False)
 
 def settled_by(data: ScanData) -> dict[bytes, CachedVerdict]:
     """The states of the locks that a check settles, by the names of the locks."""
-    found = newly_cached(data, analyze(data).locks)
+    found = newly_cached(data, analyze(data).all_locks)
     return {key.rpartition(b"/")[0]: state for key, (_, state) in found.items()}
 
 

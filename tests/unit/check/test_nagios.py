@@ -96,7 +96,7 @@ def test_what_is_accepted() -> None:
 def test_everything_in_one_report() -> None:
     """Whatever a report holds, there is one bar in the output, before sound perfdata."""
     report = everything()
-    text = "\n".join(render(a_checkup(*report.locks, coverage_gaps=report.coverage_gaps)))
+    text = "\n".join(render(a_checkup(*report.all_locks, coverage_gaps=report.coverage_gaps)))
 
     line, _, details = text.partition("\n")
     assert PERFDATA.fullmatch(line.partition(" | ")[2])

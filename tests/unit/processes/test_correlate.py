@@ -151,7 +151,7 @@ def test_the_process_that_holds_the_lock() -> None:
         ProcessData(processes=(holds, other)),
     )
 
-    leak, healthy = report.locks
+    leak, healthy = report.all_locks
     assert leak.verdict.evidence[-1] == KeptAliveBy(process="orders-7f", kept=1, of=1, saved=False)
     assert healthy.verdict.evidence[-1] == KeptAliveBy(process="b", kept=1, of=1, saved=False)
     assert [each.locks_held for each in report.processes] == [1, 1]

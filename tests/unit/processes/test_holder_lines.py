@@ -31,7 +31,7 @@ def with_local(*processes, report=REPORT):
 
 def with_evidence(*evidence, report=REPORT):
     lock = replace(LOCK, verdicts=(LOCK.verdict.with_evidence(*evidence),))
-    return replace(report, judged=(lock,))
+    return replace(report, lock_groups=(lock,))
 
 
 def lines(report):

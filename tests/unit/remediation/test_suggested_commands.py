@@ -152,7 +152,7 @@ def deleted(plan):
 
 
 def data_in(report):
-    locks = (lock.lock for lock in report.locks)
+    locks = (lock.lock for lock in report.all_locks)
     kinds = {key.key: lock.kind_of(key).kind for lock in locks for key in lock.keys}
     return {key for key, kind in kinds.items() if kind in {Kind.UNKNOWN, Kind.DATA}}
 
@@ -186,7 +186,7 @@ def test_what_a_refusal_suggests_plans_exactly_the_refused_keys(world, mode):
     async def story(room):
         world(room)
         report = await scan(room.cluster, room.clock, UNLIMITED, Silent(), room.stop)
-        leases = {key.lease_id for lock in report.locks for key in lock.lock.keys} - {0}
+        leases = {key.lease_id for lock in report.all_locks for key in lock.lock.keys} - {0}
         plan, commands = await room.command("-p", "/l/", *mode, *map(hex_id, sorted(leases)))
         for refusal in plan.refused:
             line = commands.allowing(refusal)

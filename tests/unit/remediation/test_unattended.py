@@ -217,10 +217,12 @@ def as_of_a_check(report: Report) -> Report:
     """The same report, whose renewals were inferred from the leases' survival alone."""
     traces = {
         lease_id: replace(found, closely_renewed_at=None)
-        for lock in report.locks
+        for lock in report.all_locks
         for lease_id, found in lock.traces.items()
     }
-    return replace(report, judged=tuple(replace(lock, traces=traces) for lock in report.locks))
+    return replace(
+        report, lock_groups=tuple(replace(lock, traces=traces) for lock in report.all_locks)
+    )
 
 
 def test_a_lease_is_watched_until_it_is_seen_to_be_renewed() -> None:

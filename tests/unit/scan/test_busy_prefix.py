@@ -109,7 +109,7 @@ LOADS = st.builds(
 @given(LOADS)
 def test_a_busy_lock_is_never_called_a_likely_leak(load: Load) -> None:
     """Jobs of less than half a minute, whoever waits or gives up, whenever one looks."""
-    for lock in scanned(load).locks:
+    for lock in scanned(load).all_locks:
         verdict = lock.verdict
         if verdict.kind in LEAKS:
             assert verdict.confidence is Confidence.POSSIBLE

@@ -79,7 +79,7 @@ def events(live_states: Sequence[LiveState]) -> list[LockEvent]:
 def the_lock(live_state: LiveState) -> LockReport:
     """The only lock of a picture."""
     assert live_state.report is not None
-    (found,) = live_state.report.locks
+    (found,) = live_state.report.all_locks
     return found
 
 
@@ -97,7 +97,7 @@ def test_a_hold_that_began_meanwhile_is_a_leak_at_its_limit() -> None:
     kinds = [
         (live_state.at - START, the_lock(live_state).verdict.kind)
         for live_state in live_states
-        if live_state.report and live_state.report.locks
+        if live_state.report and live_state.report.all_locks
     ]
     leaked_at = next(at for at, kind in kinds if kind is VerdictKind.LEAKED_LOCK)
     last = live_states[-1]
@@ -189,7 +189,7 @@ def test_runs_follow_each_other_without_a_seam() -> None:
         each.verdict.kind
         for live_state in live_states
         if live_state.report and live_state.at > START + 110.0
-        for each in live_state.report.locks
+        for each in live_state.report.all_locks
         if each.lock.name == b"/l/leaked"
     ]
 
@@ -300,7 +300,7 @@ def test_a_gap_in_the_watch_reads_everything_anew() -> None:
 
     assert [event.kind for event in events(live_states)] == [EventKind.GAP]
     assert live_states[-1].report
-    assert not live_states[-1].report.locks
+    assert not live_states[-1].report.all_locks
 
 
 def test_a_new_leader_is_an_event() -> None:
@@ -358,7 +358,7 @@ def test_the_last_report_stays_while_etcd_is_away() -> None:
     away = [each.report for each in live_states if each.health.error and each.report]
 
     assert away
-    assert not any(lock.lock.holder for report in away for lock in report.locks)
+    assert not any(lock.lock.holder for report in away for lock in report.all_locks)
 
 
 def renewed_at_half_of_the_ttl(cluster: FakeCluster) -> None:

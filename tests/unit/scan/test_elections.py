@@ -27,7 +27,7 @@ def campaigns(*values: bytes) -> Report:
 @pytest.mark.parametrize("values", [(b"a:8080", b"a:8080"), (b"a:8080", b"b:8080", b"a:8080")])
 def test_a_candidate_behind_its_own_key_is_a_likely_self_deadlock(values: tuple[bytes]) -> None:
     """A campaign failed without Resign, and the next one waits. Fault B8."""
-    (report,) = campaigns(*values).locks
+    (report,) = campaigns(*values).all_locks
     verdict = report.verdict
 
     assert (verdict.kind, verdict.confidence) == (VerdictKind.SELF_DEADLOCK, Confidence.LIKELY)
@@ -48,7 +48,7 @@ def test_a_candidate_behind_its_own_key_is_a_likely_self_deadlock(values: tuple[
 )
 def test_values_that_name_no_candidate_say_nothing(values: tuple[bytes]) -> None:
     """Others' values, one value of all, a service's, and values that were not read whole."""
-    assert [each.verdict.kind for each in campaigns(*values).locks] == [VerdictKind.HEALTHY]
+    assert [each.verdict.kind for each in campaigns(*values).all_locks] == [VerdictKind.HEALTHY]
 
 
 def test_a_candidate_that_was_restarted_waits_for_its_old_lease() -> None:

@@ -125,7 +125,7 @@ def test_other_keys_on_the_lease_of_a_lock_are_told() -> None:
         cluster.put(b"/elsewhere", lease_id=lease)
         contend(cluster, b"/l/a", cluster.session(60))
 
-    (lock,) = scanned(setting).locks
+    (lock,) = scanned(setting).all_locks
 
     assert [v.kind for v in lock.verdicts] == [VerdictKind.SUSPECTED_LEAK, VerdictKind.SHARED_LEASE]
     assert OtherKeys(count=1, keys=(b"/elsewhere",)) in lock.verdict.evidence
@@ -145,7 +145,7 @@ def test_attempts_that_leave_their_sessions_hint_at_a_phantom(closes: bool) -> N
         if closes:
             cluster.at(START + 8.1, lambda: cluster.revoke(lease))
 
-    evidence = scanned(setting).locks[0].verdict.evidence
+    evidence = scanned(setting).all_locks[0].verdict.evidence
     signs = [each for each in evidence if isinstance(each, PossibleAbandonedKey)]
 
     assert signs == ([] if closes else [PossibleAbandonedKey(1, gave_up_elsewhere=False)])

@@ -49,7 +49,7 @@ def checks(folder: Path, *, waiter: bool = True, every_s: float = 19.6) -> list[
 
 def test_leader_changes_that_keep_a_dead_clients_lock_are_a_finding(tmp_path: Path) -> None:
     """No client renews a lease of 30 s, and a leader every 17 s resets it. Fault B11."""
-    last = checks(tmp_path)[-1].locks[0].verdict
+    last = checks(tmp_path)[-1].all_locks[0].verdict
     evidence = next(each for each in last.evidence if isinstance(each, ResetByLeaders))
 
     assert last.kind is VerdictKind.RESET_BY_ELECTIONS
@@ -61,7 +61,7 @@ def test_leader_changes_that_keep_a_dead_clients_lock_are_a_finding(tmp_path: Pa
 
 def test_without_waiters_it_is_a_warning(tmp_path: Path) -> None:
     """A queue is CRITICAL; a lock that no client waits for is not."""
-    last = checks(tmp_path, waiter=False)[-1].locks[0].verdict
+    last = checks(tmp_path, waiter=False)[-1].all_locks[0].verdict
 
     assert (last.kind, last.severity) == (VerdictKind.RESET_BY_ELECTIONS, Severity.WARNING)
 
@@ -97,7 +97,7 @@ def registered(kind: Kind | None) -> Report:
 
 def test_a_registration_without_a_lease_is_a_finding() -> None:
     """It stays when its process is gone. Fault B5."""
-    verdict = registered(Kind.REGISTRATION).locks[0].verdict
+    verdict = registered(Kind.REGISTRATION).all_locks[0].verdict
 
     assert verdict.kind is VerdictKind.ETERNAL_REGISTRATION
     assert (verdict.severity, verdict.confidence) == (Severity.WARNING, Confidence.PROVEN)
@@ -119,4 +119,4 @@ def test_a_registration_with_a_lease_is_healthy() -> None:
     policy = Policy(overrides=Limits(kind=Kind.REGISTRATION))
     report = scanned(with_lease, replace(REQUEST, policy=policy))
 
-    assert [each.verdict.kind for each in report.locks] == [VerdictKind.HEALTHY]
+    assert [each.verdict.kind for each in report.all_locks] == [VerdictKind.HEALTHY]

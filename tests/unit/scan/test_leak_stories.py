@@ -113,7 +113,7 @@ def test_waiters_that_gave_up_before_the_scan_are_counted(story):
     story.lock()
     for number in range(5):
         story.later(2.0 * number, partial(story.time_out, 1.5))
-    (lock,) = story.run(after_s=30.0).locks
+    (lock,) = story.run(after_s=30.0).all_locks
 
     assert (lock.gave_up, lock.is_blocking) == (5, True)
 
@@ -122,7 +122,7 @@ def test_waiters_that_gave_up_behind_the_previous_holder_are_not_counted(story):
     previous, _ = story.lock(), story.lock()
     story.time_out()
     story.later(10.0, partial(story.cluster.revoke, previous.lease_id))
-    (lock,) = story.run(after_s=30.0).locks
+    (lock,) = story.run(after_s=30.0).all_locks
 
     assert (lock.gave_up, lock.is_blocking) == (0, False)
 
@@ -134,7 +134,7 @@ def test_check_warns_about_waiters_that_no_check_ever_meets(story):
     story.later(20.0, partial(story.every, MINUTE, story.time_out))
     checks = [story.run(CHECK, after_s=5 * MINUTE) for _ in range(4)]
 
-    assert not any(lock.lock.waiters for check in checks for lock in check.locks)
+    assert not any(lock.lock.waiters for check in checks for lock in check.all_locks)
     assert [kinds(check) for check in checks] == [[]] * 2 + [[VerdictKind.BLOCKED_QUEUE]] * 2
 
 
@@ -149,7 +149,7 @@ def test_only_a_released_hold_makes_the_next_one_usual(story, was_released):
         story.cluster.stop_renewing(first.lease_id)
     story.run(CHECK, after_s=2 * MINUTE)
     check = story.run(CHECK, after_s=25 * MINUTE)
-    (lock,) = story.run(replace(SCAN, prefixes=(b"/l/job/",))).locks  # as `show` reads it
+    (lock,) = story.run(replace(SCAN, prefixes=(b"/l/job/",))).all_locks  # as `show` reads it
 
     assert kinds(check) == ([] if was_released else [VerdictKind.BLOCKED_QUEUE])
     assert any(isinstance(item, ReleasedAfter) for item in lock.verdict.evidence) is was_released
@@ -263,7 +263,7 @@ def test_new_lock_in_a_family_of_short_holds_is_healthy(story):
         story.later(1.5, partial(story.cluster.revoke, key.lease_id))
 
     story.every(0.5, order)
-    locks = story.run(after_s=2.2).locks
+    locks = story.run(after_s=2.2).all_locks
 
     assert not all(lock.is_released for lock in locks)
     assert {lock.verdict.kind for lock in locks} == {VerdictKind.HEALTHY}
@@ -339,7 +339,7 @@ def test_explicit_window_is_used_up_on_a_suspect_and_shows_a_late_release(story)
     story.later(45.0, partial(story.cluster.delete, key.key))
     report = story.run(replace(SCAN, full_window=True))
 
-    assert [lock.verdict.kind for lock in report.locks] == [VerdictKind.HEALTHY]
+    assert [lock.verdict.kind for lock in report.all_locks] == [VerdictKind.HEALTHY]
     assert 40.0 < report.watched_s < 50.0
 
 

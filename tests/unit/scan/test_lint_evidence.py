@@ -41,7 +41,7 @@ def code(*findings: Finding, seen_in: str | None = None, evidence: Evidence = RE
         a_healthy_lock(),
         openers=dict.fromkeys(verdict.leases, opener),
     )
-    leak, healthy = with_code(report, LintReport(findings=findings)).locks
+    leak, healthy = with_code(report, LintReport(findings=findings)).all_locks
     assert healthy == a_healthy_lock()
     return [each.line for each in leak.verdict.evidence if isinstance(each, LeakingCode)]
 

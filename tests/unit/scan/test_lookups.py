@@ -47,7 +47,7 @@ class Counted:
         self.report = report
         self.lookups = cluster.lookups - before[0]
         self.with_keys = cluster.lookups_with_keys - before[1]
-        self.kinds = {each.verdict.kind for each in report.locks}
+        self.kinds = {each.verdict.kind for each in report.all_locks}
 
 
 def counted(
@@ -120,7 +120,7 @@ def test_a_lease_with_many_keys_is_looked_up_once(tmp_path: Path) -> None:
     first, second = counted(one_session, CHECK, CHECK, history=tmp_path / "history")
 
     assert (first.lookups, second.lookups) == (1, 1)
-    assert len(second.report.locks) == MANY
+    assert len(second.report.all_locks) == MANY
     assert second.kinds == {VerdictKind.LEAKED_LOCK}
 
 
@@ -174,7 +174,7 @@ def test_a_waiter_that_leaves_during_its_look_up_is_looked_up_again() -> None:
 
 def test_ttl_history_costs_at_most_twenty_requests_a_second():
     (charted,) = counted(many_locks, replace(SCAN, charted_holders=20))
-    samples = sorted(len(lock.holder_trace.samples) for lock in charted.report.locks)
+    samples = sorted(len(lock.holder_trace.samples) for lock in charted.report.all_locks)
 
     assert samples[: MANY - 20] == [3] * (MANY - 20)
     assert min(samples[MANY - 20 :]) > 38

@@ -115,6 +115,6 @@ def test_a_registration_that_ends_while_it_is_watched() -> None:
         cluster.put(WEB, ADDRESS, lease_id)
         cluster.at(START + 24.0, lambda: cluster.stop_renewing(lease_id))
 
-    (found,) = scanned(killed).locks
+    (found,) = scanned(killed).all_locks
 
     assert found.verdict.kind is VerdictKind.EXPIRING

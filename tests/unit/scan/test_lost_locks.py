@@ -39,7 +39,7 @@ def stopped(cluster: FakeCluster, at_s: float = 12.0, *, waiter: bool = True) ->
 
 def orders(report: Report) -> tuple[Verdict, ...]:
     """The verdicts on the one lock."""
-    return next(each.verdicts for each in report.locks if each.lock.name == b"/l/orders")
+    return next(each.verdicts for each in report.all_locks if each.lock.name == b"/l/orders")
 
 
 def ends(report: Report) -> set[str]:

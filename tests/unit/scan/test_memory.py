@@ -88,7 +88,7 @@ def _stop_tracing() -> Iterator[None]:
 def test_a_lock_takes_little_memory() -> None:
     """Neither traces, names nor equal evidence are kept for each lock; JSON keeps nothing."""
     report, peak = snapshot(lambda number, lease: b"/large/job-%06d/%x" % (number, lease))
-    assert len(report.locks) == COUNT
+    assert len(report.all_locks) == COUNT
     assert peak < MAX_BYTES_PER_LOCK
     assert added_by_json(report) < MAX_BYTES_PER_ROW
 
@@ -97,6 +97,6 @@ def test_a_lock_takes_little_memory() -> None:
 def test_a_waiter_takes_little_memory() -> None:
     """A queue is written piece by piece as well, though it is one lock."""
     report, peak = snapshot(lambda _, lease: b"/large/job/%x" % lease)
-    assert len(report.locks[0].lock.waiters) == COUNT - 1
+    assert len(report.all_locks[0].lock.waiters) == COUNT - 1
     assert peak < MAX_BYTES_PER_WAITER
     assert added_by_json(report) < MAX_BYTES_PER_ROW

@@ -80,7 +80,7 @@ def test_a_watch_waits_for_the_first_key() -> None:
     *_, last = observed(setting, 10.0, request=below(b"l/"))
 
     assert last.report is not None
-    assert [each.lock.name for each in last.report.locks] == [b"l/first"]
+    assert [each.lock.name for each in last.report.all_locks] == [b"l/first"]
 
 
 @pytest.mark.parametrize("request_", [CHECK, replace(REQUEST, all_sessions=True)])
@@ -114,7 +114,7 @@ def test_keys_that_cannot_be_judged_are_not_waited_for(
     """Neither their kind nor the rest of a queue that the prefix cuts shows in renewals."""
     report = scanned(setting, below(prefix))
 
-    assert {each.verdict.kind for each in report.locks} == {VerdictKind.UNDETERMINED}
+    assert {each.verdict.kind for each in report.all_locks} == {VerdictKind.UNDETERMINED}
     assert report.watched_s < AT_ONCE_S
 
 

@@ -114,7 +114,7 @@ def test_a_source_that_breaks_is_not_seen(caplog: pytest.LogCaptureFixture) -> N
     sound = FakeSource(FakeClock(), (ProcessData(processes=(process,)),), takes_s=0.0)
     report = scanned_with(BrokenSource(OverflowError("http://bob:s3cret@x")), sound)
 
-    (lock,) = report.locks
+    (lock,) = report.all_locks
     assert lock.verdict.kind is VerdictKind.SUSPECTED_LEAK
     assert [each.name for each in report.processes] == ["p"]
     assert report.coverage_gaps == (
@@ -141,7 +141,7 @@ def test_a_source_whose_words_make_no_sense_loses_no_report(says: Any) -> None:
     """Nor does what fails where the answers are put together."""
     report = scanned_with(BrokenSource(says))
 
-    (lock,) = report.locks
+    (lock,) = report.all_locks
     assert lock.verdict.kind is VerdictKind.SUSPECTED_LEAK
     (coverage_gaps,) = report.coverage_gaps
     assert (coverage_gaps.what, coverage_gaps.is_failure) == (Part.OTHER_SOURCES, False)
@@ -174,7 +174,7 @@ def test_both_ends_of_the_window() -> None:
     assert last_at >= scanned.report.watched_s
     assert scanned.report.server is not None
     assert scanned.report.server.granted == 5
-    (lock,) = scanned.report.locks
+    (lock,) = scanned.report.all_locks
     assert lock.verdict.kind is VerdictKind.SUSPECTED_LEAK
     assert KeptAliveBy(process="p", kept=1, of=1, saved=False) in lock.verdict.evidence
 

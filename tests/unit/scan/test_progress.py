@@ -96,8 +96,8 @@ def test_a_user_ends_the_watch() -> None:
 
     assert 30 <= report.watched_s < 33
     assert report.interrupted is None
-    assert report.locks[0].holder_trace is not None
-    assert report.locks[0].holder_trace.renewals == 1
+    assert report.all_locks[0].holder_trace is not None
+    assert report.all_locks[0].holder_trace.renewals == 1
 
 
 class FirstAnswer(Steps):
@@ -128,7 +128,7 @@ def test_a_report_knows_no_less_than_what_was_shown_before() -> None:
     report = run(story())
 
     assert report.interrupted == "gone"
-    assert 8.0 < report.locks[0].held_s <= 10.0
+    assert 8.0 < report.all_locks[0].held_s <= 10.0
     assert Part.KEYS_AT_END in [each.what for each in report.coverage_gaps]
 
 

@@ -70,7 +70,7 @@ def test_a_lock_by_its_name() -> None:
     """Only its queue is examined, and only its holder is selected."""
     report, holder = examined(three_locks, b"/l/orders")
 
-    assert [each.lock.name for each in report.locks] == [b"/l/orders"]
+    assert [each.lock.name for each in report.all_locks] == [b"/l/orders"]
     assert chosen(report, names=(b"/l/orders",)) == [holder]
 
 
@@ -78,7 +78,7 @@ def test_a_lock_by_its_lease() -> None:
     """The lease leads to the queue of its key."""
     report, holder = examined(three_locks, leases=lambda lease_id: (lease_id,))
 
-    assert [each.lock.name for each in report.locks] == [b"/l/orders"]
+    assert [each.lock.name for each in report.all_locks] == [b"/l/orders"]
     assert chosen(report, leases=(holder,)) == [holder]
 
 
@@ -86,7 +86,7 @@ def test_several_names() -> None:
     """A lock and a key of another one."""
     report, holder = examined(three_locks, b"/l/orders", b"/l/mail")
 
-    assert {each.lock.name for each in report.locks} == {b"/l/orders", b"/l/mail"}
+    assert {each.lock.name for each in report.all_locks} == {b"/l/orders", b"/l/mail"}
     assert holder in chosen(report, names=(b"/l/mail", b"/l/orders"))
     assert len(chosen(report, names=(b"/l/mail", b"/l/orders"))) == 2
 
@@ -100,14 +100,14 @@ def terraform_state(cluster: FakeCluster) -> LeaseId:
 def test_a_name_means_its_queue_even_if_a_data_key_has_that_name() -> None:
     report, holder = examined(terraform_state, b"state")
 
-    assert [lock.lock.holder.lease_id for lock in report.locks] == [holder]
+    assert [lock.lock.holder.lease_id for lock in report.all_locks] == [holder]
     assert report.findings
 
 
 def test_the_data_key_can_still_be_named_as_a_key() -> None:
     report, _ = examined(terraform_state, word=Subject(name=b"state", is_key=True))
 
-    assert [lock.lock.holder.key for lock in report.locks] == [b"state"]
+    assert [lock.lock.holder.key for lock in report.all_locks] == [b"state"]
 
 
 def test_a_missing_trailing_slash_is_suggested() -> None:
@@ -121,7 +121,7 @@ def test_a_session_without_keys() -> None:
     """It is examined alone."""
     report, lease_id = examined(lambda c: c.session(12), leases=lambda each: (each,))
 
-    assert report.locks == ()
+    assert report.all_locks == ()
     assert [each.trace.lease_id for each in report.sessions] == [lease_id]
     assert chosen(report, leases=(lease_id,)) == [lease_id]
 
@@ -160,7 +160,7 @@ def test_what_is_not_there() -> None:
     )
     report, _ = examined(three_locks, leases=lambda _: (NO_LEASE_LIKE_IT,))
 
-    assert report.locks == ()
+    assert report.all_locks == ()
 
 
 def test_a_lease_that_was_cut_off() -> None:
@@ -185,7 +185,7 @@ def test_a_role_need_not_allow_a_key_named_like_a_lease() -> None:
         return three_locks(cluster)
 
     report, _ = examined(guarded, leases=lambda _: (NO_LEASE_LIKE_IT,))
-    assert report.locks == ()
+    assert report.all_locks == ()
 
     word = Subject(name=short, lease_id=LeaseId(0xFEED), may_be_gone=True)
     with pytest.raises(AccessDeniedError):

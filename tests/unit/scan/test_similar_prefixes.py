@@ -110,7 +110,7 @@ def test_a_prefix_with_keys_in_an_earlier_run_is_not_mistyped(tmp_path: Path) ->
     _, empty = looks(tmp_path, take, release, request=request)
     (mistyped,) = looks(tmp_path, two_locks, request=replace(request, prefixes=(b"my-lock/",)))
 
-    assert (empty.locks, empty.similar_prefixes) == ((), ())
+    assert (empty.all_locks, empty.similar_prefixes) == ((), ())
     assert outcome_text(empty) == "No locks."
     assert scan_status(empty, by_signal=False) is FINE
     assert scan_status(mistyped, by_signal=False) is NOT_EXAMINED
@@ -146,7 +146,7 @@ def test_a_check_of_young_locks_has_their_ages_and_waiters() -> None:
 
     report = replace(scanned(queue, replace(ONE_LOOK, prefixes=(b"/my-lock/",))), past_runs=1)
     healthy = a_lock_report(None, a_verdict(VerdictKind.HEALTHY))
-    report = replace(report, judged=(*report.locks, healthy))
+    report = replace(report, lock_groups=(*report.all_locks, healthy))
     out = io.StringIO()
     write_nagios(checked(report), out)
 

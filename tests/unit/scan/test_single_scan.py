@@ -76,7 +76,7 @@ def leak(cluster: FakeCluster, name: bytes = b"/l/orders", ttl_s: int = 60) -> L
 
 def kinds(report: Report) -> dict[bytes, VerdictKind]:
     """The verdict that names each lock."""
-    return {each.lock.name: each.verdict.kind for each in report.locks}
+    return {each.lock.name: each.verdict.kind for each in report.all_locks}
 
 
 def with_limit(max_hold_s: float) -> ScanRequest:
@@ -117,7 +117,7 @@ def test_a_window_too_short_is_said_so() -> None:
 
     assert kinds(report) == {b"/l/orders": VerdictKind.UNDETERMINED}
     assert report.watched_s < 2.0
-    assert isinstance(report.locks[0].verdict.remedy, WatchLonger)
+    assert isinstance(report.all_locks[0].verdict.remedy, WatchLonger)
 
 
 def test_a_snapshot_only_looks_once() -> None:
@@ -138,7 +138,7 @@ def test_a_holder_that_crashed_is_expiring() -> None:
     report = scanned(crash)
 
     assert kinds(report) == {b"/l/orders": VerdictKind.EXPIRING}
-    assert report.locks[0].verdict.confidence is Confidence.PROVEN
+    assert report.all_locks[0].verdict.confidence is Confidence.PROVEN
     assert report.renewals == 0
 
 
@@ -181,7 +181,7 @@ def test_a_leader_change_in_the_middle_invents_no_renewal() -> None:
         cluster.at(START + 20.0, lambda: cluster.change_leader(term_lag_s=0.5))
 
     report = scanned(elect, replace(REQUEST, window_s=120.0))
-    dead = next(each for each in report.locks if each.lock.name == b"/l/dead")
+    dead = next(each for each in report.all_locks if each.lock.name == b"/l/dead")
 
     assert dead.holder_trace is not None
     assert dead.holder_trace.renewals == 0
@@ -252,7 +252,7 @@ def test_a_session_leak_is_seen_to_grow() -> None:
 
     assert VerdictKind.LEAKED_SESSION in found
     assert VerdictKind.SUSPECTED_LEAK in found
-    assert report.locks[0].activity.gave_up > 3
+    assert report.all_locks[0].activity.gave_up > 3
     assert all(session.gave_up for session in report.sessions if session.is_new)
 
 
@@ -335,7 +335,7 @@ def test_a_cluster_that_goes_away_ends_the_run_with_what_was_seen() -> None:
 
     assert report.interrupted == "gone"
     assert report.findings == ()
-    assert [each.lock.name for each in report.locks] == [b"/l/orders"]
+    assert [each.lock.name for each in report.all_locks] == [b"/l/orders"]
 
 
 @pytest.mark.parametrize("failure", [ClusterUnreachableError("down"), AccessDeniedError("no")])
@@ -362,7 +362,7 @@ def test_an_empty_prefix_is_done_at_once() -> None:
     """Where there are no keys and no leases, there is nothing to wait for."""
     report = scanned(lambda _: None)
 
-    assert report.locks == ()
+    assert report.all_locks == ()
     assert report.watched_s < 1.0
 
 

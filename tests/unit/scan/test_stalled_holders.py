@@ -58,7 +58,7 @@ def test_a_leader_whose_work_stands_still_is_stalled(
 
     assert stalled(first) == []
     assert (verdict.severity, verdict.confidence) == (Severity(severity), Confidence.PROVEN)
-    assert [each.kind for each in second.locks[0].verdicts] == [VerdictKind.STALLED_HOLDER]
+    assert [each.kind for each in second.all_locks[0].verdicts] == [VerdictKind.STALLED_HOLDER]
     stopped = next(each for each in verdict.evidence if isinstance(each, ProgressStopped))
     assert 298.0 < stopped.for_s < 302.0
     assert select(second, Selection()).candidates == []

@@ -74,7 +74,7 @@ def test_new_locks_are_looked_up(tmp_path: Path) -> None:
 
     reports = looks(tmp_path, take_locks, nothing, nothing, wait, every_s=61.0, request=CHECK)
 
-    (lock,) = (each for each in reports[-1].locks if each.lock.waiters)
+    (lock,) = (each for each in reports[-1].all_locks if each.lock.waiters)
     assert lock.lock.name == b"/l/007"
     assert lock.holder_trace is not None
     assert lock.holder_trace.renewals > 0

@@ -100,8 +100,8 @@ def test_two_looks_apart_prove_a_leak(tmp_path: Path) -> None:
     assert first.past_runs == 0
     assert [finding.kind for finding in second.findings] == [VerdictKind.LEAKED_LOCK]
     assert second.renewals >= 4
-    assert second.locks[0].age is not None
-    assert 299.0 < second.locks[0].age.at_least_s < 302.0
+    assert second.all_locks[0].age is not None
+    assert 299.0 < second.all_locks[0].age.at_least_s < 302.0
     assert second.lookups == 1
 
 
@@ -139,7 +139,7 @@ def test_second_scan_waits_for_one_keepalive_only(tmp_path: Path) -> None:
 def test_without_a_limit_two_checks_mention_a_hold_and_find_nothing(tmp_path: Path) -> None:
     """`etcdctl lock /my-lock/backup sleep 420` in two checks 5 min 30 s apart: OK, with its age."""
     first, second = looks(tmp_path, leak, nothing, every_s=330.0, request=UNLIMITED)
-    verdict = second.locks[0].verdict
+    verdict = second.all_locks[0].verdict
 
     assert (first.findings, second.findings) == ((), ())
     assert (verdict.kind, verdict.confidence, verdict.severity) == (
@@ -186,7 +186,7 @@ def test_a_scan_right_after_another_one_watches_a_holder_that_waited_before(tmp_
         tmp_path, contend, nothing, hand_over, nothing, nothing, every_s=2.0, request=request
     )
 
-    kinds = [report.locks[0].verdict.kind for report in reports]
+    kinds = [report.all_locks[0].verdict.kind for report in reports]
     assert (
         kinds == [VerdictKind.SUSPECTED_LEAK] * 3 + [VerdictKind.HEALTHY] * 2
     )  # once the release is stored
@@ -221,7 +221,7 @@ def test_a_registration_of_any_age_is_no_finding(tmp_path: Path) -> None:
     reports = looks(tmp_path, register, nothing, nothing)
 
     assert [report.findings for report in reports] == [()] * 3
-    verdicts = {lock.verdict.kind for lock in reports[2].locks}
+    verdicts = {lock.verdict.kind for lock in reports[2].all_locks}
     assert verdicts == {VerdictKind.UNDETERMINED, VerdictKind.HEALTHY}
     everything = Selection(verdicts=frozenset(NAMEABLE))
     assert select(reports[2], everything).candidates == []
@@ -382,8 +382,8 @@ def test_a_cluster_that_was_set_up_again_has_no_past(tmp_path: Path) -> None:
 
     assert scanned_before[-1].past_runs == 1
     assert after.past_runs == 0
-    assert after.locks[0].age is not None
-    assert after.locks[0].age.at_most_s is None
+    assert after.all_locks[0].age is not None
+    assert after.all_locks[0].age.at_most_s is None
 
 
 class LaggingMember(FakeCluster):

@@ -151,7 +151,7 @@ def test_several_clusters(browser: Browser) -> None:
     """Links lead from one to the other, and stay in the cluster."""
     with RunningSite(["prod", "test & co"]) as site:
         site.show(everything())
-        site.show(replace(everything(), judged=(a_healthy_lock(),)), cluster="test & co")
+        site.show(replace(everything(), lock_groups=(a_healthy_lock(),)), cluster="test & co")
         browser.open(site.url + "/")
         assert browser.js("document.querySelectorAll('main tbody tr').length") > 1
         browser.open(browser.js("document.querySelectorAll('nav a')[2].href"))

@@ -60,7 +60,7 @@ def shown(
 
 
 def names(report: Report) -> list[bytes]:
-    return [each.lock.name for each in report.locks]
+    return [each.lock.name for each in report.all_locks]
 
 
 def test_a_lock_by_its_name() -> None:
@@ -68,7 +68,7 @@ def test_a_lock_by_its_name() -> None:
     world, report = shown(lambda _: (b"/l/orders", None))
 
     assert names(report) == [b"/l/orders"]
-    (found,) = report.locks
+    (found,) = report.all_locks
     assert found.verdict.kind is VerdictKind.SUSPECTED_LEAK
     assert found.traces[world.waiter].renewals >= 2
     assert len(found.waited_s) == 1
@@ -91,7 +91,7 @@ def test_a_lock_by_one_of_its_keys() -> None:
     _, report = shown(lambda world: (world.key, None))
 
     assert names(report) == [b"/l/orders"]
-    assert len(report.locks[0].lock.keys) == 2
+    assert len(report.all_locks[0].lock.keys) == 2
 
 
 def test_the_locks_of_a_lease() -> None:
@@ -164,7 +164,7 @@ def test_a_key_whose_neighbors_show_its_kind(*, by_lease: bool) -> None:
         return b"/service/pg/leader", world.idle if by_lease else None
 
     _, report = shown(named, change=patroni)
-    (leader,) = report.locks
+    (leader,) = report.all_locks
 
     assert (leader.lock.recipe, leader.lock.kind) == (Recipe.PATRONI, Kind.ELECTION)
     assert leader.verdict.kind is VerdictKind.HEALTHY
@@ -179,7 +179,7 @@ def test_a_leader_without_such_neighbors_stays_unknown() -> None:
 
     _, report = shown(lambda _: (b"/app/leader", None), change=leader)
 
-    assert [each.lock.kind for each in report.locks] == [Kind.UNKNOWN]
+    assert [each.lock.kind for each in report.all_locks] == [Kind.UNKNOWN]
 
 
 def test_data_of_a_known_product_are_called_so() -> None:
@@ -191,7 +191,7 @@ def test_data_of_a_known_product_are_called_so() -> None:
 
     _, report = shown(lambda _: (name, None), window_s=0, change=semaphore)
 
-    assert report.locks == ()
+    assert report.all_locks == ()
     assert report.notes == (NamedData(name, "airlock", b"node-a, node-b"),)
 
 
@@ -204,7 +204,7 @@ def test_a_lease_of_many_keys_is_cut_and_says_so() -> None:
 
     _, report = shown(lambda world: (b"", world.idle), window_s=0, change=fills_it)
 
-    assert len(report.locks) == MAX_QUEUES
+    assert len(report.all_locks) == MAX_QUEUES
     assert KeysLeftOut(5) in report.notes
 
 

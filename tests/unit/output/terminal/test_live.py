@@ -42,7 +42,7 @@ def test_the_preview_stands_above_the_progress(monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setenv("TERM", "xterm")
     err = io.StringIO()
     with progress(
-        err, is_terminal=True, preview=lambda report: f"{len(report.locks)} so far"
+        err, is_terminal=True, preview=lambda report: f"{len(report.all_locks)} so far"
     ) as bar:
         assert isinstance(bar, ReportViewer)
         bar.update(ScanProgress(elapsed_s=1.0, total_s=42.0))

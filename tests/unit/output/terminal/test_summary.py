@@ -55,9 +55,9 @@ def commands(report):
 def suspect(*evidence):
     """Return the reference leak as a scan reports it, with more evidence."""
     report = incidents.sampled(incidents.reference_leak)
-    (lock,) = report.judged
+    (lock,) = report.lock_groups
     return replace(
-        report, judged=(replace(lock, verdicts=(lock.verdict.with_evidence(*evidence),)),)
+        report, lock_groups=(replace(lock, verdicts=(lock.verdict.with_evidence(*evidence),)),)
     )
 
 
@@ -111,7 +111,7 @@ def test_ok_needs_evidence_for_every_lock():
 
 
 def test_a_suspect_that_check_does_not_warn_about_yet_is_named_and_not_ok():
-    (lock,) = suspect().judged
+    (lock,) = suspect().lock_groups
     young = replace(lock, verdicts=(replace(lock.verdict, severity=Severity.OK),))
     (message,) = report_messages(a_report(young, a_healthy_lock()))
 
@@ -142,7 +142,7 @@ def test_a_single_keyless_lease_is_mentioned():
 
 def test_counts_after_a_gap_in_the_watch_are_lower_bounds():
     activity = QueueActivity(watched_s=9.0, releases=3, gave_up=3, has_gap=True)
-    (lock,) = suspect(GaveUp(3, 9.0)).judged
+    (lock,) = suspect(GaveUp(3, 9.0)).lock_groups
     stuck = replace(lock, activity=replace(activity, releases=0))
 
     assert "at least 3 waiters gave up" in outcome_text(a_report(stuck))
@@ -152,7 +152,7 @@ def test_counts_after_a_gap_in_the_watch_are_lower_bounds():
 @pytest.mark.parametrize("names", [(b"/l/a", b"/l/b"), (b"/l/revoke-cert-1", b"/l/revoke-cert-2")])
 def test_steps_do_not_depend_on_what_a_lock_is_called(names):
     report = a_deadlock(*names)
-    (lock, *_) = report.judged
+    (lock, *_) = report.lock_groups
     no_way_out = replace(
         lock, verdicts=(replace(lock.verdict, evidence=lock.verdict.evidence[:1]),)
     )
@@ -179,7 +179,7 @@ def test_a_holder_that_waits_for_another_lock_is_not_offered_for_release():
 
 
 def test_a_queue_blocked_for_long_offers_the_config_lines_in_the_file_in_use():
-    (lock,) = suspect().judged
+    (lock,) = suspect().lock_groups
     blocked = a_verdict(VerdictKind.BLOCKED_QUEUE, lock=lock.lock, evidence=(KeptOut(900),))
     lock = replace(lock, verdicts=(blocked, replace(lock.verdict, severity=Severity.OK)))
     *_, release, config = next_steps(a_report(lock, given=UserFlags(config="/etc/ld.toml")))
