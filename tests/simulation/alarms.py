@@ -34,11 +34,11 @@ from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.policy import Policy
 from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.scan.continuous_scan import scan_continuously
+from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan
 from tests.simulation.companies import HOUR_S, MINUTE_S, NEVER, SPAN_S, Company, LockUse, Use, Work
 from tests.simulation.play import MEMORY
-from tests.support.factories.remediation import Silent
 from tests.support.fakes.cluster import REVOKED_AFTER_S, START, FakeClock, FakeCluster
 
 CRON_S = 5 * MINUTE_S
@@ -369,7 +369,7 @@ class _Replay:
     async def _check(self, moment: float) -> bool:
         await self._advance(moment)
         with self._open_history() as history:
-            report = await scan(self._cluster, self._clock, CHECK, Silent(), StopRequest(), history)
+            report = await scan(CHECK, ScanEnvironment(self._cluster, self._clock, history=history))
         limits = MetricLimits(warning={}, critical={})
         result = CheckResult(report=report, took_s=0.0, limits=limits, first_run_unknown=False)
         return result.health in {Health.WARNING, Health.CRITICAL}

@@ -29,6 +29,7 @@ from lockdoctor.remediation.context import RemediationContext
 from lockdoctor.remediation.executor import plan_revocation
 from lockdoctor.remediation.plan.model import Selection, Target
 from lockdoctor.remediation.unattended import remediate_unattended
+from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan
 from tests.simulation.clients.aged import LockWithPast
@@ -39,7 +40,7 @@ from tests.simulation.earlier_runs import EarlierRuns
 from tests.simulation.truth import START, Truth
 from tests.simulation.world import PREFIX, Look, World
 from tests.simulation.world import Limits as Stated
-from tests.support.factories.remediation import NOBODY, Silent, result_name
+from tests.support.factories.remediation import NOBODY, result_name
 from tests.support.fakes import cluster as fakes
 from tests.support.fakes.cluster import FakeClock, FakeCluster, FakeJournal
 from tests.support.fakes.key_writer import FakeKeyWriter
@@ -349,7 +350,7 @@ async def _look(
     try:
         with open_history(history, mark) as store:
             earlier = EarlierRuns(store, truth, own_clock, clock.now()) if truth.aged else store
-            run.report = await scan(seen, own_clock, run.request, Silent(), StopRequest(), earlier)
+            run.report = await scan(run.request, ScanEnvironment(seen, own_clock, history=earlier))
     finally:
         cluster.run = cluster.unreachable = None
 

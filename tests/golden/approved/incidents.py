@@ -10,7 +10,6 @@ from pathlib import Path
 
 from lockdoctor.analysis.report import Report
 from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.interfaces import ScanProgress, StopRequest
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import LockId, Recipe
 from lockdoctor.locks.policy import Limits, Policy, Rule
@@ -18,8 +17,9 @@ from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.model.run_record import FreedHold
 from lockdoctor.output.terminal.show import show_parts
 from lockdoctor.output.terminal.summary import View, list_parts, scan_parts
-from lockdoctor.scan.request import ScanRequest
-from lockdoctor.scan.resolve_target import NamedRequest, Subject, scan_named
+from lockdoctor.scan.bootstrap import run_request
+from lockdoctor.scan.environment import ScanEnvironment
+from lockdoctor.scan.request import NamedRequest, ScanRequest, Subject
 from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
 from tests.support.factories.output import page
@@ -28,13 +28,6 @@ from tests.support.fakes.cluster import START, FakeClock, FakeCluster
 ORDERS = b"/my-lock/orders"
 NOW = START + 3600.0
 LIMIT = Policy(overrides=Limits(max_hold_s=300.0))
-
-
-class Nobody:
-    """Wants to know nothing."""
-
-    def update(self, progress: ScanProgress) -> None:
-        """Take no notice."""
 
 
 def take(cluster: FakeCluster, name: bytes = ORDERS, ttl_s: int = 15) -> LeaseId:
@@ -156,7 +149,7 @@ def scanned(
             await clock.sleep(moment - clock.now())
             mark = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
             with open_history(folder / "history", mark) as history:
-                report = await scan(cluster, clock, request, Nobody(), StopRequest(), history)
+                report = await scan(request, ScanEnvironment(cluster, clock, history=history))
             if is_freed and moment < NOW:
                 holder = next(lock.lock.holder for lock in report.all_locks if lock.lock.holder)
                 freed = FreedHold(holder.hold, LockId(ORDERS, Recipe.GO_MUTEX))
@@ -254,15 +247,16 @@ def sampled(
         cluster.new_ids = itertools.count(FIRST_LEASE_ID, 3)
         happens(cluster)
         common = {"policy": policy, "window_s": window_s, "command": command}
-        workflow, request = scan, ScanRequest(prefixes=(target,), sessions=True, **common)
+        request = ScanRequest(prefixes=(target,), sessions=True, **common)
         if command == "show":
             request = NamedRequest(subjects=(Subject(name=target),), whole_queue=True, **common)
-            workflow = scan_named
         for number in range(runs):
             await clock.sleep(NOW + 200.0 * number - clock.now())
             mark = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
             with open_history(folder / "history", mark) as history:
-                report = await workflow(cluster, clock, request, Nobody(), StopRequest(), history)
+                report = await run_request(
+                    request, ScanEnvironment(cluster, clock, history=history)
+                )
         return report
 
     with tempfile.TemporaryDirectory() as folder:

@@ -11,7 +11,7 @@ from lockdoctor.analysis.notes import UserFlags
 from lockdoctor.cli import main
 from lockdoctor.config.connection import limit_words
 from lockdoctor.config.file import Config
-from lockdoctor.interfaces import ScanProgress, StopRequest
+from lockdoctor.interfaces import StopRequest
 from lockdoctor.locks.actions import Action
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import LockKey
@@ -32,8 +32,9 @@ from lockdoctor.remediation.plan.model import (
 )
 from lockdoctor.remediation.revoke import is_interactive, request_of, selection_of, validate_flags
 from lockdoctor.remediation.verify_undo import undo, verify
+from lockdoctor.scan.bootstrap import run_request
+from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
-from lockdoctor.scan.resolve_target import NamedRequest, scan_named
 from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
 from tests.support.fakes.cluster import FakeClock, FakeCluster, FakeJournal
@@ -53,13 +54,6 @@ Story = Callable[["Room"], Coroutine[Any, Any, None]]
 def result_name(treated: ActionResult[AnyTarget]) -> str:
     """Name an outcome where a test does not read its sentence."""
     return treated.result.value
-
-
-class Silent:
-    """Somebody who does not want to know how far a scan has come."""
-
-    def update(self, progress: ScanProgress) -> None:
-        """Take no notice."""
 
 
 class Room:
@@ -127,7 +121,7 @@ class Room:
             sessions=wanted.sessions or bool(wanted.leases),
             all_sessions=True,
         )
-        report = await scan(self.cluster, self.clock, request, Silent(), StopRequest())
+        report = await scan(request, ScanEnvironment(self.cluster, self.clock))
         return await plan_revocation(self.context, report, wanted)
 
     async def command(self, *words: str) -> tuple[RevokePlan, Commands]:
@@ -136,8 +130,7 @@ class Room:
         selection = selection_of(flags, asks=is_interactive(flags))
         validate_flags(selection, flags)
         request = request_of(flags, selection, Config())
-        workflow = scan_named if isinstance(request, NamedRequest) else scan
-        report = await workflow(self.cluster, self.clock, request, Silent(), StopRequest())
+        report = await run_request(request, ScanEnvironment(self.cluster, self.clock))
         plan = await plan_revocation(self.context, report, selection)
         return plan, Commands(flags, UserFlags(limits=limit_words(flags)))
 

@@ -19,13 +19,12 @@ from msgspec.structs import replace
 
 from lockdoctor.analysis.report import Report
 from lockdoctor.history.sqlite_store import SqliteHistory, open_history
-from lockdoctor.interfaces import StopRequest
 from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.model.prior_runs import ClockAnchor
+from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
-from tests.support.factories.remediation import Silent
 from tests.support.fakes.cluster import START, FakeClock, FakeCluster
 
 STEP_S = 5
@@ -123,7 +122,7 @@ class World:
                 with open_history(Path(folder) / "history", mark) as history:
                     reports.append(
                         await scan(
-                            cluster, clock, request, Silent(), StopRequest(), opened(history)
+                            request, ScanEnvironment(cluster, clock, history=opened(history))
                         )
                     )
         return reports

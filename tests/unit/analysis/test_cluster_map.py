@@ -33,6 +33,7 @@ from lockdoctor.output.events import event_text
 from lockdoctor.output.schemas import schema_text
 from lockdoctor.safe_files import HistoryPlace
 from lockdoctor.scan.continuous_scan import RUN_S, scan_continuously
+from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan
 from tests.golden.record.machine import machine
@@ -43,7 +44,6 @@ from tests.support.factories.history import a_clock
 from tests.support.factories.products import a_kubernetes_lease, run_products
 from tests.support.fakes.cluster import START, FakeClock, FakeCluster
 from tests.support.http_sink import http_sink
-from tests.unit.scan.test_with_history import Nobody
 
 LEADER = b"/service/shop-db/leader"
 
@@ -394,7 +394,7 @@ def test_each_change_is_within_its_bounds(steps: list[tuple[int, bytes | int]]) 
             prefixes=(b"/service/",), policy=Policy(), window_s=window_s, sessions=False
         )
         with open_history(Path(folder) / "history", a_clock(etcd.clock.now())) as history:
-            return await scan(etcd, etcd.clock, request, Nobody(), StopRequest(), history)
+            return await scan(request, ScanEnvironment(etcd, etcd.clock, history=history))
 
     with TemporaryDirectory() as folder:
         for after_s, step in [(0, 0), *steps, (30, 0)]:

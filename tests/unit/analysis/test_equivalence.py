@@ -29,11 +29,12 @@ from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.output.json_report import write_document
 from lockdoctor.output.terminal.summary import scan_parts
 from lockdoctor.scan.continuous_scan import scan_continuously
+from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
 from tests.support.factories.output import page
 from tests.support.fakes.cluster import START, FakeClock, FakeCluster
-from tests.unit.scan.test_with_history import ONE_LOOK, Nobody, looks
+from tests.unit.scan.test_with_history import ONE_LOOK, looks
 
 CLAIM = uuid.UUID("a3c9f1e0-a1b2-11f0-8000-0242ac120002").bytes
 """As python-etcd3 writes it: the time of the client is in it."""
@@ -190,7 +191,7 @@ async def play(kind: str, random: Random, history: Path) -> None:
     for _ in range(4):
         mark = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
         with open_history(history, mark) as opened:
-            await scan(cluster, clock, request, Nobody(), stop, opened)
+            await scan(request, ScanEnvironment(cluster, clock, stop=stop, history=opened))
         if random.random() < 0.15:
             cluster = mixture(random, clock)
         await clock.sleep(random.choice([3, 12, 40, 310]))

@@ -22,8 +22,7 @@ from lockdoctor.remediation.plan.model import Selection
 from lockdoctor.remediation.plan.serialization import plan_document
 from lockdoctor.remediation.revoke import request_of, selection_of, validate_flags
 from lockdoctor.remediation.revoke_options import SELECTABLE, RevokeFlags
-from lockdoctor.scan.request import ScanRequest
-from lockdoctor.scan.resolve_target import NamedRequest, Subject
+from lockdoctor.scan.request import NamedRequest, ScanRequest, Subject
 from tests.support.factories.plans import a_plan
 
 SOMEWHERE = RevokeFlags(prefix=["/l/"])

@@ -22,11 +22,12 @@ from lockdoctor.remediation.journal_query import entry_parts
 from lockdoctor.remediation.plan.journal_entry import Entry
 from lockdoctor.remediation.render import plan_parts
 from lockdoctor.remediation.revoke_options import RevokeFlags
+from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan
 from tests.support.factories.output import page
 from tests.support.factories.plans import a_plan
-from tests.support.factories.remediation import PREFIX, Room, Silent, flags_of, tell
+from tests.support.factories.remediation import PREFIX, Room, flags_of, tell
 from tests.support.factories.reports import a_key, an_intent, an_outcome
 
 LIMIT_S = 20.0
@@ -162,7 +163,7 @@ def data_in(report):
 def test_what_a_scan_suggests_is_planned_and_deletes_no_data(world, request_):
     async def story(room):
         world(room)
-        report = await scan(room.cluster, room.clock, request_, Silent(), room.stop)
+        report = await scan(request_, ScanEnvironment(room.cluster, room.clock, stop=room.stop))
         limits = () if request_ is UNLIMITED else ("--max-hold", "20s")
         report = replace(report, given=UserFlags(limits=limits, prefixes=("/l/",)))
         lines = {step.command for step in next_steps(report) if step.is_revoke}
@@ -185,7 +186,7 @@ def test_what_a_scan_suggests_is_planned_and_deletes_no_data(world, request_):
 def test_what_a_refusal_suggests_plans_exactly_the_refused_keys(world, mode):
     async def story(room):
         world(room)
-        report = await scan(room.cluster, room.clock, UNLIMITED, Silent(), room.stop)
+        report = await scan(UNLIMITED, ScanEnvironment(room.cluster, room.clock, stop=room.stop))
         leases = {key.lease_id for lock in report.all_locks for key in lock.lock.keys} - {0}
         plan, commands = await room.command("-p", "/l/", *mode, *map(hex_id, sorted(leases)))
         for refusal in plan.refused:

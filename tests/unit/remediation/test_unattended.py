@@ -9,7 +9,6 @@ from msgspec.structs import replace
 
 from lockdoctor.analysis.report import Report
 from lockdoctor.errors import AccessDeniedError
-from lockdoctor.interfaces import StopRequest
 from lockdoctor.locks.actions import Action, Result
 from lockdoctor.locks.locks import Kind
 from lockdoctor.locks.policy import Limits, Policy, RemediationRule, Rule
@@ -21,6 +20,7 @@ from lockdoctor.remediation.plan.unattended import (
     UnattendedResult,
 )
 from lockdoctor.remediation.unattended import remediate_unattended
+from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan
 from tests.support.factories.remediation import (
@@ -29,7 +29,6 @@ from tests.support.factories.remediation import (
     TTL_S,
     WAYS,
     Room,
-    Silent,
     key_of,
     tell,
 )
@@ -50,7 +49,7 @@ def a_policy(**treatment: Any) -> Policy:
 async def a_report(room: Room) -> Report:
     """What a scan finds that is long enough to prove a leak."""
     request = ScanRequest(prefixes=(PREFIX,), policy=a_policy(), window_s=30.0, sessions=False)
-    return await scan(room.cluster, room.clock, request, Silent(), StopRequest())
+    return await scan(request, ScanEnvironment(room.cluster, room.clock))
 
 
 async def treated(

@@ -9,10 +9,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from lockdoctor.analysis.report import Report
-from lockdoctor.interfaces import StopRequest
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.policy import Policy
 from lockdoctor.model.verdict import Confidence, VerdictKind
+from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan
 from tests.support.effort import examples
@@ -22,13 +22,6 @@ from tests.support.fakes.cluster import START, FakeClock, FakeCluster
 NAME = b"/l/busy"
 REQUEST = ScanRequest(prefixes=(b"/l/",), policy=Policy(), window_s=60.0, sessions=True)
 LEAKS = {VerdictKind.LEAKED_LOCK, VerdictKind.SUSPECTED_LEAK}
-
-
-class Silence:
-    """Wants to know of no progress."""
-
-    def update(self, _: object) -> None:
-        """Take no notice."""
 
 
 @dataclass
@@ -90,7 +83,7 @@ def scanned(load: Load) -> Report:
         cluster = FakeCluster(clock)
         load.begin(cluster)
         clock.advance(load.scanned_at_s)
-        return await scan(cluster, clock, REQUEST, Silence(), StopRequest())
+        return await scan(REQUEST, ScanEnvironment(cluster, clock))
 
     return run(story())
 

@@ -17,6 +17,7 @@ from lockdoctor.interfaces import StopRequest
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.policy import Policy
 from lockdoctor.model.verdict import Severity, VerdictKind
+from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.lease_sampler import LeaseSampler
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan
@@ -28,13 +29,6 @@ REQUEST = ScanRequest(prefixes=(b"/l/",), policy=Policy(), window_s=60.0, sessio
 ODD = {VerdictKind.OVERDUE, VerdictKind.DANGLING, VerdictKind.GHOST_LEASE}
 
 
-class Silence:
-    """Wants to know of no progress."""
-
-    def update(self, _: object) -> None:
-        """Take no notice."""
-
-
 def scanned(setting: Callable[[FakeCluster], object], request: ScanRequest = REQUEST) -> Report:
     """Scan a cluster in which the setting has been laid out."""
 
@@ -42,7 +36,7 @@ def scanned(setting: Callable[[FakeCluster], object], request: ScanRequest = REQ
         clock = FakeClock()
         cluster = FakeCluster(clock)
         setting(cluster)
-        return await scan(cluster, clock, request, Silence(), StopRequest())
+        return await scan(request, ScanEnvironment(cluster, clock))
 
     return run(story())
 

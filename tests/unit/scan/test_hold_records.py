@@ -19,12 +19,12 @@ from lockdoctor.locks.locks import Hold, LockId, Recipe
 from lockdoctor.locks.policy import Policy
 from lockdoctor.model.prior_runs import ClockAnchor, PriorRuns
 from lockdoctor.scan.continuous_scan import scan_continuously
+from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
 from tests.support.factories.history import ask
 from tests.support.fakes.cluster import START, FakeClock, FakeCluster
-from tests.unit.scan.test_with_history import Nobody
 
 NAMES = (b"/l/report", b"/l/orders/17", b"/l/orders/18", b"/l/q/leader")
 FAMILIES = {name: name.rstrip(b"178") for name in NAMES}
@@ -165,7 +165,7 @@ class Watchers:
         else:
             request = replace(request, window_s=20.0 if kind == "scan" else 0.0)
             with self.opened() as history:
-                await scan(self.cluster, self.clock, request, Nobody(), StopRequest(), history)
+                await scan(request, ScanEnvironment(self.cluster, self.clock, history=history))
         self.looked.append((began_at, self.clock.now(), prefix))
 
     def recalled(self) -> PriorRuns:

@@ -14,14 +14,13 @@ from lockdoctor.evidence.groups import LocksPileUp, RegisteredRepeatedly
 from lockdoctor.evidence.holds import ReleasedAfter
 from lockdoctor.evidence.sessions import SessionLeak
 from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.interfaces import StopRequest
 from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.model.verdict import Confidence, Severity, VerdictKind
+from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
-from tests.support.factories.remediation import Silent
 from tests.support.fakes.cluster import FakeClock, FakeCluster
 
 SCAN = ScanRequest(prefixes=(b"/l/",), policy=Policy(), window_s=60.0, sessions=True)
@@ -47,7 +46,7 @@ class Story:
         now = self.clock.now()
         mark = ClockAnchor(wall_at=now, boot_id="boot", steady_at=now)
         with open_history(self._history, mark) as history:
-            return run(scan(self.cluster, self.clock, request, Silent(), StopRequest(), history))
+            return run(scan(request, ScanEnvironment(self.cluster, self.clock, history=history)))
 
     def lock(self, name=b"/l/job", ttl_s=60):
         """Open a session and queue it for a lock."""

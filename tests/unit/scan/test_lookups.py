@@ -12,11 +12,12 @@ from msgspec.structs import replace
 
 from lockdoctor.analysis.report import Report
 from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.interfaces import ScanProgress, StopRequest
+from lockdoctor.interfaces import StopRequest
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.lease_sampler import LeaseSampler
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan
@@ -30,13 +31,6 @@ SCAN = ScanRequest(
 LIMITED = Policy(overrides=Limits(max_hold_s=300.0))
 CHECK = replace(SCAN, policy=LIMITED, window_s=0.0, command="check")
 MANY = 30
-
-
-class Nobody:
-    """Wants to know nothing."""
-
-    def update(self, progress: ScanProgress) -> None:
-        """Take no notice."""
 
 
 class Counted:
@@ -64,7 +58,7 @@ def counted(
             before = cluster.lookups, cluster.lookups_with_keys
             mark = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
             with open_history(path, mark) as past:
-                report = await scan(cluster, clock, request, Nobody(), StopRequest(), past)
+                report = await scan(request, ScanEnvironment(cluster, clock, history=past))
             runs.append(Counted(cluster, report, before))
             await clock.sleep(300.0)
         return runs

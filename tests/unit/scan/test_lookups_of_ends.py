@@ -9,12 +9,12 @@ from collections.abc import AsyncIterator, Callable, Iterable
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.interfaces import StopRequest
 from lockdoctor.locks.leases import FailedSample, LeaseId, Sample
+from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
 from tests.support.fakes.cluster import START, FakeClock, FakeCluster
-from tests.unit.scan.test_lookups import SCAN, Counted, Nobody, counted, take
+from tests.unit.scan.test_lookups import SCAN, Counted, counted, take
 
 AT_ONCE = 100
 TTLS_S = (2, 3, 5, 10, 15, 30)
@@ -83,7 +83,7 @@ def test_the_end_of_a_lease_takes_at_most_five_look_ups(ends: Ends, *, sessions:
         take(cluster, b"orders")
         for _ in range(20):
             ends(cluster, chance)
-        await scan(cluster, clock, replace(SCAN, sessions=sessions), Nobody(), StopRequest())
+        await scan(replace(SCAN, sessions=sessions), ScanEnvironment(cluster, clock))
         return cluster.asked
 
     for seed in range(12):

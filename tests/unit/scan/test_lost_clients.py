@@ -7,14 +7,13 @@ from functools import partial
 
 from lockdoctor.analysis.report import Report
 from lockdoctor.evidence.keys import LeasesLeftBehind
-from lockdoctor.interfaces import StopRequest
 from lockdoctor.locks.policy import Policy
 from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
 from tests.support.fakes.cluster import START, FakeClock, FakeCluster
-from tests.unit.scan.test_single_scan import Steps
 
 WEB = b"/services/web/10.0.0.1:80"
 ADDRESS = b'{"Op":0,"Addr":"10.0.0.1:80"}'
@@ -31,7 +30,7 @@ def scanned(happens: Callable[[FakeCluster], None]) -> Report:
         request = ScanRequest(
             prefixes=(b"/l/", b"/services/"), policy=Policy(), window_s=60.0, sessions=True
         )
-        return await scan(cluster, clock, request, Steps(), StopRequest())
+        return await scan(request, ScanEnvironment(cluster, clock))
 
     return run(story())
 

@@ -12,17 +12,17 @@ from msgspec.structs import replace
 from lockdoctor.analysis.report import Report
 from lockdoctor.evidence.queue import EndOfHold, HoldEnded, HoldExpired, LossSeenBefore
 from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.interfaces import StopRequest
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.model.verdict import Confidence, Severity, Verdict, VerdictKind
+from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
 from tests.support.fakes.cluster import START, FakeClock, FakeCluster
 from tests.unit.scan.test_single_scan import REQUEST, leak, lock, scanned
-from tests.unit.scan.test_with_history import ONE_LOOK, Nobody
+from tests.unit.scan.test_with_history import ONE_LOOK
 
 SLOW = replace(REQUEST, window_s=120.0)
 
@@ -133,7 +133,7 @@ def history_of(folder: Path, *requests: tuple[float, ScanRequest]) -> list[Repor
             mark = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
             with open_history(folder / "history", mark) as history:
                 reports.append(
-                    await scan(cluster, clock, request, Nobody(), StopRequest(), history)
+                    await scan(request, ScanEnvironment(cluster, clock, history=history))
                 )
         return reports
 
@@ -173,7 +173,7 @@ def test_a_lock_that_is_free_again_is_reported_too(tmp_path: Path) -> None:
             mark = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
             with open_history(tmp_path / "history", mark) as history:
                 reports.append(
-                    await scan(cluster, clock, request, Nobody(), StopRequest(), history)
+                    await scan(request, ScanEnvironment(cluster, clock, history=history))
                 )
         return reports
 

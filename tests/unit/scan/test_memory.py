@@ -10,9 +10,10 @@ from typing import TextIO, cast
 import pytest
 
 from lockdoctor.analysis.report import Report
-from lockdoctor.interfaces import ScanProgress, StopRequest
+from lockdoctor.interfaces import ScanProgress
 from lockdoctor.locks.policy import Policy
 from lockdoctor.output.json_report import write_document
+from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
@@ -61,7 +62,7 @@ def snapshot(key: Callable[[int, int], bytes], keys: int = COUNT) -> tuple[Repor
     async def measured() -> tuple[Report, int]:
         tracemalloc.start()
         tracemalloc.clear_traces()
-        report = await scan(cluster, clock, request, _Nobody(), StopRequest())
+        report = await scan(request, ScanEnvironment(cluster, clock))
         _, peak = tracemalloc.get_traced_memory()
         return report, peak // keys
 

@@ -16,11 +16,12 @@ from lockdoctor.evidence.processes import KeptAliveBy
 from lockdoctor.interfaces import StopRequest
 from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.processes.correlate import ProcessData, ProcessSnapshot, ProcessSource
+from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
 from tests.support.factories.processes import goroutine_counts
 from tests.support.fakes.cluster import START, FakeClock, FakeCluster
-from tests.unit.scan.test_single_scan import REQUEST, Steps, leak
+from tests.unit.scan.test_single_scan import REQUEST, leak
 
 
 class FakeSource:
@@ -73,7 +74,7 @@ class Scanned:
         if stop_at is not None:
             cluster.at(START + stop_at, lambda: stop.request("Ctrl-C"))
         request = replace(REQUEST, window_s=window_s)
-        report = await scan(cluster, clock, request, Steps(), stop, None, sources)
+        report = await scan(request, ScanEnvironment(cluster, clock, stop=stop, sources=sources))
         self.took_s = clock.now() - START
         return report
 
@@ -102,7 +103,7 @@ def scanned_with(*sources: ProcessSource) -> Report:
         clock = FakeClock()
         cluster = FakeCluster(clock)
         leak(cluster)
-        return await scan(cluster, clock, REQUEST, Steps(), StopRequest(), None, sources)
+        return await scan(REQUEST, ScanEnvironment(cluster, clock, sources=sources))
 
     return run(story())
 

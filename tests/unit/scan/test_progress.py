@@ -16,6 +16,7 @@ from lockdoctor.interfaces import ScanProgress, StopRequest
 from lockdoctor.locks.locks import KeySnapshot
 from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.lookup_queue import BATCH
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan
@@ -58,7 +59,9 @@ def watched(
         await clock.sleep(phase_s)
         if enter_at_s is not None:
             cluster.at(START + phase_s + enter_at_s, stop.end_watch)
-        return steps.told, await scan(cluster, clock, request, steps, stop)
+        return steps.told, await scan(
+            request, ScanEnvironment(cluster, clock, stop=stop, progress=steps)
+        )
 
     return run(story())
 
@@ -123,7 +126,7 @@ def test_a_report_knows_no_less_than_what_was_shown_before() -> None:
         leak(cluster)
         gone = ClusterUnreachableError("gone")
         cluster.at(START + 10.0, lambda: setattr(cluster, "unreachable", gone))
-        return await scan(cluster, clock, REQUEST, FirstAnswer(clock), StopRequest())
+        return await scan(REQUEST, ScanEnvironment(cluster, clock, progress=FirstAnswer(clock)))
 
     report = run(story())
 
@@ -148,7 +151,9 @@ def scanned_beside_others(enter_at_s: float | None = None) -> tuple[FirstAnswer,
             cluster.put(b"/other/%d" % number, lease_id=cluster.grant(3600))
         if enter_at_s is not None:
             cluster.at(START + enter_at_s, stop.end_watch)
-        return steps, await scan(cluster, clock, REQUEST, steps, stop)
+        return steps, await scan(
+            REQUEST, ScanEnvironment(cluster, clock, stop=stop, progress=steps)
+        )
 
     return run(story())
 
@@ -191,7 +196,7 @@ def test_events_that_overtake_a_mark_do_not_end_a_scan() -> None:
         clock = FakeClock()
         cluster, steps = BusyCluster(clock), FirstAnswer(clock)
         leak(cluster)
-        return steps, await scan(cluster, clock, REQUEST, steps, StopRequest())
+        return steps, await scan(REQUEST, ScanEnvironment(cluster, clock, progress=steps))
 
     steps, report = run(story())
 

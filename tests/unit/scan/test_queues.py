@@ -7,9 +7,9 @@ from collections.abc import Callable
 from lockdoctor.analysis.report import Report
 from lockdoctor.evidence import Evidence
 from lockdoctor.evidence.queue import OnlyWaits, Waiters, WaitersNotRenewed
-from lockdoctor.interfaces import ScanProgress, StopRequest
 from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.model.verdict import Severity, VerdictKind
+from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
@@ -24,13 +24,6 @@ REQUEST = ScanRequest(
 )
 
 
-class Nobody:
-    """Wants to know nothing."""
-
-    def update(self, progress: ScanProgress) -> None:
-        """Take no notice."""
-
-
 def scanned(layout: Callable[[FakeCluster], object], *, after_s: float = 0.0) -> Report:
     """Scan a cluster, some time after the setting was laid out."""
 
@@ -39,7 +32,7 @@ def scanned(layout: Callable[[FakeCluster], object], *, after_s: float = 0.0) ->
         cluster = FakeCluster(clock)
         layout(cluster)
         clock.advance(after_s)
-        return await scan(cluster, clock, REQUEST, Nobody(), StopRequest())
+        return await scan(REQUEST, ScanEnvironment(cluster, clock))
 
     return run(story())
 

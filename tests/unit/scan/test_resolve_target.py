@@ -10,17 +10,18 @@ import pytest
 from lockdoctor.analysis.notes import NO_USER_FLAGS
 from lockdoctor.analysis.report import Report
 from lockdoctor.errors import AccessDeniedError, NotFoundError
-from lockdoctor.interfaces import StopRequest
 from lockdoctor.locks.actions import Action
 from lockdoctor.locks.leases import LeaseId, hex_id
 from lockdoctor.locks.policy import Policy
 from lockdoctor.remediation.not_found import Known, not_found_text
 from lockdoctor.remediation.plan.model import Selection
 from lockdoctor.remediation.plan.selection import select
-from lockdoctor.scan.resolve_target import NamedRequest, Subject, scan_named
+from lockdoctor.scan.environment import ScanEnvironment
+from lockdoctor.scan.request import NamedRequest, Subject
+from lockdoctor.scan.resolve_target import scan_named
 from tests.support.eventually import run
 from tests.support.fakes.cluster import FakeClock, FakeCluster
-from tests.unit.scan.test_single_scan import Steps, leak, lock
+from tests.unit.scan.test_single_scan import leak, lock
 
 NO_LEASE_LIKE_IT = LeaseId(0x77)
 
@@ -46,7 +47,7 @@ def examined(
             *([word] if word else ()),
         )
         request = NamedRequest(subjects=subjects, policy=Policy(), window_s=60.0, command="revoke")
-        return await scan_named(cluster, clock, request, Steps(), StopRequest()), lease_id
+        return await scan_named(request, ScanEnvironment(cluster, clock)), lease_id
 
     return run(story())
 

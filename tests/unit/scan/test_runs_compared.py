@@ -15,12 +15,12 @@ from lockdoctor.analysis.report import Report
 from lockdoctor.evidence.holds import SeenInEarlierRuns
 from lockdoctor.evidence.keys import SessionsIdle
 from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.interfaces import ScanProgress, StopRequest
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import Kind
 from lockdoctor.locks.policy import Limits, Policy, Rule
 from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.model.verdict import Confidence, Severity, VerdictKind
+from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan
 from tests.support.effort import examples
@@ -45,13 +45,6 @@ PATIENT = replace(CHECK, policy=replace(limited(max_hold_s=86_400.0), suspects=F
 SCAN = replace(CHECK, policy=Policy(), command="scan", window_s=60.0)
 
 
-class Nobody:
-    """Wants to know nothing."""
-
-    def update(self, progress: ScanProgress) -> None:
-        """Take no notice."""
-
-
 Act = Callable[[FakeCluster], object]
 
 
@@ -68,7 +61,7 @@ def runs(folder: Path, *steps: tuple[Act, ScanRequest], every_s: float = 300.0) 
             mark = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
             with open_history(folder / "history", mark) as history:
                 reports.append(
-                    await scan(cluster, clock, request, Nobody(), StopRequest(), history)
+                    await scan(request, ScanEnvironment(cluster, clock, history=history))
                 )
         return reports
 

@@ -22,6 +22,7 @@ from lockdoctor.interfaces import ScanProgress, StopRequest
 from lockdoctor.locks.leases import LeaseId, NoSample
 from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.model.verdict import Confidence, Severity, VerdictKind, WatchLonger
+from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan
 from tests.support.effort import examples
@@ -57,7 +58,7 @@ def scanned(
         stop = StopRequest()
         if stop_at is not None:
             cluster.at(START + stop_at, lambda: stop.request("ended by SIGINT"))
-        return await scan(cluster, clock, request, Steps(), stop)
+        return await scan(request, ScanEnvironment(cluster, clock, stop=stop))
 
     return run(story())
 

@@ -21,7 +21,7 @@ from lockdoctor.evidence.holds import SeenInEarlierRuns
 from lockdoctor.history.reader import open_reader
 from lockdoctor.history.sqlite_store import SqliteHistory, open_history
 from lockdoctor.inference.queue_activity import WatchEvent
-from lockdoctor.interfaces import MemberStatus, ScanProgress, StopRequest
+from lockdoctor.interfaces import MemberStatus
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.model.prior_runs import ClockAnchor
@@ -30,6 +30,7 @@ from lockdoctor.model.verdict import Confidence, Severity, VerdictKind
 from lockdoctor.processes.sources import read_page
 from lockdoctor.remediation.plan.model import NAMEABLE, Selection
 from lockdoctor.remediation.plan.selection import select
+from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
@@ -44,13 +45,6 @@ UNLIMITED = ScanRequest(
     command="check",
 )
 ONE_LOOK = replace(UNLIMITED, policy=Policy(overrides=Limits(max_hold_s=300.0), suspects=False))
-
-
-class Nobody:
-    """Wants to know nothing."""
-
-    def update(self, progress: ScanProgress) -> None:
-        """Take no notice."""
 
 
 def looks(
@@ -74,7 +68,7 @@ def looks(
                 pages = partial(read_page, clock=clock)
                 reports.append(
                     await scan(
-                        cluster, clock, request, Nobody(), StopRequest(), history, read_page=pages
+                        request, ScanEnvironment(cluster, clock, history=history, read_page=pages)
                     )
                 )
         return reports
@@ -304,7 +298,7 @@ def test_a_busy_prune_is_a_note_and_the_run_counts(tmp_path: Path) -> None:
         leak(cluster)
         mark = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
         with Reader(path, mark, 0.1) as history:
-            return await scan(cluster, clock, ONE_LOOK, Nobody(), StopRequest(), history)
+            return await scan(ONE_LOOK, ScanEnvironment(cluster, clock, history=history))
 
     open_history(path, a_clock()).close()
     with contextlib.closing(sqlite3.connect(path, isolation_level=None)) as other:
@@ -338,7 +332,7 @@ def test_another_cluster_in_the_middle_leaves_nothing_behind(tmp_path: Path) -> 
             open_history(tmp_path / "history", mark) as history,
             pytest.raises(WrongClusterError),
         ):
-            await scan(cluster, clock, request, Nobody(), StopRequest(), history)
+            await scan(request, ScanEnvironment(cluster, clock, history=history))
         with open_reader(tmp_path / "history", mark) as reader:
             return len(reader.runs())
 
@@ -361,7 +355,7 @@ def test_another_cluster_that_only_the_watch_meets() -> None:
         leak(cluster)
         began_at = clock.now()
         with pytest.raises(WrongClusterError):
-            await scan(cluster, clock, replace(ONE_LOOK, window_s=600.0), Nobody(), StopRequest())
+            await scan(replace(ONE_LOOK, window_s=600.0), ScanEnvironment(cluster, clock))
         return clock.now() - began_at
 
     assert run(story()) < 10.0

@@ -9,15 +9,16 @@ import pytest
 from lockdoctor.analysis.notes import KeysLeftOut, NamedData
 from lockdoctor.analysis.report import Report
 from lockdoctor.errors import AccessDeniedError, NotFoundError
-from lockdoctor.interfaces import StopRequest
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import Kind, Recipe
 from lockdoctor.locks.policy import Policy
 from lockdoctor.model.verdict import VerdictKind
-from lockdoctor.scan.resolve_target import MAX_QUEUES, NamedRequest, Subject, scan_named
+from lockdoctor.scan.environment import ScanEnvironment
+from lockdoctor.scan.request import NamedRequest, Subject
+from lockdoctor.scan.resolve_target import MAX_QUEUES, scan_named
 from tests.support.eventually import run
 from tests.support.fakes.cluster import FakeClock, FakeCluster
-from tests.unit.scan.test_single_scan import Steps, lock
+from tests.unit.scan.test_single_scan import lock
 
 TTL_S = 12
 
@@ -53,7 +54,7 @@ def shown(
             command="show",
             whole_queue=True,
         )
-        report = await scan_named(world.cluster, clock, request, Steps(), StopRequest())
+        report = await scan_named(request, ScanEnvironment(world.cluster, clock))
         return world, report
 
     return run(story())

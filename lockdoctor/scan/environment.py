@@ -1,0 +1,26 @@
+"""Everything outside a scan that it talks to."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec import Struct, field
+
+from lockdoctor.interfaces import Clock, Cluster, History, Progress, ReadPage, StopRequest
+from lockdoctor.processes.correlate import ProcessSource
+
+
+class ScanEnvironment(Struct, frozen=True):
+    """The open connections and devices of one scan. Only the cluster and the clock are required."""
+
+    cluster: Cluster
+    clock: Clock
+    stop: StopRequest = field(default_factory=StopRequest)
+    """Lets a signal, the timeout or Enter end the scan early."""
+    progress: Progress | None = None
+    history: History | None = None
+    """Supplies earlier runs and stores this one. If it fails, the report says so."""
+    sources: Sequence[ProcessSource] = ()
+    """Profiles, metrics and captures, read at both ends of the window. They never fail a scan."""
+    read_page: ReadPage | None = None
+    """Fetches the URL that a lock's `progress` setting names."""
