@@ -30,7 +30,7 @@ def resolved_findings(
         return ()
     # After a restart, the next request may leak the lock again. A scan can wait and see, so it
     # confirms nothing while the new holder is undecided. In a check every new holder is undecided.
-    has_waited = data.policy.suspects and data.window_s > 0
+    has_waited = not data.policy.is_alerting and data.window_s > 0
     open_reports = (
         report
         for report in reports

@@ -135,7 +135,7 @@ class RunHistory:
         request = self._request
         today = datetime.fromtimestamp(report.started_at, timezone.utc).date()
         report = accept(report, request.acceptances, today)
-        record = run_record(data, report, request.command, request.judged_by)
+        record = run_record(data, report, request.mode.value, request.judged_by)
         record = replace(record, endpoint=request.cluster or record.endpoint)
         return with_earlier(record, self._unstored)
 

@@ -35,7 +35,7 @@ from lockdoctor.locks.policy import Policy
 from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.scan.continuous_scan import scan_continuously
 from lockdoctor.scan.environment import ScanEnvironment
-from lockdoctor.scan.request import ScanRequest
+from lockdoctor.scan.request import ScanMode, ScanRequest
 from lockdoctor.scan.single_scan import scan
 from tests.simulation.companies import HOUR_S, MINUTE_S, NEVER, SPAN_S, Company, LockUse, Use, Work
 from tests.simulation.play import MEMORY
@@ -52,14 +52,14 @@ MAX_WAITERS = 3
 
 CHECK = ScanRequest(
     prefixes=(b"/l/",),
-    policy=Policy(suspects=False),
+    policy=Policy(is_alerting=True),
     window_s=0.0,
-    command="check",
+    mode=ScanMode.CHECK,
     sessions=True,
     uses_verdict_cache=True,
 )
 SERVE = ScanRequest(
-    prefixes=CHECK.prefixes, policy=CHECK.policy, window_s=0.0, command="serve", sessions=True
+    prefixes=CHECK.prefixes, policy=CHECK.policy, window_s=0.0, mode=ScanMode.SERVE, sessions=True
 )
 
 

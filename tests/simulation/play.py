@@ -30,7 +30,7 @@ from lockdoctor.remediation.executor import plan_revocation
 from lockdoctor.remediation.plan.model import Selection, Target
 from lockdoctor.remediation.unattended import remediate_unattended
 from lockdoctor.scan.environment import ScanEnvironment
-from lockdoctor.scan.request import ScanRequest
+from lockdoctor.scan.request import ScanMode, ScanRequest
 from lockdoctor.scan.single_scan import scan
 from tests.simulation.clients.aged import LockWithPast
 from tests.simulation.clients.locking import Client, Holder
@@ -283,7 +283,7 @@ def policy_of(world: World, look: Look) -> Policy:
         for client in world.clients:
             of_client = Limits(kind=_kind(client))
             rules.append(Rule(_stated_for(client), of_client, rules[0].treatment))
-    return Policy(rules=tuple(rules), overrides=of_all, suspects=look.window_s > 0)
+    return Policy(rules=tuple(rules), overrides=of_all, is_alerting=not look.window_s)
 
 
 def request_of(world: World, look: Look) -> ScanRequest:
@@ -292,7 +292,7 @@ def request_of(world: World, look: Look) -> ScanRequest:
         prefixes=world.prefixes,
         policy=policy_of(world, look),
         window_s=look.window_s,
-        command="scan" if look.window_s else "check",
+        mode=ScanMode.SCAN if look.window_s else ScanMode.CHECK,
         uses_verdict_cache=not (look.window_s or world.examines_all),
         sessions=look.sessions,
     )

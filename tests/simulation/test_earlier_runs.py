@@ -18,7 +18,7 @@ from lockdoctor.locks.locks import LockId, Recipe
 from lockdoctor.locks.policy import Policy
 from lockdoctor.model.prior_runs import ClockAnchor, HoldRecord
 from lockdoctor.scan.continuous_scan import scan_continuously
-from lockdoctor.scan.request import ScanRequest
+from lockdoctor.scan.request import ScanMode, ScanRequest
 from tests.simulation.companies import Use, Work
 from tests.simulation.earlier_runs import RUN_S, record_of
 from tests.support.factories.history import ask
@@ -70,7 +70,7 @@ async def served(place: Path, past: list[Use]) -> HoldRecord:
             yield history
 
     request = ScanRequest(
-        prefixes=(b"/l/",), policy=Policy(), window_s=0.0, sessions=True, command="serve"
+        prefixes=(b"/l/",), policy=Policy(), window_s=0.0, sessions=True, mode=ScanMode.SERVE
     )
     async for _ in scan_continuously(cluster, clock, request, stop, opened):
         pass

@@ -19,7 +19,7 @@ from lockdoctor.output.terminal.show import show_parts
 from lockdoctor.output.terminal.summary import View, list_parts, scan_parts
 from lockdoctor.scan.bootstrap import run_request
 from lockdoctor.scan.environment import ScanEnvironment
-from lockdoctor.scan.request import NamedRequest, ScanRequest, Subject
+from lockdoctor.scan.request import NamedRequest, ScanMode, ScanRequest, Subject
 from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
 from tests.support.factories.output import page
@@ -143,7 +143,7 @@ def scanned(
             policy=policy or Policy(),
             window_s=60.0,
             sessions=True,
-            command="scan",
+            mode=ScanMode.SCAN,
         )
         for moment in (NOW - 400.0, NOW) if policy or is_freed else (NOW,):
             await clock.sleep(moment - clock.now())
@@ -246,7 +246,7 @@ def sampled(
         cluster = FakeCluster(clock)
         cluster.new_ids = itertools.count(FIRST_LEASE_ID, 3)
         happens(cluster)
-        common = {"policy": policy, "window_s": window_s, "command": command}
+        common = {"policy": policy, "window_s": window_s, "mode": ScanMode(command)}
         request = ScanRequest(prefixes=(target,), sessions=True, **common)
         if command == "show":
             request = NamedRequest(subjects=(Subject(name=target),), whole_queue=True, **common)

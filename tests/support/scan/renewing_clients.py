@@ -105,7 +105,7 @@ class World:
         Args:
             opened: Returns what a run uses instead of the history.
         """
-        policy = Policy(overrides=self.limits, suspects=request.policy.suspects)
+        policy = Policy(overrides=self.limits, is_alerting=request.policy.is_alerting)
         return run(self._seen(replace(request, policy=policy), opened))
 
     async def _seen(

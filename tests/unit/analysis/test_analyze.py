@@ -245,7 +245,7 @@ def test_a_check_finds_no_mere_possibility_that_the_waits_made_of_a_likely_leak(
     past = replace(NO_PRIOR_RUNS, holds={HOLDER.hold: held})
     found = {}
     for suspects in (True, False):
-        data = scan_data_of(keys, policy=Policy(suspects=suspects))
+        data = scan_data_of(keys, policy=Policy(is_alerting=not suspects))
         report = analyze(replace(data, past=past))
         (lock,) = (each for each in report.all_locks if each.lock.name == b"/l/q")
         found[suspects] = lock.verdict
@@ -338,7 +338,7 @@ def losses(data: ScanData, *names: bytes) -> dict[bytes, tuple[VerdictKind, ...]
 
 def test_a_check_reports_the_losses_that_an_earlier_run_saw() -> None:
     """Below its own prefixes: first on a lock that is fine, and on one that is free."""
-    check = Policy(suspects=False)
+    check = Policy(is_alerting=True)
     lost = VerdictKind.LOST_LOCK
 
     assert losses(scan_data_of([HOLDER], policy=check), b"/l/q", b"/l/free", b"/m/x") == {
@@ -346,7 +346,7 @@ def test_a_check_reports_the_losses_that_an_earlier_run_saw() -> None:
         b"/l/free": (lost,),
     }
     assert losses(scan_data_of([HOLDER]), b"/l/free") == {b"/l/q": (VerdictKind.SUSPECTED_LEAK,)}
-    registered = Policy(suspects=False, overrides=Limits(kind=Kind.REGISTRATION))
+    registered = Policy(is_alerting=True, overrides=Limits(kind=Kind.REGISTRATION))
     assert losses(scan_data_of([HOLDER], policy=registered), b"/l/q", b"/l/free") == {
         b"/l/q": (VerdictKind.HEALTHY,)
     }

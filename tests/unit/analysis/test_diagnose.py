@@ -72,7 +72,7 @@ def kinds(context: LockContext) -> list[VerdictKind]:
 
 def test_a_check_leaves_a_hold_within_its_limit_to_its_next_run() -> None:
     """Where a limit is stated, a blocked queue and an old key are no proof yet."""
-    patient = Thresholds(max_hold_s=300.0, suspects=False)
+    patient = Thresholds(max_hold_s=300.0, is_alerting=True)
     context = a_case(
         CONTENDED, thresholds=patient, age=HoldAge(at_least_s=299.0, stood_at_least_s=900.0)
     )
@@ -125,7 +125,7 @@ def test_a_limit_that_nobody_stated_proves_nothing(
     """However old the hold: without a limit by flag or policy it is no proven leak."""
     age = HoldAge(at_least_s=at_least_s, at_most_s=at_least_s + 10.0, stood_at_least_s=at_least_s)
     for lock in (MUTEX, CONTENDED):
-        found = diagnose(a_case(lock, age=age, thresholds=Thresholds(suspects=suspects)))
+        found = diagnose(a_case(lock, age=age, thresholds=Thresholds(is_alerting=not suspects)))
 
         assert VerdictKind.LEAKED_LOCK not in [verdict.kind for verdict in found]
 

@@ -177,7 +177,9 @@ async def play(kind: str, random: Random, history: Path) -> None:
     clock, stop, (window_s, suspects) = FakeClock(), StopRequest(), RUNS[kind]
     cluster = mixture(random, clock)
     rules = tuple(Rule(each, random.choice(LIMITS)) for each in FOLDERS)
-    request = replace(ONE_LOOK, policy=Policy(rules=rules, suspects=suspects), window_s=window_s)
+    request = replace(
+        ONE_LOOK, policy=Policy(rules=rules, is_alerting=not suspects), window_s=window_s
+    )
     request = replace(
         request, uses_verdict_cache=kind == "check", prefixes=(random.choice([b"/l/", b""]),)
     )

@@ -245,7 +245,7 @@ def test_a_run_keeps_what_the_next_check_needs() -> None:
     gathered = data(
         pages={"u": page},
         sessions=sessions,
-        policy=Policy(suspects=False),
+        policy=Policy(is_alerting=True),
         cached=CacheUpdate(turn=3, dropped=(b"/l/x",)),
     )
     kept = run_record(gathered, analyze(gathered), "check", "limits")

@@ -68,7 +68,7 @@ def state(context: LockContext) -> tuple[VerdictKind, Severity, Confidence]:
 def test_who_keeps_others_out_is_asked_about() -> None:
     """A scan has a finding, a health check has none."""
     question = (VerdictKind.SUSPECTED_LEAK, Severity.WARNING, Confidence.POSSIBLE)
-    calm = a_case(lock=CONTENDED, thresholds=Thresholds(suspects=False))
+    calm = a_case(lock=CONTENDED, thresholds=Thresholds(is_alerting=True))
 
     assert state(a_case(lock=CONTENDED)) == question
     assert state(calm) == (VerdictKind.SUSPECTED_LEAK, Severity.OK, Confidence.POSSIBLE)
@@ -175,7 +175,7 @@ LEAKED = known(12 * HOUR)
         (LEAKED, VerdictKind.SUSPECTED_LEAK),
         (changed(LEAKED, renewals_of_hold=1), VerdictKind.UNDETERMINED),
         (
-            changed(LEAKED, renewals_of_hold=1, thresholds=Thresholds(suspects=False)),
+            changed(LEAKED, renewals_of_hold=1, thresholds=Thresholds(is_alerting=True)),
             VerdictKind.SUSPECTED_LEAK,
         ),
         (
@@ -207,7 +207,7 @@ def test_a_stuck_lock_is_one_finding() -> None:
     ]
 
 
-CHECK = Thresholds(suspects=False)
+CHECK = Thresholds(is_alerting=True)
 SUSPECT = (VerdictKind.SUSPECTED_LEAK, Severity.WARNING, Confidence.POSSIBLE)
 QUIET_SUSPECT = (VerdictKind.SUSPECTED_LEAK, Severity.OK, Confidence.POSSIBLE)
 
@@ -215,7 +215,7 @@ QUIET_SUSPECT = (VerdictKind.SUSPECTED_LEAK, Severity.OK, Confidence.POSSIBLE)
 @given(held_s=st.floats(1, 400 * DAY), is_contended=st.booleans(), is_scan=st.booleans())
 def test_age_never_clears_a_lock(held_s, is_contended, is_scan):
     lock = CONTENDED if is_contended else ALONE
-    context = a_case(held_s, lock=lock, thresholds=Thresholds(suspects=is_scan))
+    context = a_case(held_s, lock=lock, thresholds=Thresholds(is_alerting=not is_scan))
 
     assert state(context) == (SUSPECT if is_scan or held_s >= HOUR else QUIET_SUSPECT)
 
@@ -227,7 +227,7 @@ def test_age_never_clears_a_lock(held_s, is_contended, is_scan):
 def test_check_warns_about_a_lone_holder_at_the_age_it_announced(
     suspect_after_s, released_after_s, warns_at_s
 ):
-    limits = Thresholds(suspects=False, suspect_after_s=suspect_after_s)
+    limits = Thresholds(is_alerting=True, suspect_after_s=suspect_after_s)
     record = a_record(released_after_s=released_after_s)
     before = a_case(warns_at_s - 1, thresholds=limits, record=record)
 
@@ -237,7 +237,7 @@ def test_check_warns_about_a_lone_holder_at_the_age_it_announced(
 
 
 def test_suspect_after_off_silences_only_locks_that_block_nobody():
-    off = a_case(9 * DAY, thresholds=Thresholds(suspects=False, suspect_after_s=math.inf))
+    off = a_case(9 * DAY, thresholds=Thresholds(is_alerting=True, suspect_after_s=math.inf))
 
     assert state(off) == QUIET_SUSPECT
     assert state(changed(off, kept_out_s=10 * MINUTE))[0] is VerdictKind.BLOCKED_QUEUE

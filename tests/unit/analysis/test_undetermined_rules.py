@@ -27,7 +27,7 @@ WITHOUT_LEASE = replace(
 BLOCKED = replace(CONTENDED, foreign_holder=True, foreign_kind=Kind.REGISTRATION)
 NO_TTL = an_observation(remaining_ttl_s=9_223_372_036)
 STEADY = Leadership.of([])
-CHECK = Thresholds(suspects=False)
+CHECK = Thresholds(is_alerting=True)
 GONE = LeaseNotFound(lease_id=LEASE, asked_at=12.0, answered_at=12.0, raft_term=2)
 
 CASES: dict[UndeterminedReason, tuple[LockContext, Remedy]] = {

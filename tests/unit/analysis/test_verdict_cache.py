@@ -140,7 +140,7 @@ def test_existence_proves_a_renewal_only_where_one_happened(
             assert lease.renewals_between(looked_up_at, now)
 
 
-CHECK = Policy(suspects=False)
+CHECK = Policy(is_alerting=True)
 
 
 def settled_by(data: ScanData) -> dict[bytes, CachedVerdict]:
@@ -161,7 +161,7 @@ def check_of(*keys: LockKey, held_since: float | None = None, **changes: object)
 
 
 SLOW = an_observation(at=0.1, lease_id=SCANNED, granted_ttl_s=9000, remaining_ttl_s=8999)
-HOURS = Policy(suspects=False, overrides=Limits(max_ttl_s=9000.0, max_hold_s=9000.0))
+HOURS = Policy(is_alerting=True, overrides=Limits(max_ttl_s=9000.0, max_hold_s=9000.0))
 LIMITED = Rule(b"/l/q", Limits(max_hold_s=99.0, critical_hold_s=77.0))
 RECORD = HoldRecord(since_at=-9e5, released=20, hours=9, longest_s=8.0)
 RECORDS = {LockId(b"/l/q", Recipe.GO_MUTEX): RECORD}
@@ -216,7 +216,7 @@ def test_a_lock_is_settled_until_its_age_or_a_renewal_matters(
 def test_a_new_hold_is_settled_until_it_might_be_as_old_as_a_limit(limit_s: float) -> None:
     """By the maximum of its age, which passes the limit before the minimum does."""
     came = KeyPut(seen_at=20.0, key=HOLDER)
-    limits = Policy(suspects=False, overrides=Limits(max_hold_s=limit_s))
+    limits = Policy(is_alerting=True, overrides=Limits(max_hold_s=limit_s))
     (state,) = settled_by(scan_data_of([], [HOLDER], came, policy=limits)).values()
 
     assert (state.verdict, state.held_since, state.not_before) == (VerdictKind.HEALTHY, 20.0, 0.0)
@@ -242,9 +242,9 @@ GONE = LeaseNotFound(lease_id=SCANNED, asked_at=44.0, answered_at=44.0, raft_ter
         check_of(HOLDER, samples={}),
         check_of(HOLDER, samples={SCANNED: READINGS[:1]}),
         check_of(HOLDER, policy=Policy(overrides=Limits(max_hold_s=45.0))),
-        check_of(HOLDER, policy=Policy(suspects=False, overrides=Limits(max_ttl_s=59.0))),
-        check_of(HOLDER, policy=Policy(suspects=False, overrides=Limits(max_stall_s=9.0))),
-        check_of(HOLDER, policy=Policy(suspects=False, overrides=Limits(kind=Kind.UNKNOWN))),
+        check_of(HOLDER, policy=Policy(is_alerting=True, overrides=Limits(max_ttl_s=59.0))),
+        check_of(HOLDER, policy=Policy(is_alerting=True, overrides=Limits(max_stall_s=9.0))),
+        check_of(HOLDER, policy=Policy(is_alerting=True, overrides=Limits(kind=Kind.UNKNOWN))),
         check_of(HOLDER, held_since=-5e4, past=replace(NO_PRIOR_RUNS, records=RECORDS)),
         a_new_hold(attached_keys=(HOLDER.key, b"/x")),
         a_new_hold(remaining_ttl_s=FOREVER_S),

@@ -18,6 +18,7 @@ from lockdoctor.cli.main import main
 from lockdoctor.config.file import Config
 from lockdoctor.errors import ConfigError
 from lockdoctor.locks.policy import Rule
+from lockdoctor.scan.request import ScanMode
 from lockdoctor.scan.runner import scan_request
 from tests.support.paths import ROOT
 
@@ -198,10 +199,10 @@ def test_two_ranges_for_one_metric() -> None:
 def test_request() -> None:
     """One look at every prefix of the file; no limit is added where none is stated."""
     file = Config(rules=(Rule(b"/jobs/", {"max_hold_s": 60.0}), Rule(b"/x/", {})))
-    request = scan_request(CheckFlags(), file, "check")
+    request = scan_request(CheckFlags(), file, ScanMode.CHECK)
 
-    assert (request.command, request.window_s, request.sessions) == ("check", 0.0, True)
+    assert (request.mode, request.window_s, request.sessions) == (ScanMode.CHECK, 0.0, True)
     assert request.prefixes == (b"/jobs/", b"/x/")
     assert request.policy.thresholds_for(b"/jobs/a").max_hold_s == 60.0
     assert request.policy.thresholds_for(b"/x/a").configured_limit_s is None
-    assert not request.policy.thresholds_for(b"/x/a").suspects
+    assert request.policy.thresholds_for(b"/x/a").is_alerting

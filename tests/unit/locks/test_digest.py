@@ -42,17 +42,19 @@ def a_policy(*rules: Rule, own: tuple[dict[str, Any], ...] = (), **fields: Any) 
 
 STORED = {
     "e2d8e1b3ab09d2a8": a_policy(),
-    "68de5f9af81618fc": a_policy(suspects=False),
+    "68de5f9af81618fc": a_policy(is_alerting=True),
     "0e096fe00ce3ed3e": a_policy(overrides=Limits(max_hold_s=300.0)),
     "fbf83072298d00a6": a_policy(
-        overrides=Limits(kind=Kind.ELECTION, max_ttl_s=0.0), suspects=False
+        overrides=Limits(kind=Kind.ELECTION, max_ttl_s=0.0), is_alerting=True
     ),
     "a2eb64f31067080c": a_policy(Rule(b"/a/", EVERY_LIMIT), Rule(b"", Limits(kind=Kind.IGNORE))),
     "191ccf8d67e14657": a_policy(
         Rule(b"/a/", Limits(max_stall_s=60.0, progress_url="http://user:password@host/"))
     ),
     "deb5bb2f9a0e81d1": a_policy(own=(JOBS,)),
-    "21acc6324a79a713": a_policy(Rule(b"/jobs/", EVERY_LIMIT), own=(JOBS, AGENTS), suspects=False),
+    "21acc6324a79a713": a_policy(
+        Rule(b"/jobs/", EVERY_LIMIT), own=(JOBS, AGENTS), is_alerting=True
+    ),
 }
 """What histories have, as the program computed it that first stored digests. Never change one."""
 

@@ -143,7 +143,7 @@ def test_only_sessions_need_no_prefix() -> None:
     sessions = scanned(NOWHERE, Selection(sessions=True))
     rules = Config(rules=(Rule(b"/jobs/", {}),))
 
-    assert (sessions.prefixes, sessions.sessions, sessions.command) == ((), True, "revoke")
+    assert (sessions.prefixes, sessions.sessions, sessions.mode.value) == ((), True, "revoke")
     assert scanned(NOWHERE, Selection(), rules).prefixes == (b"/jobs/",)
     assert not scanned(SOMEWHERE, Selection()).sessions
     with pytest.raises(ConfigError, match="No prefix given"):

@@ -20,7 +20,7 @@ from lockdoctor.locks.policy import Policy
 from lockdoctor.model.prior_runs import ClockAnchor, PriorRuns
 from lockdoctor.scan.continuous_scan import scan_continuously
 from lockdoctor.scan.environment import ScanEnvironment
-from lockdoctor.scan.request import ScanRequest
+from lockdoctor.scan.request import ScanMode, ScanRequest
 from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
 from tests.support.factories.history import ask
@@ -147,10 +147,10 @@ class Watchers:
         """Check once, scan for a while, or watch for some runs."""
         request = ScanRequest(
             prefixes=(prefix,),
-            policy=Policy(suspects=kind == "scan"),
+            policy=Policy(is_alerting=kind != "scan"),
             window_s=0.0,
             sessions=True,
-            command=kind,
+            mode=ScanMode(kind),
         )
         began_at = self.clock.now()
         for _ in range(0 if kind == "check" else 25):

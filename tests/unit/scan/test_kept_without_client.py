@@ -16,7 +16,7 @@ from tests.support.fakes.cluster import START, FakeCluster
 from tests.unit.scan.test_single_scan import REQUEST, scanned
 from tests.unit.scan.test_with_history import ONE_LOOK, looks
 
-SHORT_LIMIT = replace(ONE_LOOK, policy=Policy(overrides=Limits(max_hold_s=20.0), suspects=False))
+SHORT_LIMIT = replace(ONE_LOOK, policy=Policy(overrides=Limits(max_hold_s=20.0), is_alerting=True))
 
 
 def elections(cluster: FakeCluster, every_s: float, until_s: float = 400.0) -> None:

@@ -18,14 +18,18 @@ from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.model.verdict import Confidence, Severity, VerdictKind
 from lockdoctor.scan.environment import ScanEnvironment
-from lockdoctor.scan.request import ScanRequest
+from lockdoctor.scan.request import ScanMode, ScanRequest
 from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
 from tests.support.fakes.cluster import FakeClock, FakeCluster
 
 SCAN = ScanRequest(prefixes=(b"/l/",), policy=Policy(), window_s=60.0, sessions=True)
 CHECK = replace(
-    SCAN, policy=Policy(suspects=False), window_s=0.0, command="check", uses_verdict_cache=True
+    SCAN,
+    policy=Policy(is_alerting=True),
+    window_s=0.0,
+    mode=ScanMode.CHECK,
+    uses_verdict_cache=True,
 )
 MINUTE = 60.0
 
@@ -316,7 +320,7 @@ def rewrite_every_five_seconds(story):
 )
 def test_rewrite_on_a_new_lease_is_a_keepalive(story, limits, kind):
     rewrite_every_five_seconds(story)
-    check = replace(CHECK, policy=Policy(overrides=limits, suspects=False))
+    check = replace(CHECK, policy=Policy(overrides=limits, is_alerting=True))
 
     assert kinds(story.run(replace(SCAN, policy=Policy(overrides=limits)), after_s=1.0)) == [kind]
     assert kinds(story.run(check, after_s=61 * MINUTE)) == [kind]
@@ -325,7 +329,7 @@ def test_rewrite_on_a_new_lease_is_a_keepalive(story, limits, kind):
 def test_update_of_a_key_on_its_old_lease_is_no_keepalive(story):
     key = story.lock(ttl_s=600)
     story.cluster.stop_renewing(key.lease_id)
-    check = replace(CHECK, policy=Policy(overrides=Limits(max_hold_s=12.0), suspects=False))
+    check = replace(CHECK, policy=Policy(overrides=Limits(max_hold_s=12.0), is_alerting=True))
     story.run(check, after_s=5.0)
     story.cluster.put(key.key, lease_id=key.lease_id)
 

@@ -19,7 +19,7 @@ from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.lease_sampler import LeaseSampler
-from lockdoctor.scan.request import ScanRequest
+from lockdoctor.scan.request import ScanMode, ScanRequest
 from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
 from tests.support.fakes.cluster import FakeClock, FakeCluster
@@ -29,7 +29,7 @@ SCAN = ScanRequest(
 )
 """Without the TTL history, which has a budget of its own."""
 LIMITED = Policy(overrides=Limits(max_hold_s=300.0))
-CHECK = replace(SCAN, policy=LIMITED, window_s=0.0, command="check")
+CHECK = replace(SCAN, policy=LIMITED, window_s=0.0, mode=ScanMode.CHECK)
 MANY = 30
 
 

@@ -140,7 +140,7 @@ def history_of(folder: Path, *requests: tuple[float, ScanRequest]) -> list[Repor
     return run(story())
 
 
-LENIENT = replace(ONE_LOOK, policy=Policy(overrides=Limits(max_hold_s=9e9), suspects=False))
+LENIENT = replace(ONE_LOOK, policy=Policy(overrides=Limits(max_hold_s=9e9), is_alerting=True))
 
 
 def test_checks_report_a_lost_lock_for_an_hour(tmp_path: Path) -> None:

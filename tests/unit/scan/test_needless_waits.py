@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from lockdoctor.analysis.report import Report
 from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.model.verdict import VerdictKind
-from lockdoctor.scan.request import ScanRequest
+from lockdoctor.scan.request import ScanMode, ScanRequest
 from tests.support.effort import examples
 from tests.support.fakes.cluster import START, FakeCluster
 from tests.unit.scan.test_continuous_scan import observed
@@ -67,7 +67,7 @@ def test_a_mistyped_prefix_does_not_end_the_watch_of_others() -> None:
     assert [each.prefix for each in report.similar_prefixes] == [b"l/"]
 
 
-CHECK = replace(REQUEST, window_s=0.0, command="check")
+CHECK = replace(REQUEST, window_s=0.0, mode=ScanMode.CHECK)
 
 
 def test_a_watch_waits_for_the_first_key() -> None:

@@ -41,7 +41,7 @@ def checked(folder: Path, page: Reply, runs: int = 3, max_stall_s: float = 500.0
     with serving_paths({f"/jobs?token={SECRET}": page}) as server:
         url = f"http://ops:{SECRET}@127.0.0.1:{server.port}/jobs?token={SECRET}"
         rule = Rule(b"/l/", Limits(progress_url=url, max_stall_s=max_stall_s))
-        request = replace(ONE_LOOK, policy=Policy(rules=(rule,), suspects=False))
+        request = replace(ONE_LOOK, policy=Policy(rules=(rule,), is_alerting=True))
         reports = looks(folder, leak, *[nothing] * (runs - 1), request=request)
         assert len(server.asked) == runs
     return reports

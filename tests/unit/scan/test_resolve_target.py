@@ -17,7 +17,7 @@ from lockdoctor.remediation.not_found import Known, not_found_text
 from lockdoctor.remediation.plan.model import Selection
 from lockdoctor.remediation.plan.selection import select
 from lockdoctor.scan.environment import ScanEnvironment
-from lockdoctor.scan.request import NamedRequest, Subject
+from lockdoctor.scan.request import NamedRequest, ScanMode, Subject
 from lockdoctor.scan.resolve_target import scan_named
 from tests.support.eventually import run
 from tests.support.fakes.cluster import FakeClock, FakeCluster
@@ -46,7 +46,9 @@ def examined(
             *(Subject(name=name) for name in names),
             *([word] if word else ()),
         )
-        request = NamedRequest(subjects=subjects, policy=Policy(), window_s=60.0, command="revoke")
+        request = NamedRequest(
+            subjects=subjects, policy=Policy(), window_s=60.0, mode=ScanMode.REVOKE
+        )
         return await scan_named(request, ScanEnvironment(cluster, clock)), lease_id
 
     return run(story())

@@ -21,7 +21,7 @@ from lockdoctor.locks.policy import Limits, Policy, Rule
 from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.model.verdict import Confidence, Severity, VerdictKind
 from lockdoctor.scan.environment import ScanEnvironment
-from lockdoctor.scan.request import ScanRequest
+from lockdoctor.scan.request import ScanMode, ScanRequest
 from lockdoctor.scan.single_scan import scan
 from tests.support.effort import examples
 from tests.support.eventually import run
@@ -38,11 +38,11 @@ CHECK = ScanRequest(
     prefixes=(b"/l/",),
     policy=limited(max_hold_s=100.0),
     window_s=0.0,
-    command="check",
+    mode=ScanMode.CHECK,
     sessions=True,
 )
-PATIENT = replace(CHECK, policy=replace(limited(max_hold_s=86_400.0), suspects=False))
-SCAN = replace(CHECK, policy=Policy(), command="scan", window_s=60.0)
+PATIENT = replace(CHECK, policy=replace(limited(max_hold_s=86_400.0), is_alerting=True))
+SCAN = replace(CHECK, policy=Policy(), mode=ScanMode.SCAN, window_s=60.0)
 
 
 Act = Callable[[FakeCluster], object]

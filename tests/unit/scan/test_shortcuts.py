@@ -22,12 +22,16 @@ from lockdoctor.locks.leases import LeaseId, LeaseSample, Sample
 from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.model.prior_runs import HistoryQuery, PriorRuns
 from lockdoctor.model.run_record import RunRecord
-from lockdoctor.scan.request import ScanRequest
+from lockdoctor.scan.request import ScanMode, ScanRequest
 from tests.support.effort import examples
 from tests.support.scan.renewing_clients import Client, World, worlds
 
 CHECK = ScanRequest(
-    prefixes=(b"/l/",), policy=Policy(suspects=False), window_s=0.0, sessions=True, command="check"
+    prefixes=(b"/l/",),
+    policy=Policy(is_alerting=True),
+    window_s=0.0,
+    sessions=True,
+    mode=ScanMode.CHECK,
 )
 
 STEADY = Client(

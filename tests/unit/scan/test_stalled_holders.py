@@ -23,10 +23,10 @@ from tests.unit.scan.test_with_history import ONE_LOOK, looks
 LIMITS = Limits(progress=b"/jobs/state/", max_stall_s=30.0)
 
 
-def policy(*, suspects: bool = True, **limits: float) -> Policy:
+def policy(*, is_alerting: bool = False, **limits: float) -> Policy:
     """Name the progress of the locks below one prefix."""
     rule = Rule(b"/l/", Limits(**LIMITS, **limits))  # type: ignore[typeddict-item]
-    return Policy(rules=(rule,), suspects=suspects)
+    return Policy(rules=(rule,), is_alerting=is_alerting)
 
 
 def stalled(report: Report) -> list[Verdict]:
@@ -52,7 +52,7 @@ def test_a_leader_whose_work_stands_still_is_stalled(
     tmp_path: Path, critical_s: float, severity: int
 ) -> None:
     """It renews its lease, and age tells nothing of an election."""
-    request = replace(ONE_LOOK, policy=policy(suspects=False, critical_hold_s=critical_s))
+    request = replace(ONE_LOOK, policy=policy(is_alerting=True, critical_hold_s=critical_s))
     first, second = looks(tmp_path, leads, lambda _: None, request=request)
     (verdict,) = stalled(second)
 
@@ -71,7 +71,7 @@ def test_a_leader_that_works_is_healthy(tmp_path: Path) -> None:
         leads(cluster)
         works(cluster, 20.0)
 
-    request = replace(ONE_LOOK, policy=policy(suspects=False))
+    request = replace(ONE_LOOK, policy=policy(is_alerting=True))
     reports = looks(tmp_path, at_work, lambda _: None, request=request)
 
     assert [stalled(report) for report in reports] == [[], []]

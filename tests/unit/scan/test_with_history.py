@@ -31,7 +31,7 @@ from lockdoctor.processes.sources import read_page
 from lockdoctor.remediation.plan.model import NAMEABLE, Selection
 from lockdoctor.remediation.plan.selection import select
 from lockdoctor.scan.environment import ScanEnvironment
-from lockdoctor.scan.request import ScanRequest
+from lockdoctor.scan.request import ScanMode, ScanRequest
 from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
 from tests.support.factories.history import a_clock
@@ -39,12 +39,12 @@ from tests.support.fakes.cluster import FakeClock, FakeCluster
 
 UNLIMITED = ScanRequest(
     prefixes=(b"/l/",),
-    policy=Policy(suspects=False),
+    policy=Policy(is_alerting=True),
     window_s=0.0,
     sessions=True,
-    command="check",
+    mode=ScanMode.CHECK,
 )
-ONE_LOOK = replace(UNLIMITED, policy=Policy(overrides=Limits(max_hold_s=300.0), suspects=False))
+ONE_LOOK = replace(UNLIMITED, policy=Policy(overrides=Limits(max_hold_s=300.0), is_alerting=True))
 
 
 def looks(
@@ -110,7 +110,7 @@ def test_a_leak_is_found_by_each_check_whatever_is_left_of_the_ttl(
         lease_id = cluster.session(30, renewed_every_s=20.0)
         cluster.put(b"/l/orders/%x" % lease_id, lease_id=lease_id)
 
-    limited = Policy(overrides=Limits(max_hold_s=20.0), suspects=False)
+    limited = Policy(overrides=Limits(max_hold_s=20.0), is_alerting=True)
     request = replace(ONE_LOOK, policy=limited, uses_verdict_cache=uses_verdict_cache)
     steps = [leak_and_renew_late, *[nothing] * 20]
     reports = looks(tmp_path, *steps, every_s=7.0, request=request)

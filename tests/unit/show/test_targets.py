@@ -14,7 +14,7 @@ from lockdoctor.locks.locks import Kind, Recipe
 from lockdoctor.locks.policy import Policy
 from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.scan.environment import ScanEnvironment
-from lockdoctor.scan.request import NamedRequest, Subject
+from lockdoctor.scan.request import NamedRequest, ScanMode, Subject
 from lockdoctor.scan.resolve_target import MAX_QUEUES, scan_named
 from tests.support.eventually import run
 from tests.support.fakes.cluster import FakeClock, FakeCluster
@@ -51,7 +51,7 @@ def shown(
             subjects=(Subject(name=name, lease_id=lease_id),),
             policy=Policy(),
             window_s=window_s,
-            command="show",
+            mode=ScanMode.SHOW,
             whole_queue=True,
         )
         report = await scan_named(request, ScanEnvironment(world.cluster, clock))
