@@ -370,3 +370,40 @@ def test_verbose_log_says_what_the_scan_waits_for(story, caplog):
 
     assert f"{key.lease_id:016x} (lock) needs 2 TTL resets" in caplog.messages[0]
     assert caplog.messages[-1].startswith(f"lease {key.lease_id:016x}: decided")
+
+
+def _acquire_right_after_first_read(story, then):
+    """Acquire a free lock between the scan's two reads of the keys."""
+    read_keys = story.cluster.keys
+
+    async def keys(*args):
+        story.cluster.keys = read_keys
+        snapshot = await read_keys(*args)
+        then(story.lock())
+        return snapshot
+
+    story.cluster.keys = keys
+
+
+def test_lock_acquired_during_scan_of_empty_prefix_is_healthy_once_released(story):
+    _acquire_right_after_first_read(
+        story, lambda key: story.later(2.0, partial(story.cluster.revoke, key.lease_id))
+    )
+    report = story.run()
+
+    assert [lock.verdict.kind for lock in report.all_locks] == [VerdictKind.HEALTHY]
+    assert report.watched_s < 5
+
+
+def test_lock_acquired_during_scan_of_empty_prefix_and_never_released_is_suspected(story):
+    _acquire_right_after_first_read(story, lambda _: None)
+    report = story.run()
+
+    assert [lock.verdict.kind for lock in report.all_locks] == [VerdictKind.SUSPECTED_LEAK]
+    assert report.watched_s <= SCAN.window_s
+
+
+def test_scan_of_prefix_that_stays_empty_does_not_wait(story):
+    report = story.run()
+
+    assert (report.all_locks, report.watched_s < 1) == ((), True)
