@@ -23,6 +23,6 @@ def list(flags: ListFlags) -> int:  # noqa: A001 - commands are loaded by name
     Reads each lease once, so a lock's status is unknown unless that sample or
     earlier runs decide it. Use scan to find leaks. list never writes to etcd.
     """
-    from lockdoctor.scan.runner import run_list  # noqa: PLC0415  # loads grpc and rich
+    from lockdoctor.scan.runner import run_list  # loads grpc and rich
 
     return run_list(flags)

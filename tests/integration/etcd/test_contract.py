@@ -1,6 +1,6 @@
 """What every Cluster does: the fake one of the tests and a real one alike."""
 
-# ruff: noqa: D102  # what the hand does is said once, by Writer's docstrings
+# what the hand does is said once, by Writer's docstrings
 from __future__ import annotations
 
 import asyncio
