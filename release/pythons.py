@@ -20,8 +20,7 @@ PLACE = ROOT / "build" / "pythons"
 LIBRARIES = ("grpcio", "protobuf", "typer", "rich", "humanize", "prometheus-client")
 UV = Path(sys.executable).with_name("uv")
 PYTEST = ("python", "-m", "pytest", "-q", "-m", "not etcd and not slow")
-RUNS = (("-n", "2", "--dist", "loadscope"), ("--last-failed", "--last-failed-no-failures", "none"))
-"""What failed runs once more, alone: a busy machine may be late."""
+PARALLEL = ("-n", "2", "--dist", "loadscope")
 
 
 def main(*pythons: str) -> int:
@@ -50,16 +49,8 @@ def _test(python: str) -> bool:
     """Run the tests, and keep the row for the table."""
     place = PLACE / python
     environ = {**os.environ, "PATH": f"{place}/bin:{os.environ['PATH']}"}
-    passed = any(
-        subprocess.run(
-            [*PYTEST, *options, "-o", f"cache_dir={place}/cache"],
-            cwd=ROOT,
-            env=environ,
-            check=False,
-        ).returncode
-        == 0
-        for options in RUNS
-    )
+    command = [*PYTEST, *PARALLEL, "-o", f"cache_dir={place}/cache"]
+    passed = subprocess.run(command, cwd=ROOT, env=environ, check=False).returncode == 0
     versions = json.loads(
         subprocess.check_output(["lockdoctor", "version", "-o", "json"], env=environ)
     )

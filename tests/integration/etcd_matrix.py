@@ -30,8 +30,6 @@ AT_ONCE = 3
 
 PYTEST = [sys.executable, "-m", "pytest", "-q", "-m", "etcd"]
 PARALLEL = ("-n", "2", "--dist", "loadscope", "--no-loadscope-reorder")
-AGAIN = ("--last-failed", "--last-failed-no-failures", "none")
-"""What failed, once more and alone: a busy machine may be late."""
 
 OF_LINES = (
     "tests/integration/etcd",
@@ -113,14 +111,9 @@ def row_of(line: str, find: Callable[[str], Path], tests: tuple[str, ...] = ()) 
     started_at = time.monotonic()
     environ = os.environ | {"LOCKDOCTOR_ETCD": str(binary)}
     cache = ("-o", f"cache_dir={ROOT / 'build' / 'matrix' / line}")
-    for how in (PARALLEL, AGAIN):
-        command = [*PYTEST, *how, *cache, *tests]
-        done = subprocess.run(
-            command, env=environ, stdout=PIPE, stderr=STDOUT, text=True, check=False
-        )
-        say("", f"etcd {version} ({binary})", done.stdout)
-        if done.returncode == 0:
-            break
+    command = [*PYTEST, *PARALLEL, *cache, *tests]
+    done = subprocess.run(command, env=environ, stdout=PIPE, stderr=STDOUT, text=True, check=False)
+    say("", f"etcd {version} ({binary})", done.stdout)
     story = f"{version}, {time.monotonic() - started_at:.0f} s"
     return Row(line=line, passed=done.returncode == 0, missing=False, story=story)
 

@@ -84,6 +84,8 @@ async def connects(endpoint: str, **settings: Any) -> None:
 
 
 async def refused(endpoint: str, **settings: Any) -> str:
+    # The diagnosis takes several handshakes, which a busy machine may not finish in the default 2s.
+    settings.setdefault("dial_timeout_s", 20.0)
     with pytest.raises(ClusterUnreachableError) as caught:
         await connects(endpoint, **settings)
     assert "\n" not in str(caught.value)
