@@ -183,6 +183,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("works", nargs="*", default=list(WORKS), help=", ".join(WORKS))
     parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--size", type=int, help="measure only this size, and so no growth")
     parser.add_argument("--before", type=Path, help="another checkout, for the same rounds")
     given, out = parser.parse_args(), Console(width=130)
     checkouts = [ROOT, given.before] if given.before else [ROOT]
@@ -196,7 +197,7 @@ def main() -> None:
     out.print(table)
     for name in given.works:
         work, table, found = WORKS[name], Table(name, *columns, box=None), {}
-        for size in work.sizes:
+        for size in [given.size] if given.size else work.sizes:
             tenth, (found, stored) = found, measure(work, size, given.rounds, checkouts)
             for job in (LIMIT, *(each.name for each in work.jobs)):
                 table.add_row(f"{size:,}", job, *cells(job, found, tenth, given.before))
