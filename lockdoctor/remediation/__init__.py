@@ -1,1 +1,1 @@
-"""The commands that write to etcd: revoke, journal restore and check --treat."""
+"""The commands that write to etcd: `revoke`, `journal restore` and `check --treat`."""

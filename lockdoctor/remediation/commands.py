@@ -1,8 +1,8 @@
 """
-The commands that `revoke` suggests, built from the flags that the user gave.
+Build the follow-up commands that `revoke` suggests, from the flags that the user gave.
 
 A suggestion changes only the flags that it has to. It never contains --yes, so it prints its own
-plan and asks, and it never selects a key that might be data.
+plan and prompts, and it never selects a key that may be data.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from lockdoctor.remediation.plan.model import LeftAlone, Refusal, RevokePlan
 from lockdoctor.remediation.revoke_options import RevokeFlags
 
 MAX_NAMED = 10
-"""The most keys that one suggestion names."""
+"""The maximum number of keys that one suggested command names."""
 
 _DEFAULTS = RevokeFlags()
 
@@ -57,26 +57,32 @@ _FLAG_NAMES = {
     "pid": "--pid",
     "local": "--local",
 }
-"""The flags to repeat, by field. `UserFlags` has the connection, the journal and the limits."""
+"""
+Maps fields of RevokeFlags to the flags that suggestions repeat.
 
-_HISTORY = ("--history", "--no-history")
-_EXECUTION = ("--verify", "--pause", "--continue-on-error", *_HISTORY)
+The connection, journal and limit flags are not listed, because `UserFlags` has them.
+"""
+
+_HISTORY_FLAGS = ("--history", "--no-history")
+_EXECUTION_FLAGS = ("--verify", "--pause", "--continue-on-error", *_HISTORY_FLAGS)
 _NO_OTHER_TARGETS: Flags = {"--lock-key": None, "--sessions": None, "--whole-prefix": None}
+"""Flag changes that drop every other way of selecting targets; None removes a flag."""
 
 
 class Commands(Struct, frozen=True):
-    """Builds the follow-up commands of one run."""
+    """Builds the follow-up commands that one run of `revoke` suggests."""
 
     flags: RevokeFlags = _DEFAULTS
     given: UserFlags = NO_USER_FLAGS
 
     def allowing(self, refusal: Refusal) -> str | None:
-        """Return the command that plans just this refused target; None if there is no safe one."""
+        """Return a command that overrides a refusal for just that target; None if none is safe."""
         changes: dict[str, FlagValue] = {}
-        if self.flags.whole_prefix:  # it stood in for --force
+        # Naming the target drops --whole-prefix, which had the effect of --force.
+        if self.flags.whole_prefix:
             changes["--force"] = True
         for reason in refusal.reasons:
-            overrides = _overrides(reason)
+            overrides = _find_overrides(reason)
             if overrides is None:
                 return None
             changes |= overrides
@@ -85,35 +91,40 @@ class Commands(Struct, frozen=True):
             kept = (self.flags.verdict or ["leaked"]) if refusal.more_keys else []
             changes["--verdict"] = list(dict.fromkeys(map(str, (*kept, *selectors))))
         if refusal.key is None:
-            return self._revoke({**_NO_OTHER_TARGETS, **changes}, [refusal.lease_id])
-        # By key: the lease may hold other locks, and the name may have a new holder by then.
+            return self._build_revoke({**_NO_OTHER_TARGETS, **changes}, [refusal.lease_id])
+        # Select by key: the lease may hold other locks, and the lock may have a new holder by the
+        # time the command is run.
         keys = [refusal.key, *refusal.more_keys]
-        return self._revoke({**_NO_OTHER_TARGETS, "--lock-key": keys, **changes}, count=1)
+        return self._build_revoke({**_NO_OTHER_TARGETS, "--lock-key": keys, **changes}, count=1)
 
     def including(self, left_alone: Sequence[LeftAlone]) -> Iterator[str]:
-        """Yield the commands that plan the locks that this run left alone."""
+        """Yield commands that select the locks that this run left alone, by status or by key."""
         by_status = [lock.status for lock in left_alone if not lock.needs_name]
         if by_status:
-            yield self._revoke({"--verdict": sorted(set(by_status))}, count=len(by_status))
+            yield self._build_revoke({"--verdict": sorted(set(by_status))}, count=len(by_status))
         if keys := [lock.key for lock in left_alone if lock.needs_name][:MAX_NAMED]:
-            yield self._revoke({"--lock-key": keys, "--verdict": None}, count=len(keys))
+            yield self._build_revoke({"--lock-key": keys, "--verdict": None}, count=len(keys))
 
     def beyond_max(self, total: int) -> str:
         """Return this command with a --max that covers every selected target."""
-        return self._revoke({"--max": total}, [os.fsencode(word) for word in self.flags.target])
+        return self._build_revoke(
+            {"--max": total}, [os.fsencode(argument) for argument in self.flags.target]
+        )
 
     def all_idle_sessions(self, total: int) -> str:
-        """Return the command that plans every kept-alive keyless lease, and no lock."""
-        return self._revoke({**_NO_OTHER_TARGETS, "--sessions": True, "--force": True}, count=total)
+        """Return a command that selects every kept-alive keyless lease, and no lock."""
+        return self._build_revoke(
+            {**_NO_OTHER_TARGETS, "--sessions": True, "--force": True}, count=total
+        )
 
     def under_prefix(self, prefix: bytes) -> str:
-        """Return this command for a prefix that the user gave as if it were a lock."""
-        flags = {**self._repeated(), **_NO_OTHER_TARGETS, "--force": None}
+        """Return this command with --prefix, for a prefix that the user named as a lock."""
+        flags = {**self._flags_to_repeat(), **_NO_OTHER_TARGETS, "--force": None}
         return revoke_command(self.given, (), flags, prefixes=[prefix])
 
     def from_plan(self, path: Path) -> str:
         """Return the command that executes a saved plan."""
-        flags = {"--from-plan": os.fsencode(path), **self._only(_EXECUTION)}
+        flags = {"--from-plan": os.fsencode(path), **self._pick_flags(_EXECUTION_FLAGS)}
         return command("revoke", self.given, (), flags)
 
     def undo(self, entry_id: str) -> str:
@@ -121,38 +132,53 @@ class Commands(Struct, frozen=True):
         return command("revoke", self.given, (), {"--undo": entry_id})
 
     def scan(self, plan: RevokePlan) -> str:
-        """Return the scan that shows what became of a plan's locks."""
-        # The queue of a lock named /my-lock/ is /my-lock//, which would look like a typo.
-        scanned = [p[:-1] if p.endswith(b"//") and p.strip(b"/") else p for p in plan.prefixes]
-        return scan_command(scanned, self.given.without("--journal"), self._only(_HISTORY))
+        """Return a `scan` command that shows the state of a plan's locks."""
+        # A lock named /my-lock/ has its queue under /my-lock//, which would look like a typo.
+        scanned = [
+            prefix[:-1] if prefix.endswith(b"//") and prefix.strip(b"/") else prefix
+            for prefix in plan.prefixes
+        ]
+        return scan_command(
+            scanned, self.given.without("--journal"), self._pick_flags(_HISTORY_FLAGS)
+        )
 
-    def _revoke(self, changes: Flags, targets: Sequence[Target] = (), *, count: int = 0) -> str:
-        flags = {**self._repeated(), **changes}
+    def _build_revoke(
+        self, changes: Flags, targets: Sequence[Target] = (), *, count: int = 0
+    ) -> str:
+        """
+        Return this run's `revoke` command with some flags changed.
+
+        Args:
+            count: How many targets the command should select; --max is raised to fit.
+        """
+        flags = {**self._flags_to_repeat(), **changes}
         if count > self.flags.most:
             flags["--max"] = count
         scanned = prefixes(self.flags, ()) if self.flags.are_given else ()
         return revoke_command(self.given, targets, flags, prefixes=scanned)
 
-    def _only(self, names: Sequence[str]) -> Flags:
-        return {flag: value for flag, value in self._repeated().items() if flag in names}
+    def _pick_flags(self, names: Sequence[str]) -> Flags:
+        """Return those of the named flags that the user set to a value other than the default."""
+        return {flag: value for flag, value in self._flags_to_repeat().items() if flag in names}
 
-    def _repeated(self) -> dict[str, FlagValue]:
-        """Return the flags that differ from their defaults."""
+    def _flags_to_repeat(self) -> dict[str, FlagValue]:
+        """Return the flags to repeat in a suggestion: those that differ from their defaults."""
         repeated: dict[str, FlagValue] = {"--lock-key": lock_keys(self.flags)}
         for field, flag in _FLAG_NAMES.items():
             value = getattr(self.flags, field)
             if value != getattr(_DEFAULTS, field):
-                repeated[flag] = _flag_value(value)
+                repeated[flag] = _format_flag_value(value)
         return repeated
 
 
 def lock_keys(flags: RevokeFlags) -> list[bytes]:
-    """Return the exact bytes of --lock-key and --lock-key-hex."""
+    """Return the keys named with --lock-key and --lock-key-hex, as bytes."""
     in_hex = (from_hex("--lock-key-hex", text) for text in flags.lock_key_hex)
     return [*map(os.fsencode, flags.lock_key), *in_hex]
 
 
-def _flag_value(value: object) -> FlagValue:
+def _format_flag_value(value: object) -> FlagValue:
+    """Convert a parsed flag value back to its command-line form. Floats are durations."""
     match value:
         case int():
             return value
@@ -163,8 +189,8 @@ def _flag_value(value: object) -> FlagValue:
     return str(value)
 
 
-def _overrides(reason: refusals.RefusalReason) -> Flags | None:
-    """Return the flags that remove a reason; None if none does, or none is safe to suggest."""
+def _find_overrides(reason: refusals.RefusalReason) -> Flags | None:
+    """Return the flag changes that get past a refusal; None if there are none that are safe."""
     match reason:
         case refusals.NotJudged(selector=str(selector)):
             return {"--verdict": [selector]}

@@ -1,4 +1,4 @@
-"""The confirmation on a terminal: the user types a name or a number, never just "y"."""
+"""Confirmation prompts. The user must type a name or a number, never just "y"."""
 
 from __future__ import annotations
 
@@ -18,37 +18,38 @@ from lockdoctor.remediation.plan.messages import subject
 from lockdoctor.remediation.plan.model import RevokePlan, Target
 from lockdoctor.runtime.terminal import drop_typed_input, wait_for_input
 
-MAX_ANSWER = 60
-"""A longer name is not asked for; its lease ID is."""
+MAX_ANSWER_LENGTH = 60
+"""The longest name that the user is asked to type. Beyond it, a lease ID or a number is used."""
 
 NOTHING_CHANGED = "Nothing was changed."
 
 
 class Question(NamedTuple):
-    """A prompt, and the only answer that confirms."""
+    """A prompt, and the only answer that counts as confirmation."""
 
     prompt: str
     answer: str
 
 
 def may_ask() -> bool:
-    """Return whether a user can see a question and answer it."""
+    """Return whether stdin and stderr are terminals, so that a user can answer a prompt."""
     return sys.stdin.isatty() and sys.stderr.isatty()
 
 
 def confirm_plan(plan: RevokePlan, answers: TextIO, prompts: TextIO) -> RevokePlan:
     """
-    Ask about a plan's targets together and about each offer, and return the confirmed plan.
+    Ask the user to confirm a plan, and return it with only the confirmed targets.
 
-    Every question comes before the first write, so Ctrl-C at any of them changes nothing.
+    One question covers all selected targets; offered ones are asked about separately. All questions
+    come before the first write, so Ctrl-C at any of them changes nothing.
     """
-    groups = list(_groups(plan))
+    groups = list(_group_targets(plan))
     confirmed: list[Target] = []
     if groups[1:]:
         prompts.write("\nEnter skips a question. Nothing is changed until you have answered all.\n")
     for number, group in enumerate(groups, start=1):
         position = f"[{number}/{len(groups)}] " if groups[1:] else ""
-        if ask(_question(group, position), answers, prompts):
+        if ask(_build_question(group, position), answers, prompts):
             confirmed += group
     if not confirmed:
         prompts.write(f"{NOTHING_CHANGED}\n")
@@ -58,8 +59,8 @@ def confirm_plan(plan: RevokePlan, answers: TextIO, prompts: TextIO) -> RevokePl
 
 
 def confirm_restore(keys: Sequence[LockKey], answers: TextIO, prompts: TextIO) -> bool:
-    """Ask whether to restore keys: one by its name, several by their number."""
-    typable = _typable(keys[0].key) if len(keys) == 1 else ""
+    """Ask the user to confirm a restore, by typing a single key's name or the number of keys."""
+    typable = _typable_name(keys[0].key) if len(keys) == 1 else ""
     question = Question(f"Type {len(keys)} to restore {count(len(keys), 'key')}: ", str(len(keys)))
     if typable:
         question = Question(f"Type {typable} to restore it: ", typable)
@@ -71,11 +72,12 @@ def confirm_restore(keys: Sequence[LockKey], answers: TextIO, prompts: TextIO) -
 
 def ask(question: Question, answers: TextIO, prompts: TextIO) -> bool:
     """
-    Ask a question, and return whether the user typed its answer.
+    Ask a question, and return whether the user typed the expected answer.
 
     Raises:
         KeyboardInterrupt: A signal arrived. The user has been told that nothing was changed.
     """
+    # Input that was typed before the question appeared must not confirm it.
     drop_typed_input(answers)
     try:
         prompts.write(f"\n{question.prompt}")
@@ -91,15 +93,19 @@ def ask(question: Question, answers: TextIO, prompts: TextIO) -> bool:
     typed = line.strip()
     if typed == question.answer:
         return True
-    if not line.endswith("\n"):  # Ctrl-D leaves the cursor behind the prompt
+    if not line.endswith("\n"):  # Ctrl-D leaves the cursor on the prompt's line
         prompts.write("\n")
     shown = name(typed.encode(errors="surrogateescape"))
     prompts.write(f"Skipped: expected {question.answer}, not {shown}.\n" if typed else "Skipped.\n")
     return False
 
 
-def _groups(plan: RevokePlan) -> Iterator[Sequence[Target]]:
-    """Yield what each question covers. Keyless leases have no names, so they share one."""
+def _group_targets(plan: RevokePlan) -> Iterator[Sequence[Target]]:
+    """
+    Yield the targets of each question: the selected ones together, then each offered lock.
+
+    Offered keyless leases have no names to type, so they share one question.
+    """
     if plan.targets:
         yield plan.targets
     yield from ([target] for target in plan.offered if target.approved_holds)
@@ -107,17 +113,23 @@ def _groups(plan: RevokePlan) -> Iterator[Sequence[Target]]:
         yield keyless
 
 
-def _question(targets: Sequence[Target], position: str) -> Question:
+def _build_question(targets: Sequence[Target], position: str) -> Question:
+    """Build the question for a group of targets; `position` is a label like "[1/3] "."""
     first = targets[0]
+    # For a key without a lease, a revoke becomes a release. Prefer a leased target for the verb.
     verb = max(targets, key=lambda target: bool(target.lease_id)).action.value.capitalize()
     if len(targets) > 1:
         statuses = ", ".join(sorted(set(map(target_status, targets))))
-        noun = "lease" if verb == "Revoke" and all(t.lease_id for t in targets) else "target"
+        noun = (
+            "lease" if verb == "Revoke" and all(target.lease_id for target in targets) else "target"
+        )
         heading = f"{position}{verb} {count(len(targets), noun)} ({statuses})?"
         return Question(f"{heading}\nType {len(targets)} to confirm: ", str(len(targets)))
     lease = f", {lease_name(first.lease_id)}" if first.approved_holds else ""
     heading = f"{position}{verb} {subject(first)} ({target_status(first)}{lease})?\n"
-    if lock := _typable(first.approved_holds[0].lock.name) if first.approved_holds else "":
+    lock = _typable_name(first.approved_holds[0].lock.name) if first.approved_holds else ""
+    if lock:
+        # A sole question needs no heading if the plan's table shows the name in full.
         is_in_table = not position and len(lock) <= MIN_NAME_WIDTH
         return Question(f"{'' if is_in_table else heading}Type the lock name to confirm: ", lock)
     if first.lease_id:
@@ -125,7 +137,7 @@ def _question(targets: Sequence[Target], position: str) -> Question:
     return Question(f"{heading}Type 1 to confirm: ", "1")
 
 
-def _typable(raw: bytes) -> str:
+def _typable_name(raw: bytes) -> str:
     """Return a name as text if it is easy to type, or else an empty string."""
     text = printable(raw)
-    return text if text.isascii() and "\\" not in text and len(text) <= MAX_ANSWER else ""
+    return text if text.isascii() and "\\" not in text and len(text) <= MAX_ANSWER_LENGTH else ""

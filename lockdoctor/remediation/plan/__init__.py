@@ -1,1 +1,1 @@
-"""What may be revoked, and why the rest may not."""
+"""Planning a remediation: select targets, run the safety checks, and explain each refusal."""

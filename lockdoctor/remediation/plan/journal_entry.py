@@ -1,8 +1,8 @@
 """
-Entries of the journal: an intent before each action, an outcome after it.
+Journal entries: an intent is written before each action, and an outcome after it.
 
 The intent is on disk before the request is sent to etcd. An action without an outcome may or may
-not have happened, so its result is UNKNOWN, and nothing treats it as done or as not done.
+not have happened, so its result is UNKNOWN, and no code may assume either.
 """
 
 from __future__ import annotations
@@ -19,20 +19,21 @@ from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import LockKey
 
 EntryId = NewType("EntryId", str)
-"""The ID of one entry, which its intent and its outcome share."""
+"""The ID of a journal entry, shared by its intent and its outcome."""
 
 MAX_VALUE_BYTES = 1 << 20
 """
-The maximum bytes of a value; longer values are cut. etcd itself takes requests of 1.5 MiB, and no
-lock needs a kilobyte.
+The journal truncates values longer than this.
+
+etcd accepts requests of up to 1.5 MiB by default, but lock values are well under a kilobyte.
 """
 
 MAX_ENTRY_BYTES = 16 << 20
-"""The maximum bytes of all values of one entry; later ones are cut."""
+"""The limit on the total size of the values in one entry; values past it are truncated."""
 
 
 class Actor(Struct, frozen=True, kw_only=True):
-    """The user, host and process that did it."""
+    """The user, host and process that performed an action."""
 
     user: str
     host: str
@@ -40,16 +41,16 @@ class Actor(Struct, frozen=True, kw_only=True):
 
 
 class Reason(Struct, frozen=True, kw_only=True):
-    """The verdict at that time, in words that stay readable when verdicts change."""
+    """The verdict behind an action, as plain strings that survive changes to the verdicts."""
 
     verdict: str
-    """A slug; empty where a person named the target without a verdict."""
+    """The verdict's name, such as "leaked-lock"; empty if the target had no verdict."""
     confidence: str
     evidence: tuple[str, ...]
-    """Sentences."""
+    """The verdict's evidence, as sentences."""
 
 
-_NAMES = {
+_STORED_NAMES = {
     "entry_id": "entry",
     "lease_id": "lease",
     "new_lease_id": "new_lease",
@@ -57,85 +58,87 @@ _NAMES = {
     "treated_under": "treated_under_base64",
     "deleted": "deleted_base64",
 }
-"""The fields with another name in the file. No name in the file ever changes."""
+"""Maps field names to their keys in the journal file, where they differ. The keys never change."""
 
 
-class Intent(Struct, frozen=True, kw_only=True, tag="intent", tag_field="line", rename=_NAMES):
-    """An action that is about to be done."""
+class Intent(
+    Struct, frozen=True, kw_only=True, tag="intent", tag_field="line", rename=_STORED_NAMES
+):
+    """The journal line that is written before an action, with what is needed to reverse it."""
 
     entry_id: EntryId
     at: float
-    """POSIX seconds."""
+    """When the intent was written, as a Unix timestamp."""
     who: Actor
     action: Action
     why: Reason
     cluster_id: int
     lease_id: LeaseId
-    """The lease of the keys, or the keyless one; NO_LEASE where they have no lease."""
+    """The lease that is acted on; NO_LEASE if the keys have no lease."""
     granted_ttl_s: int | None
     locks: tuple[bytes, ...]
-    """The names of the locks that are touched."""
+    """The names of the affected locks."""
     keys: tuple[LockKey, ...]
-    """
-    All keys that may be deleted or put, as they were read right before, with their whole values.
-    """
+    """Every key that the action may delete or write, with its value, as read just before."""
     new_lease_id: LeaseId | None = None
-    """The lease that the keys are put onto, by a quarantine or a restore."""
+    """The lease that a quarantine, undo or restore attaches the keys to."""
     new_ttl_s: int | None = None
     of: EntryId | None = None
-    """The entry that is undone or restored."""
+    """For an undo or a restore, the entry that it reverses."""
     treated_under: bytes | None = None
-    """The prefix of the policy rule that allowed it unattended; None where a person asked."""
+    """The prefix of the [[prefix]] rule that let `check --treat` act; None if a user asked."""
 
 
-class Outcome(Struct, frozen=True, kw_only=True, tag="outcome", tag_field="line", rename=_NAMES):
-    """The result of an intent."""
+class Outcome(
+    Struct, frozen=True, kw_only=True, tag="outcome", tag_field="line", rename=_STORED_NAMES
+):
+    """The journal line that is written after an action, with its result."""
 
     entry_id: EntryId
     at: float
-    """POSIX seconds."""
+    """When the outcome was written, as a Unix timestamp."""
     result: Result
     detail: str
-    """A sentence: what was done, what had changed, or etcd's message."""
+    """What was done, what had changed, or etcd's error message, as text for the user."""
     took_s: float
-    """Seconds from the first request to the last answer."""
+    """The time from the first request to the last response."""
     deleted: tuple[bytes, ...] | None = None
-    """The keys that were certainly deleted, where the result does not show it; else None."""
+    """For a partial result, the keys that are known to have been deleted; otherwise None."""
 
 
 Line: TypeAlias = Intent | Outcome
-"""One line of the journal, which is written at once."""
+"""One line of the journal. Each line is written separately."""
 
 
 class Entry(Struct, frozen=True):
-    """An intent and its outcome, if it has one."""
+    """One action in the journal: its intent, and its outcome if one was recorded."""
 
     intent: Intent
     outcome: Outcome | None
 
     @property
     def result(self) -> Result:
-        """Return the result of the action; UNKNOWN without an outcome."""
+        """Return the action's result, or UNKNOWN if no outcome was recorded."""
         return self.outcome.result if self.outcome else Result.UNKNOWN
 
     @property
     def perhaps_deleted(self) -> tuple[LockKey, ...]:
-        """Return the keys that it has deleted, or might have: the input of a restore."""
+        """Return the keys that this action deleted or may have deleted, for `journal restore`."""
         if self.intent.action in {Action.UNDO, Action.RESTORE}:
             return ()
         if self.outcome is not None and self.outcome.deleted is not None:
             deleted = frozenset(self.outcome.deleted)
             return tuple(key for key in self.intent.keys if key.key in deleted)
-        is_possible = self.result in {Result.DONE, Result.PARTLY, Result.UNKNOWN}
-        return self.intent.keys if is_possible else ()
+        may_have_deleted = self.result in {Result.DONE, Result.PARTLY, Result.UNKNOWN}
+        return self.intent.keys if may_have_deleted else ()
 
 
 def entries(lines: Iterable[Line], limit: int | None = None) -> tuple[Entry, ...]:
     """
-    Join intents to their outcomes, in the order of the intents; keep only the last `limit`.
+    Pair intents with their outcomes, and return the last `limit` entries in intent order.
 
-    Of several outcomes the last one counts, because a later read can settle what an earlier one
-    could not. Outcomes without an intent are left out.
+    If an entry has several outcomes, the last one wins, because a later read may have determined
+    what an earlier one could not. Outcomes without an intent are dropped.
     """
     joined: OrderedDict[EntryId, Entry] = OrderedDict()
     for line in lines:
@@ -149,50 +152,50 @@ def entries(lines: Iterable[Line], limit: int | None = None) -> tuple[Entry, ...
 
 
 def cut(line: Line) -> Line:
-    """Cut the values of a line to the journal's limits; is_cut finds the cut ones."""
+    """Return a journal line with its key values truncated to the journal's size limits."""
     return replace(line, keys=kept(line.keys)) if isinstance(line, Intent) else line
 
 
 def is_cut(key: LockKey) -> bool:
-    """Return whether only a key's first bytes are stored, so it cannot be restored."""
+    """Return whether only part of a key's value was stored, so that it cannot be restored."""
     return len(key.value) < key.value_size
 
 
 def kept(keys: Iterable[LockKey]) -> tuple[LockKey, ...]:
-    """Cut values of keys to the journal's limits."""
-    left, short = MAX_ENTRY_BYTES, []
+    """Truncate the values of keys to MAX_VALUE_BYTES each, and to MAX_ENTRY_BYTES in total."""
+    remaining_bytes, truncated = MAX_ENTRY_BYTES, []
     for key in keys:
-        value = key.value[: min(MAX_VALUE_BYTES, left)]
-        left -= len(value)
-        short.append(replace(key, value=value))
-    return tuple(short)
+        value = key.value[: min(MAX_VALUE_BYTES, remaining_bytes)]
+        remaining_bytes -= len(value)
+        truncated.append(replace(key, value=value))
+    return tuple(truncated)
 
 
 class Journal(Protocol):
     """
-    The record of lockdoctor's actions on clusters; it only grows.
+    The append-only record of lockdoctor's writes to etcd.
 
-    Every method raises JournalError, with a sentence for the person on call.
+    Methods that access the journal raise JournalError, with a message for the user, if they fail.
     """
 
     notes: list[str]
-    """One sentence for each unreadable part; entries() and find() fill it."""
+    """A warning for each part that could not be read. Set by entries() and find()."""
     newer: int
-    """Number of lines of a newer, unreadable format; entries() and find() count them."""
+    """The number of unreadable lines from a newer lockdoctor. Set by entries() and find()."""
 
     def new_entry_id(self) -> EntryId:
-        """Return a new ID that is unique in this journal and in all others."""
+        """Return a new entry ID that is unique across all journals."""
 
     def write(self, line: Line) -> None:
         """
-        Write an intent or an outcome, durable against a crash of the machine.
+        Append an intent or an outcome durably, so that it survives a crash of the machine.
 
-        Write the intent before the action on etcd. Values are cut to the length that
-        kept() allows.
+        Callers must write the intent before they change etcd. Values are truncated to
+        MAX_VALUE_BYTES and MAX_ENTRY_BYTES.
         """
 
     def entries(self) -> tuple[Entry, ...]:
-        """Return all entries, the oldest first."""
+        """Return all entries, oldest first."""
 
     def find(self, entry_id: EntryId) -> Entry | None:
-        """Return one entry; None if it does not exist."""
+        """Return the entry with this ID, or None if there is none."""
