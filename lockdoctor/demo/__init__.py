@@ -1,1 +1,1 @@
-"""The demo: a temporary etcd with locks that are leaked on purpose."""
+"""The `demo` command: a throwaway etcd with a deliberately leaked lock."""

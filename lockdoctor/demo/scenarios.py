@@ -1,4 +1,4 @@
-"""The clients of the demo: a service that leaks its lock, a healthy worker and an election."""
+"""The demo's workloads: a service that leaks its lock, a healthy worker and an election."""
 
 from __future__ import annotations
 
@@ -19,66 +19,63 @@ from lockdoctor.locks.leases import LeaseId
 
 import etcd3  # isort: skip  # loads on a current protobuf only after etcd.protos
 
-# Clients like those of Go's concurrency package, on python-etcd3's client.
-
-
 KEEP_ALIVE_LOOP_S = 0.5
 """
-Period of a client's keepalive loop, as in Go.
+The period of a client's keepalive loop, the same as in the Go client.
 
 Source: retryConnWait, the period of sendKeepAliveLoop in etcd's client/v3/lease.go.
 """
 
-POLL_S = 0.2
-"""Seconds between a waiter's checks; Go's clients watch the key before theirs."""
+WAITER_POLL_INTERVAL_S = 0.2
+"""How often a waiter checks whether it holds the lock. The Go client uses a watch instead."""
 
 RPC_TIMEOUT_S = 5
-MAX_AT_ONCE = 16
-"""Maximum threads of one client: its keepalive loop, its workers and waiters."""
+MAX_THREADS = 16
+"""The size of a client's thread pool, which runs its keepalive loop, workers and waiters."""
 
 
 @final
 class LockClient:
     """
-    A process that uses locks: its connection, its sessions and its work.
+    Simulates a process that uses etcd locks, with one connection and any number of sessions.
 
-    Every session is renewed once per third of its TTL, on a grid of 0.5 s, as in Go's client. The
-    renewal stops when the session is closed or orphaned, or when the client ends.
+    As in the Go client, each session gets a keepalive every third of its TTL, from a loop that runs
+    every 0.5s. Keepalives stop when the session is closed or orphaned, or the client is closed.
     """
 
     def __init__(self, address: str) -> None:
         """
-        Start the keepalive loop, without any session yet.
+        Connect to etcd, and start the keepalive loop.
 
         Args:
-            address: Host and port of an etcd without TLS.
+            address: The host:port of an etcd server without TLS.
         """
         host, port = address.rsplit(":", 1)
         self.etcd: Any = etcd3.client(host=host, port=int(port), timeout=RPC_TIMEOUT_S)
         self.sessions: set[Session] = set()
         self._closing = threading.Event()
-        self._threads = ThreadPoolExecutor(MAX_AT_ONCE)
+        self._threads = ThreadPoolExecutor(MAX_THREADS)
         self.run(self._keep_alive)
 
     def session(self, ttl_s: int) -> Session:
-        """Open a session on its own lease."""
+        """Grant a new lease, and return a session that keeps it alive."""
         lease = self.etcd.lease(ttl_s)
         session = Session(self, lease.id, ttl_s)
         self.sessions.add(session)
         return session
 
     def run(self, work: Callable[[], None]) -> None:
-        """Run work in a thread; an error, such as a missing etcd, only ends it."""
+        """Run `work` in a background thread. Any exception ends it silently."""
         self._threads.submit(work)
 
     def pause(self, seconds: float) -> bool:
-        """Wait for some seconds; return False at once when the client is closed."""
+        """Sleep and return True, or return False as soon as the client is closed."""
         return not self._closing.wait(seconds)
 
     def close(self) -> None:
         """Stop like a killed process: keepalives stop, and no lease is revoked."""
         self._closing.set()
-        # The threads first: a call on a closed channel would raise.
+        # Stop the threads first, because a call on a closed channel would raise.
         self._threads.shutdown(cancel_futures=True)
         self.etcd.close()
 
@@ -87,23 +84,23 @@ class LockClient:
             now = time.monotonic()
             due = [session for session in list(self.sessions) if session.renew_at <= now]
             if due:
-                with contextlib.suppress(grpc.RpcError):  # the next period retries a failed renewal
+                with contextlib.suppress(grpc.RpcError):  # the next iteration retries
                     self._renew(due)
 
     def _renew(self, due: list[Session]) -> None:
-        """Renew leases in one stream; etcd answers in order, with TTL 0 for an ended one."""
+        """Send keepalives on one stream. etcd responds in order, with TTL 0 if a lease is gone."""
         requests = [rpc.LeaseKeepAliveRequest(ID=session.lease_id) for session in due]
-        answers = self.etcd.leasestub.LeaseKeepAlive(iter(requests), timeout=RPC_TIMEOUT_S)
-        for answer, session in zip(answers, due, strict=False):
-            session.renew_at = time.monotonic() + answer.TTL / 3
-            if answer.TTL == 0:
+        responses = self.etcd.leasestub.LeaseKeepAlive(iter(requests), timeout=RPC_TIMEOUT_S)
+        for response, session in zip(responses, due, strict=False):
+            session.renew_at = time.monotonic() + response.TTL / 3
+            if response.TTL == 0:
                 session.orphan()
 
 
 @final
 class Session:
     """
-    A lease that its client renews.
+    A lease that its client keeps alive, like Go's concurrency.Session.
 
     Source: session.go in etcd's client/v3/concurrency.
     """
@@ -114,11 +111,11 @@ class Session:
         self.renew_at = time.monotonic() + ttl_s / 3
 
     def orphan(self) -> None:
-        """Stop its renewals; etcd ends the lease when its TTL expires."""
+        """Stop sending keepalives, and leave the lease to expire."""
         self.client.sessions.discard(self)
 
     def close(self) -> None:
-        """Stop its renewals, and revoke the lease now."""
+        """Stop sending keepalives, and revoke the lease."""
         self.orphan()
         self.client.etcd.revoke_lease(self.lease_id)
 
@@ -126,19 +123,19 @@ class Session:
 @final
 class Mutex:
     """
-    One session's part in a lock: the key `<name>/<lease ID in hex>`.
+    A lock or an election, like Go's concurrency.Mutex and concurrency.Election.
 
-    The oldest key holds the lock.
+    Each session writes the key `<name>/<lease ID in hex>`, and the oldest key holds the lock.
 
     Source: mutex.go and election.go in etcd's client/v3/concurrency.
     """
 
     def __init__(self, session: Session, name: bytes, candidate: bytes = b"") -> None:
         """
-        Set the lock's name without writing to etcd.
+        Prepare the session's key for the lock `name`, without writing to etcd.
 
         Args:
-            candidate: The candidate of an election; empty for a mutex.
+            candidate: The value to campaign with in an election; empty for a mutex.
         """
         self.key = b"%s/%x" % (name, session.lease_id)
         self._name = name
@@ -148,7 +145,7 @@ class Mutex:
         self._etcd = session.client.etcd
 
     def queue_up(self) -> None:
-        """Write the key, unless it exists: the first write sets the place in the queue."""
+        """Join the queue by creating the key. If the key already exists, it keeps its place."""
         conditions = self._etcd.transactions
         self._etcd.transaction(
             compare=[conditions.create(self.key) == 0],
@@ -163,37 +160,39 @@ class Mutex:
 
     def lock(self, timeout_s: float = math.inf) -> bool:
         """
-        Write the key, and wait for the lock.
+        Join the queue, and wait until the lock is acquired.
 
         Returns:
-            False after the timeout; the key is deleted, and the session continues.
+            False if the timeout expired or the client was closed. The key is then deleted, but the
+                session stays open.
         """
         self.queue_up()
-        until = time.monotonic() + timeout_s
+        give_up_at = time.monotonic() + timeout_s
         while not self.is_held():
-            if time.monotonic() >= until or not self._client.pause(POLL_S):
+            if time.monotonic() >= give_up_at or not self._client.pause(WAITER_POLL_INTERVAL_S):
                 self.unlock()
                 return False
         return True
 
     def unlock(self) -> None:
-        """Delete the key; the session continues."""
+        """Delete the key. The session stays open."""
         self._etcd.delete(self.key)
-
-
-# The incident
 
 
 PREFIX = b"/my-lock/"
 """The scanned prefix, and also the name of the lock that leaks."""
 
 TTL_S = 10
-"""Short, so that a scan sees two keepalives in about 8s. Go's default is 60s."""
+"""
+The TTL of every session. It is short so that a scan sees two keepalives in about 8s.
+
+The Go client's default is 60s.
+"""
 
 JOB_S = 0.05
-BREAK_S = 1.0
+IDLE_S = 1.0
 LONG_JOB_S = 0.8
-SHORT_BREAK_S = 0.2
+SHORT_IDLE_S = 0.2
 REQUEST_INTERVAL_S = 0.5
 REQUEST_TIMEOUT_S = 2.5
 
@@ -212,7 +211,7 @@ class Service:
         self._client = LockClient(address)
 
     def leak_lock(self) -> None:
-        """Handle the first request, which acquires the lock and keeps it."""
+        """Handle the first request, which acquires the lock and never releases it."""
         _leaky_handler(self._client, self._lock)
 
     def serve_requests(self) -> None:
@@ -239,6 +238,7 @@ class Service:
 
 
 def _serve(client: LockClient, name: bytes, handler: Starter) -> None:
+    """Simulate incoming requests: start `handler` at a fixed interval until the client closes."""
     while True:
         client.run(partial(handler, client, name))
         if not client.pause(REQUEST_INTERVAL_S):
@@ -259,25 +259,25 @@ def _fixed_handler(client: LockClient, name: bytes) -> None:
 
 
 def work_in_turns(
-    client: LockClient, name: bytes, job_s: float = JOB_S, break_s: float = BREAK_S
+    client: LockClient, name: bytes, job_s: float = JOB_S, idle_s: float = IDLE_S
 ) -> None:
-    """Lock, work and unlock repeatedly in one long session."""
-    client.run(partial(_work, client, Mutex(client.session(TTL_S), name), job_s, break_s))
+    """Start a healthy worker that repeatedly locks, works and unlocks, all in one session."""
+    client.run(partial(_run_jobs, client, Mutex(client.session(TTL_S), name), job_s, idle_s))
 
 
 def elect(client: LockClient, name: bytes) -> None:
-    """Lead, with another candidate waiting, each in its own session."""
+    """Start an election with a leader and one waiting candidate, each in its own session."""
     for candidate in (b"node-a", b"node-b"):
         Mutex(client.session(TTL_S), name, candidate).queue_up()
 
 
 HEALTHY: Mapping[bytes, Starter] = MappingProxyType(
     {
-        b"invoices": partial(work_in_turns, job_s=LONG_JOB_S, break_s=SHORT_BREAK_S),
+        b"invoices": partial(work_in_turns, job_s=LONG_JOB_S, idle_s=SHORT_IDLE_S),
         b"leader": elect,
     }
 )
-"""The healthy locks, by their names under the prefix."""
+"""The healthy workloads, by lock name relative to the prefix."""
 
 
 @contextlib.contextmanager
@@ -289,11 +289,11 @@ def running(
     with_requests: bool = True,
 ) -> Iterator[Service]:
     """
-    Start the healthy clients and the service, and yield once the service has leaked its lock.
+    Start the healthy workloads and the leaky service, and yield it once it has leaked its lock.
 
     Args:
-        address: Host and port of etcd.
-        with_requests: Whether further requests arrive from the start.
+        address: The host:port of the etcd server.
+        with_requests: Whether further requests start arriving right away.
     """
     with contextlib.ExitStack() as clients:
         for name, start in healthy.items():
@@ -305,7 +305,7 @@ def running(
         yield service
 
 
-def _work(client: LockClient, mutex: Mutex, job_s: float, break_s: float) -> None:
+def _run_jobs(client: LockClient, mutex: Mutex, job_s: float, idle_s: float) -> None:
     while mutex.lock() and client.pause(job_s):
         mutex.unlock()
-        client.pause(break_s)
+        client.pause(idle_s)
