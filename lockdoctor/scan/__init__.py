@@ -1,1 +1,1 @@
-"""The examination of locks, once or lasting, and the command `scan`."""
+"""Collect keys and lease samples from etcd, either once or continuously."""

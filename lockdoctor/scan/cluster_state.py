@@ -1,4 +1,4 @@
-"""Read what a scan needs beside keys and leases: raft terms, progress, processes."""
+"""Track the cluster's status, members, raft terms and revisions during a scan."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from lockdoctor.locks.locks import KeySnapshot
 
 
 class ClusterState:
-    """The member that is read, and each raft term and revision that it had."""
+    """The connected member's status, and the raft terms and revisions seen during a run."""
 
     status: MemberStatus
-    """The last one."""
+    """The most recent status."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.marks: list[KeySnapshot] = []
-        """Revisions without keys, read while the watch goes on."""
+        """Reads of the current revision, without keys, made while the watch runs."""
         self.members: frozenset[int] = frozenset()
         self._cluster = cluster
         self._probes: list[LeadershipProbe] = []
@@ -30,26 +30,27 @@ class ClusterState:
         self._probes.append(LeadershipProbe(status.asked_at, status.raft_term, status.leader_id))
 
     async def read_members(self) -> None:
-        """Read the IDs of the members; only some roles may, and leases' IDs show a part."""
+        """Read the member IDs, which lease IDs refer to. Not every role may, so errors are fine."""
         with contextlib.suppress(ClusterError):
             self.members = await self._cluster.members()
 
     def add(self, keys: KeySnapshot) -> None:
-        """Take the raft term of a reading of keys."""
-        self._probes.append(_probe(keys))
+        """Record the raft term in which a snapshot of keys was read."""
+        self._probes.append(_to_probe(keys))
 
     async def mark(self, prefix: bytes) -> KeySnapshot:
-        """Read the present revision; this user may read the prefix."""
+        """Read and record the current revision, using a prefix that this user may read."""
         self.marks.append(await self._cluster.mark(prefix))
         return self.marks[-1]
 
     @property
     def probes(self) -> tuple[LeadershipProbe, ...]:
-        """Return the answers that name a raft term, but only the last mark of each."""
-        return (*self._probes, *{mark.raft_term: _probe(mark) for mark in self.marks}.values())
+        """The responses that show a raft term, with only the last checkpoint of each term."""
+        last_by_term = {checkpoint.raft_term: _to_probe(checkpoint) for checkpoint in self.marks}
+        return (*self._probes, *last_by_term.values())
 
     def data(self) -> ClusterInfo:
-        """Return what the report has about the cluster."""
+        """Return the summary of the cluster for the report."""
         status, terms = self.status, {probe.raft_term for probe in self.probes}
         return ClusterInfo(
             cluster_id=status.cluster_id,
@@ -63,5 +64,5 @@ class ClusterState:
         )
 
 
-def _probe(answer: KeySnapshot) -> LeadershipProbe:
-    return LeadershipProbe(answer.asked_at, answer.raft_term)
+def _to_probe(snapshot: KeySnapshot) -> LeadershipProbe:
+    return LeadershipProbe(snapshot.asked_at, snapshot.raft_term)

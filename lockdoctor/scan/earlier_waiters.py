@@ -18,11 +18,11 @@ from lockdoctor.scan.previous_holds import are_old_reads_slow
 MAX_READS = 64
 """The maximum number of old revisions read in one run, for all locks together."""
 
-MAX_KEYS = 50
+MAX_KEYS_PER_READ = 50
 """The maximum number of keys returned by one read."""
 
-MAX_S = 3.0
-"""The maximum time spent on the search, in seconds. It takes this long only on a slow network."""
+MAX_SEARCH_S = 3.0
+"""The maximum time spent on the search. It takes this long only on a slow network."""
 
 
 async def read_earlier_waiters(
@@ -30,43 +30,51 @@ async def read_earlier_waiters(
     clock: Clock,
     prefixes: Sequence[PrefixReader],
     policy: Policy,
-    checkpoints: Sequence[RevisionTime],
+    revision_times: Sequence[RevisionTime],
 ) -> dict[Hold, tuple[LockKey, ...]]:
     """
     Return the keys that gave up behind each holder. A failed read only makes the result smaller.
 
     Args:
-        checkpoints: Revisions whose times earlier runs stored.
+        revision_times: Revisions whose times earlier runs stored.
     """
     if not prefixes:
         return {}
     present = [key for reader in prefixes for key in reader.first.keys]
     # Each prefix is read at its own revision. Up to the oldest of them, no watch sees the waiters.
-    now = min(reader.first.revision for reader in prefixes)
-    holders = holders_to_search(_suspect_holders(prefixes, policy), present, now)
+    now_revision = min(reader.first.revision for reader in prefixes)
+    holders = holders_to_search(_find_suspect_holders(prefixes, policy), present, now_revision)
     if not holders:
         return {}
+    # The search favors the revisions that were written since this time.
     recent_at = clock.now() - BLOCKING_WARNS_AFTER_S
-    recent = max((old.revision for old in checkpoints if old.answered_at <= recent_at), default=0)
-    standing, until = {key.hold for key in present}, clock.now() + MAX_S
+    recent_revision = max(
+        (timed.revision for timed in revision_times if timed.answered_at <= recent_at), default=0
+    )
+    present_holds, give_up_at = {key.hold for key in present}, clock.now() + MAX_SEARCH_S
     gave_up: dict[Hold, dict[Hold, LockKey]] = {}
     with contextlib.suppress(ClusterError):
         for holder in holders:
-            queue = holder.key.rpartition(b"/")[0] + b"/"
-            if clock.now() >= until or await are_old_reads_slow(cluster, queue, now):
+            queue_prefix = holder.key.rpartition(b"/")[0] + b"/"
+            if clock.now() >= give_up_at or await are_old_reads_slow(
+                cluster, queue_prefix, now_revision
+            ):
                 continue
-            reads = MAX_READS // len(holders)
-            for revision in revisions_to_read(holder.create_revision, recent, now, reads):
-                old = await cluster.oldest_key(queue, revision, MAX_KEYS)
-                for key in queued_behind(holder, old.keys if old else ()):
-                    if key.hold not in standing:
+            read_budget = MAX_READS // len(holders)
+            for revision in revisions_to_read(
+                holder.create_revision, recent_revision, now_revision, read_budget
+            ):
+                snapshot = await cluster.oldest_key(queue_prefix, revision, MAX_KEYS_PER_READ)
+                for key in queued_behind(holder, snapshot.keys if snapshot else ()):
+                    if key.hold not in present_holds:
                         gave_up.setdefault(holder.hold, {})[key.hold] = key
-                if old is None or clock.now() >= until:  # older revisions are compacted, too
+                # None means compacted. Revisions come newest first, so the rest are compacted too.
+                if snapshot is None or clock.now() >= give_up_at:
                     break
     return {hold: tuple(keys.values()) for hold, keys in gave_up.items()}
 
 
-def _suspect_holders(prefixes: Sequence[PrefixReader], policy: Policy) -> Iterator[LockKey]:
+def _find_suspect_holders(prefixes: Sequence[PrefixReader], policy: Policy) -> Iterator[LockKey]:
     """Yield the holders of Go mutexes without a limit: only their verdicts depend on waiters."""
     for lock in (lock for reader in prefixes for lock in reader.locks):
         is_mutex = lock.kind is Kind.LOCK and lock.recipe is Recipe.GO_MUTEX

@@ -1,4 +1,4 @@
-"""Everything outside a scan that it talks to."""
+"""The outside world of a scan: cluster, clock, history and other data sources."""
 
 from __future__ import annotations
 
@@ -23,4 +23,4 @@ class ScanEnvironment(Struct, frozen=True):
     sources: Sequence[ProcessSource] = ()
     """Profiles, metrics and captures, read at both ends of the window. They never fail a scan."""
     read_page: ReadPage | None = None
-    """Fetches the URL that a lock's `progress` setting names."""
+    """Fetches the URL in a lock's `progress` setting."""

@@ -1,4 +1,4 @@
-"""Read the history for a scan, and add the scan to it; a failure is reported."""
+"""Load earlier runs from the history for a scan, and store the scan in it."""
 
 from __future__ import annotations
 
@@ -25,31 +25,34 @@ from lockdoctor.scan.request import ScanRequest
 
 class RunHistory:
     """
-    The history, as one scan uses it.
+    One scan's access to the history.
 
-    A history that fails never prevents the report, which lists the failure.
+    A history failure never prevents the report; it is listed there as a coverage gap.
     """
 
     def __init__(
-        self, history: History | None, request: ScanRequest, before: PriorRuns | None = None
+        self, history: History | None, request: ScanRequest, carried_over: PriorRuns | None = None
     ) -> None:
         """
-        Read nothing yet; None neither reads nor stores anything.
+        Prepare access without reading anything yet.
 
         Args:
-            before: What the runs before of a lasting watch saw. The history may not have stored it.
+            history: None neither reads nor stores anything.
+            carried_over: What the previous intervals of a continuous scan saw. The history may not
+                have stored it.
         """
-        self.past = before
-        """What earlier runs saw, without their readings; None where it was not read."""
+        self.past = carried_over
+        """What earlier runs saw, without their samples; None if it has not been loaded."""
         self._history = history
         self._request = request
-        self._unstored: Mapping[Hold, PriorHold] = {}
+        self._carried_holds: Mapping[Hold, PriorHold] = {}
+        """Holds that previous intervals saw. Their times are merged into the stored run."""
         self._failures: list[CoverageGap] = []
 
     @property
     def failures(self) -> tuple[CoverageGap, ...]:
-        """Return why the history failed, which stops no lasting watch."""
-        return tuple(replace(each, is_failure=False) for each in self._failures)
+        """The history's errors, as coverage gaps that do not make a continuous scan fail."""
+        return tuple(replace(gap, is_failure=False) for gap in self._failures)
 
     def load_prior_runs(
         self,
@@ -59,108 +62,111 @@ class RunHistory:
         others: Collection[LeaseId],
     ) -> Mapping[LeaseId, Sequence[Sample]]:
         """
-        Read what earlier runs saw of the keys, their leases, and other leases.
+        Load what earlier runs saw of the keys and leases into `prior_runs`.
 
         Args:
-            lease_ids: More leases whose readings are wanted.
-            others: The other leases of the cluster.
+            lease_ids: Leases whose samples are wanted, besides those of the keys.
+            others: The remaining leases of the cluster.
 
         Returns:
-            The readings of earlier runs. Only the caller keeps them.
+            The samples of earlier runs. This object does not keep them.
         """
         if self._history is None:
             return {}
         keys = [key for snapshot in snapshots for key in snapshot.keys]
         wanted = {key.lease_id for key in keys if key.has_lease}.union(lease_ids)
         query = replace(
-            self._query(status, snapshots, keys), lease_ids=tuple(wanted), others=others
+            self._build_query(status, snapshots, keys), lease_ids=tuple(wanted), others=others
         )
-        before = self.past or NO_PRIOR_RUNS
-        self._unstored = before.holds
+        carried_over = self.past or NO_PRIOR_RUNS
+        self._carried_holds = carried_over.holds
         try:
-            past = self._history.load_prior_runs(query)
-        except HistoryError as failed:
-            self._note_failure(Part.HISTORY, failed)
+            stored = self._history.load_prior_runs(query)
+        except HistoryError as error:
+            self._note_failure(Part.HISTORY, error)
             return {}
-        self.past = merge_prior_runs(replace(past, samples={}), before)
-        return past.samples
+        self.past = merge_prior_runs(replace(stored, samples={}), carried_over)
+        return stored.samples
 
     def load_cached_verdicts(
         self, status: MemberStatus, snapshots: Collection[KeySnapshot]
     ) -> StoredCache:
-        """Read which locks are settled; none if the history fails, which recall() reports."""
+        """Load the cached verdicts. On failure return none; `load_prior_runs` reports the error."""
         if self._history is None:
             return StoredCache()
         keys = [key for snapshot in snapshots for key in snapshot.keys]
         with contextlib.suppress(HistoryError):
-            return self._history.load_cached_verdicts(self._query(status, snapshots, keys))
+            return self._history.load_cached_verdicts(self._build_query(status, snapshots, keys))
         return StoredCache()
 
-    def _query(
+    def _build_query(
         self, status: MemberStatus, snapshots: Collection[KeySnapshot], keys: Sequence[LockKey]
     ) -> HistoryQuery:
-        """Return the query; the status can lag, and a watch has its keys from the run before."""
+        """Build the query that identifies this cluster, its state and the keys to the history."""
+        # The status can lag behind the keys. In a continuous scan it can also be newer, because the
+        # keys come from the previous interval. So take the highest revision and term.
         return HistoryQuery(
             cluster_id=status.cluster_id,
-            revision=max([status.revision, *(each.revision for each in snapshots)]),
-            raft_term=max(status.raft_term, *(each.raft_term for each in snapshots), 0),
+            revision=max([status.revision, *(snapshot.revision for snapshot in snapshots)]),
+            raft_term=max(status.raft_term, *(snapshot.raft_term for snapshot in snapshots), 0),
             prefixes=self._request.prefixes,
             judged_by=self._request.judged_by,
             keys=keys,
         )
 
     def prior_runs_after(self, data: ScanData, report: Report) -> PriorRuns:
-        """Return what the next run of a lasting watch needs to know."""
-        return prior_runs_after(self._run(data, report), self.past or NO_PRIOR_RUNS)
+        """Return what the next interval of a continuous scan needs to know about this one."""
+        return prior_runs_after(self._build_record(data, report), self.past or NO_PRIOR_RUNS)
 
     def record(self, data: ScanData, report: Report) -> Report:
-        """Store the run, and return the report with any failure."""
+        """Store the run and prune the history. Return the report with any history errors added."""
         if self._history is None:
             return report
         notes: list[HistoryNotPruned] = []
         if self.past is not None and self._request.prefixes:  # else no keys were read
             try:
-                self._history.record(self._run(data, report))
-            except HistoryError as failed:
-                self._note_failure(Part.OWN_RUN, failed)
+                self._history.record(self._build_record(data, report))
+            except HistoryError as error:
+                self._note_failure(Part.OWN_RUN, error)
             else:
-                notes = _pruned(self._history)
+                notes = _prune(self._history)
         return replace(
             report,
-            coverage_gaps=(*report.coverage_gaps, *self._coverage_gap(report)),
+            coverage_gaps=(*report.coverage_gaps, *self._report_failures(report)),
             notes=(*report.notes, *self._history.notes, *notes),
         )
 
-    def _run(self, data: ScanData, report: Report) -> RunRecord:
+    def _build_record(self, data: ScanData, report: Report) -> RunRecord:
+        """Build the record to store, with accepted findings applied."""
         request = self._request
         today = datetime.fromtimestamp(report.started_at, timezone.utc).date()
         report = accept(report, request.acceptances, today)
         record = run_record(data, report, request.mode.value, request.judged_by)
         record = replace(record, endpoint=request.cluster or record.endpoint)
-        return with_earlier(record, self._unstored)
+        return with_earlier(record, self._carried_holds)
 
-    def _coverage_gap(self, report: Report) -> Iterator[CoverageGap]:
+    def _report_failures(self, report: Report) -> Iterator[CoverageGap]:
         """
-        Yield the failures.
+        Yield the history's errors as coverage gaps.
 
-        An unread history is harmless if the run judged everything by its own readings.
+        Failing to read the history is harmless if this run's own samples decided every lock.
         """
-        for coverage_gaps in self._failures:
-            is_harmless = coverage_gaps.what is Part.HISTORY and not report.undetermined_groups
-            yield replace(coverage_gaps, is_failure=not is_harmless)
+        for gap in self._failures:
+            is_harmless = gap.what is Part.HISTORY and not report.undetermined_groups
+            yield replace(gap, is_failure=not is_harmless)
 
-    def _note_failure(self, what: Part, failed: HistoryError) -> None:
-        self._failures.append(CoverageGap(what=what, count=None, why=str(failed), is_failure=True))
+    def _note_failure(self, part: Part, error: HistoryError) -> None:
+        self._failures.append(CoverageGap(what=part, count=None, why=str(error), is_failure=True))
 
 
-def _pruned(history: History) -> list[HistoryNotPruned]:
+def _prune(history: History) -> list[HistoryNotPruned]:
     """
-    Prune the history; return a failure as a note.
+    Prune the history, and return a note if that fails.
 
-    The run is stored already, and the next run prunes what is left.
+    A note is enough: the run is already stored, and the next run prunes what is left.
     """
     try:
         history.prune()
-    except HistoryError as failed:
-        return [HistoryNotPruned(str(failed))]
+    except HistoryError as error:
+        return [HistoryNotPruned(str(error))]
     return []

@@ -1,4 +1,4 @@
-"""Collect what the cluster's lists of leases show during a scan."""
+"""Track how the cluster's lease list changes during a scan."""
 
 from __future__ import annotations
 
@@ -8,69 +8,79 @@ from lockdoctor.analysis.scan_data import SessionData
 from lockdoctor.interfaces import LeaseList
 from lockdoctor.locks.leases import LeaseId
 
-LISTED_PER_S = 10_000
-"""The number of leases in the list per second of waiting before it is read again."""
+MAX_LISTED_PER_S = 10_000
+"""The list is read again after one second per this many leases, and at most once a second."""
 
 
 class LeaseLists:
-    """The first list of leases, and the changes that later lists show."""
+    """The first lease list of a run, and the changes that later lists show."""
 
     def __init__(self) -> None:
-        self.has_any = self.has_two = False
+        self.has_first_list = self.has_second_list = False
         self.at_start: frozenset[LeaseId] = frozenset()
         self.first_listed_at: dict[LeaseId, float] = {}
-        """When a list first had a lease that was granted during the run."""
+        """When each lease that was granted during the run first appeared in a list."""
         self.still_listed: dict[LeaseId, float] = {}
-        """Of leases that a look-up found gone: when the last list was requested that had them."""
+        """
+        For each lease that TimeToLive cannot find: when the last list containing it was requested.
+        """
         self.gone: dict[LeaseId, float] = {}
-        """When a look-up first found a lease gone."""
+        """When TimeToLive first failed to find each lease."""
         self.is_awaited = False
         """
-        Whether the next list matters: it shows if a lease that was not found is still listed, and
-        if leases without keys come one after the other.
+        Whether the run waits for the next list. It shows whether a missing lease is still listed,
+        and whether keyless leases keep appearing.
         """
         self.denied: str | None = None
         """Why the leases could not be listed."""
         self.next_at = float("inf")
+        """When to read the list again."""
         self.interval_s = 1.0
 
-    def deny(self, why: str) -> None:
-        """Store why the leases cannot be listed; list them no more."""
-        self.denied = why
+    def deny(self, reason: str) -> None:
+        """Record why the leases cannot be listed, and stop trying."""
+        self.denied = reason
         self.next_at = float("inf")
 
     def add(self, listed: LeaseList) -> frozenset[LeaseId]:
-        """Store a list, and return the leases that no earlier one had."""
-        self.interval_s = max(1.0, len(listed.lease_ids) / LISTED_PER_S)
+        """Record a list, schedule the next one, and return the leases that no earlier list had."""
+        self.interval_s = max(1.0, len(listed.lease_ids) / MAX_LISTED_PER_S)
         self.next_at = listed.answered_at + self.interval_s
         new = listed.lease_ids - self.at_start - self.first_listed_at.keys()
-        if self.has_any:
+        if self.has_first_list:
             self.first_listed_at.update(dict.fromkeys(new, listed.answered_at))
         else:
             self.at_start = listed.lease_ids
-        self.has_any, self.has_two = True, self.has_any
+        self.has_first_list, self.has_second_list = True, self.has_first_list
         return new
 
     def note_keyless(self) -> None:
-        """Store that a lease has no keys: the second list shows if others come."""
-        self.is_awaited = self.is_awaited or not self.has_two
+        """Record that a keyless lease exists, so that the run waits for a second list."""
+        self.is_awaited = self.is_awaited or not self.has_second_list
 
     def note_gone(self, lease_id: LeaseId, at: float) -> float:
-        """Store that a look-up found a lease gone; return when the first one did."""
+        """Record that TimeToLive did not find a lease, and return when that first happened."""
         self.is_awaited = self.is_awaited or lease_id in self.at_start
         return self.gone.setdefault(lease_id, at)
 
     def found_again(self, listed: LeaseList) -> Mapping[LeaseId, float]:
-        """Return leases that are listed although gone, each once, and since when."""
+        """
+        Record which missing leases a list still contains.
+
+        Returns:
+            For each such lease that was not returned before, when TimeToLive first failed to find
+                it.
+        """
         self.is_awaited = False
-        before = {lease for lease, at in self.gone.items() if at < listed.asked_at}
-        found = before & listed.lease_ids
-        new = found - self.still_listed.keys()
-        self.still_listed.update(dict.fromkeys(found, listed.asked_at))
+        # A list requested before the lease went missing may rightly contain it.
+        missing = {lease for lease, at in self.gone.items() if at < listed.asked_at}
+        ghosts = missing & listed.lease_ids
+        new = ghosts - self.still_listed.keys()
+        self.still_listed.update(dict.fromkeys(ghosts, listed.asked_at))
         return {lease_id: self.gone[lease_id] for lease_id in new}
 
     def ended(self, listed: LeaseList) -> Collection[LeaseId]:
-        """Return the leases that were still listed, and are no more."""
+        """Forget and return the missing leases that have now left the list too."""
         ended = self.still_listed.keys() - listed.lease_ids
         for lease_id in ended:
             del self.still_listed[lease_id]
@@ -79,11 +89,11 @@ class LeaseLists:
     def data(
         self, keyless: set[LeaseId], in_use: Iterable[LeaseId], requested: Iterable[LeaseId]
     ) -> SessionData:
-        """Return what the lists show; the requested leases count as listed."""
+        """Return what the lists show. Requested leases count as listed at the start."""
         return SessionData(
             first_listed_at=self.first_listed_at,
             at_start=(self.at_start & keyless).union(requested),
-            is_counted=self.has_any,
+            is_counted=self.has_first_list,
             listed=tuple(self.at_start),
             keyless=frozenset(keyless),
             still_listed=self.still_listed,

@@ -16,8 +16,8 @@ MAX_HOLDERS = 4
 MAX_LOCKS = 100
 """The maximum number of locks whose next holders one run samples."""
 
-EARLY_S = 1.0
-"""How long before its deadline a lease may appear to expire, in seconds."""
+EXPIRY_SLACK_S = 1.0
+"""How long before its deadline a lease may appear to expire."""
 
 
 class NextHolders:
@@ -29,8 +29,8 @@ class NextHolders:
     """
 
     def __init__(self) -> None:
-        self._successions: Counter[LockId] = Counter()
-        self._lock_of: dict[LeaseId, tuple[PrefixReader, LockId]] = {}
+        self._successor_counts: Counter[LockId] = Counter()
+        self._lock_by_lease: dict[LeaseId, tuple[PrefixReader, LockId]] = {}
 
     def after(
         self,
@@ -39,27 +39,37 @@ class NextHolders:
         prefixes: Sequence[PrefixReader],
         now: float,
     ) -> Iterator[Lock]:
-        """Yield the lock that this lease held, if it may have expired and has a successor."""
+        """
+        Yield the lock of a lease that just lost its key, if the next holder should be sampled.
+
+        That is the case if the lease may have expired, the lock now has a holder with a lease, and
+        the limits on locks and successors are not used up.
+        """
         if not _may_have_expired(samples, now):
             return
-        if not self._lock_of:
+        if not self._lock_by_lease:
+            # Index the locks by lease only when first needed: most runs see no expiry.
             for reader in prefixes:
                 for lock in (lock for lock in reader.locks if lock.kind is Kind.LOCK):
-                    self._lock_of.update((key.lease_id, (reader, lock.id)) for key in lock.keys)
-        if lease_id not in self._lock_of:
+                    self._lock_by_lease.update(
+                        (key.lease_id, (reader, lock.id)) for key in lock.keys
+                    )
+        if lease_id not in self._lock_by_lease:
             return
-        reader, lock_id = self._lock_of[lease_id]
-        is_over_budget = lock_id not in self._successions and len(self._successions) >= MAX_LOCKS
-        if is_over_budget or self._successions[lock_id] >= MAX_HOLDERS:
+        reader, lock_id = self._lock_by_lease[lease_id]
+        is_over_budget = (
+            lock_id not in self._successor_counts and len(self._successor_counts) >= MAX_LOCKS
+        )
+        if is_over_budget or self._successor_counts[lock_id] >= MAX_HOLDERS:
             return
-        self._successions[lock_id] += 1
+        self._successor_counts[lock_id] += 1
         for lock in reader.data(now).last_locks or ():
             if lock.id == lock_id and lock.holder and lock.holder.has_lease:
-                self._lock_of[lock.holder.lease_id] = reader, lock_id
+                self._lock_by_lease[lock.holder.lease_id] = reader, lock_id
                 yield lock
 
 
 def _may_have_expired(samples: Sequence[Sample], now: float) -> bool:
     """Return whether a lease's last known deadline has passed, or it ended before any sample."""
-    usable = [item for item in samples if isinstance(item, LeaseSample) and is_usable(item)]
-    return not usable or deadline(usable[-1]).earliest - EARLY_S <= now
+    usable = [sample for sample in samples if isinstance(sample, LeaseSample) and is_usable(sample)]
+    return not usable or deadline(usable[-1]).earliest - EXPIRY_SLACK_S <= now

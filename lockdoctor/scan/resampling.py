@@ -7,16 +7,16 @@ from msgspec import Struct
 from lockdoctor.inference.lookup_schedule import compact_samples, keep_alive_period_s, last_keyless
 from lockdoctor.locks.leases import LeaseSample, Sample
 
-OVERDUE_SHOWS_S = 2.5
+OVERDUE_PROOF_DELAY_S = 2.5
 """How long after a keepalive is overdue a sample can prove it. etcd rounds the TTL down."""
 
 MAX_REPEATED_PER_S = 100
 """The maximum average rate of repeated samples, over all leases."""
 
-RECENT_KEYLESS = 4
-"""How many of a keyless lease's latest samples are kept. They show its client's rhythm."""
+RECENT_KEYLESS_SAMPLES = 4
+"""How many of a keyless lease's latest samples are kept. They show how often it is renewed."""
 
-RECENT_CHARTED = 60
+RECENT_CHARTED_SAMPLES = 60
 """How many of a holder's latest samples are kept in full, for its TTL history."""
 
 
@@ -24,20 +24,33 @@ class Resampling(Struct, frozen=True):
     """The sampling policy of a continuous scan, which lasts for its whole window."""
 
     has_carry_over: bool
-    """The previous interval's samples are enough for a report, so none has to be awaited."""
+    """Whether the previous interval's samples suffice for a report, so that none is awaited."""
 
-    def next_sample_at(self, last: LeaseSample, tracked: int) -> float:
-        """Return the latest time that would catch a stopped client before its lease expires."""
+    def next_sample_at(self, last: LeaseSample, tracked_count: int) -> float:
+        """
+        Return the latest time that would catch a stopped client before its lease expires.
+
+        Args:
+            tracked_count: The number of tracked leases. With many, the rate limit takes precedence.
+        """
         granted_s = last.granted_ttl_s
-        visible_for_s = granted_s - keep_alive_period_s(granted_s) - OVERDUE_SHOWS_S
-        return last.answered_at + max(1.0, visible_for_s, tracked / MAX_REPEATED_PER_S)
+        # If the client stops, its lease is provably overdue but not yet expired for this long.
+        visible_for_s = granted_s - keep_alive_period_s(granted_s) - OVERDUE_PROOF_DELAY_S
+        return last.answered_at + max(1.0, visible_for_s, tracked_count / MAX_REPEATED_PER_S)
 
     def compact(self, samples: tuple[Sample, ...]) -> tuple[Sample, ...]:
         """Thin out older samples, since every interim report replays all that are kept."""
         keyless = last_keyless(samples)
-        if len(keyless) > RECENT_KEYLESS:
+        if len(keyless) > RECENT_KEYLESS_SAMPLES:
             with_key = samples[: -len(keyless)]
-            return with_key + compact_samples(keyless[:-RECENT_KEYLESS]) + keyless[-RECENT_KEYLESS:]
-        if not keyless and len(samples) > 2 * RECENT_CHARTED:
-            return compact_samples(samples[:-RECENT_CHARTED]) + samples[-RECENT_CHARTED:]
+            return (
+                with_key
+                + compact_samples(keyless[:-RECENT_KEYLESS_SAMPLES])
+                + keyless[-RECENT_KEYLESS_SAMPLES:]
+            )
+        if not keyless and len(samples) > 2 * RECENT_CHARTED_SAMPLES:
+            return (
+                compact_samples(samples[:-RECENT_CHARTED_SAMPLES])
+                + samples[-RECENT_CHARTED_SAMPLES:]
+            )
         return samples

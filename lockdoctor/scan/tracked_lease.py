@@ -31,21 +31,21 @@ class TrackedLease(Struct, gc=False):
     needed: int
     """How many proven renewals decide it; 0 if a single sample is enough."""
     counts_from: float = -math.inf
-    """Renewals before this time decide nothing, for example those of a holder while it waited."""
+    """Renewals before this time are ignored, for example those from while a holder was waiting."""
     is_leaving: bool = False
     """Its key was just deleted. One more sample shows whether the lease went with it."""
     _builder: TraceBuilder | None = None
     """The renewals so far, updated with each sample. Freed once the lease is decided."""
 
     def count_from(self, at: float) -> None:
-        """Ignore renewals before a time."""
+        """Ignore renewals before `at`. The cutoff never moves back."""
         self.counts_from, self._builder = max(at, self.counts_from), None
 
     def counted(self, samples: Sequence[Sample]) -> Sequence[Sample]:
         """Return the samples since `counts_from`, or all of them if there is none that recent."""
         if samples[0].asked_at >= self.counts_from:
             return samples
-        return tuple(item for item in samples if item.asked_at >= self.counts_from) or samples
+        return tuple(sample for sample in samples if sample.asked_at >= self.counts_from) or samples
 
     def add(self, sample: Sample) -> None:
         """Update the renewal count with a new sample."""
@@ -53,11 +53,12 @@ class TrackedLease(Struct, gc=False):
             self._builder.add(sample)
 
     def next_sample_at(self, samples: Sequence[Sample]) -> float | None:
-        """Return when another sample could decide the lease; None if it is decided."""
+        """Return when another sample could decide the lease; None if it is already decided."""
         counted = self.counted(samples)
         builder = self._builder or TraceBuilder(ASSUME_STEADY_LEADER, counted)
         at = next_sample_at(counted, self.needed, builder)
-        # A sample that was in flight when `counts_from` moved is only a stand-in.
+        # If all samples predate `counts_from`, they are used only to pick the next time. The
+        # builder that counted them must not be kept.
         is_reusable = at is not None and counted[0].asked_at >= self.counts_from
         self._builder = builder if is_reusable else None
         return at
