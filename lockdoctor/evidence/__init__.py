@@ -1,4 +1,4 @@
-"""What readings prove: each fact with its numbers, its name in JSON, and its sentence."""
+"""The facts behind verdicts: each with its numbers, its name in JSON, and its sentence."""
 
 from __future__ import annotations
 
@@ -8,21 +8,21 @@ from msgspec import Struct
 
 
 class Fact(Struct, frozen=True):
-    """Something that was read. Its tag is its `kind` in JSON, and never changes."""
+    """Something that a run observed. Its tag is its `kind` in JSON, and must never change."""
 
     @classmethod
     def json_name(cls) -> str:
-        """Return the tag."""
+        """Return the fact's `kind` in JSON, which is its msgspec tag."""
         return str(cls.__struct_config__.tag)
 
     @abstractmethod
     def sentence(self) -> str:
-        """Return the sentence for all pages, no stronger than proven."""
+        """Describe the fact for any output format, claiming no more than was proven."""
 
 
 class Evidence(Fact, frozen=True):
-    """A fact behind a verdict; pages/evidence.json describes its fields."""
+    """A fact that supports a verdict. The JSON schema in `output` describes its fields."""
 
     def clause(self) -> str | None:
-        """Return the clause for a headline; None for evidence that is too long there."""
+        """Return a short phrase for a headline; None if this evidence does not fit in one."""
         return None

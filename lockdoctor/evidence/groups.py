@@ -1,4 +1,4 @@
-"""Evidence on groups of keys that are a problem only together."""
+"""Evidence on groups of keys that are a problem only when taken together."""
 
 from __future__ import annotations
 

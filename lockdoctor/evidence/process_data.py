@@ -1,4 +1,4 @@
-"""What a report holds about client processes and about etcd's own counters."""
+"""What a report contains about client processes and about etcd's own counters."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ class Frame(NamedTuple):
     """One call on a stack."""
 
     function: str
-    """As Go writes it: main.request, github.com/acme/jobs.(*Queue).Take."""
+    """The name as Go prints it: main.request, github.com/acme/jobs.(*Queue).Take."""
     place: str
     """The file name and line; empty if the dump has neither."""
     folder: str = ""
@@ -23,12 +23,12 @@ class Frame(NamedTuple):
 
     @property
     def text(self) -> str:
-        """Return the call as text for people."""
+        """The call for display: `main.request (main.go:42)`."""
         return f"{self.function} ({self.place})" if self.place else self.function
 
 
 class CallSite(NamedTuple):
-    """A place in the process's own code, and the number of goroutines from there."""
+    """A place in the application's own code, and the number of goroutines that called from it."""
 
     call: str
     """The function called there: Lock, Campaign or NewSession."""
@@ -44,8 +44,8 @@ class Opener(NamedTuple):
     has_ended: bool
     frames: tuple[Frame, ...]
     """
-    Where it is in the process's own code, the innermost call first. Of one that has ended: where it
-    opened them, if GODEBUG=tracebackancestors=1 is set.
+    Its stack within the application's own code, the innermost call first. For one that has exited,
+    this is where it created the sessions, if GODEBUG=tracebackancestors=1 is set.
     """
     parked_in: str = ""
     """The statement that blocks it forever, such as `select {}`; empty if it can still run."""
@@ -65,10 +65,10 @@ class SessionOpener(NamedTuple):
 
 
 class OpenerSite(Struct, frozen=True, kw_only=True):
-    """A place in the process's code whose goroutines opened sessions."""
+    """A place in the application's code whose goroutines created sessions."""
 
     frame: Frame | None
-    """None for openers that were never seen."""
+    """None for goroutines whose stack was never seen."""
     sessions: int
     added: int | None
     """Sessions created since the first dump; None if there was only one dump."""
@@ -84,94 +84,94 @@ class GoroutineCounts(Struct, frozen=True, kw_only=True):
     """Live sessions, each with a lease that this process renews."""
     keepalives: int
     """
-    Leases that it keeps alive, with those of the sessions. Newer clients hide some others (from
-    3.4.28 and 3.5.10 on, those whose context cannot be cancelled).
+    The number of leases that it keeps alive, including those of sessions. From 3.4.28 and 3.5.10
+    on, clients hide keepalives whose context cannot be canceled.
     """
     named_keepalives: int
     """
-    Of the keepalives, those whose arguments show the lease's ID. Which Go shows it depends on its
-    version and on the client's.
+    The number of keepalives whose arguments show the lease ID. That depends on the versions of Go
+    and of the etcd client.
     """
     clients: int
     """Clients that have ever kept a lease alive."""
     lock_waiters: int
     candidates: int
-    """Goroutines that wait to win an election."""
+    """Goroutines that are waiting to win an election."""
     oldest_keepalive_s: int | None
     """
-    The minimum time that the oldest keepalive has run, in whole minutes; None where the profile
-    has no time.
+    A lower bound on the age of the oldest keepalive, rounded to whole minutes; None if the dump has
+    no times.
     """
     callers: tuple[CallSite, ...]
     words: frozenset[LeaseId]
     """
-    Where the profile shows arguments: numbers that include the IDs of all leases kept alive, and
-    pointers. One that is also a lease of etcd is no coincidence.
+    The argument values that the dump shows: the IDs of the leases kept alive, mixed with pointers.
+    A value that matches a lease in etcd is no coincidence.
     """
     is_whole: bool
     """False if the dump is truncated, so that every count is a lower bound."""
     openers: Mapping[int, Opener] = {}
-    """By their goroutine numbers; Go 1.21 and later have them, in a whole profile with debug=2."""
+    """By goroutine ID. This needs Go 1.21 or later, and a complete dump with debug=2."""
     opened_by: Mapping[LeaseId, int] = {}
-    """The number of the goroutine that opened the lease's session; from Go 1.22 on."""
+    """The ID of the goroutine that created each lease's session. This needs Go 1.22 or later."""
 
     @property
     def waiting(self) -> int:
-        """Return the number of sessions that wait for their turn; each has a key in etcd."""
+        """The number of sessions waiting for a lock or an election. Each has a key in etcd."""
         return self.lock_waiters + self.candidates
 
     @property
     def names_all_leases(self) -> bool:
-        """Return whether the profile names every lease that the process keeps alive."""
+        """Whether the dump shows the ID of every lease that the process keeps alive."""
         return self.is_whole and 0 < self.keepalives == self.named_keepalives
 
     @property
     def beyond_sessions(self) -> int:
-        """Return the minimum number of leases kept alive without a session."""
+        """A lower bound on the number of leases that are kept alive without a session."""
         return max(0, self.keepalives - self.sessions)
 
 
 class LeaseCounters(Struct, frozen=True, kw_only=True):
-    """Counters of etcd; None where they are unknown."""
+    """etcd's lease counters, from its metrics. Each is None if it is unknown."""
 
     granted: int | None
     revoked: int | None
-    """Leases that ended for any reason, with those that expired."""
+    """Leases that ended for any reason, including those that expired."""
     expired: int | None
     """Leases that expired; only a leader counts them."""
     renewed: int | None
-    """Only a leader counts them."""
+    """Keepalives handled; only a leader counts them."""
     leader_changes: int | None
     keepalive_streams: int | None
-    """Streams on which clients renew leases, open now; a client has one for all its leases."""
+    """Currently open keepalive streams. A client uses one for all its leases."""
 
 
 class MemberCounters(LeaseCounters, frozen=True, kw_only=True):
     """The counters of one member at one moment."""
 
     member: str
-    """Where they were read, without any password."""
+    """The address that they were read from, without any password."""
     read_at: float
     started_at: float | None
-    """When the member's process began to count."""
+    """When the member's process started, and with it the counters."""
     is_leader: bool | None
 
 
 class MemberCounterChanges(LeaseCounters, frozen=True, kw_only=True):
-    """The counts of one member in the time watched; the streams are open at its end."""
+    """How much one member's counters grew during the scan. The stream count is the final one."""
 
     member: str
     watched_s: float
     was_restarted: bool
-    """It restarted its counters meanwhile, so that its counts for that time are unknown."""
+    """The member restarted and reset its counters, so their growth is unknown."""
 
 
 class CounterChanges(LeaseCounters, frozen=True, kw_only=True):
-    """The counts of all members that were read, in the time watched."""
+    """How much the counters of all members that were read grew during the scan."""
 
     members: tuple[MemberCounterChanges, ...]
     watched_s: float
-    """The shortest time between a member's two readings, in seconds."""
+    """The shortest time between the two reads of a member."""
 
 
 class ProcessReport(Struct, frozen=True, kw_only=True):
@@ -181,24 +181,24 @@ class ProcessReport(Struct, frozen=True, kw_only=True):
     source: str
     counts: GoroutineCounts
     is_saved: bool
-    """The profile was saved earlier, so that its counts are not of this moment."""
+    """The dump comes from a file, so its counts are not current."""
     sessions_before: int | None
-    """Live sessions at the beginning of the window; None where the process was not read then."""
+    """Live sessions at the start of the window; None if the process was not read then."""
     goroutines_before: int | None = None
     """Goroutines at the start of the window; None if the process was not read then."""
     watched_s: float
-    """Seconds from the first reading of it to the last."""
+    """The time from its first dump to its last."""
     keyless_kept: int | None
     """
-    The number of etcd's renewed leases without keys that it keeps alive, by their IDs; None where
-    the leases could not be read, or the profile does not show the ID of each lease kept alive.
+    How many of etcd's keyless, renewed leases it keeps alive, matched by ID. None if the leases
+    could not be read, or the dump does not show every lease ID.
     """
     locks_held: int | None
     """The report's locks that it holds; None unless the dump shows every lease ID."""
     agreement: CountComparison | None
     """How its session count compares with etcd's keyless leases; None if those are unknown."""
     openers: tuple[OpenerSite, ...] = ()
-    """Where its live sessions were opened."""
+    """Where its live sessions were created."""
     profiles: int = 0
     """The number of dumps for which Go paused the process."""
     paused_at_most_s: float = 0.0
@@ -227,5 +227,5 @@ class LocalProcess(Struct, frozen=True, kw_only=True):
 
     @property
     def name(self) -> str:
-        """Return the name that reports use: `orders (pid 4711)`."""
+        """The name that reports use: `orders (pid 4711)`."""
         return f"{self.program} (pid {self.pid})"

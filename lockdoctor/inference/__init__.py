@@ -1,1 +1,1 @@
-"""What readings prove: renewals, leadership, expiry, age, queue activity."""
+"""What lease samples and watch events prove: renewals, leadership, hold ages, queue activity."""

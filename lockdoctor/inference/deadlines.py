@@ -1,4 +1,12 @@
-"""What single readings show: the deadline of a lease, a new leader, a late end."""
+"""
+Bound a lease's deadline from one sample, and detect leases that etcd failed to revoke.
+
+A sample that was requested at t0 and answered at t1, with r whole seconds remaining, places the
+deadline in an interval. Two intervals that cannot overlap prove a renewal.
+
+Source: Renew and Remaining in etcd's server/lease/lessor.go, and LeaseTimeToLive in v3_server.go,
+which truncates the remaining time toward zero. Verified on 3.4.23 and 3.5.1.
+"""
 
 from __future__ import annotations
 
@@ -11,38 +19,31 @@ from msgspec import Struct
 
 from lockdoctor.locks.leases import FOREVER_S, LeadershipProbe, LeaseNotFound, LeaseSample, Sample
 
-# Find the interval in which a lease's deadline lies, from one reading of it.
-#
-# A reading that was asked at t0 and answered at t1, with r whole seconds remaining, places the
-# deadline. Deadlines that cannot agree prove renewals.
-#
-# Source: Renew and Remaining in etcd's server/lease/lessor.go, LeaseTimeToLive in v3_server.go (the
-# remaining time is cut to whole seconds toward zero); tried on 3.4.23 and 3.5.1.
-
-
 CLOCK_DRIFT = 200e-6
 """
-How much faster one clock can run than another, as a share: NTP slews by up to 500 us/s for short
-times, a free quartz stays below 100 ppm. This keeps a long TTL from proving a false renewal.
+How much faster one clock can run than another, as a fraction.
+
+NTP slews by up to 500 us/s for short periods, and a free-running quartz stays below 100 ppm. The
+allowance keeps a long TTL from proving a renewal that never happened.
 """
 
 
 class Interval(Struct, frozen=True, gc=False):
-    """A stretch of time that contains a moment."""
+    """The bounds on the time of an event that is not known exactly."""
 
     earliest: float
     latest: float
 
     def before(self, seconds: float) -> Interval:
-        """Return the interval of a moment that many seconds earlier."""
+        """Return this interval shifted earlier by `seconds`."""
         return Interval(self.earliest - seconds, self.latest - seconds)
 
 
 def deadline(sample: LeaseSample) -> Interval:
     """
-    Return the interval in which the lease will end, unless it is renewed before.
+    Return the interval in which the lease will expire unless it is renewed.
 
-    The remaining time is cut toward zero, so 0 means any value between -1 and 1.
+    etcd truncates the remaining TTL toward zero, so 0 means any value between -1 and 1.
     """
     remaining = sample.remaining_ttl_s
     min_s = remaining if remaining >= 1 else remaining - 1
@@ -51,84 +52,87 @@ def deadline(sample: LeaseSample) -> Interval:
 
 
 def last_refresh(sample: LeaseSample) -> Interval:
-    """Return the interval of the last grant or renewal, where no leader interfered."""
+    """Return when the lease was last granted or renewed, assuming no leader change reset it."""
     return deadline(sample).before(sample.granted_ttl_s)
 
 
 def is_usable(sample: LeaseSample) -> bool:
-    """Return whether the reading is usable; a former leader reports no end."""
+    """Return whether a sample has a real TTL. A deposed leader reports a TTL of "forever"."""
     return sample.remaining_ttl_s < FOREVER_S
 
 
 def fewest_renewals(from_deadline: Interval, to_deadline: Interval, granted_ttl_s: int) -> int:
     """
-    Return the fewest renewals that moved a deadline from one interval to another.
+    Return the minimum number of renewals that can move a deadline between two intervals.
 
-    A client renews before the deadline, so one renewal moves it by the granted TTL at most. The
-    result is 0 where the intervals do not prove that it moved at all.
+    A client renews before the deadline, so one renewal moves it by at most the granted TTL. The
+    result is 0 if the intervals do not prove that it moved at all.
     """
     gained_s = to_deadline.earliest - from_deadline.latest
-    # The clocks have drifted since the first reading, at most a granted TTL before its deadline.
-    read_within_s = granted_ttl_s + max(0.0, to_deadline.latest - from_deadline.earliest)
-    gained_s -= CLOCK_DRIFT * read_within_s
+    # Allow for clock drift since the first sample, at most one granted TTL before its deadline.
+    max_elapsed_s = granted_ttl_s + max(0.0, to_deadline.latest - from_deadline.earliest)
+    gained_s -= CLOCK_DRIFT * max_elapsed_s
     if gained_s <= 0:
         return 0
     return max(1, math.ceil(gained_s / granted_ttl_s))
 
 
-# Find when a new leader might have reset every lease: that rise is no renewal.
-
-
 TERM_CONFIRM_DELAY_S = 1.0
 """
-An answer confirms a raft term only if it was asked this many seconds after the reading in question.
+A response confirms a sample's raft term only if it was requested at least this much later.
 
-A member can answer with a TTL that a new leader has already reset while its header still carries
-the old term (seen on 3.4.23 and 3.5.1), until it has applied the new leader's first entry.
+A member can return a TTL that a new leader has already reset while its header still carries the old
+term, until it has applied the new leader's first entry. Seen on 3.4.23 and 3.5.1.
 """
 
 
-PROMOTION_SHOWS_S = 5.0
+PROMOTION_VISIBLE_S = 5.0
 """
-The maximum time by which the promotion precedes a reading that shows it: election time-out and the
-leases' spread. Only a second check: the raft term is the first.
+How long after a leader's promotion a sample can still reveal it (see `shows_promotion`).
+
+It covers the election timeout and etcd's spreading of expiries. This is only a second check; the
+raft term is the first.
 """
 
 
 class Leadership(Struct, frozen=True):
-    """The raft leadership by all answers of a run: under which term a rise counts."""
+    """
+    The raft terms and leaders that a run saw, used to tell renewals from leader changes.
+
+    A new etcd leader resets the TTL of every lease, which looks like a renewal.
+    """
 
     last_asked_under: dict[int, float]
-    """Of each raft term, when the last answer was asked that still carried it."""
+    """For each raft term, when the last request was sent whose response still carried it."""
     marks: tuple[float, ...]
-    """When readings were answered that show a promotion by themselves, in order."""
+    """The response times of the samples that reveal a new leader by their TTL alone, sorted."""
     leaders_under: dict[int, set[int]]
-    """Of each raft term, the leaders that answers named: a second one shows a term that lags."""
+    """The leader IDs reported for each raft term. Two of them mean that a header's term lagged."""
     confirmed: bool = False
-    """Take each term as confirmed: for planning, before the answers that confirm it arrive."""
+    """Treat every term as confirmed. Used for scheduling, before the confirmation can arrive."""
 
     @classmethod
     def of(cls, samples: Iterable[Sample], probes: Iterable[LeadershipProbe] = ()) -> Leadership:
-        """Return the leadership by every reading and every other answer of the run."""
+        """Build the leadership from a run's samples and its other responses with a raft term."""
         seen = SeenLeadership()
         for sample in samples:
             seen.add(sample)
         return seen.with_probes(probes)
 
     def joined(self, other: Leadership) -> Leadership:
-        """Return the leadership by the answers of both."""
+        """Return the leadership that combines the observations of this one and another."""
         last_asked, leaders = dict(self.last_asked_under), dict(self.leaders_under)
         for term, asked_at in other.last_asked_under.items():
             last_asked[term] = max(asked_at, last_asked.get(term, -math.inf))
-        for term, known in other.leaders_under.items():
-            leaders[term] = known | leaders.get(term, set())
+        for term, leader_ids in other.leaders_under.items():
+            leaders[term] = leader_ids | leaders.get(term, set())
         return Leadership(last_asked, tuple(sorted({*self.marks, *other.marks})), leaders)
 
     def is_steady(self, earlier: LeaseSample, later: LeaseSample) -> bool:
         """
-        Return whether one leader led from before the first reading to after the other.
+        Return whether the same leader led from before the earlier sample until after the later.
 
-        Only then is a rise of the remaining TTL the work of a client.
+        Only then is an increase in the remaining TTL the work of a client.
         """
         return earlier.raft_term == later.raft_term and (
             self.confirmed or self._is_confirmed(earlier, later)
@@ -137,49 +141,51 @@ class Leadership(Struct, frozen=True):
     @property
     def confirmed_until(self) -> float:
         """
-        Return the time up to which every TTL increase is known to be a renewal.
+        The time up to which every TTL increase is known to be a renewal.
 
         After any sign of a leader change it is minus infinity, and each lease needs its own check.
         """
-        leaders = max(map(len, self.leaders_under.values()), default=1)
-        if len(self.last_asked_under) != 1 or self.marks or leaders > 1:
+        max_leaders_per_term = max(map(len, self.leaders_under.values()), default=1)
+        if len(self.last_asked_under) != 1 or self.marks or max_leaders_per_term > 1:
             return -math.inf
         return max(self.last_asked_under.values()) - TERM_CONFIRM_DELAY_S
 
     def rose_after(self, raft_term: int) -> bool:
-        """Return whether an answer had a higher term or another leader."""
+        """Return whether any response showed a higher term, or a second leader in this term."""
         highest = max(self.last_asked_under, default=raft_term)
         return highest > raft_term or len(self.leaders_under.get(raft_term, ())) > 1
 
     def _is_confirmed(self, earlier: LeaseSample, later: LeaseSample) -> bool:
+        """Return whether a later response confirms the term, and nothing shows a new leader."""
         return (
             self.last_asked_under.get(later.raft_term, -math.inf)
             >= later.answered_at + TERM_CONFIRM_DELAY_S
-            and not self._marked(earlier.asked_at, later.answered_at)
+            and not self._has_promotion_between(earlier.asked_at, later.answered_at)
             and len(self.leaders_under.get(later.raft_term, ())) <= 1
         )
 
-    def _marked(self, since: float, until: float) -> bool:
-        at = bisect_left(self.marks, since)
-        return at < len(self.marks) and self.marks[at] <= until + PROMOTION_SHOWS_S
+    def _has_promotion_between(self, since: float, until: float) -> bool:
+        """Return whether a sample reveals a promotion that may fall between two times."""
+        index = bisect_left(self.marks, since)
+        return index < len(self.marks) and self.marks[index] <= until + PROMOTION_VISIBLE_S
 
 
 class SeenLeadership:
-    """The leadership by all readings so far, which are not read again."""
+    """Accumulates raft terms sample by sample, so that building a Leadership stays cheap."""
 
     def __init__(self) -> None:
         self._last_asked: dict[int, float] = {}
-        self._marks: set[float] = set()
+        self._promotion_times: set[float] = set()
 
     def add(self, sample: Sample) -> None:
-        """Take one more reading."""
+        """Record a sample's raft term, and whether its TTL reveals a new leader."""
         term = sample.raft_term
         self._last_asked[term] = max(sample.asked_at, self._last_asked.get(term, -math.inf))
         if isinstance(sample, LeaseSample) and shows_promotion(sample):
-            self._marks.add(sample.answered_at)
+            self._promotion_times.add(sample.answered_at)
 
     def with_probes(self, probes: Iterable[LeadershipProbe]) -> Leadership:
-        """Return the leadership by the readings and some other answers."""
+        """Return the leadership from the samples so far, plus other responses with a raft term."""
         last_asked = dict(self._last_asked)
         leaders: dict[int, set[int]] = {}
         for probe in probes:
@@ -187,58 +193,54 @@ class SeenLeadership:
             last_asked[term] = max(probe.asked_at, last_asked.get(term, -math.inf))
             if probe.leader_id:
                 leaders.setdefault(term, set()).add(probe.leader_id)
-        return Leadership(last_asked, tuple(sorted(self._marks)), leaders)
+        return Leadership(last_asked, tuple(sorted(self._promotion_times)), leaders)
 
 
 def shows_promotion(sample: LeaseSample) -> bool:
     """
-    Return whether only a new leader can have caused this reading.
+    Return whether only a newly elected leader can have caused this sample's TTL.
 
-    After a grant or a renewal, a reading shows at most the granted TTL - 1, since the time is
-    rounded down.
+    After a grant or a renewal, a sample shows at most the granted TTL - 1, because the time is
+    rounded down. A new leader adds the election timeout to every lease.
     """
     return sample.remaining_ttl_s >= sample.granted_ttl_s
 
 
-# Find leases that etcd failed to end, lost, or lists though they are gone.
-#
-# Under churn a lease and its keys can end between any two answers, a member can lag behind another
-# for a moment, and many leases that expire at once are ended with a delay of seconds. So each
-# conclusion here needs two readings of the same, with time in between.
-
-
 CONFIRM_AFTER_S = 5.0
 """
-The minimum time between the two readings, in seconds.
+The minimum time between two samples that confirm an unrevoked or a missing lease.
 
-When 4,800 leases expired at once, etcd 3.4 and 3.5 were three seconds late with the last of them.
+One sample is not enough. Under churn a lease and its keys can vanish between any two responses, a
+member can lag for a moment, and a mass expiry is revoked with a delay: when 4,800 leases expired at
+once, etcd 3.4 and 3.5 revoked the last of them three seconds late.
 """
 
 
 def expired_for_s(samples: Sequence[Sample]) -> float | None:
     """
-    Return the minimum time by which etcd is late to end a lease, in seconds.
+    Return how long, at least, a lease has been expired without etcd revoking it.
 
     Returns:
-        None where etcd is not late, or where it was not seen twice.
+        None unless two samples at least CONFIRM_AFTER_S apart show that.
     """
-    is_confirmed = _confirmed_since(samples, is_late) is not None
-    last = samples[-1] if is_confirmed else None
+    if _confirmed_since(samples, is_late) is None:
+        return None
+    last = samples[-1]
     return float(-last.remaining_ttl_s) if isinstance(last, LeaseSample) else None
 
 
 def gone_since(samples: Sequence[Sample]) -> float | None:
     """
-    Return since when a lease is gone, if two readings apart in time found it gone.
+    Return when a lease was first found missing.
 
     Returns:
-        When the first of them was answered.
+        None unless two samples at least CONFIRM_AFTER_S apart show that it is gone.
     """
     return _confirmed_since(samples, _is_gone)
 
 
 def is_late(sample: Sample) -> bool:
-    """Return whether the lease's TTL had expired, though etcd had it still."""
+    """Return whether a sample shows a lease that has expired, but that etcd has not revoked."""
     return isinstance(sample, LeaseSample) and is_usable(sample) and sample.remaining_ttl_s < 0
 
 
@@ -246,10 +248,16 @@ def _is_gone(sample: Sample) -> bool:
     return isinstance(sample, LeaseNotFound)
 
 
-def _confirmed_since(samples: Sequence[Sample], shows: Callable[[Sample], bool]) -> float | None:
-    """Return when the first of the last successive readings that show it was answered."""
-    successive = list(takewhile(shows, reversed(samples)))
-    if not successive:
+def _confirmed_since(
+    samples: Sequence[Sample], condition: Callable[[Sample], bool]
+) -> float | None:
+    """
+    Return when the final streak of samples that meet a condition began.
+
+    Returns None if there is no such streak, or it spans less than CONFIRM_AFTER_S.
+    """
+    streak = list(takewhile(condition, reversed(samples)))
+    if not streak:
         return None
-    last, first = successive[0], successive[-1]
+    last, first = streak[0], streak[-1]
     return first.answered_at if last.asked_at - first.answered_at >= CONFIRM_AFTER_S else None

@@ -19,7 +19,7 @@ MAX_LOCKS = 8
 """The maximum number of locks searched in one run."""
 
 REVISIONS_PER_ATTEMPT = 2
-"""An attempt that gave up wrote its key and deleted it."""
+"""An attempt that gave up took two revisions: one wrote its key, and one deleted it."""
 
 
 def holders_to_search(
@@ -36,8 +36,9 @@ def holders_to_search(
     explained = sorted({key.mod_revision for key in present})
 
     def has_room(holder: LockKey) -> bool:
-        later = len(explained) - bisect_right(explained, holder.create_revision)
-        return revision - holder.create_revision - later >= REVISIONS_PER_ATTEMPT
+        """Return whether enough unexplained revisions follow the holder's for one attempt."""
+        explained_count = len(explained) - bisect_right(explained, holder.create_revision)
+        return revision - holder.create_revision - explained_count >= REVISIONS_PER_ATTEMPT
 
     return heapq.nsmallest(
         MAX_LOCKS,
@@ -46,22 +47,24 @@ def holders_to_search(
     )
 
 
-def revisions_to_read(created: int, recent: int, now: int, reads: int) -> list[int]:
+def revisions_to_read(
+    create_revision: int, recent_revision: int, now_revision: int, max_reads: int
+) -> list[int]:
     """
-    Choose at most `reads` revisions between the holder's creation and now, the newest first.
+    Choose at most `max_reads` revisions between the holder's creation and now, the newest first.
 
     Args:
-        recent: Half of the reads go to revisions from this one on. Otherwise a hold that has lasted
-            for weeks would dilute the last few minutes.
+        recent_revision: Half of the reads go to revisions from this one on. Otherwise a hold that
+            has lasted for weeks would dilute the last few minutes.
     """
-    everything = range(created + 1, now)
-    if len(everything) <= reads:
-        return list(reversed(everything))
+    all_revisions = range(create_revision + 1, now_revision)
+    if len(all_revisions) <= max_reads:
+        return list(reversed(all_revisions))
     # Random, not evenly spaced: puts and deletes alternate, and an even stride can miss every put.
-    choose = Random(now).sample  # noqa: S311 - not a secret
-    latest = range(max(recent, everything.start), now)
-    chosen = {*choose(latest, min(len(latest), reads // 2))}
-    chosen.update(choose(everything, reads - len(chosen)))
+    choose = Random(now_revision).sample  # noqa: S311 - not a secret
+    latest = range(max(recent_revision, all_revisions.start), now_revision)
+    chosen = {*choose(latest, min(len(latest), max_reads // 2))}
+    chosen.update(choose(all_revisions, max_reads - len(chosen)))
     return sorted(chosen, reverse=True)
 
 

@@ -1,10 +1,10 @@
 """
-Find how long a lock was held before, from reads at old revisions of etcd.
+Work out how long a lock was held before, from reads at old revisions of etcd.
 
-In a queue, keys only come in behind: a key that is first at two revisions was first all the time
-between. So a few reads bound every earlier hold, also those that none of them met. Lengths are in
-writes to etcd, which has no times; two answers with a revision and a time, one from before a hold
-and one from after it, bound its seconds.
+New keys only join the back of a queue, so a key that is first at two revisions was first all the
+time in between. A few reads therefore bound every previous hold, even those that no read saw.
+Lengths are in revisions, because etcd stores no times. Two revisions with known times, one before a
+hold and one after it, bound its length in seconds.
 """
 
 from __future__ import annotations
@@ -19,75 +19,83 @@ from lockdoctor.evidence.holds import MIN_ALIKE, MIN_WRITES, EarlierHold, Earlie
 from lockdoctor.locks.locks import Hold
 from lockdoctor.model.prior_runs import RevisionTime
 
-SPAN = 16
-"""How far to read back, as a multiple of the present hold's length ..."""
+INITIAL_REACH = 16
+"""How far to read back at first, as a multiple of the current hold's length."""
 
-FURTHER = 8
-"""... and again this many times as far, while no earlier hold was met: some jobs are rare."""
+REACH_GROWTH = 8
+"""The factor by which to read further back while no previous hold is found. Some jobs are rare."""
 
-FINE = 5
-"""The reads may stop once each gap between them is this many times shorter than the hold."""
+MIN_HOLD_TO_GAP_RATIO = 5
+"""The search may stop once every gap between reads is this many times shorter than the hold."""
 
-LATEST = 5
-"""... and so many earlier holders were met."""
+LATEST_HOLD_COUNT = 5
+"""How many previous holds the search must find before it may stop, and how many it reports."""
 
 
 class PreviousHoldsSearch:
-    """Chooses the revisions to read, and says what the reads prove."""
+    """A search for one lock's previous holds. It picks the revisions; the caller reads them."""
 
     def __init__(self, holder: Hold, name: bytes, first_seen: int, now: int) -> None:
         """
-        Begin with a holder that this run saw at two revisions.
+        Start from a holder that this run saw at two revisions.
 
         Args:
-            name: The lock's name; a key below another name only blocks it.
+            name: The lock's name. A key of another lock can block it, but is not a previous holder.
+            first_seen: The revision at which the run first saw the holder.
+            now: The revision at which the run last saw the holder.
         """
         self.holder = holder
         self.now = now
         self.since = first_seen
-        """The first revision at which the present holder was seen to hold the lock."""
+        """The earliest revision at which the current holder was seen holding the lock."""
         self._not_before = holder.create_revision - 1
+        """The latest revision at which the current holder is known not to have held the lock."""
         self._name = name
-        self._seen: dict[int, Hold | None] = {first_seen: holder, now: holder}
+        self._first_key_at: dict[int, Hold | None] = {first_seen: holder, now: holder}
+        """The first key in the queue at each revision read so far; None if the queue was empty."""
         self._spans: dict[Hold, tuple[int, int]] = {}
-        """Of each earlier holder, the first and the last revision at which it was seen."""
+        """For each previous holder, the first and the last revision at which it was seen."""
 
     def see_held(self, now: int) -> None:
-        """Take a later revision, at which the holder still holds the lock."""
+        """Record a later revision at which the current holder still holds the lock."""
         if self.now != self.since:
-            self._seen.pop(self.now, None)
+            self._first_key_at.pop(self.now, None)
         self.now = max(self.now, now)
-        self._seen[self.now] = self.holder
+        self._first_key_at[self.now] = self.holder
 
-    def revisions(self, known: Sequence[int] = ()) -> Iterator[int]:
+    def revisions(self, timed_revisions: Sequence[int] = ()) -> Iterator[int]:
         """
-        Yield the revisions to read; call add() before the next one, unless etcd was compacted.
+        Yield the revisions to read. Call `add` after each one, unless it has been compacted.
 
         Args:
-            known: Revisions whose times are known, in order: one before a hold bounds its seconds.
+            timed_revisions: The revisions whose times are known, sorted. Reading one from before a
+                hold bounds that hold in seconds.
         """
         yield from self._find_beginning()
-        reach = SPAN
+        reach = INITIAL_REACH
         while True:
-            low = yield from self._reach_back(reach, known)
-            gaps = [(low - high, low, high) for low, high in pairwise(sorted(self._seen))]
+            low = yield from self._reach_back(reach, timed_revisions)
+            # Bisect the widest gap between reads first. Widths are negated, since heapq is a
+            # min-heap.
+            gaps = [(low - high, low, high) for low, high in pairwise(sorted(self._first_key_at))]
             heapq.heapify(gaps)
             while gaps and not self._is_enough(-gaps[0][0]):
                 _, begin, end = heapq.heappop(gaps)
-                if end - begin <= 1 or self._is_closed(begin, end):
+                if end - begin <= 1 or self._has_same_holder(begin, end):
                     continue
                 middle = (begin + end) // 2
                 yield middle
-                if middle in self._seen:
+                if middle in self._first_key_at:
                     heapq.heappush(gaps, (begin - middle, begin, middle))
                     heapq.heappush(gaps, (middle - end, middle, end))
-            if self._spans or low <= 1 or low not in self._seen:
+            # Stop if a previous hold was found, or there is nothing older left to read.
+            if self._spans or low <= 1 or low not in self._first_key_at:
                 return
-            reach *= FURTHER
+            reach *= REACH_GROWTH
 
     def add(self, revision: int, first: Hold | None) -> None:
-        """Take the first key in the queue at a revision."""
-        self._seen[revision] = first
+        """Record the first key in the queue at a revision; None if the queue was empty."""
+        self._first_key_at[revision] = first
         if first == self.holder:
             self.since = min(self.since, revision)
             return
@@ -98,121 +106,152 @@ class PreviousHoldsSearch:
 
     @property
     def at_least(self) -> int:
-        """Return the writes since the present holder was first seen to hold the lock."""
+        """A lower bound on the current hold's length, in revisions."""
         return self.now - self.since
 
-    def result(self, marks: Sequence[RevisionTime]) -> EarlierHolds | None:
+    def result(self, revision_times: Sequence[RevisionTime]) -> EarlierHolds | None:
         """
-        Return what the reads prove; None where nothing from before the hold was readable.
+        Return what the reads prove; None if nothing from before the hold was readable.
 
         Args:
-            marks: The revisions whose times are known.
+            revision_times: The revisions whose times are known.
         """
-        reads = sorted(revision for revision in self._seen if revision <= self.since)
+        reads = sorted(revision for revision in self._first_key_at if revision <= self.since)
         if len(reads) < 2:  # noqa: PLR2004 - the hold itself, and one before
             return None
-        around = [pair for pair in pairwise(reads) if not self._is_closed(*pair)]
-        around += [self._around(holder, reads) for holder in self._spans]
+        # A hold that no read saw must fit between two neighboring reads.
+        bounds = [pair for pair in pairwise(reads) if not self._has_same_holder(*pair)]
+        bounds += [self._enclosing_revisions(holder, reads) for holder in self._spans]
         return EarlierHolds(
             met=len(self._spans),
-            alike=self._alike,
-            latest=tuple(self._measured(holder, reads, marks) for holder in self._latest),
-            longest_at_most=max(end - begin for begin, end in around),
+            alike=self._comparable_count,
+            latest=tuple(
+                self._measure_hold(holder, reads, revision_times) for holder in self._latest_holders
+            ),
+            longest_at_most=max(end - begin for begin, end in bounds),
             this_at_least=self.at_least,
             writes=self.since - reads[0],
-            longest_at_most_s=_finite(max(_at_most_s(marks, *pair) for pair in around)),
-            this_at_least_s=_at_least_s(marks, self.since, self.now),
+            longest_at_most_s=_finite_or_none(
+                max(_at_most_s(revision_times, *pair) for pair in bounds)
+            ),
+            this_at_least_s=_at_least_s(revision_times, self.since, self.now),
             since_at=min(
-                (m.answered_at for m in marks if reads[0] <= m.revision < self.since), default=None
+                (
+                    timed.answered_at
+                    for timed in revision_times
+                    if reads[0] <= timed.revision < self.since
+                ),
+                default=None,
             ),
         )
 
-    def _measured(
-        self, holder: Hold, reads: Sequence[int], marks: Sequence[RevisionTime]
+    def _measure_hold(
+        self, holder: Hold, reads: Sequence[int], revision_times: Sequence[RevisionTime]
     ) -> EarlierHold:
-        (first, last), (begin, end) = self._spans[holder], self._around(holder, reads)
+        """Return lower and upper bounds on one previous hold, in revisions and in seconds."""
+        (first, last), (begin, end) = self._spans[holder], self._enclosing_revisions(holder, reads)
         return EarlierHold(
             writes=last - first,
-            for_s=_at_least_s(marks, first, last),
+            for_s=_at_least_s(revision_times, first, last),
             writes_at_most=end - begin,
-            at_most_s=_finite(_at_most_s(marks, begin, end)),
+            at_most_s=_finite_or_none(_at_most_s(revision_times, begin, end)),
         )
 
-    def _around(self, holder: Hold, reads: Sequence[int]) -> tuple[int, int]:
-        """Return a revision after which an earlier hold began, and one by which it had ended."""
+    def _enclosing_revisions(self, holder: Hold, reads: Sequence[int]) -> tuple[int, int]:
+        """Return a revision after which a previous hold began, and one by which it had ended."""
         first, last = self._spans[holder]
-        place = bisect_left(reads, first)
-        before = reads[place - 1] if place else 0
+        index = bisect_left(reads, first)
+        before = reads[index - 1] if index else 0
         return max(before, holder.create_revision - 1), reads[bisect_right(reads, last)]
 
     @property
-    def _latest(self) -> list[Hold]:
-        return heapq.nlargest(LATEST, self._spans, key=lambda holder: self._spans[holder][1])
+    def _latest_holders(self) -> list[Hold]:
+        """The most recent previous holders, the latest first."""
+        return heapq.nlargest(
+            LATEST_HOLD_COUNT, self._spans, key=lambda holder: self._spans[holder][1]
+        )
 
     @property
-    def _alike(self) -> int:
+    def _comparable_count(self) -> int:
         """
-        Return how many of the last holds spanned at least as many writes as the present one.
+        How many of the latest holds spanned at least as many revisions as the current one.
 
-        Of all holds, some will have met a burst of writes.
+        Older holds do not count: among many, some will always have coincided with a burst of
+        writes.
         """
         at_most = self.now - self._not_before
-        spans = map(self._spans.__getitem__, self._latest)
+        spans = map(self._spans.__getitem__, self._latest_holders)
         return sum(last - first >= at_most for first, last in spans)
 
     def _find_beginning(self) -> Iterator[int]:
-        """Yield reads until it is known, to a quarter, since when the holder holds the lock."""
+        """Yield revisions that bisect for the current hold's start, to within a quarter."""
         low = self.holder.create_revision
         if low < self.since:
             yield low
-        while self.since - low > max(1, self.at_least // 4) and low in self._seen:
+        while self.since - low > max(1, self.at_least // 4) and low in self._first_key_at:
             middle = (low + self.since) // 2
             yield middle
-            if self._seen.get(middle) != self.holder:
+            if self._first_key_at.get(middle) != self.holder:
                 low = middle
 
-    def _reach_back(self, reach: int, known: Sequence[int]) -> Generator[int, None, int]:
-        """Yield reads until one is not compacted; return its revision."""
+    def _reach_back(self, reach: int, timed_revisions: Sequence[int]) -> Generator[int, None, int]:
+        """
+        Yield ever more recent revisions until one is not compacted, and return that one.
+
+        Args:
+            reach: How far back to start, as a multiple of the current hold's length.
+        """
         low = max(1, self.since - reach * max(self.at_least, MIN_WRITES))
-        timed = known[bisect_right(known, low) - 1 :][:1] if known and known[0] <= low else ()
-        low = timed[0] if timed else low
-        while low < self.since - 1 and low not in self._seen:
+        if timed_revisions and timed_revisions[0] <= low:
+            # Go back a little further, to a revision whose time is known.
+            low = timed_revisions[bisect_right(timed_revisions, low) - 1]
+        while low < self.since - 1 and low not in self._first_key_at:
             yield low
-            if low not in self._seen:  # etcd was compacted
+            if low not in self._first_key_at:  # it has been compacted
                 low = (low + self.since) // 2
         return low
 
     def _is_enough(self, longest_gap: int) -> bool:
-        if longest_gap * 2 <= self.at_least and self._alike >= MIN_ALIKE:
+        """Return whether the reads so far are dense enough to compare the holds."""
+        if longest_gap * 2 <= self.at_least and self._comparable_count >= MIN_ALIKE:
             return True
-        if longest_gap * FINE > max(self.at_least, MIN_WRITES):
+        if longest_gap * MIN_HOLD_TO_GAP_RATIO > max(self.at_least, MIN_WRITES):
             return False
-        return len(self._spans) >= LATEST
+        return len(self._spans) >= LATEST_HOLD_COUNT
 
-    def _is_closed(self, low: int, high: int) -> bool:
-        """Return whether no other hold can be between two reads."""
-        return self._seen[low] is not None and self._seen[low] == self._seen[high]
-
-
-def _before(marks: Sequence[RevisionTime], revision: int) -> float:
-    """Return a moment at which a revision was the last one, or was still to come."""
-    return max((m.asked_at for m in marks if m.revision <= revision), default=-math.inf)
+    def _has_same_holder(self, low: int, high: int) -> bool:
+        """Return whether two reads saw the same holder, so that no other hold lies between."""
+        return (
+            self._first_key_at[low] is not None
+            and self._first_key_at[low] == self._first_key_at[high]
+        )
 
 
-def _after(marks: Sequence[RevisionTime], revision: int) -> float:
-    """Return a moment at which a revision was certainly written."""
-    return min((m.answered_at for m in marks if m.revision >= revision), default=math.inf)
+def _time_before(revision_times: Sequence[RevisionTime], revision: int) -> float:
+    """Return the latest known time at which etcd had not passed a revision."""
+    return max(
+        (timed.asked_at for timed in revision_times if timed.revision <= revision),
+        default=-math.inf,
+    )
 
 
-def _at_most_s(marks: Sequence[RevisionTime], begin: int, end: int) -> float:
-    """Return the longest time of what began after one revision and ended by another."""
-    return _after(marks, end) - _before(marks, begin)
+def _time_after(revision_times: Sequence[RevisionTime], revision: int) -> float:
+    """Return the earliest known time at which etcd had reached a revision."""
+    return min(
+        (timed.answered_at for timed in revision_times if timed.revision >= revision),
+        default=math.inf,
+    )
 
 
-def _at_least_s(marks: Sequence[RevisionTime], first: int, last: int) -> float:
-    """Return the shortest time of what was so at two revisions."""
-    return max(0.0, _before(marks, last) - _after(marks, first))
+def _at_most_s(revision_times: Sequence[RevisionTime], begin: int, end: int) -> float:
+    """Return an upper bound on the time between two revisions; infinity if there is none."""
+    return _time_after(revision_times, end) - _time_before(revision_times, begin)
 
 
-def _finite(seconds: float) -> float | None:
+def _at_least_s(revision_times: Sequence[RevisionTime], first: int, last: int) -> float:
+    """Return a lower bound on the time between two revisions."""
+    return max(0.0, _time_before(revision_times, last) - _time_after(revision_times, first))
+
+
+def _finite_or_none(seconds: float) -> float | None:
     return seconds if math.isfinite(seconds) else None

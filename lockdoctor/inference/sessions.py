@@ -1,4 +1,9 @@
-"""Find where sessions come from, and whether their number grows."""
+"""
+Detect growth in the number of keyless sessions across runs.
+
+A pooled session has no key between two locks, so the count alone rises and falls without any leak.
+Growth is therefore measured as new keyless sessions minus those that ended.
+"""
 
 from __future__ import annotations
 
@@ -14,83 +19,80 @@ from lockdoctor.inference.renewals import RenewalTrace
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.model.prior_runs import Listing
 
-# Find from a lease's ID which member granted it, and the earliest time for that.
-#
-# etcd numbers leases with a generator for each member: two bytes of the member's ID, five of the
-# time in milliseconds at which the member's process began, and a counter that overflows into them.
-# So the time in an ID is a bound: the lease was granted then or later, by that member's clock.
-#
-# Source: Generator in etcd's pkg/idutil/id.go, LeaseGrant in server/etcdserver/v3_server.go (which
-# clears the highest bit).
-
-
 MEMBER_BITS = 0x7FFF
-"""The number of the member ID's lowest bits in a lease's ID; the sixteenth is cleared."""
+"""The mask for the member ID's low bits that a lease ID contains. etcd clears the sixteenth."""
 
 CYCLE_MS = 1 << 40
-"""After this many milliseconds, 35 years, the time begins at 0 again."""
+"""The timestamp in a lease ID wraps around after this many milliseconds, about 35 years."""
 
 FIRST_ETCD_AT = 1_451_606_400.0
-"""2016-01-01, the year of etcd 3.0: no member has numbered leases before."""
+"""2016-01-01, the year of etcd 3.0. No member generated a lease ID before that."""
 
-AHEAD_S = 86_400.0
-"""The maximum time by which a member's clock is ahead of this machine's, in seconds."""
+MAX_CLOCK_AHEAD_S = 86_400.0
+"""How far a member's clock may be ahead of this machine's."""
 
 FREQUENT_SHARE = 0.5
 """
-The share of the TTL by which sessions are grouped: renewed within it, so at least twice per TTL, or
-not, or perhaps not.
+A session counts as frequently renewed if its proven interval is at most this fraction of its TTL.
+Sessions are grouped by whether they are.
 """
 
 
 class LeaseOrigin(Struct, frozen=True):
-    """The origin of a lease, by its ID."""
+    """The member that granted a lease and the earliest time it can have, as the lease ID shows."""
 
     member_bits: int
     member_id: int | None
-    """None where the members were not read, or two of them share these bits."""
+    """None if the members were not read, or two of them share these bits."""
     not_before_at: float
-    """By the member's clock: POSIX seconds."""
+    """The lease was granted at this time or later, in POSIX seconds by the member's clock."""
 
 
 def origin(lease_id: LeaseId, members: Collection[int], now: float) -> LeaseOrigin | None:
     """
-    Return the origin by an ID that a member has given.
+    Decode which member granted a lease, and the earliest time it can have done so.
+
+    Each member generates IDs from two bytes of its member ID, five bytes of the time in
+    milliseconds at which its process started, and a counter that overflows into the time. So the
+    time in an ID is only a lower bound on when the lease was granted.
+
+    Source: Generator in etcd's pkg/idutil/id.go, and LeaseGrant in server/etcdserver/v3_server.go,
+    which clears the highest bit.
 
     Args:
-        members: The IDs of all members; empty where they were not read.
+        members: The IDs of all members; empty if they were not read.
 
     Returns:
-        None where no present member can have given it: its client chose it, or a former member gave
-        it.
+        None if no current member can have generated the ID: either the client chose it, or a former
+            member generated it.
     """
     bits = lease_id >> 48
-    fitting = [member for member in members if member & MEMBER_BITS == bits]
-    at = _time_at(lease_id, now)
-    if lease_id < 0 or at < FIRST_ETCD_AT or (members and not fitting):
+    matching_members = [member for member in members if member & MEMBER_BITS == bits]
+    at = _decode_timestamp(lease_id, now)
+    if lease_id < 0 or at < FIRST_ETCD_AT or (members and not matching_members):
         return None
-    return LeaseOrigin(bits, fitting[0] if len(fitting) == 1 else None, at)
+    return LeaseOrigin(bits, matching_members[0] if len(matching_members) == 1 else None, at)
 
 
 def group_by_origin(
     traces: Iterable[RenewalTrace], members: Collection[int], now: float
 ) -> tuple[SessionsAlike, ...]:
-    """Group leases by member, TTL and renewal rhythm; the largest group first."""
+    """Group leases by granting member, TTL and renewal frequency, the largest group first."""
     groups: dict[tuple[object, ...], list[tuple[RenewalTrace, LeaseOrigin | None]]] = {}
     for trace in traces:
         granted_by = origin(trace.lease_id, members, now)
         key = (granted_by and granted_by.member_bits, trace.granted_ttl_s, _is_frequent(trace))
         groups.setdefault(key, []).append((trace, granted_by))
-    alike = map(_similar_sessions, groups.values())
-    return tuple(sorted(alike, key=lambda group: (-group.sessions, -group.granted_ttl_s)))
+    summaries = map(_summarize_group, groups.values())
+    return tuple(sorted(summaries, key=lambda group: (-group.sessions, -group.granted_ttl_s)))
 
 
 def period_at_most_s(trace: RenewalTrace) -> float | None:
     """
-    Return the maximum of the mean time between renewals, or None.
+    Return an upper bound on the mean time between renewals; None unless two are proven.
 
-    It is None where two are not proven. The time from the first reading's deadline to the next
-    renewal does not count: a new leader might have set that deadline.
+    The time from the first sample's deadline to the next renewal does not count, because a new
+    leader might have set that deadline.
     """
     spans = [] if trace.at_most_every_s is None else [trace.at_most_every_s]
     spans += [
@@ -101,10 +103,10 @@ def period_at_most_s(trace: RenewalTrace) -> float | None:
     return min(spans, default=None)
 
 
-def _time_at(lease_id: LeaseId, now: float) -> float:
-    """Return the latest moment that fits the ID's five bytes of time."""
+def _decode_timestamp(lease_id: LeaseId, now: float) -> float:
+    """Return the latest time, up to about now, that matches a lease ID's wrapping timestamp."""
     ms = (lease_id >> 8) % CYCLE_MS
-    cycles = (int((now + AHEAD_S) * 1000) - ms) // CYCLE_MS
+    cycles = (int((now + MAX_CLOCK_AHEAD_S) * 1000) - ms) // CYCLE_MS
     return (ms + cycles * CYCLE_MS) / 1000
 
 
@@ -113,9 +115,10 @@ def _is_frequent(trace: RenewalTrace) -> bool:
     return every_s is not None and every_s <= (trace.granted_ttl_s or 0) * FREQUENT_SHARE
 
 
-def _similar_sessions(group: list[tuple[RenewalTrace, LeaseOrigin | None]]) -> SessionsAlike:
+def _summarize_group(group: list[tuple[RenewalTrace, LeaseOrigin | None]]) -> SessionsAlike:
+    """Summarize leases that have the same origin, TTL and renewal frequency."""
     first, granted_by = group[0]
-    periods = [p for trace, _ in group if (p := period_at_most_s(trace)) is not None]
+    periods = [period_s for trace, _ in group if (period_s := period_at_most_s(trace)) is not None]
     bounds = [granted.not_before_at for _, granted in group if granted]
     member_id = granted_by.member_id if granted_by else None
     return SessionsAlike(
@@ -128,33 +131,27 @@ def _similar_sessions(group: list[tuple[RenewalTrace, LeaseOrigin | None]]) -> S
     )
 
 
-# Find growth: new sessions without keys, less those that ended.
-#
-# A pool's sessions have no key between two locks, so their number alone rises and falls without a
-# leak.
-
-
 MIN_NEW = 3
-"""The minimum number of new sessions: fewer might be one worker's start or one slow request."""
+"""The minimum number of new sessions for growth. Fewer might be one worker or one slow request."""
 
 MIN_RUNS = 3
-"""The minimum number of growing runs in a row: fewer might be a service that starts."""
+"""The minimum number of consecutive runs with growth. Fewer might be a service starting up."""
 
 
 class Growth(Struct, frozen=True, kw_only=True):
-    """New leases, and how many ended meanwhile."""
+    """The keyless sessions that appeared over some period, and how many ended meanwhile."""
 
     leases: frozenset[LeaseId]
-    """New, renewed and without keys; never one that an earlier list had."""
+    """The new leases that are keyless and kept alive. No earlier lease list contained them."""
     ended: int
     since_at: float
-    """They came after this moment."""
+    """They were granted after this time."""
     steps: int
-    """The number of runs, or parts of one run's window, in which more came than ended."""
+    """The number of runs, or parts of one run's window, in which more appeared than ended."""
 
     @property
     def net(self) -> int:
-        """Return the increase in sessions."""
+        """The net increase in sessions."""
         return len(self.leases) - self.ended
 
 
@@ -162,52 +159,54 @@ def growth_over_runs(
     listings: Sequence[Listing], renewed: AbstractSet[LeaseId], unproven: AbstractSet[LeaseId]
 ) -> Growth | None:
     """
-    Return growth over at least MIN_RUNS runs in a row, and MIN_NEW sessions.
+    Return the growth, if it spans MIN_RUNS consecutive runs and MIN_NEW_SESSIONS sessions.
 
-    It is searched in all runs, then in those like the present one: neither a run by hand in between
-    nor checks of another prefix hide it. It lasts until sessions become fewer, or until MIN_RUNS
-    runs in a row add no session.
+    All runs are searched first, then only those comparable to the current one, so that neither a
+    manual run in between nor checks of another prefix hide it. The growth reaches back until
+    sessions decreased, or until MIN_RUNS consecutive runs added none.
 
     Args:
-        listings: In order, the present run's last.
-        renewed: The leases without keys that are proven to be renewed.
-        unproven: Those that are too new for a proof.
+        listings: What each run's lease list added, in order, with the current run last.
+        renewed: The keyless leases that are proven to be kept alive.
+        unproven: The keyless leases that are too new for that proof.
     """
-    for row in (listings, tuple(_alike(listings))):
-        found = _growth(row, renewed, unproven)
-        if found is not None:
-            return found
+    for series in (listings, tuple(_merge_into_comparable(listings))):
+        growth = _measure_growth(series, renewed, unproven)
+        if growth is not None:
+            return growth
     return None
 
 
-def _growth(
+def _measure_growth(
     listings: Sequence[Listing], renewed: AbstractSet[LeaseId], unproven: AbstractSet[LeaseId]
 ) -> Growth | None:
+    """Walk back from the latest listing and add up the growth; None if there is too little."""
     leases: set[LeaseId] = set()
-    ended = steps = in_a_row = longest = quiet = 0
+    ended = steps = streak = longest_streak = quiet_runs = 0
     since_at = 0.0
-    for before, listing in reversed(tuple(pairwise(listings))):
+    for previous, listing in reversed(tuple(pairwise(listings))):
         new = listing.new & renewed
-        more = len(new) - listing.ended
-        perhaps = len(listing.new & unproven)
-        if more > 0:
+        net_increase = len(new) - listing.ended
+        unproven_count = len(listing.new & unproven)
+        if net_increase > 0:
             leases |= new
             ended += listing.ended
-            since_at, steps, quiet = before.at, steps + 1, 0
-            in_a_row += 1
-            longest = max(longest, in_a_row)
-        elif more + perhaps < 0:
+            since_at, steps, quiet_runs = previous.at, steps + 1, 0
+            streak += 1
+            longest_streak = max(longest_streak, streak)
+        # Sessions decreased, even if every unproven lease turns out to be kept alive.
+        elif net_increase + unproven_count < 0:
             break
-        elif not perhaps:
-            in_a_row, quiet = 0, quiet + 1
-            if quiet == MIN_RUNS:
+        elif not unproven_count:
+            streak, quiet_runs = 0, quiet_runs + 1
+            if quiet_runs == MIN_RUNS:
                 break
-    found = Growth(leases=frozenset(leases), ended=ended, since_at=since_at, steps=steps)
-    return found if longest >= MIN_RUNS and found.net >= MIN_NEW else None
+    growth = Growth(leases=frozenset(leases), ended=ended, since_at=since_at, steps=steps)
+    return growth if longest_streak >= MIN_RUNS and growth.net >= MIN_NEW else None
 
 
-def _alike(listings: Iterable[Listing]) -> Iterator[Listing]:
-    """Leave out runs unlike the present one; their additions count with the next run."""
+def _merge_into_comparable(listings: Iterable[Listing]) -> Iterator[Listing]:
+    """Yield only the comparable runs. The changes of a skipped run count toward the next one."""
     new: frozenset[LeaseId] = frozenset()
     ended = 0
     for listing in listings:
