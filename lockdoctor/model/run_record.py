@@ -15,25 +15,25 @@ from lockdoctor.locks.policy import PageSample
 from lockdoctor.model.prior_runs import PriorHold, RevisionTime, WholeHolds
 from lockdoctor.model.verdict import Severity, VerdictKind
 
-# Settled locks: those whose verdict cannot change before a known moment.
-#
-# A check does not look up their leases again until then. The keys that it reads show that the
-# leases exist, and a lease that exists after its earlier end was renewed.
-
 
 class CachedVerdict(NamedTuple):
-    """What the last look-up of a lock's lease has shown."""
+    """
+    A lock's verdict from an earlier check, which cannot change before a known time.
+
+    Until then, checks do not sample the lease. The key shows that the lease still exists, and a
+    lease that outlives its last known expiry must have been renewed.
+    """
 
     kind: Kind
     verdict: VerdictKind
     held_since: float
-    """The hold is proven to exist since this moment."""
+    """The hold is proven to have begun by this time."""
     not_before: float
-    """It did not exist before this moment; minus infinity where that is not known."""
+    """The hold did not begin before this time; minus infinity if that is unknown."""
     until: float
-    """The verdict cannot change before this moment; infinity if age does not matter."""
+    """The verdict cannot change before this time; infinity if age does not matter."""
     ends_by: float
-    """The lease ends by then, if no client renews it and no new leader resets it."""
+    """The lease expires by this time, unless a client renews it or a new etcd leader resets it."""
     raft_term: int
 
 
@@ -41,164 +41,160 @@ CachedLock = tuple[LockKey, CachedVerdict]
 
 
 class StoredCache(Struct, frozen=True, kw_only=True):
-    """What earlier checks, judged by the same limits, stored for the present one."""
+    """The verdict cache, as earlier checks with the same limits left it."""
 
     turn: int = 0
-    """The number of these checks."""
+    """The number of checks that have updated the cache."""
     locks: Sequence[CachedLock] = ()
-    """Those whose key has not been written since."""
+    """The cached locks whose key has not been written since."""
     gone: Sequence[bytes] = ()
-    """The keys of the others."""
+    """The keys of the cached locks that were rewritten or deleted since."""
     in_use: frozenset[LeaseId] = frozenset()
-    """The leases of the cluster on which the last look-up found keys outside the prefixes."""
+    """The cluster's leases that had keys outside the prefixes when last sampled."""
     lost: Sequence[bytes] = ()
     """The names of the locks that an earlier run saw lost."""
 
 
 class CacheUpdate(Struct, frozen=True, kw_only=True):
-    """What a check stores for the next ones."""
+    """The changes that one check makes to the verdict cache."""
 
     turn: int
-    """As it was read: a concurrent check may have stored its own since."""
+    """The `turn` of the cache when it was read, to detect an update by a concurrent check."""
     kept: Sequence[CachedLock] = ()
-    """The locks that the check left out."""
+    """The locks that the check skipped, and that stay cached."""
     dropped: Sequence[bytes] = ()
-    """The keys of the locks that were settled until this check."""
+    """The keys of the locks whose cache entries are no longer valid."""
     added: Mapping[bytes, CachedLock] = {}
-    """The examined locks that are settled now, by their keys."""
-
-
-# What one run stores in the history.
+    """The analyzed locks that can be cached now, by their holder's key."""
 
 
 class HoldSeen(PriorHold, frozen=True, kw_only=True):
-    """All that one run saw of one hold."""
+    """What one run saw of one key, as a holder or a waiter."""
 
     hold: Hold
     mod_revision: int
-    """The last write, which gave the key its lease."""
+    """The revision of the key's last write, which attached it to its lease."""
     lease_id: LeaseId
     lock: LockId
 
 
 class HoldEnd(NamedTuple):
-    """The end of a hold that had begun before the run."""
+    """The end of a hold that began before the run."""
 
     hold: Hold
     seen_at: float
     is_released: bool | None
-    """
-    False where its lease expired, or where lockdoctor freed the lock; None where that is not known.
-    """
+    """False if the lease expired or lockdoctor force-released the lock; None if unknown."""
 
 
 class FreedHold(NamedTuple):
-    """A hold that lockdoctor has freed, or might have."""
+    """A hold that lockdoctor force-released, or may have."""
 
     hold: Hold
     lock: LockId | None
-    """The lock that it certainly freed; None where it only waited, or might exist on."""
+    """The lock that was certainly released; None if the key only waited, or may still exist."""
 
 
 class FindingSeen(NamedTuple):
-    """A verdict of WARNING or worse."""
+    """A verdict of WARNING or worse, reduced to what identifies it across runs."""
 
     kind: VerdictKind
     lock: LockId | None
-    """None where it is on leases without keys."""
+    """None if the finding is about keyless leases or a group of keys."""
     hold: Hold | None = None
-    """Of a finding on a lock, the hold that it is about."""
+    """For a finding on a lock, the hold that it is about."""
     leases: tuple[LeaseId, ...] = ()
-    """Of a finding on leases without keys, those that it names."""
+    """For a finding that is not about one lock, the leases that it names."""
     is_accepted: bool = False
-    """lockdoctor.toml accepts it."""
+    """The finding is accepted in lockdoctor.toml."""
     at: float | None = None
-    """When it happened, where the run saw that."""
+    """For a lost lock, when the run saw the hold expire."""
 
 
 class ListedLeases(Struct, frozen=True, kw_only=True):
-    """The cluster's leases in one list of the run."""
+    """The cluster's leases, as one run listed and classified them."""
 
     lease_ids: Collection[LeaseId]
-    """All of them, with and without keys."""
+    """All leases, with or without keys."""
     sessions: Sequence[LeaseId]
-    """Those that were seen renewed and without keys."""
+    """The leases that were keyless and kept alive."""
     in_use: Sequence[LeaseId] = ()
-    """Those on which a look-up found keys, but none below the prefixes."""
+    """The leases that had keys, but none under the prefixes."""
     not_in_use: Sequence[LeaseId] = ()
-    """Those that were looked up otherwise."""
+    """All other leases that were sampled."""
 
 
 class RunRecord(Struct, frozen=True, kw_only=True):
-    """What one run stores for later runs; every moment is on its own clock."""
+    """What one run stores for later runs. All times are on that run's clock."""
 
     command: str
     """`scan` or `check`."""
     judged_by: str
-    """What the verdicts depend on besides etcd: only runs with the same value are compared."""
+    """The settings that verdicts depend on. Findings are compared only if they are equal."""
     started_at: float
     ended_at: float
     cluster_id: int
     prefixes: tuple[bytes, ...]
     """Trends compare runs over the same prefixes only."""
     raft_term: int
-    """The last that the run saw."""
+    """The last term that the run saw."""
     marks: tuple[RevisionTime, ...]
-    """At least one."""
+    """The revision of each key snapshot; never empty."""
     severity: Severity
     endpoint: str = ""
-    """The cluster's name in lockdoctor.toml, else the member that was read from."""
+    """The cluster's name in lockdoctor.toml, or else the endpoint that was read."""
     probes: tuple[LeadershipProbe, ...] = ()
     holds: Sequence[HoldSeen] = ()
     """
-    Every key that was read, once. If a later run finds no key that must exist, it takes the
-    cluster for another one.
+    Every key that was read, once each. If a later run misses a key that must still exist, it treats
+    the cluster as a different one.
     """
     whole_holds: Mapping[LockId, WholeHolds] = {}
-    """Of each lock, the holds that began and ended while the run watched it."""
+    """For each lock, the holds that both began and ended during the run."""
     ends: Sequence[HoldEnd] = ()
-    """Of the holds that had begun before, those that ended while the run watched them."""
+    """The holds that began before the run and ended during it."""
     kept_out: Mapping[Hold, float] = {}
-    """Of each hold that has kept others out, since when."""
+    """For each hold that has blocked waiters, when it first did."""
     samples: Mapping[LeaseId, Sequence[Sample]] = {}
-    """Of each lease in the order in which they were asked."""
+    """Each lease's samples, in the order in which they were requested."""
     ownerships: Sequence[OwnershipPeriod] = ()
     disruptions: Sequence[Disruption] = ()
     pages: Iterable[PageSample] = ()
     openers: Mapping[str, Sequence[OpenerPlace]] = {}
-    """Of each process whose profile shows who opened its sessions, by its name."""
+    """By process name: where its sessions were created, if its profile shows that."""
     findings: Sequence[FindingSeen] = ()
     sessions: int | None = None
-    """Renewed leases without keys; None where the run could not count them."""
+    """The number of keyless leases that are kept alive; None if the run could not count them."""
     listed: ListedLeases | None = None
-    """None where the run had no list."""
+    """None if the run did not list the leases."""
     cached: CacheUpdate | None = None
-    """None where the run examined every lock."""
-
-
-# What earlier runs reported to one destination, so that no message is sent twice.
+    """None if the run did not use the verdict cache."""
 
 
 class StoredNotification(Struct, frozen=True, kw_only=True):
-    """A finding that is reported to a destination; its times are POSIX seconds."""
+    """
+    A finding that is being reported to a destination, stored so that it is not sent twice.
+
+    All times are Unix timestamps.
+    """
 
     subject: str
     """A digest of what the finding is about."""
     lock_name: bytes | None
     """None for a finding that is not about one lock."""
     text: str
-    """The finding in a few words, for the message that it has ended."""
+    """A short description of the finding, for the notification that it is resolved."""
     severity: int
-    """The last one that was sent, or is to be sent."""
+    """The last severity that was sent, or is about to be."""
     since_at: float
     """When a run first had the finding."""
     sent_at: float | None
-    """When the last message about it was sent; None before the first one."""
+    """When the last notification about it was sent; None before the first."""
     claimed_until: float
-    """Until then, the run that stored this sends its message; 0 where no run does."""
+    """Until this time, only the run that stored this row may send it; 0 if it is unclaimed."""
 
 
 UpdateNotifications: TypeAlias = Callable[
     [tuple[StoredNotification, ...]], Iterable[StoredNotification]
 ]
-"""Takes the notices of one destination and cluster, and returns those to store instead."""
+"""Takes the stored notifications of one destination and cluster, and returns their replacement."""
