@@ -1,1 +1,1 @@
-"""The rules: from evidence to verdicts to a report."""
+"""The rules that turn scan data into verdicts and a report. Nothing here does I/O."""

@@ -1,4 +1,4 @@
-"""Build the tree of locks and waiters that a session blocks."""
+"""The blocking tree: which locks are stuck because their holders wait for other locks."""
 
 from __future__ import annotations
 
@@ -10,18 +10,15 @@ from msgspec import Struct
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import Lock, LockId
 
-# Find the parts of a graph whose nodes can all reach one another.
-
-
 N = TypeVar("N", bound=Hashable)
 
 
 def strongly_connected(edges: Mapping[N, Sequence[N]]) -> list[list[N]]:
     """
-    Return the sets of nodes that can reach one another, sinks first.
+    Return the strongly connected components of a directed graph, sinks first.
 
-    A set of one node counts only if the node reaches itself. The stack is explicit, so that the
-    length of a path has no limit.
+    A single node counts as a component only if it has an edge to itself. The search is iterative,
+    so long paths do not hit the recursion limit.
 
     Source: Tarjan, SIAM J. Comput. 1 (1972), 146.
     """
@@ -44,31 +41,32 @@ class _Tarjan(Generic[N]):
                 yield from self._search(root)
 
     def _search(self, root: N) -> Iterator[list[N]]:
-        open_nodes = [(root, self._enter(root))]
-        while open_nodes:
-            node, rest = open_nodes[-1]
-            to = next(rest, None)
-            if to is None:
-                open_nodes.pop()
-                if open_nodes:
-                    above = open_nodes[-1][0]
-                    self.low[above] = min(self.low[above], self.low[node])
+        """Run a depth-first search from `root`, and yield each component as it is completed."""
+        path = [(root, self._enter(root))]
+        while path:
+            node, successors = path[-1]
+            successor = next(successors, None)
+            if successor is None:
+                path.pop()
+                if path:
+                    parent = path[-1][0]
+                    self.low[parent] = min(self.low[parent], self.low[node])
                 if self.low[node] == self.index[node]:
                     yield from self._leave(node)
-            elif to not in self.index:
-                open_nodes.append((to, self._enter(to)))
-            elif to in self.on_stack:
-                self.low[node] = min(self.low[node], self.index[to])
+            elif successor not in self.index:
+                path.append((successor, self._enter(successor)))
+            elif successor in self.on_stack:
+                self.low[node] = min(self.low[node], self.index[successor])
 
     def _enter(self, node: N) -> Iterator[N]:
-        """Put a node on the stack, and return its successors."""
+        """Assign a node its index and push it on the stack. Return its successors."""
         self.index[node] = self.low[node] = len(self.index)
         self.stack.append(node)
         self.on_stack.add(node)
         return iter(self.edges.get(node, ()))
 
     def _leave(self, node: N) -> Iterator[list[N]]:
-        """Take a finished set off the stack, and yield it."""
+        """Pop the component whose root is `node`, and yield it if it contains a cycle."""
         members: list[N] = []
         while not members or members[-1] != node:
             members.append(self.stack.pop())
@@ -77,27 +75,27 @@ class _Tarjan(Generic[N]):
             yield members
 
 
-# Build the tree of locks and waiters that a session blocks.
-
-
-MAX_STEPS = 1_000_000
-"""The maximum number of steps to count blocked waiters, for all roots together."""
+MAX_COUNT_STEPS = 1_000_000
+"""How many edges may be followed to count blocked waiters, for all roots together."""
 
 
 class BlockedLock(Struct, frozen=True, kw_only=True):
-    """One lock in the tree of locks that are blocked behind one another."""
+    """One row of the blocking tree."""
 
     lock: LockId
     level: int
-    """0 for a root, whose holder waits for no lock, or is caught in a cycle."""
+    """The depth in the tree. 0 is a root, whose holder waits for no lock or is in a deadlock."""
     behind: LockId | None
     """The lock that its holder waits for; None for a root."""
     session: LeaseId | None
     """The holder's lease."""
     waiters: int
-    """In its own queue."""
+    """The number of waiters in this lock's own queue."""
     blocks: int | None
-    """Of a root: in its queue and all those behind it; None where these are too many to count."""
+    """
+    For a root, the waiters in its queue and in all queues behind it. None for other locks, or if
+    there were too many to count.
+    """
 
 
 class BlockedCount(NamedTuple):
@@ -106,18 +104,18 @@ class BlockedCount(NamedTuple):
     waiters: int
     """Waiters in all queues."""
     behind: int
-    """Locks that are blocked behind the given ones."""
+    """The number of further locks that are blocked behind them."""
 
 
 class BlockingTree:
-    """The locks that are blocked behind one another, in order."""
+    """Arranges locks into trees: a lock's children are the locks whose holders wait for it."""
 
     def __init__(self, locks: Sequence[Lock], waits: Mapping[int, Sequence[int]]) -> None:
         """
         Build the tree.
 
         Args:
-            waits: Of each lock's number, the numbers of the locks that its holder waits for.
+            waits: For each lock, the locks that its holder waits for, all as indexes into `locks`.
         """
         self.locks = locks
         self.waits = waits
@@ -129,31 +127,34 @@ class BlockingTree:
         self.shown: set[int] = set()
 
     def rows(self) -> Iterator[BlockedLock]:
-        """Yield the rows of the tree, the root that blocks most first."""
-        free = [number for number in self.children if number not in self.waits]
-        blocks = {number: self._blocks(number) for number in free}
-        for number in sorted(free, key=lambda number: (-(blocks[number] or 0), number)):
-            yield from self._below(number, blocks[number])
-        for cycle in reversed(strongly_connected(self.children)):  # what remains is behind a cycle
+        """Yield the rows depth first, starting with the root that blocks the most waiters."""
+        roots = [index for index in self.children if index not in self.waits]
+        waiter_counts = {index: self._count_waiters(index) for index in roots}
+        for index in sorted(roots, key=lambda index: (-(waiter_counts[index] or 0), index)):
+            yield from self._walk(index, waiter_counts[index])
+        # The remaining locks are in or behind a deadlock, which has no natural root.
+        for cycle in reversed(strongly_connected(self.children)):
             if self.shown.isdisjoint(cycle):
-                yield from self._below(min(cycle), self._blocks(min(cycle)))
+                yield from self._walk(min(cycle), self._count_waiters(min(cycle)))
 
-    def _below(self, root: int, blocks: int | None) -> Iterator[BlockedLock]:
-        """Yield a root and all locks behind it that were not yielded yet."""
+    def _walk(self, root: int, blocks: int | None) -> Iterator[BlockedLock]:
+        """Yield the rows of a root and its descendants, skipping those already yielded."""
         self.shown.add(root)
-        yield self._row(root, 0, None, blocks)
+        yield self._build_row(root, 0, None, blocks)
         pending = [(child, root, 1) for child in reversed(self.children[root])]
         while pending:
-            number, parent, level = pending.pop()
-            if number in self.shown:
+            index, parent, level = pending.pop()
+            if index in self.shown:
                 continue
-            self.shown.add(number)
-            yield self._row(number, level, parent, None)
-            below = self.children.get(number, ())
-            pending += [(child, number, level + 1) for child in reversed(below)]
+            self.shown.add(index)
+            yield self._build_row(index, level, parent, None)
+            children = self.children.get(index, ())
+            pending += [(child, index, level + 1) for child in reversed(children)]
 
-    def _row(self, number: int, level: int, parent: int | None, blocks: int | None) -> BlockedLock:
-        lock = self.locks[number]
+    def _build_row(
+        self, index: int, level: int, parent: int | None, blocks: int | None
+    ) -> BlockedLock:
+        lock = self.locks[index]
         return BlockedLock(
             lock=lock.id,
             level=level,
@@ -163,26 +164,26 @@ class BlockingTree:
             blocks=blocks,
         )
 
-    def blocked_by(self, numbers: Collection[int]) -> BlockedCount | None:
-        """Count the waiters and locks behind some locks; None if they are too many."""
-        reached = self._reached(numbers)
+    def blocked_by(self, indexes: Collection[int]) -> BlockedCount | None:
+        """Count the waiters and locks behind some locks; None if that takes too many steps."""
+        reached = self._find_reachable(indexes)
         if reached is None:
             return None
-        waiters = sum(len(self.locks[number].waiters) for number in reached)
-        return BlockedCount(waiters, len(reached) - len(numbers))
+        waiters = sum(len(self.locks[index].waiters) for index in reached)
+        return BlockedCount(waiters, len(reached) - len(indexes))
 
-    def _blocks(self, number: int) -> int | None:
-        blocked = self.blocked_by([number])
+    def _count_waiters(self, index: int) -> int | None:
+        blocked = self.blocked_by([index])
         return blocked.waiters if blocked else None
 
-    def _reached(self, numbers: Collection[int]) -> set[int] | None:
-        """Return the locks and all locks behind them; None if the steps do not suffice."""
-        reached = set(numbers)
-        pending = list(numbers)
+    def _find_reachable(self, indexes: Collection[int]) -> set[int] | None:
+        """Return some locks and all their descendants; None once the step budget is used up."""
+        reached = set(indexes)
+        pending = list(indexes)
         while pending:
             for child in self.children.get(pending.pop(), ()):
                 self.steps += 1
-                if self.steps > MAX_STEPS:
+                if self.steps > MAX_COUNT_STEPS:
                     return None
                 if child not in reached:
                     reached.add(child)

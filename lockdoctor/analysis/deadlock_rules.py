@@ -1,4 +1,4 @@
-"""Find deadlocks, and adjust the other verdicts to the waits between sessions."""
+"""Find deadlocks, and adjust the verdicts on locks that block one another."""
 
 from __future__ import annotations
 
@@ -26,78 +26,82 @@ from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import LockId, LockKey
 from lockdoctor.model.verdict import Advice, Confidence, Severity, Verdict, VerdictKind
 
-SeenDuration = Callable[[LockReport, LockKey], float]
-"""The time that a key was seen in its place, in seconds; 0 where it was seen once only."""
+TimeInRole = Callable[[LockReport, LockKey], float]
+"""Returns how long a key has been in its role as holder or waiter; 0 if it was seen only once."""
 
-EXPLAINED = frozenset({VerdictKind.SUSPECTED_LEAK, VerdictKind.BLOCKED_QUEUE})
-"""The verdicts that a deadlock explains; a proven one explains a leaked lock as well."""
+EXPLAINED_BY_DEADLOCK = frozenset({VerdictKind.SUSPECTED_LEAK, VerdictKind.BLOCKED_QUEUE})
+"""
+The verdicts that a deadlock explains, and so replaces. A proven one also replaces leaked-lock.
+"""
 
 
 def analyze_waits(
-    reports: Sequence[LockReport], in_place_s: SeenDuration
+    reports: Sequence[LockReport], in_place_s: TimeInRole
 ) -> tuple[list[LockReport], list[BlockedLock]]:
     """
-    Find deadlocks, and locks that are stuck because their holders wait for others.
+    Find deadlocks, and locks that are stuck because their holders wait for other locks.
 
-    A deadlock is reported once, and named by every lock that is part of it; it explains why they
-    are held for long. A holder that waits elsewhere is less suspected of a leak than one that does
-    not wait. A holder that blocks other locks matters more.
+    A deadlock has one verdict, which all its locks share and which explains their long holds. A
+    holder that is itself waiting is less likely to have leaked its lock. A holder that blocks other
+    locks is more urgent.
 
     Returns:
-        The reports with these verdicts, and the locks that are blocked behind one another.
+        The adjusted reports, and the blocking tree.
     """
-    analyze = _WaitAnalyzer([report for report in reports if report.age is not None], in_place_s)
+    analyzer = _WaitAnalyzer([report for report in reports if report.age is not None], in_place_s)
     deadlocks: dict[LockId, list[_Deadlock]] = {}
-    for deadlock in analyze.deadlocks():
+    for deadlock in analyzer.deadlocks():
         for lock in deadlock.locks:
             deadlocks.setdefault(lock, []).append(deadlock)
-    tree, behind = analyze.graph.tree(), analyze.graph.behind()
+    tree, awaited_locks = analyzer.graph.tree(), analyzer.graph.behind()
     roots = {row.lock for row in tree if not row.level}
 
-    def judged(report: LockReport) -> LockReport:
-        lock = report.lock.id
+    def adjust(report: LockReport) -> LockReport:
+        lock_id = report.lock.id
         if report.age is None or report.verdict.kind is VerdictKind.LOST_LOCK:
-            return report  # that verdict is not about the present holder
-        if lock in deadlocks:
-            return _with_deadlocks(report, deadlocks[lock])
-        if lock in behind:
-            return _as_blocked(report, behind[lock])
-        return _as_root(report, analyze.blocks([lock])) if lock in roots else report
+            return report  # nobody holds it, or the verdict is about a previous holder
+        if lock_id in deadlocks:
+            return _with_deadlocks(report, deadlocks[lock_id])
+        if lock_id in awaited_locks:
+            return _adjust_blocked(report, awaited_locks[lock_id])
+        return _adjust_root(report, analyzer.blocks([lock_id])) if lock_id in roots else report
 
-    return [judged(report) for report in reports], tree
+    return [adjust(report) for report in reports], tree
 
 
 class _Deadlock(NamedTuple):
-    """A cycle, its verdict, and the locks that it blocks."""
+    """A deadlock's verdict, and the sessions, locks and keys that it involves."""
 
     verdict: Verdict
     sessions: frozenset[LeaseId]
     locks: frozenset[LockId]
     keys: frozenset[bytes]
-    """The keys of its sessions in those locks."""
+    """The keys that its sessions have in those locks."""
 
 
 class _WaitAnalyzer:
-    """Makes verdicts of cycles."""
+    """Turns the cycles of the wait-for graph into deadlock verdicts."""
 
-    def __init__(self, held: Sequence[LockReport], in_place_s: SeenDuration) -> None:
+    def __init__(self, held: Sequence[LockReport], in_place_s: TimeInRole) -> None:
         self.held = held
         self.reports = {report.lock.id: report for report in held if report.lock.waiters}
         self.traces = held[0].traces if held else {}
         self.in_place_s = in_place_s
-        self.graph = WaitGraph((report.lock for report in held), self.keys_on)
+        self.graph = WaitGraph((report.lock for report in held), self.count_keys)
 
     def deadlocks(self) -> Iterator[_Deadlock]:
-        """Yield every deadlock that will not end by itself."""
+        """Yield every deadlock that will not resolve itself by an expiry."""
         for cycle in self.graph.cycles():
-            if not any(map(self._is_ending, cycle.edges)):
+            if not any(map(self._is_expiring, cycle.edges)):
                 locks = self.graph.locks_of(cycle)
                 keys = (key for lock in locks for key in self.reports[lock].lock.keys)
-                own = frozenset(key.key for key in keys if key.lease_id in cycle.sessions)
-                yield _Deadlock(self._verdict(cycle, locks), cycle.sessions, locks, own)
+                cycle_keys = frozenset(key.key for key in keys if key.lease_id in cycle.sessions)
+                yield _Deadlock(
+                    self._build_verdict(cycle, locks), cycle.sessions, locks, cycle_keys
+                )
 
-    def keys_on(self, lease: LeaseId) -> int:
-        """Return the number of keys on a lease: by etcd, else those among the locks."""
+    def count_keys(self, lease: LeaseId) -> int:
+        """Count a lease's keys: as etcd reported them, or else among the scanned locks."""
         trace = self.traces.get(lease)
         return len(trace.attached_keys if trace else ()) or self._key_counts[lease]
 
@@ -107,19 +111,24 @@ class _WaitAnalyzer:
         return Counter(keys.values())
 
     def blocks(self, locks: Collection[LockId]) -> list[Evidence]:
-        """Return the evidence of how many waiters some locks block in all."""
+        """Return the evidence of what some locks block in total; empty if it was not counted."""
         blocked = self.graph.blocked_by(locks)
         return [Blocks(waiters=blocked.waiters, locks=blocked.behind)] if blocked else []
 
-    def _verdict(self, cycle: Cycle, locks: frozenset[LockId]) -> Verdict:
+    def _build_verdict(self, cycle: Cycle, locks: frozenset[LockId]) -> Verdict:
+        """Build the verdict on a cycle: a deadlock, or a self-deadlock if it has one session."""
         first = cycle.edges[0].lock
-        in_place_s = min(map(self._edge_in_place_s, cycle.edges))
+        in_place_s = min(map(self._measure_edge_age_s, cycle.edges))
+        # Proof needs a cycle that persisted over time, with every session waiting for a holder.
         is_proven = in_place_s > 0 and cycle.is_of_holders
-        edges = tuple(CycleEdge(e.waiter, e.lock.name, e.on, e.on_holder) for e in cycle.edges)
-        found = WaitCycle(ring=edges, sessions=len(cycle.sessions), stood_s=in_place_s)
+        edges = tuple(
+            CycleEdge(edge.waiter, edge.lock.name, edge.on, edge.on_holder) for edge in cycle.edges
+        )
+        cycle_evidence = WaitCycle(ring=edges, sessions=len(cycle.sessions), stood_s=in_place_s)
         kind, remedy = VerdictKind.DEADLOCK, Advice.END_NAMED_SESSION
         if len(edges) == 1:
-            # Two sessions of one client are not recognized: independent clients can renew in step.
+            # Two sessions of one client are not recognized as a self-deadlock: independent clients
+            # can renew in step too.
             kind, remedy = VerdictKind.SELF_DEADLOCK, Advice.NEVER_LOCK_ABOVE
         elif cycle.breaker is None:
             remedy = Advice.END_SESSIONS_ONE_BY_ONE
@@ -129,39 +138,42 @@ class _WaitAnalyzer:
             confidence=Confidence.PROVEN if is_proven else Confidence.LIKELY,
             lock=first.id,
             key=first.holder.key if first.holder else None,
-            leases=tuple(dict.fromkeys(s for edge in edges for s in (edge.behind, edge.waiter))),
-            evidence=(found, self._break(cycle.breaker), *self.blocks(locks)),
+            leases=tuple(
+                dict.fromkeys(lease for edge in edges for lease in (edge.behind, edge.waiter))
+            ),
+            evidence=(cycle_evidence, self._describe_breaker(cycle.breaker), *self.blocks(locks)),
             remedy=remedy,
         )
 
-    def _break(self, breaker: LeaseId | None) -> Evidence:
+    def _describe_breaker(self, breaker: LeaseId | None) -> Evidence:
+        """Return the evidence of which session to revoke, or that no single one is enough."""
         if breaker is None:
             return NoSingleBreak()
-        return CheapestBreak(breaker, self.keys_on(breaker), self.graph.waiters_behind(breaker))
+        return CheapestBreak(breaker, self.count_keys(breaker), self.graph.waiters_behind(breaker))
 
-    def _edge_in_place_s(self, edge: WaitEdge) -> float:
-        """Return how long both sessions of an edge were seen in their places."""
+    def _measure_edge_age_s(self, edge: WaitEdge) -> float:
+        """Return how long both sessions of an edge have been in their roles, at least."""
         keys = (key for key in edge.lock.keys if key.lease_id in {edge.waiter, edge.on})
         return min(self.in_place_s(self.reports[edge.lock.id], key) for key in keys)
 
-    def _is_ending(self, edge: WaitEdge) -> bool:
-        """Return whether etcd is about to end one of the two, which breaks the cycle."""
+    def _is_expiring(self, edge: WaitEdge) -> bool:
+        """Return whether either lease of an edge is gone or expiring, which breaks the cycle."""
         traces = (self.traces.get(lease) for lease in (edge.waiter, edge.on))
         return any(trace is not None and (trace.is_gone or is_overdue(trace)) for trace in traces)
 
 
 def _with_deadlocks(report: LockReport, deadlocks: Sequence[_Deadlock]) -> LockReport:
     """
-    Return the report with deadlocks first, without the verdicts they explain.
+    Put the deadlock verdicts first in a report, and drop the verdicts that they explain.
 
-    A holder that only waits in front of a cycle is judged by itself. Keys of the cycle on a shared
-    lease are part of the deadlock, so they need no verdict; other keys on it do.
+    A holder that is only in front of a cycle, not in it, keeps its own verdicts. A shared lease is
+    explained only if all its keys are part of the deadlock.
     """
     holder = report.lock.holder
     explained: frozenset[VerdictKind] = frozenset()
     for deadlock in deadlocks:
         if holder is not None and holder.lease_id in deadlock.sessions:
-            explained |= EXPLAINED
+            explained |= EXPLAINED_BY_DEADLOCK
             if deadlock.verdict.confidence is Confidence.PROVEN:
                 explained |= {VerdictKind.LEAKED_LOCK}
             if report.holder_trace and deadlock.keys.issuperset(report.holder_trace.attached_keys):
@@ -170,49 +182,51 @@ def _with_deadlocks(report: LockReport, deadlocks: Sequence[_Deadlock]) -> LockR
     return replace(report, verdicts=(*(deadlock.verdict for deadlock in deadlocks), *others))
 
 
-def _as_root(report: LockReport, blocks: Sequence[Evidence]) -> LockReport:
-    """Add the blocked waiters; they make a likely leak as urgent as a proven one."""
+def _adjust_root(report: LockReport, blocked_evidence: Sequence[Evidence]) -> LockReport:
+    """
+    Adjust the finding on a lock that blocks other locks.
+
+    It gets the evidence of what is blocked, and becomes CRITICAL if it is proven or likely.
+    """
     first, *others = report.verdicts
     if not first.is_finding:
         return report
     if first.confidence in {Confidence.PROVEN, Confidence.LIKELY}:
         first = replace(first, severity=Severity.CRITICAL)
-    return replace(report, verdicts=(first.with_evidence(*blocks), *others))
+    return replace(report, verdicts=(first.with_evidence(*blocked_evidence), *others))
 
 
-def _as_blocked(report: LockReport, other: LockId) -> LockReport:
-    """Add the lock that its holder waits for, which makes a leak only possible."""
+def _adjust_blocked(report: LockReport, awaited: LockId) -> LockReport:
+    """Note which lock the holder is waiting for. A suspected leak is then only possible."""
     first, *others = report.verdicts
     if first.kind is VerdictKind.SUSPECTED_LEAK:
         first = replace(first, confidence=Confidence.POSSIBLE, remedy=Advice.FREE_OTHER_LOCK_FIRST)
-    return replace(report, verdicts=(first.with_evidence(HolderWaits(other.name)), *others))
+    return replace(report, verdicts=(first.with_evidence(HolderWaits(awaited.name)), *others))
 
 
-# Join the findings on one key that blocks several queues.
-#
-# Go's Mutex waits for every older key below its name.
-
-
-SHARED = frozenset({VerdictKind.LEAKED_LOCK, VerdictKind.SUSPECTED_LEAK, VerdictKind.ETERNAL_LOCK})
-"""The verdicts on the key itself, which are the same in each of its queues."""
+KEY_VERDICTS = frozenset(
+    {VerdictKind.LEAKED_LOCK, VerdictKind.SUSPECTED_LEAK, VerdictKind.ETERNAL_LOCK}
+)
+"""The verdicts that are about a key itself, and so are the same in every queue that it blocks."""
 
 
 def with_shared_verdicts(reports: Sequence[LockReport]) -> list[LockReport]:
     """
-    Give all queues that one key blocks the same verdict, so that it is listed once.
+    Give all the queues that one foreign key blocks the same verdict, so that it is listed once.
 
-    It is that of the queue with the most waiters, which names the key.
+    Go's Mutex waits for every older key under its name, so one key can block several locks. The
+    verdict is taken from the queue with the most waiters.
     """
     blocked = [report for report in reports if report.lock.foreign_holder]
     shared: dict[tuple[bytes | None, VerdictKind], Verdict] = {}
     for report in sorted(blocked, key=lambda report: -len(report.lock.waiters)):
         verdict = report.verdict
-        if verdict.kind in SHARED:
+        if verdict.kind in KEY_VERDICTS:
             shared.setdefault((verdict.key, verdict.kind), verdict)
     if not shared:
         return list(reports)
 
-    def same(verdict: Verdict) -> Verdict:
+    def unify(verdict: Verdict) -> Verdict:
         return shared.get((verdict.key, verdict.kind), verdict)
 
-    return [replace(report, verdicts=tuple(map(same, report.verdicts))) for report in reports]
+    return [replace(report, verdicts=tuple(map(unify, report.verdicts))) for report in reports]

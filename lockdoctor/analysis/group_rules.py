@@ -1,4 +1,4 @@
-"""Verdicts on groups of keys: held locks that pile up, and one address registered many times."""
+"""The rules for groups of keys: held locks that pile up, and duplicate registrations."""
 
 from __future__ import annotations
 
@@ -21,19 +21,19 @@ from lockdoctor.model.prior_runs import family_of
 from lockdoctor.model.verdict import Advice, Confidence, Severity, Verdict, VerdictKind
 
 MIN_ARRIVALS = 5
-"""The minimum number of locks acquired after the first ones were seen."""
+"""How many locks of a family must be acquired after its first ones to make a pile-up."""
 
-MIN_STEPS = 3
-"""The minimum number of distinct arrival times. Fewer could be a service that is starting."""
+MIN_BURSTS = 3
+"""How many separate bursts the locks must arrive in. Fewer could be a service starting up."""
 
-STEP_S = 1.0
-"""Arrivals closer together than this are one step."""
+BURST_S = 1.0
+"""Locks that arrive within this time of a burst's first lock belong to that burst."""
 
 MIN_KEPT_ALIVE = 3
 """The minimum number of piled-up locks whose keepalives are proven."""
 
 MIN_REGISTRATIONS = 3
-"""Two keys can be one process that registers again before its old lease expires."""
+"""How many keys make a duplicate. Two can be a restarted process whose old lease is still alive."""
 
 _NOT_CLEARED = frozenset({VerdictKind.SUSPECTED_LEAK, VerdictKind.UNDETERMINED})
 
@@ -42,8 +42,8 @@ _ADDRESS = re.compile(
 )
 
 
-class _Held(NamedTuple):
-    """A held lock that nothing has cleared."""
+class _UnclearedLock(NamedTuple):
+    """A held lock that no rule has shown to be healthy."""
 
     since_at: float
     lock: LockId
@@ -61,12 +61,15 @@ def lock_pile_ups(
         One verdict per family, and the reports. A lock in a pile-up is no longer a finding of its
         own, unless it blocks others or is likely leaked.
     """
-    held = list(_uncleared(reports, data))
-    if len(held) <= MIN_ARRIVALS or _steps({item.since_at for item in held}) < MIN_STEPS:
+    uncleared = list(_find_uncleared_locks(reports, data))
+    if (
+        len(uncleared) <= MIN_ARRIVALS
+        or _count_bursts({lock.since_at for lock in uncleared}) < MIN_BURSTS
+    ):
         return [], list(reports)  # skips the costly grouping by name in a first scan
-    families: dict[LockId, list[_Held]] = defaultdict(list)
-    for item in held:
-        families[family_of(item.lock)].append(item)
+    families: dict[LockId, list[_UnclearedLock]] = defaultdict(list)
+    for lock in uncleared:
+        families[family_of(lock.lock)].append(lock)
     for report in reports:
         if report.is_released or report.activity.releases:
             families.pop(family_of(report.lock.id), None)
@@ -74,18 +77,22 @@ def lock_pile_ups(
     for family, members in families.items():
         # Holds from before the family's last release say nothing about a leak since then.
         record = data.prior_runs.records.get(family)
-        pile = [item for item in members if not record or item.since_at > record.last_ended_at]
-        if evidence := _growth(family, pile, data.ended_at):
-            holders = [item.holder for item in pile]
+        pile = [lock for lock in members if not record or lock.since_at > record.last_ended_at]
+        if evidence := _measure_pile_up(family, pile, data.ended_at):
+            holders = [lock.holder for lock in pile]
             verdicts.append(
-                _verdict(VerdictKind.LOCK_PILE_UP, evidence, holders, Advice.RELEASE_EACH_LOCK)
+                _build_group_verdict(
+                    VerdictKind.LOCK_PILE_UP, evidence, holders, Advice.RELEASE_EACH_LOCK
+                )
             )
             piled_up.update(key.hold for key in holders)
-    return verdicts, [_without_own_finding(report, piled_up) for report in reports]
+    return verdicts, [_downgrade_if_piled_up(report, piled_up) for report in reports]
 
 
-def _uncleared(reports: Iterable[LockReport], data: ScanData) -> Iterator[_Held]:
-    """Yield the held locks that have no limit and are not known to be healthy."""
+def _find_uncleared_locks(
+    reports: Iterable[LockReport], data: ScanData
+) -> Iterator[_UnclearedLock]:
+    """Yield the held locks that have no configured limit and are suspected or undetermined."""
     now = data.ended_at
     read_at = {prefix.prefix: prefix.end.asked_at for prefix in data.prefixes}
     for report in reports:
@@ -95,35 +102,41 @@ def _uncleared(reports: Iterable[LockReport], data: ScanData) -> Iterator[_Held]
         since_at = read_at.get(report.prefix, now) - report.held_s
         for lock in all_locks([report]) if kinds else ():
             if lock.holder and not lock.foreign_holder:
-                yield _Held(since_at, lock.id, lock.holder, VerdictKind.SUSPECTED_LEAK in kinds)
-    for key, state in data.cached.kept if data.cached else ():
-        if state.kind is Kind.LOCK and state.verdict is VerdictKind.SUSPECTED_LEAK:
+                yield _UnclearedLock(
+                    since_at, lock.id, lock.holder, VerdictKind.SUSPECTED_LEAK in kinds
+                )
+    for key, cached in data.cached.kept if data.cached else ():
+        if cached.kind is Kind.LOCK and cached.verdict is VerdictKind.SUSPECTED_LEAK:
             lock_id = LockId(key.key.rpartition(b"/")[0], Recipe.GO_MUTEX)
-            yield _Held(state.held_since, lock_id, key, is_kept_alive=True)
+            yield _UnclearedLock(cached.held_since, lock_id, key, is_kept_alive=True)
 
 
-def _steps(times: Iterable[float]) -> int:
-    """Count the times that are at least STEP_S apart."""
-    steps, last_at = 0, None
+def _count_bursts(times: Iterable[float]) -> int:
+    """Count the bursts in a series of arrival times. A burst spans less than BURST_S."""
+    bursts, burst_at = 0, None
     for at in sorted(times):
-        if last_at is None or at - last_at >= STEP_S:
-            steps, last_at = steps + 1, at
-    return steps
+        if burst_at is None or at - burst_at >= BURST_S:
+            bursts, burst_at = bursts + 1, at
+    return bursts
 
 
-def _growth(family: LockId, pile: Sequence[_Held], now: float) -> LocksPileUp | None:
-    if sum(item.is_kept_alive for item in pile) < MIN_KEPT_ALIVE:
+def _measure_pile_up(
+    family: LockId, pile: Sequence[_UnclearedLock], now: float
+) -> LocksPileUp | None:
+    """Return the evidence of a pile-up, if enough of a family's locks arrived over time."""
+    if sum(lock.is_kept_alive for lock in pile) < MIN_KEPT_ALIVE:
         return None
-    times = [item.since_at for item in pile]
+    times = [lock.since_at for lock in pile]
     first_at = min(times)
-    arrivals = sum(at - first_at >= STEP_S for at in times)
-    if arrivals < MIN_ARRIVALS or _steps(times) < MIN_STEPS:
+    arrivals = sum(at - first_at >= BURST_S for at in times)
+    if arrivals < MIN_ARRIVALS or _count_bursts(times) < MIN_BURSTS:
         return None
     pattern = family.name.replace(b"#", b"*")
     return LocksPileUp(pattern, len(pile) - arrivals, len(pile), now - first_at)
 
 
-def _without_own_finding(report: LockReport, piled_up: set[Hold]) -> LockReport:
+def _downgrade_if_piled_up(report: LockReport, piled_up: set[Hold]) -> LockReport:
+    """Downgrade a possible leak to OK if a pile-up already reports it and it blocks nobody."""
     verdict, holder = report.verdict, report.lock.holder
     if holder is None or holder.hold not in piled_up or report.is_blocking:
         return report
@@ -131,37 +144,39 @@ def _without_own_finding(report: LockReport, piled_up: set[Hold]) -> LockReport:
     if not (verdict.kind is VerdictKind.SUSPECTED_LEAK and is_guess and verdict.severity):
         return report
     verdicts = (replace(verdict, severity=Severity.OK), *report.verdicts[1:])
-    return replace(report, verdicts=tuple(sorted(verdicts, key=lambda item: -item.severity)))
+    return replace(report, verdicts=tuple(sorted(verdicts, key=lambda verdict: -verdict.severity)))
 
 
 def duplicate_registrations(reports: Iterable[LockReport], data: ScanData) -> Iterator[Verdict]:
     """
     Yield a verdict for each address that is registered repeatedly in one directory.
 
-    A process that crashes in a loop leaves such keys too, but nobody keeps those alive.
+    Only keys that are kept alive count. A process in a crash loop leaves duplicates too, but nobody
+    renews those.
     """
-    same_value: dict[tuple[bytes, bytes], dict[LeaseId, LockKey]] = defaultdict(dict)
+    keys_by_value: dict[tuple[bytes, bytes], dict[LeaseId, LockKey]] = defaultdict(dict)
     for lock in all_locks(report for report in reports if report.lock.kind is Kind.REGISTRATION):
         for key in lock.contenders:
-            same_value[key.key[: key.key.rfind(b"/") + 1], key.value][key.lease_id] = key
-    for (directory, value), keys in same_value.items():
-        address = own_address(value) if len(keys) >= MIN_REGISTRATIONS else None
+            keys_by_value[key.key[: key.key.rfind(b"/") + 1], key.value][key.lease_id] = key
+    for (directory, value), keys in keys_by_value.items():
+        address = extract_process_address(value) if len(keys) >= MIN_REGISTRATIONS else None
         if address is None:
             continue
         traces = ((data.traces.get(lease_id), key) for lease_id, key in keys.items())
         alive = [key for trace, key in traces if trace and is_renewed(trace)]
         if len(alive) >= MIN_REGISTRATIONS:
             evidence = RegisteredRepeatedly(directory, address, len(alive))
-            yield _verdict(
+            yield _build_group_verdict(
                 VerdictKind.DUPLICATE_REGISTRATION, evidence, alive, Advice.REGISTER_ONCE
             )
 
 
-def own_address(value: bytes) -> str | None:
+def extract_process_address(value: bytes) -> str | None:
     """
-    Return the IP address and port in a registration's value, if only one process can have them.
+    Return the IP address and port in a registration's value, if they identify one process.
 
-    Replicas may all register a host name (a load balancer), a wildcard or a loopback address.
+    Host names (of a load balancer, say), wildcard and loopback addresses do not: all replicas may
+    register the same one.
     """
     match = _ADDRESS.search(value)
     if match is None:
@@ -173,9 +188,10 @@ def own_address(value: bytes) -> str | None:
     return None if ip.is_loopback or ip.is_unspecified else match[0].decode()
 
 
-def _verdict(
+def _build_group_verdict(
     kind: VerdictKind, evidence: Evidence, keys: Sequence[LockKey], remedy: Advice
 ) -> Verdict:
+    """Build a likely WARNING about a group of keys, which is named after its oldest key."""
     return Verdict(
         kind=kind,
         severity=Severity.WARNING,

@@ -1,4 +1,4 @@
-"""What a lasting watch shows: the present report, and what has happened."""
+"""The events and the live state that a continuous scan publishes to `watch` and `serve`."""
 
 from __future__ import annotations
 
@@ -42,95 +42,92 @@ class EventKind(enum.Enum):
     """
     What happened to a lock, or to the cluster.
 
-    A watch shows a deleted key in the same way whether a client deleted it or etcd. A
-    look-up of the lease afterwards shows how a hold ended, where it can.
+    A delete event looks the same whether a client or an expiry deleted the key. How a hold ended is
+    inferred from a later sample of its lease, where possible.
     """
 
     TAKEN = "taken"
-    """A client took a free lock."""
+    """A client acquired a free lock."""
     WAITING = "waiting"
     """A client joined the queue of a held lock."""
     HANDED_OVER = "handed-over"
     """A waiter became the holder."""
     RELEASED = "released"
-    """The hold ended, and its lease exists afterwards: a client deleted the key."""
+    """A client deleted the holder's key; its lease still existed afterward."""
     REVOKED = "revoked"
-    """The hold ended with its lease, before the lease's TTL was over."""
+    """The holder's lease was revoked before its TTL ran out."""
     EXPIRED = "expired"
-    """The hold ended with its lease, whose TTL was over: the client had stopped renewing."""
+    """The holder's lease expired, because the client had stopped renewing it."""
     ENDED = "ended"
-    """The hold ended; how is not known."""
+    """The hold ended in an unknown way."""
     GAVE_UP = "gave-up"
-    """A waiter left the queue without the lock."""
+    """A waiter left the queue without acquiring the lock."""
     WRITTEN_AGAIN = "written-again"
-    """The holder or a waiter wrote its key again, and keeps its place."""
+    """The holder or a waiter rewrote its key, and keeps its position."""
     LEADER_CHANGED = "leader-changed"
-    """A new leader may have reset every TTL."""
+    """etcd elected a new leader, which may have reset every TTL."""
     LEADER_ENDED = "leader-ended"
-    """An election has another leader, or none."""
+    """The leader of an election was replaced, or is gone."""
     REGISTRATIONS_ENDED = "registrations-ended"
     ETCD_BREAK = "etcd-break"
-    """etcd did not answer, or went back."""
+    """etcd was unreachable, or its revision went backward."""
     GAP = "gap"
-    """The watch missed events; everything was read anew."""
+    """The watch missed events, so everything was read again."""
 
 
 class LockEvent(Struct, frozen=True, kw_only=True):
-    """One event of a lasting watch."""
+    """One event in a continuous scan."""
 
     number: int = 0
-    """Ascending from 1 on, unique in one watch."""
+    """A sequence number, starting at 1 and unique within one continuous scan."""
     at: float
-    """When it was seen: POSIX seconds."""
+    """When the event was seen, as a Unix timestamp."""
     kind: EventKind
     lock: LockId | None = None
-    """None where it concerns the cluster."""
+    """None if the event is about the cluster."""
     key: bytes = b""
-    """The key whose place in the queue changed."""
+    """The key whose position in the queue changed."""
     lease_id: LeaseId = NO_LEASE
     held_s: float | None = None
-    """Of a hold that ended: for how long it was seen at least."""
+    """For a hold that ended: how long it lasted, at least."""
     waited_s: float | None = None
-    """Of a waiter that got the lock or gave up: for how long it was seen to wait at least."""
+    """For a waiter that acquired the lock or gave up: how long it waited, at least."""
     change: ClusterChange | None = None
-    """What changed among leaders and registrations, or happened to etcd."""
+    """For a cluster event: the change of leader, the ended registrations, or the disruption."""
 
 
 class ScanHealth(Struct, frozen=True, kw_only=True):
-    """Whether the watch itself works."""
+    """The health of the continuous scan itself."""
 
     restarts: int = 0
-    """How often everything had to be read anew: after a gap, or after a failure."""
+    """How many times everything had to be read again, after a gap or a failure."""
     lookups: int = 0
-    """The number of lease look-ups since the watch began."""
+    """The number of TimeToLive requests since the scan began."""
     last_success_at: float | None = None
-    """When etcd last confirmed what the report says: POSIX seconds."""
+    """When etcd last confirmed that the report is current, as a Unix timestamp."""
     lag_s: float = 0.0
-    """For how long it has not confirmed it."""
+    """The time since that confirmation."""
     error: str | None = None
-    """Why etcd cannot be read now, for the user; None while it can."""
+    """A message that says why etcd cannot be read now; None while it can."""
 
 
 class LiveState(Struct, frozen=True, kw_only=True):
-    """The state of a lasting watch at one moment."""
+    """The state of a continuous scan at one moment."""
 
     number: int
-    """Ascending: equal numbers are the same picture."""
+    """A sequence number. Two states with the same number are the same."""
     at: float
     report: Report | None
-    """None until the first one stands; the last one while etcd cannot be read."""
+    """None until the first report is ready. While etcd cannot be read, the last report."""
     events: tuple[LockEvent, ...] = ()
-    """New since the picture before."""
+    """The events since the previous state."""
     health: ScanHealth
 
 
-# Turn what a watch saw on the keys of a prefix into events on its locks.
-
-
 SETTLE_S = 2.0
-"""Seconds to wait for the look-up that shows how a hold ended."""
+"""How long an event waits for the lease sample that shows how a hold ended."""
 
-KINDS = {
+_KIND_BY_MOVE = {
     Move.TOOK: EventKind.TAKEN,
     Move.QUEUED: EventKind.WAITING,
     Move.MOVED_UP: EventKind.HANDED_OVER,
@@ -138,7 +135,7 @@ KINDS = {
     Move.REWRITTEN: EventKind.WRITTEN_AGAIN,
 }
 
-ENDS = {
+_KIND_BY_END = {
     EndOfHold.DELETED: EventKind.RELEASED,
     EndOfHold.DELETED_WITH_OTHERS: EventKind.RELEASED,
     EndOfHold.REVOKED: EventKind.REVOKED,
@@ -148,63 +145,70 @@ ENDS = {
 
 
 class LockEvents:
-    """The events on the locks of one prefix, in their order."""
+    """Translates the watch events of one prefix into LockEvents, preserving their order."""
 
     def __init__(self, locks: Sequence[Lock], since: float, policy: Policy) -> None:
-        """Begin with the locks as they were read at some time."""
+        """Start from the locks of a snapshot that was read at `since`."""
         self._queues = Queues(locks, since, policy.recipes)
         self._policy = policy
-        self._taken = 0
+        self._consumed_count = 0
         self._has_gap = False
         self._pending: deque[tuple[KeyPut | KeyDeleted, KeyMove]] = deque()
 
     def new(
         self,
-        seen: Sequence[WatchEvent],
+        watch_events: Sequence[WatchEvent],
         traces: Mapping[LeaseId, RenewalTrace],
         past: Mapping[Hold, PriorHold],
         settled_at: float,
     ) -> Iterator[LockEvent]:
         """
-        Yield the events that are new.
+        Yield the lock events that no earlier call has yielded.
 
-        An end waits until the lease's look-up shows how the hold ended, and later events with it.
+        The end of a hold is held back until a sample of its lease shows how it ended, and all later
+        events wait behind it.
 
         Args:
-            seen: All that the watch saw since the locks were read.
-            traces: What the readings of the leases prove.
-            past: When earlier runs saw the keys that existed when the locks were read.
-            settled_at: An end that was seen before this moment waits no longer.
+            watch_events: All events since the snapshot, including those of earlier calls.
+            traces: The renewal traces of the leases.
+            past: When earlier runs saw the keys that are in the snapshot.
+            settled_at: An end that was seen by this time is yielded even if its cause is unknown.
         """
-        for event in seen[self._taken :]:
-            self._has_gap |= isinstance(event, WatchGap)  # who holds what is uncertain after it
+        for event in watch_events[self._consumed_count :]:
+            self._has_gap |= isinstance(event, WatchGap)  # after a gap, the queues are unreliable
             if isinstance(event, KeyPut | KeyDeleted) and not self._has_gap:
                 self._pending += ((event, move) for move in moves(self._queues, event))
-        self._taken = len(seen)
+        self._consumed_count = len(watch_events)
         while self._pending:
             event, move = self._pending[0]
-            kind = KINDS.get(move.move) or self._end(event, move, traces)
+            kind = _KIND_BY_MOVE.get(move.move) or self._classify_end(event, move, traces)
             if kind is EventKind.ENDED and event.seen_at > settled_at:
                 return
             self._pending.popleft()
             lock = released_lock(move.queue, self._policy)
             if lock.kind in CONTENDED_FOR:
-                yield _event(event, move, kind, lock.id, past.get(move.key.hold))
+                yield _build_event(event, move, kind, lock.id, past.get(move.key.hold))
 
-    def _end(
+    def _classify_end(
         self, event: KeyPut | KeyDeleted, move: KeyMove, traces: Mapping[LeaseId, RenewalTrace]
     ) -> EventKind:
+        """Return how a hold ended: released, revoked, expired, or just ENDED if that is unknown."""
         with_others = event.revision in self._queues.mixed
         ended = EndedHold(move.key, event.seen_at, with_others=with_others)
-        return ENDS[end_of_hold(ended, traces.get(move.key.lease_id))]
+        return _KIND_BY_END[end_of_hold(ended, traces.get(move.key.lease_id))]
 
 
-def _event(
-    event: KeyPut | KeyDeleted, move: KeyMove, kind: EventKind, lock: LockId, past: PriorHold | None
+def _build_event(
+    event: KeyPut | KeyDeleted,
+    move: KeyMove,
+    kind: EventKind,
+    lock: LockId,
+    prior_hold: PriorHold | None,
 ) -> LockEvent:
-    has_held, lasted_s = move.move is Move.ENDED, move.lasted_s
-    if past is not None and lasted_s is not None:
-        since = past.held_first_answered_at if has_held else past.first_answered_at
+    """Build a LockEvent. Its duration counts from when an earlier run saw the key, if one did."""
+    was_holder, lasted_s = move.move is Move.ENDED, move.lasted_s
+    if prior_hold is not None and lasted_s is not None:
+        since = prior_hold.held_first_answered_at if was_holder else prior_hold.first_answered_at
         lasted_s = lasted_s if since is None else max(lasted_s, event.seen_at - since)
     return LockEvent(
         at=event.seen_at,
@@ -212,36 +216,36 @@ def _event(
         lock=lock,
         key=move.key.key,
         lease_id=move.key.lease_id,
-        held_s=lasted_s if has_held else None,
-        waited_s=None if has_held else lasted_s,
+        held_s=lasted_s if was_holder else None,
+        waited_s=None if was_holder else lasted_s,
     )
 
 
 class ChangeEvents:
-    """Makes one event of each change that happens during a watch."""
+    """Emits one event for each cluster change that happens during a continuous scan."""
 
     def __init__(self, since_at: float) -> None:
         self._since_at = since_at
-        self._told: set[bytes] = set()
+        self._emitted: set[bytes] = set()
 
     def of(self, report: Report) -> Iterator[LockEvent]:
-        """Yield the new changes of a report that are complete."""
-        self._told &= {each.identity for each in report.changes}
-        for each in report.changes:
-            is_new = each.after_at >= self._since_at and each.identity not in self._told
-            if is_new and _is_complete(each, report.ended_at):
-                self._told.add(each.identity)
+        """Yield an event for each change in a report that is new, and whose outcome is known."""
+        self._emitted &= {change.identity for change in report.changes}
+        for change in report.changes:
+            is_new = change.after_at >= self._since_at and change.identity not in self._emitted
+            if is_new and _is_complete(change, report.ended_at):
+                self._emitted.add(change.identity)
                 yield LockEvent(
-                    at=each.by_at,
-                    kind=EventKind(each.json_name()),
-                    key=each.before.key if isinstance(each, LeaderEnded) else b"",
-                    change=replace(each, effects=0) if isinstance(each, Disruption) else each,
+                    at=change.by_at,
+                    kind=EventKind(change.json_name()),
+                    key=change.before.key if isinstance(change, LeaderEnded) else b"",
+                    change=replace(change, effects=0) if isinstance(change, Disruption) else change,
                 )
 
 
 def _is_complete(change: ClusterChange, now: float) -> bool:
-    """Return whether neither a next leader nor the end of more registrations is to be awaited."""
+    """Return whether a change is ready to emit: no successor or further expiry is expected."""
     if isinstance(change, Disruption):
-        return change.kind is not DisruptionKind.NEW_TERM  # that has an event of its own
+        return change.kind is not DisruptionKind.NEW_TERM  # LEADER_CHANGED covers that
     has_next = isinstance(change, LeaderEnded) and change.next is not None
     return has_next or now - change.by_at > TOGETHER_S

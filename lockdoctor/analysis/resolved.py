@@ -29,7 +29,7 @@ def resolved_findings(
     if not data.prior_runs.findings:
         return ()
     # After a restart, the next request may leak the lock again. A scan can wait and see, so it
-    # confirms nothing while the new holder is undecided. In a check every new holder is undecided.
+    # confirms nothing while the new holder is undetermined. In a check, every new holder is.
     has_waited = not data.policy.is_alerting and data.window_s > 0
     open_reports = (
         report
@@ -39,27 +39,28 @@ def resolved_findings(
     still_open: set[LockId | None] = {lock.id for lock in all_locks(open_reports)}
     if any(verdict.is_finding for verdict in other_verdicts):
         still_open.add(None)
-    return recurring.gone(still_open, _HasEnded(data))
+    return recurring.gone(still_open, _HasEndedPredicate(data))
 
 
-class _HasEnded:
+class _HasEndedPredicate:
     """Tells whether the subject of an earlier finding is gone, or no longer kept alive."""
 
     def __init__(self, data: ScanData) -> None:
-        self._facts = data
+        self._data = data
         wanted = {finding.hold for finding in data.prior_runs.findings}
         keys = (key for prefix in data.prefixes for key in prefix.end.keys)
         self._holds = {key.hold for key in keys if key.hold in wanted}
         self._listed = frozenset(data.sessions.listed)
 
     def __call__(self, finding: PriorFinding) -> bool:
-        """Return whether a finding has ended. What was not stored or not read has not."""
+        """Return whether a finding has ended. False if the data to tell was not stored or read."""
         if finding.hold is not None:
             return finding.hold not in self._holds
-        if not (self._facts.sessions.is_counted and finding.leases):
+        if not (self._data.sessions.is_counted and finding.leases):
             return False
         return all(map(self._is_dead, self._listed.intersection(finding.leases)))
 
     def _is_dead(self, lease_id: LeaseId) -> bool:
-        trace = self._facts.traces.get(lease_id)
+        """Return whether a lease was sampled, and is gone or overdue for a keepalive."""
+        trace = self._data.traces.get(lease_id)
         return trace is not None and (trace.is_gone or is_overdue(trace))
