@@ -1,1 +1,1 @@
-"""Additional data sources: processes that take locks, and etcd's metrics."""
+"""Evidence from outside etcd's keys: process memory, goroutine dumps, captures, logs, metrics."""

@@ -31,41 +31,42 @@ It matches every key, so that text inside a key is never taken for a field, and 
 Source: NewLoggableTxnRequest in etcd's etcdserverpb/raft_internal_stringer.go.
 """
 
-_OF_ETCD = re.compile(r"etcdserver|etcdmain|\bembed[/:]|\bmvcc[/:]|v3rpc|\braft[/:]")
-_AT_DEBUG = re.compile(r"\bdebug\b| D \| ", re.IGNORECASE)
+_ETCD_LINE = re.compile(r"etcdserver|etcdmain|\bembed[/:]|\bmvcc[/:]|v3rpc|\braft[/:]")
+_DEBUG_LEVEL = re.compile(r"\bdebug\b| D \| ", re.IGNORECASE)
 
 
 class EtcdLog:
-    """The clients that wrote keys with a lease, as far as the log has been read."""
+    """Collects the client addresses that wrote keys with a lease, from etcd's debug log."""
 
     def __init__(self) -> None:
-        """Start with no writes."""
         self._writes: Counter[tuple[int, str]] = Counter()
-        self._has_lines = self._is_of_etcd = self._logs_requests = False
+        """The number of logged writes, by lease ID and client address."""
+        self._has_lines = self._is_etcd_log = self._logs_requests = False
 
     def add(self, lines: Iterable[str]) -> None:
-        """Read the requests among the lines of a log."""
+        """Parse log lines, and count the requests that wrote a key with a lease."""
         for line in unwrapped(lines):
             self._has_lines = True
             content = _CONTENT.search(line) if "request content" in line else None
             remote = content and _REMOTE.search(line, 0, content.start())
             if not (content and remote):
-                self._is_of_etcd = self._is_of_etcd or bool(_OF_ETCD.search(line))
+                self._is_etcd_log = self._is_etcd_log or bool(_ETCD_LINE.search(line))
                 continue
             # Slow requests are logged at every level, so they do not show that debug is on.
-            self._is_of_etcd = True
-            self._logs_requests |= bool(_AT_DEBUG.search(line, 0, remote.start()))
-            for lease_id in _leases(line[content.end() :]):
+            self._is_etcd_log = True
+            self._logs_requests |= bool(_DEBUG_LEVEL.search(line, 0, remote.start()))
+            for lease_id in _parse_lease_ids(line[content.end() :]):
                 if len(self._writes) < MAX_CLIENTS:
                     self._writes[lease_id, remote[1]] += 1
 
     def clients(self) -> Iterator[LeaseClient]:
-        """Yield the clients that wrote keys."""
-        for (lease_id, address), times in dict.copy(self._writes).items():
-            yield LeaseClient(LeaseId(lease_id), address, times, None, wrote=True)
+        """Yield one LeaseClient for each lease and address seen so far."""
+        # Iterate over a copy, because the reader thread may still be adding entries.
+        for (lease_id, address), count in dict.copy(self._writes).items():
+            yield LeaseClient(LeaseId(lease_id), address, count, None, wrote=True)
 
     def problem(self) -> str | None:
-        """Return why no client was found."""
+        """Return why no client was found and what to do about it, or None if one was."""
         if self._writes:
             return None
         if self._logs_requests:
@@ -73,7 +74,7 @@ class EtcdLog:
                 "none of the logged requests wrote a key with a lease. Use the log of the member"
                 " that the client is connected to, from before the lock was acquired"
             )
-        if self._is_of_etcd:
+        if self._is_etcd_log:
             return (
                 "it contains no requests. etcd logs them only with --log-level debug (3.4 also"
                 " needs --logger zap, or --debug)"
@@ -81,7 +82,8 @@ class EtcdLog:
         return "it is not an etcd log in text or JSON form" if self._has_lines else "it is empty"
 
 
-def _leases(content: str) -> set[int]:
+def _parse_lease_ids(content: str) -> set[int]:
+    """Return the IDs of the leases that a logged request attaches to keys."""
     if " lease:" not in content:
         return set()
     if content.startswith('"'):

@@ -27,7 +27,7 @@ PAGEMAP_BYTES = 1 << 28
 VALUE_OFFSETS = (8, 64)
 """From a map key to its value: adjacent since Go 1.24, after a bucket's 8 keys before that."""
 
-_WORD = 8
+_WORD_BYTES = 8
 _YEAR_1885 = -2_682_288_000
 """The epoch of the wall clock in a time.Time with a monotonic reading, in POSIX seconds."""
 
@@ -100,7 +100,11 @@ class ProcessMemory:
         self.read(0, 1)  # a process that exited has no resident pages, which is not "no leases"
 
     def _resident(self, start: int, end: int) -> Iterator[tuple[int, int]]:
-        """Yield the resident ranges. The client walks its map twice a second, so it is in one."""
+        """
+        Yield the parts of an address range that are in RAM, according to /proc/PID/pagemap.
+
+        The client walks its keepalive map twice a second, so the map is always resident.
+        """
         page = self._page_bytes
         try:
             pagemap = (self._directory / "pagemap").open("rb", buffering=0)
@@ -110,8 +114,11 @@ class ProcessMemory:
         with pagemap:
             for base in range(start, end, PAGEMAP_BYTES):
                 pages = min(PAGEMAP_BYTES, end - base) // page
-                entries = os.pread(pagemap.fileno(), pages * _WORD, base // page * _WORD)
-                for run in _PRESENT.finditer(entries[_WORD - 1 :: _WORD]):  # bit 63 of each
+                entries = os.pread(
+                    pagemap.fileno(), pages * _WORD_BYTES, base // page * _WORD_BYTES
+                )
+                # An entry's last byte holds bit 63, which means "present in RAM".
+                for run in _PRESENT.finditer(entries[_WORD_BYTES - 1 :: _WORD_BYTES]):
                     yield base + run.start() * page, base + run.end() * page
 
 
@@ -119,24 +126,25 @@ def find_kept_alive(memory: Memory, leases: Collection[LeaseId], until: float) -
     """
     Return which of the leases a Go client in this memory keeps alive.
 
-    Freed map entries stay in memory, so a lease that the same process stopped keeping alive can
-    be included until etcd expires it. Pass only leases that etcd still has.
+    Freed map entries stay in memory, so a lease that the same process stopped keeping alive can be
+    included until etcd expires it. Pass only leases that etcd still has.
 
     Args:
-        until: The time.monotonic() at which to stop, with what was found so far.
+        until: The deadline, as a time.monotonic() value. At the deadline, the leases found so far
+            are returned.
 
     Raises:
         OSError: The process has exited.
     """
     finder = WordFinder(leases)
-    found: set[LeaseId] = set()
+    kept_alive: set[LeaseId] = set()
     for address, chunk in memory.chunks():
         for offset, lease in finder.find(chunk):
-            if lease not in found and _is_map_key(memory, address + offset):
-                found.add(lease)
+            if lease not in kept_alive and _is_map_key(memory, address + offset):
+                kept_alive.add(lease)
         if time.monotonic() > until:
-            return SearchResult(frozenset(found), is_complete=False)
-    return SearchResult(frozenset(found), is_complete=True)
+            return SearchResult(frozenset(kept_alive), is_complete=False)
+    return SearchResult(frozenset(kept_alive), is_complete=True)
 
 
 class WordFinder:
@@ -152,7 +160,7 @@ class WordFinder:
     def __init__(self, leases: Collection[LeaseId]) -> None:
         """Prepare the search. IDs that fit in 32 bits are skipped: memory is full of those."""
         self._leases = {
-            lease.to_bytes(_WORD, "little", signed=True): lease
+            lease.to_bytes(_WORD_BYTES, "little", signed=True): lease
             for lease in leases
             if lease >> 32 not in (0, -1)
         }
@@ -165,17 +173,20 @@ class WordFinder:
         """Yield the offset and value of each aligned word that is one of the leases."""
         mask = -1
         for position, table in self._tables.items():
-            mask &= int.from_bytes(chunk[position::_WORD].translate(table), "little")
+            mask &= int.from_bytes(chunk[position::_WORD_BYTES].translate(table), "little")
             if not mask:
                 return
-        for match in _NONZERO.finditer(mask.to_bytes(len(chunk) // _WORD, "little")):
-            offset = match.start() * _WORD
-            if lease := self._leases.get(chunk[offset : offset + _WORD]):
+        for match in _NONZERO.finditer(mask.to_bytes(len(chunk) // _WORD_BYTES, "little")):
+            offset = match.start() * _WORD_BYTES
+            if lease := self._leases.get(chunk[offset : offset + _WORD_BYTES]):
                 yield offset, lease
 
 
 def _is_map_key(memory: Memory, address: int) -> bool:
-    return any(_is_keep_alive(memory, _word(memory, address + gap)) for gap in VALUE_OFFSETS)
+    """Return whether the lease ID at this address is a map key whose value is a live keepAlive."""
+    return any(
+        _is_keep_alive(memory, _read_word(memory, address + offset)) for offset in VALUE_OFFSETS
+    )
 
 
 def _is_keep_alive(memory: Memory, address: int) -> bool:
@@ -188,7 +199,7 @@ def _is_keep_alive(memory: Memory, address: int) -> bool:
         ctxs []context.Context
         deadline, nextKeepAlive time.Time
     """
-    if not address or address % _WORD:
+    if not address or address % _WORD_BYTES:
         return False
     words = _KEEP_ALIVE.unpack(memory.read(address, _KEEP_ALIVE.size))
     channels, length, capacity, _, contexts, _, deadline, _, zone, next_at, _, next_zone = words
@@ -198,15 +209,17 @@ def _is_keep_alive(memory: Memory, address: int) -> bool:
         and deadline >> 63 == next_at >> 63 == 1  # both have a monotonic reading
         # Only a keepalive response from etcd moves the deadline, so it proves a renewal.
         and (deadline >> 30 & (1 << 33) - 1) + _YEAR_1885 + 1 >= time.time()
-        and _is_open_channel(memory, _word(memory, channels))
+        and _is_open_channel(memory, _read_word(memory, channels))
     )
 
 
 def _is_open_channel(memory: Memory, address: int) -> bool:
-    """Check runtime.hchan: its elements are pointers, and it is not closed."""
-    element_size, closed = struct.unpack("<H2xI", memory.read(address + 3 * _WORD, _WORD))
-    return bool(element_size == _WORD and not closed)
+    """Return whether the runtime.hchan at this address is open and has pointer-sized elements."""
+    element_size, closed = struct.unpack(
+        "<H2xI", memory.read(address + 3 * _WORD_BYTES, _WORD_BYTES)
+    )
+    return bool(element_size == _WORD_BYTES and not closed)
 
 
-def _word(memory: Memory, address: int) -> int:
-    return int.from_bytes(memory.read(address, _WORD), "little")
+def _read_word(memory: Memory, address: int) -> int:
+    return int.from_bytes(memory.read(address, _WORD_BYTES), "little")

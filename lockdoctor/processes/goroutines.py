@@ -1,4 +1,4 @@
-"""Count a Go process's etcd sessions by its goroutines: values in, counts out."""
+"""Counts a Go process's etcd sessions, keepalives and lock waiters from its goroutine stacks."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ _CLIENT = (
     r"|go\.etcd\.io/etcd/client/v\d+)"  # 3.5 and later
 )
 """
-The import path of etcd's client, with the folder of a vendored copy before it.
+The import path of etcd's Go client, which may follow a vendor directory.
 
-Source: the packages of each release; the goroutines of clients 3.4.23, 3.5.1 and 3.6.8.
+Source: the packages of each release, and goroutine dumps of clients 3.4.23, 3.5.1 and 3.6.8.
 """
 
 _SESSION = re.compile(_CLIENT + r"/concurrency\.(?:[\w.]+\.)?NewSession\.func\d+$")
@@ -30,7 +30,7 @@ _CLIENT_LOOP = re.compile(_CLIENT + r"\.\(\*lessor\)\.recvKeepAliveLoop$")
 _WAITING = re.compile(_CLIENT + r"/concurrency\.waitDeletes?$")
 _LOCK = re.compile(_CLIENT + r"/concurrency\.\(\*Mutex\)\.\w+$")
 _CAMPAIGN = re.compile(_CLIENT + r"/concurrency\.\(\*Election\)\.\w+$")
-_NOT_THE_CALLER = re.compile(
+_LIBRARY_CODE = re.compile(
     r"(?:^|/)(?:go\.etcd\.io/etcd|github\.com/coreos/etcd)/"
     r"|^(?:runtime|sync|internal|context|time|syscall|os|io|net|bufio|fmt|reflect)[./]"
     r"|^google\.golang\.org/grpc[./]"
@@ -44,94 +44,103 @@ _PARKED_FOREVER = {
 """The states that a goroutine never leaves. Source: waitReasonStrings in runtime/runtime2.go."""
 
 MAX_CALLERS = 3
-"""The maximum number of places named of each kind, the most frequent first."""
+"""The maximum number of call sites reported for each of Lock, Campaign and NewSession."""
 
 MAX_CALLS = 4
-"""The maximum number of an opener's calls that are kept."""
+"""The maximum number of frames kept from the stack of a session's creator."""
 
 MIN_LEASE_ID = 1 << 48
 """
-A number from here on is a lease's ID: the addresses of a process have fewer bits.
+A value this large is a lease ID rather than a pointer, since addresses fit in 48 bits.
 
-etcd puts 16 bits of a member's ID before the other 48, so few IDs are smaller. Source: NewGenerator
-in etcd's pkg/idutil/id.go.
+etcd puts 16 bits of the member ID above the other 48, so few lease IDs are smaller. Source:
+NewGenerator in etcd's pkg/idutil/id.go.
 """
 
 
 class Stack(Struct, frozen=True, kw_only=True):
-    """Goroutines at the same place in the code."""
+    """One goroutine's stack, or a stack that several goroutines share."""
 
     frames: tuple[Frame, ...]
-    """The innermost first."""
+    """The calls, innermost first."""
     count: int = 1
+    """How many goroutines have this stack."""
     number: int | None = None
-    """The goroutine's own number; None where the profile has no numbers."""
+    """The goroutine's ID, or None if the dump's format has no IDs."""
     started_by: int | None = None
-    """The number of the goroutine that started it."""
+    """The ID of the parent goroutine."""
     origin: tuple[Frame, ...] = ()
-    """Where that one was then; only with GODEBUG=tracebackancestors=1."""
+    """The parent's stack when it started this goroutine. Needs GODEBUG=tracebackancestors=1."""
     state: str = ""
-    """What it waits for, as Go prints it: `select`, `chan receive`."""
+    """The wait reason, as Go prints it: `select`, `chan receive`."""
     blocked_s: int | None = None
-    """The minimum time in place, in whole minutes; None where the profile has no time."""
+    """The minimum time blocked (Go prints whole minutes), or None if the format omits it."""
     words: frozenset[int] = frozenset()
     """
-    The arguments of a call that keeps a lease alive: its ID, among pointers.
+    The raw arguments of a keepalive call, which are the lease ID and some pointers.
 
-    Go 1.17 to 1.21 show another value in the place of the ID, and all but 1.17 mark it with `?`.
-    Values with this mark are left out.
+    Go 1.17 to 1.21 print another value in place of the ID, and all but 1.17 mark it with `?`.
+    Marked values are left out.
     """
 
     @property
     def names_a_lease(self) -> bool:
-        """Return whether the ID of the lease is among the words."""
+        """Whether one of the keepalive call's arguments is large enough to be a lease ID."""
         return any(word >= MIN_LEASE_ID for word in self.words)
 
 
 def keeps_a_lease_alive(function: str) -> bool:
-    """Return whether a function runs as long as one lease is kept alive."""
-    return _sign(function) == "keep-alive"
+    """Return whether a Go function is the one that clientv3 runs for each kept-alive lease."""
+    return _classify_function(function) == "keep-alive"
 
 
 def count_goroutines(stacks: Iterable[Stack], *, is_whole: bool = True) -> GoroutineCounts:
     """
-    Count the goroutines of sessions, keep-alives and locks.
+    Count the goroutines that belong to sessions, keepalives and lock waiters.
 
-    The openers of the sessions can be found only where the profile numbers the goroutines, and only
-    for openers that still live.
+    A session's creator can be identified only if the dump has goroutine IDs. Its stack is known
+    only while it is running, or with GODEBUG=tracebackancestors.
+
+    Args:
+        is_complete: Whether the dump has every goroutine. If not, no creators are reported, since a
+            missing goroutine would look like one that exited.
     """
     counts: Counter[str] = Counter()
     callers: Counter[tuple[str, Frame]] = Counter()
-    stacks_of: dict[int, Stack] = {}
+    stacks_by_number: dict[int, Stack] = {}
     origins: dict[int, tuple[Frame, ...]] = {}
-    openers: Counter[int] = Counter()
+    sessions_by_opener: Counter[int] = Counter()
     opened_by: dict[LeaseId, int] = {}
     words: set[int] = set()
-    oldest: int | None = None
+    oldest_keepalive_s: int | None = None
     for stack in stacks:
         counts["all"] += stack.count
-        role = _role(stack.frames)
+        role = _classify_stack(stack.frames)
         counts[role] += stack.count
-        caller = _caller(stack.frames)
+        caller = _find_caller(stack.frames)
         if stack.number is not None:
-            stacks_of[stack.number] = stack
-        if role in _WAITERS and caller is not None:
-            callers[_WAITERS[role], caller] += stack.count
+            stacks_by_number[stack.number] = stack
+        if role in _CALL_BY_WAITER_ROLE and caller is not None:
+            callers[_CALL_BY_WAITER_ROLE[role], caller] += stack.count
         if role == "session" and stack.started_by is not None:
-            openers[stack.started_by] += stack.count
+            sessions_by_opener[stack.started_by] += stack.count
             origins[stack.started_by] = stack.origin
         words |= stack.words
         if role == "keep-alive":
             counts["named"] += stack.count * stack.names_a_lease
             if stack.blocked_s is not None:
-                oldest = max(oldest or 0, stack.blocked_s)
+                oldest_keepalive_s = max(oldest_keepalive_s or 0, stack.blocked_s)
             if stack.started_by is not None:
-                opened_by |= {_lease(w): stack.started_by for w in stack.words if w >= MIN_LEASE_ID}
-    found = {
-        number: _opener(sessions, stacks_of.get(number), origins[number])
-        for number, sessions in openers.items()
+                opened_by |= {
+                    _to_lease_id(word): stack.started_by
+                    for word in stack.words
+                    if word >= MIN_LEASE_ID
+                }
+    session_openers = {
+        number: _describe_opener(sessions, stacks_by_number.get(number), origins[number])
+        for number, sessions in sessions_by_opener.items()
     }
-    for opener in found.values():
+    for opener in session_openers.values():
         if opener.frames and not opener.has_ended:
             callers["NewSession", opener.frames[0]._replace(folder="")] += opener.sessions
     return GoroutineCounts(
@@ -142,78 +151,93 @@ def count_goroutines(stacks: Iterable[Stack], *, is_whole: bool = True) -> Gorou
         clients=counts["client"],
         lock_waiters=counts["lock-waiter"],
         candidates=counts["candidate"],
-        oldest_keepalive_s=oldest,
-        callers=_most_frequent(callers),
-        words=frozenset(map(_lease, words)),
+        oldest_keepalive_s=oldest_keepalive_s,
+        callers=_top_call_sites(callers),
+        words=frozenset(map(_to_lease_id, words)),
         is_whole=is_whole,
-        openers=found if is_whole else {},
-        opened_by={lease: n for lease, n in opened_by.items() if is_whole and n in found},
+        openers=session_openers if is_whole else {},
+        opened_by={
+            lease: number
+            for lease, number in opened_by.items()
+            if is_whole and number in session_openers
+        },
     )
 
 
-_WAITERS = {"lock-waiter": "Lock", "candidate": "Campaign"}
+_CALL_BY_WAITER_ROLE = {"lock-waiter": "Lock", "candidate": "Campaign"}
 
-_SIGNS = (
+_FUNCTION_LABELS = (
     ("session", _SESSION),
     ("keep-alive", _KEEP_ALIVE),
     ("client", _CLIENT_LOOP),
     ("waits", _WAITING),
     ("lock-waiter", _LOCK),
     ("candidate", _CAMPAIGN),
-    ("passed", _NOT_THE_CALLER),
+    ("library", _LIBRARY_CODE),
 )
 
 
 @lru_cache(maxsize=1 << 14)
-def _sign(function: str) -> str | None:
-    """Return what a call shows; None where it is the process's own code."""
-    return next((sign for sign, pattern in _SIGNS if pattern.search(function)), None)
+def _classify_function(function: str) -> str | None:
+    """
+    Return a function's part in etcd's client; "library" for other non-application code.
+
+    The result is None for the application's own code.
+    """
+    return next((label for label, pattern in _FUNCTION_LABELS if pattern.search(function)), None)
 
 
-def _role(frames: tuple[Frame, ...]) -> str:
-    """Return what a goroutine is for."""
-    waits = False
+def _classify_stack(frames: tuple[Frame, ...]) -> str:
+    """Classify a stack as a session, keep-alive, client, lock-waiter, candidate or other."""
+    is_waiting = False
     for frame in frames:
-        sign = _sign(frame.function)
-        if sign in ("session", "keep-alive", "client"):
-            return sign
-        waits = waits or sign == "waits"
-        if waits and sign in _WAITERS:
-            return sign
+        label = _classify_function(frame.function)
+        if label in ("session", "keep-alive", "client"):
+            return label
+        # A goroutine in Lock or Campaign is a waiter only if an inner frame is waitDelete(s).
+        is_waiting = is_waiting or label == "waits"
+        if is_waiting and label in _CALL_BY_WAITER_ROLE:
+            return label
     return "other"
 
 
-def _opener(sessions: int, stack: Stack | None, origin: tuple[Frame, ...]) -> Opener:
-    """Describe the creator of some sessions; its stack is None if it has exited."""
+def _describe_opener(sessions: int, stack: Stack | None, origin: tuple[Frame, ...]) -> Opener:
+    """Describe the goroutine that created some sessions. `stack` is None if it has exited."""
     if stack is None:
-        return Opener(sessions, has_ended=True, frames=_own_code(origin))
+        return Opener(sessions, has_ended=True, frames=_application_frames(origin))
     parked_in = _PARKED_FOREVER.get(stack.state, "")
     frames = stack.frames if parked_in else origin or stack.frames
-    return Opener(sessions, has_ended=False, frames=_own_code(frames), parked_in=parked_in)
+    return Opener(
+        sessions, has_ended=False, frames=_application_frames(frames), parked_in=parked_in
+    )
 
 
-def _lease(word: int) -> LeaseId:
+def _to_lease_id(word: int) -> LeaseId:
+    """Reinterpret an unsigned 64-bit word as a lease ID, which is signed."""
     return LeaseId(word - (word >> 63 << 64))
 
 
-def _own_code(frames: tuple[Frame, ...]) -> tuple[Frame, ...]:
-    """Return the innermost calls that are neither of etcd's client nor of Go itself."""
-    return tuple(islice((frame for frame in frames if _sign(frame.function) is None), MAX_CALLS))
+def _application_frames(frames: tuple[Frame, ...]) -> tuple[Frame, ...]:
+    """Return the innermost MAX_CALLS frames that are in the application's own code."""
+    return tuple(
+        islice((frame for frame in frames if _classify_function(frame.function) is None), MAX_CALLS)
+    )
 
 
-def _caller(frames: tuple[Frame, ...]) -> Frame | None:
-    """Return the innermost call of them, without its folder."""
-    found = next((frame for frame in frames if _sign(frame.function) is None), None)
-    return found._replace(folder="") if found else None
+def _find_caller(frames: tuple[Frame, ...]) -> Frame | None:
+    """Return the innermost frame in the application's own code, without its directory."""
+    caller = next((frame for frame in frames if _classify_function(frame.function) is None), None)
+    return caller._replace(folder="") if caller else None
 
 
-def _most_frequent(callers: Counter[tuple[str, Frame]]) -> tuple[CallSite, ...]:
-    named: Counter[str] = Counter()
+def _top_call_sites(callers: Counter[tuple[str, Frame]]) -> tuple[CallSite, ...]:
+    """Return the MAX_CALLERS most frequent call sites of each kind, most frequent first."""
+    sites_per_call: Counter[str] = Counter()
     sites: list[CallSite] = []
     for (call, frame), goroutines in sorted(
         callers.items(), key=lambda caller: (-caller[1], caller[0])
     ):
-        named[call] += 1
-        if named[call] <= MAX_CALLERS:
+        sites_per_call[call] += 1
+        if sites_per_call[call] <= MAX_CALLERS:
             sites.append(CallSite(call, frame, goroutines))
     return tuple(sites)

@@ -1,4 +1,4 @@
-"""The source behind --pid and --local: asks local processes which leases they keep alive."""
+"""The source behind --pid and --local: finds which local processes keep which leases alive."""
 
 from __future__ import annotations
 
@@ -26,13 +26,13 @@ from lockdoctor.processes.go_memory import ProcessMemory, find_kept_alive
 from lockdoctor.runtime.thread import run_in_thread
 
 PROCESS_TIMEOUT_S = 20.0
-"""The longest that one process is searched."""
+"""The time limit for searching one process."""
 
 TOTAL_TIMEOUT_S = 60.0
-"""The longest that all processes together are searched."""
+"""The time limit for searching all processes."""
 
 RESOLVE_TIMEOUT_S = 3.0
-"""The longest wait for DNS. Members often advertise names that only their peers can resolve."""
+"""The time limit for DNS. Members often advertise names that only their peers can resolve."""
 
 NO_PERMISSION = "Run lockdoctor as root (in a container, add CAP_SYS_PTRACE), or use --pprof"
 
@@ -61,8 +61,10 @@ class LocalProcesses:
         """Search the processes for the leases. A process that cannot be read is a coverage gap."""
         if not _is_supported():
             why = "needs 64-bit little-endian Linux with /proc. Use --pprof or --pcap instead"
-            return ProcessData(coverage_gaps=(_gap(SourcePart(self.name), why),))
-        own, advertised = await asyncio.gather(_resolve(self._endpoints), _resolve(client_urls))
+            return ProcessData(coverage_gaps=(_coverage_gap(SourcePart(self.name), why),))
+        own, advertised = await asyncio.gather(
+            _resolve_endpoints(self._endpoints), _resolve_endpoints(client_urls)
+        )
         endpoints = cluster_addresses(own, advertised)
         until = time.monotonic() + TOTAL_TIMEOUT_S
         work = partial(self._search, leases, endpoints, until)
@@ -70,7 +72,9 @@ class LocalProcesses:
             # The grace period is for a read that hangs, as on a process stuck in the kernel.
             results = await run_in_thread(work, until=until + 5, late="the search did not finish")
         except ProcessReadError as error:
-            results = [_gap(SourcePart(self.name), f"{error}. Name one process with --pid")]
+            results = [
+                _coverage_gap(SourcePart(self.name), f"{error}. Name one process with --pid")
+            ]
         return ProcessData(
             local=tuple(result for result in results if isinstance(result, LocalProcess)),
             coverage_gaps=tuple(result for result in results if isinstance(result, CoverageGap)),
@@ -79,23 +83,26 @@ class LocalProcesses:
     def _search(
         self, leases: Collection[LeaseId], endpoints: Collection[procfs.Socket], until: float
     ) -> list[LocalProcess | CoverageGap]:
+        """Search the selected processes, and explain why --local may have missed some. Blocks."""
         connected = procfs.find_connected(endpoints, None if self._discover else self._pids)
         results = [
             result
             for pid in dict.fromkeys((*self._pids, *connected.pids))
-            for result in _inspect(pid, leases, until, is_connected=pid in connected.pids)
+            for result in _inspect_process(pid, leases, until, is_connected=pid in connected.pids)
         ]
-        is_found = any(isinstance(result, LocalProcess) and result.leases for result in results)
-        if self._discover and (connected.unowned or not is_found) and connected.hidden:
+        has_found_leases = any(
+            isinstance(result, LocalProcess) and result.leases for result in results
+        )
+        if self._discover and (connected.unowned or not has_found_leases) and connected.hidden:
             hidden = count(connected.hidden, "process", "processes")
             why = f"no permission to inspect {hidden}. {NO_PERMISSION}"
-            results.append(_gap(SourcePart(self.name), why))
-        elif self._discover and connected.unowned and not is_found:
+            results.append(_coverage_gap(SourcePart(self.name), why))
+        elif self._discover and connected.unowned and not has_found_leases:
             why = (
                 f"cannot see the process behind {count(connected.unowned, 'connection')} to etcd."
                 " Run lockdoctor as root, in the host's PID namespace"
             )
-            results.append(_gap(SourcePart(self.name), why))
+            results.append(_coverage_gap(SourcePart(self.name), why))
         return results
 
 
@@ -112,10 +119,10 @@ def cluster_addresses(
     return {*own, *(address for address in advertised if is_local or not address.ip.is_loopback)}
 
 
-def _inspect(
+def _inspect_process(
     pid: int, leases: Collection[LeaseId], until: float, *, is_connected: bool
 ) -> Iterator[LocalProcess | CoverageGap]:
-    """Yield what one process keeps alive, why it could not be searched, or both."""
+    """Yield the leases that one process keeps alive, why it could not be searched, or both."""
     part = ProcessPart(f"pid {pid}")
     is_identified = False
     try:
@@ -123,25 +130,31 @@ def _inspect(
         part, is_identified = ProcessPart(process.name), True
         word_size = procfs.go_word_size(pid)
         if word_size is None and is_connected:
+            # Only Go programs can be searched, but any connected process may be the holder.
             yield replace(process, is_candidate=True)
         elif word_size is None:
-            yield _gap(part, "not a Go program, and not connected to the cluster. Check the PID")
+            yield _coverage_gap(
+                part, "not a Go program, and not connected to the cluster. Check the PID"
+            )
         elif word_size != 8:  # noqa: PLR2004 - 64 bits
-            yield _gap(part, "32-bit programs cannot be searched. Use --pprof")
+            yield _coverage_gap(part, "32-bit programs cannot be searched. Use --pprof")
         else:
             yield from _search_memory(process, leases, until)
     except PermissionError:
-        yield _gap(part, f"permission denied. {NO_PERMISSION}")
+        yield _coverage_gap(part, f"permission denied. {NO_PERMISSION}")
     except (FileNotFoundError, ProcessLookupError):
         missing = "no such process. Use the PID that `ps` shows where lockdoctor runs, or --local"
-        yield _gap(part, "it exited during the search. Scan again" if is_identified else missing)
+        yield _coverage_gap(
+            part, "it exited during the search. Scan again" if is_identified else missing
+        )
     except OSError as error:
-        yield _gap(part, f"{error.strerror}. Use --pprof instead")
+        yield _coverage_gap(part, f"{error.strerror}. Use --pprof instead")
 
 
 def _search_memory(
     process: LocalProcess, leases: Collection[LeaseId], until: float
 ) -> Iterator[LocalProcess | CoverageGap]:
+    """Yield the process with the leases in its memory, and a coverage gap if time ran out."""
     started_at = time.monotonic()
     with contextlib.closing(ProcessMemory(procfs.PROC / str(process.pid))) as memory:
         result = find_kept_alive(memory, leases, min(until, started_at + PROCESS_TIMEOUT_S))
@@ -152,10 +165,10 @@ def _search_memory(
             f"the search stopped after {duration(time.monotonic() - started_at)}, so leases may be"
             " missing. Use --pprof, or --pid with this process alone"
         )
-        yield _gap(ProcessPart(process.name), why)
+        yield _coverage_gap(ProcessPart(process.name), why)
 
 
-async def _resolve(urls: Iterable[str]) -> set[procfs.Socket]:
+async def _resolve_endpoints(urls: Iterable[str]) -> set[procfs.Socket]:
     """Return the addresses of the endpoints, skipping those that do not parse or resolve."""
     hosts = set()
     for url in urls:
@@ -163,12 +176,12 @@ async def _resolve(urls: Iterable[str]) -> set[procfs.Socket]:
             endpoint = parse_endpoint(url, bare_uses_tls=False)
             hosts.add((endpoint.host, endpoint.port))
     until = time.monotonic() + RESOLVE_TIMEOUT_S
-    lookups = (run_in_thread(partial(_addresses, *host), until=until) for host in hosts)
+    lookups = (run_in_thread(partial(_resolve_host, *host), until=until) for host in hosts)
     results = await asyncio.gather(*lookups, return_exceptions=True)
     return {address for result in results if isinstance(result, list) for address in result}
 
 
-def _addresses(host: str, port: int) -> list[procfs.Socket]:
+def _resolve_host(host: str, port: int) -> list[procfs.Socket]:
     if host == "0.0.0.0":  # noqa: S104  # a connection to it goes to loopback
         host = "127.0.0.1"
     results = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
@@ -181,5 +194,5 @@ def _is_supported() -> bool:
     return is_64_bit and sys.byteorder == "little" and (procfs.PROC / "self" / "mem").exists()
 
 
-def _gap(what: ProcessPart | SourcePart, why: str) -> CoverageGap:
-    return CoverageGap(what=what, count=None, why=why)
+def _coverage_gap(part: ProcessPart | SourcePart, why: str) -> CoverageGap:
+    return CoverageGap(what=part, count=None, why=why)

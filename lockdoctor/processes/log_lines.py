@@ -6,7 +6,7 @@ import json
 import re
 from collections.abc import Iterable, Iterator
 
-MAX_JOINED = 1 << 20
+MAX_JOINED_CHARS = 1 << 20
 """The longest line that is reassembled from parts, in characters."""
 
 _PAYLOAD_FIELDS = ("log", "MESSAGE", "Output", "textPayload")
@@ -33,20 +33,20 @@ def unwrapped(lines: Iterable[str]) -> Iterator[str]:
     parts: dict[str, list[str]] = {}
     sizes: dict[str, int] = {}
     for line in lines:
-        stream, text, is_partial = _record(line)
-        if is_partial and sizes.get(stream, 0) < MAX_JOINED:
+        stream, text, is_partial = _parse_record(line)
+        if is_partial and sizes.get(stream, 0) < MAX_JOINED_CHARS:
             parts.setdefault(stream, []).append(text)
             sizes[stream] = sizes.get(stream, 0) + len(text)
             continue
         if stream in parts:
             text = "".join((*parts.pop(stream), text))
             del sizes[stream]
-        yield from _cleaned(text)
+        yield from _clean(text)
     for rest in parts.values():
-        yield from _cleaned("".join(rest))
+        yield from _clean("".join(rest))
 
 
-def _record(line: str) -> tuple[str, str, bool]:
+def _parse_record(line: str) -> tuple[str, str, bool]:
     """Return the stream and text of a log record, and whether the line continues in the next."""
     if " std" in line and (cri := _CRI.match(line)):
         return cri[1], line[cri.end() :].rstrip("\n"), cri[2] == "P"
@@ -66,7 +66,8 @@ def _record(line: str) -> tuple[str, str, bool]:
     return "stderr" if entry.get("stream") == "stderr" else "stdout", text, is_partial
 
 
-def _cleaned(text: str) -> Iterable[str]:
+def _clean(text: str) -> Iterable[str]:
+    """Strip color codes and restore tabs, then split the text into lines."""
     if "\x1b" in text:
         text = _COLOR.sub("", text)
     text = text.replace("#011", "\t")  # rsyslog's escape for a tab

@@ -27,7 +27,7 @@ MAX_BYTES = GOROUTINE_DUMP.max_bytes
 """Go itself truncates a debug=2 dump at this size."""
 
 MAX_LINES = 2_000_000
-MAX_LINE = 4_096
+MAX_LINE_CHARS = 4_096
 MAX_FRAMES = 1_000
 MAX_WORDS = 8
 MAX_GOROUTINES = 400_000
@@ -48,7 +48,7 @@ The number and state of a goroutine, without its labels, which can be any text.
 Go 1.26 writes `[select labels:{"job": "a"}]:`, and 1.27 `[select] {job: a}:`. After SIGQUIT,
 `gp=0x... m=nil` follows the number.
 """
-_SCHEDULER = "idle"
+_SCHEDULER_STATE = "idle"
 """The state of "goroutine 0" after SIGQUIT, which is a thread's own stack, and can repeat."""
 _MINUTES = re.compile(r", (\d{1,9}) minutes\b")
 _ARGUMENTS = re.compile(r"[0-9a-fx?{}, _.]*")
@@ -66,25 +66,27 @@ _SHARED_FRAME = re.compile(r"#\s+0x[0-9a-f]+\s+(\S+)\s+(\S.*)")
 
 def counts_of(raw: bytes) -> GoroutineCounts:
     """
-    Count the goroutines of a dump. Of several dumps in a log, the last one counts.
+    Parse a goroutine dump in any format, and count its etcd sessions, keepalives and waiters.
+
+    If a log contains several dumps, the last one is used.
 
     Raises:
-        ProcessReadError: It is not a goroutine dump, or too damaged to trust.
+        ProcessReadError: The input is not a goroutine dump, or is too damaged to trust.
     """
-    data = _decompressed(_http_body(raw))
+    data = _decompress(_strip_http_headers(raw))
     text = decode(data, GOROUTINE_DUMP).replace("\xa0", " ")  # wikis paste no-break spaces
     if _TOTAL.search(text):
-        return _count_grouped(_lines(text))
+        return _count_grouped(_read_lines(text))
     if _GOROUTINE.search(text):
         is_truncated = len(data) >= MAX_BYTES or not text.rstrip(" \t").endswith("\n")
-        return _count_listed(_lines(text), is_truncated=is_truncated)
+        return _count_listed(_read_lines(text), is_truncated=is_truncated)
     head = text[:200].lstrip()
     if data[:1] in pprof_protobuf.FIRST_BYTES and head and not _WEB_PAGE.match(head):
         return count_goroutines(pprof_protobuf.stacks(data))
-    raise ProcessReadError(f"not a goroutine dump: {_describe(head)}")
+    raise ProcessReadError(f"not a goroutine dump: {_explain_not_a_dump(head)}")
 
 
-def _http_body(raw: bytes) -> bytes:
+def _strip_http_headers(raw: bytes) -> bytes:
     """Skip the headers that `curl -i` saves; with redirects there are several blocks."""
     start, status = 0, b"200"
     while head := _HTTP_HEAD.match(raw, start):
@@ -94,7 +96,8 @@ def _http_body(raw: bytes) -> bytes:
     return raw[start:]
 
 
-def _decompressed(raw: bytes) -> bytes:
+def _decompress(raw: bytes) -> bytes:
+    """Decompress gzip data, up to MAX_BYTES. Any other data is returned unchanged."""
     if not raw.startswith(_GZIP):
         return raw
     stream = zlib.decompressobj(wbits=31)
@@ -109,7 +112,8 @@ def _decompressed(raw: bytes) -> bytes:
     return data
 
 
-def _describe(head: str) -> str:
+def _explain_not_a_dump(head: str) -> str:
+    """Explain, from its first characters, why a text is not a goroutine dump."""
     if not head:
         return "it is empty"
     if _WEB_PAGE.match(head):
@@ -119,14 +123,15 @@ def _describe(head: str) -> str:
     return "it has no line like `goroutine 1 [running]:`"
 
 
-def _lines(text: str) -> Iterator[str]:
+def _read_lines(text: str) -> Iterator[str]:
+    """Yield a dump's lines without log envelopes, within the limits on their number and length."""
     for number, line in enumerate(unwrapped(split_lines(text))):
         if number >= MAX_LINES:
             raise ProcessReadError("it has over two million lines. Cut it down to the dump")
-        yield line[:MAX_LINE].rstrip()
+        yield line[:MAX_LINE_CHARS].rstrip()
 
 
-def _damaged() -> ProcessReadError:
+def _damaged_error() -> ProcessReadError:
     return ProcessReadError(
         "its stacks cannot be read, probably because lines were wrapped or dropped. Save the dump"
         " to a file instead of copying it"
@@ -134,12 +139,14 @@ def _damaged() -> ProcessReadError:
 
 
 def _count_grouped(lines: Iterable[str]) -> GoroutineCounts:
-    """Count debug=1, which lists each distinct stack once, with its number of goroutines."""
+    """Count a debug=1 dump, which lists each distinct stack once, with its goroutine count."""
     total, groups = 0, list[tuple[int, list[Frame]]]()
     for line in lines:
         if "#" in line and (frame := _SHARED_FRAME.search(line)):
             if groups and len(groups[-1][1]) < MAX_FRAMES:
-                groups[-1][1].append(_frame(frame[1].rpartition("+0x")[0] or frame[1], frame[2]))
+                groups[-1][1].append(
+                    _make_frame(frame[1].rpartition("+0x")[0] or frame[1], frame[2])
+                )
         elif "# labels:" in line:
             continue
         elif "@" in line and (count := _STACK_COUNT.search(line)):
@@ -147,19 +154,20 @@ def _count_grouped(lines: Iterable[str]) -> GoroutineCounts:
         elif header := _TOTAL.search(line):
             total, groups = int(header[1]), []
     if total and not any(frames for _, frames in groups):
-        raise _damaged()
+        raise _damaged_error()
     counts = count_goroutines(Stack(frames=tuple(frames), count=count) for count, frames in groups)
     return counts if counts.goroutines >= total else replace(counts, is_whole=False)
 
 
 def _count_listed(lines: Iterable[str], *, is_truncated: bool) -> GoroutineCounts:
-    """Count debug=2 or a traceback, which list every goroutine."""
+    """Count a debug=2 dump or a crash traceback, which list every goroutine separately."""
     dump = None
-    for candidate in _dumps(lines):
+    # Use the last dump, but never let a single goroutine's panic replace a full dump.
+    for candidate in _split_dumps(lines):
         if dump is None or not candidate.is_one_traceback:
             dump = candidate
     if dump is None or not any(goroutine.frames for goroutine in dump.goroutines):
-        raise _damaged()
+        raise _damaged_error()
     if dump.is_one_traceback:
         raise ProcessReadError(
             "it shows only the running goroutine. Set GOTRACEBACK=all for panics, or use"
@@ -170,27 +178,27 @@ def _count_listed(lines: Iterable[str], *, is_truncated: bool) -> GoroutineCount
         is_whole=not is_truncated and not dump.has_gaps,
     )
     if dump.has_gaps and not counts.sessions and not counts.keepalives:
-        raise _damaged()  # "no sessions" would clear a process that may have thousands
+        raise _damaged_error()  # "no sessions" would clear a process that may have thousands
     return counts
 
 
-def _dumps(lines: Iterable[str]) -> Iterator[_Dump]:
-    """Split a log into its dumps. One begins after a crash message, or where a number repeats."""
+def _split_dumps(lines: Iterable[str]) -> Iterator[_Dump]:
+    """Split a log into dumps. One starts after a crash message, or when a goroutine ID repeats."""
     dump, numbers, follows_crash = _Dump(), set[int](), False
     for line in lines:
         header = _GOROUTINE.search(line) if "goroutine " in line else None
         if header is None:
-            follows_crash |= not dump.take(line) and bool(_CRASH.search(line))
+            follows_crash |= not dump.parse_line(line) and bool(_CRASH.search(line))
             continue
         goroutine = _Goroutine(header)
-        can_be_first = goroutine.state in {"running", _SCHEDULER}
+        can_be_first = goroutine.state in {"running", _SCHEDULER_STATE}
         if goroutine.number in numbers or (follows_crash and can_be_first):
             if dump.goroutines:
                 yield dump
             dump, numbers = _Dump(), set()
         follows_crash = False
         dump.add(goroutine)
-        if goroutine.state != _SCHEDULER:
+        if goroutine.state != _SCHEDULER_STATE:
             numbers.add(goroutine.number)
     if dump.goroutines:
         yield dump
@@ -202,33 +210,33 @@ class _Dump:
     def __init__(self) -> None:
         self.goroutines: list[_Goroutine] = []
         self.has_gaps = False
-        """A file and line followed no function, so lines are missing or wrapped."""
+        """Whether a location line had no call before it, so lines were dropped or wrapped."""
         self._current: _Goroutine | None = None
 
     @property
     def is_one_traceback(self) -> bool:
-        """Return whether it is the stack of one goroutine, as a panic prints by default."""
+        """Whether this is only the running goroutine's stack, as a panic prints by default."""
         return len(self.goroutines) == 1 and self.goroutines[0].state == "running"
 
     def add(self, goroutine: _Goroutine) -> None:
         if len(self.goroutines) >= MAX_GOROUTINES:
             raise ProcessReadError(f"it has over {MAX_GOROUTINES:,} goroutines. Use debug=1")
         self._current = goroutine
-        if goroutine.state != _SCHEDULER:
+        if goroutine.state != _SCHEDULER_STATE:
             self.goroutines.append(goroutine)
 
-    def take(self, line: str) -> bool:
+    def parse_line(self, line: str) -> bool:
         """Add a line to the current goroutine; return False if it is not part of a stack."""
         current = self._current
         if location := _LINE_NUMBER.search(line, max(0, line.rfind(":"))):
             place = line[: location.start(1) if location[1] else None].partition(" fp=0x")[0]
-            place = _without_prefix(place)
+            place = _strip_log_prefix(place)
             if not location[1] and "/" not in place and "\\" not in place:
                 return False  # another line of the log, which ends in `db.go:12`
-            is_expected = current is not None and current.take_place(place)
+            is_expected = current is not None and current.parse_location(place)
             self.has_gaps |= bool(location[1]) and not is_expected
             return True
-        return current is not None and current.take_call(line)
+        return current is not None and current.parse_call(line)
 
 
 class _Goroutine:
@@ -247,12 +255,13 @@ class _Goroutine:
         self._ancestors = 0
         self._origin: list[Frame] = []
 
-    def take_call(self, line: str) -> bool:
+    def parse_call(self, line: str) -> bool:
+        """Parse a call, `created by` or ancestor line. Return False for any other line."""
         if line.endswith(")"):
             call, _, arguments = line[:-1].rpartition("(")
             if not call[-1:].strip() or not _ARGUMENTS.fullmatch(arguments):
                 return False
-            self._function = _without_prefix(call)
+            self._function = _strip_log_prefix(call)
             if not self._ancestors and keeps_a_lease_alive(self._function):
                 words = islice(_WORD.finditer(arguments), MAX_WORDS)
                 self._words |= {int(word[1], 16) for word in words}
@@ -266,11 +275,12 @@ class _Goroutine:
             return False
         return True
 
-    def take_place(self, place: str) -> bool:
+    def parse_location(self, location: str) -> bool:
+        """Complete the pending call with its file and line. Return False if no call is pending."""
         function, self._function = self._function, None
         frames = self._origin if self._ancestors else self.frames
         if function and self._ancestors <= 1 and len(frames) < MAX_FRAMES:
-            frames.append(_frame(function, place))
+            frames.append(_make_frame(function, location))
         return function is not None
 
     @property
@@ -286,14 +296,14 @@ class _Goroutine:
         )
 
 
-def _without_prefix(text: str) -> str:
+def _strip_log_prefix(text: str) -> str:
     """Return the last word of a line. A path with spaces loses only leading directories."""
     prefix = _PREFIX_END.match(text)
     return text[prefix.end() :] if prefix else text
 
 
 @lru_cache(maxsize=1 << 14)
-def _frame(function: str, place: str) -> Frame:
-    """Return a frame: /src/jobs/main.go:17 is main.go:17 in /src/jobs."""
-    directory, _, name = place.replace("\\", "/").rpartition("/")
+def _make_frame(function: str, location: str) -> Frame:
+    """Build a Frame, splitting a location such as /src/jobs/main.go:17 into name and directory."""
+    directory, _, name = location.replace("\\", "/").rpartition("/")
     return Frame(function, name, directory)

@@ -43,13 +43,13 @@ class TcpRow(NamedTuple):
 
 
 class Connected(NamedTuple):
-    """The result of a search for the clients of some endpoints."""
+    """The processes that are connected to a set of endpoints, and what could not be inspected."""
 
     pids: tuple[int, ...]
     hidden: int
-    """Processes whose open files this user may not list."""
+    """The number of processes whose open files this user may not list."""
     unowned: int
-    """Connections to the endpoints that belong to no process this user can see."""
+    """The number of connections to the endpoints that belong to no visible process."""
 
 
 def find_connected(endpoints: Collection[Socket], pids: Collection[int] | None = None) -> Connected:
@@ -59,20 +59,22 @@ def find_connected(endpoints: Collection[Socket], pids: Collection[int] | None =
     Args:
         pids: The processes to consider; by default, all. lockdoctor itself is never included.
     """
-    own_rows = list(_tcp_rows(PROC / "self"))
-    here = with_aliases(endpoints, own_rows)
+    own_rows = list(_read_tcp_rows(PROC / "self"))
+    own_endpoints = with_aliases(endpoints, own_rows)
     # In another network namespace, a loopback address is another server.
-    elsewhere = {endpoint for endpoint in here if not endpoint.ip.is_loopback}
-    own_namespace = _namespace(PROC / "self")
-    inodes = {own_namespace: _inodes(own_rows, here)}
+    routable_endpoints = {endpoint for endpoint in own_endpoints if not endpoint.ip.is_loopback}
+    own_namespace = _network_namespace(PROC / "self")
+    inodes = {own_namespace: _connection_inodes(own_rows, own_endpoints)}
     owned = _socket_inodes(PROC / "self")
     connected, hidden = [], 0
     for pid in _all_pids() if pids is None else pids:
         directory = PROC / str(pid)
         try:
-            namespace = _namespace(directory)
+            namespace = _network_namespace(directory)
             if namespace not in inodes:
-                inodes[namespace] = _inodes(_tcp_rows(directory), elsewhere)
+                inodes[namespace] = _connection_inodes(
+                    _read_tcp_rows(directory), routable_endpoints
+                )
             if pid == os.getpid() or not inodes[namespace]:
                 continue
             if sockets := inodes[namespace] & _socket_inodes(directory):
@@ -107,7 +109,7 @@ def with_aliases(endpoints: Collection[Socket], rows: Collection[TcpRow]) -> set
 def parse_tcp_row(line: str) -> TcpRow:
     """Parse a line of /proc/net/tcp or tcp6."""
     fields = line.split()
-    return TcpRow(_socket(fields[1]), _socket(fields[2]), fields[3], int(fields[9]))
+    return TcpRow(_parse_socket(fields[1]), _parse_socket(fields[2]), fields[3], int(fields[9]))
 
 
 def normalized(ip: IpAddress) -> IpAddress:
@@ -123,12 +125,12 @@ def identify(pid: int) -> LocalProcess:
         OSError: The process is gone, or hidden from this user.
     """
     directory = PROC / str(pid)
-    status = _text(directory / "status")
+    status = _read_text(directory / "status")
     fields = dict(line.partition(":\t")[::2] for line in status.split("\n"))
     program = fields["Name"]  # truncated to 15 bytes, but readable by everyone
     with contextlib.suppress(OSError):
         program = (directory / "exe").readlink().name.removesuffix(" (deleted)")
-    container, pod, unit = parse_cgroup(_text(directory / "cgroup"))
+    container, pod, unit = parse_cgroup(_read_text(directory / "cgroup"))
     user = _user_name(int(fields["Uid"].split()[1]))
     return LocalProcess(
         pid=pid, program=program, user=user, container=container, pod=pod, unit=unit
@@ -176,11 +178,12 @@ def _all_pids() -> list[int]:
     return sorted(int(entry.name) for entry in PROC.iterdir() if entry.name.isdecimal())
 
 
-def _namespace(directory: Path) -> Path:
+def _network_namespace(directory: Path) -> Path:
+    """Return an identifier for the network namespace of the process with this /proc directory."""
     return (directory / "ns" / "net").readlink()
 
 
-def _tcp_rows(directory: Path) -> Iterator[TcpRow]:
+def _read_tcp_rows(directory: Path) -> Iterator[TcpRow]:
     for name in ("tcp", "tcp6"):
         # tcp6 is missing if IPv6 is disabled.
         with contextlib.suppress(FileNotFoundError), (directory / "net" / name).open() as table:
@@ -188,11 +191,13 @@ def _tcp_rows(directory: Path) -> Iterator[TcpRow]:
             yield from map(parse_tcp_row, table)
 
 
-def _inodes(rows: Iterable[TcpRow], endpoints: Collection[Socket]) -> set[int]:
+def _connection_inodes(rows: Iterable[TcpRow], endpoints: Collection[Socket]) -> set[int]:
+    """Return the socket inodes of the established connections to any of the endpoints."""
     return {row.inode for row in rows if row.state == _ESTABLISHED and row.remote in endpoints}
 
 
 def _socket_inodes(directory: Path) -> set[int]:
+    """Return the inodes of the sockets that the process with this /proc directory has open."""
     inodes = set()
     for descriptor in (directory / "fd").iterdir():
         with contextlib.suppress(FileNotFoundError):  # closed meanwhile
@@ -201,19 +206,21 @@ def _socket_inodes(directory: Path) -> set[int]:
     return inodes
 
 
-def _socket(text: str) -> Socket:
+def _parse_socket(text: str) -> Socket:
     """Parse `0100007F:094B`: the kernel prints an address as 32-bit words in host byte order."""
     address, _, port = text.partition(":")
-    return Socket(_ip(address), int(port, 16))
+    return Socket(_parse_ip(address), int(port, 16))
 
 
 @lru_cache(maxsize=4096)
-def _ip(digits: str) -> IpAddress:
-    words = (int(digits[at : at + 8], 16) for at in range(0, len(digits), 8))
-    return normalized(ipaddress.ip_address(b"".join(w.to_bytes(4, sys.byteorder) for w in words)))
+def _parse_ip(digits: str) -> IpAddress:
+    words = (int(digits[offset : offset + 8], 16) for offset in range(0, len(digits), 8))
+    return normalized(
+        ipaddress.ip_address(b"".join(word.to_bytes(4, sys.byteorder) for word in words))
+    )
 
 
-def _text(file: Path) -> str:
+def _read_text(file: Path) -> str:
     return os.fsdecode(file.read_bytes())
 
 
