@@ -17,14 +17,14 @@ OF_SESSIONS = frozenset(
         Rule.LOCK_NOT_RELEASED,
     }
 )
-"""The rules that explain why a session is renewed although no code uses it."""
+"""The rules that can explain a session that is kept alive but no longer used."""
 
-_OPENINGS = frozenset({Rule.SESSION_NOT_CLOSED, Rule.REPEATED_SESSION})
-_OPENS = re.compile(r"(\s*)(\w+)(?:, *\w+)? *:?= *[^=]*\)\s*(?://.*)?$")
+_UNCLOSED_SESSION_RULES = frozenset({Rule.SESSION_NOT_CLOSED, Rule.REPEATED_SESSION})
+_CALL_ASSIGNMENT = re.compile(r"(\s*)(\w+)(?:, *\w+)? *:?= *[^=]*\)\s*(?://.*)?$")
 
 
 class Addition(NamedTuple):
-    """A line of code that corrects a finding."""
+    """A line of code to insert that fixes a finding."""
 
     after_line: int
     text: str
@@ -32,48 +32,65 @@ class Addition(NamedTuple):
 
 def finding_of(function: str, path: str, findings: Iterable[Finding]) -> Finding | None:
     """
-    Return the finding in a function that a profile shows; None without one.
+    Return the finding in the function that a stack frame names, or None.
 
-    The program may have been built in another folder, so the end of the path decides.
+    The program may have been built in another directory, so the longest common path suffix wins.
 
     Args:
-        function: As Go writes it: main.(*Server).handle.func1.
-        path: The file with its folder where it was built.
+        function: The name as Go prints it, such as main.(*Server).handle.func1.
+        path: The source file's path on the machine that built the program.
     """
     names = set(re.split(r"\W+", function.rpartition("/")[2])[1:])
-    alike = [
-        each
-        for each in findings
-        if each.function in names and Path(each.place.file).name == Path(path).name
+    candidates = [
+        finding
+        for finding in findings
+        if finding.function in names and Path(finding.place.file).name == Path(path).name
     ]
-    return max(alike, key=lambda each: _common(each.place.file, path), default=None)
+    return max(
+        candidates,
+        key=lambda finding: _common_suffix_length(finding.place.file, path),
+        default=None,
+    )
 
 
 def addition(finding: Finding, lines: list[str]) -> Addition | None:
     """
-    Return the missing line that closes a session; None where more has to change.
+    Return the `defer session.Close()` line that fixes a finding, or None if one line cannot.
 
     Args:
         lines: The lines of the finding's file.
     """
-    at = finding.place.line
-    opens = _OPENS.match(lines[at - 1]) if at <= len(lines) else None
+    call_line = finding.place.line
+    assignment = _CALL_ASSIGNMENT.match(lines[call_line - 1]) if call_line <= len(lines) else None
     is_about_returns = finding.why in {Why.RETURNS, Why.REQUEST}
-    if not (is_about_returns and finding.rule in _OPENINGS and opens and opens[2] != "_"):
+    if not (
+        is_about_returns
+        and finding.rule in _UNCLOSED_SESSION_RULES
+        and assignment
+        and assignment[2] != "_"
+    ):
         return None
-    indent, session = opens[1], opens[2]
-    if at < len(lines) and re.match(rf"{indent}if \w+ != nil {{\s*$", lines[at]):
-        end = next((n for n, line in enumerate(lines[at:], at + 1) if line == f"{indent}}}"), at)
+    indent, session = assignment[1], assignment[2]
+    # The defer belongs after the error check, if one follows the call.
+    if call_line < len(lines) and re.match(rf"{indent}if \w+ != nil {{\s*$", lines[call_line]):
+        end = next(
+            (
+                number
+                for number, line in enumerate(lines[call_line:], call_line + 1)
+                if line == f"{indent}}}"
+            ),
+            call_line,
+        )
         return Addition(end, f"defer {session}.Close()")
-    return Addition(at, f"defer {session}.Close()")
+    return Addition(call_line, f"defer {session}.Close()")
 
 
-def _common(one: str, other: str) -> int:
-    """Return how many parts two paths have in common, from their ends."""
+def _common_suffix_length(one: str, other: str) -> int:
+    """Return how many trailing components two paths share."""
     pairs = zip(reversed(Path(one).parts), reversed(Path(other).parts), strict=False)
-    number = 0
+    count = 0
     for a, b in pairs:
         if a != b:
             break
-        number += 1
-    return number
+        count += 1
+    return count

@@ -1,4 +1,4 @@
-"""Locks of etcd3 and etcd3gw in Python sources."""
+"""Lint rules for etcd3 and etcd3gw locks in Python code."""
 
 from __future__ import annotations
 
@@ -21,23 +21,23 @@ _Function = ast.FunctionDef | ast.AsyncFunctionDef | ast.Module
 
 def check_python(path: str, source: bytes) -> Iterator[Finding]:
     """
-    Yield the findings in one file.
+    Yield the findings in one Python file.
 
     Raises:
-        SyntaxError: It is not Python, or of a newer version.
+        SyntaxError: The file is not valid Python, or needs a newer version.
     """
     tree = ast.parse(source)
-    made, lines = _made(tree), source.splitlines()
+    constructors, lines = _find_lock_constructors(tree), source.splitlines()
     for function in ast.walk(tree):
         if isinstance(function, _FUNCTIONS):
-            place = _Where(path, lines, getattr(function, "name", ""))
-            for name in _locks(function, made):
-                yield from _Lock(place, function, name).analyze()
-            yield from _entered(place, function, made)
+            scope = _Scope(path, lines, getattr(function, "name", ""))
+            for name in _find_lock_variables(function, constructors):
+                yield from _LockTracker(scope, function, name).analyze()
+            yield from _check_with_blocks(scope, function, constructors)
 
 
-class _Where(Struct, frozen=True):
-    """A function in its file."""
+class _Scope(Struct, frozen=True):
+    """The file and function being linted, which is what a finding needs besides its call."""
 
     path: str
     lines: Sequence[bytes]
@@ -49,13 +49,13 @@ class _Where(Struct, frozen=True):
         rule: Rule,
         severity: Severity,
         why: Why,
-        leaves: Sequence[ast.stmt] = (),
+        exits: Sequence[ast.stmt] = (),
     ) -> Finding:
-        """Return a finding at a call."""
+        """Build a finding at a call, with up to three leaking `exits` as related locations."""
         line = self.lines[call.lineno - 1]
         column = len(line[: call.col_offset].decode(errors="replace")) + 1
         name = ast.unparse(call.func)
-        places = (Place(self.path, each.lineno) for each in leaves[:3])
+        places = (Place(self.path, statement.lineno) for statement in exits[:3])
         return Finding(
             rule=rule,
             severity=severity,
@@ -65,39 +65,41 @@ class _Where(Struct, frozen=True):
             function=self.function,
             source=line.decode(errors="replace"),
             width=len(name),
-            related=tuple(Related(each, Role.LEAVES) for each in places),
+            related=tuple(Related(place, Role.LEAVES) for place in places),
         )
 
 
-def _made(tree: ast.Module) -> set[ast.expr]:
-    """Return the calls that make a lock, such as `client.lock(NAME)` and `etcd3.Lock(NAME)`."""
+def _find_lock_constructors(tree: ast.Module) -> set[ast.expr]:
+    """Return the calls that create a lock, such as `client.lock(NAME)` and `etcd3.Lock(NAME)`."""
     imports = [node for node in ast.walk(tree) if isinstance(node, ast.ImportFrom)]
-    clients = [each for each in imports if _CLIENT.match(each.module or "")]
+    clients = [node for node in imports if _CLIENT.match(node.module or "")]
     names = {
-        name.asname or name.name for each in clients for name in each.names if name.name == "Lock"
+        name.asname or name.name for node in clients for name in node.names if name.name == "Lock"
     }
-    ends = (".lock", "etcd3.Lock", "locks.Lock", "lock.Lock")
+    suffixes = (".lock", "etcd3.Lock", "locks.Lock", "lock.Lock")
     return {
         node
         for node in ast.walk(tree)
         if isinstance(node, ast.Call)
         and (node.args or node.keywords)
-        and ((name := ast.unparse(node.func)) in names or name.endswith(ends))
+        and ((name := ast.unparse(node.func)) in names or name.endswith(suffixes))
     }
 
 
-def _entered(place: _Where, function: _Function, made: set[ast.expr]) -> Iterator[Finding]:
-    """Yield a note on each lock of a `with`, which ignores the result of `acquire`."""
-    for node in _own(function):
+def _check_with_blocks(
+    scope: _Scope, function: _Function, constructors: set[ast.expr]
+) -> Iterator[Finding]:
+    """Yield a note for each `with` on a lock, whose block runs even if `acquire` fails."""
+    for node in _walk_body(function):
         if isinstance(node, ast.With) and "is_acquired" not in ast.unparse(node):
             for call in (item.context_expr for item in node.items):
-                if isinstance(call, ast.Call) and call in made:
+                if isinstance(call, ast.Call) and call in constructors:
                     rule, severity = Rule.IGNORED_LOCK_ERROR, Severity.NOTE
-                    yield place.finding(call, rule, severity, Why.ENTERED)
+                    yield scope.finding(call, rule, severity, Why.ENTERED)
 
 
-def _own(function: _Function) -> Iterator[ast.AST]:
-    """Yield the nodes of a function without those of functions in it."""
+def _walk_body(function: _Function) -> Iterator[ast.AST]:
+    """Yield a function's nodes, without descending into nested functions and classes."""
     todo: list[ast.AST] = list(function.body)
     while todo:
         node = todo.pop()
@@ -106,58 +108,62 @@ def _own(function: _Function) -> Iterator[ast.AST]:
             todo += ast.iter_child_nodes(node)
 
 
-def _locks(function: _Function, made: set[ast.expr]) -> set[str]:
-    """Return the variables that get a lock of etcd's in a function."""
+def _find_lock_variables(function: _Function, constructors: set[ast.expr]) -> set[str]:
+    """Return the names of the variables that a function assigns an etcd lock to."""
     return {
         target.id
-        for node in _own(function)
-        if isinstance(node, ast.Assign) and node.value in made
+        for node in _walk_body(function)
+        if isinstance(node, ast.Assign) and node.value in constructors
         for target in node.targets
         if isinstance(target, ast.Name)
     }
 
 
 @dataclass
-class _Lock:
-    """One lock in a function."""
+class _LockTracker:
+    """Tracks one lock variable through a function, to find paths that leave it held."""
 
-    place: _Where
+    scope: _Scope
     function: _Function
     name: str
-    taken: ast.Call | None = None
+    acquire_call: ast.Call | None = None
+    """The most recent `acquire` call seen."""
     leaks: list[ast.stmt] = field(default_factory=list)
+    """The statements that can leave the function while the lock is held."""
 
     def analyze(self) -> Iterator[Finding]:
-        """Yield what is wrong with the lock."""
-        calls = list(self._calls())
+        """Yield findings for an ignored `acquire` result, and for exits without a release."""
+        calls = list(self._method_calls())
         acquired = [call for method, call in calls if method == "acquire"]
         if not acquired:
             return
-        statements = {node.value for node in _own(self.function) if isinstance(node, ast.Expr)}
+        statements = {
+            node.value for node in _walk_body(self.function) if isinstance(node, ast.Expr)
+        }
         is_checked = any(method == "is_acquired" for method, _ in calls)
         for call in acquired:
             if call in statements and not is_checked and "timeout=None" not in ast.unparse(call):
-                yield self.place.finding(call, Rule.IGNORED_LOCK_ERROR, Severity.ERROR, Why.RESULT)
-        if self._is_handed_on():
+                yield self.scope.finding(call, Rule.IGNORED_LOCK_ERROR, Severity.ERROR, Why.RESULT)
+        if self._escapes():
             return
-        if self._run(self.function.body, held=False, guarded=False):
+        if self._walk_statements(self.function.body, held=False, guarded=False):
             self.leaks.append(self.function.body[-1])
-        if self.leaks and self.taken is not None:
-            severity = Severity.WARNING  # no client renews the lease by itself
+        if self.leaks and self.acquire_call is not None:
+            severity = Severity.WARNING  # these clients send no keepalives, so the lease expires
             rule, why = Rule.LOCK_NOT_RELEASED, Why.EXPIRES
-            yield self.place.finding(self.taken, rule, severity, why, self.leaks)
+            yield self.scope.finding(self.acquire_call, rule, severity, why, self.leaks)
 
-    def _calls(self, inside: ast.AST | None = None) -> Iterator[tuple[str, ast.Call]]:
-        """Yield each call of a method of the lock, after the method's name."""
-        for node in _own(self.function) if inside is None else ast.walk(inside):
+    def _method_calls(self, inside: ast.AST | None = None) -> Iterator[tuple[str, ast.Call]]:
+        """Yield the name and node of each method call on the lock, in `inside` or the function."""
+        for node in _walk_body(self.function) if inside is None else ast.walk(inside):
             method = node.func if isinstance(node, ast.Call) else None
             if isinstance(method, ast.Attribute) and ast.unparse(method.value) == self.name:
                 yield method.attr, cast("ast.Call", node)
 
-    def _is_handed_on(self) -> bool:
-        """Return whether the lock is used in another way than by its methods."""
+    def _escapes(self) -> bool:
+        """Return whether the lock is passed, stored or returned, so other code may release it."""
         methods = {
-            id(each.value) for each in _own(self.function) if isinstance(each, ast.Attribute)
+            id(node.value) for node in _walk_body(self.function) if isinstance(node, ast.Attribute)
         }
         return any(
             isinstance(node, ast.Name)
@@ -167,37 +173,44 @@ class _Lock:
             for node in ast.walk(self.function)
         )
 
-    def _run(self, body: Sequence[ast.stmt], *, held: bool, guarded: bool) -> bool:
-        """Return whether the lock is held after some statements, and collect the leaks."""
+    def _walk_statements(self, body: Sequence[ast.stmt], *, held: bool, guarded: bool) -> bool:
+        """
+        Walk statements, record the leaks, and return whether the lock is held afterwards.
+
+        Args:
+            held: Whether the lock is held before the first statement.
+            guarded: Whether an enclosing `finally` block releases the lock.
+        """
         for statement in body:
             if isinstance(statement, ast.If):
-                held = self._branch(statement, held=held, guarded=guarded)
+                held = self._walk_if(statement, held=held, guarded=guarded)
             elif isinstance(statement, ast.Try):
-                held = self._try(statement, held=held, guarded=guarded)
+                held = self._walk_try(statement, held=held, guarded=guarded)
             elif isinstance(statement, (ast.For, ast.While, ast.With)):
-                held = self._run(statement.body, held=held, guarded=guarded)
+                held = self._walk_statements(statement.body, held=held, guarded=guarded)
             elif not isinstance(statement, (*_FUNCTIONS, ast.ClassDef)):
-                can_raise = held and not guarded and self._can_raise(statement)
-                self.leaks += [statement] if can_raise else []
-                held = self._does(statement, held=held)
+                if held and not guarded and self._can_raise(statement):
+                    self.leaks.append(statement)
+                held = self._apply_calls(statement, held=held)
             if isinstance(statement, (ast.Return, ast.Raise)):
-                self.leaks += [statement] if held and not guarded else []
+                if held and not guarded:
+                    self.leaks.append(statement)
                 return False
         return held
 
     @cached_property
-    def results(self) -> set[str]:
+    def acquire_results(self) -> set[str]:
         """The expressions that show whether the lock was acquired."""
         return {
             ast.unparse(target)
-            for node in _own(self.function)
-            if isinstance(node, ast.Assign) and any(self._calls(node.value))
+            for node in _walk_body(self.function)
+            if isinstance(node, ast.Assign) and any(self._method_calls(node.value))
             for target in node.targets
         } | {f"{self.name}.is_acquired()"}
 
     def _can_raise(self, statement: ast.stmt) -> bool:
-        """Return whether a statement calls other code than the lock's and the logger's."""
-        own = {id(call) for _, call in self._calls(statement)}
+        """Return whether a statement calls anything besides the lock, a logger or print."""
+        own = {id(call) for _, call in self._method_calls(statement)}
         return any(
             isinstance(node, ast.Call)
             and id(node) not in own
@@ -205,38 +218,47 @@ class _Lock:
             for node in ast.walk(statement)
         )
 
-    def _does(self, node: ast.AST, *, held: bool) -> bool:
-        for method, call in self._calls(node):
+    def _apply_calls(self, node: ast.AST, *, held: bool) -> bool:
+        """Return whether the lock is held after the `acquire` and `release` calls in a node."""
+        for method, call in self._method_calls(node):
             if method == "acquire":
-                self.taken, held = call, True
+                self.acquire_call, held = call, True
             elif method == "release":
                 held = False
         return held
 
-    def _branch(self, statement: ast.If, *, held: bool, guarded: bool) -> bool:
-        """Follow both ways; in the block of `if not lock.acquire()`, it is not held."""
-        after = self._does(statement.test, held=held)
-        is_denied = isinstance(statement.test, ast.UnaryOp)
+    def _walk_if(self, statement: ast.If, *, held: bool, guarded: bool) -> bool:
+        """Walk both branches of an `if`, and return whether the lock is held afterwards."""
+        after = self._apply_calls(statement.test, held=held)
+        is_negated = isinstance(statement.test, ast.UnaryOp)
         tested = (
             statement.test.operand if isinstance(statement.test, ast.UnaryOp) else statement.test
         )
-        unlocked = (after and not held) or ast.unparse(tested) in self.results
-        first = self._run(
-            statement.body, held=after and not (unlocked and is_denied), guarded=guarded
+        # If the condition is the result of `acquire`, only its success branch holds the lock.
+        tests_acquire = (after and not held) or ast.unparse(tested) in self.acquire_results
+        held_after_body = self._walk_statements(
+            statement.body, held=after and not (tests_acquire and is_negated), guarded=guarded
         )
-        second = self._run(
-            statement.orelse, held=after and not (unlocked and not is_denied), guarded=guarded
+        held_after_else = self._walk_statements(
+            statement.orelse, held=after and not (tests_acquire and not is_negated), guarded=guarded
         )
-        ends = isinstance(statement.body[-1], (ast.Return, ast.Raise, ast.Continue, ast.Break))
-        return second if ends else first and second
+        body_exits = isinstance(
+            statement.body[-1], (ast.Return, ast.Raise, ast.Continue, ast.Break)
+        )
+        return held_after_else if body_exits else held_after_body and held_after_else
 
-    def _try(self, statement: ast.Try, *, held: bool, guarded: bool) -> bool:
+    def _walk_try(self, statement: ast.Try, *, held: bool, guarded: bool) -> bool:
+        """Walk a `try` statement, and return whether the lock is held afterwards."""
         releases = any(
-            method == "release" for each in statement.finalbody for method, _ in self._calls(each)
+            method == "release"
+            for cleanup in statement.finalbody
+            for method, _ in self._method_calls(cleanup)
         )
-        inner = guarded or releases
-        after = self._run(statement.body, held=held, guarded=inner)
+        is_guarded = guarded or releases
+        after = self._walk_statements(statement.body, held=held, guarded=is_guarded)
         for handler in statement.handlers:
-            self._run(handler.body, held=held, guarded=inner)
-        after = self._run(statement.orelse, held=after, guarded=inner)
-        return self._run(statement.finalbody, held=after and not releases, guarded=guarded)
+            self._walk_statements(handler.body, held=held, guarded=is_guarded)
+        after = self._walk_statements(statement.orelse, held=after, guarded=is_guarded)
+        return self._walk_statements(
+            statement.finalbody, held=after and not releases, guarded=guarded
+        )

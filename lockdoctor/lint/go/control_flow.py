@@ -1,4 +1,4 @@
-"""The paths of a Go function: its statements as steps, each with the next ones."""
+"""Builds the control-flow graph of a Go function, in which each statement is a Step."""
 
 from __future__ import annotations
 
@@ -13,260 +13,279 @@ from msgspec import Struct
 from msgspec.structs import replace
 from tree_sitter import Language, Node, Parser
 
-# The only importer of tree-sitter's parser: bytes in, syntax tree out.
-
 
 @cache
-def _go() -> Parser:
+def _go_parser() -> Parser:
     return Parser(Language(tree_sitter_go.language()))
 
 
 def parse_go(source: bytes) -> Node:
-    """Return the root of the syntax tree; syntax that is unknown becomes ERROR nodes."""
-    return _go().parse(source).root_node
+    """Parse Go source and return the root node. Invalid or unknown syntax becomes ERROR nodes."""
+    return _go_parser().parse(source).root_node
 
 
 def text(node: Node | None) -> str:
-    """Return the source of a node, empty for None."""
+    """Return a syntax node's source text, or an empty string for None."""
     return "" if node is None or node.text is None else node.text.decode(errors="replace")
 
 
 def part(node: Node | None, *fields: str) -> Node | None:
-    """Return the node that a chain of fields leads to."""
+    """Follow a chain of tree-sitter field names from a node. Return None if any is missing."""
     for name in fields:
         node = None if node is None else node.child_by_field_name(name)
     return node
 
 
 def items(node: Node | None) -> list[Node]:
-    """Return the parts of a list without comments."""
-    return [] if node is None else [c for c in node.named_children if c.type != "comment"]
-
-
-# The paths of a Go function: its statements as steps, each with the next ones.
+    """Return a syntax node's named children without comments, or an empty list for None."""
+    return (
+        [] if node is None else [child for child in node.named_children if child.type != "comment"]
+    )
 
 
 class Ends(enum.Enum):
-    """How a step ends the function."""
+    """How a step leaves its function."""
 
     RETURN = enum.auto()
     PANIC = enum.auto()
-    """Deferred calls run."""
+    """A panic, or a test's Fatal or Skip. Deferred calls run."""
     EXIT = enum.auto()
-    """The process ends, and deferred calls do not run."""
+    """The process exits, as with os.Exit or log.Fatal. Deferred calls do not run."""
     PARK = enum.auto()
     """`select {}` blocks forever."""
 
 
 class Test(Struct, frozen=True):
-    """What holds on the way from a step to the next one."""
+    """The condition on an edge of the control-flow graph: `condition` evaluates to `truth`."""
 
     condition: Node
     truth: bool = True
     value: Node | None = None
-    """The value that the condition equals, in a `switch` over a value."""
+    """For a `switch` on a value: the case expression that `condition` is compared with."""
 
 
 @dataclass(eq=False, slots=True)
 class Step:
-    """A simple statement or a condition; the end of the function has no node."""
+    """A node of the control-flow graph: one simple statement or condition."""
 
     node: Node | None = None
+    """The syntax node. None for a join or branch point, and for the end of the function."""
     ends: Ends | None = None
     next: list[tuple[Step, Test | None]] = field(default_factory=list)
+    """The steps that can follow, each with the condition for taking that edge, if any."""
 
 
-class _Jumps(Struct, frozen=True):
-    """Where `break`, `continue`, `fallthrough` and labels lead."""
+class _JumpTargets(Struct, frozen=True):
+    """The targets of `break`, `continue`, `fallthrough` and `goto` at one point in a function."""
 
     end: Step
-    stop: Step | None = None
-    turn: Step | None = None
-    fall: Step | None = None
+    break_to: Step | None = None
+    continue_to: Step | None = None
+    fallthrough_to: Step | None = None
     label: str = ""
     """The label of the statement that is being built."""
     labels: dict[str, tuple[Step, Step | None]] = {}
+    """The `break` and `continue` targets of each labeled statement."""
     gotos: dict[str, Step] = {}
 
 
 def paths(body: Node) -> Step:
-    """Return the first step of a function's body."""
+    """Build the control-flow graph of a function body, and return its entry step."""
     end = Step(ends=Ends.RETURN)
-    return _block(body, end, _Jumps(end))
+    return _build_block(body, end, _JumpTargets(end))
 
 
-def _block(node: Node | None, after: Step, jumps: _Jumps) -> Step:
-    """Build the statements from the last to the first."""
+def _build_block(node: Node | None, after: Step, jumps: _JumpTargets) -> Step:
+    """
+    Build a block's steps, last statement first, and return the entry step.
+
+    Args:
+        after: The step that follows the block.
+    """
     if node is None:
         return after
     statements = [child for child in node.named_children if child.type != "comment"]
     for statement in reversed(statements):
-        after = _statement(statement, after, jumps)
+        after = _build_statement(statement, after, jumps)
     return after
 
 
-def _statement(node: Node, after: Step, jumps: _Jumps) -> Step:
+def _build_statement(node: Node, after: Step, jumps: _JumpTargets) -> Step:
+    """Build the steps of one statement that is followed by `after`, and return the entry step."""
     if (build := _BUILDERS.get(node.type)) is not None:
         return build(node, after, jumps)
     if node.type == "return_statement":
         return Step(node, Ends.RETURN)
-    if ends := _call_ends(node):
+    if ends := _call_exit_kind(node):
         return Step(node, ends)
     return Step(node, next=[(after, None)])
 
 
-def _simple(node: Node | None, after: Step) -> Step:
+def _build_simple(node: Node | None, after: Step) -> Step:
+    """Return a step that runs `node` and continues at `after`; just `after` if there is no node."""
     return after if node is None else Step(node, next=[(after, None)])
 
 
-def _choice(condition: Node, yes: Step, no: Step) -> Step:
+def _build_branch(condition: Node, yes: Step, no: Step) -> Step:
     return Step(condition, next=[(yes, Test(condition)), (no, Test(condition, truth=False))])
 
 
-def _if(node: Node, after: Step, jumps: _Jumps) -> Step:
+def _build_if(node: Node, after: Step, jumps: _JumpTargets) -> Step:
     condition = node.child_by_field_name("condition")
-    yes = _block(node.child_by_field_name("consequence"), after, jumps)
+    yes = _build_block(node.child_by_field_name("consequence"), after, jumps)
     other = node.child_by_field_name("alternative")
-    no = after if other is None else _statement(other, after, jumps)
-    first = yes if condition is None else _choice(condition, yes, no)
-    return _simple(node.child_by_field_name("initializer"), first)
+    no = after if other is None else _build_statement(other, after, jumps)
+    first = yes if condition is None else _build_branch(condition, yes, no)
+    return _build_simple(node.child_by_field_name("initializer"), first)
 
 
-def _for(node: Node, after: Step, jumps: _Jumps) -> Step:
+def _build_for(node: Node, after: Step, jumps: _JumpTargets) -> Step:
+    """Build the steps of any form of `for` loop, and return the entry step."""
     body = node.child_by_field_name("body")
-    clause = next((c for c in node.named_children if c != body and c.type != "comment"), None)
+    clause = next(
+        (child for child in node.named_children if child != body and child.type != "comment"), None
+    )
     head = Step()
-    start = turn = head
+    start = next_iteration = head
     condition, is_counted = clause, None
     if clause is not None and clause.type == "for_clause":
         condition = clause.child_by_field_name("condition")
-        turn = _simple(clause.child_by_field_name("update"), head)
-        start = _simple(clause.child_by_field_name("initializer"), head)
+        next_iteration = _build_simple(clause.child_by_field_name("update"), head)
+        start = _build_simple(clause.child_by_field_name("initializer"), head)
         is_counted = re.match(r"\w+ := 0; \w+ < [1-9]", text(clause))
-    inner = replace(jumps, stop=after, turn=turn, label="")
+    inner = replace(jumps, break_to=after, continue_to=next_iteration, label="")
     if jumps.label:
-        inner.labels[jumps.label] = (after, turn)
-    entry = _block(body, turn, inner)
-    if is_counted and clause is not None:  # has a first turn
-        start = _simple(clause.child_by_field_name("initializer"), entry)
-    if condition is None:  # ends with a break only
+        inner.labels[jumps.label] = (after, next_iteration)
+    entry = _build_block(body, next_iteration, inner)
+    if is_counted and clause is not None:  # `i := 0; i < N` with a literal N runs at least once
+        start = _build_simple(clause.child_by_field_name("initializer"), entry)
+    if condition is None:  # `for {}` has no exit edge
         head.next = [(entry, None)]
     elif condition.type == "range_clause":
         head.node = condition
         head.next = [(entry, None), (after, None)]
     else:
         head.node = condition
-        head.next = _choice(condition, entry, after).next
+        head.next = _build_branch(condition, entry, after).next
     return start
 
 
-def _switch(node: Node, after: Step, jumps: _Jumps) -> Step:
-    """Build the cases as a chain of conditions, the last first."""
+def _build_switch(node: Node, after: Step, jumps: _JumpTargets) -> Step:
+    """Build a `switch` as a chain of conditions, last case first, and return the entry step."""
     value = node.child_by_field_name("value")
-    inner = _breakable(after, jumps)
-    cases = [c for c in node.named_children if c.type.endswith("_case")]
+    inner = _enter_breakable(after, jumps)
+    cases = [child for child in node.named_children if child.type.endswith("_case")]
     bodies: list[Step] = []
-    fall = after
+    next_body = after
     for case in reversed(cases):
-        fall = _block(_statements(case), after, replace(inner, fall=fall))
-        bodies.insert(0, fall)
-    chain = next((b for c, b in zip(cases, bodies, strict=True) if c.type == "default_case"), after)
-    for case, entry in reversed(list(zip(cases, bodies, strict=True))):
-        listed = case.child_by_field_name("value")
+        next_body = _build_block(_case_body(case), after, replace(inner, fallthrough_to=next_body))
+        bodies.insert(0, next_body)
+    pairs = list(zip(cases, bodies, strict=True))
+    chain = next((body for case, body in pairs if case.type == "default_case"), after)
+    for case, entry in reversed(pairs):
+        expressions = case.child_by_field_name("value")
         if case.type == "type_case":
             chain = Step(next=[(entry, None), (chain, None)])
-        elif listed is not None:
-            for each in reversed(listed.named_children):
-                chain = _case(value, each, entry, chain)
-    return _simple(node.child_by_field_name("initializer"), _simple(value, chain))
+        elif expressions is not None:
+            for expression in reversed(expressions.named_children):
+                chain = _build_case(value, expression, entry, chain)
+    return _build_simple(node.child_by_field_name("initializer"), _build_simple(value, chain))
 
 
-def _case(value: Node | None, each: Node, entry: Step, other: Step) -> Step:
+def _build_case(value: Node | None, expression: Node, entry: Step, otherwise: Step) -> Step:
+    """Return a step that goes to `entry` if a case expression matches, else to `otherwise`."""
     if value is None:
-        return _choice(each, entry, other)
-    return Step(next=[(entry, Test(value, value=each)), (other, Test(value, False, each))])
+        return _build_branch(expression, entry, otherwise)
+    return Step(
+        next=[(entry, Test(value, value=expression)), (otherwise, Test(value, False, expression))]
+    )
 
 
-def _select(node: Node, after: Step, jumps: _Jumps) -> Step:
-    inner = _breakable(after, jumps)
+def _build_select(node: Node, after: Step, jumps: _JumpTargets) -> Step:
+    """Build a `select`, in which any case can run. An empty one blocks forever."""
+    inner = _enter_breakable(after, jumps)
     head = Step()
     for case in node.named_children:
         if case.type in ("communication_case", "default_case"):
-            entry = _block(_statements(case), after, inner)
-            head.next.append((_simple(case.child_by_field_name("communication"), entry), None))
+            entry = _build_block(_case_body(case), after, inner)
+            head.next.append(
+                (_build_simple(case.child_by_field_name("communication"), entry), None)
+            )
     return head if head.next else Step(node, Ends.PARK)
 
 
-def _breakable(after: Step, jumps: _Jumps) -> _Jumps:
+def _enter_breakable(after: Step, jumps: _JumpTargets) -> _JumpTargets:
+    """Return the jump targets inside a `switch` or `select`, where `break` goes to `after`."""
     if jumps.label:
         jumps.labels[jumps.label] = (after, None)
-    return replace(jumps, stop=after, label="")
+    return replace(jumps, break_to=after, label="")
 
 
-def _statements(case: Node) -> Node | None:
-    return next((c for c in case.named_children if c.type == "statement_list"), None)
+def _case_body(case: Node) -> Node | None:
+    return next((child for child in case.named_children if child.type == "statement_list"), None)
 
 
-def _labeled(node: Node, after: Step, jumps: _Jumps) -> Step:
+def _build_labeled(node: Node, after: Step, jumps: _JumpTargets) -> Step:
     name = text(node.child_by_field_name("label"))
     here = jumps.gotos.setdefault(name, Step())
-    inner = [c for c in node.named_children if c.type not in ("label_name", "comment")]
-    entry = _statement(inner[0], after, replace(jumps, label=name)) if inner else after
+    inner = [child for child in node.named_children if child.type not in ("label_name", "comment")]
+    entry = _build_statement(inner[0], after, replace(jumps, label=name)) if inner else after
     here.next = [(entry, None)]
     return here
 
 
-def _jump(node: Node, after: Step, jumps: _Jumps) -> Step:
-    label = next((text(c) for c in node.named_children if c.type == "label_name"), "")
+def _resolve_jump(node: Node, after: Step, jumps: _JumpTargets) -> Step:
+    """Return the step that a `break`, `continue`, `fallthrough` or `goto` leads to."""
+    label = next((text(child) for child in node.named_children if child.type == "label_name"), "")
     kind = node.type.partition("_")[0]
     if kind == "goto":
         return jumps.gotos.setdefault(label, Step())
-    stop, turn = jumps.labels.get(label, (jumps.stop, jumps.turn))
-    target = {"break": stop, "continue": turn, "fallthrough": jumps.fall}[kind]
+    break_to, continue_to = jumps.labels.get(label, (jumps.break_to, jumps.continue_to))
+    target = {"break": break_to, "continue": continue_to, "fallthrough": jumps.fallthrough_to}[kind]
     return target or after
 
 
 _BUILDERS = {
-    "block": _block,
-    "statement_list": _block,
-    "if_statement": _if,
-    "for_statement": _for,
-    "expression_switch_statement": _switch,
-    "type_switch_statement": _switch,
-    "select_statement": _select,
-    "labeled_statement": _labeled,
-    "break_statement": _jump,
-    "continue_statement": _jump,
-    "fallthrough_statement": _jump,
-    "goto_statement": _jump,
+    "block": _build_block,
+    "statement_list": _build_block,
+    "if_statement": _build_if,
+    "for_statement": _build_for,
+    "expression_switch_statement": _build_switch,
+    "type_switch_statement": _build_switch,
+    "select_statement": _build_select,
+    "labeled_statement": _build_labeled,
+    "break_statement": _resolve_jump,
+    "continue_statement": _resolve_jump,
+    "fallthrough_statement": _resolve_jump,
+    "goto_statement": _resolve_jump,
 }
 
-_ENDING = re.compile(
+_NO_RETURN_CALL = re.compile(
     r"(?:.*\.)?(?:(?P<exit>Exit\w*|Fatal\w*)|(?P<panic>[pP]anic\w*|FailNow|Skip\w*))"
 )
-_OF_TESTS = re.compile(r"(?:.*\.)?(?:t|b|tb|f|T\(\))\.\w+")
-"""The methods of a test run its deferred calls, as a panic does."""
+_TESTING_METHOD = re.compile(r"(?:.*\.)?(?:t|b|tb|f|T\(\))\.\w+")
+"""A method of testing.T and its relatives. Its Fatal runs deferred calls, as a panic does."""
 
 
-def _call_ends(node: Node) -> Ends | None:
-    """Return how a statement ends the function, if it is a call that does not return."""
+def _call_exit_kind(node: Node) -> Ends | None:
+    """Return how a statement leaves the function if it is a call that never returns, else None."""
     call = node.named_children[0] if node.type == "expression_statement" else None
     if call is None or call.type != "call_expression":
         return None
     name = text(call.child_by_field_name("function"))
-    found = _ENDING.fullmatch(name)
-    if not found:
+    match = _NO_RETURN_CALL.fullmatch(name)
+    if not match:
         return None
-    return Ends.EXIT if found["exit"] and not _OF_TESTS.fullmatch(name) else Ends.PANIC
+    return Ends.EXIT if match["exit"] and not _TESTING_METHOD.fullmatch(name) else Ends.PANIC
 
 
 def steps(first: Step) -> Sequence[Step]:
-    """Return every step that can be reached."""
-    found: dict[int, Step] = {}
+    """Return every step that is reachable from `first`, including itself."""
+    visited: dict[int, Step] = {}
     todo = [first]
     while todo:
         step = todo.pop()
-        if id(step) not in found:
-            found[id(step)] = step
+        if id(step) not in visited:
+            visited[id(step)] = step
             todo += [after for after, _ in step.next]
-    return list(found.values())
+    return list(visited.values())
