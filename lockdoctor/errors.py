@@ -15,14 +15,15 @@ LockdoctorError
 │   └── ForeignJournalError (also a FileRefusedError)
 ├── FileRefusedError
 ├── ProcessReadError
+├── NotSentError
 ├── NotFoundError
 ├── ConfigError
 │   └── InputError (InputMissingError, InputTooLargeError)
 ├── DemoError
 └── OutputError
 
-Each message is one sentence for the person on call: what failed, and what to try next.
-An expected answer (a lease that is gone, a refused request) is a value, not an error.
+Each message tells the person on call what failed and what to try next. An expected response
+(the lease is gone, the request was refused) is returned as a value, not raised.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ from pathlib import Path
 
 
 class LockdoctorError(Exception):
-    """An error that lockdoctor can explain in one sentence."""
+    """The base class of expected errors, whose message is shown without a traceback."""
 
 
 class ClusterError(LockdoctorError):
@@ -41,43 +42,46 @@ class ClusterError(LockdoctorError):
 
 
 class ClusterUnreachableError(ClusterError):
-    """No endpoint answered as an etcd member with a leader."""
+    """No endpoint responded as an etcd member that has a leader."""
 
 
 class ClusterTimeoutError(ClusterError):
-    """etcd did not answer within the deadline."""
+    """etcd did not respond before the deadline."""
 
 
 class AccessDeniedError(ClusterError):
-    """etcd refused the credentials, or the role may not read what was requested."""
+    """etcd rejected the credentials, or the user's role lacks permission for the request."""
 
 
 class WrongClusterError(LockdoctorError):
     """
-    A different etcd cluster has answered than at the start of the run, which ends the run.
+    A response came from a different etcd cluster than the run started with. This ends the run.
 
-    This is not a ClusterError, so that code that tolerates a missing answer does not catch it.
+    It is deliberately not a ClusterError, so that code which tolerates a failed read does not
+    swallow it.
     """
 
     @classmethod
     def between(
-        cls, endpoint: str, found: int, wanted: int, whose: str, more: str = ""
+        cls, endpoint: str, actual_id: int, expected_id: int, owner: str, detail: str = ""
     ) -> WrongClusterError:
         """
-        Return the error for two cluster IDs that differ.
+        Build the error for an endpoint with an unexpected cluster ID.
 
         Args:
-            whose: The owner of the expected ID, such as "this run".
-            more: A further sentence for the message.
+            owner: What the expected ID belongs to, such as "this run".
+            detail: An extra sentence for the message.
         """
-        text = (
-            f"{endpoint} belongs to etcd cluster {found:x}, but {whose} is for cluster {wanted:x}."
+        mismatch = (
+            f"{endpoint} belongs to etcd cluster {actual_id:x},"
+            f" but {owner} is for cluster {expected_id:x}."
         )
-        return cls(" ".join(filter(None, (text, more, f"Use endpoints of cluster {wanted:x}."))))
+        advice = f"Use endpoints of cluster {expected_id:x}."
+        return cls(" ".join(filter(None, (mismatch, detail, advice))))
 
     @classmethod
     def replaced(cls) -> WrongClusterError:
-        """Return the error for revisions that do not continue the earlier ones."""
+        """Build the error for a cluster whose data was replaced mid-run, as by a restore."""
         return cls(
             "etcd's data was replaced during the run, probably by a restore: its revisions do not"
             " continue the earlier ones. Run the command again."
@@ -85,15 +89,11 @@ class WrongClusterError(LockdoctorError):
 
 
 NO_ANSWER = (ClusterError, WrongClusterError)
-"""
-The errors that leave a step without an answer from its cluster.
-
-Completed steps are still reported.
-"""
+"""The errors after which a step has no usable response. Completed steps are still reported."""
 
 
 class HistoryError(LockdoctorError):
-    """The history of earlier runs could not be used."""
+    """The history, which stores earlier runs, could not be read or written."""
 
 
 class HistoryBusyError(HistoryError):
@@ -109,30 +109,30 @@ class JournalError(LockdoctorError):
 
 
 class FileRefusedError(LockdoctorError):
-    """A file may not be written: it is not lockdoctor's, or its directory is missing."""
+    """A file must not be written: it belongs to another program, or its directory is missing."""
 
 
 class ForeignHistoryError(HistoryError, FileRefusedError):
-    """The file is not a history of lockdoctor's."""
+    """The file exists, but is not a lockdoctor history."""
 
 
 class ForeignJournalError(JournalError, FileRefusedError):
-    """The file is not a journal of lockdoctor's."""
+    """The file exists, but is not a lockdoctor journal."""
 
 
 class ProcessReadError(LockdoctorError):
-    """A process or a member's metrics could not be read; the run continues."""
+    """A process, dump, capture or HTTP endpoint could not be read. The run continues without it."""
 
     http_status: int | None = None
-    """The status of an HTTP answer that is not a success."""
+    """The status code, if the cause was an HTTP error response."""
 
 
 class NotSentError(LockdoctorError):
-    """A notification was not delivered. The text contains no secret from its URL."""
+    """A notification was not delivered. The message omits any secrets in the URL."""
 
 
 class NotFoundError(LockdoctorError):
-    """What was named does not exist: a lease, key, lock, or an entry of a file."""
+    """The lease, key, lock or file entry that the user asked for does not exist."""
 
     def __init__(
         self,
@@ -144,13 +144,13 @@ class NotFoundError(LockdoctorError):
         is_prefix: bool = False,
     ) -> None:
         """
-        Store what was found instead.
+        Store near matches, so that the error output can suggest them.
 
         Args:
-            name: What was named.
-            similar: The most similar name of a lock in the same directory.
-            similar_leases: The live leases that the name might mean.
-            is_prefix: Whether keys exist in the directory of this name.
+            name: The name that the user asked for.
+            similar: The closest lock name in the same directory.
+            similar_leases: Live leases that the user may have meant.
+            is_prefix: Whether there are keys under this name.
         """
         super().__init__(message)
         self.name = name
@@ -167,7 +167,7 @@ class InputError(ConfigError):
     """An input file cannot be read."""
 
     def __init__(self, kind: str, file: object, reason: str, advice: str = "") -> None:
-        """Build the message, and keep the reason for callers that word their own."""
+        """Build the message, and keep `reason` for callers that write their own."""
         super().__init__(f"Cannot read the {kind} {file}: {reason}. {advice}".rstrip())
         self.reason = reason
 
@@ -177,7 +177,7 @@ class InputMissingError(InputError):
 
 
 class InputTooLargeError(InputError):
-    """An input file is over the size limit of its kind."""
+    """An input file exceeds the size limit for its kind."""
 
 
 class DemoError(LockdoctorError):
@@ -189,7 +189,7 @@ class OutputError(LockdoctorError):
 
 
 def install_extra(extra: str) -> str:
-    """Return how to install an extra, with the tool that installed lockdoctor."""
+    """Return instructions for installing an extra with the tool that installed lockdoctor."""
     environment = Path(sys.prefix)
     command = "pipx install --force"
     if (environment / "uv-receipt.toml").exists():

@@ -27,7 +27,7 @@ KIB, MIB = 1 << 10, 1 << 20
 STDIN = "-"
 
 _GZIP_MAGIC = b"\x1f\x8b"
-_UTF16_MARKS = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
+_UTF16_BOMS = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 
 
 class InputKind(Struct, frozen=True):
@@ -90,18 +90,18 @@ def read_bytes(file: FileName, kind: InputKind) -> bytes:
     Raises:
         InputError: The file is missing, unreadable or too large.
     """
-    with open_input(file, kind) as opened, _explained(file, kind):
+    with open_input(file, kind) as opened, _as_input_error(file, kind):
         status = os.fstat(opened.fileno())
         if stat.S_ISREG(status.st_mode) and status.st_size > kind.max_bytes:
-            raise _too_large(file, kind)
-        stream = _decompressed(opened, kind)
+            raise _too_large_error(file, kind)
+        stream = _gunzip_if_needed(opened, kind)
         chunks, size = [], 0
         # In chunks, because read(n) allocates n bytes however small the file is.
         while chunk := stream.read(64 * KIB):
             chunks.append(chunk)
             size += len(chunk)
             if size > kind.max_bytes:
-                raise _too_large(file, kind)
+                raise _too_large_error(file, kind)
         return b"".join(chunks)
 
 
@@ -112,18 +112,18 @@ def decode(raw: bytes, kind: InputKind) -> str:
     Raises:
         UnicodeDecodeError: The bytes are not text, and the kind is strict.
     """
-    text = raw.decode(_encoding(raw), kind.errors)
+    text = raw.decode(_detect_encoding(raw), kind.errors)
     return text.replace("\r\n", "\n").replace("\r", "\n")
 
 
 def open_input(file: FileName, kind: InputKind) -> io.BufferedReader:
     """
-    Open a file for `streamed` or `read_lines`, without reading from it. The caller closes it.
+    Open a file for `open_stream` or `read_lines`, without reading from it. The caller closes it.
 
     Raises:
         InputError: The file cannot be opened, or it is standard input and that is a terminal.
     """
-    with _explained(file, kind):
+    with _as_input_error(file, kind):
         if not (kind.allows_stdin and os.fspath(file) == STDIN):
             return open(file, "rb")  # noqa: PTH123  # lint opens tens of thousands; Path is slower
         if os.isatty(0):
@@ -141,8 +141,8 @@ def streamed(
     Raises:
         InputError: A read inside the block failed.
     """
-    with _explained(file, kind):
-        yield _decompressed(opened, kind)
+    with _as_input_error(file, kind):
+        yield _gunzip_if_needed(opened, kind)
 
 
 def read_lines(opened: io.BufferedReader, file: FileName, kind: InputKind) -> Iterator[str]:
@@ -155,7 +155,7 @@ def read_lines(opened: io.BufferedReader, file: FileName, kind: InputKind) -> It
         InputError: A read failed.
     """
     with streamed(opened, file, kind) as stream:
-        text = io.TextIOWrapper(stream, _encoding(stream.peek(2)), kind.errors)
+        text = io.TextIOWrapper(stream, _detect_encoding(stream.peek(2)), kind.errors)
         try:
             while line := text.readline(kind.max_bytes):
                 yield line
@@ -174,27 +174,29 @@ def format_size(size: int) -> str:
 
 
 def _begins_with(head: bytes, magic: bytes) -> bool:
+    """Return whether `head` starts with `magic`, or is a non-empty prefix of it."""
     # Peeking at a pipe may return a single byte. No text or capture starts with these first bytes.
     return bool(head) and magic.startswith(head[: len(magic)])
 
 
-def _encoding(head: bytes) -> str:
-    return "utf-16" if any(_begins_with(head, mark) for mark in _UTF16_MARKS) else "utf-8-sig"
+def _detect_encoding(head: bytes) -> str:
+    return "utf-16" if any(_begins_with(head, bom) for bom in _UTF16_BOMS) else "utf-8-sig"
 
 
-def _decompressed(opened: io.BufferedReader, kind: InputKind) -> io.BufferedReader:
+def _gunzip_if_needed(opened: io.BufferedReader, kind: InputKind) -> io.BufferedReader:
     if kind.allows_gzip and _begins_with(opened.peek(2), _GZIP_MAGIC):
         return cast("io.BufferedReader", gzip.GzipFile(fileobj=opened))
     return opened
 
 
-def _too_large(file: FileName, kind: InputKind) -> InputTooLargeError:
+def _too_large_error(file: FileName, kind: InputKind) -> InputTooLargeError:
     reason = f"it is larger than the limit of {format_size(kind.max_bytes)}"
     return InputTooLargeError(kind.name, file, reason, "Check that it is the right file.")
 
 
 @contextlib.contextmanager
-def _explained(file: FileName, kind: InputKind) -> Iterator[None]:
+def _as_input_error(file: FileName, kind: InputKind) -> Iterator[None]:
+    """Translate I/O and gzip errors in the block into an InputError that names the file."""
     try:
         yield
     except FileNotFoundError as error:

@@ -19,86 +19,92 @@ from lockdoctor.errors import ConfigError, FileRefusedError, OutputError
 
 def state_folder(environ: Mapping[str, str]) -> Path:
     """
-    Return the path of `lockdoctor` in the XDG state directory.
+    Return lockdoctor's directory under $XDG_STATE_HOME, by default ~/.local/state/lockdoctor.
 
-    Source: the XDG base directory specification, which ignores a relative path.
+    A relative $XDG_STATE_HOME is ignored, as the XDG base directory specification requires.
     """
-    named = Path(environ.get("XDG_STATE_HOME", ""))
+    state_home = Path(environ.get("XDG_STATE_HOME", ""))
     home = Path(environ.get("HOME") or "~").expanduser()
-    state = named if named.is_absolute() else home / ".local" / "state"
+    state = state_home if state_home.is_absolute() else home / ".local" / "state"
     return state / "lockdoctor"
 
 
 def expanded(path: str | os.PathLike[str]) -> Path:
     """
-    Return a path with the home directory in the place of a leading ~.
+    Expand a leading ~ to the home directory.
 
-    A shell leaves the ~ as it is in --flag=~/file, and no shell reads a file or a unit.
+    Shells do not expand it in `--flag=~/file`, and paths in config files and systemd units never
+    pass through a shell.
     """
-    return Path(os.path.expanduser(path))  # noqa: PTH111  # Path's own fails for ~ of no user
+    # Path.expanduser raises for the ~ of an unknown user.
+    return Path(os.path.expanduser(path))  # noqa: PTH111
 
 
 def make_state_folder(path: Path) -> tuple[Path, ...]:
     """
-    Create the state directory and its parents if a file is written to it.
+    Create the state directory and its parents, if `path` is a file directly inside it.
 
-    No other directory is created: its name might be a typo.
+    No other directory is ever created, because its name might be a typo.
 
     Returns:
-        The created directories, the outermost first.
+        The directories that were created, outermost first.
     """
-    folder = Path(os.path.realpath(path)).parent
-    if folder != Path(os.path.realpath(state_folder(os.environ))):
+    parent = Path(os.path.realpath(path)).parent
+    if parent != Path(os.path.realpath(state_folder(os.environ))):
         return ()
-    made = tuple(reversed(list(_missing(folder))))
-    for directory in made:
+    created = tuple(reversed(list(_missing_directories(parent))))
+    for directory in created:
         directory.mkdir(mode=0o700, exist_ok=True)
-    return made
+    return created
 
 
-def _missing(folder: Path) -> Iterator[Path]:
-    while not folder.exists():
-        yield folder
-        folder = folder.parent
+def _missing_directories(directory: Path) -> Iterator[Path]:
+    """Yield a directory and its ancestors, innermost first, until one of them exists."""
+    while not directory.exists():
+        yield directory
+        directory = directory.parent
 
 
-_ADDRESS = re.compile(
+_POSTGRES_URL = re.compile(
     r"postgres(?:ql)?://(?:(?P<user>[^:/?#@]*)(?::[^/?#@]*)?@)?(?P<where>[^?#@]*)"
     r"(?:\?(?P<settings>[^#@]*))?"
 )
-_NO_SECRETS = frozenset({"service", "host", "port", "dbname", "user", "sslmode", "sslrootcert"})
+_PUBLIC_PARAMETERS = frozenset(
+    {"service", "host", "port", "dbname", "user", "sslmode", "sslrootcert"}
+)
 
 
 class DatabaseAddress:
     """
-    The address of a history in PostgreSQL, as libpq takes it.
+    The libpq connection URL of a history in PostgreSQL.
 
-    Its text has no password, and no setting that could be one.
+    str() and repr() omit the password and any parameter that could hold a secret.
     """
 
-    def __init__(self, whole: str) -> None:
+    def __init__(self, url: str) -> None:
         """
-        Take the address with all that libpq reads from it.
+        Parse a URL, which may include a password.
 
         Raises:
-            ConfigError: It is no such address, or a part of a password could be taken for another.
+            ConfigError: The URL is invalid, or has unescaped characters that could make part of the
+                password look like the host.
         """
-        match = _ADDRESS.fullmatch(whole)
+        match = _POSTGRES_URL.fullmatch(url)
         if not match:
             raise ConfigError(
                 "The history URL is invalid. Write postgresql://USER@HOST/DATABASE."
                 " In a password, write %40 for @, %2F for / and %3F for ?."
             )
-        self.whole = whole
+        self.whole = url
         user = f"{match['user']}@" if match["user"] else ""
         settings = (match["settings"] or "").split("&")
         shown = "&".join(
-            setting for setting in settings if setting.partition("=")[0] in _NO_SECRETS
+            setting for setting in settings if setting.partition("=")[0] in _PUBLIC_PARAMETERS
         )
         self._shown = f"postgresql://{user}{match['where']}{'?' if shown else ''}{shown}"
 
     def __str__(self) -> str:
-        """Return the address to show and to copy."""
+        """Return the URL without secrets, for output and suggested commands."""
         return self._shown
 
     __repr__ = __str__
@@ -113,35 +119,37 @@ class DatabaseAddress:
 HistoryPlace: TypeAlias = "Path | DatabaseAddress"
 
 
-_URL = re.compile(r"postgres(?:ql)?(?::|\+\w+:(?=//))")
-"""An address for libpq, or one for SQLAlchemy, which names the driver, too."""
+_URL_SCHEME = re.compile(r"postgres(?:ql)?(?::|\+\w+:(?=//))")
+"""The scheme of a libpq URL, or of a SQLAlchemy URL, which also names a driver."""
 
 _SETTING = re.compile(r"\s*(\w+)\s*=\s*('(?:\\.|[^'\\])*'|(?:\\.|[^\s'\\])*)(?=\s|$)", re.DOTALL)
-"""Source: section "Keyword/Value Connection Strings" of libpq's manual."""
+"""One keyword=value pair. Source: "Keyword/Value Connection Strings" in libpq's manual."""
 
 
 def history_place(text: str) -> HistoryPlace:
     """
-    Return the place that a text names: a file, or a database in PostgreSQL.
+    Parse a history setting into a file path or a PostgreSQL address.
 
-    A database has a URL, or libpq's settings: host=db.example.org dbname=ops.
+    PostgreSQL is recognized by a URL, or by libpq keywords (`host=db.example.org dbname=ops`)
+    unless a file with that name exists.
     """
-    if scheme := _URL.match(text):
+    if scheme := _URL_SCHEME.match(text):
         return DatabaseAddress(f"postgresql:{text[scheme.end() :]}")
     settings = _SETTING.findall(text)
     is_database = {"host", "hostaddr", "dbname", "service"} & {name for name, _ in settings}
     if not is_database or _SETTING.sub("", text).strip() or Path(text).exists():
         return expanded(text)
-    pairs = [(name, _unquoted(value)) for name, value in settings]
+    pairs = [(name, _unquote(value)) for name, value in settings]
     return DatabaseAddress(f"postgresql://?{urlencode(pairs, quote_via=quote, safe='/:,')}")
 
 
-def _unquoted(value: str) -> str:
+def _unquote(value: str) -> str:
+    """Remove libpq's single quotes and backslash escapes from a value."""
     inner = value[1:-1] if value.startswith("'") else value
     return re.sub(r"\\(.)", r"\1", inner, flags=re.DOTALL)
 
 
-_WHAT = {
+_FILE_TYPE_NAMES = {
     stat.S_IFDIR: "directory",
     stat.S_IFIFO: "pipe",
     stat.S_IFCHR: "device",
@@ -154,41 +162,41 @@ class FileKind(Struct, frozen=True, kw_only=True):
 
     name: str
     option: str
-    """The option that names such a file."""
+    """The flag that sets the file's path, for error messages."""
     is_ours: Callable[[Path, bytes], bool]
-    """Takes the path without links and the first bytes of a file that is not empty."""
+    """Recognizes a non-empty file as this kind, from its resolved path and its first bytes."""
     reads: int = 4096
-    """The number of bytes that `is_ours` needs."""
+    """How many bytes to read from the start of the file for `is_ours`."""
     in_the_way: Callable[[Path], Path | None] = lambda _: None
     """
-    Takes the path without links where the file is missing or empty.
+    Returns another program's file that a write would also change, or None.
 
-    Returns another program's file that a write would change too, if any.
+    It is called with the resolved path, and only if the file is missing or empty.
     """
 
 
 def require_writable(path: Path, kind: FileKind, environ: Mapping[str, str] = os.environ) -> Path:
     """
-    Return the file behind a path if it may be written.
+    Check that a file may be written, and return its path with symlinks resolved.
 
-    A file may be written if it is new, empty, or recognized as lockdoctor's and of this kind.
-    Its directory must exist. Only the state directory can be missing: the writer creates it.
+    A file may be written if it is new, empty, or recognized as a lockdoctor file of this kind. Its
+    directory must exist, except for the state directory, which the writer creates.
 
     Raises:
-        FileRefusedError: It may not be written. It was not changed.
-        OSError: The check failed, for example because the file cannot be read.
+        FileRefusedError: The file must not be written. It was not changed.
+        OSError: The check itself failed, for example because the file is unreadable.
     """
     target = require_own(path, kind)
-    folder = target.parent
-    if not folder.is_dir() and folder != Path(os.path.realpath(state_folder(environ))):
+    directory = target.parent
+    if not directory.is_dir() and directory != Path(os.path.realpath(state_folder(environ))):
         raise FileRefusedError(
-            f"Cannot write {path}: No such file or directory: {folder}. Create this directory,"
+            f"Cannot write {path}: No such file or directory: {directory}. Create this directory,"
             f" or use another file with {kind.option}."
         )
-    other = None if target.exists() and target.stat().st_size else kind.in_the_way(target)
-    if other is not None:
+    conflict = None if target.exists() and target.stat().st_size else kind.in_the_way(target)
+    if conflict is not None:
         raise FileRefusedError(
-            f"Cannot write {path}: That would change {other}, which is not lockdoctor's."
+            f"Cannot write {path}: That would change {conflict}, which is not lockdoctor's."
             f" It was not changed. Use another file with {kind.option}."
         )
     return target
@@ -196,38 +204,40 @@ def require_writable(path: Path, kind: FileKind, environ: Mapping[str, str] = os
 
 def require_own(path: Path, kind: FileKind) -> Path:
     """
-    Return the file behind a path if it is lockdoctor's, empty or missing.
+    Check that a file is missing, empty or lockdoctor's own, and return its resolved path.
 
-    Only a regular file is opened: opening a pipe or a device can disturb it.
+    Only regular files are opened, because opening a pipe or a device can have side effects.
 
     Raises:
-        FileRefusedError: It is another file, or not a regular file. It was not changed.
-        OSError: It cannot be read.
+        FileRefusedError: It is another program's file, or not a regular file. It was not changed.
+        OSError: The file cannot be read.
     """
     target = behind_links(path)
     try:
         _require_regular(path, kind, target.stat().st_mode)
-        file = os.open(target, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
+        descriptor = os.open(target, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     except (FileNotFoundError, NotADirectoryError):
         return target
     try:
-        require_own_content(path, kind, file)
+        require_own_content(path, kind, descriptor)
     finally:
-        os.close(file)
+        os.close(descriptor)
     return target
 
 
-def require_own_content(path: Path, kind: FileKind, file: int) -> None:
+def require_own_content(path: Path, kind: FileKind, descriptor: int) -> None:
     """
-    Check an open file, since the path's target can change before the open.
+    Check that an open file is empty or lockdoctor's own.
+
+    Checking the descriptor closes a race: the path can be replaced between a check and the open.
 
     Raises:
-        FileRefusedError: It is another file, or not a regular file. It was not changed.
-        OSError: It cannot be read.
+        FileRefusedError: It is another program's file, or not a regular file. It was not changed.
+        OSError: The file cannot be read.
     """
-    status = os.fstat(file)
+    status = os.fstat(descriptor)
     _require_regular(path, kind, status.st_mode)
-    if status.st_size and not kind.is_ours(behind_links(path), os.pread(file, kind.reads, 0)):
+    if status.st_size and not kind.is_ours(behind_links(path), os.pread(descriptor, kind.reads, 0)):
         raise FileRefusedError(
             f"{path} is not a lockdoctor {kind.name}. It was not changed."
             f" Use another file with {kind.option}."
@@ -235,109 +245,113 @@ def require_own_content(path: Path, kind: FileKind, file: int) -> None:
 
 
 def behind_links(path: Path) -> Path:
-    """Return the target of a path, also where a link dangles."""
+    """Resolve all symlinks in a path, including dangling ones."""
     return Path(os.path.realpath(path))  # Path.resolve differs before Python 3.13
 
 
-def may_write_in(folder: Path) -> bool:
+def may_write_in(directory: Path) -> bool:
     """Return whether files can be created in a directory."""
     has_effective = os.access in os.supports_effective_ids
-    return os.access(folder, os.W_OK | os.X_OK, effective_ids=has_effective)
+    return os.access(directory, os.W_OK | os.X_OK, effective_ids=has_effective)
 
 
 def _require_regular(path: Path, kind: FileKind, mode: int) -> None:
     if not stat.S_ISREG(mode):
-        what = _WHAT.get(stat.S_IFMT(mode), "special file")
+        file_type = _FILE_TYPE_NAMES.get(stat.S_IFMT(mode), "special file")
         raise FileRefusedError(
-            f"{path} is a {what}, not a lockdoctor {kind.name}. It was not changed."
+            f"{path} is a {file_type}, not a lockdoctor {kind.name}. It was not changed."
             f" Use another file with {kind.option}."
         )
 
 
 _METRIC = re.compile(rb"(# (HELP|TYPE) )?lockdoctor_")
-_TEXTFILE_BYTES = 16 * 2**20
+_MAX_TEXTFILE_BYTES = 16 * 2**20
 
 _PLAN = re.compile(rb'\s*\{\s*"lockdoctor_plan"\s*:')
 _JSON = re.compile(
     rb'\s*\{\s*"schema_version"\s*:\s*\d+\s*,\s*'
     rb'("run"\s*:|"check"\s*:\s*\{\s*"status"\s*:\s*"\w+"\s*,\s*"summary"\s*:\s*"LOCKDOCTOR )'
 )
-"""A check is written before the run; after a failed check there is no run."""
+"""The start of a JSON report. In `check` output, "check" comes first and "run" may be absent."""
 
 _HTML = re.compile(rb"<!DOCTYPE html>\s*<html[^>]*>\s*<head>.{0,80}<title>lockdoctor\b", re.DOTALL)
 _SVG = re.compile(rb'<svg [^>]*class="rich-terminal"[^>]*>.*\.lockdoctor-matrix', re.DOTALL)
 
 
-def _is_textfile(_path: Path, beginning: bytes) -> bool:
-    """Return whether every line is of lockdoctor's metrics, without any other."""
-    lines = beginning.split(b"\n")
-    if len(beginning) == _TEXTFILE_BYTES:
+def _is_textfile(_path: Path, head: bytes) -> bool:
+    """Return whether the start of a Prometheus textfile contains only lockdoctor's metrics."""
+    lines = head.split(b"\n")
+    if len(head) == _MAX_TEXTFILE_BYTES:
         del lines[-1]  # the last line can be cut off
     return all(_METRIC.match(line) for line in lines if line)
 
 
-def _kind(name: str, option: str, pattern: re.Pattern[bytes]) -> FileKind:
-    """Return a kind of file that begins with a pattern."""
-    return FileKind(name=name, option=option, is_ours=lambda _, begins: bool(pattern.match(begins)))
+def _kind_from_pattern(name: str, option: str, pattern: re.Pattern[bytes]) -> FileKind:
+    """Return a FileKind that is recognized by a pattern at the start of the file."""
+    return FileKind(name=name, option=option, is_ours=lambda _, head: bool(pattern.match(head)))
 
 
-PLAN = _kind("plan", "--plan", _PLAN)
+PLAN = _kind_from_pattern("plan", "--plan", _PLAN)
 TEXTFILE = FileKind(
-    name="textfile", option="--textfile", is_ours=_is_textfile, reads=_TEXTFILE_BYTES
+    name="textfile", option="--textfile", is_ours=_is_textfile, reads=_MAX_TEXTFILE_BYTES
 )
-STATUS = _kind("status line", "--output", re.compile(b"LOCKDOCTOR "))
-DOCUMENT = _kind("JSON document", "--output", _JSON)
-HTML = _kind("HTML page", "--html", _HTML)
-SVG = _kind("SVG page", "--svg", _SVG)
-JUNIT = _kind("JUnit report", "--junit", re.compile(rb'<testsuites name="lockdoctor guard"'))
-BASELINE = _kind("baseline", "--baseline", re.compile(b"# lockdoctor guard: known leftovers"))
+STATUS = _kind_from_pattern("status line", "--output", re.compile(b"LOCKDOCTOR "))
+DOCUMENT = _kind_from_pattern("JSON document", "--output", _JSON)
+HTML = _kind_from_pattern("HTML page", "--html", _HTML)
+SVG = _kind_from_pattern("SVG page", "--svg", _SVG)
+JUNIT = _kind_from_pattern(
+    "JUnit report", "--junit", re.compile(rb'<testsuites name="lockdoctor guard"')
+)
+BASELINE = _kind_from_pattern(
+    "baseline", "--baseline", re.compile(b"# lockdoctor guard: known leftovers")
+)
 
 
 MODE = 0o644
-"""File mode: node_exporter and a web server run as other users than the check."""
+"""World-readable, because node_exporter and web servers run as other users than `check`."""
 
-_STREAMS = {Path("/dev/stdout"): 1, Path("/dev/stderr"): 2}
+_STANDARD_STREAMS = {Path("/dev/stdout"): 1, Path("/dev/stderr"): 2}
 _MAX_LINKS = 40
-"""Maximum links in a row that Linux follows. Source: path_resolution(7)."""
+"""How many symlinks Linux follows in one path. Source: path_resolution(7)."""
 
 
 def require_place(path: Path, kind: FileKind) -> None:
     """
-    Check before the run whether a file can be written.
+    Check that an output file can be written, so that a bad path fails before the scan starts.
 
     Raises:
-        FileRefusedError: It is not lockdoctor's, or its directory is missing. It was not changed.
-        OutputError: Its directory may not be written to.
+        FileRefusedError: The file is not lockdoctor's, or its directory is missing.
+        OutputError: The directory is not writable.
     """
-    if _stream(path) is not None:
+    if _find_direct_target(path) is not None:
         return
     try:
-        folder = require_writable(path, kind).parent
-        if not may_write_in(folder):
+        directory = require_writable(path, kind).parent
+        if not may_write_in(directory):
             raise OutputError(
-                f"Cannot write {path}: permission denied in {folder}. Use another directory."
+                f"Cannot write {path}: permission denied in {directory}. Use another directory."
             )
     except OSError as error:
-        raise _unwritable(path, error) from error
+        raise _write_error(path, error) from error
 
 
 def write_file(
     path: Path, kind: FileKind, render: Callable[[TextIO], object], mode: int = MODE
 ) -> None:
     """
-    Write a file completely or not at all: to a new file, then by a rename.
+    Write a file atomically, by writing a temporary file and renaming it.
 
-    Readers see the old file until the rename. The new file's name begins with a dot and ends in
-    .tmp, so that node_exporter does not read it. Standard output, standard error and /dev/null are
-    written to directly.
+    Readers see the old content until the rename. The temporary name starts with a dot and ends in
+    .tmp, so that node_exporter ignores it. Standard output, standard error, inherited pipes and
+    /dev/null are written directly.
 
     Raises:
-        OutputError: It could not be written, or is not lockdoctor's; the old file is unchanged.
+        OutputError: The write failed, or the file is not lockdoctor's. The old file is unchanged.
     """
     try:
-        stream = _stream(path)
+        stream = _find_direct_target(path)
         if stream is None:
-            _write_beside(path, kind, render, mode)
+            _write_and_rename(path, kind, render, mode)
             return
         sys.stdout.flush()
         opened = os.dup(stream) if isinstance(stream, int) else stream
@@ -346,52 +360,54 @@ def write_file(
     except FileRefusedError as refused:
         raise OutputError(str(refused)) from refused
     except OSError as error:
-        raise _unwritable(path, error) from error
+        raise _write_error(path, error) from error
 
 
-def _stream(path: Path) -> int | str | None:
+def _find_direct_target(path: Path) -> int | str | None:
     """
-    Return the target of a path that is written to directly; None for a file.
+    Return the descriptor or device to write directly, or None if the path is an ordinary file.
 
-    Such targets are /dev/null, the targets of standard output and standard error, and a pipe that
-    was opened for this process, as by `>(command)` in a shell. A file behind them keeps its
-    content.
+    Direct targets are /dev/null, standard output, standard error, and inherited pipes such as a
+    shell's `>(command)`. If standard output is redirected to a file, that file keeps its content.
     """
-    own_folders = {Path("/dev/fd"), behind_links(Path("/proc/self/fd"))}
+    descriptor_directories = {Path("/dev/fd"), behind_links(Path("/proc/self/fd"))}
+    # Follow symlinks one at a time: resolving them all would go past /dev/stdout to its target.
     for _ in range(_MAX_LINKS):
         path = behind_links(path.parent) / path.name
         if path == Path(os.devnull):
             return os.devnull
-        number = _STREAMS.get(path)
-        if path.parent in own_folders and path.name.isdecimal():
-            number = int(path.name)
-        if number is not None:
-            return number if number in {1, 2} or _is_pipe(number) else None
+        descriptor = _STANDARD_STREAMS.get(path)
+        if path.parent in descriptor_directories and path.name.isdecimal():
+            descriptor = int(path.name)
+        if descriptor is not None:
+            return descriptor if descriptor in {1, 2} or _is_pipe(descriptor) else None
         if not path.is_symlink():
             return None
         path = path.parent / path.readlink()
     return None
 
 
-def _is_pipe(number: int) -> bool:
-    return stat.S_ISFIFO(os.fstat(number).st_mode)
+def _is_pipe(descriptor: int) -> bool:
+    return stat.S_ISFIFO(os.fstat(descriptor).st_mode)
 
 
-def _write_beside(
+def _write_and_rename(
     path: Path, kind: FileKind, render: Callable[[TextIO], object], mode: int
 ) -> None:
     target = require_writable(path, kind)
-    number, name = tempfile.mkstemp(dir=target.parent, prefix=f".{target.name}.", suffix=".tmp")
+    descriptor, temporary_name = tempfile.mkstemp(
+        dir=target.parent, prefix=f".{target.name}.", suffix=".tmp"
+    )
     try:
-        with open(number, "w", encoding="utf-8", errors="backslashreplace") as out:  # noqa: PTH123  # already open
+        with open(descriptor, "w", encoding="utf-8", errors="backslashreplace") as out:  # noqa: PTH123  # already open
             os.fchmod(out.fileno(), mode)
             render(out)
         require_writable(path, kind)  # the file might have changed since the first check
-        Path(name).replace(target)
+        Path(temporary_name).replace(target)
     except BaseException:
-        Path(name).unlink(missing_ok=True)
+        Path(temporary_name).unlink(missing_ok=True)
         raise
 
 
-def _unwritable(path: Path, error: OSError) -> OutputError:
+def _write_error(path: Path, error: OSError) -> OutputError:
     return OutputError(f"Cannot write {path}: {error.strerror or error}.")

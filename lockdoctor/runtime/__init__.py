@@ -1,1 +1,1 @@
-"""What every command needs: options, configuration, signals, terminal."""
+"""The operating system's side of a command: clock, signals, terminal, logging and HTTP."""

@@ -1,4 +1,4 @@
-"""What a report of a fault needs: logs on standard error, and versions."""
+"""Logging setup and version information, for troubleshooting and bug reports."""
 
 from __future__ import annotations
 
@@ -11,35 +11,35 @@ import sys
 from lockdoctor import __version__
 
 CALLS = "lockdoctor.etcd"
-"""The logger of calls to etcd."""
+"""The name of the logger for etcd requests."""
 
 SAMPLER = "lockdoctor.sampler"
-"""The logger of the sampler's decisions, which answers "why is it still waiting?"."""
+"""The name of the logger for the sampler's decisions, such as why it is still waiting."""
 
 
 class _StderrHandler(logging.Handler):
-    """Writes to the present standard error, which a progress bar replaces for a time."""
+    """Looks up sys.stderr for every record, because the progress bar temporarily replaces it."""
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Write one record, if the terminal is still there."""
+        """Write one record, ignoring errors from a closed terminal."""
         with contextlib.suppress(OSError):
-            print(self.format(record), file=sys.stderr, flush=True)  # noqa: T201  # a command line talks
+            print(self.format(record), file=sys.stderr, flush=True)  # noqa: T201  # log output
 
 
-def log_on_stderr(*informing: str) -> None:
-    """Log warnings and errors on standard error, and all messages of some loggers."""
+def log_on_stderr(*info_loggers: str) -> None:
+    """Log warnings and errors to standard error, plus INFO messages from the named loggers."""
     logging.basicConfig(format="lockdoctor: %(message)s", handlers=[_StderrHandler()])
-    for name in informing:
+    for name in info_loggers:
         logging.getLogger(name).setLevel(logging.INFO)
 
 
 def start_logging(*, failures: bool, calls: bool) -> None:
     """
-    Log on standard error.
+    Configure logging to standard error for a command.
 
     Args:
-        failures: The tracebacks of what fails without ending a run.
-        calls: Each call to etcd.
+        failures: Log at debug level, which includes the tracebacks of non-fatal errors.
+        calls: Log every etcd request and the sampler's decisions.
     """
     log_on_stderr()
     logging.getLogger(CALLS).setLevel(logging.INFO if calls else logging.WARNING)
@@ -49,12 +49,13 @@ def start_logging(*, failures: bool, calls: bool) -> None:
 
 
 def versions() -> dict[str, str]:
-    """Return each version by name: lockdoctor, Python, then the libraries."""
+    """Return the versions of lockdoctor, Python and the installed dependencies, by name."""
     from importlib.metadata import PackageNotFoundError, requires, version  # noqa: PLC0415  # slow
 
     installed = {"lockdoctor": __version__, "Python": platform.python_version()}
     for requirement in requires("lockdoctor") or ():
         name = re.split(r"[^\w.-]", requirement)[0]
-        with contextlib.suppress(PackageNotFoundError):  # of an extra, or of another Python
+        # Dependencies of an extra, or of another Python version, may not be installed.
+        with contextlib.suppress(PackageNotFoundError):
             installed.setdefault(name, version(name))  # the extra `all` names lockdoctor itself
     return installed

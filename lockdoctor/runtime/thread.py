@@ -1,4 +1,4 @@
-"""Runs slow work in a daemon thread that does not delay the end of the program."""
+"""Runs blocking work in a daemon thread, so that it cannot delay the program's exit."""
 
 from __future__ import annotations
 
@@ -16,33 +16,34 @@ T = TypeVar("T")
 
 async def run_in_thread(work: Callable[[], T], *, until: float, late: str = "") -> T:
     """
-    Run work in its own thread, and return its result.
+    Run `work` in a daemon thread and return its result, or re-raise its exception.
 
-    The thread is a daemon. So the end of the program does not wait for a name lookup, as it would
-    for asyncio's executor.
+    asyncio's default executor is avoided because the program waits for its threads on exit, so a
+    hung DNS lookup would block it.
 
     Args:
-        until: The moment of time.monotonic() at which to give up.
-        late: What did not happen "in time", for the error message.
+        until: The deadline, as a time.monotonic() value.
+        timeout_message: What failed to happen, such as "the dump was not parsed". The error appends
+            "in time".
 
     Raises:
-        ProcessReadError: The work takes too long. The work's own exceptions are raised too.
+        ProcessReadError: The deadline passed. The thread is abandoned, not stopped.
     """
     loop = asyncio.get_running_loop()
     outcome: asyncio.Future[T] = loop.create_future()
 
-    def settle(setter: Callable[[Any], None], what: object) -> None:
-        if not outcome.done():
-            setter(what)
+    def set_outcome(setter: Callable[[Any], None], value: object) -> None:
+        if not outcome.done():  # wait_for cancels the future on timeout
+            setter(value)
 
-    def deliver(setter: Callable[[Any], None], what: object) -> None:
-        with contextlib.suppress(RuntimeError):  # the loop is closed: no caller waits
-            loop.call_soon_threadsafe(settle, setter, what)
+    def deliver(setter: Callable[[Any], None], value: object) -> None:
+        with contextlib.suppress(RuntimeError):  # the loop has closed, so nobody is waiting
+            loop.call_soon_threadsafe(set_outcome, setter, value)
 
     def run() -> None:
         try:
             result = work()
-        except Exception as error:  # noqa: BLE001  # it is raised in the waiting caller
+        except Exception as error:  # noqa: BLE001  # re-raised in the awaiting caller
             deliver(outcome.set_exception, error)
         else:
             deliver(outcome.set_result, result)
