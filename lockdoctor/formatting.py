@@ -1,9 +1,8 @@
 """
-Formats bytes, numbers, durations and leases; the only module that escapes.
+Format names, numbers, durations and times for display, and escape untrusted text.
 
-Keys, values and texts from a server are untrusted. The results contain printable characters
-only: no line break, no control or escape sequence, no change of the text's direction, no
-invisible character.
+Keys, values and server messages are untrusted. Escaped text contains only printable characters: no
+line breaks, control characters, escape sequences, bidirectional overrides or invisible characters.
 """
 
 from __future__ import annotations
@@ -22,65 +21,65 @@ from lockdoctor.locks.leases import NO_LEASE, LeaseId, hex_id
 from lockdoctor.locks.locks import Lock
 
 IN_JSON = "--format json has them all"
-"""Where to find the rest of a truncated list."""
+"""A hint after a truncated list, for output where only JSON has the full list."""
 
 WITH_ALL = "--all lists them"
-"""Where to find the rest of a truncated list, in commands that have --all."""
+"""A hint after a truncated list, for commands that accept --all."""
 
-_NAMED = {"\n": r"\n", "\r": r"\r", "\t": r"\t"}
+_NAMED_ESCAPES = {"\n": r"\n", "\r": r"\r", "\t": r"\t"}
 
-_BLANK = frozenset("\u115f\u1160\u2800\u3164\uffa0")
+_BLANK_CHARS = frozenset("\u115f\u1160\u2800\u3164\uffa0")
 """
-Letters and symbols by name, but without a visible shape.
+Characters that Unicode classifies as letters or symbols, but that render as blanks.
 
-Source: Default_Ignorable_Code_Point in Unicode, and the empty Braille pattern.
+Source: Unicode's Default_Ignorable_Code_Point property, plus the blank Braille pattern.
 """
 
 MINUTES_FROM_S = 120.0
-"""Shorter durations are given in seconds, like TTLs and periods."""
+"""Durations shorter than this are shown in seconds (90s, not 1m30s), as TTLs usually are."""
 
 _PRECISION = ((10.0, 0.1), (3600.0, 1.0), (86400.0, 60.0), (30 * 86400.0, 3600.0))
-"""Limit and step in seconds: a duration below a limit is rounded to its step."""
+"""Pairs of (limit, step) in seconds: a duration under the limit is rounded to the step."""
 
 
-SECONDS_UP_TO_S = 600.0
-"""A time that is longer ago is given without seconds."""
+MAX_AGE_WITH_SECONDS_S = 600.0
+"""`format_past_time` omits the seconds of a time that is at least this old."""
 
 _ZONE: ContextVar[tzinfo] = ContextVar("zone", default=timezone.utc)
-"""The time zone of all times: one offset, also for times before it changed."""
+"""The zone in which times are shown. It is one fixed offset, even across a DST change."""
 
 NAME_WIDTH = 120
-"""Longer names lose their middle in a table; JSON and the export have the whole name."""
+"""The longest name in a table; longer ones are cut in the middle. Exports have the full name."""
 
 BRIEF_WIDTH = 60
-"""Longer names lose their middle in a sentence; JSON has the whole name."""
+"""The longest name in a sentence; longer ones are cut in the middle. JSON has the full name."""
 
 
 def printable(raw: bytes) -> str:
     r"""
-    Return bytes as text that is safe to show and has a unique meaning.
+    Decode bytes into unambiguous text that is safe to print.
 
-    Visible UTF-8 stays. A byte that is not UTF-8 becomes \xNN, as do control characters. Other
-    invisible characters become \uNNNN. A backslash is doubled. A space at either end, which is
-    hard to see, becomes \x20.
+    Visible UTF-8 is kept. Invalid bytes and ASCII control characters become \xNN (or \n, \r, \t),
+    and other invisible characters become \uNNNN. Backslashes are doubled. Leading and trailing
+    spaces, which are easy to miss, become \x20.
     """
     text = raw.decode("utf-8", "surrogateescape")
-    if _is_plain(text) and "\\" not in text and text == text.strip(" "):
+    if _is_printable_ascii(text) and "\\" not in text and text == text.strip(" "):
         return text
     inner = text.strip(" ")
-    lead = len(text) - len(text.lstrip(" ")) if inner else len(text)
-    trail = len(text) - len(inner) - lead
-    shown = "".join(r"\\" if char == "\\" else _visible(char) for char in inner)
-    return r"\x20" * lead + shown + r"\x20" * trail
+    leading_spaces = len(text) - len(text.lstrip(" ")) if inner else len(text)
+    trailing_spaces = len(text) - len(inner) - leading_spaces
+    escaped = "".join(r"\\" if char == "\\" else _escape_char(char) for char in inner)
+    return r"\x20" * leading_spaces + escaped + r"\x20" * trailing_spaces
 
 
 def safe(text: str) -> str:
-    """Return a sentence safe to show, which might quote a server's text."""
-    return text if _is_plain(text) else "".join(map(_visible, text))
+    """Escape the unprintable characters in untrusted text, such as a server's error message."""
+    return text if _is_printable_ascii(text) else "".join(map(_escape_char, text))
 
 
 def shortened(text: str, width: int) -> str:
-    """Return a text without its middle if it exceeds a width in characters."""
+    """Replace the middle of a text with an ellipsis if it is longer than `width` characters."""
     if len(text) <= width:
         return text
     tail = (width - 1) // 2
@@ -88,40 +87,41 @@ def shortened(text: str, width: int) -> str:
 
 
 def brief(raw: bytes) -> str:
-    """Return bytes as in `printable`, of at most 60 characters; JSON has all of them."""
+    """Escape bytes with `printable`, and shorten them to fit in a sentence (60 characters)."""
     return shortened(printable(raw), BRIEF_WIDTH)
 
 
 def name(raw: bytes, width: int = NAME_WIDTH) -> str:
-    """Return the name of a lock or a key, shortened and safe to show."""
+    """Escape and shorten the name of a lock or key for display."""
     return shortened(printable(raw), width) if raw else "(empty name)"
 
 
 def lock_title(lock: Lock, width: int = NAME_WIDTH) -> str:
-    """Return the name of a lock, or its first key if the name is empty, shortened."""
+    """Return a lock's display name, falling back to its first key if the name is empty."""
     return name(lock.name or (lock.keys[0].key if lock.keys else b""), width)
 
 
 def lease_name(lease_id: LeaseId) -> str:
-    """Return a lease in etcdctl's form: lease 32698f1c0a1b2c3d, or no lease."""
+    """Format a lease with its ID as etcdctl prints it: "lease 32698f1c0a1b2c3d" or "no lease"."""
     return f"lease {hex_id(lease_id)}" if lease_id != NO_LEASE else "no lease"
 
 
 def duration(seconds: float, rounding: Callable[[float], int] = round) -> str:
     """Format a duration like Go, without zero units: 1.7s, 60s, 6m25s, 3h, 2d4h."""
     step = next((step for limit, step in _PRECISION if abs(seconds) < limit), 86400.0)
-    exact = rounding(round(seconds / step, 6)) * step
-    return _go_duration(exact)
+    # The inner round() removes float noise, which would push floor or ceil to the next step.
+    rounded_s = rounding(round(seconds / step, 6)) * step
+    return _format_go_duration(rounded_s)
 
 
 def coarse(seconds: float, rounding: Callable[[float], int] = round) -> float:
-    """Round seconds to a tenth below 10s, and to a whole second above."""
-    parts = 10 if seconds < _PRECISION[0][0] else 1
-    return rounding(round(seconds * parts, 5)) / parts
+    """Round a duration to 0.1s if it is under 10s, and to whole seconds otherwise."""
+    steps_per_s = 10 if seconds < _PRECISION[0][0] else 1
+    return rounding(round(seconds * steps_per_s, 5)) / steps_per_s
 
 
 def at_least(seconds: float) -> str:
-    """Return a duration that was reached, rounded down."""
+    """Format a lower bound on a duration, rounding down so that it stays true."""
     return duration(max(0.0, seconds), math.floor)
 
 
@@ -131,13 +131,13 @@ def plus(seconds: float) -> str:
 
 
 def at_most(seconds: float) -> str:
-    """Return a duration that was not exceeded, rounded up."""
+    """Format an upper bound on a duration, rounding up so that it stays true."""
     return duration(max(0.0, seconds), math.ceil)
 
 
 @contextmanager
 def local_times() -> Iterator[None]:
-    """Format times during the context with the present offset of the local time zone."""
+    """Show times at the current local UTC offset, instead of in UTC, inside the `with` block."""
     token = _ZONE.set(datetime.now(timezone.utc).astimezone().tzinfo or timezone.utc)
     try:
         yield
@@ -146,88 +146,98 @@ def local_times() -> Iterator[None]:
 
 
 def zone() -> str:
-    """Return the time zone of all times: UTC, or its offset +01:00."""
-    offset = _when(0).strftime("%z")
+    """Return the label of the zone in which times are shown: UTC, or an offset such as +01:00."""
+    offset = _to_datetime(0).strftime("%z")
     return f"{offset[:3]}:{offset[3:5]}" if offset.strip("+-0") else "UTC"
 
 
 def moment(at: float) -> str:
-    """Return POSIX seconds as date, time and zone: 2026-11-24 14:05 UTC."""
+    """Format a POSIX timestamp with its date and zone: 2026-11-24 14:05 UTC."""
     return f"{date(at)} {zone()}"
 
 
 def date(at: float) -> str:
-    """Return POSIX seconds as date and time of day: 2026-01-01 12:05."""
-    return f"{_when(at):%Y-%m-%d %H:%M}"
+    """Format a POSIX timestamp to the minute, without the zone: 2026-01-01 12:05."""
+    return f"{_to_datetime(at):%Y-%m-%d %H:%M}"
 
 
 def date_to_the_second(at: float) -> str:
-    """Return POSIX seconds as date and time of day: 2026-01-01 12:05:09."""
-    return f"{_when(at):%Y-%m-%d %H:%M:%S}"
+    """Format a POSIX timestamp to the second, without the zone: 2026-01-01 12:05:09."""
+    return f"{_to_datetime(at):%Y-%m-%d %H:%M:%S}"
 
 
 def time(at: float) -> str:
-    """Return POSIX seconds as time of day and zone: 14:05:09 UTC."""
+    """Format a POSIX timestamp as a time of day with its zone: 14:05:09 UTC."""
     return f"{clock_time(at)} {zone()}"
 
 
 def clock_time(at: float) -> str:
-    """Return POSIX seconds as time of day: 14:05:09."""
-    return f"{_when(at):%H:%M:%S}"
+    """Format a POSIX timestamp as a time of day, without the zone: 14:05:09."""
+    return f"{_to_datetime(at):%H:%M:%S}"
 
 
 def by(at: float, now: float) -> str:
-    """Return POSIX seconds, rounded up, as a time of today or with its date."""
-    if now - at < SECONDS_UP_TO_S:
+    """
+    Format the time by which something had happened, rounding up.
+
+    A time in the last ten minutes is shown to the second. An older one is shown to the minute, and
+    with its date unless it is from today.
+    """
+    if now - at < MAX_AGE_WITH_SECONDS_S:
         return time(math.ceil(at))
     at = math.ceil(at / 60) * 60
-    is_today = _when(at).date() == _when(now).date()
-    return f"{_when(at):%H:%M} {zone()}" if is_today else moment(at)
+    is_today = _to_datetime(at).date() == _to_datetime(now).date()
+    return f"{_to_datetime(at):%H:%M} {zone()}" if is_today else moment(at)
 
 
 def between(after_at: float, by_at: float, now: float) -> str:
-    """Return when something happened: at 10:22:36 UTC, between 10:20:00 and 10:25:01 UTC."""
+    """
+    Format the interval in which something happened: between 10:20:00 and 10:25:01 UTC.
 
-    def on(at: float, known_at: float) -> str:
-        is_known = _when(at).date() == _when(known_at).date()
-        return clock_time(at) if is_known else date_to_the_second(at)
+    An interval under a second becomes "at 10:22:36 UTC". Dates are added where the day differs.
+    """
+
+    def format_bound(at: float, reference_at: float) -> str:
+        is_same_day = _to_datetime(at).date() == _to_datetime(reference_at).date()
+        return clock_time(at) if is_same_day else date_to_the_second(at)
 
     if by_at - after_at < 1:
-        return f"at {on(by_at, now)} {zone()}"
-    return f"between {on(after_at, now)} and {on(math.ceil(by_at), after_at)} {zone()}"
+        return f"at {format_bound(by_at, now)} {zone()}"
+    start, end = format_bound(after_at, now), format_bound(math.ceil(by_at), after_at)
+    return f"between {start} and {end} {zone()}"
 
 
-def _when(at: float) -> datetime:
+def _to_datetime(at: float) -> datetime:
     return datetime.fromtimestamp(at, _ZONE.get())
 
 
 def size(number: int) -> str:
-    """Return a number of bytes: 4.1 kB, 200.0 MB."""
+    """Format a size in bytes: 4.1 kB, 200.0 MB."""
     return humanize.naturalsize(number).replace("Byte", "byte")
 
 
 def took(seconds: float) -> str:
-    """Return the duration of requests: 4ms, 1.7s."""
+    """Format a duration that may be under a second, such as a request's latency: 4ms, 1.7s."""
     return f"{seconds * 1000:.0f}ms" if seconds < 1 else duration(seconds)
 
 
 def and_more(number: int, noun: str, where: str = "") -> str:
-    """Return the line for what a list leaves out, and where all of it is."""
+    """Format the last line of a truncated list: "… and 3 more locks; --all lists them"."""
     return f"… and {count(number, noun)}" + (f"; {where}" if where else "")
 
 
 def count(number: int, noun: str, plural: str | None = None) -> str:
-    """Return a count with its noun: 1 lock, 1,234 locks."""
+    """Format a count with its noun, pluralized as needed: 1 lock, 1,234 locks."""
     return f"{humanize.intcomma(number)} {noun if number == 1 else plural or noun + 's'}"
 
 
 def times(number: int) -> str:
-    """Return a frequency: once, twice, 3 times."""
+    """Format a number of occurrences: once, twice, 3 times."""
     return {1: "once", 2: "twice"}.get(number) or f"{humanize.intcomma(number)} times"
 
 
 @functools.lru_cache(maxsize=4096)
-def _go_duration(seconds: float) -> str:
+def _format_go_duration(seconds: float) -> str:
     """Format a rounded duration. Cached: humanize is slow, and large reports repeat a few."""
     if abs(seconds) < MINUTES_FROM_S:
         return f"{seconds:g}s"
@@ -238,23 +248,24 @@ def _go_duration(seconds: float) -> str:
     return "-" * (seconds < 0) + "".join(number + unit for number, unit in parts)
 
 
-def _is_plain(text: str) -> bool:
-    """Return whether every character is visible ASCII, as in nearly all names."""
+def _is_printable_ascii(text: str) -> bool:
+    """Return whether a text is printable ASCII, as nearly all names are."""
     return text.isascii() and text.isprintable()
 
 
-def _takes_room(char: str) -> bool:
-    """Return whether a character takes up columns; a lone combining mark does not."""
+def _has_width(char: str) -> bool:
+    """Return whether a character occupies a terminal column; a lone combining mark does not."""
     from rich.cells import cell_len  # noqa: PLC0415  # nearly all names are plain
 
     return cell_len(char) > 0
 
 
-def _visible(char: str) -> str:
-    if char.isprintable() and char not in _BLANK and _takes_room(char):
+def _escape_char(char: str) -> str:
+    """Return a character unchanged if it is visible, and as a backslash escape otherwise."""
+    if char.isprintable() and char not in _BLANK_CHARS and _has_width(char):
         return char
-    if char in _NAMED:
-        return _NAMED[char]
+    if char in _NAMED_ESCAPES:
+        return _NAMED_ESCAPES[char]
     code = ord(char)
     if 0xDC80 <= code <= 0xDCFF:  # noqa: PLR2004 - where surrogateescape puts bytes
         return rf"\x{code - 0xDC00:02x}"

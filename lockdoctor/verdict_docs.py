@@ -1,4 +1,4 @@
-"""Reads the sections of docs/verdicts.md, lint.md and glossary.md, which the package ships."""
+"""Load the sections of docs/verdicts.md, lint.md and glossary.md, which ship in the package."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from msgspec import Struct
 
 _PACKAGE = Path(__file__).parent
 PLACES = (_PACKAGE / "verdicts.md", _PACKAGE.parent / "docs" / "verdicts.md")
-"""Where the verdicts are documented: in an installed package, and in a checkout."""
+"""The paths of the verdict docs: in an installed package, then in a source checkout."""
 
 RULES = (_PACKAGE / "lint.md", _PACKAGE.parent / "docs" / "lint.md")
 TERMS = (_PACKAGE / "glossary.md", _PACKAGE.parent / "docs" / "glossary.md")
@@ -19,21 +19,21 @@ _MEANING = re.compile(r"\*\*Meaning\.\*\* (.+?\.)(?:\s|$)", re.DOTALL)
 
 
 class Explanation(Struct, frozen=True):
-    """The section on one verdict, lint rule or term."""
+    """The documentation of one verdict, lint rule or glossary term."""
 
     verdict: str
-    """The section's heading."""
+    """The section's heading: the name of the verdict, rule or term."""
     text: str
-    """Markdown."""
+    """The section's body, in Markdown."""
 
     @property
     def summary(self) -> str:
-        """Return the first sentence of the meaning, on one line."""
+        """The first sentence of the "Meaning" paragraph as plain text, or "" if there is none."""
         match = _MEANING.search(self.text)
         return " ".join(match[1].split()).replace("`", "").replace("*", "") if match else ""
 
 
-def explanations(places: tuple[Path, ...] = PLACES) -> tuple[Explanation, ...]:
-    """Return the section of each verdict or rule, in the order of the page."""
-    page = next(place for place in places if place.is_file()).read_text(encoding="utf-8")
-    return tuple(Explanation(name, text.strip()) for name, text in _SECTION.findall(page))
+def explanations(paths: tuple[Path, ...] = PLACES) -> tuple[Explanation, ...]:
+    """Parse the first of the given Markdown files that exists into its `##` sections, in order."""
+    markdown = next(path for path in paths if path.is_file()).read_text(encoding="utf-8")
+    return tuple(Explanation(name, text.strip()) for name, text in _SECTION.findall(markdown))
