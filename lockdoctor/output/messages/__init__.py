@@ -1,1 +1,1 @@
-"""The sentences of reports."""
+"""The wording of reports, shared by the terminal, HTML and JSON output."""

@@ -1,4 +1,4 @@
-"""The answer to "which process, which line, what fix": the Holder, Code and Fix lines."""
+"""The Holder, Code and Fix lines: which process holds a lock, where it leaks, and the fix."""
 
 from __future__ import annotations
 
@@ -30,12 +30,12 @@ HOLDER, CODE, FIX = "Holder", "Code", "Fix"
 CANDIDATES, FIND_PROCESS, NOT_READ = "Candidates", "Find it", "Not read"
 
 MAX_LISTED = 3
-"""The most processes, addresses or places that are listed; JSON has all of them."""
+"""The most processes, addresses or code locations to list; JSON has all of them."""
 
-MIN_KEYLESS = 3
-"""A process with fewer keyless leases is not named for them: an idle session or two are normal."""
+MIN_KEYLESS_LEASES = 3
+"""How many keyless leases get a process named. One or two are normal."""
 
-_DUMPS_HIDE = "A dump can hide lease IDs; --pid shows them all."
+_DUMP_CAVEAT = "A dump can hide lease IDs; --pid shows them all."
 
 _LINT_PROBLEMS = {
     "session-not-closed": "the session is never closed",
@@ -49,13 +49,13 @@ class HolderLine(NamedTuple):
     """One labeled line. The text is safe to print, and may be wrapped unless it is a command."""
 
     label: str
-    """Without the colon."""
+    """The label, without a trailing colon."""
     text: str
     is_command: bool = False
 
 
 class _Client(NamedTuple):
-    """One process, as its memory, its goroutine dump or both show it."""
+    """A client process, known from local inspection, from a goroutine dump, or from both."""
 
     local: LocalProcess | None
     dump: ProcessReport | None
@@ -63,10 +63,10 @@ class _Client(NamedTuple):
 
     @property
     def program(self) -> str:
-        """Return its short name; one given to --pprof is the user's own choice, so it wins."""
+        """The short name of the process. A name that the user gave to --pprof takes precedence."""
         if self.dump and (self.local is None or ":" not in self.dump.name):
-            return _short(self.dump.name)
-        return _short(self.local.program) if self.local else ""
+            return _shorten_name(self.dump.name)
+        return _shorten_name(self.local.program) if self.local else ""
 
     @property
     def name(self) -> str:
@@ -74,8 +74,12 @@ class _Client(NamedTuple):
 
 
 def holder_lines(report: Report) -> list[HolderLine]:
-    """Return what the process sources show, and which could not be read; empty without sources."""
-    holders = _holders(report)
+    """
+    Return the Holder, Code and Fix lines, then a line per source that could not be read.
+
+    The list is empty unless the run had a process source, such as --local, --pprof or --pcap.
+    """
+    holders = _rank_holders(report)
     lines = [HolderLine(HOLDER, text) for _, text in holders[:MAX_LISTED]]
     if more := len(holders[MAX_LISTED:]):
         lines.append(HolderLine(HOLDER, f"{count(more, 'more process', 'more processes')}."))
@@ -87,29 +91,33 @@ def holder_lines(report: Report) -> list[HolderLine]:
 
 
 def holder_name(report: Report, lease_id: LeaseId) -> str | None:
-    """Return the process that keeps a lease alive, as `orders (pid 4711)`; None if unknown."""
-    return next((client.name for client in _clients(report) if lease_id in client.leases), None)
+    """Name the process that keeps a lease alive, as in "orders (pid 4711)"; None if unknown."""
+    return next(
+        (client.name for client in _merge_clients(report) if lease_id in client.leases), None
+    )
 
 
 def names_holder(report: Report) -> bool:
-    """Return whether a process or address is named, so that the advice to find it can go."""
+    """Return whether the report already identifies a holder, by process or by address."""
     return bool(
-        _holders(report) or _evidence(report, KeptAliveFrom) or _evidence(report, WrittenFrom)
+        _rank_holders(report)
+        or _collect_evidence(report, KeptAliveFrom)
+        or _collect_evidence(report, WrittenFrom)
     )
 
 
 def names_code(report: Report) -> bool:
-    """Return whether the report names the line that leaks."""
-    return bool(_evidence(report, LeakingCode))
+    """Return whether the report already identifies the line of code that leaks."""
+    return bool(_collect_evidence(report, LeakingCode))
 
 
 def is_source_gap(gap: CoverageGap) -> bool:
-    """Return whether a gap is one that `holder_lines` reports: a process, capture or log."""
+    """Return whether a coverage gap is about a process, capture or log, rather than etcd."""
     return isinstance(gap.what, ProcessPart | SourcePart)
 
 
 def source_problems(report: Report) -> list[str]:
-    """Return one line, with the remedy, for each process, capture or log that was not read."""
+    """Return a line, with advice, for each process, capture or log that could not be read."""
     return [
         f"{safe(gap.what.name)}: {reason_text(gap.why).rstrip('.')}."
         for gap in report.coverage_gaps
@@ -117,8 +125,8 @@ def source_problems(report: Report) -> list[str]:
     ]
 
 
-def _clients(report: Report) -> Iterator[_Client]:
-    """Yield each process once: a dump and a local process that share a lease are the same."""
+def _merge_clients(report: Report) -> Iterator[_Client]:
+    """Yield each inspected process once, merging a dump and a local process that share a lease."""
     dumps = list(report.processes)
     for local in report.local_processes or ():
         dump = next((dump for dump in dumps if dump.counts.words & local.leases), None)
@@ -129,39 +137,47 @@ def _clients(report: Report) -> Iterator[_Client]:
         yield _Client(None, dump, dump.counts.words)
 
 
-def _holders(report: Report) -> list[tuple[_Client, str]]:
-    """Return the processes that hold a lock or keep keyless leases alive, with a sentence each."""
-    clients = list(_clients(report))
+def _rank_holders(report: Report) -> list[tuple[_Client, str]]:
+    """
+    Return each process that holds a lock or keeps keyless leases alive, with a description.
+
+    Lock holders come first, then the processes with the most keyless leases.
+    """
+    clients = list(_merge_clients(report))
     if not clients:
         return []
     locks = _locks_of_interest(report)
     keyless = {session.trace.lease_id for session in report.sessions}
     leaked = {lease for leak in report.session_verdicts if leak.severity for lease in leak.leases}
-    by_count = {
+    # Processes whose dumps show no lease IDs, so that only their session counts are known.
+    counted_only = {
         sessions.process: sessions
-        for sessions in _evidence(report, ProcessSessions)
+        for sessions in _collect_evidence(report, ProcessSessions)
         if sessions.kept is None
     }
     ranked = []
     for client in clients:
         held = [lock for lock in locks if lock.holder and lock.holder.lease_id in client.leases]
-        kept = len(keyless & client.leases)
-        # A dump can hide leases, so a single leaked one is worth naming.
-        enough = min(MIN_KEYLESS, len(leaked) or MIN_KEYLESS) if client.local else 1
-        if held or kept >= MIN_KEYLESS or len(leaked & client.leases) >= enough:
-            facts = _holdings(report, client, held, kept, len(keyless))
-        elif client.dump and client.dump.name in by_count:
+        keyless_count = len(keyless & client.leases)
+        # A dump can hide lease IDs, so one leaked lease is enough to name a process known only from
+        # its dump.
+        min_leaked = (
+            min(MIN_KEYLESS_LEASES, len(leaked) or MIN_KEYLESS_LEASES) if client.local else 1
+        )
+        if held or keyless_count >= MIN_KEYLESS_LEASES or len(leaked & client.leases) >= min_leaked:
+            holdings = _describe_holdings(report, client, held, keyless_count, len(keyless))
+        elif client.dump and client.dump.name in counted_only:
             sessions = count(client.dump.counts.sessions, "open session")
-            facts = f"has {sessions}; its dump does not show their lease IDs."
+            holdings = f"has {sessions}; its dump does not show their lease IDs."
         else:
             continue
-        text = f"{_title(client)} {facts}{_goroutines(client.dump)}"
-        ranked.append(((not held, -kept), client, text))
+        text = f"{_describe_client(client)} {holdings}{_describe_goroutines(client.dump)}"
+        ranked.append(((not held, -keyless_count), client, text))
     return [(client, text) for _, client, text in sorted(ranked, key=lambda entry: entry[0])]
 
 
 def _locks_of_interest(report: Report) -> list[Lock]:
-    """Return the held locks that a finding is about, or all held locks if there is no finding."""
+    """Return the held locks that have a finding, or all held locks if the report has none."""
     held = [
         lock
         for lock in report.recognized_locks
@@ -177,34 +193,48 @@ def _locks_of_interest(report: Report) -> list[Lock]:
     ]
 
 
-def _holdings(
-    report: Report, client: _Client, held: Sequence[Lock], kept: int, keyless: int
+def _describe_holdings(
+    report: Report, client: _Client, held: Sequence[Lock], kept_count: int, keyless_total: int
 ) -> str:
+    """
+    Say which locks a process holds, and how many keyless leases it keeps alive.
+
+    Args:
+        kept_count: How many keyless leases this process keeps alive.
+        keyless_total: How many keyless leases the cluster has.
+    """
     is_saved = client.local is None and client.dump is not None and client.dump.is_saved
     holds, keeps = ("held", "kept") if is_saved else ("holds", "keeps")
-    may_hide = client.local is None and 0 < kept < keyless
-    facts = []
+    may_hide = client.local is None and 0 < kept_count < keyless_total
+    clauses = []
     if held:
-        which = "the lock" if report.lock_number == 1 else lock_title(held[0], BRIEF_WIDTH)
+        first_lock = "the lock" if report.lock_number == 1 else lock_title(held[0], BRIEF_WIDTH)
         others = f" and {count(len(held) - 1, 'other lock')}" if held[1:] else ""
-        facts.append(f"{holds} {which}{others}")
-    if kept:
-        facts.append(f"{keeps} {'at least ' * may_hide}{count(kept, 'keyless lease')} alive")
-    text = " and ".join(facts) + (" when the dump was taken." if is_saved else ".")
-    return f"{text} {_DUMPS_HIDE}" if may_hide and kept < MIN_KEYLESS <= keyless else text
+        clauses.append(f"{holds} {first_lock}{others}")
+    if kept_count:
+        qualifier = "at least " if may_hide else ""
+        clauses.append(f"{keeps} {qualifier}{count(kept_count, 'keyless lease')} alive")
+    text = " and ".join(clauses) + (" when the dump was taken." if is_saved else ".")
+    return (
+        f"{text} {_DUMP_CAVEAT}"
+        if may_hide and kept_count < MIN_KEYLESS_LEASES <= keyless_total
+        else text
+    )
 
 
-def _title(client: _Client) -> str:
+def _describe_client(client: _Client) -> str:
+    """Name a process with its PID, user, pod, container and unit, as far as they are known."""
     local = client.local
     if local is None:
         return client.name
-    places = {"pod": local.pod, "container": local.container, "unit": local.unit}
-    parts = [f"pid {local.pid}", f"user {_short(local.user)}"]
-    parts += [f"{kind} {_short(name)}" for kind, name in places.items() if name]
+    scopes = {"pod": local.pod, "container": local.container, "unit": local.unit}
+    parts = [f"pid {local.pid}", f"user {_shorten_name(local.user)}"]
+    parts += [f"{kind} {_shorten_name(name)}" for kind, name in scopes.items() if name]
     return f"{client.program} ({', '.join(parts)})"
 
 
-def _goroutines(dump: ProcessReport | None) -> str:
+def _describe_goroutines(dump: ProcessReport | None) -> str:
+    """Return a sentence, with a leading space, on a dump's goroutine count; "" without a dump."""
     if dump is None:
         return ""
     now, before = dump.counts.goroutines, dump.goroutines_before
@@ -223,8 +253,8 @@ def _address_lines(report: Report) -> Iterator[HolderLine]:
         if isinstance(evidence, KeptAliveFrom | WrittenFrom)
     }
     for address, is_keepalive in list(sightings.items())[:MAX_LISTED]:
-        did = "sends the keepalives" if is_keepalive else "wrote the key"
-        text = f"the client at {_short(address)} {did}."
+        action = "sends the keepalives" if is_keepalive else "wrote the key"
+        text = f"the client at {_shorten_name(address)} {action}."
         command = _ss_command(address)
         yield HolderLine(HOLDER, f"{text} On that host, run:" if command else text)
         if command:
@@ -232,46 +262,60 @@ def _address_lines(report: Report) -> Iterator[HolderLine]:
 
 
 def _ss_command(address: str) -> str | None:
-    """Build the command from the parsed address: one taken from a log is untrusted text."""
+    """
+    Return an `ss` command that finds the process behind a client address; None if invalid.
+
+    An address from a log is untrusted, so the command is built only from the parsed IP and port.
+    """
     host, _, port = address.rpartition(":")
     try:
         ip = ipaddress.ip_address(host.strip("[]").partition("%")[0])
-        number = int(port)
+        port_number = int(port)
     except ValueError:
         return None
-    source = f"'[{ip}]:{number}'" if isinstance(ip, ipaddress.IPv6Address) else f"{ip}:{number}"
+    source = (
+        f"'[{ip}]:{port_number}'"
+        if isinstance(ip, ipaddress.IPv6Address)
+        else f"{ip}:{port_number}"
+    )
     return f"sudo ss -tnp src {source}"
 
 
 def _not_found_lines(report: Report, *, is_any_named: bool) -> Iterator[HolderLine]:
-    """Say so if the inspected processes do not account for a lock, and list the candidates."""
-    clients = list(_clients(report))
+    """
+    Yield lines for a holder that no inspected process accounts for, and list candidates.
+
+    Args:
+        is_any_named: Whether earlier lines already name a holder.
+    """
+    clients = list(_merge_clients(report))
     if not clients and report.local_processes is None:
         return
-    known = frozenset[LeaseId]().union(*(client.leases for client in clients))
-    unknown = [
+    known_leases = frozenset[LeaseId]().union(*(client.leases for client in clients))
+    unmatched = [
         lock
         for lock in _locks_of_interest(report)
-        if lock.holder and lock.holder.has_lease and lock.holder.lease_id not in known
+        if lock.holder and lock.holder.has_lease and lock.holder.lease_id not in known_leases
     ]
     has_session_leak = any(verdict.is_finding for verdict in report.session_verdicts)
-    if not unknown and (is_any_named or not has_session_leak):
+    if not unmatched and (is_any_named or not has_session_leak):
         return
     candidates = [client for client in clients if client.local and client.local.is_candidate]
     searched = [client for client in clients if client not in candidates]
     if searched:
-        which = searched[0].name if len(searched) == 1 else f"{len(searched):,} Go processes"
-        what = "not found"
+        where = searched[0].name if len(searched) == 1 else f"{len(searched):,} Go processes"
+        outcome = "not found"
         if is_any_named:
-            more = f" and {count(len(unknown) - 1, 'other lock')}" if unknown[1:] else ""
-            what = f"unknown for {lock_title(unknown[0], BRIEF_WIDTH)}{more}: not found"
+            more = f" and {count(len(unmatched) - 1, 'other lock')}" if unmatched[1:] else ""
+            first_lock = lock_title(unmatched[0], BRIEF_WIDTH)
+            outcome = f"unknown for {first_lock}{more}: not found"
         has_dump = any(client.local is None for client in searched)
-        why = _DUMPS_HIDE if has_dump else "It may be on another host, or not use Go's KeepAlive."
-        yield HolderLine(HOLDER, f"{what} in {which}. {why}")
+        hint = _DUMP_CAVEAT if has_dump else "It may be on another host, or not use Go's KeepAlive."
+        yield HolderLine(HOLDER, f"{outcome} in {where}. {hint}")
     elif not candidates and not is_any_named and not source_problems(report):
         yield HolderLine(HOLDER, "no process on this host is connected to the cluster.")
     if candidates:
-        names = ", ".join(map(_title, candidates[:MAX_LISTED]))
+        names = ", ".join(map(_describe_client, candidates[:MAX_LISTED]))
         more = f" and {len(candidates) - MAX_LISTED:,} more" if candidates[MAX_LISTED:] else ""
         yield HolderLine(
             CANDIDATES,
@@ -281,19 +325,20 @@ def _not_found_lines(report: Report, *, is_any_named: bool) -> Iterator[HolderLi
 
 
 def _code_lines(report: Report, program: str) -> Iterator[HolderLine]:
-    """Yield the line that leaks and its fix, or else what the dump shows of the creators."""
-    parked = next(iter(_evidence(report, OpenerParked)), None)
+    """Yield the Code and Fix lines, or else where the sessions' creators were last seen."""
+    parked = next(iter(_collect_evidence(report, OpenerParked)), None)
     if parked:
         yield HolderLine(
             CODE,
-            f"{_place(parked.function, parked.place)}: the goroutine that created the session is"
-            f" parked forever in {safe(parked.statement)}. A deliberate singleton looks the same.",
+            f"{_format_location(parked.function, parked.place)}: the goroutine that created the"
+            f" session is parked forever in {safe(parked.statement)}. A deliberate singleton looks"
+            " the same.",
         )
-    leaks = {(code.file, code.line): code for code in _evidence(report, LeakingCode)}
+    leaks = {(code.file, code.line): code for code in _collect_evidence(report, LeakingCode)}
     for code in list(leaks.values())[:MAX_LISTED]:
-        place = f"{'' if code.sessions else 'probably '}{safe(code.file)}:{code.line}"
+        location = f"{'' if code.sessions else 'probably '}{safe(code.file)}:{code.line}"
         problem = _LINT_PROBLEMS.get(code.rule, f"lint reports {code.rule}")
-        yield HolderLine(CODE, f"{place} in {safe(code.function)}: {problem}.")
+        yield HolderLine(CODE, f"{location} in {safe(code.function)}: {problem}.")
         if code.add is not None:
             change = f"add `{safe(code.add)}` after line {code.after_line}"
         elif parked:
@@ -302,28 +347,31 @@ def _code_lines(report: Report, program: str) -> Iterator[HolderLine]:
             change = f"apply the fix that `lockdoctor lint` suggests there ({code.rule})"
         yield HolderLine(FIX, f"{change}, then restart {program}.")
     if not leaks:
-        yield from _exited_creators(report)
+        yield from _exited_creator_lines(report)
 
 
-def _exited_creators(report: Report) -> Iterator[HolderLine]:
-    """Yield where most of the goroutines were last seen whose sessions outlived them."""
-    places: Counter[tuple[str, str]] = Counter()
-    for exited in _evidence(report, OpenerEnded):
-        places.update({(site.function, site.place): site.sessions for site in exited.openers})
-    for (function, place), _ in places.most_common(1):
+def _exited_creator_lines(report: Report) -> Iterator[HolderLine]:
+    """Yield the most common location of goroutines that exited and left a session open."""
+    session_counts: Counter[tuple[str, str]] = Counter()
+    for exited in _collect_evidence(report, OpenerEnded):
+        session_counts.update(
+            {(site.function, site.place): site.sessions for site in exited.openers}
+        )
+    for (function, place), _ in session_counts.most_common(1):
         text = "goroutines seen there exited with their sessions still open"
-        yield HolderLine(CODE, f"near {_place(function, place)}: {text}.")
+        yield HolderLine(CODE, f"near {_format_location(function, place)}: {text}.")
 
 
-def _evidence(report: Report, kind: type[T]) -> list[T]:
-    """Return the evidence of one kind: of the findings, or of all locks if there is no finding."""
+def _collect_evidence(report: Report, kind: type[T]) -> list[T]:
+    """Collect the evidence of one type from the findings, or from all locks if there are none."""
     verdicts = report.findings or [lock.verdict for lock in report.lock_groups]
     return [fact for verdict in verdicts for fact in verdict.evidence if isinstance(fact, kind)]
 
 
-def _place(function: str, place: str) -> str:
+def _format_location(function: str, place: str) -> str:
+    """Format a code location as "file:line in package.Function", without the import path."""
     return shortened(safe(f"{place} in {function.rpartition('/')[2]}"), MAX_CALL)
 
 
-def _short(name: str) -> str:
+def _shorten_name(name: str) -> str:
     return shortened(safe(name), BRIEF_WIDTH)

@@ -1,4 +1,4 @@
-"""The detailed lines on goroutine dumps and on etcd's own counters."""
+"""The --details lines on goroutine dumps and on etcd's own lease counters."""
 
 from __future__ import annotations
 
@@ -12,16 +12,16 @@ from lockdoctor.formatting import at_least, count, duration, safe, shortened, ti
 def process_lines(process: ProcessReport) -> Iterator[str]:
     """Yield what a process's goroutine dump shows: a summary, then one line per call site."""
     name = safe(process.name)
-    yield f"{name}: {'; '.join(_facts(process))}"
+    yield f"{name}: {'; '.join(_summary_clauses(process))}"
     for caller in process.counts.callers:
         if caller.call != "NewSession" or not process.openers:
-            yield f"{name}: {_caller(caller)}"
+            yield f"{name}: {_describe_caller(caller)}"
     for site in process.openers:
-        yield f"{name}: {_site(site)}"
+        yield f"{name}: {_describe_opener(site)}"
 
 
 def server_line(server: CounterChanges) -> str:
-    """Return how etcd's own counters changed during the scan."""
+    """Describe how etcd's own counters changed during the scan; "" if none was read."""
     changes = [
         count(server.granted, "lease") + " granted" if server.granted is not None else "",
         ended_leases(server.revoked, server.expired) if server.revoked is not None else "",
@@ -39,11 +39,12 @@ def server_line(server: CounterChanges) -> str:
     return "; ".join(parts)
 
 
-def _facts(process: ProcessReport) -> Iterator[str]:
+def _summary_clauses(process: ProcessReport) -> Iterator[str]:
+    """Yield the clauses of a process's summary line: sessions, keepalives and dump quality."""
     counts = process.counts
-    least = "" if counts.is_whole else "at least "
+    qualifier = "" if counts.is_whole else "at least "
     waiting = f" ({counts.waiting:,} waiting)" if counts.waiting else ""
-    yield f"{least}{count(counts.sessions, 'open session')}{waiting}"
+    yield f"{qualifier}{count(counts.sessions, 'open session')}{waiting}"
     if process.sessions_before is not None and process.sessions_before != counts.sessions:
         yield f"{count(process.sessions_before, 'session')} {duration(process.watched_s)} earlier"
     if counts.beyond_sessions:
@@ -67,7 +68,8 @@ def _facts(process: ProcessReport) -> Iterator[str]:
         yield f"paused for at most {took(process.paused_at_most_s)} by {dumps}"
 
 
-def _site(site: OpenerSite) -> str:
+def _describe_opener(site: OpenerSite) -> str:
+    """Describe the sessions that were created by goroutines at one code location."""
     text = f"{count(site.sessions, 'session')} created by goroutines"
     if site.frame is None:
         text += " that appear in no dump"
@@ -78,8 +80,9 @@ def _site(site: OpenerSite) -> str:
     return f"{text}; {site.ended:,} outlived their goroutine" if site.ended else text
 
 
-def _caller(caller: CallSite) -> str:
-    place = shortened(safe(caller.frame.text), MAX_CALL)
+def _describe_caller(caller: CallSite) -> str:
+    """Describe the goroutines that share one call site of the etcd client."""
+    location = shortened(safe(caller.frame.text), MAX_CALL)
     if caller.call == "NewSession":
-        return f"{count(caller.goroutines, 'session')} created by goroutines now in {place}"
-    return f"{count(caller.goroutines, 'goroutine')} in {caller.call}, called from {place}"
+        return f"{count(caller.goroutines, 'session')} created by goroutines now in {location}"
+    return f"{count(caller.goroutines, 'goroutine')} in {caller.call}, called from {location}"

@@ -1,4 +1,4 @@
-"""The next steps of a report: at most three, chosen from its verdicts and evidence."""
+"""Choose the next steps that a report suggests, based on its verdicts and evidence."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from lockdoctor.output.messages.findings import (
 )
 from lockdoctor.output.messages.holder import holder_lines, names_code, names_holder
 from lockdoctor.output.messages.remedies import remedy_text
-from lockdoctor.output.messages.suggested_commands import Flags, Placeholder
+from lockdoctor.output.messages.suggested_commands import Flags, Placeholder, steps
 
 MAX_STEPS = 3
 
@@ -35,42 +35,48 @@ DEFAULT_WINDOW_S = 60
 
 
 class Step(NamedTuple):
-    """A label with a command, a sentence, or config lines. All are safe to print."""
+    """
+    One suggested next step: a label with a command, a sentence or config lines.
+
+    All fields are safe to print.
+    """
 
     label: str
-    """Without the colon."""
+    """The label, without a trailing colon."""
     command: str = ""
-    """Pastes as it is, so it is never wrapped."""
+    """A shell command. It is never wrapped, so that it can be pasted as is."""
     note: str = ""
     """A short remark on the command, without parentheses."""
     snippet: tuple[str, ...] = ()
-    """Lines for lockdoctor.toml."""
+    """Lines to add to lockdoctor.toml."""
     text: str = ""
     is_revoke: bool = False
 
 
 def next_steps(report: Report) -> list[Step]:
-    """Return what to do about a scan's worst finding, or how to get a result if it has none."""
-    answer = holder_steps(report)
+    """Return the steps for a scan's worst finding, or else one step toward a verdict."""
+    holder_info = holder_steps(report)
     groups = group_findings(report.located_findings)
     if not groups:
-        return [*answer, *islice(_steps_without_findings(report), 1)]
+        return [*holder_info, *islice(_steps_without_findings(report), 1)]
     if names_code(report) and underlying_leak(groups[0][0]).verdict.kind in LEAKS | SESSION_LEAKS:
-        return answer  # it ends with the fix
+        return holder_info  # these lines already end with the fix
     first, *others = groups[0]
-    steps = finding_steps(first, report)
+    result = finding_steps(first, report)
     if others and underlying_leak(first).verdict.kind in LEAKS and report.prefixes:
-        release = _release_all(groups[0], report)
-        steps = [release if step.is_revoke else step for step in steps]
+        # Several locks have the same finding: suggest one revoke that covers them all.
+        release = _release_all_step(groups[0], report)
+        result = [release if step.is_revoke else step for step in result]
+    # A confirmed leak that is not the top finding still gets its revoke, if there is room.
     leaked = [group for group in groups[1:] if group[0].verdict.kind is VerdictKind.LEAKED_LOCK]
-    if leaked and len(steps) < MAX_STEPS:
-        release_it = release_steps(leaked[0][0], report.given)
-        steps += [step._replace(label="Release the leak") for step in release_it]
-    return [*answer, *steps]
+    if leaked and len(result) < MAX_STEPS:
+        leak_steps = release_steps(leaked[0][0], report.given)
+        result += [step._replace(label="Release the leak") for step in leak_steps]
+    return [*holder_info, *result]
 
 
 def holder_steps(report: Report) -> list[Step]:
-    """Return what --local, --pprof and the other process sources show: Holder, Code and Fix."""
+    """Return the Holder, Code and Fix lines from --local, --pprof and other sources as steps."""
     return [
         Step(line.label, line.text) if line.is_command else Step(line.label, text=line.text)
         for line in holder_lines(report)
@@ -78,34 +84,34 @@ def holder_steps(report: Report) -> list[Step]:
 
 
 def finding_steps(finding: Finding, report: Report) -> list[Step]:
-    """Return up to three steps for one finding, and the config lines that would settle it."""
+    """Return up to three steps for a finding, plus a config snippet if it may be a false alarm."""
     verdict, lock = finding = underlying_leak(finding)
     if lock is None:
         return list(_group_steps(finding, report))
     if verdict.kind not in LEAKS:
-        return list(_other_steps(finding, lock, report))[:MAX_STEPS]
-    given = report.given
+        return list(_non_leak_steps(finding, lock, report))[:MAX_STEPS]
+    user_flags = report.given
     leaks_sessions = any(other.kind in SESSION_LEAKS for other in report.findings)
-    is_open = is_open_question(finding) and not leaks_sessions
-    if is_open and looks_like_leader(lock) and not names_holder(report):
-        label = f"If it is a leader, add to {safe(given.config)}"
-        show = Step("Otherwise", commands.show_command(lock.lock, given))
+    is_ambiguous = is_open_question(finding) and not leaks_sessions
+    if is_ambiguous and looks_like_leader(lock) and not names_holder(report):
+        label = f"If it is a leader, add to {safe(user_flags.config)}"
+        show = Step("Otherwise", commands.show_command(lock.lock, user_flags))
         return [Step(label, snippet=leader_snippet(lock.lock)), show]
     prefixes = [commands.lock_prefix(lock.lock)]
-    steps: list[Step] = []
+    result: list[Step] = []
     if leaks_sessions:
-        steps += _find_code(prefixes, report)
+        result += _find_code_steps(prefixes, report)
     elif not names_holder(report):
-        steps.append(_find_holder(prefixes, report))
-    if is_open and lock.max_hold_s is None:
+        result.append(_find_holder_step(prefixes, report))
+    if is_ambiguous and lock.max_hold_s is None:
         limit = {"--max-hold": Placeholder("longest job")}
-        steps.append(Step("Confirm a leak", commands.scan_command(prefixes, given, limit)))
-    steps += release_steps(finding, given, may_recur=leaks_sessions)
-    return [*steps, *(config_steps(lock, given) if is_open else ())]
+        result.append(Step("Confirm a leak", commands.scan_command(prefixes, user_flags, limit)))
+    result += release_steps(finding, user_flags, may_recur=leaks_sessions)
+    return [*result, *(config_steps(lock, user_flags) if is_ambiguous else ())]
 
 
 def is_open_question(finding: Finding) -> bool:
-    """Return whether etcd alone cannot tell this hold from a long job or a leader."""
+    """Return whether a finding is a suspected leak that could also be a long job or a leader."""
     verdict = finding.verdict
     return (
         verdict.kind is VerdictKind.SUSPECTED_LEAK
@@ -114,64 +120,75 @@ def is_open_question(finding: Finding) -> bool:
     )
 
 
-def config_steps(lock: LockReport, given: UserFlags) -> Iterator[Step]:
-    """Yield the lines that declare a lock to be a leader, or set its limit."""
+def config_steps(lock: LockReport, user_flags: UserFlags) -> Iterator[Step]:
+    """Yield a snippet that marks a lock as an election or sets its max_hold, unless it has one."""
     if lock.max_hold_s is None:
-        *table, kind = leader_snippet(lock.lock)
-        either = f"{kind}   # or: {max_hold_snippet(lock.lock)[-1]}"
-        label = f"If it is a leader or a long job, add to {safe(given.config)}"
-        yield Step(label, snippet=(*table, either))
+        *header_lines, kind_line = leader_snippet(lock.lock)
+        alternatives = f"{kind_line}   # or: {max_hold_snippet(lock.lock)[-1]}"
+        label = f"If it is a leader or a long job, add to {safe(user_flags.config)}"
+        yield Step(label, snippet=(*header_lines, alternatives))
 
 
-def release_steps(finding: Finding, given: UserFlags, *, may_recur: bool = False) -> Iterator[Step]:
-    """Yield the revoke that ends a finding, if there is a safe one."""
+def release_steps(
+    finding: Finding, user_flags: UserFlags, *, may_recur: bool = False
+) -> Iterator[Step]:
+    """
+    Yield the `lockdoctor revoke` step that resolves a finding, if there is a safe one.
+
+    Args:
+        may_recur: Warn that the next holder may leak too.
+    """
     is_deadlock = finding.verdict.kind in {VerdictKind.DEADLOCK, VerdictKind.SELF_DEADLOCK}
     note = "asks first"
     if may_recur or evidence_of([finding.verdict], FreedBefore):
         note = "the next holder may leak too"
-    for suggestion in commands.steps(finding, given):
+    for suggestion in steps(finding, user_flags):
         if suggestion.is_revoke:
             label = "Break it" if is_deadlock else "Release it"
             yield Step(label, suggestion.lines[0], note, is_revoke=True)
 
 
-def _release_all(findings: Sequence[Finding], report: Report) -> Step:
-    number = number_of(finding.lock for finding in findings if finding.lock)
-    line = commands.revoke_command(report.given, prefixes=report.prefixes, count=number)
+def _release_all_step(findings: Sequence[Finding], report: Report) -> Step:
+    """Return one revoke step that covers the locks of several similar findings."""
+    lock_count = number_of(finding.lock for finding in findings if finding.lock)
+    command = commands.revoke_command(report.given, prefixes=report.prefixes, count=lock_count)
     is_confirmed = findings[0].verdict.kind is VerdictKind.LEAKED_LOCK
     note = "asks first" if is_confirmed else "asks for each"
-    return Step("Release them", line, note, is_revoke=True)
+    return Step("Release them", command, note, is_revoke=True)
 
 
-def _find_holder(prefixes: Sequence[bytes], report: Report) -> Step:
+def _find_holder_step(prefixes: Sequence[bytes], report: Report) -> Step:
+    """Return the step that suggests --local, or --pprof if a local search has already failed."""
     if holder_lines(report) and not report.processes:  # --local or --pid did not find it
         flags = {"--pprof": Placeholder("url")}
         return Step("Find the holder", commands.scan_command(prefixes, report.given, flags))
-    line = commands.scan_command(prefixes, report.given, {"--local": True})
-    return Step("Find the holder", line, "or --pprof URL")
+    command = commands.scan_command(prefixes, report.given, {"--local": True})
+    return Step("Find the holder", command, "or --pprof URL")
 
 
-def _find_code(prefixes: Sequence[bytes], report: Report) -> Iterator[Step]:
+def _find_code_steps(prefixes: Sequence[bytes], report: Report) -> Iterator[Step]:
+    """Yield the step that locates the leaking code, unless the report already names it."""
     if not names_code(report):
         flags = {"--pprof": Placeholder("url"), "--source": Placeholder("dir")}
         yield Step("Find the code", commands.scan_command(prefixes, report.given, flags))
 
 
 def _group_steps(finding: Finding, report: Report) -> Iterator[Step]:
-    """Yield the steps for a finding that is about many leases or locks together."""
+    """Yield the steps for a finding that has no single lock, such as a session leak."""
     if finding.verdict.kind in SESSION_LEAKS:
-        yield from _find_code(report.prefixes, report)
+        yield from _find_code_steps(report.prefixes, report)
         if finding.verdict.confidence is Confidence.POSSIBLE:
             limit = {"--max-idle-session": Placeholder("longest idle time")}
-            line = commands.scan_command(report.prefixes, report.given, limit)
-            yield Step("Confirm a leak", line, "for a pool, raise pile_up")
+            command = commands.scan_command(report.prefixes, report.given, limit)
+            yield Step("Confirm a leak", command, "for a pool, raise pile_up")
         yield Step("Fix", text="close every session, then restart the process. Its leases expire.")
     else:
         yield fix_step(finding)
-        yield _explain(finding)
+        yield _explain_step(finding)
 
 
-def _other_steps(finding: Finding, lock: LockReport, report: Report) -> Iterator[Step]:
+def _non_leak_steps(finding: Finding, lock: LockReport, report: Report) -> Iterator[Step]:
+    """Yield the steps for a finding on a lock other than a leak, such as a deadlock."""
     release = list(release_steps(finding, report.given))
     if finding.verdict.kind is VerdictKind.DEADLOCK and release:
         yield from release
@@ -183,25 +200,25 @@ def _other_steps(finding: Finding, lock: LockReport, report: Report) -> Iterator
         VerdictKind.STALLED_HOLDER,
     } and not evidence_of([finding.verdict], MovesByExpiry)
     if is_holder_at_fault and not names_holder(report):
-        yield _find_holder([commands.lock_prefix(lock.lock)], report)
+        yield _find_holder_step([commands.lock_prefix(lock.lock)], report)
     yield from release
     if lock.lock.holder is not None:
         yield Step("Inspect it", commands.show_command(lock.lock, report.given))
     else:
-        yield _explain(finding)
+        yield _explain_step(finding)
 
 
 def fix_step(finding: Finding) -> Step:
-    """Return a verdict's remedy as a step."""
+    """Return the "What to do" step, which holds the advice for a finding's verdict."""
     return Step("What to do", text=remedy_text(finding.verdict.remedy, finding.verdict.lock))
 
 
-def _explain(finding: Finding) -> Step:
+def _explain_step(finding: Finding) -> Step:
     return Step("Learn more", f"lockdoctor explain {finding_status(finding)}")
 
 
 def _steps_without_findings(report: Report) -> Iterator[Step]:
-    """Yield the commands that would get a result, the most useful first."""
+    """Yield the commands that could make an inconclusive scan conclusive, most useful first."""
     if report.similar_prefixes:
         yield Step("Scan it", rescan(report, prefixes=[report.similar_prefixes[0].similar]))
     if any(
@@ -215,8 +232,9 @@ def _steps_without_findings(report: Report) -> Iterator[Step]:
         yield Step("Sample for longer", rescan(report, window_flags(window_s)))
     lock = undetermined_subject(report)
     if lock and lock.max_hold_s is not None and report.past_runs is not None and lock.held_s:
-        at = report.ended_at + lock.max_hold_s - lock.held_s
-        yield Step(f"Scan again after {time(at)}", rescan(report), "it is then over the limit")
+        over_limit_at = report.ended_at + lock.max_hold_s - lock.held_s
+        label = f"Scan again after {time(over_limit_at)}"
+        yield Step(label, rescan(report), "it is then over the limit")
     if report.interrupted or report.is_all_undetermined:
         yield Step("Scan again", rescan(report))
     if report.unknown_groups and not report.recognized_groups:
@@ -226,6 +244,7 @@ def _steps_without_findings(report: Report) -> Iterator[Step]:
 
 
 def _unknown_keys_step(report: Report) -> Step:
+    """Return the step for a scan that found only keys that match no lock recipe."""
     # --kind applies only to keys with a lease. The others are probably data.
     if any(key.has_lease for lock in report.lock_groups for key in lock.lock.contenders):
         return Step("If they are locks", rescan(report, {"--kind": "lock"}))
@@ -234,9 +253,9 @@ def _unknown_keys_step(report: Report) -> Step:
 
 def undetermined_subject(report: Report) -> LockReport | None:
     """
-    Return the undetermined lock that a report without findings is about, if any.
+    Return the undetermined lock that a report without findings should focus on, if any.
 
-    That is the report's only lock, or else the busiest one, provided that it has waiters.
+    That is the report's only lock, or else the busiest undetermined one if it has waiters.
     """
     lock = None if report.findings or report.accepted else busiest(report.undetermined)
     return lock if lock and (lock.lock.waiters or report.lock_number == 1) else None
@@ -244,9 +263,10 @@ def undetermined_subject(report: Report) -> LockReport | None:
 
 def deciding_window_s(report: Report) -> int | None:
     """
-    Return a window that would classify the undetermined locks; None if none would.
+    Return a --window long enough to classify the undetermined locks, or None.
 
-    A client that renews once a day is no reason to wait a day, unless the report is about it.
+    A window longer than MAX_WINDOW_S, as for a client that renews once a day, is suggested only for
+    the lock that the report focuses on.
     """
     lock = undetermined_subject(report)
     windows = [
@@ -255,20 +275,20 @@ def deciding_window_s(report: Report) -> int | None:
         for verdict in undetermined.verdicts
         if isinstance(verdict.remedy, WatchLonger)
     ]
-    # Only for a lock is a wait of hours worth suggesting: a registration is held by design.
+    # A wait of hours is only worth suggesting for a lock; a registration is held by design.
     is_lock = lock is not None and lock.lock.kind is Kind.LOCK
     return max((wait_s for wait_s in windows if is_lock or wait_s <= MAX_WINDOW_S), default=None)
 
 
 def window_flags(window_s: int) -> Flags:
-    """Return the --window flag for a window, unless the default is long enough."""
+    """Return the --window flag for a duration, or no flags if the default is long enough."""
     return {"--window": f"{window_s}s"} if window_s > DEFAULT_WINDOW_S else {}
 
 
 def rescan(
     report: Report, flags: Flags | None = None, prefixes: Sequence[bytes] | None = None
 ) -> str:
-    """Return the command that repeats a scan, with other flags or prefixes."""
+    """Return the command that repeats a report's scan, optionally with other flags or prefixes."""
     if prefixes is None:
         are_from_config = report.prefixes[1:] and not report.given.prefixes
         prefixes = () if are_from_config else report.prefixes
