@@ -1,1 +1,1 @@
-"""What several pages share, and the report in each format."""
+"""The report in each output format, and the status words and text that all commands share."""

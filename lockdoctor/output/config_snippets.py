@@ -29,7 +29,7 @@ def max_hold_snippet(lock: Lock, max_hold_s: float | None = None) -> tuple[str, 
 
 
 def never_suspect_snippet(lock: Lock) -> tuple[str, ...]:
-    """Return the lines that stop check and serve from warning of a lock without waiters."""
+    """Return the lines that stop `check` and `serve` from warning about a lock without waiters."""
     return _lock_table(lock.name, "suspect_after", "off")
 
 
@@ -38,9 +38,10 @@ def _lock_table(name: bytes, key: str, value: str) -> tuple[str, ...]:
 
 
 def _name_line(name: bytes) -> str:
-    """Return the name as text if it survives being displayed and copied, otherwise in hex."""
+    """Return the TOML line for a lock's name, in hex if it has unprintable characters."""
     text = name.decode("utf-8", "surrogateescape")
     if not text.isprintable():
         return f'name_hex = "{name.hex()}"'
-    # A JSON string of printable characters is a TOML string. Nagios output cannot contain a bar.
+    # A JSON string of printable characters is also valid TOML. "|" is escaped because Nagios output
+    # cannot contain it.
     return "name = " + json.dumps(text, ensure_ascii=False).replace("|", r"\u007c")

@@ -1,4 +1,10 @@
-"""Writes the locks of a report as comma-separated values."""
+"""
+Write reports and other rows as CSV (RFC 4180) that is safe to open in a spreadsheet.
+
+Text is escaped reversibly by `printable`. A leading `=`, `+`, `-` or `@` is hex-escaped as well,
+because a spreadsheet would run the cell as a formula. So is one that follows a separator, because a
+spreadsheet may split lines on something other than the comma.
+"""
 
 from __future__ import annotations
 
@@ -15,57 +21,49 @@ from lockdoctor.formatting import printable
 from lockdoctor.model.verdict import Verdict
 from lockdoctor.output.json_values import lease, rounded
 
-# Writes rows as RFC 4180 has them, with names that can be read back.
-#
-# A name is as `printable` writes it. Besides, a `=`, `+`, `-` or `@` at its beginning is `\x3d` and
-# so on, because a spreadsheet would run the name as a formula. The same holds after a separator: a
-# spreadsheet can split a line at another one than the comma.
-
-
-_FORMULA = re.compile("(?:^|(?<=[;,|\"']))[=+@\\-\uff0b\uff0d\uff1d\uff20]")
+_FORMULA_START = re.compile("(?:^|(?<=[;,|\"']))[=+@\\-\uff0b\uff0d\uff1d\uff20]")
 """
-The wide forms are formulas, too.
+Matches a character that could start a spreadsheet formula, including the full-width forms.
 
-Source: CSV Injection, OWASP.
+Source: OWASP, "CSV Injection".
 """
 
-_BEYOND_ASCII = re.compile("[^\\x00-\\x7f]")
+_NON_ASCII = re.compile("[^\\x00-\\x7f]")
 
 
 def write_rows(columns: Iterable[str], rows: Iterable[Mapping[str, Any]], out: TextIO) -> None:
-    """Write a line of column names, and one line per row."""
+    """Write a CSV header and one line per row, hex-escaping what the stream cannot encode."""
     text = io.StringIO(newline="")
     writer = csv.writer(text)
     writer.writerow(names := tuple(columns))
-    writer.writerows([_field(row[name]) for name in names] for row in rows)
+    writer.writerows([_format_cell(row[name]) for name in names] for row in rows)
     encoding = getattr(out, "encoding", None) or "utf-8"
-    out.write(_BEYOND_ASCII.sub(lambda found: _encodable(found[0], encoding), text.getvalue()))
+    out.write(
+        _NON_ASCII.sub(lambda match: _escape_if_unencodable(match[0], encoding), text.getvalue())
+    )
 
 
-def _field(value: Any) -> Any:
-    """Return a number unchanged, and everything else as text without a formula."""
-    if isinstance(value, tuple | list):  # names with a space between them
-        return " ".join(str(_field(each)).replace(" ", r"\x20") for each in value)
+def _format_cell(value: Any) -> Any:
+    """Convert a value to a CSV cell. Numbers are unchanged, and text cannot become a formula."""
+    if isinstance(value, tuple | list):  # a space-separated list
+        return " ".join(str(_format_cell(item)).replace(" ", r"\x20") for item in value)
     if isinstance(value, enum.Enum):
         return value.value
     if isinstance(value, bool):
         return str(value).lower()
     if isinstance(value, str | bytes):
         text = printable(value if isinstance(value, bytes) else value.encode("utf-8", "replace"))
-        return _FORMULA.sub(lambda found: _bytes(found[0]), text)
+        return _FORMULA_START.sub(lambda match: _hex_escape(match[0]), text)
     return value
 
 
-def _encodable(char: str, encoding: str) -> str:
-    """Return a character, or its UTF-8 bytes where the stream cannot encode it."""
-    return char if char.encode(encoding, "ignore") else _bytes(char)
+def _escape_if_unencodable(char: str, encoding: str) -> str:
+    """Return a character unchanged, or hex-escaped if the encoding cannot represent it."""
+    return char if char.encode(encoding, "ignore") else _hex_escape(char)
 
 
-def _bytes(text: str) -> str:
+def _hex_escape(text: str) -> str:
     return "".join(rf"\x{byte:02x}" for byte in text.encode())
-
-
-# Writes the locks of a report as comma-separated values.
 
 
 COLUMNS = (
@@ -76,35 +74,35 @@ COLUMNS = (
 
 
 def write_report(report: Report, out: TextIO) -> None:
-    """Write one row per lock, the worst first, then those of findings without one."""
-    write_rows(COLUMNS, _rows(report), out)
+    """Write a report as CSV: a row per lock, worst first, then a row per finding without a lock."""
+    write_rows(COLUMNS, _report_rows(report), out)
 
 
-def _rows(report: Report) -> Iterator[dict[str, Any]]:
-    nothing = dict.fromkeys(COLUMNS)
+def _report_rows(report: Report) -> Iterator[dict[str, Any]]:
+    empty_row = dict.fromkeys(COLUMNS)
     for lock in report.all_locks:
-        yield nothing | _verdict(lock.verdict) | _lock(lock)
+        yield empty_row | _verdict_cells(lock.verdict) | _lock_cells(lock)
     for finding in report.located_findings:
         if finding.lock is None:
-            yield nothing | _verdict(finding.verdict)
+            yield empty_row | _verdict_cells(finding.verdict)
 
 
-def _verdict(verdict: Verdict) -> dict[str, Any]:
+def _verdict_cells(verdict: Verdict) -> dict[str, Any]:
     return {
         "verdict": verdict.kind,
         "severity": verdict.severity.name.lower(),
         "confidence": verdict.confidence,
         "accepted": verdict.accepted is not None,
-        "lease": [lease(each) for each in verdict.leases],
+        "lease": [lease(lease_id) for lease_id in verdict.leases],
     }
 
 
-def _lock(report: LockReport) -> dict[str, Any]:
+def _lock_cells(report: LockReport) -> dict[str, Any]:
     lock, age, activity = report.lock, report.age, report.activity
     holder, trace = lock.holder, report.holder_trace
     return {
         "lock": lock.name,
-        "other_findings": [each.kind for each in report.verdicts[1:] if each.is_finding],
+        "other_findings": [verdict.kind for verdict in report.verdicts[1:] if verdict.is_finding],
         "recipe": lock.recipe.value,
         "kind": lock.kind,
         "key": holder.key if holder else None,

@@ -27,39 +27,41 @@ _LOCK_TEXTS = {
     EventKind.WRITTEN_AGAIN: "key rewritten",
 }
 
-FOLD_GAP_S = 60.0
-"""An event that repeats after a longer silence starts a new line."""
+MAX_FOLD_GAP_S = 60.0
+"""An event that repeats after a longer pause than this starts a new line."""
 
 
 class FoldedEvent(Struct, frozen=True):
-    """Repeats of one kind of event on one lock."""
+    """A run of repeated events of one kind on one lock: the latest, and how many there were."""
 
     last: LockEvent
     count: int = 1
 
     def text(self, width: int = BRIEF_WIDTH) -> str:
-        """Return the line without its time: /my-lock/: waiter gave up x14."""
+        """Describe the event without its time: "/my-lock/: waiter gave up x14"."""
         if self.count == 1:
             return event_text(self.last, width)
-        return f"{_what(self.last, width)} x{self.count:,}"
+        return f"{_summarize_event(self.last, width)} x{self.count:,}"
 
 
 def fold_events(
     events: Iterable[LockEvent], earlier: Iterable[FoldedEvent] = ()
 ) -> list[FoldedEvent]:
     """
-    Fold repeated events, also when they alternate with others. Both lists are oldest first.
+    Merge repeated events into one entry with a count, even if other events lie between them.
 
-    A folded event takes the place of its latest repeat.
+    `earlier` is a previous result to continue from. All lists are oldest first, and a merged entry
+    moves to the position of its latest repeat.
     """
     folded: list[FoldedEvent | None] = list(earlier)
-    index_of = {_identity(fold.last): index for index, fold in enumerate(folded) if fold}
+    index_of = {_repeat_key(fold.last): index for index, fold in enumerate(folded) if fold}
     for event in events:
-        fold, identity = FoldedEvent(event), _identity(event)
+        fold, identity = FoldedEvent(event), _repeat_key(event)
         index = index_of.get(identity)
-        before = None if index is None else folded[index]
-        if index is not None and before and event.at - before.last.at <= FOLD_GAP_S:
-            fold, folded[index] = replace(fold, count=before.count + 1), None
+        previous = None if index is None else folded[index]
+        if index is not None and previous and event.at - previous.last.at <= MAX_FOLD_GAP_S:
+            fold = replace(fold, count=previous.count + 1)
+            folded[index] = None  # leave a hole, so that the other indexes stay valid
         index_of[identity] = len(folded)
         folded.append(fold)
     return [fold for fold in folded if fold]
@@ -68,19 +70,22 @@ def fold_events(
 def event_text(event: LockEvent, width: int = BRIEF_WIDTH) -> str:
     """Describe an event without its time; a lock name longer than `width` is shortened."""
     if event.change is not None or event.kind in _CLUSTER_TEXTS:
-        return _what(event, width)
+        return _summarize_event(event, width)
     seconds = event.held_s if event.waited_s is None else event.waited_s
     after = "" if seconds is None else f" after {plus(seconds)}"
-    return f"{_what(event, width)}{after}, {lease_name(event.lease_id)}"
+    return f"{_summarize_event(event, width)}{after}, {lease_name(event.lease_id)}"
 
 
-def _what(event: LockEvent, width: int) -> str:
+def _summarize_event(event: LockEvent, width: int) -> str:
+    """Say what happened and to which lock, without the duration or the lease."""
     if event.change is not None:
         return event.change.sentence().rstrip(".")
     if event.kind in _CLUSTER_TEXTS:
         return _CLUSTER_TEXTS[event.kind]
-    return f"{name(event.lock.name if event.lock else event.key, width)}: {_LOCK_TEXTS[event.kind]}"
+    subject = name(event.lock.name if event.lock else event.key, width)
+    return f"{subject}: {_LOCK_TEXTS[event.kind]}"
 
 
-def _identity(event: LockEvent) -> object:
+def _repeat_key(event: LockEvent) -> object:
+    """Return a key that is equal for events that count as repeats of each other."""
     return event.kind, event.lock, event.change.identity if event.change else None

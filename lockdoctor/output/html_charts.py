@@ -17,15 +17,15 @@ from lockdoctor.output.html_builder import Markup, tag
 from lockdoctor.output.ttl_history import MAX_STEP_S, TtlHistory, TtlSample, ttl_history
 
 WIDTH, HEIGHT = 1000, 100
-"""The coordinate space of a drawing."""
+"""The size of the SVG viewBox. The stylesheet stretches it to the displayed size."""
 
 CHART_TTLS, MIN_CHART_S = 3, 60.0
-"""A chart covers at most this many granted TTLs, but can always cover this many seconds."""
+"""A chart spans at most CHART_TTLS times the granted TTL, or MIN_CHART_S if that is longer."""
 
 MIN_SPARKLINE_S = 10.0
 
 MAX_DRIFT_S = 1.5
-"""etcd reports whole seconds, so the expiry that two samples imply can differ without a reset."""
+"""How far two samples' implied expiries can differ without a reset; etcd reports whole seconds."""
 
 
 class Point(NamedTuple):
@@ -37,13 +37,13 @@ class Point(NamedTuple):
 
 def ttl_lines(history: TtlHistory) -> list[list[Point]]:
     """
-    Return the TTL as polylines, with a break wherever the samples do not determine it.
+    Return the TTL over time as polylines, with a break wherever the samples leave it unknown.
 
     Between keepalives the TTL falls by one second per second, so each countdown is one straight
-    segment. A sample also gives the TTL back to the keepalive before it.
+    segment. It is extended back from its first sample to the keepalive that started it.
     """
     lines: list[list[Point]] = []
-    for first, last in _countdowns(history.samples):
+    for first, last in _split_into_countdowns(history.samples):
         end = Point(*last)
         if not lines:
             lines.append([Point(*first), end])
@@ -58,7 +58,7 @@ def ttl_lines(history: TtlHistory) -> list[list[Point]]:
     return lines
 
 
-def _countdowns(samples: Sequence[TtlSample]) -> Iterator[tuple[TtlSample, TtlSample]]:
+def _split_into_countdowns(samples: Sequence[TtlSample]) -> Iterator[tuple[TtlSample, TtlSample]]:
     """Yield the first and last sample of each stretch in which the lease's expiry did not move."""
     first = last = samples[0]
     for sample in samples[1:]:
@@ -134,7 +134,7 @@ def _svg(kind: str, label: str, shapes: Iterable[Markup]) -> Markup:
 
 
 class _Plot:
-    """Maps one history to the drawing's coordinates."""
+    """Converts a TTL history into SVG shapes in viewBox coordinates."""
 
     def __init__(self, history: TtlHistory) -> None:
         self.since, self.until = history.samples[0].at, history.samples[-1].at
@@ -144,21 +144,29 @@ class _Plot:
         self.floor_s = max(0, min(history.floor_s, round(lowest_s)))
 
     def lines(self) -> Iterator[Markup]:
+        """Yield the TTL curve, with dotted lines across the gaps between its pieces."""
         yield from (tag("polyline", points=self._points(line)) for line in self._lines)
         for before, after in pairwise(self._lines):
             yield tag("polyline", points=self._points((before[-1], after[0])), class_="gap")
 
     def areas(self) -> Iterator[Markup]:
+        """Yield the shaded area under each piece of the curve."""
         for line in self._lines:
             base = (Point(line[-1].at, self.floor_s), Point(line[0].at, self.floor_s))
             yield tag("polygon", points=self._points((*line, *base)))
 
     def markers(self) -> Iterator[Markup]:
+        """Yield a vertical line for each etcd leader change, and a dot for each TTL reset."""
         for at in self._history.leader_changes:
             yield tag("path", d=f"M{self._x(at):.1f} 0V{HEIGHT}", class_="election")
         peaks = [line[0] for line in self._lines[1:]]
-        peaks += [b for line in self._lines for a, b in pairwise(line) if b.ttl_s > a.ttl_s]
-        # Only proven resets are marked: a rise can also be the work of a new etcd leader.
+        peaks += [
+            after
+            for line in self._lines
+            for before, after in pairwise(line)
+            if after.ttl_s > before.ttl_s
+        ]
+        # Mark only proven resets: a new etcd leader also makes the TTL rise.
         for at in self._history.reset_times if peaks else ():
             peak = min(peaks, key=lambda point: abs(point.at - at))
             # A zero-length stroke with round caps stays a circle when the drawing is stretched.
@@ -171,5 +179,5 @@ class _Plot:
         return (at - self.since) / (self.until - self.since) * WIDTH
 
     def _y(self, ttl_s: float) -> float:
-        share = (ttl_s - self.floor_s) / max(1, self._history.granted_s - self.floor_s)
-        return HEIGHT * (1 - min(1.0, max(0.0, share)))
+        fraction = (ttl_s - self.floor_s) / max(1, self._history.granted_s - self.floor_s)
+        return HEIGHT * (1 - min(1.0, max(0.0, fraction)))

@@ -1,4 +1,4 @@
-"""The lock table as plain values, shared by the terminal and the HTML pages."""
+"""The rows of the lock and lease tables as plain values, shared by terminal and HTML output."""
 
 from __future__ import annotations
 
@@ -36,11 +36,12 @@ MAX_ROWS = 12
 """With this many rows, the summary and the findings still fit on a 24-line screen."""
 
 MIN_HELD_S = 0.1
+"""A lower bound on a hold or a wait that is shorter than this is not worth showing."""
 
 NONE = "-"
 """The text of a cell that has no value."""
 
-_NOUNS = {
+_KIND_NOUNS = {
     Kind.LOCK: "lock",
     Kind.ELECTION: "election",
     Kind.REGISTRATION: "registration",
@@ -48,18 +49,18 @@ _NOUNS = {
     Kind.UNKNOWN: "unrecognized key",
 }
 
-_NUMBERED = re.compile(rb"(?<![0-9A-Za-z])[a-f]+[0-9][0-9a-f]{3}|[0-9]")
-"""Where the variable part of a name starts: at a hexadecimal ID, or at the first digit."""
+_VARIABLE_PART = re.compile(rb"(?<![0-9A-Za-z])[a-f]+[0-9][0-9a-f]{3}|[0-9]")
+"""Matches the start of a name's variable part: a hexadecimal ID, or the first digit."""
 
 _NAME_FIELDS = ("host", "service", "name", "address", "id")
-"""The fields of a JSON value that can name its process, the clearest first."""
+"""The fields of a JSON value that can name the holder's process, in order of preference."""
 
 _MAX_STEMS = 50
-"""Equivalent locks with more name patterns than this fold into one row."""
+"""The most name patterns that a group of equivalent locks is split into; the rest share one."""
 
 
 class Row(Struct, frozen=True, kw_only=True):
-    """One line of the table: a lock, or several similar locks folded together."""
+    """One row of the lock table: a lock, or several similar locks folded together."""
 
     name: str
     """Escaped and safe to print. A folded row has a pattern and a count: /shard-* (168)."""
@@ -71,35 +72,35 @@ class Row(Struct, frozen=True, kw_only=True):
     """The holder's lease; None for a folded row, a free lock, or a key without a lease."""
     ttl: TtlHistory | None = None
     held_s: float | None = None
-    """A lower bound; the longest in a folded row. None if the lock is free."""
+    """A lower bound on the hold's age; in a folded row, the longest. None if the lock is free."""
     is_held_exact: bool = False
-    """The hold was seen to begin, so held_s is its age."""
+    """Whether the run saw the hold begin, so that `held_s` is its actual age."""
     waiters: int = 0
     releases: int = 0
     holder: str = ""
     """The holding process, if a profile or the key's value names it. Safe to print."""
     is_accepted: bool = False
     report: LockReport | None = None
-    """None for a folded row."""
+    """The lock's full report; None for a folded row."""
 
     @property
     def lease_text(self) -> str:
-        """Return the LEASE cell, as etcdctl prints lease IDs."""
+        """The LEASE cell: the ID as etcdctl prints it."""
         return NONE if self.lease_id is None else hex_id(self.lease_id)
 
     @property
     def ttl_text(self) -> str:
-        """Return the TTL cell: 58/60s, or 58m/1h for a long lease."""
+        """The TTL cell: 58/60s, or 58m/1h for a long lease."""
         return ttl_text(self.ttl)
 
     @property
     def is_held_bound(self) -> bool:
-        """Return whether HELD shows a lower bound. One below a tenth of a second says nothing."""
+        """Whether the HELD cell shows a lower bound, such as 41s+. Bounds under 0.1s are hidden."""
         return not self.is_held_exact and (self.held_s or 0.0) >= MIN_HELD_S
 
     @property
     def held_text(self) -> str:
-        """Return the HELD cell: 41s+ for a lower bound, 0.2s for a hold that was seen to begin."""
+        """The HELD cell: 41s+ for a lower bound, or 0.2s if the run saw the hold begin."""
         if self.held_s is None:
             return NONE
         if self.is_held_exact:
@@ -111,10 +112,10 @@ def ttl_text(history: TtlHistory | None) -> str:
     """Format the remaining and the granted TTL: 58/60s."""
     if history is None:
         return NONE
-    left_s, granted_s = history.samples[-1].ttl_s, history.granted_s
+    remaining_s, granted_s = history.samples[-1].ttl_s, history.granted_s
     if granted_s < 1000:  # noqa: PLR2004 - three digits stay readable
-        return f"{left_s}/{granted_s}s"
-    rounded_s = left_s // 60 * 60 if left_s >= formatting.MINUTES_FROM_S else left_s
+        return f"{remaining_s}/{granted_s}s"
+    rounded_s = remaining_s // 60 * 60 if remaining_s >= formatting.MINUTES_FROM_S else remaining_s
     return f"{formatting.duration(rounded_s)}/{formatting.duration(granted_s)}"
 
 
@@ -148,25 +149,25 @@ def lock_row(
 
 def holder_name(lock: Lock, *, is_requested: bool = False) -> str:
     """
-    Return what the holder wrote about itself in the key's value, or an empty string.
+    Return the name that the holder wrote into its key's value, or "" if there is none.
 
     Args:
-        is_requested: The user asked about this one key. Tables end up in logs and chats, so they
-            show a free-form value only if it looks like the name of a process.
+        is_requested: Whether the user asked about this particular key. Tables end up in logs and
+            chats, so otherwise a free-form value is shown only if it looks like a process name.
     """
     if lock.holder is None or lock.may_be_data(lock.holder):
         return ""
     notes = owner_notes(lock.holder)
     fields = {note.field: note.value for note in notes if note.what is NoteKind.FIELD}
     names = [fields[field] for field in _NAME_FIELDS if field in fields]
-    # The whole value of a lock may be its secret token.
+    # Never show the free-form value of a lock: it may be the holder's secret token.
     if lock.kind is not Kind.LOCK and (is_requested or names_process(lock.holder.value)):
         names += [note.value for note in notes if note.what is NoteKind.TEXT]
     return formatting.safe(str(names[0])) if names else ""
 
 
 def report_rows(report: Report, max_rows: int | None = MAX_ROWS) -> list[Row]:
-    """Return the table of a report, with the TTL samples of this run. See `lock_rows`."""
+    """Return the rows of a report's lock table, with this run's TTL samples. See `lock_rows`."""
     return lock_rows(report.recognized_groups, max_rows, report.started_at, report.openers)
 
 
@@ -188,13 +189,13 @@ def lock_rows(
         lock_row(fold.first_report.of(fold.first), since, openers)
         if fold.count == 1
         else fold.row()
-        for fold in _fold(locks, max_rows)
+        for fold in _fold_locks(locks, max_rows)
     ]
 
 
 @dataclass(slots=True)
 class _Fold:
-    """Locks of one status and kind whose names start with `stem`."""
+    """A table row in the making: locks of one status and kind whose names start with `stem`."""
 
     stem: bytes
     first: Lock
@@ -210,6 +211,7 @@ class _Fold:
         return cls(stem, first, report, count, report.held_s, waiters, releases)
 
     def add(self, other: _Fold) -> None:
+        """Merge another fold into this one, shortening the stem to the prefix that they share."""
         if self.stem != other.stem:
             self.stem = _common_prefix(self.stem, other.stem)
         self.count += other.count
@@ -233,45 +235,58 @@ class _Fold:
         )
 
 
-def _fold(locks: Sequence[LockReport], max_rows: int) -> list[_Fold]:
+def _fold_locks(locks: Sequence[LockReport], max_rows: int) -> list[_Fold]:
     """Fold locks by name pattern, then by status, until they fit. The worst keep their own rows."""
-    classes: dict[tuple[str, Tone, Kind], list[LockReport]] = {}
+    groups: dict[tuple[str, Tone, Kind], list[LockReport]] = {}
     for lock in locks:
-        classes.setdefault((lock_status(lock), lock_tone(lock), lock.lock.kind), []).append(lock)
-    spare = max_rows - len(classes)
+        groups.setdefault((lock_status(lock), lock_tone(lock), lock.lock.kind), []).append(lock)
+    # Each combination of status and kind gets one row. The spare rows go to the worst first.
+    spare_rows = max_rows - len(groups)
     folds: list[_Fold] = []
-    for index, ((_, tone, _), members) in enumerate(classes.items()):
-        # A class leaves some of the spare rows to the classes below it.
-        share = max(0, spare - min(spare // 3, len(classes) - 1 - index))
-        rows = _fold_class(members, 1 + share, is_finding=tone in {Tone.CRITICAL, Tone.WARNING})
-        spare -= len(rows) - 1
+    for index, ((_, tone, _), members) in enumerate(groups.items()):
+        # Hold back one spare row for each later group, but at most a third of them.
+        extra_rows = max(0, spare_rows - min(spare_rows // 3, len(groups) - 1 - index))
+        rows = _fold_group(
+            members, 1 + extra_rows, is_finding=tone in {Tone.CRITICAL, Tone.WARNING}
+        )
+        spare_rows -= len(rows) - 1
         folds += rows
     return folds
 
 
-def _fold_class(locks: list[LockReport], max_rows: int, *, is_finding: bool) -> list[_Fold]:
-    """Fold locks of one status and kind. Findings and locks with waiters get rows first."""
+def _fold_group(locks: list[LockReport], max_rows: int, *, is_finding: bool) -> list[_Fold]:
+    """
+    Fold locks of one status and kind into at most `max_rows` rows.
+
+    Findings and locks with waiters get their own rows first. The rest are folded by name pattern.
+    """
     if is_finding and any(lock.alike for lock in locks):
-        locks = sorted(_with_own_reports(locks, max_rows), key=place)
-    wanted = [lock for lock in locks if is_finding or lock.lock.waiters]
-    if len(wanted) < len(locks) or sum(lock.number for lock in locks) > max_rows:
-        wanted = sorted(wanted, key=lambda lock: -len(lock.lock.waiters))[: max_rows // 2]
-    own = {id(lock) for lock in wanted if not lock.alike}
-    singles = [_Fold.of(lock.lock.name, lock.lock, lock, 1) for lock in wanted if id(lock) in own]
+        locks = sorted(_split_off_first_locks(locks, max_rows), key=place)
+    notable = [lock for lock in locks if is_finding or lock.lock.waiters]
+    if len(notable) < len(locks) or sum(lock.number for lock in locks) > max_rows:
+        # Leave at least half of the rows for the folded locks.
+        notable = sorted(notable, key=lambda lock: -len(lock.lock.waiters))[: max_rows // 2]
+    single_ids = {id(lock) for lock in notable if not lock.alike}
+    singles = [
+        _Fold.of(lock.lock.name, lock.lock, lock, 1) for lock in notable if id(lock) in single_ids
+    ]
     by_stem: dict[bytes, _Fold] = {}
     for lock in locks:
-        for fold in () if id(lock) in own else _split_by_stem(lock):
+        if id(lock) in single_ids:
+            continue
+        for fold in _split_by_stem(lock):
             if by_stem.setdefault(fold.stem, fold) is not fold:
                 by_stem[fold.stem].add(fold)
     folds = sorted(by_stem.values(), key=lambda fold: (-fold.count, fold.stem))
-    room = max(1, max_rows - len(singles))
-    for fold in folds[room:]:
-        folds[room - 1].add(fold)
-    return singles + folds[:room]
+    free_rows = max(1, max_rows - len(singles))
+    # The smallest folds that do not fit are merged into the last row.
+    for fold in folds[free_rows:]:
+        folds[free_rows - 1].add(fold)
+    return singles + folds[:free_rows]
 
 
-def _with_own_reports(reports: list[LockReport], count: int) -> Iterator[LockReport]:
-    """Give the first locks of each equivalent group their own report, so that they can get rows."""
+def _split_off_first_locks(reports: list[LockReport], count: int) -> Iterator[LockReport]:
+    """Split the first locks off each group of equivalent locks, so that they can get rows."""
     for report in reports:
         yield from map(report.of, (report.lock, *report.alike[:count]))
         if rest := report.alike[count:]:
@@ -279,13 +294,18 @@ def _with_own_reports(reports: list[LockReport], count: int) -> Iterator[LockRep
 
 
 def _split_by_stem(report: LockReport) -> Iterator[_Fold]:
-    """Split equivalent locks by name pattern. They are sorted, so this skips over each run."""
-    yield _Fold.of(_stem(report.lock.name), report.lock, report, 1)
+    """
+    Split a group of equivalent locks into one fold per name pattern.
+
+    The locks are sorted by name, so a binary search finds the end of each pattern without visiting
+    every lock.
+    """
+    yield _Fold.of(_name_stem(report.lock.name), report.lock, report, 1)
     locks, start = report.alike, 0
     for _ in range(_MAX_STEMS):
         if start == len(locks):
             return
-        stem = _stem(locks[start].name)
+        stem = _name_stem(locks[start].name)
         end = bisect_left(locks, True, start, key=lambda lock: not lock.name.startswith(stem))
         yield _Fold.of(stem, locks[start], report, end - start)
         start = end
@@ -300,10 +320,10 @@ def _common_prefix(first: bytes, second: bytes) -> bytes:
     return first
 
 
-def _stem(name: bytes) -> bytes:
-    """Return the part of a name that similar locks share: up to a number, else the directory."""
+def _name_stem(name: bytes) -> bytes:
+    """Return the prefix that similar lock names share: up to a number or ID, else the directory."""
     directory = name[: name.rstrip(b"/").rfind(b"/") + 1]
-    number = _NUMBERED.search(name, len(directory)) or _NUMBERED.search(name)
+    number = _VARIABLE_PART.search(name, len(directory)) or _VARIABLE_PART.search(name)
     return name[: number.start()] if number else directory
 
 
@@ -329,7 +349,11 @@ def count_statuses(report: Report) -> Counter[str]:
 
 def kinds_text(counts: Mapping[Kind, int]) -> str:
     """Format counts by kind: 190 locks, 10 elections."""
-    parts = (formatting.count(counts[kind], _NOUNS[kind]) for kind in _NOUNS if counts.get(kind))
+    parts = (
+        formatting.count(counts[kind], _KIND_NOUNS[kind])
+        for kind in _KIND_NOUNS
+        if counts.get(kind)
+    )
     return ", ".join(parts) or "0 locks"
 
 
@@ -338,25 +362,26 @@ class LeaseRow(NamedTuple):
 
     lease_id: LeaseId
     role: str
-    """holder, waiter or keyless."""
+    """One of "holder", "waiter" and "keyless"."""
     status: str
     tone: Tone
     ttl: TtlHistory | None
     lock: str
-    """The locks that it has keys in; safe to print."""
+    """The name of a lock that the lease has a key in, with (+N) for further keys. Safe to print."""
 
 
 def lease_rows(report: Report) -> list[LeaseRow]:
     """Return one row per lease: holders and waiters in the order of their locks, then keyless."""
     rows: dict[LeaseId, LeaseRow] = {}
-    memberships: Counter[LeaseId] = Counter()
+    key_counts: Counter[LeaseId] = Counter()
     for lock in report.all_locks:
         keys = () if lock.is_released else lock.lock.keys
         for position, key in enumerate(keys):
             is_holder = position < len(lock.lock.owners)
-            memberships[key.lease_id] += 1
-            known = rows.get(key.lease_id)
-            if key.has_lease and (known is None or (is_holder and known.role == "waiter")):
+            key_counts[key.lease_id] += 1
+            existing = rows.get(key.lease_id)
+            # A lease that both holds one lock and waits for another is listed as a holder.
+            if key.has_lease and (existing is None or (is_holder and existing.role == "waiter")):
                 rows[key.lease_id] = LeaseRow(
                     key.lease_id,
                     "holder" if is_holder else "waiter",
@@ -366,12 +391,14 @@ def lease_rows(report: Report) -> list[LeaseRow]:
                     formatting.lock_title(lock.lock),
                 )
     for lease_id, row in rows.items():
-        if others := memberships[lease_id] - 1:
+        if others := key_counts[lease_id] - 1:
             rows[lease_id] = row._replace(lock=f"{row.lock} (+{others:,})")
-    findings = {lease: verdict for verdict in report.session_verdicts for lease in verdict.leases}
+    verdict_by_lease = {
+        lease: verdict for verdict in report.session_verdicts for lease in verdict.leases
+    }
     for session in report.sessions:
         trace = session.trace
-        verdict = findings.get(trace.lease_id, session.verdict)
+        verdict = verdict_by_lease.get(trace.lease_id, session.verdict)
         if not trace.is_gone and trace.lease_id not in rows:
             ttl = ttl_history(trace, report.started_at)
             word, tone = verdict_status(verdict), verdict_tone(verdict)

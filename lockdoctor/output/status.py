@@ -31,7 +31,7 @@ _BLOCKING_EVIDENCE = frozenset({Waiters, GaveUp, GaveUpEarlier, KeptOut})
 
 
 class Tone(enum.Enum):
-    """How a status is colored. The values double as CSS classes."""
+    """The color class of a status or message. The values double as CSS class names."""
 
     CRITICAL = "critical"
     WARNING = "warning"
@@ -41,7 +41,7 @@ class Tone(enum.Enum):
 
 
 def kind_status(kind: VerdictKind, key_kind: Kind = Kind.LOCK) -> str:
-    """Return the status word for a verdict kind, for callers that have no evidence at hand."""
+    """Return the status word for a verdict kind alone. Prefer `verdict_status` given a verdict."""
     if kind is VerdictKind.HEALTHY:
         return {Kind.ELECTION: LEADER, Kind.REGISTRATION: REGISTERED}.get(key_kind, OK)
     return _SHORT_WORDS.get(kind) or str(kind.value)
@@ -61,7 +61,12 @@ STATUS_KINDS: dict[str, tuple[VerdictKind, ...]] = {
 
 
 def verdict_status(verdict: Verdict, kind: Kind = Kind.LOCK) -> str:
-    """Return the status word for one verdict on a key of the given kind."""
+    """
+    Return the status word for a verdict on a key of the given kind.
+
+    Evidence refines the word: a suspect that has had waiters is "blocking", and a healthy lock that
+    was seen to be released is "active".
+    """
     if verdict.kind is VerdictKind.SUSPECTED_LEAK:
         return SUSPECT if _BLOCKING_EVIDENCE.isdisjoint(map(type, verdict.evidence)) else BLOCKING
     word = kind_status(verdict.kind, kind)
@@ -70,19 +75,23 @@ def verdict_status(verdict: Verdict, kind: Kind = Kind.LOCK) -> str:
 
 
 def main_verdict(lock: LockReport) -> Verdict:
-    """Return the verdict that a lock's status comes from: the worst that is not accepted."""
+    """
+    Return the verdict that determines a lock's status.
+
+    That is its worst verdict, unless that one is accepted and the lock has another finding.
+    """
     if not lock.verdict.accepted:
         return lock.verdict
     return next((verdict for verdict in lock.verdicts if verdict.is_finding), lock.verdict)
 
 
 def lock_status(lock: LockReport) -> str:
-    """Return the status word of a lock."""
+    """Return the word in a lock's STATUS column, such as "leaked" or "ok"."""
     return verdict_status(main_verdict(lock), lock.lock.kind)
 
 
 def verdict_tone(verdict: Verdict) -> Tone:
-    """Return the color class of a verdict. A suspect is never green, even before check warns."""
+    """Return the color class of a verdict. A suspect is yellow even before `check` warns."""
     if verdict.accepted:
         return Tone.NEUTRAL
     if verdict.severity is Severity.CRITICAL:

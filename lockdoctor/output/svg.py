@@ -1,4 +1,4 @@
-"""Draws a terminal with a page as an SVG file that loads no other resource."""
+"""Render terminal output as a self-contained SVG image."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ _FONT_FAMILY = re.compile(r"font-family:[^;\"']*;")
 
 
 def svg(parts: Iterable[RenderableType]) -> str:
-    """Return an SVG drawing of a terminal with the parts; it loads no font."""
+    """Render the parts as an SVG image of a terminal window, without loading any web font."""
     console = Console(
         record=True, width=WIDTH, file=io.StringIO(), markup=False, highlight=False, emoji=False
     )
     for part in parts:
         console.print(part)
-    drawn = console.export_svg(title="lockdoctor", unique_id="lockdoctor")
-    drawn = _FONT_FAMILY.sub("font-family: monospace;", _FONT_FACE.sub("", drawn))
-    drawn = drawn.replace("<svg ", '<svg xml:space="preserve" ', 1)  # some viewers trim indents
-    return "\n".join(line.rstrip() for line in drawn.splitlines()) + "\n"
+    image = console.export_svg(title="lockdoctor", unique_id="lockdoctor")
+    image = _FONT_FAMILY.sub("font-family: monospace;", _FONT_FACE.sub("", image))
+    image = image.replace("<svg ", '<svg xml:space="preserve" ', 1)  # some viewers trim indents
+    return "\n".join(line.rstrip() for line in image.splitlines()) + "\n"

@@ -1,4 +1,4 @@
-"""The sampled TTL of one lease: its samples, its resets, and a sparkline."""
+"""The sampled TTL of one lease, prepared for display: its samples, resets and sparkline."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ SPARKLINE_WIDTH = 10
 MAX_STEP_S = 2.5
 """Samples at most this far apart count as continuous."""
 
-_ROUNDED_OFF_S = 0.5
-"""etcd rounds the remaining TTL down to whole seconds, so by half a second on average."""
+_MEAN_TRUNCATION_S = 0.5
+"""The average amount lost when etcd rounds a remaining TTL down to whole seconds."""
 
 
 class TtlSample(NamedTuple):
@@ -36,7 +36,7 @@ class TtlSample(NamedTuple):
 
 
 class TtlHistory(Struct, frozen=True, kw_only=True):
-    """The samples of one lease, oldest first. There is always at least one."""
+    """The TTL samples of one lease, oldest first. There is always at least one."""
 
     granted_s: int
     samples: tuple[TtlSample, ...]
@@ -51,7 +51,7 @@ class TtlHistory(Struct, frozen=True, kw_only=True):
 
     @property
     def floor_s(self) -> int:
-        """Return the bottom of a chart's scale. Clients usually renew at 2/3 of the TTL."""
+        """The bottom of a chart's scale: 2/3 of the TTL, where clients usually renew, or lower."""
         lowest_s = min(sample.ttl_s for sample in self.samples)
         return max(0, min(lowest_s, self.granted_s * 2 // 3))
 
@@ -61,17 +61,19 @@ class TtlHistory(Struct, frozen=True, kw_only=True):
         if index == len(self.samples):
             return None
         after = self.samples[index]
-        # The TTL counts down, so a sample also gives its value back to the previous keepalive.
-        counted_back = after.ttl_s + _ROUNDED_OFF_S + after.at - at
-        if counted_back <= self.granted_s or after.at == at:
-            return counted_back
+        # The TTL falls by one second per second, so we can extrapolate back from the next sample,
+        # as far as the keepalive that set it to the granted TTL.
+        extrapolated_s = after.ttl_s + _MEAN_TRUNCATION_S + after.at - at
+        if extrapolated_s <= self.granted_s or after.at == at:
+            return extrapolated_s
+        # `at` precedes that keepalive. Extrapolate forward instead, if the samples are close.
         before = self.samples[index - 1]
         if index and after.at - before.at <= MAX_STEP_S:
-            return before.ttl_s + _ROUNDED_OFF_S - (at - before.at)
+            return before.ttl_s + _MEAN_TRUNCATION_S - (at - before.at)
         return None
 
     def levels(self, since: float, until: float, columns: int) -> list[float | None]:
-        """Return the TTL at evenly spaced times, scaled from 0 (floor) to 1 (full)."""
+        """Return the TTL at evenly spaced times, from 0 (`floor_s`) to 1; None if unknown."""
         floor_s = self.floor_s
         range_s = max(1, self.granted_s - floor_s)
         step_s = (until - since) / max(1, columns - 1)
@@ -83,7 +85,7 @@ class TtlHistory(Struct, frozen=True, kw_only=True):
 
 
 def ttl_history(trace: RenewalTrace | None, since: float = -math.inf) -> TtlHistory | None:
-    """Return a lease's history from a POSIX time on; None if it has no sample in that time."""
+    """Build a lease's TTL history from the POSIX time `since` on; None without a usable sample."""
     if trace is None:
         return None
     samples = [
@@ -104,7 +106,7 @@ def ttl_history(trace: RenewalTrace | None, since: float = -math.inf) -> TtlHist
             (max(increase.last.earliest, increase.asked_at) + increase.last.latest) / 2
             for increase in increases
         ),
-        interval_s=_keepalive_interval(trace, samples),
+        interval_s=_measure_keepalive_interval(trace, samples),
         leader_changes=tuple(
             after.answered_at
             for before, after in pairwise(samples)
@@ -113,20 +115,22 @@ def ttl_history(trace: RenewalTrace | None, since: float = -math.inf) -> TtlHist
     )
 
 
-def _keepalive_interval(trace: RenewalTrace, samples: list[LeaseSample]) -> float | None:
+def _measure_keepalive_interval(trace: RenewalTrace, samples: list[LeaseSample]) -> float | None:
     """
-    Measure the time between keepalives from the resets that were sampled on both sides.
+    Measure the time between keepalives, or return None if it is unknown or irregular.
 
-    Between sparse samples any number of keepalives can hide. So can those of a client that renews
-    faster than we sample, whose TTL is never seen to fall.
+    Only resets with a close sample on both sides count, because any number of keepalives can occur
+    between sparse samples. The TTL must also have fallen visibly first, which rules out a client
+    that renews faster than we sample.
     """
-    proven_after = {increase.asked_at for increase in trace.increases}
+    increase_starts = {increase.asked_at for increase in trace.increases}
     intervals = []
     for before, after in pairwise(samples):
         step_s = after.asked_at - before.asked_at
         has_fallen = before.granted_ttl_s - before.remaining_ttl_s >= max(2, round(2 * step_s))
         has_risen = after.remaining_ttl_s > before.remaining_ttl_s
-        if before.asked_at in proven_after and step_s <= MAX_STEP_S and has_fallen and has_risen:
+        if before.asked_at in increase_starts and step_s <= MAX_STEP_S and has_fallen and has_risen:
+            # The expiry moved by this much, which is the time between the two keepalives.
             intervals.append(step_s + after.remaining_ttl_s - before.remaining_ttl_s)
     if not intervals:
         return None

@@ -1,1 +1,1 @@
-"""Pages for people at a terminal."""
+"""Terminal output: tables, charts, and the screens of `scan`, `list` and `show`."""

@@ -1,4 +1,4 @@
-"""The labeled blocks below a table: messages, facts and next steps."""
+"""The labeled blocks under a table: messages, fields and next steps."""
 
 from __future__ import annotations
 
@@ -20,20 +20,20 @@ MIN_TEXT_WIDTH = 20
 
 
 class Labeled(Struct, frozen=True):
-    """A label, and a text that wraps with a hanging indent."""
+    """A label, followed by text that wraps with a hanging indent."""
 
     label: str
-    """With its padding."""
+    """The label, including its padding. Its width sets the indent."""
     text: str | Text
     style: str = "none"
-    """Of the label."""
+    """The rich style of the label."""
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[Segment]:
         indent = cell_len(self.label)
         width = max(MIN_TEXT_WIDTH, options.max_width - indent)
         text = Text(self.text) if isinstance(self.text, str) else self.text
-        for number, line in enumerate(text.wrap(console, width, overflow="fold")):
-            yield Segment(" " * indent) if number else Segment(self.label, Style.parse(self.style))
+        for index, line in enumerate(text.wrap(console, width, overflow="fold")):
+            yield Segment(" " * indent) if index else Segment(self.label, Style.parse(self.style))
             yield from line.render(console)
             yield Segment.line()
 
@@ -49,7 +49,7 @@ def message_parts(messages: Iterable[Message]) -> Iterator[RenderableType]:
 
 
 class Steps(Struct, frozen=True):
-    """Next steps after a blank line. Commands are never wrapped, so that they can be pasted."""
+    """A renderable list of next steps. Commands are never wrapped, so that they can be pasted."""
 
     steps: Sequence[Step]
 
@@ -58,27 +58,29 @@ class Steps(Struct, frozen=True):
             return
         yield Segment.line()
         labels = [step.label for step in self.steps if not step.snippet]
-        column = len(INDENT) + max(map(cell_len, labels), default=0) + len(":") + GUTTER
-        room = options.max_width - column
-        is_stacked = any(cell_len(step.command) > room for step in self.steps)
+        label_width = len(INDENT) + max(map(cell_len, labels), default=0) + len(":") + GUTTER
+        text_width = options.max_width - label_width
+        # If any command is too long to fit beside its label, all commands go under their labels.
+        is_stacked = any(cell_len(step.command) > text_width for step in self.steps)
         for step in self.steps:
             label = f"{INDENT}{step.label}:"
-            if step.text and (not is_stacked or room >= 2 * MIN_TEXT_WIDTH):
-                padded = f"{label} " if is_stacked else label.ljust(column)
+            if step.text and (not is_stacked or text_width >= 2 * MIN_TEXT_WIDTH):
+                padded = f"{label} " if is_stacked else label.ljust(label_width)
                 yield from Labeled(padded, step.text).__rich_console__(console, options)
             elif step.command and not is_stacked:
-                yield Segment(f"{label.ljust(column)}{step.command}")
+                yield Segment(f"{label.ljust(label_width)}{step.command}")
                 if step.note:
-                    fits = cell_len(f"{step.command}   ({step.note})") <= room
-                    yield Segment(("   " if fits else "\n" + " " * column) + f"({step.note})")
+                    fits = cell_len(f"{step.command}   ({step.note})") <= text_width
+                    yield Segment(("   " if fits else "\n" + " " * label_width) + f"({step.note})")
                 yield Segment.line()
             else:
                 if step.snippet and step is not self.steps[0]:
                     yield Segment.line()
-                yield from _stacked(step, console, options)
+                yield from _render_stacked(step, console, options)
 
 
-def _stacked(step: Step, console: Console, options: ConsoleOptions) -> Iterator[Segment]:
+def _render_stacked(step: Step, console: Console, options: ConsoleOptions) -> Iterator[Segment]:
+    """Render a step with its label on one line, and its content indented under it."""
     label = f"{step.label} ({step.note}):" if step.note else f"{step.label}:"
     yield from Labeled(INDENT, label).__rich_console__(console, options)
     if step.text:

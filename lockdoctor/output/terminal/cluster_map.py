@@ -24,7 +24,7 @@ MAX_LEADER_WIDTH = 24
 
 
 def render_map(report: Report, *, shows_all: bool = False) -> Iterator[RenderableType]:
-    """Yield a table with one row per product instance; nothing unless the scan was cluster-wide."""
+    """Yield the cluster map, one row per product instance. Only cluster-wide scans have one."""
     rows = instance_rows(report)
     shown = rows if shows_all else rows[:MAX_INSTANCES]
     if not shown:

@@ -1,4 +1,4 @@
-"""The live view of a scan: the table as it stands, cut to fit the terminal."""
+"""The live view of a running scan: the lock table so far, cropped to the terminal."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from lockdoctor.output.terminal.layout import draw
 from lockdoctor.output.terminal.table import lock_table
 
 RESERVED_LINES = 4
-"""The prompt, the table's heading, a blank line and the progress bar."""
+"""Lines not available for rows: the prompt, the table header, a blank line, the progress bar."""
 
 
 def live_view(report: Report, terminal: TextIO, *, width: int, height: int, color: bool) -> str:
-    """Return the lines above the progress bar. More than a screenful could not be redrawn."""
-    room = max(1, height - RESERVED_LINES)
-    rows = report_rows(report, min(MAX_ROWS, room))
+    """Render the preview above the progress bar, cropped to one screen so it can be redrawn."""
+    max_rows = max(1, height - RESERVED_LINES)
+    rows = report_rows(report, min(MAX_ROWS, max_rows))
     parts: list[RenderableType] = [lock_table(rows)] if rows else []
     parts += [
         Text(note_text(note))
@@ -29,4 +29,4 @@ def live_view(report: Report, terminal: TextIO, *, width: int, height: int, colo
         if isinstance(note, SimilarPrefix | EmptyPrefix)
     ]
     lines = draw(parts, width=width, color=color, encoding=terminal.encoding)
-    return "\n".join(lines[: room + 1])
+    return "\n".join(lines[: max_rows + 1])
