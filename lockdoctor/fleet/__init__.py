@@ -1,1 +1,1 @@
-"""The command `fleet`: the clusters of one history beside each other."""
+"""The `fleet` command: an overview of all clusters that share one history."""
