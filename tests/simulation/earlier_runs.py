@@ -78,9 +78,9 @@ class EarlierRuns:
         self._store, self._truth = store, truth
         self._shift_s = clock.now() - now
 
-    def recall(self, query: HistoryQuery) -> PriorRuns:
+    def load_prior_runs(self, query: HistoryQuery) -> PriorRuns:
         """Return what the runs of the world saw, and those before."""
-        past = self._store.recall(query)
+        past = self._store.load_prior_runs(query)
         if self._truth.rebuilt_at:  # perhaps later: then less is known than could be
             return past
         records = {lock: past.records[lock] for lock in past.records}

@@ -75,7 +75,7 @@ def _key_age_as_hold_age(patch: pytest.MonkeyPatch) -> None:
 
 def _limit_ignored(patch: pytest.MonkeyPatch) -> None:
     limit = property(lambda self: math.inf if self.max_hold_s is None else 1.0)
-    patch.setattr(Thresholds, "stated_limit_s", limit)
+    patch.setattr(Thresholds, "configured_limit_s", limit)
     within = property(lambda _: False)
     patch.setattr(LockContext, "is_within_limit", within)
 
@@ -85,8 +85,8 @@ def _gate_without_kind(patch: pytest.MonkeyPatch) -> None:
         is_unknown = lock.kind is Kind.UNKNOWN
         return replace(lock, kind=Kind.LOCK, basis=Basis.LAYOUT) if is_unknown else lock
 
-    patch.setattr(Policy, "states_kinds", True)
-    patch.setattr(grouping, "with_stated_kind", always_a_lock)
+    patch.setattr(Policy, "configures_kinds", True)
+    patch.setattr(grouping, "with_configured_kind", always_a_lock)
     patch.setattr(QueuedKey, "needs_name", property(lambda _: False))
 
 

@@ -7,10 +7,9 @@ import asyncio
 import pytest
 
 from lockdoctor.analysis.report import Report
-from lockdoctor.interfaces import StopRequest
 from lockdoctor.locks.policy import Policy
-from lockdoctor.output.progress import NullProgress
 from lockdoctor.runtime.clock import SystemClock
+from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan as scan_locks
 from tests.support.commands.scan import scan
@@ -89,6 +88,6 @@ async def _five_scans(endpoint: str, prefix: bytes) -> list[Report]:
 
     async def one() -> Report:
         async with connected(endpoint) as cluster:
-            return await scan_locks(cluster, SystemClock(), request, NullProgress(), StopRequest())
+            return await scan_locks(request, ScanEnvironment(cluster, SystemClock()))
 
     return await asyncio.gather(*(one() for _ in range(5)))

@@ -32,7 +32,7 @@ for number in range({RUNS}):
         ask(history)
         reading = an_observation(at=at)
         history.record(
-            a_run(at, holds=[a_sight(at)], readings=by_lease(reading), findings=[LEAK])
+            a_run(at, holds=[a_sight(at)], samples=by_lease(reading), findings=[LEAK])
         )
         history.prune()
         assert history.notes == []
