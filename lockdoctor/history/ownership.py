@@ -1,4 +1,4 @@
-"""Store who led and who was registered, and when etcd went back or did not answer."""
+"""Store and load ownership periods (leaders, registrations) and disruptions of etcd."""
 
 from __future__ import annotations
 
@@ -21,49 +21,66 @@ from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, HistoryQuery, PriorRuns
 from lockdoctor.model.run_record import RunRecord
 
 LAST_BYTES = b"\xff" * 32
-"""No key with a prefix comes after the prefix with these bytes."""
+"""Appended to a prefix, this gives the inclusive upper bound of a key range in SQL."""
 
 
 def with_ownerships(
-    past: PriorRuns,
+    prior_runs: PriorRuns,
     connection: Connection,
     timeline: ClockTranslator,
     query: HistoryQuery,
     now: float,
 ) -> PriorRuns:
-    """Add the tenures and breaks of the last day; those of a cluster that went back, too."""
+    """
+    Return `prior_runs` with the last day's ownership periods and disruptions added.
+
+    If the raft term rose or the cluster was restored since the last run, that is added as a new
+    disruption. After a restore, the periods of the previous lineage carry over.
+    """
     cluster = {"cluster_id": id_text(query.cluster_id)}
-    last = connection.execute(sql("last_run_of_cluster"), cluster).fetchone()
-    if last is None or not query.prefixes:
-        return past
-    went_back = query.revision < last["revision"] or query.raft_term < last["raft_term"]
-    if past is NO_PRIOR_RUNS and not went_back:  # other data, for an unknown reason
-        return past
-    prefixes = (b"",) if past is NO_PRIOR_RUNS else query.prefixes  # the next lineage takes all
+    last_run = connection.execute(sql("last_run_of_cluster"), cluster).fetchone()
+    if last_run is None or not query.prefixes:
+        return prior_runs
+    went_back = query.revision < last_run["revision"] or query.raft_term < last_run["raft_term"]
+    if prior_runs is NO_PRIOR_RUNS and not went_back:  # different data, but no sign of a restore
+        return prior_runs
+    # After a restore, load the periods of all keys, so that the new lineage inherits them.
+    prefixes = (b"",) if prior_runs is NO_PRIOR_RUNS else query.prefixes
     ownerships, disruptions = stored_ownerships(
-        connection, last["lineage_id"], now - REPORTED_FOR_S, prefixes
+        connection, last_run["lineage_id"], now - REPORTED_FOR_S, prefixes
     )
-    ownerships = tuple(  # a clock that was ahead proves no time
-        replace(each, last_at=min(each.first_at, now)) if each.last_at > now + NOT_YET_S else each
-        for each in ownerships
-        if (each.ended_at or now) <= now + NOT_YET_S
+    # Timestamps in the future come from a clock that was ahead, and prove no duration.
+    trusted_until = now + NOT_YET_S
+    ownerships = tuple(
+        replace(period, last_at=min(period.first_at, now))
+        if period.last_at > trusted_until
+        else period
+        for period in ownerships
+        if (period.ended_at or now) <= trusted_until
     )
-    disruptions = tuple(each for each in disruptions if each.by_at <= now + NOT_YET_S)
-    if past is not NO_PRIOR_RUNS and query.raft_term <= last["raft_term"]:
-        return replace(past, ownerships=ownerships, disruptions=disruptions)
-    marks = connection.execute(sql("last_marks"), {"lineage_id": last["lineage_id"]}).fetchall()
-    seen_at = (timeline.at(mark["last_clock_id"], mark["last_asked_at"]) for mark in marks[:1])
-    after_at = min([now, *seen_at])  # a run can end after the break
-    new = Disruption(kind=DisruptionKind.NEW_TERM, after_at=after_at, by_at=now)
-    if past is NO_PRIOR_RUNS:
-        new = replace(
-            new,
+    disruptions = tuple(
+        disruption for disruption in disruptions if disruption.by_at <= trusted_until
+    )
+    if prior_runs is not NO_PRIOR_RUNS and query.raft_term <= last_run["raft_term"]:
+        return replace(prior_runs, ownerships=ownerships, disruptions=disruptions)
+    revision_times = connection.execute(
+        sql("last_marks"), {"lineage_id": last_run["lineage_id"]}
+    ).fetchall()
+    seen_at = (
+        timeline.at(row["last_clock_id"], row["last_asked_at"]) for row in revision_times[:1]
+    )
+    # Use etcd's last response rather than the run's end, which can be after the disruption.
+    after_at = min([now, *seen_at])
+    disruption = Disruption(kind=DisruptionKind.NEW_TERM, after_at=after_at, by_at=now)
+    if prior_runs is NO_PRIOR_RUNS:
+        disruption = replace(
+            disruption,
             kind=DisruptionKind.RESTORE,
-            from_revision=last["revision"],
+            from_revision=last_run["revision"],
             to_revision=query.revision,
         )
-        ownerships = after_restore(ownerships, new, query.keys)
-    return replace(past, ownerships=ownerships, disruptions=(*disruptions, new))
+        ownerships = after_restore(ownerships, disruption, query.keys)
+    return replace(prior_runs, ownerships=ownerships, disruptions=(*disruptions, disruption))
 
 
 def stored_ownerships(
@@ -72,22 +89,24 @@ def stored_ownerships(
     since_at: float = 0.0,
     prefixes: Sequence[bytes] = (b"",),
 ) -> tuple[tuple[OwnershipPeriod, ...], tuple[Disruption, ...]]:
-    """Return the tenures and the breaks of a lineage that had not ended at some moment."""
-    asked = {"lineage_id": lineage_id, "since_at": since_at}
-    keys = {"first_key": min(prefixes), "last_key": max(prefixes) + LAST_BYTES}
-    ownerships = connection.execute(sql("tenures"), {**asked, **keys}).fetchall()
-    disruptions = connection.execute(sql("etcd_breaks"), asked).fetchall()
+    """Return a lineage's ownership periods and disruptions that had not ended by `since_at`."""
+    params = {"lineage_id": lineage_id, "since_at": since_at}
+    key_range = {"first_key": min(prefixes), "last_key": max(prefixes) + LAST_BYTES}
+    ownerships = connection.execute(sql("tenures"), {**params, **key_range}).fetchall()
+    disruptions = connection.execute(sql("etcd_breaks"), params).fetchall()
     return (
         tuple(convert(dict(row), OwnershipPeriod, strict=False) for row in ownerships),
         tuple(convert(dict(row), Disruption) for row in disruptions),
     )
 
 
-def write_ownerships(rows: RunWriter, run: RunRecord) -> None:
-    """Store the tenures and the breaks of a run."""
-    rows.put(
-        "put_tenure", (asdict(each) | {"is_leader": int(each.is_leader)} for each in run.ownerships)
+def write_ownerships(writer: RunWriter, run: RunRecord) -> None:
+    """Store the ownership periods and disruptions that a run saw."""
+    writer.put(
+        "put_tenure",
+        (asdict(period) | {"is_leader": int(period.is_leader)} for period in run.ownerships),
     )
-    rows.put(
-        "put_etcd_break", (asdict(each) | {"kind": each.kind.value} for each in run.disruptions)
+    writer.put(
+        "put_etcd_break",
+        (asdict(disruption) | {"kind": disruption.kind.value} for disruption in run.disruptions),
     )

@@ -1,4 +1,4 @@
-"""Keep the file small: delete old rows, and the oldest where it is too large."""
+"""Keep the SQLite history small: delete runs by age and by file size."""
 
 from __future__ import annotations
 
@@ -21,30 +21,34 @@ from lockdoctor.history.database.sqlite import (
 from lockdoctor.model.prior_runs import ClockAnchor
 
 KEEP_S = timedelta(days=30).total_seconds()
-"""The age from which runs are deleted unless the user gives another, in seconds."""
+"""How long runs are kept by default."""
 
 MAX_BYTES = 200_000_000
-"""The maximum size of the file unless the user gives another, in bytes."""
+"""The default size limit of the file."""
 
 OLD_RUNS = 200
-"""The maximum number of runs deleted at a time for their age, so that no run waits long."""
+"""The most expired runs that one call deletes, so that other runs never wait long."""
 
-ROUNDS, RUNS_A_ROUND = 20, 10
-"""The maximum number of rounds, and of runs per round, deleted for the file's size."""
+MAX_SIZE_ROUNDS = 20
+"""How often one call may delete a batch of runs because the file is too large."""
+
+RUNS_PER_ROUND = 10
+"""How many runs are deleted before the file's size is checked again."""
 
 SPARE_PAGES = 256
-"""The number of free pages that stay in the file for the next run to fill."""
+"""How many free database pages stay in the file for the next run to fill."""
 
-FREED_PAGES = 1000
-"""The maximum number of pages given back at a time."""
+MAX_VACUUM_PAGES = 1000
+"""The most database pages that one call returns to the file system."""
 
 
 class Pruned(Struct, frozen=True, kw_only=True):
-    """What pruning changed in a file."""
+    """The outcome of `history prune`."""
 
     forgotten: int
-    """The number of runs."""
+    """How many runs were deleted."""
     left: int
+    """How many runs remain."""
     bytes_before: int
     bytes_after: int
 
@@ -53,79 +57,83 @@ def prune_whole(
     path: Path, clock_anchor: ClockAnchor, *, keep_s: float, max_bytes: int, wait_s: float
 ) -> Pruned:
     """
-    Delete all old rows, with no time limit, and give all free space back.
+    Delete every run beyond the limits, however long it takes, and shrink the file.
 
     Args:
-        path: The file; a damaged one is not changed.
-        keep_s: How long to keep what runs saw, in seconds.
-        max_bytes: How large the file may be; the last run stays in any case.
-        wait_s: The maximum time to wait for another run that is writing, in seconds.
+        path: The history file. A damaged one is left unchanged.
+        keep_s: How long to keep runs.
+        max_bytes: The size limit of the file. The latest run is kept even if it exceeds it.
+        wait_s: How long to wait for another run's write lock.
     """
     require_stored(path)
-    before = paths.size(path) or 0
+    bytes_before = paths.size(path) or 0
     with closing(connect(path, wait_s)) as connection, translating_errors(path):
-        runs = left = _runs(connection)
+        runs_before = remaining = _count_runs(connection)
         while True:
             with transaction(connection):
                 forget(connection, clock_anchor, keep_s, max_bytes)
-            left, last = _runs(connection), left
-            if left == last:
+            remaining, previously_remaining = _count_runs(connection), remaining
+            if remaining == previously_remaining:
                 break
         connection.executescript("PRAGMA incremental_vacuum; PRAGMA wal_checkpoint(TRUNCATE)")
-    after = paths.size(path) or 0
-    return Pruned(forgotten=runs - left, left=left, bytes_before=before, bytes_after=after)
+    bytes_after = paths.size(path) or 0
+    return Pruned(
+        forgotten=runs_before - remaining,
+        left=remaining,
+        bytes_before=bytes_before,
+        bytes_after=bytes_after,
+    )
 
 
 def forget(
-    connection: sqlite3.Connection, present: ClockAnchor, keep_s: float, max_bytes: int
+    connection: sqlite3.Connection, anchor: ClockAnchor, keep_s: float, max_bytes: int
 ) -> None:
-    """Delete old rows, within a transaction of the caller."""
-    _forget_runs(connection, _last_old_run(connection, present, keep_s), OLD_RUNS)
-    last = connection.execute(sql("last_run")).fetchone()[0] or 0
-    for _ in range(ROUNDS):
+    """Delete a bounded number of runs by age, then by size, in the caller's transaction."""
+    _delete_oldest_runs(connection, _newest_expired_run(connection, anchor, keep_s), OLD_RUNS)
+    latest_run_id = connection.execute(sql("last_run")).fetchone()[0] or 0
+    for _ in range(MAX_SIZE_ROUNDS):
         if used_bytes(connection) <= max_bytes:
             break
-        _forget_runs(connection, last - 1, RUNS_A_ROUND)
+        _delete_oldest_runs(connection, latest_run_id - 1, RUNS_PER_ROUND)
     connection.execute(sql("forget_lineages"))
 
 
-def _forget_runs(connection: sqlite3.Connection, run_id: int, runs: int) -> None:
-    """Delete some of the oldest runs up to one, but nothing of settled locks."""
-    found = connection.execute(sql("first_runs"), {"run_id": run_id, "runs": runs}).fetchall()
-    if found:
-        last = {"run_id": found[-1][0]}
-        connection.execute(sql("keep_settled_readings"), last)
-        connection.execute(sql("keep_settled_holds"), last)
-        connection.execute(sql("forget_runs"), last)
+def _delete_oldest_runs(connection: sqlite3.Connection, run_id: int, max_runs: int) -> None:
+    """Delete up to `max_runs` of the oldest runs, with IDs up to `run_id`."""
+    oldest = connection.execute(sql("first_runs"), {"run_id": run_id, "runs": max_runs}).fetchall()
+    if oldest:
+        params = {"run_id": oldest[-1][0]}
+        # Deleting a run cascades to the rows that it was the last to see. Locks with a cached
+        # verdict still exist, so move their rows to a later run first.
+        connection.execute(sql("keep_settled_readings"), params)
+        connection.execute(sql("keep_settled_holds"), params)
+        connection.execute(sql("forget_runs"), params)
 
 
-def _last_old_run(connection: sqlite3.Connection, present: ClockAnchor, keep_s: float) -> int:
+def _newest_expired_run(connection: sqlite3.Connection, anchor: ClockAnchor, keep_s: float) -> int:
     """
-    Return the last run that is proven to be old; earlier runs are older still.
+    Return the ID of the newest run that is provably older than `keep_s`, or 0.
 
-    The proof is the time between the runs that came after it, in the order in which they were
-    stored. On one boot the steady clock measures it. Between boots the wall clocks do, one day at
-    most: a clock that was wrong and then set right adds no time.
-
-    Returns:
-        Its number; 0 where no run is proven to be old.
+    A run's age is the sum of the gaps between the runs stored after it. The steady clock measures
+    gaps within one boot. Between boots, wall clocks do, capped at one day, so that a wrong clock
+    cannot wipe the history.
     """
     age_s = 0.0
-    later = (present.boot_id, present.steady_at, present.wall_at)
+    later = (anchor.boot_id, anchor.steady_at, anchor.wall_at)
     for row in connection.execute(sql("ends_of_runs")):
-        own = (row["boot_id"], row["steady_at"], row["ended_at"])
-        age_s += step_s(own, later)
+        run_end = (row["boot_id"], row["steady_at"], row["ended_at"])
+        age_s += step_s(run_end, later)
         if age_s > keep_s:
             return int(row["id"])
-        later = own
+        later = run_end
     return 0
 
 
 def give_back(connection: sqlite3.Connection) -> None:
-    """Give freed space back to the file system, outside of any transaction."""
+    """Return free pages to the file system. Call it outside a transaction."""
     if _pragma(connection, "freelist_count") > SPARE_PAGES:
-        # execute() takes the first step only, which frees a single page.
-        connection.executescript(f"PRAGMA incremental_vacuum({FREED_PAGES})")
+        # execute() would step the pragma only once, which frees a single page.
+        connection.executescript(f"PRAGMA incremental_vacuum({MAX_VACUUM_PAGES})")
 
 
 def used_bytes(connection: sqlite3.Connection) -> int:
@@ -134,7 +142,7 @@ def used_bytes(connection: sqlite3.Connection) -> int:
     return pages * _pragma(connection, "page_size")
 
 
-def _runs(connection: sqlite3.Connection) -> int:
+def _count_runs(connection: sqlite3.Connection) -> int:
     return int(connection.execute(sql("count_runs")).fetchone()[0])
 
 

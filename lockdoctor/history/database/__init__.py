@@ -1,1 +1,1 @@
-"""The SQLite file: paths, migrations, queries, columns."""
+"""Database access for the history: connections, schema migrations and named SQL queries."""

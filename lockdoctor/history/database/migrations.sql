@@ -1,8 +1,12 @@
--- The layout of a history, step by step. A step that was released is never changed: add another.
+-- The history's schema migrations. Never change a released step: add a new one.
 --
--- Times are POSIX seconds on the clock named beside them (clocks.py). Cluster and member IDs are
--- unsigned numbers of 64 bits, which SQLite does not have, so they are stored as hexadecimal text.
--- The last run that saw a row is stored with it (last_run_id).
+-- SQLite stores the text of each CREATE statement, and a file without an application_id is
+-- recognized by that text. So even the comments inside a statement must stay as they are. The
+-- header of queries.sql explains the table names.
+--
+-- Timestamps are POSIX seconds on the clock in the adjacent *_clock_id column (see clocks.py).
+-- Cluster and member IDs are stored as hex, because SQLite has no unsigned 64-bit integers.
+-- last_run_id is the last run that saw a row. Deleting that run deletes the row.
 
 -- step: 1
 CREATE TABLE clock (
@@ -132,10 +136,10 @@ CREATE INDEX finding_last_run ON finding (last_run_id, kind, recipe, lock_name);
 
 
 -- step: 2
--- Runs are compared with those judged by the same limits; '' where these are unknown.
+-- The limits that the verdicts depend on, or '' if unknown. Only runs with equal limits are compared.
 ALTER TABLE run ADD COLUMN judged_by TEXT NOT NULL DEFAULT '';
 
--- Sessions that the run was the first to miss; NULL where it adds none to listed_lease.
+-- How many sessions disappeared since the previous lease list. NULL if the run stored no list.
 ALTER TABLE run ADD COLUMN ended_sessions INTEGER;
 
 CREATE TABLE listed_lease (  -- the leases of the last list, with and without keys
@@ -148,7 +152,7 @@ CREATE TABLE listed_lease (  -- the leases of the last list, with and without ke
 
 CREATE INDEX listed_lease_first_run ON listed_lease (lineage_id, first_run_id);
 
--- What a finding is about: a hold, or leases without keys (8 bytes each, big-endian).
+-- The subject of a finding: a hold, or keyless leases (8 bytes each, big-endian).
 ALTER TABLE finding ADD COLUMN key BLOB;
 
 ALTER TABLE finding ADD COLUMN create_revision INTEGER;
@@ -157,7 +161,7 @@ ALTER TABLE finding ADD COLUMN leases BLOB;
 
 
 -- step: 3
--- One write has one lease for ever; NULL in rows of earlier layouts.
+-- Identifies the write that attached the key to its lease. NULL in rows from older versions.
 ALTER TABLE hold ADD COLUMN mod_revision INTEGER;
 
 
@@ -177,7 +181,7 @@ CREATE TABLE usual_hold (  -- one aggregate of a lock's earlier holds: bounds, n
 
 CREATE INDEX usual_hold_last_run ON usual_hold (last_run_id);
 
--- A later run found it gone: its time is in usual_hold, or left out.
+-- Set once a later run has found the hold gone, and has added it to usual_hold or skipped it.
 ALTER TABLE hold ADD COLUMN is_ended INTEGER NOT NULL DEFAULT 0;
 
 
@@ -211,7 +215,7 @@ CREATE TABLE settled (  -- locks whose verdicts cannot change before a moment
     PRIMARY KEY (scope_id, key)
 ) WITHOUT ROWID;
 
--- The last look-up found keys on it; of leases without a lock in the prefixes.
+-- For a lease with no lock under the scanned prefixes: whether its last sample showed keys.
 ALTER TABLE listed_lease ADD COLUMN is_in_use INTEGER NOT NULL DEFAULT 0;
 
 
@@ -244,7 +248,7 @@ CREATE TABLE notice (  -- findings reported to a destination, until their end is
 
 
 -- step: 8
--- The cluster's name in lockdoctor.toml, else the member that was read from; '' if unknown.
+-- The cluster's name in lockdoctor.toml, else the member that the run read from, or '' if unknown.
 ALTER TABLE run ADD COLUMN endpoint TEXT NOT NULL DEFAULT '';
 
 
@@ -263,13 +267,13 @@ CREATE INDEX opener_last_run ON opener (last_run_id);
 
 
 -- step: 10
--- lockdoctor.toml accepted it in the last run that had it.
+-- Whether lockdoctor.toml accepted the finding in the last run that reported it.
 ALTER TABLE finding ADD COLUMN is_accepted INTEGER NOT NULL DEFAULT 0;
 
 
 -- step: 11
--- A check sees the settled locks, too, but does not write to the rows of their holds. This is the
--- number of the last check that saw one.
+-- A check also sees the locks with a cached verdict, but does not update their rows in hold. This is
+-- the number of the last check that is counted there. The view seen_hold adds the later ones.
 ALTER TABLE settled ADD COLUMN turn INTEGER NOT NULL DEFAULT 0;
 
 UPDATE settled SET turn = (SELECT turn FROM settled_scope WHERE id = scope_id);

@@ -1,8 +1,8 @@
--- What PostgreSQL is asked in a form of its own; where queries.sql has the name, too, this replaces it.
+-- Queries for PostgreSQL only. One with the same name as a query in queries.sql overrides it.
 
 -- name: set_up_transaction
--- Have a transaction find the tables, wait for another run only so long, and compare long lists fast.
--- Whatever the database's defaults are, keys and times arrive as they were stored.
+-- Set the search path, the lock timeout, and enough memory to join long lists quickly.
+-- The first two settings make keys and times round-trip exactly, whatever the database's defaults.
 SELECT
     set_config('standard_conforming_strings', 'on', true),
     set_config('extra_float_digits', '3', true),
@@ -11,29 +11,30 @@ SELECT
     set_config('work_mem', '64MB', true);
 
 -- name: ask_of_hold
--- Ask about these holds, too; each value is a column.
+-- Add requested holds in bulk. Each parameter is an array with one column's values.
 INSERT INTO asked_hold (place, key, create_revision, mod_revision, lease_id)
 SELECT * FROM unnest(?::bigint[], ?::bytea[], ?::bigint[], ?::bigint[], ?::bigint[]);
 
 -- name: ask_of_lease
--- Ask about these leases, too; as above.
+-- Add requested leases in bulk. Each parameter is an array with one column's values.
 INSERT INTO asked_lease (place, lease_id)
 SELECT * FROM unnest(?::bigint[], ?::bigint[]) ON CONFLICT DO NOTHING;
 
 -- name: drop_asked
--- Forget what was asked about.
+-- Drop the temporary tables of requested holds and leases.
 DROP TABLE IF EXISTS asked_hold, asked_lease;
 
 -- name: lock
--- Wait for other runs on the same cluster to end their transactions.
+-- Take the advisory lock named :what, such as a cluster ID, until the transaction ends.
 SELECT pg_advisory_xact_lock(hashtextextended('lockdoctor ' || :what, 0));
 
 -- name: try_lock
--- The same, without waiting.
+-- Take the advisory lock named :what if it is free, without waiting.
 SELECT pg_try_advisory_xact_lock(hashtextextended('lockdoctor ' || :what, 0)) AS is_free;
 
 -- name: has_schema
--- Is there a place for a history, and a history? to_regclass() might not know of a concurrent run's.
+-- Check whether the schema, the history and its additional tables exist.
+-- This reads the catalog, because to_regclass() can miss what a concurrent run has just created.
 SELECT
     count(*) > 0 AS has_schema,
     count(CASE relname WHEN 'layout' THEN 1 END) > 0 AS has_history,
@@ -43,31 +44,31 @@ LEFT JOIN pg_class ON relnamespace = pg_namespace.oid
 WHERE nspname = 'lockdoctor';
 
 -- name: tables
--- Which tables does the database have?
+-- List the history's tables.
 SELECT tablename AS name FROM pg_tables WHERE schemaname = 'lockdoctor';
 
 -- name: layout
--- How many steps has the layout taken?
+-- Get the schema version: the number of migrations applied.
 SELECT coalesce(max(step), 0) AS steps FROM lockdoctor.layout;
 
 -- name: add_schema
--- Make the place for a history.
+-- Create the schema that contains the history.
 CREATE SCHEMA lockdoctor;
 
 -- name: add_layout
--- Make the place for the steps that the layout takes.
+-- Create the table of applied migrations.
 CREATE TABLE IF NOT EXISTS lockdoctor.layout (step BIGINT PRIMARY KEY);
 
 -- name: take_step
--- The layout has taken a step.
+-- Record that a migration was applied.
 INSERT INTO lockdoctor.layout (step) VALUES (:step);
 
 -- name: last_runs
--- Which was the last run of each lineage?
+-- Get the ID of each lineage's latest run.
 SELECT id, (SELECT max(run.id) FROM run WHERE lineage_id = lineage.id) AS run_id FROM lineage;
 
 -- name: last_ends_before_clock
--- When, on each clock, did the last run end of those stored before the first one of a clock?
+-- Get each clock's latest run end, among the runs stored before :clock_id was first used.
 SELECT clock.id AS clock_id, before.ended_at
 FROM clock
 CROSS JOIN LATERAL (
@@ -78,14 +79,14 @@ CROSS JOIN LATERAL (
 ) AS before;
 
 -- name: first_run
--- Which run was stored first, and is it old?
+-- Get the cluster of the oldest run, and whether that run has expired.
 SELECT cluster_id, stored_at < extract(epoch FROM clock_timestamp()) - :keep_s AS is_old
 FROM run JOIN lineage ON lineage.id = run.lineage_id
 ORDER BY run.id
 LIMIT 1;
 
 -- name: old_runs
--- Which of the first runs of a cluster are old?
+-- List a cluster's expired runs, oldest first.
 SELECT run.id
 FROM run JOIN lineage ON lineage.id = run.lineage_id
 WHERE cluster_id = :cluster_id
@@ -94,7 +95,7 @@ ORDER BY run.id
 LIMIT :runs;
 
 -- name: keep_readings_of_settled
--- The readings of settled locks stay when the run that read them is forgotten.
+-- Move the samples of locks with a cached verdict to the latest run, before old runs are deleted.
 UPDATE stretch SET last_run_id = (SELECT max(id) FROM run WHERE lineage_id = stretch.lineage_id)
 WHERE last_run_id <= :run_id
     AND lineage_id IN (SELECT id FROM lineage WHERE cluster_id = :cluster_id)
@@ -104,7 +105,7 @@ WHERE last_run_id <= :run_id
     );
 
 -- name: keep_holds_of_settled
--- So do their holds: later checks have seen them.
+-- Move the holds of locks with a cached verdict to the last check that saw them.
 UPDATE hold SET (last_clock_id, last_asked_at, last_run_id) = (
     SELECT last_clock_id, last_asked_at, last_run_id FROM seen_hold
     WHERE lineage_id = hold.lineage_id AND key = hold.key AND create_revision = hold.create_revision
@@ -117,17 +118,17 @@ WHERE last_run_id <= :run_id
     );
 
 -- name: forget_runs_of_cluster
--- Forget the runs on a cluster up to one, and what they were the last to see.
+-- Delete a cluster's runs up to :run_id. This cascades to the rows that they were the last to see.
 DELETE FROM run
 WHERE id <= :run_id AND lineage_id IN (SELECT id FROM lineage WHERE cluster_id = :cluster_id);
 
 -- name: forget_empty_lineages
--- Forget the lineages of a cluster of which nothing is left.
+-- Delete a cluster's lineages that have no runs left.
 DELETE FROM lineage
 WHERE cluster_id = :cluster_id AND NOT EXISTS (SELECT 1 FROM run WHERE lineage_id = lineage.id);
 
 -- name: used_bytes
--- How much space does the history take?
+-- Get the total size of the history's tables and indexes.
 SELECT coalesce(sum(pg_total_relation_size(oid)), 0)
 FROM pg_class
 WHERE relnamespace = 'lockdoctor'::regnamespace AND relkind = 'r';
