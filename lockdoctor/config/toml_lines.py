@@ -1,4 +1,4 @@
-"""Finds the line that defines a key or table of a TOML document, which tomllib does not report."""
+"""Find the line that defines a key or table in a TOML document, which tomllib does not report."""
 
 from __future__ import annotations
 
@@ -34,13 +34,14 @@ def line_of(text: str, path: TomlPath) -> int:
 
     For a path inside an inline table or array, that is the line of the enclosing key.
     """
-    lines = _index(text)
-    outward = (tuple(path[:length]) for length in range(len(path), 0, -1))
-    return next((lines[part] for part in outward if part in lines), 1)
+    lines = _index_lines(text)
+    ancestors = (tuple(path[:length]) for length in range(len(path), 0, -1))
+    return next((lines[part] for part in ancestors if part in lines), 1)
 
 
 @functools.lru_cache(maxsize=1)
-def _index(text: str) -> dict[TomlPath, int]:
+def _index_lines(text: str) -> dict[TomlPath, int]:
+    """Map the path of every table and key to the line that first defines it."""
     lines: dict[TomlPath, int] = {}
     array_lengths: Counter[TomlPath] = Counter()
     table: tuple[str | int, ...] = ()
@@ -59,6 +60,7 @@ def _index(text: str) -> dict[TomlPath, int]:
             path = table
         else:
             path = table + _key_parts(head)
+        # A dotted key or header also defines its parents, unless an earlier line did.
         while path and path not in lines:
             lines[path], path = line, path[:-1]
     return lines
@@ -84,6 +86,7 @@ def _statements(text: str) -> Iterator[tuple[int, str]]:
 def _key_parts(key: str) -> tuple[str, ...]:
     """Split a key that may be dotted or quoted."""
     parts = []
+    # Let tomllib handle the quoting: `a."b.c" = 0` parses to nested single-key tables.
     nested: Any = tomllib.loads(f"{key} = 0")
     while nested:
         ((part, nested),) = nested.items()
