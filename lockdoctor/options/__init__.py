@@ -1,1 +1,1 @@
-"""Options that commands share, one group per file."""
+"""Command-line options that several commands share, and their adapter to typer."""

@@ -1,4 +1,4 @@
-"""The types of options, their completion, and the words that might be meant."""
+"""Declare options as dataclass fields, parse their values, and suggest fixes for typos."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ import typer
 from lockdoctor.locks.durations import parse_duration
 
 CONNECTION = "Connection"
-"""The heading of the options that every command with a connection has."""
+"""The help heading of the connection options."""
 
 _Choice = TypeVar("_Choice", bound=enum.Enum)
 
@@ -26,14 +26,16 @@ def option(
     usage: str, help_text: str, default: Any = None, *, secret: bool = False, **settings: Any
 ) -> Any:
     """
-    Return a field of a group; its help has no default but the one in its text.
+    Return a dataclass field that declares a command-line option.
+
+    The help does not show the default by itself, so mention it in `help_text`.
 
     Args:
-        usage: Flags and metavar as the help shows them, such as `-w --warning METRIC=RANGE`.
-        help_text: One line.
-        default: The value if the option is not given.
-        secret: Whether the value must not be in the group's repr.
-        settings: Other arguments of typer.Option.
+        usage: The flags and metavar as the help shows them, such as `-w --warning METRIC=RANGE`.
+        help_text: One line of help.
+        default: The value if the option is omitted.
+        secret: Whether to hide the value from the dataclass's repr.
+        settings: Further arguments for typer.Option.
     """
     words = usage.split()
     parameter = typer.Option(
@@ -47,7 +49,7 @@ def option(
 
 
 def argument(metavar: str, help_text: str, default: Any = MISSING, **settings: Any) -> Any:
-    """Return a field for a word without a flag; without a default it is required."""
+    """Return a dataclass field for a positional argument, which is required without a default."""
     parameter = typer.Argument(metavar=metavar, help=help_text, show_default=False, **settings)
     return _field(parameter, default)
 
@@ -61,15 +63,16 @@ def _field(parameter: Any, default: Any, *, secret: bool = False) -> Any:
 
 def choices(*members: enum.Enum) -> dict[str, Any]:
     """
-    Return the settings of an option that takes some members of an enumeration.
+    Return the `option` settings that parse and complete one of these enum members.
 
-    The option's type is Any: typer before 0.29 would convert an enumeration after its parser did.
+    Do not annotate the field with the enum: typer before 0.29 would convert the value a second
+    time.
     """
     return {"parser": one_of(*members), "autocompletion": words(*members)}
 
 
 def words(*members: enum.Enum) -> Callable[[str], list[str]]:
-    """Return a function that completes some members of an enumeration by their values."""
+    """Return a shell completion callback for the values of these enum members."""
     values = [str(member.value) for member in members]
 
     def complete(incomplete: str) -> list[str]:
@@ -79,7 +82,7 @@ def words(*members: enum.Enum) -> Callable[[str], list[str]]:
 
 
 def duration(raw: str | float) -> float:
-    """Return an option's duration in seconds; a default in seconds is unchanged."""
+    """Parse a duration into seconds. A default that is already in seconds passes through."""
     if isinstance(raw, float):
         return raw
     try:
@@ -89,14 +92,14 @@ def duration(raw: str | float) -> float:
 
 
 def time_limit(raw: str | float) -> float:
-    """Return a limit in seconds. Zero often means "no limit", but would flag every lock."""
+    """Parse a limit into seconds. Reject 0: users mean "no limit", but it would flag every lock."""
     if not (seconds := duration(raw)):
         raise typer.BadParameter("must be greater than zero; for no limit, leave the option out")
     return seconds
 
 
 def count(raw: str | int) -> int:
-    """Return a whole number of at least 1, with one error text for all typer versions."""
+    """Parse a positive integer, with the same error message in every typer version."""
     try:
         number = int(raw)
     except ValueError:
@@ -108,12 +111,10 @@ def count(raw: str | int) -> int:
 
 def parse_switch(text: str) -> bool:
     """
-    Return true or false from a text, as etcdctl does.
+    Parse a boolean the way etcdctl does, with Go's strconv.ParseBool.
 
     Raises:
-        ValueError: The text is neither; the message is one sentence for the user.
-
-    Source: ParseBool of Go's strconv package.
+        ValueError: The text is not a boolean. The message is meant for the user.
     """
     if text in {"1", "t", "T", "true", "TRUE", "True"}:
         return True
@@ -123,7 +124,7 @@ def parse_switch(text: str) -> bool:
 
 
 def switch(raw: str) -> bool:
-    """Return the value of an option that is true or false."""
+    """Parse the value of a boolean option, such as --insecure-transport=false."""
     try:
         return parse_switch(raw)
     except ValueError as error:
@@ -131,7 +132,7 @@ def switch(raw: str) -> bool:
 
 
 def one_of(*members: _Choice) -> Callable[[str], _Choice]:
-    """Return a reader for some members of an enumeration, by their values."""
+    """Return a parser that accepts the values of these enum members, in any letter case."""
     by_value = {member.value: member for member in members}
 
     def choice(raw: str) -> _Choice:
@@ -144,11 +145,11 @@ def one_of(*members: _Choice) -> Callable[[str], _Choice]:
 
 
 RUN = "This run"
-"""The heading of the options that are about one run."""
+"""The help heading of the options for sampling, output and history."""
 
 
 class OutputFormat(str, enum.Enum):
-    """The formats of most commands; CSV is for those that list."""
+    """The output formats of most commands. Only commands that print a list offer CSV."""
 
     TABLE = "table"
     JSON = "json"
@@ -157,7 +158,7 @@ class OutputFormat(str, enum.Enum):
 
 @dataclass(frozen=True, kw_only=True)
 class FormatFlags:
-    """The format of the result."""
+    """The --format option: table or JSON."""
 
     heading: ClassVar[str] = RUN
     format: str = option(
@@ -170,7 +171,7 @@ class FormatFlags:
 
 @dataclass(frozen=True, kw_only=True)
 class ListFormatFlags(FormatFlags):
-    """The format of a list."""
+    """The --format option of commands that print a list: table, JSON or CSV."""
 
     format: str = option(
         "-o --format FORMAT",
@@ -181,13 +182,13 @@ class ListFormatFlags(FormatFlags):
 
 
 ClusterNames: TypeAlias = Callable[[Path | None], list[str]]
-"""Reads the names of the clusters in a configuration file; None is the default file."""
+"""Returns the cluster names in a config file, or in the default file if given None."""
 
 
 _REGISTRATION = "compdef _lockdoctor_completion lockdoctor"
-"""The line of typer's script for zsh that fails before compinit."""
+"""The line in typer's zsh completion script that fails if compinit has not run yet."""
 
-_LATER = f"""\
+_DEFERRED_REGISTRATION = f"""\
 if (( $+functions[compdef] )); then
   {_REGISTRATION}
 else
@@ -198,11 +199,14 @@ else
   }}
   precmd_functions+=(_lockdoctor_later)
 fi"""
-"""Registers at the first prompt instead, since a later compinit in .zshrc drops registrations."""
+"""
+Replaces that line. Before compinit, it defers registration to the first prompt, because a later
+compinit in .zshrc would drop it.
+"""
 
 
 class CommandName(NamedTuple):
-    """One name to complete, with the fields of click's CompletionItem."""
+    """A completion candidate, with the same fields as click's CompletionItem."""
 
     value: str
     help: None = None
@@ -210,46 +214,45 @@ class CommandName(NamedTuple):
 
 
 def cluster_names(ctx: typer.Context, incomplete: str) -> list[str]:
-    """Complete the name of a cluster, read by the function that the program passes."""
+    """Complete --cluster. cli/main passes the function that reads the names as `ctx.obj`."""
     read: ClusterNames | None = ctx.find_root().obj
     names = [] if read is None else read(ctx.params.get("config"))
     return [name for name in names if name.startswith(incomplete)]
 
 
 def without_help(items: list[Any]) -> list[Any]:
-    """Remove the descriptions: typer loads rich to print them in zsh and fish."""
+    """Strip the help from completion items, because typer loads rich to show it in zsh and fish."""
     for item in items:
         item.help = None
     return items
 
 
 def in_any_zshrc(show: Callable[..., Any]) -> Callable[..., Any]:
-    """Return the callback of --show-completion with a script for any line of .zshrc."""
+    """Wrap the callback of --show-completion, so that its script works anywhere in .zshrc."""
 
     def callback(*values: Any) -> Any:
         script = io.StringIO()
         try:
             with contextlib.redirect_stdout(script):
                 return show(*values)
-        finally:  # it ends the program
-            if text := script.getvalue():  # each command comes here, and most ask for no script
-                sys.stdout.write(text.replace(_REGISTRATION, _LATER))
+        finally:  # the callback exits by raising
+            if text := script.getvalue():  # empty without --show-completion
+                sys.stdout.write(text.replace(_REGISTRATION, _DEFERRED_REGISTRATION))
 
     return callback
 
 
-MEANT = {
+COMMAND_SYNONYMS = {
     **dict.fromkeys(("free", "unlock", "release", "delete", "kill"), "revoke"),
     **dict.fromkeys(("status", "find"), "scan"),
     "ls": "list",
 }
-"""Words that people try, and the command that does what they want."""
+"""Words that users try as commands, mapped to the command that they want."""
 
 
 def did_you_mean(raw: str, names: Iterable[str]) -> str | None:
-    """Return a question that names the most similar name, if one is similar."""
+    """Return "Did you mean NAME?" for a synonym or a close match among `names`, or None."""
     known = list(names)
-    near = [MEANT[raw.lower()]] if raw.lower() in MEANT else []
-    near = [name for name in near if name in known]
-    near = near or difflib.get_close_matches(raw.lower(), known, n=1)
-    return f"Did you mean {near[0]}?" if near else None
+    synonym = COMMAND_SYNONYMS.get(raw.lower())
+    matches = [synonym] if synonym in known else difflib.get_close_matches(raw.lower(), known, n=1)
+    return f"Did you mean {matches[0]}?" if matches else None

@@ -1,4 +1,4 @@
-"""The flags of a run: sampling, report, history and journal, and their sets for scan and list."""
+"""Flags for sampling, output, history and journal, and the full option sets of scan and list."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ SOURCES_BRIEF = {
     SOURCES: "--local, --pid PID, --pprof [NAME=]URL, --pprof-file, --source, --pcap,"
     " --etcd-log, --metrics, --no-metrics; see `lockdoctor help processes`"
 }
-"""The short form of the process flags, in the help of scan and show."""
+"""The one-line summary of the process flags in the help of scan and show."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -40,7 +40,7 @@ class WatchFlags(FormatFlags):
 
     @property
     def window_s(self) -> float:
-        """Return the longest time to sample, in seconds."""
+        """The longest time to sample: --window, or the default."""
         return DEFAULT_WINDOW_S if self.window is None else self.window
 
 
@@ -55,7 +55,7 @@ class RunFlags(WatchFlags):
 
 @dataclass(frozen=True, kw_only=True)
 class TableFlags:
-    """Which rows the table has."""
+    """Which rows the table lists."""
 
     heading: ClassVar[str] = RUN
     shows_all: bool = option("--all", "List every lock and finding, without folding.", False)
@@ -97,7 +97,7 @@ class HistoryFlags:
 
 @dataclass(frozen=True, kw_only=True)
 class StoredFlags:
-    """The history to read."""
+    """The --history option of commands that work on the history itself."""
 
     heading: ClassVar[str] = RUN
     history: Any = option(
@@ -123,7 +123,7 @@ class LockFlags(PositionalPrefixFlags, LookupFlags, HistoryFlags, LimitFlags, Co
     """
     The flags of every command that scans prefixes.
 
-    Subclasses list these groups again, with their own in between, to set the order of the help.
+    Subclasses repeat these base classes, with their own in between, to set the order of the help.
     """
 
 

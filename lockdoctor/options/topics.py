@@ -1,4 +1,8 @@
-"""The topics of `lockdoctor help TOPIC`: options that several commands accept."""
+"""
+The topics of `lockdoctor help TOPIC`: options that several commands accept.
+
+Each topic is a function that never runs. Its docstring and its parameters become the help.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +21,7 @@ from lockdoctor.options.run import HistoryFlags, JournalFlags, LookupFlags, RunF
 from lockdoctor.options.typer_adapter import click_command
 
 
-def connection(connection: ConnectionFlags) -> int:  # noqa: ARG001  # parsed for its help alone
+def connection(connection: ConnectionFlags) -> int:  # noqa: ARG001  # only for the help
     """
     List the connection options. Every command that reads etcd accepts them.
 
@@ -26,7 +30,7 @@ def connection(connection: ConnectionFlags) -> int:  # noqa: ARG001  # parsed fo
     return 0
 
 
-def limits(limits: LimitFlags) -> int:  # noqa: ARG001  # as above
+def limits(limits: LimitFlags) -> int:  # noqa: ARG001  # only for the help
     """
     List the limits. scan, check, show and revoke accept them.
 
@@ -35,12 +39,12 @@ def limits(limits: LimitFlags) -> int:  # noqa: ARG001  # as above
     return 0
 
 
-def run(run: RunFlags, lookups: LookupFlags, history: HistoryFlags, journal: JournalFlags) -> int:  # noqa: ARG001  # as above
+def run(run: RunFlags, lookups: LookupFlags, history: HistoryFlags, journal: JournalFlags) -> int:  # noqa: ARG001  # only for the help
     """List the options of a run. Not every command accepts all of them."""
     return 0
 
 
-def processes(processes: ProcessFlags) -> int:  # noqa: ARG001  # as above
+def processes(processes: ProcessFlags) -> int:  # noqa: ARG001  # only for the help
     """Find the process and the line of code behind a lease."""
     return 0
 
@@ -69,18 +73,18 @@ lockdoctor/journal.jsonl in the same directory.
 """,
     "processes": PROCESSES_HELP,
 }
-"""The notes below the options of each topic."""
+"""The text that follows the options in each topic's help."""
 
 
 def topic_command(name: str) -> Any:
-    """Return a topic as a command of click, whose help has every option."""
+    """Return a help topic as a click command whose help lists every option in full."""
     command = click_command(name, TOPICS[name], add_help_option=False, epilog=DETAILS.get(name))
     command.brief = {}
     return command
 
 
 def complete_page(ctx: typer.Context, incomplete: str) -> list[str]:
-    """Complete what has a help and a manual page: the commands, and the topics."""
+    """Complete the name of a command or help topic, for `help` and `man`."""
     program: Any = ctx.find_root()
     names = (*program.command.list_commands(program), *TOPICS)
     return [name for name in names if name.startswith(incomplete)]
