@@ -1,1 +1,1 @@
-"""What keys are: leases, locks, recipes, and the limits per prefix."""
+"""The domain model: leases, locks, the recipes that recognize them, and per-prefix limits."""

@@ -1,4 +1,4 @@
-"""What can be done to etcd, how it can end, and the alarms that prevent it."""
+"""The remediation actions that lockdoctor can take, and their possible outcomes."""
 
 from __future__ import annotations
 
@@ -10,92 +10,92 @@ from msgspec import Struct
 
 
 class Action(enum.Enum):
-    """The action of one journal entry."""
+    """A remediation action, as recorded in a journal entry."""
 
     REVOKE = "revoke"
-    """The approved holds are deleted, then the lease is revoked with all its remaining keys."""
+    """Delete the approved lock keys, then revoke the lease along with its remaining keys."""
     RELEASE = "release"
-    """The hold is deleted; its session lives on."""
+    """Delete the lock key, but leave its session's lease alive."""
     QUARANTINE = "quarantine"
-    """The key is put onto a short lease of lockdoctor's own."""
+    """Move the key to a short-lived lease that lockdoctor grants."""
     UNDO = "undo"
-    """A key in quarantine is put back onto its old lease."""
+    """Move a quarantined key back to its original lease."""
     RESTORE = "restore"
-    """Keys that an earlier entry deleted are put back."""
+    """Recreate the keys that an earlier action deleted."""
 
 
 class Result(enum.Enum):
-    """The result of an action."""
+    """The result of a whole action, which may consist of several writes."""
 
     DONE = "done"
     PARTLY = "partly"
-    """Partly done; the outcome names the keys that were deleted."""
+    """Partly done. The journal entry's outcome lists the keys that were deleted."""
     ALREADY_GONE = "already-gone"
-    """Another client was faster; no key or lease was left to act on."""
+    """Another client got there first: no key or lease was left to act on."""
     REFUSED = "refused"
-    """The target had changed since the plan; no write was done."""
+    """The target changed after the plan was made, so nothing was written."""
     FAILED = "failed"
-    """It failed, and a reading afterwards proved that no write was done."""
+    """The action failed, and a later read proved that nothing was written."""
     UNKNOWN = "unknown"
-    """The result is unknown: there is no outcome, or no reading could find it."""
+    """No outcome was recorded, or no read could establish whether the write was applied."""
 
 
 class WriteOutcome(enum.Enum):
-    """The outcome of one write."""
+    """What etcd's response to a single write says about whether it was applied."""
 
     DONE = "done"
     UNMET = "unmet"
-    """Its guard no longer holds; no write was done."""
+    """Not applied: the transaction's guard failed."""
     NO_LEASE = "no-lease"
-    """Its lease does not exist; no write was done."""
+    """Not applied: the lease does not exist."""
     ERROR = "error"
-    """etcd answered with an error: the write was done or not, and will not be done later."""
+    """etcd returned an error. The write may have been applied, but will not be applied later."""
     FULL = "full"
-    """As ERROR: etcd's database is full. etcd notices that before a write, or after it."""
+    """The database is full. etcd can report that before or after it applies the write."""
     UNCLEAR = "unclear"
-    """There is no answer, or no usable one: the write was done or not, or might still be done."""
+    """No usable response. The write may have been applied, or may still be applied later."""
 
     @property
     def must_be_read(self) -> bool:
-        """Return whether only a reading of etcd shows if the write was done."""
+        """Return whether only reading the keys back can show if the write was applied."""
         return self in {WriteOutcome.ERROR, WriteOutcome.FULL, WriteOutcome.UNCLEAR}
 
 
 class WriteResult(Struct, frozen=True, kw_only=True):
-    """One write, with the moments around it."""
+    """The outcome of one write, with the times at which it started and finished."""
 
     effect: WriteOutcome
     asked_at: float
     answered_at: float
     why: str = ""
-    """The message of etcd or of the connection where only a reading shows the effect."""
+    """The error message from etcd or the connection, if the outcome must be verified by a read."""
 
 
 NOSPACE = "NOSPACE"
-"""The database has reached its quota: etcd refuses each write that makes it larger."""
+"""The alarm for a database at its quota: etcd rejects every write that would grow it."""
 
 CORRUPT = "CORRUPT"
-"""The members disagree about the data: etcd refuses every write."""
+"""The alarm for members that disagree about the data: etcd rejects every write."""
 
 KNOWN_ALARMS = (CORRUPT, NOSPACE)
-"""The worst first. Source: AlarmType in etcd's api/etcdserverpb/rpc.proto."""
+"""etcd's alarms, most severe first. Source: AlarmType in etcd's api/etcdserverpb/rpc.proto."""
 
 
 class ClusterAlarm(NamedTuple):
-    """An alarm of the cluster, and the member that raised it."""
+    """An active etcd alarm, and the member that raised it."""
 
     name: str
-    """NOSPACE, CORRUPT, or the name that a newer etcd gives it."""
+    """NOSPACE, CORRUPT, or the name of an alarm that a newer etcd has added."""
     member_id: int
-    """0 where etcd's answer does not name the member."""
+    """0 if etcd's response does not name the member."""
 
 
 def is_raised(name: str, alarms: Iterable[ClusterAlarm] | None) -> bool:
-    """Return whether an alarm of this name is raised; False if alarms were not read."""
+    """Return whether the named alarm is active; False if the alarms could not be read (None)."""
     return any(alarm.name == name for alarm in alarms or ())
 
 
 def worst_first(alarms: Iterable[ClusterAlarm]) -> tuple[ClusterAlarm, ...]:
-    """Return alarms in order: CORRUPT, NOSPACE, then others by name and member."""
-    names = {name: rank for rank, name in enumerate(KNOWN_ALARMS)}
-    return tuple(sorted(set(alarms), key=lambda each: (names.get(each.name, len(names)), *each)))
+    """Return the distinct alarms, sorted: CORRUPT, NOSPACE, then others by name and member."""
+    ranks = {name: rank for rank, name in enumerate(KNOWN_ALARMS)}
+    return tuple(sorted(set(alarms), key=lambda alarm: (ranks.get(alarm.name, len(ranks)), *alarm)))

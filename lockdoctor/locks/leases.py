@@ -1,4 +1,4 @@
-"""Leases by etcd's answers: identifiers, and readings with their times."""
+"""Lease IDs, and the samples that LeaseTimeToLive requests produce."""
 
 from __future__ import annotations
 
@@ -16,18 +16,19 @@ NO_LEASE = LeaseId(0)
 
 FOREVER_S = 9_223_372_036
 """
-The remaining TTL of a lease on a member that is not the leader, in seconds (MaxInt64 nanoseconds).
+The remaining TTL that a non-leader reports for any lease: MaxInt64 nanoseconds, in seconds.
 
-Versions 3.4.0-3.4.31 and 3.5.0-3.5.13 return it while the leader changes. It has no information on
-the lease. Source: Remaining() in etcd's lease/lessor.go; etcd PR 17642.
+etcd 3.4.0-3.4.31 and 3.5.0-3.5.13 return it during a leader change. It says nothing about the
+lease. Source: Remaining() in etcd's lease/lessor.go; etcd PR 17642.
 """
 
 
 class LeaseSample(Struct, frozen=True, gc=False):
     """
-    One reading of one lease that exists.
+    One LeaseTimeToLive response for a lease that exists.
 
-    Moments are seconds of one clock that never steps back, counted from the Unix epoch.
+    etcd measured the TTL at some point between `asked_at` and `answered_at`. Both are seconds since
+    the Unix epoch, on a clock that never steps back.
     """
 
     lease_id: LeaseId
@@ -35,15 +36,15 @@ class LeaseSample(Struct, frozen=True, gc=False):
     answered_at: float
     granted_ttl_s: int
     remaining_ttl_s: int
-    """Whole seconds, rounded toward zero; negative when etcd is late in expiring the lease."""
+    """Whole seconds, truncated toward zero. Negative if etcd is late in expiring the lease."""
     raft_term: int
-    """The term last applied by the member that answered; it might lag behind the leader's."""
+    """The last term that the responding member applied, which can lag behind the leader's."""
     attached_keys: tuple[bytes, ...] | None = None
-    """Every key on the lease, sorted; None where they were not requested or may not be read."""
+    """The lease's keys, sorted. None if they were not requested or the user may not read them."""
 
 
 class LeaseNotFound(Struct, frozen=True, kw_only=True):
-    """One reading that found no such lease: revoked, expired, or never granted."""
+    """A response that the lease does not exist: it was revoked, expired, or was never granted."""
 
     lease_id: LeaseId
     asked_at: float
@@ -52,26 +53,27 @@ class LeaseNotFound(Struct, frozen=True, kw_only=True):
 
 
 class NoSample(enum.Enum):
-    """Why a lease has no usable reading, where no error's message says it."""
+    """Why a lease has no usable sample, in the cases that have no error message of their own."""
 
     DENIED = "denied"
     TIMED_OUT = "timed out"
     KEYS_HIDDEN = "keys hidden"
-    """This user may not see whether the lease has keys."""
+    """The etcd user may not see whether the lease has keys."""
     RUN_ENDED = "run ended"
-    """The run ended early, before the look-up."""
+    """The run ended before the lease was sampled."""
     NOT_FOLLOWED = "not followed"
+    """The lease was not tracked: the key was attached to it during the scan."""
     NO_TTL = "no remaining TTL"
-    """A member without the lead answered: its answer has no remaining TTL."""
+    """A member that was not the leader responded, so the remaining TTL is meaningless."""
 
 
 class FailedSample(Struct, frozen=True, kw_only=True):
-    """One look-up that brought no reading: refused, or out of time."""
+    """A lookup that produced no sample, because it was denied, timed out or failed."""
 
     lease_id: LeaseId
     asked_at: float
     reason: NoSample | str
-    """Text is an error's message, which can quote a server."""
+    """A known reason, or an error message, which may quote the server."""
 
 
 Sample: TypeAlias = LeaseSample | LeaseNotFound
@@ -79,19 +81,19 @@ Sample: TypeAlias = LeaseSample | LeaseNotFound
 
 def hex_id(lease_id: LeaseId) -> str:
     """
-    Return a lease ID as etcdctl prints it: hexadecimal, padded to 16 places.
+    Format a lease ID as etcdctl does: hexadecimal, zero-padded to 16 digits.
 
-    Source: the %016x of etcdctl's printer_simple.go.
+    Source: the %016x in etcdctl's printer_simple.go.
     """
     return f"{lease_id:016x}"
 
 
 def parse_lease_id(text: str) -> LeaseId:
     """
-    Read a lease ID as etcdctl accepts it: hexadecimal, padded or not, 0x or not.
+    Parse a hexadecimal lease ID, with or without zero padding or a 0x prefix.
 
     Raises:
-        ValueError: The text is not a hexadecimal number of 64 bits, or it is zero.
+        ValueError: The text is not a signed 64-bit hexadecimal number, or it is zero.
     """
     is_number = re.fullmatch(r"\s*[+-]?(0x)?[0-9a-f]+\s*", text, re.ASCII | re.IGNORECASE)
     number = int(text, 16) if is_number else NO_LEASE
@@ -102,9 +104,10 @@ def parse_lease_id(text: str) -> LeaseId:
 
 def lease_id_of(word: str) -> LeaseId | None:
     """
-    Return the lease ID of a word that might name something else, or None.
+    Parse an argument that may or may not be a lease ID; return None if it is not one.
 
-    A number too long for a hexadecimal ID is a decimal one, as Vitess, go-zero and JSON write it.
+    A number that is too long for a hexadecimal ID is read as decimal, which is how Vitess, go-zero
+    and etcd's JSON output write lease IDs.
     """
     try:
         return parse_lease_id(word)
@@ -114,40 +117,37 @@ def lease_id_of(word: str) -> LeaseId | None:
 
 
 class LeadershipProbe(NamedTuple):
-    """The raft leadership in one answer."""
+    """The raft term and leader that one response reported."""
 
     asked_at: float
     raft_term: int
     leader_id: int | None = None
-    """None where the answer does not name the leader, 0 where there is no leader."""
+    """None if the response does not name the leader; 0 if the cluster has no leader."""
 
 
-# Find the living leases that a mistyped or cut-off lease ID might mean.
-
-
-DIGITS = "0123456789abcdef"
+HEX_DIGITS = "0123456789abcdef"
 WHOLE = len(hex_id(LeaseId(1)))
-"""The number of digits that etcdctl prints."""
+"""The number of digits in a lease ID as etcdctl prints it."""
 
 _HEX = re.compile("[0-9a-f]+")
 
 MIN_DIGITS = 4
-"""The fewest digits that are taken for a part of an ID."""
+"""The fewest digits that are treated as a partial lease ID."""
 
-MOST_ZEROS = 3
-"""The most zeros with which an ID is taken to begin: of 4,096 members, one has more."""
+MAX_LEADING_ZEROS = 3
+"""The most leading zeros that an ID is assumed to have. Only 1 member in 4,096 issues more."""
 
-COUNTED = 5
+COUNTER_DIGITS = 5
 """
-The number of last digits in which the leases of one member differ.
+The number of trailing digits in which the lease IDs issued by one member differ.
 
-etcd counts its IDs up. So two leases that differ only there are two leases, not a slip. Source:
-pkg/idutil/id.go of etcd.
+etcd issues IDs from a counter, so an ID that differs only in these digits is another lease, not a
+typo. Source: etcd's pkg/idutil/id.go.
 """
 
 
 def might_be_lease(word: str) -> bool:
-    """Return whether a word might be an ID with a slip; names of locks mostly cannot."""
+    """Return whether a word could be a mistyped lease ID. Most lock names cannot."""
     return (
         re.fullmatch(rf"(0x)?[0-9a-z]{{{MIN_DIGITS},{WHOLE + 4}}}", word.strip().lower())
         is not None
@@ -156,49 +156,54 @@ def might_be_lease(word: str) -> bool:
 
 def is_whole(word: str, *, are_listed: bool) -> bool:
     """
-    Return whether a word is a whole ID; its lease has then ended.
+    Return whether a word is long enough to be a complete lease ID, rather than part of one.
 
-    Go's clients write IDs without leading zeros.
+    If no lease has a complete ID, the lease has expired or was revoked.
 
     Args:
-        are_listed: Whether all living leases are known, and none is similar.
+        are_listed: Whether all live leases were listed and none resembles the word. A slightly
+            shorter word then counts too, because Go clients omit leading zeros.
     """
     digits = len(word.strip().lower().removeprefix("0x"))
-    return digits >= (WHOLE - MOST_ZEROS if are_listed else WHOLE)
+    return digits >= (WHOLE - MAX_LEADING_ZEROS if are_listed else WHOLE)
 
 
-def similar_leases(word: str, alive: Collection[LeaseId]) -> tuple[LeaseId, ...]:
+def similar_leases(word: str, live_leases: Collection[LeaseId]) -> tuple[LeaseId, ...]:
     """
-    Return the living leases that a word might mean, ordered.
+    Return the live leases that the user may have meant by a mistyped ID, sorted.
 
-    A word has a digit too many or too few, a wrong one or two that are swapped; or it is a
-    beginning or an end of an ID; or it is a short decimal ID.
+    The word may have one extra, missing or wrong digit, or two adjacent digits swapped. It may also
+    be the start or end of an ID, or a short decimal ID.
     """
     if not might_be_lease(word):
         return ()
     text = word.strip().lower().removeprefix("0x")
-    meant = {int(slip, 16) for slip in _slips(text) if _HEX.fullmatch(slip)}
+    candidates = {
+        int(correction, 16) for correction in _typo_corrections(text) if _HEX.fullmatch(correction)
+    }
     if text.isdecimal():
-        meant.add(int(text))
-    found = {lease for lease in alive if lease in meant}
+        candidates.add(int(text))
+    matches = {lease for lease in live_leases if lease in candidates}
     if len(text) < WHOLE:
-        found |= {lease for lease in alive if _has_part(lease, text)}
-    return tuple(sorted(found))
+        matches |= {lease for lease in live_leases if _starts_or_ends_with(lease, text)}
+    return tuple(sorted(matches))
 
 
-def _has_part(lease: LeaseId, text: str) -> bool:
-    """Return whether an ID, padded or not, begins or ends with a text."""
+def _starts_or_ends_with(lease: LeaseId, text: str) -> bool:
+    """Return whether a lease ID, padded or not, starts or ends with the text."""
     padded = hex_id(lease)
     return padded.startswith(text) or padded.endswith(text) or f"{lease:x}".startswith(text)
 
 
-def _slips(text: str) -> Iterator[str]:
-    """Yield the texts from which a text differs by one slip."""
-    last = len(text) - (COUNTED if _HEX.fullmatch(text) else 0)
-    for at in range(len(text) + 1):
-        before, after = text[:at], text[at:]
-        yield before + after[1:]
-        yield from (before + digit + after for digit in DIGITS)
-        if at < last:
-            yield from (before + digit + after[1:] for digit in DIGITS)
-            yield before + after[1::-1] + after[2:]
+def _typo_corrections(text: str) -> Iterator[str]:
+    """Yield the strings that result from undoing one typo in the text."""
+    # Replacing or swapping one of the counter digits would find a different lease, not the intended
+    # one. That does not apply to text with a non-hex character, which must be a typo.
+    counter_start = len(text) - (COUNTER_DIGITS if _HEX.fullmatch(text) else 0)
+    for index in range(len(text) + 1):
+        before, after = text[:index], text[index:]
+        yield before + after[1:]  # remove an extra digit
+        yield from (before + digit + after for digit in HEX_DIGITS)  # insert a missing one
+        if index < counter_start:
+            yield from (before + digit + after[1:] for digit in HEX_DIGITS)  # replace a wrong one
+            yield before + after[1::-1] + after[2:]  # swap two neighbors

@@ -1,4 +1,4 @@
-"""Locks as keys in etcd: their holder, their waiters, and their recipe."""
+"""Locks as etcd stores them: their keys, holder, waiters, recipe and kind."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class Recipe:
     __slots__ = ("value",)
 
     value: str
-    """As it appears in JSON, in the history and on screen."""
+    """The name as it appears in JSON, in the history and on screen."""
 
     _known: ClassVar[dict[str, Recipe]] = {}
 
@@ -31,32 +31,31 @@ class Recipe:
     GO_ELECTION: ClassVar[Recipe]
     """Go's concurrency.Election: the same keys, each with a candidate as its value."""
     RW_MUTEX: ClassVar[Recipe]
-    """Go's RWMutex: many readers hold at once, a writer alone."""
+    """Go's RWMutex: held by any number of readers, or by one writer."""
     VITESS: ClassVar[Recipe]
-    """Vitess's locks: a folder of keys that end in their lease, in decimal."""
+    """Vitess locks: a directory of keys that end in their lease ID, in decimal."""
     PATRONI: ClassVar[Recipe]
-    """Patroni's leader key, beside its member keys."""
+    """Patroni's leader key, next to its member keys."""
     PYTHON_ETCD3: ClassVar[Recipe]
-    """python-etcd3's Lock: one key, a 16-byte uuid1 as its value; waiters leave no key."""
+    """python-etcd3's Lock: one key whose value is a 16-byte uuid1. Waiters write no key."""
     SINGLE_KEY: ClassVar[Recipe]
-    """One key with a lease that etcd3gw, OpenStack tooz or node's etcd3 writes as a lock."""
+    """A lock that is one leased key, as written by etcd3gw, OpenStack tooz or Node's etcd3."""
     REGISTRATION: ClassVar[Recipe]
-    """A service's own entry of an unambiguous format: go-zero, Milvus, Kubernetes ..."""
+    """A service registration in an unambiguous format, such as go-zero's or Milvus's."""
     LEASED_KEY: ClassVar[Recipe]
-    """A key with a lease that matches no lock recipe: perhaps a lock, perhaps a registration."""
+    """A leased key that matches no lock recipe. It could be a lock or a registration."""
     UNLEASED_KEY: ClassVar[Recipe]
     """A key without a lease that matches no lock recipe."""
 
     def __new__(cls, value: str) -> Recipe:  # noqa: PYI034 - one object for each name
-        """Return the one object of this name."""
+        """Return the interned instance for this name, creating it on first use."""
         if value not in cls._known:
-            new = super().__new__(cls)
-            new.value = value
-            cls._known[value] = new
+            recipe = super().__new__(cls)
+            recipe.value = value
+            cls._known[value] = recipe
         return cls._known[value]
 
     def __repr__(self) -> str:
-        """Return the name as a test shows it."""
         return f"Recipe({self.value!r})"
 
 
@@ -73,35 +72,40 @@ Recipe.UNLEASED_KEY = Recipe("key-without-lease")
 
 
 class Kind(enum.Enum):
-    """What a key is for, by its recipe or the policy; it decides what is normal."""
+    """
+    What a key is used for, according to its recipe or the policy.
+
+    The kind determines which behavior is normal: a lock should be released, but a leader key need
+    not be.
+    """
 
     LOCK = "lock"
     """Held for a job, then released."""
     ELECTION = "election"
-    """Held as long as its process lives, by design."""
+    """Held for as long as its process lives, by design."""
     REGISTRATION = "registration"
-    """A service's own entry, kept as long as the service lives, by design."""
+    """Announces a service instance, and is kept for as long as that instance lives, by design."""
     DATA = "data"
-    """Data of a known product, which no client competes for."""
+    """Data of a known product. Clients do not compete for it."""
     IGNORE = "ignore"
-    """Skipped, by config."""
+    """Skipped, because the configuration says so."""
     UNKNOWN = "unknown"
-    """No recipe or config gives the kind, so it gets no verdict and is never acted on."""
+    """Neither a recipe nor the configuration gives a kind: no verdict, and no remediation."""
 
 
 class Basis(enum.Enum):
-    """How the kind of a key is known; a verdict is never more confident."""
+    """How a key's kind was determined. This caps the confidence of its verdict."""
 
     POLICY = "policy"
     """Configured with --kind, a [[lock]] or a [[prefix]]."""
     OWN_RECIPE = "own-recipe"
     """Configured with a [[recipe]]."""
     LAYOUT = "layout"
-    """Proven: no other use of etcd writes such keys."""
+    """Proven by the key's layout: no other use of etcd writes such keys."""
     LIKELY = "likely"
-    """The layout usually means this, but has other uses."""
+    """The layout usually indicates this kind, but has other uses too."""
     UNKNOWN = "unknown"
-    """The key gets no verdict."""
+    """The kind is unknown, so the key gets no verdict."""
 
     @property
     def is_certain(self) -> bool:
@@ -110,30 +114,30 @@ class Basis(enum.Enum):
 
 
 class Renewal(enum.Enum):
-    """When a client renews the lease of its key, by design."""
+    """How often a recipe's clients are designed to renew their leases."""
 
     USUAL = "usually"
-    """After a third of the TTL, or a little later."""
+    """Every third of the TTL, or slightly later."""
     RARE = "rarely"
-    """After hours: a scan sees no renewal."""
+    """Hours apart, so a scan will not see a renewal."""
     NEVER = "never"
     """The lock is meant to expire with its lease."""
 
 
 class KnownKind(NamedTuple):
-    """What a key is for, and how that is known."""
+    """A key's kind, together with how it was determined."""
 
     kind: Kind
     basis: Basis
 
     @property
     def may_be_planned(self) -> bool:
-        """Return whether `revoke` and --treat may act on a confirmed leak of it by default."""
+        """Return whether `revoke` and --treat may act on a confirmed leak without an override."""
         return self.kind is Kind.LOCK and self.basis.is_certain
 
 
 CONTENDED_FOR = (Kind.LOCK, Kind.ELECTION)
-"""The kinds with one holder at a time, where a key that never expires blocks everyone."""
+"""The kinds that clients compete for, where a key that never expires blocks everyone."""
 
 
 class LockKey(
@@ -142,7 +146,7 @@ class LockKey(
     gc=False,
     rename={"key": "key_base64", "lease_id": "lease", "value": "value_base64"},
 ):
-    """One key of the scanned range; the journal stores it by these names."""
+    """An etcd key with its metadata. The journal stores these fields, so their names are fixed."""
 
     key: bytes
     create_revision: int
@@ -150,26 +154,27 @@ class LockKey(
     version: int
     lease_id: LeaseId
     value: bytes = b""
-    """The start of the value; no recipe needs more."""
+    """The value, possibly truncated: no recipe needs more than its start."""
     value_size: int = 0
-    """Bytes in the whole value."""
+    """The size of the complete value, in bytes."""
 
     @property
     def has_lease(self) -> bool:
-        """Return whether the key has a lease, without which etcd never deletes it."""
+        """Return whether the key is attached to a lease. Without one, it never expires."""
         return self.lease_id != NO_LEASE
 
     @property
     def hold(self) -> Hold:
-        """Return this hold of the key: a client that locks again writes the key again."""
+        """Return the identity of this key's current hold, which changes when it is recreated."""
         return Hold(self.key, self.create_revision)
 
 
 class Hold(NamedTuple):
     """
-    One key in a queue, from its creation to its deletion.
+    One lifetime of a lock key, from its creation to its deletion.
 
-    A session that unlocks and locks again reuses its key and lease, with a new create revision.
+    The key alone is not enough: a session that unlocks and locks again reuses its key and lease,
+    but gets a new create revision.
     """
 
     key: bytes
@@ -177,7 +182,7 @@ class Hold(NamedTuple):
 
 
 class KeySnapshot(Struct, frozen=True, kw_only=True):
-    """All keys of one prefix at one revision, in the order of the keys."""
+    """The keys under one prefix at one revision, sorted by key."""
 
     asked_at: float
     answered_at: float
@@ -185,9 +190,9 @@ class KeySnapshot(Struct, frozen=True, kw_only=True):
     raft_term: int
     keys: tuple[LockKey, ...]
     left_out: int = 0
-    """The number of keys that were read and need not be examined."""
+    """The number of keys that were read but dropped from `keys`, because they need no analysis."""
     plain: Mapping[bytes, int] = {}
-    """How many of these are plain data, by top folder."""
+    """How many of the dropped keys are plain data, by top-level directory."""
 
 
 class LockId(NamedTuple):
@@ -204,38 +209,37 @@ class Lock(Struct, frozen=True, kw_only=True, gc=False):
     recipe: Recipe
     kind: Kind
     holder: LockKey | None
-    """The key that owns the lock under its recipe; it can be a key of another lock (see below)."""
+    """The key that holds the lock under its recipe. It may be unrelated: see `foreign_holder`."""
     sharers: tuple[LockKey, ...] = ()
-    """
-    The keys that hold it together with the holder, where the recipe allows it; the next oldest
-    first.
-    """
+    """Other keys that hold the lock along with the holder (RWMutex readers), oldest first."""
     waiters: tuple[LockKey, ...] = ()
-    """In the order in which they get the lock."""
+    """The waiting keys, in the order in which they will acquire the lock."""
     foreign_holder: bool = False
     """
-    The holder is not part of the queue, but an unrelated key under the lock's name.
+    Whether the holder is an unrelated key under the lock's name, rather than part of its queue.
 
-    Go's Mutex waits for every older key under its name, whoever wrote it.
-    Source: getOwner in etcd's client/v3/concurrency/mutex.go.
+    Go's Mutex waits for every older key under its name, whoever wrote it. Source: getOwner in
+    etcd's client/v3/concurrency/mutex.go.
     """
     foreign_kind: Kind = Kind.UNKNOWN
-    """What that foreign key is for: even a registration blocks the queue."""
+    """The kind of the foreign holder. Even a registration blocks the queue."""
     basis: Basis = Basis.LAYOUT
-    """How the kind is known; UNKNOWN where the kind is."""
+    """How the kind was determined. Always UNKNOWN if the kind is unknown."""
     foreign_basis: Basis = Basis.UNKNOWN
-    """How the kind of that foreign key is known."""
+    """How the foreign holder's kind was determined."""
     has_fixed_kind: bool = False
-    """It is a known product's leader, registration or data, which config cannot override."""
+    """
+    Whether this is a known product's leader, registration or data, whose kind is not configurable.
+    """
     renewal: Renewal = Renewal.USUAL
-    """When clients of its recipe renew their leases."""
+    """How often this recipe's clients renew their leases."""
     layout: str = ""
-    """The unique name of the recipe that matched; several recipes share one `recipe`."""
+    """The unique name of the `LockRecipe` that matched. Several of those can share one `recipe`."""
     queue_is_whole: bool = True
-    """False where the scanned range might miss keys of the queue: the holder is uncertain."""
+    """False if part of the queue may lie outside the scanned prefix, so the holder is uncertain."""
 
     def __post_init__(self) -> None:
-        """Give an unknown kind no basis."""
+        """Keep `basis` consistent with an unknown kind."""
         if self.kind is Kind.UNKNOWN:
             force_setattr(self, "basis", Basis.UNKNOWN)
 
@@ -246,44 +250,44 @@ class Lock(Struct, frozen=True, kw_only=True, gc=False):
 
     @property
     def owners(self) -> tuple[LockKey, ...]:
-        """Return the holder and those that hold the lock together with it."""
+        """Return all keys that hold the lock: the holder and any sharers."""
         return ((self.holder,) if self.holder else ()) + self.sharers
 
     @property
     def keys(self) -> tuple[LockKey, ...]:
-        """Return holder, sharers and waiters, in the order of the queue."""
+        """Return the holder, sharers and waiters, in queue order."""
         return ((self.holder,) if self.holder else ()) + self.sharers + self.waiters
 
     @property
     def contenders(self) -> tuple[LockKey, ...]:
-        """Return the keys of its own queue: all but a foreign holder."""
+        """Return the lock's own keys in queue order, excluding a foreign holder."""
         return self.keys[1:] if self.foreign_holder else self.keys
 
     @property
     def known_kind(self) -> KnownKind:
-        """Return what the lock is for, and how that is known."""
+        """Return the lock's kind, and how it was determined."""
         return KnownKind(self.kind, self.basis)
 
     @property
     def effective_kind(self) -> KnownKind:
-        """Return the less certain of the lock's kind and its foreign holder's."""
+        """Return the foreign holder's kind if that is uncertain, and otherwise the lock's own."""
         if self.foreign_holder and not self.foreign_basis.is_certain:
             return KnownKind(self.foreign_kind, self.foreign_basis)
         return self.known_kind
 
     @property
     def kind_is_configured(self) -> bool:
-        """Return whether a flag or the policy gave the kind, against the keys' own recipe."""
+        """Return whether the kind comes from a flag or the policy, rather than from the recipe."""
         return self.basis is Basis.POLICY
 
     def kind_of(self, key: LockKey) -> KnownKind:
-        """Return what one of its keys is for, and how that is known."""
+        """Return the kind of one of the lock's keys, which differs only for a foreign holder."""
         if self._is_foreign(key):
             return KnownKind(self.foreign_kind, self.foreign_basis)
         return self.known_kind
 
     def may_be_data(self, key: LockKey) -> bool:
-        """Return whether a key might be data, by its recipe and by the policy."""
+        """Return whether one of the lock's keys could be application data, judging by its kind."""
         kind = self.kind_of(key).kind
         return kind in {Kind.UNKNOWN, Kind.DATA} or (
             self._is_foreign(key) and kind not in CONTENDED_FOR
@@ -294,11 +298,11 @@ class Lock(Struct, frozen=True, kw_only=True, gc=False):
 
 
 WHOLE_CLUSTER = frozenset({b"", b"/"})
-"""The prefixes with which people ask for a whole cluster."""
+"""The prefixes that users pass to scan a whole cluster."""
 
 
 def outermost(prefixes: Iterable[bytes]) -> tuple[bytes, ...]:
-    """Return the prefixes in order, without duplicates and those nested in another."""
+    """Return the prefixes in their original order, without duplicates or nested prefixes."""
     candidates = list(prefixes)
 
     def is_inside_another(prefix: bytes) -> bool:

@@ -1,1 +1,1 @@
-"""How clients store locks: each recipe takes the keys of one."""
+"""Recipes: how client libraries and products lay out their locks as etcd keys."""

@@ -35,7 +35,7 @@ OWN_FIELDS = (
     *("name", "match", "kind", "holder", "waiters"),
     *("lease", "value", "value_begins", "json_fields", "json_lease", "renewed"),
 )
-"""The keys of a [[recipe]] in lockdoctor.toml that decide what a key is."""
+"""The keys of a user-defined [[recipe]] that determine how etcd keys are classified."""
 
 DESCRIBING_FIELDS = ("source", "product", "role", "instance", "owner", "loss", "leader")
 """The keys of a [[recipe]] that describe its product, for the cluster map."""
@@ -48,8 +48,8 @@ _BUILT_IN_FIELDS = (
 )
 """The keys of a built-in recipe; products.toml explains the extra ones."""
 
-_OWN_KINDS = (Kind.LOCK, Kind.ELECTION, Kind.REGISTRATION, Kind.DATA)
-_ROLES = {
+_USER_KINDS = (Kind.LOCK, Kind.ELECTION, Kind.REGISTRATION, Kind.DATA)
+_DEFAULT_ROLES = {
     Kind.LOCK: "lock",
     Kind.ELECTION: "leader",
     Kind.REGISTRATION: "registration",
@@ -57,8 +57,8 @@ _ROLES = {
     Kind.UNKNOWN: "key",
 }
 _SHARED_NAMES = {Kind.REGISTRATION: "registration", Kind.DATA: "data"}
-"""The names in outputs that built-in recipes of a kind share."""
-_OWN_HOLDERS = (
+"""The name that output shows for every built-in recipe of these kinds."""
+_USER_HOLDER_RULES = (
     HolderRule.LOWEST_CREATE_REVISION,
     HolderRule.LOWEST_MOD_REVISION,
     HolderRule.ONLY_KEY,
@@ -66,140 +66,145 @@ _OWN_HOLDERS = (
 
 
 class DeclarationError(ValueError):
-    """A declaration is invalid; the message is one sentence."""
+    """A [[recipe]] table is invalid. The message is one sentence."""
 
     def __init__(self, key: str | None, reason: str) -> None:
-        """Keep the key of the table that is wrong; None for the table itself."""
+        """Record which key of the table is at fault, or None for the table as a whole."""
         super().__init__(reason)
         self.key = key
 
 
 def own_recipe(table: Mapping[str, Any], taken: Iterable[str]) -> LockRecipe:
     """
-    Return the recipe that an operator declares; it states the kind.
+    Parse a user-defined recipe from lockdoctor.toml.
 
     Args:
-        table: One [[recipe]], without unknown keys.
+        table: One [[recipe]] table, already checked for unknown keys.
+        taken: The recipe names that are already in use.
 
     Raises:
-        DeclarationError: It is invalid.
+        DeclarationError: The table is invalid.
     """
-    kind = _kind(table, _OWN_KINDS)
-    name = _name(table)
+    kind = _read_kind(table, _USER_KINDS)
+    name = _read_name(table)
     if name in set(taken):
-        _refuse("name", f"a recipe named {name!r} already exists. Choose another name")
-    return _recipe(table, name, kind, Basis.OWN_RECIPE, _OWN_HOLDERS)
+        _reject("name", f"a recipe named {name!r} already exists. Choose another name")
+    return _build_recipe(table, name, kind, Basis.OWN_RECIPE, _USER_HOLDER_RULES)
 
 
 def built_in_recipe(table: Mapping[str, Any]) -> LockRecipe:
-    """Return a recipe of products.toml or clients.toml."""
+    """Parse a recipe from products.toml or clients.toml."""
     unknown = sorted(set(table) - set(_BUILT_IN_FIELDS))
     if unknown:
-        _refuse(unknown[0], f"unknown key {unknown[0]}")
-    kind = _kind(table, (*_OWN_KINDS, Kind.UNKNOWN))
+        _reject(unknown[0], f"unknown key {unknown[0]}")
+    kind = _read_kind(table, (*_USER_KINDS, Kind.UNKNOWN))
     basis = Basis.LIKELY if table.get("likely") else Basis.LAYOUT
     if kind is Kind.UNKNOWN:
         basis = Basis.UNKNOWN
-    return _recipe(table, _name(table), kind, basis, tuple(HolderRule))
+    return _build_recipe(table, _read_name(table), kind, basis, tuple(HolderRule))
 
 
-def _recipe(
+def _build_recipe(
     table: Mapping[str, Any],
     name: str,
     kind: Kind,
     basis: Basis,
-    holders: tuple[HolderRule, ...],
+    allowed_holders: tuple[HolderRule, ...],
 ) -> LockRecipe:
-    pattern = _pattern(table)
-    shared = _SHARED_NAMES.get(kind)
-    holder = _holder(table, pattern, kind, holders)
+    pattern = _read_pattern(table)
+    shared_name = _SHARED_NAMES.get(kind)
+    holder = _read_holder_rule(table, pattern, kind, allowed_holders)
     return LockRecipe(
         name=name,
-        recipe=Recipe(name if basis is Basis.OWN_RECIPE else table.get("recipe", shared or name)),
+        recipe=Recipe(
+            name if basis is Basis.OWN_RECIPE else table.get("recipe", shared_name or name)
+        ),
         match=pattern,
         kind=kind,
         basis=basis,
         holder=holder,
-        conditions=_conditions(table, pattern),
-        beside=Beside(_texts(table, "beside")) if "beside" in table else None,
-        renewal=_renewal(table),
-        source=_text(table, "source") if "source" in table else "",
+        conditions=_read_conditions(table, pattern),
+        beside=Beside(_read_strings(table, "beside")) if "beside" in table else None,
+        renewal=_read_renewal(table),
+        source=_read_string(table, "source") if "source" in table else "",
         has_several_uses=bool(table.get("several_uses")),
         records_leader=bool(table.get("records_leader")),
-        in_product=_in_product(table, pattern, kind),
+        in_product=_read_product(table, pattern, kind),
     )
 
 
-def _refuse(key: str | None, reason: str) -> NoReturn:
+def _reject(key: str | None, reason: str) -> NoReturn:
     raise DeclarationError(key, reason)
 
 
-def _text(table: Mapping[str, Any], key: str) -> str:
+def _read_string(table: Mapping[str, Any], key: str) -> str:
     text = table[key]
     if not isinstance(text, str) or not text:
-        _refuse(key, "must be a non-empty string")
+        _reject(key, "must be a non-empty string")
     return text
 
 
-def _texts(table: Mapping[str, Any], key: str) -> tuple[str, ...]:
+def _read_strings(table: Mapping[str, Any], key: str) -> tuple[str, ...]:
+    """Read a field that is one string or a list of strings, none of them empty."""
     texts = table[key]
     raw = [texts] if isinstance(texts, str) else texts
     if not isinstance(raw, list) or not raw or not all(isinstance(t, str) for t in raw):
-        _refuse(key, 'must be a string or a list of strings, like ["conn_url", "api_url"]')
+        _reject(key, 'must be a string or a list of strings, like ["conn_url", "api_url"]')
     if not all(raw):
-        _refuse(key, "must not contain an empty string")
+        _reject(key, "must not contain an empty string")
     return tuple(raw)
 
 
-def _switch(table: Mapping[str, Any], key: str) -> bool:
+def _read_bool(table: Mapping[str, Any], key: str) -> bool:
     value = table[key]
     if not isinstance(value, bool):
-        _refuse(key, "must be true or false, without quotes")
+        _reject(key, "must be true or false, without quotes")
     return value
 
 
-def _name(table: Mapping[str, Any]) -> str:
+def _read_name(table: Mapping[str, Any]) -> str:
     if "name" not in table:
-        _refuse(None, "each [[recipe]] needs a name")
-    name = _text(table, "name")
+        _reject(None, "each [[recipe]] needs a name")
+    name = _read_string(table, "name")
     if not name.isprintable():
-        _refuse("name", "contains an unprintable character. Use letters, digits and -")
+        _reject("name", "contains an unprintable character. Use letters, digits and -")
     return name
 
 
-def _kind(table: Mapping[str, Any], kinds: tuple[Kind, ...]) -> Kind:
-    known = {kind.value: kind for kind in kinds}
+def _read_kind(table: Mapping[str, Any], allowed_kinds: tuple[Kind, ...]) -> Kind:
+    by_value = {kind.value: kind for kind in allowed_kinds}
     if "kind" not in table:
-        _refuse(None, f"each [[recipe]] needs a kind: one of {', '.join(known)}")
-    if not isinstance(table["kind"], str) or table["kind"] not in known:
-        _refuse("kind", f"must be one of {', '.join(known)}")
-    return known[table["kind"]]
+        _reject(None, f"each [[recipe]] needs a kind: one of {', '.join(by_value)}")
+    if not isinstance(table["kind"], str) or table["kind"] not in by_value:
+        _reject("kind", f"must be one of {', '.join(by_value)}")
+    return by_value[table["kind"]]
 
 
-def _renewal(table: Mapping[str, Any]) -> Renewal:
+def _read_renewal(table: Mapping[str, Any]) -> Renewal:
     if "renewed" not in table:
         return Renewal.USUAL
-    known = {renewal.value: renewal for renewal in (Renewal.RARE, Renewal.NEVER)}
+    by_value = {renewal.value: renewal for renewal in (Renewal.RARE, Renewal.NEVER)}
     raw = table["renewed"]
-    if not isinstance(raw, str) or raw not in known:
-        _refuse("renewed", f"must be {' or '.join(known)}. Omit it for a normal keepalive")
-    return known[raw]
+    if not isinstance(raw, str) or raw not in by_value:
+        _reject("renewed", f"must be {' or '.join(by_value)}. Omit it for a normal keepalive")
+    return by_value[raw]
 
 
-def _in_product(table: Mapping[str, Any], pattern: KeyPattern, kind: Kind) -> InProduct | None:
-    """Return the recipe's product description; the role defaults to a noun for the kind."""
-    texts = {key: _text(table, key) for key in ("product", "role", "loss") if key in table}
+def _read_product(table: Mapping[str, Any], pattern: KeyPattern, kind: Kind) -> InProduct | None:
+    """Parse a recipe's product description, if any. The role defaults to a noun for the kind."""
+    texts = {key: _read_string(table, key) for key in ("product", "role", "loss") if key in table}
     templates = {
-        key: _template(table, key, pattern) for key in ("instance", "owner", "leader", "paused")
+        key: _read_template(table, key, pattern)
+        for key in ("instance", "owner", "leader", "paused")
     }
     if "product" not in texts:
         for key in ("role", "instance", "owner", "loss", "leader"):
             if key in table:
-                _refuse(key, "has no effect without product. Add product, or remove it")
+                _reject(key, "has no effect without product. Add product, or remove it")
         return None
     return InProduct(
         product=texts["product"],
-        role=texts.get("role", _ROLES[kind]),
+        role=texts.get("role", _DEFAULT_ROLES[kind]),
         loss=texts.get("loss", ""),
         loss_if_paused=table.get("loss_if_paused", ""),
         leader_command=table.get("leader_command", ""),
@@ -207,58 +212,62 @@ def _in_product(table: Mapping[str, Any], pattern: KeyPattern, kind: Kind) -> In
     )
 
 
-def _template(table: Mapping[str, Any], key: str, pattern: KeyPattern) -> Template:
+def _read_template(table: Mapping[str, Any], key: str, pattern: KeyPattern) -> Template:
     if key not in table:
         return Template(("",))
     try:
-        return parse_template(_text(table, key), pattern.names)
+        return parse_template(_read_string(table, key), pattern.names)
     except TemplateError as error:
         raise DeclarationError(key, str(error)) from error
 
 
-def _pattern(table: Mapping[str, Any]) -> KeyPattern:
+def _read_pattern(table: Mapping[str, Any]) -> KeyPattern:
     if "match" not in table:
-        _refuse(None, 'each [[recipe]] needs a match, like "/jobs/{lock}/{lease:hex}"')
+        _reject(None, 'each [[recipe]] needs a match, like "/jobs/{lock}/{lease:hex}"')
     text = table["match"]
     if not isinstance(text, str):
-        _refuse("match", 'must be a string, like "/jobs/{lock}/{lease:hex}"')
+        _reject("match", 'must be a string, like "/jobs/{lock}/{lease:hex}"')
     try:
         return parse_pattern(text)
     except PatternError as error:
         raise DeclarationError("match", str(error)) from error
 
 
-def _holder(
-    table: Mapping[str, Any], pattern: KeyPattern, kind: Kind, holders: tuple[HolderRule, ...]
+def _read_holder_rule(
+    table: Mapping[str, Any],
+    pattern: KeyPattern,
+    kind: Kind,
+    allowed_holders: tuple[HolderRule, ...],
 ) -> HolderRule:
-    """Return who holds; a pattern that goes on after the name of the lock has a queue."""
+    """Parse the holder rule. A lock or election with a queue defaults to the oldest key."""
     has_queue = _has_queue(pattern)
     holder = HolderRule.ONLY_KEY
     if "holder" in table:
-        known = {rule.value: rule for rule in holders}
+        by_value = {rule.value: rule for rule in allowed_holders}
         raw = table["holder"]
-        if not isinstance(raw, str) or raw not in known:
-            _refuse("holder", f"must be one of {', '.join(known)}")
-        holder = known[raw]
+        if not isinstance(raw, str) or raw not in by_value:
+            _reject("holder", f"must be one of {', '.join(by_value)}")
+        holder = by_value[raw]
     elif has_queue and kind in CONTENDED_FOR:
         holder = HolderRule.LOWEST_CREATE_REVISION
     if holder is not HolderRule.ONLY_KEY:
         _require_queue(pattern, holder, has_queue=has_queue)
     if "waiters" in table:
-        _require_waiters(holder, waiters=_switch(table, "waiters"))
+        _require_consistent_waiters(holder, waiters=_read_bool(table, "waiters"))
     return holder
 
 
 def _has_queue(pattern: KeyPattern) -> bool:
-    """Return whether several keys can have one lock's name."""
+    """Return whether the pattern allows several keys per lock, by continuing after its name."""
     names = pattern.names
     return LEASE in names or (LOCK in names and names[-1] != LOCK)
 
 
 def _require_queue(pattern: KeyPattern, holder: HolderRule, *, has_queue: bool) -> None:
+    """Raise DeclarationError unless the pattern gives each lock a queue with a common prefix."""
     names = pattern.names
     if not has_queue:
-        _refuse(
+        _reject(
             "holder",
             f"{holder.value} needs a queue, but each key of this match is a separate lock. Add"
             f" {{lease:hex}} or another placeholder after {{lock}}, or use"
@@ -267,42 +276,43 @@ def _require_queue(pattern: KeyPattern, holder: HolderRule, *, has_queue: bool) 
     if LOCK not in names:
         before = pattern.text.partition("{" + LEASE)[0]
         if not before.endswith("/"):
-            _refuse("match", "no / before {lease}. Add {lock} where the name of the lock ends")
+            _reject("match", "no / before {lease}. Add {lock} where the name of the lock ends")
     elif LEASE in names and names.index(LEASE) < names.index(LOCK):
-        _refuse("match", "{lease} comes before {lock}; the keys of a queue must share a prefix")
+        _reject("match", "{lease} comes before {lock}; the keys of a queue must share a prefix")
 
 
-def _require_waiters(holder: HolderRule, *, waiters: bool) -> None:
+def _require_consistent_waiters(holder: HolderRule, *, waiters: bool) -> None:
+    """Raise DeclarationError if the `waiters` field contradicts the holder rule."""
     if waiters and holder is HolderRule.ONLY_KEY:
-        _refuse(
+        _reject(
             "waiters",
             f'true contradicts holder = "{holder.value}": each waiter needs its own key. Use'
             f' holder = "{HolderRule.LOWEST_CREATE_REVISION.value}"',
         )
     if not waiters and holder is not HolderRule.ONLY_KEY:
-        _refuse(
+        _reject(
             "waiters",
             f'false contradicts holder = "{holder.value}": a queue has waiters. Use'
             f' holder = "{HolderRule.ONLY_KEY.value}"',
         )
 
 
-def _conditions(table: Mapping[str, Any], pattern: KeyPattern) -> tuple[Condition, ...]:
-    """Return the conditions; the cheap ones first."""
+def _read_conditions(table: Mapping[str, Any], pattern: KeyPattern) -> tuple[Condition, ...]:
+    """Parse a recipe's conditions, ordered so that the cheapest are checked first."""
     conditions: list[Condition] = []
     if "lease" in table:
-        conditions.append(HasLease(_switch(table, "lease")))
+        conditions.append(HasLease(_read_bool(table, "lease")))
     if lease := pattern.placeholder(LEASE):
         conditions.append(OwnLease(lease.type))
     if "value" in table:
         forms = {form.value: form for form in ValueForm}
         if not isinstance(table["value"], str) or table["value"] not in forms:
-            _refuse("value", f"must be one of {', '.join(forms)}")
+            _reject("value", f"must be one of {', '.join(forms)}")
         conditions.append(ValueIs(forms[table["value"]]))
     if "value_begins" in table:
-        conditions.append(ValueBegins(_texts(table, "value_begins")))
+        conditions.append(ValueBegins(_read_strings(table, "value_begins")))
     if "json_fields" in table:
-        conditions.append(JsonFields(_texts(table, "json_fields")))
+        conditions.append(JsonFields(_read_strings(table, "json_fields")))
     if "json_lease" in table:
-        conditions.append(JsonLease(_text(table, "json_lease")))
+        conditions.append(JsonLease(_read_string(table, "json_lease")))
     return tuple(conditions)

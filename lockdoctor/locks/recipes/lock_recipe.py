@@ -1,4 +1,4 @@
-"""A recipe: how one client library or product stores a lock as keys."""
+"""`LockRecipe`: how one client library or product lays out a lock as keys."""
 
 from __future__ import annotations
 
@@ -30,51 +30,51 @@ from lockdoctor.locks.recipes.pattern import (
 from lockdoctor.locks.recipes.values import json_members, uuid1_written_at
 
 _VALUE = "value"
-_NAME = re.compile(r"\{([^{}]*)\}")
+_TEMPLATE_PLACEHOLDER = re.compile(r"\{([^{}]*)\}")
 
 
 class ProductKey(NamedTuple):
-    """The role of one key in the product that wrote it."""
+    """The role that a key plays in the product that wrote it."""
 
     product: str
-    """Its name, such as Patroni."""
+    """The product's name, such as Patroni."""
     root: bytes
-    """Its prefix, such as /service. The same name under two roots is two instances."""
+    """The product's prefix, such as /service. The same name under two roots is two instances."""
     instance: bytes
-    """The name that its users gave it, such as shop-db; empty where a root has one instance."""
+    """The name that users gave the instance, such as shop-db. Empty if a root has only one."""
     role: str
-    """A noun that can be counted: leader, member, API server."""
+    """A countable noun, such as leader, member or API server."""
     owner: bytes
-    """Who wrote the key, such as pg2; empty where neither its name nor its value shows it."""
+    """Who wrote the key, such as pg2. Empty if neither its name nor its value says."""
     loss: str
-    """What it means if the key is gone, in one sentence; empty where it means little."""
+    """One sentence on what it means if the key disappears. Empty if that matters little."""
     leader: bytes = b""
-    """For a candidate: the leader key of its election."""
+    """For a candidate's key, the leader key of its election."""
     is_paused: bool = False
     """Whether this key says that automatic failover is turned off."""
     leader_command: str = ""
-    """The product's command that names its leader."""
+    """The product's own command for finding its leader."""
 
 
 class TemplateError(ValueError):
-    """A template names what a key does not have; the message is one sentence."""
+    """A template is invalid. The message is one sentence."""
 
 
 class Template(Struct, frozen=True):
     """
-    Text with parts of a key, such as `{namespace}/{component}`.
+    Text with placeholders that are filled in from a key, such as `{namespace}/{component}`.
 
-    A name is that of a placeholder of the recipe's pattern. `{value}` is the whole value, and
-    `{value.Address}` a field of a JSON value: a text, a number or a list of them.
+    A placeholder refers to one in the recipe's pattern. In addition, `{value}` is the whole value,
+    and `{value.Address}` is a field of a JSON value: a string, a number or a list of those.
     """
 
     parts: tuple[str, ...]
-    """Text and names in turns; text comes first and last."""
+    """Literal text and placeholder names, alternating. Literal text comes first and last."""
 
     def fill(self, match: re.Match[bytes], key: LockKey) -> bytes:
-        """Return the text for one key, or nothing if the key lacks one of the parts."""
+        """Fill in the template from a key. Return b"" if any placeholder but {root} is empty."""
         names = self.parts[1::2]
-        values = [_part(name, match, key) for name in names]
+        values = [_resolve_placeholder(name, match, key) for name in names]
         if not all(value or name == ROOT for name, value in zip(names, values, strict=True)):
             return b""
         texts = [text.encode() for text in self.parts[::2]]
@@ -82,7 +82,7 @@ class Template(Struct, frozen=True):
 
 
 class InProduct(Struct, frozen=True):
-    """What a recipe declares about the product that writes its keys."""
+    """The fields of a recipe that describe its product, with the templates not yet filled in."""
 
     product: str
     role: str
@@ -95,11 +95,12 @@ class InProduct(Struct, frozen=True):
     leader_command: str = ""
 
     def describe(self, match: re.Match[bytes], key: LockKey) -> ProductKey:
-        """Return the role of one key; `match` has the parts of its name."""
+        """Describe a key's role in the product. `match` is the key matched against the pattern."""
         root, instance = match.groupdict().get(ROOT) or b"", self.instance.fill(match, key)
         parent, _, directory = root.rpartition(b"/")
         if instance.isdigit() and parent:
-            # A number alone names nothing. With Citus, Patroni writes /service/shop-db/0/leader.
+            # A bare number is not a useful name, so include its directory. With Citus, Patroni
+            # writes /service/shop-db/0/leader.
             root, instance = parent, directory + b"/" + instance
         return ProductKey(
             product=self.product,
@@ -116,12 +117,12 @@ class InProduct(Struct, frozen=True):
 
 def parse_template(text: str, placeholders: list[str]) -> Template:
     """
-    Return the template in a text.
+    Parse a template that may refer to the value and to the pattern's `placeholders`.
 
     Raises:
-        TemplateError: It names neither the value nor a placeholder of the pattern.
+        TemplateError: It refers to anything else, or has an unmatched brace.
     """
-    parts = tuple(_NAME.split(text))
+    parts = tuple(_TEMPLATE_PLACEHOLDER.split(text))
     for name in parts[1::2]:
         if name not in placeholders and name.partition(".")[0] != _VALUE:
             known = ", ".join(f"{{{part}}}" for part in (*placeholders, _VALUE))
@@ -131,11 +132,13 @@ def parse_template(text: str, placeholders: list[str]) -> Template:
     return Template(parts)
 
 
-def _part(name: str, match: re.Match[bytes], key: LockKey) -> bytes:
+def _resolve_placeholder(name: str, match: re.Match[bytes], key: LockKey) -> bytes:
+    """Look up a placeholder in the key's name or value. Return b"" if it is missing."""
     if name in match.re.groupindex:
         return match[name]
     _, *fields = name.split(".")
     if not fields:
+        # A truncated value would be misleading, so treat it as missing.
         return key.value if len(key.value) == key.value_size else b""
     value: Any = json_members(key)
     for field in fields:
@@ -152,24 +155,24 @@ class HolderRule(enum.Enum):
 
     LOWEST_CREATE_REVISION = "lowest-create-revision"
     LOWEST_MOD_REVISION = "lowest-mod-revision"
-    """The key that was written first; a later write loses the place."""
+    """The least recently written key. Rewriting a key moves it to the back of the queue."""
     READERS_OR_WRITER = "readers-or-writer"
-    """By the last write: a writer alone, or all readers before the first writer."""
+    """In mod revision order: one writer, or all the readers ahead of the first writer."""
     ONLY_KEY = "only-key"
-    """The lock is one key; waiters have no key."""
+    """The lock is a single key, and waiters write no keys."""
 
 
 @dataclass(frozen=True, eq=False, kw_only=True)
 class LockRecipe:
-    """One recipe, as a file declares it: a pattern, conditions, and who holds."""
+    """A parsed [[recipe]] table: a key pattern, further conditions, and who holds the lock."""
 
     name: str
-    """Unique; `recipe` is what outputs show."""
+    """The unique name. Output shows `recipe` instead, which several recipes can share."""
     recipe: Recipe
     match: KeyPattern
     kind: Kind
     basis: Basis = Basis.LAYOUT
-    """How certain the kind is where a key is of this recipe."""
+    """How certain the kind is for a key that matches."""
     holder: HolderRule = HolderRule.ONLY_KEY
     conditions: tuple[Condition, ...] = ()
     beside: Beside | None = None
@@ -179,56 +182,57 @@ class LockRecipe:
     records_leader: bool = False
     """A data key that names a leader in its value, so a scan keeps it."""
     source: str = ""
-    """Where the layout is defined."""
+    """Where the layout is defined, usually in the client's source code."""
     in_product: InProduct | None = None
-    """What such a key is in its product; None for a library that many programs use."""
+    """The keys' role in their product. None for a library that many programs use."""
 
     @cached_property
-    def _after_name(self) -> str:
-        """Return the placeholder that a lock's name ends before; "" if it ends with `{lock}`."""
+    def _placeholder_after_name(self) -> str:
+        """Return "lease" if the lock's name is whatever precedes {lease}, and otherwise ""."""
         return LEASE if self.can_wait and self.match.placeholder(LOCK) is None else ""
 
     @cached_property
     def can_wait(self) -> bool:
-        """Return whether waiters have keys, too."""
+        """Return whether waiters write keys too, and so form a visible queue."""
         return self.holder is not HolderRule.ONLY_KEY
 
-    def may_take(self, *, has_lease: bool, begins: bytes) -> bool:
-        """Return whether a key might match, judging by its lease and its value's first byte."""
-        return all(_may_hold(condition, has_lease, begins) for condition in self.conditions)
+    def may_take(self, *, has_lease: bool, first_byte: bytes) -> bool:
+        """Return whether a key might match, given only its lease and its value's first byte."""
+        return all(_may_meet(condition, has_lease, first_byte) for condition in self.conditions)
 
     @cached_property
     def queue_ending(self) -> bytes:
-        """Return what the keys of a queue have in common after the name of their lock."""
+        """Return the bytes that follow the lock's name in every key of its queue, such as "/"."""
         if not self.can_wait:
             return b""
         parts = list(self.match.parts)
         names = [part if isinstance(part, str) else part.name for part in parts]
-        if self._after_name:
+        if self._placeholder_after_name:
             return b"/"
         after = parts[names.index(LOCK) + 1]
         return after.encode() if isinstance(after, str) else b""
 
     def lock_name(self, key: LockKey) -> bytes | None:
-        """Return the name of the key's lock, or None if the key is not of this recipe."""
+        """Return the name of the key's lock, or None if the key does not match this recipe."""
         match = self.match.regex.fullmatch(key.key)
         if match is None:
             return None
         for condition in self.conditions:
             if not condition.holds(key, match):
                 return None
-        if self._after_name:
-            return key.key[: match.start(self._after_name) - 1]
+        if self._placeholder_after_name:
+            # Drop the lease ID and the slash before it.
+            return key.key[: match.start(self._placeholder_after_name) - 1]
         if not self.can_wait:
             return key.key
         return key.key[: match.end(LOCK)]
 
     def may_be_unleased(self, key: bytes) -> bool:
-        """Return whether a key without a lease can be of this recipe, whatever its value."""
+        """Return whether a key without a lease could match this recipe, judging by its name."""
         return self.match.regex_without_lease.fullmatch(key) is not None
 
     def failed(self, key: LockKey) -> Iterator[Condition]:
-        """Yield the conditions that the key does not meet, where its name matches."""
+        """Yield the conditions that a key fails. Yield nothing if its name does not match."""
         match = self.match.split(key.key)
         if match is not None:
             yield from (
@@ -236,45 +240,45 @@ class LockRecipe:
             )
 
     def folder(self, key: bytes) -> bytes | None:
-        """Return the beginning that a key shares with its neighbors."""
+        """Return the prefix that a key shares with its neighbors, or None if it does not match."""
         return self.match.folder(key)
 
     def queue_prefix(self, name: bytes) -> bytes:
-        """Return the prefix of the keys of the whole queue."""
+        """Return the prefix that covers every key in a lock's queue."""
         return name + self.queue_ending
 
     def order(self, key: LockKey) -> int:
-        """Return the number by which the queue is ordered, the oldest first."""
+        """Return the revision that determines a key's place in the queue. The lowest goes first."""
         return key.mod_revision if self.is_by_write else key.create_revision
 
     @cached_property
     def is_by_write(self) -> bool:
-        """Return whether the queue is ordered by the last write of each key."""
+        """Return whether the queue is ordered by mod revision rather than create revision."""
         return self.holder in {HolderRule.LOWEST_MOD_REVISION, HolderRule.READERS_OR_WRITER}
 
     @cached_property
     def proves_without_lease(self) -> bool:
         """Return whether the kind is certain even if no key of the queue has a lease."""
-        is_stated = self.basis is Basis.OWN_RECIPE
-        return is_stated or not self.can_wait or HasLease(wanted=False) in self.conditions
+        is_user_defined = self.basis is Basis.OWN_RECIPE
+        return is_user_defined or not self.can_wait or HasLease(wanted=False) in self.conditions
 
     @cached_property
     def has_fixed_kind(self) -> bool:
         """
-        Return whether a configured kind cannot override this recipe.
+        Return whether a configured kind cannot override this recipe's kind.
 
-        A lock can always be redeclared: only its users know whether it is really a leader.
+        A lock can always be reconfigured: only its users know whether it is really a leader.
         """
-        is_other = self.kind not in {Kind.LOCK, Kind.UNKNOWN}
-        return is_other and self.basis is not Basis.OWN_RECIPE and not self.has_several_uses
+        is_not_lock = self.kind not in {Kind.LOCK, Kind.UNKNOWN}
+        return is_not_lock and self.basis is not Basis.OWN_RECIPE and not self.has_several_uses
 
     @cached_property
     def known_kind(self) -> KnownKind:
-        """Return the kind of a key of this recipe."""
+        """Return the kind and basis of a key that matches this recipe."""
         return KnownKind(self.kind, self.basis)
 
     def product_key(self, lock: bytes, key: LockKey | None) -> ProductKey | None:
-        """Return what a key is in its product; by the lock's name alone if it is gone."""
+        """Describe a key's role in its product, using only the lock's name if the key is gone."""
         if self.in_product is None:
             return None
         match = self.match.split(key.key) if key else None
@@ -284,28 +288,29 @@ class LockRecipe:
         return self.in_product.describe(match, key) if match else None
 
     def name_of_a_key(self, lock: bytes) -> bytes:
-        """Return a name that a key of a lock can have."""
+        """Make up a key name for a lock, to match the pattern against when its keys are gone."""
         return self.queue_prefix(lock) + b"0" if self.can_wait else lock
 
     def holding(self, queue: Iterable[LockKey]) -> list[LockKey]:
-        """Return the keys that hold the lock, of an ordered queue with at least one key."""
+        """Return the keys that hold the lock, given a non-empty queue in order."""
         if self.holder is not HolderRule.READERS_OR_WRITER:
             return [next(iter(queue))]
-        holding: list[LockKey] = []
+        readers: list[LockKey] = []
         for key in queue:
-            if self._part(key, "mode") == b"write":
-                return holding or [key]
-            holding.append(key)
-        return holding
+            if self._key_part(key, "mode") == b"write":
+                # A writer holds the lock only if no reader is ahead of it.
+                return readers or [key]
+            readers.append(key)
+        return readers
 
     def written_at(self, key: LockKey) -> float | None:
         """
-        Return when the attempt began, in POSIX seconds of the client's clock, or None.
+        Return when the client began acquiring the lock, in Unix time on its own clock, or None.
 
-        Some recipes write this time into the key as `{time:ns}`, some into the value.
+        Some recipes write that time into the key as `{time:ns}`, others into the value as a uuid1.
         """
         if self._has_time:
-            time = self._part(key, "time")
+            time = self._key_part(key, "time")
             return int(time) / 1e9 if time else None
         return uuid1_written_at(key.value)
 
@@ -313,22 +318,24 @@ class LockRecipe:
     def _has_time(self) -> bool:
         return self.match.placeholder("time") is not None
 
-    def _part(self, key: LockKey, name: str) -> bytes | None:
+    def _key_part(self, key: LockKey, name: str) -> bytes | None:
+        """Return the part of a key that matches the named placeholder."""
         match = self.match.split(key.key)
         return match[name] if match else None
 
 
-def _may_hold(condition: Condition, has_lease: bool, begins: bytes) -> bool:  # noqa: FBT001 - two facts on a key
+def _may_meet(condition: Condition, has_lease: bool, first_byte: bytes) -> bool:  # noqa: FBT001 - data, not a mode switch
+    """Return whether a key could meet a condition, given its lease and its value's first byte."""
     match condition:
         case HasLease(wanted):
             return has_lease is wanted
         case ValueIs(ValueForm.EMPTY):
-            return not begins
+            return not first_byte
         case ValueIs(ValueForm.JSON) | JsonFields():
-            return begins == b"{"
+            return first_byte == b"{"
         case JsonLease():
-            return has_lease and begins == b"{"
+            return has_lease and first_byte == b"{"
         case ValueIs() | ValueBegins():
-            return bool(begins)
+            return bool(first_byte)
         case _:
             return True

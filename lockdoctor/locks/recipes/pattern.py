@@ -1,4 +1,4 @@
-"""What a recipe requires of a key: the pattern of its name, and other conditions."""
+"""Parse and match a recipe's key pattern, such as `/jobs/{lock}/{lease:hex}`."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ from lockdoctor.locks.recipes.values import (
 )
 
 LOCK = "lock"
-"""The name of the lock ends here."""
+"""The placeholder with which the lock's name ends."""
 ROOT = "root"
-"""The prefix under which a product is installed."""
+"""The placeholder for the prefix under which a product is installed."""
 LEASE = "lease"
-"""The ID of the key's own lease."""
+"""The placeholder for the ID of the key's own lease."""
 REST = "rest"
-"""The end of the key, slashes included."""
+"""The placeholder for the rest of the key, including slashes."""
 
 TYPES: Mapping[str, str] = {
     "segment": r"[^/]+",
@@ -42,10 +42,10 @@ TYPES: Mapping[str, str] = {
     "url": r"[a-z][a-z0-9+.-]*%3A%2F%2F[^/]+",
 }
 """
-The types of placeholders, with their regular expressions.
+The placeholder types, with their regular expressions.
 
-segment: one byte or more, no slash. path: any bytes, also none. ns: a time in nanoseconds since
-1970, as Go's UnixNano prints it. int64: a decimal number as large as etcd's lease IDs. url: a
+segment: one or more bytes without a slash. path: any bytes, or none. ns: nanoseconds since 1970, as
+Go's UnixNano prints them. int64: a decimal number the size of an etcd lease ID. url: a
 percent-encoded URL.
 """
 
@@ -57,27 +57,27 @@ _LOST_LEASE_TYPES: Mapping[str, str] = {
     "hex": r"[0-9a-f]{12,16}",
     "dec": r"[1-9][0-9]{0,18}",
 }
-"""What the lease of a key without a lease may have looked like; etcd's own IDs are large."""
+"""What a lease ID looks like in a key that lost its lease. Stricter, as etcd's IDs are large."""
 _LOST_LEASE = {form: re.compile(text.encode()) for form, text in _LOST_LEASE_TYPES.items()}
 
 _PLACEHOLDER = re.compile(r"\{([^{}]*)\}")
 _NAME = re.compile(r"[a-z][a-z0-9_]*")
-_WORDS = re.compile(r"[^{}/:|]+(\|[^{}/:|]+)+")
+_ALTERNATIVES = re.compile(r"[^{}/:|]+(\|[^{}/:|]+)+")
 
 
 class PatternError(ValueError):
-    """A pattern is invalid; the message is one sentence without a subject."""
+    """A pattern is invalid. The message is one sentence, worded to follow the field's name."""
 
 
 class Placeholder(Struct, frozen=True):
-    """One part of a key that the pattern leaves open."""
+    """A variable part of a key pattern, written `{name}` or `{name:type}`."""
 
     name: str
     type: str
-    """A name in TYPES, or words with `|` between them."""
+    """A name from TYPES, or alternatives separated by `|`."""
 
     def regex(self, lease_types: Mapping[str, str]) -> str:
-        """Return the regular expression of its text."""
+        """Return the regular expression for this placeholder; `lease_types` is used for {lease}."""
         if self.name == LEASE:
             return lease_types[self.type]
         if self.type in TYPES:
@@ -87,12 +87,13 @@ class Placeholder(Struct, frozen=True):
 
 class KeyPattern(Struct, frozen=True, dict=True):
     """
-    A pattern for whole keys, such as `/jobs/{lock}/{lease:hex}`.
+    A pattern that matches whole keys, such as `/jobs/{lock}/{lease:hex}`.
 
-    Text matches itself. `{name}` or `{name:type}` is a placeholder: see TYPES;
-    `{mode:read|write}` is one of some words. `{lock}`, `{lease}` and `{rest}` have a meaning of
-    their own. A key can be split in one way only: there is at most one placeholder between two
-    slashes, of which a NUL is one, too, and at most one `path`.
+    Literal text matches itself. `{name}` and `{name:type}` are placeholders (see TYPES), and
+    `{mode:read|write}` lists alternatives. `{lock}`, `{lease}` and `{rest}` have special meanings.
+
+    A pattern is never ambiguous: it has at most one `path`, and at most one placeholder between two
+    separators (slash or NUL).
     """
 
     text: str
@@ -102,12 +103,12 @@ class KeyPattern(Struct, frozen=True, dict=True):
         return self.text
 
     def split(self, key: bytes) -> re.Match[bytes] | None:
-        """Return the parts of a key, by the names of the placeholders; None if it differs."""
+        """Match a whole key, with one named group per placeholder. Return None on a mismatch."""
         return self.regex.fullmatch(key)
 
     @cached_property
     def regex(self) -> re.Pattern[bytes]:
-        """Return the regular expression; compiled late, since many patterns meet no key."""
+        """Return the regular expression, compiled lazily since many patterns are never tried."""
         return self._compile(_LEASE_TYPES)
 
     @cached_property
@@ -125,29 +126,32 @@ class KeyPattern(Struct, frozen=True, dict=True):
         return re.compile(regex.encode(), re.DOTALL)
 
     def folder(self, key: bytes) -> bytes | None:
-        """Return the key up to the end of its first placeholder after {root}."""
+        """Return the key up to the end of the first placeholder after {root}, if it matches."""
         match = self.split(key)
-        return key[: match.end(self._first_name)] if match else None
+        return key[: match.end(self._directory_placeholder)] if match else None
 
-    def beginning(self, folder: bytes) -> bytes:
-        """Return the prefix of this pattern's keys in one directory."""
+    def beginning(self, directory: bytes) -> bytes:
+        """Return the prefix that this pattern's keys have in one directory."""
         names = [part if isinstance(part, str) else part.name for part in self.parts]
-        after = self.parts[names.index(self._first_name) + 1 :]
-        return folder + (after[0].encode() if after and isinstance(after[0], str) else b"")
+        after = self.parts[names.index(self._directory_placeholder) + 1 :]
+        return directory + (after[0].encode() if after and isinstance(after[0], str) else b"")
 
     @cached_property
-    def _first_name(self) -> str:
+    def _directory_placeholder(self) -> str:
         return next((name for name in self.names if name != ROOT), ROOT)
 
     @cached_property
     def literal(self) -> bytes:
-        """Return the longest text that every key of the pattern has: a quick test."""
+        """Return the longest literal text in the pattern, for ruling keys out quickly."""
         texts = (part.encode() for part in self.parts if isinstance(part, str))
         return max(texts, key=len, default=b"")
 
     def placeholder(self, name: str) -> Placeholder | None:
-        """Return the placeholder of this name, if there is one."""
-        return next((p for p in self.parts if isinstance(p, Placeholder) and p.name == name), None)
+        """Return the placeholder with this name, or None."""
+        return next(
+            (part for part in self.parts if isinstance(part, Placeholder) and part.name == name),
+            None,
+        )
 
     @property
     def names(self) -> list[str]:
@@ -158,27 +162,28 @@ class KeyPattern(Struct, frozen=True, dict=True):
 @lru_cache(maxsize=512)
 def parse_pattern(text: str) -> KeyPattern:
     """
-    Return the pattern in a text.
+    Parse a key pattern.
 
     Raises:
-        PatternError: The text is no pattern, or could split one key in two ways.
+        PatternError: The pattern is malformed or ambiguous.
     """
-    parts = tuple(_parts(text))
-    _require_one_way(parts)
+    parts = tuple(_split_pattern(text))
+    _require_unambiguous(parts)
     return KeyPattern(text, parts)
 
 
 def lease_text(lease_id: LeaseId, form: str) -> bytes:
-    """Return a lease as keys carry it: in decimal, or in hex without padding."""
+    """Format a lease ID as it appears in keys: in decimal, or in hex without padding."""
     return b"%x" % lease_id if form == "hex" else b"%d" % lease_id
 
 
 def may_be_lost_lease(text: bytes, form: str) -> bool:
-    """Return whether a part of a key without a lease looks like a lease that it lost."""
+    """Return whether part of a key looks like the ID of a lease that the key used to have."""
     return _LOST_LEASE[form].fullmatch(text) is not None
 
 
-def _parts(text: str) -> list[str | Placeholder]:
+def _split_pattern(text: str) -> list[str | Placeholder]:
+    """Split a pattern into literal text and placeholders."""
     if not text:
         raise PatternError(
             "must not be empty. Describe the whole key, like /jobs/{lock}/{lease:hex}"
@@ -186,14 +191,14 @@ def _parts(text: str) -> list[str | Placeholder]:
     parts: list[str | Placeholder] = []
     end = 0
     for match in _PLACEHOLDER.finditer(text):
-        _add_text(parts, text[end : match.start()])
-        parts.append(_placeholder(match[1]))
+        _append_literal(parts, text[end : match.start()])
+        parts.append(_parse_placeholder(match[1]))
         end = match.end()
-    _add_text(parts, text[end:])
+    _append_literal(parts, text[end:])
     return parts
 
 
-def _add_text(parts: list[str | Placeholder], text: str) -> None:
+def _append_literal(parts: list[str | Placeholder], text: str) -> None:
     if "{" in text or "}" in text:
         raise PatternError("unmatched brace. A placeholder is {name} or {name:type}")
     if "*" in text:
@@ -204,67 +209,68 @@ def _add_text(parts: list[str | Placeholder], text: str) -> None:
         parts.append(text)
 
 
-def _placeholder(inside: str) -> Placeholder:
-    name, colon, form = inside.partition(":")
+def _parse_placeholder(inside: str) -> Placeholder:
+    """Parse the text between a placeholder's braces, applying the default type."""
+    name, colon, type_name = inside.partition(":")
     if not _NAME.fullmatch(name):
         raise PatternError(f"{{{inside}}} has an invalid name. Use lowercase letters, digits and _")
     if not colon:
-        form = {REST: "path", LEASE: "hex"}.get(name, "segment")
-    if name == LEASE and form not in _LEASE_TYPES:
+        type_name = {REST: "path", LEASE: "hex"}.get(name, "segment")
+    if name == LEASE and type_name not in _LEASE_TYPES:
         raise PatternError(
-            f"{{{inside}}} cannot have the type {form}. Use {{lease:hex}} or {{lease:dec}}"
+            f"{{{inside}}} cannot have the type {type_name}. Use {{lease:hex}} or {{lease:dec}}"
         )
-    if form not in TYPES and not _WORDS.fullmatch(form):
+    if type_name not in TYPES and not _ALTERNATIVES.fullmatch(type_name):
         known = ", ".join(TYPES)
         raise PatternError(
-            f"{{{inside}}} has the unknown type {form!r}. Use one of {known},"
+            f"{{{inside}}} has the unknown type {type_name!r}. Use one of {known},"
             " or alternatives like read|write"
         )
-    return Placeholder(name, form)
+    return Placeholder(name, type_name)
 
 
-def _require_one_way(parts: tuple[str | Placeholder, ...]) -> None:
-    """Refuse a pattern that could split one key in two ways."""
+def _require_unambiguous(parts: tuple[str | Placeholder, ...]) -> None:
+    """Raise PatternError if the pattern could split one key in two different ways."""
     names = [part.name for part in parts if isinstance(part, Placeholder)]
-    if twice := {name for name in names if names.count(name) > 1}:
-        raise PatternError(f"{{{min(twice)}}} appears twice. Give each placeholder its own name")
-    paths = [p for p in parts if isinstance(p, Placeholder) and p.type == "path"]
+    if duplicates := {name for name in names if names.count(name) > 1}:
+        raise PatternError(
+            f"{{{min(duplicates)}}} appears twice. Give each placeholder its own name"
+        )
+    paths = [part for part in parts if isinstance(part, Placeholder) and part.type == "path"]
     if len(paths) > 1:
         both = " and ".join(f"{{{path.name}}}" for path in paths)
         raise PatternError(f"{both} can both match slashes. Only one placeholder may be a path")
     if REST in names and parts[-1] != Placeholder(REST, "path"):
         raise PatternError("{rest} must come last. Use {name:path} elsewhere")
-    since_slash: str | None = None
+    # Two placeholders need a separator between them. Track the one since the last separator.
+    previous_name: str | None = None
     for part in parts:
         if isinstance(part, str):
-            since_slash = None if "/" in part or "\0" in part else since_slash
-        elif since_slash is not None:
+            previous_name = None if "/" in part or "\0" in part else previous_name
+        elif previous_name is not None:
             raise PatternError(
-                f"{{{since_slash}}} and {{{part.name}}} could split a key in two ways."
+                f"{{{previous_name}}} and {{{part.name}}} could split a key in two ways."
                 " Put a / between them"
             )
         else:
-            since_slash = part.name
-
-
-# Conditions on a key besides its name
+            previous_name = part.name
 
 
 class ValueForm(enum.Enum):
-    """The form of a whole value."""
+    """A format that a recipe can require of a key's whole value."""
 
     EMPTY = "empty"
     NOT_EMPTY = "not-empty"
     UUID = "uuid"
-    """A UUID of any version: its 16 bytes, or its usual text."""
+    """A UUID of any version, as 16 bytes or as canonical text."""
     UUID1_BYTES = "uuid1-bytes"
-    """The 16 bytes of a UUID with a time, as Python's uuid1().bytes."""
+    """A time-based UUID as 16 bytes, like Python's uuid1().bytes."""
     UUID1_TEXT = "uuid1-text"
-    """The text of a UUID with a time."""
+    """A time-based UUID as text."""
     UUID_BASE64 = "uuid-base64"
     """The 16 bytes of a UUID of any version, in Base64."""
     PROCESS = "process"
-    """The name of one process: a UUID, an address with a port, a host with a process ID."""
+    """Identifies one process: a UUID, an address with a port, or a host with a PID."""
     JSON = "json"
     """One JSON object."""
     NUMBER = "number"
@@ -272,68 +278,64 @@ class ValueForm(enum.Enum):
 
 
 class OwnLease(Struct, frozen=True):
-    """`{lease}` in the pattern is the key's lease; without a lease, it looks like one."""
+    """Requires `{lease}` to be the key's own lease ID, or to look like one if it has no lease."""
 
     form: str
 
     def holds(self, key: LockKey, match: re.Match[bytes]) -> bool:
-        """Return whether the key meets the condition."""
         if key.has_lease:
             return match[LEASE] == lease_text(key.lease_id, self.form)
         return may_be_lost_lease(match[LEASE], self.form)
 
 
 class HasLease(Struct, frozen=True):
-    """The key has a lease, or has none."""
+    """Requires the key to have a lease, or to have none."""
 
     wanted: bool
 
     def holds(self, key: LockKey, _: re.Match[bytes]) -> bool:
-        """Return whether the key meets the condition."""
         return key.has_lease is self.wanted
 
 
 class ValueIs(Struct, frozen=True):
-    """The whole value has a form."""
+    """Requires the whole value to be in a certain format."""
 
     form: ValueForm
 
     def holds(self, key: LockKey, _: re.Match[bytes]) -> bool:
-        """Return whether the key meets the condition; a truncated value has no known form."""
+        """Return whether the key meets the condition. A truncated value is only ever NOT_EMPTY."""
         if self.form is ValueForm.NOT_EMPTY:
             return key.value_size > 0
-        return key.value_size == len(key.value) and _FORMS[self.form](key.value)
+        return key.value_size == len(key.value) and _FORM_CHECKS[self.form](key.value)
 
 
 class ValueBegins(Struct, frozen=True):
-    """The value begins with one of some texts."""
+    """Requires the value to start with one of several strings."""
 
     texts: tuple[str, ...]
 
     def holds(self, key: LockKey, _: re.Match[bytes]) -> bool:
-        """Return whether the key meets the condition."""
         return key.value.startswith(tuple(text.encode() for text in self.texts))
 
 
 class JsonFields(Struct, frozen=True):
-    """The value is a JSON object with these fields."""
+    """Requires the value to be a JSON object that has all of these fields."""
 
     names: tuple[str, ...]
 
     def holds(self, key: LockKey, _: re.Match[bytes]) -> bool:
-        """Return whether the key meets the condition."""
-        if not all(name.encode() in key.value for name in self.names):  # as a quick test
+        # A substring search rules out most values without parsing them.
+        if not all(name.encode() in key.value for name in self.names):
             return False
         return set(self.names) <= json_members(key).keys()
 
 
 class JsonLease(Struct, frozen=True):
-    """The value is a JSON object with the key's own lease in one field."""
+    """Requires the value to be a JSON object with the key's own lease ID in the named field."""
 
     name: str
 
     def holds(self, key: LockKey, _: re.Match[bytes]) -> bool:
-        """Return whether the key meets the condition."""
         if not key.has_lease or self.name.encode() not in key.value:
             return False
         return json_members(key).get(self.name) == key.lease_id
@@ -341,9 +343,10 @@ class JsonLease(Struct, frozen=True):
 
 class Beside(Struct, frozen=True):
     """
-    A key of another recipe is beside it: both begin alike, up to the first name after `{root}`.
+    Requires a neighboring key that matches one of the named recipes.
 
-    This takes more than one key, so `grouping` checks it.
+    Neighbors have the same prefix, up to the end of the first placeholder after `{root}`. This
+    involves more than one key, so `grouping` checks it.
     """
 
     names: tuple[str, ...]
@@ -356,11 +359,11 @@ _DIGITS = re.compile(rb"[0-9]+")
 
 
 def _is_uuid1_text(value: bytes) -> bool:
-    match = uuid_in(value) if len(value) != UUID_BYTES else None
-    return match is not None and match.version == 1
+    parsed = uuid_in(value) if len(value) != UUID_BYTES else None
+    return parsed is not None and parsed.version == 1
 
 
-_FORMS: Mapping[ValueForm, Callable[[bytes], bool]] = {
+_FORM_CHECKS: Mapping[ValueForm, Callable[[bytes], bool]] = {
     ValueForm.EMPTY: lambda value: not value,
     ValueForm.UUID: lambda value: uuid_in(value) is not None,
     ValueForm.UUID1_BYTES: lambda value: uuid1_written_at(value) is not None,
@@ -370,4 +373,4 @@ _FORMS: Mapping[ValueForm, Callable[[bytes], bool]] = {
     ValueForm.JSON: lambda value: json_object(value) is not None,
     ValueForm.NUMBER: lambda value: _DIGITS.fullmatch(value) is not None,
 }
-"""Tests of a whole value; NOT_EMPTY needs only its size."""
+"""The check for each value format. NOT_EMPTY is absent, because it needs only the size."""
