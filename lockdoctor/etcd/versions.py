@@ -1,4 +1,4 @@
-"""The releases of etcd with bugs in leases, and how releases guard leases."""
+"""What depends on the etcd release: known lease bugs, and changes in behavior."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from typing import NamedTuple, TypeAlias
 from msgspec import Struct
 
 Line: TypeAlias = tuple[int, int]
-"""A release line, 3.5 for example."""
+"""A release line as (major, minor), such as (3, 5)."""
 
 
 class Version(NamedTuple):
-    """A release of etcd."""
+    """An etcd release number."""
 
     major: int
     minor: int
@@ -21,36 +21,37 @@ class Version(NamedTuple):
 
     @property
     def line(self) -> Line:
-        """Return the release line that it belongs to."""
+        """Return the release line, (major, minor)."""
         return self.major, self.minor
 
 
 TESTED_LINES: tuple[Line, ...] = ((3, 4), (3, 5), (3, 6), (3, 7))
-"""The lines that `make test-matrix` runs, the oldest first."""
+"""The release lines that `make test-matrix` covers, oldest first."""
 
 
 def line_names() -> list[str]:
-    """Return the tested lines as text, such as `3.4`."""
+    """Return the tested release lines as text, such as `3.4`."""
     return [f"{major}.{minor}" for major, minor in TESTED_LINES]
 
 
 class LeaseBug(Struct, frozen=True, kw_only=True):
-    """A bug of some releases of etcd in their leases."""
+    """A lease-related bug in some etcd releases."""
 
     fixed_in: Mapping[Line, int | None]
     """
-    By line, the first patch release without it; None where the line was never fixed. Lines that are
-    not named never had it.
+    The first fixed patch release of each affected line, or None if the line was never fixed.
+
+    Lines that are not listed never had the bug.
     """
     source: str
-    """The issue; selfcheck/pages has what the bug does."""
+    """The etcd issue. `selfcheck/render` describes the bug's effect."""
 
     def is_in(self, version: Version) -> bool:
         """Return whether a release has the bug."""
         if version.line not in self.fixed_in:
             return False
-        fixed = self.fixed_in[version.line]
-        return fixed is None or version.patch < fixed
+        fixed_patch = self.fixed_in[version.line]
+        return fixed_patch is None or version.patch < fixed_patch
 
 
 LEASE_BUGS = (
@@ -61,32 +62,38 @@ LEASE_BUGS = (
     LeaseBug(fixed_in={(3, 4): 38, (3, 5): 23, (3, 6): 5}, source="etcd issue 14758, PR 20590"),
     LeaseBug(fixed_in={(3, 4): None}, source="etcd issue 12291"),
 )
-"""In the order of how much they matter. Source of the releases: the changelogs of etcd."""
+"""The known bugs, most serious first. The fixed releases are from etcd's changelogs."""
 
-_LEASES_NEED_A_USER = {(3, 4): 42, (3, 5): 28, (3, 6): 9}
-"""From these patch releases on. Source: CVE-2026-33413."""
+_LEASE_LIST_RESTRICTED_SINCE = {(3, 4): 42, (3, 5): 28, (3, 6): 9}
+"""The first patch releases that restrict listing leases. Source: CVE-2026-33413."""
 
-_DELETES_WHEN_FULL = {(3, 4): 20, (3, 5): 7}
-"""From these patch releases on. Source: Available in etcd's server/etcdserver/quota.go."""
+_DELETES_WHEN_FULL_SINCE = {(3, 4): 20, (3, 5): 7}
+"""
+The first patch releases that accept a delete-only transaction when the database is full.
+
+Source: Available in etcd's server/etcdserver/quota.go.
+"""
 
 
 def parse_version(text: str) -> Version | None:
-    """Return the version in etcd's text, 3.5.1 or 3.6.0-rc.1, or None."""
+    """Parse a version such as 3.5.1 or 3.6.0-rc.1, or return None."""
     match = re.match(r"(\d{1,9})\.(\d{1,9})\.(\d{1,9})(?!\d)", text, re.ASCII)
     return Version(*map(int, match.groups())) if match else None
 
 
 def bugs_in(version: Version) -> tuple[LeaseBug, ...]:
-    """Return the bugs that a release has."""
+    """Return the known lease bugs that affect a release."""
     return tuple(bug for bug in LEASE_BUGS if bug.is_in(version))
 
 
 def deletes_when_full(version: Version) -> bool:
-    """Return whether a full etcd takes a transaction that only deletes keys."""
-    return version.patch >= _DELETES_WHEN_FULL.get(version.line, 0)
+    """Return whether a release accepts a delete-only transaction when its database is full."""
+    return version.patch >= _DELETES_WHEN_FULL_SINCE.get(version.line, 0)
 
 
 def guards_leases(version: Version) -> bool:
-    """Return whether only users who may read every key on a lease may list leases."""
-    since = _LEASES_NEED_A_USER.get(version.line)
-    return version.line > max(_LEASES_NEED_A_USER) if since is None else version.patch >= since
+    """Return whether a release lets a user list leases only if it may read every leased key."""
+    first_patch = _LEASE_LIST_RESTRICTED_SINCE.get(version.line)
+    if first_patch is None:
+        return version.line > max(_LEASE_LIST_RESTRICTED_SINCE)
+    return version.patch >= first_patch

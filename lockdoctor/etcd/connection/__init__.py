@@ -1,1 +1,1 @@
-"""The connection to a cluster: endpoints, members, TLS, tokens, errors."""
+"""Connecting to a cluster: endpoints, member selection, TLS, authentication and errors."""

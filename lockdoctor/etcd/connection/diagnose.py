@@ -1,8 +1,8 @@
 """
-Finds out with a plain socket why an endpoint does not answer as an etcd member.
+Work out why an endpoint does not respond like an etcd member, using a plain socket.
 
-gRPC reports "failed to connect" for a closed port, a wrong certificate and another protocol
-alike. This module finds out which one it is.
+gRPC reports the same "failed to connect" for a closed port, a bad certificate and the wrong
+protocol. This module tells them apart.
 """
 
 from __future__ import annotations
@@ -23,46 +23,42 @@ ONLY_HTTP = "this etcd port serves only HTTP, not gRPC: use an address from --li
 """With --listen-client-http-urls, etcd serves HTTP and gRPC on different ports."""
 
 HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-SETTINGS = b"\0\0\0\x04\0\0\0\0\0"
-"""The first frame of both sides, without settings; its fourth byte is its type."""
+EMPTY_SETTINGS_FRAME = b"\0\0\0\x04\0\0\0\0\0"
+"""An empty SETTINGS frame, the first frame that each side sends. Byte 3 is the frame type."""
 
-MAX_BYTES = 4096
+MAX_RESPONSE_BYTES = 4096
 ALERT_TIMEOUT_S = 0.25
-NOT_TLS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "UNEXPECTED_EOF_WHILE_READING")
-REFUSED_CERTIFICATE = (
+NOT_TLS_REASONS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "UNEXPECTED_EOF_WHILE_READING")
+CLIENT_CERTIFICATE_ALERTS = (
     *("CERTIFICATE_REQUIRED", "BAD_CERTIFICATE", "UNKNOWN_CA", "HANDSHAKE_FAILURE"),
     *("CERTIFICATE_EXPIRED", "CERTIFICATE_UNKNOWN", "UNSUPPORTED_CERTIFICATE"),
 )
 
 NOT_YET_VALID, EXPIRED, SELF_SIGNED, WRONG_HOST, WRONG_ADDRESS = 9, 10, 18, 62, 64
-"""
-OpenSSL's reasons to distrust a certificate.
-
-Source: X509_V_ERR_* in its x509_vfy.h.
-"""
+"""OpenSSL's certificate verification error codes. Source: X509_V_ERR_* in x509_vfy.h."""
 
 MAX_NAMES = 8
-"""Maximum names of a certificate in a message."""
+"""The most names from a certificate to list in a message."""
 
 
 async def uses_no_tls(endpoint: Endpoint, timeout_s: float) -> bool:
-    """Return whether an endpoint accepts gRPC without TLS."""
+    """Return whether an endpoint accepts plaintext HTTP/2, and so gRPC without TLS."""
     try:
         return await asyncio.wait_for(_serves_http2(endpoint), timeout_s)
     except (TimeoutError, asyncio.TimeoutError, OSError):
         return False
 
 
-async def explain(endpoint: Endpoint, tls: TlsFiles, timeout_s: float, otherwise: str) -> str:
+async def explain(endpoint: Endpoint, tls: TlsFiles, timeout_s: float, fallback: str) -> str:
     """
-    Return in a few words what is wrong at an endpoint.
+    Probe an endpoint, and return a short description of what is wrong with it.
 
     Args:
-        tls: The trusted certificates and the client's own, for an endpoint with TLS.
-        otherwise: The text where the endpoint looks like a working etcd member.
+        tls: The TLS settings, used if the endpoint uses TLS.
+        fallback: What to return if the endpoint looks like a working etcd member.
     """
     try:
-        return await asyncio.wait_for(_explain(endpoint, tls, otherwise), timeout_s)
+        return await asyncio.wait_for(_explain(endpoint, tls, fallback), timeout_s)
     except (TimeoutError, asyncio.TimeoutError):
         return f"no answer within {timeout_s:g}s"
     except socket.gaierror:
@@ -73,36 +69,37 @@ async def explain(endpoint: Endpoint, tls: TlsFiles, timeout_s: float, otherwise
         return one_line(error.strerror or str(error))
 
 
-async def _explain(endpoint: Endpoint, tls: TlsFiles, otherwise: str) -> str:
+async def _explain(endpoint: Endpoint, tls: TlsFiles, fallback: str) -> str:
     if endpoint.uses_tls:
-        return await _explain_tls(endpoint, tls, otherwise)
-    answer = await _probe_without_tls(endpoint)
-    if answer:
-        is_etcd = b"etcdserver" in answer
-        only_http = is_etcd and not await _serves_http2(endpoint)
-        return ONLY_HTTP if only_http else _what_answers(answer, otherwise)
+        return await _explain_tls(endpoint, tls, fallback)
+    response = await _probe_without_tls(endpoint)
+    if response:
+        # etcd's /version response has an "etcdserver" field.
+        if b"etcdserver" in response and not await _serves_http2(endpoint):
+            return ONLY_HTTP
+        return _describe_server(response, fallback)
     if await _speaks_tls(endpoint):
         return f"it expects TLS: use {endpoint.with_scheme('https')}"
     return "the server is not etcd: check the port"
 
 
-async def _explain_tls(endpoint: Endpoint, tls: TlsFiles, otherwise: str) -> str:
+async def _explain_tls(endpoint: Endpoint, tls: TlsFiles, fallback: str) -> str:
     try:
-        answer = (await probe(endpoint, tls.context(), tls.name_of(endpoint.host))).answer
+        response = (await probe(endpoint, tls.context(), tls.name_of(endpoint.host))).answer
     except ssl.SSLCertVerificationError as error:
         return await _explain_certificate(endpoint, tls, error)
     except (ssl.SSLError, ConnectionResetError) as error:
         return await _explain_alert(endpoint, tls, getattr(error, "reason", None) or "")
-    return _what_answers(answer, otherwise) if answer else otherwise
+    return _describe_server(response, fallback) if response else fallback
 
 
 async def _explain_certificate(
     endpoint: Endpoint, tls: TlsFiles, error: ssl.SSLCertVerificationError
 ) -> str:
-    """Return what is wrong with a member's certificate, and what to do."""
+    """Explain why a member's certificate failed verification, and how to fix it."""
     code = error.verify_code
     if code in {WRONG_HOST, WRONG_ADDRESS}:
-        return await _explain_name(endpoint, tls)
+        return await _explain_name_mismatch(endpoint, tls)
     if code == EXPIRED:
         return "its certificate, or its CA's, has expired: renew it, or fix this host's clock"
     if code == NOT_YET_VALID:
@@ -115,11 +112,12 @@ async def _explain_certificate(
     return f"{problem}: {one_line(str(tls.cacert))} is not the CA that signed it, check --cacert"
 
 
-async def _explain_name(endpoint: Endpoint, tls: TlsFiles) -> str:
+async def _explain_name_mismatch(endpoint: Endpoint, tls: TlsFiles) -> str:
+    """Explain a hostname mismatch, listing the names that the certificate is valid for."""
     problem = f"its certificate is not for {one_line(tls.name_of(endpoint.host))}"
     try:
-        names = await _certified_names(endpoint, tls)
-    except OSError:  # the server wants a client certificate before it shows its own
+        names = await _read_certificate_names(endpoint, tls)
+    except OSError:  # the server requires a client certificate before it shows its own
         return f"{problem}: use a name from the certificate"
     listed = ", ".join(names[:MAX_NAMES]) + (" ..." if len(names) > MAX_NAMES else "")
     if not names:
@@ -129,8 +127,8 @@ async def _explain_name(endpoint: Endpoint, tls: TlsFiles) -> str:
     return f"{problem}: use a name from the certificate: {listed}"
 
 
-async def _certified_names(endpoint: Endpoint, tls: TlsFiles) -> list[str]:
-    """Read the names of a certificate that is trusted except for its name."""
+async def _read_certificate_names(endpoint: Endpoint, tls: TlsFiles) -> list[str]:
+    """Return the subject alternative names of a certificate that is valid but for its name."""
     context = tls.context()
     context.check_hostname = False
     _, writer = await asyncio.open_connection(
@@ -142,33 +140,32 @@ async def _certified_names(endpoint: Endpoint, tls: TlsFiles) -> list[str]:
 
 
 async def _explain_alert(endpoint: Endpoint, tls: TlsFiles, reason: str) -> str:
-    """Distinguish a server that wants another client certificate from one without TLS."""
-    if any(part in reason for part in REFUSED_CERTIFICATE):
+    """Explain a failed handshake: a rejected client certificate, or a server without TLS."""
+    if any(part in reason for part in CLIENT_CERTIFICATE_ALERTS):
         if tls.cert is not None:
             return "it rejected the client certificate: check --cert and --key"
         return "it requires a client certificate: pass --cert and --key"
     if await _probe_without_tls(endpoint):
         return f"it does not use TLS: use {endpoint.with_scheme('http')}"
-    return (
-        "it does not speak TLS"
-        if reason in NOT_TLS
-        else f"TLS failed ({one_line(reason) or 'reset'})"
-    )
+    if reason in NOT_TLS_REASONS:
+        return "it does not speak TLS"
+    return f"TLS failed ({one_line(reason) or 'reset'})"
 
 
-def _what_answers(answer: bytes, otherwise: str) -> str:
-    if b"etcdserver" in answer:
-        return otherwise
-    if re.match(rb"HTTP/\d", answer):
+def _describe_server(response: bytes, fallback: str) -> str:
+    """Describe the server that sent a /version response. Return `fallback` if it is etcd."""
+    if b"etcdserver" in response:
+        return fallback
+    if re.match(rb"HTTP/\d", response):
         return "the server speaks HTTP, but is not etcd: check the port"
     return "the server is not etcd: check the port"
 
 
 async def _probe_without_tls(endpoint: Endpoint) -> bytes:
     """
-    Send a request without TLS.
+    Request /version without TLS, and return the response.
 
-    A server that waits for a handshake might close or reset the connection.
+    A TLS server may close or reset the connection instead, which gives an empty response.
     """
     with contextlib.suppress(ConnectionResetError, BrokenPipeError):
         return (await probe(endpoint, None)).answer
@@ -176,23 +173,23 @@ async def _probe_without_tls(endpoint: Endpoint) -> bytes:
 
 
 class ProbeResponse(NamedTuple):
-    """The response over a plain socket."""
+    """The result of requesting /version over a plain socket."""
 
     answer: bytes
-    """The beginning of the response with its headers; empty without a response."""
+    """The start of the response, including its headers. Empty if there was none."""
     certificate: Mapping[str, Any] | None
-    """The server's certificate, if it is trusted; see SSLSocket.getpeercert."""
+    """The server's certificate, if it was verified, in the format of SSLSocket.getpeercert."""
 
 
 async def probe(
     endpoint: Endpoint, context: ssl.SSLContext | None, server_name: str | None = None
 ) -> ProbeResponse:
     """
-    Request etcd's version, which its client port serves over HTTP/1.1.
+    Request /version, which etcd's client port serves over HTTP/1.1.
 
     Args:
-        context: The TLS context; None is plain.
-        server_name: The name that the certificate must have; None is the endpoint's host.
+        context: The TLS context, or None for plaintext.
+        server_name: The name that the certificate must have. Defaults to the endpoint's host.
     """
     with logged_call("GET /version", endpoint):
         reader, writer = await asyncio.open_connection(
@@ -205,27 +202,28 @@ async def probe(
             if context is not None:
                 await _wait_for_alert(reader)
             writer.write(b"GET /version HTTP/1.1\r\nHost: etcd\r\nConnection: close\r\n\r\n")
-            return ProbeResponse(await _read(reader), writer.get_extra_info("peercert"))
+            return ProbeResponse(await _read_response(reader), writer.get_extra_info("peercert"))
         finally:
             writer.transport.abort()
 
 
 async def _wait_for_alert(reader: asyncio.StreamReader) -> None:
     """
-    Wait for the server to refuse the client certificate.
+    Give the server a moment to reject the client certificate.
 
-    TLS 1.3 does so after the handshake. A pending request would turn the refusal into a reset.
+    In TLS 1.3, the rejection comes after the handshake. If a request were already pending, it would
+    arrive as a connection reset instead of an alert.
     """
     with contextlib.suppress(TimeoutError, asyncio.TimeoutError, asyncio.IncompleteReadError):
-        # An etcd member sends no data before a request, so no answer is lost.
+        # etcd sends nothing before a request, so this read cannot consume part of a response.
         await asyncio.wait_for(reader.readexactly(1), ALERT_TIMEOUT_S)
 
 
-async def _read(reader: asyncio.StreamReader) -> bytes:
-    answer = b""
-    while len(answer) < MAX_BYTES and (more := await reader.read(MAX_BYTES)):
-        answer += more
-    return answer
+async def _read_response(reader: asyncio.StreamReader) -> bytes:
+    response = b""
+    while len(response) < MAX_RESPONSE_BYTES and (chunk := await reader.read(MAX_RESPONSE_BYTES)):
+        response += chunk
+    return response
 
 
 async def _serves_http2(endpoint: Endpoint) -> bool:
@@ -233,8 +231,10 @@ async def _serves_http2(endpoint: Endpoint) -> bool:
     with logged_call("HTTP/2", endpoint):
         reader, writer = await asyncio.open_connection(endpoint.host, endpoint.port)
         try:
-            writer.write(HTTP2_PREFACE + SETTINGS)
-            return (await reader.readexactly(len(SETTINGS)))[3] == SETTINGS[3]
+            writer.write(HTTP2_PREFACE + EMPTY_SETTINGS_FRAME)
+            return (await reader.readexactly(len(EMPTY_SETTINGS_FRAME)))[3] == EMPTY_SETTINGS_FRAME[
+                3
+            ]
         except (asyncio.IncompleteReadError, ConnectionResetError, BrokenPipeError):
             return False
         finally:
@@ -243,13 +243,13 @@ async def _serves_http2(endpoint: Endpoint) -> bool:
 
 async def _speaks_tls(endpoint: Endpoint) -> bool:
     """Return whether the endpoint completes a TLS handshake, without verification."""
-    trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    trusting.check_hostname = False
-    trusting.verify_mode = ssl.CERT_NONE
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
     try:
-        await probe(endpoint, trusting)
+        await probe(endpoint, context)
     except (ssl.SSLEOFError, ConnectionResetError, BrokenPipeError):
         return False
     except ssl.SSLError as error:
-        return error.reason not in NOT_TLS
+        return error.reason not in NOT_TLS_REASONS
     return True

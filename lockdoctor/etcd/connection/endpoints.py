@@ -1,4 +1,4 @@
-"""Where the members are, and the TLS with which they are reached."""
+"""Parse endpoints, and discover them through DNS SRV records."""
 
 from __future__ import annotations
 
@@ -20,46 +20,46 @@ MAX_PORT = 65535
 LOOPBACK = "127.0.0.1"
 SCHEMES = ("http", "https")
 
-SERVICES = (("https", "etcd-client-ssl"), ("http", "etcd-client"))
-"""Schemes with the names of their records. Source: etcd's client/pkg/srv/srv.go."""
+SRV_SERVICES = (("https", "etcd-client-ssl"), ("http", "etcd-client"))
+"""The SRV service name for each scheme. Source: etcd's client/pkg/srv/srv.go."""
 
 
-_API = re.compile(r"/*(?:(?:v[23]\w*|health|version|metrics)(?:/.*)?)?")
-"""Paths that etcd itself serves over HTTP; all of them are at the address of its gRPC API."""
+_API_PATH = re.compile(r"/*(?:(?:v[23]\w*|health|version|metrics)(?:/.*)?)?")
+"""URL paths that an endpoint may have: etcd serves them at the same address as its gRPC API."""
 
-_ADDRESS = re.compile(
+_LOOSE_ADDRESS = re.compile(
     r"(?:([a-z][a-z0-9+.]*)(?::/{1,2}|//))?"
     r"(?:(\[[0-9a-f:]+\]|[0-9a-z_.-]*|[0-9a-f:]+):)?(\d{1,5})(?:/.*)?",
     re.IGNORECASE,
 )
-"""A scheme, a host and a port, also in forms that are not valid, like tcp://host:1 or 2379."""
+"""Loosely matches scheme, host and port, to suggest a fix for input like tcp://host:1 or 2379."""
 
 
 class Endpoint(Struct, frozen=True):
-    """The address at which one member answers its clients."""
+    """The address at which one member serves clients."""
 
     text: str
-    """The text as the user wrote it."""
+    """The endpoint as the user wrote it."""
     host: str
-    """A name or an address; IPv6 without brackets."""
+    """A hostname or an IP address. IPv6 addresses have no brackets."""
     port: int
     uses_tls: bool
 
     @property
     def address(self) -> str:
-        """Return host and port."""
+        """Return `host:port`, with brackets around an IPv6 address."""
         host = f"[{self.host}]" if ":" in self.host else self.host
         return f"{host}:{self.port}"
 
     @property
     def shown(self) -> str:
-        """Return the text, with the port that is used where the text has none."""
+        """Return the endpoint as the user wrote it, adding the default port if that was omitted."""
         has_port = self.text.rstrip("/").endswith(f":{self.port}") or self.port != DEFAULT_PORT
         return self.text if has_port else f"{self.text}, port {self.port}"
 
     @property
     def target(self) -> str:
-        """Return the endpoint in gRPC's form."""
+        """Return the endpoint as a gRPC channel target."""
         return f"dns:///{self.address}"
 
     def with_scheme(self, scheme: str) -> str:
@@ -69,15 +69,15 @@ class Endpoint(Struct, frozen=True):
 
 def parse_endpoint(text: str, *, bare_uses_tls: bool) -> Endpoint:
     """
-    Parse an endpoint; without a port it gets etcd's own, 2379.
+    Parse an endpoint. The port defaults to 2379.
 
     Args:
         text: `http://host:port`, `https://host:port`, `host:port` or `[::1]:2379`.
-        bare_uses_tls: Whether an endpoint without a scheme uses TLS. With etcdctl it does where
-            TLS files are given.
+        bare_uses_tls: Whether an endpoint without a scheme uses TLS. In etcdctl, it does if TLS
+            files are given.
 
     Raises:
-        ConfigError: It has another form. A password in it is not repeated.
+        ConfigError: The endpoint is malformed. The message never repeats a password in it.
     """
     if "@" in text:
         raise ConfigError(
@@ -91,36 +91,36 @@ def parse_endpoint(text: str, *, bare_uses_tls: bool) -> Endpoint:
         host, port = parts.hostname, parts.port or DEFAULT_PORT
     except ValueError:
         host, port = None, 0
-    is_known = not has_scheme or scheme in SCHEMES
-    if not host or host.isdecimal() or not is_known or not _API.fullmatch(parts.path):
-        raise ConfigError(f"{text!r} is not a valid endpoint. Write {_meant(text)}.")
+    is_valid_scheme = not has_scheme or scheme in SCHEMES
+    if not host or host.isdecimal() or not is_valid_scheme or not _API_PATH.fullmatch(parts.path):
+        raise ConfigError(f"{text!r} is not a valid endpoint. Write {_suggest_endpoint(text)}.")
     return Endpoint(text, host, port, scheme == "https" if has_scheme else bare_uses_tls)
 
 
-def _meant(text: str) -> str:
-    """Return the endpoint that a text probably means, else an example."""
-    match = _ADDRESS.fullmatch(text)
+def _suggest_endpoint(text: str) -> str:
+    """Suggest the endpoint that the user probably meant, or else an example."""
+    match = _LOOSE_ADDRESS.fullmatch(text)
     if match is None or int(match[3]) > MAX_PORT:
         return "it like https://10.0.0.1:2379"
     scheme, host = (match[1] or "").lower(), (match[2] or LOOPBACK).strip("[]")
-    meant = Endpoint(text, host, int(match[3]), uses_tls=scheme == "https")
-    return meant.with_scheme(scheme) if scheme in SCHEMES else meant.address
+    suggestion = Endpoint(text, host, int(match[3]), uses_tls=scheme == "https")
+    return suggestion.with_scheme(scheme) if scheme in SCHEMES else suggestion.address
 
 
 def discover(domain: str, name: str = "") -> tuple[str, ...]:
     """
-    Return the endpoints of a domain's SRV records as URLs, those with TLS first.
+    Look up a domain's SRV records, and return their endpoints as URLs, TLS ones first.
 
     Args:
-        domain: The domain of the records.
-        name: The suffix of the service's name; empty without one.
+        domain: The value of --discovery-srv.
+        name: The value of --discovery-srv-name, a suffix for the service name.
 
     Raises:
-        ConfigError: The package that reads SRV records is not installed.
-        ClusterUnreachableError: There are no such records, or DNS does not answer.
+        ConfigError: dnspython is not installed.
+        ClusterUnreachableError: There are no such records, or DNS did not respond.
     """
     try:
-        from dns.exception import DNSException  # noqa: PLC0415  # an extra
+        from dns.exception import DNSException  # noqa: PLC0415  # an optional dependency
         from dns.resolver import NXDOMAIN, NoAnswer, resolve  # noqa: PLC0415
     except ImportError as error:
         raise ConfigError(
@@ -130,7 +130,7 @@ def discover(domain: str, name: str = "") -> tuple[str, ...]:
     suffix = f"-{name}" if name else ""
     endpoints: list[str] = []
     failures: list[str] = []
-    for scheme, service in SERVICES:
+    for scheme, service in SRV_SERVICES:
         record = f"_{service}{suffix}._tcp.{domain}"
         try:
             answer = resolve(record, "SRV", search=True)
@@ -163,27 +163,29 @@ SYSTEM_ROOTS = (
     "/etc/ssl/cert.pem",
 )
 """
-The systems' files of trusted certificates; gRPC's default is its own list.
+Where Linux distributions keep their CA bundle. By default, gRPC would use its own list.
 
-Source: Go's crypto/x509/root_linux.go, since etcdctl trusts these.
+Source: Go's crypto/x509/root_linux.go, so that lockdoctor trusts what etcdctl trusts.
 """
 
 
 def system_roots() -> str | None:
-    """Return the system's file of trusted certificates; None if it has none."""
+    """Return the path of the system's CA bundle, or None if there is none."""
     default = ssl.get_default_verify_paths().cafile
-    return next((p for p in (default, *SYSTEM_ROOTS) if p and os.access(p, os.R_OK)), None)
+    return next(
+        (path for path in (default, *SYSTEM_ROOTS) if path and os.access(path, os.R_OK)), None
+    )
 
 
 class TlsFiles(Struct, frozen=True, kw_only=True):
-    """The trusted certificates, and the client's own."""
+    """The TLS settings: which CAs to trust, the client certificate, and how to verify servers."""
 
     cacert: PathName | None = None
-    """The file of trusted signers; None trusts the system's certificates."""
+    """The CA bundle. None uses the system's."""
     cert: PathName | None = None
     key: PathName | None = None
     server_name: str | None = None
-    """The name that the server's certificate must have; None: the endpoint's host."""
+    """The name that the server's certificate must have. None uses the endpoint's host."""
     is_verified: bool = True
     """False accepts any certificate, as etcdctl does with --insecure-skip-tls-verify."""
     is_demanded: bool = False
@@ -201,15 +203,15 @@ class TlsFiles(Struct, frozen=True, kw_only=True):
 
     @property
     def is_only_implied(self) -> bool:
-        """Return whether only `is_verified` makes an endpoint without a scheme use TLS."""
+        """Return whether TLS is on only because --insecure-skip-tls-verify implies it."""
         return self.is_given and not replace(self, is_verified=True).is_given
 
     def name_of(self, host: str) -> str:
-        """Return the name that the certificate of this host must have."""
+        """Return the name that this host's certificate must have."""
         return self.server_name or host
 
     def roots(self) -> bytes | None:
-        """Read the trusted certificates; None if the system has no file of them."""
+        """Read the CA bundle. Return None if none is configured and the system has none."""
         if self.cacert is not None:
             return _read_pem(self.cacert)
         bundle = system_roots()
@@ -217,10 +219,10 @@ class TlsFiles(Struct, frozen=True, kw_only=True):
 
     def client_pair(self) -> tuple[bytes, bytes] | tuple[None, None]:
         """
-        Read the client certificate and its key.
+        Read the client certificate and its key. Return (None, None) if neither is configured.
 
         Raises:
-            ConfigError: One of them is missing, or cannot be read.
+            ConfigError: Only one of them is configured, or one cannot be read.
         """
         if self.cert is None and self.key is None:
             return None, None
@@ -229,7 +231,7 @@ class TlsFiles(Struct, frozen=True, kw_only=True):
         return read_bytes(self.cert, CERTIFICATE), read_bytes(self.key, PRIVATE_KEY)
 
     def context(self) -> ssl.SSLContext:
-        """Build the context for Python's ssl module, which also checks the files."""
+        """Build an `ssl.SSLContext` from these settings. Raises ConfigError for a bad file."""
         context = ssl.create_default_context()
         # Python 3.13 has stricter checks for certificates than gRPC and Go.
         context.verify_flags &= ~getattr(ssl, "VERIFY_X509_STRICT", 0)
@@ -237,7 +239,7 @@ class TlsFiles(Struct, frozen=True, kw_only=True):
         if roots is not None:
             self._load_roots(context, roots)
         if self.client_pair() != (None, None):
-            self._load_pair(context)
+            self._load_client_certificate(context)
         if not self.is_verified:
             context.check_hostname = False
             context.verify_mode = ssl.CERT_NONE
@@ -251,9 +253,9 @@ class TlsFiles(Struct, frozen=True, kw_only=True):
                 f"The CA certificate {self.cacert} contains no PEM certificates. Check --cacert."
             ) from error
 
-    def _load_pair(self, context: ssl.SSLContext) -> None:
+    def _load_client_certificate(self, context: ssl.SSLContext) -> None:
         try:
-            # Without a password function, OpenSSL would ask for an encrypted key's password.
+            # Without a password callback, OpenSSL would prompt for an encrypted key's password.
             context.load_cert_chain(str(self.cert), str(self.key), password=lambda: b"")
         except ssl.SSLError as error:
             raise ConfigError(

@@ -1,10 +1,10 @@
 """
-Reads a member's identity: from its status, or from another answer's header.
+Read a member's identity from its status, or else from another response's header.
 
-etcd 3.4.42 to 3.4.45, 3.5.28 to 3.5.31 and 3.6.0 to 3.6.11 show the status only to root where
-authentication is on. From 3.6.14 and 3.7.1 on a token suffices (etcd issues 21466 and 21663). A
-lookup of a lease without its keys needs no permission on any key in any release. Its answer's
-header names cluster, member, raft term and revision. Tested in
+With authentication enabled, etcd 3.4.42 to 3.4.45, 3.5.28 to 3.5.31 and 3.6.0 to 3.6.11 show the
+status only to root. From 3.6.14 and 3.7.1, any token is enough (etcd issues 21466 and 21663). The
+fallback is a lease lookup without keys, which needs no key permission in any release. Its header
+has the cluster ID, member ID, raft term and revision. Tested in
 tests/e2e/scenarios/test_least_role.py.
 """
 
@@ -40,19 +40,19 @@ from lockdoctor.locks.leases import NO_LEASE
 ERRORS_FIELD = 8
 IN_USE_FIELD = 9
 IS_LEARNER_FIELD = 10
-"""The field number in StatusResponse, since etcd 3.4; etcd3's messages are older."""
+"""Field numbers that StatusResponse gained in etcd 3.4, after etcd3's messages were generated."""
 
 NO_LEADER = "it has no leader"
 
 _ALARM = re.compile(rb"(?:memberID:\s*(\d+)\s+)?alarm:\s*(\w+)")
-"""An alarm in those errors, as Go prints AlarmMember; Go omits a member of 0."""
+"""Matches an alarm in a status's errors, as Go prints AlarmMember. It omits a member ID of 0."""
 
 
 class Identity(Struct, frozen=True):
-    """The answer of a member about itself."""
+    """What a member reports about itself and its cluster."""
 
     message: Any
-    """A StatusResponse, or another answer where this user may not read the status."""
+    """A StatusResponse, or another response if this user may not read the status."""
 
     @property
     def shows_status(self) -> bool:
@@ -61,12 +61,10 @@ class Identity(Struct, frozen=True):
 
     @property
     def cluster_id(self) -> int:
-        """Return the ID of the member's cluster."""
         return int(self.message.header.cluster_id)
 
     @property
     def member_id(self) -> int:
-        """Return the member's own ID."""
         return int(self.message.header.member_id)
 
     @property
@@ -77,9 +75,9 @@ class Identity(Struct, frozen=True):
     @property
     def raft_term(self) -> int:
         """
-        Return the raft term.
+        Return the member's raft term.
 
-        In a header it is the term of the last entry that the member has applied.
+        If the status is hidden, this is the term of the last entry that the member applied.
         """
         return int(self.message.raftTerm if self.shows_status else self.message.header.raft_term)
 
@@ -91,51 +89,46 @@ class Identity(Struct, frozen=True):
     @property
     def bytes_in_use(self) -> int:
         """Return the size of the data in the member's database; 0 if the status is hidden."""
-        return next(self._newer_fields(IN_USE_FIELD), 0)
+        return next(self._unknown_fields(IN_USE_FIELD), 0)
 
     @property
     def is_learner(self) -> bool:
-        """
-        Return whether the member is a learner, which serves no reads.
-
-        A learner refuses other requests.
-        """
-        return any(self._newer_fields(IS_LEARNER_FIELD))
+        """Return whether the member is a learner, which serves its status but no reads."""
+        return any(self._unknown_fields(IS_LEARNER_FIELD))
 
     @property
     def alarms(self) -> tuple[ClusterAlarm, ...] | None:
         """Return the alarms of the cluster; None if the status is hidden."""
         if not self.shows_status:
             return None
-        alarms = _ALARM.findall(b"\n".join(self._newer_fields(ERRORS_FIELD)))
+        alarms = _ALARM.findall(b"\n".join(self._unknown_fields(ERRORS_FIELD)))
         return worst_first(ClusterAlarm(name.decode(), int(member or 0)) for member, name in alarms)
 
     @property
     def can_serve(self) -> bool:
-        """
-        Return whether the member has a leader and serves reads.
-
-        Without a leader it answers only the status.
-        """
+        """Return whether the member has a leader and is not a learner, and so can serve reads."""
+        # If the status is hidden, the fallback lookup succeeded, which already proves both.
         return not self.shows_status or (self.leader_id != 0 and not self.is_learner)
 
     @property
     def rank(self) -> tuple[int, bool]:
         """
-        Return the sort key: the newest raft term first, then leaders.
+        Return the key for choosing a member: the highest raft term wins, then the leader.
 
-        A leader that was cut off might still report an old term.
+        The term comes first, because a partitioned leader may still think that it leads an old
+        term.
         """
         return self.raft_term, self.leader_id == self.member_id
 
-    def _newer_fields(self, number: int) -> Iterator[Any]:
+    def _unknown_fields(self, number: int) -> Iterator[Any]:
+        """Yield the values of a status field that is newer than etcd3's message definitions."""
         if self.shows_status:
             fields = UnknownFieldSet(self.message)
             yield from (field.data for field in fields if field.field_number == number)
 
 
 class StatusReply(Identity, frozen=True):
-    """An Identity with the member and the times around its answer."""
+    """An `Identity`, with the member that sent it and the start and end times of the request."""
 
     member: Member
     asked_at: float
@@ -143,14 +136,14 @@ class StatusReply(Identity, frozen=True):
 
 
 class UnreachableMember(NamedTuple):
-    """An endpoint that did not answer the first request."""
+    """A member whose identity could not be read, with the error."""
 
     member: Member
     error: Any
 
     @property
     def denied(self) -> AccessDeniedError | None:
-        """Return the error for the user if it concerns users or permissions."""
+        """Return the error to show if the failure was about authentication, or else None."""
         if isinstance(self.error, AccessDeniedError):
             return self.error
         return access_denied(self.error.details() or "", "read its status")
@@ -158,15 +151,15 @@ class UnreachableMember(NamedTuple):
 
 def identity_call(member: Member) -> Callable[..., Awaitable[Any]]:
     """
-    Return the call that reads a member's identity.
+    Return a callable that reads a member's identity, with the signature of a gRPC method.
 
-    It requests the status, else a lease that does not exist. A denied status is not requested
-    again.
+    It requests the status. If that is denied, it looks up a lease that does not exist instead, and
+    does not request that member's status again.
     """
 
-    async def ask(
-        _: object, *, timeout: float, metadata: Sequence[tuple[str, str]]
-    ) -> Any:  # the request is chosen here
+    async def read_identity(
+        _request: object, *, timeout: float, metadata: Sequence[tuple[str, str]]
+    ) -> Any:
         if member.shows_status:
             try:
                 return await member.maintenance.Status(
@@ -179,24 +172,24 @@ def identity_call(member: Member) -> Callable[..., Awaitable[Any]]:
         request = rpc.LeaseTimeToLiveRequest(ID=NO_LEASE)
         return await member.lease.LeaseTimeToLive(request, timeout=timeout, metadata=metadata)
 
-    return ask
+    return read_identity
 
 
 async def no_member_error(
-    answers: Sequence[StatusReply | UnreachableMember],
+    replies: Sequence[StatusReply | UnreachableMember],
     token: str | None,
     settings: ConnectionSettings,
 ) -> ClusterError:
-    """Return the error for endpoints that all failed."""
-    for answer in answers:
-        if isinstance(answer, UnreachableMember) and answer.denied is not None:
-            return answer.denied
-    reasons = await asyncio.gather(*(_reason(answer, token) for answer in answers))
-    named = zip(answers, reasons, strict=True)
-    listed = "; ".join(f"{answer.member.endpoint.shown}: {why}" for answer, why in named)
+    """Build the error for when no endpoint is usable, with the reason for each one."""
+    for reply in replies:
+        if isinstance(reply, UnreachableMember) and reply.denied is not None:
+            return reply.denied
+    reasons = await asyncio.gather(*(_explain_unusable(reply, token) for reply in replies))
+    pairs = zip(replies, reasons, strict=True)
+    details = "; ".join(f"{reply.member.endpoint.shown}: {reason}" for reply, reason in pairs)
     if NO_LEADER in reasons:
         return ClusterUnreachableError(
-            f"The etcd cluster has no quorum: {listed}. Restart the members that are down, or"
+            f"The etcd cluster has no quorum: {details}. Restart the members that are down, or"
             " restore the network between them."
         )
     remedy = "Use `--endpoints HOST:2379`, or set ETCDCTL_ENDPOINTS."
@@ -204,52 +197,52 @@ async def no_member_error(
         remedy = (
             "That is the default endpoint. To use another: `export ETCDCTL_ENDPOINTS=HOST:2379`"
         )
-    return ClusterUnreachableError(f"Cannot reach etcd: {listed}. {remedy}")
+    return ClusterUnreachableError(f"Cannot reach etcd: {details}. {remedy}")
 
 
 async def status_or_reason(
-    answer: StatusReply | UnreachableMember, token: str | None
+    reply: StatusReply | UnreachableMember, token: str | None
 ) -> StatusReply | str:
-    """Return the status of a member, or why it cannot be read from."""
-    if isinstance(answer, UnreachableMember):
-        return str(answer.denied) if answer.denied else await _reason(answer, token)
-    # Every etcd cluster has an ID.
-    not_etcd = None if answer.cluster_id else await _not_etcd_reason(answer, token)
-    return not_etcd or answer
+    """Return a member's status, or the reason why it could not be read."""
+    if isinstance(reply, UnreachableMember):
+        return str(reply.denied) if reply.denied else await _explain_unusable(reply, token)
+    # Every etcd cluster has an ID, so a server without one may not be etcd.
+    not_etcd = None if reply.cluster_id else await _explain_not_etcd(reply, token)
+    return not_etcd or reply
 
 
-async def _reason(answer: StatusReply | UnreachableMember, token: str | None) -> str:
-    """Return why a member cannot be read from."""
-    not_etcd = await _not_etcd_reason(answer, token)
+async def _explain_unusable(reply: StatusReply | UnreachableMember, token: str | None) -> str:
+    """Explain why a member cannot serve reads, probing its port if gRPC's error is unclear."""
+    not_etcd = await _explain_not_etcd(reply, token)
     if not_etcd is not None:
         return not_etcd
-    if isinstance(answer, StatusReply):
-        return "it is a learner, which serves no reads" if answer.leader_id else NO_LEADER
-    if is_without_leader(answer.error):
+    if isinstance(reply, StatusReply):
+        return "it is a learner, which serves no reads" if reply.leader_id else NO_LEADER
+    if is_without_leader(reply.error):
         return NO_LEADER
-    if is_of_learner(answer.error):
+    if is_of_learner(reply.error):
         return "it is a learner, which serves no reads"
-    member = answer.member
-    if is_http(answer.error):
-        otherwise = ONLY_HTTP
-    elif is_timeout(answer.error):
-        otherwise = f"no answer within {member.dial_timeout_s:g}s"
+    member = reply.member
+    if is_http(reply.error):
+        fallback = ONLY_HTTP
+    elif is_timeout(reply.error):
+        fallback = f"no answer within {member.dial_timeout_s:g}s"
     else:
-        details = one_line(answer.error.details() or "")
-        otherwise = f"this is etcd, but not its client port ({details}): check the port"
-    return await explain(member.endpoint, member.tls, member.dial_timeout_s, otherwise)
+        details = one_line(reply.error.details() or "")
+        fallback = f"this is etcd, but not its client port ({details}): check the port"
+    return await explain(member.endpoint, member.tls, member.dial_timeout_s, fallback)
 
 
-async def _not_etcd_reason(
-    answer: StatusReply | UnreachableMember, token: str | None
+async def _explain_not_etcd(
+    reply: StatusReply | UnreachableMember, token: str | None
 ) -> str | None:
-    """Return why a gRPC server is not etcd; None where it might be etcd."""
-    if isinstance(answer, UnreachableMember) and not is_without_leases(answer.error):
+    """Probe for the lease API. Return why the server is not etcd, or None if it might be."""
+    if isinstance(reply, UnreachableMember) and not is_without_leases(reply.error):
         return None
     try:
-        await answer.member.lease.LeaseLeases(
+        await reply.member.lease.LeaseLeases(
             rpc.LeaseLeasesRequest(),
-            timeout=answer.member.dial_timeout_s,
+            timeout=reply.member.dial_timeout_s,
             metadata=metadata_of(token),
         )
     except grpc.aio.AioRpcError as error:

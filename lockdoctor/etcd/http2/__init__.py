@@ -1,6 +1,7 @@
 """
-The fast transport: HTTP/2 for many small requests on one connection.
+A minimal gRPC client over HTTP/2, for many small requests on one connection.
 
-etcd has no request that reads many leases, and gRPC's client takes ten times the CPU for each
-(`make bench`). What fails here continues there, so both give a failure the same meaning.
+etcd has no request that looks up many leases at once, and the standard gRPC client uses ten times
+as much CPU per request (see `make bench`). A request that fails here is retried with that client,
+so errors mean the same with both.
 """

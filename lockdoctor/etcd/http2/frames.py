@@ -1,4 +1,8 @@
-"""HTTP/2 as bytes: frames and header blocks."""
+"""
+Parse and build HTTP/2 frames.
+
+This module does no I/O, and does not act on the frames. Source: RFC 9113, sections 4 and 6.
+"""
 
 from __future__ import annotations
 
@@ -9,112 +13,111 @@ from urllib.parse import unquote_to_bytes
 
 import hpack
 
-# Reads HTTP/2 frames from a stream of bytes, and writes them.
-#
-# Pure: it reads no socket and interprets no frame. Source: RFC 9113, sections 4 and 6.
-
-
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-"""The first bytes from a client."""
+"""The bytes that a client sends first on every connection."""
 
+# Frame types.
 DATA, HEADERS, PRIORITY, RST_STREAM, SETTINGS = range(5)
 PUSH_PROMISE, PING, GOAWAY, WINDOW_UPDATE, CONTINUATION = range(5, 10)
 
+# Frame flags.
 END_STREAM = ACK = 0x1
 END_HEADERS = 0x4
 PADDED = 0x8
 PRIORITIZED = 0x20
 
+# Setting identifiers.
 HEADER_TABLE_SIZE, ENABLE_PUSH, MAX_CONCURRENT_STREAMS, INITIAL_WINDOW_SIZE, MAX_FRAME_SIZE = range(
     1, 6
 )
 
 CANCEL = 0x8
+"""The RST_STREAM error code for a stream that is no longer needed."""
 
 HEADER = struct.Struct(">BHBBI")
-"""A frame header: length in two parts, type, flags, stream."""
+"""A frame header: the 24-bit length (in two parts), type, flags and stream ID."""
 
 SETTING = struct.Struct(">HI")
 NUMBER = struct.Struct(">I")
 
 MAX_PAYLOAD = 16_384
-"""Maximum payload of one frame; the client keeps the default."""
+"""The largest frame payload in bytes. This is HTTP/2's default, which the client keeps."""
 
 MAX_NUMBER = 2**31 - 1
-"""The maximum of a stream number and of a window."""
+"""The largest stream ID or window size. Also masks off the reserved top bit."""
 
 DEFAULT_WINDOW = 65_535
 
 Frame: TypeAlias = tuple[int, int, int, bytes]
-"""The type, flags, stream and payload."""
+"""A frame's type, flags, stream ID and payload."""
 
 
 class ProtocolError(Exception):
-    """The server's bytes are not supported; the message ends "the server ..."."""
+    """The server sent something unsupported. The message completes "the server ..."."""
 
 
 class FrameReader:
-    """Reads frames from a stream of bytes, wherever it was cut into chunks."""
+    """Splits a byte stream into frames, regardless of how it arrives in chunks."""
 
     def __init__(self) -> None:
         self.data = b""
-        """Received bytes that are not used yet, possibly after used ones."""
+        """The receive buffer. Bytes before `start` have already been consumed."""
         self.start = 0
-        """The index of the next frame in the data."""
+        """The offset of the next frame in `data`."""
 
     def feed(self, chunk: bytes) -> None:
-        """Append received bytes."""
+        """Append received bytes, and drop the ones already consumed."""
         rest = self.data[self.start :]
         self.data, self.start = rest + chunk if rest else chunk, 0
 
     def next(self) -> Frame | None:
         """
-        Return the next frame, once it is complete; else None.
+        Return the next frame, or None if it has not fully arrived.
 
         Raises:
-            ProtocolError: It is longer than the maximum payload.
+            ProtocolError: The frame exceeds the maximum payload size.
         """
-        payload_at = self.start + HEADER.size
-        if payload_at > len(self.data):
+        payload_start = self.start + HEADER.size
+        if payload_start > len(self.data):
             return None
-        high, low, kind, flags, stream = HEADER.unpack_from(self.data, self.start)
-        if high or low > MAX_PAYLOAD:
-            raise ProtocolError(f"sent a frame of {high << 16 | low} bytes")
-        end = payload_at + low
+        length_high, length_low, kind, flags, stream = HEADER.unpack_from(self.data, self.start)
+        if length_high or length_low > MAX_PAYLOAD:
+            raise ProtocolError(f"sent a frame of {length_high << 16 | length_low} bytes")
+        end = payload_start + length_low
         if end > len(self.data):
             return None
         self.start = end
-        return kind, flags, stream & MAX_NUMBER, self.data[payload_at:end]
+        return kind, flags, stream & MAX_NUMBER, self.data[payload_start:end]
 
 
 def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
-    """Return a frame."""
+    """Serialize a frame."""
     size = len(payload)
     return HEADER.pack(size >> 16, size & 0xFFFF, kind, flags, stream) + payload
 
 
 def settings_frame(settings: dict[int, int]) -> bytes:
-    """Return a frame with the client's settings."""
+    """Serialize a SETTINGS frame."""
     payload = b"".join(SETTING.pack(name, value) for name, value in settings.items())
     return frame(SETTINGS, 0, 0, payload)
 
 
 def window_update(stream: int, increment: int) -> bytes:
-    """Return a frame that adds bytes to a window; stream 0 is the connection's."""
+    """Serialize a WINDOW_UPDATE frame. Stream 0 stands for the whole connection."""
     return frame(WINDOW_UPDATE, 0, stream, NUMBER.pack(increment))
 
 
 def reset(stream: int, code: int) -> bytes:
-    """Return a frame that ends a stream."""
+    """Serialize an RST_STREAM frame, which aborts a stream."""
     return frame(RST_STREAM, 0, stream, NUMBER.pack(code))
 
 
 def settings_of(payload: bytes) -> list[tuple[int, int]]:
     """
-    Return settings in their order.
+    Parse a SETTINGS payload into (identifier, value) pairs, in order.
 
     Raises:
-        ProtocolError: They are truncated, or a value is invalid.
+        ProtocolError: The payload is truncated, or a value is invalid.
     """
     if len(payload) % SETTING.size:
         raise ProtocolError("sent truncated settings")
@@ -129,10 +132,10 @@ def settings_of(payload: bytes) -> list[tuple[int, int]]:
 
 def number_of(payload: bytes) -> int:
     """
-    Return the number at the beginning of a short frame.
+    Parse the 32-bit integer that starts an RST_STREAM, GOAWAY or WINDOW_UPDATE payload.
 
     Raises:
-        ProtocolError: It is truncated.
+        ProtocolError: The payload is truncated.
     """
     if len(payload) < NUMBER.size:
         raise ProtocolError("sent a truncated frame")
@@ -142,10 +145,10 @@ def number_of(payload: bytes) -> int:
 
 def content_of(kind: int, flags: int, payload: bytes) -> bytes:
     """
-    Return the content of a frame without padding and without HEADERS' priority.
+    Return a frame's payload without its padding and, for HEADERS, its priority fields.
 
     Raises:
-        ProtocolError: They are longer than the frame.
+        ProtocolError: Those would be longer than the payload.
     """
     start, padding = 0, 0
     if flags & PADDED:
@@ -153,62 +156,58 @@ def content_of(kind: int, flags: int, payload: bytes) -> bytes:
             raise ProtocolError("sent a truncated frame")
         start, padding = 1, payload[0]
     if kind == HEADERS and flags & PRIORITIZED:
-        start += 5
+        start += 5  # stream dependency and weight
     end = len(payload) - padding
     if start > end:
         raise ProtocolError("sent a frame with too much padding")
     return payload[start:end]
 
 
-# Encodes and decodes the HPACK header blocks of unary gRPC calls.
-#
-# The `hpack` library does the coding. This module tracks which bytes keep their meaning.
+MAX_TABLE_BYTES = 4096
+"""The most bytes of the server's header table to use. The server can allow fewer."""
 
+MAX_CACHED_BLOCKS = 64
+"""The most decoded blocks to cache. A server has few, but some change every second."""
 
-MAX_TABLE = 4096
-"""Requested maximum bytes of the server's header table; it can choose fewer."""
-
-MAX_KEPT = 64
-"""Maximum stored blocks: a server has few, some of which change every second."""
-
-MAX_BLOCK = 1 << 16
+MAX_BLOCK_BYTES = 1 << 16
 MAX_CONTINUATIONS = 64
 
 INDEXED, LONGER_INDEX = 0x80, 0x7F
-"""The bit of an indexed field, and the index that continues in further bytes."""
+"""The bit that marks an indexed field, and the index value that continues in further bytes."""
 
 Fields: TypeAlias = Sequence[tuple[str, str]]
 
 
 class HeaderEncoder:
-    """Encodes request headers, in a few bytes once the server has stored them."""
+    """Encodes request headers, which shrink to a few bytes once the server has indexed them."""
 
     def __init__(self) -> None:
         self._encoder = hpack.Encoder()
         self._fields: Fields | None = None
-        self._steady: bytes | None = None
+        self._reusable_block: bytes | None = None
 
     def block(self, fields: Fields) -> bytes:
         """
-        Return the block for these headers, to be sent before the next block.
+        Encode a header block. Blocks must be sent in the order in which they were encoded.
 
-        A block of references only changes no table, neither the client's nor the server's.
+        A block that only references table entries changes neither side's table, so it is reused for
+        as long as the same `fields` object is passed.
         """
-        if self._steady is not None and fields is self._fields:
-            return self._steady
+        if self._reusable_block is not None and fields is self._fields:
+            return self._reusable_block
         block = self._encoder.encode(fields)
-        is_steady = len(block) == len(fields) and all(_is_reference(byte) for byte in block)
-        self._fields, self._steady = fields, block if is_steady else None
+        is_reusable = len(block) == len(fields) and all(_is_reference(byte) for byte in block)
+        self._fields, self._reusable_block = fields, block if is_reusable else None
         return block
 
     def limit_table(self, size: int) -> None:
-        """Limit the server's header table to this many bytes."""
-        self._encoder.header_table_size = min(size, MAX_TABLE)
-        self._steady = None
+        """Apply the server's limit on the size of its header table, in bytes."""
+        self._encoder.header_table_size = min(size, MAX_TABLE_BYTES)
+        self._reusable_block = None
 
 
 class HeaderBlock:
-    """A header block in several frames."""
+    """Reassembles a header block that is split across CONTINUATION frames."""
 
     def __init__(self, stream: int, flags: int, part: bytes) -> None:
         self.flags = flags
@@ -220,62 +219,63 @@ class HeaderBlock:
         Add the next frame, and return the block once it is complete.
 
         Raises:
-            ProtocolError: The frame is another one, or the block is too long.
+            ProtocolError: The frame does not continue this block, or the block is too long.
         """
         if kind != CONTINUATION or stream != self._stream:
             raise ProtocolError("interrupted a header block")
         self._parts.append(part)
-        if len(self._parts) > MAX_CONTINUATIONS or sum(map(len, self._parts)) > MAX_BLOCK:
+        if len(self._parts) > MAX_CONTINUATIONS or sum(map(len, self._parts)) > MAX_BLOCK_BYTES:
             raise ProtocolError("sent headers without an end")
         return b"".join(self._parts) if flags & END_HEADERS else None
 
 
 class ResponseHeaders(NamedTuple):
-    """The facts on a call in the headers or trailers of its response."""
+    """The fields of a response's headers or trailers that matter to a gRPC call."""
 
     http_status: int | None
     is_grpc: bool
     grpc_status: int | None
     grpc_message: str
     block: bytes | None = None
-    """The block, if the same bytes will have the same meaning the next time."""
+    """The encoded block, if the same bytes will decode to the same headers next time."""
 
 
 class HeaderDecoder:
     """
-    Decodes the headers and trailers of answers.
+    Decodes the headers and trailers of responses.
 
-    The client allows the server a table of size 0. If the server never uses a table, a block always
-    has the same meaning, and is decoded once. Otherwise every block is decoded, since each can
-    change the meaning of the next ones.
+    The client asks the server not to use a header table. If the server complies, a block always has
+    the same meaning, so it is decoded once and cached. Otherwise every block must be decoded, since
+    each can change the meaning of the next.
     """
 
     def __init__(self) -> None:
         self._decoder = hpack.Decoder()
-        self._kept: dict[bytes, ResponseHeaders] = {}
+        self._cache: dict[bytes, ResponseHeaders] = {}
 
     def head(self, block: bytes) -> ResponseHeaders:
         """
-        Return the meaning of a block; the order of a connection's blocks matters.
+        Decode a header block. A connection's blocks must be decoded in order.
 
         Raises:
-            ProtocolError: It is not HPACK, or invalid in gRPC.
+            ProtocolError: The block is not valid HPACK, or not valid in gRPC.
         """
-        head = self._kept.get(block)
-        if head is not None:
-            return head
+        headers = self._cache.get(block)
+        if headers is not None:
+            return headers
         was_stateless = self._is_stateless
         try:
-            head = _head(self._decoder.decode(block, raw=True))
+            headers = _parse_headers(self._decoder.decode(block, raw=True))
         except hpack.HPACKError as error:
             raise ProtocolError("sent headers that cannot be decoded") from error
         if not self._is_stateless:
-            self._kept.clear()
+            self._cache.clear()
         elif was_stateless:
-            if len(self._kept) >= MAX_KEPT:
-                self._kept.clear()
-            head = self._kept[block] = head._replace(block=block)
-        return head
+            # Cache only a block that was decoded with no table both before and after it.
+            if len(self._cache) >= MAX_CACHED_BLOCKS:
+                self._cache.clear()
+            headers = self._cache[block] = headers._replace(block=block)
+        return headers
 
     @property
     def _is_stateless(self) -> bool:
@@ -284,24 +284,24 @@ class HeaderDecoder:
 
 def _is_reference(byte: int) -> bool:
     """
-    Return whether a byte is a whole indexed field, with an index from 1 to 126.
+    Return whether a byte is a complete indexed field, with an index from 1 to 126.
 
     Source: RFC 7541, 6.1.
     """
     return INDEXED < byte < INDEXED | LONGER_INDEX
 
 
-def _head(fields: Iterable[tuple[bytes | str, bytes | str]]) -> ResponseHeaders:
+def _parse_headers(fields: Iterable[tuple[bytes | str, bytes | str]]) -> ResponseHeaders:
     headers: dict[bytes, bytes] = dict(fields)  # type: ignore[arg-type]  # raw means bytes
     return ResponseHeaders(
-        http_status=_number(headers.get(b":status")),
+        http_status=_parse_status(headers.get(b":status")),
         is_grpc=headers.get(b"content-type", b"").startswith(b"application/grpc"),
-        grpc_status=_number(headers.get(b"grpc-status")),
+        grpc_status=_parse_status(headers.get(b"grpc-status")),
         grpc_message=unquote_to_bytes(headers.get(b"grpc-message", b"")).decode("utf-8", "replace"),
     )
 
 
-def _number(text: bytes | None) -> int | None:
+def _parse_status(text: bytes | None) -> int | None:
     if text is None:
         return None
     if len(text) > 3 or not text.isdigit():  # noqa: PLR2004  # no status has more digits

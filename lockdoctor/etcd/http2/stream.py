@@ -1,4 +1,4 @@
-"""One unary gRPC call: its request and its result."""
+"""The state of one unary gRPC call: its request, partial response and result."""
 
 from __future__ import annotations
 
@@ -18,22 +18,22 @@ from lockdoctor.etcd.http2.frames import (
 )
 
 OPEN, OK, DEADLINE_EXCEEDED, UNAVAILABLE = -1, 0, 4, 14
-"""A call without a status yet, and the gRPC statuses that this client sets itself."""
+"""The status of an unfinished call, followed by the gRPC statuses that this client sets itself."""
 
 PREFIX = struct.Struct(">BI")
 """The prefix of a gRPC message: whether it is compressed, and its length."""
 
-MAX_RESPONSE = 1 << 28
+MAX_RESPONSE_BYTES = 1 << 28
 """
-Maximum bytes of a response, as for a lease with a million keys.
+The largest response accepted, enough for a lease with a million keys.
 
-gRPC's own client handles longer ones.
+Larger ones are left to the standard gRPC client.
 """
 
 
 @dataclass(slots=True)
 class PartialResponse:
-    """A partly received response."""
+    """A response whose headers have arrived, but whose trailers have not."""
 
     head: ResponseHeaders
     body: bytearray = field(default_factory=bytearray)
@@ -42,21 +42,21 @@ class PartialResponse:
 
     def add(self, payload: bytes) -> None:
         """
-        Add the content of a DATA frame.
+        Append the content of a DATA frame.
 
         Raises:
-            ProtocolError: The response is too long.
+            ProtocolError: The response is too large.
         """
         self.body += payload
-        if len(self.body) > MAX_RESPONSE:
+        if len(self.body) > MAX_RESPONSE_BYTES:
             raise ProtocolError("sent an answer that is too long")
 
     def message(self) -> bytes:
         """
-        Return the one message in the body.
+        Return the single gRPC message in the body.
 
         Raises:
-            ProtocolError: The body is not exactly one message.
+            ProtocolError: The body is not exactly one uncompressed message.
         """
         if len(self.body) < PREFIX.size:
             raise ProtocolError("sent an answer without a message")
@@ -67,7 +67,7 @@ class PartialResponse:
 
 
 class UnaryCall:
-    """One call: its request and its result."""
+    """One unary gRPC call, from its serialized request to its result."""
 
     __slots__ = (
         "asked_at", "body", "context", "message", "partial",
@@ -76,50 +76,46 @@ class UnaryCall:
 
     def __init__(self, request: bytes, context: Any = None) -> None:
         """
-        Prepare a call with a serialized message.
+        Prepare a call with a serialized request.
 
         Args:
-            context: A value by which the caller recognizes the call.
+            context: Any value that the caller needs back along with the result.
         """
         self.request = request
         self.context = context
         self.asked_at = 0.0
-        """The time of the request, set by the caller."""
+        """When the request was sent. The connection sets this."""
         self.stream = 0
         self.status = OPEN
         self.message = ""
-        """The server's text for a status other than OK."""
+        """The error message, for a status other than OK."""
         self.body = b""
         """The serialized response, once the status is OK."""
         self.partial: PartialResponse | None = None
         self.unsent = b""
-
-
-# The outgoing requests of one HTTP/2 connection, within the server's windows.
-#
-# Pure, and the counterpart of the receiving side in calls.py. Source: RFC 9113, 5.2 (flow control).
+        """The part of the request that flow control has not let through yet."""
 
 
 MAX_AT_ONCE = h2.MAX_PAYLOAD
-"""Maximum bytes in one frame, which every server accepts."""
+"""The largest frame payload to send. Every server accepts this size."""
 
 
 class RequestWriter:
-    """Writes requests, each as far as the server's windows allow."""
+    """Turns requests into frames, sending only as much as the server's flow control allows."""
 
     def __init__(self) -> None:
         self.next_stream = 1
         self._out: list[bytes] = []
         self._headers = HeaderEncoder()
-        self._window = h2.DEFAULT_WINDOW
-        """Bytes that the server accepts for all requests together."""
-        self._windows = h2.DEFAULT_WINDOW
-        """Bytes that it accepts for each new request."""
+        self._connection_window = h2.DEFAULT_WINDOW
+        """The connection's send window: the bytes that the server accepts across all streams."""
+        self._initial_window = h2.DEFAULT_WINDOW
+        """The send window that each new stream starts with."""
         self._blocked: dict[int, tuple[UnaryCall, int]] = {}
-        """By stream: partly sent calls, and the rest of each one's window."""
+        """The partly sent calls by stream ID, each with what is left of its stream's window."""
 
     def queue(self, frames: bytes) -> None:
-        """Queue frames that no window limits."""
+        """Queue frames that are not subject to flow control."""
         self._out.append(frames)
 
     def take(self) -> bytes:
@@ -128,69 +124,73 @@ class RequestWriter:
         return b"".join(out)
 
     def send(self, calls: Sequence[UnaryCall], fields: Fields) -> None:
-        """Queue requests with these headers, each on a stream of its own."""
+        """Queue requests with these headers, each on a new stream."""
         for call in calls:
             stream = call.stream = self.next_stream
             self.next_stream = stream + 2
             self._out.append(_headers(stream, self._headers.block(fields)))
             message = PREFIX.pack(0, len(call.request)) + call.request
-            if len(message) <= min(self._windows, self._window, MAX_AT_ONCE):
-                self._window -= len(message)
+            if len(message) <= min(self._initial_window, self._connection_window, MAX_AT_ONCE):
+                self._connection_window -= len(message)
                 self._out.append(frame(h2.DATA, h2.END_STREAM, stream, message))
             else:
                 call.unsent = message
-                self._blocked[stream] = call, self._windows
+                self._blocked[stream] = call, self._initial_window
         self._send_blocked()
 
     def drop(self, stream: int) -> None:
-        """Send no more of a request."""
+        """Discard the unsent part of a stream's request."""
         self._blocked.pop(stream, None)
 
     def limit_table(self, size: int) -> None:
-        """Limit the header table to the server's maximum in bytes."""
+        """Apply the server's limit on the size of its header table, in bytes."""
         self._headers.limit_table(size)
 
     def set_windows(self, size: int) -> None:
-        """Set the window of each request, including the open ones."""
-        more = size - self._windows
-        self._windows = size
-        self._blocked = {s: (call, room + more) for s, (call, room) in self._blocked.items()}
+        """Change the initial stream window, which also adjusts the streams that are open."""
+        delta = size - self._initial_window
+        self._initial_window = size
+        self._blocked = {
+            stream: (call, window + delta) for stream, (call, window) in self._blocked.items()
+        }
         self._send_blocked()
 
     def open_window(self, stream: int, increment: int) -> None:
         """
-        Add to the window of one request or, on stream 0, of all together.
+        Apply a WINDOW_UPDATE to one stream, or to the connection if `stream` is 0.
 
         Raises:
-            ProtocolError: The window exceeds its maximum.
+            ProtocolError: The window exceeds its maximum size.
         """
-        call, room = self._blocked.get(stream, (None, 0))
+        call, window = self._blocked.get(stream, (None, 0))
         if stream == 0:
-            self._window += increment
+            self._connection_window += increment
         elif call is not None:
-            self._blocked[stream] = call, room + increment
-        if max(self._window, room + increment) > h2.MAX_NUMBER:
+            self._blocked[stream] = call, window + increment
+        if max(self._connection_window, window + increment) > h2.MAX_NUMBER:
             raise ProtocolError("opened a window too far")
         self._send_blocked()
 
     def _send_blocked(self) -> None:
-        """Send the rest of blocked requests as far as their windows allow."""
-        for stream, (call, takes) in list(self._blocked.items()):
-            room = takes
-            while (size := min(len(call.unsent), room, self._window, MAX_AT_ONCE)) > 0:
+        """Send as much of each blocked request as the windows now allow."""
+        for stream, (call, stream_window) in list(self._blocked.items()):
+            remaining = stream_window
+            while (
+                size := min(len(call.unsent), remaining, self._connection_window, MAX_AT_ONCE)
+            ) > 0:
                 part, call.unsent = call.unsent[:size], call.unsent[size:]
-                self._window -= size
-                room -= size
+                self._connection_window -= size
+                remaining -= size
                 flags = 0 if call.unsent else h2.END_STREAM
                 self._out.append(frame(h2.DATA, flags, stream, part))
             if call.unsent:
-                self._blocked[stream] = call, room
+                self._blocked[stream] = call, remaining
             else:
                 del self._blocked[stream]
 
 
 def _headers(stream: int, block: bytes) -> bytes:
-    """Return the header frames of a request; a long token can need several."""
+    """Serialize a header block as frames. A long token can need CONTINUATION frames."""
     part, block = block[:MAX_AT_ONCE], block[MAX_AT_ONCE:]
     frames = [frame(h2.HEADERS, 0 if block else h2.END_HEADERS, stream, part)]
     while block:
@@ -199,15 +199,8 @@ def _headers(stream: int, block: bytes) -> bytes:
     return b"".join(frames)
 
 
-# Templates of responses that differ only in stream and message.
-#
-# Nearly all are such: the same headers, one short message and the same trailers, in three
-# consecutive frames. To compare a response as a whole takes a fifth of the time to parse it:
-# `make bench` has the CPU of a lookup.
-
-
-SIZES = range(PREFIX.size, 256)
-"""Sizes of recognized DATA frames: those with a length of one byte."""
+TEMPLATE_DATA_SIZES = range(PREFIX.size, 256)
+"""The DATA frame sizes that a template handles: those whose length fits in one byte."""
 
 Unpack: TypeAlias = Callable[
     [bytes, int], tuple[bytes, int, bytes, int, bytes, bytes, bytes, int, bytes]
@@ -215,44 +208,55 @@ Unpack: TypeAlias = Callable[
 
 
 class ResponseLayout(NamedTuple):
-    """The layout of a response with a message of one size."""
+    """The byte layout of a templated response whose message has a particular size."""
 
     unpack: Unpack
     """
-    Splits into frame header, stream, block, frame header, stream, prefix, message.
+    Splits a response at its three stream IDs and around its message, into nine parts.
 
-    The last parts are the trailers' frame header, stream and block.
+    They are: HEADERS frame start, stream ID, `between`, stream ID, `prefix`, message, trailers
+    frame start, stream ID, trailers block.
     """
     size: int
     between: bytes
+    """The header block, followed by the start of the DATA frame."""
     prefix: bytes
+    """The gRPC prefix of the message."""
 
 
 class ResponseTemplate:
-    """A response with these headers and trailers, which keep their meaning."""
+    """
+    Matches responses that have these exact header and trailer blocks, without parsing them.
+
+    Nearly every response is three consecutive frames: the same headers, one short message and the
+    same trailers. Comparing it as a whole takes a fifth of the time that parsing it does (see the
+    CPU time per lookup in `make bench`).
+    """
 
     def __init__(self, headers: bytes, trailers: bytes) -> None:
         self._headers = headers
         self._trailers = trailers
-        self._headers_start = _beginning(len(headers), h2.HEADERS, h2.END_HEADERS)
-        self._trailers_start = _beginning(len(trailers), h2.HEADERS, h2.END_HEADERS | h2.END_STREAM)
+        self._headers_start = _frame_start(len(headers), h2.HEADERS, h2.END_HEADERS)
+        self._trailers_start = _frame_start(
+            len(trailers), h2.HEADERS, h2.END_HEADERS | h2.END_STREAM
+        )
         self.overhead = 3 * h2.HEADER.size + len(headers) + len(trailers)
-        """Bytes of a response that count toward no window."""
+        """The bytes in a response that do not count against flow control."""
         self._layouts: list[ResponseLayout | None] = [
-            self._layout(size) if size in SIZES else None for size in range(256)
+            self._build_layout(size) if size in TEMPLATE_DATA_SIZES else None for size in range(256)
         ]
 
     def take(
         self, data: bytes, start: int, open_calls: dict[int, UnaryCall]
     ) -> tuple[list[UnaryCall], int]:
         """
-        Match the next responses to their calls, up to the first different one.
+        Finish the calls for consecutive matching responses, up to the first that differs.
 
         Args:
-            open_calls: Open calls by stream; the answered ones are removed.
+            open_calls: The calls in flight by stream ID. Finished ones are removed.
 
         Returns:
-            The answered calls, and the index at which the rest of the data begins.
+            The finished calls, and the offset at which the remaining data starts.
         """
         layouts, headers_start, trailers_start, trailers = (
             self._layouts,
@@ -260,16 +264,25 @@ class ResponseTemplate:
             self._trailers_start,
             self._trailers,
         )
-        size_at = h2.HEADER.size + len(self._headers) + 2
-        last = len(data) - self.overhead - PREFIX.size
+        # The low byte of the DATA frame's length selects the layout. `between` checks the rest.
+        size_offset = h2.HEADER.size + len(self._headers) + 2
+        last_start = len(data) - self.overhead - PREFIX.size
         answered: list[UnaryCall] = []
-        while start <= last:
-            layout = layouts[data[start + size_at]]
+        while start <= last_start:
+            layout = layouts[data[start + size_offset]]
             if layout is None or start + layout.size > len(data):
                 break
-            first, stream, between, stream_2, prefix, message, third, stream_3, block = (
-                layout.unpack(data, start)
-            )
+            (
+                headers_frame,
+                stream,
+                between,
+                stream_2,
+                prefix,
+                message,
+                trailers_frame,
+                stream_3,
+                block,
+            ) = layout.unpack(data, start)
             call = open_calls.get(stream)
             if (
                 call is None
@@ -277,8 +290,8 @@ class ResponseTemplate:
                 or between != layout.between
                 or prefix != layout.prefix
                 or block != trailers
-                or first != headers_start
-                or third != trailers_start
+                or headers_frame != headers_start
+                or trailers_frame != trailers_start
                 or call.partial is not None
                 or call.unsent
             ):
@@ -289,7 +302,7 @@ class ResponseTemplate:
             start += layout.size
         return answered, start
 
-    def _layout(self, size: int) -> ResponseLayout:
+    def _build_layout(self, size: int) -> ResponseLayout:
         message_size = size - PREFIX.size
         parts = struct.Struct(
             f">5sI{len(self._headers) + 5}sI{PREFIX.size}s{message_size}s5sI{len(self._trailers)}s"
@@ -297,17 +310,17 @@ class ResponseTemplate:
         return ResponseLayout(
             unpack=parts.unpack_from,
             size=parts.size,
-            between=self._headers + _beginning(size, h2.DATA, 0),
+            between=self._headers + _frame_start(size, h2.DATA, 0),
             prefix=PREFIX.pack(0, message_size),
         )
 
 
 @lru_cache(maxsize=16)
 def response_template(headers: bytes, trailers: bytes) -> ResponseTemplate:
-    """Return the template for these blocks, from a cache."""
+    """Return the cached template for these header and trailer blocks."""
     return ResponseTemplate(headers, trailers)
 
 
-def _beginning(size: int, kind: int, flags: int) -> bytes:
-    """Return the header of a frame without the stream."""
+def _frame_start(size: int, kind: int, flags: int) -> bytes:
+    """Return the first five bytes of a frame header: everything but the stream ID."""
     return h2.HEADER.pack(size >> 16, size & 0xFFFF, kind, flags, 0)[:5]
