@@ -1,1 +1,1 @@
-"""The command `check`: one status, its metrics and its messages."""
+"""The `check` command: a health check for monitoring systems, with metrics and notifications."""

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import re
 
-_ACTIVE = re.compile(
+_ACTIVE_MARKUP = re.compile(
     r"""
       @(?=all|channel|everyone|here)    # calls everyone, in Discord even inside a word
     | (?<![a-z0-9])@(?=[\w*"\[])        # @user, Zulip's @**user**; an email address is no mention
@@ -21,21 +21,22 @@ _ACTIVE = re.compile(
     """,
     re.VERBOSE | re.IGNORECASE | re.ASCII,
 )
+"""Matches the first character of a mention, a disguised link or a code fence."""
 
-_STYLE = re.compile(r"[*_~|`\\\[$&]|:\w+:")
-"""What Markdown chats would turn into emphasis, spoilers, math, entities or emoji."""
+_STYLE_MARKUP = re.compile(r"[*_~|`\\\[$&]|:\w+:")
+"""Matches text that Markdown would turn into emphasis, spoilers, math, entities or emoji."""
 
 
 def defuse(text: str) -> str:
-    """Return text in which no chat service finds a mention or a disguised link."""
-    return _ACTIVE.sub(lambda match: f"\\x{ord(match[0]):02x}", text)
+    """Escape mentions, disguised links and code fences, so that no chat service acts on them."""
+    return _ACTIVE_MARKUP.sub(lambda match: f"\\x{ord(match[0]):02x}", text)
 
 
 def inline_code(line: str) -> str:
-    """Return a line that Markdown shows as it is: as code, if it contains any markup."""
-    return "`" + line.replace("`", r"\x60") + "`" if _STYLE.search(line) else line
+    """Wrap a line in backticks if it contains markup, so that Markdown shows it literally."""
+    return "`" + line.replace("`", r"\x60") + "`" if _STYLE_MARKUP.search(line) else line
 
 
 def code_block(text: str) -> str:
-    """Return defused text as a Markdown code block."""
+    """Wrap text in a Markdown code block. It must be defused, or it could close the block."""
     return f"```\n{text}\n```"

@@ -15,22 +15,23 @@ from lockdoctor.output.messages.findings import LEAKS, cycle_lines, finding_cont
 from lockdoctor.output.messages.steps import Step, finding_steps, is_open_question
 
 MAX_STEP_CHARS = 1000
-"""Longer steps are left out: a monitoring system might truncate one to a different command."""
+"""Longer next steps are omitted: if truncated by monitoring, a command could change meaning."""
 
-_WITH_OWN_SENTENCE = LEAKS | {VerdictKind.DEADLOCK, VerdictKind.BLOCKED_QUEUE}
-_SUMMARIZED = (Held, NoHandOver, Waiters, GaveUp, GaveUpEarlier, WaitCycle)
-"""The evidence that the sentence of those verdicts already states."""
+_KINDS_WITH_OWN_DESCRIPTION = LEAKS | {VerdictKind.DEADLOCK, VerdictKind.BLOCKED_QUEUE}
+"""Verdicts whose description is written for them, instead of quoting their first evidence."""
+_SUMMARIZED_EVIDENCE = (Held, NoHandOver, Waiters, GaveUp, GaveUpEarlier, WaitCycle)
+"""The evidence types that the description of a leak, deadlock or blocked queue already states."""
 
 
 def finding_lines(finding: Finding, report: Report) -> Iterator[str]:
-    """Yield a finding with its severity, then indented, its evidence and its next steps."""
+    """Yield a finding with its severity, followed by its evidence and next steps, indented."""
     yield f"{finding.verdict.severity.name}: {finding_text(finding, report)}"
     yield from (f"  {line}" for line in evidence_lines(finding))
     yield from (f"  {line}" for step in step_texts(finding, report) for line in step.split("\n"))
 
 
 def evidence_lines(finding: Finding) -> Iterator[str]:
-    """Yield the holder's lease, and the evidence that the finding's own sentence leaves out."""
+    """Yield the affected lease, and the evidence that the finding's description does not state."""
     verdict = finding.verdict
     holder = finding.lock.lock.holder if finding.lock else None
     # The lease of a blocked queue's verdict is that of its first waiter, which is not at fault.
@@ -41,8 +42,8 @@ def evidence_lines(finding: Finding) -> Iterator[str]:
         whose = " (not the holder's)" if holder else ""
         yield f"The affected lease is {hex_id(verdict.leases[0])}{whose}."
     yield from cycle_lines(verdict)
-    summarized = _SUMMARIZED if verdict.kind in _WITH_OWN_SENTENCE else ()
-    # Other findings quote their first piece of evidence.
+    summarized = _SUMMARIZED_EVIDENCE if verdict.kind in _KINDS_WITH_OWN_DESCRIPTION else ()
+    # The description of any other verdict quotes its first piece of evidence, so skip that.
     facts = verdict.evidence if summarized else verdict.evidence[1:]
     context = set(finding_context(finding))
     sentences = (fact.sentence() for fact in facts if not isinstance(fact, summarized))
@@ -50,14 +51,18 @@ def evidence_lines(finding: Finding) -> Iterator[str]:
 
 
 def step_texts(finding: Finding, report: Report) -> Iterator[str]:
-    """Yield each next step. A command ends its line, so it can be pasted; config lines follow."""
+    """
+    Yield the text of each next step for a finding.
+
+    A command always ends its line, so that it can be pasted. Config lines follow, indented.
+    """
     steps, lock = finding_steps(finding, report), finding.lock
     if lock and is_open_question(finding) and not lock.is_blocking:
         label = "Or, to warn only when it blocks others"
         steps.append(Step(label, snippet=never_suspect_snippet(lock.lock)))
     for step in steps:
         label = f"{step.label} ({step.note}):" if step.note else f"{step.label}:"
-        first = " ".join(filter(None, (label, step.text, step.command)))
-        text = "\n  ".join((first, *step.snippet))
+        first_line = " ".join(filter(None, (label, step.text, step.command)))
+        text = "\n  ".join((first_line, *step.snippet))
         if len(text) <= MAX_STEP_CHARS:
             yield text

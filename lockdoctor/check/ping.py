@@ -9,77 +9,80 @@ from urllib.parse import SplitResult, urlsplit, urlunsplit
 from lockdoctor.errors import ProcessReadError
 from lockdoctor.runtime.http_client import Request
 
-LATE = "timed out"
+TIMED_OUT = "timed out"
 
 TIMEOUT_S = 5.0
-"""Maximum seconds for one ping, including DNS."""
+"""The timeout of one ping, including the DNS lookup."""
 
 
 class Ping:
     """
-    The pings of one check, sent beside it; they raise no error.
+    Sends the start and end pings of one check in background threads. A failed ping never raises.
 
-    The check waits for a ping only as long as one can take. The URL is a secret: with it, anyone
-    can report the check as successful. It is never shown, and no redirect is followed. The service
-    can be behind a proxy from the environment.
+    The check waits no longer than the timeout for each ping. The URL is a secret, because anyone
+    who has it can report the check as successful: it is never shown, and redirects are not
+    followed. Proxy settings in the environment are honored.
     """
 
     def __init__(self, url: str, timeout_s: float = TIMEOUT_S) -> None:
         """
-        Store the URL, which no error text repeats.
+        Validate and store the ping URL.
 
         Raises:
-            ValueError: It is not an http or https URL with a host.
+            ValueError: It is not an http or https URL with a host. The message does not quote it.
         """
-        self._url = _checked(url)
+        self._url = _parse_ping_url(url)
         self._timeout_s = timeout_s
-        self._start: threading.Thread | None = None
+        self._start_thread: threading.Thread | None = None
 
     def start(self) -> None:
-        """Report that the check begins, without waiting."""
-        self._start = self._begin("start", "", [])
+        """Send the start ping, without waiting for a response."""
+        self._start_thread = self._send_in_background("start", "", [])
 
     def end(self, status: int, text: str) -> str | None:
         """
-        Report how the check ended.
+        Send the check's exit status and status line.
 
         Returns:
-            What failed, in a sentence without the URL; None after success.
+            An error message that names only the host, or None on success.
         """
-        if self._start is not None:
-            self._start.join(self._timeout_s)  # otherwise it might arrive after the end
+        if self._start_thread is not None:
+            # Wait for the start ping, or it might arrive after this one.
+            self._start_thread.join(self._timeout_s)
         failures: list[str] = []
-        thread = self._begin(str(status), text, failures)
+        thread = self._send_in_background(str(status), text, failures)
         thread.join(self._timeout_s)
-        why = LATE if thread.is_alive() else next(iter(failures), None)
+        why = TIMED_OUT if thread.is_alive() else next(iter(failures), None)
         return why and f"the ping to {self._url.hostname} failed: {why}"
 
-    def _begin(self, what: str, text: str, failures: list[str]) -> threading.Thread:
-        """Send in a daemon thread, since name lookups have no timeout."""
-        thread = threading.Thread(target=self._send, args=(what, text, failures), daemon=True)
+    def _send_in_background(self, suffix: str, text: str, failures: list[str]) -> threading.Thread:
+        """Send a ping in a daemon thread, because a DNS lookup cannot be given a timeout."""
+        thread = threading.Thread(target=self._send, args=(suffix, text, failures), daemon=True)
         thread.start()
         return thread
 
-    def _send(self, what: str, text: str, failures: list[str]) -> None:
+    def _send(self, suffix: str, text: str, failures: list[str]) -> None:
+        """Send `text` to the ping URL plus `/suffix`, and append any error to `failures`."""
         request = Request(
-            url=urlunsplit(self._url._replace(path=f"{self._url.path.rstrip('/')}/{what}")),
+            url=urlunsplit(self._url._replace(path=f"{self._url.path.rstrip('/')}/{suffix}")),
             until=time.monotonic() + self._timeout_s,
             data=text.encode(),
             by_proxy=True,
         )
         try:
             request.send()
-        except ProcessReadError as failed:
-            failures.append(str(failed))
+        except ProcessReadError as error:
+            failures.append(str(error))
 
 
-def _checked(url: str) -> SplitResult:
+def _parse_ping_url(url: str) -> SplitResult:
+    """Split a ping URL. Raise ValueError unless it is plain http(s) without credentials."""
     try:
         parts = urlsplit(url)
-        is_sound = parts.scheme in {"http", "https"} and parts.hostname and parts.port != 0
+        is_http_url = parts.scheme in {"http", "https"} and parts.hostname and parts.port != 0
     except ValueError:
-        is_sound = False
+        is_http_url = False
     is_plain = url.isascii() and url.isprintable() and " " not in url
-    if not is_sound or not is_plain or parts.username is not None:
+    if not is_http_url or not is_plain or parts.username is not None:
         raise ValueError("must look like https://hc-ping.com/..., without user or password")
     return parts

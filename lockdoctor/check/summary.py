@@ -1,4 +1,4 @@
-"""The status line of a check: the worst finding, or what is known when there is none."""
+"""Build a check's status line: the worst finding, or an overview if there is none."""
 
 from __future__ import annotations
 
@@ -47,37 +47,41 @@ from lockdoctor.output.rows import count_kinds, kinds_text
 from lockdoctor.output.status import verdict_status
 
 MAX_WIDTH = 1000
-"""Leaves room for the perfdata: monitoring systems truncate long status lines."""
+"""The summary's length limit. Monitoring systems truncate long lines, and perfdata must fit."""
 
 MAX_NAMES = 3
 """How many clusters or leaders one part of the status line names."""
 
 WHOLE_MINUTES_FROM_S = 600.0
-"""Checks run minutes apart, so the seconds of a longer hold are noise."""
+"""Longer holds are rounded down to minutes: checks run minutes apart, so seconds are noise."""
 
-_LONG_HOLDS = frozenset(
+_SUMMARIZED_BY_HOLD_TIME = frozenset(
     {VerdictKind.LEAKED_LOCK, VerdictKind.SUSPECTED_LEAK, VerdictKind.BLOCKED_QUEUE}
 )
+"""Verdicts that the status line summarizes by hold time and waiters."""
 
 
 class _Suspect(NamedTuple):
-    """A suspect lock that is not a finding yet, or several equivalent ones."""
+    """A suspected leak that is not yet a finding, or a group of equivalent ones."""
 
     lock: Lock
     number: int
+    """How many locks it stands for."""
     held_s: float
     queue: str
+    """The waiters as text, such as "2 waiters"."""
     warns_at_s: float
+    """The hold time at which it becomes a WARNING; infinite if it never will."""
 
 
-def status_line(checked: Checked) -> str:
+def status_line(check: Checked) -> str:
     """Return the status line without its perfdata."""
-    return f"LOCKDOCTOR {checked.health.name} - {_summary(checked)}"
+    return f"LOCKDOCTOR {check.health.name} - {_summarize(check)}"
 
 
-def cluster_line(name: str, checked: AnyCheckResult) -> str:
-    """Return the status of one of several clusters, after its name."""
-    return f"{without_bars(safe(name))}: {checked.health.name} - {_summary(checked)}"
+def cluster_line(name: str, check: AnyCheckResult) -> str:
+    """Return one cluster's line in the output of --all-clusters: name, status and summary."""
+    return f"{without_bars(safe(name))}: {check.health.name} - {_summarize(check)}"
 
 
 def without_bars(text: str) -> str:
@@ -94,7 +98,7 @@ def finding_summary(finding: Finding, report: Report) -> str:
     """Describe a finding for a status line: /my-lock/ leaked: held 16m+ (max 30s), 5 waiters."""
     verdict, lock = finding
     # A queue can also be blocked by a succession of dead holders, none of which holds for long.
-    if lock is None or verdict.kind not in _LONG_HOLDS or not _is_held_long(lock):
+    if lock is None or verdict.kind not in _SUMMARIZED_BY_HOLD_TIME or not _is_held_long(lock):
         from lockdoctor.output.messages.findings import finding_headline  # noqa: PLC0415  # few checks need it
 
         return finding_headline(finding, report).removesuffix(".")
@@ -104,11 +108,11 @@ def finding_summary(finding: Finding, report: Report) -> str:
     status = "likely leaked" if is_outlier else verdict_status(verdict)
     limit = "" if lock.max_hold_s is None else f" (max {duration(lock.max_hold_s)})"
     title = lock_title(lock.lock, BRIEF_WIDTH)
-    return f"{title} {status}: held {_age(lock.held_s)}{limit}, {_queue(lock)}"
+    return f"{title} {status}: held {_format_hold_time(lock.held_s)}{limit}, {_format_queue(lock)}"
 
 
 def exceeded_text(exceeded: ExceededLimit) -> str:
-    """Describe a metric that is outside its -w or -c range."""
+    """Describe a metric that violates its -w or -c threshold."""
     value = duration(exceeded.value) if exceeded.metric in IN_SECONDS else f"{exceeded.value:,.0f}"
     return f"{exceeded.metric} is {value} (limit {exceeded.limit.text})"
 
@@ -119,62 +123,64 @@ def gap_text(gap: CoverageGap) -> str:
 
 
 def recent_changes(report: Report) -> list[ClusterChange]:
-    """Return the cluster changes that a check still reports."""
+    """Return the cluster changes that are recent enough for a check to report."""
     return [
         change for change in report.changes if report.ended_at - change.by_at < LOSS_REPORTED_FOR_S
     ]
 
 
-def _summary(checked: Checked) -> str:
-    if isinstance(checked, FailedCheck):
-        summary = safe(checked.why)
-    elif isinstance(checked, ClusterChecks):
-        summary = "; ".join(_of_clusters(checked))
+def _summarize(check: Checked) -> str:
+    """Return the text that follows the status, shortened and escaped for a plugin's output."""
+    if isinstance(check, FailedCheck):
+        summary = safe(check.why)
+    elif isinstance(check, ClusterChecks):
+        summary = "; ".join(_multi_cluster_parts(check))
     else:
-        summary = "; ".join(_of_result(checked))
+        summary = "; ".join(_cluster_parts(check))
     return without_bars(shortened(summary, MAX_WIDTH))
 
 
-def _of_clusters(checks: ClusterChecks) -> Iterator[str]:
+def _multi_cluster_parts(checks: ClusterChecks) -> Iterator[str]:
     """Yield the number of clusters in each status, then the summaries of those that are not OK."""
-    bad = sorted(checks.counts.keys() - {Health.OK}, key=lambda health: -health.weight)
-    counts = ", ".join(f"{checks.counts[health]} {health.name}" for health in bad)
-    number = count(len(checks.by_name), "cluster")
-    yield f"{counts} of {number}" if counts else f"{number}, all OK"
+    not_ok = sorted(checks.counts.keys() - {Health.OK}, key=lambda health: -health.weight)
+    counts = ", ".join(f"{checks.counts[health]} {health.name}" for health in not_ok)
+    total = count(len(checks.by_name), "cluster")
+    yield f"{counts} of {total}" if counts else f"{total}, all OK"
     yield from map(safe, checks.problems)
+    # Clusters with the same summary, such as the same error, are listed together.
     by_summary: dict[str, list[str]] = {}
-    for name, checked in checks.worst_first:
-        if checked.health is not Health.OK:
-            by_summary.setdefault(_summary(checked), []).append(safe(name))
+    for name, check in checks.worst_first:
+        if check.health is not Health.OK:
+            by_summary.setdefault(_summarize(check), []).append(safe(name))
     for summary, names in by_summary.items():
         more = f" and {len(names) - MAX_NAMES} more" if len(names) > MAX_NAMES else ""
         yield f"{', '.join(names[:MAX_NAMES])}{more}: {summary}"
 
 
-def _of_result(result: CheckResult) -> Iterator[str]:
-    """Yield the parts of one cluster's summary: first whatever makes its status not OK."""
+def _cluster_parts(result: CheckResult) -> Iterator[str]:
+    """Yield the parts of one cluster's summary, starting with whatever makes it not OK."""
     report = result.report
     yield from map(alarm_text, report.cluster.alarms or ())
-    yield from _restore(report)
-    yield from _findings(result)
+    yield from _restore_parts(report)
+    yield from _finding_parts(result)
     yield from map(exceeded_text, result.alarms)
     if report.interrupted is not None:
         yield f"incomplete: {safe(report.interrupted)}"
     yield from (f"could not scan {gap_text(failure)}" for failure in result.failures)
     yield from map(safe, result.problems)
     if result.unattended:
-        from lockdoctor.remediation.messages import unattended_summary  # noqa: PLC0415  # few checks treat
+        from lockdoctor.remediation.messages import unattended_summary  # noqa: PLC0415  # only with --treat
 
         yield from unattended_summary(result.unattended)
     yield from map(similar_prefix_text, report.similar_prefixes)
     if not result.alarming and (report.lock_number or not report.similar_prefixes):
-        yield from _without_findings(result)
+        yield from _overview_parts(result)
     if report.accepted:
         yield count(len(report.accepted), "accepted finding")
 
 
-def _restore(report: Report) -> Iterator[str]:
-    """Yield that etcd was just restored to an earlier state, and which leaders that removed."""
+def _restore_parts(report: Report) -> Iterator[str]:
+    """Yield a note for each recent restore of etcd, and name the leaders that it removed."""
     changes = recent_changes(report)
     for index, change in enumerate(changes):
         if isinstance(change, Disruption) and change.kind is DisruptionKind.RESTORE:
@@ -184,7 +190,7 @@ def _restore(report: Report) -> Iterator[str]:
             yield from (f"{brief(leader.lock_name)} is gone" for leader in gone[:MAX_NAMES])
 
 
-def _findings(result: CheckResult) -> Iterator[str]:
+def _finding_parts(result: CheckResult) -> Iterator[str]:
     """Yield the finding that decides the status, then a count of the others."""
     if not result.alarming:
         return
@@ -194,13 +200,19 @@ def _findings(result: CheckResult) -> Iterator[str]:
         yield "also " + ", ".join(f"{number:,} {status}" for status, number in counts.items())
 
 
-def _without_findings(result: CheckResult) -> Iterator[str]:
+def _overview_parts(result: CheckResult) -> Iterator[str]:
+    """Yield the summary for a check with no finding: the most urgent suspect, or else totals."""
     report, metrics = result.report, result.metrics
     counts = f"{kinds_text(count_kinds(report))}, {count(metrics.waiters, 'waiter')}"
-    suspects = sorted(_suspects(report), key=lambda s: (s.warns_at_s - s.held_s, -s.held_s))
+    # The suspect closest to its warning comes first; among equals, the one held longest.
+    suspects = sorted(
+        _find_suspects(report),
+        key=lambda suspect: (suspect.warns_at_s - suspect.held_s, -suspect.held_s),
+    )
     if suspects:
         first, more = suspects[0], sum(suspect.number for suspect in suspects) - 1
-        yield f"{lock_title(first.lock, BRIEF_WIDTH)} held {_age(first.held_s)}, {first.queue}"
+        title = lock_title(first.lock, BRIEF_WIDTH)
+        yield f"{title} held {_format_hold_time(first.held_s)}, {first.queue}"
         if math.isfinite(first.warns_at_s):
             yield f"warns at {duration(first.warns_at_s)}"
         if more:
@@ -208,7 +220,7 @@ def _without_findings(result: CheckResult) -> Iterator[str]:
     elif not report.lock_number:
         yield ": ".join(["0 locks", *map(empty_prefix_text, report.empty_prefixes[:1])])
     elif metrics.oldest_hold_s >= 1:
-        yield f"{counts}, longest held {_age(metrics.oldest_hold_s)}"
+        yield f"{counts}, longest held {_format_hold_time(metrics.oldest_hold_s)}"
     else:
         yield counts
     if keys := sum(group.keys for group in report.unknown_groups):
@@ -221,13 +233,14 @@ def _without_findings(result: CheckResult) -> Iterator[str]:
         yield "first run, hold times count from now"
 
 
-def _suspects(report: Report) -> Iterator[_Suspect]:
+def _find_suspects(report: Report) -> Iterator[_Suspect]:
+    """Yield the suspected leaks whose severity is still OK, including cached ones."""
     for lock in report.lock_groups:
         verdict = lock.verdict
         if verdict.kind is VerdictKind.SUSPECTED_LEAK and not verdict.severity:
             ages_s = (fact.after_s for fact in verdict.evidence if isinstance(fact, WarnsAfter))
             warns_at_s = next(ages_s, math.inf)
-            yield _Suspect(lock.lock, lock.number, lock.held_s, _queue(lock), warns_at_s)
+            yield _Suspect(lock.lock, lock.number, lock.held_s, _format_queue(lock), warns_at_s)
     for cached in report.cached:
         if cached.verdict is VerdictKind.SUSPECTED_LEAK:
             yield _Suspect(
@@ -236,15 +249,18 @@ def _suspects(report: Report) -> Iterator[_Suspect]:
 
 
 def _is_held_long(lock: LockReport) -> bool:
+    """Return whether any of the lock's verdicts is a proven or suspected leak."""
     kinds = {verdict.kind for verdict in lock.verdicts}
     return not kinds.isdisjoint({VerdictKind.LEAKED_LOCK, VerdictKind.SUSPECTED_LEAK})
 
 
-def _queue(lock: LockReport) -> str:
+def _format_queue(lock: LockReport) -> str:
+    """Describe a lock's queue, such as "5 waiters, 37+ gave up"."""
     waiters = len(lock.lock.waiters)
     text = count(waiters, "waiter") if waiters else "no waiters"
     return f"{text}, {lock.gave_up:,}+ gave up" if lock.gave_up else text
 
 
-def _age(held_s: float) -> str:
+def _format_hold_time(held_s: float) -> str:
+    """Format a hold time as a lower bound, such as "41s+", in whole minutes if it is long."""
     return plus(held_s // 60 * 60 if held_s >= WHOLE_MINUTES_FROM_S else held_s)
