@@ -1,5 +1,5 @@
 """
-Serves what engines see of etcd as web pages, metrics and JSON.
+The `serve` command: a web UI, a Prometheus exporter and a JSON API over continuous scans.
 
-It needs the extra `serve`. Nothing here writes to etcd.
+Requires the `serve` extra. Nothing in this package writes to etcd.
 """

@@ -8,7 +8,8 @@ const state = document.getElementById("live");
 let source = null;
 let timer = null;
 
-// Identifies an element across refreshes, to restore what was open or focused. Counts may change.
+// Identifies an element across refreshes, to restore what was open or focused. Numbers are
+// ignored, because counts change.
 function identity(element) {
   const article = element.closest("article");
   const summary = element.querySelector("summary") || element;
@@ -16,31 +17,31 @@ function identity(element) {
   return title + "|" + summary.textContent.replace(/[\d,]+/g, "") + "|" + (element.getAttribute("href") || "");
 }
 
-function isInUse() {
+function hasSelection() {
   const selection = document.getSelection(); // the user may be copying a command
   return selection && !selection.isCollapsed;
 }
 
 async function refresh() {
   timer = null;
-  if (isInUse()) {
-    schedule();
+  if (hasSelection()) {
+    scheduleRefresh();
     return;
   }
   let text;
   try {
-    const answer = await fetch(location.href, { headers: { Accept: "text/html" } });
-    text = answer.ok ? await answer.text() : null;
+    const response = await fetch(location.href, { headers: { Accept: "text/html" } });
+    text = response.ok ? await response.text() : null;
   } catch {
-    text = null; // the stream reports that the server is gone
+    text = null; // the event stream's error handler shows that the server is gone
   }
   const page = text && new DOMParser().parseFromString(text, "text/html");
   const next = page && page.querySelector("main");
   if (!next) {
     return;
   }
-  if (isInUse()) {
-    schedule();
+  if (hasSelection()) { // the user may have selected text during the fetch
+    scheduleRefresh();
     return;
   }
   const main = document.querySelector("main");
@@ -52,17 +53,17 @@ async function refresh() {
   if (clusters && !clusters.contains(document.activeElement)) {
     clusters.replaceWith(page.querySelector("nav") || "");
   }
-  const again = [...next.querySelectorAll("a, summary")].find((element) => identity(element) === focused);
-  if (focused !== null && again) {
-    again.focus({ preventScroll: true });
+  const toFocus = [...next.querySelectorAll("a, summary")].find((element) => identity(element) === focused);
+  if (focused !== null && toFocus) {
+    toFocus.focus({ preventScroll: true });
   }
 }
 
-function schedule() {
+function scheduleRefresh() {
   timer = timer || setTimeout(refresh, PAUSE_MS);
 }
 
-function follow() {
+function connect() {
   if (source) {
     source.close();
   }
@@ -75,19 +76,19 @@ function follow() {
     state.textContent = state.dataset.lost;
     state.className = "critical";
     if (source.readyState === EventSource.CLOSED && !document.hidden) {
-      setTimeout(follow, RETRY_MS);
+      setTimeout(connect, RETRY_MS);
     }
   });
-  source.addEventListener("change", schedule);
+  source.addEventListener("change", scheduleRefresh);
 }
 
-// A browser keeps at most six connections to one server: a hidden tab closes its own.
+// Browsers allow only six connections per server, so a hidden tab closes its stream.
 document.addEventListener("visibilitychange", () => {
   if (document.hidden) {
     source.close();
   } else {
-    follow();
-    schedule();
+    connect();
+    scheduleRefresh();
   }
 });
-follow();
+connect();

@@ -20,31 +20,33 @@ from lockdoctor.input_files import CERTIFICATE, PRIVATE_KEY, WEB_CONFIG, read_by
 
 CLIENT_AUTH = {
     "NoClientCert": ssl.CERT_NONE,
-    "RequestClientCert": ssl.CERT_NONE,  # Go asks for one, and takes any or none
+    "RequestClientCert": ssl.CERT_NONE,  # Go requests a certificate, but accepts any or none
     "VerifyClientCertIfGiven": ssl.CERT_OPTIONAL,
     "RequireAndVerifyClientCert": ssl.CERT_REQUIRED,
 }
-VERSIONS = {"TLS12": ssl.TLSVersion.TLSv1_2, "TLS13": ssl.TLSVersion.TLSv1_3}
-MIN_VERSIONS = dict.fromkeys(("TLS10", "TLS11"), ssl.TLSVersion.TLSv1_2) | VERSIONS
-"""Versions before 1.2 are never offered."""
+TLS_VERSIONS = {"TLS12": ssl.TLSVersion.TLSv1_2, "TLS13": ssl.TLSVersion.TLSv1_3}
+MIN_VERSIONS = dict.fromkeys(("TLS10", "TLS11"), ssl.TLSVersion.TLSv1_2) | TLS_VERSIONS
+"""The values of min_version. TLS 1.0 and 1.1 are accepted in the file, but never offered."""
 
-HTTP = ("http2", "headers")
+HTTP_KEYS = ("http2", "headers")
 """The keys of http_server_config. `http2` has no effect: we only speak HTTP/1.1."""
 
-HEADERS = (
+ALLOWED_HEADERS = (
     *("Content-Security-Policy", "Strict-Transport-Security", "X-Content-Type-Options"),
     *("X-Frame-Options", "X-XSS-Protection"),
 )
-"""The headers that exporters add on request. Source: web/handler.go there."""
+"""The response headers that a web config may set. Source: exporter-toolkit's web/handler.go."""
 
-WITHOUT_EFFECT = ("prefer_server_cipher_suites", "curve_preferences")
-"""Preferences of Go's TLS; Python's ssl module has its own."""
+IGNORED_TLS_KEYS = ("prefer_server_cipher_suites", "curve_preferences")
+"""
+Keys that tune Go's TLS stack. They are accepted and ignored; Python's ssl has its own defaults.
+"""
 
-TABLES = ("tls_server_config", "http_server_config", "basic_auth_users", "rate_limit")
+TOP_LEVEL_KEYS = ("tls_server_config", "http_server_config", "basic_auth_users", "rate_limit")
 """The top-level keys. `rate_limit` has no effect: responses are rendered once and cached."""
 
-BCRYPT = ("$2a$", "$2b$", "$2y$")
-"""The prefixes of a bcrypt hash."""
+BCRYPT_PREFIXES = ("$2a$", "$2b$", "$2y$")
+"""The prefixes that identify a bcrypt hash."""
 
 
 class TlsConfig(Struct, frozen=True, kw_only=True):
@@ -57,29 +59,29 @@ class TlsConfig(Struct, frozen=True, kw_only=True):
     min_version: ssl.TLSVersion = ssl.TLSVersion.TLSv1_2
     max_version: ssl.TLSVersion = ssl.TLSVersion.TLSv1_3
     client_ca: bytes = b""
-    """The content of `client_ca_file`, to notice when it changes."""
+    """The contents of `client_ca_file`, so that a reload can detect a change."""
     ciphers: str = ""
     """OpenSSL's cipher list for TLS 1.2; empty for its defaults."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class WebConfig:
-    """Who may connect, and how."""
+    """The contents of a --web-config file: TLS, basic auth and response headers."""
 
     tls: TlsConfig | None = None
     users: Mapping[str, str] = field(default_factory=dict, repr=False)
-    """The bcrypt hashes of the passwords, by user; without users there is no login."""
+    """The bcrypt password hashes by user name. If empty, no login is required."""
 
     headers: Mapping[str, str] = field(default_factory=dict)
-    """Added to each response that does not have them."""
+    """Headers to add to every response that does not already set them."""
 
     @property
     def files(self) -> tuple[Path, ...]:
         """Return the certificate and key files, which are watched for changes."""
         if self.tls is None:
             return ()
-        named = self.tls.cert_file, self.tls.key_file, self.tls.client_ca_file
-        return tuple(file for file in named if file)
+        paths = self.tls.cert_file, self.tls.key_file, self.tls.client_ca_file
+        return tuple(file for file in paths if file)
 
 
 def read_web_config(file: Path) -> WebConfig:
@@ -93,29 +95,31 @@ def read_web_config(file: Path) -> WebConfig:
     try:
         content = yaml.safe_load(text) or {}
     except (yaml.YAMLError, ValueError, RecursionError) as error:  # a bad date is a ValueError
-        mark, why = getattr(error, "problem_mark", None), getattr(error, "problem", None)
-        line = f":{mark.line + 1}" if mark else ""
-        reason = f": {why}" if why else ""
+        position, problem = getattr(error, "problem_mark", None), getattr(error, "problem", None)
+        line = f":{position.line + 1}" if position else ""
+        reason = f": {problem}" if problem else ""
         raise ConfigError(f"{file}{line} is not valid YAML{reason}. Fix the file.") from error
-    top = _table(file, "the file", content, TABLES)
+    top = _require_mapping(file, "the file", content, TOP_LEVEL_KEYS)
     users = top.get("basic_auth_users") or {}
-    for name, hashed in _table(file, "basic_auth_users", users).items():
-        if not str(hashed).startswith(BCRYPT):
+    for name, hashed in _require_mapping(file, "basic_auth_users", users).items():
+        if not str(hashed).startswith(BCRYPT_PREFIXES):
             raise ConfigError(
                 f"{file}: the password of {name!r} is not a bcrypt hash."
                 " Generate one with `lockdoctor serve --hash-password`."
             )
-    tls = _tls(file, top["tls_server_config"]) if top.get("tls_server_config") else None
+    tls = _parse_tls(file, top["tls_server_config"]) if top.get("tls_server_config") else None
     if tls:
-        tls_context(tls)
-    http = _table(file, "http_server_config", top.get("http_server_config") or {}, HTTP)
-    headers = _table(file, "headers", http.get("headers") or {}, HEADERS)
+        tls_context(tls)  # fail now if the certificate or the key is unusable
+    http = _require_mapping(
+        file, "http_server_config", top.get("http_server_config") or {}, HTTP_KEYS
+    )
+    headers = _require_mapping(file, "headers", http.get("headers") or {}, ALLOWED_HEADERS)
     for name, value in headers.items():
         if not (str(value).isascii() and str(value).isprintable()):
             raise ConfigError(f"{file}: {name} contains non-ASCII characters. Remove them.")
     return WebConfig(
         tls=tls,
-        users={str(n): str(users[n]) for n in users},
+        users={str(name): str(hashed) for name, hashed in users.items()},
         headers={name: str(value) for name, value in headers.items() if value},
     )
 
@@ -148,18 +152,20 @@ def startup_warnings(web: WebConfig, file: Path) -> Iterator[str]:
 
 def tls_context(tls: TlsConfig) -> ssl.SSLContext:
     """
-    Return the context of a server with its certificate.
+    Build the server's SSL context.
 
     Raises:
-        ConfigError: A file cannot be read, or does not fit the others.
+        ConfigError: A file cannot be read, or the certificate and the key do not match.
     """
-    read_bytes(tls.cert_file, CERTIFICATE)  # OpenSSL reads by path: apply our limits first
+    # OpenSSL opens the files by path, so read them here first to apply our input limits.
+    read_bytes(tls.cert_file, CERTIFICATE)
     read_bytes(tls.key_file, PRIVATE_KEY)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version, context.maximum_version = tls.min_version, tls.max_version
     try:
         if tls.ciphers:
             context.set_ciphers(tls.ciphers)
+        # The empty password keeps OpenSSL from prompting for an encrypted key.
         context.load_cert_chain(tls.cert_file, tls.key_file, password=lambda: "")
         if tls.client_ca_file:
             context.load_verify_locations(tls.client_ca_file)
@@ -172,14 +178,16 @@ def tls_context(tls: TlsConfig) -> ssl.SSLContext:
     return context
 
 
-TLS = (
+TLS_KEYS = (
     *("cert_file", "key_file", "client_ca_file", "client_auth_type", "min_version", "max_version"),
-    *("cipher_suites", *WITHOUT_EFFECT),
+    *("cipher_suites", *IGNORED_TLS_KEYS),
 )
+"""The keys of tls_server_config."""
 
 
-def _tls(file: Path, content: Any) -> TlsConfig:
-    table = _table(file, "tls_server_config", content, TLS)
+def _parse_tls(file: Path, content: Any) -> TlsConfig:
+    """Parse tls_server_config. Relative paths in it are resolved from the file's directory."""
+    table = _require_mapping(file, "tls_server_config", content, TLS_KEYS)
     for name in ("cert_file", "key_file"):
         if not table.get(name):
             raise ConfigError(f"{file}: tls_server_config needs {name}. Add it.")
@@ -187,7 +195,7 @@ def _tls(file: Path, content: Any) -> TlsConfig:
     if not isinstance(suites, list):
         raise ConfigError(f"{file}: cipher_suites is not a list. Write one `- NAME` per line.")
     ca, auth = table.get("client_ca_file"), table.get("client_auth_type") or "NoClientCert"
-    client_auth = _choice(file, "client_auth_type", auth, CLIENT_AUTH)
+    client_auth = _parse_choice(file, "client_auth_type", auth, CLIENT_AUTH)
     if client_auth is not ssl.CERT_NONE and not ca:
         raise ConfigError(f"{file}: client_auth_type {auth} needs client_ca_file. Add it.")
     return TlsConfig(
@@ -196,35 +204,44 @@ def _tls(file: Path, content: Any) -> TlsConfig:
         client_ca_file=file.parent / str(ca) if ca else None,
         client_ca=read_bytes(file.parent / str(ca), CERTIFICATE) if ca else b"",
         client_auth=client_auth,
-        min_version=_choice(file, "min_version", table.get("min_version") or "TLS12", MIN_VERSIONS),
-        max_version=_choice(file, "max_version", table.get("max_version") or "TLS13", VERSIONS),
+        min_version=_parse_choice(
+            file, "min_version", table.get("min_version") or "TLS12", MIN_VERSIONS
+        ),
+        max_version=_parse_choice(
+            file, "max_version", table.get("max_version") or "TLS13", TLS_VERSIONS
+        ),
         ciphers=":".join(_openssl_name(str(suite)) for suite in suites),
     )
 
 
 def _openssl_name(suite: str) -> str:
     """
-    Return OpenSSL's name of a cipher suite, by the name that Go takes from IANA.
+    Convert a cipher suite's IANA name, which Go uses, to its OpenSSL name.
 
-    TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 is ECDHE-RSA-AES128-GCM-SHA256. Source: the table in
-    OpenSSL's manual page ciphers(1).
+    TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 becomes ECDHE-RSA-AES128-GCM-SHA256. Source: the table in
+    OpenSSL's man page ciphers(1).
     """
     name = suite.removeprefix("TLS_").replace("_WITH_", "_").replace("AES_", "AES")
     name = name.replace("_CBC", "").replace("POLY1305_SHA256", "POLY1305")
     return name.removeprefix("RSA_").replace("_", "-")
 
 
-def _choice(file: Path, name: str, value: Any, known: Mapping[str, Any]) -> Any:
-    if not isinstance(value, str) or value not in known:
-        raise ConfigError(f"{file}: {name} {value!r} is unknown. Use one of: {', '.join(known)}.")
-    return known[value]
+def _parse_choice(file: Path, name: str, value: Any, choices: Mapping[str, Any]) -> Any:
+    """Look up a setting's value in `choices`, or raise a ConfigError that lists them."""
+    if not isinstance(value, str) or value not in choices:
+        raise ConfigError(f"{file}: {name} {value!r} is unknown. Use one of: {', '.join(choices)}.")
+    return choices[value]
 
 
-def _table(file: Path, name: str, content: Any, known: Iterable[str] = ()) -> dict[str, Any]:
-    """Return a YAML mapping; if `known` is not empty, reject any other key."""
+def _require_mapping(
+    file: Path, name: str, content: Any, allowed_keys: Iterable[str] = ()
+) -> dict[str, Any]:
+    """Validate that a YAML value is a mapping, with only `allowed_keys` if any are given."""
     if not isinstance(content, dict):
         raise ConfigError(f"{file}: {name} is not a mapping. Write KEY: VALUE.")
-    unknown = [str(key) for key in content if known and key not in known]
+    unknown = [str(key) for key in content if allowed_keys and key not in allowed_keys]
     if unknown:
-        raise ConfigError(f"{file}: unknown key {unknown[0]!r}. Use one of: {', '.join(known)}.")
+        raise ConfigError(
+            f"{file}: unknown key {unknown[0]!r}. Use one of: {', '.join(allowed_keys)}."
+        )
     return content
