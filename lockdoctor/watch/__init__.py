@@ -1,1 +1,1 @@
-"""The command `watch`: a live screen, or a line per event."""
+"""The `watch` command: a live terminal UI, or one line per event."""
