@@ -1,1 +1,1 @@
-"""The command `guard`: what a command leaves behind in etcd."""
+"""The `guard` command: run a command, and report the locks and leases it leaves in etcd."""

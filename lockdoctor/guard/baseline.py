@@ -23,19 +23,19 @@ _Pattern = tuple[LeftoverKind, str]
 
 def parse_baseline(text: str) -> tuple[KnownLeftover, ...]:
     """
-    Return the entries of a baseline, skipping blank lines and comments.
+    Parse a baseline file, skipping blank lines and comments.
 
     Raises:
-        ValueError: A line is malformed; the message is meant for the user.
+        ValueError: A line is malformed. The message is meant for the user.
     """
     lines = enumerate(map(str.strip, text.splitlines()), 1)
     return tuple(_parse_line(line, number) for number, line in lines if line[:1] not in {"", "#"})
 
 
-def _parse_line(line: str, number: int) -> KnownLeftover:
+def _parse_line(line: str, line_number: int) -> KnownLeftover:
     count, kind, name = (*line.split(maxsplit=2), "", "")[:3]
     if not _COUNT.fullmatch(count) or kind not in _KINDS:
-        raise ValueError(f"line {number} is not COUNT KIND NAME (KIND: {', '.join(_KINDS)})")
+        raise ValueError(f"line {line_number} is not COUNT KIND NAME (KIND: {', '.join(_KINDS)})")
     return KnownLeftover(count=int(count), kind=_KINDS[kind], name=name)
 
 
@@ -56,24 +56,29 @@ def format_baseline(entries: Iterable[KnownLeftover]) -> str:
 def apply_baseline(
     leftovers: Iterable[Leftover], entries: Sequence[KnownLeftover]
 ) -> tuple[list[Leftover], tuple[KnownLeftover, ...]]:
-    """Return the leftovers that no entry accepts, and the entries that match no leftover."""
-    room: Counter[_Pattern] = Counter()
+    """
+    Return the leftovers that no entry accepts, and the entries that match no leftover.
+
+    Each entry accepts at most its count of leftovers.
+    """
+    allowance: Counter[_Pattern] = Counter()
     for entry in entries:
-        room[entry.kind, entry.name] += entry.count
-    index = _PatternIndex(room)
+        allowance[entry.kind, entry.name] += entry.count
+    index = _PatternIndex(allowance)
     used: set[_Pattern] = set()
-    new = []
+    unaccepted = []
     for leftover in leftovers:
         matching = list(index.matching(leftover.kind, _escaped_name(leftover)))
         used.update(matching)
-        if pattern := next((pattern for pattern in matching if room[pattern]), None):
-            room[pattern] -= 1
+        if pattern := next((pattern for pattern in matching if allowance[pattern]), None):
+            allowance[pattern] -= 1
         else:
-            new.append(leftover)
-    return new, tuple(entry for entry in entries if (entry.kind, entry.name) not in used)
+            unaccepted.append(leftover)
+    return unaccepted, tuple(entry for entry in entries if (entry.kind, entry.name) not in used)
 
 
 def _escaped_name(leftover: Leftover) -> str:
+    """Return a leftover's name as a baseline spells it, with any literal `*` escaped."""
     return printable(leftover.name).replace(WILDCARD, r"\x2a")
 
 
@@ -82,7 +87,7 @@ class _PatternIndex:
 
     def __init__(self, patterns: Iterable[_Pattern]) -> None:
         self._exact: set[_Pattern] = set()
-        # By kind and by the text before the first and after the last wildcard.
+        # Globs as (file position, pattern), keyed by kind and by their literal prefix and suffix.
         self._globs: dict[tuple[LeftoverKind, str, str], list[tuple[int, str]]] = defaultdict(list)
         for position, (kind, name) in enumerate(patterns):
             parts = name.split(WILDCARD)
@@ -90,15 +95,18 @@ class _PatternIndex:
                 self._exact.add((kind, name))
             else:
                 self._globs[kind, parts[0], parts[-1]].append((position, name))
-        self._lengths = {(len(start), len(end)) for _, start, end in self._globs}
+        self._affix_lengths = {(len(start), len(end)) for _, start, end in self._globs}
 
     def matching(self, kind: LeftoverKind, name: str) -> Iterator[_Pattern]:
-        """Yield the exact match first, which nothing else can use, then globs in file order."""
+        """
+        Yield the matching patterns: the exact one, which no other name can use, then the globs in
+        file order.
+        """
         if (kind, name) in self._exact:
             yield kind, name
         globs = (
             (position, glob)
-            for start, end in self._lengths
+            for start, end in self._affix_lengths
             if start + end <= len(name)
             for position, glob in self._globs.get((kind, name[:start], name[len(name) - end :]), ())
             if _contains_in_order(name[start : len(name) - end], glob.split(WILDCARD)[1:-1])
@@ -107,6 +115,7 @@ class _PatternIndex:
 
 
 def _contains_in_order(text: str, parts: Iterable[str]) -> bool:
+    """Return whether all parts occur in the text in this order, without overlapping."""
     position = 0
     for part in parts:
         position = text.find(part, position)
