@@ -1,1 +1,1 @@
-"""The command `selfcheck`: connection, permissions, and the smallest role."""
+"""The `selfcheck` command: test the connection and the permissions that a scan needs."""

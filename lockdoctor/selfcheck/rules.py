@@ -1,4 +1,4 @@
-"""Rate what `selfcheck` found: the cluster's members and the current user's permissions."""
+"""Rate what `selfcheck` observed: the cluster's members and the current user's permissions."""
 
 from __future__ import annotations
 
@@ -20,64 +20,62 @@ from lockdoctor.locks.actions import ClusterAlarm
 
 DAY_S = 86_400.0
 CERTIFICATE_SOON_S = 14 * DAY_S
-"""A certificate that expires within this time is reported: two weeks to issue a new one."""
+"""A certificate that expires within this time gets a note, leaving two weeks to renew it."""
 
 CLOCKS_APART_S = 5.0
-"""A larger clock skew makes the timestamps that clients write misleading."""
+"""Clock skew of this much or more gets a note, since it makes clients' timestamps misleading."""
 
 
 class CheckLevel(enum.Enum):
-    """The level of one item."""
+    """How serious the result of one check is."""
 
     FINE = "ok"
     NOTE = "note"
-    """Good to know; everything works."""
+    """Worth knowing, but scans work."""
     PROBLEM = "problem"
-    """A scan needs this, and it does not work."""
+    """Something that a scan needs does not work."""
 
 
 class MemberFacts(Struct, frozen=True, kw_only=True):
-    """One endpoint, and what its member answers."""
+    """What the etcd member at one endpoint reports about itself."""
 
     endpoint: str
     refusal: str | None = None
-    """Why it did not answer; the other fields are unknown then."""
+    """The error if it did not respond, in which case the fields below are unset."""
     cluster_id: int = 0
     member_id: int = 0
     leader_id: int | None = 0
-    """0 where the member has no leader, None where this user may not see it."""
+    """0 if the member has no leader; None if the user may not see which member leads."""
     raft_term: int = 0
     version: str = ""
-    """Empty where it could not be read."""
+    """The etcd version; empty if it could not be read."""
     is_learner: bool = False
     answered_in_s: float = 0.0
+    """The round-trip time of the status request."""
     certificate_ends_at: float | None = None
-    """POSIX seconds; None without TLS."""
+    """When its TLS certificate expires, as a POSIX timestamp; None without TLS."""
     clock_ahead_s: tuple[float, float] | None = None
-    """
-    The minimum and the maximum time by which its wall clock is ahead of this machine's, in seconds;
-    None where it does not answer.
-    """
+    """The (lower, upper) bounds on how far its clock is ahead of this host's; None if unknown."""
 
 
 class Step(enum.Enum):
-    """A step of a scan that the self-check tries."""
+    """A step of a scan that `selfcheck` tries."""
 
     READ_KEYS = enum.auto()
     READ_KEYS_OF_LEASES = enum.auto()
-    """The other keys on the leases of a prefix's keys."""
+    """Read the other keys that are attached to a lock's lease."""
     LIST_LEASES = enum.auto()
     READ_CLUSTER = enum.auto()
 
 
 class LogIn(NamedTuple):
-    """The first step, where a user is given."""
+    """The login step, which is checked only if a user is configured."""
 
     user: str
 
 
 class LocalFile(NamedTuple):
-    """The history or the journal."""
+    """A file that lockdoctor keeps: the history or the journal."""
 
     kind: str
     location: str
@@ -97,13 +95,13 @@ class StepNote(enum.Enum):
 
 
 class ClusterDenied(NamedTuple):
-    """The facts on the cluster that this user may not read."""
+    """The parts of the cluster's information that the user may not read."""
 
     facts: tuple[str, ...]
 
 
 class NotTried(NamedTuple):
-    """The run ended before the step."""
+    """A step was skipped because the run was stopped first."""
 
     ended_by: str
 
@@ -113,40 +111,40 @@ class Permission(Struct, frozen=True, kw_only=True):
 
     what: Subject
     prefix: bytes | None = None
-    """The prefix with which it was tried; None where that makes no difference."""
+    """The prefix that the step was tried on; None if it does not depend on one."""
     refusal: StepNote | ClusterDenied | str | None = None
-    """Why it cannot be done."""
+    """Why the step failed; None if it worked or was not tried."""
     is_optional: bool = False
-    """A scan can do without it, and reports what it could not read."""
+    """Whether a scan can do without the step, and just reports what it could not read."""
     note: StepNote | NotTried | str | None = None
-    """Other facts about it, where it can be done or was not tried."""
+    """Extra information about a step that worked, or why it was not tried."""
 
 
 class SelfCheckFacts(Struct, frozen=True, kw_only=True):
-    """Everything that was examined."""
+    """Everything that `selfcheck` observed, before it is rated."""
 
     now: float
-    """POSIX seconds."""
+    """When it was observed, as a POSIX timestamp."""
     members: tuple[MemberFacts, ...]
     login: Permission | None = None
-    """None where no user was given."""
+    """None if no user is configured, or no member responded."""
     permissions: tuple[Permission, ...] = ()
-    """Empty where no member could be read from."""
+    """The steps that were tried; empty if no member could be read."""
     local: tuple[Permission, ...] = ()
-    """Items about this machine: history, journal."""
+    """The checks of this host: the history, the journal and the installed versions."""
     alarms: tuple[ClusterAlarm, ...] | None = None
-    """The alarms of the cluster, the worst first; None where they could not be read."""
+    """The cluster's alarms, worst first; None if they could not be read."""
 
 
 class KnownBug(NamedTuple):
-    """A bug of the member's release."""
+    """A known bug in the etcd release that a member runs."""
 
     bug: LeaseBug
     line: Line
 
 
 class UnreadableVersion(NamedTuple):
-    """A version that is empty, or not of etcd's form."""
+    """A member's version string that is empty or cannot be parsed."""
 
     version: str
 
@@ -158,20 +156,20 @@ class UntestedVersion(NamedTuple):
 
 
 class CertificateLeft(NamedTuple):
-    """Seconds until the TLS certificate of a member expires; negative afterwards."""
+    """The time until a member's TLS certificate expires; negative if it already has."""
 
     left_s: float
 
 
 class ClockApart(NamedTuple):
-    """Minimum seconds between a member's wall clock and this machine's."""
+    """A lower bound on the skew between a member's clock and this host's."""
 
     at_least_s: float
     is_ahead: bool
 
 
 class EndpointFault(enum.Enum):
-    """What is wrong with the endpoints as a whole."""
+    """A problem with the list of endpoints as a whole."""
 
     DIFFERENT_CLUSTERS = enum.auto()
     NO_LEADER_AMONG_THEM = enum.auto()
@@ -192,7 +190,7 @@ SelfCheckFact: TypeAlias = (
 
 
 class CheckItem(Struct, frozen=True, kw_only=True):
-    """One line of the result."""
+    """One rated check, which is one row of the output."""
 
     about: Subject
     prefix: bytes | None = None
@@ -201,15 +199,15 @@ class CheckItem(Struct, frozen=True, kw_only=True):
 
 
 class SelfCheck(Struct, frozen=True, kw_only=True):
-    """The result, and the facts behind it."""
+    """The result of `selfcheck`: the rated checks, and the observations behind them."""
 
     facts: SelfCheckFacts
     remarks: tuple[CheckItem, ...]
 
     @property
     def has_problem(self) -> bool:
-        """Return whether a step that a scan needs does not work."""
-        return any(remark.mark is CheckLevel.PROBLEM for remark in self.remarks)
+        """Return whether any check found a problem."""
+        return any(item.mark is CheckLevel.PROBLEM for item in self.remarks)
 
     @property
     def is_blind(self) -> bool:
@@ -218,52 +216,56 @@ class SelfCheck(Struct, frozen=True, kw_only=True):
 
     @property
     def guards_leases(self) -> bool:
-        """Return whether a member lists leases only to a role that may read every key."""
+        """Return whether any member's version lists leases only for users who can read all keys."""
         versions = (parse_version(member.version) for member in self.facts.members)
         return any(guards_leases(version) for version in versions if version)
 
 
 def analyze(facts: SelfCheckFacts) -> SelfCheck:
-    """Return the level of everything that was examined."""
-    remarks = [*_alarms(facts.alarms or ())]
-    remarks += [remark for member in facts.members for remark in _member(member, facts.now)]
-    remarks += _cluster(facts.members)
-    tried = [*([facts.login] if facts.login else []), *facts.permissions, *facts.local]
-    remarks += map(_permission, tried)
-    return SelfCheck(facts=facts, remarks=tuple(remarks))
+    """Rate every observation as OK, a note or a problem, in output order."""
+    # Alarms come first, because one can be the cause of every other problem.
+    items = [*_rate_alarms(facts.alarms or ())]
+    items += [item for member in facts.members for item in _rate_member(member, facts.now)]
+    items += _rate_endpoints(facts.members)
+    steps = [*([facts.login] if facts.login else []), *facts.permissions, *facts.local]
+    items += map(_rate_step, steps)
+    return SelfCheck(facts=facts, remarks=tuple(items))
 
 
-def _alarms(alarms: tuple[ClusterAlarm, ...]) -> Iterator[CheckItem]:
-    """Yield the alarms first: an alarm might be the cause of everything else."""
+def _rate_alarms(alarms: tuple[ClusterAlarm, ...]) -> Iterator[CheckItem]:
     for alarm in alarms:
         yield CheckItem(about="cluster", mark=CheckLevel.PROBLEM, fact=alarm)
 
 
-def _member(member: MemberFacts, now: float) -> Iterator[CheckItem]:
+def _rate_member(member: MemberFacts, now: float) -> Iterator[CheckItem]:
+    """Yield the checks of one member: its status, version, certificate and clock."""
     about = member.endpoint
-    yield CheckItem(about=about, mark=_rank_level(member), fact=member)
+    yield CheckItem(about=about, mark=_member_level(member), fact=member)
     if member.refusal is not None:
         return
-    for fact in _version(member.version):
+    for fact in _version_facts(member.version):
         yield CheckItem(about=about, mark=CheckLevel.NOTE, fact=fact)
     if member.certificate_ends_at is not None:
         left_s = member.certificate_ends_at - now
-        mark = _certificate_level(left_s)
-        yield CheckItem(about=about, mark=mark, fact=CertificateLeft(left_s))
+        level = _certificate_level(left_s)
+        yield CheckItem(about=about, mark=level, fact=CertificateLeft(left_s))
     if member.clock_ahead_s is not None:
         at_least_s, at_most_s = member.clock_ahead_s
-        apart = ClockApart(max(at_least_s, -at_most_s, 0.0), is_ahead=at_least_s > 0)
-        if apart.at_least_s >= CLOCKS_APART_S:
-            yield CheckItem(about=about, mark=CheckLevel.NOTE, fact=apart)
+        # The skew lies between the two bounds. Take the one closer to zero, or 0 if they straddle
+        # it.
+        skew = ClockApart(max(at_least_s, -at_most_s, 0.0), is_ahead=at_least_s > 0)
+        if skew.at_least_s >= CLOCKS_APART_S:
+            yield CheckItem(about=about, mark=CheckLevel.NOTE, fact=skew)
 
 
-def _rank_level(member: MemberFacts) -> CheckLevel:
+def _member_level(member: MemberFacts) -> CheckLevel:
     if member.refusal is not None or member.leader_id == 0:
         return CheckLevel.PROBLEM
     return CheckLevel.NOTE if member.is_learner else CheckLevel.FINE
 
 
-def _version(text: str) -> Iterator[SelfCheckFact]:
+def _version_facts(text: str) -> Iterator[SelfCheckFact]:
+    """Yield what is notable about an etcd version: unreadable, untested, or with known bugs."""
     version = parse_version(text)
     if version is None:
         yield UnreadableVersion(text)
@@ -279,7 +281,8 @@ def _certificate_level(left_s: float) -> CheckLevel:
     return CheckLevel.NOTE if left_s <= CERTIFICATE_SOON_S else CheckLevel.FINE
 
 
-def _cluster(members: tuple[MemberFacts, ...]) -> Iterator[CheckItem]:
+def _rate_endpoints(members: tuple[MemberFacts, ...]) -> Iterator[CheckItem]:
+    """Yield an item if the endpoints span several clusters, or none of them is the leader."""
     answered = [member for member in members if member.refusal is None]
     clusters = {member.cluster_id for member in answered}
     if len(clusters) > 1:
@@ -290,8 +293,9 @@ def _cluster(members: tuple[MemberFacts, ...]) -> Iterator[CheckItem]:
         yield CheckItem(about="endpoints", mark=CheckLevel.NOTE, fact=fault)
 
 
-def _permission(tried: Permission) -> CheckItem:
-    mark = CheckLevel.NOTE if tried.note else CheckLevel.FINE
-    if tried.refusal is not None:
-        mark = CheckLevel.NOTE if tried.is_optional else CheckLevel.PROBLEM
-    return CheckItem(about=tried.what, prefix=tried.prefix, mark=mark, fact=tried)
+def _rate_step(step: Permission) -> CheckItem:
+    """Rate a step. A failure is a problem, unless a scan can do without the step."""
+    level = CheckLevel.NOTE if step.note else CheckLevel.FINE
+    if step.refusal is not None:
+        level = CheckLevel.NOTE if step.is_optional else CheckLevel.PROBLEM
+    return CheckItem(about=step.what, prefix=step.prefix, mark=level, fact=step)
