@@ -1,4 +1,4 @@
-"""What Alertmanager itself makes of the alerts."""
+"""Notifications sent to a real Alertmanager."""
 
 from __future__ import annotations
 
@@ -23,20 +23,20 @@ from tests.unit.check.test_notify_messages import LINK, a_message
 
 @pytest.fixture
 def alertmanager(tmp_path: Path) -> Iterator[str]:
-    """The address of a server that informs no receiver."""
+    """The address of an Alertmanager whose only receiver discards alerts."""
     program = installed("prometheus-alertmanager", "prometheus-alertmanager")
     (tmp_path / "alertmanager.yml").write_text("{route: {receiver: a}, receivers: [{name: a}]}")
     host = f"127.0.0.1:{reserve_port()}"
     flags = ["--config.file=alertmanager.yml", "--storage.path=data", "--cluster.listen-address="]
     with subprocess.Popen(
         [program, *flags, f"--web.listen-address={host}"], cwd=tmp_path, stderr=subprocess.PIPE
-    ) as running:
+    ) as process:
         try:
-            assert running.stderr is not None
-            assert any(b"Listening on" in line for line in running.stderr)
+            assert process.stderr is not None
+            assert any(b"Listening on" in line for line in process.stderr)
             yield host
         finally:
-            running.kill()
+            process.kill()
 
 
 def alerts(host: str) -> Any:
@@ -44,18 +44,17 @@ def alerts(host: str) -> Any:
         return json.load(answer)
 
 
-def test_alertmanager_takes_the_alerts_and_ends_them(alertmanager: str) -> None:
-    """One for each finding, which it groups itself."""
+def test_alertmanager_gets_one_alert_per_finding_and_resolves_them(alertmanager: str) -> None:
     to, at = destination(f"alertmanager+http://{alertmanager}"), SystemClock().now()
     changes = [replace(change, since_at=at - 60) for change in a_message().changes]
     message = replace(a_message(), at=at, changes=changes)
 
     to.send(message, time.monotonic() + 10)
-    found = alerts(alertmanager)
+    firing = alerts(alertmanager)
     ended = [replace(change, kind=ChangeKind.GONE) for change in changes]
     to.send(replace(message, changes=ended), time.monotonic() + 10)
 
-    assert [each["labels"]["severity"] for each in found].count("critical") == 1
-    assert len(found) == 12
-    assert {each["generatorURL"] for each in found} == {LINK}
+    assert [alert["labels"]["severity"] for alert in firing].count("critical") == 1
+    assert len(firing) == 12
+    assert {alert["generatorURL"] for alert in firing} == {LINK}
     assert alerts(alertmanager) == []

@@ -1,4 +1,4 @@
-"""The demo's lock users against a real etcd."""
+"""The demo's lock client against a real etcd."""
 
 from __future__ import annotations
 
@@ -17,18 +17,17 @@ pytestmark = pytest.mark.etcd
 
 @pytest.fixture
 def client(etcd: EtcdServer) -> Iterator[LockClient]:
-    """A client that has ended when the test has."""
-    with closing(LockClient(etcd.address)) as made:
-        yield made
+    """A lock client that is closed after the test."""
+    with closing(LockClient(etcd.address)) as lock_client:
+        yield lock_client
 
 
 def remaining_s(client: LockClient, session: Session) -> int:
-    """Ask etcd for the remaining TTL of a session's lease; -1 where it is gone."""
+    """Return the remaining TTL of a session's lease, or -1 if the lease is gone."""
     return int(client.etcd.get_lease_info(session.lease_id).TTL)
 
 
-def test_an_open_session_outlives_its_ttl(client: LockClient) -> None:
-    """A session is renewed until it is closed: much later than its TTL, its lease is there."""
+def test_open_session_is_kept_alive_past_its_ttl(client: LockClient) -> None:
     session = client.session(2)
     renewed = []
 
@@ -41,8 +40,7 @@ def test_an_open_session_outlives_its_ttl(client: LockClient) -> None:
     assert remaining_s(client, session) >= 0
 
 
-def test_closing_a_session_ends_its_lease_at_once(client: LockClient) -> None:
-    """A closed session leaves no lease behind."""
+def test_closing_a_session_revokes_its_lease(client: LockClient) -> None:
     session = client.session(60)
 
     session.close()
@@ -50,8 +48,7 @@ def test_closing_a_session_ends_its_lease_at_once(client: LockClient) -> None:
     assert remaining_s(client, session) == -1
 
 
-def test_an_orphaned_session_runs_out(client: LockClient) -> None:
-    """A session that nobody renews any more ends by itself."""
+def test_orphaned_session_expires(client: LockClient) -> None:
     session = client.session(2)
 
     session.orphan()
@@ -59,8 +56,7 @@ def test_an_orphaned_session_runs_out(client: LockClient) -> None:
     eventually(lambda: remaining_s(client, session) == -1, within_s=20)
 
 
-def test_a_revoked_session_is_noticed(client: LockClient) -> None:
-    """A client stops to renew a lease that somebody else has revoked."""
+def test_client_drops_a_session_whose_lease_was_revoked(client: LockClient) -> None:
     session = client.session(2)
 
     client.etcd.revoke_lease(session.lease_id)
@@ -68,8 +64,8 @@ def test_a_revoked_session_is_noticed(client: LockClient) -> None:
     eventually(lambda: session not in client.sessions, within_s=20)
 
 
-def test_a_mutex_is_laid_out_as_gos(client: LockClient, prefix: bytes) -> None:
-    """The key is the name, a slash and the unpadded lease ID; it is empty and on the lease."""
+def test_mutex_key_matches_the_go_client_layout(client: LockClient, prefix: bytes) -> None:
+    """The key is the name, a slash and the unpadded lease ID, with an empty value."""
     session = client.session(60)
     mutex = Mutex(session, prefix + b"lock")
 
@@ -79,8 +75,7 @@ def test_a_mutex_is_laid_out_as_gos(client: LockClient, prefix: bytes) -> None:
     assert (value, key.lease_id) == (b"", session.lease_id)
 
 
-def test_a_candidate_is_the_value_of_its_key(client: LockClient, prefix: bytes) -> None:
-    """An election's keys carry who stands for it."""
+def test_election_key_holds_the_candidate_as_its_value(client: LockClient, prefix: bytes) -> None:
     mutex = Mutex(client.session(60), prefix + b"leader", b"node-a")
 
     mutex.queue_up()
@@ -88,8 +83,9 @@ def test_a_candidate_is_the_value_of_its_key(client: LockClient, prefix: bytes) 
     assert client.etcd.get(mutex.key)[0] == b"node-a"
 
 
-def test_the_oldest_key_holds_whatever_the_lease(client: LockClient, prefix: bytes) -> None:
-    """Who came first has the lock, also where its lease is the younger one."""
+def test_oldest_key_holds_the_lock_regardless_of_lease_age(
+    client: LockClient, prefix: bytes
+) -> None:
     older_lease, younger_lease = client.session(60), client.session(60)
     first = Mutex(younger_lease, prefix + b"lock")
     second = Mutex(older_lease, prefix + b"lock")
@@ -100,8 +96,7 @@ def test_the_oldest_key_holds_whatever_the_lease(client: LockClient, prefix: byt
     assert (first.is_held(), second.is_held()) == (True, False)
 
 
-def test_queueing_up_twice_keeps_the_place(client: LockClient, prefix: bytes) -> None:
-    """A second write by the same session leaves the key as it was."""
+def test_queueing_twice_does_not_rewrite_the_key(client: LockClient, prefix: bytes) -> None:
     mutex = Mutex(client.session(60), prefix + b"lock")
     mutex.queue_up()
     before = client.etcd.get(mutex.key)[1].mod_revision
@@ -111,8 +106,9 @@ def test_queueing_up_twice_keeps_the_place(client: LockClient, prefix: bytes) ->
     assert client.etcd.get(mutex.key)[1].mod_revision == before
 
 
-def test_a_lock_that_times_out_leaves_the_queue(client: LockClient, prefix: bytes) -> None:
-    """Who gives up deletes the key and keeps the session."""
+def test_lock_timeout_deletes_the_key_and_keeps_the_session(
+    client: LockClient, prefix: bytes
+) -> None:
     Mutex(client.session(60), prefix + b"lock").lock()
     session = client.session(60)
     late = Mutex(session, prefix + b"lock")
@@ -122,8 +118,7 @@ def test_a_lock_that_times_out_leaves_the_queue(client: LockClient, prefix: byte
     assert remaining_s(client, session) > 0
 
 
-def test_an_unlock_lets_the_next_one_in(client: LockClient, prefix: bytes) -> None:
-    """A waiter gets the lock when its holder unlocks."""
+def test_waiter_acquires_the_lock_after_unlock(client: LockClient, prefix: bytes) -> None:
     first = Mutex(client.session(60), prefix + b"lock")
     second = Mutex(client.session(60), prefix + b"lock")
     first.lock()
@@ -136,8 +131,7 @@ def test_an_unlock_lets_the_next_one_in(client: LockClient, prefix: bytes) -> No
     assert has_locked.wait(20)
 
 
-def test_closing_a_client_ends_its_waiters(etcd: EtcdServer, prefix: bytes) -> None:
-    """A client with somebody waiting for a lock can be closed; it does not wait along."""
+def test_closing_a_client_cancels_its_waiters(etcd: EtcdServer, prefix: bytes) -> None:
     client = LockClient(etcd.address)
     Mutex(client.session(60), prefix + b"lock").lock()
     waiter = Mutex(client.session(60), prefix + b"lock")

@@ -1,4 +1,4 @@
-"""The clients of the demo leave in a real etcd what it says."""
+"""The keys and leases that the demo's scenarios create in a real etcd."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ pytestmark = pytest.mark.etcd
 
 
 class Key(NamedTuple):
-    """A key as etcd has it."""
+    """A key as stored in etcd."""
 
     key: bytes
     value: bytes
@@ -33,35 +33,35 @@ class Key(NamedTuple):
 
 @pytest.fixture
 def client(etcd: EtcdServer) -> Iterator[LockClient]:
-    """A client that has ended when the test has."""
-    with closing(LockClient(etcd.address)) as made:
-        yield made
+    """A lock client that is closed after the test."""
+    with closing(LockClient(etcd.address)) as lock_client:
+        yield lock_client
 
 
 @pytest.fixture
 def service(etcd: EtcdServer, prefix: bytes) -> Iterator[Service]:
-    """A service that has handled no request yet."""
-    with closing(Service(etcd.address, prefix)) as made:
-        yield made
+    """The demo service before its first request."""
+    with closing(Service(etcd.address, prefix)) as demo_service:
+        yield demo_service
 
 
 def queue(client: LockClient, name: bytes) -> list[Key]:
-    """Read the keys below a lock's name, the oldest first."""
-    found = client.etcd.get_prefix(name, sort_order="ascend", sort_target="create")
-    return [Key(key.key, value, key.lease_id) for value, key in found]
+    """Return the keys under a lock's name, oldest first."""
+    entries = client.etcd.get_prefix(name, sort_order="ascend", sort_target="create")
+    return [Key(key.key, value, key.lease_id) for value, key in entries]
 
 
 def renewed_leases(client: LockClient) -> set[int]:
-    """Name the leases that the client keeps alive."""
+    """Return the IDs of the leases that the client keeps alive."""
     return {session.lease_id for session in list(client.sessions)}
 
 
 def revision(client: LockClient) -> int:
-    """Return the number of writes to this etcd."""
+    """Return the cluster's current revision."""
     return int(client.etcd.get_response("nothing").header.revision)
 
 
-def test_the_first_request_keeps_the_lock_and_later_ones_leak_their_sessions(
+def test_first_request_leaks_the_lock_and_later_ones_leak_sessions(
     client: LockClient, service: Service, prefix: bytes
 ) -> None:
     service.leak_lock()
@@ -81,7 +81,7 @@ def test_the_first_request_keeps_the_lock_and_later_ones_leak_their_sessions(
     eventually(lambda: client.etcd.get_lease_info(gave_up.lease_id).TTL >= 4, within_s=20)
 
 
-def test_the_fixed_service_leaves_no_old_lease_and_releases_the_lock(
+def test_fixed_service_revokes_the_leaked_lease_and_releases_the_lock(
     client: LockClient, service: Service, prefix: bytes
 ) -> None:
     service.leak_lock()
@@ -94,8 +94,9 @@ def test_the_fixed_service_leaves_no_old_lease_and_releases_the_lock(
     eventually(lambda: revision(client) > before + 4 and not queue(client, prefix), within_s=30)
 
 
-def test_a_healthy_worker_takes_the_lock_again_and_again(client: LockClient, prefix: bytes) -> None:
-    """The same session holds the lock, lets it go, and holds it anew."""
+def test_healthy_worker_reacquires_the_lock_with_one_session(
+    client: LockClient, prefix: bytes
+) -> None:
     work_in_turns(client, prefix + b"invoices")
     create_revisions = set()
 
@@ -110,18 +111,16 @@ def test_a_healthy_worker_takes_the_lock_again_and_again(client: LockClient, pre
     assert len(renewed_leases(client)) == 1
 
 
-def test_an_election_has_a_leader_and_a_candidate(client: LockClient, prefix: bytes) -> None:
-    """Two keys of the mutex's layout with the candidates as values, the leader's the older."""
+def test_election_has_a_leader_and_a_candidate_in_order(client: LockClient, prefix: bytes) -> None:
     elect(client, prefix + b"leader")
 
     assert [key.value for key in queue(client, prefix)] == [b"node-a", b"node-b"]
     assert {key.lease_id for key in queue(client, prefix)} == renewed_leases(client)
 
 
-def test_the_healthy_locks_are_beside_the_stuck_one(
+def test_running_demo_has_keys_for_the_stuck_and_the_healthy_locks(
     etcd: EtcdServer, client: LockClient, prefix: bytes
 ) -> None:
-    """All of them have keys while the lock is stuck."""
     with running(etcd.address, prefix):
         for name in (b"/", *HEALTHY):
             eventually(partial(queue, client, prefix + name), within_s=20)

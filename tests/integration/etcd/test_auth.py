@@ -1,4 +1,4 @@
-"""Users, passwords, tokens that expire, and roles that may not see everything."""
+"""Authentication, token expiry, and roles with limited permissions."""
 
 from __future__ import annotations
 
@@ -27,29 +27,31 @@ pytestmark = pytest.mark.etcd
 TOKEN_TTL_S = 1
 ROOT: dict[str, Any] = {"user": "root", "password": "root-secret"}
 READER: dict[str, Any] = {"user": "reader", "password": "reader-secret"}
-MAY = b"/may/"
+ALLOWED_PREFIX = b"/may/"
 
 
 @pytest.fixture(scope="module")
-def guarded(etcd_binary: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[EtcdServer]:
-    """A server with users, whose tokens expire after a second without use."""
+def auth_server(
+    etcd_binary: Path, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[EtcdServer]:
+    """A server with auth enabled, whose tokens expire after one idle second."""
     folder = tmp_path_factory.mktemp("guarded")
     flags = ["--auth-token-ttl", str(TOKEN_TTL_S)]
     with EtcdServer(folder, binary=etcd_binary, flags=flags) as server:
-        run(_appoint(server))
+        run(_enable_auth(server))
         yield server
 
 
 @pytest.fixture(scope="module")
-def shared_lease(guarded: EtcdServer) -> LeaseId:
-    """A lease with a key that the reader may see, and one it may not."""
-    return run(_put_both(guarded))
+def shared_lease(auth_server: EtcdServer) -> LeaseId:
+    """A lease with one key that the reader may read and one that it may not."""
+    return run(_put_both(auth_server))
 
 
-async def _appoint(server: EtcdServer) -> None:
+async def _enable_auth(server: EtcdServer) -> None:
     async with writing(server.address) as writer:
         await writer.allow(ROOT["user"], ROOT["password"], None)
-        await writer.allow(READER["user"], READER["password"], MAY)
+        await writer.allow(READER["user"], READER["password"], ALLOWED_PREFIX)
         await writer.demand_users()
 
 
@@ -62,104 +64,101 @@ async def _token(server: EtcdServer) -> str:
 async def _put_both(server: EtcdServer) -> LeaseId:
     async with writing(server.address, await _token(server)) as writer:
         lease_id = await writer.grant(600)
-        await writer.put(MAY + b"see", lease_id=lease_id)
+        await writer.put(ALLOWED_PREFIX + b"see", lease_id=lease_id)
         await writer.put(b"/may-not/see", lease_id=lease_id)
         return lease_id
 
 
-def test_a_user_with_the_right_password(guarded: EtcdServer, shared_lease: LeaseId) -> None:
-    """Root sees all of it."""
+def test_root_reads_all_keys_and_leases(auth_server: EtcdServer, shared_lease: LeaseId) -> None:
 
-    async def story() -> None:
-        async with connected(guarded.endpoint, **ROOT) as cluster:
+    async def scenario() -> None:
+        async with connected(auth_server.endpoint, **ROOT) as cluster:
             assert len((await cluster.keys(b"")).keys) == 2
             assert shared_lease in (await cluster.leases()).lease_ids
             (sample,) = [r async for r in cluster.read_leases([shared_lease], with_keys=True)]
             assert isinstance(sample, LeaseSample)
-            assert sample.attached_keys == (b"/may-not/see", MAY + b"see")
+            assert sample.attached_keys == (b"/may-not/see", ALLOWED_PREFIX + b"see")
 
-    run(story())
+    run(scenario())
 
 
 @pytest.mark.parametrize("who", [{"user": "root", "password": "no"}, {"user": "nobody"}])
-def test_a_wrong_password_and_an_unknown_user(guarded: EtcdServer, who: dict[str, Any]) -> None:
-    """The same answer for both, as etcd gives it, and no password in it."""
+def test_wrong_password_or_unknown_user_is_denied(
+    auth_server: EtcdServer, who: dict[str, Any]
+) -> None:
+    """etcd gives the same error for both. The message must not contain the password."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         with pytest.raises(AccessDeniedError, match="--user and --password") as caught:
-            async with connected(guarded.endpoint, **who):
+            async with connected(auth_server.endpoint, **who):
                 pass
         assert "'no'" not in str(caught.value)
 
-    run(story())
+    run(scenario())
 
 
-def test_no_user_where_one_is_demanded(guarded: EtcdServer) -> None:
-    """It is said that a user is missing, at the latest when keys are read."""
+def test_missing_user_is_reported_when_auth_is_enabled(auth_server: EtcdServer) -> None:
 
-    async def story() -> None:
+    async def scenario() -> None:
         with pytest.raises(AccessDeniedError, match="requires authentication"):
-            async with connected(guarded.endpoint) as cluster:
-                await cluster.keys(MAY)
+            async with connected(auth_server.endpoint) as cluster:
+                await cluster.keys(ALLOWED_PREFIX)
 
-    run(story())
+    run(scenario())
 
 
-def test_a_user_where_none_is_needed(etcd: EtcdServer, prefix: bytes) -> None:
-    """Fine, as for etcdctl: the same settings may serve for several clusters."""
+def test_credentials_are_ignored_when_auth_is_disabled(etcd: EtcdServer, prefix: bytes) -> None:
+    """As with etcdctl, one set of credentials may be used for several clusters."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         async with connected(etcd.endpoint, **ROOT) as cluster:
             assert (await cluster.keys(prefix)).keys == ()
 
-    run(story())
+    run(scenario())
 
 
-def test_an_expired_token_is_renewed(guarded: EtcdServer, shared_lease: LeaseId) -> None:
-    """A pause longer than the token's life is not noticed, by one call or by many."""
+def test_expired_token_is_refreshed_for_reads(
+    auth_server: EtcdServer, shared_lease: LeaseId
+) -> None:
 
-    async def story() -> None:
-        async with connected(guarded.endpoint, **ROOT) as cluster:
-            await asyncio.sleep(TOKEN_TTL_S + 2)  # the server's time, which nobody can fake
-            assert len((await cluster.keys(MAY)).keys) == 1
+    async def scenario() -> None:
+        async with connected(auth_server.endpoint, **ROOT) as cluster:
+            await asyncio.sleep(TOKEN_TTL_S + 2)  # the server's clock cannot be faked
+            assert len((await cluster.keys(ALLOWED_PREFIX)).keys) == 1
             await asyncio.sleep(TOKEN_TTL_S + 2)
             ids = [shared_lease] * 50
             samples = [r async for r in cluster.read_leases(ids, with_keys=True)]
             assert sum(isinstance(sample, LeaseSample) for sample in samples) == 50
             assert cluster.notes == []
 
-    run(story())
+    run(scenario())
 
 
-def test_a_watch_that_begins_with_an_expired_token(
-    guarded: EtcdServer, shared_lease: LeaseId
+def test_expired_token_is_refreshed_for_a_watch(
+    auth_server: EtcdServer, shared_lease: LeaseId
 ) -> None:
-    """Etcd calls that "permission denied"; it is not."""
+    """etcd reports an expired token on a watch as "permission denied"."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         assert shared_lease
-        async with connected(guarded.endpoint, **READER) as cluster:
-            await asyncio.sleep(TOKEN_TTL_S + 2)  # the server's time, which nobody can fake
-            events = cluster.watch(MAY, 1)
+        async with connected(auth_server.endpoint, **READER) as cluster:
+            await asyncio.sleep(TOKEN_TTL_S + 2)  # the server's clock cannot be faked
+            events = cluster.watch(ALLOWED_PREFIX, 1)
             assert isinstance(await events.__anext__(), KeyPut)
             await events.aclose()  # type: ignore[attr-defined]  # it is a generator
 
-    run(story())
+    run(scenario())
 
 
 @pytest.mark.parametrize("is_pipelined", [True, False])
-def test_a_role_for_one_prefix_suffices_for_it(
-    guarded: EtcdServer, shared_lease: LeaseId, *, is_pipelined: bool
+def test_prefix_role_can_read_its_keys_and_leases(
+    auth_server: EtcdServer, shared_lease: LeaseId, *, is_pipelined: bool
 ) -> None:
-    """
-    Its keys, its watch and its leases can be read.
+    """Access to the lease list and to a lease's other keys depends on the etcd version."""
 
-    Whether the list of leases and foreign keys on them can be seen depends on etcd's version.
-    """
-
-    async def story() -> None:
-        async with connected(guarded.endpoint, is_pipelined=is_pipelined, **READER) as cluster:
-            (key,) = (await cluster.keys(MAY)).keys
+    async def scenario() -> None:
+        async with connected(auth_server.endpoint, is_pipelined=is_pipelined, **READER) as cluster:
+            (key,) = (await cluster.keys(ALLOWED_PREFIX)).keys
             assert key.lease_id == shared_lease
             (sample,) = [r async for r in cluster.read_leases([shared_lease], with_keys=True)]
             assert isinstance(sample, LeaseSample)
@@ -169,35 +168,34 @@ def test_a_role_for_one_prefix_suffices_for_it(
             except AccessDeniedError as error:
                 assert "list the leases" in str(error)  # noqa: PT017  # denied or not, by version
 
-    run(story())
+    run(scenario())
 
 
-def test_what_the_role_may_not_read_is_named(guarded: EtcdServer) -> None:
-    """User, prefix and the command that grants it stand in the message, for keys and watches."""
+def test_denied_read_names_the_user_prefix_and_grant_command(auth_server: EtcdServer) -> None:
 
-    def says(prefix: str) -> str:
+    def error_pattern(prefix: str) -> str:
         command = f"`etcdctl role grant-permission ROLE read --prefix -- {prefix}`"
         return f"^etcd user 'reader' may not read '{prefix}'. Run: {command}$"
 
-    async def story() -> None:
-        async with connected(guarded.endpoint, **READER) as cluster:
-            with pytest.raises(AccessDeniedError, match=says("/may-not/")):
+    async def scenario() -> None:
+        async with connected(auth_server.endpoint, **READER) as cluster:
+            with pytest.raises(AccessDeniedError, match=error_pattern("/may-not/")):
                 await cluster.keys(b"/may-not/")
-            with pytest.raises(AccessDeniedError, match=says("/ma")):
+            with pytest.raises(AccessDeniedError, match=error_pattern("/ma")):
                 await cluster.watch(b"/ma", 1).__anext__()
             with pytest.raises(AccessDeniedError, match="ROLE read -- /ma`"):
                 await EtcdWriter(cluster.connection, SystemClock()).key(b"/ma")
 
-    run(story())
+    run(scenario())
 
 
-def test_a_member_that_keeps_its_status_for_root(
-    guarded: EtcdServer, shared_lease: LeaseId
+def test_denied_status_falls_back_to_response_headers(
+    auth_server: EtcdServer, shared_lease: LeaseId
 ) -> None:
-    """Any header tells who it is; the status is not asked for again, and root sees all of it."""
+    """A denied Status call is not repeated. Root still gets the full status."""
 
-    async def story() -> None:
-        async with guarded_member(guarded.address) as (endpoint, member):
+    async def scenario() -> None:
+        async with guarded_member(auth_server.address) as (endpoint, member):
             dead = f"{LOOPBACK}:{reserve_port()}"
             async with connected(dead, endpoint, **READER) as cluster:
                 for _ in range(3):
@@ -205,7 +203,7 @@ def test_a_member_that_keeps_its_status_for_root(
                 assert (status.leader_id, status.version, status.alarms) == (None, "", None)
                 assert status.cluster_id != 0 != status.member_id
                 assert status.raft_term >= 2
-                assert status.revision == (await cluster.keys(MAY)).revision
+                assert status.revision == (await cluster.keys(ALLOWED_PREFIX)).revision
                 (sample,) = [r async for r in cluster.read_leases([shared_lease], with_keys=True)]
                 assert isinstance(sample, LeaseSample)
                 assert cluster.notes == [
@@ -219,65 +217,65 @@ def test_a_member_that_keeps_its_status_for_root(
                 assert status.member_id in await cluster.members()
                 assert cluster.notes == []
 
-    run(story())
+    run(scenario())
 
 
-def test_a_member_that_is_known_to_lead_goes_first(guarded: EtcdServer) -> None:
-    """Where one endpoint shows that it leads and the other shows nothing, both of one term."""
+def test_known_leader_is_preferred_over_a_member_that_denies_status(
+    auth_server: EtcdServer,
+) -> None:
 
-    async def story() -> None:
-        async with connected(guarded.endpoint, **READER) as cluster:
+    async def scenario() -> None:
+        async with connected(auth_server.endpoint, **READER) as cluster:
             is_shown = (await cluster.status()).leader_id is not None  # it depends on the release
         async with (
-            guarded_member(guarded.address) as (endpoint, _),
-            connected(endpoint, guarded.endpoint, **READER) as cluster,
+            guarded_member(auth_server.address) as (endpoint, _),
+            connected(endpoint, auth_server.endpoint, **READER) as cluster,
         ):
-            assert (await cluster.status()).endpoint == (guarded.endpoint if is_shown else endpoint)
+            assert (await cluster.status()).endpoint == (
+                auth_server.endpoint if is_shown else endpoint
+            )
 
-    run(story())
+    run(scenario())
 
 
-def test_whoever_may_only_read_writes_nothing(guarded: EtcdServer, shared_lease: LeaseId) -> None:
-    """Each write is refused in a sentence that says what the role needs; nothing changes."""
+def test_read_only_user_cannot_write(auth_server: EtcdServer, shared_lease: LeaseId) -> None:
 
-    async def story() -> None:
-        async with connected(guarded.endpoint, **READER) as cluster:
+    async def scenario() -> None:
+        async with connected(auth_server.endpoint, **READER) as cluster:
             key_writer = EtcdWriter(cluster.connection, SystemClock())
-            hold = await key_writer.key(MAY + b"see")
+            hold = await key_writer.key(ALLOWED_PREFIX + b"see")
             assert hold is not None
             for write in (key_writer.delete([hold]), key_writer.move([hold], LeaseId(0))):
                 with pytest.raises(AccessDeniedError, match="write access"):
                     await write
             with pytest.raises(AccessDeniedError, match="revoke lease"):
                 await key_writer.revoke(shared_lease)
-            assert await key_writer.key(MAY + b"see") == hold
+            assert await key_writer.key(ALLOWED_PREFIX + b"see") == hold
 
-    run(story())
+    run(scenario())
 
 
-def test_a_write_with_an_expired_token(guarded: EtcdServer) -> None:
-    """A new token is asked for, and the write is carried out once."""
+def test_expired_token_is_refreshed_for_a_write(auth_server: EtcdServer) -> None:
 
-    async def story() -> None:
-        async with connected(guarded.endpoint, **ROOT) as cluster:
+    async def scenario() -> None:
+        async with connected(auth_server.endpoint, **ROOT) as cluster:
             key_writer = EtcdWriter(cluster.connection, SystemClock())
             lease_id = await key_writer.grant(60)
-            await asyncio.sleep(TOKEN_TTL_S + 2)  # the server's time, which nobody can fake
+            await asyncio.sleep(TOKEN_TTL_S + 2)  # the server's clock cannot be faked
             assert (await key_writer.revoke(lease_id)).effect is WriteOutcome.DONE
 
-    run(story())
+    run(scenario())
 
 
-def test_a_restart_forgets_tokens(etcd_binary: Path, tmp_path: Path) -> None:
-    """A new one is asked for."""
+def test_token_is_refreshed_after_a_restart(etcd_binary: Path, tmp_path: Path) -> None:
 
-    async def story(server: EtcdServer) -> None:
+    async def scenario(server: EtcdServer) -> None:
         async with connected(server.endpoint, command_timeout_s=60, **ROOT) as cluster:
             server.restart()
-            assert (await cluster.keys(MAY)).keys == ()
+            assert (await cluster.keys(ALLOWED_PREFIX)).keys == ()
             answers = [r async for r in cluster.read_leases([LeaseId(7)], with_keys=True)]
             assert not isinstance(answers[0], FailedSample)
 
     with EtcdServer(tmp_path, binary=etcd_binary) as server:
-        run(_appoint(server))
-        run(story(server))
+        run(_enable_auth(server))
+        run(scenario(server))

@@ -1,4 +1,4 @@
-"""`--verbose`: a line for each call to etcd, and no secret in any of them."""
+"""`--verbose` logs one line per etcd call and never logs a secret."""
 
 from __future__ import annotations
 
@@ -37,14 +37,16 @@ LINE = re.compile(
 
 
 @pytest.fixture(scope="module")
-def guarded(etcd_binary: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[EtcdServer]:
-    """A server with users."""
+def auth_server(
+    etcd_binary: Path, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[EtcdServer]:
+    """A server with auth enabled."""
     with EtcdServer(tmp_path_factory.mktemp("guarded"), binary=etcd_binary) as server:
-        run(_appoint(server))
+        run(_enable_auth(server))
         yield server
 
 
-async def _appoint(server: EtcdServer) -> None:
+async def _enable_auth(server: EtcdServer) -> None:
     async with writing(server.address) as writer:
         await writer.allow("root", PASSWORD, None)
         await writer.allow("reader", PASSWORD, PREFIX)
@@ -64,11 +66,11 @@ async def _hold(server: EtcdServer, token: str) -> LeaseId:
         return lease_id
 
 
-def lockdoctor(folder: Path, *words: str) -> subprocess.CompletedProcess[str]:
+def lockdoctor(directory: Path, *args: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [sys.executable, "-m", "lockdoctor", *words],
-        env=os.environ | {"XDG_STATE_HOME": str(folder), "PYTHONPATH": str(ROOT)},
-        cwd=folder,
+        [sys.executable, "-m", "lockdoctor", *args],
+        env=os.environ | {"XDG_STATE_HOME": str(directory), "PYTHONPATH": str(ROOT)},
+        cwd=directory,
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
@@ -78,18 +80,18 @@ def lockdoctor(folder: Path, *words: str) -> subprocess.CompletedProcess[str]:
 
 
 def calls(stderr: str) -> dict[str, str]:
-    """Return the outcome of each method that was logged; the last one counts."""
-    found = map(LINE.fullmatch, stderr.splitlines())
-    return {match["method"]: match["outcome"] for match in found if match}
+    """Return the last logged outcome of each method."""
+    matches = map(LINE.fullmatch, stderr.splitlines())
+    return {match["method"]: match["outcome"] for match in matches if match}
 
 
-def test_each_call_is_a_line_and_no_line_has_a_secret(guarded: EtcdServer, tmp_path: Path) -> None:
-    """Reads and writes of whole runs: no password, token, value, user or key, in no encoding."""
-    token = run(_token(guarded))
-    lease_id = run(_hold(guarded, token))
+def test_verbose_logs_calls_without_secrets(auth_server: EtcdServer, tmp_path: Path) -> None:
+    """No password, token, value, user or key may be logged, in any encoding."""
+    token = run(_token(auth_server))
+    lease_id = run(_hold(auth_server, token))
     file = tmp_path / "token"
     file.write_text(token)
-    where = ("--endpoints", guarded.endpoint)
+    where = ("--endpoints", auth_server.endpoint)
     as_root = (*where, "--user", "root", "--password", PASSWORD)
     target = [f"{lease_id:x}", "--prefix", PREFIX.decode(), "--window=0", "--yes"]
     target += ["--even-if-healthy", "--kind", "lock"]
@@ -108,7 +110,7 @@ def test_each_call_is_a_line_and_no_line_has_a_secret(guarded: EtcdServer, tmp_p
     restore = lockdoctor(tmp_path, "journal", "restore", entry, "--yes", *as_root, "-v")
     wrong = lockdoctor(tmp_path, *with_token[:4], *where, "--user", "root:wrong-secret", "-v")
 
-    assert [each.returncode for each in (scan, revoke, restore, wrong)] == [3, 0, 0, 3]
+    assert [result.returncode for result in (scan, revoke, restore, wrong)] == [3, 0, 0, 3]
     assert calls(scan.stderr)["KV/Range"] == "OK"
     assert calls(scan.stderr)["Watch/Watch"] == "CANCELLED"
     assert calls(scan.stderr)["Lease/LeaseTimeToLive x 1"] == "1 OK"
@@ -120,41 +122,40 @@ def test_each_call_is_a_line_and_no_line_has_a_secret(guarded: EtcdServer, tmp_p
     secrets = [PASSWORD, "wrong-secret", token, VALUE.decode(), VALUE.hex()]
     secrets += [base64.b64encode(text.encode()).decode().rstrip("=") for text in secrets]
     private = [*secrets, f"{lease_id:x}", "orders", "root"]
-    for done in (scan, revoke, restore, wrong):
-        lines = [line for line in done.stderr.splitlines() if " ms" in line]
+    for result in (scan, revoke, restore, wrong):
+        lines = [line for line in result.stderr.splitlines() if " ms" in line]
         assert len(lines) >= 2
         assert all(LINE.fullmatch(line) for line in lines)
-        assert not [secret for secret in secrets if secret in done.stderr]
-        assert not [line for line in lines for each in private if each in line]
+        assert not [secret for secret in secrets if secret in result.stderr]
+        assert not [line for line in lines for secret in private if secret in line]
     assert VALUE.decode() not in scan.stdout + revoke.stdout + restore.stdout
 
 
-def test_without_the_flag_no_call_is_logged(guarded: EtcdServer, tmp_path: Path) -> None:
-    """Neither by default nor with --debug, which shows failures alone."""
-    words = ("scan", "--prefix", "/may/", "--window=0", "--endpoints", guarded.endpoint)
+def test_calls_are_not_logged_by_default_or_with_debug(
+    auth_server: EtcdServer, tmp_path: Path
+) -> None:
+    args = ("scan", "--prefix", "/may/", "--window=0", "--endpoints", auth_server.endpoint)
     user = ("--user", "root", "--password", PASSWORD)
 
-    assert calls(lockdoctor(tmp_path, *words, *user).stderr) == {}
-    assert calls(lockdoctor(tmp_path, *words, *user, "--debug").stderr) == {}
+    assert calls(lockdoctor(tmp_path, *args, *user).stderr) == {}
+    assert calls(lockdoctor(tmp_path, *args, *user, "--debug").stderr) == {}
 
 
-def test_off_it_is_not_in_the_way(guarded: EtcdServer) -> None:
-    """The services of a member call gRPC's own channel."""
+def test_channel_is_not_wrapped_when_logging_is_off(auth_server: EtcdServer) -> None:
 
-    async def story() -> None:
-        async with grpc.aio.insecure_channel(guarded.address) as channel:
-            endpoint = parse_endpoint(guarded.address, bare_uses_tls=False)
+    async def scenario() -> None:
+        async with grpc.aio.insecure_channel(auth_server.address) as channel:
+            endpoint = parse_endpoint(auth_server.address, bare_uses_tls=False)
             assert logged_channel(channel, endpoint) is channel
 
-    run(story())
+    run(scenario())
 
 
-def test_look_ups_are_one_line_a_batch(
+def test_pipelined_lookups_log_one_line_per_batch(
     etcd: EtcdServer, prefix: bytes, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """However many there are; those of gRPC's own client are a line each."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         async with writing(etcd.address) as writer:
             lease_id = await writer.grant(600)
             await writer.put(prefix + b"key", VALUE, lease_id)
@@ -164,38 +165,39 @@ def test_look_ups_are_one_line_a_batch(
                 ids = [lease_id] * 300
                 assert len([r async for r in cluster.read_leases(ids, with_keys=True)]) == 300
             lines = [record.getMessage() for record in caplog.records if record.name == LOG.name]
-            look_ups = [line for line in lines if line.startswith("Lease/LeaseTimeToLive")]
+            lookups = [line for line in lines if line.startswith("Lease/LeaseTimeToLive")]
             if is_pipelined:
-                (line,) = look_ups
+                (line,) = lookups
                 assert re.match(r"Lease/LeaseTimeToLive x 300 at [\d.:]+: 300 OK after ", line)
             else:
-                assert len(look_ups) == 300
+                assert len(lookups) == 300
 
     with caplog.at_level(logging.INFO, logger=LOG.name):
-        run(story())
+        run(scenario())
 
 
-def test_a_refusal_is_an_outcome(guarded: EtcdServer, caplog: pytest.LogCaptureFixture) -> None:
-    """By its gRPC status alone: what a server says may repeat what it was told."""
+def test_denied_call_logs_only_its_grpc_status(
+    auth_server: EtcdServer, caplog: pytest.LogCaptureFixture
+) -> None:
+    """The server's error text may echo the request."""
 
-    async def story() -> None:
-        async with connected(guarded.endpoint, user="reader", password=PASSWORD) as cluster:
+    async def scenario() -> None:
+        async with connected(auth_server.endpoint, user="reader", password=PASSWORD) as cluster:
             with pytest.raises(AccessDeniedError):
                 await cluster.keys(b"/not-for-the-reader/")
 
     with caplog.at_level(logging.INFO, logger=LOG.name):
-        run(story())
+        run(scenario())
     assert any(
-        re.fullmatch(r"KV/Range at [\d.:]+: PERMISSION_DENIED after [\d.]+ ms", each.getMessage())
-        for each in caplog.records
+        re.fullmatch(r"KV/Range at [\d.:]+: PERMISSION_DENIED after [\d.]+ ms", record.getMessage())
+        for record in caplog.records
     )
     assert "reader" not in caplog.text
 
 
-def test_a_password_in_an_endpoint_is_not_logged(caplog: pytest.LogCaptureFixture) -> None:
-    """The line names host and port, whatever URL a person has written."""
+def test_password_in_an_endpoint_url_is_not_logged(caplog: pytest.LogCaptureFixture) -> None:
 
-    async def story() -> None:
+    async def scenario() -> None:
         async def answers(*_: object, **__: object) -> int:
             await asyncio.sleep(0)
             return 7
@@ -209,14 +211,13 @@ def test_a_password_in_an_endpoint_is_not_logged(caplog: pytest.LogCaptureFixtur
         assert await ask(rpc.RangeRequest(key=b"secret"), metadata=[("token", "hunter2")]) == 7
 
     with caplog.at_level(logging.INFO, logger=LOG.name):
-        run(story())
+        run(scenario())
     (record,) = caplog.records
     assert record.getMessage().startswith("KV/Range at 10.0.0.1:2379: OK after ")
 
 
-def test_the_flag_may_stand_anywhere_but_behind_two_dashes(
+def test_verbose_flag_after_double_dash_is_an_argument(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """What stands behind `--` is an argument."""
     assert main(["explain", "--", "-v"]) == 2
     assert capsys.readouterr().err.startswith("lockdoctor: '-v' is not a status, verdict")

@@ -1,6 +1,6 @@
-"""What every Cluster does: the fake one of the tests and a real one alike."""
+"""Contract tests for Cluster, run against both the fake cluster and a real etcd."""
 
-# what the hand does is said once, by Writer's docstrings
+# The write methods are documented on Writer.
 from __future__ import annotations
 
 import asyncio
@@ -31,8 +31,8 @@ from tests.support.eventually import run
 from tests.support.fakes.cluster import FakeClock, FakeCluster
 
 
-class World(Protocol):
-    """A cluster to read from, and a hand that writes to it."""
+class Backend(Protocol):
+    """A cluster to read from, with methods to write to it."""
 
     @property
     def cluster(self) -> Cluster: ...
@@ -46,8 +46,8 @@ class World(Protocol):
     async def compact(self) -> None: ...
 
 
-class FakeWorld:
-    """The simulated one."""
+class FakeBackend:
+    """The fake cluster."""
 
     def __init__(self) -> None:
         self.clock = FakeClock()
@@ -72,8 +72,8 @@ class FakeWorld:
         self.cluster.compact()
 
 
-class RealWorld(Writer):
-    """An etcd server."""
+class RealBackend(Writer):
+    """A real etcd server."""
 
     def __init__(self, cluster: Cluster, clock: Clock, channel: grpc.aio.Channel) -> None:
         super().__init__(channel)
@@ -81,8 +81,8 @@ class RealWorld(Writer):
         self.clock = clock
 
 
-Story = Callable[[World], Coroutine[Any, Any, None]]
-Tell = Callable[[Story], None]
+Scenario = Callable[[Backend], Coroutine[Any, Any, None]]
+ScenarioRunner = Callable[[Scenario], None]
 
 
 REAL = pytest.param("etcd", marks=pytest.mark.etcd)
@@ -90,55 +90,55 @@ REAL_BY_GRPC = pytest.param("etcd, by gRPC's own client", marks=pytest.mark.etcd
 
 
 @pytest.fixture(params=["fake", REAL])
-def tell(request: pytest.FixtureRequest) -> Tell:
-    """Run a story in each of the worlds."""
-    return teller(request)
+def run_scenario(request: pytest.FixtureRequest) -> ScenarioRunner:
+    """Run a scenario against each backend."""
+    return scenario_runner(request)
 
 
 @pytest.fixture(params=["fake", REAL, REAL_BY_GRPC])
-def tell_of_leases(request: pytest.FixtureRequest) -> Tell:
-    """Run a story in each of the worlds, in the real one with each of the ways to read leases."""
-    return teller(request)
+def run_lease_scenario(request: pytest.FixtureRequest) -> ScenarioRunner:
+    """Run a scenario against each backend, and on real etcd with both lease transports."""
+    return scenario_runner(request)
 
 
-def teller(request: pytest.FixtureRequest) -> Tell:
-    """Choose the world."""
-
-    @asynccontextmanager
-    async def fake() -> AsyncIterator[World]:
-        yield FakeWorld()
+def scenario_runner(request: pytest.FixtureRequest) -> ScenarioRunner:
+    """Return a function that runs a scenario against the fixture's backend."""
 
     @asynccontextmanager
-    async def real() -> AsyncIterator[World]:
+    async def fake() -> AsyncIterator[Backend]:
+        yield FakeBackend()
+
+    @asynccontextmanager
+    async def real() -> AsyncIterator[Backend]:
         server: EtcdServer = request.getfixturevalue("etcd")
         clock = SystemClock()
         settings = ConnectionSettings(endpoints=(server.endpoint,))
         cluster = await connect(settings, clock, is_pipelined=request.param == "etcd")
         async with grpc.aio.insecure_channel(server.address) as channel:
-            yield RealWorld(cluster, clock, channel)
+            yield RealBackend(cluster, clock, channel)
         await cluster.close()
         assert cluster.notes == []
 
-    async def tell_in(story: Story) -> None:
-        async with (fake if request.param == "fake" else real)() as world:
-            await story(world)
+    async def run_on_backend(scenario: Scenario) -> None:
+        async with (fake if request.param == "fake" else real)() as backend:
+            await scenario(backend)
 
-    return lambda story: run(tell_in(story))
+    return lambda scenario: run(run_on_backend(scenario))
 
 
-async def read(world: World, *lease_ids: int, with_keys: bool = True) -> list[Any]:
+async def read(backend: Backend, *lease_ids: int, with_keys: bool = True) -> list[Any]:
     ids = [LeaseId(number) for number in lease_ids]
-    return [answer async for answer in world.cluster.read_leases(ids, with_keys=with_keys)]
+    return [answer async for answer in backend.cluster.read_leases(ids, with_keys=with_keys)]
 
 
 @contextmanager
-def watching(world: World, prefix: bytes, from_revision: int) -> Iterator[list[WatchEvent]]:
-    """Collect what a watch tells, until the end of the block."""
+def watching(backend: Backend, prefix: bytes, from_revision: int) -> Iterator[list[WatchEvent]]:
+    """Collect watch events for the duration of the block."""
     events: list[WatchEvent] = []
 
     async def collect() -> None:
-        async for event in world.cluster.watch(prefix, from_revision):
-            events.append(event)  # noqa: PERF401  # the list is looked at meanwhile
+        async for event in backend.cluster.watch(prefix, from_revision):
+            events.append(event)  # noqa: PERF401  # the test reads the list concurrently
 
     task = asyncio.ensure_future(collect())
     try:
@@ -147,22 +147,21 @@ def watching(world: World, prefix: bytes, from_revision: int) -> Iterator[list[W
         task.cancel()
 
 
-async def until(world: World, holds: Callable[[], bool]) -> None:
-    """Wait on the world's own clock."""
-    deadline = world.clock.now() + 20
+async def until(backend: Backend, holds: Callable[[], bool]) -> None:
+    """Wait for a condition, using the backend's clock."""
+    deadline = backend.clock.now() + 20
     while not holds():
-        assert world.clock.now() < deadline
-        await world.clock.sleep(0.02)
+        assert backend.clock.now() < deadline
+        await backend.clock.sleep(0.02)
 
 
-def test_status_names_the_member_and_its_leader(tell: Tell) -> None:
-    """A single member leads itself, and the answer lies between question and receipt."""
+def test_status_of_a_single_member_shows_it_as_leader(run_scenario: ScenarioRunner) -> None:
 
-    async def story(world: World) -> None:
-        before = world.clock.now()
-        status = await world.cluster.status()
+    async def scenario(backend: Backend) -> None:
+        before = backend.clock.now()
+        status = await backend.cluster.status()
 
-        assert before <= status.asked_at <= status.answered_at <= world.clock.now()
+        assert before <= status.asked_at <= status.answered_at <= backend.clock.now()
         assert status.leader_id == status.member_id != 0
         assert status.cluster_id != 0
         assert status.raft_term >= 2
@@ -170,123 +169,125 @@ def test_status_names_the_member_and_its_leader(tell: Tell) -> None:
         assert status.version.startswith("3.")
         assert status.endpoint
 
-    tell(story)
+    run_scenario(scenario)
 
 
-def test_the_member_that_answers_is_among_the_members(tell: Tell) -> None:
-    """Whoever lists the members sees the one that it reads from."""
+def test_member_list_includes_the_responding_member(run_scenario: ScenarioRunner) -> None:
 
-    async def story(world: World) -> None:
-        status = await world.cluster.status()
+    async def scenario(backend: Backend) -> None:
+        status = await backend.cluster.status()
 
-        assert status.member_id in await world.cluster.members()
+        assert status.member_id in await backend.cluster.members()
 
-    tell(story)
+    run_scenario(scenario)
 
 
-def test_keys_come_in_order_with_all_that_a_recipe_needs(tell: Tell, prefix: bytes) -> None:
-    """Every key below the prefix and none beside it, with revisions, lease and value."""
+def test_keys_are_sorted_with_revisions_lease_and_value(
+    run_scenario: ScenarioRunner, prefix: bytes
+) -> None:
 
-    async def story(world: World) -> None:
-        lease_id = await world.grant(60)
-        await world.put(prefix + b"b", b"value", lease_id)
-        created = await world.put(prefix + b"a")
-        modified = await world.put(prefix + b"a", b"again")
-        await world.put(prefix[:-1] + b"0", b"beside")
+    async def scenario(backend: Backend) -> None:
+        lease_id = await backend.grant(60)
+        await backend.put(prefix + b"b", b"value", lease_id)
+        created = await backend.put(prefix + b"a")
+        modified = await backend.put(prefix + b"a", b"again")
+        await backend.put(prefix[:-1] + b"0", b"beside")
 
-        found = await world.cluster.keys(prefix)
+        snapshot = await backend.cluster.keys(prefix)
 
-        first, second = found.keys
+        first, second = snapshot.keys
         assert (first.key, first.value, first.version) == (prefix + b"a", b"again", 2)
         assert (first.create_revision, first.mod_revision) == (created, modified)
         assert not first.has_lease
         assert (second.key, second.lease_id) == (prefix + b"b", lease_id)
-        assert found.revision >= modified
-        assert found.raft_term >= 2
-        assert found.asked_at <= found.answered_at
+        assert snapshot.revision >= modified
+        assert snapshot.raft_term >= 2
+        assert snapshot.asked_at <= snapshot.answered_at
 
-    tell(story)
+    run_scenario(scenario)
 
 
-def test_the_empty_prefix_means_every_key(tell: Tell, prefix: bytes) -> None:
-    """Everything is below nothing."""
+def test_empty_prefix_matches_every_key(run_scenario: ScenarioRunner, prefix: bytes) -> None:
 
-    async def story(world: World) -> None:
-        await world.put(b"\xff\xff" + prefix)
-        await world.put(b"\x00" + prefix)
+    async def scenario(backend: Backend) -> None:
+        await backend.put(b"\xff\xff" + prefix)
+        await backend.put(b"\x00" + prefix)
 
-        found = {key.key for key in (await world.cluster.keys(b"")).keys}
+        keys = {key.key for key in (await backend.cluster.keys(b"")).keys}
 
-        assert {b"\xff\xff" + prefix, b"\x00" + prefix} <= found
+        assert {b"\xff\xff" + prefix, b"\x00" + prefix} <= keys
 
-    tell(story)
+    run_scenario(scenario)
 
 
 @pytest.mark.parametrize("end", [b"\xff", b"\xff\xff", b"\x00", b"\n[red]\x1b[31m", "ü".encode()])
-def test_prefixes_are_bytes(tell: Tell, prefix: bytes, end: bytes) -> None:
-    """Bytes that are no text, and the greatest byte there is, make a prefix like any other."""
+def test_prefix_may_contain_arbitrary_bytes(
+    run_scenario: ScenarioRunner, prefix: bytes, end: bytes
+) -> None:
 
-    async def story(world: World) -> None:
+    async def scenario(backend: Backend) -> None:
         inside = [prefix + end, prefix + end + b"\x00", prefix + end + b"\xff"]
         for key in [*inside, prefix, prefix + b"\x01"]:
-            await world.put(key)
+            await backend.put(key)
 
-        found = await world.cluster.keys(prefix + end)
+        snapshot = await backend.cluster.keys(prefix + end)
 
-        assert [key.key for key in found.keys] == sorted(inside)
+        assert [key.key for key in snapshot.keys] == sorted(inside)
 
-    tell(story)
+    run_scenario(scenario)
 
 
-def test_of_a_long_value_only_the_beginning_is_kept(tell: Tell, prefix: bytes) -> None:
-    """A mebibyte comes as 4096 bytes and its size."""
+def test_long_value_is_truncated_and_keeps_its_size(
+    run_scenario: ScenarioRunner, prefix: bytes
+) -> None:
 
-    async def story(world: World) -> None:
-        await world.put(prefix, b"v" * (1 << 20))
+    async def scenario(backend: Backend) -> None:
+        await backend.put(prefix, b"v" * (1 << 20))
 
-        (key,) = (await world.cluster.keys(prefix)).keys
+        (key,) = (await backend.cluster.keys(prefix)).keys
 
         assert (key.value, key.value_size) == (b"v" * 4096, 1 << 20)
 
-    tell(story)
+    run_scenario(scenario)
 
 
-def test_a_prefix_without_keys_is_no_error(tell: Tell, prefix: bytes) -> None:
-    """Nothing there is an answer too."""
+def test_prefix_without_keys_returns_no_keys(run_scenario: ScenarioRunner, prefix: bytes) -> None:
 
-    async def story(world: World) -> None:
-        assert (await world.cluster.keys(prefix)).keys == ()
+    async def scenario(backend: Backend) -> None:
+        assert (await backend.cluster.keys(prefix)).keys == ()
 
-    tell(story)
+    run_scenario(scenario)
 
 
-def test_the_lease_list_has_those_without_keys_too(tell: Tell, prefix: bytes) -> None:
-    """A lease is listed from its grant to its end."""
+def test_lease_list_includes_keyless_but_not_revoked_leases(
+    run_scenario: ScenarioRunner, prefix: bytes
+) -> None:
 
-    async def story(world: World) -> None:
-        keyless, keyed, ended = [await world.grant(60) for _ in range(3)]
-        await world.put(prefix, lease_id=keyed)
-        await world.revoke(ended)
+    async def scenario(backend: Backend) -> None:
+        keyless, keyed, ended = [await backend.grant(60) for _ in range(3)]
+        await backend.put(prefix, lease_id=keyed)
+        await backend.revoke(ended)
 
-        listed = await world.cluster.leases()
+        listed = await backend.cluster.leases()
 
         assert {keyless, keyed} <= listed.lease_ids
         assert ended not in listed.lease_ids
         assert listed.asked_at <= listed.answered_at
 
-    tell(story)
+    run_scenario(scenario)
 
 
-def test_a_look_up_reads_ttl_and_attached_keys(tell_of_leases: Tell, prefix: bytes) -> None:
-    """The remaining TTL is rounded down, and the keys come sorted."""
+def test_lease_sample_has_the_ttl_and_sorted_attached_keys(
+    run_lease_scenario: ScenarioRunner, prefix: bytes
+) -> None:
 
-    async def story(world: World) -> None:
-        lease_id = await world.grant(60)
+    async def scenario(backend: Backend) -> None:
+        lease_id = await backend.grant(60)
         for name in (b"c", b"a", b"b"):
-            await world.put(prefix + name, lease_id=lease_id)
-        await world.put(prefix + b"b")
+            await backend.put(prefix + name, lease_id=lease_id)
+        await backend.put(prefix + b"b")
 
-        (sample,) = await read(world, lease_id)
+        (sample,) = await read(backend, lease_id)
 
         assert isinstance(sample, LeaseSample)
         assert sample.granted_ttl_s == 60
@@ -295,92 +296,92 @@ def test_a_look_up_reads_ttl_and_attached_keys(tell_of_leases: Tell, prefix: byt
         assert sample.raft_term >= 2
         assert sample.asked_at <= sample.answered_at
 
-    tell_of_leases(story)
+    run_lease_scenario(scenario)
 
 
-def test_keys_that_were_not_asked_for_are_unknown(tell_of_leases: Tell, prefix: bytes) -> None:
-    """None is not the same as no keys."""
+def test_attached_keys_are_none_unless_requested(
+    run_lease_scenario: ScenarioRunner, prefix: bytes
+) -> None:
 
-    async def story(world: World) -> None:
-        lease_id = await world.grant(60)
-        await world.put(prefix, lease_id=lease_id)
+    async def scenario(backend: Backend) -> None:
+        lease_id = await backend.grant(60)
+        await backend.put(prefix, lease_id=lease_id)
 
-        (without,) = await read(world, lease_id, with_keys=False)
-        await world.delete(prefix)
-        (keyless,) = await read(world, lease_id, with_keys=True)
+        (without,) = await read(backend, lease_id, with_keys=False)
+        await backend.delete(prefix)
+        (keyless,) = await read(backend, lease_id, with_keys=True)
 
         assert (without.attached_keys, keyless.attached_keys) == (None, ())
 
-    tell_of_leases(story)
+    run_lease_scenario(scenario)
 
 
-def test_a_short_ttl_is_raised_to_two_seconds(tell_of_leases: Tell) -> None:
-    """No TTL is less than one and a half election time-outs."""
+def test_short_ttl_is_raised_to_two_seconds(run_lease_scenario: ScenarioRunner) -> None:
+    """etcd's minimum TTL is 1.5 election timeouts."""
 
-    async def story(world: World) -> None:
-        (sample,) = await read(world, await world.grant(1))
+    async def scenario(backend: Backend) -> None:
+        (sample,) = await read(backend, await backend.grant(1))
 
         assert sample.granted_ttl_s == 2
 
-    tell_of_leases(story)
+    run_lease_scenario(scenario)
 
 
-def test_a_lease_that_never_was_is_gone(tell_of_leases: Tell) -> None:
-    """No such lease is an answer, not an error; a negative identifier is one like others."""
+def test_unknown_or_negative_lease_id_is_not_found(run_lease_scenario: ScenarioRunner) -> None:
 
-    async def story(world: World) -> None:
-        samples = await read(world, 0x7777, -7)
+    async def scenario(backend: Backend) -> None:
+        samples = await read(backend, 0x7777, -7)
 
         assert {sample.lease_id for sample in samples} == {0x7777, -7}
         assert all(isinstance(sample, LeaseNotFound) for sample in samples)
 
-    tell_of_leases(story)
+    run_lease_scenario(scenario)
 
 
-def test_a_lease_that_nobody_renews_ends_with_its_keys(tell: Tell, prefix: bytes) -> None:
-    """After its deadline neither lease nor key is there."""
+def test_lease_without_keepalive_expires_with_its_keys(
+    run_scenario: ScenarioRunner, prefix: bytes
+) -> None:
 
-    async def story(world: World) -> None:
-        lease_id = await world.grant(2)
-        await world.put(prefix, lease_id=lease_id)
+    async def scenario(backend: Backend) -> None:
+        lease_id = await backend.grant(2)
+        await backend.put(prefix, lease_id=lease_id)
         answers: list[Sample | FailedSample] = []
 
         while not answers or not isinstance(answers[-1], LeaseNotFound):
-            answers += await read(world, lease_id)
-            await world.clock.sleep(0.1)
+            answers += await read(backend, lease_id)
+            await backend.clock.sleep(0.1)
 
         alive = [answer for answer in answers if isinstance(answer, LeaseSample)]
         assert all(answer.remaining_ttl_s <= 1 for answer in alive)
         assert answers[-1].asked_at >= alive[0].asked_at + 1.9
-        assert (await world.cluster.keys(prefix)).keys == ()
+        assert (await backend.cluster.keys(prefix)).keys == ()
 
-    tell(story)
+    run_scenario(scenario)
 
 
-def test_a_renewal_shows_only_in_the_remaining_ttl(tell_of_leases: Tell) -> None:
-    """A keep-alive sets it back to one below the granted TTL, once rounded down."""
+def test_keepalive_resets_the_remaining_ttl(run_lease_scenario: ScenarioRunner) -> None:
+    """etcd rounds down, so the remaining TTL stays below the granted TTL."""
 
-    async def story(world: World) -> None:
-        lease_id = await world.grant(5)
-        await world.clock.sleep(2.1)
-        (before,) = await read(world, lease_id)
-        await world.keep_alive(lease_id)
-        (after,) = await read(world, lease_id)
+    async def scenario(backend: Backend) -> None:
+        lease_id = await backend.grant(5)
+        await backend.clock.sleep(2.1)
+        (before,) = await read(backend, lease_id)
+        await backend.keep_alive(lease_id)
+        (after,) = await read(backend, lease_id)
 
         assert before.remaining_ttl_s <= 2
         assert after.remaining_ttl_s > before.remaining_ttl_s
         assert after.remaining_ttl_s <= 4
         assert after.raft_term == before.raft_term
 
-    tell_of_leases(story)
+    run_lease_scenario(scenario)
 
 
 @pytest.mark.etcd
-def test_a_lease_with_very_many_keys(etcd: EtcdServer, prefix: bytes) -> None:
-    """Megabytes of keys come whole, by both ways, beside other answers."""
+def test_lease_with_megabytes_of_keys_is_read_whole(etcd: EtcdServer, prefix: bytes) -> None:
     keys = sorted(prefix + b"k" * 200 + b"%05d" % number for number in range(10_000))
 
-    async def story() -> None:
+    async def scenario() -> None:
         async with writing(etcd.address) as writer:
             lease_id = await writer.grant(60)
             for start in range(0, len(keys), 100):
@@ -388,59 +389,60 @@ def test_a_lease_with_very_many_keys(etcd: EtcdServer, prefix: bytes) -> None:
             for is_pipelined in (True, False):
                 async with connected(etcd.endpoint, is_pipelined=is_pipelined) as cluster:
                     ids = [*map(LeaseId, range(1, 50)), lease_id, *map(LeaseId, range(50, 99))]
-                    found = [a async for a in cluster.read_leases(ids, with_keys=True)]
-                    assert len(found) == 99
-                    (sample,) = [a for a in found if isinstance(a, LeaseSample)]
+                    samples = [a async for a in cluster.read_leases(ids, with_keys=True)]
+                    assert len(samples) == 99
+                    (sample,) = [a for a in samples if isinstance(a, LeaseSample)]
                     assert sample.attached_keys == tuple(keys)
                     assert cluster.notes == []
             await writer.revoke(lease_id)
 
-    run(story())
+    run(scenario())
 
 
-def test_every_lease_asked_for_is_answered_once(tell_of_leases: Tell) -> None:
-    """Many at a time, none lost, none twice."""
+def test_every_requested_lease_gets_exactly_one_result(run_lease_scenario: ScenarioRunner) -> None:
 
-    async def story(world: World) -> None:
-        ids = [await world.grant(60) for _ in range(5)] + [LeaseId(n) for n in range(1, 500)]
+    async def scenario(backend: Backend) -> None:
+        ids = [await backend.grant(60) for _ in range(5)] + [LeaseId(n) for n in range(1, 500)]
 
-        samples = await read(world, *ids)
+        samples = await read(backend, *ids)
 
         assert sorted(sample.lease_id for sample in samples) == sorted(ids)
 
-    tell_of_leases(story)
+    run_lease_scenario(scenario)
 
 
-def test_reading_leases_can_be_given_up(tell_of_leases: Tell) -> None:
-    """Whoever has seen enough closes the iterator, and the cluster goes on serving."""
+def test_cluster_stays_usable_after_closing_read_leases_early(
+    run_lease_scenario: ScenarioRunner,
+) -> None:
 
-    async def story(world: World) -> None:
-        answers = world.cluster.read_leases(map(LeaseId, range(1, 200)), with_keys=False)
+    async def scenario(backend: Backend) -> None:
+        answers = backend.cluster.read_leases(map(LeaseId, range(1, 200)), with_keys=False)
         assert await answers.__anext__()
         await answers.aclose()  # type: ignore[attr-defined]  # both are generators
 
-        assert await world.cluster.status()
+        assert await backend.cluster.status()
 
-    tell_of_leases(story)
+    run_lease_scenario(scenario)
 
 
-def test_a_watch_tells_what_happened_in_order(tell: Tell, prefix: bytes) -> None:
-    """Writes and deletions below the prefix, from the past too, with their revisions."""
+def test_watch_delivers_past_and_new_events_in_order(
+    run_scenario: ScenarioRunner, prefix: bytes
+) -> None:
 
-    async def story(world: World) -> None:
-        lease_id = await world.grant(60)
-        first = await world.put(prefix + b"a", b"1", lease_id)
-        with watching(world, prefix, first) as events:
-            await world.put(prefix[:-1] + b"0")
-            second = await world.put(prefix + b"a", b"2", lease_id)
-            await world.put(prefix + b"b", lease_id=lease_id)
-            await world.delete(prefix + b"b")
-            await world.revoke(lease_id)
-            await until(world, lambda: sum(isinstance(e, KeyDeleted) for e in events) == 2)
+    async def scenario(backend: Backend) -> None:
+        lease_id = await backend.grant(60)
+        first = await backend.put(prefix + b"a", b"1", lease_id)
+        with watching(backend, prefix, first) as events:
+            await backend.put(prefix[:-1] + b"0")
+            second = await backend.put(prefix + b"a", b"2", lease_id)
+            await backend.put(prefix + b"b", lease_id=lease_id)
+            await backend.delete(prefix + b"b")
+            await backend.revoke(lease_id)
+            await until(backend, lambda: sum(isinstance(e, KeyDeleted) for e in events) == 2)
 
-        told = [event for event in events if isinstance(event, KeyPut | KeyDeleted)]
-        assert [event.revision for event in told] == sorted(event.revision for event in told)
-        put_1, put_2, put_3, deleted_1, deleted_2 = told
+        changes = [event for event in events if isinstance(event, KeyPut | KeyDeleted)]
+        assert [event.revision for event in changes] == sorted(event.revision for event in changes)
+        put_1, put_2, put_3, deleted_1, deleted_2 = changes
         assert isinstance(put_1, KeyPut)
         assert isinstance(put_2, KeyPut)
         assert isinstance(put_3, KeyPut)
@@ -450,42 +452,44 @@ def test_a_watch_tells_what_happened_in_order(tell: Tell, prefix: bytes) -> None
         assert put_3.key.key == prefix + b"b"
         assert (deleted_1.key, deleted_2.key) == (prefix + b"b", prefix + b"a")
 
-    tell(story)
+    run_scenario(scenario)
 
 
-def test_an_idle_watch_says_how_far_it_has_come(tell: Tell, prefix: bytes) -> None:
-    """Progress reaches the revision of writes beside the prefix."""
+def test_idle_watch_reports_progress_past_unrelated_writes(
+    run_scenario: ScenarioRunner, prefix: bytes
+) -> None:
 
-    async def story(world: World) -> None:
-        beside = await world.put(prefix[:-1] + b"0")
-        with watching(world, prefix, beside + 1) as events:
+    async def scenario(backend: Backend) -> None:
+        beside = await backend.put(prefix[:-1] + b"0")
+        with watching(backend, prefix, beside + 1) as events:
             await until(
-                world,
+                backend,
                 lambda: any(
                     isinstance(event, WatchProgress) and event.revision >= beside
                     for event in events
                 ),
             )
 
-    tell(story)
+    run_scenario(scenario)
 
 
-def test_a_watch_on_what_was_compacted_tells_of_the_gap(tell: Tell, prefix: bytes) -> None:
-    """It says that it missed something, and goes on after it."""
+def test_watch_from_a_compacted_revision_reports_a_gap_and_continues(
+    run_scenario: ScenarioRunner, prefix: bytes
+) -> None:
 
-    async def story(world: World) -> None:
-        first = await world.put(prefix + b"a")
-        await world.put(prefix + b"a")
-        await world.put(prefix + b"a")
-        await world.compact()
-        with watching(world, prefix, first) as events:
-            await until(world, lambda: bool(events))
-            await world.put(prefix + b"b")
+    async def scenario(backend: Backend) -> None:
+        first = await backend.put(prefix + b"a")
+        await backend.put(prefix + b"a")
+        await backend.put(prefix + b"a")
+        await backend.compact()
+        with watching(backend, prefix, first) as events:
+            await until(backend, lambda: bool(events))
+            await backend.put(prefix + b"b")
             await until(
-                world,
+                backend,
                 lambda: any(isinstance(e, KeyPut) and e.key.key == prefix + b"b" for e in events),
             )
 
         assert isinstance(events[0], WatchGap)
 
-    tell(story)
+    run_scenario(scenario)

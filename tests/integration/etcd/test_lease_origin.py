@@ -1,4 +1,4 @@
-"""Lease IDs as real members give them: the granting member is told, and never a time too late."""
+"""Decoding the lease IDs that a real member grants."""
 
 from __future__ import annotations
 
@@ -14,20 +14,19 @@ from tests.support.eventually import run
 pytestmark = pytest.mark.etcd
 
 
-def test_a_granted_lease_tells_its_member_and_a_bound(etcd: EtcdServer) -> None:
-    """The only member is the one; the time in the ID lies before the grant."""
+def test_lease_id_encodes_its_member_and_a_lower_bound_on_the_grant_time(etcd: EtcdServer) -> None:
 
-    async def story() -> tuple[int, LeaseOrigin | None, float]:
-        async with connected(etcd.endpoint) as cluster, writing(etcd.address) as hand:
-            lease = await hand.grant(5)
+    async def scenario() -> tuple[int, LeaseOrigin | None, float]:
+        async with connected(etcd.endpoint) as cluster, writing(etcd.address) as writer:
+            lease = await writer.grant(5)
             granted_at = time.time()
             members, status = await cluster.members(), await cluster.status()
-            await hand.revoke(lease)
+            await writer.revoke(lease)
             return status.member_id, origin(lease, members, granted_at), granted_at
 
-    member_id, found, granted_at = run(story())
+    member_id, lease_origin, granted_at = run(scenario())
 
-    assert found is not None
-    assert found.member_id == member_id
-    assert found.not_before_at <= granted_at
-    assert found.not_before_at > granted_at - 86_400
+    assert lease_origin is not None
+    assert lease_origin.member_id == member_id
+    assert lease_origin.not_before_at <= granted_at
+    assert lease_origin.not_before_at > granted_at - 86_400

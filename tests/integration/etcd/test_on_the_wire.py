@@ -1,4 +1,4 @@
-"""What reaches the wire: no proxy of the environment, and pings where they are wanted."""
+"""Network behavior of the connection: proxy variables and keepalive pings."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ from tests.support.paths import ROOT
 PROXIES = ("http_proxy", "https_proxy", "grpc_proxy", "all_proxy")
 
 
-async def _scan(folder: Path, environ: dict[str, str], *options: str) -> tuple[int | None, str]:
+async def _scan(directory: Path, environ: dict[str, str], *options: str) -> tuple[int | None, str]:
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-m", "lockdoctor", "scan", "--prefix", "/no/", "--no-metrics"),
         *("--window", "0", *options),
-        cwd=folder,
+        cwd=directory,
         env=os.environ | environ | {"PYTHONPATH": str(ROOT)},
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.STDOUT,
@@ -39,17 +39,16 @@ async def _scan(folder: Path, environ: dict[str, str], *options: str) -> tuple[i
 
 @pytest.mark.etcd
 @pytest.mark.parametrize("uses_tls", [False, True])
-def test_a_proxy_of_the_environment_is_not_used(
+def test_proxy_environment_variables_are_ignored(
     etcd_binary: Path, tmp_path: Path, *, uses_tls: bool
 ) -> None:
-    """Etcd is asked directly, by both transports; a trap in the proxy's place sees nobody."""
     caught: list[bytes] = []
 
     async def trap(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         caught.append(await reader.read(1000))
         writer.close()
 
-    async def story(server: EtcdServer, options: Sequence[str]) -> tuple[int | None, str]:
+    async def scenario(server: EtcdServer, options: Sequence[str]) -> tuple[int | None, str]:
         async with await asyncio.start_server(trap, "127.0.0.1", 0) as proxy:
             host, port = proxy.sockets[0].getsockname()
             names = (*PROXIES, *map(str.upper, PROXIES))
@@ -61,21 +60,21 @@ def test_a_proxy_of_the_environment_is_not_used(
     tls = ServerTls(cert=pair.cert, key=pair.key) if uses_tls else None
     with EtcdServer(tmp_path / "etcd", binary=etcd_binary, tls=tls) as server:
         options = ["--cacert", str(authority.cert)] if uses_tls else []
-        status, said = run(story(server, options))
+        status, output = run(scenario(server, options))
 
-    assert status == 0, said
+    assert status == 0, output
     assert caught == []
 
 
 @pytest.mark.etcd
 @pytest.mark.slow
 @pytest.mark.parametrize("skips", [False, True])
-def test_a_member_that_freezes_is_noticed_by_pings(
+def test_keepalive_pings_detect_a_frozen_member(
     etcd_binary: Path, tmp_path: Path, *, skips: bool
 ) -> None:
-    """By the first ping after ten seconds of silence, or before; also where TLS is unverified."""
+    """Detection happens no later than the first ping after 10s of silence."""
 
-    async def story(server: EtcdServer) -> tuple[grpc.StatusCode, float]:
+    async def scenario(server: EtcdServer) -> tuple[grpc.StatusCode, float]:
         loop = asyncio.get_running_loop()
         endpoint = parse_endpoint(server.endpoint, bare_uses_tls=False)
         member = Member(endpoint, TlsFiles(is_verified=not skips), 2.0, KeepAlive(0.5, 1.0))
@@ -93,14 +92,14 @@ def test_a_member_that_freezes_is_noticed_by_pings(
     pair = self_signed(tmp_path, "server")
     tls = ServerTls(cert=pair.cert, key=pair.key) if skips else None
     with EtcdServer(tmp_path / "etcd", binary=etcd_binary, tls=tls) as server:
-        code, took_s = run(story(server))
+        code, took_s = run(scenario(server))
 
     assert code is grpc.StatusCode.UNAVAILABLE
     assert took_s < 30  # the call itself would wait for 40
 
 
-def test_pings_as_etcdctl_has_them() -> None:
-    """Zero turns them off; the time to wait for an answer has a default."""
+def test_keepalive_settings_match_etcdctl() -> None:
+    """Zero disables pings, and the ping timeout has a default."""
     assert ConnectionSettings(keepalive_time_s=0.0).keepalive is None
     keepalive = ConnectionSettings(keepalive_time_s=30.0).keepalive
     assert keepalive is not None

@@ -1,4 +1,4 @@
-"""Which member is asked, and what is said when there is none."""
+"""Member selection, failover, and the errors shown when no member is usable."""
 
 from __future__ import annotations
 
@@ -25,15 +25,15 @@ pytestmark = pytest.mark.etcd
 
 
 @pytest.fixture
-def three(etcd_binary: Path, tmp_path: Path) -> Iterator[EtcdServers]:
-    """A cluster of three."""
+def three_members(etcd_binary: Path, tmp_path: Path) -> Iterator[EtcdServers]:
+    """A three-member cluster."""
     with EtcdServers(tmp_path, binary=etcd_binary) as servers:
         yield servers
 
 
 @pytest.fixture
 def silent_port() -> Iterator[int]:
-    """A port that takes connections, and never says a word."""
+    """A port that accepts connections and never responds."""
     with socket.socket() as listener:
         listener.bind(("127.0.0.1", 0))
         listener.listen(16)
@@ -42,18 +42,18 @@ def silent_port() -> Iterator[int]:
 
 @pytest.fixture
 def web_port() -> Iterator[int]:
-    """A web server that is no etcd."""
+    """The port of a web server that is not etcd."""
     yield from serve_web(b"hello")
 
 
 @pytest.fixture
 def gateway_port() -> Iterator[int]:
-    """A port of etcd for HTTP alone."""
+    """A port that responds like etcd's HTTP-only listener."""
     yield from serve_web(b'{"etcdserver":"3.6.16","etcdcluster":"3.6.0"}')
 
 
 def serve_web(greeting: bytes) -> Iterator[int]:
-    """Serve HTTP/1.1 with one answer, and give the port."""
+    """Serve a fixed body over HTTP/1.1 and yield the port."""
     server = ThreadingHTTPServer(("127.0.0.1", 0), QuietHandler)
     server.greeting = greeting  # type: ignore[attr-defined]
     thread = threading.Thread(target=server.serve_forever)
@@ -65,20 +65,20 @@ def serve_web(greeting: bytes) -> Iterator[int]:
 
 
 class QuietHandler(BaseHTTPRequestHandler):
-    """Says hello to everybody."""
+    """Responds to every GET with the server's greeting."""
 
     def do_GET(self) -> None:
-        """Say it; to whoever asks for a version, what etcd says."""
+        """Send the greeting."""
         self.send_response(200)
         self.end_headers()
         self.wfile.write(self.server.greeting)  # type: ignore[attr-defined]
 
     def log_message(self, format: str, *args: object) -> None:  # noqa: A002  # the base's name
-        """Say nothing to the terminal."""
+        """Suppress the access log."""
 
 
-async def refused(*endpoints: str, dial_timeout_s: float = 1.0) -> str:
-    """Fail to connect, and give what is said about it."""
+async def connect_error(*endpoints: str, dial_timeout_s: float = 1.0) -> str:
+    """Expect the connection to fail, and return the error message."""
     with pytest.raises(ClusterUnreachableError) as caught:
         async with connected(*endpoints, dial_timeout_s=dial_timeout_s):
             pass
@@ -95,78 +95,74 @@ def leader_of(servers: EtcdServers) -> EtcdServer:
     return next(member for member in servers.members if member.endpoint == endpoint)
 
 
-def test_a_closed_first_endpoint_is_passed_over(etcd: EtcdServer) -> None:
-    """The one that answers serves."""
+def test_closed_first_endpoint_is_skipped(etcd: EtcdServer) -> None:
 
-    async def story() -> None:
+    async def scenario() -> None:
         async with connected(f"127.0.0.1:{reserve_port()}", etcd.address) as cluster:
             assert (await cluster.status()).endpoint == etcd.address
 
-    run(story())
+    run(scenario())
 
 
-def test_a_silent_first_endpoint_costs_the_dial_timeout(etcd: EtcdServer, silent_port: int) -> None:
-    """Not the command time-out, and not gRPC's own twenty seconds."""
+def test_silent_first_endpoint_is_skipped_after_the_dial_timeout(
+    etcd: EtcdServer, silent_port: int
+) -> None:
+    """Neither the command timeout nor gRPC's own 20s connect timeout applies."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         silent = f"127.0.0.1:{silent_port}"
         async with connected(silent, etcd.address, dial_timeout_s=0.5) as cluster:
             assert (await cluster.status()).endpoint == etcd.address
-            (note,) = cluster.notes  # fault B26
+            (note,) = cluster.notes
             assert f"No answer from {silent}." in note
 
-    run(story(), within_s=8)
+    run(scenario(), within_s=8)
 
 
-def test_the_name_localhost_and_a_bare_address_work(etcd: EtcdServer) -> None:
-    """With and without a scheme."""
+def test_endpoint_works_with_or_without_a_scheme(etcd: EtcdServer) -> None:
 
-    async def story() -> None:
+    async def scenario() -> None:
         for endpoint in (f"localhost:{etcd.client_port}", etcd.address, etcd.endpoint):
             async with connected(endpoint) as cluster:
                 assert (await cluster.status()).endpoint == endpoint
 
-    run(story())
+    run(scenario())
 
 
-def test_nothing_listens() -> None:
-    """The sentence says so, for every endpoint."""
+def test_connection_refused_is_reported_for_each_endpoint() -> None:
     first, second = (f"127.0.0.1:{reserve_port()}" for _ in range(2))
 
-    said = run(refused(first, second))
+    message = run(connect_error(first, second))
 
-    assert f"{first}: connection refused" in said
-    assert f"{second}: connection refused" in said
-
-
-def test_a_server_that_never_answers(silent_port: int) -> None:
-    """It is told from a closed port."""
-    assert "no answer within 0.5s" in run(refused(f"127.0.0.1:{silent_port}", dial_timeout_s=0.5))
+    assert f"{first}: connection refused" in message
+    assert f"{second}: connection refused" in message
 
 
-def test_a_name_that_nobody_has() -> None:
-    """The name is blamed."""
-    said = run(refused("no-such-host.invalid:2379", dial_timeout_s=10))
-
-    assert "the name no-such-host.invalid cannot be resolved" in said
-
-
-def test_a_web_server_that_is_no_etcd(web_port: int) -> None:
-    """Probably the wrong port."""
-    said = run(refused(f"127.0.0.1:{web_port}"))
-
-    assert "the server speaks HTTP, but is not etcd: check the port" in said
+def test_silent_server_is_reported_as_a_timeout(silent_port: int) -> None:
+    assert "no answer within 0.5s" in run(
+        connect_error(f"127.0.0.1:{silent_port}", dial_timeout_s=0.5)
+    )
 
 
-def test_a_port_of_etcd_for_http_alone(gateway_port: int) -> None:
-    """It is etcd, and the port is wrong: both are said, and which one is right."""
-    said = run(refused(f"127.0.0.1:{gateway_port}"))
+def test_unresolvable_hostname_is_reported() -> None:
+    message = run(connect_error("no-such-host.invalid:2379", dial_timeout_s=10))
 
-    assert f": {ONLY_HTTP}. Use" in said
+    assert "the name no-such-host.invalid cannot be resolved" in message
 
 
-def test_another_protocol() -> None:
-    """A server that greets first, as SSH does."""
+def test_web_server_is_reported_as_not_etcd(web_port: int) -> None:
+    message = run(connect_error(f"127.0.0.1:{web_port}"))
+
+    assert "the server speaks HTTP, but is not etcd: check the port" in message
+
+
+def test_http_only_etcd_port_is_reported(gateway_port: int) -> None:
+    message = run(connect_error(f"127.0.0.1:{gateway_port}"))
+
+    assert f": {ONLY_HTTP}. Use" in message
+
+
+def test_ssh_server_is_reported_as_the_wrong_port() -> None:
     with socket.socket() as listener:
         listener.bind(("127.0.0.1", 0))
         listener.listen(16)
@@ -180,32 +176,35 @@ def test_another_protocol() -> None:
 
         thread = threading.Thread(target=greet)
         thread.start()
-        said = run(refused(f"127.0.0.1:{listener.getsockname()[1]}"))
+        message = run(connect_error(f"127.0.0.1:{listener.getsockname()[1]}"))
         listener.shutdown(socket.SHUT_RDWR)
         thread.join()
 
-    assert "check the port" in said
+    assert "check the port" in message
 
 
-def test_the_leader_is_preferred(three: EtcdServers) -> None:
-    """In whatever order the endpoints are given."""
+def test_leader_is_preferred_in_any_endpoint_order(three_members: EtcdServers) -> None:
 
-    async def story() -> None:
-        for endpoints in (three.endpoints, three.endpoints[::-1]):
+    async def scenario() -> None:
+        for endpoints in (three_members.endpoints, three_members.endpoints[::-1]):
             async with connected(*endpoints) as cluster:
                 status = await cluster.status()
                 assert status.leader_id == status.member_id
 
-    run(story())
+    run(scenario())
 
 
-def test_a_killed_leader_is_replaced(three: EtcdServers, prefix: bytes) -> None:
-    """Reading goes on with the others, and a higher term."""
-    leader = leader_of(three)
-    others = [member for member in three.members if member is not leader]
+def test_reads_fail_over_when_the_leader_is_killed(
+    three_members: EtcdServers, prefix: bytes
+) -> None:
+    leader = leader_of(three_members)
+    others = [member for member in three_members.members if member is not leader]
 
-    async def story() -> None:
-        async with connected(*three.endpoints) as cluster, writing(others[0].address) as writer:
+    async def scenario() -> None:
+        async with (
+            connected(*three_members.endpoints) as cluster,
+            writing(others[0].address) as writer,
+        ):
             lease_id = await writer.grant(60)
             await writer.put(prefix, lease_id=lease_id)
             before = await cluster.status()
@@ -220,69 +219,68 @@ def test_a_killed_leader_is_replaced(three: EtcdServers, prefix: bytes) -> None:
             assert after.endpoint in {member.endpoint for member in others}
             assert after.raft_term > before.raft_term
 
-    run(story())
+    run(scenario())
 
 
-def test_a_frozen_leader_is_replaced(three: EtcdServers, prefix: bytes) -> None:
-    """A member that keeps its connections and says nothing costs half a time-out."""
-    leader = leader_of(three)
+def test_reads_fail_over_when_the_leader_freezes(three_members: EtcdServers, prefix: bytes) -> None:
+    """A member that stays connected but silent costs half the command timeout."""
+    leader = leader_of(three_members)
 
-    async def story() -> None:
+    async def scenario() -> None:
         async with connected(
-            *three.endpoints, dial_timeout_s=0.5, command_timeout_s=12.0
+            *three_members.endpoints, dial_timeout_s=0.5, command_timeout_s=12.0
         ) as cluster:
             leader.freeze()
 
             assert (await cluster.keys(prefix)).keys == ()
             assert (await cluster.status()).endpoint != leader.endpoint
 
-    run(story())
+    run(scenario())
 
 
-def test_a_member_without_a_leader_is_not_read_from(three: EtcdServers) -> None:
-    """Two of three frozen: it is said of each what is wrong, and all is well when they are back."""
-    alive, *frozen = three.members
+def test_leaderless_member_is_not_used_until_quorum_returns(three_members: EtcdServers) -> None:
+    alive, *frozen = three_members.members
     for member in frozen:
         member.freeze()
 
     async def lost_leader() -> str:
-        """Until it notices, an election time-out later, the member believes in its leader."""
+        """Retry until the member notices that it has no leader, which takes an election timeout."""
         while True:
             with contextlib.suppress(pytest.fail.Exception):
-                return await refused(*three.endpoints, dial_timeout_s=0.5)
+                return await connect_error(*three_members.endpoints, dial_timeout_s=0.5)
 
-    async def story() -> None:
-        said = await lost_leader()
-        assert f"{alive.endpoint}: it has no leader" in said
-        assert f"{frozen[0].endpoint}: no answer within 0.5s" in said
+    async def scenario() -> None:
+        message = await lost_leader()
+        assert f"{alive.endpoint}: it has no leader" in message
+        assert f"{frozen[0].endpoint}: no answer within 0.5s" in message
 
         for member in frozen:
             member.thaw()
         while True:
             with contextlib.suppress(ClusterUnreachableError):
-                async with connected(*three.endpoints) as cluster:
+                async with connected(*three_members.endpoints) as cluster:
                     assert await cluster.leases()
                     return
 
-    run(story())
+    run(scenario())
 
 
-def test_endpoints_of_two_clusters(etcd: EtcdServer, etcd_binary: Path, tmp_path: Path) -> None:
-    """To mix them up would be worse than to stop."""
+def test_endpoints_of_two_clusters_are_rejected(
+    etcd: EtcdServer, etcd_binary: Path, tmp_path: Path
+) -> None:
 
-    async def story(other: EtcdServer) -> None:
+    async def scenario(other: EtcdServer) -> None:
         with pytest.raises(WrongClusterError, match="belongs to etcd cluster"):
             async with connected(etcd.endpoint, other.endpoint):
                 pass
 
     with EtcdServer(tmp_path, binary=etcd_binary, name="other") as other:
-        run(story(other))
+        run(scenario(other))
 
 
-def test_a_restart_is_waited_for(etcd_binary: Path, tmp_path: Path) -> None:
-    """A read that begins while the only member is away ends well when it is back in time."""
+def test_read_waits_for_the_only_member_to_restart(etcd_binary: Path, tmp_path: Path) -> None:
 
-    async def story(server: EtcdServer) -> None:
+    async def scenario(server: EtcdServer) -> None:
         async with connected(server.endpoint, command_timeout_s=30) as cluster:
             server.kill()
             server.start(wait=False)
@@ -290,15 +288,13 @@ def test_a_restart_is_waited_for(etcd_binary: Path, tmp_path: Path) -> None:
             assert (await cluster.status()).raft_term > 2
 
     with EtcdServer(tmp_path, binary=etcd_binary) as server:
-        run(story(server))
+        run(scenario(server))
 
 
-def test_a_cluster_that_went_away_is_told_once_for_all_look_ups(
-    etcd_binary: Path, tmp_path: Path
-) -> None:
-    """A thousand look-ups do not wait one after the other for a dead server."""
+def test_dead_cluster_fails_all_lease_lookups_at_once(etcd_binary: Path, tmp_path: Path) -> None:
+    """A thousand lookups must not each wait for their own timeout."""
 
-    async def story(server: EtcdServer) -> None:
+    async def scenario(server: EtcdServer) -> None:
         async with connected(server.endpoint, command_timeout_s=1.0) as cluster:
             server.kill()
             with pytest.raises(ClusterUnreachableError, match="connection refused"):
@@ -306,13 +302,12 @@ def test_a_cluster_that_went_away_is_told_once_for_all_look_ups(
                     pass
 
     with EtcdServer(tmp_path, binary=etcd_binary) as server:
-        run(story(server), within_s=20)
+        run(scenario(server), within_s=20)
 
 
-def test_a_frozen_cluster_is_told_once_for_all_look_ups(etcd_binary: Path, tmp_path: Path) -> None:
-    """The same with one that says nothing."""
+def test_frozen_cluster_fails_all_lease_lookups_at_once(etcd_binary: Path, tmp_path: Path) -> None:
 
-    async def story(server: EtcdServer) -> None:
+    async def scenario(server: EtcdServer) -> None:
         async with connected(server.endpoint, command_timeout_s=1.0, dial_timeout_s=0.5) as cluster:
             server.freeze()
             with pytest.raises(ClusterError, match="no answer within"):
@@ -320,25 +315,25 @@ def test_a_frozen_cluster_is_told_once_for_all_look_ups(etcd_binary: Path, tmp_p
                     pass
 
     with EtcdServer(tmp_path, binary=etcd_binary) as server:
-        run(story(server), within_s=20)
+        run(scenario(server), within_s=20)
 
 
-def test_the_password_is_not_shown() -> None:
+def test_settings_repr_hides_the_password() -> None:
     """Settings may end up in a log."""
     assert "secret" not in repr(ConnectionSettings(user="root", password="secret"))
 
 
-def test_the_late_end_of_a_call_of_an_earlier_loop_is_no_news(
+def test_closed_loop_errors_are_suppressed_and_others_logged(
     etcd: EtcdServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """What goes wrong in this loop is told all the same."""
+    """A gRPC call from an earlier event loop can finish after that loop has closed."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         async with connected(etcd.endpoint):
-            for words in ("Event loop is closed", "something else"):
-                trouble = {"message": words, "exception": RuntimeError(words)}
-                asyncio.get_running_loop().call_exception_handler(trouble)
+            for message in ("Event loop is closed", "something else"):
+                context = {"message": message, "exception": RuntimeError(message)}
+                asyncio.get_running_loop().call_exception_handler(context)
 
-    run(story())
+    run(scenario())
     assert "something else" in caplog.text
     assert "Event loop is closed" not in caplog.text

@@ -1,4 +1,4 @@
-"""Endpoints from SRV records."""
+"""Endpoint discovery through DNS SRV records."""
 
 from __future__ import annotations
 
@@ -26,41 +26,38 @@ def settings(*sources: ConnectionValues) -> ConnectionSettings:
     return connection_settings(sources, None)
 
 
-def test_both_services_are_asked() -> None:
-    """Those with TLS come first, each by priority and weight; names lose their final dot."""
+def test_srv_records_are_ordered_by_tls_priority_and_weight() -> None:
     records = {
         TLS: ["10 1 2379 b.example.", "5 1 2379 a.example."],
         PLAIN: ["0 1 2380 d.example.", "0 9 2379 c.example."],
     }
-    with dns_server(records) as asked:
+    with dns_server(records) as queries:
         assert discover(DOMAIN) == (
             "https://a.example:2379",
             "https://b.example:2379",
             "http://c.example:2379",
             "http://d.example:2380",
         )
-    assert asked == [TLS, PLAIN]
+    assert queries == [TLS, PLAIN]
 
 
 @pytest.mark.parametrize("name", [TLS, PLAIN])
-def test_one_service_is_enough(name: str) -> None:
-    """A cluster speaks TLS or it does not."""
+def test_either_srv_service_alone_is_enough(name: str) -> None:
     with dns_server({name: ["0 0 2379 a.example."]}):
-        assert [each.partition("://")[2] for each in discover(DOMAIN)] == ["a.example:2379"]
+        assert [endpoint.partition("://")[2] for endpoint in discover(DOMAIN)] == ["a.example:2379"]
 
 
-def test_the_name_of_the_service() -> None:
-    """It comes behind etcd's own."""
+def test_discovery_srv_name_is_appended_to_the_service() -> None:
     records = {f"_etcd-client-ssl-blue._tcp.{DOMAIN}": ["0 0 2379 blue.example."]}
-    with dns_server(records) as asked:
-        found = settings({"discovery_srv": DOMAIN, "discovery_srv_name": "blue"})
+    with dns_server(records) as queries:
+        discovered = settings({"discovery_srv": DOMAIN, "discovery_srv_name": "blue"})
 
-    assert found.endpoints == ("https://blue.example:2379",)
-    assert f"_etcd-client-blue._tcp.{DOMAIN}" in asked
+    assert discovered.endpoints == ("https://blue.example:2379",)
+    assert f"_etcd-client-blue._tcp.{DOMAIN}" in queries
 
 
-def test_no_records() -> None:
-    """What was asked for is named, and no default endpoint takes its place."""
+def test_missing_srv_records_fail_and_name_both_queries() -> None:
+    """The default endpoint must not be used as a fallback."""
     with dns_server({}), pytest.raises(ClusterUnreachableError) as caught:
         settings({"discovery_srv": DOMAIN})
 
@@ -69,8 +66,7 @@ def test_no_records() -> None:
 
 
 @pytest.mark.parametrize("domain", ["", "a" * 64, "a..b"])
-def test_domains_that_are_none(domain: str) -> None:
-    """An error of DNS is one sentence."""
+def test_invalid_domain_gives_a_one_line_error(domain: str) -> None:
     with (
         dns_server({}),
         pytest.raises(ClusterUnreachableError, match=r"^No endpoints found") as caught,
@@ -79,43 +75,41 @@ def test_domains_that_are_none(domain: str) -> None:
     assert "\n" not in str(caught.value)
 
 
-def test_the_domain_beats_the_endpoints_of_its_source() -> None:
-    """As in etcdctl; but endpoints of a stronger source beat the domain."""
+def test_discovery_overrides_env_endpoints_but_not_flag_endpoints() -> None:
+    """As in etcdctl, discovery wins over endpoints from the same source."""
     environ = {"ETCDCTL_DISCOVERY_SRV": DOMAIN, "ETCDCTL_ENDPOINTS": "env:1"}
-    with dns_server({TLS: ["0 0 2379 a.example."]}) as asked:
+    with dns_server({TLS: ["0 0 2379 a.example."]}) as queries:
         assert settings(from_environment(environ)).endpoints == ("https://a.example:2379",)
-        asked.clear()
+        queries.clear()
         flags: ConnectionValues = {"endpoints": ("flag:1",)}
         assert settings(flags, from_environment(environ)).endpoints == ("flag:1",)
-    assert asked == []
+    assert queries == []
 
 
-def test_secure_discovery() -> None:
-    """Endpoints without TLS are left out, and certificates must name the domain."""
+def test_secure_discovery_drops_plaintext_endpoints_and_pins_the_domain() -> None:
     both = {TLS: ["0 0 2379 a.example."], PLAIN: ["0 0 2379 b.example."]}
     with dns_server(both):
-        found = settings({"discovery_srv": DOMAIN, "insecure_discovery": False})
-    assert found.endpoints == ("https://a.example:2379",)
-    assert found.tls.server_name == DOMAIN
+        discovered = settings({"discovery_srv": DOMAIN, "insecure_discovery": False})
+    assert discovered.endpoints == ("https://a.example:2379",)
+    assert discovered.tls.server_name == DOMAIN
 
     with dns_server({PLAIN: both[PLAIN]}):
-        given = settings(
+        explicit = settings(
             {"discovery_srv": DOMAIN, "insecure_discovery": False, "endpoints": ("x:1",)}
         )
-        assert given.endpoints == ("x:1",)
-        assert given.tls.is_given
+        assert explicit.endpoints == ("x:1",)
+        assert explicit.tls.is_given
         with pytest.raises(ClusterUnreachableError, match="no TLS endpoint"):
             settings({"discovery_srv": DOMAIN, "insecure_discovery": False})
 
 
 @pytest.mark.etcd
-def test_a_scan_of_a_domain(
+def test_scan_finds_the_cluster_from_the_discovery_variable(
     etcd: EtcdServer,
     monkeypatch: pytest.MonkeyPatch,
     tmp_path: Path,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """By the variable alone the right cluster is examined."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("ETCDCTL_DISCOVERY_SRV", DOMAIN)
     with dns_server({PLAIN: [f"0 0 {etcd.client_port} localhost."]}):
@@ -125,13 +119,12 @@ def test_a_scan_of_a_domain(
 
 
 @pytest.mark.etcd
-def test_a_scan_of_a_domain_with_certificates(
+def test_certificate_is_checked_for_the_domain_only_with_secure_discovery(
     etcd_binary: Path,
     monkeypatch: pytest.MonkeyPatch,
     tmp_path: Path,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """The certificate is checked for the domain, if that is demanded, and for the host else."""
     monkeypatch.chdir(tmp_path)
     authority = Authority(tmp_path, "authority")
     pair = authority.sign("of-the-domain", address=None, hosts=[DOMAIN])
@@ -144,17 +137,16 @@ def test_a_scan_of_a_domain_with_certificates(
             assert main([*scan, "--insecure-discovery", "false"]) == 0
             assert main(scan) == 3
 
-    said = capsys.readouterr().err
-    assert f"not for localhost: use a name from the certificate: {DOMAIN}" in said
+    stderr = capsys.readouterr().err
+    assert f"not for localhost: use a name from the certificate: {DOMAIN}" in stderr
 
 
-def test_without_the_package(tmp_path: Path) -> None:
-    """The extra that is missing is named, together with the variable."""
+def test_missing_dnspython_names_the_variable_and_the_extra(tmp_path: Path) -> None:
     hidden = tmp_path / "dns.py"
     hidden.write_text("raise ImportError")
     command = [sys.executable, "-m", "lockdoctor", "scan", "--prefix", "/a"]
     path = f"{tmp_path}:{ROOT}"
-    done = subprocess.run(
+    result = subprocess.run(
         command,
         env={"PYTHONPATH": path, "ETCDCTL_DISCOVERY_SRV": DOMAIN, "HOME": str(tmp_path)},
         cwd=tmp_path,
@@ -164,6 +156,6 @@ def test_without_the_package(tmp_path: Path) -> None:
         check=False,
     )
 
-    assert done.returncode == 2
-    assert "ETCDCTL_DISCOVERY_SRV: dnspython is not installed" in done.stderr
-    assert install_extra("srv") in done.stderr
+    assert result.returncode == 2
+    assert "ETCDCTL_DISCOVERY_SRV: dnspython is not installed" in result.stderr
+    assert install_extra("srv") in result.stderr

@@ -1,4 +1,4 @@
-"""One run, one cluster: the first answer of another one is final, whatever brought it."""
+"""A run is bound to one cluster: any response from another cluster aborts it."""
 
 from __future__ import annotations
 
@@ -35,8 +35,7 @@ def header(cluster_id: int) -> Any:
     return rpc.ResponseHeader(cluster_id=cluster_id, member_id=1, revision=1, raft_term=2)
 
 
-def test_the_first_answer_says_which_cluster_it_is() -> None:
-    """And every later one has to say the same."""
+def test_first_response_pins_the_cluster_id() -> None:
     identity = ClusterIdentity()
     for _ in range(2):
         identity.require_answer(rpc.RangeResponse(header=header(OURS)), "a:2379")
@@ -50,23 +49,22 @@ def test_the_first_answer_says_which_cluster_it_is() -> None:
     )
 
 
-def test_a_mismatch_is_final() -> None:
-    """Not even the right cluster is believed afterwards, and the sentence stays the same."""
+def test_cluster_mismatch_is_permanent() -> None:
     identity = ClusterIdentity()
     identity.require(OURS, "a:2379")
-    sentences = set()
+    messages = set()
     for cluster_id in (THEIRS, OURS, 7):
         with pytest.raises(WrongClusterError) as raised:
             identity.require(cluster_id, "b:2379")
-        sentences.add(str(raised.value))
+        messages.add(str(raised.value))
     with pytest.raises(WrongClusterError):
         identity.require_no_mismatch()
 
-    assert len(sentences) == 1
+    assert len(messages) == 1
 
 
-def test_what_the_grpc_proxy_of_etcd_leaves_out_is_no_mismatch() -> None:
-    """It names no cluster in a list of members, and at the beginning of a watch."""
+def test_grpc_proxy_responses_without_a_cluster_id_are_accepted() -> None:
+    """etcd's gRPC proxy omits the cluster ID from member lists and watch-created responses."""
     identity = ClusterIdentity()
     for nameless in (rpc.MemberListResponse(), rpc.WatchResponse(created=True)):
         identity.require_answer(nameless, "proxy:2379")
@@ -86,8 +84,8 @@ def test_what_the_grpc_proxy_of_etcd_leaves_out_is_no_mismatch() -> None:
         rpc.MemberListResponse(header=header(THEIRS)),
     ],
 )
-def test_whatever_has_keys_or_leases_names_its_cluster(answer: Any) -> None:
-    """Of etcd's answers, those never come without its ID."""
+def test_response_with_a_missing_or_foreign_cluster_id_is_rejected(answer: Any) -> None:
+    """etcd always sets the cluster ID on responses that carry keys or leases."""
     identity = ClusterIdentity()
     identity.require(OURS, "a:2379")
 
@@ -97,7 +95,7 @@ def test_whatever_has_keys_or_leases_names_its_cluster(answer: Any) -> None:
 
 @pytest.fixture
 def pair(etcd_binary: Path, tmp_path: Path) -> Iterator[tuple[EtcdServer, EtcdServer]]:
-    """Two clusters of one member each."""
+    """Two single-member clusters."""
     with (
         EtcdServer(tmp_path / "ours", binary=etcd_binary) as ours,
         EtcdServer(tmp_path / "theirs", binary=etcd_binary, name="other") as theirs,
@@ -123,11 +121,11 @@ async def _members(cluster: EtcdCluster) -> Any:
 
 async def _look_up(cluster: EtcdCluster) -> Any:
     ids = map(LeaseId, range(1, 200))
-    return [each async for each in cluster.read_leases(ids, with_keys=False)]
+    return [sample async for sample in cluster.read_leases(ids, with_keys=False)]
 
 
 async def _look_up_with_keys(cluster: EtcdCluster) -> Any:
-    return [each async for each in cluster.read_leases([LeaseId(1)], with_keys=True)]
+    return [sample async for sample in cluster.read_leases([LeaseId(1)], with_keys=True)]
 
 
 async def _watch(cluster: EtcdCluster) -> Any:
@@ -139,25 +137,24 @@ async def _write(cluster: EtcdCluster) -> Any:
 
 
 READS = [_status, _keys, _leases, _members, _look_up, _look_up_with_keys, _watch, _write]
-Asks = Callable[[EtcdCluster], Awaitable[Any]]
+ClusterCall = Callable[[EtcdCluster], Awaitable[Any]]
 
 
 @pytest.mark.etcd
 @pytest.mark.parametrize("is_pipelined", [True, False])
 @pytest.mark.parametrize("ask", READS)
-def test_another_cluster_behind_the_endpoint_ends_the_run(
-    pair: tuple[EtcdServer, EtcdServer], ask: Asks, *, is_pipelined: bool
+def test_swapped_cluster_fails_this_call_and_all_later_ones(
+    pair: tuple[EtcdServer, EtcdServer], ask: ClusterCall, *, is_pipelined: bool
 ) -> None:
-    """Whatever is asked first, nothing is brought, and nothing is asked any more."""
     ours, theirs = pair
 
-    async def story(relay: Relay) -> None:
+    async def scenario(relay: Relay) -> None:
         async with connected(relay.address, is_pipelined=is_pipelined) as cluster:
-            mine = (await cluster.status()).cluster_id
+            cluster_id = (await cluster.status()).cluster_id
             await _look_up(cluster)
             relay.swap(theirs.address)
 
-            with pytest.raises(WrongClusterError, match=f"this run is for cluster {mine:x}"):
+            with pytest.raises(WrongClusterError, match=f"this run is for cluster {cluster_id:x}"):
                 await ask(cluster)
 
             asked: list[bytes] = []
@@ -169,17 +166,19 @@ def test_another_cluster_behind_the_endpoint_ends_the_run(
             assert not any(b"etcdserverpb" in request for request in asked)
 
     with Relay(ours.address) as relay:
-        run(story(relay))
+        run(scenario(relay))
 
 
 @pytest.mark.etcd
-def test_the_faster_reader_alone_meets_another_cluster(
+def test_cluster_swap_seen_only_by_the_pipelined_reader_aborts_the_run(
     pair: tuple[EtcdServer, EtcdServer],
 ) -> None:
-    """It has a connection of its own, which may lead elsewhere than that of gRPC's client."""
+    """
+    The pipelined reader has its own connection, which may reach a different server than gRPC's.
+    """
     ours, theirs = pair
 
-    async def story(relay: Relay) -> None:
+    async def scenario(relay: Relay) -> None:
         async with connected(relay.address) as cluster:
             await cluster.keys(b"/wrong/")
             relay.upstream = theirs.address
@@ -190,15 +189,14 @@ def test_the_faster_reader_alone_meets_another_cluster(
                 await cluster.keys(b"/wrong/")
 
     with Relay(ours.address) as relay:
-        run(story(relay))
+        run(scenario(relay))
 
 
 @pytest.mark.etcd
-def test_a_watch_that_resumes_at_another_cluster(pair: tuple[EtcdServer, EtcdServer]) -> None:
-    """Its events are not ours."""
+def test_watch_that_resumes_on_another_cluster_fails(pair: tuple[EtcdServer, EtcdServer]) -> None:
     ours, theirs = pair
 
-    async def story(relay: Relay) -> None:
+    async def scenario(relay: Relay) -> None:
         async with connected(relay.address) as cluster, writing(ours.address) as writer:
             await writer.put(KEY)
             events = cluster.watch(b"/wrong/", 1)
@@ -209,19 +207,19 @@ def test_a_watch_that_resumes_at_another_cluster(pair: tuple[EtcdServer, EtcdSer
                 _ = [event async for event in events]
 
     with Relay(ours.address) as relay:
-        run(story(relay))
+        run(scenario(relay))
 
 
 @pytest.mark.etcd
-def test_an_endpoint_that_comes_up_as_another_cluster(
+def test_failover_to_another_cluster_fails_without_writing(
     pair: tuple[EtcdServer, EtcdServer],
 ) -> None:
-    """`--endpoints A,B`: B is down at first and another cluster later, then A dies."""
+    """With `--endpoints A,B`, B starts out down, comes up as another cluster, and then A dies."""
     ours, theirs = pair
 
-    async def story(later: Relay) -> None:
+    async def scenario(later: Relay) -> None:
         async with connected(ours.address, later.address, dial_timeout_s=0.5) as cluster:
-            mine = (await cluster.status()).cluster_id
+            cluster_id = (await cluster.status()).cluster_id
             key_writer = EtcdWriter(cluster.connection, SystemClock())
             before = await _revision(theirs)
             later.upstream = theirs.address
@@ -232,7 +230,7 @@ def test_an_endpoint_that_comes_up_as_another_cluster(
                     WrongClusterError, match=f"{later.address} belongs to"
                 ) as raised:
                     await cluster.keys(b"/wrong/")
-                assert f"this run is for cluster {mine:x}" in str(raised.value)
+                assert f"this run is for cluster {cluster_id:x}" in str(raised.value)
                 with pytest.raises(WrongClusterError):
                     await key_writer.grant(60)
                 with pytest.raises(WrongClusterError):
@@ -240,15 +238,15 @@ def test_an_endpoint_that_comes_up_as_another_cluster(
             assert await _revision(theirs) == before
 
     with Relay("127.0.0.1:1") as later:
-        run(story(later))
+        run(scenario(later))
 
 
 @pytest.mark.etcd
-def test_all_connections_of_a_run_share_its_cluster(pair: tuple[EtcdServer, EtcdServer]) -> None:
-    """A run that plans over one connection and writes over the next one."""
+def test_connections_of_one_run_share_the_cluster_id(pair: tuple[EtcdServer, EtcdServer]) -> None:
+    """A run may plan over one connection and write over the next."""
     ours, theirs = pair
 
-    async def story(relay: Relay) -> None:
+    async def scenario(relay: Relay) -> None:
         identity = ClusterIdentity()
         async with connected(relay.address, identity=identity):
             relay.swap(theirs.address)
@@ -257,14 +255,15 @@ def test_all_connections_of_a_run_share_its_cluster(pair: tuple[EtcdServer, Etcd
                 pass
 
     with Relay(ours.address) as relay:
-        run(story(relay))
+        run(scenario(relay))
 
 
 @pytest.mark.etcd
-def test_everything_goes_through_the_grpc_proxy_of_etcd(etcd: EtcdServer, tmp_path: Path) -> None:
-    """Reads, watches and writes; of its answers, the list of members names no cluster."""
+def test_reads_watches_and_writes_work_through_the_grpc_proxy(
+    etcd: EtcdServer, tmp_path: Path
+) -> None:
 
-    async def story(address: str) -> None:
+    async def scenario(address: str) -> None:
         async with connected(address) as cluster:
             key_writer = EtcdWriter(cluster.connection, SystemClock())
             members = await cluster.connection.call(
@@ -283,7 +282,7 @@ def test_everything_goes_through_the_grpc_proxy_of_etcd(etcd: EtcdServer, tmp_pa
             assert (await key_writer.delete([hold])).effect is WriteOutcome.DONE
 
     with grpc_proxy(etcd, tmp_path) as address:
-        run(story(address))
+        run(scenario(address))
 
 
 async def _revision(server: EtcdServer) -> int:
@@ -291,26 +290,26 @@ async def _revision(server: EtcdServer) -> int:
         return (await cluster.status()).revision
 
 
-class TwoFaced(OddMember):
-    """A server of our cluster for all that is read, and of another one, maybe, for writes."""
+class SplitClusterMember(OddMember):
+    """A mock member that can report different cluster IDs for reads and writes."""
 
     def __init__(self, *, reads: int = OURS, write: Any = None) -> None:
         """
-        Prepare it.
+        Set the responses.
 
         Args:
-            reads: The cluster that reads name.
-            write: What it answers to a write; None for etcd's "lease not found".
+            reads: The cluster ID in read responses.
+            write: The response to a write.
         """
         super().__init__(lambda _session, _requests: None)
         self.reads = reads
         self.write = write
         self.reads_after: int | None = None
-        """The cluster that reads name once a write has come."""
+        """The cluster ID in read responses after the first write."""
         self.writes = 0
 
     def reply(self, request: Request) -> bytes:
-        """Answer gRPC's own client."""
+        """Respond to a call from the grpcio client."""
         method = request.headers[":path"].rpartition("/")[2]
         if method in {"Txn", "LeaseGrant", "LeaseRevoke"}:
             self.writes += 1
@@ -341,11 +340,11 @@ async def _key_writer(member: OddMember) -> AsyncIterator[EtcdWriter]:
         (rpc.TxnResponse(header=header(THEIRS)), "was refused there by its guard"),
     ],
 )
-def test_a_write_that_another_cluster_answers_is_told(answer: Any, became: str) -> None:
-    """No read can look ahead: the answer tells where the write went, and what it did there."""
+def test_write_answered_by_another_cluster_reports_its_outcome(answer: Any, became: str) -> None:
+    """The read before a write cannot rule this out, so the error says what the write did there."""
 
-    async def story() -> None:
-        member = TwoFaced(write=answer)
+    async def scenario() -> None:
+        member = SplitClusterMember(write=answer)
         async with _key_writer(member) as key_writer:
             with pytest.raises(WrongClusterError) as raised:
                 await key_writer.delete([_hold()])
@@ -356,42 +355,41 @@ def test_a_write_that_another_cluster_answers_is_told(answer: Any, became: str) 
                 await key_writer.delete([_hold()])
             assert member.writes == 1
 
-    run(story())
+    run(scenario())
 
 
-def test_a_write_waits_for_a_read_of_the_right_cluster() -> None:
-    """The read right before it shows another one: nothing is sent."""
+def test_write_is_not_sent_if_the_preceding_read_hits_another_cluster() -> None:
 
-    async def story() -> None:
-        member = TwoFaced()
+    async def scenario() -> None:
+        member = SplitClusterMember()
         async with _key_writer(member) as key_writer:
             member.reads = THEIRS
             with pytest.raises(WrongClusterError):
                 await key_writer.delete([_hold()])
             assert member.writes == 0
 
-    run(story())
+    run(scenario())
 
 
-def test_a_server_without_a_cluster_id_is_read_but_not_written_to() -> None:
-    """Nothing would tell whether it is still the same."""
+def test_server_without_a_cluster_id_is_read_only() -> None:
+    """Without an ID there is no way to confirm that it is still the same cluster."""
 
-    async def story() -> None:
-        member = TwoFaced(reads=0, write=rpc.TxnResponse(succeeded=True))
+    async def scenario() -> None:
+        member = SplitClusterMember(reads=0, write=rpc.TxnResponse(succeeded=True))
         async with _key_writer(member) as key_writer:
             assert await key_writer.key(KEY) is None
             with pytest.raises(ClusterError, match="sends no cluster ID"):
                 await key_writer.delete([_hold()])
             assert member.writes == 0
 
-    run(story())
+    run(scenario())
 
 
-class Refusing(TwoFaced):
-    """Says of each lease that it does not exist, which is an answer without a header."""
+class LeaseNotFoundMember(SplitClusterMember):
+    """Fails every revoke with "lease not found", an error that has no response header."""
 
     def refuse(self, session: Session, request: Request) -> bool:
-        """Refuse a write."""
+        """Fail the request if it is a revoke."""
         if not request.headers[":path"].endswith("/LeaseRevoke"):
             return False
         self.writes += 1
@@ -402,11 +400,11 @@ class Refusing(TwoFaced):
         return True
 
 
-def test_a_lease_that_another_cluster_does_not_have_is_not_gone() -> None:
-    """An error names no cluster, so that another read has to tell whose it is."""
+def test_lease_not_found_from_another_cluster_is_a_mismatch() -> None:
+    """Errors carry no cluster ID, so a follow-up read must confirm where this one came from."""
 
-    async def story() -> None:
-        member = Refusing()
+    async def scenario() -> None:
+        member = LeaseNotFoundMember()
         async with _key_writer(member) as key_writer:
             assert (await key_writer.revoke(LeaseId(7))).effect is WriteOutcome.NO_LEASE
             member.reads_after = THEIRS
@@ -414,7 +412,7 @@ def test_a_lease_that_another_cluster_does_not_have_is_not_gone() -> None:
                 await key_writer.revoke(LeaseId(7))
             assert member.writes == 2
 
-    run(story())
+    run(scenario())
 
 
 def _hold() -> LockKey:

@@ -1,4 +1,4 @@
-"""A cluster that has lost its quorum is told apart from one that cannot be reached."""
+"""Loss of quorum is reported differently from an unreachable cluster."""
 
 import pytest
 
@@ -12,17 +12,17 @@ pytestmark = pytest.mark.etcd
 
 
 def connect_error(*endpoints):
-    async def story():
+    async def scenario():
         async with connected(*endpoints):
             return ""
 
     try:
-        return run(story())
+        return run(scenario())
     except ClusterUnreachableError as error:
         return str(error)
 
 
-def test_two_of_three_members_down_is_no_quorum(etcd_binary, tmp_path):
+def test_two_of_three_members_down_is_reported_as_no_quorum(etcd_binary, tmp_path):
     with EtcdServers(tmp_path, binary=etcd_binary) as servers:
         survivor, *others = servers.members
         for member in others:

@@ -1,4 +1,4 @@
-"""TLS with certificates made for the occasion, and what is said when it does not fit."""
+"""TLS connections with generated certificates, and the error for each misconfiguration."""
 
 from __future__ import annotations
 
@@ -34,31 +34,31 @@ pytestmark = pytest.mark.etcd
 
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Where the certificates lie."""
+    """The directory that holds the certificates."""
     return tmp_path_factory.mktemp("tls")
 
 
 @pytest.fixture(scope="module")
 def authority(folder: Path) -> Authority:
-    """The authority that everybody trusts."""
+    """The trusted CA."""
     return Authority(folder, "authority")
 
 
 @pytest.fixture(scope="module")
 def stranger(folder: Path) -> Authority:
-    """An authority that nobody trusts."""
+    """An untrusted CA."""
     return Authority(folder, "stranger")
 
 
 @pytest.fixture(scope="module")
 def client(authority: Authority) -> Pair:
-    """A client's own certificate."""
+    """A client certificate signed by the trusted CA."""
     return authority.sign("client")
 
 
 @pytest.fixture(scope="module")
 def tls_server(etcd_binary: Path, authority: Authority, folder: Path) -> Iterator[EtcdServer]:
-    """A server that speaks TLS to anybody."""
+    """A TLS server that does not require client certificates."""
     pair = authority.sign("server")
     tls = ServerTls(cert=pair.cert, key=pair.key)
     with EtcdServer(folder / "tls", binary=etcd_binary, tls=tls) as server:
@@ -67,7 +67,7 @@ def tls_server(etcd_binary: Path, authority: Authority, folder: Path) -> Iterato
 
 @pytest.fixture(scope="module")
 def mutual_server(etcd_binary: Path, authority: Authority, folder: Path) -> Iterator[EtcdServer]:
-    """A server that wants to see the client's certificate."""
+    """A TLS server that requires a client certificate."""
     pair = authority.sign("mutual")
     tls = ServerTls(cert=pair.cert, key=pair.key, client_ca=authority.cert)
     with EtcdServer(folder / "mutual", binary=etcd_binary, tls=tls) as server:
@@ -78,12 +78,12 @@ async def connects(endpoint: str, **settings: Any) -> None:
     async with connected(endpoint, **settings) as cluster:
         assert (await cluster.keys(b"/")).keys == ()
         ids = map(LeaseId, range(1, 300))
-        found = [answer async for answer in cluster.read_leases(ids, with_keys=True)]
-        assert sum(isinstance(answer, LeaseNotFound) for answer in found) == 299
-        assert cluster.notes == []  # the faster way shook hands as well
+        samples = [answer async for answer in cluster.read_leases(ids, with_keys=True)]
+        assert sum(isinstance(answer, LeaseNotFound) for answer in samples) == 299
+        assert cluster.notes == []  # the pipelined reader completed its handshake too
 
 
-async def refused(endpoint: str, **settings: Any) -> str:
+async def connect_error(endpoint: str, **settings: Any) -> str:
     # The diagnosis takes several handshakes, which a busy machine may not finish in the default 2s.
     settings.setdefault("dial_timeout_s", 20.0)
     with pytest.raises(ClusterUnreachableError) as caught:
@@ -92,17 +92,18 @@ async def refused(endpoint: str, **settings: Any) -> str:
     return str(caught.value)
 
 
-def test_a_server_of_the_right_authority(tls_server: EtcdServer, authority: Authority) -> None:
-    """Named with https, or bare with TLS files given."""
+def test_trusted_server_connects_with_or_without_a_scheme(
+    tls_server: EtcdServer, authority: Authority
+) -> None:
     run(connects(tls_server.endpoint, cacert=authority.cert))
     run(connects(tls_server.address, cacert=str(authority.cert)))
 
 
 @pytest.mark.parametrize("is_safe", [True, False])
-def test_a_port_for_http_alone(
+def test_http_only_port_is_reported(
     etcd_binary: Path, authority: Authority, tmp_path: Path, *, is_safe: bool
 ) -> None:
-    """With TLS it takes HTTP/2, too, and answers a call with 404; without, it hangs up."""
+    """With TLS the port accepts HTTP/2 and returns 404; without TLS it closes the connection."""
     flag = "--listen-client-http-urls"
     if flag not in subprocess.check_output([etcd_binary, "--help"], text=True):
         pytest.skip("this release serves HTTP and gRPC on one port")
@@ -115,30 +116,30 @@ def test_a_port_for_http_alone(
         flags=[flag, f"{'https' if is_safe else 'http'}://{address}"],
     ) as server:
         endpoint = server.endpoint.replace(server.address, address)
-        said = run(refused(endpoint, cacert=authority.cert if is_safe else None))
+        message = run(connect_error(endpoint, cacert=authority.cert if is_safe else None))
 
-    assert f": {ONLY_HTTP}. Use" in said
-
-
-def test_a_server_of_a_stranger(tls_server: EtcdServer, stranger: Authority) -> None:
-    """The certificate is blamed, and why it is not trusted is said."""
-    said = run(refused(tls_server.endpoint, cacert=stranger.cert))
-
-    assert "its certificate is not trusted" in said
-    assert f"{stranger.cert} is not the CA that signed it, check --cacert" in said
+    assert f": {ONLY_HTTP}. Use" in message
 
 
-def test_the_systems_authorities_do_not_know_ours(tls_server: EtcdServer) -> None:
-    """Without a CA certificate of one's own the system's are asked."""
-    said = run(refused(tls_server.endpoint))
+def test_wrong_ca_is_reported_as_an_untrusted_certificate(
+    tls_server: EtcdServer, stranger: Authority
+) -> None:
+    message = run(connect_error(tls_server.endpoint, cacert=stranger.cert))
 
-    assert "its certificate is not trusted" in said
-    assert "pass the CA that signed it as --cacert" in said
+    assert "its certificate is not trusted" in message
+    assert f"{stranger.cert} is not the CA that signed it, check --cacert" in message
+
+
+def test_private_ca_without_cacert_is_reported_as_untrusted(tls_server: EtcdServer) -> None:
+    message = run(connect_error(tls_server.endpoint))
+
+    assert "its certificate is not trusted" in message
+    assert "pass the CA that signed it as --cacert" in message
 
 
 @pytest.fixture(scope="module")
 def elsewhere_server(etcd_binary: Path, authority: Authority, folder: Path) -> Iterator[EtcdServer]:
-    """A server whose certificate has no 127.0.0.1."""
+    """A server whose certificate does not cover 127.0.0.1."""
     pair = authority.sign("elsewhere", address="10.1.2.3", hosts=["localhost", "etcd-1.example"])
     tls = ServerTls(cert=pair.cert, key=pair.key)
     with EtcdServer(folder / "elsewhere", binary=etcd_binary, tls=tls) as server:
@@ -156,77 +157,74 @@ def expired_server(etcd_binary: Path, authority: Authority, folder: Path) -> Ite
 
 @pytest.fixture(scope="module")
 def lone_server(etcd_binary: Path, folder: Path) -> Iterator[EtcdServer]:
-    """A server whose certificate no authority has signed, and that names no host."""
+    """A server with a self-signed certificate that has no subject alternative name."""
     pair = self_signed(folder, "lone")
     tls = ServerTls(cert=pair.cert, key=pair.key)
     with EtcdServer(folder / "lone", binary=etcd_binary, tls=tls) as server:
         yield server
 
 
-def test_a_certificate_for_other_names(
+def test_hostname_mismatch_lists_the_certificate_names(
     elsewhere_server: EtcdServer, authority: Authority, client: Pair
 ) -> None:
-    """The names to connect by are listed, and one of them works."""
-    said = run(refused(elsewhere_server.endpoint, cacert=authority.cert))
+    message = run(connect_error(elsewhere_server.endpoint, cacert=authority.cert))
 
-    assert "not for 127.0.0.1" in said
-    assert "a name from the certificate: localhost, etcd-1.example, 10.1.2.3." in said
+    assert "not for 127.0.0.1" in message
+    assert "a name from the certificate: localhost, etcd-1.example, 10.1.2.3." in message
     by_name = f"https://localhost:{elsewhere_server.client_port}"
     run(connects(by_name, cacert=authority.cert, cert=client.cert, key=client.key))
 
 
-def test_a_certificate_without_names(lone_server: EtcdServer) -> None:
-    """It has to be issued again: no name helps."""
+def test_certificate_without_a_san_is_reported(lone_server: EtcdServer) -> None:
     pair = Path(lone_server.folder).parent / "lone.pem"
-    said = run(refused(lone_server.endpoint, cacert=pair))
+    message = run(connect_error(lone_server.endpoint, cacert=pair))
 
-    assert "its certificate is not for 127.0.0.1: it has no subject alternative name" in said
+    assert "its certificate is not for 127.0.0.1: it has no subject alternative name" in message
 
 
-def test_a_certificate_that_is_its_own_authority(
+def test_self_signed_certificate_is_suggested_as_cacert(
     lone_server: EtcdServer, authority: Authority
 ) -> None:
-    """It can be trusted by itself."""
-    said = run(refused(lone_server.endpoint, cacert=authority.cert))
+    message = run(connect_error(lone_server.endpoint, cacert=authority.cert))
 
-    assert "pass the certificate itself as --cacert" in said
-
-
-def test_a_certificate_that_has_expired(expired_server: EtcdServer, authority: Authority) -> None:
-    """Neither --cacert nor another name is to blame."""
-    said = run(refused(expired_server.endpoint, cacert=authority.cert))
-
-    assert "has expired: renew it, or fix this host's clock" in said
-    assert "--cacert" not in said
+    assert "pass the certificate itself as --cacert" in message
 
 
-def test_a_certificate_that_is_not_valid_yet(
+def test_expired_certificate_is_reported_without_blaming_cacert(
+    expired_server: EtcdServer, authority: Authority
+) -> None:
+    message = run(connect_error(expired_server.endpoint, cacert=authority.cert))
+
+    assert "has expired: renew it, or fix this host's clock" in message
+    assert "--cacert" not in message
+
+
+def test_not_yet_valid_certificate_suggests_checking_clocks(
     etcd_binary: Path, authority: Authority, tmp_path: Path
 ) -> None:
-    """A clock is wrong, here or there."""
     pair = authority.sign("future", days=(1, 3))
     tls = ServerTls(cert=pair.cert, key=pair.key)
     with EtcdServer(tmp_path, binary=etcd_binary, tls=tls) as server:
-        said = run(refused(server.endpoint, cacert=authority.cert))
+        message = run(connect_error(server.endpoint, cacert=authority.cert))
 
-    assert "its certificate is not valid yet: compare the clocks of both hosts" in said
+    assert "its certificate is not valid yet: compare the clocks of both hosts" in message
 
 
-def test_a_name_that_the_records_demand(elsewhere_server: EtcdServer, authority: Authority) -> None:
-    """The certificate is checked for another name than the endpoint's, by both transports."""
+def test_server_name_overrides_the_hostname_to_verify(
+    elsewhere_server: EtcdServer, authority: Authority
+) -> None:
     run(connects(elsewhere_server.endpoint, cacert=authority.cert, server_name="etcd-1.example"))
-    said = run(
-        refused(elsewhere_server.endpoint, cacert=authority.cert, server_name="other.example")
+    message = run(
+        connect_error(elsewhere_server.endpoint, cacert=authority.cert, server_name="other.example")
     )
 
-    assert "its certificate is not for other.example, which --insecure-discovery=false" in said
+    assert "its certificate is not for other.example, which --insecure-discovery=false" in message
 
 
 @pytest.mark.parametrize("kind", ["elsewhere_server", "expired_server", "lone_server"])
-def test_any_certificate_where_none_is_verified(
+def test_skip_verify_accepts_any_certificate(
     kind: str, request: pytest.FixtureRequest, stranger: Authority
 ) -> None:
-    """Wrong name, expired, self-signed: all pass, by both transports, whatever CA is given."""
     server: EtcdServer = request.getfixturevalue(kind)
 
     run(connects(server.endpoint, insecure_skip_tls_verify=True))
@@ -234,8 +232,7 @@ def test_any_certificate_where_none_is_verified(
     run(connects(server.endpoint, insecure_skip_tls_verify=True, cacert=stranger.cert))
 
 
-def test_no_tls_where_none_is_verified(etcd: EtcdServer) -> None:
-    """An endpoint without a scheme is read as it is, with a note; one with https is refused."""
+def test_skip_verify_falls_back_to_plaintext_only_without_a_scheme(etcd: EtcdServer) -> None:
 
     async def notes() -> list[str]:
         async with connected(etcd.address, insecure_skip_tls_verify=True) as cluster:
@@ -245,27 +242,25 @@ def test_no_tls_where_none_is_verified(etcd: EtcdServer) -> None:
     assert run(notes()) == [
         f"{etcd.address} does not use TLS. Use http://{etcd.address} as its endpoint."
     ]
-    said = run(refused(f"https://{etcd.address}", insecure_skip_tls_verify=True))
-    assert f"it does not use TLS: use http://{etcd.address}" in said
+    message = run(connect_error(f"https://{etcd.address}", insecure_skip_tls_verify=True))
+    assert f"it does not use TLS: use http://{etcd.address}" in message
 
 
-def test_a_client_certificate_where_none_is_verified(
+def test_skip_verify_still_sends_the_client_certificate(
     mutual_server: EtcdServer, client: Pair
 ) -> None:
-    """Ours is shown all the same."""
     ours: dict[str, Any] = {"cert": client.cert, "key": client.key}
     run(connects(mutual_server.endpoint, insecure_skip_tls_verify=True, **ours))
 
-    said = run(refused(mutual_server.endpoint, insecure_skip_tls_verify=True))
-    assert "it requires a client certificate: pass --cert and --key" in said
+    message = run(connect_error(mutual_server.endpoint, insecure_skip_tls_verify=True))
+    assert "it requires a client certificate: pass --cert and --key" in message
 
 
-def test_a_server_that_restarts_where_none_is_verified(
+def test_skip_verify_reconnects_after_a_restart(
     etcd_binary: Path, stranger: Authority, tmp_path: Path
 ) -> None:
-    """The connection comes back, as any other."""
 
-    async def story(server: EtcdServer) -> None:
+    async def scenario(server: EtcdServer) -> None:
         async with connected(
             server.endpoint, insecure_skip_tls_verify=True, command_timeout_s=60
         ) as cluster:
@@ -276,28 +271,26 @@ def test_a_server_that_restarts_where_none_is_verified(
     pair = stranger.sign("restarting")
     tls = ServerTls(cert=pair.cert, key=pair.key)
     with EtcdServer(tmp_path, binary=etcd_binary, tls=tls) as server:
-        run(story(server))
+        run(scenario(server))
 
 
-def test_other_users_cannot_use_the_unverified_way(lone_server: EtcdServer) -> None:
-    """Its socket lies in a folder of this user alone, and nothing is left of it."""
+def test_skip_verify_relay_socket_is_private_and_removed(lone_server: EtcdServer) -> None:
     endpoint = parse_endpoint(lone_server.endpoint, bare_uses_tls=True)
 
-    async def story() -> Path:
+    async def scenario() -> Path:
         relay = Relay(endpoint, TlsFiles(is_verified=False))
         folder = Path(relay.target.removeprefix("unix:")).parent
         assert os.stat(folder).st_mode & 0o077 == 0  # noqa: PTH116  # not while others wait
         await relay.close()
         return folder
 
-    assert not run(story()).exists()
+    assert not run(scenario()).exists()
 
 
 @pytest.mark.parametrize("turns", range(6))
-def test_a_call_that_comes_at_the_end_leaves_no_socket(turns: int) -> None:
-    """However far the event loop has come with it."""
+def test_relay_closed_during_an_incoming_connection_leaks_no_socket(turns: int) -> None:
 
-    async def story() -> None:
+    async def scenario() -> None:
         relay = Relay(
             parse_endpoint("127.0.0.1:1", bare_uses_tls=True), TlsFiles(is_verified=False)
         )
@@ -308,14 +301,13 @@ def test_a_call_that_comes_at_the_end_leaves_no_socket(turns: int) -> None:
                 await asyncio.sleep(0)
             await relay.close()
 
-    run(story())
-    gc.collect()  # would warn of a socket that nobody has closed
+    run(scenario())
+    gc.collect()  # raises a ResourceWarning for an unclosed socket
 
 
-def test_no_room_for_the_unverified_way(
+def test_unusable_tmpdir_for_the_relay_is_a_config_error(
     lone_server: EtcdServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The folder that is to be changed is named."""
     folder = tmp_path / ("long" * 30)
     folder.mkdir()
     for place in (folder, Path("/dev/null")):
@@ -324,89 +316,88 @@ def test_no_room_for_the_unverified_way(
             run(connects(lone_server.endpoint, insecure_skip_tls_verify=True))
 
 
-def test_transport_security_without_files(tls_server: EtcdServer) -> None:
-    """A bare endpoint is TLS where plain transport is not allowed, and http:// stays plain."""
-    said = run(refused(tls_server.address, insecure_transport=False))
-    assert "its certificate is not trusted" in said
+def test_secure_transport_uses_tls_unless_the_scheme_is_http(tls_server: EtcdServer) -> None:
+    message = run(connect_error(tls_server.address, insecure_transport=False))
+    assert "its certificate is not trusted" in message
 
-    said = run(refused(f"http://{tls_server.address}", insecure_transport=False))
-    assert "it expects TLS" in said
-
-
-def test_plain_http_to_a_server_with_tls(tls_server: EtcdServer) -> None:
-    """The right way to write it can be copied."""
-    said = run(refused(f"http://{tls_server.address}"))
-
-    assert f"it expects TLS: use {tls_server.endpoint}" in said
+    message = run(connect_error(f"http://{tls_server.address}", insecure_transport=False))
+    assert "it expects TLS" in message
 
 
-def test_tls_to_a_server_without(etcd: EtcdServer, authority: Authority) -> None:
-    """The same the other way round."""
-    said = run(refused(f"https://{etcd.address}", cacert=authority.cert))
+def test_plaintext_to_a_tls_server_suggests_https(tls_server: EtcdServer) -> None:
+    message = run(connect_error(f"http://{tls_server.address}"))
 
-    assert f"it does not use TLS: use {etcd.endpoint}" in said
+    assert f"it expects TLS: use {tls_server.endpoint}" in message
 
 
-def test_a_client_with_a_certificate(
+def test_tls_to_a_plaintext_server_suggests_http(etcd: EtcdServer, authority: Authority) -> None:
+    message = run(connect_error(f"https://{etcd.address}", cacert=authority.cert))
+
+    assert f"it does not use TLS: use {etcd.endpoint}" in message
+
+
+def test_mutual_tls_connects_with_a_client_certificate(
     mutual_server: EtcdServer, authority: Authority, client: Pair
 ) -> None:
-    """Mutual TLS."""
     run(connects(mutual_server.endpoint, cacert=authority.cert, cert=client.cert, key=client.key))
 
 
-def test_a_client_without_a_certificate(mutual_server: EtcdServer, authority: Authority) -> None:
-    """It is said that one is demanded; etcdctl only says that time ran out."""
-    said = run(refused(mutual_server.endpoint, cacert=authority.cert))
-
-    assert "it requires a client certificate: pass --cert and --key" in said
-
-
-def test_a_client_of_a_stranger(
-    mutual_server: EtcdServer, authority: Authority, stranger: Authority
-) -> None:
-    """It is said that ours was not accepted."""
-    pair = stranger.sign("foreign-client")
-    said = run(refused(mutual_server.endpoint, cacert=authority.cert, cert=pair.cert, key=pair.key))
-
-    assert "rejected the client certificate" in said
-
-
-def test_a_client_whose_certificate_has_expired(
+def test_missing_client_certificate_is_reported(
     mutual_server: EtcdServer, authority: Authority
 ) -> None:
-    """Ours is blamed, not the server's."""
+    """etcdctl reports only a timeout in this case."""
+    message = run(connect_error(mutual_server.endpoint, cacert=authority.cert))
+
+    assert "it requires a client certificate: pass --cert and --key" in message
+
+
+def test_client_certificate_from_another_ca_is_reported_as_rejected(
+    mutual_server: EtcdServer, authority: Authority, stranger: Authority
+) -> None:
+    pair = stranger.sign("foreign-client")
+    message = run(
+        connect_error(mutual_server.endpoint, cacert=authority.cert, cert=pair.cert, key=pair.key)
+    )
+
+    assert "rejected the client certificate" in message
+
+
+def test_expired_client_certificate_is_reported_as_rejected(
+    mutual_server: EtcdServer, authority: Authority
+) -> None:
     pair = authority.sign("expired-client", days=(-3, -1))
-    said = run(refused(mutual_server.endpoint, cacert=authority.cert, cert=pair.cert, key=pair.key))
+    message = run(
+        connect_error(mutual_server.endpoint, cacert=authority.cert, cert=pair.cert, key=pair.key)
+    )
 
-    assert "rejected the client certificate" in said
+    assert "rejected the client certificate" in message
 
 
-def test_files_that_cannot_be_used(tmp_path: Path, authority: Authority, client: Pair) -> None:
-    """A missing file, one that holds something else, a key of another certificate, half a pair."""
+def test_unusable_tls_files_are_config_errors(
+    tmp_path: Path, authority: Authority, client: Pair
+) -> None:
     other = authority.sign("other-client")
-    rubbish = tmp_path / "rubbish.pem"
-    rubbish.write_text("rubbish")
+    garbage = tmp_path / "rubbish.pem"
+    garbage.write_text("rubbish")
     cases = {
         "Cannot read the certificate": TlsFiles(cacert=tmp_path / "missing.pem"),
-        "contains no PEM certificates": TlsFiles(cacert=rubbish),
+        "contains no PEM certificates": TlsFiles(cacert=garbage),
         "are not a PEM certificate and its": TlsFiles(cert=client.cert, key=other.key),
         "needs its key": TlsFiles(cert=client.cert),
     }
-    for says, files in cases.items():
-        with pytest.raises(ConfigError, match=says):
+    for expected, files in cases.items():
+        with pytest.raises(ConfigError, match=expected):
             files.context()
 
 
-def test_bad_files_are_found_before_anything_is_sent(tmp_path: Path) -> None:
-    """They are a matter of settings, not of the cluster."""
+def test_missing_cacert_fails_before_connecting(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="Cannot read the certificate"):
         run(connects("https://127.0.0.1:1", cacert=tmp_path / "missing.pem"))
 
 
-def test_metrics_as_the_connection_is(
+def test_metrics_are_fetched_with_the_connection_tls_settings(
     mutual_server: EtcdServer, authority: Authority, client: Pair
 ) -> None:
-    """The page of metrics is read over the connection's TLS; without it nothing is told of it."""
     settings = ConnectionSettings(
         endpoints=(mutual_server.endpoint,),
         cacert=authority.cert,
