@@ -1,4 +1,4 @@
-"""A KeyWriter on the fake cluster, which tests can hinder at every step."""
+"""A KeyWriter for the fake cluster, with fault injection at every step."""
 
 from __future__ import annotations
 
@@ -18,23 +18,22 @@ Act = Callable[[], WriteOutcome]
 
 class FakeKeyWriter:
     """
-    A KeyWriter (see ports) on a FakeCluster.
+    A KeyWriter that writes to a FakeCluster.
 
-    Steps are named after the methods. Public attributes are its faults.
+    Steps are named after the methods. Set the public attributes to inject faults.
     """
 
     def __init__(self, cluster: FakeCluster, clock: FakeClock) -> None:
-        """Work without faults."""
         self.before: Callable[[str], object] = lambda _: None
-        """Called with each step when etcd is about to carry it out: others may be faster."""
+        """Called just before etcd applies a step, so that a test can race with it."""
         self.lost: set[str] = set()
-        """Steps that are carried out, but whose answer never comes."""
+        """Steps that are applied, but whose response is lost."""
         self.swallowed: set[str] = set()
-        """Steps that are never carried out, and bring no answer either."""
+        """Steps that are neither applied nor answered."""
         self.answer = WriteOutcome.UNCLEAR
-        """What comes instead of the answer to a step that is lost or swallowed."""
+        """The outcome reported for a lost or swallowed step."""
         self.late: dict[str, float] = {}
-        """Steps that bring no answer, and are carried out so many seconds later."""
+        """Steps that time out and are applied this many seconds later."""
         self.refused: dict[str, ClusterError | WrongClusterError] = {}
         """Steps that etcd refuses."""
         self.steps: list[str] = []
@@ -51,7 +50,7 @@ class FakeKeyWriter:
         return self._cluster._keys.get(key)
 
     async def delete(self, keys: Sequence[LockKey]) -> WriteResult:
-        """Delete keys, guarded."""
+        """Delete the keys if none of them has changed."""
 
         def act() -> WriteOutcome:
             if not self._are_unchanged(keys):
@@ -63,7 +62,7 @@ class FakeKeyWriter:
         return await self._write("delete", act, keys)
 
     async def move(self, keys: Sequence[LockKey], to: LeaseId) -> WriteResult:
-        """Put keys onto another lease, guarded."""
+        """Attach the keys to another lease if none of them has changed."""
 
         def act() -> WriteOutcome:
             if not self._are_unchanged(keys):
@@ -77,7 +76,7 @@ class FakeKeyWriter:
         return await self._write("move", act, keys)
 
     async def create(self, keys: Sequence[LockKey], lease_id: LeaseId) -> WriteResult:
-        """Write keys, only where none of them exists."""
+        """Create the keys if none of them exists."""
 
         def act() -> WriteOutcome:
             if any(key.key in self._cluster._keys for key in keys):
@@ -98,7 +97,7 @@ class FakeKeyWriter:
         return self._cluster.grant(ttl_s)
 
     async def revoke(self, lease_id: LeaseId) -> WriteResult:
-        """End a lease and all keys on it."""
+        """Revoke a lease, which deletes its keys."""
 
         def act() -> WriteOutcome:
             if lease_id not in self._cluster._leases:

@@ -1,8 +1,8 @@
 """
-Clients with rhythms of their own, on the fake cluster, and runs that look at them.
+Hypothesis strategies for clients with varied keepalive patterns, and runs that scan them.
 
-What clients do happens at whole five seconds, and a run begins some three seconds later. So no
-verdict depends on the second to which etcd rounds a TTL.
+Clients act on multiples of five seconds and runs start about three seconds later, so no verdict
+depends on how etcd rounds a TTL.
 """
 
 from __future__ import annotations
@@ -30,29 +30,29 @@ from tests.support.fakes.cluster import START, FakeClock, FakeCluster
 STEP_S = 5
 AFTER_STEP_S = 2.7
 END_S = 2_000
-"""No world lasts longer, in seconds."""
+"""The maximum duration of a world, in seconds."""
 
 
 @dataclass(frozen=True)
 class Client:
-    """A client that takes a lock, or queues up for it; its times are in steps of five seconds."""
+    """A client that acquires or queues for a lock. Times are in five-second steps."""
 
     lock: str
     ttl: int
     renews_after: tuple[int, ...]
-    """The steps from one renewal to the next, again and again."""
+    """Steps between renewals, repeated cyclically."""
     begins: int
     stops: int | None
-    """After that many steps it renews no more."""
+    """The step after which the client stops renewing."""
     pause: int | None
-    """After that many further steps it renews again, if its lease still exists."""
+    """Steps after `stops` until the client resumes renewing, if its lease still exists."""
     releases: int | None
 
     def begin(self, cluster: FakeCluster) -> None:
-        """Plan all that it does."""
-        cluster.at(self._at(0), lambda: self._take(cluster))
+        """Schedule all of the client's actions."""
+        cluster.at(self._at(0), lambda: self._acquire(cluster))
 
-    def _take(self, cluster: FakeCluster) -> None:
+    def _acquire(self, cluster: FakeCluster) -> None:
         lease = cluster.grant(self.ttl * STEP_S)
         key = b"/l/%s/%x" % (self.lock.encode(), lease)
         cluster.put(key, lease_id=lease)
@@ -77,16 +77,16 @@ class Client:
 
 @dataclass(frozen=True)
 class World:
-    """Some clients, changes of the leader, and when runs of lockdoctor begin."""
+    """A scenario: clients, leader changes, and the start times of lockdoctor's runs."""
 
     clients: tuple[Client, ...]
     elections: tuple[int, ...]
     distances: tuple[int, ...]
-    """The steps from one run to the next."""
+    """Steps between consecutive runs."""
     limits: Limits
 
     def cluster(self, clock: FakeClock) -> FakeCluster:
-        """Return the cluster in which all of it is going to happen."""
+        """Return a fake cluster with the whole scenario scheduled."""
         cluster = FakeCluster(clock)
         for client in self.clients:
             client.begin(cluster)
@@ -103,23 +103,23 @@ class World:
         Return the reports of all runs.
 
         Args:
-            opened: Returns what a run uses instead of the history.
+            opened: Wraps the history before a run uses it.
         """
         policy = Policy(overrides=self.limits, is_alerting=request.policy.is_alerting)
-        return run(self._seen(replace(request, policy=policy), opened))
+        return run(self._run_all(replace(request, policy=policy), opened))
 
-    async def _seen(
+    async def _run_all(
         self, request: ScanRequest, opened: Callable[[SqliteHistory], Any]
     ) -> list[Report]:
         clock = FakeClock()
         cluster = self.cluster(clock)
         reports, at = [], START + AFTER_STEP_S
-        with TemporaryDirectory() as folder:
+        with TemporaryDirectory() as directory:
             for number, steps in enumerate(self.distances):
                 at += steps * STEP_S
                 await clock.sleep(at + number / 10 - clock.now())  # no two are a whole TTL apart
-                mark = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
-                with open_history(Path(folder) / "history", mark) as history:
+                anchor = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
+                with open_history(Path(directory) / "history", anchor) as history:
                     reports.append(
                         await scan(
                             request, ScanEnvironment(cluster, clock, history=opened(history))
@@ -130,7 +130,7 @@ class World:
 
 @st.composite
 def clients(draw: st.DrawFn) -> Client:
-    """Draw a client that renews after a third, a half or two thirds of its TTL, or at any time."""
+    """Draw a client that renews after 1/3, 1/2 or 2/3 of its TTL, or irregularly."""
     ttl = draw(st.sampled_from([3, 6, 12]))
     steady = st.sampled_from([(ttl // 3,), (ttl // 2,), (ttl * 2 // 3,)])
     irregular = st.lists(st.integers(1, ttl - 1), min_size=2, max_size=5).map(tuple)
@@ -147,7 +147,7 @@ def clients(draw: st.DrawFn) -> Client:
 
 @st.composite
 def worlds(draw: st.DrawFn) -> World:
-    """Draw some clients, and runs at equal distances or at any."""
+    """Draw a few clients, and runs at regular or irregular intervals."""
     every = draw(st.sampled_from([1, 2, 4, 12, 30]))
     number = draw(st.integers(3, 9))
     irregular = st.lists(st.integers(1, 30), min_size=number, max_size=number).map(tuple)

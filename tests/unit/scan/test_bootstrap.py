@@ -1,4 +1,4 @@
-"""How flags, environment and file come together in a run."""
+"""Tests for merging flags, environment variables and the config file."""
 
 from __future__ import annotations
 
@@ -27,8 +27,7 @@ FILE = Config(
 ENVIRON = {"ETCDCTL_ENDPOINTS": "env:1", "ETCDCTL_DIAL_TIMEOUT": "3s"}
 
 
-def test_flag_beats_environment_beats_file() -> None:
-    """Without --cluster the order is flag, environment, file."""
+def test_flag_overrides_environment_and_environment_overrides_file() -> None:
     settings = settings_of(ConnectionFlags(dial_timeout_s=1.0), FILE, ENVIRON)
 
     assert settings.endpoints == ("env:1",)
@@ -36,8 +35,7 @@ def test_flag_beats_environment_beats_file() -> None:
     assert settings.dial_timeout_s == 1
 
 
-def test_cluster_named_by_flag_beats_environment() -> None:
-    """Whoever names a cluster means it, whatever the shell has exported; nothing is mixed in."""
+def test_named_cluster_overrides_endpoints_from_environment() -> None:
     settings = settings_of(ConnectionFlags(cluster="prod"), FILE, ENVIRON)
 
     assert settings.endpoints == ("prod:1",)
@@ -45,21 +43,18 @@ def test_cluster_named_by_flag_beats_environment() -> None:
     assert settings.dial_timeout_s == 3
 
 
-def test_flag_beats_the_named_cluster() -> None:
-    """A flag beats the cluster that another flag names."""
+def test_endpoints_flag_overrides_named_cluster() -> None:
     settings = settings_of(ConnectionFlags(cluster="prod", endpoints="flag:1"), FILE, {})
 
     assert settings.endpoints == ("flag:1",)
 
 
-def test_nobody_is_asked_for_a_password_without_a_terminal() -> None:
-    """In a pipe or from cron a missing password is an error."""
+def test_missing_password_without_terminal_is_an_error() -> None:
     with pytest.raises(ConfigError, match="No password for the user 'ops'"):
         settings_of(ConnectionFlags(user="ops"), Config(), {})
 
 
-def test_request_of_flags_and_file() -> None:
-    """Prefixes and limits of the file hold where no flag says otherwise."""
+def test_request_uses_config_file_where_no_flag_overrides_it() -> None:
     request = scan_request(ScanFlags(max_hold_s=7.0), FILE, window_s=60.0)
 
     assert request.prefixes == (b"/jobs/",)
@@ -68,8 +63,7 @@ def test_request_of_flags_and_file() -> None:
     assert request.policy.thresholds_for(b"/jobs/a") == Thresholds(max_hold_s=7, max_wait_s=61)
 
 
-def test_request_of_flags_alone() -> None:
-    """Flags alone suffice."""
+def test_request_is_built_from_flags_without_config_file() -> None:
     request = scan_request(ScanFlags(prefix=["/a/"], no_sessions=True), Config())
 
     assert request.prefixes == (b"/a/",)
@@ -78,10 +72,9 @@ def test_request_of_flags_alone() -> None:
 
 
 class Terminal(io.StringIO):
-    """A stream that says it is a terminal."""
+    """A stream that claims to be a terminal."""
 
     def isatty(self) -> bool:
-        """It is."""
         return True
 
 
@@ -95,10 +88,9 @@ class Terminal(io.StringIO):
         (io.StringIO(), {"TERM": "xterm"}, False),
     ],
 )
-def test_colour_only_where_wanted(
+def test_color_requires_capable_terminal_without_no_color(
     out: io.StringIO,
     environ: dict[str, str],
-    color: bool,  # noqa: FBT001  # an example's answer
+    color: bool,  # noqa: FBT001
 ) -> None:
-    """Colour is for terminals, and NO_COLOR and dumb terminals are respected."""
     assert in_color(out, environ) is color

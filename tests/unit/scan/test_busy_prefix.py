@@ -1,4 +1,4 @@
-"""A busy healthy lock, at any moment, under any load: never called a likely leak."""
+"""Property test: a busy, healthy lock is never reported as a likely leak."""
 
 from __future__ import annotations
 
@@ -26,21 +26,21 @@ LEAKS = {VerdictKind.LEAKED_LOCK, VerdictKind.SUSPECTED_LEAK}
 
 @dataclass
 class Load:
-    """Workers that come one after the other, wait for their turn, do their job and leave."""
+    """A stream of workers that each queue for the lock, run a job and release it."""
 
     gaps_s: list[float]
-    """Between two arrivals, again and again."""
+    """Intervals between arrivals, repeated cyclically."""
     jobs_s: list[float]
-    """How long each holds the lock, again and again."""
+    """Hold durations, repeated cyclically."""
     patience_s: float
-    """Whoever has waited so long gives up, and closes its session."""
+    """How long a waiter waits before it gives up and closes its session."""
     ttl_s: int
     scanned_at_s: float
-    """After so long the scan begins."""
+    """How long after the first arrival the scan starts."""
     queue: list[LeaseId] = field(default_factory=list)
 
     def begin(self, cluster: FakeCluster) -> None:
-        """Plan all arrivals."""
+        """Schedule all arrivals."""
         at, number = START, 0
         while at < START + self.scanned_at_s + 70.0:
             cluster.at(at, partial(self._arrive, cluster, self.jobs_s[number % len(self.jobs_s)]))
@@ -76,16 +76,16 @@ class Load:
 
 
 def scanned(load: Load) -> Report:
-    """Scan while the load goes on."""
+    """Scan a fake cluster under the given load."""
 
-    async def story() -> Report:
+    async def scenario() -> Report:
         clock = FakeClock()
         cluster = FakeCluster(clock)
         load.begin(cluster)
         clock.advance(load.scanned_at_s)
         return await scan(REQUEST, ScanEnvironment(cluster, clock))
 
-    return run(story())
+    return run(scenario())
 
 
 LOADS = st.builds(
@@ -100,8 +100,7 @@ LOADS = st.builds(
 
 @examples(60)
 @given(LOADS)
-def test_a_busy_lock_is_never_called_a_likely_leak(load: Load) -> None:
-    """Jobs of less than half a minute, whoever waits or gives up, whenever one looks."""
+def test_busy_lock_with_jobs_under_30s_is_never_a_likely_leak(load: Load) -> None:
     for lock in scanned(load).all_locks:
         verdict = lock.verdict
         if verdict.kind in LEAKS:

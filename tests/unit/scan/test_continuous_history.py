@@ -1,4 +1,4 @@
-"""A lasting watch whose history cannot be written for a while."""
+"""Tests for a continuous scan whose history is temporarily locked."""
 
 from __future__ import annotations
 
@@ -22,20 +22,25 @@ from tests.unit.scan.test_continuous_scan import REQUEST, the_lock
 from tests.unit.scan.test_single_scan import leak
 
 
-def watched(
-    place: Path, for_s: float, locked: tuple[float, float]
+def scan_with_locked_history(
+    path: Path, for_s: float, locked: tuple[float, float]
 ) -> tuple[list[LiveState], float]:
-    """Watch a leak, then start anew; another program locks the history for some time."""
+    """
+    Scan a leak while another connection locks the history, then restart the scan.
 
-    async def story() -> tuple[list[LiveState], float]:
+    Returns the live states of the first scan, and how many seconds of the hold the second scan does
+    not know about.
+    """
+
+    async def scenario() -> tuple[list[LiveState], float]:
         clock = FakeClock()
         cluster = FakeCluster(clock)
 
         @contextlib.contextmanager
         def opened() -> Iterator[History]:
-            mark = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
+            anchor = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
             try:
-                history = open_history(place, mark, wait_s=0.01)
+                history = open_history(path, anchor, wait_s=0.01)
             except HistoryError as failed:
                 yield UnavailableHistory(failed)
                 return
@@ -45,10 +50,12 @@ def watched(
         async def live_states(until: float) -> list[LiveState]:
             stop = StopRequest()
             cluster.at(until, stop.end_watch)
-            return [each async for each in scan_continuously(cluster, clock, REQUEST, stop, opened)]
+            return [
+                state async for state in scan_continuously(cluster, clock, REQUEST, stop, opened)
+            ]
 
         leak(cluster)
-        other = sqlite3.connect(place, isolation_level=None)
+        other = sqlite3.connect(path, isolation_level=None)
         cluster.at(START + locked[0], lambda: other.execute("BEGIN IMMEDIATE"))
         cluster.at(START + locked[1], lambda: other.execute("ROLLBACK"))
         first = await live_states(START + for_s)
@@ -58,18 +65,19 @@ def watched(
         assert age is not None
         return first, clock.now() - START - age.at_least_s
 
-    return run(story())
+    return run(scenario())
 
 
 @pytest.mark.slow
-def test_a_locked_history_loses_nothing(tmp_path: Path) -> None:
-    """The ages go on, the reports have the reason, and a new start knows all of it later."""
-    live_states, unknown_s = watched(tmp_path / "history", 5.5 * RUN_S, (10.0, 3.5 * RUN_S))
-    ages = [(each.at - START, the_lock(each).age) for each in live_states if each.report]
+def test_locked_history_is_reported_and_hold_age_survives_restart(tmp_path: Path) -> None:
+    live_states, unknown_s = scan_with_locked_history(
+        tmp_path / "history", 5.5 * RUN_S, (10.0, 3.5 * RUN_S)
+    )
+    ages = [(state.at - START, the_lock(state).age) for state in live_states if state.report]
     failed = [
-        each.at - START
-        for each in live_states
-        if each.report and any(part.what is Part.OWN_RUN for part in each.report.coverage_gaps)
+        state.at - START
+        for state in live_states
+        if state.report and any(part.what is Part.OWN_RUN for part in state.report.coverage_gaps)
     ]
 
     assert all(age is not None and age.at_least_s > at - 3.0 for at, age in ages)

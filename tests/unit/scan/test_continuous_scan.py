@@ -1,4 +1,4 @@
-"""A lasting watch, against a simulated cluster in which time costs nothing."""
+"""Tests for the continuous scan against the fake cluster and clock."""
 
 from __future__ import annotations
 
@@ -37,17 +37,17 @@ NAME = b"/l/orders"
 
 SESSIONS = 5
 MAX_SAMPLES = 16
-"""Of each session in memory: those of the present run, and what it knows of the run before."""
+"""Samples kept in memory per session, for the current and the previous run together."""
 
 
 def observed(
-    setting: Callable[[FakeCluster], object],
+    setup: Callable[[FakeCluster], object],
     for_s: float,
     away: tuple[float, float] = (0.0, 0.0),
     error: ClusterError | WrongClusterError | None = None,
     request: ScanRequest = REQUEST,
 ) -> list[LiveState]:
-    """Watch a cluster in which the setting has been laid out, for some time."""
+    """Run a continuous scan for `for_s` seconds, with etcd unreachable during `away`."""
 
     async def go_away(clock: FakeClock, cluster: FakeCluster) -> None:
         await clock.sleep(away[0])
@@ -55,10 +55,10 @@ def observed(
         await clock.sleep(away[1] - away[0])
         cluster.unreachable = None
 
-    async def story() -> list[LiveState]:
+    async def scenario() -> list[LiveState]:
         clock = FakeClock()
         cluster = FakeCluster(clock)
-        setting(cluster)
+        setup(cluster)
         stop = StopRequest()
         cluster.at(START + for_s, stop.end_watch)
         network = asyncio.ensure_future(go_away(clock, cluster))
@@ -68,31 +68,29 @@ def observed(
         await network
         return live_states
 
-    return run(story())
+    return run(scenario())
 
 
 def events(live_states: Sequence[LiveState]) -> list[LockEvent]:
-    """All events, in their order."""
+    """Return the events of all live states, in order."""
     return [event for live_state in live_states for event in live_state.events]
 
 
 def the_lock(live_state: LiveState) -> LockReport:
-    """The only lock of a picture."""
+    """Return the only lock in a live state."""
     assert live_state.report is not None
-    (found,) = live_state.report.all_locks
-    return found
+    (lock_report,) = live_state.report.all_locks
+    return lock_report
 
 
-def test_the_first_picture_comes_within_a_second() -> None:
-    """It has the lock before anything is proven."""
+def test_first_live_state_shows_lock_within_a_second() -> None:
     first = observed(leak, 2.0)[0]
 
     assert first.at - START < 1.0
     assert the_lock(first).lock.name == NAME
 
 
-def test_a_hold_that_began_meanwhile_is_a_leak_at_its_limit() -> None:
-    """Its start is exact, in this run and in the next ones."""
+def test_hold_acquired_during_scan_has_exact_age_and_leaks_at_max_hold() -> None:
     live_states = observed(lambda cluster: cluster.at(START + 10.0, partial(leak, cluster)), 400.0)
     kinds = [
         (live_state.at - START, the_lock(live_state).verdict.kind)
@@ -111,8 +109,7 @@ def test_a_hold_that_began_meanwhile_is_a_leak_at_its_limit() -> None:
 
 
 @pytest.mark.slow
-def test_times_count_from_the_first_run_of_the_watch() -> None:
-    """A job of many runs, and a client that waited for it all the time."""
+def test_hold_and_wait_times_span_multiple_runs() -> None:
     over_s = 3.5 * RUN_S
 
     def job(cluster: FakeCluster) -> None:
@@ -136,8 +133,7 @@ def test_times_count_from_the_first_run_of_the_watch() -> None:
     }
 
 
-def test_every_event_comes_once_with_what_it_proves() -> None:
-    """A job is done; the next one's client dies; a waiter has given up before."""
+def test_each_lock_event_is_emitted_once_with_its_duration() -> None:
 
     def jobs(cluster: FakeCluster) -> None:
         first, second, third = (cluster.session(10) for _ in range(3))
@@ -150,9 +146,9 @@ def test_every_event_comes_once_with_what_it_proves() -> None:
         cluster.at(START + 30.0, lambda: lock(cluster, NAME, first))
         cluster.at(START + 35.0, lambda: cluster.revoke(first))
 
-    seen = events(observed(jobs, 40.0))
+    lock_events = events(observed(jobs, 40.0))
 
-    assert [event.kind for event in seen] == [
+    assert [event.kind for event in lock_events] == [
         EventKind.WAITING,
         EventKind.WAITING,
         EventKind.GAVE_UP,
@@ -162,19 +158,15 @@ def test_every_event_comes_once_with_what_it_proves() -> None:
         EventKind.TAKEN,
         EventKind.REVOKED,
     ]
-    assert [event.number for event in seen] == list(range(1, 9))
-    assert seen[2].waited_s == pytest.approx(3.0, abs=0.1)
-    assert seen[3].held_s == pytest.approx(12.0, abs=0.1)
-    assert seen[4].waited_s == pytest.approx(7.0, abs=0.1)
-    assert seen[7].held_s == pytest.approx(5.0, abs=0.1)
+    assert [event.number for event in lock_events] == list(range(1, 9))
+    assert lock_events[2].waited_s == pytest.approx(3.0, abs=0.1)
+    assert lock_events[3].held_s == pytest.approx(12.0, abs=0.1)
+    assert lock_events[4].waited_s == pytest.approx(7.0, abs=0.1)
+    assert lock_events[7].held_s == pytest.approx(5.0, abs=0.1)
 
 
-def test_runs_follow_each_other_without_a_seam() -> None:
-    """
-    No event is lost or told twice, no verdict changes, and the look-ups stay few.
-
-    It takes seconds, since a seam needs whole runs: no cheaper test has one.
-    """
+def test_run_boundaries_preserve_events_and_verdicts() -> None:
+    """This takes seconds because it needs complete runs; no faster test covers a boundary."""
 
     def churn(cluster: FakeCluster) -> None:
         leak(cluster, b"/l/leaked")
@@ -184,24 +176,23 @@ def test_runs_follow_each_other_without_a_seam() -> None:
             cluster.at(START + at + 4.0, partial(cluster.delete, NAME + b"/%x" % session))
 
     live_states = observed(churn, 2.5 * RUN_S, request=replace(REQUEST, charted_holders=0))
-    seen = events(live_states)
-    judged = [
-        each.verdict.kind
+    lock_events = events(live_states)
+    verdict_kinds = [
+        lock_report.verdict.kind
         for live_state in live_states
         if live_state.report and live_state.at > START + 110.0
-        for each in live_state.report.all_locks
-        if each.lock.name == b"/l/leaked"
+        for lock_report in live_state.report.all_locks
+        if lock_report.lock.name == b"/l/leaked"
     ]
 
-    assert [event.kind for event in seen] == 75 * [EventKind.TAKEN, EventKind.RELEASED]
-    assert set(judged) == {VerdictKind.LEAKED_LOCK}
+    assert [event.kind for event in lock_events] == 75 * [EventKind.TAKEN, EventKind.RELEASED]
+    assert set(verdict_kinds) == {VerdictKind.LEAKED_LOCK}
     assert live_states[-1].health.restarts == 0
     assert live_states[-1].health.lookups < 250
 
 
 @pytest.mark.slow
-def test_no_finding_names_a_session_that_is_about_to_be_closed() -> None:
-    """A worker closes each session soon after its unlock, beside a client that never does."""
+def test_session_closed_soon_after_unlock_is_not_reported_with_leaked_ones() -> None:
     healthy: set[LeaseId] = set()
 
     def work(cluster: FakeCluster) -> None:
@@ -235,8 +226,7 @@ def test_no_finding_names_a_session_that_is_about_to_be_closed() -> None:
 
 
 @pytest.mark.slow
-def test_a_pooled_session_is_idle_since_its_last_lock() -> None:
-    """It takes a lock every minute, and none after some time."""
+def test_pooled_session_idle_time_counts_from_its_last_lock() -> None:
     last_at = 230.0
 
     def pooled(cluster: FakeCluster) -> None:
@@ -260,32 +250,30 @@ def test_a_pooled_session_is_idle_since_its_last_lock() -> None:
 
 
 @pytest.mark.slow
-def test_a_session_takes_as_much_memory_after_hours_as_after_minutes() -> None:
-    """Its readings do not pile up, and each run frees what the run before has gathered."""
+def test_samples_per_session_stay_bounded_across_runs() -> None:
 
-    async def story() -> int:
+    async def scenario() -> int:
         clock = FakeClock()
         cluster = FakeCluster(clock)
         for _ in range(SESSIONS):
             session = cluster.session(3)
             cluster.at(START + 10.0, partial(cluster.delete, lock(cluster, NAME, session)))
-        stop, before = StopRequest(), _number_of_readings()
+        stop, before = StopRequest(), _count_live_samples()
         cluster.at(START + 2.5 * RUN_S, stop.end_watch)
         async for live_state in scan_continuously(cluster, clock, REQUEST, stop):
             if live_state.at > START + 2.4 * RUN_S:
-                return _number_of_readings() - before
+                return _count_live_samples() - before
         return 0
 
-    assert 0 < run(story()) <= SESSIONS * MAX_SAMPLES
+    assert 0 < run(scenario()) <= SESSIONS * MAX_SAMPLES
 
 
-def _number_of_readings() -> int:
+def _count_live_samples() -> int:
     gc.collect()
-    return sys.getrefcount(LeaseSample)  # each reading refers to its class
+    return sys.getrefcount(LeaseSample)  # Each instance holds a reference to its class.
 
 
-def test_a_gap_in_the_watch_reads_everything_anew() -> None:
-    """After a compaction the picture is right again, and says that events were missed."""
+def test_compaction_emits_gap_event_and_rereads_keys() -> None:
 
     def compacted(cluster: FakeCluster) -> None:
         key = cluster.put(NAME, lease_id=cluster.session(60)).key
@@ -303,8 +291,7 @@ def test_a_gap_in_the_watch_reads_everything_anew() -> None:
     assert not live_states[-1].report.all_locks
 
 
-def test_a_new_leader_is_an_event() -> None:
-    """The rises that it causes are no renewals."""
+def test_leader_change_is_an_event_and_not_a_renewal() -> None:
 
     def elected(cluster: FakeCluster) -> None:
         lock(cluster, NAME, cluster.grant(60))
@@ -325,14 +312,10 @@ def test_a_new_leader_is_an_event() -> None:
         (WrongClusterError("another one answered"), 200.0, 190.0),
     ],
 )
-def test_it_survives_that_etcd_is_away(
+def test_outage_is_reported_and_scan_recovers(
     error: ClusterError | WrongClusterError, back_at: float, min_age_s: float
 ) -> None:
-    """
-    The pictures say so and keep the last report; the age goes on once etcd is back.
-
-    Where another cluster answered meanwhile, nothing that was seen before counts.
-    """
+    """The hold's age continues after an outage, but restarts if another cluster answered."""
     live_states = observed(leak, back_at + 200.0, away=(30.0, back_at), error=error)
     errors = [live_state for live_state in live_states if live_state.health.error]
     age = the_lock(live_states[-1]).age
@@ -347,15 +330,14 @@ def test_it_survives_that_etcd_is_away(
     assert min_age_s < age.at_least_s < min_age_s + 8.0
 
 
-def test_the_last_report_stays_while_etcd_is_away() -> None:
-    """Not the keys that the run has read when it began."""
+def test_outage_keeps_latest_report_rather_than_initial_keys() -> None:
 
     def released(cluster: FakeCluster) -> None:
         key = cluster.put(NAME, lease_id=cluster.session(60)).key
         cluster.at(START + 15.0, lambda: cluster.delete(key))
 
     live_states = observed(released, 90.0, away=(30.0, 80.0))
-    away = [each.report for each in live_states if each.health.error and each.report]
+    away = [state.report for state in live_states if state.health.error and state.report]
 
     assert away
     assert not any(lock.lock.holder for report in away for lock in report.all_locks)
@@ -375,12 +357,11 @@ def written_anew(cluster: FakeCluster) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("register", [renewed_at_half_of_the_ttl, written_anew])
-def test_a_client_with_another_rhythm_is_not_said_to_end(
+def test_registration_with_unusual_keepalive_pattern_stays_healthy(
     register: Callable[[FakeCluster], None],
 ) -> None:
-    """Once it has shown its rhythm it is healthy, in all runs of the watch."""
     limits = Policy(overrides=Limits(kind=Kind.REGISTRATION))
     live_states = observed(register, 2.5 * RUN_S, request=replace(REQUEST, policy=limits))
-    later = [each for each in live_states if each.at > START + 30.0]
+    later = [state for state in live_states if state.at > START + 30.0]
 
-    assert {the_lock(each).verdict.kind for each in later} == {VerdictKind.HEALTHY}
+    assert {the_lock(state).verdict.kind for state in later} == {VerdictKind.HEALTHY}

@@ -1,4 +1,4 @@
-"""Scans of elections: a candidate that waits behind its own key."""
+"""Tests for detecting an election candidate that waits behind its own key."""
 
 from __future__ import annotations
 
@@ -20,20 +20,20 @@ def campaign(cluster: FakeCluster, value: bytes) -> bytes:
 
 
 def campaigns(*values: bytes) -> Report:
-    """Scan an election whose candidates have these values, the leader's first."""
+    """Scan an election with one candidate per value; the first is the leader."""
     return scanned(lambda cluster: list(map(partial(campaign, cluster), values)))
 
 
 @pytest.mark.parametrize("values", [(b"a:8080", b"a:8080"), (b"a:8080", b"b:8080", b"a:8080")])
-def test_a_candidate_behind_its_own_key_is_a_likely_self_deadlock(values: tuple[bytes]) -> None:
-    """A campaign failed without Resign, and the next one waits. Fault B8."""
+def test_candidate_behind_its_own_key_is_likely_self_deadlock(values: tuple[bytes]) -> None:
+    """This happens when a campaign fails without Resign and the process campaigns again."""
     (report,) = campaigns(*values).all_locks
     verdict = report.verdict
 
     assert (verdict.kind, verdict.confidence) == (VerdictKind.SELF_DEADLOCK, Confidence.LIKELY)
     assert verdict.key == report.lock.waiters[-1].key
     assert SameCandidate() in verdict.evidence
-    assert VerdictKind.HEALTHY not in {each.kind for each in report.verdicts}
+    assert VerdictKind.HEALTHY not in {other.kind for other in report.verdicts}
 
 
 @pytest.mark.parametrize(
@@ -46,17 +46,18 @@ def test_a_candidate_behind_its_own_key_is_a_likely_self_deadlock(values: tuple[
         (b"a" * 5000, b"a" * 5000),
     ],
 )
-def test_values_that_name_no_candidate_say_nothing(values: tuple[bytes]) -> None:
-    """Others' values, one value of all, a service's, and values that were not read whole."""
-    assert [each.verdict.kind for each in campaigns(*values).all_locks] == [VerdictKind.HEALTHY]
+def test_values_that_identify_no_duplicate_candidate_are_healthy(values: tuple[bytes]) -> None:
+    """Covers other candidates' values, a value shared by all, and truncated values."""
+    assert [lock.verdict.kind for lock in campaigns(*values).all_locks] == [VerdictKind.HEALTHY]
 
 
-def test_a_candidate_that_was_restarted_waits_for_its_old_lease() -> None:
-    """The leader's lease expires, because its process has ended."""
+def test_restarted_candidate_behind_its_expiring_key_is_not_self_deadlock() -> None:
 
     def restarted(cluster: FakeCluster) -> None:
         dead = cluster.grant(60)
         cluster.put(b"/l/leader/%x" % dead, b"a:8080", lease_id=dead)
         campaign(cluster, b"a:8080")
 
-    assert VerdictKind.SELF_DEADLOCK not in {each.kind for each in scanned(restarted).findings}
+    assert VerdictKind.SELF_DEADLOCK not in {
+        finding.kind for finding in scanned(restarted).findings
+    }

@@ -1,4 +1,4 @@
-"""Scans of a cluster whose leases do not end as they should, and of one where they only churn."""
+"""Tests for overdue, dangling and ghost leases, and for normal churn that resembles them."""
 
 from __future__ import annotations
 
@@ -26,37 +26,36 @@ from tests.support.eventually import run
 from tests.support.fakes.cluster import START, FakeClock, FakeCluster
 
 REQUEST = ScanRequest(prefixes=(b"/l/",), policy=Policy(), window_s=60.0, sessions=True)
-ODD = {VerdictKind.OVERDUE, VerdictKind.DANGLING, VerdictKind.GHOST_LEASE}
+ANOMALIES = {VerdictKind.OVERDUE, VerdictKind.DANGLING, VerdictKind.GHOST_LEASE}
 
 
-def scanned(setting: Callable[[FakeCluster], object], request: ScanRequest = REQUEST) -> Report:
-    """Scan a cluster in which the setting has been laid out."""
+def scanned(setup: Callable[[FakeCluster], object], request: ScanRequest = REQUEST) -> Report:
+    """Scan a fake cluster prepared by `setup`."""
 
-    async def story() -> Report:
+    async def scenario() -> Report:
         clock = FakeClock()
         cluster = FakeCluster(clock)
-        setting(cluster)
+        setup(cluster)
         return await scan(request, ScanEnvironment(cluster, clock))
 
-    return run(story())
+    return run(scenario())
 
 
 def contend(cluster: FakeCluster, name: bytes, lease_id: LeaseId) -> LeaseId:
-    """Put a contender's key."""
+    """Queue a lease for a lock."""
     cluster.put(name + b"/%x" % lease_id, lease_id=lease_id)
     return lease_id
 
 
-def test_a_lock_whose_end_etcd_does_not_bring_about_is_overdue() -> None:
-    """Where etcd's revokes fail, a crashed holder's lock stays: WARNING, and its queue CRITICAL."""
+def test_lease_etcd_fails_to_revoke_is_overdue_and_critical_with_waiters() -> None:
 
-    def setting(cluster: FakeCluster) -> None:
+    def setup(cluster: FakeCluster) -> None:
         cluster.is_unable_to_revoke = True
         contend(cluster, b"/l/a", cluster.grant(6))
         contend(cluster, b"/l/b", cluster.grant(6))
         contend(cluster, b"/l/b", cluster.session(6))
 
-    report = scanned(setting)
+    report = scanned(setup)
 
     assert [(f.kind, f.severity) for f in report.findings] == [
         (VerdictKind.OVERDUE, Severity.CRITICAL),
@@ -65,71 +64,65 @@ def test_a_lock_whose_end_etcd_does_not_bring_about_is_overdue() -> None:
     assert report.watched_s < 20.0
 
 
-def test_leases_without_keys_that_etcd_does_not_end_are_told_together() -> None:
-    """One finding for all of them."""
+def test_overdue_keyless_leases_are_one_finding() -> None:
 
-    def setting(cluster: FakeCluster) -> None:
+    def setup(cluster: FakeCluster) -> None:
         cluster.is_unable_to_revoke = True
         for _ in range(5):
             cluster.grant(6)
         cluster._clock.advance(8.0)
 
-    (finding,) = scanned(setting).findings
+    (finding,) = scanned(setup).findings
 
     assert (finding.kind, len(finding.leases)) == (VerdictKind.OVERDUE, 5)
 
 
-def test_a_key_whose_lease_is_lost_is_dangling() -> None:
-    """Holder or waiter: a key that stands without the lease that it names is told."""
+def test_holder_or_waiter_key_with_missing_lease_is_dangling() -> None:
 
-    def setting(cluster: FakeCluster) -> None:
+    def setup(cluster: FakeCluster) -> None:
         contend(cluster, b"/l/a", cluster.session(60))
         for name in (b"/l/a", b"/l/b"):
             cluster.lose(contend(cluster, name, cluster.grant(60)))
 
-    report = scanned(setting)
+    report = scanned(setup)
 
     dangling = {f.key for f in report.findings if f.kind is VerdictKind.DANGLING}
     assert dangling == {b"/l/a/1001", b"/l/b/1002"}
 
 
-def test_a_lease_that_only_the_list_has_is_a_ghost() -> None:
-    """A list that does not lose a lease, though look-ups never find it."""
+def test_listed_lease_that_cannot_be_looked_up_is_a_ghost() -> None:
     ghosts = {LeaseId(7), LeaseId(8)}
     (finding,) = scanned(lambda cluster: cluster.ghosts.update(ghosts)).findings
 
     assert (finding.kind, set(finding.leases)) == (VerdictKind.GHOST_LEASE, ghosts)
 
 
-def test_one_reading_finds_nothing_of_the_kind() -> None:
-    """With --window 0 nothing is seen twice, so nothing is told."""
+def test_zero_window_reports_no_ghost_or_dangling_lease() -> None:
 
-    def setting(cluster: FakeCluster) -> None:
+    def setup(cluster: FakeCluster) -> None:
         cluster.ghosts.add(LeaseId(7))
         cluster.lose(contend(cluster, b"/l/a", cluster.grant(60)))
 
-    assert scanned(setting, replace(REQUEST, window_s=0.0)).findings == ()
+    assert scanned(setup, replace(REQUEST, window_s=0.0)).findings == ()
 
 
-def test_other_keys_on_the_lease_of_a_lock_are_told() -> None:
-    """Found wherever they lie in the cluster."""
+def test_lease_with_key_outside_prefix_is_reported_as_shared() -> None:
 
-    def setting(cluster: FakeCluster) -> None:
+    def setup(cluster: FakeCluster) -> None:
         lease = contend(cluster, b"/l/a", cluster.session(60))
         cluster.put(b"/elsewhere", lease_id=lease)
         contend(cluster, b"/l/a", cluster.session(60))
 
-    (lock,) = scanned(setting).all_locks
+    (lock,) = scanned(setup).all_locks
 
     assert [v.kind for v in lock.verdicts] == [VerdictKind.SUSPECTED_LEAK, VerdictKind.SHARED_LEASE]
     assert OtherKeys(count=1, keys=(b"/elsewhere",)) in lock.verdict.evidence
 
 
 @pytest.mark.parametrize("closes", [True, False])
-def test_attempts_that_leave_their_sessions_hint_at_a_phantom(closes: bool) -> None:  # noqa: FBT001
-    """Attempts that give up and close their sessions are no sign; those that do not are one."""
+def test_only_waiter_that_leaves_session_open_suggests_abandoned_key(closes: bool) -> None:  # noqa: FBT001
 
-    def setting(cluster: FakeCluster) -> None:
+    def setup(cluster: FakeCluster) -> None:
         contend(cluster, b"/l/a", cluster.session(60))
         cluster.at(START + 3, lambda: attempt(cluster))
 
@@ -139,8 +132,8 @@ def test_attempts_that_leave_their_sessions_hint_at_a_phantom(closes: bool) -> N
         if closes:
             cluster.at(START + 8.1, lambda: cluster.revoke(lease))
 
-    evidence = scanned(setting).all_locks[0].verdict.evidence
-    signs = [each for each in evidence if isinstance(each, PossibleAbandonedKey)]
+    evidence = scanned(setup).all_locks[0].verdict.evidence
+    signs = [item for item in evidence if isinstance(item, PossibleAbandonedKey)]
 
     assert signs == ([] if closes else [PossibleAbandonedKey(1, gave_up_elsewhere=False)])
 
@@ -150,14 +143,13 @@ SPANS = st.tuples(st.floats(0.0, 50.0), st.floats(0.0, 15.0), st.sampled_from(["
 
 @examples(40)
 @given(spans=st.lists(SPANS, max_size=25), lag_s=st.floats(0.0, 4.0), sessions=st.booleans())
-def test_churn_is_never_odd(
+def test_churn_with_lagging_lease_list_reports_no_anomaly(
     spans: list[tuple[float, float, str]],
     lag_s: float,
     sessions: bool,  # noqa: FBT001
 ) -> None:
-    """Locks that come and go, crash and run out, even under a list that lags: nothing is told."""
 
-    def setting(cluster: FakeCluster) -> None:
+    def setup(cluster: FakeCluster) -> None:
         for number, (begin, length, end) in enumerate(spans):
             cluster.at(START + begin, partial(live, cluster, number, length, end))
 
@@ -171,16 +163,15 @@ def test_churn_is_never_odd(
         cluster.at(ends_at, lambda: cluster.ghosts.add(lease))
         cluster.at(ends_at + lag_s, lambda: cluster.ghosts.discard(lease))
 
-    report = scanned(setting, replace(REQUEST, sessions=sessions))
+    report = scanned(setup, replace(REQUEST, sessions=sessions))
 
-    assert not {finding.kind for finding in report.findings} & ODD
+    assert not {finding.kind for finding in report.findings} & ANOMALIES
     assert report.watched_s < 66.0
 
 
-def test_a_list_that_comes_too_late_is_not_waited_for() -> None:
-    """A lease in doubt at the end of the window: the run ends, and does not turn in circles."""
+def test_sampler_stops_at_deadline_with_lease_still_unconfirmed() -> None:
 
-    async def story() -> None:
+    async def scenario() -> None:
         clock = FakeClock()
         cluster = FakeCluster(clock)
         lease_id = cluster.session(12)
@@ -194,4 +185,4 @@ def test_a_list_that_comes_too_late_is_not_waited_for() -> None:
 
         await sampler.run(stand_still)
 
-    run(story(), within_s=10.0)
+    run(scenario(), within_s=10.0)

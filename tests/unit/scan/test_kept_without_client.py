@@ -1,4 +1,4 @@
-"""Scans of keys that stay though no client keeps them: leader changes, missing leases."""
+"""Tests for keys that outlive their client because of leader changes or a missing lease."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ SHORT_LIMIT = replace(ONE_LOOK, policy=Policy(overrides=Limits(max_hold_s=20.0),
 
 
 def elections(cluster: FakeCluster, every_s: float, until_s: float = 400.0) -> None:
-    """Elect a leader again and again."""
+    """Schedule periodic leader changes."""
     for n in range(1, int(until_s / every_s)):
         cluster.at(START + n * every_s, cluster.change_leader)
 
 
 def crashed(cluster: FakeCluster, *, waiter: bool = True) -> None:
-    """Hold a lock without a client, while etcd elects a leader every 17 s."""
+    """Leave a crashed client's lock in a cluster that changes leader every 17s."""
     lease_id = cluster.grant(30)
     cluster.put(b"/l/orders/%x" % lease_id, lease_id=lease_id)
     if waiter:
@@ -35,11 +35,11 @@ def crashed(cluster: FakeCluster, *, waiter: bool = True) -> None:
     elections(cluster, 17.0)
 
 
-def checks(folder: Path, *, waiter: bool = True, every_s: float = 19.6) -> list[Report]:
-    """Check five times."""
+def checks(directory: Path, *, waiter: bool = True, every_s: float = 19.6) -> list[Report]:
+    """Run five checks on the crashed client's lock."""
     later = [lambda _: None] * 4
     return looks(
-        folder,
+        directory,
         lambda cluster: crashed(cluster, waiter=waiter),
         *later,
         every_s=every_s,
@@ -47,10 +47,10 @@ def checks(folder: Path, *, waiter: bool = True, every_s: float = 19.6) -> list[
     )
 
 
-def test_leader_changes_that_keep_a_dead_clients_lock_are_a_finding(tmp_path: Path) -> None:
-    """No client renews a lease of 30 s, and a leader every 17 s resets it. Fault B11."""
+def test_dead_holder_kept_by_leader_changes_is_critical_with_waiter(tmp_path: Path) -> None:
+    """Each new leader resets the 30s TTL, so the lease never expires."""
     last = checks(tmp_path)[-1].all_locks[0].verdict
-    evidence = next(each for each in last.evidence if isinstance(each, ResetByLeaders))
+    evidence = next(item for item in last.evidence if isinstance(item, ResetByLeaders))
 
     assert last.kind is VerdictKind.RESET_BY_ELECTIONS
     assert last.severity is Severity.CRITICAL
@@ -59,29 +59,27 @@ def test_leader_changes_that_keep_a_dead_clients_lock_are_a_finding(tmp_path: Pa
     assert evidence.over_s > 30
 
 
-def test_without_waiters_it_is_a_warning(tmp_path: Path) -> None:
-    """A queue is CRITICAL; a lock that no client waits for is not."""
+def test_dead_holder_kept_by_leader_changes_is_warning_without_waiters(tmp_path: Path) -> None:
     last = checks(tmp_path, waiter=False)[-1].all_locks[0].verdict
 
     assert (last.kind, last.severity) == (VerdictKind.RESET_BY_ELECTIONS, Severity.WARNING)
 
 
-def test_a_first_check_says_nothing_of_elections(tmp_path: Path) -> None:
-    """One reading shows neither an age nor a leader change."""
+def test_first_check_reports_no_finding(tmp_path: Path) -> None:
+    """One sample shows neither an age nor a leader change."""
     assert checks(tmp_path)[0].findings == ()
 
 
-def test_a_renewing_client_in_an_unsteady_cluster_is_not_called_dead(tmp_path: Path) -> None:
-    """A client that renews every 10 s between two elections is at most possibly gone."""
+def test_live_holder_amid_leader_changes_is_at_most_a_possible_finding(tmp_path: Path) -> None:
 
     def healthy(cluster: FakeCluster) -> None:
         lease_id = cluster.session(30)
         cluster.put(b"/l/orders/%x" % lease_id, lease_id=lease_id)
         elections(cluster, 17.0)
 
-    found = looks(tmp_path, healthy, *[lambda _: None] * 4, every_s=19.6, request=SHORT_LIMIT)
+    reports = looks(tmp_path, healthy, *[lambda _: None] * 4, every_s=19.6, request=SHORT_LIMIT)
 
-    assert {each.confidence for report in found for each in report.findings} <= {
+    assert {finding.confidence for report in reports for finding in report.findings} <= {
         Confidence.POSSIBLE
     }
 
@@ -95,8 +93,7 @@ def registered(kind: Kind | None) -> Report:
     )
 
 
-def test_a_registration_without_a_lease_is_a_finding() -> None:
-    """It stays when its process is gone. Fault B5."""
+def test_registration_without_lease_is_eternal() -> None:
     verdict = registered(Kind.REGISTRATION).all_locks[0].verdict
 
     assert verdict.kind is VerdictKind.ETERNAL_REGISTRATION
@@ -105,13 +102,12 @@ def test_a_registration_without_a_lease_is_a_finding() -> None:
 
 
 @pytest.mark.parametrize("kind", [None, Kind.IGNORE])
-def test_a_key_that_is_not_known_to_be_a_registration_is_not_judged(kind: Kind | None) -> None:
-    """It might be data."""
+def test_leaseless_key_of_unknown_or_ignored_kind_is_not_a_finding(kind: Kind | None) -> None:
+    """The key may be ordinary data."""
     assert registered(kind).findings == ()
 
 
-def test_a_registration_with_a_lease_is_healthy() -> None:
-    """It ends with its process."""
+def test_registration_with_lease_is_healthy() -> None:
 
     def with_lease(cluster: FakeCluster) -> None:
         cluster.put(b"/l/workers/w0", b"10.0.0.1:80", lease_id=cluster.session(10))
@@ -119,4 +115,4 @@ def test_a_registration_with_a_lease_is_healthy() -> None:
     policy = Policy(overrides=Limits(kind=Kind.REGISTRATION))
     report = scanned(with_lease, replace(REQUEST, policy=policy))
 
-    assert [each.verdict.kind for each in report.all_locks] == [VerdictKind.HEALTHY]
+    assert [lock.verdict.kind for lock in report.all_locks] == [VerdictKind.HEALTHY]

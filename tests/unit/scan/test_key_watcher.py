@@ -1,4 +1,4 @@
-"""The watch of a prefix, held against a later reading of its keys."""
+"""Tests for reconciling watch events with a later read of the keys."""
 
 from __future__ import annotations
 
@@ -15,12 +15,16 @@ from tests.support.fakes.cluster import FakeClock, FakeCluster
 
 
 class LateCluster(FakeCluster):
-    """Another member than that of the watch reports the revision; its events are on their way."""
+    """
+    A cluster whose progress notifications overtake its watch events.
+
+    This happens when the revision comes from a different member than the watch.
+    """
 
     late_s = 0.0
 
     async def watch(self, prefix: bytes, from_revision: int) -> AsyncIterator[WatchEvent]:
-        """Report the revision of each event before the event."""
+        """Report each put's revision `late_s` seconds before the put itself."""
         async for event in super().watch(prefix, from_revision):
             if isinstance(event, KeyPut):
                 yield WatchProgress(seen_at=event.seen_at, revision=event.revision)
@@ -29,10 +33,10 @@ class LateCluster(FakeCluster):
 
 
 @pytest.mark.parametrize(("late_s", "is_missed"), [(CATCH_UP_S / 2, False), (9.0, True)])
-def test_an_event_after_its_revision_is_awaited(late_s: float, *, is_missed: bool) -> None:
-    """Else a report would have the new holder, and a queue in which it never came."""
+def test_late_event_is_awaited_or_reported_as_gap(late_s: float, *, is_missed: bool) -> None:
+    """Otherwise a report could show a new holder that never joined the queue."""
 
-    async def story() -> tuple[WatchEvent, ...]:
+    async def scenario() -> tuple[WatchEvent, ...]:
         clock = FakeClock()
         cluster = LateCluster(clock)
         cluster.late_s = late_s
@@ -47,7 +51,7 @@ def test_an_event_after_its_revision_is_awaited(late_s: float, *, is_missed: boo
         await watch.close()
         return watch.events
 
-    events = run(story())
+    events = run(scenario())
 
     assert any(isinstance(event, KeyPut) for event in events) is not is_missed
     assert any(isinstance(event, WatchGap) for event in events) is is_missed

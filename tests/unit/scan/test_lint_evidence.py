@@ -1,4 +1,4 @@
-"""`scan --source`: which finding of the linter explains which leak."""
+"""Tests for `scan --source`, which matches lint findings to leaks."""
 
 from __future__ import annotations
 
@@ -30,8 +30,10 @@ REQUEST, RETRY = a_finding("request", 15), a_finding("retry", 40)
 SAME = a_finding("request", 23, Rule.LOCK_NOT_RELEASED)
 
 
-def code(*findings: Finding, seen_in: str | None = None, evidence: Evidence = RENEWED) -> list[int]:
-    """Return the lines that explain a leaked lock, whose opener was seen in a function or not."""
+def blamed_lines(
+    *findings: Finding, seen_in: str | None = None, evidence: Evidence = RENEWED
+) -> list[int]:
+    """Return the source lines blamed for a leak whose session was created in `seen_in`."""
     lock = a_leak()
     verdict = lock.verdict.with_evidence(evidence)
     frames = (Frame("lib.Take", "take.go:9"), Frame(f"main.{seen_in}", "orders.go:23", "/build"))
@@ -43,22 +45,20 @@ def code(*findings: Finding, seen_in: str | None = None, evidence: Evidence = RE
     )
     leak, healthy = with_code(report, LintReport(findings=findings)).all_locks
     assert healthy == a_healthy_lock()
-    return [each.line for each in leak.verdict.evidence if isinstance(each, LeakingCode)]
+    return [item.line for item in leak.verdict.evidence if isinstance(item, LeakingCode)]
 
 
-def test_finding_where_the_opener_was_seen() -> None:
-    """The innermost call with a finding counts; others of the source are not named."""
-    assert code(REQUEST, RETRY, seen_in="retry") == [40]
+def test_finding_in_function_that_created_session_is_blamed() -> None:
+    assert blamed_lines(REQUEST, RETRY, seen_in="retry") == [40]
 
 
-def test_only_leaking_function_explains_an_opener_that_was_never_seen() -> None:
-    """Its first finding is named; of two functions, none."""
-    assert code(REQUEST, SAME) == [15]
-    assert code(REQUEST, RETRY) == []
-    assert code(a_finding("request", 9, Rule.CANCELED_RELEASE)) == []
+def test_unknown_creator_is_blamed_only_if_one_function_leaks() -> None:
+    assert blamed_lines(REQUEST, SAME) == [15]
+    assert blamed_lines(REQUEST, RETRY) == []
+    assert blamed_lines(a_finding("request", 9, Rule.CANCELED_RELEASE)) == []
 
 
-def test_source_of_another_process_explains_nothing() -> None:
-    """No process that was read renews the lease: the source might be of any other."""
+def test_source_is_not_blamed_without_a_known_renewing_process() -> None:
+    """No inspected process keeps the lease alive, so the source may belong to another one."""
     other = LeakingCode("a", 1, "a", "a", 0, None, None)
-    assert code(REQUEST, evidence=other) == [1]
+    assert blamed_lines(REQUEST, evidence=other) == [1]

@@ -1,4 +1,4 @@
-"""How few look-ups a verdict takes: each is a request, and one with keys is a large one."""
+"""Tests for the number of lease lookups per scan. Lookups that include keys cost the most."""
 
 from __future__ import annotations
 
@@ -27,48 +27,48 @@ from tests.support.fakes.cluster import FakeClock, FakeCluster
 SCAN = ScanRequest(
     prefixes=(b"/l/",), policy=Policy(), window_s=60.0, sessions=True, charted_holders=0
 )
-"""Without the TTL history, which has a budget of its own."""
+"""A scan without the TTL history, which has its own request budget."""
 LIMITED = Policy(overrides=Limits(max_hold_s=300.0))
 CHECK = replace(SCAN, policy=LIMITED, window_s=0.0, mode=ScanMode.CHECK)
 MANY = 30
 
 
 class Counted:
-    """What a run reported, and what it asked of the cluster for that."""
+    """A run's report and the number of lookups it made."""
 
     def __init__(self, cluster: FakeCluster, report: Report, before: tuple[int, int]) -> None:
-        """Count from what was asked before the run on."""
+        """Subtract the cluster's counters from before the run."""
         self.report = report
         self.lookups = cluster.lookups - before[0]
         self.with_keys = cluster.lookups_with_keys - before[1]
-        self.kinds = {each.verdict.kind for each in report.all_locks}
+        self.kinds = {lock.verdict.kind for lock in report.all_locks}
 
 
 def counted(
-    layout: Callable[[FakeCluster], object], *requests: ScanRequest, history: Path | None = None
+    setup: Callable[[FakeCluster], object], *requests: ScanRequest, history: Path | None = None
 ) -> list[Counted]:
-    """Let runs follow one another, five minutes apart, each on what the earlier ones have seen."""
+    """Run the requests five minutes apart on one history, and count each run's lookups."""
 
-    async def story(path: Path) -> list[Counted]:
+    async def scenario(path: Path) -> list[Counted]:
         clock = FakeClock()
         cluster = FakeCluster(clock)
-        layout(cluster)
+        setup(cluster)
         runs = []
         for request in requests:
             before = cluster.lookups, cluster.lookups_with_keys
-            mark = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
-            with open_history(path, mark) as past:
-                report = await scan(request, ScanEnvironment(cluster, clock, history=past))
+            anchor = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
+            with open_history(path, anchor) as store:
+                report = await scan(request, ScanEnvironment(cluster, clock, history=store))
             runs.append(Counted(cluster, report, before))
             await clock.sleep(300.0)
         return runs
 
-    with tempfile.TemporaryDirectory() as folder:
-        return run(story(history or Path(folder) / "history.sqlite3"))
+    with tempfile.TemporaryDirectory() as directory:
+        return run(scenario(history or Path(directory) / "history.sqlite3"))
 
 
 def take(cluster: FakeCluster, name: bytes, lease_id: LeaseId | None = None) -> LeaseId:
-    """Contend for a lock, on a session that is kept alive."""
+    """Queue a kept-alive session for a lock."""
     session = cluster.session(60) if lease_id is None else lease_id
     cluster.put(b"/l/%s/%x" % (name, session), lease_id=session)
     return session
@@ -81,36 +81,33 @@ def many_locks(cluster: FakeCluster) -> None:
 
 
 def one_session(cluster: FakeCluster) -> None:
-    """Hold as many locks on one session."""
+    """Hold many locks on one session."""
     session = cluster.session(60)
     for number in range(MANY):
         take(cluster, b"%d" % number, session)
 
 
 def one_queue(cluster: FakeCluster) -> None:
-    """Let many wait for one lock."""
+    """Queue many waiters for one lock."""
     for _ in range(1 + MANY):
         take(cluster, b"orders")
 
 
-def test_with_a_history_one_look_up_decides_a_lease(tmp_path: Path) -> None:
-    """The second check proves every leak with one more look at each lease."""
+def test_check_with_history_needs_one_lookup_per_lease(tmp_path: Path) -> None:
     first, second = counted(many_locks, CHECK, CHECK, history=tmp_path / "history")
 
     assert (first.lookups, second.lookups) == (MANY, MANY)
     assert second.kinds == {VerdictKind.LEAKED_LOCK}
 
 
-def test_without_a_history_three_look_ups_do() -> None:
-    """Two renewals are seen with three looks, made when they can tell something."""
+def test_scan_without_history_needs_three_lookups_per_lease() -> None:
     (only,) = counted(many_locks, SCAN)
 
     assert only.lookups == 3 * MANY
     assert only.kinds == {VerdictKind.SUSPECTED_LEAK}
 
 
-def test_a_lease_with_many_keys_is_looked_up_once(tmp_path: Path) -> None:
-    """However many locks one session holds, it is one lease."""
+def test_lease_with_many_locks_is_looked_up_once(tmp_path: Path) -> None:
     first, second = counted(one_session, CHECK, CHECK, history=tmp_path / "history")
 
     assert (first.lookups, second.lookups) == (1, 1)
@@ -118,8 +115,7 @@ def test_a_lease_with_many_keys_is_looked_up_once(tmp_path: Path) -> None:
     assert second.kinds == {VerdictKind.LEAKED_LOCK}
 
 
-def test_keys_are_asked_for_where_they_matter_only(tmp_path: Path) -> None:
-    """Of a holder, for what else hangs on its lease, and once; never of those who wait."""
+def test_keys_are_requested_once_per_holder_and_never_for_waiters(tmp_path: Path) -> None:
     first, second = counted(one_queue, CHECK, CHECK, history=tmp_path / "history")
     (watched,) = counted(many_locks, SCAN)
 
@@ -128,8 +124,8 @@ def test_keys_are_asked_for_where_they_matter_only(tmp_path: Path) -> None:
     assert (watched.lookups, watched.with_keys) == (3 * MANY, MANY)
 
 
-def test_sessions_are_asked_for_their_keys_each_time() -> None:
-    """Whether it still has none is the question; what has some at the first look is let go."""
+def test_session_lookups_always_request_keys() -> None:
+    """A lease that turns out to have keys is dropped after its first lookup."""
 
     def busy(cluster: FakeCluster) -> None:
         cluster.session(60)
@@ -142,10 +138,10 @@ def test_sessions_are_asked_for_their_keys_each_time() -> None:
     assert only.lookups == only.with_keys == 2 + MANY
 
 
-def test_a_waiter_that_leaves_during_its_look_up_is_looked_up_again() -> None:
-    """The first look-up did not read its keys, which does not mean that they are hidden."""
+def test_waiter_that_leaves_during_lookup_is_looked_up_again() -> None:
+    """The first lookup did not request keys, which does not mean that they are hidden."""
 
-    async def story() -> LeaseSampler:
+    async def scenario() -> LeaseSampler:
         clock = FakeClock()
         cluster = FakeCluster(clock)
         lease = take(cluster, b"orders")
@@ -160,7 +156,7 @@ def test_a_waiter_that_leaves_during_its_look_up_is_looked_up_again() -> None:
         await watch
         return sampler
 
-    sampler = run(story())
+    sampler = run(scenario())
 
     assert sampler.unread == {}
     assert len(sampler.keyless) == 1

@@ -1,4 +1,4 @@
-"""How few look-ups the end of a lease takes, of a waiter's and of one without keys."""
+"""Tests for the number of lookups spent on expiring waiters and keyless leases."""
 
 from __future__ import annotations
 
@@ -21,10 +21,9 @@ TTLS_S = (2, 3, 5, 10, 15, 30)
 
 
 class CountingCluster(FakeCluster):
-    """Counts the look-ups of each lease."""
+    """A cluster that counts lookups per lease."""
 
     def __init__(self, clock: FakeClock) -> None:
-        """Count nothing yet."""
         super().__init__(clock)
         self.asked = Counter[LeaseId]()
 
@@ -38,33 +37,32 @@ class CountingCluster(FakeCluster):
             yield answer
 
 
-def chances(seed: int) -> random.Random:
-    """Return the same chances for the same seed."""
+def seeded_rng(seed: int) -> random.Random:
     return random.Random(seed)  # noqa: S311 - repeatable, no secret
 
 
-def idle(cluster: FakeCluster, chance: random.Random) -> None:
-    """Leave a lease without keys to run out."""
-    cluster.grant(chance.choice(TTLS_S))
+def idle(cluster: FakeCluster, rng: random.Random) -> None:
+    """Grant a keyless lease and let it expire."""
+    cluster.grant(rng.choice(TTLS_S))
 
 
-def new(cluster: FakeCluster, chance: random.Random) -> None:
-    """Grant such a lease while the scan watches."""
-    cluster.at(START + chance.uniform(0, 40), lambda: cluster.grant(chance.choice(TTLS_S)))
+def new(cluster: FakeCluster, rng: random.Random) -> None:
+    """Grant a keyless lease during the scan and let it expire."""
+    cluster.at(START + rng.uniform(0, 40), lambda: cluster.grant(rng.choice(TTLS_S)))
 
 
-def waiter(cluster: FakeCluster, chance: random.Random) -> None:
-    """Let a waiter's lease run out."""
-    lease_id = cluster.grant(chance.choice(TTLS_S))
+def waiter(cluster: FakeCluster, rng: random.Random) -> None:
+    """Queue a waiter and let its lease expire."""
+    lease_id = cluster.grant(rng.choice(TTLS_S))
     cluster.put(b"/l/orders/%x" % lease_id, lease_id=lease_id)
 
 
-def dropped_out(cluster: FakeCluster, chance: random.Random) -> None:
-    """Let a waiter delete its key, while its lease runs out."""
-    lease_id = cluster.grant(chance.choice(TTLS_S))
+def dropped_out(cluster: FakeCluster, rng: random.Random) -> None:
+    """Queue a waiter that deletes its key and lets its lease expire."""
+    lease_id = cluster.grant(rng.choice(TTLS_S))
     key = b"/l/orders/%x" % lease_id
     cluster.put(key, lease_id=lease_id)
-    cluster.at(START + chance.uniform(0, 2), lambda: cluster.delete(key))
+    cluster.at(START + rng.uniform(0, 2), lambda: cluster.delete(key))
 
 
 ENDS = pytest.mark.parametrize("ends", [idle, new, waiter, dropped_out])
@@ -74,45 +72,44 @@ Ends = Callable[[FakeCluster, random.Random], None]
 @pytest.mark.slow
 @ENDS
 @pytest.mark.parametrize("sessions", [True, False])
-def test_the_end_of_a_lease_takes_at_most_five_look_ups(ends: Ends, *, sessions: bool) -> None:
-    """Whenever other leases' look-ups are due, with which it is sent a moment early. Fault C2."""
+def test_expiring_lease_takes_at_most_five_lookups(ends: Ends, *, sessions: bool) -> None:
+    """The limit must hold even when a lookup is sent early to join a batch."""
 
-    async def story(chance: random.Random) -> Counter[LeaseId]:
+    async def scenario(rng: random.Random) -> Counter[LeaseId]:
         clock = FakeClock()
         cluster = CountingCluster(clock)
         take(cluster, b"orders")
         for _ in range(20):
-            ends(cluster, chance)
+            ends(cluster, rng)
         await scan(replace(SCAN, sessions=sessions), ScanEnvironment(cluster, clock))
         return cluster.asked
 
     for seed in range(12):
-        assert max(run(story(chances(seed))).values()) <= 5
+        assert max(run(scenario(seeded_rng(seed))).values()) <= 5
 
 
 @ENDS
-def test_a_hundred_ends_at_once_take_five_look_ups_each(ends: Ends) -> None:
-    """And the scan's one renewed holder takes three. Fault C2."""
+def test_hundred_simultaneous_expiries_take_at_most_five_lookups_each(ends: Ends) -> None:
+    """The one kept-alive holder accounts for the other three lookups."""
 
-    def layout(cluster: FakeCluster) -> None:
+    def setup(cluster: FakeCluster) -> None:
         take(cluster, b"orders")
         for _ in range(AT_ONCE):
-            ends(cluster, chances(1))
+            ends(cluster, seeded_rng(1))
 
-    (only,) = counted(layout, SCAN)
+    (only,) = counted(setup, SCAN)
 
     assert only.lookups <= 3 + 5 * AT_ONCE
     assert only.report.lookups == only.lookups
 
 
-def test_without_sessions_keyless_leases_cost_nothing() -> None:
-    """`--no-sessions` looks up the leases of locks only."""
+def test_no_sessions_flag_skips_lookups_of_keyless_leases() -> None:
 
-    def layout(cluster: FakeCluster) -> None:
+    def setup(cluster: FakeCluster) -> None:
         take(cluster, b"orders")
         for _ in range(AT_ONCE):
-            idle(cluster, chances(1))
+            idle(cluster, seeded_rng(1))
 
-    only: Counted = counted(layout, replace(SCAN, sessions=False))[0]
+    only: Counted = counted(setup, replace(SCAN, sessions=False))[0]
 
     assert only.lookups == 3

@@ -1,4 +1,4 @@
-"""What a scan says where clients have ended, or lose track of their leases."""
+"""Tests for clients that have died or lost track of their leases."""
 
 from __future__ import annotations
 
@@ -19,24 +19,24 @@ WEB = b"/services/web/10.0.0.1:80"
 ADDRESS = b'{"Op":0,"Addr":"10.0.0.1:80"}'
 
 
-def scanned(happens: Callable[[FakeCluster], None]) -> Report:
-    """Scan while something happens."""
+def scanned(setup: Callable[[FakeCluster], None]) -> Report:
+    """Scan a fake cluster 30s after `setup` has prepared it."""
 
-    async def story() -> Report:
+    async def scenario() -> Report:
         clock = FakeClock()
         cluster = FakeCluster(clock)
-        happens(cluster)
+        setup(cluster)
         await clock.sleep(30.0)
         request = ScanRequest(
             prefixes=(b"/l/", b"/services/"), policy=Policy(), window_s=60.0, sessions=True
         )
         return await scan(request, ScanEnvironment(cluster, clock))
 
-    return run(story())
+    return run(scenario())
 
 
 def attempt(cluster: FakeCluster, ttl_s: int, *, is_renewed: bool) -> None:
-    """Ask for the lock, and release it after two seconds if the client is there."""
+    """Queue for the lock, and leave after 2s if the client is alive."""
     lease_id = cluster.session(ttl_s) if is_renewed else cluster.grant(ttl_s)
     cluster.put(b"/l/q/%x" % lease_id, lease_id=lease_id)
     if is_renewed:
@@ -44,22 +44,20 @@ def attempt(cluster: FakeCluster, ttl_s: int, *, is_renewed: bool) -> None:
 
 
 def attempts(cluster: FakeCluster, ttl_s: int, *, is_renewed: bool) -> None:
-    """Let one client come each second."""
+    """Schedule one client per second."""
     for second in range(120):
         come = partial(attempt, cluster, ttl_s, is_renewed=is_renewed)
         cluster.at(START + second, come)
 
 
-def test_a_queue_that_moves_only_because_leases_end() -> None:
-    """Each client has ended when it gets the lock."""
+def test_queue_that_advances_only_by_expiry_is_blocked() -> None:
     report = scanned(partial(attempts, ttl_s=5, is_renewed=False))
 
-    assert [each.kind for each in report.findings] == [VerdictKind.BLOCKED_QUEUE]
+    assert [finding.kind for finding in report.findings] == [VerdictKind.BLOCKED_QUEUE]
     assert report.watched_s < 30.0
 
 
-def test_a_key_without_a_lease_beside_it_is_not_looked_up() -> None:
-    """It blocks another queue, and there is no lease that could be gone."""
+def test_leaseless_key_in_another_queue_is_not_dangling() -> None:
 
     def beside(cluster: FakeCluster) -> None:
         attempts(cluster, 5, is_renewed=False)
@@ -68,18 +66,17 @@ def test_a_key_without_a_lease_beside_it_is_not_looked_up() -> None:
         lease_id = cluster.session(10)
         cluster.put(b"/l/other/%x" % lease_id, lease_id=lease_id)
 
-    kinds = {each.kind for each in scanned(beside).findings}
+    kinds = {finding.kind for finding in scanned(beside).findings}
 
     assert VerdictKind.DANGLING not in kinds
 
 
-def test_a_queue_whose_holders_release_is_healthy() -> None:
-    """However busy it is."""
+def test_busy_queue_whose_holders_release_has_no_findings() -> None:
     assert scanned(partial(attempts, ttl_s=5, is_renewed=True)).findings == ()
 
 
-def write_anew(cluster: FakeCluster, *, revokes: bool) -> None:
-    """Write a registration each second, each time with a new lease of an hour."""
+def rewrite_with_new_leases(cluster: FakeCluster, *, revokes: bool) -> None:
+    """Rewrite a registration every second, each time with a new one-hour lease."""
     leases = []
 
     def write() -> None:
@@ -92,28 +89,25 @@ def write_anew(cluster: FakeCluster, *, revokes: bool) -> None:
         cluster.at(START - 600.0 + second, write)
 
 
-def test_leases_that_one_key_leaves_behind() -> None:
-    """A client that takes a new lease for each write, and revokes none."""
-    report = scanned(partial(write_anew, revokes=False))
+def test_new_lease_per_write_without_revoke_is_a_long_ttl_finding() -> None:
+    report = scanned(partial(rewrite_with_new_leases, revokes=False))
 
     (finding,) = report.findings
     assert finding.kind is VerdictKind.LONG_TTL
     assert isinstance(finding.evidence[0], LeasesLeftBehind)
 
 
-def test_leases_that_are_revoked_after_each_write() -> None:
-    """The same client, but for that."""
-    assert scanned(partial(write_anew, revokes=True)).findings == ()
+def test_new_lease_per_write_with_revoke_has_no_findings() -> None:
+    assert scanned(partial(rewrite_with_new_leases, revokes=True)).findings == ()
 
 
-def test_a_registration_that_ends_while_it_is_watched() -> None:
-    """Its process was killed a moment ago: that is no health."""
+def test_registration_of_killed_process_is_expiring() -> None:
 
     def killed(cluster: FakeCluster) -> None:
         lease_id = cluster.session(10)
         cluster.put(WEB, ADDRESS, lease_id)
         cluster.at(START + 24.0, lambda: cluster.stop_renewing(lease_id))
 
-    (found,) = scanned(killed).all_locks
+    (lock,) = scanned(killed).all_locks
 
-    assert found.verdict.kind is VerdictKind.EXPIRING
+    assert lock.verdict.kind is VerdictKind.EXPIRING

@@ -1,4 +1,4 @@
-"""How much memory a large scan takes for each lock: 100,000 have to fit into 200 MB, all in all."""
+"""Tests for memory use per lock: a scan of 100,000 locks must fit in 200 MB."""
 
 from __future__ import annotations
 
@@ -20,36 +20,34 @@ from tests.support.eventually import run
 from tests.support.fakes.cluster import FakeClock, FakeCluster
 
 COUNT = 4_500
-"""So many that fixed costs, and the 2,000 freed tuples that Python keeps, do not count."""
+"""Large enough that fixed costs and Python's free list of 2,000 tuples are negligible."""
 
 MAX_BYTES_PER_LOCK = 1_300
 """
-At the peak of a scan, over and above the keys themselves, which take some 250 bytes each.
+Peak memory per lock, excluding the keys themselves (about 250 bytes each).
 
-Python with grpc and rich takes 60 MB, so 1,400 bytes for each lock are what there is.
+Python with grpc and rich takes 60 MB, which leaves 1,400 bytes per lock.
 """
 
 MAX_BYTES_PER_WAITER = 700
 
 MAX_BYTES_PER_ROW = 150
-"""JSON is written piece by piece: what that adds to the scan's own peak for each lock."""
+"""Extra memory per lock for writing JSON, which is streamed."""
 
 
-class _Nobody(TextIOBase):
-    """Takes progress, and text, and keeps nothing."""
+class _NullSink(TextIOBase):
+    """Discards progress updates and text."""
 
     encoding = "utf-8"
 
-    def update(self, progress: ScanProgress) -> None:
-        """Take no notice."""
+    def update(self, progress: ScanProgress) -> None: ...
 
     def write(self, text: str) -> int:
-        """Throw it away."""
         return len(text)
 
 
 def snapshot(key: Callable[[int, int], bytes], keys: int = COUNT) -> tuple[Report, int]:
-    """Look once at so many keys, each on a lease; and tell the bytes at the peak for each key."""
+    """Scan `keys` leased keys once; return the report and the peak bytes per key."""
     if keys == COUNT:
         snapshot(key, 10)  # loads modules, and what a measurement of coverage keeps for each
     clock = FakeClock()
@@ -70,10 +68,10 @@ def snapshot(key: Callable[[int, int], bytes], keys: int = COUNT) -> tuple[Repor
 
 
 def added_by_json(report: Report) -> int:
-    """Tell the bytes for each key that writing takes on top of what there is."""
+    """Return the extra bytes per key that writing the report as JSON takes."""
     tracemalloc.reset_peak()
     before, _ = tracemalloc.get_traced_memory()
-    write_document(report, cast("TextIO", _Nobody()))
+    write_document(report, cast("TextIO", _NullSink()))
     _, peak = tracemalloc.get_traced_memory()
     return (peak - before) // COUNT
 
@@ -86,8 +84,7 @@ def _stop_tracing() -> Iterator[None]:
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)  # coverage and tracemalloc together are slow
-def test_a_lock_takes_little_memory() -> None:
-    """Neither traces, names nor equal evidence are kept for each lock; JSON keeps nothing."""
+def test_memory_per_lock_stays_within_budget() -> None:
     report, peak = snapshot(lambda number, lease: b"/large/job-%06d/%x" % (number, lease))
     assert len(report.all_locks) == COUNT
     assert peak < MAX_BYTES_PER_LOCK
@@ -95,8 +92,8 @@ def test_a_lock_takes_little_memory() -> None:
 
 
 @pytest.mark.slow
-def test_a_waiter_takes_little_memory() -> None:
-    """A queue is written piece by piece as well, though it is one lock."""
+def test_memory_per_waiter_stays_within_budget() -> None:
+    """JSON output must also stream the queue of a single lock."""
     report, peak = snapshot(lambda _, lease: b"/large/job/%x" % lease)
     assert len(report.all_locks[0].lock.waiters) == COUNT - 1
     assert peak < MAX_BYTES_PER_WAITER

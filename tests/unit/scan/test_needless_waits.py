@@ -1,4 +1,4 @@
-"""A scan answers as soon as nothing that it waits for can change the answer."""
+"""Tests that a scan finishes as soon as more sampling cannot change the result."""
 
 from __future__ import annotations
 
@@ -21,71 +21,70 @@ from tests.unit.scan.test_continuous_scan import observed
 from tests.unit.scan.test_progress import leaked, watched
 from tests.unit.scan.test_single_scan import REQUEST, leak, lock, scanned, with_limit
 
-AT_ONCE_S = 0.1
+IMMEDIATE_S = 0.1
 LISTED_TWICE_S = 1.2
-"""A second list of the leases shows whether sessions come one after the other."""
+"""Time for a second lease list, which shows whether new sessions keep appearing."""
 
 
 def sessions_pile_up(cluster: FakeCluster) -> None:
-    """Open a session each second and forget it, since a minute ago."""
+    """Leak one session per second, starting a minute before the scan."""
     for number in range(180):
         cluster.at(START + number, lambda: cluster.session(60))
     cluster._clock.advance(60.0)
 
 
 def beside_a_lock(cluster: FakeCluster) -> None:
-    """Let sessions pile up, and hold a lock below /l/."""
+    """Leak sessions and hold a lock under /l/."""
     leak(cluster)
     sessions_pile_up(cluster)
 
 
-def below(*prefixes: bytes) -> ScanRequest:
+def with_prefixes(*prefixes: bytes) -> ScanRequest:
     return replace(REQUEST, prefixes=prefixes)
 
 
 @pytest.mark.parametrize("prefixes", [(b"l/",), (b"l/", b"/free/")])
-def test_a_mistyped_prefix_is_told_at_once(prefixes: tuple[bytes, ...]) -> None:
-    """Whatever else happens in the cluster: the user wanted to know about other keys."""
-    report = scanned(beside_a_lock, below(*prefixes))
+def test_mistyped_prefix_is_reported_immediately(prefixes: tuple[bytes, ...]) -> None:
+    report = scanned(beside_a_lock, with_prefixes(*prefixes))
 
-    assert [each.similar for each in report.similar_prefixes] == [b"/l/"]
-    assert report.watched_s < AT_ONCE_S
+    assert [hint.similar for hint in report.similar_prefixes] == [b"/l/"]
+    assert report.watched_s < IMMEDIATE_S
     assert report.findings == ()
     assert not report.lists_sessions
 
 
-def test_a_mistyped_prefix_does_not_end_the_watch_of_others() -> None:
-    """The locks below the other prefix are judged, and the hint is there, too."""
+def test_mistyped_prefix_does_not_stop_scan_of_other_prefixes() -> None:
 
     def contended(cluster: FakeCluster) -> None:
         leak(cluster)
         leak(cluster)
 
-    report = scanned(contended, below(b"l/", b"/l/"))
+    report = scanned(contended, with_prefixes(b"l/", b"/l/"))
 
-    assert [each.kind for each in report.findings] == [VerdictKind.SUSPECTED_LEAK]
-    assert [each.prefix for each in report.similar_prefixes] == [b"l/"]
+    assert [finding.kind for finding in report.findings] == [VerdictKind.SUSPECTED_LEAK]
+    assert [hint.prefix for hint in report.similar_prefixes] == [b"l/"]
 
 
 CHECK = replace(REQUEST, window_s=0.0, mode=ScanMode.CHECK)
 
 
-def test_a_watch_waits_for_the_first_key() -> None:
-    """Somebody who watches a prefix before the service starts sees its first lock."""
+def test_continuous_scan_of_empty_prefix_sees_first_lock() -> None:
 
     def setting(cluster: FakeCluster) -> None:
         leak(cluster)
         cluster.at(START + 5.0, lambda: leak(cluster, b"l/first"))
 
-    *_, last = observed(setting, 10.0, request=below(b"l/"))
+    *_, last = observed(setting, 10.0, request=with_prefixes(b"l/"))
 
     assert last.report is not None
-    assert [each.lock.name for each in last.report.all_locks] == [b"l/first"]
+    assert [lock_report.lock.name for lock_report in last.report.all_locks] == [b"l/first"]
 
 
 @pytest.mark.parametrize("request_", [CHECK, replace(REQUEST, all_sessions=True)])
-def test_sessions_matter_to_checks_and_revocations(request_: ScanRequest) -> None:
-    """The next check needs the look-ups, and a revocation of sessions needs no prefix."""
+def test_check_and_all_sessions_sample_sessions_despite_mistyped_prefix(
+    request_: ScanRequest,
+) -> None:
+    """The next check needs these samples, and revoking sessions needs no prefix."""
     report = scanned(beside_a_lock, replace(request_, prefixes=(b"l/",)))
 
     assert report.similar_prefixes
@@ -93,33 +92,35 @@ def test_sessions_matter_to_checks_and_revocations(request_: ScanRequest) -> Non
     assert len(report.sessions) >= 60
 
 
-def test_sessions_that_pile_up_are_found_without_a_lock() -> None:
-    """A service that opens them without end leaves its lock free most of the time."""
-    report = scanned(sessions_pile_up, below(b"/free/"))
+def test_session_leak_is_found_under_empty_prefix() -> None:
+    """A service that leaks sessions may leave its lock free most of the time."""
+    report = scanned(sessions_pile_up, with_prefixes(b"/free/"))
 
-    assert [each.kind for each in report.findings] == [VerdictKind.LEAKED_SESSION]
+    assert [finding.kind for finding in report.findings] == [VerdictKind.LEAKED_SESSION]
     assert report.empty_prefixes == (b"/free/",)
 
 
 def registrations(cluster: FakeCluster) -> None:
-    """Renew keys that can be locks or not."""
+    """Register kept-alive keys that may or may not be locks."""
     for number in range(4):
         cluster.put(b"/l/node%d" % number, b"10.0.0.1:80", lease_id=cluster.session(60))
 
 
 @pytest.mark.parametrize(("setting", "prefix"), [(registrations, b"/l/"), (leak, b"/l/orders/1")])
-def test_keys_that_cannot_be_judged_are_not_waited_for(
+def test_unclassifiable_keys_do_not_prolong_scan(
     setting: Callable[[FakeCluster], object], prefix: bytes
 ) -> None:
-    """Neither their kind nor the rest of a queue that the prefix cuts shows in renewals."""
-    report = scanned(setting, below(prefix))
+    """Renewals reveal neither a key's kind nor the part of a queue outside the prefix."""
+    report = scanned(setting, with_prefixes(prefix))
 
-    assert {each.verdict.kind for each in report.all_locks} == {VerdictKind.UNDETERMINED}
-    assert report.watched_s < AT_ONCE_S
+    assert {lock_report.verdict.kind for lock_report in report.all_locks} == {
+        VerdictKind.UNDETERMINED
+    }
+    assert report.watched_s < IMMEDIATE_S
 
 
-def test_two_keyless_leases_delay_the_answer_by_a_second_list_only() -> None:
-    """Sessions between two locks are normal: the last list shows that no others come."""
+def test_two_keyless_leases_cost_only_a_second_lease_list() -> None:
+    """A few keyless sessions are normal; the second list shows that they do not grow."""
 
     def setting(cluster: FakeCluster) -> None:
         registrations(cluster)
@@ -128,12 +129,11 @@ def test_two_keyless_leases_delay_the_answer_by_a_second_list_only() -> None:
 
     report = scanned(setting)
 
-    assert AT_ONCE_S < report.watched_s < LISTED_TWICE_S
+    assert IMMEDIATE_S < report.watched_s < LISTED_TWICE_S
     assert len(report.sessions) == 2
 
 
-def test_a_limit_is_waited_for_only_while_its_hold_lasts() -> None:
-    """A healthy worker gives its lock back: that hold never exceeds its limit."""
+def test_scan_stops_waiting_for_max_hold_once_lock_is_released() -> None:
 
     def setting(cluster: FakeCluster) -> None:
         key = lock(cluster, b"/l/job", cluster.session(10))
@@ -146,17 +146,17 @@ def test_a_limit_is_waited_for_only_while_its_hold_lasts() -> None:
 
 
 @pytest.mark.parametrize("seconds", [0.5, 3.0, 15.0])
-def test_enter_ends_the_run_at_once(seconds: float) -> None:
-    """Without a renewal in doubt, the raft term needs no confirmation."""
+def test_enter_ends_scan_immediately(seconds: float) -> None:
+    """With no unconfirmed renewal, the raft term does not need to be checked again."""
     _, report = watched(leaked, enter_at_s=seconds)
 
-    assert seconds <= report.watched_s < seconds + AT_ONCE_S
+    assert seconds <= report.watched_s < seconds + IMMEDIATE_S
 
 
-def world(
+def mixed_cluster(
     ttls: list[int], crashed: list[int], pool: int, kinds: list[bytes]
 ) -> Callable[[FakeCluster], None]:
-    """Return a setting of leaked locks, dead holders, idle sessions and other keys."""
+    """Return a setup with leaked locks, dead holders, idle sessions and other keys."""
 
     def setting(cluster: FakeCluster) -> None:
         for number, ttl_s in enumerate(ttls):
@@ -173,7 +173,10 @@ def world(
 
 def findings(report: Report) -> list[tuple[VerdictKind, bytes | None]]:
     return sorted(
-        ((each.kind, each.lock.name if each.lock else None) for each in report.findings),
+        (
+            (finding.kind, finding.lock.name if finding.lock else None)
+            for finding in report.findings
+        ),
         key=str,
     )
 
@@ -186,14 +189,14 @@ def findings(report: Report) -> list[tuple[VerdictKind, bytes | None]]:
     keys=st.lists(st.sampled_from([b"", b"data", b"{}"]), max_size=3),
     max_hold_s=st.sampled_from([math.inf, 5.0, 40.0]),
 )
-def test_an_early_answer_has_the_findings_of_a_late_one(
+def test_early_finish_has_same_findings_as_full_scan(
     ttls: list[int], crashed: list[int], pool: int, keys: list[bytes], max_hold_s: float
 ) -> None:
-    """The long way waits until each session is decided."""
+    """`all_sessions` forces the scan to wait until every session has a verdict."""
     limits = Limits() if max_hold_s == math.inf else Limits(max_hold_s=max_hold_s)
     request = replace(REQUEST, policy=Policy(overrides=limits))
-    setting = world(ttls, crashed, pool, keys)
+    setting = mixed_cluster(ttls, crashed, pool, keys)
     early, late = scanned(setting, request), scanned(setting, replace(request, all_sessions=True))
 
     assert findings(early) == findings(late)
-    assert early.watched_s <= late.watched_s + AT_ONCE_S
+    assert early.watched_s <= late.watched_s + IMMEDIATE_S

@@ -1,4 +1,4 @@
-"""What a scan says of a lock's own past is true, whatever that past was."""
+"""Tests that the evidence about a lock's previous holds is true for any history."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ NAME = b"/l/q"
 
 
 class TrueHold(NamedTuple):
-    """One hold as it was."""
+    """The ground truth for one hold."""
 
     hold: Hold
     began: int
@@ -36,16 +36,15 @@ class TrueHold(NamedTuple):
 
 
 class World:
-    """A cluster whose writes have times, with a lock that is taken and released."""
+    """A fake cluster that records the time of every revision."""
 
     def __init__(self) -> None:
-        """Start with a cluster that was never written."""
         self.clock = FakeClock()
         self.cluster = FakeCluster(self.clock)
         self.at = {1: self.clock.now()}
         self.marks: list[RevisionTime] = []
         self.said: Evidence | None = None
-        """What the last scan says of the lock's past."""
+        """The last scan's evidence about the lock's previous holds."""
 
     def wait(self, seconds: float) -> None:
         """Let time pass."""
@@ -58,7 +57,7 @@ class World:
             self.put(b"/noise")
 
     def put(self, key: bytes) -> None:
-        """Write a key; one in the queue ends in its lease, as Go's do."""
+        """Write a key. A queue key gets the lease whose ID ends its name, as in a Go mutex."""
         lease = NO_LEASE
         if key.startswith(NAME):
             lease = self.cluster.grant(10**9, int(key.rpartition(b"/")[2], 16))
@@ -71,7 +70,7 @@ class World:
         self.at.setdefault(self.cluster.revision, self.clock.now())
 
     def mark(self) -> None:
-        """Let a run see the revision."""
+        """Record the current revision and time, as a run would."""
         now = self.clock.now()
         self.marks.append(
             RevisionTime(asked_at=now, answered_at=now, revision=self.cluster.revision)
@@ -80,7 +79,9 @@ class World:
     async def scan(
         self, writes: int, compacts_after_s: float | None = None
     ) -> tuple[EarlierHolds | None, int]:
-        """Watch the lock for a minute, then read its past; etcd may be compacted meanwhile."""
+        """
+        Sample the lock for a minute, then read its previous holds, optionally during a compaction.
+        """
         first = await self.cluster.keys(b"/l/")
         self.noise(writes, 60.0)
         last = await self.cluster.keys(b"/l/")
@@ -94,13 +95,13 @@ class World:
         marks = [*self.marks, *map(_mark, (first, last))]
         if compacts_after_s is not None:
             self.cluster.at(self.clock.now() + compacts_after_s, self.cluster.compact)
-        found = await EarlierHoldsReader(self.cluster, self.clock).read([prefix], marks)
-        self.said = next((each for lock, each in found.items() if lock.name == NAME), None)
+        evidence = await EarlierHoldsReader(self.cluster, self.clock).read([prefix], marks)
+        self.said = next((item for lock, item in evidence.items() if lock.name == NAME), None)
         return self.said if isinstance(self.said, EarlierHolds) else None, last.revision
 
     def holds(self, now: int) -> list[TrueHold]:
-        """Replay every write, and return who was first in the queue and when."""
-        found: list[TrueHold] = []
+        """Replay every write and return the true sequence of holds."""
+        true_holds: list[TrueHold] = []
         standing: dict[bytes, int] = {}
         by_revision: dict[int, list[tuple[bytes, int | None]]] = {}
         for revision, key, written in self.cluster._log:
@@ -116,15 +117,21 @@ class World:
             holder = Hold(first[1], first[0]) if first else None
             if current and current[0] != holder:
                 began = current[1]
-                found.append(
+                true_holds.append(
                     TrueHold(current[0], began, revision, self.at[began], self.at[revision])
                 )
                 current = None
             if holder and current is None:
                 current = holder, revision
         assert current
-        found.append(TrueHold(current[0], current[1], now, self.at[current[1]], self.clock.now()))
-        return [each for each in found if each.hold.key.count(b"/") == NAME.count(b"/") + 1]
+        true_holds.append(
+            TrueHold(current[0], current[1], now, self.at[current[1]], self.clock.now())
+        )
+        return [
+            true_hold
+            for true_hold in true_holds
+            if true_hold.hold.key.count(b"/") == NAME.count(b"/") + 1
+        ]
 
 
 def _mark(keys: KeySnapshot) -> RevisionTime:
@@ -133,8 +140,8 @@ def _mark(keys: KeySnapshot) -> RevisionTime:
     )
 
 
-def random_past(world: World, random: Random) -> None:
-    """Let clients come, wait, give up, hold and release, while etcd is written in bursts."""
+def random_history(world: World, random: Random) -> None:
+    """Let clients queue, give up, hold and release, amid bursts of unrelated writes."""
     queue: list[bytes] = []
     for number in range(random.choice([3, 40, 150])):
         world.wait(random.expovariate(1) * random.choice([0.01, 1, 300]))
@@ -145,7 +152,7 @@ def random_past(world: World, random: Random) -> None:
             world.cluster.compact()
         if queue and random.random() < 0.5:
             world.delete(queue.pop(0 if random.random() < 0.8 else -1))
-        else:  # now and then one that locks /l/q/eu, which keeps /l/q out, too
+        else:  # Occasionally lock /l/q/eu, which also blocks /l/q.
             below = b"/eu" if random.random() < 0.1 else b""
             queue.append(NAME + below + b"/%x" % (0x1000 + number))
             world.put(queue[-1])
@@ -158,42 +165,43 @@ def random_past(world: World, random: Random) -> None:
 
 @examples(60)
 @given(st.integers(0, 10**9))
-def test_no_statement_is_false(seed: int) -> None:
-    """Each bound holds for all holds of a random past, also for those that no look met."""
+def test_reported_bounds_are_true_for_any_random_history(seed: int) -> None:
     random, world = Random(seed), World()  # noqa: S311 - a test needs no secrets
-    random_past(world, random)
-    found, now = asyncio.run(
+    random_history(world, random)
+    previous, now = asyncio.run(
         world.scan(random.choice([1, 30, 500]), random.choice([None, None, 0.005, 0.03]))
     )
     assert world.cluster.old_reads <= 2 * (MAX_READS + 2)  # of /l/q and /l/q/eu
-    if found is None:
+    if previous is None:
         return
     *earlier, this = world.holds(now)
-    looked_at = [each for each in earlier if each.ended > now - found.this_at_least - found.writes]
+    covered = [
+        hold for hold in earlier if hold.ended > now - previous.this_at_least - previous.writes
+    ]
 
-    assert found.met <= len(looked_at)
-    assert found.this_at_least <= now - this.began
-    assert found.this_at_least_s <= this.ended_at - this.began_at + 1e-6
-    lengths = [each.ended - each.began for each in looked_at]
-    assert max(lengths, default=0) <= found.longest_at_most
-    assert max((each.writes for each in found.latest), default=0) <= max(lengths, default=0)
-    assert found.alike <= sum(each >= now - this.began for each in lengths)
-    seconds = [each.ended_at - each.began_at for each in looked_at]
-    assert found.longest_at_least_s <= max(seconds, default=0) + 1e-6
-    if found.longest_at_most_s is not None:
-        assert max(seconds, default=0) <= found.longest_at_most_s + 1e-6
-    if found.since_at is not None:  # whatever ended since then was looked at
-        assert all(each in looked_at for each in earlier if each.ended_at > found.since_at + 1e-6)
+    assert previous.met <= len(covered)
+    assert previous.this_at_least <= now - this.began
+    assert previous.this_at_least_s <= this.ended_at - this.began_at + 1e-6
+    lengths = [hold.ended - hold.began for hold in covered]
+    assert max(lengths, default=0) <= previous.longest_at_most
+    assert max((each.writes for each in previous.latest), default=0) <= max(lengths, default=0)
+    assert previous.alike <= sum(length >= now - this.began for length in lengths)
+    seconds = [hold.ended_at - hold.began_at for hold in covered]
+    assert previous.longest_at_least_s <= max(seconds, default=0) + 1e-6
+    if previous.longest_at_most_s is not None:
+        assert max(seconds, default=0) <= previous.longest_at_most_s + 1e-6
+    if previous.since_at is not None:  # Every hold that ended since then must be covered.
+        assert all(hold in covered for hold in earlier if hold.ended_at > previous.since_at + 1e-6)
 
 
 @pytest.mark.parametrize(
     ("is_compacted", "said"), [(False, None), (True, PastUnread(WhyUnread.COMPACTED))]
 )
-def test_only_a_compaction_hides_the_past(
+def test_previous_holds_are_unreadable_only_after_compaction(
     is_compacted: bool,  # noqa: FBT001 - a parameter of the test
     said: Evidence | None,
 ) -> None:
-    """The first key that an etcd ever had has no past."""
+    """The first key ever written has no previous holds, which is not a gap."""
     world = World()
     if is_compacted:
         world.noise(9)
@@ -207,34 +215,32 @@ def test_only_a_compaction_hides_the_past(
 
 
 def jobs(world: World, number: int, for_s: float, writes: int) -> None:
-    """Hold the lock again and again, always with somebody who waits."""
+    """Run `number` consecutive holds, always with a waiter queued."""
     world.put(NAME + b"/1000")
-    for each in range(number):
-        world.put(NAME + b"/%x" % (0x1001 + each))
+    for index in range(number):
+        world.put(NAME + b"/%x" % (0x1001 + index))
         world.noise(writes, for_s)
-        world.delete(NAME + b"/%x" % (0x1000 + each))
+        world.delete(NAME + b"/%x" % (0x1000 + index))
     world.put(NAME + b"/ffff")
 
 
-def test_equal_jobs_are_usual() -> None:
-    """The present job has lasted for as long as those before it, or shorter."""
+def test_hold_as_long_as_previous_ones_is_usual() -> None:
     world = World()
     jobs(world, 6, 100.0, 200)
 
-    found, _ = asyncio.run(world.scan(120))
+    previous, _ = asyncio.run(world.scan(120))
 
-    assert found
-    assert found.alike >= 3
+    assert previous
+    assert previous.alike >= 3
 
 
-def test_one_long_hold_after_short_ones_is_not() -> None:
-    """Each earlier hold ended within a few writes."""
+def test_long_hold_after_short_ones_is_unusual() -> None:
     world = World()
     jobs(world, 50, 1.0, 5)
     world.noise(1000, 300.0)
 
-    found, _ = asyncio.run(world.scan(200))
+    previous, _ = asyncio.run(world.scan(200))
 
-    assert found
-    assert found.alike == 0
-    assert found.longest_at_most * 3 <= found.this_at_least
+    assert previous
+    assert previous.alike == 0
+    assert previous.longest_at_most * 3 <= previous.this_at_least

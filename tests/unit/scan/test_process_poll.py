@@ -1,4 +1,4 @@
-"""Data sources beside a scan: polled at both ends, and never in its way."""
+"""Tests for process sources, which are polled at both ends of a scan without delaying it."""
 
 from __future__ import annotations
 
@@ -25,34 +25,32 @@ from tests.unit.scan.test_single_scan import REQUEST, leak
 
 
 class FakeSource:
-    """Says what it was told to, at the clock's moment; takes its time."""
+    """A source that returns canned data after a delay and records when it was polled."""
 
     name = "fake source"
 
     def __init__(self, clock: FakeClock, says: Sequence[ProcessData], takes_s: float = 0.5) -> None:
-        """Say the first thing first, and the last thing at the end."""
+        """Return the first item of `says` at the start of the scan, and the last at the end."""
         self.polled_at: list[tuple[float, bool]] = []
         self._clock = clock
-        self._says = says
+        self._responses = says
         self._takes_s = takes_s
 
     async def poll(self, *, is_last: bool) -> ProcessData:
-        """Say it."""
         self.polled_at.append((self._clock.now() - START, is_last))
         await self._clock.sleep(self._takes_s)
-        return self._says[-1 if is_last else 0]
+        return self._responses[-1 if is_last else 0]
 
 
 class Scanned:
-    """A scan of a leaked lock, with a source."""
+    """The result of scanning a leaked lock with a `FakeSource`."""
 
     def __init__(
         self, *, window_s: float = 60.0, takes_s: float = 0.5, stop_at: float | None = None
     ) -> None:
-        """Scan."""
-        self.report: Report = run(self._story(window_s, takes_s, stop_at))
+        self.report: Report = run(self._scan(window_s, takes_s, stop_at))
 
-    async def _story(self, window_s: float, takes_s: float, stop_at: float | None) -> Report:
+    async def _scan(self, window_s: float, takes_s: float, stop_at: float | None) -> Report:
         clock = FakeClock()
         cluster = FakeCluster(clock)
         self.lease = leak(cluster)
@@ -80,44 +78,45 @@ class Scanned:
 
 
 class BrokenSource:
-    """Fails in a way that nobody has foreseen, or says what makes no sense."""
+    """A source that raises an unexpected exception or returns malformed data."""
 
     name = "broken source"
 
     def __init__(self, says: Any) -> None:
-        """Raise what it says, or return it."""
-        self._says = says
+        """Raise `says` if it is an exception; otherwise return it."""
+        self._responses = says
 
     async def poll(self, *, is_last: bool) -> ProcessData:  # noqa: ARG002 - both ends are alike
-        """Break."""
-        if isinstance(self._says, Exception):
-            raise self._says
-        heard: ProcessData = self._says
-        return heard
+        if isinstance(self._responses, Exception):
+            raise self._responses
+        data: ProcessData = self._responses
+        return data
 
 
 def scanned_with(*sources: ProcessSource) -> Report:
-    """A scan of a leaked lock."""
+    """Scan a leaked lock with the given sources."""
 
-    async def story() -> Report:
+    async def scenario() -> Report:
         clock = FakeClock()
         cluster = FakeCluster(clock)
         leak(cluster)
         return await scan(REQUEST, ScanEnvironment(cluster, clock, sources=sources))
 
-    return run(story())
+    return run(scenario())
 
 
 @pytest.mark.foresees_failures
-def test_a_source_that_breaks_is_not_seen(caplog: pytest.LogCaptureFixture) -> None:
-    """Its failure is named without what it says, which may be secret; the others are heard."""
+def test_failing_source_is_a_gap_and_other_sources_still_count(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    """The gap omits the exception's message, which may contain a secret."""
     process = ProcessSnapshot(name="p", source="p", seen_at=START, counts=goroutine_counts())
-    sound = FakeSource(FakeClock(), (ProcessData(processes=(process,)),), takes_s=0.0)
-    report = scanned_with(BrokenSource(OverflowError("http://bob:s3cret@x")), sound)
+    working = FakeSource(FakeClock(), (ProcessData(processes=(process,)),), takes_s=0.0)
+    report = scanned_with(BrokenSource(OverflowError("http://bob:s3cret@x")), working)
 
     (lock,) = report.all_locks
     assert lock.verdict.kind is VerdictKind.SUSPECTED_LEAK
-    assert [each.name for each in report.processes] == ["p"]
+    assert [snapshot.name for snapshot in report.processes] == ["p"]
     assert report.coverage_gaps == (
         CoverageGap(
             what=SourcePart("broken source"),
@@ -138,16 +137,15 @@ def test_a_source_that_breaks_is_not_seen(caplog: pytest.LogCaptureFixture) -> N
         ProcessData(counters=("a", "b")),  # type: ignore[arg-type]
     ],
 )
-def test_a_source_whose_words_make_no_sense_loses_no_report(says: Any) -> None:
-    """Nor does what fails where the answers are put together."""
+def test_malformed_source_data_is_a_gap_and_report_survives(says: Any) -> None:
     report = scanned_with(BrokenSource(says))
 
     (lock,) = report.all_locks
     assert lock.verdict.kind is VerdictKind.SUSPECTED_LEAK
-    (coverage_gaps,) = report.coverage_gaps
-    assert (coverage_gaps.what, coverage_gaps.is_failure) == (Part.OTHER_SOURCES, False)
-    assert isinstance(coverage_gaps.why, str)
-    assert coverage_gaps.why.startswith("internal error: ")
+    (gap,) = report.coverage_gaps
+    assert (gap.what, gap.is_failure) == (Part.OTHER_SOURCES, False)
+    assert isinstance(gap.why, str)
+    assert gap.why.startswith("internal error: ")
 
 
 def _counters(read_at: float) -> MemberCounters:
@@ -165,8 +163,7 @@ def _counters(read_at: float) -> MemberCounters:
     )
 
 
-def test_both_ends_of_the_window() -> None:
-    """A source is polled when the run begins and when all looks are over; it adds to the report."""
+def test_source_is_polled_at_start_and_end_and_adds_evidence() -> None:
     scanned = Scanned()
 
     (first_at, first_is_last), (last_at, last_is_last) = scanned.source.polled_at
@@ -180,8 +177,7 @@ def test_both_ends_of_the_window() -> None:
     assert KeptAliveBy(process="p", kept=1, of=1, saved=False) in lock.verdict.evidence
 
 
-def test_slow_source_delays_no_look() -> None:
-    """A source that takes its time makes the run no different but for its end."""
+def test_slow_source_does_not_delay_sampling() -> None:
     slow, quick = Scanned(takes_s=30.0), Scanned(takes_s=0.0)
 
     assert slow.report.watched_s == quick.report.watched_s
@@ -189,28 +185,27 @@ def test_slow_source_delays_no_look() -> None:
     assert len(slow.report.processes) == 1
 
 
-def test_one_reading_hears_them_too() -> None:
-    """Without a window a process is compared all the same."""
-    assert [each.name for each in Scanned(window_s=0.0).report.processes] == ["p"]
+def test_zero_window_still_polls_sources() -> None:
+    assert [process.name for process in Scanned(window_s=0.0).report.processes] == ["p"]
 
 
-def test_who_asks_to_end_does_not_wait() -> None:
-    """After Ctrl-C nobody is asked any more: what was heard until then is told."""
-    asked = Scanned(stop_at=10.0)
-    assert len(asked.source.polled_at) == 1
-    assert [each.name for each in asked.report.processes] == ["p"]
-    assert asked.report.interrupted == "Ctrl-C"
+def test_interrupt_skips_final_poll_and_keeps_earlier_data() -> None:
+    fast = Scanned(stop_at=10.0)
+    assert len(fast.source.polled_at) == 1
+    assert [process.name for process in fast.report.processes] == ["p"]
+    assert fast.report.interrupted == "Ctrl-C"
 
-    coverage_gaps = Scanned(stop_at=10.0, takes_s=100.0)
-    assert coverage_gaps.report.processes == ()
-    assert coverage_gaps.took_s < 20
+    slow = Scanned(stop_at=10.0, takes_s=100.0)
+    assert slow.report.processes == ()
+    assert slow.took_s < 20
 
 
-def test_ctrl_c_while_the_last_word_is_heard(caplog: pytest.LogCaptureFixture) -> None:
-    """A run that waits for nothing else but a source ends at once, with its report alone."""
+def test_interrupt_during_final_poll_returns_report_without_logging(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     scanned = Scanned(takes_s=40.0, stop_at=70.0)
     gc.collect()
 
     assert caplog.text == ""
-    assert [each.name for each in scanned.report.processes] == ["p"]
+    assert [process.name for process in scanned.report.processes] == ["p"]
     assert scanned.took_s < 75

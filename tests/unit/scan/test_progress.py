@@ -1,4 +1,4 @@
-"""How long a scan takes is known from its beginning, and a user can end it."""
+"""Tests for a scan's duration estimate, its first report, and ending it early."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def leaked(cluster: FakeCluster) -> None:
 
 
 def requests_give_up(cluster: FakeCluster) -> None:
-    """A request a second waits for 2.5 s, gives up, and leaves its session open."""
+    """Start one request per second that waits 2.5s, gives up and leaves its session open."""
     leak(cluster)
 
     def attempt(at: float) -> None:
@@ -52,49 +52,48 @@ def watched(
 ) -> tuple[list[ScanProgress], Report]:
     """Scan some seconds after the leases were granted; return the progress and the report."""
 
-    async def story() -> tuple[list[ScanProgress], Report]:
+    async def scenario() -> tuple[list[ScanProgress], Report]:
         clock, steps, stop = FakeClock(), Steps(), StopRequest()
         cluster = FakeCluster(clock)
         setting(cluster)
         await clock.sleep(phase_s)
         if enter_at_s is not None:
             cluster.at(START + phase_s + enter_at_s, stop.end_watch)
-        return steps.told, await scan(
+        return steps.updates, await scan(
             request, ScanEnvironment(cluster, clock, stop=stop, progress=steps)
         )
 
-    return run(story())
+    return run(scenario())
 
 
 @pytest.mark.parametrize("phase_s", [0.3, 5.0, 11.2, 19.0, 33.7, 47.0])
 @pytest.mark.parametrize(
     ("setting", "request_"), [(leaked, REQUEST), (leaked, LIMITED), (requests_give_up, REQUEST)]
 )
-def test_the_duration_is_known_from_the_beginning(
+def test_progress_predicts_duration_from_the_start(
     setting: Callable[[FakeCluster], None], request_: ScanRequest, phase_s: float
 ) -> None:
     """Each progress report predicts the true duration, to within 10% or 3s."""
-    told, report = watched(setting, phase_s=phase_s, request=request_)
+    updates, report = watched(setting, phase_s=phase_s, request=request_)
     close_s = max(3.0, report.watched_s / 10)
 
-    assert len(told) > 10
-    assert all(abs(each.total_s - report.watched_s) <= close_s for each in told[:-1])
-    assert told == sorted(told, key=lambda each: each.elapsed_s)
+    assert len(updates) > 10
+    assert all(abs(update.total_s - report.watched_s) <= close_s for update in updates[:-1])
+    assert updates == sorted(updates, key=lambda update: update.elapsed_s)
 
 
-def test_a_leak_with_failing_attempts_takes_no_longer() -> None:
-    """Some sessions that attempts left open are enough; later ones are not waited for."""
+def test_session_leak_does_not_prolong_scan() -> None:
+    """A few leaked sessions are proof enough, so the scan does not wait for later ones."""
     _, report = watched(requests_give_up)
 
-    assert {each.kind for each in report.findings} == {
+    assert {finding.kind for finding in report.findings} == {
         VerdictKind.SUSPECTED_LEAK,
         VerdictKind.LEAKED_SESSION,
     }
     assert report.watched_s < 45
 
 
-def test_a_user_ends_the_watch() -> None:
-    """The report has what is known until then, and is not called incomplete."""
+def test_scan_ended_by_user_is_not_marked_interrupted() -> None:
     _, report = watched(leaked, enter_at_s=30.0, phase_s=0.3)
 
     assert 30 <= report.watched_s < 33
@@ -103,8 +102,8 @@ def test_a_user_ends_the_watch() -> None:
     assert report.all_locks[0].holder_trace.renewals == 1
 
 
-class FirstAnswer(Steps):
-    """Also stores when the first report was shown."""
+class FirstReportListener(Steps):
+    """A progress listener that also records when the first report was shown."""
 
     at: float | None = None
 
@@ -113,38 +112,38 @@ class FirstAnswer(Steps):
         self._clock = clock
 
     def show(self, _: Report, __: Sequence[LockEvent]) -> None:
-        """Store the moment of the first report."""
         self.at = self.at or self._clock.now()
 
 
-def test_a_report_knows_no_less_than_what_was_shown_before() -> None:
-    """Where etcd goes away, the watch had the keys until then."""
+def test_outage_keeps_hold_time_seen_by_watch() -> None:
 
-    async def story() -> Report:
+    async def scenario() -> Report:
         clock = FakeClock()
         cluster = FakeCluster(clock)
         leak(cluster)
         gone = ClusterUnreachableError("gone")
         cluster.at(START + 10.0, lambda: setattr(cluster, "unreachable", gone))
-        return await scan(REQUEST, ScanEnvironment(cluster, clock, progress=FirstAnswer(clock)))
+        return await scan(
+            REQUEST, ScanEnvironment(cluster, clock, progress=FirstReportListener(clock))
+        )
 
-    report = run(story())
+    report = run(scenario())
 
     assert report.interrupted == "gone"
     assert 8.0 < report.all_locks[0].held_s <= 10.0
-    assert Part.KEYS_AT_END in [each.what for each in report.coverage_gaps]
+    assert Part.KEYS_AT_END in [gap.what for gap in report.coverage_gaps]
 
 
 OTHERS = 3 * BATCH
 OTHERS_READ_S = OTHERS / TOGETHER / 10
 
 
-def scanned_beside_others(enter_at_s: float | None = None) -> tuple[FirstAnswer, Report]:
-    """Scan one lock beside many leases of other services, which take long to look up."""
+def scanned_beside_others(enter_at_s: float | None = None) -> tuple[FirstReportListener, Report]:
+    """Scan one lock next to many unrelated leases that are slow to look up."""
 
-    async def story() -> tuple[FirstAnswer, Report]:
+    async def scenario() -> tuple[FirstReportListener, Report]:
         clock, stop = FakeClock(), StopRequest()
-        cluster, steps = FakeCluster(clock), FirstAnswer(clock)
+        cluster, steps = FakeCluster(clock), FirstReportListener(clock)
         cluster.latency_s = 0.1
         leak(cluster)
         for number in range(OTHERS):
@@ -155,50 +154,47 @@ def scanned_beside_others(enter_at_s: float | None = None) -> tuple[FirstAnswer,
             REQUEST, ScanEnvironment(cluster, clock, stop=stop, progress=steps)
         )
 
-    return run(story())
+    return run(scenario())
 
 
-def test_leases_of_other_services_do_not_delay_the_first_answer() -> None:
-    """The locks are shown while all other leases are still looked up."""
+def test_unrelated_leases_do_not_delay_first_report() -> None:
     steps, report = scanned_beside_others()
 
     assert steps.at is not None
     assert steps.at - START < OTHERS_READ_S / 2
-    assert steps.told[0].total_s > OTHERS_READ_S * 0.9
+    assert steps.updates[0].total_s > OTHERS_READ_S * 0.9
     assert report.lists_sessions
 
 
-def test_a_user_ends_the_watch_before_all_leases_are_read() -> None:
-    """The report does not claim to know the leases without keys."""
+def test_scan_ended_before_all_leases_are_read_reports_gap() -> None:
     _, report = scanned_beside_others(enter_at_s=OTHERS_READ_S / 3)
 
     assert report.watched_s < OTHERS_READ_S * 0.9
     assert report.interrupted is None
     assert not report.lists_sessions
-    assert [each.why for each in report.coverage_gaps] == [CoverageGapReason.NOT_ALL_READ]
+    assert [gap.why for gap in report.coverage_gaps] == [CoverageGapReason.NOT_ALL_READ]
 
 
 class BusyCluster(FakeCluster):
-    """A cluster whose watch delivers a later event before a mark arrives."""
+    """A cluster whose watch delivers a later event before the revision read returns."""
 
     async def mark(self, prefix: bytes) -> KeySnapshot:
-        """Return a revision that is no longer the last one."""
-        found = await super().mark(prefix)
+        """Return a revision that is already stale."""
+        snapshot = await super().mark(prefix)
         self.put(b"/l/busy")
         await self._clock.sleep(2 * POLL_S)
-        return found
+        return snapshot
 
 
-def test_events_that_overtake_a_mark_do_not_end_a_scan() -> None:
-    """Others write without pause, and the data are the same. Fault A1."""
+def test_events_that_overtake_revision_read_do_not_abort_scan() -> None:
 
-    async def story() -> tuple[FirstAnswer, Report]:
+    async def scenario() -> tuple[FirstReportListener, Report]:
         clock = FakeClock()
-        cluster, steps = BusyCluster(clock), FirstAnswer(clock)
+        cluster, steps = BusyCluster(clock), FirstReportListener(clock)
         leak(cluster)
         return steps, await scan(REQUEST, ScanEnvironment(cluster, clock, progress=steps))
 
-    steps, report = run(story())
+    steps, report = run(scenario())
 
     assert steps.at is not None
     assert report.interrupted is None

@@ -1,4 +1,4 @@
-"""Checks of holders whose work shows on an HTTP page, served by a real server."""
+"""Tests for stall detection through a progress URL, using a real HTTP server."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ ERROR = http(b"stalled", "503 Service Unavailable")
 
 
 def in_turn(*replies: Reply) -> Reply:
-    """Give each answer once, and the last one for ever."""
+    """Send each reply once, then repeat the last one."""
     left: Iterator[Reply] = itertools.chain(replies, itertools.repeat(replies[-1]))
 
     def reply(connection: socket.socket) -> None:
@@ -36,29 +36,30 @@ def in_turn(*replies: Reply) -> Reply:
     return reply
 
 
-def checked(folder: Path, page: Reply, runs: int = 3, max_stall_s: float = 500.0) -> list[Report]:
-    """Check a leaked lock every five minutes, whose holder has a page of its progress."""
+def checked(
+    directory: Path, page: Reply, runs: int = 3, max_stall_s: float = 500.0
+) -> list[Report]:
+    """Check a leaked lock every five minutes, with `page` served at its progress URL."""
     with serving_paths({f"/jobs?token={SECRET}": page}) as server:
         url = f"http://ops:{SECRET}@127.0.0.1:{server.port}/jobs?token={SECRET}"
         rule = Rule(b"/l/", Limits(progress_url=url, max_stall_s=max_stall_s))
         request = replace(ONE_LOOK, policy=Policy(rules=(rule,), is_alerting=True))
-        reports = looks(folder, leak, *[nothing] * (runs - 1), request=request)
+        reports = looks(directory, leak, *[nothing] * (runs - 1), request=request)
         assert len(server.asked) == runs
     return reports
 
 
 def stalled(report: Report) -> list[Verdict]:
-    return [each for each in report.findings if each.kind is VerdictKind.STALLED_HOLDER]
+    return [finding for finding in report.findings if finding.kind is VerdictKind.STALLED_HOLDER]
 
 
-def test_a_page_that_does_not_change_shows_a_stall(tmp_path: Path) -> None:
-    """Three checks, five minutes apart, are ten minutes without progress."""
+def test_unchanged_progress_page_means_stalled_holder(tmp_path: Path) -> None:
     first, second, third = checked(tmp_path, http(b"jobs done: 7"))
 
     assert stalled(first) == stalled(second) == []
     (verdict,) = stalled(third)
     assert (verdict.severity, verdict.confidence) == (Severity.WARNING, Confidence.LIKELY)
-    (evidence,) = (each for each in verdict.evidence if isinstance(each, PageUnchanged))
+    (evidence,) = (item for item in verdict.evidence if isinstance(item, PageUnchanged))
     assert 598.0 < evidence.for_s < 602.0
     assert evidence.url.endswith("/jobs")
 
@@ -71,23 +72,23 @@ def test_a_page_that_does_not_change_shows_a_stall(tmp_path: Path) -> None:
     ],
     ids=["at work", "an error in between"],
 )
-def test_a_page_that_has_changed_shows_none(tmp_path: Path, page: Reply) -> None:
-    """Only successive readings with the same content count; an error is another content."""
+def test_changed_progress_page_means_no_stall(tmp_path: Path, page: Reply) -> None:
+    """Only consecutive identical responses count, and an error counts as a change."""
     assert stalled(checked(tmp_path, page)[-1]) == []
 
 
-def test_an_error_of_the_page_shows_a_stall(tmp_path: Path) -> None:
-    """It is the page's own word; a hold that is younger than the limit has time to begin."""
+def test_progress_page_error_means_stall_once_hold_exceeds_limit(tmp_path: Path) -> None:
+    """A hold younger than the limit gets time to start its work."""
     first, second = checked(tmp_path, ERROR, runs=2, max_stall_s=200.0)
 
     assert stalled(first) == []
     (verdict,) = stalled(second)
-    (evidence,) = (each for each in verdict.evidence if isinstance(each, PageFailed))
+    (evidence,) = (item for item in verdict.evidence if isinstance(item, PageFailed))
     assert evidence.status == 503
 
 
 def never_ends(connection: socket.socket) -> None:
-    """Send one byte now and then, until the other side has gone."""
+    """Send the body one byte at a time until the client disconnects."""
     connection.sendall(b"HTTP/1.1 200 OK\r\n\r\n")
     connection.settimeout(0.05)
     for _ in range(200):
@@ -111,21 +112,19 @@ def never_ends(connection: socket.socket) -> None:
     ],
     ids=["huge", "slow", "redirect", "password", "proxy", "no HTTP"],
 )
-def test_a_page_that_was_not_read_is_a_failure_and_no_verdict(
+def test_unreadable_progress_page_is_a_failure_and_not_a_stall(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, page: Reply, why: str
 ) -> None:
-    """The check is unknown, and says which page and why."""
     monkeypatch.setattr(sources, "PAGE_TIMEOUT_S", 0.5)
     last = checked(tmp_path, page)[-1]
 
     assert stalled(last) == []
-    (coverage_gaps,) = (each for each in last.coverage_gaps if each.what is Part.PROGRESS)
-    assert coverage_gaps.is_failure
-    assert "/jobs: " + why in str(coverage_gaps.why)
+    (gap,) = (item for item in last.coverage_gaps if item.what is Part.PROGRESS)
+    assert gap.is_failure
+    assert "/jobs: " + why in str(gap.why)
 
 
-def test_no_secret_of_the_url_is_shown_or_stored(tmp_path: Path) -> None:
-    """Neither in a report nor in the history, of a page that was read or was not."""
+def test_secrets_in_progress_url_are_neither_reported_nor_stored(tmp_path: Path) -> None:
     reports = [
         *checked(tmp_path, http(b"7")),
         *checked(tmp_path, http(b"", "404 Not Found")),

@@ -1,4 +1,4 @@
-"""Examining only what a revocation names."""
+"""Tests for scanning only the locks and leases named in a `revoke` command."""
 
 from __future__ import annotations
 
@@ -23,25 +23,25 @@ from tests.support.eventually import run
 from tests.support.fakes.cluster import FakeClock, FakeCluster
 from tests.unit.scan.test_single_scan import leak, lock
 
-NO_LEASE_LIKE_IT = LeaseId(0x77)
+UNKNOWN_LEASE = LeaseId(0x77)
 
 
-def examined(
-    setting: Callable[[FakeCluster], LeaseId],
+def scan_targets(
+    setup: Callable[[FakeCluster], LeaseId],
     *names: bytes,
     leases: Callable[[LeaseId], tuple[LeaseId, ...]] = lambda _: (),
     word: Subject | None = None,
 ) -> tuple[Report, LeaseId]:
-    """Examine names and leases in a cluster."""
+    """Scan the named locks and leases; return the report and the lease from `setup`."""
 
-    async def story() -> tuple[Report, LeaseId]:
+    async def scenario() -> tuple[Report, LeaseId]:
         clock = FakeClock()
         cluster = FakeCluster(clock)
-        lease_id = setting(cluster)
+        lease_id = setup(cluster)
         subjects = (
             *(
-                Subject(name=hex_id(each).encode(), lease_id=each, may_be_gone=True)
-                for each in leases(lease_id)
+                Subject(name=hex_id(named_lease).encode(), lease_id=named_lease, may_be_gone=True)
+                for named_lease in leases(lease_id)
             ),
             *(Subject(name=name) for name in names),
             *([word] if word else ()),
@@ -51,11 +51,11 @@ def examined(
         )
         return await scan_named(request, ScanEnvironment(cluster, clock)), lease_id
 
-    return run(story())
+    return run(scenario())
 
 
 def three_locks(cluster: FakeCluster) -> LeaseId:
-    """Lay out a lock with a waiter and two others; return the lease of the first."""
+    """Create a lock with a waiter and two other locks; return the first holder's lease."""
     holder = leak(cluster, b"/l/orders", 12)
     lock(cluster, b"/l/orders", cluster.session(12))
     leak(cluster, b"/l/orders-2", 12)
@@ -63,84 +63,79 @@ def three_locks(cluster: FakeCluster) -> LeaseId:
     return holder
 
 
-def chosen(report: Report, **fields: Any) -> list[LeaseId]:
-    """Return the leases that are selected."""
+def selected_leases(report: Report, **fields: Any) -> list[LeaseId]:
     selection = Selection(action=Action.REVOKE, **fields)
-    return [each.lease_id for each in select(report, selection).candidates]
+    return [candidate.lease_id for candidate in select(report, selection).candidates]
 
 
-def test_a_lock_by_its_name() -> None:
-    """Only its queue is examined, and only its holder is selected."""
-    report, holder = examined(three_locks, b"/l/orders")
+def test_lock_name_scans_only_its_queue_and_selects_holder() -> None:
+    report, holder = scan_targets(three_locks, b"/l/orders")
 
-    assert [each.lock.name for each in report.all_locks] == [b"/l/orders"]
-    assert chosen(report, names=(b"/l/orders",)) == [holder]
-
-
-def test_a_lock_by_its_lease() -> None:
-    """The lease leads to the queue of its key."""
-    report, holder = examined(three_locks, leases=lambda lease_id: (lease_id,))
-
-    assert [each.lock.name for each in report.all_locks] == [b"/l/orders"]
-    assert chosen(report, leases=(holder,)) == [holder]
+    assert [lock_report.lock.name for lock_report in report.all_locks] == [b"/l/orders"]
+    assert selected_leases(report, names=(b"/l/orders",)) == [holder]
 
 
-def test_several_names() -> None:
-    """A lock and a key of another one."""
-    report, holder = examined(three_locks, b"/l/orders", b"/l/mail")
+def test_lease_id_resolves_to_its_lock() -> None:
+    report, holder = scan_targets(three_locks, leases=lambda lease_id: (lease_id,))
 
-    assert {each.lock.name for each in report.all_locks} == {b"/l/orders", b"/l/mail"}
-    assert holder in chosen(report, names=(b"/l/mail", b"/l/orders"))
-    assert len(chosen(report, names=(b"/l/mail", b"/l/orders"))) == 2
+    assert [lock_report.lock.name for lock_report in report.all_locks] == [b"/l/orders"]
+    assert selected_leases(report, leases=(holder,)) == [holder]
+
+
+def test_two_names_select_both_holders() -> None:
+    report, holder = scan_targets(three_locks, b"/l/orders", b"/l/mail")
+
+    assert {lock_report.lock.name for lock_report in report.all_locks} == {b"/l/orders", b"/l/mail"}
+    assert holder in selected_leases(report, names=(b"/l/mail", b"/l/orders"))
+    assert len(selected_leases(report, names=(b"/l/mail", b"/l/orders"))) == 2
 
 
 def terraform_state(cluster: FakeCluster) -> LeaseId:
-    """Lay out a data key, and a lock that is named after it."""
+    """Create a data key and a lock with the same name, as Terraform does."""
     cluster.put(b"state", value=b"{}")
     return leak(cluster, b"state", 12)
 
 
 def test_a_name_means_its_queue_even_if_a_data_key_has_that_name() -> None:
-    report, holder = examined(terraform_state, b"state")
+    report, holder = scan_targets(terraform_state, b"state")
 
     assert [lock.lock.holder.lease_id for lock in report.all_locks] == [holder]
     assert report.findings
 
 
 def test_the_data_key_can_still_be_named_as_a_key() -> None:
-    report, _ = examined(terraform_state, word=Subject(name=b"state", is_key=True))
+    report, _ = scan_targets(terraform_state, word=Subject(name=b"state", is_key=True))
 
     assert [lock.lock.holder.key for lock in report.all_locks] == [b"state"]
 
 
 def test_a_missing_trailing_slash_is_suggested() -> None:
     with pytest.raises(NotFoundError) as missing:
-        examined(lambda cluster: leak(cluster, b"/my-lock/", 12), b"/my-lock")
+        scan_targets(lambda cluster: leak(cluster, b"/my-lock/", 12), b"/my-lock")
 
     assert not_found_text(missing.value, Known(), NO_USER_FLAGS).endswith("Did you mean /my-lock/?")
 
 
-def test_a_session_without_keys() -> None:
-    """It is examined alone."""
-    report, lease_id = examined(lambda c: c.session(12), leases=lambda each: (each,))
+def test_keyless_lease_is_scanned_alone() -> None:
+    report, lease_id = scan_targets(
+        lambda c: c.session(12), leases=lambda session_id: (session_id,)
+    )
 
     assert report.all_locks == ()
-    assert [each.trace.lease_id for each in report.sessions] == [lease_id]
-    assert chosen(report, leases=(lease_id,)) == [lease_id]
+    assert [session.trace.lease_id for session in report.sessions] == [lease_id]
+    assert selected_leases(report, leases=(lease_id,)) == [lease_id]
 
 
 @pytest.mark.parametrize("name", [b"'/l/orders'", b"/L/Orders", b"l/orders", b"%2Fl%2Forders"])
-def test_a_name_that_was_pasted_with_more(name: bytes) -> None:
-    """Its folder is found without quotes, capitals and encoding."""
+def test_quoted_miscased_or_encoded_name_gets_suggestion(name: bytes) -> None:
     with pytest.raises(NotFoundError) as missing:
-        examined(three_locks, name)
+        scan_targets(three_locks, name)
     assert missing.value.similar == b"/l/orders"
 
 
-def test_what_is_not_there() -> None:
-    """A name is an error; a lease that has ended is left to the plan, which refuses it."""
+def test_unknown_name_raises_with_hint_but_unknown_lease_does_not() -> None:
     with pytest.raises(NotFoundError) as missing:
-        examined(three_locks, b"/l/oders")
+        scan_targets(three_locks, b"/l/oders")
     assert (missing.value.name, missing.value.similar) == (b"/l/oders", b"/l/orders")
     assert "Did you mean /l/orders?" in not_found_text(missing.value, Known(), NO_USER_FLAGS)
     for_revoke = not_found_text(missing.value, Known(), NO_USER_FLAGS, acts=True)
@@ -148,68 +143,66 @@ def test_what_is_not_there() -> None:
     was_lock = not_found_text(missing.value, Known(as_lock=True, in_history=True), NO_USER_FLAGS)
     assert was_lock == "/l/oders is free: it has no holder and no waiters."
     with pytest.raises(NotFoundError) as missing:
-        examined(three_locks, b"/other/x")
+        scan_targets(three_locks, b"/other/x")
     assert missing.value.similar is None
     assert "Did you mean" not in not_found_text(missing.value, Known(), NO_USER_FLAGS)
     with pytest.raises(NotFoundError) as missing:
-        examined(three_locks, b"")
+        scan_targets(three_locks, b"")
     assert not_found_text(missing.value, Known(), NO_USER_FLAGS) == (
         "The name is empty. Give a lock name, a key or a lease ID."
     )
     with pytest.raises(NotFoundError) as missing:
-        examined(three_locks, b"/l/")
+        scan_targets(three_locks, b"/l/")
     assert not_found_text(missing.value, Known(), NO_USER_FLAGS, acts=True) == (
         "/l/ is a prefix, not a lock. To scan it: `lockdoctor scan /l/`"
     )
-    report, _ = examined(three_locks, leases=lambda _: (NO_LEASE_LIKE_IT,))
+    report, _ = scan_targets(three_locks, leases=lambda _: (UNKNOWN_LEASE,))
 
     assert report.all_locks == ()
 
 
-def test_a_lease_that_was_cut_off() -> None:
-    """Its lock still blocks: what is missing is named, not called gone."""
+def test_truncated_lease_id_gets_suggestion() -> None:
+    """The real lease still holds its lock, so it must not be reported as gone."""
 
     def cut(lease_id: LeaseId) -> tuple[LeaseId, ...]:
         return (LeaseId(lease_id >> 4),)
 
     with pytest.raises(NotFoundError) as missing:
-        examined(three_locks, leases=cut)
+        scan_targets(three_locks, leases=cut)
 
     assert missing.value.similar_leases
     assert "Did you mean lease " in not_found_text(missing.value, Known(), NO_USER_FLAGS, acts=True)
 
 
-def test_a_role_need_not_allow_a_key_named_like_a_lease() -> None:
-    """A lease that has ended is no error of permissions; a short word might be a lock's name."""
-    gone, short = hex_id(NO_LEASE_LIKE_IT).encode(), b"feed"
+def test_denied_key_is_ignored_for_full_lease_id_but_not_for_short_word() -> None:
+    """A short hex word could be a lock name, so a denied read of it matters."""
+    gone, short = hex_id(UNKNOWN_LEASE).encode(), b"feed"
 
     def guarded(cluster: FakeCluster) -> LeaseId:
         cluster.denied_prefixes |= {gone, short}
         return three_locks(cluster)
 
-    report, _ = examined(guarded, leases=lambda _: (NO_LEASE_LIKE_IT,))
+    report, _ = scan_targets(guarded, leases=lambda _: (UNKNOWN_LEASE,))
     assert report.all_locks == ()
 
     word = Subject(name=short, lease_id=LeaseId(0xFEED), may_be_gone=True)
     with pytest.raises(AccessDeniedError):
-        examined(guarded, word=word)
+        scan_targets(guarded, word=word)
 
 
-def test_a_lock_whose_name_is_a_number() -> None:
-    """No lease has that ID: the word is the name of a lock."""
+def test_hex_name_that_matches_no_lease_resolves_to_lock() -> None:
     number = LeaseId(0xCAFE)
-    report, holder = examined(
+    report, holder = scan_targets(
         lambda cluster: leak(cluster, b"cafe", 12),
         word=Subject(name=b"cafe", lease_id=number, may_be_gone=True),
     )
 
-    assert chosen(report, leases=(number,), words=((number, b"cafe"),)) == [holder]
+    assert selected_leases(report, leases=(number,), words=((number, b"cafe"),)) == [holder]
 
 
-def test_a_prefix_is_no_lock() -> None:
-    """Its locks are found by a scan."""
+def test_prefix_is_rejected_with_hint_to_scan() -> None:
     with pytest.raises(NotFoundError) as missing:
-        examined(three_locks, b"/l")
+        scan_targets(three_locks, b"/l")
 
     text = not_found_text(missing.value, Known(), NO_USER_FLAGS)
     assert text == "/l is a prefix, not a lock. To scan it: `lockdoctor scan /l/`"

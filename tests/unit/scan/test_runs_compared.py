@@ -1,4 +1,4 @@
-"""What a run says of the runs before it, with the real store and a simulated cluster."""
+"""Tests for how findings persist, repeat and resolve across runs that share a history."""
 
 from __future__ import annotations
 
@@ -41,35 +41,35 @@ CHECK = ScanRequest(
     mode=ScanMode.CHECK,
     sessions=True,
 )
-PATIENT = replace(CHECK, policy=replace(limited(max_hold_s=86_400.0), is_alerting=True))
+LENIENT = replace(CHECK, policy=replace(limited(max_hold_s=86_400.0), is_alerting=True))
 SCAN = replace(CHECK, policy=Policy(), mode=ScanMode.SCAN, window_s=60.0)
 
 
 Act = Callable[[FakeCluster], object]
 
 
-def runs(folder: Path, *steps: tuple[Act, ScanRequest], every_s: float = 300.0) -> list[Report]:
-    """Let something happen and time pass, run, and so on."""
+def runs(directory: Path, *steps: tuple[Act, ScanRequest], every_s: float = 300.0) -> list[Report]:
+    """For each step, apply its action, wait `every_s` seconds and run its request."""
 
-    async def story() -> list[Report]:
+    async def scenario() -> list[Report]:
         clock = FakeClock()
         cluster = FakeCluster(clock)
         reports = []
-        for happening, request in steps:
-            happening(cluster)
+        for action, request in steps:
+            action(cluster)
             await clock.sleep(every_s)
-            mark = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
-            with open_history(folder / "history", mark) as history:
+            anchor = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
+            with open_history(directory / "history", anchor) as history:
                 reports.append(
                     await scan(request, ScanEnvironment(cluster, clock, history=history))
                 )
         return reports
 
-    return run(story())
+    return run(scenario())
 
 
 def leak(cluster: FakeCluster) -> LeaseId:
-    """Take a lock and keep it alive."""
+    """Acquire a lock and keep its lease alive."""
     lease_id = cluster.session(TTL_S)
     cluster.put(b"/l/orders/%x" % lease_id, lease_id=lease_id)
     return lease_id
@@ -82,11 +82,11 @@ def release(cluster: FakeCluster) -> None:
 
 
 def nothing(_: FakeCluster) -> None:
-    """Let time pass."""
+    """Leave the cluster unchanged between two runs."""
 
 
 def opening(count: int, opened: list[LeaseId] | None = None) -> Act:
-    """Open sessions that nobody closes."""
+    """Return an action that opens `count` sessions and never closes them."""
 
     def act(cluster: FakeCluster) -> None:
         new = [cluster.session(TTL_S) for _ in range(count)]
@@ -96,7 +96,7 @@ def opening(count: int, opened: list[LeaseId] | None = None) -> Act:
     return act
 
 
-def found(report: Report) -> list[VerdictKind]:
+def finding_kinds(report: Report) -> list[VerdictKind]:
     return [finding.kind for finding in report.findings]
 
 
@@ -104,19 +104,18 @@ def gone(report: Report) -> list[VerdictKind]:
     return [finding.kind for finding in report.gone]
 
 
-def standing(report: Report) -> list[int]:
-    """In how many runs in a row each finding was found."""
+def streaks(report: Report) -> list[int]:
+    """Return how many consecutive runs have seen each finding."""
     return [
-        each.runs
+        item.runs
         for finding in report.findings
-        for each in finding.evidence
-        if isinstance(each, SeenInEarlierRuns)
+        for item in finding.evidence
+        if isinstance(item, SeenInEarlierRuns)
     ]
 
 
-def test_a_scan_does_not_end_or_restart_what_checks_find(tmp_path: Path) -> None:
-    """It has other limits: the next check counts on, and reports no end. Fault B17."""
-    *_, by_hand, check = runs(
+def test_scan_between_checks_neither_resolves_nor_resets_finding(tmp_path: Path) -> None:
+    *_, manual, check = runs(
         tmp_path,
         (leak, CHECK),
         (nothing, CHECK),
@@ -125,34 +124,31 @@ def test_a_scan_does_not_end_or_restart_what_checks_find(tmp_path: Path) -> None
         (nothing, CHECK),
     )
 
-    assert gone(by_hand) == gone(check) == []
-    assert (found(check), standing(check)) == ([VerdictKind.LEAKED_LOCK], [3])
+    assert gone(manual) == gone(check) == []
+    assert (finding_kinds(check), streaks(check)) == ([VerdictKind.LEAKED_LOCK], [3])
 
 
-def test_a_check_does_not_end_what_a_scan_suspects(tmp_path: Path) -> None:
-    """The key, its lease and all else stand: that a check says less of it ends nothing."""
+def test_check_does_not_resolve_leak_suspected_by_scan(tmp_path: Path) -> None:
 
     def contended(cluster: FakeCluster) -> None:
         leak(cluster)
         leak(cluster)
 
-    suspects, check = runs(tmp_path, (contended, SCAN), (nothing, PATIENT))
+    suspects, check = runs(tmp_path, (contended, SCAN), (nothing, LENIENT))
 
-    assert found(suspects) == [VerdictKind.SUSPECTED_LEAK]
-    assert (found(check), gone(check)) == ([], [])
-
-
-def test_a_run_with_other_limits_leaves_the_count_alone(tmp_path: Path) -> None:
-    """A check by hand with another --max-hold, between those of cron."""
-    steps = [(leak, CHECK), (nothing, CHECK), (nothing, PATIENT), (nothing, CHECK)]
-    *_, patient, check = runs(tmp_path, *steps)
-
-    assert (found(patient), gone(patient)) == ([], [])
-    assert (found(check), standing(check)) == ([VerdictKind.LEAKED_LOCK], [2])
+    assert finding_kinds(suspects) == [VerdictKind.SUSPECTED_LEAK]
+    assert (finding_kinds(check), gone(check)) == ([], [])
 
 
-def test_a_changed_policy_ends_nothing(tmp_path: Path) -> None:
-    """A key without a lease that the policy calls something else from now on still stands."""
+def test_check_with_other_max_hold_does_not_reset_streak(tmp_path: Path) -> None:
+    steps = [(leak, CHECK), (nothing, CHECK), (nothing, LENIENT), (nothing, CHECK)]
+    *_, lenient, check = runs(tmp_path, *steps)
+
+    assert (finding_kinds(lenient), gone(lenient)) == ([], [])
+    assert (finding_kinds(check), streaks(check)) == ([VerdictKind.LEAKED_LOCK], [2])
+
+
+def test_policy_change_does_not_resolve_finding(tmp_path: Path) -> None:
 
     def put(cluster: FakeCluster) -> None:
         cluster.put(b"/l/orders")
@@ -167,24 +163,22 @@ def test_a_changed_policy_ends_nothing(tmp_path: Path) -> None:
         (nothing, of(Kind.IGNORE)),
     )
 
-    assert found(first) == [VerdictKind.ETERNAL_LOCK]
+    assert finding_kinds(first) == [VerdictKind.ETERNAL_LOCK]
     assert [gone(other) for other in others] == [[], []]
 
 
-def test_a_hold_that_ended_is_told_once(tmp_path: Path) -> None:
-    """By the next run with the same limits, even where a scan came before it."""
-    *_, by_hand, check, last = runs(
+def test_release_is_reported_once_by_next_run_with_same_limits(tmp_path: Path) -> None:
+    *_, manual, check, last = runs(
         tmp_path,
-        *[(leak, CHECK), (nothing, CHECK), (release, PATIENT), (nothing, CHECK), (nothing, CHECK)],
+        *[(leak, CHECK), (nothing, CHECK), (release, LENIENT), (nothing, CHECK), (nothing, CHECK)],
     )
 
-    assert gone(by_hand) == []
-    assert (found(check), gone(check)) == ([], [VerdictKind.LEAKED_LOCK])
+    assert gone(manual) == []
+    assert (finding_kinds(check), gone(check)) == ([], [VerdictKind.LEAKED_LOCK])
     assert gone(last) == []
 
 
-def test_a_lock_that_is_held_anew_is_another_finding(tmp_path: Path) -> None:
-    """The session took its own key again: the old hold has ended, and the count begins anew."""
+def test_reacquired_lock_resolves_finding_and_starts_new_streak(tmp_path: Path) -> None:
 
     def again(cluster: FakeCluster) -> None:
         (key,) = cluster._keys
@@ -198,14 +192,13 @@ def test_a_lock_that_is_held_anew_is_another_finding(tmp_path: Path) -> None:
         *[(again, CHECK), *[(nothing, CHECK)] * 3],
     )
 
-    assert standing(before) == [2]
-    assert (found(check), gone(check)) == ([], [VerdictKind.LEAKED_LOCK])
-    assert found(found_again) == found(last) == [VerdictKind.LEAKED_LOCK]
-    assert (standing(found_again), standing(last)) == ([], [2])
+    assert streaks(before) == [2]
+    assert (finding_kinds(check), gone(check)) == ([], [VerdictKind.LEAKED_LOCK])
+    assert finding_kinds(found_again) == finding_kinds(last) == [VerdictKind.LEAKED_LOCK]
+    assert (streaks(found_again), streaks(last)) == ([], [2])
 
 
-def test_a_leak_of_sessions_ends_with_its_leases(tmp_path: Path) -> None:
-    """Not in a run that was told to look at none, nor while one of them is there."""
+def test_session_leak_is_not_resolved_while_unscanned_or_partly_alive(tmp_path: Path) -> None:
     opened: list[LeaseId] = []
 
     def crash(cluster: FakeCluster) -> None:
@@ -214,15 +207,14 @@ def test_a_leak_of_sessions_ends_with_its_leases(tmp_path: Path) -> None:
 
     growing = [(opening(1), CHECK), *[(opening(2, opened), CHECK)] * 4]
     blind = replace(CHECK, sessions=False)
-    *_, leaked, coverage_gaps, fewer = runs(tmp_path, *growing, (nothing, blind), (crash, CHECK))
+    *_, leaked, unscanned, fewer = runs(tmp_path, *growing, (nothing, blind), (crash, CHECK))
 
     assert leaked.session_verdicts[0].leases == tuple(opened[:6])
-    assert (found(coverage_gaps), gone(coverage_gaps)) == ([], [])
-    assert (found(fewer), gone(fewer)) == ([], [])
+    assert (finding_kinds(unscanned), gone(unscanned)) == ([], [])
+    assert (finding_kinds(fewer), gone(fewer)) == ([], [])
 
 
-def test_sessions_that_leak_run_after_run(tmp_path: Path) -> None:
-    """Likely, of the new ones alone; and all of them end with the process that opened them."""
+def test_session_pile_up_excludes_pool_and_resolves_after_restart(tmp_path: Path) -> None:
     opened: list[LeaseId] = []
     pool: list[LeaseId] = []
 
@@ -240,13 +232,12 @@ def test_sessions_that_leak_run_after_run(tmp_path: Path) -> None:
     assert leaked.leases == tuple(opened[:60])
     (leaked,) = fourth.session_verdicts
     assert leaked.leases == tuple(opened)
-    assert standing(fourth) == [2]
-    assert (found(after), gone(after)) == ([], [VerdictKind.SESSION_PILE_UP])
+    assert streaks(fourth) == [2]
+    assert (finding_kinds(after), gone(after)) == ([], [VerdictKind.SESSION_PILE_UP])
 
 
-@pytest.mark.parametrize("key", [b"/l/orders/%x", b"/elsewhere/%x"])
-def test_a_session_that_had_a_key_is_not_idle_since_before(tmp_path: Path, key: bytes) -> None:
-    """With a limit for idle sessions: a key that a run saw ends the time without one."""
+@pytest.anchor.parametrize("key", [b"/l/orders/%x", b"/elsewhere/%x"])
+def test_idle_time_restarts_after_session_had_a_key(tmp_path: Path, key: bytes) -> None:
     request = replace(CHECK, policy=limited(max_idle_session_s=500.0))
 
     def take(cluster: FakeCluster) -> None:
@@ -259,7 +250,7 @@ def test_a_session_that_had_a_key_is_not_idle_since_before(tmp_path: Path, key: 
         *[(nothing, request)] * 2,
     )
 
-    assert (found(last), found(later)) == ([], [])
+    assert (finding_kinds(last), finding_kinds(later)) == ([], [])
     (verdict,) = latest.session_verdicts
     assert isinstance(verdict.evidence[0], SessionsIdle)
     assert 599.0 < verdict.evidence[0].longest_at_least_s < 602.0
@@ -267,11 +258,12 @@ def test_a_session_that_had_a_key_is_not_idle_since_before(tmp_path: Path, key: 
 
 @given(
     keyless=st.lists(st.sets(st.integers(0, 5)), min_size=5, max_size=9),
-    commands=st.lists(st.sampled_from([CHECK, SCAN, PATIENT]), min_size=9, max_size=9),
+    commands=st.lists(st.sampled_from([CHECK, SCAN, LENIENT]), min_size=9, max_size=9),
 )
 @examples(10)
-def test_a_healthy_pool_never_alarms(keyless: list[set[int]], commands: list[ScanRequest]) -> None:
-    """Six sessions that take and put down locks of their own, beside services that stay."""
+def test_healthy_pool_causes_no_session_verdict_or_critical_finding(
+    keyless: list[set[int]], commands: list[ScanRequest]
+) -> None:
     pool: list[LeaseId] = []
 
     def begin(cluster: FakeCluster) -> None:
@@ -294,7 +286,7 @@ def test_a_healthy_pool_never_alarms(keyless: list[set[int]], commands: list[Sca
         return act
 
     steps = [(work(idle), command) for idle, command in zip(keyless, commands, strict=False)]
-    with tempfile.TemporaryDirectory() as folder:
-        for report in runs(Path(folder), *steps, every_s=90.0):
+    with tempfile.TemporaryDirectory() as directory:
+        for report in runs(Path(directory), *steps, every_s=90.0):
             assert report.session_verdicts == ()
             assert report.severity < Severity.CRITICAL

@@ -1,4 +1,4 @@
-"""Scans of sessions whose attempt on a lock gave up: left open, closed, or of a pool."""
+"""Tests for sessions that gave up on a lock and were then leaked, closed or reused."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def attempt(
     after_s: float,
     then: Callable[[FakeCluster, LeaseId], object] = lambda *_: None,
 ) -> LeaseId:
-    """Wait for the lock on a new session, give up, and do something with the session."""
+    """Queue a new session, give up after `after_s` seconds, then call `then` on it."""
     lease_id = cluster.session(10)
     key = lock(cluster, b"/l/orders", lease_id)
     cluster.at(cluster_now(cluster) + after_s, partial(cluster.delete, key))
@@ -29,12 +29,12 @@ def attempt(
 
 
 def leaks(report: Report) -> list[Verdict]:
-    """What was said of leaked sessions."""
-    return [each for each in report.findings if each.kind is VerdictKind.LEAKED_SESSION]
+    """Return the leaked-session findings."""
+    return [finding for finding in report.findings if finding.kind is VerdictKind.LEAKED_SESSION]
 
 
-def test_a_waiter_that_gives_up_and_is_renewed_is_a_leak_in_one_run() -> None:
-    """Not one of them is new in this run. Fault B6."""
+def test_waiters_that_give_up_and_keep_renewing_are_a_session_leak() -> None:
+    """All of the sessions predate the scan, so growth cannot be the evidence."""
     left: list[LeaseId] = []
 
     def waiters(cluster: FakeCluster) -> None:
@@ -48,8 +48,7 @@ def test_a_waiter_that_gives_up_and_is_renewed_is_a_leak_in_one_run() -> None:
     assert AbandonedSessions(3) in verdict.evidence
 
 
-def test_a_leak_beside_a_healthy_pool_is_found() -> None:
-    """A request a second gives up after 3 s and leaves its session open. Fault B6."""
+def test_session_leak_is_found_next_to_healthy_pool() -> None:
 
     def requests(cluster: FakeCluster) -> None:
         for n in range(5):
@@ -67,8 +66,7 @@ def test_a_leak_beside_a_healthy_pool_is_found() -> None:
     assert report.watched_s < 40
 
 
-def test_sessions_whose_key_was_written_again_are_a_leak() -> None:
-    """Each write is on a new lease, and the old ones are renewed on. Fault B19."""
+def test_renewed_sessions_replaced_by_key_rewrites_are_a_leak() -> None:
 
     def beat(cluster: FakeCluster) -> None:
         for n in range(60):
@@ -84,8 +82,7 @@ def test_sessions_whose_key_was_written_again_are_a_leak() -> None:
 
 
 @pytest.mark.parametrize("after_s", [0.2, 3.0])
-def test_an_attempt_that_closes_its_session_is_no_leak(after_s: float) -> None:
-    """Its lease ends with it."""
+def test_waiter_that_closes_its_session_is_not_a_leak(after_s: float) -> None:
 
     def closing(cluster: FakeCluster) -> None:
         leak(cluster, ttl_s=10)
@@ -95,8 +92,7 @@ def test_an_attempt_that_closes_its_session_is_no_leak(after_s: float) -> None:
     assert leaks(scanned(closing)) == []
 
 
-def test_a_client_that_only_tries_keeps_its_session() -> None:
-    """TryLock leaves at once: a session that is used again and again is no leak."""
+def test_session_reused_for_trylock_is_not_a_leak() -> None:
 
     def trying(cluster: FakeCluster) -> None:
         leak(cluster, ttl_s=10)
@@ -108,8 +104,7 @@ def test_a_client_that_only_tries_keeps_its_session() -> None:
     assert leaks(scanned(trying)) == []
 
 
-def test_a_pooled_session_that_gets_its_next_lock_is_no_leak() -> None:
-    """It gave up once, and holds another lock afterwards."""
+def test_pooled_session_that_acquires_another_lock_is_not_a_leak() -> None:
 
     def pooled(cluster: FakeCluster) -> None:
         leak(cluster, ttl_s=10)

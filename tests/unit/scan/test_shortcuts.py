@@ -1,7 +1,7 @@
 """
-Shortcuts save time, never truth: each report is the same as without them.
+Property tests that the verdict cache and sample compaction never change a report.
 
-The long way runs beside: the same clients, the same moments.
+Each scenario runs twice, with and without the optimization.
 """
 
 from __future__ import annotations
@@ -40,45 +40,45 @@ STEADY = Client(
 A_HOLD_OF_FIVE_MINUTES = World(
     clients=(STEADY,), elections=(), distances=(12,) * 6, limits=Limits()
 )
-"""Its renewals since the last look-up are not confirmed when a check mentions it first."""
+"""A hold whose latest renewals are still unconfirmed when a check first mentions it."""
 
 
-class AllReadings:
-    """A history that gives every reading back, where the real one keeps few."""
+class UncompactedHistory:
+    """A history wrapper that returns every sample instead of the compacted few."""
 
     def __init__(self) -> None:
-        """Begin without readings."""
         self._samples: dict[LeaseId, list[Sample]] = defaultdict(list)
 
-    def __call__(self, history: SqliteHistory) -> AllReadings:
-        """Serve a run."""
+    def __call__(self, history: SqliteHistory) -> UncompactedHistory:
+        """Wrap the history that a run has opened."""
         self._history = history
         return self
 
     def __getattr__(self, name: str) -> Any:
-        """Do the rest as the real one."""
         return getattr(self._history, name)
 
     def record(self, run: RunRecord) -> None:
-        """Store a run, and its readings as they are."""
-        for lease_id, found in run.samples.items():
-            self._samples[lease_id] += map(without_keys, found)
+        """Record a run and keep all of its samples."""
+        for lease_id, samples in run.samples.items():
+            self._samples[lease_id] += map(without_keys, samples)
         self._history.record(run)
 
     def load_prior_runs(self, query: HistoryQuery) -> PriorRuns:
-        """Return the past, with all readings."""
-        past = self._history.load_prior_runs(query)
+        """Return the prior runs with all of their samples."""
+        prior = self._history.load_prior_runs(query)
         known = {lease: tuple(self._samples[lease]) for lease in query.lease_ids}
-        return replace(past, samples={lease: found for lease, found in known.items() if found})
+        return replace(
+            prior, samples={lease: samples for lease, samples in known.items() if samples}
+        )
 
 
 def without_keys(sample: Sample) -> Sample:
-    """Return what the history stores of a reading."""
+    """Strip the attached keys, which the history does not store."""
     return replace(sample, attached_keys=None) if isinstance(sample, LeaseSample) else sample
 
 
-def said(report: Report) -> dict[str, object]:
-    """What a report says: findings, verdicts, exit status, numbers, ages, what has ended."""
+def summarize(report: Report) -> dict[str, object]:
+    """Return the parts of a report that an optimization must not change."""
     result = CheckResult(
         report=report,
         took_s=0.0,
@@ -96,16 +96,15 @@ def said(report: Report) -> dict[str, object]:
     }
 
 
-def assert_same(compact_samples: Sequence[Report], every: Sequence[Report]) -> None:
-    for short, long in zip(compact_samples, every, strict=True):
-        assert said(short) == said(long)
+def assert_same(optimized: Sequence[Report], baseline: Sequence[Report]) -> None:
+    for short, long in zip(optimized, baseline, strict=True):
+        assert summarize(short) == summarize(long)
 
 
 @examples(10)
 @given(worlds())
 @example(A_HOLD_OF_FIVE_MINUTES)
-def test_a_check_need_not_examine_settled_locks(world: World) -> None:
-    """Their verdicts are those that a look-up of each lease gives."""
+def test_verdict_cache_does_not_change_reports(world: World) -> None:
     assert_same(
         world.reports(replace(CHECK, uses_verdict_cache=True)),
         world.reports(CHECK),
@@ -114,6 +113,5 @@ def test_a_check_need_not_examine_settled_locks(world: World) -> None:
 
 @examples(10)
 @given(worlds())
-def test_the_history_need_not_keep_every_reading(world: World) -> None:
-    """The few that it keeps prove the same."""
-    assert_same(world.reports(CHECK), world.reports(CHECK, AllReadings()))
+def test_sample_compaction_does_not_change_reports(world: World) -> None:
+    assert_same(world.reports(CHECK), world.reports(CHECK, UncompactedHistory()))

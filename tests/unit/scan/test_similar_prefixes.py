@@ -1,4 +1,4 @@
-"""A prefix without keys: usually no lock is held, sometimes the prefix is mistyped."""
+"""Tests for an empty prefix, which usually means no lock is held but may be a typo."""
 
 from __future__ import annotations
 
@@ -29,30 +29,28 @@ NOT_EXAMINED, FINE = ExitStatus.NOT_EXAMINED, ExitStatus.NOTHING_FOUND
 
 
 def two_locks(cluster: FakeCluster) -> None:
-    """Take two locks below /my-lock/."""
+    """Acquire two locks under /my-lock/."""
     leak(cluster, b"/my-lock/a")
     leak(cluster, b"/my-lock/b")
 
 
-def of(prefix: bytes, setting: Callable[[FakeCluster], object] = two_locks) -> Report:
-    """Scan one prefix."""
-    return scanned(setting, replace(REQUEST, prefixes=(prefix,)))
+def scan_prefix(prefix: bytes, setup: Callable[[FakeCluster], object] = two_locks) -> Report:
+    return scanned(setup, replace(REQUEST, prefixes=(prefix,)))
 
 
 def checked(report: Report) -> CheckResult:
-    """Return the check of a later run."""
+    """Wrap a report in the result of a check."""
     limits = MetricLimits(warning={}, critical={})
     return CheckResult(report=report, took_s=0.1, limits=limits, first_run_unknown=False)
 
 
 @pytest.mark.parametrize("after_s", [number / 2000 for number in range(1, 12)])
-def test_a_lock_that_is_taken_meanwhile_makes_no_similar_prefix(after_s: float) -> None:
-    """Its key is below the prefix itself."""
+def test_lock_acquired_during_scan_is_not_suggested_as_similar_prefix(after_s: float) -> None:
 
-    def setting(cluster: FakeCluster) -> None:
+    def setup(cluster: FakeCluster) -> None:
         cluster.at(START + after_s, lambda: leak(cluster, b"/new/a"))
 
-    assert of(b"/new/", setting).similar_prefixes == ()
+    assert scan_prefix(b"/new/", setup).similar_prefixes == ()
 
 
 @pytest.mark.parametrize(
@@ -63,9 +61,8 @@ def test_a_lock_that_is_taken_meanwhile_makes_no_similar_prefix(after_s: float) 
         *((text, b"/my-lock/") for text in (b"%2Fmy-lock%2F", b"/my-lock/694d71ddacfda227")),
     ],
 )
-def test_a_mistyped_prefix_is_not_examined(prefix: bytes, similar: bytes) -> None:
-    """No key is below it, but the prefix has keys that people mean when they paste this."""
-    report = of(prefix)
+def test_mistyped_prefix_gets_suggestion_and_unknown_status(prefix: bytes, similar: bytes) -> None:
+    report = scan_prefix(prefix)
 
     assert report.similar_prefixes == (SimilarPrefix(prefix=prefix, similar=similar, keys=2),)
     assert outcome_text(report).startswith(
@@ -81,9 +78,8 @@ def test_a_mistyped_prefix_is_not_examined(prefix: bytes, similar: bytes) -> Non
 
 
 @pytest.mark.parametrize("prefix", [b"/nothing/", b"/my-lock-2/", b"/", b"\xff"])
-def test_an_empty_prefix_is_normal(prefix: bytes) -> None:
-    """No lock is held now, and no similar prefix has keys."""
-    report = of(prefix, lambda _: None) if prefix == b"/" else of(prefix)
+def test_empty_prefix_without_similar_one_is_ok(prefix: bytes) -> None:
+    report = scan_prefix(prefix, lambda _: None) if prefix == b"/" else scan_prefix(prefix)
 
     assert scan_status(report, by_signal=False) is FINE
     assert checked(report).health is Health.OK
@@ -94,8 +90,7 @@ def test_an_empty_prefix_is_normal(prefix: bytes) -> None:
     assert "0 locks" in status_line(checked(replace(report, past_runs=1)))
 
 
-def test_a_prefix_with_keys_in_an_earlier_run_is_not_mistyped(tmp_path: Path) -> None:
-    """Its locks were released since."""
+def test_prefix_that_had_keys_in_prior_run_is_not_called_mistyped(tmp_path: Path) -> None:
     request = replace(ONE_LOOK, prefixes=(b"jobs/",))
 
     def take(cluster: FakeCluster) -> None:
@@ -116,18 +111,16 @@ def test_a_prefix_with_keys_in_an_earlier_run_is_not_mistyped(tmp_path: Path) ->
     assert scan_status(mistyped, by_signal=False) is NOT_EXAMINED
 
 
-def test_a_user_without_the_permission_gets_no_hint() -> None:
-    """The similar prefix may not be read: the empty one is empty."""
+def test_unreadable_similar_prefix_gives_no_hint() -> None:
 
     def denied(cluster: FakeCluster) -> None:
         two_locks(cluster)
         cluster.denied_prefixes |= set(similar_prefixes(b"my-lock"))
 
-    assert scan_status(of(b"my-lock", denied), by_signal=False) is FINE
+    assert scan_status(scan_prefix(b"my-lock", denied), by_signal=False) is FINE
 
 
-def test_locks_that_could_not_be_judged_were_not_examined() -> None:
-    """One reading without an earlier run: 3 for a scan, 0 for show, OK for a check."""
+def test_undetermined_locks_fail_scan_but_not_show_or_check() -> None:
     report = scanned(two_locks, replace(ONE_LOOK, prefixes=(b"/my-lock/",)))
 
     assert outcome_text(report) == "2 locks: 2 unknown."
@@ -137,8 +130,7 @@ def test_locks_that_could_not_be_judged_were_not_examined() -> None:
     assert status_line(later).startswith("LOCKDOCTOR OK - 2 locks")
 
 
-def test_a_check_of_young_locks_has_their_ages_and_waiters() -> None:
-    """Also where one of them is judged; its text has the command that finds a leak."""
+def test_check_of_young_locks_shows_waiters_and_show_command() -> None:
 
     def queue(cluster: FakeCluster) -> None:
         two_locks(cluster)

@@ -1,4 +1,4 @@
-"""The steps of a scan, against a simulated cluster in which time costs nothing."""
+"""Tests for a single scan against the fake cluster and clock."""
 
 from __future__ import annotations
 
@@ -33,59 +33,56 @@ REQUEST = ScanRequest(prefixes=(b"/l/",), policy=Policy(), window_s=60.0, sessio
 
 
 class Steps:
-    """Remembers the progress that was told."""
+    """A progress listener that records every update."""
 
     def __init__(self) -> None:
-        """Nothing was told yet."""
-        self.told: list[ScanProgress] = []
+        self.updates: list[ScanProgress] = []
 
     def update(self, progress: ScanProgress) -> None:
-        """Remember it."""
-        self.told.append(progress)
+        self.updates.append(progress)
 
 
 def scanned(
-    setting: Callable[[FakeCluster], object],
+    setup: Callable[[FakeCluster], object],
     request: ScanRequest = REQUEST,
     stop_at: float | None = None,
 ) -> Report:
-    """Scan a cluster in which the setting has been laid out."""
+    """Scan a fake cluster prepared by `setup`, interrupting after `stop_at` seconds if given."""
 
-    async def story() -> Report:
+    async def scenario() -> Report:
         clock = FakeClock()
         cluster = FakeCluster(clock)
-        setting(cluster)
+        setup(cluster)
         stop = StopRequest()
         if stop_at is not None:
             cluster.at(START + stop_at, lambda: stop.request("ended by SIGINT"))
         return await scan(request, ScanEnvironment(cluster, clock, stop=stop))
 
-    return run(story())
+    return run(scenario())
 
 
 def lock(cluster: FakeCluster, name: bytes, lease_id: LeaseId) -> bytes:
-    """Contend for a Go mutex."""
+    """Queue a lease for a Go mutex and return its key."""
     return cluster.put(name + b"/%x" % lease_id, lease_id=lease_id).key
 
 
 def leak(cluster: FakeCluster, name: bytes = b"/l/orders", ttl_s: int = 60) -> LeaseId:
-    """Take a lock and never give it back."""
+    """Queue a new session for a lock and never release it."""
     lease_id = cluster.session(ttl_s)
     lock(cluster, name, lease_id)
     return lease_id
 
 
 def kinds(report: Report) -> dict[bytes, VerdictKind]:
-    """The verdict that names each lock."""
-    return {each.lock.name: each.verdict.kind for each in report.all_locks}
+    """Map each lock's name to its primary verdict."""
+    return {lock_report.lock.name: lock_report.verdict.kind for lock_report in report.all_locks}
 
 
 def with_limit(max_hold_s: float) -> ScanRequest:
     return replace(REQUEST, policy=Policy(overrides=Limits(max_hold_s=max_hold_s)))
 
 
-def test_reference_leak_is_a_finding_after_two_resets_sampled_every_second() -> None:
-    """A session with the default TTL holds a lock and never releases it."""
+def test_leak_with_default_ttl_is_suspected_after_two_ttl_resets() -> None:
     report = scanned(leak)
 
     assert kinds(report) == {b"/l/orders": VerdictKind.SUSPECTED_LEAK}
@@ -95,16 +92,15 @@ def test_reference_leak_is_a_finding_after_two_resets_sampled_every_second() -> 
     assert report.interrupted is None
 
 
-def test_ten_second_sessions_are_decided_in_about_eight() -> None:
-    """Shorter TTLs take shorter scans."""
+def test_leak_with_10s_ttl_is_suspected_within_12s() -> None:
     report = scanned(lambda cluster: leak(cluster, ttl_s=10))
 
     assert kinds(report) == {b"/l/orders": VerdictKind.SUSPECTED_LEAK}
     assert report.watched_s < 12.0
 
 
-def test_a_limit_within_the_window_is_waited_for() -> None:
-    """With --max-hold 30s one renewal and 30 s of watching prove the leak."""
+def test_scan_waits_for_max_hold_that_fits_in_window() -> None:
+    """With --max-hold 30s, one renewal and 30s of sampling prove the leak."""
     report = scanned(leak, replace(with_limit(30.0), charted_holders=0))
 
     assert kinds(report) == {b"/l/orders": VerdictKind.LEAKED_LOCK}
@@ -112,8 +108,7 @@ def test_a_limit_within_the_window_is_waited_for() -> None:
     assert 30.0 < report.watched_s < 34.0
 
 
-def test_a_window_too_short_is_said_so() -> None:
-    """A lease of 15 minutes cannot be judged in a minute: undetermined, not healthy, at once."""
+def test_ttl_too_long_for_window_is_undetermined_immediately() -> None:
     report = scanned(lambda cluster: leak(cluster, ttl_s=600))
 
     assert kinds(report) == {b"/l/orders": VerdictKind.UNDETERMINED}
@@ -121,8 +116,7 @@ def test_a_window_too_short_is_said_so() -> None:
     assert isinstance(report.all_locks[0].verdict.remedy, WatchLonger)
 
 
-def test_a_snapshot_only_looks_once() -> None:
-    """--window 0 reads once and accuses nobody who merely holds."""
+def test_zero_window_samples_once_and_leaves_holder_undetermined() -> None:
     report = scanned(leak, replace(REQUEST, window_s=0.0))
 
     assert kinds(report) == {b"/l/orders": VerdictKind.UNDETERMINED}
@@ -130,8 +124,7 @@ def test_a_snapshot_only_looks_once() -> None:
     assert report.coverage_gaps == ()
 
 
-def test_a_holder_that_crashed_is_expiring() -> None:
-    """A lease that nobody renews is never leaked; its end is told."""
+def test_crashed_holder_is_expiring() -> None:
 
     def crash(cluster: FakeCluster) -> None:
         cluster.stop_renewing(leak(cluster, ttl_s=30))
@@ -143,8 +136,7 @@ def test_a_holder_that_crashed_is_expiring() -> None:
     assert report.renewals == 0
 
 
-def test_a_worker_is_healthy() -> None:
-    """A worker that takes and gives back its lock, on a session of its own, is no finding."""
+def test_worker_that_releases_its_lock_is_healthy() -> None:
 
     def work(cluster: FakeCluster) -> None:
         lease_id = cluster.session(60)
@@ -159,8 +151,7 @@ def test_a_worker_is_healthy() -> None:
     assert kinds(report) == {b"/l/job": VerdictKind.HEALTHY}
 
 
-def test_waiters_are_looked_at_once() -> None:
-    """Those who wait for a lock cost one look each, whatever their holder does."""
+def test_each_waiter_is_sampled_once() -> None:
 
     def queue(cluster: FakeCluster) -> None:
         leak(cluster, ttl_s=12)
@@ -172,8 +163,8 @@ def test_waiters_are_looked_at_once() -> None:
     assert report.lookups == 3 + 20
 
 
-def test_a_leader_change_in_the_middle_invents_no_renewal() -> None:
-    """Leases set back by a new leader, with a term that lags, are not called renewed."""
+def test_leader_change_is_not_counted_as_renewal() -> None:
+    """A new leader resets every TTL, and the raft term in responses can lag behind the reset."""
 
     def elect(cluster: FakeCluster) -> None:
         cluster.grant(60, 7)
@@ -182,7 +173,9 @@ def test_a_leader_change_in_the_middle_invents_no_renewal() -> None:
         cluster.at(START + 20.0, lambda: cluster.change_leader(term_lag_s=0.5))
 
     report = scanned(elect, replace(REQUEST, window_s=120.0))
-    dead = next(each for each in report.all_locks if each.lock.name == b"/l/dead")
+    dead = next(
+        lock_report for lock_report in report.all_locks if lock_report.lock.name == b"/l/dead"
+    )
 
     assert dead.holder_trace is not None
     assert dead.holder_trace.renewals == 0
@@ -196,10 +189,9 @@ def test_a_leader_change_in_the_middle_invents_no_renewal() -> None:
     changes=st.lists(st.tuples(st.floats(0.0, 60.0), st.floats(0.0, 0.9)), max_size=4),
     latency_s=st.floats(1e-4, 0.1),
 )
-def test_a_lease_that_nobody_renews_never_shows_a_renewal(
+def test_crashed_holder_shows_no_renewal_across_any_leader_changes(
     ttl_s: int, changes: list[tuple[float, float]], latency_s: float
 ) -> None:
-    """Whatever leaders come and go, a scan of a crashed holder proves no renewal."""
 
     def crash(cluster: FakeCluster) -> None:
         cluster.latency_s = latency_s
@@ -213,8 +205,9 @@ def test_a_lease_that_nobody_renews_never_shows_a_renewal(
 
 @examples(40)
 @given(ttl_s=st.integers(2, 70), phase_s=st.floats(0.0, 20.0), latency_s=st.floats(1e-4, 0.1))
-def test_a_leak_is_always_found(ttl_s: int, phase_s: float, latency_s: float) -> None:
-    """A session that is kept alive while another one waits for its lock is a finding."""
+def test_leak_with_waiter_is_suspected_for_any_ttl_phase_and_latency(
+    ttl_s: int, phase_s: float, latency_s: float
+) -> None:
 
     def leaked(cluster: FakeCluster) -> None:
         cluster.latency_s = latency_s
@@ -230,12 +223,11 @@ def test_a_leak_is_always_found(ttl_s: int, phase_s: float, latency_s: float) ->
 
 
 def lease_period(ttl_s: int) -> float:
-    """How often Go's client renews: a third of the TTL, on a loop of half a second."""
+    """Return the Go client's keepalive interval: TTL/3, rounded up to its 500ms loop."""
     return -(-ttl_s * 2 // 3) / 2
 
 
-def test_a_session_leak_is_seen_to_grow() -> None:
-    """Requests that open a session each, give up and leave it behind are a leaked session."""
+def test_sessions_left_open_after_giving_up_are_a_session_leak() -> None:
 
     def requests(cluster: FakeCluster) -> None:
         leak(cluster, ttl_s=10)
@@ -249,10 +241,10 @@ def test_a_session_leak_is_seen_to_grow() -> None:
             cluster.at(START + n * 0.5, attempt)
 
     report = scanned(requests)
-    found = [finding.kind for finding in report.findings]
+    finding_kinds = [finding.kind for finding in report.findings]
 
-    assert VerdictKind.LEAKED_SESSION in found
-    assert VerdictKind.SUSPECTED_LEAK in found
+    assert VerdictKind.LEAKED_SESSION in finding_kinds
+    assert VerdictKind.SUSPECTED_LEAK in finding_kinds
     assert report.all_locks[0].activity.gave_up > 3
     assert all(session.gave_up for session in report.sessions if session.is_new)
 
@@ -261,28 +253,25 @@ def cluster_now(cluster: FakeCluster) -> float:
     return cluster._moment
 
 
-def test_a_pool_is_no_leak() -> None:
-    """Sessions without keys that stay the same are idle, and none is a finding."""
+def test_stable_pool_of_keyless_sessions_is_idle() -> None:
     request = replace(REQUEST, all_sessions=True)
     report = scanned(lambda cluster: [cluster.session(10) for _ in range(30)], request)
 
     assert report.findings == ()
-    assert {each.verdict.kind for each in report.sessions} == {VerdictKind.IDLE_SESSION}
+    assert {session.verdict.kind for session in report.sessions} == {VerdictKind.IDLE_SESSION}
 
 
-def test_sessions_can_be_left_out() -> None:
-    """Without the look at sessions only the leases of locks are read, and it is said."""
+def test_disabling_sessions_skips_keyless_leases_and_reports_gap() -> None:
     report = scanned(
         lambda cluster: (leak(cluster), cluster.session(60)),
         replace(REQUEST, sessions=False, charted_holders=0),
     )
 
     assert report.lookups == 3
-    assert [coverage_gaps.what for coverage_gaps in report.coverage_gaps] == [Part.KEYLESS_LEASES]
+    assert [gap.what for gap in report.coverage_gaps] == [Part.KEYLESS_LEASES]
 
 
-def test_a_denied_list_still_gives_a_full_diagnosis_of_the_prefix() -> None:
-    """A role that may not list leases gets its locks judged, and is told what was not seen."""
+def test_denied_lease_list_still_analyzes_locks_and_reports_gap() -> None:
 
     def denied(cluster: FakeCluster) -> None:
         leak(cluster)
@@ -291,11 +280,10 @@ def test_a_denied_list_still_gives_a_full_diagnosis_of_the_prefix() -> None:
     report = scanned(denied)
 
     assert kinds(report) == {b"/l/orders": VerdictKind.SUSPECTED_LEAK}
-    assert [coverage_gaps.what for coverage_gaps in report.coverage_gaps] == [Part.LEASE_LIST]
+    assert [gap.what for gap in report.coverage_gaps] == [Part.LEASE_LIST]
 
 
-def test_a_denied_lease_is_not_called_healthy() -> None:
-    """A lease that may not be read leaves its lock undetermined, and is counted."""
+def test_denied_lease_leaves_lock_undetermined_and_reports_gap() -> None:
 
     def denied(cluster: FakeCluster) -> None:
         cluster.denied_leases.add(leak(cluster))
@@ -303,13 +291,12 @@ def test_a_denied_lease_is_not_called_healthy() -> None:
     report = scanned(denied)
 
     assert kinds(report) == {b"/l/orders": VerdictKind.UNDETERMINED}
-    assert [(each.what, each.count, each.why) for each in report.coverage_gaps] == [
+    assert [(gap.what, gap.count, gap.why) for gap in report.coverage_gaps] == [
         (Part.LEASES, 1, NoSample.DENIED)
     ]
 
 
-def test_a_compaction_under_the_watch_is_told() -> None:
-    """What the watch could not see is reported, and the scan goes on."""
+def test_compaction_during_scan_is_reported_and_scan_continues() -> None:
 
     def compacted(cluster: FakeCluster) -> None:
         leak(cluster)
@@ -320,11 +307,10 @@ def test_a_compaction_under_the_watch_is_told() -> None:
     report = scanned(compacted)
 
     assert kinds(report)[b"/l/orders"] is VerdictKind.SUSPECTED_LEAK
-    assert "compacted" in " ".join(str(coverage_gaps.why) for coverage_gaps in report.coverage_gaps)
+    assert "compacted" in " ".join(str(gap.why) for gap in report.coverage_gaps)
 
 
-def test_a_cluster_that_goes_away_ends_the_run_with_what_was_seen() -> None:
-    """After the first reading, a failure ends the run early; nobody is accused."""
+def test_outage_during_scan_gives_partial_report_without_findings() -> None:
 
     def lost(cluster: FakeCluster) -> None:
         leak(cluster)
@@ -336,12 +322,11 @@ def test_a_cluster_that_goes_away_ends_the_run_with_what_was_seen() -> None:
 
     assert report.interrupted == "gone"
     assert report.findings == ()
-    assert [each.lock.name for each in report.all_locks] == [b"/l/orders"]
+    assert [lock_report.lock.name for lock_report in report.all_locks] == [b"/l/orders"]
 
 
 @pytest.mark.parametrize("failure", [ClusterUnreachableError("down"), AccessDeniedError("no")])
-def test_a_cluster_that_cannot_be_read_at_all_is_an_error(failure: ClusterError) -> None:
-    """Without a first reading of the keys there is no report."""
+def test_failure_of_first_read_raises(failure: ClusterError) -> None:
 
     def down(cluster: FakeCluster) -> None:
         cluster.unreachable = failure
@@ -350,8 +335,7 @@ def test_a_cluster_that_cannot_be_read_at_all_is_an_error(failure: ClusterError)
         scanned(down)
 
 
-def test_a_stop_gives_a_partial_report() -> None:
-    """A scan that is told to stop says so, and claims no more than it saw until then."""
+def test_stop_request_gives_partial_report() -> None:
     report = scanned(leak, stop_at=10.0)
 
     assert report.interrupted == "ended by SIGINT"
@@ -359,16 +343,14 @@ def test_a_stop_gives_a_partial_report() -> None:
     assert kinds(report) == {b"/l/orders": VerdictKind.UNDETERMINED}
 
 
-def test_an_empty_prefix_is_done_at_once() -> None:
-    """Where there are no keys and no leases, there is nothing to wait for."""
+def test_empty_prefix_finishes_immediately() -> None:
     report = scanned(lambda _: None)
 
     assert report.all_locks == ()
     assert report.watched_s < 1.0
 
 
-def test_sessions_idle_for_too_long_are_told_where_somebody_said_so() -> None:
-    """With --max-idle-session 20s a scan looks at each session again after 20 s."""
+def test_session_over_max_idle_session_is_leaked() -> None:
     limits = Policy(overrides=Limits(max_idle_session_s=20.0))
     report = scanned(
         lambda cluster: [cluster.session(10) for _ in range(2)], replace(REQUEST, policy=limits)
@@ -378,8 +360,7 @@ def test_sessions_idle_for_too_long_are_told_where_somebody_said_so() -> None:
     assert 20.0 < report.watched_s < 23.0
 
 
-def test_a_leak_of_sessions_alone_is_waited_for() -> None:
-    """Where no lock is held, a scan goes on for one round to prove that sessions pile up."""
+def test_session_pile_up_is_found_when_no_lock_is_held() -> None:
 
     def requests(cluster: FakeCluster) -> None:
         cluster.session(60)
@@ -393,42 +374,40 @@ def test_a_leak_of_sessions_alone_is_waited_for() -> None:
 
 
 @pytest.mark.parametrize("denied", [True, False])
-def test_the_members_are_asked_for_and_not_needed(denied: bool) -> None:  # noqa: FBT001
-    """A role that may not list the members gets its report, without where sessions come from."""
+def test_scan_succeeds_with_or_without_member_list(denied: bool) -> None:  # noqa: FBT001
 
-    def setting(cluster: FakeCluster) -> None:
+    def setup(cluster: FakeCluster) -> None:
         cluster.member_list_denied = denied
         cluster.session(10)
 
-    report = scanned(setting, replace(REQUEST, all_sessions=True))
+    report = scanned(setup, replace(REQUEST, all_sessions=True))
 
     assert report.cluster.members == (frozenset() if denied else {1, 2, 3})
     assert [group.sessions for group in report.session_groups] == [1]
     assert report.interrupted is None
 
 
-def test_what_the_cluster_notes_stands_in_the_report() -> None:
-    """That reading went another way than usual, for example."""
+def test_cluster_notes_appear_in_report() -> None:
     report = scanned(lambda cluster: cluster.notes.append("It took another way."))
     assert "It took another way." in report.notes
 
 
-def rewound(cluster: FakeCluster) -> None:
+def restore_older_revision(cluster: FakeCluster) -> None:
     """Restore an older state."""
     cluster._revision = 1
 
 
-def set_up_again(cluster: FakeCluster) -> None:
+def recreate_cluster(cluster: FakeCluster) -> None:
     """Take the same lock at the same revisions, with another lease."""
     (key,) = cluster._keys.values()
     cluster._keys[key.key] = replace(key, lease_id=cluster.session(60))
 
 
-@pytest.mark.parametrize("replacing", [rewound, set_up_again])
-def test_data_that_are_replaced_during_a_scan_end_it(
+@pytest.mark.parametrize("replacing", [restore_older_revision, recreate_cluster])
+def test_data_replaced_during_scan_raises_wrong_cluster(
     replacing: Callable[[FakeCluster], object],
 ) -> None:
-    """Of the same cluster ID, but other data: what was read before says nothing of them."""
+    """A restored or recreated cluster can keep its ID, but earlier samples no longer apply."""
 
     def replaced(cluster: FakeCluster) -> None:
         leak(cluster)

@@ -1,4 +1,4 @@
-"""Scans and checks of holders that are renewed while their work stands still, or goes on."""
+"""Tests for detecting holders that keep their lease alive but make no progress."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ LIMITS = Limits(progress=b"/jobs/state/", max_stall_s=30.0)
 
 
 def policy(*, is_alerting: bool = False, **limits: float) -> Policy:
-    """Name the progress of the locks below one prefix."""
+    """Return a policy with a progress prefix for the locks under /l/."""
     rule = Rule(b"/l/", Limits(**LIMITS, **limits))  # type: ignore[typeddict-item]
     return Policy(rules=(rule,), is_alerting=is_alerting)
 
 
 def stalled(report: Report) -> list[Verdict]:
-    """What was said of stalled holders."""
-    return [each for each in report.findings if each.kind is VerdictKind.STALLED_HOLDER]
+    """Return the stalled-holder findings."""
+    return [finding for finding in report.findings if finding.kind is VerdictKind.STALLED_HOLDER]
 
 
 def leads(cluster: FakeCluster) -> None:
@@ -42,30 +42,29 @@ def leads(cluster: FakeCluster) -> None:
 
 
 def works(cluster: FakeCluster, every_s: float) -> None:
-    """Write a key of the work now and then."""
+    """Write a progress key every `every_s` seconds."""
     for n in range(1, 400):
         cluster.at(START + n * every_s, partial(cluster.put, b"/jobs/state/1", b"%d" % n))
 
 
 @pytest.mark.parametrize(("critical_s", "severity"), [(9e9, 1), (100.0, 2)])
-def test_a_leader_whose_work_stands_still_is_stalled(
+def test_leader_without_progress_is_stalled(
     tmp_path: Path, critical_s: float, severity: int
 ) -> None:
-    """It renews its lease, and age tells nothing of an election."""
+    """A leader may hold its key indefinitely, so only progress can reveal a problem."""
     request = replace(ONE_LOOK, policy=policy(is_alerting=True, critical_hold_s=critical_s))
     first, second = looks(tmp_path, leads, lambda _: None, request=request)
     (verdict,) = stalled(second)
 
     assert stalled(first) == []
     assert (verdict.severity, verdict.confidence) == (Severity(severity), Confidence.PROVEN)
-    assert [each.kind for each in second.all_locks[0].verdicts] == [VerdictKind.STALLED_HOLDER]
-    stopped = next(each for each in verdict.evidence if isinstance(each, ProgressStopped))
+    assert [other.kind for other in second.all_locks[0].verdicts] == [VerdictKind.STALLED_HOLDER]
+    stopped = next(item for item in verdict.evidence if isinstance(item, ProgressStopped))
     assert 298.0 < stopped.for_s < 302.0
     assert select(second, Selection()).candidates == []
 
 
-def test_a_leader_that_works_is_healthy(tmp_path: Path) -> None:
-    """Its last write is younger than the limit."""
+def test_leader_with_recent_progress_is_not_stalled(tmp_path: Path) -> None:
 
     def at_work(cluster: FakeCluster) -> None:
         leads(cluster)
@@ -86,20 +85,19 @@ def test_a_leader_that_works_is_healthy(tmp_path: Path) -> None:
     ],
     ids=["stalled", "at work", "no key"],
 )
-def test_one_scan_proves_what_it_watched(
+def test_single_scan_detects_stall_only_if_progress_key_is_unchanged(
     setting: Callable[[FakeCluster], object], found: int
 ) -> None:
-    """The watch is longer than the limit; without a key there is no progress to read."""
+    """The scan lasts longer than the stall limit."""
 
-    def cached(cluster: FakeCluster) -> None:
+    def setup(cluster: FakeCluster) -> None:
         leak(cluster)
         setting(cluster)
 
-    assert len(stalled(scanned(cached, replace(REQUEST, policy=policy())))) == found
+    assert len(stalled(scanned(setup, replace(REQUEST, policy=policy())))) == found
 
 
-def test_progress_that_may_not_be_read_is_a_failure() -> None:
-    """The policy asks for it, so its absence is no sign of health."""
+def test_denied_progress_prefix_is_a_failure() -> None:
 
     def denied(cluster: FakeCluster) -> None:
         leak(cluster)
@@ -107,7 +105,5 @@ def test_progress_that_may_not_be_read_is_a_failure() -> None:
 
     report = scanned(denied, replace(REQUEST, policy=policy()))
 
-    assert [(each.what, each.is_failure) for each in report.coverage_gaps] == [
-        (Part.PROGRESS, True)
-    ]
+    assert [(gap.what, gap.is_failure) for gap in report.coverage_gaps] == [(Part.PROGRESS, True)]
     assert report.interrupted is None

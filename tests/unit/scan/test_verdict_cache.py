@@ -1,4 +1,4 @@
-"""A check looks up few leases, and finds the same as one that looks up all of them."""
+"""Tests that the verdict cache saves lookups without changing a check's findings."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ LOCKS = 200
 
 
 def nothing(_: FakeCluster) -> None:
-    """Let time pass."""
+    """Leave the cluster unchanged between two checks."""
 
 
 def take_locks(cluster: FakeCluster) -> list[LeaseId]:
@@ -41,22 +41,20 @@ def take_locks(cluster: FakeCluster) -> list[LeaseId]:
     return leases
 
 
-def test_locks_that_were_renewed_need_no_more_look_ups(tmp_path: Path) -> None:
-    """Only the sample, and what is due, is looked up; all locks are counted."""
+def test_cached_locks_are_counted_but_mostly_not_looked_up(tmp_path: Path) -> None:
     first, second, third, fourth = looks(
         tmp_path, take_locks, nothing, nothing, nothing, every_s=61.0, request=CHECK
     )
 
     assert first.lookups == second.lookups == LOCKS
-    compact_samples = cached.SAMPLE + LOCKS // cached.REFRESH_RUNS
-    assert third.lookups <= compact_samples + 1
-    assert fourth.lookups <= compact_samples + 1
+    budget = cached.SAMPLE + LOCKS // cached.REFRESH_RUNS
+    assert third.lookups <= budget + 1
+    assert fourth.lookups <= budget + 1
     assert metrics(fourth, 0.0).locks == metrics(fourth, 0.0).held == LOCKS
     assert metrics(fourth, 0.0).oldest_hold_s == pytest.approx(183, abs=3)
 
 
-def test_a_leak_is_reported_by_the_check_that_passes_its_limit(tmp_path: Path) -> None:
-    """With look-ups of every lease that is named."""
+def test_cached_lock_is_looked_up_and_reported_once_past_max_hold(tmp_path: Path) -> None:
     reports = looks(tmp_path, take_locks, *[nothing] * 5, every_s=70.0, request=LIMITED)
 
     assert [len(report.findings) for report in reports] == [0, 0, 0, 0, 0, LOCKS]
@@ -65,8 +63,7 @@ def test_a_leak_is_reported_by_the_check_that_passes_its_limit(tmp_path: Path) -
     assert sum(report.lookups for report in reports[2:-1]) < LOCKS
 
 
-def test_new_locks_are_looked_up(tmp_path: Path) -> None:
-    """Also a waiter, with the holder for which it waits."""
+def test_new_waiter_triggers_lookup_of_cached_lock(tmp_path: Path) -> None:
 
     def wait(cluster: FakeCluster) -> None:
         lease_id = cluster.session(60)
@@ -74,15 +71,15 @@ def test_new_locks_are_looked_up(tmp_path: Path) -> None:
 
     reports = looks(tmp_path, take_locks, nothing, nothing, wait, every_s=61.0, request=CHECK)
 
-    (lock,) = (each for each in reports[-1].all_locks if each.lock.waiters)
+    (lock,) = (lock_report for lock_report in reports[-1].all_locks if lock_report.lock.waiters)
     assert lock.lock.name == b"/l/007"
     assert lock.holder_trace is not None
     assert lock.holder_trace.renewals > 0
     assert reports[-1].lookups <= cached.SAMPLE + LOCKS // cached.REFRESH_RUNS + 3
 
 
-def test_all_leases_are_looked_up_where_etcd_ends_none(tmp_path: Path) -> None:
-    """The list, and the keys, have expired leases then; a sample shows it."""
+def test_spot_check_that_finds_overdue_lease_bypasses_cache(tmp_path: Path) -> None:
+    """When etcd fails to revoke, expired leases stay in the lease list and keep their keys."""
 
     def stop_all(cluster: FakeCluster) -> None:
         cluster.is_unable_to_revoke = True
@@ -96,8 +93,8 @@ def test_all_leases_are_looked_up_where_etcd_ends_none(tmp_path: Path) -> None:
     assert reports[-1].cached == ()
 
 
-def test_the_keys_alone_suffice_where_the_role_may_not_list_leases(tmp_path: Path) -> None:
-    """A key that still has its lease shows that the lease exists."""
+def test_cache_works_without_permission_to_list_leases(tmp_path: Path) -> None:
+    """A key that still has its lease proves that the lease exists."""
 
     def take_unlisted(cluster: FakeCluster) -> None:
         cluster.lease_list_denied = True
@@ -108,8 +105,7 @@ def test_the_keys_alone_suffice_where_the_role_may_not_list_leases(tmp_path: Pat
     assert last.lookups <= cached.SAMPLE + LOCKS // cached.REFRESH_RUNS + 1
 
 
-def test_leases_of_other_keys_are_looked_up_once(tmp_path: Path) -> None:
-    """A cluster can have many that carry no lock of the prefix."""
+def test_unrelated_leases_are_looked_up_only_in_first_check(tmp_path: Path) -> None:
 
     def register(cluster: FakeCluster) -> None:
         for number in range(LOCKS):
@@ -122,7 +118,7 @@ def test_leases_of_other_keys_are_looked_up_once(tmp_path: Path) -> None:
 
 
 def checks(number: int) -> World:
-    """Draw clients that mostly hold their locks alone, and many checks in a row."""
+    """Generate a world of mostly uncontended locks and many consecutive checks."""
     drawn = world(number)
     clients: list[Client] = []
     for place, client in enumerate(drawn.clients):
@@ -141,10 +137,10 @@ def checks(number: int) -> World:
     )
 
 
-def said(report: Report) -> tuple[Counter[object], int, int, int]:
-    """What must not depend on the number of look-ups."""
+def summarize(report: Report) -> tuple[Counter[object], int, int, int]:
+    """Return the parts of a report that must not depend on the cache."""
     findings: Counter[object] = Counter(
-        (each.kind, each.lock, each.severity) for each in report.findings
+        (finding.kind, finding.lock, finding.severity) for finding in report.findings
     )
     numbers = metrics(report, 0.0)
     return findings, numbers.locks, numbers.held, numbers.waiters
@@ -152,12 +148,14 @@ def said(report: Report) -> tuple[Counter[object], int, int, int]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("first", range(0, 40, 10))
-def test_the_findings_are_those_of_a_check_that_looks_up_every_lease(first: int) -> None:
-    """In any world: leaks, crashes, elections, new leaders, lost leases, a rebuilt cluster."""
-    for each in map(checks, range(first, first + 10)):
+def test_cached_check_has_same_findings_as_uncached_in_simulated_worlds(first: int) -> None:
+    for scenario in map(checks, range(first, first + 10)):
         with mock.patch.object(cached, "SAMPLE", 1):  # so that it misses most leases
-            compact_samples, every = play(each), play(dataclasses.replace(each, examines_all=True))
+            with_cache, without_cache = (
+                play(scenario),
+                play(dataclasses.replace(scenario, examines_all=True)),
+            )
 
-        assert [said(run.report) for run in compact_samples.runs] == [
-            said(run.report) for run in every.runs
+        assert [summarize(run.report) for run in with_cache.runs] == [
+            summarize(run.report) for run in without_cache.runs
         ]

@@ -1,4 +1,4 @@
-"""Scans that build on earlier ones, with the real store and a simulated cluster."""
+"""Tests for scans that build on prior runs, using a real history and the fake cluster."""
 
 from __future__ import annotations
 
@@ -48,23 +48,23 @@ ONE_LOOK = replace(UNLIMITED, policy=Policy(overrides=Limits(max_hold_s=300.0), 
 
 
 def looks(
-    folder: Path,
+    directory: Path,
     *between: Callable[[FakeCluster], object],
     every_s: float = 300.0,
     request: ScanRequest = ONE_LOOK,
     kind: type[FakeCluster] = FakeCluster,
 ) -> list[Report]:
-    """Look once, let something happen and time pass, look again, and so on."""
+    """Run each step, wait `every_s` seconds and scan. All scans share one history."""
 
-    async def story() -> list[Report]:
+    async def scenario() -> list[Report]:
         clock = FakeClock()
         cluster = kind(clock)
         reports = []
-        for happening in between:
-            happening(cluster)
+        for step in between:
+            step(cluster)
             await clock.sleep(every_s)
-            mark = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
-            with open_history(folder / "history", mark) as history:
+            anchor = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
+            with open_history(directory / "history", anchor) as history:
                 pages = partial(read_page, clock=clock)
                 reports.append(
                     await scan(
@@ -73,21 +73,20 @@ def looks(
                 )
         return reports
 
-    return run(story())
+    return run(scenario())
 
 
 def leak(cluster: FakeCluster) -> None:
-    """Take a lock and keep it alive."""
+    """Acquire a lock and keep its lease alive."""
     lease_id = cluster.session(60)
     cluster.put(b"/l/orders/%x" % lease_id, lease_id=lease_id)
 
 
 def nothing(_: FakeCluster) -> None:
-    """Let time pass."""
+    """Leave the cluster unchanged between two scans."""
 
 
-def test_two_looks_apart_prove_a_leak(tmp_path: Path) -> None:
-    """The first look accuses nobody; the second proves renewals and five minutes of holding."""
+def test_two_checks_five_minutes_apart_prove_leak(tmp_path: Path) -> None:
     first, second = looks(tmp_path, leak, nothing)
 
     assert first.findings == ()
@@ -99,12 +98,12 @@ def test_two_looks_apart_prove_a_leak(tmp_path: Path) -> None:
     assert second.lookups == 1
 
 
-@pytest.mark.parametrize("uses_verdict_cache", [True, False])
-def test_a_leak_is_found_by_each_check_whatever_is_left_of_the_ttl(
+@pytest.anchor.parametrize("uses_verdict_cache", [True, False])
+def test_every_check_finds_leak_regardless_of_remaining_ttl(
     tmp_path: Path,
     uses_verdict_cache: bool,  # noqa: FBT001 - a parameter of the test
 ) -> None:
-    """Its client renews every 20 s of 30, and a check every 7 s meets it at any moment."""
+    """The client renews a 30s lease every 20s, so checks 7s apart see every phase of it."""
 
     def leak_and_renew_late(cluster: FakeCluster) -> None:
         lease_id = cluster.session(30, renewed_every_s=20.0)
@@ -114,24 +113,24 @@ def test_a_leak_is_found_by_each_check_whatever_is_left_of_the_ttl(
     request = replace(ONE_LOOK, policy=limited, uses_verdict_cache=uses_verdict_cache)
     steps = [leak_and_renew_late, *[nothing] * 20]
     reports = looks(tmp_path, *steps, every_s=7.0, request=request)
-    found = [[each.kind for each in report.findings] for report in reports]
+    finding_kinds = [[finding.kind for finding in report.findings] for report in reports]
 
-    assert found == [[]] * 3 + [[VerdictKind.LEAKED_LOCK]] * 18
+    assert finding_kinds == [[]] * 3 + [[VerdictKind.LEAKED_LOCK]] * 18
     assert not any(report.gone for report in reports)
 
 
 def test_second_scan_waits_for_one_keepalive_only(tmp_path: Path) -> None:
-    """The history proves the rest, but not that the holder is still alive."""
+    """The history proves the hold's age, but not that the holder is still alive."""
     request = replace(ONE_LOOK, policy=Policy(overrides=Limits(max_hold_s=30.0)), window_s=60.0)
     first, second = looks(tmp_path, leak, lambda _: None, request=request)
 
     assert first.watched_s > 30
     assert second.watched_s < 23
-    assert [each.kind for each in second.findings] == [VerdictKind.LEAKED_LOCK]
+    assert [finding.kind for finding in second.findings] == [VerdictKind.LEAKED_LOCK]
 
 
-def test_without_a_limit_two_checks_mention_a_hold_and_find_nothing(tmp_path: Path) -> None:
-    """`etcdctl lock /my-lock/backup sleep 420` in two checks 5 min 30 s apart: OK, with its age."""
+def test_long_hold_without_max_hold_is_not_a_finding(tmp_path: Path) -> None:
+    """For example, two checks 5m30s apart during `etcdctl lock /my-lock/backup sleep 420`."""
     first, second = looks(tmp_path, leak, nothing, every_s=330.0, request=UNLIMITED)
     verdict = second.all_locks[0].verdict
 
@@ -145,7 +144,7 @@ def test_without_a_limit_two_checks_mention_a_hold_and_find_nothing(tmp_path: Pa
 
 
 def a_hand_over() -> tuple[Callable[[FakeCluster], None], Callable[[FakeCluster], None]]:
-    """A lock is taken while the client that will leak it waits; then that client gets it."""
+    """Return two steps: queue a leaking client behind a holder, then release the holder."""
     first: list[bytes] = []
 
     def contend(cluster: FakeCluster) -> None:
@@ -160,8 +159,7 @@ def a_hand_over() -> tuple[Callable[[FakeCluster], None], Callable[[FakeCluster]
     return contend, hand_over
 
 
-def test_a_holder_that_waited_before_is_judged_by_its_hold_alone(tmp_path: Path) -> None:
-    """Ten minutes in the queue are no hold: the lock was handed over a minute ago."""
+def test_time_spent_waiting_does_not_count_toward_max_hold(tmp_path: Path) -> None:
     limited = replace(ONE_LOOK, policy=Policy(overrides=Limits(max_hold_s=480.0)))
     contend, hand_over = a_hand_over()
     waiting = [nothing] * 9
@@ -172,8 +170,7 @@ def test_a_holder_that_waited_before_is_judged_by_its_hold_alone(tmp_path: Path)
     assert [report.findings for report in reports[-3:]] == [(), (), ()]
 
 
-def test_a_scan_right_after_another_one_watches_a_holder_that_waited_before(tmp_path: Path) -> None:
-    """The renewals of its time in the queue decide nothing, so the scan does not end with them."""
+def test_renewals_seen_while_waiting_do_not_shorten_scan_of_new_holder(tmp_path: Path) -> None:
     contend, hand_over = a_hand_over()
     request = replace(ONE_LOOK, policy=Policy(), window_s=60.0, whole_queue=True)
     reports = looks(
@@ -187,8 +184,7 @@ def test_a_scan_right_after_another_one_watches_a_holder_that_waited_before(tmp_
     assert reports[2].watched_s > 30.0
 
 
-def test_without_a_limit_check_warns_after_ten_minutes_of_blocking(tmp_path: Path) -> None:
-    """Whatever the cause, and without planning a revoke."""
+def test_check_without_max_hold_warns_after_ten_minutes_of_blocking(tmp_path: Path) -> None:
 
     def contend(cluster: FakeCluster) -> None:
         leak(cluster)
@@ -202,8 +198,8 @@ def test_without_a_limit_check_warns_after_ten_minutes_of_blocking(tmp_path: Pat
     assert select(late, Selection()).candidates == []
 
 
-def test_a_registration_of_any_age_is_no_finding(tmp_path: Path) -> None:
-    """One key, empty or a uuid, renewed for ever: it is no lock, or not known to be one."""
+def test_long_lived_registration_is_not_a_finding(tmp_path: Path) -> None:
+    """A single key that is empty or holds a UUID is not known to be a lock."""
 
     def register(cluster: FakeCluster) -> None:
         lease_id = cluster.session(60)
@@ -221,18 +217,16 @@ def test_a_registration_of_any_age_is_no_finding(tmp_path: Path) -> None:
     assert select(reports[2], everything).candidates == []
 
 
-def test_a_finding_that_stands_says_for_how_long(tmp_path: Path) -> None:
-    """The third look tells that the second found the same."""
+def test_repeated_finding_shows_how_many_runs_saw_it(tmp_path: Path) -> None:
     third = looks(tmp_path, leak, nothing, nothing)[2]
 
     assert any(
-        isinstance(each, SeenInEarlierRuns) and each.runs == 2
-        for each in third.findings[0].evidence
+        isinstance(item, SeenInEarlierRuns) and item.runs == 2
+        for item in third.findings[0].evidence
     )
 
 
-def test_a_leak_that_ended_is_named_as_gone(tmp_path: Path) -> None:
-    """Once the process has stopped and etcd has freed the lock, the finding is gone."""
+def test_leak_is_reported_as_gone_after_its_lease_expires(tmp_path: Path) -> None:
 
     def stop(cluster: FakeCluster) -> None:
         for lease_id in list(cluster._leases):
@@ -244,8 +238,7 @@ def test_a_leak_that_ended_is_named_as_gone(tmp_path: Path) -> None:
     assert [finding.kind for finding in last.gone] == [VerdictKind.LEAKED_LOCK]
 
 
-def test_a_leader_change_between_two_looks_proves_nothing(tmp_path: Path) -> None:
-    """A lease that nobody renews, kept up by new leaders alone, is never called leaked."""
+def test_leader_changes_between_checks_are_not_renewals(tmp_path: Path) -> None:
 
     def crash(cluster: FakeCluster) -> None:
         cluster.grant(60, 7)
@@ -259,8 +252,7 @@ def test_a_leader_change_between_two_looks_proves_nothing(tmp_path: Path) -> Non
     assert all(report.findings == () for report in reports)
 
 
-def test_a_healthy_worker_never_alarms(tmp_path: Path) -> None:
-    """Fifty looks at a worker that takes and gives back its lock bring no finding."""
+def test_healthy_worker_causes_no_finding_in_fifty_checks(tmp_path: Path) -> None:
 
     def work(cluster: FakeCluster) -> None:
         lease_id = cluster.session(60)
@@ -281,31 +273,30 @@ def test_a_healthy_worker_never_alarms(tmp_path: Path) -> None:
     assert [report.findings for report in reports] == [()] * 50
 
 
-def test_a_busy_prune_is_a_note_and_the_run_counts(tmp_path: Path) -> None:
-    """The run is stored by then; pruning is for the next one."""
+def test_locked_history_during_prune_adds_note_and_keeps_run(tmp_path: Path) -> None:
     path = tmp_path / "history"
 
     class Reader(SqliteHistory):
-        """Another run locks the file as soon as this one has stored itself."""
+        """A history that another run locks right after this run is recorded."""
 
         def record(self, run: RunRecord) -> None:
             super().record(run)
             other.execute("BEGIN IMMEDIATE")
 
-    async def story() -> Report:
+    async def scenario() -> Report:
         clock = FakeClock()
         cluster = FakeCluster(clock)
         leak(cluster)
-        mark = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
-        with Reader(path, mark, 0.1) as history:
+        anchor = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
+        with Reader(path, anchor, 0.1) as history:
             return await scan(ONE_LOOK, ScanEnvironment(cluster, clock, history=history))
 
     open_history(path, a_clock()).close()
     with contextlib.closing(sqlite3.connect(path, isolation_level=None)) as other:
-        report = run(story())
+        report = run(scenario())
 
-    assert not [each for each in report.coverage_gaps if each.is_failure]
-    (note,) = [each for each in report.notes if isinstance(each, HistoryNotPruned)]
+    assert not [gap for gap in report.coverage_gaps if gap.is_failure]
+    (note,) = [item for item in report.notes if isinstance(item, HistoryNotPruned)]
     assert f"The history {path} is in use by another run" in note.why
     assert health_of(report) is Health.OK
     with open_reader(path, a_clock()) as reader:
@@ -317,31 +308,29 @@ def health_of(report: Report) -> Health:
     return CheckResult(report=report, took_s=1.0, limits=limits, first_run_unknown=False).health
 
 
-def test_another_cluster_in_the_middle_leaves_nothing_behind(tmp_path: Path) -> None:
-    """Neither a report nor a run in the history, wherever in the window it comes."""
+def test_cluster_change_during_scan_records_no_run(tmp_path: Path) -> None:
 
-    async def story(after_s: float) -> int:
+    async def scenario(after_s: float) -> int:
         clock = FakeClock()
         cluster = FakeCluster(clock)
         leak(cluster)
         wrong = WrongClusterError("another cluster")
         cluster.at(clock.now() + after_s, lambda: setattr(cluster, "unreachable", wrong))
-        mark = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
+        anchor = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
         request = replace(ONE_LOOK, window_s=40.0)
         with (
-            open_history(tmp_path / "history", mark) as history,
+            open_history(tmp_path / "history", anchor) as history,
             pytest.raises(WrongClusterError),
         ):
             await scan(request, ScanEnvironment(cluster, clock, history=history))
-        with open_reader(tmp_path / "history", mark) as reader:
+        with open_reader(tmp_path / "history", anchor) as reader:
             return len(reader.runs())
 
     for after_s in (0.0, 0.0025, 0.5, 10.0):
-        assert run(story(after_s)) == 0
+        assert run(scenario(after_s)) == 0
 
 
-def test_another_cluster_that_only_the_watch_meets() -> None:
-    """It asks the run to end at once, which then has no report."""
+def test_cluster_change_seen_only_by_watch_aborts_scan() -> None:
 
     class Swapped(FakeCluster):
         async def watch(self, prefix: bytes, from_revision: int) -> AsyncIterator[WatchEvent]:
@@ -349,7 +338,7 @@ def test_another_cluster_that_only_the_watch_meets() -> None:
                 yield event
                 raise WrongClusterError("another cluster")
 
-    async def story() -> float:
+    async def scenario() -> float:
         clock = FakeClock()
         cluster = Swapped(clock)
         leak(cluster)
@@ -358,11 +347,11 @@ def test_another_cluster_that_only_the_watch_meets() -> None:
             await scan(replace(ONE_LOOK, window_s=600.0), ScanEnvironment(cluster, clock))
         return clock.now() - began_at
 
-    assert run(story()) < 10.0
+    assert run(scenario()) < 10.0
 
 
-def test_a_cluster_that_was_set_up_again_has_no_past(tmp_path: Path) -> None:
-    """The same ID, and a lock of the same name at the same revision, on another lease: B12."""
+def test_recreated_cluster_has_no_prior_runs(tmp_path: Path) -> None:
+    """The cluster ID, lock name and revision all match; only the lease differs."""
 
     def take(cluster: FakeCluster) -> None:
         cluster.put(b"/l/orders", lease_id=cluster.session(60))
@@ -381,15 +370,14 @@ def test_a_cluster_that_was_set_up_again_has_no_past(tmp_path: Path) -> None:
 
 
 class LaggingMember(FakeCluster):
-    """Its status has the raft term before the last election; what it reads has the new one."""
+    """A member whose status still shows the raft term from before the last election."""
 
     async def status(self) -> MemberStatus:
         """Return the status of a member that has not applied the last entries."""
         return replace(await super().status(), raft_term=self._term_before)
 
 
-def test_a_member_that_lags_after_an_election_has_the_same_past(tmp_path: Path) -> None:
-    """Its raft term is lower than in the run before, and the cluster is the same."""
+def test_lagging_raft_term_does_not_discard_prior_runs(tmp_path: Path) -> None:
     reports = looks(tmp_path, leak, FakeCluster.change_leader, nothing, kind=LaggingMember)
 
     assert [report.past_runs for report in reports] == [0, 1, 2]

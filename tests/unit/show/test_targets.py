@@ -1,4 +1,4 @@
-"""Finding what a word means, and examining just that."""
+"""Tests for resolving the argument of `show` to a lock, key or lease."""
 
 from __future__ import annotations
 
@@ -27,7 +27,6 @@ class World:
     """A leaked lock with a waiter, a lock with a longer name beside it, and an idle session."""
 
     def __init__(self, cluster: FakeCluster) -> None:
-        """Lay it out."""
         self.cluster = cluster
         self.holder = cluster.session(TTL_S)
         self.waiter = cluster.session(TTL_S)
@@ -42,7 +41,7 @@ def shown(
     window_s: float = 60.0,
     change: Callable[[World], object] = lambda _: None,
 ) -> tuple[World, Report]:
-    async def story() -> tuple[World, Report]:
+    async def scenario() -> tuple[World, Report]:
         clock = FakeClock()
         world = World(FakeCluster(clock))
         change(world)
@@ -57,27 +56,26 @@ def shown(
         report = await scan_named(request, ScanEnvironment(world.cluster, clock))
         return world, report
 
-    return run(story())
+    return run(scenario())
 
 
 def names(report: Report) -> list[bytes]:
-    return [each.lock.name for each in report.all_locks]
+    return [lock_report.lock.name for lock_report in report.all_locks]
 
 
-def test_a_lock_by_its_name() -> None:
-    """With those who wait, watched as closely as the holder; not one whose name is longer."""
+def test_lock_name_shows_exactly_that_lock_and_samples_its_waiters() -> None:
     world, report = shown(lambda _: (b"/l/orders", None))
 
     assert names(report) == [b"/l/orders"]
-    (found,) = report.all_locks
-    assert found.verdict.kind is VerdictKind.SUSPECTED_LEAK
-    assert found.traces[world.waiter].renewals >= 2
-    assert len(found.waited_s) == 1
-    assert found.waited_s[0] > 1
+    (lock_report,) = report.all_locks
+    assert lock_report.verdict.kind is VerdictKind.SUSPECTED_LEAK
+    assert lock_report.traces[world.waiter].renewals >= 2
+    assert len(lock_report.waited_s) == 1
+    assert lock_report.waited_s[0] > 1
 
 
-def test_the_lock_of_the_empty_name() -> None:
-    """Its keys begin with a slash, as those of most other locks do."""
+def test_empty_name_shows_only_the_unnamed_lock() -> None:
+    """Its keys start with a slash, like those of most other locks."""
 
     def unnamed(world: World) -> None:
         lock(world.cluster, b"", world.idle)
@@ -87,16 +85,14 @@ def test_the_lock_of_the_empty_name() -> None:
     assert names(report) == [b""]
 
 
-def test_a_lock_by_one_of_its_keys() -> None:
-    """The key of any contender leads to the whole queue."""
+def test_key_shows_its_whole_queue() -> None:
     _, report = shown(lambda world: (world.key, None))
 
     assert names(report) == [b"/l/orders"]
     assert len(report.all_locks[0].lock.keys) == 2
 
 
-def test_the_locks_of_a_lease() -> None:
-    """All of them, whether it holds or waits."""
+def test_lease_shows_all_locks_it_holds_or_waits_for() -> None:
 
     def takes_another(world: World) -> None:
         lock(world.cluster, b"/l/other", world.waiter)
@@ -106,8 +102,7 @@ def test_the_locks_of_a_lease() -> None:
     assert sorted(names(report)) == [b"/l/orders", b"/l/other"]
 
 
-def test_a_lock_of_a_deadlock() -> None:
-    """The other lock is followed, so the page of one lock says what a scan says."""
+def test_deadlock_is_detected_when_showing_one_of_its_locks() -> None:
 
     def waits_in_turn(world: World) -> None:
         lock(world.cluster, b"/l/other", world.waiter)
@@ -116,19 +111,17 @@ def test_a_lock_of_a_deadlock() -> None:
     _, report = shown(lambda _: (b"/l/orders", None), change=waits_in_turn)
 
     assert names(report) == [b"/l/orders"]
-    assert [each.kind for each in report.findings] == [VerdictKind.DEADLOCK]
+    assert [finding.kind for finding in report.findings] == [VerdictKind.DEADLOCK]
 
 
-def test_a_name_without_its_folder() -> None:
-    """It is proposed with its folder, not taken for it."""
+def test_name_without_prefix_is_suggested_but_not_resolved() -> None:
     with pytest.raises(NotFoundError) as missing:
         shown(lambda _: (b"orders", None))
 
     assert missing.value.similar == b"/l/orders"
 
 
-def test_a_lease_without_keys() -> None:
-    """It is watched by itself, and no other lease of the cluster is."""
+def test_keyless_lease_is_sampled_alone_and_shown_as_idle() -> None:
     world, report = shown(lambda world: (b"%x" % world.idle, world.idle))
 
     assert names(report) == []
@@ -139,8 +132,7 @@ def test_a_lease_without_keys() -> None:
     assert world.cluster.lookups <= 4
 
 
-def test_a_word_that_looks_like_a_lease_but_is_a_key() -> None:
-    """Where there is no such lease, the key of that name is meant."""
+def test_hex_word_that_matches_no_lease_resolves_to_key() -> None:
 
     def writes_it(world: World) -> None:
         lease = world.cluster.session(TTL_S)
@@ -152,8 +144,7 @@ def test_a_word_that_looks_like_a_lease_but_is_a_key() -> None:
 
 
 @pytest.mark.parametrize("by_lease", [False, True])
-def test_a_key_whose_neighbors_show_its_kind(*, by_lease: bool) -> None:
-    """Patroni's leader is an election here, too, as in a scan: its members are read beside it."""
+def test_patroni_leader_is_recognized_by_neighboring_member_keys(*, by_lease: bool) -> None:
 
     def patroni(world: World) -> None:
         member = b'{"conn_url": "postgres://a:5432/postgres", "api_url": "http://a:8008/patroni"}'
@@ -171,8 +162,7 @@ def test_a_key_whose_neighbors_show_its_kind(*, by_lease: bool) -> None:
     assert leader.verdict.kind is VerdictKind.HEALTHY
 
 
-def test_a_leader_without_such_neighbors_stays_unknown() -> None:
-    """Any program can have a key of that name, and keys beside it."""
+def test_leader_key_without_patroni_members_stays_unknown() -> None:
 
     def leader(world: World) -> None:
         world.cluster.put(b"/app/leader", b"a", lease_id=world.idle)
@@ -180,11 +170,10 @@ def test_a_leader_without_such_neighbors_stays_unknown() -> None:
 
     _, report = shown(lambda _: (b"/app/leader", None), change=leader)
 
-    assert [each.lock.kind for each in report.all_locks] == [Kind.UNKNOWN]
+    assert [lock_report.lock.kind for lock_report in report.all_locks] == [Kind.UNKNOWN]
 
 
-def test_data_of_a_known_product_are_called_so() -> None:
-    """A record of slots is no lock, but it names who holds one."""
+def test_airlock_semaphore_is_shown_as_data_with_its_holders() -> None:
     name = b"com.coreos.airlock/groups/default/v1/semaphore"
 
     def semaphore(world: World) -> None:
@@ -196,8 +185,7 @@ def test_data_of_a_known_product_are_called_so() -> None:
     assert report.notes == (NamedData(name, "airlock", b"node-a, node-b"),)
 
 
-def test_a_lease_of_many_keys_is_cut_and_says_so() -> None:
-    """So many queues are looked at; the rest is counted."""
+def test_lease_with_too_many_keys_is_truncated_with_note() -> None:
 
     def fills_it(world: World) -> None:
         for number in range(MAX_QUEUES + 5):
@@ -210,14 +198,13 @@ def test_a_lease_of_many_keys_is_cut_and_says_so() -> None:
 
 
 @pytest.mark.parametrize("lease_id", [None, LeaseId(0xBEEF)])
-def test_nothing_of_that_name(lease_id: LeaseId | None) -> None:
-    """Neither a lease, nor a key, nor a lock; a prefix of names is none of them."""
+def test_partial_lock_name_is_not_found(lease_id: LeaseId | None) -> None:
     with pytest.raises(NotFoundError, match="has this name"):
         shown(lambda _: (b"/l/ord", lease_id))
 
 
-def test_a_lease_whose_keys_may_not_be_seen() -> None:
-    """Then it would look like one without keys, which it may not be."""
+def test_lease_with_unreadable_keys_is_an_error() -> None:
+    """Otherwise it would be mistaken for a keyless lease."""
 
     def denies(world: World) -> None:
         world.cluster.attached_keys_denied = True
