@@ -1,4 +1,4 @@
-"""Locks whose waiters leave no keys, as those of python-etcd3."""
+"""Locks whose waiters create no keys, such as those of python-etcd3."""
 
 from __future__ import annotations
 
@@ -14,34 +14,33 @@ from tests.support.factories.remediation import Room, tell
 KEY = b"/l/python"
 
 
-def take(room: Room) -> None:
-    """Take the lock as python-etcd3 does; one that waits for it only reads."""
-    room.cluster.put(KEY, uuid.uuid1().bytes, room.session())
+def acquire(fixture: Room) -> None:
+    """Acquire the lock as python-etcd3 does. Its waiters only read, so they leave no keys."""
+    fixture.cluster.put(KEY, uuid.uuid1().bytes, fixture.session())
 
 
 @pytest.mark.parametrize("is_python", [True, False])
-def test_whether_one_waits_is_not_told_of_a_lock_without_waiting_keys(*, is_python: bool) -> None:
-    async def story(room: Room) -> None:
+def test_waiter_count_is_unknown_for_python_etcd3_lock(*, is_python: bool) -> None:
+    async def scenario(fixture: Room) -> None:
         if is_python:
-            take(room)
+            acquire(fixture)
         else:
-            room.leak()
-        _, row, *_ = page(plan_parts(await room.plan())).splitlines()
+            fixture.leak()
+        _, row, *_ = page(plan_parts(await fixture.plan())).splitlines()
 
         assert row.split()[4] == ("?" if is_python else "0")
 
-    tell(story)
+    tell(scenario)
 
 
-def test_a_client_that_takes_it_again_may_have_waited() -> None:
-    """Nothing shows that it did not."""
+def test_next_holder_is_reported_as_a_possible_waiter() -> None:
 
-    async def story(room: Room) -> None:
-        take(room)
-        treatment = await room.treat(await room.plan())
-        room.cluster.at(room.clock.now() + 5, lambda: take(room))
-        (relapse,) = await room.watch(treatment, 30.0)
+    async def scenario(fixture: Room) -> None:
+        acquire(fixture)
+        treatment = await fixture.treat(await fixture.plan())
+        fixture.cluster.at(fixture.clock.now() + 5, lambda: acquire(fixture))
+        (relapse,) = await fixture.watch(treatment, 30.0)
 
         assert "may be a waiter" in reacquired(relapse)
 
-    tell(story)
+    tell(scenario)

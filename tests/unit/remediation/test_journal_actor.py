@@ -1,4 +1,4 @@
-"""Who did it."""
+"""The user, host and PID that a journal entry records."""
 
 from __future__ import annotations
 
@@ -12,8 +12,7 @@ from lockdoctor.remediation.journal_file import this_actor
 from lockdoctor.remediation.plan.journal_entry import Actor
 
 
-def test_the_actor_is_who_the_system_says() -> None:
-    """Not what USER says; whoever used sudo is named beside it."""
+def test_actor_comes_from_the_uid_and_names_the_sudo_user() -> None:
     name = pwd.getpwuid(os.getuid()).pw_name
     here = Actor(user=name, host=socket.gethostname(), pid=os.getpid())
 
@@ -21,8 +20,8 @@ def test_the_actor_is_who_the_system_says() -> None:
     assert this_actor({"SUDO_USER": "ops"}).user == f"{name} (sudo by ops)"
 
 
-def test_a_user_without_a_name_is_a_number(monkeypatch: pytest.MonkeyPatch) -> None:
-    """As in many containers."""
+def test_user_without_passwd_entry_is_recorded_by_uid(monkeypatch: pytest.MonkeyPatch) -> None:
+    """This is common in containers."""
     monkeypatch.setattr(os, "getuid", lambda: 4_000_000)
 
     assert this_actor({}).user == "uid 4000000"

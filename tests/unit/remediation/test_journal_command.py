@@ -1,4 +1,4 @@
-"""`lockdoctor journal` from the outside."""
+"""The `lockdoctor journal` command."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ VALUE = bytes(range(256))
 
 @pytest.fixture(autouse=True)
 def path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A journal in the XDG state folder: two entries that are done, and one that was begun."""
+    """Write a journal to the XDG state directory, with two finished entries and one unfinished."""
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     path = tmp_path / "lockdoctor" / "journal.jsonl"
     journal = FileJournal(path)
@@ -34,8 +34,7 @@ def path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return path
 
 
-def test_without_a_command_it_lists(capsys: pytest.CaptureFixture[str]) -> None:
-    """The last entry first, with or without the word list."""
+def test_default_subcommand_lists_newest_first(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["journal"]) == 0
     bare = capsys.readouterr().out
     assert main(["journal", "list"]) == 0
@@ -45,8 +44,7 @@ def test_without_a_command_it_lists(capsys: pytest.CaptureFixture[str]) -> None:
     assert bare.index("bbbb3333  ") < bare.index("aaaa2222") < bare.index("aaaa1111")
 
 
-def test_the_list_as_json(capsys: pytest.CaptureFixture[str]) -> None:
-    """As many as asked for, options without the word list, no values."""
+def test_json_list_respects_limit_and_omits_values(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["journal", "--format", "json", "--limit", "2"]) == 0
 
     document = json.loads(capsys.readouterr().out)
@@ -60,8 +58,9 @@ def test_the_list_as_json(capsys: pytest.CaptureFixture[str]) -> None:
     assert "value" not in done["keys"][0]
 
 
-def test_one_entry_by_the_beginning_of_its_id(capsys: pytest.CaptureFixture[str]) -> None:
-    """As few letters as no other entry begins with; its values in JSON, exact."""
+def test_show_accepts_id_prefix_and_json_has_exact_values(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     for word in ("b", " BBBB33"):
         assert main(["journal", "show", word]) == 0
         assert "bbbb3333" in capsys.readouterr().out
@@ -83,10 +82,9 @@ def test_one_entry_by_the_beginning_of_its_id(capsys: pytest.CaptureFixture[str]
         (["--journal", "/dev/null"], 2, "/dev/null is a device, not a lockdoctor journal"),
     ],
 )
-def test_what_cannot_be_shown_is_one_sentence(
+def test_errors_print_one_line_to_stderr(
     argv: list[str], status: int, sentence: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The right status, and nothing on standard output."""
     assert main(["journal", *argv]) == status
 
     out, err = capsys.readouterr()
@@ -95,10 +93,9 @@ def test_what_cannot_be_shown_is_one_sentence(
     assert len(err.splitlines()) == 1
 
 
-def test_the_environment_names_the_journal(
+def test_journal_flag_overrides_environment_which_overrides_xdg(
     path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """LOCKDOCTOR_JOURNAL beats the XDG state folder, and the flag beats both."""
     monkeypatch.setenv("LOCKDOCTOR_JOURNAL", str(path.parent / "other.jsonl"))
 
     assert main(["journal"]) == 0
@@ -107,8 +104,7 @@ def test_the_environment_names_the_journal(
     assert f"journal show bbbb3333 --journal {path}" in capsys.readouterr().out
 
 
-def test_the_help_names_the_commands(capsys: pytest.CaptureFixture[str]) -> None:
-    """It is the group's own help, not that of the list."""
+def test_help_describes_the_group_rather_than_list(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["journal", "--help"]) == 0
 
     text = capsys.readouterr().out

@@ -1,4 +1,4 @@
-"""A journal that an earlier lockdoctor wrote; fixtures/README.md says how it was made."""
+"""Compatibility with a journal file that an earlier release wrote."""
 
 from __future__ import annotations
 
@@ -22,12 +22,11 @@ LEASE, OWN_LEASE = 0x6B93A228BBD8B505, 0x6B93A228BBD8B516
 
 @pytest.fixture
 def path(tmp_path: Path) -> Path:
-    """A copy of the file."""
+    """Return a temporary copy of the old journal."""
     return Path(shutil.copy(FILE, tmp_path / "journal.jsonl"))
 
 
-def test_every_entry_is_read(path: Path) -> None:
-    """The quarantine and its undo, each with its outcome, and no line is damaged."""
+def test_old_entries_are_read(path: Path) -> None:
     journal = FileJournal(path)
     quarantine, undo = journal.entries()
 
@@ -43,8 +42,7 @@ def test_every_entry_is_read(path: Path) -> None:
         assert [key.key for key in entry.intent.keys] == [KEY.encode()]
 
 
-def test_its_lines_are_written_the_same_way_today(path: Path) -> None:
-    """Every field of the earlier lines is in today's, with the same value."""
+def test_reencoding_old_lines_preserves_every_field(path: Path) -> None:
     lines = [
         line for entry in FileJournal(path).entries() for line in (entry.intent, entry.outcome)
     ]
@@ -55,8 +53,7 @@ def test_its_lines_are_written_the_same_way_today(path: Path) -> None:
         assert {name: today.get(name) for name in earlier} == earlier
 
 
-def test_the_journal_goes_on_in_the_same_file(path: Path) -> None:
-    """A line of today comes after them."""
+def test_new_entries_are_appended_to_an_old_journal(path: Path) -> None:
     FileJournal(path).write(an_intent("aaaa1111"))
     FileJournal(path).write(an_outcome("aaaa1111"))
 
@@ -68,14 +65,13 @@ def test_the_journal_goes_on_in_the_same_file(path: Path) -> None:
     ]
 
 
-def test_the_commands_of_the_journal_show_it(
+def test_list_and_show_work_on_an_old_journal(
     path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """List, and one entry by the beginning of its ID."""
     assert main(["journal", "list", "--journal", str(path), "--format", "json"]) == 0
     document = json.loads(capsys.readouterr().out)
-    assert [each["entry"] for each in document["entries"]] == ["23277eb7ec88", "90d6741cccf8"]
-    assert {each["result"] for each in document["entries"]} == {"done"}
+    assert [entry["entry"] for entry in document["entries"]] == ["23277eb7ec88", "90d6741cccf8"]
+    assert {entry["result"] for entry in document["entries"]} == {"done"}
 
     assert main(["journal", "show", "90d", "--journal", str(path)]) == 0
     out = capsys.readouterr().out

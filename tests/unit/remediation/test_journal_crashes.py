@@ -1,4 +1,4 @@
-"""Writers that are killed, that run at the same time, and whose disk fills up."""
+"""Journal durability with killed writers, concurrent writers and a full disk."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from lockdoctor.locks.actions import Result
 from lockdoctor.remediation.journal_file import FileJournal
 from tests.support.factories.reports import a_key, an_intent, an_outcome
 
-KILLED = """
+KILLED_WRITER = """
 import os, random, signal, sys, time
 from pathlib import Path
 from tests.support.factories.reports import a_key, an_intent, an_outcome
@@ -42,7 +42,7 @@ for _ in range(20):
         print(ids.read(), end="")
 """
 
-TOGETHER = """
+CONCURRENT_WRITER = """
 import sys
 from pathlib import Path
 from tests.support.factories.reports import an_intent, an_outcome
@@ -55,47 +55,37 @@ for number in range(100):
 """
 
 
-def test_a_writer_that_is_killed_loses_nothing_that_it_was_sure_of(tmp_path: Path) -> None:
-    """
-    After kill -9 at any moment, every intent whose writing had returned is there.
-
-    All but the last of each writer are done; the last may read as unknown, never as more.
-    """
+def test_killed_writer_loses_no_acknowledged_intent(tmp_path: Path) -> None:
     path = tmp_path / "journal.jsonl"
-    command = [sys.executable, "-c", KILLED, str(path)]
-    done = subprocess.run(command, check=True, timeout=100, capture_output=True, text=True)
-    sure = done.stdout.split()
+    command = [sys.executable, "-c", KILLED_WRITER, str(path)]
+    process = subprocess.run(command, check=True, timeout=100, capture_output=True, text=True)
+    acknowledged = process.stdout.split()
 
-    found = {entry.intent.entry_id: entry for entry in FileJournal(path).entries()}
+    entries = {entry.intent.entry_id: entry for entry in FileJournal(path).entries()}
 
-    assert len(sure) >= 20
-    assert set(sure) <= set(found)
-    unknown = [entry for entry in found.values() if entry.result is Result.UNKNOWN]
+    assert len(acknowledged) >= 20
+    assert set(acknowledged) <= set(entries)
+    unknown = [entry for entry in entries.values() if entry.result is Result.UNKNOWN]
     assert len(unknown) <= 20
-    assert {entry.result for entry in found.values()} <= {Result.DONE, Result.UNKNOWN}
+    assert {entry.result for entry in entries.values()} <= {Result.DONE, Result.UNKNOWN}
 
 
-def test_two_writers_at_once_keep_their_lines_apart(tmp_path: Path) -> None:
-    """Every line of both is there and whole."""
+def test_concurrent_writers_do_not_corrupt_lines(tmp_path: Path) -> None:
     path = tmp_path / "journal.jsonl"
     writers = [
-        subprocess.Popen([sys.executable, "-c", TOGETHER, str(path), name]) for name in ("a", "b")
+        subprocess.Popen([sys.executable, "-c", CONCURRENT_WRITER, str(path), name])
+        for name in ("a", "b")
     ]
     assert [writer.wait(timeout=100) for writer in writers] == [0, 0]
     journal = FileJournal(path)
 
-    found = {entry.intent.entry_id: entry.result for entry in journal.entries()}
+    results = {entry.intent.entry_id: entry.result for entry in journal.entries()}
 
-    assert found == {f"{name}-{number}": Result.DONE for name in "ab" for number in range(100)}
+    assert results == {f"{name}-{number}": Result.DONE for name in "ab" for number in range(100)}
     assert journal.notes == []
 
 
-def test_a_full_disk_is_told_and_damages_nothing(small_disk: Path) -> None:
-    """
-    A line that finds no room fails before anything is done, and stays as a stump.
-
-    Once there is room again, what comes next is read, and so is all that was before.
-    """
+def test_full_disk_raises_and_keeps_other_entries_readable(small_disk: Path) -> None:
     journal = FileJournal(small_disk / "journal.jsonl")
     journal.write(an_intent("first"))
     filler = small_disk / "filler"
@@ -115,10 +105,12 @@ def test_a_full_disk_is_told_and_damages_nothing(small_disk: Path) -> None:
     assert "skipped line 2: damaged" in journal.notes[0]
 
 
-LIMITED = """
+SIZE_LIMITED_WRITER = """
 import resource, sys
 from pathlib import Path
-from tests.unit.remediation.test_journal_crashes import *
+from tests.support.factories.reports import a_key, an_intent, an_outcome
+from lockdoctor.errors import JournalError
+from lockdoctor.remediation.journal_file import FileJournal
 
 journal = FileJournal(Path(sys.argv[1]))
 journal.write(an_intent("first"))
@@ -133,16 +125,15 @@ journal.write(an_outcome("first"))
 """
 
 
-def test_a_file_that_may_not_grow_is_told_and_damages_nothing(tmp_path: Path) -> None:
-    """The same where the system ends the growth in the middle of a line."""
+def test_file_size_limit_raises_and_keeps_other_entries_readable(tmp_path: Path) -> None:
     path = tmp_path / "journal.jsonl"
-    command = [sys.executable, "-c", LIMITED, str(path)]
-    done = subprocess.run(command, check=True, timeout=60, capture_output=True, text=True)
+    command = [sys.executable, "-c", SIZE_LIMITED_WRITER, str(path)]
+    process = subprocess.run(command, check=True, timeout=60, capture_output=True, text=True)
     journal = FileJournal(path)
 
     (entry,) = journal.entries()
 
     assert entry.result is Result.DONE
-    assert done.stdout.count(": File too large") == 2
+    assert process.stdout.count(": File too large") == 2
     assert "skipped line 2: damaged" in journal.notes[0]
     assert path.stat().st_size > 20_000

@@ -1,4 +1,4 @@
-"""The journal in a file: what it keeps, for whom, and what it makes of damage."""
+"""The journal file: durability, permissions, locking and recovery from damage."""
 
 from __future__ import annotations
 
@@ -35,8 +35,7 @@ def a_journal(path: Path, *lines: Line) -> FileJournal:
     return journal
 
 
-def test_what_is_written_is_found(path: Path) -> None:
-    """Intents with their outcomes, in order, by whoever opens the file next; and each by its ID."""
+def test_written_entries_are_read_back_in_order_and_by_id(path: Path) -> None:
     a_journal(path, an_intent("e1"), an_intent("e2"), an_outcome("e1"))
 
     journal = FileJournal(path)
@@ -50,8 +49,10 @@ def test_what_is_written_is_found(path: Path) -> None:
     assert journal.notes == []
 
 
-def test_nobody_else_may_read_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A new file has mode 0600, a new folder above it 0700: it holds values of keys."""
+def test_new_file_and_directories_are_private(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The journal stores the values of keys, which may be secrets."""
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     path = tmp_path / "state" / "lockdoctor" / "journal.jsonl"
     before = os.umask(0)
@@ -65,15 +66,13 @@ def test_nobody_else_may_read_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     assert stat.S_IMODE(path.parent.parent.stat().st_mode) == 0o700
 
 
-def test_it_lies_beside_the_history() -> None:
-    """Unless told otherwise it is in the XDG state folder."""
+def test_default_path_is_in_the_xdg_state_directory() -> None:
     environ = {"XDG_STATE_HOME": "/var/state"}
 
     assert journal_path(None, environ) == Path("/var/state/lockdoctor/journal.jsonl")
 
 
-def test_no_file_is_an_empty_journal(path: Path) -> None:
-    """Nothing was written so far: no entries, it says so, and reading makes no file."""
+def test_missing_file_reads_as_empty_and_is_not_created(path: Path) -> None:
     journal = FileJournal(path)
 
     assert journal.entries() == ()
@@ -81,24 +80,22 @@ def test_no_file_is_an_empty_journal(path: Path) -> None:
     assert not path.exists()
 
 
-def test_ids_differ() -> None:
-    """Two runs that start at the same time, and two entries of one run, do not meet."""
+def test_entry_ids_are_unique() -> None:
     ids = {FileJournal(Path("x")).new_entry_id() for _ in range(1000)}
 
     assert len(ids) == 1000
 
 
-def test_each_line_is_on_the_disk_before_it_counts(
+def test_file_is_fsynced_per_line_and_directory_once(
     path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The file is flushed once per line, the folder with the first; both before write returns."""
     flushed: list[str] = []
     real = os.fsync
 
-    def fsync(opened: int) -> None:
-        is_folder = stat.S_ISDIR(os.fstat(opened).st_mode)
-        flushed.append("folder" if is_folder else f"file of {path.read_bytes().count(b'}')}")
-        real(opened)
+    def fsync(fd: int) -> None:
+        is_directory = stat.S_ISDIR(os.fstat(fd).st_mode)
+        flushed.append("folder" if is_directory else f"file of {path.read_bytes().count(b'}')}")
+        real(fd)
 
     monkeypatch.setattr(os, "fsync", fsync)
     line = an_outcome()
@@ -108,14 +105,9 @@ def test_each_line_is_on_the_disk_before_it_counts(
 
 
 @given(st.lists(LINES, max_size=4), st.data())
-def test_any_beginning_reads_as_the_lines_that_were_whole(
+def test_truncated_journal_keeps_complete_lines_and_accepts_new_ones(
     tmp_path_factory: pytest.TempPathFactory, lines: list[Line], data: st.DataObject
 ) -> None:
-    """
-    Cut anywhere, as a crash does: what was whole is read, and the stump is told of.
-
-    What is written afterwards is read as well, whatever the stump was.
-    """
     path = tmp_path_factory.mktemp("cut") / "journal.jsonl"
     raws = [encoded(line) for line in lines]
     whole = b"".join(raws)
@@ -125,10 +117,10 @@ def test_any_beginning_reads_as_the_lines_that_were_whole(
     is_cut = whole[:end].rstrip(b"\n") != b"\n".join(encoded(line)[:-1] for line in kept)
     journal = FileJournal(path)
 
-    found, notes = journal.entries(), list(journal.notes)
+    entries_read, notes = journal.entries(), list(journal.notes)
     journal.write(an_intent("next"))
 
-    assert found == entries(kept)
+    assert entries_read == entries(kept)
     assert any(": damaged" in note for note in notes) == is_cut
     assert journal.entries() == (*entries(kept), Entry(an_intent("next"), None))
     assert path.read_bytes().startswith(whole[:end])
@@ -141,8 +133,7 @@ def _ends(raws: list[bytes]) -> Iterator[int]:
         yield end
 
 
-def test_damage_in_the_middle_is_told_by_its_line(path: Path) -> None:
-    """Lines that cannot be read are skipped and counted; they stay as they are."""
+def test_damaged_lines_are_skipped_and_reported_by_number(path: Path) -> None:
     journal = a_journal(path, an_intent("e1"))
     with path.open("ab") as out:
         out.write(b"\x00\x1b[31m\xff\n{}\n")
@@ -155,8 +146,7 @@ def test_damage_in_the_middle_is_told_by_its_line(path: Path) -> None:
     assert note.startswith(f"{path}: skipped line 2 and 1 more: damaged")
 
 
-def test_lines_of_a_newer_version_are_told_and_skipped(path: Path) -> None:
-    """The rest is read, and the file is not touched."""
+def test_lines_from_a_newer_version_are_skipped_and_reported(path: Path) -> None:
     journal = a_journal(path, an_intent("e1"))
     with path.open("ab") as out:
         out.write(encoded(an_outcome("e1")).replace(b'journal":1', b'journal":2'))
@@ -171,16 +161,14 @@ def test_lines_of_a_newer_version_are_told_and_skipped(path: Path) -> None:
     assert path.read_bytes() == before
 
 
-def test_an_outcome_without_its_intent_is_told(path: Path) -> None:
-    """What cannot be an entry is not dropped in silence."""
+def test_outcome_without_intent_is_reported(path: Path) -> None:
     journal = a_journal(path, an_outcome("e7"))
 
     assert journal.entries() == ()
     assert journal.notes == [f"{path} has outcomes without an intent: e7"]
 
 
-def test_a_large_binary_value_comes_back_whole(path: Path) -> None:
-    """A mebibyte of any bytes, and a key that no terminal should see."""
+def test_large_binary_value_round_trips(path: Path) -> None:
     value = bytes(range(256)) * (MAX_VALUE_BYTES // 256)
     key = a_key(b"/\x1b]0;owned\x07\n\xff\x00[red]|", value=value)
 
@@ -193,8 +181,7 @@ def test_a_large_binary_value_comes_back_whole(path: Path) -> None:
     "content",
     [b"SQLite format 3\0", b'{\n "schema_version": 1', b"\nx", b"\n\nmy notes\n", b"{\n}\n", b"\0"],
 )
-def test_another_file_is_not_taken_for_a_journal(path: Path, content: bytes) -> None:
-    """A path that was mistyped: nothing is added to what lies there, and nothing is read of it."""
+def test_unrelated_file_is_refused_and_left_unchanged(path: Path, content: bytes) -> None:
     path.write_bytes(content)
     journal = FileJournal(path)
 
@@ -205,8 +192,7 @@ def test_another_file_is_not_taken_for_a_journal(path: Path, content: bytes) -> 
     assert path.read_bytes() == content
 
 
-def test_a_pipe_or_device_is_not_taken_for_a_file(path: Path) -> None:
-    """It says so, and does not hang."""
+def test_pipe_or_device_is_refused(path: Path) -> None:
     os.mkfifo(path)
 
     for place, what in ((path, "pipe"), (Path(os.devnull), "device")):
@@ -216,8 +202,7 @@ def test_a_pipe_or_device_is_not_taken_for_a_file(path: Path) -> None:
             FileJournal(place).entries()
 
 
-def test_what_cannot_be_written_is_one_sentence(tmp_path: Path) -> None:
-    """No folder, a folder in place of the file: what failed, why, and what to try."""
+def test_unwritable_path_error_gives_reason_and_suggests_journal_flag(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
 
     for place, why in (
@@ -230,11 +215,12 @@ def test_what_cannot_be_written_is_one_sentence(tmp_path: Path) -> None:
         for use in (lambda file: file.write(an_intent()), FileJournal.require_writable):
             with pytest.raises((JournalError, FileRefusedError), match=rf"{why}.* with --journal"):
                 use(journal)
-    assert [each.name for each in tmp_path.iterdir()] == ["file"]
+    assert [child.name for child in tmp_path.iterdir()] == ["file"]
 
 
-def test_a_lock_that_nobody_lets_go_is_told(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A writer that hangs keeps nobody else for ever."""
+def test_file_locked_by_another_process_times_out(
+    path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(file, "LOCK_PAUSE_S", 0.001)
     journal = a_journal(path, an_intent())
 
@@ -246,8 +232,8 @@ def test_a_lock_that_nobody_lets_go_is_told(path: Path, monkeypatch: pytest.Monk
             journal.entries()
 
 
-def test_one_process_at_a_time_may_ask_to_be_alone(path: Path) -> None:
-    """Two unattended runs must not both count the same day's treatments; writing goes on."""
+def test_exclusive_mode_admits_one_process_and_allows_writes(path: Path) -> None:
+    """Two unattended runs must not both spend the same daily budget."""
     journal = FileJournal(path)
 
     with journal.alone():

@@ -1,4 +1,4 @@
-"""What the next command says of a lock that `revoke` has planned or freed."""
+"""What `revoke` leaves behind for later commands: release times and plan files."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def join(cluster: FakeCluster) -> None:
 
 @pytest.fixture
 def etcd(tmp_path: Path) -> Iterator[FakeCluster]:
-    """A lock with two waiters."""
+    """Yield a cluster with one held lock and two waiters."""
     cluster = FakeCluster(FakeClock())
     for _ in range(3):
         join(cluster)
@@ -33,20 +33,19 @@ def etcd(tmp_path: Path) -> Iterator[FakeCluster]:
 
 
 def freed_at(capfd: pytest.CaptureFixture[str]) -> list[float]:
-    """Return when the lock was freed, by the evidence of a scan."""
+    """Run a scan, and return the force-release times that its evidence reports."""
     capfd.readouterr()
     main(["scan", "/l/", "--max-hold", "5s", "-o", "json"])
     findings = json.loads(capfd.readouterr().out)["findings"]
     assert findings
-    evidence = (each for finding in findings for each in finding["evidence"])
-    times = {each["freed_at"] for each in evidence if each["kind"] == "freed-before"}
+    evidence = (item for finding in findings for item in finding["evidence"])
+    times = {item["freed_at"] for item in evidence if item["kind"] == "freed-before"}
     return [datetime.fromisoformat(at.replace("Z", "+00:00")).timestamp() for at in times]
 
 
-def test_a_lock_is_freed_before_its_verification(
+def test_release_time_is_that_of_the_revoke_not_the_end_of_verify(
     etcd: FakeCluster, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    """The next holder leaks it, too."""
     began_at = etcd.clock.now()
 
     main([*FREE.split(), "--verify", "10m"])
@@ -55,10 +54,10 @@ def test_a_lock_is_freed_before_its_verification(
     assert freed_at(capfd) == [pytest.approx(began_at, abs=60)]
 
 
-def test_a_restored_key_is_no_other_session(
+def test_restored_key_is_not_reported_as_leaking_again(
     etcd: FakeCluster, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    """It has no lease, and to free it helps."""
+    """A restored key has no lease, so it is not a new session that leaked the lock."""
     for lease in sorted(etcd.lease_ids)[1:]:
         etcd.revoke(lease)
     assert main(FREE.split()) == 0
@@ -73,8 +72,8 @@ def test_a_restored_key_is_no_other_session(
 
 
 @pytest.mark.usefixtures("etcd")
-def test_an_empty_plan_is_not_offered(capfd: pytest.CaptureFixture[str]) -> None:
-    """It is saved all the same: an earlier plan must not stay in that file."""
+def test_empty_plan_is_saved_but_not_suggested(capfd: pytest.CaptureFixture[str]) -> None:
+    """Saving it overwrites any stale plan in that file."""
     assert main(["revoke", "--prefix", "/l/", "--max-hold", "1h", "--plan", "plan.json"]) == 0
 
     assert "--from-plan" not in capfd.readouterr().out

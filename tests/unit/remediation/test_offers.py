@@ -31,13 +31,13 @@ def names(targets):
     return " ".join(sorted(t.approved_holds[0].lock.name.decode()[3:] for t in targets))
 
 
-def mixed(room):
-    """A quiet suspect, a blocking one, and a leader."""
-    room.leak(b"/l/quiet")
-    room.leak(b"/l/blocking")
-    room.leak(b"/l/blocking")
-    leader = room.session()
-    room.cluster.put(key_of(leader, b"/l/leader"), b"node-a", leader)
+def mixed(fixture):
+    """Create a suspect lock without waiters, a blocking lock and an election leader."""
+    fixture.leak(b"/l/quiet")
+    fixture.leak(b"/l/blocking")
+    fixture.leak(b"/l/blocking")
+    leader = fixture.session()
+    fixture.cluster.put(key_of(leader, b"/l/leader"), b"node-a", leader)
 
 
 @pytest.mark.parametrize(
@@ -69,27 +69,29 @@ def mixed(room):
         ("/l/leader --even-if-healthy", "leader", "", 0, 0),
     ],
 )
-def test_what_a_command_line_selects(line, targets, offered, left_alone, refused):
-    async def story(room):
-        mixed(room)
-        plan, _ = await room.command(*line.split())
+def test_command_line_selects_expected_targets_and_offers(
+    line, targets, offered, left_alone, refused
+):
+    async def scenario(fixture):
+        mixed(fixture)
+        plan, _ = await fixture.command(*line.split())
 
         assert (names(plan.targets), names(plan.offered)) == (targets, offered)
         assert (len(plan.left_alone), len(plan.refused)) == (left_alone, refused)
 
-    tell(story)
+    tell(scenario)
 
 
-def test_an_offer_is_neither_executed_nor_saved():
-    async def story(room):
-        mixed(room)
-        before = room.keys
-        plan, _ = await room.command("-p", "/l/")
+def test_offer_is_neither_executed_nor_saved():
+    async def scenario(fixture):
+        mixed(fixture)
+        before = fixture.keys
+        plan, _ = await fixture.command("-p", "/l/")
 
-        assert (await room.treat(plan)).treated == ()
-        assert (plan_document(plan)["targets"], room.keys) == ([], before)
+        assert (await fixture.treat(plan)).treated == ()
+        assert (plan_document(plan)["targets"], fixture.keys) == ([], before)
 
-    tell(story)
+    tell(scenario)
 
 
 def suspect(*, held_s, waiters=0, confidence=Confidence.POSSIBLE, record=None, name=b"/my-lock/a"):
@@ -128,65 +130,65 @@ def test_suspected_leak_does_not_select_what_earlier_releases_called_healthy(fie
 
 
 def test_offers_do_not_crowd_out_a_confirmed_leak():
-    async def story(room):
+    async def scenario(fixture):
         for number in range(3):
-            room.leak(b"/l/%d" % number)
+            fixture.leak(b"/l/%d" % number)
         older = [f"/l/{number}" for number in range(3)]
-        deadlock(room)
-        plan, _ = await room.command(*older, "/l/a", "--max", "2")
+        deadlock(fixture)
+        plan, _ = await fixture.command(*older, "/l/a", "--max", "2")
 
         assert (names(plan.targets), names(plan.offered), plan.beyond_most) == ("a", "0", 2)
 
-    tell(story)
+    tell(scenario)
 
 
-def deadlock(room):
-    first, second = room.session(), room.session()
+def deadlock(fixture):
+    first, second = fixture.session(), fixture.session()
     for name, lease_id in ((b"a", first), (b"b", second), (b"b", first), (b"a", second)):
-        room.lock(lease_id, b"/l/" + name)
+        fixture.lock(lease_id, b"/l/" + name)
     return first, second
 
 
 @pytest.mark.parametrize("name", ["/l/a", "/l/b"])
 def test_either_side_of_a_proven_deadlock_is_planned_by_name(name):
-    async def story(room):
-        leases = dict(zip(("/l/a", "/l/b"), deadlock(room), strict=True))
-        plan, _ = await room.command(name, "--yes")
+    async def scenario(fixture):
+        leases = dict(zip(("/l/a", "/l/b"), deadlock(fixture), strict=True))
+        plan, _ = await fixture.command(name, "--yes")
 
         (target,) = plan.targets
         assert (target.lease_id, target.verdict) == (leases[name], VerdictKind.DEADLOCK)
-        assert (await room.treat(plan)).is_fine
-        assert len(room.keys) == 2
+        assert (await fixture.treat(plan)).is_fine
+        assert len(fixture.keys) == 2
 
-    tell(story)
+    tell(scenario)
 
 
-def test_a_deadlock_does_not_excuse_other_keys_on_the_lease():
-    async def story(room):
-        first, _ = deadlock(room)
-        room.cluster.put(b"/services/a", b"10.0.0.1", first)
-        plan, _ = await room.command("/l/a", "--yes")
+def test_deadlocked_lease_with_other_keys_is_refused():
+    async def scenario(fixture):
+        first, _ = deadlock(fixture)
+        fixture.cluster.put(b"/services/a", b"10.0.0.1", first)
+        plan, _ = await fixture.command("/l/a", "--yes")
 
         assert (plan.targets, len(plan.refused)) == ((), 1)
 
-    tell(story)
+    tell(scenario)
 
 
-def test_a_prefix_plans_no_deadlock_but_names_one_side():
-    async def story(room):
-        deadlock(room)
-        plan, _ = await room.command("-p", "/l/")
+def test_prefix_reports_one_side_of_a_deadlock_but_plans_nothing():
+    async def scenario(fixture):
+        deadlock(fixture)
+        plan, _ = await fixture.command("-p", "/l/")
 
         assert (plan.targets, plan.offered) == ((), ())
         assert [lock.status for lock in plan.left_alone] == ["deadlock"]
 
-    tell(story)
+    tell(scenario)
 
 
 @pytest.mark.parametrize("kind", [VerdictKind.STALLED_HOLDER, VerdictKind.DEADLOCK])
 @pytest.mark.parametrize("confidence", [Confidence.PROVEN, Confidence.LIKELY])
 @pytest.mark.parametrize("offers", [False, True])
-def test_a_stuck_holder_is_planned_if_proven_and_else_only_offered(kind, confidence, offers):
+def test_named_stuck_holder_is_planned_if_proven_and_otherwise_offered(kind, confidence, offers):
     lock = a_lock()
     report = a_report(a_lock_report(lock, a_verdict(kind, lock=lock, confidence=confidence)))
     selection = Selection(names=(lock.name,), offers=offers)
@@ -202,11 +204,11 @@ def test_a_stuck_holder_is_planned_if_proven_and_else_only_offered(kind, confide
     assert select(report, replace(selection, names=())).candidates == []
 
 
-def terraform(room, *, value=b"x", is_leased=False):
-    """A key with data, and a lock of the same name with a holder and a waiter."""
-    room.cluster.put(b"state", value, room.session() if is_leased else 0)
-    holder = room.leak(b"state")
-    room.leak(b"state")
+def terraform(fixture, *, value=b"x", is_leased=False):
+    """Create a data key, and a lock of the same name with a holder and a waiter."""
+    fixture.cluster.put(b"state", value, fixture.session() if is_leased else 0)
+    holder = fixture.leak(b"state")
+    fixture.leak(b"state")
     return key_of(holder, b"state")
 
 
@@ -224,73 +226,73 @@ def terraform(room, *, value=b"x", is_leased=False):
         "-p state --kind lock --whole-prefix --yes",
     ],
 )
-def test_a_name_means_its_queue_and_the_key_of_that_name_is_safe(line, data):
-    async def story(room):
-        holder = terraform(room, **data)
-        plan, commands = await room.command(*line.split())
+def test_name_selects_the_lock_holder_not_the_data_key_of_that_name(line, data):
+    async def scenario(fixture):
+        holder = terraform(fixture, **data)
+        plan, commands = await fixture.command(*line.split())
 
         planned = (*plan.targets, *plan.offered)
         assert [key.key for target in planned for key in target.affected_keys] == [holder]
         assert "lockdoctor revoke" not in page(plan_parts(plan, commands))
 
-    tell(story)
+    tell(scenario)
 
 
 @pytest.mark.parametrize("flags", ["", "--yes", "--force", "--kind lock", "--kind lock --yes"])
-def test_no_advice_leads_to_deleting_a_key_that_a_lock_protects(flags):
-    async def story(room):
-        terraform(room)
-        plan, commands = await room.command("--lock-key", "state", *flags.split())
+def test_refusal_of_a_lock_protected_key_suggests_no_override(flags):
+    async def scenario(fixture):
+        terraform(fixture)
+        plan, commands = await fixture.command("--lock-key", "state", *flags.split())
 
         assert [refusal.reasons for refusal in plan.refused] == [(GuardedByQueue(b"state"),)]
         assert "--" not in page(plan_parts(plan, commands))
 
-    tell(story)
+    tell(scenario)
 
 
-def test_only_the_complete_command_deletes_a_key_that_has_a_queue():
-    async def story(room):
-        terraform(room)
-        plan, _ = await room.command("--lock-key", "state", "--kind", "lock", "--force", "--yes")
+def test_lock_protected_key_is_planned_with_lock_key_kind_and_force():
+    async def scenario(fixture):
+        terraform(fixture)
+        plan, _ = await fixture.command("--lock-key", "state", "--kind", "lock", "--force", "--yes")
 
         assert [key.key for key in plan.targets[0].affected_keys] == [b"state"]
 
-    tell(story)
+    tell(scenario)
 
 
 @pytest.mark.parametrize("flags", [(), ("--force",)])
-def test_a_key_that_may_be_data_gets_no_command(flags):
-    async def story(room):
-        room.cluster.put(b"state", b"x")
-        plan, commands = await room.command("state", *flags)
+def test_no_command_is_suggested_for_a_key_that_may_be_data(flags):
+    async def scenario(fixture):
+        fixture.cluster.put(b"state", b"x")
+        plan, commands = await fixture.command("state", *flags)
 
         (refusal,) = plan.refused
         assert (refusal.reasons, commands.allowing(refusal)) == ((KindUnknown(b"state"),), None)
 
-    tell(story)
+    tell(scenario)
 
 
-def test_a_pile_of_sessions_is_offered_without_a_prefix_but_not_revoked_unasked():
-    async def story(room):
-        leases = sorted(room.session() for _ in range(500))
+def test_session_pile_up_is_offered_but_not_planned_with_yes():
+    async def scenario(fixture):
+        leases = sorted(fixture.session() for _ in range(500))
 
-        asking, _ = await room.command("--sessions", "--max", "500")
-        unasked, _ = await room.command("--sessions", "--yes")
-        named, _ = await room.command("-p", "/l/", "--yes", hex_id(leases[0]))
+        asking, _ = await fixture.command("--sessions", "--max", "500")
+        unasked, _ = await fixture.command("--sessions", "--yes")
+        named, _ = await fixture.command("-p", "/l/", "--yes", hex_id(leases[0]))
 
         assert (asking.targets, [target.lease_id for target in asking.offered]) == ((), leases)
         assert (unasked.targets, unasked.idle_sessions) == ((), 500)
         assert named.refused[0].reasons == (NotJudged(VerdictKind.SESSION_PILE_UP),)
 
-    tell(story)
+    tell(scenario)
 
 
-def test_a_small_session_pool_is_not_offered():
-    async def story(room):
+def test_small_session_pool_is_not_offered():
+    async def scenario(fixture):
         for _ in range(4):
-            room.session()
-        plan, _ = await room.command("--sessions")
+            fixture.session()
+        plan, _ = await fixture.command("--sessions")
 
         assert (plan.targets, plan.offered, plan.idle_sessions) == ((), (), 4)
 
-    tell(story)
+    tell(scenario)

@@ -1,4 +1,4 @@
-"""The confirmation on a terminal."""
+"""The interactive confirmation prompt."""
 
 import io
 
@@ -31,18 +31,18 @@ def lock(name):
 
 
 @pytest.mark.parametrize("typed", ["", "\n", "y\n", "yes\n", "1\n", "/my-lock/order\n"])
-def test_anything_but_the_name_changes_nothing(typed):
+def test_anything_but_the_lock_name_confirms_nothing(typed):
     targets, screen = answered(a_plan(), typed)
 
     assert targets == ()
     assert screen.endswith("Nothing was changed.\n")
 
 
-def test_the_name_confirms_with_or_without_surrounding_spaces():
+def test_name_confirms_despite_surrounding_spaces():
     assert answered(a_plan(), f" {ORDERS} \n")[0] == a_plan().targets
 
 
-def test_several_confirmed_leaks_are_confirmed_by_their_number():
+def test_several_leaks_are_confirmed_by_their_count():
     plan = a_plan(*[a_target()] * 12)
 
     assert answered(plan, "12\n")[0] == plan.targets
@@ -71,7 +71,7 @@ def test_offered_keyless_leases_share_one_question():
     assert answered(plan, "3\n")[0] == plan.offered
 
 
-def test_ctrl_c_at_a_later_question_drops_the_earlier_answers():
+def test_ctrl_c_at_a_later_prompt_discards_earlier_answers():
     class Interrupted(io.StringIO):
         def readline(self, *_):
             if line := super().readline():
@@ -85,7 +85,7 @@ def test_ctrl_c_at_a_later_question_drops_the_earlier_answers():
     assert prompts.getvalue().endswith("\nInterrupted. Nothing was changed.\n")
 
 
-def test_an_answer_that_is_not_text_is_no_confirmation():
+def test_invalid_utf8_answer_confirms_nothing():
     answers = io.TextIOWrapper(io.BytesIO(b"\xff\n"), "utf-8")
 
     assert confirm_plan(a_plan(), answers, io.StringIO()).targets == ()
@@ -101,7 +101,7 @@ def test_an_answer_that_is_not_text_is_no_confirmation():
         (an_unleased_key(), "/my-lock/stale"),
     ],
 )
-def test_the_lease_stands_in_for_a_name_that_cannot_be_typed(target, answer):
+def test_lease_id_replaces_a_name_that_cannot_be_typed(target, answer):
     targets, screen = answered(a_plan(target), f"{answer}\n")
 
     assert targets == (target,)
@@ -109,12 +109,12 @@ def test_the_lease_stands_in_for_a_name_that_cannot_be_typed(target, answer):
     assert answered(a_plan(target), "\n")[0] == ()
 
 
-def test_hostile_names_reach_the_terminal_escaped():
+def test_hostile_names_are_escaped():
     for target in hostile_plan().targets:
         assert answered(a_plan(target), "y\n")[1].replace("\n", "").isprintable()
 
 
-def test_a_restore_asks_for_one_key_by_name_and_for_several_by_number():
+def test_restore_confirms_one_key_by_name_and_several_by_count():
     keys = [an_approved_hold(name).hold for name in (b"/a", b"/" + b"x" * 70)]
 
     def confirms(keys, typed):

@@ -1,4 +1,4 @@
-"""What `revoke` writes for people: whole, at the widths of a small and of a large terminal."""
+"""Terminal output of `revoke`."""
 
 from __future__ import annotations
 
@@ -26,36 +26,33 @@ from tests.support.factories.reports import a_key
 
 
 @pytest.mark.parametrize("width", [60, 80, 160])
-def test_no_line_is_wider_than_the_terminal(width: int) -> None:
-    """Nothing but a command line to copy is longer."""
+def test_only_command_lines_exceed_the_terminal_width(width: int) -> None:
     for parts in (plan_parts(everything_planned()), report_parts(everything_treated())):
         lines = page(parts, width).splitlines()
         assert all(len(line) <= width or "lockdoctor " in line for line in lines)
 
 
-def test_a_quarantine_frees_its_lock_when_it_ends() -> None:
-    """Until then the key keeps its place in the queue."""
+def test_quarantine_plan_shows_when_the_key_is_deleted() -> None:
     text = page(plan_parts(a_plan(a_target(Action.QUARANTINE))), 160)
 
     assert "1 key after 60s" in text
 
 
-def test_the_result_names_the_lease_that_holds_the_lock_now() -> None:
+def test_result_names_the_new_holders_lease() -> None:
     (queue,) = everything_treated().treated[0].queues
 
     assert queue_after(queue) == "Lease 00000000000000a1 acquired the lock."
     assert queue_after(replace(queue, holder=None), is_named=True) == "/my-lock/orders is free."
 
 
-def test_a_key_that_the_row_does_not_imply_is_spelled_out() -> None:
+def test_plan_lists_a_key_that_its_row_does_not_imply() -> None:
     foreign = an_approved_hold(hold=a_key(b"/my-lock/orders/part/7"))
 
     assert "/my-lock/orders/part/7" in page(plan_parts(a_plan(a_target(approved_holds=(foreign,)))))
     assert "deletes:" not in page(plan_parts(a_plan()))
 
 
-def test_nothing_of_a_key_reaches_the_terminal_raw() -> None:
-    """No markup, no escape sequence, no line break of a key's is obeyed."""
+def test_control_characters_and_markup_in_keys_are_not_interpreted() -> None:
     text = page(plan_parts(hostile_plan()), 160)
 
     assert "\x1b" not in text
@@ -63,8 +60,7 @@ def test_nothing_of_a_key_reaches_the_terminal_raw() -> None:
     assert "[red]" in text
 
 
-def test_colours_are_colours_only() -> None:
-    """The words are the same without them."""
+def test_escape_sequences_appear_only_with_color() -> None:
     treated = everything_treated()
 
     assert "\x1b[" in page(report_parts(treated), color=True)
@@ -82,8 +78,9 @@ def test_colours_are_colours_only() -> None:
         (Result.DONE, {"unrecorded": "no room"}, "missing from the journal: no room."),
     ],
 )
-def test_what_came_of_an_undo(result: Result, fields: dict[str, Any], says: str) -> None:
-    """The lock, and whether its hold is back."""
+def test_undo_output_shows_lock_and_result(
+    result: Result, fields: dict[str, Any], says: str
+) -> None:
     text = page(undone_parts(an_undone(result, **fields)), 160)
 
     assert text.startswith("/my-lock/orders: ")

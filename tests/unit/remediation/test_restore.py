@@ -1,4 +1,4 @@
-"""Restore, on a cluster in memory whose answers get lost and whose clients are faster."""
+"""`journal restore` on a fake cluster, with lost responses and racing clients."""
 
 from __future__ import annotations
 
@@ -24,13 +24,17 @@ ENTRY = Entry(an_intent("e0", keys=KEYS), an_outcome("e0"))
 
 
 class _Bench:
-    """A cluster without the keys, and everything that a restore needs."""
+    """An empty fake cluster, with the journal and context that a restore needs."""
 
     def __init__(self, lines: float = math.inf) -> None:
-        room = Room()
-        room.journal.room = lines
-        self.cluster, self.key_writer, self.journal = room.cluster, room.key_writer, room.journal
-        self.context, self.stop = room.context, room.stop
+        fixture = Room()
+        fixture.journal.room = lines
+        self.cluster, self.key_writer, self.journal = (
+            fixture.cluster,
+            fixture.key_writer,
+            fixture.journal,
+        )
+        self.context, self.stop = fixture.context, fixture.stop
 
     def plan(self, ttl_s: int | None = None, entry: Entry = ENTRY) -> RestorePlan:
         return asyncio.run(plan_restore(self.context, entry, (), ttl_s))
@@ -39,11 +43,11 @@ class _Bench:
         return asyncio.run(restore(self.context, plan, self.stop))
 
     def once(self, step: str, number: int, action: Callable[[], object]) -> None:
-        """Do something when a step comes to etcd for the n-th time."""
+        """Run `action` just before the given occurrence of `step` reaches etcd."""
         seen = []
 
-        def before(each: str) -> None:
-            seen.append(each)
+        def before(current_step: str) -> None:
+            seen.append(current_step)
             if seen.count(step) == number:
                 seen.append("done")
                 action()
@@ -52,7 +56,7 @@ class _Bench:
 
     @property
     def keys(self) -> dict[bytes, tuple[bytes, Any]]:
-        return {key: (found.value, found.lease_id) for key, found in self.cluster._keys.items()}
+        return {key: (stored.value, stored.lease_id) for key, stored in self.cluster._keys.items()}
 
 
 @pytest.fixture
@@ -60,17 +64,16 @@ def bench() -> _Bench:
     return _Bench()
 
 
-def put(restored: ActionResult[RestorePlan]) -> tuple[LockKey, ...]:
-    skipped = {each.key for each in restored.skipped}
+def restored_keys(restored: ActionResult[RestorePlan]) -> tuple[LockKey, ...]:
+    skipped = {skipped_key.key for skipped_key in restored.skipped}
     return tuple(key for key in restored.target.keys if key not in skipped)
 
 
-def test_deleted_keys_come_back_with_their_values(bench: _Bench) -> None:
-    """Without a lease, as planned; and it is written down, before and after."""
+def test_deleted_keys_are_restored_with_values_and_journaled(bench: _Bench) -> None:
     restored = bench.restore(bench.plan())
 
     assert bench.keys == {key.key: (key.value, NO_LEASE) for key in KEYS}
-    assert (restored.result, put(restored), restored.skipped) == (Result.DONE, KEYS, ())
+    assert (restored.result, restored_keys(restored), restored.skipped) == (Result.DONE, KEYS, ())
     (entry,) = bench.journal.entries()
     assert (entry.intent.action, entry.intent.of) == (Action.RESTORE, "e0")
     assert (entry.intent.who, entry.intent.keys) == (NOBODY, KEYS)
@@ -79,8 +82,7 @@ def test_deleted_keys_come_back_with_their_values(bench: _Bench) -> None:
     assert entry.outcome.detail == "done"
 
 
-def test_they_may_come_back_on_a_new_lease(bench: _Bench) -> None:
-    """Which ends them all unless somebody renews it; the journal knows it."""
+def test_ttl_restores_keys_on_a_new_lease(bench: _Bench) -> None:
     bench.restore(bench.plan(ttl_s=600))
 
     (entry,) = bench.journal.entries()
@@ -90,16 +92,14 @@ def test_they_may_come_back_on_a_new_lease(bench: _Bench) -> None:
     assert {lease for _, lease in bench.keys.values()} == {new}
 
 
-def test_a_plan_writes_nothing(bench: _Bench) -> None:
-    """Neither to etcd nor to the journal."""
+def test_planning_writes_nothing(bench: _Bench) -> None:
     plan = bench.plan(ttl_s=60)
 
     assert plan.keys == KEYS
     assert (bench.keys, bench.key_writer.steps, bench.journal.lines) == ({}, [], [])
 
 
-def test_keys_that_exist_are_not_planned(bench: _Bench) -> None:
-    """Whatever their values are by now."""
+def test_existing_keys_are_not_planned(bench: _Bench) -> None:
     bench.cluster.put(KEYS[0].key, b"somebody else's")
 
     plan = bench.plan()
@@ -108,8 +108,7 @@ def test_keys_that_exist_are_not_planned(bench: _Bench) -> None:
     assert plan.keys == KEYS[1:]
 
 
-def test_a_key_that_comes_after_the_plan_is_not_overwritten(bench: _Bench) -> None:
-    """Its client was faster: it keeps its value, the others come back."""
+def test_key_created_after_the_plan_is_not_overwritten(bench: _Bench) -> None:
     plan = bench.plan()
     bench.cluster.put(KEYS[1].key, b"new")
 
@@ -125,8 +124,7 @@ def test_a_key_that_comes_after_the_plan_is_not_overwritten(bench: _Bench) -> No
     assert entry.outcome.detail == "partly"
 
 
-def test_where_all_came_meanwhile_it_is_refused(bench: _Bench) -> None:
-    """Nothing was written, and nothing is said to be."""
+def test_restore_is_refused_if_all_keys_were_recreated(bench: _Bench) -> None:
     plan = bench.plan()
     for key in KEYS:
         bench.cluster.put(key.key)
@@ -134,16 +132,14 @@ def test_where_all_came_meanwhile_it_is_refused(bench: _Bench) -> None:
     assert bench.restore(plan).result is Result.REFUSED
 
 
-def test_an_entry_of_another_cluster_is_refused(bench: _Bench) -> None:
-    """Its keys never were here."""
+def test_entry_from_another_cluster_is_refused(bench: _Bench) -> None:
     other = Entry(an_intent(cluster_id=0xBEEF), an_outcome())
 
     with pytest.raises(WrongClusterError, match=r"belongs to etcd cluster c1, but .* cluster beef"):
         bench.plan(entry=other)
 
 
-def test_a_cluster_that_is_another_one_by_then_is_not_written_to(bench: _Bench) -> None:
-    """The connection that writes is a new one: it compares as well, before anything else."""
+def test_cluster_id_change_after_the_plan_writes_nothing(bench: _Bench) -> None:
     plan = bench.plan(ttl_s=60)
     bench.cluster.cluster_id = 0xC2
 
@@ -152,15 +148,14 @@ def test_a_cluster_that_is_another_one_by_then_is_not_written_to(bench: _Bench) 
     assert (bench.keys, bench.key_writer.steps, bench.journal.lines) == ({}, [], [])
 
 
-def test_a_cluster_that_becomes_another_one_ends_it(bench: _Bench) -> None:
-    """What is back is told and written down, and no other key is tried."""
+def test_cluster_id_change_midway_stops_with_partial_result(bench: _Bench) -> None:
     plan = bench.plan()
     wrong = WrongClusterError("another cluster")
     bench.once("create", 2, lambda: bench.key_writer.refused.update(create=wrong))
 
     restored = bench.restore(plan)
 
-    assert (restored.result, len(put(restored))) == (Result.PARTLY, 1)
+    assert (restored.result, len(restored_keys(restored))) == (Result.PARTLY, 1)
     assert restored.failure == "another cluster"
     assert [left.why for left in restored.skipped] == [
         RestoreSkipReason.REFUSED,
@@ -170,8 +165,7 @@ def test_a_cluster_that_becomes_another_one_ends_it(bench: _Bench) -> None:
     assert entry.result is Result.PARTLY
 
 
-def test_a_key_whose_write_is_cut_off_is_not_known(bench: _Bench) -> None:
-    """A second signal does not wait, and the journal tells what it does not know."""
+def test_canceled_write_has_unknown_result(bench: _Bench) -> None:
     plan = bench.plan()
 
     def cut_off() -> None:
@@ -191,8 +185,7 @@ def test_a_key_whose_write_is_cut_off_is_not_known(bench: _Bench) -> None:
     assert entry.outcome.result is Result.UNKNOWN
 
 
-def test_a_journal_that_takes_no_intent_stops_everything() -> None:
-    """Nothing is put where it cannot be written down."""
+def test_failure_to_journal_the_intent_writes_nothing() -> None:
     bench = _Bench(lines=0)
     plan = bench.plan()
 
@@ -201,8 +194,7 @@ def test_a_journal_that_takes_no_intent_stops_everything() -> None:
     assert bench.keys == {}
 
 
-def test_a_journal_that_takes_no_outcome_is_told() -> None:
-    """What was done stands, and so does the intent, whose outcome reads as unknown."""
+def test_failure_to_journal_the_outcome_is_reported() -> None:
     bench = _Bench(lines=1)
 
     restored = bench.restore(bench.plan())
@@ -212,8 +204,7 @@ def test_a_journal_that_takes_no_outcome_is_told() -> None:
     assert [entry.result for entry in bench.journal.entries()] == [Result.UNKNOWN]
 
 
-def test_a_write_without_an_answer_is_looked_up(bench: _Bench) -> None:
-    """It was carried out: the key is there, so it counts, late or not."""
+def test_lost_or_late_response_is_confirmed_by_reading_the_key(bench: _Bench) -> None:
     bench.key_writer.lost = {"create"}
     assert bench.restore(bench.plan()).result is Result.DONE
 
@@ -222,8 +213,8 @@ def test_a_write_without_an_answer_is_looked_up(bench: _Bench) -> None:
     assert late.restore(late.plan()).result is Result.DONE
 
 
-def test_a_write_that_nothing_tells_of_is_unknown(bench: _Bench) -> None:
-    """It may yet come: never done, never failed; and nothing more is tried."""
+def test_unconfirmed_write_is_unknown_and_stops_the_restore(bench: _Bench) -> None:
+    """The write may still be applied later, so it is neither done nor failed."""
     bench.key_writer.swallowed = {"create"}
 
     restored = bench.restore(bench.plan())
@@ -237,16 +228,14 @@ def test_a_write_that_nothing_tells_of_is_unknown(bench: _Bench) -> None:
     assert restored.failure == "timed out"
 
 
-def test_another_value_after_a_lost_answer_is_not_ours(bench: _Bench) -> None:
-    """Somebody else's key under the same name proves nothing of our write."""
+def test_different_value_after_a_timeout_leaves_the_result_unknown(bench: _Bench) -> None:
     bench.key_writer.swallowed = {"create"}
     bench.once("create", 1, lambda: bench.cluster.put(KEYS[0].key, b"theirs"))
 
     assert bench.restore(bench.plan()).result is Result.UNKNOWN
 
 
-def test_what_etcd_refuses_ends_it(bench: _Bench) -> None:
-    """A role that may not write: failed, and etcd's own sentence is told."""
+def test_denied_write_fails_with_etcds_message(bench: _Bench) -> None:
     bench.key_writer.refused = {
         "create": AccessDeniedError("This etcd user is not allowed to write")
     }
@@ -255,11 +244,10 @@ def test_what_etcd_refuses_ends_it(bench: _Bench) -> None:
 
     assert restored.result is Result.FAILED
     assert restored.failure == "This etcd user is not allowed to write"
-    assert not put(restored)
+    assert not restored_keys(restored)
 
 
-def test_without_a_lease_nothing_is_begun(bench: _Bench) -> None:
-    """Where none is granted, nothing is written down either."""
+def test_denied_lease_grant_journals_nothing(bench: _Bench) -> None:
     bench.key_writer.refused = {"grant": AccessDeniedError("no")}
     plan = bench.plan(ttl_s=60)
 
@@ -268,12 +256,11 @@ def test_without_a_lease_nothing_is_begun(bench: _Bench) -> None:
     assert bench.journal.lines == []
 
 
-def test_whoever_ends_it_learns_how_far_it_came(bench: _Bench) -> None:
-    """The key that is being written is finished, the rest is left."""
+def test_stop_request_finishes_the_current_key_and_skips_the_rest(bench: _Bench) -> None:
     bench.once("create", 2, lambda: bench.stop.request("Ctrl-C"))
 
     restored = bench.restore(bench.plan())
 
-    assert put(restored) == KEYS[:2]
+    assert restored_keys(restored) == KEYS[:2]
     assert [left.why for left in restored.skipped] == [RestoreSkipReason.NOT_REACHED]
     assert restored.result is Result.PARTLY

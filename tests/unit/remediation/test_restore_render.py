@@ -1,4 +1,4 @@
-"""A restore as a person sees it."""
+"""Terminal output of `journal restore`."""
 
 from __future__ import annotations
 
@@ -21,35 +21,31 @@ CONFIG = a_key(b"/app/\x1b[31mconfig", value=b"v")
 DONE = Entry(an_intent(keys=(CONFIG, a_key())), an_outcome())
 
 
-def planned(*, will_act: bool = False, width: int = 80, **fields: Any) -> str:
-    told = {"entry": DONE, "keys": (CONFIG,), "left": (), "ttl_s": None, **fields}
-    return page(plan_parts(RestorePlan(**told), will_act=will_act), width)
+def render_plan(*, will_act: bool = False, width: int = 80, **fields: Any) -> str:
+    plan_fields = {"entry": DONE, "keys": (CONFIG,), "left": (), "ttl_s": None, **fields}
+    return page(plan_parts(RestorePlan(**plan_fields), will_act=will_act), width)
 
 
-def test_many_keys_are_counted() -> None:
-    """No screen after screen."""
+def test_long_key_list_is_truncated_with_a_count() -> None:
     keys = tuple(a_key(b"/%d" % n) for n in range(MAX_KEYS + 1))
 
-    assert "… and 1 more key\n" in planned(keys=keys)
+    assert "… and 1 more key\n" in render_plan(keys=keys)
 
 
-def test_the_flag_that_acts_is_offered_where_it_would_do_something() -> None:
-    """Not in a run that has it, and not where no key can be put back."""
+def test_yes_is_suggested_only_when_it_would_restore_something() -> None:
     skipped = (SkippedKey(CONFIG, RestoreSkipReason.CUT),)
 
-    assert "--yes" in planned()
-    assert "--yes" not in planned(will_act=True)
-    assert "--yes" not in planned(keys=(), left=skipped)
+    assert "--yes" in render_plan()
+    assert "--yes" not in render_plan(will_act=True)
+    assert "--yes" not in render_plan(keys=(), left=skipped)
 
 
-def test_one_key_needs_no_choice() -> None:
-    """Other keys are offered alone only where there are others."""
-    assert "--only" not in planned(keys=(a_key(),))
-    assert "--only" in planned(keys=(a_key(), CONFIG))
+def test_only_flag_is_suggested_only_for_several_keys() -> None:
+    assert "--only" not in render_plan(keys=(a_key(),))
+    assert "--only" in render_plan(keys=(a_key(), CONFIG))
 
 
-def test_names_and_messages_are_only_text() -> None:
-    """Neither a key nor what etcd says moves the cursor."""
+def test_control_characters_in_keys_and_errors_are_escaped() -> None:
     failed = ActionResult(
         target=RestorePlan(entry=DONE, keys=(CONFIG,), left=(), ttl_s=None),
         entry_id=EntryId("f00d"),
@@ -59,5 +55,5 @@ def test_names_and_messages_are_only_text() -> None:
         unrecorded="no \x1broom",
         took_s=0.1,
     )
-    for text in (planned(), page(restored_parts(failed))):
+    for text in (render_plan(), page(restored_parts(failed))):
         assert all(line.isprintable() for line in text.splitlines())

@@ -1,4 +1,4 @@
-"""The command line of `revoke`: what contradicts itself, what it comes to."""
+"""Parsing and validating the flags and plan files of `revoke`."""
 
 from __future__ import annotations
 
@@ -25,12 +25,11 @@ from lockdoctor.remediation.revoke_options import SELECTABLE, RevokeFlags
 from lockdoctor.scan.request import NamedRequest, ScanRequest, Subject
 from tests.support.factories.plans import a_plan
 
-SOMEWHERE = RevokeFlags(prefix=["/l/"])
-NOWHERE = RevokeFlags()
+WITH_PREFIX = RevokeFlags(prefix=["/l/"])
+NO_PREFIX = RevokeFlags()
 
 
-def test_the_flags_come_to_a_selection() -> None:
-    """Each flag has its field, and the defaults are those of the domain."""
+def test_flags_map_to_selection_fields() -> None:
     flags = RevokeFlags(
         target=["32698f1c", "0x7"],
         lock_key=["/a"],
@@ -47,7 +46,7 @@ def test_the_flags_come_to_a_selection() -> None:
         whole_prefix=True,
     )
 
-    assert selection_of(NOWHERE) == Selection()
+    assert selection_of(NO_PREFIX) == Selection()
     assert selection_of(flags) == Selection(
         action=Action.QUARANTINE,
         leases=(LeaseId(0x32698F1C), LeaseId(7)),
@@ -65,23 +64,21 @@ def test_the_flags_come_to_a_selection() -> None:
     )
 
 
-def test_a_lock_is_named_beside_leases() -> None:
-    """A word that is no lease is the name of a lock, or a key."""
+def test_argument_that_is_not_a_lease_id_is_a_name() -> None:
     chosen = selection_of(RevokeFlags(target=["/l/a", "7", "0"]))
 
     assert (chosen.leases, chosen.names) == ((LeaseId(7),), (b"/l/a", b"0"))
 
 
-def test_no_name_is_no_selection() -> None:
-    """An empty word, as of an unset variable, would name every key."""
+def test_empty_name_is_rejected() -> None:
+    """An unset shell variable expands to an empty name, which would match every key."""
     with pytest.raises(ConfigError, match="A name is empty"):
         selection_of(RevokeFlags(target=[""]))
 
 
-def test_what_is_named_needs_no_prefix() -> None:
-    """Only that is examined, with rules in lockdoctor.toml or without."""
+def test_named_targets_need_no_prefix() -> None:
     chosen = selection_of(RevokeFlags(target=["/l/a", "7"], lock_key=["/l/b/1"]))
-    request = request_of(NOWHERE, chosen, Config())
+    request = request_of(NO_PREFIX, chosen, Config())
 
     assert isinstance(request, NamedRequest)
     assert request.subjects == (
@@ -93,24 +90,28 @@ def test_what_is_named_needs_no_prefix() -> None:
 
 PLAN = Path("plan.json")
 CONTRADICTIONS: list[tuple[dict[str, Any], RevokeFlags, dict[str, Any], str]] = [
-    ({}, SOMEWHERE, {"from_plan": PLAN}, "--from-plan has its own targets"),
-    ({"most": 3}, NOWHERE, {"from_plan": PLAN}, "--from-plan has its own targets"),
-    ({"action": Action.RELEASE}, NOWHERE, {"undo": "e1"}, "--undo has its own targets"),
-    ({}, NOWHERE, {"undo": "e1", "dry_run": True}, "--undo has no plan"),
-    ({}, NOWHERE, {"undo": "e1", "plan": PLAN}, "--undo has no plan"),
-    ({}, SOMEWHERE, {"plan": PLAN, "yes": True}, "--plan only saves"),
-    ({}, NOWHERE, {"plan": PLAN, "from_plan": PLAN}, "--plan only saves"),
-    ({"whole_prefix": True}, NOWHERE, {}, "--whole-prefix needs"),
+    ({}, WITH_PREFIX, {"from_plan": PLAN}, "--from-plan has its own targets"),
+    ({"most": 3}, NO_PREFIX, {"from_plan": PLAN}, "--from-plan has its own targets"),
+    ({"action": Action.RELEASE}, NO_PREFIX, {"undo": "e1"}, "--undo has its own targets"),
+    ({}, NO_PREFIX, {"undo": "e1", "dry_run": True}, "--undo has no plan"),
+    ({}, NO_PREFIX, {"undo": "e1", "plan": PLAN}, "--undo has no plan"),
+    ({}, WITH_PREFIX, {"plan": PLAN, "yes": True}, "--plan only saves"),
+    ({}, NO_PREFIX, {"plan": PLAN, "from_plan": PLAN}, "--plan only saves"),
+    ({"whole_prefix": True}, NO_PREFIX, {}, "--whole-prefix needs"),
     ({"whole_prefix": True}, RevokeFlags(all_keys=True), {}, "--whole-prefix needs"),
-    ({"whole_prefix": True, "keys": (b"/a",)}, SOMEWHERE, {}, "--whole-prefix selects every lock"),
+    (
+        {"whole_prefix": True, "keys": (b"/a",)},
+        WITH_PREFIX,
+        {},
+        "--whole-prefix selects every lock",
+    ),
 ]
 
 
 @pytest.mark.parametrize(("selects", "targets", "acts", "says"), CONTRADICTIONS)
-def test_flags_that_contradict_each_other(
+def test_contradictory_flags_are_rejected(
     selects: dict[str, Any], targets: RevokeFlags, acts: dict[str, Any], says: str
 ) -> None:
-    """One sentence, before anything is asked of etcd."""
     with pytest.raises(ConfigError, match=says):
         validate_flags(Selection(**selects), replace(targets, **acts))
 
@@ -118,21 +119,19 @@ def test_flags_that_contradict_each_other(
 @pytest.mark.parametrize(
     ("targets", "acts"),
     [
-        (NOWHERE, {"from_plan": PLAN, "yes": True}),
-        (NOWHERE, {"from_plan": PLAN, "dry_run": True}),
-        (NOWHERE, {"undo": "e1"}),
-        (SOMEWHERE, {"yes": True, "verify_s": 30.0}),
-        (SOMEWHERE, {"plan": PLAN}),
-        (SOMEWHERE, {"yes": True, "dry_run": True}),
+        (NO_PREFIX, {"from_plan": PLAN, "yes": True}),
+        (NO_PREFIX, {"from_plan": PLAN, "dry_run": True}),
+        (NO_PREFIX, {"undo": "e1"}),
+        (WITH_PREFIX, {"yes": True, "verify_s": 30.0}),
+        (WITH_PREFIX, {"plan": PLAN}),
+        (WITH_PREFIX, {"yes": True, "dry_run": True}),
     ],
 )
-def test_flags_that_make_sense(targets: RevokeFlags, acts: dict[str, Any]) -> None:
-    """Nothing is said of them."""
+def test_compatible_flags_are_accepted(targets: RevokeFlags, acts: dict[str, Any]) -> None:
     validate_flags(Selection(), replace(targets, **acts))
 
 
-def test_only_sessions_need_no_prefix() -> None:
-    """They are looked for in the whole cluster; locks and leases are not."""
+def test_scan_needs_a_prefix_unless_only_sessions_are_selected() -> None:
     config = Config()
 
     def scanned(targets: RevokeFlags, selection: Selection, file: Config = config) -> ScanRequest:
@@ -140,16 +139,16 @@ def test_only_sessions_need_no_prefix() -> None:
         assert isinstance(request, ScanRequest)
         return request
 
-    sessions = scanned(NOWHERE, Selection(sessions=True))
+    sessions = scanned(NO_PREFIX, Selection(sessions=True))
     rules = Config(rules=(Rule(b"/jobs/", {}),))
 
     assert (sessions.prefixes, sessions.sessions, sessions.mode.value) == ((), True, "revoke")
-    assert scanned(NOWHERE, Selection(), rules).prefixes == (b"/jobs/",)
-    assert not scanned(SOMEWHERE, Selection()).sessions
+    assert scanned(NO_PREFIX, Selection(), rules).prefixes == (b"/jobs/",)
+    assert not scanned(WITH_PREFIX, Selection()).sessions
     with pytest.raises(ConfigError, match="No prefix given"):
-        request_of(NOWHERE, Selection(), config)
+        request_of(NO_PREFIX, Selection(), config)
     with pytest.raises(ConfigError, match="No prefix given"):
-        request_of(NOWHERE, Selection(sessions=True, keys=(b"/a",)), config)
+        request_of(NO_PREFIX, Selection(sessions=True, keys=(b"/a",)), config)
 
 
 @pytest.mark.parametrize(
@@ -170,10 +169,9 @@ def test_only_sessions_need_no_prefix() -> None:
         (["revoke", "--lock-key-hex", "xy", "--prefix", "/l/"], "--lock-key-hex"),
     ],
 )
-def test_bad_usage_is_one_sentence(
+def test_usage_error_exits_2_with_one_line(
     words: list[str], says: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Status 2, and no traceback."""
     assert main(words) == 2
     (sentence,) = capsys.readouterr().err.splitlines()
     assert says in sentence
@@ -182,10 +180,9 @@ def test_bad_usage_is_one_sentence(
 @pytest.mark.parametrize(
     ("content", "says"), [(b"{}", "not a lockdoctor plan"), (b"\xff", "not UTF-8")]
 )
-def test_a_plan_file_that_is_none(
+def test_invalid_plan_file_exits_2_and_names_the_file(
     content: bytes, says: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Status 2, and the sentence names the file."""
     (tmp_path / "plan.json").write_bytes(content)
 
     assert main(["revoke", "--from-plan", str(tmp_path / "plan.json")]) == 2
@@ -195,7 +192,7 @@ def test_a_plan_file_that_is_none(
 
 
 @pytest.mark.parametrize("word", SELECTABLE)
-def test_every_value_of_verdict_is_a_known_word_and_selects_something(word):
+def test_every_verdict_value_is_known_and_selects_something(word):
     selection = selection_of(RevokeFlags(verdict=[word]))
 
     assert word in STATUS_KINDS or VerdictKind(word)
@@ -203,7 +200,7 @@ def test_every_value_of_verdict_is_a_known_word_and_selects_something(word):
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-def test_a_plan_saved_by_a_windows_tool_is_read(encoding, tmp_path, capsys):
+def test_plan_with_crlf_bom_or_utf16_is_read(encoding, tmp_path, capsys):
     text = json.dumps(plan_document(a_plan()), indent=2).replace("\n", "\r\n")
     (tmp_path / "plan.json").write_bytes(text.encode(encoding))
 
@@ -211,7 +208,7 @@ def test_a_plan_saved_by_a_windows_tool_is_read(encoding, tmp_path, capsys):
     assert "/my-lock/orders  leaked  32698f1c0a1b2c3d" in capsys.readouterr().out
 
 
-def test_a_plan_without_the_fields_of_this_release_is_read(tmp_path, capsys):
+def test_plan_from_an_earlier_release_is_read(tmp_path, capsys):
     document = plan_document(a_plan())
     (target,) = document["targets"]
     target["verdict"] = "suspected-leak"
@@ -222,7 +219,7 @@ def test_a_plan_without_the_fields_of_this_release_is_read(tmp_path, capsys):
     assert "/my-lock/orders  blocking" in capsys.readouterr().out
 
 
-def test_a_huge_plan_is_refused_unread(tmp_path, capsys):
+def test_oversized_plan_is_refused(tmp_path, capsys):
     with (tmp_path / "plan.json").open("wb") as sparse:
         sparse.truncate(8 * PLAN_FILE.max_bytes)
 

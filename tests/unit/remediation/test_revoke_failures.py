@@ -1,4 +1,4 @@
-"""Treatments in which etcd, the disk or the person in front of it stops us."""
+"""Remediation that fails or is interrupted: etcd errors, a full disk and signals."""
 
 from __future__ import annotations
 
@@ -36,23 +36,25 @@ WRITES = [
 
 @pytest.mark.parametrize(("action", "step"), WRITES)
 @pytest.mark.parametrize("fault", ["lost", "swallowed", "late"])
-def test_a_write_without_an_answer_is_looked_up(fault: str, step: str, action: Action) -> None:
-    """Done is said where it is seen to be done, unknown where it is not; nothing is repeated."""
+def test_write_without_response_is_checked_by_reading(
+    fault: str, step: str, action: Action
+) -> None:
+    """The result is done if a read shows the write, and unknown otherwise."""
 
-    async def story(room: Room) -> None:
-        leaked = room.leak()
-        room.leak(b"/l/next")
-        plan = await room.plan(action=action)
+    async def scenario(fixture: Room) -> None:
+        leaked = fixture.leak()
+        fixture.leak(b"/l/next")
+        plan = await fixture.plan(action=action)
         if fault == "late":
-            room.key_writer.late[step] = 3.0
+            fixture.key_writer.late[step] = 3.0
         else:
-            getattr(room.key_writer, fault).add(step)
-        treatment = await room.treat(plan)
+            getattr(fixture.key_writer, fault).add(step)
+        treatment = await fixture.treat(plan)
 
         treated = treatment.treated[0]
         assert treated.was_looked_up
-        assert room.key_writer.steps.count(step) <= 2
-        (entry, *_) = room.journal.entries()
+        assert fixture.key_writer.steps.count(step) <= 2
+        (entry, *_) = fixture.journal.entries()
         assert entry.result is treated.result
         if fault == "swallowed":
             assert treated.result is Result.UNKNOWN
@@ -66,7 +68,7 @@ def test_a_write_without_an_answer_is_looked_up(fault: str, step: str, action: A
         if fault == "late":
             assert treated.took_s >= 3
 
-    tell(story)
+    tell(scenario)
 
 
 ANSWERS = [WriteOutcome.ERROR, WriteOutcome.FULL]
@@ -74,372 +76,359 @@ ANSWERS = [WriteOutcome.ERROR, WriteOutcome.FULL]
 
 @pytest.mark.parametrize(("action", "step"), WRITES)
 @pytest.mark.parametrize("answer", ANSWERS)
-def test_an_error_after_the_write_is_read_again(
+def test_error_response_to_an_applied_write_counts_as_done(
     answer: WriteOutcome, step: str, action: Action
 ) -> None:
-    """The write was carried out, whatever etcd or a proxy answered; the journal has the truth."""
 
-    async def story(room: Room) -> None:
-        leaked = room.leak()
-        plan = await room.plan(action=action)
-        room.key_writer.answer = answer
-        room.key_writer.lost.add(step)
-        treated = only(await room.treat(plan))
+    async def scenario(fixture: Room) -> None:
+        leaked = fixture.leak()
+        plan = await fixture.plan(action=action)
+        fixture.key_writer.answer = answer
+        fixture.key_writer.lost.add(step)
+        treated = only(await fixture.treat(plan))
 
         assert (treated.result, treated.failure) == (Result.DONE, None)
         assert treated.took_s < 1
-        (entry,) = room.journal.entries()
+        (entry,) = fixture.journal.entries()
         assert entry.result is Result.DONE
         if action is not Action.QUARANTINE:
             assert [key.key for key in entry.perhaps_deleted] == [key_of(leaked)]
 
-    tell(story)
+    tell(scenario)
 
 
 @pytest.mark.parametrize(("action", "step"), WRITES)
-def test_an_error_in_place_of_the_write_is_no_open_outcome(step: str, action: Action) -> None:
-    """One reading shows that it was not done: nobody has to wait, or to look again."""
+def test_error_response_to_an_unapplied_write_fails_without_waiting(
+    step: str, action: Action
+) -> None:
 
-    async def story(room: Room) -> None:
-        leaked = room.leak()
-        plan = await room.plan(action=action)
-        room.key_writer.answer = WriteOutcome.ERROR
-        room.key_writer.swallowed.add(step)
-        treated = only(await room.treat(plan))
+    async def scenario(fixture: Room) -> None:
+        leaked = fixture.leak()
+        plan = await fixture.plan(action=action)
+        fixture.key_writer.answer = WriteOutcome.ERROR
+        fixture.key_writer.swallowed.add(step)
+        treated = only(await fixture.treat(plan))
 
         expected = Result.PARTLY if step == "revoke" else Result.FAILED
         assert (treated.result, treated.failure) == (expected, "timed out")
         assert treated.took_s < 1
-        assert leaked in room.leases
-        assert room.journal.entries()[0].result is expected
+        assert leaked in fixture.leases
+        assert fixture.journal.entries()[0].result is expected
 
-    tell(story)
+    tell(scenario)
 
 
-def test_a_full_etcd_that_deletes_no_key_revokes_the_lease() -> None:
-    """Releases before 3.4.20 and 3.5.7 refuse the guarded write; the lease takes its key along."""
+def test_full_etcd_that_rejects_the_delete_falls_back_to_revoke() -> None:
+    """When out of space, etcd before 3.4.20 and 3.5.7 rejects the guarded delete."""
 
-    async def story(room: Room) -> None:
-        leaked, waiter = room.leak(), room.leak()
-        plan = await room.plan()
-        room.key_writer.answer = WriteOutcome.FULL
-        room.key_writer.swallowed.add("delete")
-        treated = only(await room.treat(plan))
+    async def scenario(fixture: Room) -> None:
+        leaked, waiter = fixture.leak(), fixture.leak()
+        plan = await fixture.plan()
+        fixture.key_writer.answer = WriteOutcome.FULL
+        fixture.key_writer.swallowed.add("delete")
+        treated = only(await fixture.treat(plan))
 
         assert (treated.result, treated.failure) == (Result.DONE, None)
-        assert room.leases == {waiter}
-        assert room.keys == {key_of(waiter)}
-        (entry,) = room.journal.entries()
+        assert fixture.leases == {waiter}
+        assert fixture.keys == {key_of(waiter)}
+        (entry,) = fixture.journal.entries()
         assert [key.key for key in entry.perhaps_deleted] == [key_of(leaked)]
 
-    tell(story)
+    tell(scenario)
 
 
 CHANGES: list[Callable[[Room, LeaseId], object]] = [
-    lambda room, lease: room.cluster.put(b"/elsewhere", b"", lease),
-    lambda room, lease: room.cluster.put(key_of(lease), b"alive", lease),
+    lambda fixture, lease: fixture.cluster.put(b"/elsewhere", b"", lease),
+    lambda fixture, lease: fixture.cluster.put(key_of(lease), b"alive", lease),
 ]
 
 
 @pytest.mark.parametrize("change", CHANGES)
-def test_a_full_etcd_is_no_reason_to_revoke_what_was_not_planned(
+def test_full_etcd_fallback_is_refused_if_the_lease_keys_changed(
     change: Callable[[Room, LeaseId], object],
 ) -> None:
-    """A key came onto the lease, or its client wrote into the hold: the lease stays."""
 
-    async def story(room: Room) -> None:
-        leaked = room.leak()
-        plan = await room.plan()
-        room.key_writer.answer = WriteOutcome.FULL
-        room.key_writer.swallowed.add("delete")
-        room.key_writer.before = lambda step: step == "delete" and change(room, leaked)
-        treated = only(await room.treat(plan))
+    async def scenario(fixture: Room) -> None:
+        leaked = fixture.leak()
+        plan = await fixture.plan()
+        fixture.key_writer.answer = WriteOutcome.FULL
+        fixture.key_writer.swallowed.add("delete")
+        fixture.key_writer.before = lambda step: step == "delete" and change(fixture, leaked)
+        treated = only(await fixture.treat(plan))
 
         assert treated.result is Result.REFUSED
         assert treated.changed
-        assert leaked in room.leases
+        assert leaked in fixture.leases
 
-    tell(story)
+    tell(scenario)
 
 
-def test_a_full_etcd_that_deletes_no_key_releases_none() -> None:
-    """Only the lease could be revoked, which was not asked for."""
+def test_release_on_full_etcd_fails_instead_of_revoking() -> None:
 
-    async def story(room: Room) -> None:
-        leaked = room.leak()
-        plan = await room.plan(action=Action.RELEASE)
-        room.key_writer.answer = WriteOutcome.FULL
-        room.key_writer.swallowed.add("delete")
-        treated = only(await room.treat(plan))
+    async def scenario(fixture: Room) -> None:
+        leaked = fixture.leak()
+        plan = await fixture.plan(action=Action.RELEASE)
+        fixture.key_writer.answer = WriteOutcome.FULL
+        fixture.key_writer.swallowed.add("delete")
+        treated = only(await fixture.treat(plan))
 
         assert (treated.result, treated.met_full_etcd) == (Result.FAILED, True)
-        assert room.keys == {key_of(leaked)}
+        assert fixture.keys == {key_of(leaked)}
 
-    tell(story)
+    tell(scenario)
 
 
-def test_a_refusal_of_etcd_stops_the_run() -> None:
-    """What etcd denies is not done, is said, and the rest is left alone."""
+def test_denied_write_stops_the_run_unless_continue_on_error() -> None:
 
-    async def story(room: Room) -> None:
-        first, second = room.leak(b"/l/a"), room.leak(b"/l/b")
-        plan = await room.plan()
-        room.key_writer.refused["delete"] = AccessDeniedError("etcd does not permit it")
-        treatment = await room.treat(plan)
+    async def scenario(fixture: Room) -> None:
+        first, second = fixture.leak(b"/l/a"), fixture.leak(b"/l/b")
+        plan = await fixture.plan()
+        fixture.key_writer.refused["delete"] = AccessDeniedError("etcd does not permit it")
+        treatment = await fixture.treat(plan)
 
         assert only(treatment).result is Result.FAILED
         assert treatment.stopped == "etcd does not permit it"
         assert not treatment.is_fine
-        assert {first, second} <= room.leases
-        assert [entry.result for entry in room.journal.entries()] == [Result.FAILED]
+        assert {first, second} <= fixture.leases
+        assert [entry.result for entry in fixture.journal.entries()] == [Result.FAILED]
 
-        on = await room.treat(plan, ExecutionOptions(continue_on_error=True))
-        assert [each.result for each in on.treated] == [Result.FAILED] * 2
+        on = await fixture.treat(plan, ExecutionOptions(continue_on_error=True))
+        assert [result.result for result in on.treated] == [Result.FAILED] * 2
         assert on.stopped is None
 
-    tell(story)
+    tell(scenario)
 
 
-def test_a_session_whose_end_is_refused_is_done_partly() -> None:
-    """The hold is deleted, the lease stays, and the journal names what was deleted."""
+def test_denied_revoke_after_delete_is_a_partial_result() -> None:
 
-    async def story(room: Room) -> None:
-        leaked = room.leak()
-        plan = await room.plan()
-        room.key_writer.refused["revoke"] = AccessDeniedError("no")
-        treated = only(await room.treat(plan))
+    async def scenario(fixture: Room) -> None:
+        leaked = fixture.leak()
+        plan = await fixture.plan()
+        fixture.key_writer.refused["revoke"] = AccessDeniedError("no")
+        treated = only(await fixture.treat(plan))
 
         assert (treated.result, treated.failure) == (Result.PARTLY, "no")
-        assert (room.keys, leaked in room.leases) == (set(), True)
-        (entry,) = room.journal.entries()
+        assert (fixture.keys, leaked in fixture.leases) == (set(), True)
+        (entry,) = fixture.journal.entries()
         assert [key.key for key in entry.perhaps_deleted] == [key_of(leaked)]
 
-    tell(story)
+    tell(scenario)
 
 
-def test_a_cluster_that_cannot_be_read_again_is_not_treated() -> None:
-    """Without the last look nothing is written: neither at the start nor further on."""
+def test_unreachable_cluster_stops_the_run_before_the_next_write() -> None:
 
-    async def story(room: Room) -> None:
+    async def scenario(fixture: Room) -> None:
         for n in range(3):
-            room.leak(b"/l/%d" % n)
-        plan = await room.plan()
+            fixture.leak(b"/l/%d" % n)
+        plan = await fixture.plan()
 
         def lose(_: ActionResult[Target]) -> None:
-            room.cluster.unreachable = ClusterUnreachableError("gone")
+            fixture.cluster.unreachable = ClusterUnreachableError("gone")
 
-        treatment = await room.treat(plan, on_result=lose)
+        treatment = await fixture.treat(plan, on_result=lose)
 
-        assert [each.result for each in treatment.treated] == [Result.DONE, Result.FAILED]
+        assert [result.result for result in treatment.treated] == [Result.DONE, Result.FAILED]
         assert treatment.stopped == "gone"
-        assert len(room.journal.lines) == 2
+        assert len(fixture.journal.lines) == 2
         with pytest.raises(ClusterUnreachableError):
-            await room.treat(plan)
+            await fixture.treat(plan)
 
-    tell(story)
+    tell(scenario)
 
 
-def test_a_lease_that_cannot_be_read_again_stops_the_run() -> None:
-    """A look-up out of time is etcd's failure, not a change: nothing is done, and nothing more."""
+def test_unreadable_lease_fails_and_stops_the_run() -> None:
 
-    async def story(room: Room) -> None:
-        leases = [room.leak(b"/l/%d" % n) for n in range(2)]
-        plan = await room.plan()
-        room.cluster.denied_leases.add(leases[0])
-        treatment = await room.treat(plan)
+    async def scenario(fixture: Room) -> None:
+        leases = [fixture.leak(b"/l/%d" % n) for n in range(2)]
+        plan = await fixture.plan()
+        fixture.cluster.denied_leases.add(leases[0])
+        treatment = await fixture.treat(plan)
 
         assert only(treatment).result is Result.FAILED
         assert treatment.stopped == Failure(FailureKind.LEASE_NOT_READ, NoSample.DENIED)
-        assert room.key_writer.steps == []
+        assert fixture.key_writer.steps == []
 
-    tell(story)
+    tell(scenario)
 
 
-def test_a_plan_for_another_cluster_is_not_carried_out() -> None:
-    """The endpoints may have changed since it was saved."""
+def test_plan_for_another_cluster_is_rejected() -> None:
 
-    async def story(room: Room) -> None:
-        room.leak()
-        plan = replace(await room.plan(), cluster_id=0xC2)
+    async def scenario(fixture: Room) -> None:
+        fixture.leak()
+        plan = replace(await fixture.plan(), cluster_id=0xC2)
         with pytest.raises(WrongClusterError, match=r"fake:2379 .* cluster c1, but the plan .* c2"):
-            await room.treat(plan)
+            await fixture.treat(plan)
 
-        assert room.key_writer.steps == []
+        assert fixture.key_writer.steps == []
 
-    tell(story)
+    tell(scenario)
 
 
-def test_a_cluster_that_becomes_another_one_ends_the_treatment() -> None:
-    """What was done is told, and the next target is not touched; nobody's --continue helps."""
+def test_cluster_id_change_stops_the_run_despite_continue_on_error() -> None:
 
-    async def story(room: Room) -> None:
-        room.leak()
-        room.leak(b"/l/next")
-        plan = await room.plan()
+    async def scenario(fixture: Room) -> None:
+        fixture.leak()
+        fixture.leak(b"/l/next")
+        plan = await fixture.plan()
 
         def swap(_: ActionResult[Target]) -> None:
-            room.cluster.unreachable = WrongClusterError("another cluster")
+            fixture.cluster.unreachable = WrongClusterError("another cluster")
 
-        treatment = await room.treat(plan, ExecutionOptions(continue_on_error=True), swap)
+        treatment = await fixture.treat(plan, ExecutionOptions(continue_on_error=True), swap)
 
         assert only(treatment).result is Result.DONE
         assert treatment.stopped == "another cluster"
 
-    tell(story)
+    tell(scenario)
 
 
-def test_another_cluster_before_anything_was_done_is_raised() -> None:
-    """There is nothing to report."""
+def test_cluster_id_change_before_any_write_raises() -> None:
 
-    async def story(room: Room) -> None:
-        room.leak()
-        plan = await room.plan()
-        room.cluster.unreachable = WrongClusterError("another cluster")
+    async def scenario(fixture: Room) -> None:
+        fixture.leak()
+        plan = await fixture.plan()
+        fixture.cluster.unreachable = WrongClusterError("another cluster")
         with pytest.raises(WrongClusterError):
-            await room.treat(plan)
+            await fixture.treat(plan)
 
-        assert room.journal.lines == []
+        assert fixture.journal.lines == []
 
-    tell(story)
+    tell(scenario)
 
 
 @pytest.mark.parametrize(("action", "step"), WRITES)
-def test_a_write_that_meets_another_cluster_was_not_done(action: Action, step: str) -> None:
-    """Not in ours: that is written down, and the next target is not touched."""
+def test_write_to_the_wrong_cluster_is_journaled_and_stops_the_run(
+    action: Action, step: str
+) -> None:
 
-    async def story(room: Room) -> None:
-        leaked = room.leak()
-        room.leak(b"/l/next")
-        plan = await room.plan(action=action)
-        room.key_writer.refused[step] = wrong = WrongClusterError("another cluster")
+    async def scenario(fixture: Room) -> None:
+        leaked = fixture.leak()
+        fixture.leak(b"/l/next")
+        plan = await fixture.plan(action=action)
+        fixture.key_writer.refused[step] = wrong = WrongClusterError("another cluster")
 
-        def swap(each: str) -> None:
-            if each == step:
-                room.cluster.unreachable = wrong
+        def swap(current_step: str) -> None:
+            if current_step == step:
+                fixture.cluster.unreachable = wrong
 
-        room.key_writer.before = swap
-        treatment = await room.treat(plan)
+        fixture.key_writer.before = swap
+        treatment = await fixture.treat(plan)
 
         was_deleted = step == "revoke"  # by the write before it
         assert only(treatment).result is (Result.PARTLY if was_deleted else Result.FAILED)
         assert (only(treatment).failure, treatment.stopped) == (str(wrong), str(wrong))
-        (entry,) = room.journal.entries()
+        (entry,) = fixture.journal.entries()
         assert entry.result is only(treatment).result
-        assert (key_of(leaked) not in room.keys) is was_deleted
+        assert (key_of(leaked) not in fixture.keys) is was_deleted
 
-    tell(story)
+    tell(scenario)
 
 
 @pytest.mark.parametrize(("action", "step"), WRITES)
-def test_a_write_that_is_cut_off_has_an_outcome(action: Action, step: str) -> None:
-    """After a second signal nothing is waited for, and the journal says that nothing is known."""
+def test_canceled_write_is_journaled_as_unknown(action: Action, step: str) -> None:
 
-    async def story(room: Room) -> None:
-        room.leak()
-        room.leak(b"/l/next")
-        plan = await room.plan(action=action)
+    async def scenario(fixture: Room) -> None:
+        fixture.leak()
+        fixture.leak(b"/l/next")
+        plan = await fixture.plan(action=action)
 
-        def cut_off(each: str) -> None:
-            if each == step:
-                room.stop.request("SIGHUP")
+        def cut_off(current_step: str) -> None:
+            if current_step == step:
+                fixture.stop.request("SIGHUP")
                 raise asyncio.CancelledError
 
-        room.key_writer.before = cut_off
-        treatment = await room.treat(plan)
+        fixture.key_writer.before = cut_off
+        treatment = await fixture.treat(plan)
 
         assert only(treatment).result is Result.UNKNOWN
         assert treatment.stopped is not None
-        (entry,) = room.journal.entries()
+        (entry,) = fixture.journal.entries()
         assert entry.outcome is not None
         assert entry.outcome.result is Result.UNKNOWN
 
-    tell(story)
+    tell(scenario)
 
 
-def test_a_look_that_is_cut_off_ends_the_treatment() -> None:
-    """Nothing of that target was written; what was done before it is told."""
+def test_canceled_read_stops_the_run_and_keeps_earlier_results() -> None:
 
-    async def story(room: Room) -> None:
-        room.leak()
-        room.leak(b"/l/next")
-        plan = await room.plan()
+    async def scenario(fixture: Room) -> None:
+        fixture.leak()
+        fixture.leak(b"/l/next")
+        plan = await fixture.plan()
 
-        def cut_off(each: str) -> None:
-            if each == "key" and room.journal.entries():
-                room.stop.request("Ctrl-C")
+        def cut_off(step: str) -> None:
+            if step == "key" and fixture.journal.entries():
+                fixture.stop.request("Ctrl-C")
                 raise asyncio.CancelledError
 
         treated: list[ActionResult[Target]] = []
-        room.key_writer.before = lambda each: cut_off(each) if treated else None
-        treatment = await room.treat(plan, ExecutionOptions(pause_s=0.0), treated.append)
+        fixture.key_writer.before = lambda step: cut_off(step) if treated else None
+        treatment = await fixture.treat(plan, ExecutionOptions(pause_s=0.0), treated.append)
 
         assert only(treatment).result is Result.DONE
         assert treatment.stopped == "Ctrl-C"
 
-    tell(story)
+    tell(scenario)
 
 
-def test_without_a_journal_nothing_is_done() -> None:
-    """A disk that is full at the first line stops everything."""
+def test_unwritable_journal_prevents_all_writes() -> None:
 
-    async def story(room: Room) -> None:
-        leaked = room.leak()
-        plan = await room.plan()
-        room.journal = FakeJournal(room=0)
+    async def scenario(fixture: Room) -> None:
+        leaked = fixture.leak()
+        plan = await fixture.plan()
+        fixture.journal = FakeJournal(room=0)
         with pytest.raises(JournalError, match="No space left"):
-            await room.treat(plan)
+            await fixture.treat(plan)
 
-        assert room.key_writer.steps == []
-        assert leaked in room.leases
+        assert fixture.key_writer.steps == []
+        assert leaked in fixture.leases
 
-    tell(story)
+    tell(scenario)
 
 
 @pytest.mark.parametrize(
     ("lines", "done", "is_recorded"), [(1, 1, False), (2, 1, True), (3, 2, False)]
 )
-def test_a_journal_that_fills_up_stops_the_run(
+def test_journal_that_fills_up_stops_the_run(
     lines: int,
     done: int,
     is_recorded: bool,  # noqa: FBT001  # a column of the table
 ) -> None:
-    """What was done but not written down is told, and nothing more is done."""
 
-    async def story(room: Room) -> None:
-        leases = [room.leak(b"/l/%d" % n) for n in range(3)]
-        plan = await room.plan()
-        room.journal = FakeJournal(room=lines)
-        treatment = await room.treat(plan)
+    async def scenario(fixture: Room) -> None:
+        leases = [fixture.leak(b"/l/%d" % n) for n in range(3)]
+        plan = await fixture.plan()
+        fixture.journal = FakeJournal(room=lines)
+        treatment = await fixture.treat(plan)
 
         assert isinstance(treatment.stopped, str)
         assert "No space left" in treatment.stopped
         assert len(treatment.treated) == done
         assert (treatment.treated[-1].unrecorded is None) is is_recorded
         assert not treatment.is_fine
-        assert set(leases) - room.leases == set(leases[:done])
+        assert set(leases) - fixture.leases == set(leases[:done])
 
-    tell(story)
+    tell(scenario)
 
 
-def test_the_journal_says_who_did_what_to_whom_and_why() -> None:
-    """The intent stands before the first write, with the keys' values; the outcome after it."""
+def test_journal_records_intent_before_the_write_and_outcome_after() -> None:
 
-    async def story(room: Room) -> None:
-        leaked = room.session()
-        room.cluster.put(key_of(leaked, b"/l/x"), b"", leaked)
-        room.cluster.put(b"/elsewhere", b"value", leaked)
-        plan = await room.plan(outside_keys=True)
+    async def scenario(fixture: Room) -> None:
+        leaked = fixture.session()
+        fixture.cluster.put(key_of(leaked, b"/l/x"), b"", leaked)
+        fixture.cluster.put(b"/elsewhere", b"value", leaked)
+        plan = await fixture.plan(outside_keys=True)
         assert all(key.value == b"" for key in plan.targets[0].others)
         lines_at: list[int] = []
 
         def count_lines(step: str) -> None:
             if step == "delete":
-                lines_at.append(len(room.journal.lines))
+                lines_at.append(len(fixture.journal.lines))
 
-        room.key_writer.before = count_lines
-        treated = only(await room.treat(plan))
+        fixture.key_writer.before = count_lines
+        treated = only(await fixture.treat(plan))
 
-        intent, outcome = room.journal.lines
+        intent, outcome = fixture.journal.lines
         assert isinstance(intent, Intent)
         assert isinstance(outcome, Outcome)
         assert lines_at == [1]
@@ -453,48 +442,46 @@ def test_the_journal_says_who_did_what_to_whom_and_why() -> None:
         assert (intent.locks, intent.cluster_id, intent.who.user) == ((b"/l/x",), 0xC1, "ops")
         assert (outcome.result, outcome.deleted) == (Result.DONE, None)
 
-    tell(story)
+    tell(scenario)
 
 
-def test_one_at_a_time_with_a_pause() -> None:
-    """Ten targets take nine pauses at the least; each is told as soon as it is done."""
+def test_targets_are_paced_and_reported_one_by_one() -> None:
 
-    async def story(room: Room) -> None:
+    async def scenario(fixture: Room) -> None:
         for n in range(10):
-            room.leak(b"/l/%d" % n)
-        plan = await room.plan()
-        began_at = room.clock.now()
-        told: list[ActionResult[Target]] = []
+            fixture.leak(b"/l/%d" % n)
+        plan = await fixture.plan()
+        began_at = fixture.clock.now()
+        reported: list[ActionResult[Target]] = []
 
         def note_result(treated: ActionResult[Target]) -> None:
-            told.append(treated)
+            reported.append(treated)
 
-        treatment = await room.treat(plan, ExecutionOptions(pause_s=2.0), note_result)
+        treatment = await fixture.treat(plan, ExecutionOptions(pause_s=2.0), note_result)
 
-        assert room.clock.now() - began_at >= 18.0
-        assert tuple(told) == treatment.treated
-        assert len(told) == 10
+        assert fixture.clock.now() - began_at >= 18.0
+        assert tuple(reported) == treatment.treated
+        assert len(reported) == 10
 
-    tell(story)
+    tell(scenario)
 
 
-def test_a_stop_finishes_the_current_one() -> None:
-    """Ctrl-C ends the run after the target that is being treated."""
+def test_stop_request_finishes_the_current_target() -> None:
 
-    async def story(room: Room) -> None:
+    async def scenario(fixture: Room) -> None:
         for n in range(3):
-            room.leak(b"/l/%d" % n)
-        plan = await room.plan()
+            fixture.leak(b"/l/%d" % n)
+        plan = await fixture.plan()
 
         def press(step: str) -> None:
             if step == "revoke":
-                room.stop.request("Ctrl-C")
+                fixture.stop.request("Ctrl-C")
 
-        room.key_writer.before = press
-        treatment = await room.treat(plan)
+        fixture.key_writer.before = press
+        treatment = await fixture.treat(plan)
 
-        assert [each.result for each in treatment.treated] == [Result.DONE]
+        assert [result.result for result in treatment.treated] == [Result.DONE]
         assert (treatment.stopped, treatment.is_fine) == ("Ctrl-C", False)
-        assert len(room.keys) == 2
+        assert len(fixture.keys) == 2
 
-    tell(story)
+    tell(scenario)

@@ -1,4 +1,4 @@
-"""Whatever clients do while a treatment goes on, only what was planned is touched."""
+"""Property test: whatever clients do during a remediation, only planned keys are touched."""
 
 from __future__ import annotations
 
@@ -22,110 +22,105 @@ from tests.support.fakes.key_writer import FakeKeyWriter
 SESSIONS = 3
 LOCKS = (b"/l/a", b"/l/b")
 REQUESTS = 20
-"""A treatment of two targets takes about so many."""
+"""Roughly the number of requests that remediating two targets takes."""
 
 Move = Callable[[Room, LeaseId, bytes], object]
 
 
-def lock(room: Room, lease: LeaseId, name: bytes) -> None:
-    """Contend for a lock, unless the session does already, or has ended by now."""
-    assert room.cluster.revision  # lets what is due happen first
-    if lease in room.leases and key_of(lease, name) not in room.keys:
-        room.lock(lease, name)
+def lock(fixture: Room, lease: LeaseId, name: bytes) -> None:
+    """Contend for a lock, unless the session already does or has been closed."""
+    assert fixture.cluster.revision  # reading the revision runs any scheduled events
+    if lease in fixture.leases and key_of(lease, name) not in fixture.keys:
+        fixture.lock(lease, name)
 
 
-def unlock(room: Room, lease: LeaseId, name: bytes) -> None:
-    """Give a lock back."""
-    room.cluster.delete(key_of(lease, name))
+def unlock(fixture: Room, lease: LeaseId, name: bytes) -> None:
+    """Release a lock."""
+    fixture.cluster.delete(key_of(lease, name))
 
 
-def relock(room: Room, lease: LeaseId, name: bytes) -> None:
-    """Give a lock back and contend for it anew: the same key on the same lease."""
-    unlock(room, lease, name)
-    lock(room, lease, name)
+def relock(fixture: Room, lease: LeaseId, name: bytes) -> None:
+    """Release a lock and contend again, with the same key and lease."""
+    unlock(fixture, lease, name)
+    lock(fixture, lease, name)
 
 
-def proclaim(room: Room, lease: LeaseId, name: bytes) -> None:
-    """Write into a key that one holds."""
-    if key_of(lease, name) in room.keys and lease in room.leases:
-        room.cluster.put(key_of(lease, name), b"alive", lease)
+def proclaim(fixture: Room, lease: LeaseId, name: bytes) -> None:
+    """Update the value of the session's lock key."""
+    if key_of(lease, name) in fixture.keys and lease in fixture.leases:
+        fixture.cluster.put(key_of(lease, name), b"alive", lease)
 
 
-def register(room: Room, lease: LeaseId, name: bytes) -> None:
-    """Hang something else onto the session."""
-    if lease in room.leases:
-        room.cluster.put(b"/elsewhere" + name, b"", lease)
+def register(fixture: Room, lease: LeaseId, name: bytes) -> None:
+    """Attach an unrelated key to the session's lease."""
+    if lease in fixture.leases:
+        fixture.cluster.put(b"/elsewhere" + name, b"", lease)
 
 
-def close(room: Room, lease: LeaseId, _: bytes) -> None:
+def close(fixture: Room, lease: LeaseId, _: bytes) -> None:
     """Close the session."""
-    if lease in room.leases:
-        room.cluster.revoke(lease)
+    if lease in fixture.leases:
+        fixture.cluster.revoke(lease)
 
 
-def arrive(room: Room, _: LeaseId, name: bytes) -> None:
-    """Come with a session of one's own."""
-    room.leak(name)
+def arrive(fixture: Room, _: LeaseId, name: bytes) -> None:
+    """Contend for a lock with a new session."""
+    fixture.leak(name)
 
 
 MOVES: list[Move] = [lock, unlock, relock, proclaim, register, close, arrive]
 
 
 class CrowdedCluster(FakeCluster):
-    """Lets others act before each request, and remembers when the last look began."""
+    """A cluster that runs client actions before requests and tracks when a recheck began."""
 
-    looked_at: int | None = None
-    """The revision at that time."""
+    recheck_revision: int | None = None
+    """The revision at which the latest recheck began."""
 
     def __init__(self, clock: FakeClock) -> None:
-        """Start empty, with nobody around."""
         super().__init__(clock)
         self.requests = 0
         self.crowd: dict[int, list[Callable[[], object]]] = {}
-        """What happens before which request."""
+        """Client actions, by the number of the request that they precede."""
 
     async def _answer(self) -> tuple[float, float]:
         for move in self.crowd.get(self.requests, ()):
             move()
         self.requests += 1
-        if self.looked_at is None:
-            self.looked_at = self.revision
+        if self.recheck_revision is None:
+            self.recheck_revision = self.revision
         return await super()._answer()
 
 
 class WatchedKeyWriter(FakeKeyWriter):
-    """Remembers at which revision the last look before the end of each lease began."""
+    """A writer that records the revision of the last recheck before each revoke."""
 
-    def __init__(self, cluster: CrowdedCluster, room: Room) -> None:
-        """Work without faults."""
-        super().__init__(cluster, room.clock)
+    def __init__(self, cluster: CrowdedCluster, fixture: Room) -> None:
+        super().__init__(cluster, fixture.clock)
         self.windows: dict[LeaseId, int] = {}
         self.before = self._forget
-        self._looking = cluster
+        self._crowded_cluster = cluster
 
     async def revoke(self, lease_id: LeaseId) -> WriteResult:
-        """End a lease."""
-        assert self._looking.looked_at is not None
-        self.windows[lease_id] = self._looking.looked_at
+        assert self._crowded_cluster.recheck_revision is not None
+        self.windows[lease_id] = self._crowded_cluster.recheck_revision
         return await super().revoke(lease_id)
 
     def _forget(self, step: str) -> None:
         if step in {"delete", "revoke", "move"}:
-            self._looking.looked_at = None
+            self._crowded_cluster.recheck_revision = None
 
 
 class ResettingJournal(FakeJournal):
-    """A journal behind which a new look begins: what was seen before does not count any more."""
+    """A journal whose writes mark the start of a new recheck."""
 
     def __init__(self, cluster: CrowdedCluster) -> None:
-        """Take all."""
         super().__init__()
         self._cluster = cluster
 
     def write(self, line: Line) -> None:
-        """Keep a line."""
         super().write(line)
-        self._cluster.looked_at = None
+        self._cluster.recheck_revision = None
 
 
 Moves = list[tuple[int, Move, int, int]]
@@ -138,7 +133,7 @@ MOVE = st.tuples(
     st.integers(0, SESSIONS - 1),
     st.integers(0, len(LOCKS) - 1),
 )
-ANSWER = st.sampled_from([each for each in WriteOutcome if each.must_be_read])
+ANSWER = st.sampled_from([outcome for outcome in WriteOutcome if outcome.must_be_read])
 FAULT = st.dictionaries(
     st.sampled_from(["delete", "move", "revoke"]),
     st.sampled_from(["lost", "swallowed", "late"]),
@@ -154,7 +149,7 @@ FAULT = st.dictionaries(
     faults=FAULT,
     answer=ANSWER,
 )
-def test_nothing_is_touched_that_was_not_planned(
+def test_only_planned_keys_are_touched(
     action: Action,
     first: list[tuple[int, int]],
     moves: Moves,
@@ -162,47 +157,49 @@ def test_nothing_is_touched_that_was_not_planned(
     answer: WriteOutcome,
 ) -> None:
     """
-    Release and quarantine touch the very holds of the plan, whoever does what meanwhile.
+    Release and quarantine touch only the planned holds.
 
-    A revocation touches besides them only what the plan showed on the lease, and what came onto it
-    in the window that docs/revoking.md names: after the beginning of the last look at it.
+    A revoke also deletes the lease's other planned keys, and any key attached after the last
+    recheck began. docs/revoking.md describes that race.
     """
 
-    async def story(room: Room) -> None:
-        cluster = CrowdedCluster(room.clock)
-        key_writer = WatchedKeyWriter(cluster, room)
-        room.cluster, room.key_writer = cluster, key_writer
-        room.journal = ResettingJournal(cluster)
-        sessions = [room.session(60) for _ in range(SESSIONS)]
+    async def scenario(fixture: Room) -> None:
+        cluster = CrowdedCluster(fixture.clock)
+        key_writer = WatchedKeyWriter(cluster, fixture)
+        fixture.cluster, fixture.key_writer = cluster, key_writer
+        fixture.journal = ResettingJournal(cluster)
+        sessions = [fixture.session(60) for _ in range(SESSIONS)]
         for session, name in first:
-            lock(room, sessions[session], LOCKS[name])
-        plan = await room.plan(
+            lock(fixture, sessions[session], LOCKS[name])
+        plan = await fixture.plan(
             Selection(action=action, whole_prefix=True, outside_keys=True), window_s=0.0
         )
         key_writer.answer = answer
         for step, fault in faults.items():
             if fault == "late":
-                room.key_writer.late[step] = 3.0
+                fixture.key_writer.late[step] = 3.0
             else:
-                getattr(room.key_writer, fault).add(step)
+                getattr(fixture.key_writer, fault).add(step)
         for request, move, session, name in moves:
             acts = cluster.crowd.setdefault(cluster.requests + request, [])
-            acts.append(partial(move, room, sessions[session], LOCKS[name]))
-        await room.treat(plan, ExecutionOptions(pause_s=0.0, continue_on_error=True))
-        await room.clock.sleep(5.0)  # what is late happens
+            acts.append(partial(move, fixture, sessions[session], LOCKS[name]))
+        await fixture.treat(plan, ExecutionOptions(pause_s=0.0, continue_on_error=True))
+        await fixture.clock.sleep(5.0)  # let delayed writes apply
 
-        shown = {_same(key) for target in plan.targets for key in target.affected_keys}
-        holds = {_same(key) for target in plan.targets for key in target.holds}
-        told = {key.hold for entry in room.journal.entries() for key in entry.perhaps_deleted}
+        shown = {_identity(key) for target in plan.targets for key in target.affected_keys}
+        holds = {_identity(key) for target in plan.targets for key in target.holds}
+        journaled = {
+            key.hold for entry in fixture.journal.entries() for key in entry.perhaps_deleted
+        }
         for step, key in key_writer.touched:
-            if step == "revoke" and _same(key) not in shown:
+            if step == "revoke" and _identity(key) not in shown:
                 assert key.mod_revision > key_writer.windows[key.lease_id]
             else:
-                assert _same(key) in (shown if step == "revoke" else holds)
-                assert key.hold in told
+                assert _identity(key) in (shown if step == "revoke" else holds)
+                assert key.hold in journaled
 
-    tell(story)
+    tell(scenario)
 
 
-def _same(key: LockKey) -> tuple[Hold, int, LeaseId]:
+def _identity(key: LockKey) -> tuple[Hold, int, LeaseId]:
     return key.hold, key.mod_revision, key.lease_id or NO_LEASE

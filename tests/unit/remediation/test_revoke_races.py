@@ -1,4 +1,4 @@
-"""Others who act between plan and treatment, at every step: nothing of theirs is touched."""
+"""Clients that race with a remediation, at every step between the plan and the write."""
 
 from __future__ import annotations
 
@@ -24,49 +24,49 @@ from tests.support.factories.remediation import ORDERS, WAYS, Room, key_of, only
 RELEASE = Selection(action=Action.RELEASE)
 
 
-def release(room: Room, lease: LeaseId) -> None:
-    """Its client unlocks."""
-    room.cluster.delete(key_of(lease))
+def release(fixture: Room, lease: LeaseId) -> None:
+    """Unlock as the holder."""
+    fixture.cluster.delete(key_of(lease))
 
 
-def release_to_waiter(room: Room, lease: LeaseId) -> None:
-    """Its client unlocks, and one that has waited holds."""
-    room.leak()
-    release(room, lease)
+def release_to_waiter(fixture: Room, lease: LeaseId) -> None:
+    """Unlock as the holder, passing the lock to a waiter."""
+    fixture.leak()
+    release(fixture, lease)
 
 
-def lock_again(room: Room, lease: LeaseId) -> None:
-    """Its client unlocks and locks again: the same key on the same lease."""
-    release(room, lease)
-    room.lock(lease)
+def lock_again(fixture: Room, lease: LeaseId) -> None:
+    """Unlock and lock again, with the same key and lease."""
+    release(fixture, lease)
+    fixture.lock(lease)
 
 
-def lock_again_behind_waiter(room: Room, lease: LeaseId) -> None:
-    """The same, but somebody else was first."""
-    room.leak()
-    lock_again(room, lease)
+def lock_again_behind_waiter(fixture: Room, lease: LeaseId) -> None:
+    """Unlock and lock again, after another client has joined the queue."""
+    fixture.leak()
+    lock_again(fixture, lease)
 
 
-def write_again(room: Room, lease: LeaseId) -> None:
-    """Its client gives a sign of life."""
-    room.cluster.put(key_of(lease), b"alive", lease)
+def write_again(fixture: Room, lease: LeaseId) -> None:
+    """Update the holder's key."""
+    fixture.cluster.put(key_of(lease), b"alive", lease)
 
 
-def change_lease(room: Room, lease: LeaseId) -> None:
-    """Somebody puts the key onto another lease."""
-    room.cluster.put(key_of(lease), b"", room.session())
+def change_lease(fixture: Room, lease: LeaseId) -> None:
+    """Move the holder's key to another lease."""
+    fixture.cluster.put(key_of(lease), b"", fixture.session())
 
 
-def grant_again(room: Room, lease: LeaseId) -> None:
-    """The lease ends, and its ID is granted anew."""
-    room.cluster.revoke(lease)
-    room.cluster.grant(77, lease)
-    room.lock(lease)
+def grant_again(fixture: Room, lease: LeaseId) -> None:
+    """Revoke the lease, grant its ID again with another TTL, and lock again."""
+    fixture.cluster.revoke(lease)
+    fixture.cluster.grant(77, lease)
+    fixture.lock(lease)
 
 
-def elect(room: Room, _: LeaseId) -> None:
-    """Another leader takes office."""
-    room.cluster.change_leader()
+def elect(fixture: Room, _: LeaseId) -> None:
+    """Elect a new raft leader."""
+    fixture.cluster.change_leader()
 
 
 Race = Callable[[Room, LeaseId], None]
@@ -81,148 +81,142 @@ RACES: dict[Race, set[type[Change]]] = {
     grant_again: {TtlChanged, KeyRecreated},
     elect: {LeaderChangedSince},
 }
-"""What others do, and what is found changed."""
+"""The changes that the recheck must detect after each race."""
 
 
 @pytest.mark.parametrize("action", WAYS, ids=lambda action: str(action.value))
 @pytest.mark.parametrize("race", RACES)
-def test_what_changed_since_the_plan_is_refused(race: Race, action: Action) -> None:
-    """Nothing is written, not even into the journal, and it is said what changed."""
+def test_target_that_changed_since_the_plan_is_not_written_to(race: Race, action: Action) -> None:
 
-    async def story(room: Room) -> None:
-        leaked = room.leak()
-        plan = await room.plan(action=action)
-        race(room, leaked)
-        keys, leases = room.keys, room.leases
-        treated = only(await room.treat(plan))
+    async def scenario(fixture: Room) -> None:
+        leaked = fixture.leak()
+        plan = await fixture.plan(action=action)
+        race(fixture, leaked)
+        keys, leases = fixture.keys, fixture.leases
+        treated = only(await fixture.treat(plan))
 
-        # a hold that is gone is what a release or a quarantine was for
+        # Release and quarantine only aim to remove the hold, so an unlock counts as success.
         is_done = race in {release, release_to_waiter} and action is not Action.REVOKE
         assert treated.result is (Result.ALREADY_GONE if is_done else Result.REFUSED)
         assert {type(change) for change in treated.changed} == (set() if is_done else RACES[race])
-        assert (room.keys, room.leases) == (keys, leases)
-        assert (room.key_writer.steps, room.journal.lines) == ([], [])
+        assert (fixture.keys, fixture.leases) == (keys, leases)
+        assert (fixture.key_writer.steps, fixture.journal.lines) == ([], [])
 
-    tell(story)
+    tell(scenario)
 
 
-def test_a_key_that_came_onto_the_lease_is_not_deleted_with_it() -> None:
-    """Between plan and action the session registered something: a revocation is refused."""
+def test_key_added_to_the_lease_blocks_revoke_but_not_release() -> None:
 
-    async def story(room: Room) -> None:
-        leaked = room.leak()
-        plan, release = await room.plan(), await room.plan(RELEASE)
-        room.cluster.put(b"/elsewhere", lease_id=leaked)
+    async def scenario(fixture: Room) -> None:
+        leaked = fixture.leak()
+        plan, release = await fixture.plan(), await fixture.plan(RELEASE)
+        fixture.cluster.put(b"/elsewhere", lease_id=leaked)
 
-        treated = only(await room.treat(plan))
+        treated = only(await fixture.treat(plan))
 
         assert treated.changed == (KeyAdded(b"/elsewhere"),)
-        assert only(await room.treat(release)).result is Result.DONE
-        assert room.keys == {b"/elsewhere"}
+        assert only(await fixture.treat(release)).result is Result.DONE
+        assert fixture.keys == {b"/elsewhere"}
 
-    tell(story)
+    tell(scenario)
 
 
 @pytest.mark.parametrize("action", WAYS, ids=lambda action: str(action.value))
 @pytest.mark.parametrize("race", [race for race in RACES if race is not elect])
-def test_the_guard_catches_who_is_faster_than_the_last_look(race: Race, action: Action) -> None:
-    """What happens between the last look and the write leaves the new hold untouched."""
+def test_guarded_write_catches_a_race_after_the_recheck(race: Race, action: Action) -> None:
 
-    async def story(room: Room) -> None:
-        leaked = room.leak()
-        plan = await room.plan(action=action)
+    async def scenario(fixture: Room) -> None:
+        leaked = fixture.leak()
+        plan = await fixture.plan(action=action)
         after: list[tuple[set[bytes], set[LeaseId]]] = []
 
         def faster(step: str) -> None:
             if step in {"delete", "move"} and not after:
-                race(room, leaked)
-                after.append((room.keys, room.leases))
+                race(fixture, leaked)
+                after.append((fixture.keys, fixture.leases))
 
-        room.key_writer.before = faster
-        treated = only(await room.treat(plan))
+        fixture.key_writer.before = faster
+        treated = only(await fixture.treat(plan))
 
         assert treated.result in {Result.REFUSED, Result.ALREADY_GONE}
-        assert (room.keys, room.leases) == after[0]
-        (entry,) = room.journal.entries()
+        assert (fixture.keys, fixture.leases) == after[0]
+        (entry,) = fixture.journal.entries()
         assert entry.result is treated.result
         assert entry.perhaps_deleted == ()
 
-    tell(story)
+    tell(scenario)
 
 
-def test_a_session_that_locks_again_before_its_end_is_not_ended() -> None:
-    """The old hold is deleted; the same key on the same lease is a new hold, and stays."""
+def test_session_that_relocks_after_the_delete_is_not_revoked() -> None:
 
-    async def story(room: Room) -> None:
-        leaked = room.leak()
-        plan = await room.plan()
+    async def scenario(fixture: Room) -> None:
+        leaked = fixture.leak()
+        plan = await fixture.plan()
 
         def relock() -> None:
-            if not room.keys and "delete" in room.key_writer.steps:
-                room.lock(leaked)
+            if not fixture.keys and "delete" in fixture.key_writer.steps:
+                fixture.lock(leaked)
 
-        for step in range(1000):  # so often that it comes between any two requests
-            room.cluster.at(room.clock.now() + step / 4000, relock)
-        treated = only(await room.treat(plan))
+        for step in range(1000):  # often enough to land between any two requests
+            fixture.cluster.at(fixture.clock.now() + step / 4000, relock)
+        treated = only(await fixture.treat(plan))
 
         assert treated.result is Result.PARTLY
         assert treated.changed == (KeyAdded(key_of(leaked)),)
-        assert room.key_writer.steps == ["delete"]
-        assert room.keys == {key_of(leaked)}
-        (entry,) = room.journal.entries()
+        assert fixture.key_writer.steps == ["delete"]
+        assert fixture.keys == {key_of(leaked)}
+        (entry,) = fixture.journal.entries()
         assert [key.key for key in entry.perhaps_deleted] == [key_of(leaked)]
 
-    tell(story)
+    tell(scenario)
 
 
-def test_the_window_that_remains() -> None:
-    """Etcd cannot revoke on a condition: what comes onto the lease in the last moment goes too."""
+def test_key_attached_just_before_the_revoke_is_deleted_with_it() -> None:
+    """This race cannot be closed, because etcd has no conditional revoke."""
 
-    async def story(room: Room) -> None:
-        leaked = room.leak()
-        plan = await room.plan()
+    async def scenario(fixture: Room) -> None:
+        leaked = fixture.leak()
+        plan = await fixture.plan()
 
         def last_moment(step: str) -> None:
             if step == "revoke":
-                room.lock(leaked)
+                fixture.lock(leaked)
 
-        room.key_writer.before = last_moment
-        treated = only(await room.treat(plan))
+        fixture.key_writer.before = last_moment
+        treated = only(await fixture.treat(plan))
 
         assert treated.result is Result.DONE
-        assert room.keys == set()
+        assert fixture.keys == set()
 
-    tell(story)
+    tell(scenario)
 
 
-def test_a_waiter_that_has_become_the_holder_is_not_ended() -> None:
-    """It was approved as one that waits."""
+def test_waiter_that_became_the_holder_is_refused() -> None:
 
-    async def story(room: Room) -> None:
-        leaked, waiter = room.leak(), room.leak()
-        plan = await room.plan(leases=(waiter,), even_if_healthy=True)
-        room.cluster.delete(key_of(leaked))
+    async def scenario(fixture: Room) -> None:
+        leaked, waiter = fixture.leak(), fixture.leak()
+        plan = await fixture.plan(leases=(waiter,), even_if_healthy=True)
+        fixture.cluster.delete(key_of(leaked))
 
-        treated = only(await room.treat(plan))
+        treated = only(await fixture.treat(plan))
 
         assert treated.changed == (HolderChanged(ORDERS, key_of(waiter)),)
 
-    tell(story)
+    tell(scenario)
 
 
 @pytest.mark.parametrize("action", WAYS, ids=lambda action: str(action.value))
-def test_a_target_that_is_gone_counts_as_done(action: Action) -> None:
-    """Its lease has ended, and its keys with it: nothing to do, and nothing is journalled."""
+def test_target_that_is_already_gone_succeeds_without_a_journal_entry(action: Action) -> None:
 
-    async def story(room: Room) -> None:
-        leaked = room.leak()
-        plan = await room.plan(action=action)
-        room.cluster.revoke(leaked)
+    async def scenario(fixture: Room) -> None:
+        leaked = fixture.leak()
+        plan = await fixture.plan(action=action)
+        fixture.cluster.revoke(leaked)
 
-        treatment = await room.treat(plan)
+        treatment = await fixture.treat(plan)
 
         assert only(treatment).result is Result.ALREADY_GONE
         assert treatment.is_fine
-        assert room.journal.lines == []
+        assert fixture.journal.lines == []
 
-    tell(story)
+    tell(scenario)

@@ -40,75 +40,75 @@ REQUEST = ScanRequest(
 UNLIMITED = replace(REQUEST, policy=Policy())
 
 
-def lock(room: Room, name: bytes = b"/l/orders", value: bytes = b"") -> LeaseId:
-    """Take a Go mutex, or wait for it, for ever."""
-    lease_id = room.cluster.session(9)
-    room.cluster.put(name + b"/%x" % lease_id, value, lease_id)
+def lock(fixture: Room, name: bytes = b"/l/orders", value: bytes = b"") -> LeaseId:
+    """Acquire or wait for a Go mutex with a new session, and never unlock."""
+    lease_id = fixture.cluster.session(9)
+    fixture.cluster.put(name + b"/%x" % lease_id, value, lease_id)
     return lease_id
 
 
-def queue(room: Room) -> None:
+def queue(fixture: Room) -> None:
     for _ in range(3):
-        lock(room)
+        lock(fixture)
 
 
-def other_keys_on_the_lease(room: Room) -> None:
-    lease_id = lock(room)
-    room.cluster.put(b"/elsewhere/config", b"x", lease_id)
-    lock(room)
+def other_keys_on_the_lease(fixture: Room) -> None:
+    lease_id = lock(fixture)
+    fixture.cluster.put(b"/elsewhere/config", b"x", lease_id)
+    lock(fixture)
 
 
-def unseen_other_keys(room: Room) -> None:
-    """A role may read the locks, but not all keys of their leases."""
-    room.cluster.attached_keys_denied = True
-    queue(room)
+def unseen_other_keys(fixture: Room) -> None:
+    """Create a queue whose leases have attached keys that the user may not list."""
+    fixture.cluster.attached_keys_denied = True
+    queue(fixture)
 
 
-def without_a_lease(room: Room) -> None:
-    room.cluster.put(b"/l/orders/694d9f1a2b3c4d5e")
-    lock(room)
+def without_a_lease(fixture: Room) -> None:
+    fixture.cluster.put(b"/l/orders/694d9f1a2b3c4d5e")
+    lock(fixture)
 
 
-def waiter_without_a_lease(room: Room) -> None:
-    lock(room)
-    room.cluster.put(b"/l/orders/694d9f1a2b3c4d5e")
+def waiter_without_a_lease(fixture: Room) -> None:
+    lock(fixture)
+    fixture.cluster.put(b"/l/orders/694d9f1a2b3c4d5e")
 
 
-def election(room: Room) -> None:
-    room.cluster.put(b"/l/leader/694d9f1a2b3c4d5e", b"candidate-a")
-    lock(room, b"/l/leader", b"candidate-b")
+def election(fixture: Room) -> None:
+    fixture.cluster.put(b"/l/leader/694d9f1a2b3c4d5e", b"candidate-a")
+    lock(fixture, b"/l/leader", b"candidate-b")
 
 
-def python(room: Room) -> None:
-    lease_id = room.cluster.session(9)
+def python(fixture: Room) -> None:
+    lease_id = fixture.cluster.session(9)
     value = bytes.fromhex("c0ffee00c0de11ef8a5e0242ac120002")
-    room.cluster.put(b"/l/python", value, lease_id)
+    fixture.cluster.put(b"/l/python", value, lease_id)
 
 
-def deadlock(room: Room) -> None:
-    first, second = (room.cluster.session(9) for _ in range(2))
+def deadlock(fixture: Room) -> None:
+    first, second = (fixture.cluster.session(9) for _ in range(2))
     for name, lease_id in ((b"a", first), (b"b", second), (b"b", first), (b"a", second)):
-        room.cluster.put(b"/l/%s/%x" % (name, lease_id), lease_id=lease_id)
+        fixture.cluster.put(b"/l/%s/%x" % (name, lease_id), lease_id=lease_id)
 
 
-def data_blocks(room: Room) -> None:
-    room.cluster.put(b"/l/orders/config", b"{}")
-    lock(room)
+def data_blocks(fixture: Room) -> None:
+    fixture.cluster.put(b"/l/orders/config", b"{}")
+    lock(fixture)
 
 
-def one_key(room: Room) -> None:
-    room.cluster.put(b"/l/worker", lease_id=room.cluster.session(9))
+def one_key(fixture: Room) -> None:
+    fixture.cluster.put(b"/l/worker", lease_id=fixture.cluster.session(9))
 
 
-def several_leaks(room: Room) -> None:
+def several_leaks(fixture: Room) -> None:
     for name in (b"/l/a", b"/l/b"):
-        lock(room, name)
+        lock(fixture, name)
 
 
-def awkward_names(room: Room) -> None:
+def awkward_names(fixture: Room) -> None:
     for name in (b"/l/it's $HOME", b"/l/\xff\x00", "/l/größe".encode()):
-        lock(room, name)
-    queue(room)
+        lock(fixture, name)
+    queue(fixture)
 
 
 WORLDS: tuple[Callable[[Room], None], ...] = (
@@ -135,11 +135,11 @@ def pasted(line):
     return [os.fsdecode(word) for word in done.stdout.split(b"\0")[:-1]]
 
 
-async def paste(room, line):
+async def paste(fixture, line):
     name, *words = pasted(line)
     assert name == "revoke"
     assert "--yes" not in words
-    plan, _ = await room.command(*words)
+    plan, _ = await fixture.command(*words)
     return plan
 
 
@@ -160,17 +160,19 @@ def data_in(report):
 
 @pytest.mark.parametrize("request_", [REQUEST, UNLIMITED], ids=["limited", "unlimited"])
 @pytest.mark.parametrize("world", WORLDS, ids=lambda world: world.__name__)
-def test_what_a_scan_suggests_is_planned_and_deletes_no_data(world, request_):
-    async def story(room):
-        world(room)
-        report = await scan(request_, ScanEnvironment(room.cluster, room.clock, stop=room.stop))
+def test_commands_suggested_by_scan_plan_targets_and_delete_no_data(world, request_):
+    async def scenario(fixture):
+        world(fixture)
+        report = await scan(
+            request_, ScanEnvironment(fixture.cluster, fixture.clock, stop=fixture.stop)
+        )
         limits = () if request_ is UNLIMITED else ("--max-hold", "20s")
         report = replace(report, given=UserFlags(limits=limits, prefixes=("/l/",)))
         lines = {step.command for step in next_steps(report) if step.is_revoke}
         for finding in report.located_findings:
             lines |= {line for step in steps(finding) if step.is_revoke for line in step.lines}
         for line in lines:
-            plan = await paste(room, line)
+            plan = await paste(fixture, line)
 
             assert deleted(plan), line
             assert plan.refused == (), line
@@ -178,27 +180,29 @@ def test_what_a_scan_suggests_is_planned_and_deletes_no_data(world, request_):
         if world in (queue, other_keys_on_the_lease, unseen_other_keys, without_a_lease, election):
             assert lines
 
-    tell(story)
+    tell(scenario)
 
 
 @pytest.mark.parametrize("mode", [(), ("--yes",)], ids=["asking", "yes"])
 @pytest.mark.parametrize("world", WORLDS, ids=lambda world: world.__name__)
-def test_what_a_refusal_suggests_plans_exactly_the_refused_keys(world, mode):
-    async def story(room):
-        world(room)
-        report = await scan(UNLIMITED, ScanEnvironment(room.cluster, room.clock, stop=room.stop))
+def test_command_suggested_by_refusal_plans_exactly_the_refused_keys(world, mode):
+    async def scenario(fixture):
+        world(fixture)
+        report = await scan(
+            UNLIMITED, ScanEnvironment(fixture.cluster, fixture.clock, stop=fixture.stop)
+        )
         leases = {key.lease_id for lock in report.all_locks for key in lock.lock.keys} - {0}
-        plan, commands = await room.command("-p", "/l/", *mode, *map(hex_id, sorted(leases)))
+        plan, commands = await fixture.command("-p", "/l/", *mode, *map(hex_id, sorted(leases)))
         for refusal in plan.refused:
             line = commands.allowing(refusal)
             assert (line is None) == (refusal.key in data_in(report)), refusal
             if line is not None:
-                again = await paste(room, line)
+                again = await paste(fixture, line)
                 holds = {key.key for t in (*again.targets, *again.offered) for key in t.holds}
                 assert holds == {refusal.key, *refusal.more_keys}, line
                 assert not data_in(report) & deleted(again)
 
-    tell(story)
+    tell(scenario)
 
 
 PIECES = [
@@ -221,40 +225,40 @@ def test_hostile_names_select_exactly_the_intended_locks(seed):
     rng = random.Random(seed)  # noqa: S311
     prefix = hostile(rng) + b"/"
 
-    async def story(room):
+    async def scenario(fixture):
         def held(name, value=b""):
-            return b"%s/%x" % (name, lock(room, name, value))
+            return b"%s/%x" % (name, lock(fixture, name, value))
 
         suspects = {held(prefix + b"%d" % n + hostile(rng)) for n in range(12)}
         leader = held(prefix + b"leader" + hostile(rng), b"candidate")
         held(prefix[:-1] + b"-archive/x")
 
-        left, commands = await room.command(*prefix_words(prefix), "--yes", "--how", "release")
+        left, commands = await fixture.command(*prefix_words(prefix), "--yes", "--how", "release")
         (line,) = printed_commands(left, commands)
-        included = await paste(room, line)
+        included = await paste(fixture, line)
         assert (deleted(left), deleted(included)) == (set(), suspects)
         assert {target.action.value for target in included.targets} == {"release"}
 
-        capped, commands = await room.command(*prefix_words(prefix), "--max", "3")
+        capped, commands = await fixture.command(*prefix_words(prefix), "--max", "3")
         (line,) = printed_commands(capped, commands)
-        assert (len(deleted(capped)), deleted(await paste(room, line))) == (3, suspects)
+        assert (len(deleted(capped)), deleted(await paste(fixture, line))) == (3, suspects)
 
-        refused, commands = await room.command("--lock-key-hex", leader.hex())
+        refused, commands = await fixture.command("--lock-key-hex", leader.hex())
         (line,) = printed_commands(refused, commands)
-        assert deleted(await paste(room, line)) == {leader}
+        assert deleted(await paste(fixture, line)) == {leader}
 
-        assert deleted(await paste(room, commands.under_prefix(prefix))) <= suspects
+        assert deleted(await paste(fixture, commands.under_prefix(prefix))) <= suspects
 
-    tell(story)
+    tell(scenario)
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_hostile_files_and_keys_survive_the_other_commands(seed):
+def test_hostile_paths_and_keys_survive_shell_quoting(seed):
     rng = random.Random(seed)  # noqa: S311
     raw = hostile(rng).replace(b"\0", b"0")
     path = Path(os.fsdecode(raw))
-    given = UserFlags(lockdoctor=("--journal", str(path)))
-    commands = Commands(RevokeFlags(verify_s=30.0, plan=path, how="release"), given)
+    user_flags = UserFlags(lockdoctor=("--journal", str(path)))
+    commands = Commands(RevokeFlags(verify_s=30.0, plan=path, how="release"), user_flags)
 
     execute = flags_of(*pasted(commands.from_plan(path)))["flags"]
     assert execute == RevokeFlags(from_plan=path, journal=path, verify_s=30.0)
@@ -263,12 +267,12 @@ def test_hostile_files_and_keys_survive_the_other_commands(seed):
     assert prefixes(scanning, ()) == (raw + b"/",)
 
     entry = Entry(an_intent("5f", keys=(a_key(), a_key(raw))), an_outcome("5f"))
-    restore = flags_of(*pasted(page(entry_parts(entry, (), given)).splitlines()[-1]))
+    restore = flags_of(*pasted(page(entry_parts(entry, (), user_flags)).splitlines()[-1]))
     assert list(map(os.fsencode, restore["flags"].only)) == [raw]
     assert (restore["entry"].entry, restore["journal"].journal) == ("5f", path)
 
 
-def test_a_suggestion_keeps_every_flag_but_yes(tmp_path):
+def test_suggested_command_keeps_every_flag_except_yes(tmp_path):
     words = (
         "revoke job -p /l/ --lock-key /l/k --sessions --verdict suspect --min-held 90s --max 3"
         " --how quarantine --quarantine-for 2m --force --include-outside-keys --max-keys 4"
@@ -294,26 +298,26 @@ def test_a_suggestion_keeps_every_flag_but_yes(tmp_path):
     }
 
 
-def test_a_refused_quarantine_keeps_how_and_dry_run():
-    async def story(room):
-        lock(room, b"/l/job", b"leader")
-        plan, commands = await room.command("/l/job", "--how", "quarantine", "--dry-run")
+def test_command_suggested_for_refused_quarantine_keeps_how_and_dry_run():
+    async def scenario(fixture):
+        lock(fixture, b"/l/job", b"leader")
+        plan, commands = await fixture.command("/l/job", "--how", "quarantine", "--dry-run")
         (line,) = printed_commands(plan, commands)
         flags = flags_of(*pasted(line))["flags"]
 
         assert (flags.how, flags.dry_run, flags.even_if_healthy) == ("quarantine", True, True)
 
-    tell(story)
+    tell(scenario)
 
 
-def test_the_command_for_idle_sessions_plans_all_of_them_and_no_lock():
-    async def story(room):
-        idle = {room.session() for _ in range(12)}
-        lock(room)
-        plan, commands = await room.command("--sessions", "-p", "/l/", "--yes")
+def test_command_suggested_for_idle_sessions_plans_all_of_them_and_no_lock():
+    async def scenario(fixture):
+        idle = {fixture.session() for _ in range(12)}
+        lock(fixture)
+        plan, commands = await fixture.command("--sessions", "-p", "/l/", "--yes")
         (line,) = printed_commands(plan, commands)
 
         assert plan.targets == ()
-        assert {target.lease_id for target in (await paste(room, line)).targets} == idle
+        assert {target.lease_id for target in (await paste(fixture, line)).targets} == idle
 
-    tell(story)
+    tell(scenario)

@@ -1,4 +1,4 @@
-"""Undoing a quarantine of many keys: what was ended halfway is completed later."""
+"""Undoing a quarantine that spans several transactions, including interrupted ones."""
 
 from __future__ import annotations
 
@@ -17,21 +17,21 @@ from lockdoctor.remediation.plan.model import Selection
 from lockdoctor.remediation.plan.refusals import Failure, FailureKind, KeyGone, KeyRewritten
 from tests.support.factories.remediation import Room, key_of, tell
 
-NUMBER = 100
-"""Keys of one session: three guarded writes."""
+KEY_COUNT = 100
+"""Enough keys on one session to need three guarded writes."""
 
 
 class Killed(BaseException):
-    """What kill -9 is to a run: nothing more is done, nothing more is written down."""
+    """Simulates kill -9: the run neither writes nor journals anything more."""
 
 
 def name(number: int) -> bytes:
-    """The name of a lock."""
+    """Return the name of the lock with this number."""
     return b"/l/%03d" % number
 
 
 def at_move(number: int, happens: Callable[[], object]) -> Callable[[str], object]:
-    """Let something happen when the n-th guarded write comes to etcd."""
+    """Return a hook that calls `happens` just before the nth guarded write reaches etcd."""
     moves: list[str] = []
 
     def before(step: str) -> None:
@@ -44,94 +44,93 @@ def at_move(number: int, happens: Callable[[], object]) -> Callable[[str], objec
 
 
 def die() -> None:
-    """End as kill -9 would."""
+    """Simulate kill -9."""
     raise Killed
 
 
-async def quarantined(room: Room, before: Callable[[str], object] = lambda _: None) -> LeaseId:
-    """Put the holds of one session into quarantine, as far as that comes."""
-    leaked = room.session()
-    for number in range(NUMBER):
-        room.lock(leaked, name(number))
-    plan = await room.plan(
-        Selection(action=Action.QUARANTINE, leases=(leaked,), quarantine_s=60, most_keys=NUMBER)
+async def quarantined(fixture: Room, before: Callable[[str], object] = lambda _: None) -> LeaseId:
+    """Quarantine all locks of a new session and return its lease. `before` may kill the run."""
+    leaked = fixture.session()
+    for number in range(KEY_COUNT):
+        fixture.lock(leaked, name(number))
+    plan = await fixture.plan(
+        Selection(action=Action.QUARANTINE, leases=(leaked,), quarantine_s=60, most_keys=KEY_COUNT)
     )
-    assert [len(target.approved_holds) for target in plan.targets] == [NUMBER]
-    room.key_writer.before = before
+    assert [len(target.approved_holds) for target in plan.targets] == [KEY_COUNT]
+    fixture.key_writer.before = before
     with contextlib.suppress(Killed):
-        await room.treat(plan)
-    room.key_writer.before = lambda _: None
+        await fixture.treat(plan)
+    fixture.key_writer.before = lambda _: None
     return leaked
 
 
-def entry_of(room: Room) -> EntryId:
-    """The entry of the quarantine."""
-    return room.journal.entries()[0].intent.entry_id
+def entry_of(fixture: Room) -> EntryId:
+    """Return the ID of the quarantine's journal entry."""
+    return fixture.journal.entries()[0].intent.entry_id
 
 
-def moved(room: Room, leaked: LeaseId) -> int:
+def moved(fixture: Room, leaked: LeaseId) -> int:
     """Count the keys that are not on their old lease."""
-    return sum(key.lease_id != leaked for key in room.cluster._keys.values())
+    return sum(key.lease_id != leaked for key in fixture.cluster._keys.values())
 
 
-async def assert_all_back(room: Room, leaked: LeaseId) -> None:
-    """Every hold is on its old lease, and stays there."""
-    assert room.keys == {key_of(leaked, name(number)) for number in range(NUMBER)}
-    assert moved(room, leaked) == 0
-    await room.clock.sleep(120)
-    assert len(room.keys) == NUMBER
+async def assert_all_back(fixture: Room, leaked: LeaseId) -> None:
+    """Assert that every key is on its original lease and outlives the quarantine."""
+    assert fixture.keys == {key_of(leaked, name(number)) for number in range(KEY_COUNT)}
+    assert moved(fixture, leaked) == 0
+    await fixture.clock.sleep(120)
+    assert len(fixture.keys) == KEY_COUNT
 
 
 @pytest.mark.parametrize("number", [1, 2, 3])
-def test_an_undo_that_was_killed_is_completed(number: int) -> None:
-    """Between two guarded writes: the keys that are back are left alone, the others follow."""
+def test_killed_undo_is_completed_by_a_second_undo(number: int) -> None:
 
-    async def story(room: Room) -> None:
-        leaked = await quarantined(room)
-        room.key_writer.before = at_move(number, die)
+    async def scenario(fixture: Room) -> None:
+        leaked = await quarantined(fixture)
+        fixture.key_writer.before = at_move(number, die)
         with pytest.raises(Killed):
-            await room.undo(entry_of(room))
-        assert moved(room, leaked) == NUMBER - MAX_KEYS_PER_WRITE * (number - 1)
-        room.key_writer.before = lambda _: None
-        before = len(room.key_writer.touched)
+            await fixture.undo(entry_of(fixture))
+        assert moved(fixture, leaked) == KEY_COUNT - MAX_KEYS_PER_WRITE * (number - 1)
+        fixture.key_writer.before = lambda _: None
+        before = len(fixture.key_writer.touched)
 
-        undone = await room.undo(entry_of(room))
-        again = await room.undo(entry_of(room))
+        undone = await fixture.undo(entry_of(fixture))
+        again = await fixture.undo(entry_of(fixture))
 
         assert (undone.result, undone.changed) == (Result.DONE, ())
-        assert len(room.key_writer.touched) - before == NUMBER - MAX_KEYS_PER_WRITE * (number - 1)
+        assert len(fixture.key_writer.touched) - before == KEY_COUNT - MAX_KEYS_PER_WRITE * (
+            number - 1
+        )
         assert again.result is Result.ALREADY_GONE
-        await assert_all_back(room, leaked)
+        await assert_all_back(fixture, leaked)
 
-    tell(story)
+    tell(scenario)
 
 
 @pytest.mark.parametrize("number", [1, 2, 3])
-def test_a_quarantine_that_was_killed_is_undone(number: int) -> None:
-    """Only some of its keys were put away; the others never left."""
+def test_killed_quarantine_can_be_undone(number: int) -> None:
 
-    async def story(room: Room) -> None:
-        leaked = await quarantined(room, at_move(number, die))
-        assert moved(room, leaked) == MAX_KEYS_PER_WRITE * (number - 1)
+    async def scenario(fixture: Room) -> None:
+        leaked = await quarantined(fixture, at_move(number, die))
+        assert moved(fixture, leaked) == MAX_KEYS_PER_WRITE * (number - 1)
 
-        undone = await room.undo(entry_of(room))
+        undone = await fixture.undo(entry_of(fixture))
 
         assert undone.result is (Result.ALREADY_GONE if number == 1 else Result.DONE)
-        await assert_all_back(room, leaked)
+        await assert_all_back(fixture, leaked)
 
-    tell(story)
+    tell(scenario)
 
 
-def test_a_key_that_has_changed_keeps_no_other_in_quarantine() -> None:
-    """Its client is at work, or has released it; the other holds would be lost with the minute."""
+def test_changed_keys_do_not_prevent_undoing_the_others() -> None:
 
-    async def story(room: Room) -> None:
-        leaked = await quarantined(room)
-        elsewhere = room.session()
-        room.cluster.delete(key_of(leaked, name(1)))
-        room.cluster.put(key_of(leaked, name(2)), b"", elsewhere)
+    async def scenario(fixture: Room) -> None:
+        leaked = await quarantined(fixture)
+        elsewhere = fixture.session()
+        fixture.cluster.delete(key_of(leaked, name(1)))
+        fixture.cluster.put(key_of(leaked, name(2)), b"", elsewhere)
 
-        undone = await room.undo(entry_of(room))
+        undone = await fixture.undo(entry_of(fixture))
 
         assert undone.result is Result.PARTLY
         assert undone.changed == (
@@ -139,114 +138,110 @@ def test_a_key_that_has_changed_keeps_no_other_in_quarantine() -> None:
             KeyRewritten(key_of(leaked, name(2))),
         )
         assert not undone.is_fine
-        assert moved(room, leaked) == 1
-        (_, own) = room.journal.entries()
-        assert (own.result, len(own.intent.keys)) == (Result.PARTLY, NUMBER - 2)
+        assert moved(fixture, leaked) == 1
+        (_, own) = fixture.journal.entries()
+        assert (own.result, len(own.intent.keys)) == (Result.PARTLY, KEY_COUNT - 2)
 
-    tell(story)
+    tell(scenario)
 
 
-def test_a_key_that_changes_in_the_middle_leaves_the_rest_to_the_next_time() -> None:
-    """The guard of its write holds back forty keys; once more, and only that one is left."""
+def test_key_deleted_mid_undo_defers_its_batch_to_the_next_undo() -> None:
 
-    async def story(room: Room) -> None:
-        leaked = await quarantined(room)
+    async def scenario(fixture: Room) -> None:
+        leaked = await quarantined(fixture)
         late = key_of(leaked, name(MAX_KEYS_PER_WRITE))
-        room.key_writer.before = at_move(2, lambda: room.cluster.delete(late))
-        first = await room.undo(entry_of(room))
-        second = await room.undo(entry_of(room))
+        fixture.key_writer.before = at_move(2, lambda: fixture.cluster.delete(late))
+        first = await fixture.undo(entry_of(fixture))
+        second = await fixture.undo(entry_of(fixture))
 
         assert (first.result, first.changed) == (Result.PARTLY, (KeyGone(late),))
         assert (second.result, second.changed) == (Result.PARTLY, (KeyGone(late),))
-        assert moved(room, leaked) == 0
-        assert len(room.keys) == NUMBER - 1
+        assert moved(fixture, leaked) == 0
+        assert len(fixture.keys) == KEY_COUNT - 1
 
-    tell(story)
+    tell(scenario)
 
 
-def test_a_stop_before_the_first_write_writes_nothing() -> None:
-    """Ctrl-C while it reads; the quarantine goes on, and can still be undone."""
+def test_stop_before_the_first_write_writes_nothing() -> None:
 
-    async def story(room: Room) -> None:
-        leaked = await quarantined(room)
-        room.stop.request("Ctrl-C")
-        undone = await room.undo(entry_of(room))
+    async def scenario(fixture: Room) -> None:
+        leaked = await quarantined(fixture)
+        fixture.stop.request("Ctrl-C")
+        undone = await fixture.undo(entry_of(fixture))
 
         assert (undone.result, undone.failure) == (
             Result.FAILED,
             Failure(FailureKind.STOPPED, "Ctrl-C"),
         )
-        assert moved(room, leaked) == NUMBER
-        assert len(room.journal.entries()) == 1
+        assert moved(fixture, leaked) == KEY_COUNT
+        assert len(fixture.journal.entries()) == 1
 
-    tell(story)
+    tell(scenario)
 
 
-def test_a_stop_in_the_middle_lets_it_come_to_its_end() -> None:
-    """All keys of one quarantine are one step."""
+def test_stop_request_mid_undo_lets_it_finish() -> None:
 
-    async def story(room: Room) -> None:
-        leaked = await quarantined(room)
-        room.key_writer.before = at_move(2, lambda: room.stop.request("SIGHUP"))
-        undone = await room.undo(entry_of(room))
+    async def scenario(fixture: Room) -> None:
+        leaked = await quarantined(fixture)
+        fixture.key_writer.before = at_move(2, lambda: fixture.stop.request("SIGHUP"))
+        undone = await fixture.undo(entry_of(fixture))
 
         assert undone.result is Result.DONE
-        await assert_all_back(room, leaked)
+        await assert_all_back(fixture, leaked)
 
-    tell(story)
+    tell(scenario)
 
 
-def test_an_undo_that_is_cut_off_has_an_outcome() -> None:
-    """It is not known what became of the write that was on its way, until somebody looks."""
+def test_canceled_undo_is_journaled_as_unknown_and_can_be_retried() -> None:
 
-    async def story(room: Room) -> None:
-        leaked = await quarantined(room)
+    async def scenario(fixture: Room) -> None:
+        leaked = await quarantined(fixture)
 
         def cut_off() -> None:
-            room.stop.request("Ctrl-C")
+            fixture.stop.request("Ctrl-C")
             raise asyncio.CancelledError
 
-        room.key_writer.before = at_move(2, cut_off)
-        undone = await room.undo(entry_of(room))
-        room.key_writer.before = lambda _: None
+        fixture.key_writer.before = at_move(2, cut_off)
+        undone = await fixture.undo(entry_of(fixture))
+        fixture.key_writer.before = lambda _: None
         assert undone.result is Result.UNKNOWN
-        (_, own) = room.journal.entries()
+        (_, own) = fixture.journal.entries()
         assert own.outcome is not None
         assert own.outcome.result is Result.UNKNOWN
 
-        room.stop.reason = None
-        assert (await room.undo(entry_of(room))).result is Result.DONE
-        await assert_all_back(room, leaked)
+        fixture.stop.reason = None
+        assert (await fixture.undo(entry_of(fixture))).result is Result.DONE
+        await assert_all_back(fixture, leaked)
 
-    tell(story)
+    tell(scenario)
 
 
-def test_another_cluster_in_the_middle_of_an_undo() -> None:
-    """What was put back until then is told and written down."""
+def test_cluster_id_change_mid_undo_is_a_partial_result() -> None:
 
-    async def story(room: Room) -> None:
-        leaked = await quarantined(room)
+    async def scenario(fixture: Room) -> None:
+        leaked = await quarantined(fixture)
         wrong = WrongClusterError("another cluster")
-        room.key_writer.before = at_move(2, lambda: room.key_writer.refused.update(move=wrong))
-        undone = await room.undo(entry_of(room))
+        fixture.key_writer.before = at_move(
+            2, lambda: fixture.key_writer.refused.update(move=wrong)
+        )
+        undone = await fixture.undo(entry_of(fixture))
 
         assert (undone.result, undone.failure) == (Result.PARTLY, "another cluster")
-        assert moved(room, leaked) == NUMBER - MAX_KEYS_PER_WRITE
-        assert room.journal.entries()[1].result is Result.PARTLY
+        assert moved(fixture, leaked) == KEY_COUNT - MAX_KEYS_PER_WRITE
+        assert fixture.journal.entries()[1].result is Result.PARTLY
 
-    tell(story)
+    tell(scenario)
 
 
-def test_a_quarantine_of_another_cluster_is_not_undone() -> None:
-    """Nothing is read or written there."""
+def test_quarantine_from_another_cluster_is_not_undone() -> None:
 
-    async def story(room: Room) -> None:
-        await quarantined(room)
-        steps = list(room.key_writer.steps)
-        room.cluster.cluster_id = 0xC2
+    async def scenario(fixture: Room) -> None:
+        await quarantined(fixture)
+        steps = list(fixture.key_writer.steps)
+        fixture.cluster.cluster_id = 0xC2
         with pytest.raises(WrongClusterError, match=r"cluster c2, but entry \w+ of the journal"):
-            await room.undo(entry_of(room))
+            await fixture.undo(entry_of(fixture))
 
-        assert room.key_writer.steps == steps
+        assert fixture.key_writer.steps == steps
 
-    tell(story)
+    tell(scenario)

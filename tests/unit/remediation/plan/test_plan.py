@@ -1,4 +1,4 @@
-"""What may be treated at all: the selection from a report, and every reason against one."""
+"""Planning: which locks in a report become targets, and why the others are refused."""
 
 from __future__ import annotations
 
@@ -67,16 +67,18 @@ def planned(
     keys: tuple[LockKey, ...] | None = None,
     registry: RecipeRegistry | None = None,
 ) -> Target | Refusal:
-    """Approve a candidate whose keys are as they were seen, unless said otherwise."""
-    holds = tuple(each.key for each in candidate.contenders)
-    found = keys if keys is not None else holds
-    attached = tuple(key.key for key in found)
-    seen = lease or an_observation(lease_id=candidate.lease_id or HOLDER, attached_keys=attached)
-    findings = FreshSamples(
-        lease=seen if candidate.lease_id != NO_LEASE else None,
-        keys={key.key: key for key in found},
+    """Run `approve` on a candidate. Its lease and keys default to what the scan saw."""
+    holds = tuple(contender.key for contender in candidate.contenders)
+    current_keys = keys if keys is not None else holds
+    attached = tuple(key.key for key in current_keys)
+    lease_sample = lease or an_observation(
+        lease_id=candidate.lease_id or HOLDER, attached_keys=attached
     )
-    return approve(candidate, findings, selection or Selection(), PREFIXES, registry or built_in())
+    samples = FreshSamples(
+        lease=lease_sample if candidate.lease_id != NO_LEASE else None,
+        keys={key.key: key for key in current_keys},
+    )
+    return approve(candidate, samples, selection or Selection(), PREFIXES, registry or built_in())
 
 
 def reasons(planned: Target | Refusal) -> tuple[RefusalReason, ...]:
@@ -84,8 +86,8 @@ def reasons(planned: Target | Refusal) -> tuple[RefusalReason, ...]:
     return planned.reasons
 
 
-def test_a_leaked_holder_is_planned() -> None:
-    """Its hold, its queue, its evidence; and no value, which might be a secret."""
+def test_leaked_holder_is_planned_with_queue_and_evidence_but_no_value() -> None:
+    """The value is left out because it may be a secret."""
     lock = a_lock(holder=a_key(value=b"secret"), waiters=2)
     target = planned(the_candidate(a_lock_report(lock)))
 
@@ -111,8 +113,7 @@ def test_a_leaked_holder_is_planned() -> None:
 @pytest.mark.parametrize(
     "kind", [kind for kind in VerdictKind if kind not in {VerdictKind.LEAKED_LOCK, *STUCK}]
 )
-def test_nothing_else_is_treated_unnamed(kind: VerdictKind) -> None:
-    """Neither by itself, nor when its lease or its key is named."""
+def test_other_verdicts_are_not_selected_and_need_force_when_named(kind: VerdictKind) -> None:
     report = a_report(a_lock_report(a_lock(), a_verdict(kind)))
 
     assert select(report, Selection()).candidates == []
@@ -128,8 +129,9 @@ CERTAIN = {basis for basis in Basis if basis.is_certain}
 
 @pytest.mark.parametrize("confidence", list(Confidence))
 @pytest.mark.parametrize("basis", list(Basis))
-def test_the_gate_of_a_leak(basis: Basis, confidence: Confidence) -> None:
-    """By default a proven leak of a lock that is known; by name also what is only likely."""
+def test_leak_needs_proof_and_certain_kind_unless_selected_explicitly(
+    basis: Basis, confidence: Confidence
+) -> None:
     kind = Kind.UNKNOWN if basis is Basis.UNKNOWN else Kind.LOCK
     lock = a_lock(kind=kind, basis=basis)
     report = a_report(a_lock_report(lock, a_verdict(lock=lock, confidence=confidence)))
@@ -147,8 +149,7 @@ def test_the_gate_of_a_leak(basis: Basis, confidence: Confidence) -> None:
 
 @pytest.mark.parametrize("kind", list(NAMEABLE))
 @pytest.mark.parametrize("basis", list(Basis))
-def test_the_gate_of_a_named_verdict(basis: Basis, kind: VerdictKind) -> None:
-    """A verdict names no key: the kind must be known. What it would not select is not counted."""
+def test_selection_by_verdict_requires_certain_kind(basis: Basis, kind: VerdictKind) -> None:
     lock = a_lock(kind=Kind.UNKNOWN if basis is Basis.UNKNOWN else Kind.LOCK, basis=basis)
     report = a_report(a_lock_report(lock, a_verdict(kind, lock=lock)))
     wanted = Selection(verdicts=frozenset({kind}))
@@ -160,15 +161,15 @@ def test_the_gate_of_a_named_verdict(basis: Basis, kind: VerdictKind) -> None:
 
 
 @pytest.mark.parametrize("kind", [Kind.ELECTION, Kind.REGISTRATION, Kind.DATA])
-def test_only_a_lock_is_planned_as_leaked(kind: Kind) -> None:
-    """Whatever was concluded: the others are held by design."""
+def test_only_locks_are_selected_as_leaked(kind: Kind) -> None:
+    """Other kinds of keys are held indefinitely by design."""
     lock = a_lock(kind=kind)
 
     assert not select(a_report(a_lock_report(lock, a_verdict(lock=lock))), Selection()).candidates
 
 
-def test_what_another_verdict_would_select_is_counted() -> None:
-    """Who reads that there is nothing to treat learns which word is missing."""
+def test_locks_with_unselected_verdict_are_counted() -> None:
+    """The count lets an empty plan tell the user which --verdict to add."""
     suspected = a_lock_report(a_lock(), a_verdict(VerdictKind.SUSPECTED_LEAK))
     healthy = a_lock_report(a_lock(b"/my-lock/b"), a_verdict(VerdictKind.HEALTHY))
     report = a_report(suspected, healthy)
@@ -178,8 +179,7 @@ def test_what_another_verdict_would_select_is_counted() -> None:
     assert not select(report, Selection(leases=(HOLDER,))).unnamed
 
 
-def test_the_verdict_on_one_key_is_none_on_another() -> None:
-    """A key without a lease that waits is judged; the holder in front of it is not."""
+def test_verdict_on_leaseless_waiter_does_not_select_the_holder() -> None:
     waiting = a_key(b"/my-lock/orders/694d7a1b2c3d4e5f", lease_id=0, create_revision=20)
     lock = replace(a_lock(), waiters=(waiting,))
     verdict = a_verdict(VerdictKind.ETERNAL_LOCK, lock=lock, key=waiting.key, leases=())
@@ -192,8 +192,7 @@ def test_the_verdict_on_one_key_is_none_on_another() -> None:
 
 
 @pytest.mark.parametrize("kind", list(VerdictKind))
-def test_what_may_be_no_lock_is_never_planned(kind: VerdictKind) -> None:
-    """Whatever was concluded and whoever insists, unless the kind is stated."""
+def test_key_of_unknown_kind_is_refused_until_kind_is_configured(kind: VerdictKind) -> None:
     key = a_key(b"/my-lock/x")
     lock = a_lock(b"/my-lock/x", holder=key, recipe=Recipe.SINGLE_KEY, kind=Kind.UNKNOWN)
     named = Selection(keys=(key.key,), verdicts=frozenset(NAMEABLE), even_if_healthy=True)
@@ -201,17 +200,16 @@ def test_what_may_be_no_lock_is_never_planned(kind: VerdictKind) -> None:
         guessed = the_candidate(
             a_lock_report(lock, a_verdict(kind, lock=lock)), selection=selection
         )
-        stated = replace(lock, kind=Kind.LOCK, basis=Basis.POLICY)
+        configured = replace(lock, kind=Kind.LOCK, basis=Basis.POLICY)
         known = the_candidate(
-            a_lock_report(stated, a_verdict(kind, lock=stated)), selection=selection
+            a_lock_report(configured, a_verdict(kind, lock=configured)), selection=selection
         )
 
         assert reasons(planned(guessed, selection)) == (KindUnknown(key.key),)
         assert isinstance(planned(known, selection), Target)
 
 
-def test_what_may_be_data_hangs_on_a_lease_that_is_named() -> None:
-    """The lock's key is the target; the other one goes with the lease, if that is insisted upon."""
+def test_unknown_key_on_named_lease_is_deleted_only_with_force() -> None:
     data = a_key(b"/my-lock/x")
     guess = a_lock(b"/my-lock/x", holder=data, recipe=Recipe.LEASED_KEY, kind=Kind.UNKNOWN)
     named = Selection(leases=(HOLDER,))
@@ -219,7 +217,7 @@ def test_what_may_be_data_hangs_on_a_lease_that_is_named() -> None:
     candidate = the_candidate(a_lock_report(), *reports, selection=named)
     keys = (a_key(), data)
 
-    assert [each.key for each in candidate.contenders] == [a_key()]
+    assert [contender.key for contender in candidate.contenders] == [a_key()]
     assert reasons(planned(candidate, named, keys=keys)) == (UnjudgedKeys(1, data.key),)
     target = planned(candidate, replace(named, even_if_healthy=True), keys=keys)
     assert isinstance(target, Target)
@@ -227,8 +225,8 @@ def test_what_may_be_data_hangs_on_a_lease_that_is_named() -> None:
 
 
 @pytest.mark.parametrize("kind", [Kind.UNKNOWN, Kind.REGISTRATION])
-def test_what_blocks_a_queue_from_outside_is_planned_as_what_it_is(kind: Kind) -> None:
-    """Data below a mutex's name are not deleted because the mutex waits for them."""
+def test_foreign_key_that_blocks_a_queue_is_refused(kind: Kind) -> None:
+    """Data stored under a mutex's prefix must not be deleted just because it blocks the mutex."""
     key = a_key(b"/my-lock/orders/config", lease_id=0, create_revision=1)
     lock = a_lock(holder=key, waiters=1, foreign_holder=True, foreign_kind=kind)
     verdict = a_verdict(VerdictKind.ETERNAL_LOCK, lock=lock)
@@ -237,8 +235,7 @@ def test_what_blocks_a_queue_from_outside_is_planned_as_what_it_is(kind: Kind) -
     assert reasons(planned(candidate, ETERNAL)) == (KindUnknown(key.key),)
 
 
-def test_what_somebody_has_accepted_is_left_alone() -> None:
-    """It is not selected by itself, and refused where it is named."""
+def test_accepted_finding_is_not_selected_and_is_refused_when_named() -> None:
     accepted = replace(a_verdict(), accepted=Accepted(until=date(2026, 12, 31), reason="known"))
     report = a_report(a_lock_report(a_lock(), accepted))
     named = Selection(leases=(HOLDER,))
@@ -248,8 +245,7 @@ def test_what_somebody_has_accepted_is_left_alone() -> None:
     assert reasons(planned(candidate, named)) == (AcceptedFinding("2026-12-31", "known"),)
 
 
-def test_a_holder_that_is_stuck_itself_is_no_culprit() -> None:
-    """Its session waits for another lock: that one is to be seen to first."""
+def test_holder_waiting_for_another_lock_is_refused() -> None:
     stuck = replace(a_verdict(), evidence=(HolderWaits(b"/my-lock/first"),))
     candidate = the_candidate(a_lock_report(a_lock(), stuck))
 
@@ -257,8 +253,8 @@ def test_a_holder_that_is_stuck_itself_is_no_culprit() -> None:
 
 
 @pytest.mark.parametrize("recipe", [Recipe.RW_MUTEX, Recipe.VITESS, Recipe("vitess-election")])
-def test_a_queue_that_goes_by_the_last_write_is_not_quarantined(recipe: Recipe) -> None:
-    """The hold would lose its place; to release it is fine."""
+def test_queue_ordered_by_mod_revision_refuses_quarantine(recipe: Recipe) -> None:
+    """A quarantine rewrites the key, which would move it to the back of the queue."""
     candidate = the_candidate(a_lock_report(a_lock(recipe=recipe)))
 
     quarantine = planned(candidate, Selection(action=Action.QUARANTINE))
@@ -266,20 +262,18 @@ def test_a_queue_that_goes_by_the_last_write_is_not_quarantined(recipe: Recipe) 
     assert isinstance(planned(candidate, Selection(action=Action.RELEASE)), Target)
 
 
-def test_a_recipe_of_ones_own_is_quarantined_by_its_rules() -> None:
-    """Its recipe tells whether the hold would lose its place."""
+def test_custom_recipe_allows_quarantine_only_if_ordered_by_create_revision() -> None:
     table = {"name": "own-queue", "match": "/my-lock/{lock}/{lease:hex}", "kind": "lock"}
     lock = a_lock(recipe=Recipe("own-queue"), kind=Kind.LOCK)
     candidate = the_candidate(a_lock_report(lock))
     for holder, is_planned in (("lowest-create-revision", True), ("lowest-mod-revision", False)):
-        own = own_recipe(table | {"holder": holder}, ())
+        recipe = own_recipe(table | {"holder": holder}, ())
         quarantine = Selection(action=Action.QUARANTINE)
-        found = planned(candidate, quarantine, registry=built_in().with_own((own,)))
-        assert isinstance(found, Target) is is_planned
+        outcome = planned(candidate, quarantine, registry=built_in().with_own((recipe,)))
+        assert isinstance(outcome, Target) is is_planned
 
 
-def test_those_who_share_a_lock_hold_it() -> None:
-    """One of several readers that is ended leaves the others in place: nobody gets the lock."""
+def test_shared_holder_is_planned_without_a_next_holder() -> None:
     reader = a_key(b"/my-lock/rw/read/1", lease_id=0xB1, create_revision=11)
     lock = replace(a_lock(waiters=1), sharers=(reader,))
     named = Selection(leases=(LeaseId(0xB1),), even_if_healthy=True)
@@ -294,32 +288,30 @@ def test_those_who_share_a_lock_hold_it() -> None:
     )
 
 
-def test_a_key_that_blocks_two_queues_is_taken_once() -> None:
-    """As the holder of its own lock, though it lies below the name of another."""
-    below = a_key(lock=b"/my-lock/orders/part", create_revision=5)
-    own = a_lock(b"/my-lock/orders/part", holder=below)
-    other = a_lock(holder=below, waiters=1, foreign_holder=True, foreign_kind=Kind.LOCK)
+def test_key_in_two_queues_is_selected_once_for_its_own_lock() -> None:
+    nested_key = a_key(lock=b"/my-lock/orders/part", create_revision=5)
+    own = a_lock(b"/my-lock/orders/part", holder=nested_key)
+    other = a_lock(holder=nested_key, waiters=1, foreign_holder=True, foreign_kind=Kind.LOCK)
     reports = a_lock_report(other, a_verdict(lock=other)), a_lock_report(own, a_verdict(lock=own))
-    for selection in (Selection(), Selection(keys=(below.key,)), Selection(leases=(HOLDER,))):
+    for selection in (Selection(), Selection(keys=(nested_key.key,)), Selection(leases=(HOLDER,))):
         (contender,) = the_candidate(*reports, selection=selection).contenders
         assert contender.report.lock.name == b"/my-lock/orders/part"
 
 
-def test_a_holder_comes_before_those_who_wait_behind_it() -> None:
-    """Whatever the order in which they are named."""
+def test_holder_is_ordered_before_its_waiters() -> None:
     lock = a_lock(waiters=2)
     waiters = [waiter.lease_id for waiter in lock.waiters]
     named = Selection(leases=(waiters[1], HOLDER, waiters[0]))
-    found = select(a_report(a_lock_report(lock)), named)
+    selected = select(a_report(a_lock_report(lock)), named)
 
-    assert [each.lease_id for each in found.candidates] == [HOLDER, *waiters]
-    anyhow = replace(named, even_if_healthy=True)
-    targets = [planned(each, anyhow) for each in found.candidates]
+    assert [candidate.lease_id for candidate in selected.candidates] == [HOLDER, *waiters]
+    forced = replace(named, even_if_healthy=True)
+    targets = [planned(candidate, forced) for candidate in selected.candidates]
     assert [
-        (each.is_holder, each.waiters, each.next_key, each.lock)
+        (hold.is_holder, hold.waiters, hold.next_key, hold.lock)
         for target in targets
         if isinstance(target, Target)
-        for each in target.approved_holds
+        for hold in target.approved_holds
     ] == [
         (True, 2, lock.waiters[0].key, lock.id),
         (False, 1, None, lock.id),
@@ -341,22 +333,19 @@ def test_a_holder_comes_before_those_who_wait_behind_it() -> None:
         ),
     ],
 )
-def test_a_lease_that_cannot_be_seen_is_not_revoked(lease: Any, reason: RefusalReason) -> None:
-    """Gone, unreadable, or read without its keys."""
+def test_expired_or_unreadable_lease_is_refused(lease: Any, reason: RefusalReason) -> None:
     assert reasons(planned(the_candidate(a_lock_report()), lease=lease)) == (reason,)
 
 
-def test_a_hold_that_changed_while_it_was_planned_is_refused() -> None:
-    """The scan saw another one, or the key is no more."""
+def test_key_deleted_or_recreated_since_the_scan_is_refused() -> None:
     candidate = the_candidate(a_lock_report())
-    anew = a_key(create_revision=99)
+    recreated = a_key(create_revision=99)
 
-    assert reasons(planned(candidate, keys=())) == (KeyGone(anew.key),)
-    assert reasons(planned(candidate, keys=(anew,))) == (KeyRecreated(anew.key),)
+    assert reasons(planned(candidate, keys=())) == (KeyGone(recreated.key),)
+    assert reasons(planned(candidate, keys=(recreated,))) == (KeyRecreated(recreated.key),)
 
 
-def test_what_is_unchanged_has_no_changes() -> None:
-    """The same lease, keys, holder and term: nothing stands in the way."""
+def test_unchanged_target_has_no_changes() -> None:
     target, lock = a_target(), a_lock()
     now = CurrentState(
         raft_term=2,

@@ -1,4 +1,4 @@
-"""What differs from the plan right before a target is treated."""
+"""The check for changes since the plan, which runs just before a target is remediated."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ GONE = LeaseNotFound(lease_id=HOLDER, asked_at=NOON, answered_at=NOON, raft_term
 
 
 def now(**changed: Any) -> CurrentState:
-    """The state in which the target of the factory was planned, but for some facts."""
+    """Return the state that `a_target()` was planned in, with the given fields overridden."""
     return CurrentState(
         **{
             "raft_term": 2,
@@ -68,8 +68,7 @@ def one_key(**fields: Any) -> dict[bytes, LockKey]:
         ({"locks": [a_lock(b"/my-lock/other")]}, HolderChanged(ORDERS, None)),
     ],
 )
-def test_each_change_since_the_plan_is_found(changed: dict[str, Any], found: Change) -> None:
-    """Any of them stops the treatment of the target."""
+def test_each_change_since_the_plan_is_detected(changed: dict[str, Any], found: Change) -> None:
     assert changes(a_target(), a_plan(), now(**changed)) == (found,)
 
 
@@ -94,15 +93,13 @@ def test_each_change_since_the_plan_is_found(changed: dict[str, Any], found: Cha
         "an election by now",
     ],
 )
-def test_what_does_not_matter_for_the_action_is_no_change(
+def test_differences_irrelevant_to_the_action_are_ignored(
     target: Target, changed: dict[str, Any]
 ) -> None:
-    """Only a revocation deletes the other keys of a lease."""
     assert changes(target, a_plan(), now(**changed)) == ()
 
 
-def test_a_revocation_needs_the_other_keys_of_its_lease_unchanged() -> None:
-    """Each was approved as it was then."""
+def test_revoke_requires_other_keys_on_the_lease_to_be_unchanged() -> None:
     target = a_target(others=(OTHER,))
     lease = an_observation(attached_keys=(KEY.key, OTHER.key))
 
@@ -110,8 +107,7 @@ def test_a_revocation_needs_the_other_keys_of_its_lease_unchanged() -> None:
     assert changes(target, a_plan(), now(lease=lease, keys={k.key: k for k in (KEY, OTHER)})) == ()
 
 
-def test_a_waiter_that_holds_the_lock_by_now_has_changed() -> None:
-    """To end it would release the lock."""
+def test_waiter_that_became_the_holder_is_a_change() -> None:
     target = a_target(approved_holds=(an_approved_hold(is_holder=False),))
 
     assert changes(target, a_plan(), now()) == (HolderChanged(ORDERS, KEY.key),)
@@ -121,19 +117,19 @@ def test_a_waiter_that_holds_the_lock_by_now_has_changed() -> None:
 
 
 @pytest.mark.parametrize(("holder", "is_same"), [(b"/my-lock/x", True), (b"/my-lock/x/1", False)])
-def test_a_lock_of_one_key_is_found_whatever_its_recipe_is_now(
+def test_single_key_lock_is_matched_even_if_its_recipe_changed(
     holder: bytes,
     is_same: bool,  # noqa: FBT001
 ) -> None:
-    """Its lease or its neighbors may have changed that; a queue of that name is another lock."""
+    """A new lease or sibling key can change the recipe. A queue with that name is another lock."""
     key = a_key(b"/my-lock/x")
     hold = an_approved_hold(b"/my-lock/x", hold=key)
     hold = replace(hold, lock=hold.lock._replace(recipe=Recipe.PATRONI))
     lock: Lock = a_lock(b"/my-lock/x", holder=a_key(holder), recipe=Recipe.SINGLE_KEY)
     state = now(lease=an_observation(attached_keys=(key.key,)), keys={key.key: key}, locks=[lock])
 
-    found = changes(a_target(approved_holds=(hold,)), a_plan(), state)
-    assert found == (() if is_same else (HolderChanged(b"/my-lock/x", None),))
+    detected = changes(a_target(approved_holds=(hold,)), a_plan(), state)
+    assert detected == (() if is_same else (HolderChanged(b"/my-lock/x", None),))
 
 
 @pytest.mark.parametrize(
@@ -146,10 +142,9 @@ def test_a_lock_of_one_key_is_found_whatever_its_recipe_is_now(
         (Action.RELEASE, {}, False),
     ],
 )
-def test_a_target_is_gone_without_its_keys_and_the_lease_to_end(
+def test_target_is_gone_without_its_keys_and_for_revoke_its_lease(
     action: Action,
     changed: dict[str, Any],
     is_gone: bool,  # noqa: FBT001
 ) -> None:
-    """A lease matters only for a revocation."""
     assert now(**changed).is_gone(a_target(action)) is is_gone

@@ -1,4 +1,4 @@
-"""What of an entry can be put back."""
+"""Planning a restore: which keys of a journal entry can be put back."""
 
 from __future__ import annotations
 
@@ -11,23 +11,20 @@ ONE, OTHER = a_key(b"/one", value=b"1"), a_key(b"/other", value=b"2")
 ENTRY = Entry(an_intent(keys=(ONE, OTHER)), an_outcome())
 
 
-def test_keys_that_are_gone_are_planned_and_others_left() -> None:
-    """Only what does not exist now is put back, whoever has written what does."""
+def test_missing_keys_are_planned_and_existing_keys_skipped() -> None:
     plan = plan_restoration(ENTRY, {b"/one"}, (), None)
 
     assert plan.keys == (OTHER,)
     assert plan.left == (SkippedKey(ONE, RestoreSkipReason.EXISTS),)
 
 
-def test_only_what_is_wanted_is_planned() -> None:
-    """The keys that nobody named are not spoken of."""
+def test_only_requested_keys_are_planned() -> None:
     plan = plan_restoration(ENTRY, (), {b"/other"}, 60)
 
     assert (plan.keys, plan.left, plan.ttl_s) == ((OTHER,), (), 60)
 
 
-def test_what_was_cut_is_left() -> None:
-    """Half a value is worse than none."""
+def test_key_with_truncated_value_is_skipped() -> None:
     long = a_key(value=bytes(MAX_VALUE_BYTES + 1))
     entry = Entry(an_intent(keys=kept([long])), an_outcome())
 
@@ -38,8 +35,7 @@ def test_what_was_cut_is_left() -> None:
     assert plan.entry is entry
 
 
-def test_what_was_not_deleted_is_not_planned() -> None:
-    """A refused entry deleted nothing, one of unknown outcome may have."""
+def test_refused_entry_restores_nothing_but_unknown_outcome_restores_all() -> None:
     refused = Entry(an_intent(), an_outcome(result=Result.REFUSED))
     unknown = Entry(an_intent(), None)
 

@@ -1,4 +1,4 @@
-"""Which targets are selected from a report, by name, age and number, and which are refused."""
+"""Selecting targets from a report by name, age and count, and the reasons for refusals."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ from tests.unit.remediation.plan.test_plan import planned, reasons, the_candidat
 
 
 def two_leaks() -> Report:
-    """Two leaked locks; the one that was taken last was held for 45 s."""
+    """Return a report with two leaked locks, held for 45s and 90s."""
     reports = []
     for name, lease, age_s in ((b"/my-lock/new", 2, 45.0), (b"/my-lock/old", 1, 90.0)):
         key = a_key(lock=name, lease_id=lease, create_revision=lease)
@@ -53,26 +53,24 @@ def two_leaks() -> Report:
     return a_report(*reports)
 
 
-def test_the_oldest_holds_come_first_and_the_rest_is_counted() -> None:
-    """Those beyond the maximum are left to a next run."""
-    found = select(two_leaks(), Selection(most=1))
+def test_oldest_holds_are_selected_first_and_the_excess_is_counted() -> None:
+    result = select(two_leaks(), Selection(most=1))
 
-    assert [each.lease_id for each in found.candidates] == [1]
-    assert (found.beyond_most, found.too_young, found.refused) == (1, 0, [])
+    assert [candidate.lease_id for candidate in result.candidates] == [1]
+    assert (result.beyond_most, result.too_young, result.refused) == (1, 0, [])
 
 
 @pytest.mark.parametrize(("min_held_s", "selected"), [(45.0, [1, 2]), (45.1, [1]), (90.1, [])])
-def test_a_hold_must_be_proven_to_last_for_the_requested_time(
+def test_holds_under_min_held_are_counted_or_refused_if_named(
     min_held_s: float, selected: list[int]
 ) -> None:
-    """The others are counted; those that were named are refused with their age."""
     report = two_leaks()
-    found = select(report, Selection(min_held_s=min_held_s))
+    result = select(report, Selection(min_held_s=min_held_s))
     named = select(report, Selection(min_held_s=min_held_s, leases=(LeaseId(1), LeaseId(2))))
 
-    assert [each.lease_id for each in found.candidates] == selected
-    assert found.too_young == 2 - len(selected)
-    assert [each.lease_id for each in named.candidates] == selected
+    assert [candidate.lease_id for candidate in result.candidates] == selected
+    assert result.too_young == 2 - len(selected)
+    assert [candidate.lease_id for candidate in named.candidates] == selected
     ages = ((1, b"/my-lock/old", 90.0), (2, b"/my-lock/new", 45.0))
     assert named.refused == [
         Refusal(
@@ -86,30 +84,30 @@ def test_a_hold_must_be_proven_to_last_for_the_requested_time(
     ]
 
 
-def test_a_name_is_that_of_a_key_or_of_a_lock() -> None:
-    """A lock's name means its holder; a name of neither is refused."""
+def test_name_selects_a_key_or_a_locks_holder_or_is_refused() -> None:
     report, waiter = a_report(a_lock_report(a_lock(waiters=1))), a_lock(waiters=1).waiters[0]
     for name, key in ((b"/my-lock/orders", a_key().key), (waiter.key, waiter.key)):
         (candidate,) = select(report, Selection(names=(name,))).candidates
-        assert [each.key.key for each in candidate.contenders] == [key]
+        assert [contender.key.key for contender in candidate.contenders] == [key]
     for unknown in (Selection(names=(b"/my-lock/x",)), Selection(keys=(b"/my-lock/x",))):
-        found = select(report, unknown)
-        (refusal,) = found.refused
+        result = select(report, unknown)
+        (refusal,) = result.refused
         assert (refusal.lease_id, refusal.key) == (NO_LEASE, b"/my-lock/x")
         assert refusal.reasons == (NotFound(None),)
-        assert found.candidates == []
+        assert result.candidates == []
 
 
 def test_keys_on_one_lease_are_one_target() -> None:
-    """Keys without a lease are one each."""
     reports = []
     for number, lease in enumerate((7, NO_LEASE, 7, NO_LEASE)):
         name = b"/my-lock/%d" % number
         lock = a_lock(name, holder=a_key(lock=name, lease_id=lease, create_revision=number))
         reports.append(a_lock_report(lock, a_verdict(lock=lock)))
-    found = select(a_report(*reports), Selection())
+    result = select(a_report(*reports), Selection())
 
-    assert [[each.report.lock.name[-1:] for each in c.contenders] for c in found.candidates] == [
+    assert [
+        [contender.report.lock.name[-1:] for contender in c.contenders] for c in result.candidates
+    ] == [
         [b"0", b"2"],
         [b"1"],
         [b"3"],
@@ -117,7 +115,11 @@ def test_keys_on_one_lease_are_one_target() -> None:
 
 
 def some_sessions() -> Report:
-    """A leaked lock, and leases without keys: likely leaked, possibly, accepted, and idle."""
+    """
+    Return a report with a leaked lock and keyless leases in several states.
+
+    Leases 1 and 2 are likely leaked, 3 is possibly leaked, 4 is accepted and 5 is idle.
+    """
     leak = replace(a_verdict(VerdictKind.LEAKED_SESSION), lock=None, key=None)
     return a_report(
         a_lock_report(),
@@ -144,35 +146,31 @@ def some_sessions() -> Report:
         (Selection(leases=(LeaseId(5),), sessions=True), [1, 2, 5]),
     ],
 )
-def test_sessions_are_selected_only_where_they_are_asked_for(
-    selection: Selection, leases: list[int]
-) -> None:
-    """By default those that likely leak; a pool's are safe unless that is overridden."""
-    found = select(some_sessions(), selection)
+def test_sessions_are_selected_only_on_request(selection: Selection, leases: list[int]) -> None:
+    result = select(some_sessions(), selection)
 
-    assert [each.lease_id for each in found.candidates] == leases
-    assert found.refused == []
+    assert [candidate.lease_id for candidate in result.candidates] == leases
+    assert result.refused == []
 
 
-def test_a_session_without_keys_can_only_be_revoked() -> None:
-    """There is no key to release."""
-    found = select(some_sessions(), Selection(sessions=True, action=Action.RELEASE))
+def test_keyless_lease_cannot_be_released() -> None:
+    result = select(some_sessions(), Selection(sessions=True, action=Action.RELEASE))
 
-    assert found.candidates == []
-    assert [(each.lease_id, each.reasons) for each in found.refused] == [
+    assert result.candidates == []
+    assert [(refusal.lease_id, refusal.reasons) for refusal in result.refused] == [
         (1, (NothingToRelease(),)),
         (2, (NothingToRelease(),)),
     ]
 
 
-def test_a_session_is_revoked_only_if_it_leaks_and_has_no_key_by_now() -> None:
-    """It may have taken a lock since the scan."""
+def test_session_is_revoked_only_if_leaked_and_still_keyless() -> None:
+    """The session may have acquired a lock since the scan."""
 
-    def approved(lease: int, *keys: bytes, **given: bool) -> Target | Refusal:
-        selection = Selection(leases=(LeaseId(lease),), **given)  # type: ignore[arg-type]
+    def approved(lease: int, *keys: bytes, **flags: bool) -> Target | Refusal:
+        selection = Selection(leases=(LeaseId(lease),), **flags)  # type: ignore[arg-type]
         (candidate,) = select(some_sessions(), selection).candidates
-        seen = an_observation(lease_id=lease, attached_keys=keys)
-        return planned(candidate, selection, lease=seen)
+        sample = an_observation(lease_id=lease, attached_keys=keys)
+        return planned(candidate, selection, lease=sample)
 
     assert isinstance(approved(1), Target)
     assert reasons(approved(1, b"/x", b"/y")) == (NotFound(2),)
@@ -193,10 +191,9 @@ def test_a_session_is_revoked_only_if_it_leaks_and_has_no_key_by_now() -> None:
         ),
     ],
 )
-def test_a_revocation_deletes_no_other_key_without_an_override(
+def test_revoke_needs_an_override_to_delete_other_keys(
     others: list[bytes], reason: RefusalReason, override: Selection
 ) -> None:
-    """Each override allows one thing."""
     candidate = the_candidate(a_lock_report())
     keys = (*(a_key(other) for other in others), a_key())
     strict = replace(override, most_keys=10) if override.most_keys > 10 else Selection()
@@ -211,30 +208,29 @@ def test_a_revocation_deletes_no_other_key_without_an_override(
 
 @pytest.mark.parametrize("action", [Action.REVOKE, Action.RELEASE, Action.QUARANTINE])
 @pytest.mark.parametrize("alarm", [CORRUPT, NOSPACE, None])
-def test_an_alarm_forbids_what_etcd_would_refuse(alarm: str | None, action: Action) -> None:
-    """Without space a key can be deleted but not written; with corrupt data neither."""
+def test_alarm_refuses_actions_that_etcd_would_reject(alarm: str | None, action: Action) -> None:
+    """Under NOSPACE etcd accepts deletes but not puts. Under CORRUPT it accepts neither."""
     candidate: Candidate = the_candidate(a_lock_report())
     samples = FreshSamples(
         lease=an_observation(attached_keys=(a_key().key,)),
         keys={a_key().key: a_key()},
         alarms=(ClusterAlarm(alarm, 1),) if alarm else (),
     )
-    found = approve(candidate, samples, Selection(action=action), (b"/my-lock/",), built_in())
+    outcome = approve(candidate, samples, Selection(action=action), (b"/my-lock/",), built_in())
 
     if alarm == CORRUPT or (alarm == NOSPACE and action is Action.QUARANTINE):
-        assert reasons(found) == (AlarmForbids(alarm),)
+        assert reasons(outcome) == (AlarmForbids(alarm),)
     else:
-        assert isinstance(found, Target)
+        assert isinstance(outcome, Target)
 
 
 def a_leader(name: bytes = b"/service/pg/leader", **fields: Any) -> Lock:
-    """The key in which a known product keeps its leader."""
+    """Return a Patroni leader key."""
     key = a_key(name, value=b"pg1", **fields)
     return a_lock(name, holder=key, recipe=Recipe.PATRONI, kind=Kind.ELECTION, has_fixed_kind=True)
 
 
-def test_a_prefix_selects_no_leader_of_a_known_product() -> None:
-    """Neither by a verdict nor by --whole-prefix; one refusal counts them."""
+def test_prefix_never_selects_leader_keys_of_known_products() -> None:
     stuck = a_leader(lease_id=NO_LEASE)
     eternal = a_verdict(VerdictKind.ETERNAL_LOCK, lock=stuck, leases=())
     healthy = a_leader(b"/service/shop/leader", lease_id=9)
@@ -246,9 +242,9 @@ def test_a_prefix_selects_no_leader_of_a_known_product() -> None:
     whole = select(report, Selection(whole_prefix=True))
     named = Selection(keys=(stuck.name,), verdicts=frozenset({VerdictKind.ETERNAL_LOCK}))
 
-    judged = select(report, replace(named, keys=()))
-    assert judged.candidates == []
-    assert [each.reasons for each in judged.refused] == [(ProductKeys(1, stuck.name),)]
-    assert [each.lease_id for each in whole.candidates] == [HOLDER]
-    assert [each.reasons for each in whole.refused] == [(ProductKeys(2, stuck.name),)]
-    assert [each.lease_id for each in select(report, named).candidates] == [NO_LEASE]
+    by_verdict = select(report, replace(named, keys=()))
+    assert by_verdict.candidates == []
+    assert [refusal.reasons for refusal in by_verdict.refused] == [(ProductKeys(1, stuck.name),)]
+    assert [candidate.lease_id for candidate in whole.candidates] == [HOLDER]
+    assert [refusal.reasons for refusal in whole.refused] == [(ProductKeys(2, stuck.name),)]
+    assert [candidate.lease_id for candidate in select(report, named).candidates] == [NO_LEASE]
