@@ -1,4 +1,4 @@
-"""Files are written whole or not at all."""
+"""Atomic writes of output files."""
 
 from __future__ import annotations
 
@@ -17,15 +17,15 @@ from lockdoctor.safe_files import TEXTFILE, write_file
 OLD, NEW = "lockdoctor_up 0.0\n", "lockdoctor_up 1.0\n"
 
 
-def hello(out: TextIO) -> None:
+def write_metrics(out: TextIO) -> None:
     out.write(NEW)
 
 
-def test_file_is_readable_by_others_whatever_the_umask(tmp_path: Path) -> None:
-    """node_exporter runs as another user than the check."""
+def test_file_is_world_readable_regardless_of_umask(tmp_path: Path) -> None:
+    """node_exporter runs as a different user than the check."""
     before = os.umask(0o077)
     try:
-        write_file(tmp_path / "a.prom", TEXTFILE, hello)
+        write_file(tmp_path / "a.prom", TEXTFILE, write_metrics)
     finally:
         os.umask(before)
 
@@ -33,31 +33,28 @@ def test_file_is_readable_by_others_whatever_the_umask(tmp_path: Path) -> None:
     assert stat.S_IMODE((tmp_path / "a.prom").stat().st_mode) == 0o644
 
 
-def test_file_is_replaced_and_nothing_is_left_beside(tmp_path: Path) -> None:
-    """The second run takes the place of the first."""
+def test_replacing_a_file_leaves_no_temporary_file(tmp_path: Path) -> None:
     for _ in range(2):
-        write_file(tmp_path / "a.prom", TEXTFILE, hello)
+        write_file(tmp_path / "a.prom", TEXTFILE, write_metrics)
 
     assert list(tmp_path.iterdir()) == [tmp_path / "a.prom"]
 
 
-def test_reader_sees_the_old_one_until_the_new_one_is_whole(tmp_path: Path) -> None:
-    """While a file is written the old one stands, and node_exporter sees one *.prom only."""
+def test_readers_see_the_old_file_until_the_write_completes(tmp_path: Path) -> None:
     file = tmp_path / "a.prom"
     file.write_text(OLD)
 
-    def look(out: TextIO) -> None:
+    def write_and_inspect(out: TextIO) -> None:
         out.write("half")
         out.flush()
         assert file.read_text() == OLD
-        assert [each.name for each in tmp_path.iterdir() if each.suffix == ".prom"] == ["a.prom"]
+        assert [path.name for path in tmp_path.iterdir() if path.suffix == ".prom"] == ["a.prom"]
 
-    write_file(file, TEXTFILE, look)
+    write_file(file, TEXTFILE, write_and_inspect)
     assert file.read_text() == "half"
 
 
-def test_what_fails_leaves_the_old_one_and_nothing_else(tmp_path: Path) -> None:
-    """Half a file never takes the place of a whole one."""
+def test_failed_write_keeps_the_old_file_and_cleans_up(tmp_path: Path) -> None:
     file = tmp_path / "a.prom"
     file.write_text(OLD)
 
@@ -71,65 +68,60 @@ def test_what_fails_leaves_the_old_one_and_nothing_else(tmp_path: Path) -> None:
     assert file.read_text() == OLD
 
 
-def test_folder_that_is_not_there(tmp_path: Path) -> None:
-    """A folder is not made: a typo would be filled for ever, read by nobody."""
+def test_missing_directory_is_an_error(tmp_path: Path) -> None:
+    """Creating it would hide a typo, and nothing would ever read the file."""
     with pytest.raises(OutputError, match=r"Cannot write .*gone/a\.prom: No such file"):
-        write_file(tmp_path / "gone" / "a.prom", TEXTFILE, hello)
+        write_file(tmp_path / "gone" / "a.prom", TEXTFILE, write_metrics)
 
 
-def test_link_is_followed(tmp_path: Path) -> None:
-    """A link goes on leading where it led."""
+def test_symlink_is_followed_and_kept(tmp_path: Path) -> None:
     (tmp_path / "real").mkdir()
     (tmp_path / "a.prom").symlink_to(tmp_path / "real" / "b.prom")
 
-    write_file(tmp_path / "a.prom", TEXTFILE, hello)
+    write_file(tmp_path / "a.prom", TEXTFILE, write_metrics)
 
     assert (tmp_path / "a.prom").is_symlink()
     assert (tmp_path / "real" / "b.prom").read_text() == NEW
 
 
-def test_links_in_a_circle(tmp_path: Path) -> None:
-    """A link to itself leads nowhere."""
+def test_symlink_loop_is_an_error(tmp_path: Path) -> None:
     (tmp_path / "a.prom").symlink_to(tmp_path / "a.prom")
 
     with pytest.raises(OutputError, match="Cannot write"):
-        write_file(tmp_path / "a.prom", TEXTFILE, hello)
+        write_file(tmp_path / "a.prom", TEXTFILE, write_metrics)
 
 
 def test_device_is_written_to_not_replaced(tmp_path: Path) -> None:
-    """/dev/null, a pipe and their like stay what they are."""
     device = tmp_path / "null"
     device.symlink_to("/dev/null")
 
-    write_file(device, TEXTFILE, hello)
+    write_file(device, TEXTFILE, write_metrics)
 
     assert stat.S_ISCHR(Path("/dev/null").stat().st_mode)
 
 
-def test_a_file_that_came_meanwhile_is_not_replaced(tmp_path: Path) -> None:
-    """What is there is looked at once more when the new one is whole."""
+def test_unrelated_file_created_during_the_write_is_not_replaced(tmp_path: Path) -> None:
     file = tmp_path / "a.prom"
 
     def render(out: TextIO) -> None:
-        hello(out)
+        write_metrics(out)
         file.write_text("my notes\n")
 
     with pytest.raises(OutputError, match=r"is not a lockdoctor textfile\. It was not changed"):
         write_file(file, TEXTFILE, render)
-    assert [(each.name, each.read_text()) for each in tmp_path.iterdir()] == [
+    assert [(path.name, path.read_text()) for path in tmp_path.iterdir()] == [
         ("a.prom", "my notes\n")
     ]
 
 
-def test_dangling_link_leads_to_a_new_file(tmp_path: Path) -> None:
-    """In a folder that exists, and nowhere else."""
+def test_dangling_symlink_creates_its_target_only_in_an_existing_directory(tmp_path: Path) -> None:
     link, lost = tmp_path / "a.prom", tmp_path / "b.prom"
     link.symlink_to(tmp_path / "new.prom")
     lost.symlink_to(tmp_path / "gone" / "new.prom")
 
-    write_file(link, TEXTFILE, hello)
+    write_file(link, TEXTFILE, write_metrics)
     with pytest.raises(OutputError, match="No such file or directory"):
-        write_file(lost, TEXTFILE, hello)
+        write_file(lost, TEXTFILE, write_metrics)
 
     assert link.is_symlink()
     assert (tmp_path / "new.prom").read_text() == NEW
@@ -143,12 +135,12 @@ STREAMS = [
     ("/dev/fd/2", 2),
     ("link", 1),
 ]
-WRITER = """
+WRITER = f"""
 import sys
 from pathlib import Path
-from tests.unit.test_atomic_writes import *
+from lockdoctor.safe_files import TEXTFILE, write_file
 print("before")
-write_file(Path(sys.argv[1]), TEXTFILE, hello)
+write_file(Path(sys.argv[1]), TEXTFILE, lambda out: out.write({NEW!r}))
 print("after")
 """
 
@@ -156,10 +148,9 @@ print("after")
 @pytest.mark.skipif(not Path("/proc/self/fd").exists(), reason="needs Linux's /proc")
 @pytest.mark.parametrize(("place", "number"), STREAMS)
 @pytest.mark.parametrize("is_file", [False, True])
-def test_the_standard_streams_are_written_to(
+def test_standard_streams_are_written_without_truncating_them(
     tmp_path: Path, place: str, number: int, *, is_file: bool
 ) -> None:
-    """Pipes as well as files: what a shell was told to add to keeps what it has."""
     if place == "link":
         (tmp_path / place).symlink_to("/dev/stdout")
         place = str(tmp_path / place)
@@ -176,10 +167,9 @@ def test_the_standard_streams_are_written_to(
     assert (done.stdout, done.stderr)[number - 1].count(NEW) == 1
 
 
-def test_a_pipe_of_the_shell_is_written_to() -> None:
-    """`>(command)` of a shell is a pipe that was opened for this process alone."""
+def test_process_substitution_pipe_is_written_to() -> None:
     reader, writer = os.pipe()
     with os.fdopen(reader) as read:
-        write_file(Path(f"/dev/fd/{writer}"), TEXTFILE, hello)
+        write_file(Path(f"/dev/fd/{writer}"), TEXTFILE, write_metrics)
         os.close(writer)
         assert read.read() == NEW

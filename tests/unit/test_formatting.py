@@ -1,4 +1,4 @@
-"""Words for values, and that nothing dangerous gets out."""
+"""Formatting of names, durations, counts and times, and escaping of unsafe characters."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ _ESCAPE = re.compile(
 
 
 def _unescape(text: str) -> bytes:
-    def replace(found: re.Match[bytes]) -> bytes:
-        backslash, byte, short, long, letter = found.groups()
+    def replace(match: re.Match[bytes]) -> bytes:
+        backslash, byte, short, long, letter = match.groups()
         if backslash:
             return b"\\"
         if byte:
@@ -51,15 +51,13 @@ def _unescape(text: str) -> bytes:
 @example(b"\\n\n")
 @example(b"   ")
 @example("\U000e0041\U0001f512".encode())
-def test_the_bytes_can_be_told_from_the_text(raw: bytes) -> None:
-    """No two keys look the same: unescaping gives the key back."""
+def test_escaping_is_reversible(raw: bytes) -> None:
     assert _unescape(printable(raw)) == raw
 
 
 @given(st.one_of(st.binary(), st.text().map(str.encode)))
 @example("\U0001f3fb\u0903\u1160".encode())
-def test_every_character_shown_is_visible(raw: bytes) -> None:
-    """No control character, direction mark or zero-width character gets out, nor an edge space."""
+def test_escaped_text_has_only_visible_characters(raw: bytes) -> None:
     text = printable(raw)
 
     assert text.isprintable()
@@ -68,8 +66,7 @@ def test_every_character_shown_is_visible(raw: bytes) -> None:
 
 
 @pytest.mark.parametrize("raw", HOSTILE)
-def test_hostile_names_become_visible_text(raw: bytes) -> None:
-    """Each of the names that try something is shown in printable characters, reversibly."""
+def test_hostile_names_are_escaped_reversibly(raw: bytes) -> None:
     assert printable(raw).isprintable()
     assert _unescape(printable(raw)) == raw
 
@@ -88,13 +85,11 @@ def test_hostile_names_become_visible_text(raw: bytes) -> None:
         (b"", ""),
     ],
 )
-def test_bytes_as_text(raw: bytes, text: str) -> None:
-    """What is visible stays; the rest is escaped."""
+def test_only_invisible_bytes_and_backslashes_are_escaped(raw: bytes, text: str) -> None:
     assert printable(raw) == text
 
 
-def test_sentences_keep_their_backslashes() -> None:
-    """What a server says is made safe, not reversible."""
+def test_server_messages_are_escaped_but_keep_backslashes() -> None:
     assert safe("C:\\etcd \x1b[31m\nend\ud800") == r"C:\etcd \x1b[31m\nend\ud800"
 
 
@@ -115,13 +110,11 @@ def test_sentences_keep_their_backslashes() -> None:
         (9_000_000_000, "104167d"),
     ],
 )
-def test_durations_are_written_as_in_go(seconds: float, text: str) -> None:
-    """Two units at most, as fine as matters."""
+def test_durations_use_go_style_with_at_most_two_units(seconds: float, text: str) -> None:
     assert duration(seconds) == text
 
 
-def test_bounds_are_rounded_to_the_safe_side() -> None:
-    """At least is never too long, at most never too short."""
+def test_lower_bounds_round_down_and_upper_bounds_up() -> None:
     assert [at_least(299.9), at_most(299.1)] == ["4m59s", "5m"]
     assert [at_least(59.99), at_most(59.01)] == ["59s", "60s"]
     assert [at_least(45.0), at_most(45.0)] == ["45s", "45s"]
@@ -137,8 +130,7 @@ def test_a_printed_duration_is_valid_input(seconds: int) -> None:
     assert parse_duration(duration(seconds)) == seconds
 
 
-def test_counts_agree_with_their_noun() -> None:
-    """One is singular, thousands are grouped."""
+def test_counts_are_pluralized_and_grouped() -> None:
     assert [count(1, "lock"), count(0, "lock"), count(1234, "lock")] == [
         "1 lock",
         "0 locks",
@@ -147,21 +139,18 @@ def test_counts_agree_with_their_noun() -> None:
     assert [times(1), times(2), times(3)] == ["once", "twice", "3 times"]
 
 
-def test_long_names_lose_their_middle() -> None:
-    """Beginning and end tell the most; what fits stays."""
+def test_long_names_are_shortened_in_the_middle() -> None:
     assert shortened("abcdefghij", 10) == "abcdefghij"
     assert shortened("abcdefghijk", 10) == "abcde…hijk"
 
 
-def test_a_lock_without_a_name_is_called_by_its_key() -> None:
-    """The mutex of the empty name has keys that begin with a slash."""
+def test_lock_with_empty_name_is_titled_by_its_key() -> None:
     assert lock_title(a_lock(b"", holder=a_key(b"/7f"))) == "/7f"
     assert lock_title(a_lock(b"/x")) == "/x"
     assert lock_title(replace(a_lock(b""), holder=None)) == "(empty name)"
 
 
-def test_a_terminal_shows_local_times(monkeypatch: pytest.MonkeyPatch) -> None:
-    """With their offset, which is the present one for every time of a page."""
+def test_local_times_include_their_utc_offset(monkeypatch: pytest.MonkeyPatch) -> None:
     at = 1_700_000_000.0  # 22:13:20 UTC
     monkeypatch.setenv("TZ", "XYZ-05:30")
     time.tzset()

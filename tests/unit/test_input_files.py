@@ -52,7 +52,7 @@ def lines_of(file, kind=ETCD_LOG):
 
 @pytest.mark.parametrize(("mark", "encoding"), ENCODINGS)
 @pytest.mark.parametrize("newline", ["\n", "\r\n", "\r"])
-def test_text_is_the_same_however_it_was_saved(file, mark, encoding, newline):
+def test_text_is_identical_across_encodings_newlines_and_gzip(file, mark, encoding, newline):
     rng = random.Random(1)  # noqa: S311
     lines = [
         "".join(rng.choices("a \t锁é🔒\u2028", k=rng.randrange(90))) + "\n" for _ in range(300)
@@ -131,7 +131,7 @@ def test_an_error_names_the_line_and_keeps_the_content_secret(file):
     assert read_text(file, GOROUTINE_DUMP) == "one\nsecret\ufffd\n"
 
 
-def test_a_missing_file_is_told_apart_from_an_unreadable_one(file):
+def test_missing_and_unreadable_files_raise_different_errors(file):
     with pytest.raises(InputMissingError):
         read_bytes(file, CONFIG)
     with pytest.raises(InputError, match="is a directory"):
@@ -181,7 +181,7 @@ NOT_USER_INPUT = {
 }
 
 
-def test_no_module_reads_an_input_file_by_itself():
+def test_modules_read_user_input_only_through_input_files():
     def is_read(call):
         if isinstance(call.func, ast.Name):
             return call.func.id == "open"

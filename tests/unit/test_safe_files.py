@@ -1,4 +1,4 @@
-"""No command ever changes a file that is not lockdoctor's, whatever option names it."""
+"""No command modifies a file that lockdoctor did not create, whichever option names it."""
 
 from __future__ import annotations
 
@@ -31,9 +31,11 @@ from tests.support.factories.reports import NOON, a_report, an_intent
 from tests.unit.history.database.test_paths import somebody_else, store_and_die
 
 NO_ETCD = ("--endpoints", "127.0.0.1:1", "--dial-timeout", "100ms")
-"""Port 1 is closed; a run that gets so far has not refused the file."""
+"""Flags for a closed port. A run that tries to connect has accepted the file."""
 
-TREATS = '[[prefix]]\nprefix = "/a"\nmax_hold = "1m"\ntreat = "release"\ntreat_min_held = "1m"\n'
+REMEDIATION_CONFIG = (
+    '[[prefix]]\nprefix = "/a"\nmax_hold = "1m"\ntreat = "release"\ntreat_min_held = "1m"\n'
+)
 
 COMMANDS = {
     "scan --history {}": 2,
@@ -95,7 +97,7 @@ FOREIGN = {
     "hosts": lambda path: path.write_bytes(Path("/etc/hosts").read_bytes()),
     "zeros": with_text(bytes(8192)),
     "json": with_text(b'{"schema_version": 1, "name": "x"}'),
-    "toml": with_text(TREATS.encode()),
+    "toml": with_text(REMEDIATION_CONFIG.encode()),
     "magic": with_text(b"SQLite format 3\0"),
     "database": another_database,
     "named database": lambda path: another_database(path, application=7, is_wal=False),
@@ -109,26 +111,26 @@ FOREIGN = {
 }
 
 
-def seen(folder: Path) -> dict[str, tuple[object, ...]]:
-    """Everything about every file of a folder, links not followed."""
-    found: dict[str, tuple[object, ...]] = {}
-    for each in sorted(folder.rglob("*")):
-        status = each.lstat()
-        content = each.read_bytes() if stat.S_ISREG(status.st_mode) else b""
-        link = str(each.readlink()) if each.is_symlink() else ""
+def snapshot(directory: Path) -> dict[str, tuple[object, ...]]:
+    """Return the metadata and content of each file in a directory, without following links."""
+    files: dict[str, tuple[object, ...]] = {}
+    for path in sorted(directory.rglob("*")):
+        status = path.lstat()
+        content = path.read_bytes() if stat.S_ISREG(status.st_mode) else b""
+        link = str(path.readlink()) if path.is_symlink() else ""
         owner = (status.st_mode, status.st_uid, status.st_gid)
-        found[str(each)] = (*owner, status.st_ino, status.st_mtime_ns, content, link)
-    return found
+        files[str(path)] = (*owner, status.st_ino, status.st_mtime_ns, content, link)
+    return files
 
 
 @pytest.fixture(autouse=True)
-def _own_folders(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Keep the configuration of whoever runs the tests out of them."""
+def _isolated_directories(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Isolate the tests from the user's own configuration and state."""
     config = tmp_path / "config"
     config.mkdir()
     monkeypatch.setenv("XDG_CONFIG_HOME", str(config))
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
-    (config / "treats.toml").write_text(TREATS)
+    (config / "treats.toml").write_text(REMEDIATION_CONFIG)
     (config / "treats.toml").chmod(0o644)
 
 
@@ -138,10 +140,10 @@ def config(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-def folder(tmp_path: Path) -> Path:
-    folder = tmp_path / "place"
-    folder.mkdir()
-    return folder
+def directory(tmp_path: Path) -> Path:
+    directory = tmp_path / "place"
+    directory.mkdir()
+    return directory
 
 
 def run(command: str, path: Path, config: Path | str = "") -> int:
@@ -152,44 +154,43 @@ def run(command: str, path: Path, config: Path | str = "") -> int:
 
 
 def refusal(path: Path, printed: tuple[str, str]) -> bool:
-    """Whether one sentence was printed that names the file, and what to do."""
-    said = "".join(printed).strip()
+    """Return whether the output is a one-line refusal that names the file and what to do."""
+    output = "".join(printed).strip()
     return (
-        said.count("\n") == 0
-        and str(path) in said
-        and "not a lockdoctor " in said
-        and "It was not changed. Use another file with --" in said
+        output.count("\n") == 0
+        and str(path) in output
+        and "not a lockdoctor " in output
+        and "It was not changed. Use another file with --" in output
     )
 
 
 @pytest.mark.parametrize("present", ["nothing", "an empty file"])
 @pytest.mark.parametrize("ending", ["-wal", "-shm", "-journal"])
 @pytest.mark.parametrize("command", ["scan --history {}", "check --prefix /a --history {}"])
-def test_a_history_is_not_begun_where_sqlite_would_delete_a_file(
-    command: str, ending: str, present: str, folder: Path, capsys: pytest.CaptureFixture[str]
+def test_history_is_not_created_where_sqlite_would_delete_a_file(
+    command: str, ending: str, present: str, directory: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """SQLite takes every file beside a database for its own if the name fits."""
-    path = folder / "new"
+    """SQLite takes over any -wal, -shm or -journal file next to a database."""
+    path = directory / "new"
     if present == "an empty file":
         path.touch()
-    notes = folder / f"new{ending}"
+    notes = directory / f"new{ending}"
     notes.write_text("these are my notes\n" * 100)
-    before = seen(folder)
+    before = snapshot(directory)
 
     status = run(command, path, "")
 
     assert status == COMMANDS[command]
-    said = "".join(capsys.readouterr())
-    assert f"Cannot write {path}: That would change {notes}, which is not lockdoctor's." in said
-    assert seen(folder) == before
+    output = "".join(capsys.readouterr())
+    assert f"Cannot write {path}: That would change {notes}, which is not lockdoctor's." in output
+    assert snapshot(directory) == before
 
 
-def test_a_history_is_begun_beside_what_a_killed_run_has_left(folder: Path) -> None:
-    """Its -wal and -shm, where someone removed the database alone."""
-    path = folder / "new"
+def test_history_is_created_next_to_leftover_wal_and_shm_files(directory: Path) -> None:
+    path = directory / "new"
     store_and_die(path)
     path.unlink()
-    assert len(seen(folder)) == 2
+    assert len(snapshot(directory)) == 2
 
     stored(path, a_run())
 
@@ -197,41 +198,39 @@ def test_a_history_is_begun_beside_what_a_killed_run_has_left(folder: Path) -> N
 
 
 @pytest.mark.parametrize(("command", "what"), pairs(COMMANDS, FOREIGN))
-def test_what_is_not_ours_is_refused_and_not_changed(
-    command: str, what: str, folder: Path, config: Path, capsys: pytest.CaptureFixture[str]
+def test_foreign_file_is_refused_and_left_unchanged(
+    command: str, what: str, directory: Path, config: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Neither the file, nor its mode and times, nor anything beside it; nobody asked etcd."""
-    path = folder / "file"
+    path = directory / "file"
     FOREIGN[what](path)
-    before = seen(folder)
+    before = snapshot(directory)
 
     assert run(command, path, config) == COMMANDS[command]
 
     assert refusal(path, capsys.readouterr())
-    assert seen(folder) == before
-    assert not (folder.parent / "state").exists()
+    assert snapshot(directory) == before
+    assert not (directory.parent / "state").exists()
 
 
 @pytest.mark.parametrize("command", COMMANDS)
-def test_a_user_without_rights_is_refused_as_well(
+def test_foreign_file_is_refused_for_an_unprivileged_user(
     command: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A file that may be written, and one that may only be read."""
-    with somebody_else() as folder:
-        monkeypatch.setenv("XDG_STATE_HOME", str(folder / "state"))
-        monkeypatch.setenv("XDG_CONFIG_HOME", str(folder))
-        own_config = folder / "treats.toml"
-        own_config.write_text(TREATS)
+    with somebody_else() as directory:
+        monkeypatch.setenv("XDG_STATE_HOME", str(directory / "state"))
+        monkeypatch.setenv("XDG_CONFIG_HOME", str(directory))
+        own_config = directory / "treats.toml"
+        own_config.write_text(REMEDIATION_CONFIG)
         for name, mode in (("file", 0o600), ("read-only", 0o400)):
-            path = folder / name
+            path = directory / name
             path.write_text("my notes\n")
             path.chmod(mode)
-            before = seen(folder)
+            before = snapshot(directory)
 
             assert run(command, path, own_config) == COMMANDS[command]
 
             assert refusal(path, capsys.readouterr())
-            assert seen(folder) == before
+            assert snapshot(directory) == before
 
 
 def a_plan(path: Path) -> None:
@@ -255,7 +254,7 @@ def a_failed_check(write: Callable[[AnyCheckResult, TextIO], None]) -> Callable[
     return make
 
 
-OURS: dict[str, Callable[[Path], object]] = {
+OWN_FILES: dict[str, Callable[[Path], object]] = {
     "--history": lambda path: stored(path, a_run()),
     "--journal": lambda path: FileJournal(path).write(an_intent()),
     "--plan": a_plan,
@@ -265,22 +264,21 @@ OURS: dict[str, Callable[[Path], object]] = {
     "--html": a_page,
     "--svg": lambda path: path.write_text(svg([])),
 }
-SAME = {"--output table": "--output nagios", "--output prometheus": "--textfile"}
+EQUIVALENT_OPTIONS = {"--output table": "--output nagios", "--output prometheus": "--textfile"}
 
 
 def option_of(command: str) -> str:
     option = command.replace("={}", "").replace(" {}", "").rpartition("--")[2]
-    return SAME.get(f"--{option}", f"--{option}")
+    return EQUIVALENT_OPTIONS.get(f"--{option}", f"--{option}")
 
 
-@pytest.mark.parametrize(("command", "other"), pairs(COMMANDS, OURS))
-def test_another_kind_of_ours_is_refused(
-    command: str, other: str, folder: Path, config: Path, capsys: pytest.CaptureFixture[str]
+@pytest.mark.parametrize(("command", "other"), pairs(COMMANDS, OWN_FILES))
+def test_lockdoctor_file_of_another_kind_is_refused(
+    command: str, other: str, directory: Path, config: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """A journal given as --history, a plan as --textfile: all pairs; its own kind goes on."""
-    path = folder / "file"
-    OURS[other](path)
-    before = seen(folder)
+    path = directory / "file"
+    OWN_FILES[other](path)
+    before = snapshot(directory)
 
     status = run(command, path, config)
 
@@ -288,37 +286,38 @@ def test_another_kind_of_ours_is_refused(
     assert is_refused == (option_of(command) != other)
     if is_refused:
         assert status == COMMANDS[command]
-        assert seen(folder) == before
+        assert snapshot(directory) == before
 
 
 @pytest.mark.parametrize(
     "command", [command for command in COMMANDS if "runs" not in command and "list" not in command]
 )
-def test_no_folder_is_made_from_a_typo(
-    command: str, folder: Path, config: Path, capsys: pytest.CaptureFixture[str]
+def test_missing_directory_is_reported_and_not_created(
+    command: str, directory: Path, config: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """One sentence names the folder; only the default state folder is ever made."""
-    path = folder / "nope" / "x"
+    path = directory / "nope" / "x"
     is_reading = command.startswith(("history", "journal show", "fleet --history"))
 
     status = run(command, path, config)
 
-    said = "".join(capsys.readouterr()).strip()
-    assert said.count("\n") == 0
-    assert (is_reading and str(path) in said) or "No such file or directory" in said
+    output = "".join(capsys.readouterr()).strip()
+    assert output.count("\n") == 0
+    assert (is_reading and str(path) in output) or "No such file or directory" in output
     assert status == (3 if is_reading else COMMANDS[command])
-    assert not list(folder.iterdir())
+    assert not list(directory.iterdir())
 
 
 @pytest.mark.parametrize("variable", ["LOCKDOCTOR_HISTORY", "LOCKDOCTOR_JOURNAL"])
-def test_variables_name_files_as_options_do(
-    variable: str, folder: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+def test_foreign_file_named_by_environment_variable_is_refused(
+    variable: str,
+    directory: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """So does the default place."""
-    path = folder / "file"
+    path = directory / "file"
     path.write_text("my notes\n")
     monkeypatch.setenv(variable, str(path))
-    before = seen(folder)
+    before = snapshot(directory)
     commands = {
         "LOCKDOCTOR_HISTORY": ("scan", 2),
         "LOCKDOCTOR_JOURNAL": ("revoke --prefix /a --no-history --yes", 2),
@@ -327,35 +326,34 @@ def test_variables_name_files_as_options_do(
 
     assert run(command, path) == status
     assert refusal(path, capsys.readouterr())
-    assert seen(folder) == before
+    assert snapshot(directory) == before
 
 
 @pytest.mark.parametrize("command", ["scan", "show /a", "revoke --prefix /a", "check"])
-def test_history_and_config_swapped(
-    command: str, folder: Path, config: Path, capsys: pytest.CaptureFixture[str]
+def test_swapped_history_and_config_are_refused(
+    command: str, directory: Path, config: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The configuration is no history, and a history no configuration."""
-    history = folder / "history.sqlite3"
+    history = directory / "history.sqlite3"
     stored(history, a_run())
-    before = seen(folder), seen(config.parent)
+    before = snapshot(directory), snapshot(config.parent)
 
     for words in (["--history", config], ["--history", config, "--config", history]):
         status = main([*command.split(), *map(str, words), *NO_ETCD])
         assert status == (3 if command == "check" else 2)
         assert "".join(capsys.readouterr()).strip().count("\n") == 0
-        assert (seen(folder), seen(config.parent)) == before
+        assert (snapshot(directory), snapshot(config.parent)) == before
         with pytest.MonkeyPatch.context() as patch:
             patch.setenv("LOCKDOCTOR_CONFIG", str(config))
             assert main([*command.split(), "--history", str(config), *NO_ETCD]) == status
             assert refusal(config, capsys.readouterr())
-        assert (seen(folder), seen(config.parent)) == before
+        assert (snapshot(directory), snapshot(config.parent)) == before
 
 
-def test_the_other_files_of_a_check_are_written(
-    folder: Path, capsys: pytest.CaptureFixture[str]
+def test_check_still_writes_the_textfile_when_another_output_is_refused(
+    directory: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Whoever watches the textfile hears that the check is down."""
-    notes, textfile = folder / "notes.txt", folder / "a.prom"
+    """Monitoring learns from the textfile that the check is down."""
+    notes, textfile = directory / "notes.txt", directory / "a.prom"
     notes.write_text("my notes\n")
 
     command = f"check --prefix /a --no-history --textfile {textfile} --output json={{}}"
@@ -366,8 +364,8 @@ def test_the_other_files_of_a_check_are_written(
     assert notes.read_text() == "my notes\n"
 
 
-def killed_while_beginning(path: Path) -> None:
-    """Leave what a run of an earlier version leaves that is killed: its ID is in the -wal only."""
+def killed_during_creation(path: Path) -> None:
+    """Simulate an earlier release killed at startup, with the application ID only in the WAL."""
     other = path.with_name("other")
     with contextlib.closing(sqlite3.connect(other, isolation_level=None)) as connection:
         connection.execute("PRAGMA auto_vacuum = INCREMENTAL")
@@ -378,34 +376,32 @@ def killed_while_beginning(path: Path) -> None:
     other.unlink()
 
 
-def without_its_id(path: Path) -> None:
+def without_application_id(path: Path) -> None:
     stored(path, a_run())
     with contextlib.closing(sqlite3.connect(path)) as connection:
         connection.execute("PRAGMA application_id = 0")
 
 
 @pytest.mark.parametrize(
-    ("make", "runs"), [(killed_while_beginning, 0), (without_its_id, 1), (Path.touch, 0)]
+    ("make", "runs"), [(killed_during_creation, 0), (without_application_id, 1), (Path.touch, 0)]
 )
-def test_a_history_without_its_id_is_ours_and_gets_it(
-    make: Callable[[Path], object], runs: int, folder: Path
+def test_history_without_application_id_is_adopted(
+    make: Callable[[Path], object], runs: int, directory: Path
 ) -> None:
-    """What an earlier version was killed over, and what has our very tables."""
-    path = folder / "history.sqlite3"
+    path = directory / "history.sqlite3"
     make(path)
 
     assert recalled(path, NOON + 300).runs == runs
     assert path.read_bytes()[68:72] == APPLICATION_ID.to_bytes(4, "big")
 
 
-def test_links_to_files_of_ours_stay_links(folder: Path) -> None:
-    """They are followed, what they lead to is written, and nothing is made beside the link."""
-    links = folder / "links"
+def test_symlinks_to_own_files_are_followed_and_kept(directory: Path) -> None:
+    links = directory / "links"
     links.mkdir()
     for option in ("--history", "--journal"):
-        OURS[option](folder / option)
-        (links / option).symlink_to(folder / option)
-    (links / "dangling").symlink_to(folder / "new")
+        OWN_FILES[option](directory / option)
+        (links / option).symlink_to(directory / option)
+    (links / "dangling").symlink_to(directory / "new")
 
     for link in (links / "--history", links / "dangling"):
         stored(link, a_run(NOON + 300))
@@ -413,23 +409,22 @@ def test_links_to_files_of_ours_stay_links(folder: Path) -> None:
     with journal.alone():
         journal.write(an_intent("next"))
 
-    assert all(each.is_symlink() for each in links.iterdir())
+    assert all(child.is_symlink() for child in links.iterdir())
     assert len(list(links.iterdir())) == 3
-    assert recalled(folder / "--history", NOON + 600).runs == 2
-    assert recalled(folder / "new", NOON + 600).runs == 1
-    assert len(FileJournal(folder / "--journal").entries()) == 2
+    assert recalled(directory / "--history", NOON + 600).runs == 2
+    assert recalled(directory / "new", NOON + 600).runs == 1
+    assert len(FileJournal(directory / "--journal").entries()) == 2
 
 
-def test_an_unwritable_journal_is_found_before_etcd_is_asked(
+def test_unwritable_journal_is_reported_before_connecting_to_etcd(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The sentence comes at once, not after the watch and the question."""
-    with somebody_else() as folder:
-        monkeypatch.setenv("XDG_CONFIG_HOME", str(folder))
-        journal = folder / "journal.jsonl"
+    with somebody_else() as directory:
+        monkeypatch.setenv("XDG_CONFIG_HOME", str(directory))
+        journal = directory / "journal.jsonl"
         FileJournal(journal).write(an_intent())
         journal.chmod(0o400)
-        empty = folder / "read-only"
+        empty = directory / "read-only"
         empty.mkdir(0o500)
         for path in (journal, empty / "journal.jsonl"):
             for words in ("--prefix /a --no-history --yes", "--undo 5f0c"):

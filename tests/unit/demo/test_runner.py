@@ -1,4 +1,4 @@
-"""How the demo takes signals, without an etcd."""
+"""Signal handling in `lockdoctor demo`."""
 
 from __future__ import annotations
 
@@ -9,25 +9,24 @@ import pytest
 
 from lockdoctor.runtime.signals import Interruptions
 
-NUMBERS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 @pytest.fixture(autouse=True)
 def _known_handlers() -> Iterator[None]:
-    """Begin with handlers that do no harm, whatever the tests were started under."""
-    before = {number: signal.signal(number, _nothing) for number in NUMBERS}
+    """Install no-op signal handlers, replacing any that the test process inherited."""
+    before = {number: signal.signal(number, _noop_handler) for number in SIGNALS}
     yield
     for number, handler in before.items():
         signal.signal(number, handler)
 
 
-def _nothing(*_: object) -> None:
+def _noop_handler(*_: object) -> None:
     pass
 
 
-@pytest.mark.parametrize("number", NUMBERS)
-def test_a_signal_is_noted(number: signal.Signals) -> None:
-    """Ctrl-C, SIGTERM and a terminal that closes are noted, and nothing is raised."""
+@pytest.mark.parametrize("number", SIGNALS)
+def test_signal_is_recorded_without_raising(number: signal.Signals) -> None:
     with Interruptions() as interruptions:
         assert not interruptions.received
 
@@ -36,10 +35,10 @@ def test_a_signal_is_noted(number: signal.Signals) -> None:
         assert interruptions.received
 
 
-def test_signals_are_heeded_again_after_somebody_else_has() -> None:
-    """What the scan does with signals can be undone."""
+def test_install_reclaims_a_replaced_handler() -> None:
+    """The scan that the demo runs installs its own handlers."""
     with Interruptions() as interruptions:
-        signal.signal(signal.SIGTERM, _nothing)
+        signal.signal(signal.SIGTERM, _noop_handler)
 
         interruptions.install()
         signal.raise_signal(signal.SIGTERM)
@@ -47,16 +46,15 @@ def test_signals_are_heeded_again_after_somebody_else_has() -> None:
         assert interruptions.received
 
 
-def test_earlier_handlers_come_back() -> None:
-    """Afterwards signals go to whoever heeded them before."""
+def test_previous_handlers_are_restored_on_exit() -> None:
     with Interruptions():
         pass
 
-    assert [signal.getsignal(number) for number in NUMBERS] == [_nothing] * 3
+    assert [signal.getsignal(number) for number in SIGNALS] == [_noop_handler] * 3
 
 
-def test_under_nohup_a_closed_terminal_changes_nothing() -> None:
-    """What was to be ignored stays ignored."""
+def test_ignored_sighup_stays_ignored() -> None:
+    """This is the case under nohup."""
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
 
     with Interruptions() as interruptions:

@@ -1,4 +1,4 @@
-"""Lists as comma-separated values: stable columns, names that can be read back, no formula."""
+"""CSV output: stable columns, reversible escaping and no formula injection."""
 
 from __future__ import annotations
 
@@ -28,18 +28,18 @@ NAMED = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"\\": b"\\"}
 
 
 def raw(field: str) -> bytes:
-    """Read a name back, as docs/json.md says."""
+    """Decode an escaped name as docs/json.md describes."""
 
-    def meant(found: re.Match[bytes]) -> bytes:
-        if found[4]:
-            return NAMED[found[4]]
+    def unescape(match: re.Match[bytes]) -> bytes:
+        if match[4]:
+            return NAMED[match[4]]
         return (
-            bytes.fromhex(found[1].decode())
-            if found[1]
-            else chr(int(found[2] or found[3], 16)).encode()
+            bytes.fromhex(match[1].decode())
+            if match[1]
+            else chr(int(match[2] or match[3], 16)).encode()
         )
 
-    return DOCUMENTED.sub(meant, field.encode())
+    return DOCUMENTED.sub(unescape, field.encode())
 
 
 def lines(write: Callable[[Any, TextIO], None], what: Any) -> list[dict[str, str]]:
@@ -57,32 +57,28 @@ def written(names: Iterable[Any], encoding: str = "utf-8") -> bytes:
 
 @given(names=st.lists(st.binary() | st.text().map(str.encode), min_size=1))
 @pytest.mark.parametrize("encoding", ["utf-8", "ascii", "latin-1"])
-def test_every_name_can_be_read_back(encoding: str, names: list[bytes]) -> None:
-    """Whatever its bytes are, and whatever the terminal can encode."""
+def test_every_name_round_trips_in_every_encoding(encoding: str, names: list[bytes]) -> None:
     text = written(names, encoding).decode(encoding)
 
-    found = [line["name"] for line in csv.DictReader(io.StringIO(text, newline=""), strict=True)]
+    fields = [line["name"] for line in csv.DictReader(io.StringIO(text, newline=""), strict=True)]
 
-    assert list(map(raw, found)) == names
+    assert list(map(raw, fields)) == names
 
 
 @pytest.mark.parametrize(
     "name", ["=1+1", "+1", "-1", "@SUM(1)", "\uff1d1", "/a;=1", "/a,=1", '/"=1']
 )
-def test_no_name_is_a_formula(name: str) -> None:
-    """Neither the field, nor a part that a spreadsheet makes of it; the bytes stay the same."""
+def test_names_cannot_inject_spreadsheet_formulas(name: str) -> None:
     field = written([name]).decode().splitlines()[1]
 
     assert not re.search("(^|[;,|\"'])[=+@\uff1d-]", field)
 
 
-def test_a_line_ends_as_in_the_standard() -> None:
-    """RFC 4180: a carriage return and a line feed, and quotes around a separator."""
+def test_line_endings_and_quoting_follow_rfc_4180() -> None:
     assert written([b'a,"b']) == b'name\r\n"a,""b"\r\n'
 
 
-def test_a_report_has_a_row_for_each_lock_and_for_findings_without_one() -> None:
-    """The worst lock first; null is an empty field."""
+def test_report_has_a_row_per_lock_and_per_lockless_finding() -> None:
     first, *others = lines(report.write_report, everything())
 
     assert first["lock"] == "/my-lock/orders"
@@ -92,8 +88,7 @@ def test_a_report_has_a_row_for_each_lock_and_for_findings_without_one() -> None
     assert (others[-1]["lock"], others[-1]["waiters"]) == ("", "")
 
 
-def test_the_history_and_the_journal_have_a_row_for_each_run_and_entry() -> None:
-    """With the fields of their JSON."""
+def test_history_and_journal_have_a_row_per_run_and_entry() -> None:
     runs = lines(history.write_runs_csv, some_runs())
     (entry,) = lines(journal.write_entries_csv, [Entry(an_intent(), an_outcome())])
 
@@ -109,8 +104,7 @@ def test_the_history_and_the_journal_have_a_row_for_each_run_and_entry() -> None
         ("journal list", journal.COLUMNS),
     ],
 )
-def test_the_columns_are_those_of_the_documentation(command: str, columns: tuple[str, ...]) -> None:
-    """docs/json.md promises their names and their order."""
+def test_columns_match_the_docs(command: str, columns: tuple[str, ...]) -> None:
     page = (ROOT / "docs" / "json.md").read_text(encoding="utf-8")
     _, section = page.split("\n## CSV\n")
     (row,) = (line for line in section.splitlines() if line.startswith(f"| `{command}` |"))

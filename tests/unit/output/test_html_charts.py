@@ -1,4 +1,4 @@
-"""The TTL line of the HTML pages follows the lease, and claims nothing between sparse samples."""
+"""TTL charts in HTML reports, which must not draw lines across unsampled resets."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ def sawtooth(ttl_s, period_s, times, phase_s=0.0):
 
 
 def test_dense_samples_give_one_line_with_a_marker_on_each_peak():
-    dice = random.Random(1)  # noqa: S311  # test data
+    rng = random.Random(1)  # noqa: S311  # test data
     for _ in range(50):
-        ttl_s = dice.choice([15, 30, 60])
-        period_s, phase_s = ttl_s / 3, dice.uniform(0, 5)
-        times = [second + dice.uniform(0, 0.2) for second in range(50)]
+        ttl_s = rng.choice([15, 30, 60])
+        period_s, phase_s = ttl_s / 3, rng.uniform(0, 5)
+        times = [second + rng.uniform(0, 0.2) for second in range(50)]
         trace = sawtooth(ttl_s, period_s, times, phase_s)
 
         (line,) = ttl_lines(ttl_history(trace))

@@ -1,4 +1,4 @@
-"""The page for a ticket, as a browser shows it."""
+"""The HTML report, as a browser renders it."""
 
 from __future__ import annotations
 
@@ -33,19 +33,18 @@ EVIL = b"/</h3><script>alert(1)</script><img src=x onerror=alert(1)>\" onclick='
 COLORS = "getComputedStyle(document.body).backgroundColor"
 
 
-def written(folder: Path, report: Report, subject: bytes | None = None) -> Path:
-    path = folder / "page.html"
+def write_page(directory: Path, report: Report, subject: bytes | None = None) -> Path:
+    path = directory / "page.html"
     with path.open("w", encoding="utf-8") as out:
         write_html_report(report, Origin(command=COMMAND, subject=subject), out)
     return path
 
 
 @pytest.mark.parametrize("width", [375, 1600])
-def test_the_page_fits_a_phone_and_a_wide_screen(
+def test_page_fits_the_viewport_and_loads_nothing_else(
     width: int, browser: Browser, tmp_path: Path
 ) -> None:
-    """Nothing is cut off, and nothing but the file itself is loaded."""
-    page = written(tmp_path, everything())
+    page = write_page(tmp_path, everything())
 
     browser.open(page, width)
 
@@ -53,9 +52,8 @@ def test_the_page_fits_a_phone_and_a_wide_screen(
     assert browser.requests == [page.as_uri()]
 
 
-def test_the_table_comes_first_and_the_evidence_is_folded(browser: Browser, tmp_path: Path) -> None:
-    """Then the worst finding, and at the end the command that wrote the page."""
-    browser.open(written(tmp_path, everything()))
+def test_table_comes_first_and_evidence_is_collapsed(browser: Browser, tmp_path: Path) -> None:
+    browser.open(write_page(tmp_path, everything()))
 
     text = browser.js("document.body.innerText")
     assert browser.js("document.title") == "lockdoctor: /my-lock/"
@@ -75,7 +73,7 @@ def many_locks(number):
 @pytest.mark.parametrize("width", [400, 1600])
 @pytest.mark.parametrize("number", [1, 200])
 def test_counts_and_the_whole_table_are_above_the_fold(number, width, browser, tmp_path):
-    browser.open(written(tmp_path, many_locks(number)), width, 800)
+    browser.open(write_page(tmp_path, many_locks(number)), width, 800)
 
     assert browser.js("document.querySelector('.counts b').innerText") == str(number)
     assert browser.js("document.querySelector('table').getBoundingClientRect().bottom") < 800
@@ -96,7 +94,7 @@ def test_each_status_color_is_readable(scheme, browser, tmp_path):
 
     features = [{"name": "prefers-color-scheme", "value": scheme}]
     browser.call("Emulation.setEmulatedMedia", features=features)
-    browser.open(written(tmp_path, everything()))
+    browser.open(write_page(tmp_path, everything()))
     colors = browser.js(
         "['critical', 'warning', 'good', 'neutral'].map(tone => {"
         " const badge = document.querySelector('.status'); badge.className = 'status ' + tone;"
@@ -112,7 +110,7 @@ def test_each_status_color_is_readable(scheme, browser, tmp_path):
 
 def test_a_command_is_copied_exactly_however_it_wraps(browser, tmp_path):
     report = a_report(a_leak(b"/my-lock/two  spaces"))
-    browser.open(written(tmp_path, report), 400)
+    browser.open(write_page(tmp_path, report), 400)
 
     shown = browser.js("[...document.querySelectorAll('pre')].map(pre => pre.innerText)")
 
@@ -121,9 +119,8 @@ def test_a_command_is_copied_exactly_however_it_wraps(browser, tmp_path):
     assert set(filter(None, commands)) <= set(shown)
 
 
-def test_paper_shows_the_evidence(browser: Browser, tmp_path: Path) -> None:
-    """No reader can unfold it there."""
-    browser.open(written(tmp_path, everything()))
+def test_evidence_is_expanded_for_printing(browser: Browser, tmp_path: Path) -> None:
+    browser.open(write_page(tmp_path, everything()))
     height = "document.querySelector('details').offsetHeight"
     on_screen = browser.js(height)
 
@@ -134,9 +131,8 @@ def test_paper_shows_the_evidence(browser: Browser, tmp_path: Path) -> None:
     assert on_paper > 2 * on_screen
 
 
-def test_the_page_follows_the_colors_of_the_system(browser: Browser, tmp_path: Path) -> None:
-    """Light and dark."""
-    browser.open(written(tmp_path, everything()))
+def test_page_follows_the_system_color_scheme(browser: Browser, tmp_path: Path) -> None:
+    browser.open(write_page(tmp_path, everything()))
     seen = set()
     for scheme in ("light", "dark"):
         features = [{"name": "prefers-color-scheme", "value": scheme}]
@@ -147,12 +143,11 @@ def test_the_page_follows_the_colors_of_the_system(browser: Browser, tmp_path: P
     assert len(seen) == 2
 
 
-def test_a_name_is_text_and_nothing_else(browser: Browser, tmp_path: Path) -> None:
-    """Whatever a key is called, the reader sees its name, and the page gets no element of it."""
+def test_html_in_names_is_escaped(browser: Browser, tmp_path: Path) -> None:
     lock = a_lock(EVIL, holder=a_key(EVIL + b"/%x" % HOLDER))
     report = replace(a_report(a_lock_report(lock)), prefixes=(EVIL,))
 
-    browser.open(written(tmp_path, report, EVIL))
+    browser.open(write_page(tmp_path, report, EVIL))
 
     assert browser.js("document.title") == f"lockdoctor: {EVIL.decode()}"
     assert browser.js("document.querySelector('h1').innerText") == EVIL.decode()
@@ -170,11 +165,10 @@ def test_a_name_is_text_and_nothing_else(browser: Browser, tmp_path: Path) -> No
         (a_report(sessions=(a_session(),), prefixes=()), b"51"),
     ],
 )
-def test_every_kind_of_report_makes_a_page(
+def test_every_kind_of_report_renders_a_self_contained_page(
     report: Report, subject: bytes | None, tmp_path: Path
 ) -> None:
-    """Without an address in it, and with an article for what was named."""
-    page = written(tmp_path, report, subject).read_text()
+    page = write_page(tmp_path, report, subject).read_text()
 
     assert not re.search(r"(src|href)\s*=|@import|url\(", page)
     assert subject is None or "<article" in page

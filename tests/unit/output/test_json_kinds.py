@@ -1,4 +1,4 @@
-"""Kinds in JSON keep their names, whatever the classes are called."""
+"""The `kind` values in JSON are an interface, and must survive class renames."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ EVIDENCE = {
     "within-limit",
     "written-from",
 }
-"""As documents have them since schema version 1."""
+"""The evidence kinds of schema version 1."""
 
 REASONS = {
     "accepted-as-is",
@@ -112,17 +112,15 @@ REASONS = {
 }
 
 
-def test_every_kind_of_evidence_has_its_name() -> None:
-    """None is missing, and none has changed."""
+def test_evidence_kind_names_are_stable() -> None:
     assert set(KINDS) == EVIDENCE_KINDS
     assert {kind.json_name() for kind in KINDS} == EVIDENCE
 
 
-def test_every_reason_has_its_name() -> None:
-    """None is missing, and none has changed."""
+def test_reason_kind_names_are_stable() -> None:
     assert {reason.json_name() for reason in remediation_examples.REASONS} == REASONS
 
 
 def test_every_reason_has_an_example() -> None:
-    """The example puts its sentence into an approved page."""
+    """The examples put each reason's message into a golden file."""
     assert {type(reason) for reason in remediation_examples.REASONS} == REASON_KINDS

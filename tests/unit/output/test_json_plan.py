@@ -1,4 +1,4 @@
-"""Plans as JSON: saved and read again, whole and sound or not at all; and what came of them."""
+"""Plan files, and the JSON output of `revoke`."""
 
 from __future__ import annotations
 
@@ -33,24 +33,23 @@ def saved(plan: RevokePlan) -> str:
     return out.getvalue()
 
 
-def carried_out(plan: RevokePlan) -> RevokePlan:
-    """Leave out what is told but not carried out."""
+def executable_part(plan: RevokePlan) -> RevokePlan:
+    """Return the plan without its informational fields, which `read_plan` does not load."""
     return replace(plan, refused=(), too_young=0, beyond_most=0, left_alone=(), coverage_gaps=())
 
 
 @pytest.mark.parametrize(
     "plan", [a_plan(), everything_planned(), hostile_plan(), a_plan(targets=())]
 )
-def test_a_saved_plan_is_read_as_it_was(plan: RevokePlan) -> None:
-    """Every byte of every key, every revision and lease, every sentence."""
+def test_saved_plan_round_trips(plan: RevokePlan) -> None:
     text = saved(plan)
 
     assert text.isascii()
-    assert read_plan(text) == carried_out(plan)
+    assert read_plan(text) == executable_part(plan)
 
 
-def test_a_plan_holds_no_values() -> None:
-    """A value may be a secret; only its size is saved."""
+def test_saved_plan_has_value_sizes_but_no_values() -> None:
+    """Values may be secrets."""
     secret = a_key(b"/services/worker-7", value=b"secret")
     text = saved(a_plan(a_target(others=(secret,))))
 
@@ -59,9 +58,9 @@ def test_a_plan_holds_no_values() -> None:
     assert _target(json.loads(text))["other_keys"][0]["value_size"] == 6
 
 
-Spoil = Callable[[dict[str, Any]], object]
+Corruption = Callable[[dict[str, Any]], object]
 
-SPOILT: dict[str, tuple[Spoil, str]] = {
+CORRUPTIONS: dict[str, tuple[Corruption, str]] = {
     "incompatible version": (lambda plan: plan.update(lockdoctor_plan=2), "incompatible version"),
     "no cluster": (lambda plan: plan.pop("cluster_id"), "missing required field `cluster_id`"),
     "a term in words": (lambda plan: plan.update(raft_term="two"), "$.raft_term"),
@@ -98,21 +97,20 @@ SPOILT: dict[str, tuple[Spoil, str]] = {
 
 
 def _target(plan: dict[str, Any]) -> dict[str, Any]:
-    found: dict[str, Any] = plan["targets"][0]
-    return found
+    target: dict[str, Any] = plan["targets"][0]
+    return target
 
 
 def _hold(plan: dict[str, Any]) -> dict[str, Any]:
-    found: dict[str, Any] = _target(plan)["holds"][0]
-    return found
+    hold: dict[str, Any] = _target(plan)["holds"][0]
+    return hold
 
 
-@pytest.mark.parametrize("name", SPOILT)
-def test_a_plan_that_was_spoilt_is_refused(name: str) -> None:
-    """It is said where it makes no sense; nothing of it is carried out."""
-    spoil, says = SPOILT[name]
+@pytest.mark.parametrize("name", CORRUPTIONS)
+def test_corrupted_plan_is_rejected_with_a_specific_error(name: str) -> None:
+    corrupt, says = CORRUPTIONS[name]
     document = json.loads(saved(a_plan()))
-    spoil(document)
+    corrupt(document)
 
     with pytest.raises(ValueError, match=r".") as caught:
         read_plan(json.dumps(document))
@@ -120,21 +118,19 @@ def test_a_plan_that_was_spoilt_is_refused(name: str) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "{", "[" * 100_000, "[]", "{}", '"plan"', "null"])
-def test_what_is_no_plan_is_refused(text: str) -> None:
-    """Whatever it is, it is no error of ours."""
+def test_text_that_is_not_a_plan_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="it is"):
         read_plan(text)
 
 
-def test_the_document_of_a_treatment() -> None:
-    """The plan, and for each target the result, the queue, the entry in the journal."""
+def test_remediation_json_has_the_plan_and_a_result_per_target() -> None:
     report, out = everything_treated(), io.StringIO()
     write_remediation(report.plan, report, out)
     document = json.loads(out.getvalue())
 
-    told = document["treatment"]
-    assert (document["schema_version"], told["all_done"], told["untouched"]) == (1, False, 1)
-    assert [each["result"] for each in told["targets"]][4:] == [
+    section = document["treatment"]
+    assert (document["schema_version"], section["all_done"], section["untouched"]) == (1, False, 1)
+    assert [target["result"] for target in section["targets"]][4:] == [
         "done",
         "already-gone",
         "refused",
@@ -142,23 +138,21 @@ def test_the_document_of_a_treatment() -> None:
         "failed",
         "unknown",
     ]
-    assert told["targets"][0]["queues"][0]["holder"] == "/my-lock/orders/a1"
-    assert told["targets"][6]["changed"][0]["kind"] == "key-taken-anew"
-    assert told["targets"][2]["undo_until"] == "2026-01-01T12:01:00.000+00:00"
-    assert [each["was_waiting"] for each in told["relapses"]] == [True, False]
+    assert section["targets"][0]["queues"][0]["holder"] == "/my-lock/orders/a1"
+    assert section["targets"][6]["changed"][0]["kind"] == "key-taken-anew"
+    assert section["targets"][2]["undo_until"] == "2026-01-01T12:01:00.000+00:00"
+    assert [relapse["was_waiting"] for relapse in section["relapses"]] == [True, False]
     assert document["plan"]["refused"][0]["reasons"][0]["verdict"] == "suspected-leak"
 
 
-def test_the_document_of_a_plan_alone() -> None:
-    """Nothing was carried out: null, not an empty list."""
+def test_unexecuted_plan_has_null_treatment() -> None:
     out = io.StringIO()
     write_remediation(a_plan(), None, out)
 
     assert json.loads(out.getvalue())["treatment"] is None
 
 
-def test_the_document_of_an_undo() -> None:
-    """Which quarantine, and what came of it."""
+def test_undo_json_has_the_entry_and_result() -> None:
     out = io.StringIO()
     write_undone(an_undone(Result.ALREADY_GONE), out)
     document = json.loads(out.getvalue())
@@ -166,8 +160,7 @@ def test_the_document_of_an_undo() -> None:
     assert (document["undone"], document["result"]) == ("5f0c1a2b3c4d", "already-gone")
 
 
-def test_reasons_carry_their_parts() -> None:
-    """A program can tell them apart, and need not read the sentence."""
+def test_refusal_reasons_have_structured_fields() -> None:
     first, second = map(reason_document, a_refusal().reasons)
 
     assert (first["kind"], first["verdict"]) == ("not-judged", "suspected-leak")

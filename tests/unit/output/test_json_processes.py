@@ -1,4 +1,4 @@
-"""Processes and etcd's own counters in the reports."""
+"""Process data and etcd's server metrics in reports."""
 
 from __future__ import annotations
 
@@ -26,8 +26,7 @@ HOSTILE = Frame("main.\x1b[31m\nred", "a\u202e.go:1")
 SCHEMA = json.loads(schema_text("report"))
 
 
-def test_the_table_has_both() -> None:
-    """--details shows etcd's counters and the processes, with hostile names escaped."""
+def test_details_show_server_metrics_and_escaped_callers() -> None:
     process = a_process(counts=goroutine_counts(callers=(CallSite("Lock", HOSTILE, 2),)))
     out = io.StringIO()
     report = a_report(a_leak(), processes=(process,), server=a_server())
@@ -37,23 +36,26 @@ def test_the_table_has_both() -> None:
     assert r"2 goroutines in Lock, called from main.\x1b[31m\nred (a\u202e.go:1)" in out.getvalue()
 
 
-def test_the_document_has_both() -> None:
-    """The sections are as the schema says, the numbers those of the report."""
+def test_json_has_process_and_server_sections() -> None:
     process = a_process(counts=goroutine_counts(callers=(CallSite("Lock", HOSTILE, 2),)))
     out = io.StringIO()
     write_document(a_report(processes=(process,), server=a_server()), out)
     document = json.loads(out.getvalue())
 
     Draft202012Validator(SCHEMA).validate(document)
-    (told,) = document["processes"]
-    assert (told["name"], told["sessions"], told["keyless_kept"]) == ("orders-7f", 5_812, 5_801)
-    assert told["callers"][0]["function"] == r"main.\x1b[31m\nred"
+    (process_json,) = document["processes"]
+    assert (process_json["name"], process_json["sessions"], process_json["keyless_kept"]) == (
+        "orders-7f",
+        5_812,
+        5_801,
+    )
+    assert process_json["callers"][0]["function"] == r"main.\x1b[31m\nred"
     assert (document["server"]["granted"], document["server"]["revoked"]) == (112, 0)
     assert document["server"]["members"][0]["member"] == "http://10.0.0.1:2379/metrics"
 
 
-def test_no_member_counts_twice() -> None:
-    """Members count the same leases, streams each its own."""
+def test_grants_are_not_summed_across_members_but_streams_are() -> None:
+    """Every member counts every grant, but only its own keepalive streams."""
     both = a_server(a_member(), _follower())
 
     assert (both.granted, both.renewed, both.keepalive_streams) == (112, 12_500, 8)

@@ -1,4 +1,4 @@
-"""The report for programs keeps its promise, the JSON Schema."""
+"""The JSON report and its schema."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ SCHEMA = json.loads(schema_text("report"))
 
 
 def render(report: Report) -> Any:
-    """Render a report and hold the document against its schema."""
+    """Render a report as JSON, validate it against the schema, and return it parsed."""
     out = io.StringIO()
     write_document(report, out)
     document = json.loads(out.getvalue())
@@ -55,21 +55,20 @@ def render(report: Report) -> Any:
     return document
 
 
-def test_the_schema_is_one() -> None:
-    """The file itself is a valid schema of draft 2020-12, and closed throughout."""
+def test_schema_is_valid_and_forbids_additional_properties() -> None:
     Draft202012Validator.check_schema(SCHEMA)
     open_objects = [
-        each for each in _objects(SCHEMA) if each.get("additionalProperties") is not False
+        node for node in _objects(SCHEMA) if node.get("additionalProperties") is not False
     ]
     assert open_objects == []
 
 
 def _objects(node: Any) -> list[dict[str, Any]]:
-    found = [node] if isinstance(node, dict) and node.get("type") == "object" else []
+    objects = [node] if isinstance(node, dict) and node.get("type") == "object" else []
     children = node.values() if isinstance(node, dict) else node if isinstance(node, list) else ()
     for child in children:
-        found += _objects(child)
-    return found
+        objects += _objects(child)
+    return objects
 
 
 @pytest.mark.parametrize(
@@ -83,14 +82,12 @@ def _objects(node: Any) -> list[dict[str, Any]]:
         a_report(prefixes=(b"",)),
     ],
 )
-def test_reports_keep_the_schema(report: Report) -> None:
-    """Empty, full and partial reports are described by the schema."""
+def test_reports_match_the_schema(report: Report) -> None:
     render(report)
 
 
 @pytest.mark.parametrize("evidence", EVIDENCE)
-def test_every_kind_of_evidence_keeps_the_schema(evidence: Evidence) -> None:
-    """It has its slug, its sentence and its fields."""
+def test_every_kind_of_evidence_matches_the_schema(evidence: Evidence) -> None:
     report = a_report(a_lock_report(None, a_verdict(evidence=(evidence,))))
 
     entry = render(report)["findings"][0]["evidence"][0]
@@ -98,13 +95,11 @@ def test_every_kind_of_evidence_keeps_the_schema(evidence: Evidence) -> None:
     assert entry["text"] == evidence.sentence()
 
 
-def test_the_schema_knows_no_evidence_that_we_do_not() -> None:
-    """As many kinds there as here."""
+def test_schema_has_as_many_evidence_kinds_as_the_code() -> None:
     assert len(SCHEMA["$defs"]["evidence"]["oneOf"]) == len(EVIDENCE_KINDS)
 
 
-def test_evidence_bears_its_numbers() -> None:
-    """A program needs no sentence; bytes come as text and as base64."""
+def test_evidence_has_structured_fields() -> None:
     renewed = Renewed(3, 45.2, 20.4)
 
     entry = render(a_report(a_lock_report(None, a_verdict(evidence=(renewed,)))))
@@ -120,8 +115,7 @@ def test_evidence_bears_its_numbers() -> None:
     ]
 
 
-def test_what_is_accepted_and_what_is_gone() -> None:
-    """An accepted finding is none, but stands in a list of its own; so does what is gone."""
+def test_accepted_and_resolved_findings_have_their_own_lists() -> None:
     document = render(a_later_run())
 
     (accepted,) = document["accepted"]
@@ -129,12 +123,11 @@ def test_what_is_accepted_and_what_is_gone() -> None:
     assert document["findings"] == []
     assert (accepted["verdict"], accepted["accepted"]["until"]) == ("leaked-lock", "2026-03-31")
     assert document["locks"][0]["verdicts"] == [accepted]
-    assert [each["lock"] for each in document["gone"]] == ["/my-lock/[red]mail[/red]", None]
+    assert [finding["lock"] for finding in document["gone"]] == ["/my-lock/[red]mail[/red]", None]
     assert document["gone"][0]["since_at"] == "2026-01-01T11:00:00.000+00:00"
 
 
-def test_the_run_and_the_cluster() -> None:
-    """Times are UTC, the cluster's ID is etcdctl's."""
+def test_run_and_cluster_sections_have_expected_fields() -> None:
     document = render(a_report(a_proven_leak(), interrupted="ended by SIGINT"))
 
     assert document["schema_version"] == 1
@@ -159,8 +152,7 @@ def test_the_run_and_the_cluster() -> None:
     }
 
 
-def test_a_lock_with_its_holder_and_waiters() -> None:
-    """What is known of each contender's lease, null where nothing is."""
+def test_lock_lists_its_holder_and_waiters() -> None:
     lock = render(a_report(a_leak()))["locks"][0]
 
     assert lock["name"] == "/my-lock/orders"
@@ -188,23 +180,20 @@ def test_a_lock_with_its_holder_and_waiters() -> None:
     assert lock["waiters"][0]["granted_ttl_s"] is None
 
 
-def test_what_nobody_watched_is_not_zero() -> None:
-    """Null, where a count would be a claim."""
+def test_unobserved_counts_are_null_not_zero() -> None:
     lock = render(a_report(an_undetermined_lock()))["locks"][0]
 
     assert [lock[name] for name in ("releases", "hand_overs", "gave_up")] == [None, None, None]
 
 
-def test_a_lock_that_only_passed_has_no_holder() -> None:
-    """It came and went between the two readings of the keys; what is known are its releases."""
+def test_lock_seen_only_between_key_reads_has_no_holder() -> None:
     lock = render(a_report(a_passing_lock()))["locks"][0]
 
     assert (lock["holder"], lock["waiters"], lock["held_at_least_s"]) == (None, [], None)
     assert (lock["releases"], lock["gave_up"], lock["verdicts"][0]["key"]) == (1, 2, None)
 
 
-def test_a_key_without_a_lease_has_none() -> None:
-    """Its lease is null, not sixteen zeros."""
+def test_leaseless_key_has_null_lease() -> None:
     document = render(a_report(an_eternal_lock()))
 
     assert document["locks"][0]["holder"]["lease"] is None
@@ -212,8 +201,7 @@ def test_a_key_without_a_lease_has_none() -> None:
     assert document["findings"][0]["leases"] == []
 
 
-def test_a_gone_lease_has_nothing_left() -> None:
-    """It is told gone; what it was granted stays known."""
+def test_expired_lease_keeps_granted_ttl_but_has_no_remaining_ttl() -> None:
     gone = LeaseNotFound(
         lease_id=LeaseId(0x51), asked_at=NOON + 9, answered_at=NOON + 9, raft_term=2
     )
@@ -227,8 +215,8 @@ def test_a_gone_lease_has_nothing_left() -> None:
     )
 
 
-def test_an_answer_without_meaning_is_no_number() -> None:
-    """A member that has just lost the lead answers "for ever"; that is no remaining TTL."""
+def test_meaningless_remaining_ttl_is_null() -> None:
+    """An etcd member that has just lost leadership reports an effectively infinite TTL."""
     trace = a_trace((0.0, 59), (1.0, 9_223_372_036))
     holder = render(a_report(a_lock_report(trace=trace)))["locks"][0]["holder"]
 
@@ -236,12 +224,11 @@ def test_an_answer_without_meaning_is_no_number() -> None:
     assert holder["looks"][1]["remaining_ttl_s"] is None
 
 
-def test_every_field_is_described() -> None:
-    """But for the kind and the text of evidence, which are the same in each."""
+def test_every_non_constant_schema_field_has_a_description() -> None:
     fields = [
         (name, field)
-        for each in _objects(SCHEMA)
-        for name, field in each["properties"].items()
+        for node in _objects(SCHEMA)
+        for name, field in node["properties"].items()
         if "const" not in field
     ]
 
@@ -258,12 +245,11 @@ def _is_described(field: dict[str, Any]) -> bool:
     return "description" in field or any(map(_is_described, parts))
 
 
-def test_a_finding_of_many_leases_lists_them() -> None:
-    """One lease is `lease`; several are only in `leases`."""
+def test_finding_with_several_leases_lists_them_only_in_leases() -> None:
     finding = next(
-        found
-        for found in render(everything())["findings"]
-        if found["verdict"] == VerdictKind.LEAKED_SESSION.value
+        candidate
+        for candidate in render(everything())["findings"]
+        if candidate["verdict"] == VerdictKind.LEAKED_SESSION.value
     )
 
     assert finding["lease"] is None
@@ -271,7 +257,7 @@ def test_a_finding_of_many_leases_lists_them() -> None:
     assert finding["lock"] is None
 
 
-def test_negative_leases_are_written_as_etcdctl_does() -> None:
+def test_negative_lease_ids_are_formatted_like_etcdctl() -> None:
     """A client may choose any 64-bit ID."""
     lock = a_lock(holder=a_key(lease_id=-5))
 
@@ -281,7 +267,6 @@ def test_negative_leases_are_written_as_etcdctl_does() -> None:
 
 @pytest.mark.parametrize("name", HOSTILE)
 def test_hostile_names_are_exact_in_base64_and_safe_as_text(name: bytes) -> None:
-    """The document is ASCII; once decoded, the text is visible and unshortened."""
     out = io.StringIO()
     report = a_report(a_leak(name), an_eternal_lock(name))
     write_document(report, out)
@@ -293,16 +278,15 @@ def test_hostile_names_are_exact_in_base64_and_safe_as_text(name: bytes) -> None
     assert len(lock["name"]) >= len(name.decode("utf-8", "replace"))
 
 
-def test_each_lock_and_finding_is_a_line() -> None:
-    """A document of many locks is written piece by piece and can be searched by line."""
+def test_each_lock_is_written_on_its_own_line() -> None:
+    """This lets a large report be streamed and searched with grep."""
     out = io.StringIO()
     write_document(a_report(*(a_healthy_lock(b"/%d" % n) for n in range(100))), out)
 
     assert sum('"name": "/' in line for line in out.getvalue().splitlines()) == 100
 
 
-def test_a_deadlock_is_told_once_with_its_circle() -> None:
-    """Who waits for what and behind whom, in names and leases; the tree of what is stuck."""
+def test_deadlock_is_reported_once_with_its_cycle_and_blocking_tree() -> None:
     document = render(a_deadlock())
 
     deadlock, _ = document["findings"]
@@ -311,8 +295,8 @@ def test_a_deadlock_is_told_once_with_its_circle() -> None:
         "deadlock",
         "suspected-leak",
     ]
-    circle, harm, blocks = deadlock["evidence"]
-    assert circle["ring"][0] == {
+    cycle, harm, blocks = deadlock["evidence"]
+    assert cycle["ring"][0] == {
         "waiter": "00000000000000b2",
         "waits_for": "/my-lock/a",
         "waits_for_base64": base64.b64encode(b"/my-lock/a").decode(),
@@ -320,7 +304,7 @@ def test_a_deadlock_is_told_once_with_its_circle() -> None:
         "is_holder": True,
     }
     assert (harm["lease"], harm["keys"], blocks["waiters"]) == ("00000000000000b1", 2, 3)
-    assert [(each["level"], each["lock"]) for each in document["blocking"]] == [
+    assert [(node["level"], node["lock"]) for node in document["blocking"]] == [
         (0, "/my-lock/a"),
         (1, "/my-lock/b"),
         (2, "/my-lock/c"),

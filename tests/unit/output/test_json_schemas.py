@@ -1,4 +1,4 @@
-"""Each document against its schema."""
+"""Validation of each JSON document against its schema."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ DOCUMENTS: dict[str, list[Callable[[TextIO], None]]] = {
 
 
 def validate(name: str, text: str) -> Any:
-    """Hold a document against its schema, and return it."""
+    """Validate JSON text against the named schema, and return it parsed."""
     document = json.loads(text)
     validator = Draft202012Validator(json.loads(schema_text(name)), format_checker=FormatChecker())
     validator.validate(document)
@@ -89,8 +89,7 @@ def validate(name: str, text: str) -> Any:
 @pytest.mark.parametrize(
     ("name", "write"), [(name, write) for name, writers in DOCUMENTS.items() for write in writers]
 )
-def test_documents_match(name: str, write: Callable[[TextIO], None]) -> None:
-    """All that the writer can write."""
+def test_documents_match_their_schemas(name: str, write: Callable[[TextIO], None]) -> None:
     out = io.StringIO()
     write(out)
 
@@ -98,10 +97,9 @@ def test_documents_match(name: str, write: Callable[[TextIO], None]) -> None:
 
 
 @given(intent=INTENTS, outcome=st.none() | OUTCOMES, with_values=st.booleans())
-def test_any_entry_of_the_journal_matches(
+def test_any_journal_entry_matches_the_schema(
     intent: Intent, outcome: Outcome | None, *, with_values: bool
 ) -> None:
-    """Also one that an older lockdoctor wrote, with empty fields."""
     out = io.StringIO()
     write_entries([Entry(intent, outcome)], ["a note"], out, with_values=with_values)
 
@@ -109,8 +107,9 @@ def test_any_entry_of_the_journal_matches(
 
 
 @pytest.mark.parametrize("name", schema_names())
-def test_a_schema_is_one_and_is_printed(name: str, capsys: pytest.CaptureFixture[str]) -> None:
-    """As it is stored."""
+def test_schema_command_prints_a_valid_schema(
+    name: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert main(["schema", name]) == 0
 
     text = capsys.readouterr().out
@@ -119,8 +118,9 @@ def test_a_schema_is_one_and_is_printed(name: str, capsys: pytest.CaptureFixture
     assert json.loads(text)["$id"] == f"urn:lockdoctor:{name}:1"
 
 
-def test_schemas_are_listed(capsys: pytest.CaptureFixture[str]) -> None:
-    """Without a name; a mistyped name gets the most similar one."""
+def test_schema_command_lists_names_and_suggests_one_for_a_typo(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     assert main(["schema"]) == 0
     assert [line.split()[0] for line in capsys.readouterr().out.splitlines()] == schema_names()
     assert main(["schema", "reprot"]) == 2
@@ -131,8 +131,9 @@ def test_schemas_are_listed(capsys: pytest.CaptureFixture[str]) -> None:
     "words",
     [["version"], ["explain"], ["explain", "leaked-lock"], ["show", "/a", "--explain-kind"]],
 )
-def test_documents_of_commands(words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
-    """Those that need no etcd."""
+def test_offline_commands_match_their_schemas(
+    words: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
     assert main([*words, "-o", "json"]) == 0
 
     name = "explain-kind" if "--explain-kind" in words else words[0]

@@ -72,7 +72,7 @@ def paste(shell, lines):
 @pytest.mark.parametrize("shell", ["bash", "zsh"])
 @examples(40)
 @given(st.lists(WORDS, min_size=10, max_size=30))
-def test_a_shell_passes_on_exactly_the_bytes(shell, words):
+def test_shell_passes_the_exact_bytes(shell, words):
     lines = [
         command("show", UserFlags(("--config", os.fsdecode(word))), [word], {"--prefix": word})
         for word in words
@@ -101,7 +101,7 @@ def cluster():
 
 @pytest.fixture
 def run(cluster, tmp_path, capfd):
-    """Runs lockdoctor against the cluster, and returns its JSON."""
+    """Yield a function that runs lockdoctor against the cluster and returns its JSON."""
 
     def run(name, *arguments):
         words = [os.fsdecode(word) for word in (name, "-o", "json", *arguments)]
@@ -191,9 +191,7 @@ def test_an_unfilled_max_hold_is_refused(tmp_path):
     ("snippet", "commands"),
     [(leader_snippet, ["scan", "check", "check", "scan"]), (never_suspect_snippet, ["check"] * 3)],
 )
-def test_a_pasted_snippet_ends_the_warning_for_its_lock_only(
-    cluster, run, tmp_path, snippet, commands
-):
+def test_pasted_snippet_silences_only_its_own_lock(cluster, run, tmp_path, snippet, commands):
     lock = hold(cluster, b"/jobs/orders")
     hold(cluster, b"/jobs/orders-archive")
 

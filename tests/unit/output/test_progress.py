@@ -1,4 +1,4 @@
-"""Progress on a terminal, and silence elsewhere."""
+"""The progress bar, which is drawn only on a terminal."""
 
 from __future__ import annotations
 
@@ -29,8 +29,7 @@ def _drawn(*steps: tuple[float, float]) -> str:
     return err.getvalue()
 
 
-def test_a_terminal_shows_how_far_we_are() -> None:
-    """The seconds of those that it takes; the cursor is back when all is over."""
+def test_bar_shows_elapsed_and_total_time_and_is_erased() -> None:
     drawn = _drawn((5.0, 42.4), (41.0, 42.4))
 
     assert "5s of about 42s [Enter] ends it" in _plain(drawn)
@@ -38,8 +37,8 @@ def test_a_terminal_shows_how_far_we_are() -> None:
     assert drawn.rstrip().endswith("\x1b[2K")
 
 
-def test_the_bar_never_goes_back() -> None:
-    """Small corrections are not shown; a large one slows the bar down."""
+def test_bar_never_moves_backward() -> None:
+    """Small changes to the estimate are hidden, and a large one slows the bar down."""
     shown = re.findall(
         r"(━*)\S* *\S*━* (\d+)s of about (\d+)s",
         _plain(
@@ -55,8 +54,7 @@ def test_the_bar_never_goes_back() -> None:
     assert lengths == sorted(lengths)
 
 
-def test_what_is_no_terminal_gets_nothing() -> None:
-    """A log file holds no bars."""
+def test_nothing_is_written_without_a_terminal() -> None:
     err = io.StringIO()
     with progress(err, is_terminal=False) as bar:
         bar.update(ScanProgress(elapsed_s=1.0, total_s=2.0))

@@ -1,4 +1,4 @@
-"""An alarm of etcd comes first in whatever people and programs read."""
+"""How each output format reports an etcd alarm."""
 
 from __future__ import annotations
 
@@ -35,39 +35,36 @@ SENTENCE = (
 TO_DO = "compact and defragment etcd, then run `etcdctl alarm disarm`"
 
 
-def alarmed(report: Report, *alarms: ClusterAlarm) -> Report:
+def with_alarms(report: Report, *alarms: ClusterAlarm) -> Report:
     return replace(report, cluster=replace(report.cluster, alarms=alarms))
 
 
-def checked(checkup: CheckResult, *alarms: ClusterAlarm) -> list[str]:
+def nagios_lines(checkup: CheckResult, *alarms: ClusterAlarm) -> list[str]:
     out = io.StringIO()
-    write_nagios(replace(checkup, report=alarmed(checkup.report, *alarms)), out)
+    write_nagios(replace(checkup, report=with_alarms(checkup.report, *alarms)), out)
     return out.getvalue().splitlines()
 
 
 @pytest.mark.parametrize("locks", [(), (a_leak(),), (a_healthy_lock(),)])
-def test_it_is_the_first_message_of_a_scan(locks: tuple[LockReport, ...]) -> None:
-    """A cluster that refuses writes is never called OK."""
-    first, *others = report_messages(alarmed(a_report(*locks), FULL))
+def test_alarm_is_the_first_scan_message_and_suppresses_ok(locks: tuple[LockReport, ...]) -> None:
+    first, *others = report_messages(with_alarms(a_report(*locks), FULL))
 
     assert (first.label, first.text) == ("CRITICAL", f"{SENTENCE}. To clear it, {TO_DO}.")
     assert "OK" not in [message.label for message in others]
 
 
-def test_the_page_of_a_lease_begins_with_it() -> None:
-    """One without keys has a headline of its own."""
+def test_show_of_a_keyless_lease_starts_with_the_alarm() -> None:
     out = io.StringIO()
-    report = alarmed(a_report(sessions=(a_session(),), prefixes=()), FULL)
+    report = with_alarms(a_report(sessions=(a_session(),), prefixes=()), FULL)
     write(show_parts(report, 200), out, width=200, color=False)
 
     assert out.getvalue().startswith(f"CRITICAL  {SENTENCE}. ")
 
 
 @pytest.mark.parametrize("past_runs", [0, 3])
-def test_a_status_line_begins_with_it(past_runs: int) -> None:
-    """With findings and without, in the first run too; never twice."""
+def test_nagios_status_line_starts_with_the_alarm(past_runs: int) -> None:
     for locks in ((), (a_leak(),), (a_healthy_lock(),)):
-        first, second, third, *_ = checked(a_checkup(*locks, past_runs=past_runs), FULL)
+        first, second, third, *_ = nagios_lines(a_checkup(*locks, past_runs=past_runs), FULL)
 
         assert first.startswith(f"LOCKDOCTOR CRITICAL - {SENTENCE}; ")
         assert first.count("NOSPACE") == 1
@@ -75,20 +72,18 @@ def test_a_status_line_begins_with_it(past_runs: int) -> None:
         assert third == f"  What to do: {TO_DO}"
 
 
-def test_the_gauge() -> None:
-    """1 where it is raised, 0 where it is not, and no sample where it could not be seen."""
+def test_alarm_gauge_is_one_or_zero_and_absent_if_unknown() -> None:
     checkup = a_checkup(a_healthy_lock())
-    raised = samples(replace(checkup, report=alarmed(checkup.report, FULL)))
-    well = samples(replace(checkup, report=alarmed(checkup.report)))
+    raised = samples(replace(checkup, report=with_alarms(checkup.report, FULL)))
+    clear = samples(replace(checkup, report=with_alarms(checkup.report)))
 
     assert value(raised, "etcd_alarm", alarm="NOSPACE") == 1
     assert value(raised, "etcd_alarm", alarm="CORRUPT") == 0
-    assert value(well, "etcd_alarm", alarm="NOSPACE") == 0
+    assert value(clear, "etcd_alarm", alarm="NOSPACE") == 0
     assert value(samples(checkup), "etcd_alarm", alarm="NOSPACE") is None
 
 
-def test_the_document_of_a_scan() -> None:
-    """A list, null where it could not be seen."""
+def test_json_report_lists_alarms_or_null_if_unknown() -> None:
 
     def document(report: Report) -> object:
         out = io.StringIO()
@@ -97,23 +92,21 @@ def test_the_document_of_a_scan() -> None:
 
     corrupt = ClusterAlarm("CORRUPT", 0)
     assert document(a_report()) is None
-    assert document(alarmed(a_report())) == []
-    assert document(alarmed(a_report(), corrupt, FULL)) == [
+    assert document(with_alarms(a_report())) == []
+    assert document(with_alarms(a_report(), corrupt, FULL)) == [
         {"alarm": "CORRUPT", "member": None},
         {"alarm": "NOSPACE", "member": "a1"},
     ]
 
 
-def test_a_self_check_does_not_say_that_everything_works() -> None:
-    """The alarm is the problem that the first line names."""
-    found = analyze(SelfCheckFacts(now=NOON, members=(), alarms=(FULL,)))
-    text = page(selfcheck_parts(found, ()), 200)
+def test_selfcheck_reports_the_alarm_as_a_cluster_problem() -> None:
+    report = analyze(SelfCheckFacts(now=NOON, members=(), alarms=(FULL,)))
+    text = page(selfcheck_parts(report, ()), 200)
 
     assert text.splitlines()[1] == f"cluster  problem  {SENTENCE}"
 
 
-def test_a_plan_begins_with_it() -> None:
-    """As text and as JSON; what it forbids says so, and names what is left."""
+def test_plan_reports_the_alarm_in_text_and_json() -> None:
     refusal = a_refusal(reasons=(AlarmForbids("NOSPACE"),))
     plan = a_plan(a_target(), refused=(refusal,), alarms=(FULL,))
     text, document = page(plan_parts(plan), 200), io.StringIO()
@@ -122,7 +115,7 @@ def test_a_plan_begins_with_it() -> None:
     first, second, *_ = text.splitlines()
     assert (first, second.strip()) == (SENTENCE, f"What to do: {TO_DO}")
     assert "etcd rejects this write while the NOSPACE alarm is active." in text
-    told = json.loads(document.getvalue())["plan"]
-    assert told["alarms"] == [{"alarm": "NOSPACE", "member": "a1"}]
-    (reason,) = told["refused"][0]["reasons"]
+    plan_json = json.loads(document.getvalue())["plan"]
+    assert plan_json["alarms"] == [{"alarm": "NOSPACE", "member": "a1"}]
+    (reason,) = plan_json["refused"][0]["reasons"]
     assert (reason["kind"], reason["alarm"]) == ("alarm-forbids", "NOSPACE")

@@ -1,4 +1,4 @@
-"""What to do about a verdict: a sentence for each remedy."""
+"""The remedy text shown with a verdict."""
 
 from __future__ import annotations
 
@@ -10,8 +10,7 @@ from lockdoctor.output.messages.remedies import ADVICE, remedy_text
 
 
 @pytest.mark.parametrize("advice", Advice)
-def test_every_remedy_has_its_own_sentence(advice: Advice) -> None:
-    """One that ends with a period, and that no other remedy has."""
+def test_every_remedy_has_a_distinct_sentence(advice: Advice) -> None:
     text = remedy_text(advice)
 
     assert text.endswith(".")
@@ -19,8 +18,7 @@ def test_every_remedy_has_its_own_sentence(advice: Advice) -> None:
     assert "{" not in text
 
 
-def test_a_leak_is_mended_in_the_words_of_its_client() -> None:
-    """A Python lock has no NewSession; of an unknown client nothing is assumed."""
+def test_leak_remedy_is_specific_to_the_client_library() -> None:
     python, go, other = (
         remedy_text(Advice.FREE_AND_FIX, LockId(b"/l/a", recipe))
         for recipe in (Recipe.PYTHON_ETCD3, Recipe.GO_MUTEX, Recipe("our-own"))
@@ -31,6 +29,5 @@ def test_a_leak_is_mended_in_the_words_of_its_client() -> None:
     assert not any(word in text for text in (python, other) for word in ("Unlock", "NewSession"))
 
 
-def test_a_window_is_a_flag_to_copy() -> None:
-    """In seconds, as the option takes it."""
+def test_watch_longer_remedy_gives_the_window_flag() -> None:
     assert "--window 602s" in remedy_text(WatchLonger(602))

@@ -1,4 +1,4 @@
-"""The sentences of notes, and of what was not seen."""
+"""Messages for notes and coverage gaps."""
 
 from __future__ import annotations
 
@@ -18,15 +18,13 @@ EXPIRED = AcceptanceWithoutEffect(
 )
 
 
-def test_an_acceptance_without_effect() -> None:
-    """It names the place to correct, and the day."""
+def test_unused_or_expired_acceptance_note_gives_location_and_date() -> None:
     for note in (UNUSED, EXPIRED):
         assert note_text(note).startswith("x.toml line 7: ")
         assert "2026-03-31" in note_text(note)
     assert note_text(UNUSED) != note_text(EXPIRED)
 
 
-def test_each_part_and_each_reason_has_its_words() -> None:
-    """The tables are complete."""
+def test_every_coverage_gap_part_and_reason_has_a_message() -> None:
     assert set(PARTS) == set(Part)
     assert set(REASONS) == {*CoverageGapReason, *NoSample}

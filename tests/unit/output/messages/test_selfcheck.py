@@ -1,4 +1,4 @@
-"""The sentences of the self-check."""
+"""Messages of `selfcheck`."""
 
 from __future__ import annotations
 
@@ -6,6 +6,5 @@ from lockdoctor.etcd.versions import LEASE_BUGS
 from lockdoctor.selfcheck.render import BUGS
 
 
-def test_every_bug_has_its_effect() -> None:
-    """By its source; and no effect is left of a bug that is not listed."""
+def test_known_lease_bugs_and_their_messages_match() -> None:
     assert {bug.source for bug in LEASE_BUGS} == set(BUGS)

@@ -1,4 +1,4 @@
-"""The commands that a report offers, and that a shell reads them as meant."""
+"""The commands that a report suggests, and their shell quoting."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from lockdoctor.remediation.revoke_options import SelectionFlags
 from tests.support.factories.report_examples import a_deadlock, an_eternal_lock, leaked_sessions
 from tests.support.factories.reports import a_finding, a_key, a_lock, a_lock_report, a_verdict
 
-LOOK = "etcdctl lease timetolive --keys 32698f1c0a1b2c3d"
+INSPECT = "etcdctl lease timetolive --keys 32698f1c0a1b2c3d"
 
 
 def _lines(finding: Finding) -> list[str]:
@@ -33,33 +33,30 @@ REVOKE = "lockdoctor revoke"
 NAME = a_lock().name.decode()
 
 
-def test_a_leak_is_looked_at_and_then_ended() -> None:
-    """The treatment comes second; what made the verdict goes with it."""
+def test_leak_suggests_inspecting_then_revoking() -> None:
     leak = a_lock_report()
     limited = replace(leak, max_hold_s=90.0)
     suspected = a_lock_report(None, a_verdict(VerdictKind.SUSPECTED_LEAK))
 
-    assert _lines(a_finding(leak)) == [LOOK, f"{REVOKE} {NAME}"]
+    assert _lines(a_finding(leak)) == [INSPECT, f"{REVOKE} {NAME}"]
     assert _lines(a_finding(limited))[1] == f"{REVOKE} {NAME} --max-hold 90s"
     assert _lines(a_finding(suspected))[1] == f"{REVOKE} {NAME}"
     assert [step.is_revoke for step in steps(a_finding(leak))] == [False, True]
 
 
-def test_a_key_without_a_lease_is_named_by_its_key() -> None:
-    """There is no lease to revoke; a key that begins with a dash is no flag."""
+def test_leaseless_key_is_selected_with_lock_key() -> None:
     assert _lines(a_finding(an_eternal_lock(b"-it's"))) == [
         """etcdctl get -w json -- '-it'"'"'s'""",
         f"""{REVOKE} --lock-key '-it'"'"'s'""",
     ]
 
 
-def test_a_key_that_no_shell_can_carry_is_written_in_hexadecimal() -> None:
-    """NUL ends an argument, so a shortened key would be deleted instead."""
+def test_key_with_nul_is_passed_in_hex() -> None:
+    """NUL terminates an argument, so a truncated key would be deleted instead."""
     assert _lines(a_finding(an_eternal_lock(b"a\x00b"))) == [f"{REVOKE} --lock-key-hex 610062"]
 
 
-def test_nothing_is_offered_that_deletes_what_may_be_data() -> None:
-    """Whatever was found of it: one looks at it, and no more."""
+def test_key_that_may_be_data_gets_no_revoke_command() -> None:
     bare = a_key(b"data", lease_id=0)
     for key in (bare, a_key(b"data")):
         own = a_lock(b"data", holder=key, kind=Kind.UNKNOWN, recipe=Recipe.LEASED_KEY)
@@ -69,14 +66,14 @@ def test_nothing_is_offered_that_deletes_what_may_be_data() -> None:
                 report = a_lock_report(lock, a_verdict(kind, lock=lock))
                 (line,) = _lines(a_finding(report))
 
-                look = (
+                inspect_prefix = (
                     "etcdctl get -w json --" if key is bare else "etcdctl lease timetolive --keys"
                 )
-                assert line.startswith(look)
+                assert line.startswith(inspect_prefix)
 
 
-def test_a_kind_that_was_stated_is_stated_again() -> None:
-    """Or the plan would not know the key as a lock's."""
+def test_configured_kind_is_repeated_in_the_revoke_command() -> None:
+    """Without --kind, `revoke` would not recognize the key as a lock."""
     lock = a_lock(b"x", holder=a_key(b"x"), recipe=Recipe.SINGLE_KEY, basis=Basis.POLICY)
 
     assert _lines(a_finding(a_lock_report(lock, a_verdict(lock=lock))))[-1] == (
@@ -85,29 +82,26 @@ def test_a_kind_that_was_stated_is_stated_again() -> None:
 
 
 @pytest.mark.parametrize("prefix", [b"", b"/a b/", b"-x", b"a\x00", b"\xff"])
-def test_lockdoctor_takes_what_is_offered(prefix: bytes) -> None:
-    """Its own parser knows every option, and reads the same bytes again."""
+def test_suggested_commands_parse(prefix: bytes) -> None:
     for lock in (a_lock_report(prefix=prefix), an_eternal_lock(b"-it's"), an_eternal_lock(b"\x00")):
         *_, line = _lines(a_finding(lock))
-        if "$'" not in line:  # what only a shell takes apart
+        if "$'" not in line:  # shlex cannot parse ANSI-C quoting
             assert callable(main._parse(shlex.split(line)[1:]))
 
 
 @pytest.mark.parametrize(
     "kind", [VerdictKind.BLOCKED_QUEUE, VerdictKind.LATE_RENEWAL, VerdictKind.LONG_TTL]
 )
-def test_nobody_at_work_is_revoked(kind: VerdictKind) -> None:
-    """Where the holder may be at work, or a waiter is meant, one only looks at the holder."""
+def test_possibly_active_holder_gets_no_revoke_command(kind: VerdictKind) -> None:
     lock = a_lock(waiters=1)
     verdict = a_verdict(
         kind, lock=lock, key=lock.waiters[0].key, leases=(lock.waiters[0].lease_id,)
     )
 
-    assert _lines(a_finding(a_lock_report(lock, verdict))) == [LOOK]
+    assert _lines(a_finding(a_lock_report(lock, verdict))) == [INSPECT]
 
 
-def test_a_deadlock_is_ended_where_it_does_least_harm() -> None:
-    """Its sessions are looked at and one is ended; a holder stuck behind it is only looked at."""
+def test_deadlock_suggests_revoking_only_the_least_harmful_session() -> None:
     deadlock, stuck = a_deadlock().located_findings
 
     assert _lines(deadlock) == [
@@ -118,8 +112,8 @@ def test_a_deadlock_is_ended_where_it_does_least_harm() -> None:
     assert _lines(stuck) == ["etcdctl lease timetolive --keys 00000000000000b3"]
 
 
-def test_a_negative_lease_is_no_flag() -> None:
-    """A client may choose any 64-bit ID; etcdctl would take its minus sign for a flag."""
+def test_negative_lease_id_follows_a_double_dash() -> None:
+    """A client may choose any 64-bit ID, and etcdctl would parse its minus sign as a flag."""
     lock = a_lock(holder=a_key(lease_id=-5))
 
     assert _lines(a_finding(a_lock_report(lock))) == [
@@ -132,18 +126,18 @@ def test_a_negative_lease_is_no_flag() -> None:
 
 
 @pytest.mark.parametrize("kind", [VerdictKind.LEAKED_SESSION, VerdictKind.SESSION_PILE_UP])
-def test_sessions_are_counted(kind: VerdictKind) -> None:
-    """They are known to have no keys; and none is revoked: pooled sessions stand among them."""
+def test_session_leak_suggests_only_counting_leases(kind: VerdictKind) -> None:
+    """Some of the keyless leases may belong to a healthy pool."""
     verdict = replace(leaked_sessions(40), kind=kind)
 
     assert _lines(Finding(verdict, None)) == ["etcdctl lease list | head -n 1"]
 
 
-def test_a_revoke_keeps_the_users_flags_but_always_asks() -> None:
-    given = UserFlags(("--cluster", "lab"), limits=("--max-hold", "5m"))
+def test_revoke_command_keeps_user_flags_but_drops_yes() -> None:
+    user_flags = UserFlags(("--cluster", "lab"), limits=("--max-hold", "5m"))
     flags = {"--how": "quarantine", "--dry-run": True, "--yes": True}
 
-    assert revoke_command(given, [b"job"], flags) == (
+    assert revoke_command(user_flags, [b"job"], flags) == (
         f"{REVOKE} job --max-hold 5m --how quarantine --dry-run --cluster lab"
     )
 
@@ -152,7 +146,7 @@ def test_a_revoke_keeps_the_users_flags_but_always_asks() -> None:
     ("count", "flags", "expected"),
     [(10, {}, ""), (32, {}, " --max 32"), (32, {"--max": 5}, " --max 5")],
 )
-def test_a_revoke_plans_all_that_it_promises_within_the_users_limit(count, flags, expected) -> None:
+def test_revoke_command_raises_max_unless_the_user_set_it(count, flags, expected) -> None:
     line = revoke_command(NO_USER_FLAGS, flags=flags, prefixes=[b"/a/"], count=count)
 
     assert line == f"{REVOKE} --prefix /a/{expected}"
@@ -167,20 +161,18 @@ def test_a_revoke_plans_all_that_it_promises_within_the_users_limit(count, flags
         ("# no command", "# no command"),
     ],
 )
-def test_a_command_reaches_the_same_cluster(line: str, completed: str) -> None:
-    """With the flags that this run was given; without any it stays as it is."""
-    given = UserFlags(("--config", "my file"), ("--endpoints", "a:1,b:2"))
+def test_command_is_completed_with_connection_flags(line: str, completed: str) -> None:
+    user_flags = UserFlags(("--config", "my file"), ("--endpoints", "a:1,b:2"))
 
-    assert complete(line, given) == completed
+    assert complete(line, user_flags) == completed
     assert complete(line, NO_USER_FLAGS) == line
 
 
-def test_every_command_of_a_finding_is_completed() -> None:
-    """Those of etcdctl, too."""
-    given = UserFlags(("--cluster", "lab"), ("--endpoints", "a:1"))
-    lines = [line for step in steps(a_finding(a_lock_report()), given) for line in step.lines]
+def test_every_command_of_a_finding_gets_connection_flags() -> None:
+    user_flags = UserFlags(("--cluster", "lab"), ("--endpoints", "a:1"))
+    lines = [line for step in steps(a_finding(a_lock_report()), user_flags) for line in step.lines]
 
     assert lines == [
-        f"ETCDCTL_ENDPOINTS=a:1 {LOOK}",
+        f"ETCDCTL_ENDPOINTS=a:1 {INSPECT}",
         f"{REVOKE} {NAME} --cluster lab",
     ]

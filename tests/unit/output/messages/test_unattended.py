@@ -1,4 +1,4 @@
-"""What a check treated, in every form of its result."""
+"""How each output format of `check` reports unattended remediation."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ DONE = UnattendedResult(
 )
 
 
-def shown(
+def render(
     write: Callable[[AnyCheckResult, TextIO], None], unattended: UnattendedResult | None
 ) -> str:
     out = io.StringIO()
@@ -52,40 +52,38 @@ def checkup(unattended: UnattendedResult | None) -> CheckResult:
 
 
 def document(unattended: UnattendedResult | None) -> Any:
-    found = json.loads(shown(write_check_json, unattended))
-    Draft202012Validator(SCHEMA).validate(found)
-    return found["check"]["treatment"]
+    parsed = json.loads(render(write_check_json, unattended))
+    Draft202012Validator(SCHEMA).validate(parsed)
+    return parsed["check"]["treatment"]
 
 
-def test_the_status_is_that_before_the_treatment() -> None:
-    """Freed or not, and whatever failed: the leak was there."""
+def test_remediation_does_not_change_the_check_status() -> None:
     failed = UnattendedResult(failure="the disk is full")
 
-    assert {checkup(each).health for each in (None, DONE, failed)} == {Health.CRITICAL}
+    assert {checkup(result).health for result in (None, DONE, failed)} == {Health.CRITICAL}
 
 
 @pytest.mark.parametrize(
     ("unattended", "count"), [(DONE, 1), (UnattendedResult(failure="the disk is full"), 0)]
 )
-def test_the_status_line_counts_it(unattended: UnattendedResult, count: int) -> None:
-    """In the summary and in the numbers; tests/golden/approved has the sentences."""
-    line, *_ = shown(write_nagios, unattended).splitlines()
+def test_nagios_summary_and_perfdata_count_remediations(
+    unattended: UnattendedResult, count: int
+) -> None:
+    line, *_ = render(write_nagios, unattended).splitlines()
 
     assert f" treated={count};;;0 " in line
     assert next(unattended_summary(unattended)) in line
 
 
-def test_the_table_tells_it_among_the_notes() -> None:
-    """Below what was examined."""
+def test_table_mentions_remediation_only_with_treat() -> None:
     output = partial(write_check, width=100, color=False)
 
-    assert "--treat /my-lock/orders: " in shown(output, DONE)
-    assert "--treat" not in shown(output, None)
+    assert "--treat /my-lock/orders: " in render(output, DONE)
+    assert "--treat" not in render(output, None)
 
 
-def test_the_document_tells_it() -> None:
-    """By lock, with the entry of the journal; null where nobody asked."""
-    found = document(DONE)
+def test_json_lists_remediated_and_skipped_locks() -> None:
+    section = document(DONE)
 
     assert document(None) is None
     assert document(UnattendedResult()) == {
@@ -94,35 +92,37 @@ def test_the_document_tells_it() -> None:
         "spared": [],
         "failure": None,
     }
-    assert (found["count"], found["failure"]) == (1, None)
-    (treated,) = found["treated"]
+    assert (section["count"], section["failure"]) == (1, None)
+    (treated,) = section["treated"]
     assert (treated["action"], treated["result"]) == ("release", "done")
     assert (treated["lease"], treated["entry"]) == ("32698f1c0a1b2c3d", "5f0c1a2b3c4d")
     assert [lock["lock"] for lock in treated["locks"]] == ["/my-lock/orders"]
-    assert [each["lock"] for each in found["spared"]] == ["/my-lock/reports", "/my-lock/mail"]
+    assert [skipped["lock"] for skipped in section["spared"]] == [
+        "/my-lock/reports",
+        "/my-lock/mail",
+    ]
 
 
-def test_the_gauges_count_by_outcome() -> None:
-    """Each outcome, so that an alert on one is resolved; none where nobody asked."""
-    page = shown(partial(write_prometheus, labels={}), DONE)
+def test_gauges_cover_every_result_and_are_absent_without_treat() -> None:
+    """Zero values are exported so that an alert on a result can resolve."""
+    page = render(partial(write_prometheus, labels={}), DONE)
 
     assert 'lockdoctor_treated{result="done"} 1.0\n' in page
     assert 'lockdoctor_treated{result="unknown"} 0.0\n' in page
     assert "lockdoctor_treatment_failed 0.0\n" in page
-    assert "treat" not in shown(partial(write_prometheus, labels={}), None)
+    assert "treat" not in render(partial(write_prometheus, labels={}), None)
 
 
 @pytest.mark.parametrize("raw", [raw for raw in HOSTILE if raw])
-def test_no_name_breaks_out(raw: bytes) -> None:
-    """Neither into perfdata nor onto the terminal."""
+def test_hostile_names_cannot_inject_perfdata_or_control_characters(raw: bytes) -> None:
     target = a_target(approved_holds=(an_approved_hold(raw),))
-    told = UnattendedResult(
+    result = UnattendedResult(
         treated=(a_treated(Result.FAILED, target, failure="no \x1b|"),),
         refused=(a_refusal(lock=raw),),
         failure="a\n|b",
     )
 
-    for line in shown(write_nagios, told).splitlines()[1:]:
+    for line in render(write_nagios, result).splitlines()[1:]:
         assert "|" not in line
         assert line.isprintable()
-    assert document(told)["count"] == 0
+    assert document(result)["count"] == 0

@@ -1,4 +1,4 @@
-"""Why something was not judged: every reason has words, and a line says all of one reason."""
+"""Messages that explain undetermined verdicts, one line per reason."""
 
 from __future__ import annotations
 
@@ -31,13 +31,11 @@ def undetermined(name: bytes, window_s: int = 1206) -> LockReport:
     return a_lock_report(lock, long, verdict)
 
 
-def test_every_reason_has_words() -> None:
-    """The list is closed: a new reason without a clause fails here."""
+def test_every_reason_has_a_message() -> None:
     assert set(REASONS) == set(UndeterminedReason)
 
 
-def test_the_reason_is_that_of_the_undetermined_verdict() -> None:
-    """A long TTL is another verdict on the lock, and no reason."""
+def test_reason_comes_from_the_undetermined_verdict_only() -> None:
     (group,) = a_report(undetermined(b"/a")).undetermined_groups
 
     assert group.reason is UndeterminedReason.NO_RENEWAL_SEEN
@@ -47,8 +45,7 @@ def test_the_reason_is_that_of_the_undetermined_verdict() -> None:
     assert text.endswith("Run a later check.")
 
 
-def test_many_locks_of_one_reason_are_one_line() -> None:
-    """Two are named, and the window suffices for all."""
+def test_locks_with_one_reason_share_a_line_and_the_longest_window() -> None:
     report = a_report(*(undetermined(b"/l%d" % n, 10 + n) for n in range(5)))
     (group,) = report.undetermined_groups
 
@@ -57,8 +54,7 @@ def test_many_locks_of_one_reason_are_one_line() -> None:
     assert "--window 14s" in text
 
 
-def test_another_verdict_has_no_reason() -> None:
-    """Only what is undetermined is listed."""
+def test_other_verdicts_form_no_undetermined_group() -> None:
     assert (
         a_report(
             a_lock_report(None, replace(a_verdict(), undetermined_reason=None))

@@ -1,4 +1,4 @@
-"""What a scan shows on a terminal while it watches."""
+"""The live view that a scan shows on a terminal while it samples."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from tests.support.factories.reports import a_lock, a_lock_report, a_report
 
 
 @pytest.mark.parametrize("height", [6, 12, 50])
-def test_the_live_view_fits_the_terminal(height: int) -> None:
-    """Lines that scroll away could not be redrawn."""
+def test_live_view_fits_the_terminal(height: int) -> None:
+    """Lines that scroll off the screen cannot be redrawn."""
     quiet = [a_lock_report(a_lock(b"/my-lock/%02d" % n)) for n in range(40)]
     stuck = a_lock_report(a_lock(b"/my-lock/stuck", waiters=3))
     terminal = io.TextIOWrapper(io.BytesIO(), encoding="ascii")
@@ -28,7 +28,7 @@ def test_the_live_view_fits_the_terminal(height: int) -> None:
     assert view.isascii()
 
 
-def test_the_live_view_is_the_table_of_the_final_screen() -> None:
+def test_live_view_matches_the_final_table() -> None:
     report = a_report(a_lock_report())
     view = live_view(
         report, io.TextIOWrapper(io.BytesIO(), "utf-8"), width=80, height=24, color=False
@@ -37,8 +37,9 @@ def test_the_live_view_is_the_table_of_the_final_screen() -> None:
     assert page(scan_parts(report)).startswith(view)
 
 
-def test_the_preview_stands_above_the_progress(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It is erased with it."""
+def test_preview_is_drawn_above_the_progress_bar_and_erased_with_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setenv("TERM", "xterm")
     err = io.StringIO()
     with progress(

@@ -1,4 +1,4 @@
-"""The screen of `scan --details`, on small and large terminals."""
+"""The output of `scan --details` at different terminal widths."""
 
 from __future__ import annotations
 
@@ -41,8 +41,8 @@ def render(report: Report, width: int = 160, *, color: bool = False) -> str:
 
 
 @pytest.mark.parametrize("width", [40, 80, 100, 131, 132, 160, 250])
-def test_no_line_is_wider_than_the_terminal(width: int) -> None:
-    """Only a command line to copy may be longer, since it must not be broken."""
+def test_only_command_lines_exceed_the_terminal_width(width: int) -> None:
+    """Commands are never wrapped, so that they can be copied."""
     lines = (render(everything(), width) + render(a_deadlock(), width)).splitlines()
 
     assert [
@@ -52,19 +52,17 @@ def test_no_line_is_wider_than_the_terminal(width: int) -> None:
     ] == []
 
 
-def test_colour_adds_nothing_but_colour() -> None:
-    """Without the escape sequences the text is the same, so nothing depends on them."""
-    coloured = render(everything(), 80, color=True)
+def test_color_adds_only_escape_sequences() -> None:
+    colored = render(everything(), 80, color=True)
 
-    assert "\x1b[" in coloured
+    assert "\x1b[" in colored
     stripped = "\n".join(
-        line.rstrip() for line in re.sub(r"\x1b\[[0-9;]*m", "", coloured).splitlines()
+        line.rstrip() for line in re.sub(r"\x1b\[[0-9;]*m", "", colored).splitlines()
     )
     assert stripped + "\n" == render(everything(), 80)
 
 
-def test_neither_the_terminal_nor_its_variables_are_asked(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The caller says width and colour; a dumb terminal or FORCE_COLOR changes nothing."""
+def test_rendering_ignores_terminal_environment_variables(monkeypatch: pytest.MonkeyPatch) -> None:
     before = render(everything(), 160)
     for name, value in (("TERM", "dumb"), ("FORCE_COLOR", "1"), ("COLUMNS", "20")):
         monkeypatch.setenv(name, value)
@@ -74,8 +72,7 @@ def test_neither_the_terminal_nor_its_variables_are_asked(monkeypatch: pytest.Mo
 
 @pytest.mark.parametrize("width", [80, 160])
 @pytest.mark.parametrize("name", HOSTILE)
-def test_hostile_names_stay_text(name: bytes, width: int) -> None:
-    """No name brings a control character or a colour along, or makes the report long."""
+def test_hostile_names_are_escaped_and_bounded_in_length(name: bytes, width: int) -> None:
     for report in (a_report(a_leak(b"/my-lock/" + name)), a_deadlock(name, b"/my-lock/" + name)):
         text = render(report, width)
 
@@ -85,12 +82,11 @@ def test_hostile_names_stay_text(name: bytes, width: int) -> None:
 
 
 @pytest.mark.parametrize("what", [b"[red]", b"[/]", b"[link=x]", b":smiley:"])
-def test_names_are_no_markup(what: bytes) -> None:
-    """Brackets and colons are printed as they are."""
+def test_markup_in_names_is_printed_literally(what: bytes) -> None:
     assert what.decode() in render(a_report(a_leak(b"/my-lock/" + what)))
 
 
-def test_of_many_locks_the_worst_get_their_evidence_and_the_rest_are_counted() -> None:
+def test_large_report_details_the_worst_locks_and_counts_the_rest() -> None:
     fine = [a_healthy_lock(b"/my-lock/%04d" % n, lease_id=n + 1) for n in range(200)]
     text = render(a_report(a_proven_leak(), *fine, an_undetermined_lock()), 80)
 
@@ -98,8 +94,7 @@ def test_of_many_locks_the_worst_get_their_evidence_and_the_rest_are_counted() -
     assert "… and 182 more locks; --all lists them" in text
 
 
-def test_a_stream_that_lacks_characters_gets_escapes() -> None:
-    """An ASCII terminal ends no report with an error."""
+def test_ascii_stream_gets_escapes_for_other_characters() -> None:
     raw = io.BytesIO()
     out = io.TextIOWrapper(raw, encoding="ascii")
 
@@ -117,7 +112,7 @@ def test_each_sample_is_listed_with_its_time() -> None:
     )
 
 
-def test_a_single_sample_claims_no_age_and_no_history() -> None:
+def test_single_sample_shows_no_age_or_history() -> None:
     lock = a_lock_report(age=HoldAge(at_least_s=0.0), trace=a_trace((0.0, 44)))
     heading, row, *_ = render(a_report(lock, window_s=0.0, watched_s=0.01), 80).splitlines()
 
@@ -125,7 +120,7 @@ def test_a_single_sample_claims_no_age_and_no_history() -> None:
     assert "HISTORY" not in heading
 
 
-def test_a_verdict_on_a_waiter_names_it() -> None:
+def test_verdict_on_a_waiter_names_the_waiter() -> None:
     lock = a_lock(waiters=1)
     verdict = a_verdict(VerdictKind.BLOCKED_QUEUE, lock=lock, key=lock.waiters[0].key)
 
@@ -133,15 +128,14 @@ def test_a_verdict_on_a_waiter_names_it() -> None:
     assert "Waiter:" not in render(a_report(a_lock_report(lock)))
 
 
-def test_a_lock_whose_lease_ended_has_no_lease_or_ttl_in_the_table() -> None:
+def test_lock_with_expired_lease_shows_no_lease_or_ttl() -> None:
     lock = replace(a_freed_lock(), is_released=True)
 
     assert render(a_report(lock), 80).splitlines()[1].split()[1:4] == ["expiring", "-", "-"]
 
 
-def test_a_cycle_of_many_is_cut() -> None:
-    """Eight parties are drawn, the rest is counted; two sessions of one client share a place."""
-    circle = WaitCycle(
+def test_long_wait_cycle_is_truncated_to_eight_sessions() -> None:
+    cycle = WaitCycle(
         tuple(
             CycleEdge(LeaseId(n + 1), b"/l/%d" % n, LeaseId(n + 100), is_holder=n > 0)
             for n in range(12)
@@ -149,7 +143,7 @@ def test_a_cycle_of_many_is_cut() -> None:
         12,
         0.0,
     )
-    verdict = a_verdict(VerdictKind.DEADLOCK, evidence=(circle,))
+    verdict = a_verdict(VerdictKind.DEADLOCK, evidence=(cycle,))
     text = render(a_report(a_lock_report(None, verdict)), 80)
 
     assert text.count("  waits for /l/") == 8

@@ -48,7 +48,7 @@ SUSPECTED, HEALTHY = VerdictKind.SUSPECTED_LEAK, VerdictKind.HEALTHY
         (VerdictKind.UNDETERMINED, Waiters(1, 0), Kind.ELECTION, "unknown"),
     ],
 )
-def test_status_words(verdict, evidence, kind, word):
+def test_verdict_evidence_and_kind_determine_the_status(verdict, evidence, kind, word):
     assert verdict_status(a_verdict(verdict, evidence=(evidence,)), kind) == word
     assert verdict in STATUS_KINDS[word]
 
@@ -68,7 +68,7 @@ def test_kinds_are_counted_separately():
     assert kinds_text(count_kinds(report)) == "1 lock, 2 elections, 1 registration"
 
 
-def test_the_value_of_a_lock_is_not_printed_but_a_leader_is_named():
+def test_lock_value_is_hidden_but_leader_name_is_shown():
     key = a_key(value=b"s3cret")
 
     assert not holder_name(a_lock(holder=key))
@@ -81,7 +81,7 @@ def test_the_value_of_a_lock_is_not_printed_but_a_leader_is_named():
 
 
 def equivalent(names):
-    """Return healthy locks as analysis does: one report that stands for all of them."""
+    """Return one report that stands for all these healthy locks, as the analysis groups them."""
     first, *others = sorted(names)
     alike = [a_lock(name) for name in others]
     return replace(a_healthy_lock(first), alike=alike)
@@ -157,7 +157,7 @@ def test_hostile_and_wide_names_keep_the_columns_aligned(width, encoding):
         (70, "HISTORY,HELD,WAITERS", "…1b2c3d", False),
     ],
 )
-def test_a_narrow_screen_gives_up_detail_in_order(width, columns, lease, is_name_whole):
+def test_narrow_terminal_drops_detail_in_order(width, columns, lease, is_name_whole):
     name = "/my-lock/orders-archive"
     trace = a_trace(*((float(at), 59 - at % 20) for at in range(42)))
     heading, row = table(a_report(a_lock_report(a_lock(name.encode()), trace=trace)), width)

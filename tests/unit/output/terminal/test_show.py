@@ -1,4 +1,4 @@
-"""The page of one lock or lease, on a terminal and as files."""
+"""The output of `show` for one lock or lease, as text and as SVG."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def test_show_fits_32_lines(name: str) -> None:
     assert max(map(len, lines)) <= 80
 
 
-def test_a_lock_without_a_holder() -> None:
+def test_lock_without_a_holder_shows_none() -> None:
     lock = replace(a_lock(), holder=None, waiters=())
 
     assert "Holder:   none" in page(a_report(a_lock_report(lock, age=None)))
@@ -59,7 +59,8 @@ def test_a_keyless_lease_is_shown_as_a_lease() -> None:
     assert text.startswith("Lease:    0000000000000051  TTL 56/60s, no keys")
 
 
-def test_other_keys_on_the_lease_are_counted_since_a_revoke_deletes_them() -> None:
+def test_other_keys_on_the_lease_are_counted() -> None:
+    """They matter because a revoke deletes them too."""
     keys = (b"/data/a", b"/data/b", a_key().key)
     trace = a_trace(samples=[an_observation(attached_keys=keys)])
 
@@ -67,7 +68,7 @@ def test_other_keys_on_the_lease_are_counted_since_a_revoke_deletes_them() -> No
     assert "no other keys" in page(a_report(a_lock_report()), details=False)
 
 
-def test_a_leader_is_only_known_to_be_kept_alive() -> None:
+def test_leader_is_described_only_as_kept_alive() -> None:
     lock = an_election()
     lock = replace(lock, verdicts=(lock.verdict.with_evidence(Renewed(2, 42.0, 20.0)),))
     text = page(a_report(lock), 200, details=False)
@@ -76,8 +77,7 @@ def test_a_leader_is_only_known_to_be_kept_alive() -> None:
     assert "`progress`" in text
 
 
-def test_what_clients_wrote_is_shown_and_escaped() -> None:
-    """A candidate, and a name that would like to be more than text."""
+def test_candidate_is_shown_and_hostile_name_is_escaped() -> None:
     key = a_key(EVIL + b"/%x" % HOLDER, value=b"node-a")
     lock = a_lock(EVIL, holder=key, recipe=Recipe.GO_ELECTION)
     report = a_report(a_lock_report(replace(lock, kind=Kind.ELECTION)))
@@ -96,15 +96,16 @@ def test_what_clients_wrote_is_shown_and_escaped() -> None:
         (frozenset(), "lease granted at"),
     ],
 )
-def test_what_the_ids_of_leases_tell(members: frozenset[int], said: str | None) -> None:
-    """By which member, where one fits; nothing where none can have given it."""
+def test_granting_member_is_shown_when_the_lease_id_matches_one(
+    members: frozenset[int], said: str | None
+) -> None:
     report = a_report(a_leak(waiters=0))
     text = " ".join(page(replace(report, cluster=replace(report.cluster, members=members))).split())
 
     assert (said in text) if said else ("lease granted" not in text)
 
 
-def test_a_long_queue_is_cut_unless_details_are_asked_for() -> None:
+def test_long_queue_is_truncated_without_details() -> None:
     report = a_report(a_lock_report(a_lock(waiters=9)))
 
     assert "(4 more;" in page(report, details=False)
@@ -121,8 +122,7 @@ def test_a_single_sample_is_charted_with_those_of_earlier_runs() -> None:
     assert "┤" not in shown((0.0, 55))
 
 
-def test_what_is_the_same_of_several_clients_is_written_once() -> None:
-    """The leases of a queue were mostly granted by one member."""
+def test_facts_shared_by_several_leases_are_printed_once() -> None:
     waiters = tuple(a_key(lease_id=HOLDER + n, create_revision=10 + n) for n in (1, 2))
     lock = replace(a_lock(), waiters=waiters)
     text = " ".join(page(a_report(a_lock_report(lock))).split())
@@ -132,8 +132,7 @@ def test_what_is_the_same_of_several_clients_is_written_once() -> None:
 
 
 @pytest.mark.parametrize("evil", [EVIL, b"</text><script>alert(1)</script>", b"\xff\x00\x07"])
-def test_the_drawing_fetches_nothing_and_holds_text_only(evil: bytes) -> None:
-    """Whatever a key is called: no script, no address, and well-formed."""
+def test_svg_is_well_formed_without_scripts_or_external_resources(evil: bytes) -> None:
     lock = a_lock(evil, holder=a_key(evil + b"/%x" % HOLDER))
     report = a_report(a_lock_report(lock))
 
@@ -141,11 +140,10 @@ def test_the_drawing_fetches_nothing_and_holds_text_only(evil: bytes) -> None:
 
     assert "<script" not in drawn
     assert not re.search(r"(src|href)\s*=|@import|url\((?!#)", drawn)
-    ET.fromstring(drawn)  # noqa: S314  # it is ours
+    ET.fromstring(drawn)  # noqa: S314  # our own output
 
 
-def test_what_is_usual_for_the_lock_stands_beside_this_hold() -> None:
-    """Bounds for the earlier holds, and for this one."""
+def test_hold_age_is_shown_next_to_previous_holds() -> None:
     usual = UsualHold(
         holds=212, shortest_at_least_s=2.0, longest_at_least_s=38.0, longest_at_most_s=39.2
     )

@@ -1,4 +1,4 @@
-"""The screen of a scan: what it may claim, which steps it offers, and that it fits."""
+"""The scan summary: its messages, its suggested next steps and its size."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ from tests.support.factories.report_examples import (
 from tests.support.factories.reports import a_lock_report, a_report, a_session, a_verdict
 
 REPORTS = {**HEADLINES, "everything": everything(), "hostile": a_deadlock(*HOSTILE[:2])}
-GIVEN = UserFlags(("--endpoints", "a:1"), limits=("--max-hold", "2m"), prefixes=("/my-lock/",))
+USER_FLAGS = UserFlags(("--endpoints", "a:1"), limits=("--max-hold", "2m"), prefixes=("/my-lock/",))
 
 
 def render(report, width=80, **view):
@@ -62,7 +62,7 @@ def suspect(*evidence):
 
 
 @pytest.mark.parametrize("name", incidents.SCANS)
-def test_a_usual_scan_fits_80x24_with_its_prompt(name):
+def test_typical_scan_fits_80x24_with_the_prompt(name):
     lines = incidents.SCANS[name](80).splitlines()
 
     assert lines[0].startswith("LOCK ")
@@ -72,8 +72,8 @@ def test_a_usual_scan_fits_80x24_with_its_prompt(name):
 
 @pytest.mark.parametrize("width", [40, 80, 160])
 @pytest.mark.parametrize("name", REPORTS)
-def test_commands_are_printed_whole(name, width):
-    report = replace(REPORTS[name], given=GIVEN)
+def test_commands_are_never_wrapped(name, width):
+    report = replace(REPORTS[name], given=USER_FLAGS)
     lines = render(report, width)
 
     assert len(commands(report)) <= MAX_STEPS
@@ -83,13 +83,13 @@ def test_commands_are_printed_whole(name, width):
 
 @pytest.mark.parametrize("name", [*HEADLINES, "everything"])
 def test_commands_parse_as_printed(name):
-    for command in commands(replace(REPORTS[name], given=GIVEN)):
+    for command in commands(replace(REPORTS[name], given=USER_FLAGS)):
         filled = re.sub(r"<longest[^>]*>", "5m", command)
         assert callable(main._parse(shlex.split(filled)[1:]))
 
 
 @pytest.mark.parametrize("name", HOSTILE)
-def test_hostile_names_stay_text(name):
+def test_hostile_names_are_escaped_and_bounded_in_length(name):
     for report in (a_report(a_leak(name)), a_report(a_healthy_lock(name)), a_deadlock(name, b"x")):
         lines = render(report)
 
@@ -110,7 +110,7 @@ def test_ok_needs_evidence_for_every_lock():
     assert labels(a_report()) == []
 
 
-def test_a_suspect_that_check_does_not_warn_about_yet_is_named_and_not_ok():
+def test_suspect_below_the_warning_threshold_gets_a_note_instead_of_ok():
     (lock,) = suspect().lock_groups
     young = replace(lock, verdicts=(replace(lock.verdict, severity=Severity.OK),))
     (message,) = report_messages(a_report(young, a_healthy_lock()))
@@ -127,7 +127,7 @@ def test_a_leader_is_not_called_healthy(others):
     assert "healthy" not in message.text
 
 
-def test_never_released_is_not_said_of_a_lock_with_earlier_holds():
+def test_lock_with_previous_holds_is_not_called_never_released():
     earlier = EarlierHolds(5, 0, (), 7, 140, 200, None, 40.0, None)
     first, later = suspect(), suspect(earlier)
 
@@ -150,7 +150,7 @@ def test_counts_after_a_gap_in_the_watch_are_lower_bounds():
 
 
 @pytest.mark.parametrize("names", [(b"/l/a", b"/l/b"), (b"/l/revoke-cert-1", b"/l/revoke-cert-2")])
-def test_steps_do_not_depend_on_what_a_lock_is_called(names):
+def test_steps_do_not_depend_on_the_lock_name(names):
     report = a_deadlock(*names)
     (lock, *_) = report.lock_groups
     no_way_out = replace(
@@ -164,7 +164,7 @@ def test_steps_do_not_depend_on_what_a_lock_is_called(names):
     assert not any(step.is_revoke for step in next_steps(a_report(no_way_out)))
 
 
-def test_no_step_finds_what_the_report_has_named():
+def test_find_the_holder_is_omitted_when_the_holder_is_known():
     address = KeptAliveFrom("10.0.0.7:41234", 2, 20.0, 1, 1)
     code = LeakingCode("main.go", 19, "saveOrder", "session-not-closed", 1, 23, "defer s.Close()")
 
@@ -178,7 +178,7 @@ def test_a_holder_that_waits_for_another_lock_is_not_offered_for_release():
     assert not any(step.is_revoke for step in next_steps(suspect(HolderWaits(b"/other"))))
 
 
-def test_a_queue_blocked_for_long_offers_the_config_lines_in_the_file_in_use():
+def test_long_blocked_queue_suggests_a_snippet_for_the_active_config_file():
     (lock,) = suspect().lock_groups
     blocked = a_verdict(VerdictKind.BLOCKED_QUEUE, lock=lock.lock, evidence=(KeptOut(900),))
     lock = replace(lock, verdicts=(blocked, replace(lock.verdict, severity=Severity.OK)))
@@ -189,12 +189,12 @@ def test_a_queue_blocked_for_long_offers_the_config_lines_in_the_file_in_use():
     assert 'name = "/my-lock/"' in config.snippet
 
 
-def test_a_confirmed_leak_is_not_offered_a_way_to_silence_it():
+def test_confirmed_leak_gets_no_snippet_to_silence_it():
     assert not any(step.snippet for step in next_steps(a_report(a_proven_leak())))
 
 
-def test_the_flags_of_the_run_are_repeated():
-    assert commands(a_report(an_undetermined_lock(), given=GIVEN)) == [
+def test_suggested_scan_repeats_the_users_flags():
+    assert commands(a_report(an_undetermined_lock(), given=USER_FLAGS)) == [
         "lockdoctor scan /my-lock/ --max-hold 2m --window 602s --endpoints a:1"
     ]
 
@@ -206,13 +206,13 @@ def test_a_mistyped_prefix_is_corrected():
 
 
 @pytest.mark.parametrize("past_runs", [None, 3])
-def test_a_wait_of_hours_is_proposed_only_without_a_history(past_runs):
+def test_hours_long_window_is_suggested_only_without_history(past_runs):
     (command,) = commands(a_report(an_undetermined_lock(1, needed_s=28803), past_runs=past_runs))
 
     assert ("--window" in command) is (past_runs is None)
 
 
-def test_one_slow_client_is_no_reason_to_wait():
+def test_one_long_ttl_among_healthy_locks_suggests_no_longer_window():
     assert not commands(a_report(a_healthy_lock(), an_undetermined_lock(needed_s=28803)))
 
 
@@ -222,7 +222,7 @@ def test_a_session_leak_does_not_hide_that_a_prefix_is_empty():
     assert "No key starts with '/my-lokc/'" in " ".join(render(report))
 
 
-def test_many_findings_fit_the_screen_and_all_lists_each():
+def test_many_findings_fit_the_screen_unless_all_is_set():
     report = a_report(*(a_leak(b"/my-lock/%d" % number) for number in range(60)))
 
     assert len(render(report)) < 24
@@ -230,7 +230,7 @@ def test_many_findings_fit_the_screen_and_all_lists_each():
 
 
 def test_several_leaks_are_released_by_one_command():
-    several = a_report(*[a_proven_leak()] * 12, given=GIVEN)
+    several = a_report(*[a_proven_leak()] * 12, given=USER_FLAGS)
 
     assert commands(several)[-1] == (
         "lockdoctor revoke --prefix /my-lock/ --max-hold 2m --max 12 --endpoints a:1"
@@ -244,7 +244,7 @@ def test_a_second_finding_on_a_lock_is_not_hidden_by_the_first():
 
 
 def test_locks_are_counted_without_comparing_them(monkeypatch):
-    """Searching for each of 100,000 locks among all of them would never end."""
+    """Pairwise comparison would be far too slow for 100,000 locks."""
     report = a_report(an_undetermined_lock(), an_undetermined_lock())
     monkeypatch.setattr(LockReport, "__eq__", lambda *_: pytest.fail("two locks were compared"))
 

@@ -1,4 +1,4 @@
-"""The TTL history: what is quoted was measured, and a gap never looks like a TTL of zero."""
+"""The TTL history reports only what was measured, and never draws a gap as a TTL of zero."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def kept_alive(every_s, *, ttl_s=60, step_s=1.0, for_s=45, phase_s=0.3):
     return ttl_history(a_trace(*samples, granted_ttl_s=ttl_s))
 
 
-def test_go_default_keepalive():
+def test_go_default_keepalive_shows_resets_20s_apart():
     history = kept_alive(20)
 
     assert (history.resets, history.interval_s) == (2, 20)
@@ -31,7 +31,7 @@ def test_go_default_keepalive():
 
 @settings(max_examples=60, deadline=None, derandomize=True)
 @given(st.floats(0.2, 25), st.floats(0.01, 0.99), st.sampled_from([1.0, 1.1, 2.0, 7.0, 21.0]))
-def test_a_quoted_interval_is_right_to_the_second_or_two(every_s, phase, step_s):
+def test_reported_interval_is_accurate_within_two_seconds(every_s, phase, step_s):
     history = kept_alive(every_s, step_s=step_s, for_s=60, phase_s=phase * every_s)
 
     assert history.interval_s is None or abs(history.interval_s - every_s) <= 1.5
@@ -67,7 +67,7 @@ def test_the_sparkline_is_a_sawtooth_without_gaps():
     assert sum(after > before for before, after in pairwise(heights)) == 2
 
 
-def test_a_gap_is_drawn_as_a_gap_and_the_lowest_ttl_as_a_bar():
+def test_gap_and_lowest_ttl_are_drawn_differently():
     sparse = ttl_history(a_trace((0.0, 59), (45.0, 58)))
     expiring = ttl_history(a_trace(*((float(at), 9 - at) for at in range(10)), granted_ttl_s=10))
 
@@ -76,7 +76,7 @@ def test_a_gap_is_drawn_as_a_gap_and_the_lowest_ttl_as_a_bar():
     assert sparkline(expiring)[-1] == ttl_chart(expiring, 80)[2][-1] == BARS[0]
 
 
-def test_an_answer_without_a_ttl_is_no_sample():
+def test_meaningless_ttl_is_not_a_sample():
     assert len(ttl_history(a_trace((0.0, 59), (1.0, 9_223_372_036))).samples) == 1
     assert ttl_history(a_trace((1.0, 9_223_372_036))) is None
 
