@@ -1,4 +1,4 @@
-"""Health checks that more than one test shows."""
+"""Check results and lock reports shared by several tests."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ LIMITS = MetricLimits(
 
 
 def a_checkup(*locks: LockReport, **fields: Any) -> CheckResult:
-    """The second check of a prefix, or what the fields say."""
+    """Build the result of a second check of a prefix; `fields` override the defaults."""
     return CheckResult(
         took_s=fields.pop("took_s", 0.1234),
         limits=fields.pop("limits", MetricLimits(warning={}, critical={})),
@@ -37,7 +37,7 @@ def a_checkup(*locks: LockReport, **fields: Any) -> CheckResult:
 
 
 def a_leak() -> LockReport:
-    """The lock of the story: held for hours, renewed, four wait."""
+    """Build a critical leak: held for hours, kept alive, with four waiters."""
     lock = a_lock(waiters=4)
     verdict = a_verdict(
         lock=lock,
@@ -54,18 +54,18 @@ def a_leak() -> LockReport:
 
 
 def a_suspect(name=b"/my-lock/", *, held_s=970.0, warns=False, waiters=0, gave_up=0):
-    """A lock that is kept alive and never released; with waiters, it has blocked for long."""
+    """Build a suspected leak, which is also a blocked queue if it has or had waiters."""
     lock, blocks = a_lock(name, waiters=waiters), bool(waiters or gave_up)
     queue = (Waiters(waiters, 4.0), GaveUpEarlier(gave_up)) if blocks else ()
     quiet = () if warns or blocks else (WarnsAfter(3600.0),)
-    facts = (Renewed(48, held_s, 21.0), NoHandOver(held_s), *queue, Held(held_s, None))
+    hold_evidence = (Renewed(48, held_s, 21.0), NoHandOver(held_s), *queue, Held(held_s, None))
     verdicts = [
         a_verdict(
             VerdictKind.SUSPECTED_LEAK,
             lock=lock,
             severity=Severity.WARNING if warns else Severity.OK,
             confidence=Confidence.POSSIBLE,
-            evidence=(*quiet, *facts),
+            evidence=(*quiet, *hold_evidence),
         )
     ]
     if blocks:
@@ -82,7 +82,7 @@ def a_suspect(name=b"/my-lock/", *, held_s=970.0, warns=False, waiters=0, gave_u
 
 
 def a_pile_up(pattern=b"/my-lock/job-*"):
-    """Held locks with ever new names."""
+    """Build a verdict on held locks that pile up under unique names."""
     return Verdict(
         kind=VerdictKind.LOCK_PILE_UP,
         severity=Severity.WARNING,
@@ -95,7 +95,7 @@ def a_pile_up(pattern=b"/my-lock/job-*"):
 
 
 def a_duplicate(address="10.0.0.7:80"):
-    """One address that is registered many times."""
+    """Build a verdict on an address that is registered several times."""
     return replace(
         a_pile_up(b"/my-lock/services/*"),
         kind=VerdictKind.DUPLICATE_REGISTRATION,
@@ -105,7 +105,7 @@ def a_duplicate(address="10.0.0.7:80"):
 
 
 def a_healthy_lock(name: bytes = b"/my-lock/mail") -> LockReport:
-    """A lock that was handed over."""
+    """Build a healthy lock that was just acquired."""
     lock = a_lock(name)
     return a_lock_report(
         lock, a_verdict(VerdictKind.HEALTHY, lock=lock), age=HoldAge(at_least_s=0.0)
@@ -113,7 +113,7 @@ def a_healthy_lock(name: bytes = b"/my-lock/mail") -> LockReport:
 
 
 def some_clusters() -> ClusterChecks:
-    """One cluster that is well, one that leaks, one that does not answer."""
+    """Build checks of a healthy, a leaking and an unreachable cluster."""
     return ClusterChecks(
         by_name={"ams1": a_checkup(a_healthy_lock()), "fra1": a_checkup(a_leak()), "lon|1": FAILED},
         took_s=2.25,

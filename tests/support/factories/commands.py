@@ -1,4 +1,4 @@
-"""Findings for which different commands are suggested."""
+"""Example findings that lead to different suggested commands."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.support.factories.reports import a_finding, a_key, a_lock, a_lock_rep
 
 
 def findings() -> Iterator[tuple[str, Finding]]:
-    """Yield a finding of each verdict, then those whose commands differ; each with a title."""
+    """Yield a titled finding for each verdict kind, then for each special case."""
     for kind in VerdictKind:
         if kind in {VerdictKind.LEAKED_SESSION, VerdictKind.SESSION_PILE_UP}:
             yield kind.value, Finding(replace(leaked_sessions(40), kind=kind), None)
@@ -29,7 +29,7 @@ def findings() -> Iterator[tuple[str, Finding]]:
     yield "a key that no shell can carry", a_finding(an_eternal_lock(b"a\x00b"))
     data = a_lock(b"data", holder=a_key(b"data"), kind=Kind.UNKNOWN, recipe=Recipe.LEASED_KEY)
     yield "what might be data", a_finding(a_lock_report(data, a_verdict(lock=data)))
-    stated = a_lock(b"x", holder=a_key(b"x"), recipe=Recipe.SINGLE_KEY, basis=Basis.POLICY)
-    yield "a kind that was stated", a_finding(a_lock_report(stated, a_verdict(lock=stated)))
+    configured = a_lock(b"x", holder=a_key(b"x"), recipe=Recipe.SINGLE_KEY, basis=Basis.POLICY)
+    yield "a kind that was stated", a_finding(a_lock_report(configured, a_verdict(lock=configured)))
     negative = a_lock(holder=a_key(lease_id=-5))
     yield "a negative lease ID", a_finding(a_lock_report(negative))

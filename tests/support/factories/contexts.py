@@ -1,4 +1,4 @@
-"""What a run gathered on one lock: a mutex, its holder's lease and its age."""
+"""Factories for `LockContext`, the input of the analysis rules."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ CONTENDED = replace(MUTEX, waiters=(WAITER,))
 
 
 def seen(life: SimulatedLease, *moments: float) -> RenewalTrace:
-    """What readings at these moments prove, confirmed."""
+    """Return the renewal trace for samples at these times, with the raft term confirmed."""
     samples = [life.read(at, asked_s=0.01, answered_s=0.01) for at in moments]
     probe = LeadershipProbe(moments[-1] + 2 * TERM_CONFIRM_DELAY_S, samples[-1].raft_term)
     return trace(LEASE, samples, Leadership.of(samples, [probe]))
@@ -41,7 +41,7 @@ _RENAMED = {"renewals_of_hold": "renewals", "is_new_hold": "is_new", "history_s"
 
 
 def changed(context: LockContext, **changes: Any) -> LockContext:
-    """Replace fields of a context, in whichever of its groups they are."""
+    """Return a copy of a context with fields replaced, whichever group they belong to."""
     changes = {_RENAMED.get(name, name): value for name, value in changes.items()}
     for name in ("hold", "lease", "queue", "history", "progress"):
         group = getattr(context, name)
@@ -57,7 +57,7 @@ def a_context(lock: Lock, thresholds: Thresholds, **fields: Any) -> LockContext:
 
 
 def a_case(lock: Lock = MUTEX, **changes: Any) -> LockContext:
-    """A mutex whose holder stood still and was renewed twice in 43 s."""
+    """Build the context of a mutex that was held for 43s and renewed twice."""
     context = a_context(
         lock=lock,
         thresholds=Thresholds(),

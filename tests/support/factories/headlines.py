@@ -1,4 +1,4 @@
-"""A report for each form that a headline has."""
+"""An example report for each form of the headline."""
 
 from __future__ import annotations
 

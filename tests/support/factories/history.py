@@ -1,4 +1,4 @@
-"""Runs for the tests of the history: say what matters, the rest is filled in sanely."""
+"""Factories and helpers for history tests, with defaults for every field."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ ORDERS = LockId(b"/my-lock/orders", Recipe.GO_MUTEX)
 HOLD = Hold(b"/my-lock/orders/32698f1c0a1b2c3d", 10)
 BOOT = "46e32284-aea7-4160-a82f-e91ce855ded5"
 REWRITTEN = 10**6
-"""The last write of a key that may have come onto another lease since."""
+"""The mod revision of a key that may have moved to another lease since it was created."""
 SINCE_BOOT_S = 5000.0
-"""What the steady clock showed at noon."""
+"""The monotonic clock's value at `NOON`."""
 
 
 def a_clock(at: float = NOON, *, boot_id: str | None = BOOT, stepped_s: float = 0.0) -> ClockAnchor:
-    """The moment `at` of a wall clock that was set forward by so much since the boot."""
+    """Build a clock anchor at `at`, with the wall clock stepped by `stepped_s` since boot."""
     return ClockAnchor(wall_at=at, boot_id=boot_id, steady_at=at - NOON + SINCE_BOOT_S - stepped_s)
 
 
@@ -55,7 +55,7 @@ def a_sight(
 
 
 def a_run(at: float = NOON, **fields: Any) -> RunRecord:
-    """A check that began at a moment, took a second, and saw the one hold and what is said."""
+    """Build the record of a one-second check that started at `at` and saw `HOLD`."""
     return RunRecord(
         **{
             "command": "check",
@@ -82,20 +82,20 @@ def by_lease(*samples: Sample) -> dict[LeaseId, list[Sample]]:
 
 
 def stored(path: HistoryPlace, run: RunRecord, clock: ClockAnchor | None = None) -> None:
-    """Store a run as its own process would."""
+    """Record a run through its own connection, as a separate process would."""
     with open_history(path, clock or a_clock(run.started_at)) as history:
         history.record(run)
 
 
 def recalled(path: HistoryPlace, clock: ClockAnchor | float, **asked: Any) -> PriorRuns:
-    """What a run that begins at a moment is told."""
-    mark = clock if isinstance(clock, ClockAnchor) else a_clock(clock)
-    with open_history(path, mark) as history:
+    """Return the prior runs that a run starting at `clock` would load."""
+    anchor = clock if isinstance(clock, ClockAnchor) else a_clock(clock)
+    with open_history(path, anchor) as history:
         return ask(history, **asked)
 
 
 def a_key(hold: Hold, lease_id: int = HOLDER, **fields: Any) -> LockKey:
-    """The key of a hold, as it was created."""
+    """Build a hold's key as it was when created."""
     key, revision = hold
     written = {"create_revision": revision, "mod_revision": revision, "version": 1, **fields}
     return LockKey(key=key, lease_id=LeaseId(lease_id), **written)

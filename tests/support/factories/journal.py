@@ -1,4 +1,4 @@
-"""Hypothesis strategies: lines of a journal as they may come."""
+"""Hypothesis strategies for journal lines."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every kind of evidence, and of reasons against an action."""
+"""The sets of all evidence classes and all refusal reason classes."""
 
 from __future__ import annotations
 
@@ -11,8 +11,10 @@ from lockdoctor.remediation.plan import refusals as reasons
 
 
 def _kinds(base: type, *modules: ModuleType) -> frozenset[type]:
-    found = (each for module in modules for each in vars(module).values())
-    return frozenset(each for each in found if isinstance(each, type) and issubclass(each, base))
+    members = (member for module in modules for member in vars(module).values())
+    return frozenset(
+        member for member in members if isinstance(member, type) and issubclass(member, base)
+    )
 
 
 _SUBJECTS = [

@@ -1,4 +1,4 @@
-"""Pictures and events of a lasting watch, for tests of what shows them."""
+"""Factories for the live states and events of a continuous scan."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ ENDS = {EventKind.RELEASED, EventKind.REVOKED, EventKind.EXPIRED, EventKind.ENDE
 def an_event(
     kind: EventKind = EventKind.TAKEN, number: int = 1, lock: bytes = b"/my-lock/orders"
 ) -> LockEvent:
-    """An event as the engine reports it, a second after the one before."""
+    """Build an event that happened `number` seconds after `NOON`."""
     if kind in OF_CLUSTER or kind in CHANGES:
         return LockEvent(number=number, at=NOON + number, kind=kind, change=CHANGES.get(kind))
     return LockEvent(

@@ -1,4 +1,4 @@
-"""Writes the parts of a page as text."""
+"""Renders command output to a string."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from lockdoctor.output.terminal.layout import write
 
 
 def page(parts: Iterable[RenderableType], width: int = 80, *, color: bool = False) -> str:
-    """Return a page as a terminal of a width shows it."""
+    """Render the parts as a terminal of the given width would show them."""
     out = io.StringIO()
     write(parts, out, width=width, color=color)
     return out.getvalue()

@@ -1,4 +1,4 @@
-"""Plans and treatments to be written."""
+"""Factories for revoke plans and remediation reports."""
 
 from __future__ import annotations
 
@@ -40,17 +40,17 @@ EVIDENCE = ("Held for at least 12 min 30 s. lockdoctor cannot tell when it start
 
 
 def an_approved_hold(name: bytes = ORDERS, **fields: Any) -> ApprovedHold:
-    told: dict[str, Any] = {
+    defaults: dict[str, Any] = {
         "hold": a_key(lock=name),
         "is_holder": True,
         "waiters": 3,
         "next_key": NEXT,
     }
-    return ApprovedHold(lock=LockId(name, Recipe.GO_MUTEX), **{**told, **fields})
+    return ApprovedHold(lock=LockId(name, Recipe.GO_MUTEX), **{**defaults, **fields})
 
 
 def a_target(action: Action = Action.REVOKE, **fields: Any) -> Target:
-    told: dict[str, Any] = {
+    defaults: dict[str, Any] = {
         "lease_id": HOLDER,
         "granted_ttl_s": 60,
         "approved_holds": (an_approved_hold(),),
@@ -59,11 +59,11 @@ def a_target(action: Action = Action.REVOKE, **fields: Any) -> Target:
         "held_at_least_s": 750.0,
         "evidence": EVIDENCE,
     }
-    return Target(action=action, **{**told, **fields})
+    return Target(action=action, **{**defaults, **fields})
 
 
 def a_shared_target() -> Target:
-    """A lease with a key outside the prefix, and more keys than are listed."""
+    """Build a target whose lease has a key outside the prefix and too many keys to list."""
     others = tuple(replace(a_key(b"/my-lock/part/%d" % n), value_size=n) for n in range(12))
     registered = replace(a_key(b"/services/worker-7"), value_size=13)
     return a_target(
@@ -98,13 +98,13 @@ def an_unleased_key() -> Target:
 
 
 def a_refusal(**fields: Any) -> Refusal:
-    told: dict[str, Any] = {
+    defaults: dict[str, Any] = {
         "lease_id": LeaseId(0xB0B),
         "lock": b"/my-lock/reports",
         "key": b"/my-lock/reports/b0b",
         "reasons": (NotJudged(VerdictKind.SUSPECTED_LEAK), OutsideKeys(2, b"/services/a")),
     }
-    return Refusal(**{**told, **fields})
+    return Refusal(**{**defaults, **fields})
 
 
 def left_alone(name: bytes, status: str = "suspect") -> LeftAlone:
@@ -113,8 +113,8 @@ def left_alone(name: bytes, status: str = "suspect") -> LeftAlone:
 
 
 def a_plan(*targets: Target, **fields: Any) -> RevokePlan:
-    """A plan with these targets, or with one."""
-    told: dict[str, Any] = {
+    """Build a plan with these targets, or with one default target."""
+    defaults: dict[str, Any] = {
         "targets": targets or (a_target(),),
         "made_at": NOON,
         "cluster_id": 0xCDF818194E3A8C32,
@@ -122,11 +122,11 @@ def a_plan(*targets: Target, **fields: Any) -> RevokePlan:
         "prefixes": (b"/my-lock/",),
         "quarantine_s": 60,
     }
-    return RevokePlan(**{**told, **fields})
+    return RevokePlan(**{**defaults, **fields})
 
 
 def everything_planned() -> RevokePlan:
-    """A plan with a target of each kind, refusals, and what was left out."""
+    """Build a plan with every kind of target, refusals and omitted locks."""
     return a_plan(
         a_target(),
         a_shared_target(),
@@ -146,7 +146,7 @@ def everything_planned() -> RevokePlan:
 
 
 def hostile_plan() -> RevokePlan:
-    """Locks and keys whose names want to be something else."""
+    """Build a plan whose lock names and keys contain markup and control characters."""
     approved_holds = [
         an_approved_hold(raw, hold=a_key(raw), next_key=raw) for raw in HOSTILE if raw
     ]
@@ -156,32 +156,32 @@ def hostile_plan() -> RevokePlan:
 def a_treated(
     result: Result = Result.DONE, target: Target | None = None, **fields: Any
 ) -> ActionResult[Target]:
-    told: dict[str, Any] = {"entry_id": EntryId("5f0c1a2b3c4d"), "took_s": 0.0042}
-    return ActionResult(target=target or a_target(), result=result, **{**told, **fields})
+    defaults: dict[str, Any] = {"entry_id": EntryId("5f0c1a2b3c4d"), "took_s": 0.0042}
+    return ActionResult(target=target or a_target(), result=result, **{**defaults, **fields})
 
 
 def everything_treated() -> RemediationReport:
-    """Each result once, a leak that came back, and a run that was stopped."""
+    """Build a stopped run's report with every result and two reacquired locks."""
     queue = QueueState(
         lock=ORDERS, recipe=Recipe.GO_MUTEX, holder=NEXT, lease_id=LeaseId(0xA1), was_waiting=True
     )
-    nobody = QueueState(
+    empty_queue = QueueState(
         lock=ORDERS, recipe=Recipe.GO_MUTEX, holder=None, lease_id=NO_LEASE, was_waiting=False
     )
-    taken_anew = (KeyRecreated(a_key().key),)
+    recreated = (KeyRecreated(a_key().key),)
     treated = (
         a_treated(queues=(queue,)),
-        a_treated(target=a_shared_target(), queues=(nobody,), was_looked_up=True),
+        a_treated(target=a_shared_target(), queues=(empty_queue,), was_looked_up=True),
         a_treated(target=a_target(Action.QUARANTINE), undo_until=NOON + 60),
         a_treated(target=a_session(), unrecorded="the disk is full"),
         a_treated(target=an_unleased_key()),
         a_treated(Result.ALREADY_GONE, entry_id=None, took_s=0.0),
-        a_treated(Result.REFUSED, entry_id=None, took_s=0.0, changed=taken_anew),
-        a_treated(Result.PARTLY, changed=taken_anew),
+        a_treated(Result.REFUSED, entry_id=None, took_s=0.0, changed=recreated),
+        a_treated(Result.PARTLY, changed=recreated),
         a_treated(Result.FAILED, failure="etcd does not permit it"),
         a_treated(Result.UNKNOWN, failure="timed out", was_looked_up=True),
     )
-    plan = a_plan(*(each.target for each in treated), a_target(), refused=(a_refusal(),))
+    plan = a_plan(*(result.target for result in treated), a_target(), refused=(a_refusal(),))
     relapses = (
         Reacquired(
             recipe=Recipe.GO_MUTEX,
@@ -221,9 +221,9 @@ def report_parts(report: RemediationReport, commands: Commands | None = None):
 def an_undone(
     result: Result = Result.DONE, *, lease_id: LeaseId = HOLDER, **fields: Any
 ) -> ActionResult[Entry]:
-    told: dict[str, Any] = {
+    defaults: dict[str, Any] = {
         "entry_id": EntryId("6f0c1a2b3c4d"),
         "took_s": 0.003,
     }
     intent = an_intent("5f0c1a2b3c4d", Action.QUARANTINE, lease_id=lease_id)
-    return ActionResult(target=Entry(intent, None), result=result, **{**told, **fields})
+    return ActionResult(target=Entry(intent, None), result=result, **{**defaults, **fields})

@@ -1,4 +1,4 @@
-"""Examples of what is heard besides etcd's leases, and how it must be worded."""
+"""Factories for data from processes and from etcd's metrics."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from lockdoctor.processes.evidence import of_all
 
 
 def live_sessions(**fields: Any) -> ProcessSessions:
-    """The process of the mission's story, beside what etcd has."""
+    """Build evidence that compares a leaking process's sessions with etcd's keyless leases."""
     return ProcessSessions(
         **{
             "process": "orders-7f",
@@ -87,7 +87,7 @@ WITNESS_EVIDENCE: tuple[Evidence, ...] = (
 
 
 def goroutine_counts(**fields: Any) -> GoroutineCounts:
-    """The goroutines of a service that leaks a session with each request."""
+    """Build the goroutine counts of a service that leaks a session per request."""
     frame = Frame("main.request", "leaks.go:45")
     return GoroutineCounts(
         **{
@@ -108,7 +108,7 @@ def goroutine_counts(**fields: Any) -> GoroutineCounts:
 
 
 def a_process(**fields: Any) -> ProcessReport:
-    """That service, compared with etcd."""
+    """Build the report on a process that leaks a session per request."""
     return ProcessReport(
         **{
             "name": "orders-7f",
@@ -126,7 +126,7 @@ def a_process(**fields: Any) -> ProcessReport:
 
 
 def a_member(**fields: Any) -> MemberCounterChanges:
-    """What a leader counted in 45 s of that leak."""
+    """Build a leader's counter changes over 45s of a session leak."""
     return MemberCounterChanges(
         **{
             "member": "http://10.0.0.1:2379/metrics",
@@ -144,5 +144,5 @@ def a_member(**fields: Any) -> MemberCounterChanges:
 
 
 def a_server(*members: MemberCounterChanges) -> CounterChanges:
-    """The members that were asked; that leader alone unless said otherwise."""
+    """Combine the members' counter changes, by default those of one leader."""
     return of_all(members or (a_member(),))

@@ -1,4 +1,4 @@
-"""Known products that share one etcd, as their clients keep their keys alive."""
+"""Simulates well-known products that share one fake cluster."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ RHYTHMS = {
     "openstack-tooz": (30, 10.0),
     "patroni": (30, 10.0),
 }
-"""The TTL of each product's leases, and how often its clients renew them, in seconds."""
+"""Each product's lease TTL and keepalive interval, in seconds."""
 
 VAULT = 0x694D7AEF9C2B3A01, 0x694D7AEF9C2B3A07
 VITESS = 7587856116725004811
@@ -29,7 +29,7 @@ MINIO = 0x694D7AEF9C2B3A61
 
 
 def recorded() -> list[dict[str, Any]]:
-    """Return the keys that products have written, one a line."""
+    """Return the keys recorded from real products."""
     return [json.loads(line) for line in RECORDED.read_text(encoding="utf-8").splitlines()]
 
 
@@ -42,11 +42,11 @@ def value(row: dict[str, Any]) -> bytes:
 
 
 def run_products(cluster: FakeCluster) -> None:
-    """Let thirteen products run on a cluster: all of them are healthy."""
+    """Start thirteen healthy products on a cluster."""
     for row in recorded():
         product = row["product"].rpartition("-")[0]
         if product.startswith("kubernetes"):
-            _write_anew(cluster, row["key"].encode(), value(row))
+            _rewrite_periodically(cluster, row["key"].encode(), value(row))
         elif "lease" in row:
             lease = _session(cluster, int(row["lease"], 16), *RHYTHMS[product])
             cluster.put(row["key"].encode(), value(row), lease)
@@ -70,14 +70,14 @@ def run_products(cluster: FakeCluster) -> None:
 
 
 def _session(cluster: FakeCluster, number: int, ttl_s: int, every_s: float) -> LeaseId:
-    """Return a lease with this ID that a client renews; several keys can share it."""
+    """Return the kept-alive lease with this ID, granting it on first use."""
     if number not in cluster.lease_ids:
         cluster.renew_every(cluster.grant(ttl_s, number), every_s)
     return LeaseId(number)
 
 
-def _write_anew(cluster: FakeCluster, key: bytes, text: bytes) -> None:
-    """Write a key each 10 s on a new lease of 15 s, as an API server does."""
+def _rewrite_periodically(cluster: FakeCluster, key: bytes, text: bytes) -> None:
+    """Rewrite a key every 10s with a new 15s lease, as the Kubernetes API server does."""
 
     def write() -> None:
         cluster.put(key, text, cluster.grant(15))

@@ -1,4 +1,4 @@
-"""A fake cluster with somebody to be treated, and all that a treatment of it needs."""
+"""A fake cluster with everything needed to plan and execute a remediation."""
 
 from __future__ import annotations
 
@@ -48,19 +48,15 @@ MAX_HOLD_S = 10.0
 WAYS = [Action.REVOKE, Action.RELEASE, Action.QUARANTINE]
 
 
-Story = Callable[["Room"], Coroutine[Any, Any, None]]
-
-
 def result_name(treated: ActionResult[AnyTarget]) -> str:
-    """Name an outcome where a test does not read its sentence."""
+    """Return a result's name, for tests that do not need the full message."""
     return treated.result.value
 
 
 class Room:
-    """A fake cluster and everything around a treatment of it."""
+    """A fake cluster, key writer and journal for one remediation test."""
 
     def __init__(self) -> None:
-        """Start with an empty cluster and a journal that takes all."""
         self.clock = FakeClock()
         self.cluster = FakeCluster(self.clock)
         self.key_writer = FakeKeyWriter(self.cluster, self.clock)
@@ -69,7 +65,7 @@ class Room:
 
     @property
     def context(self) -> RemediationContext:
-        """What a treatment works with."""
+        """The dependencies of a remediation."""
         return RemediationContext(
             cluster=self.cluster,
             key_writer=self.key_writer,
@@ -81,15 +77,15 @@ class Room:
         )
 
     def session(self, ttl_s: int = TTL_S) -> LeaseId:
-        """Open a session that is renewed for ever."""
+        """Open a session that is kept alive indefinitely."""
         return self.cluster.session(ttl_s)
 
     def lock(self, lease_id: LeaseId, name: bytes = ORDERS) -> LockKey:
-        """Contend for a Go mutex."""
+        """Queue a lease for a Go mutex."""
         return self.cluster.put(name + b"/%x" % lease_id, lease_id=lease_id)
 
     def leak(self, name: bytes = ORDERS) -> LeaseId:
-        """Take a lock and never give it back."""
+        """Queue a new session for a lock and never release it."""
         lease_id = self.session()
         self.lock(lease_id, name)
         return lease_id
@@ -112,7 +108,7 @@ class Room:
         window_s: float = 30.0,
         **fields: Any,
     ) -> RevokePlan:
-        """Scan, by default for as long as proves a leak, and plan."""
+        """Scan and build a plan. The default window is long enough to prove a leak."""
         wanted = replace(selection or Selection(), **fields)
         request = ScanRequest(
             prefixes=prefixes,
@@ -140,13 +136,13 @@ class Room:
         options: ExecutionOptions | None = None,
         on_result: Callable[[ActionResult[Target]], None] = lambda _: None,
     ) -> RemediationReport:
-        """Carry a plan out."""
+        """Execute a plan."""
         return await execute_plan(
             self.context, plan, options or ExecutionOptions(), self.stop, on_result
         )
 
     async def watch(self, treatment: RemediationReport, seconds: float) -> tuple[Reacquired, ...]:
-        """Watch whether the leak comes back."""
+        """Run --verify and return the locks that were reacquired."""
         return (await self.verify(treatment, seconds)).relapses
 
     async def verify(self, treatment: RemediationReport, seconds: float) -> RemediationReport:
@@ -158,22 +154,25 @@ class Room:
         return await undo(self.context, entry_id, self.stop)
 
 
+Story = Callable[[Room], Coroutine[Any, Any, None]]
+
+
 def flags_of(*words: str) -> dict[str, Any]:
-    """Parse a command line, and return its groups of options."""
+    """Parse a command line and return its option groups."""
     return main._parse(list(words)).keywords
 
 
 def tell(story: Story) -> None:
-    """Run a story in a room of its own."""
+    """Run an async test scenario with a fresh fixture."""
     run(story(Room()))
 
 
 def only(treatment: RemediationReport) -> ActionResult[Target]:
-    """The one target that was treated."""
+    """Return the result of a report's only target."""
     (treated,) = treatment.treated
     return treated
 
 
 def key_of(lease_id: LeaseId, name: bytes = ORDERS) -> bytes:
-    """The key of a contender for a Go mutex."""
+    """Return a lease's key in the queue of a Go mutex."""
     return name + b"/%x" % lease_id

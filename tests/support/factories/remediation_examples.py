@@ -1,4 +1,4 @@
-"""An example of every refusal and of every result of a treatment."""
+"""An example of every refusal reason and every remediation result."""
 
 from __future__ import annotations
 
@@ -136,4 +136,4 @@ UNATTENDED: tuple[UnattendedResult, ...] = (
     ),
     UnattendedResult(failure="the disk is full"),
 )
-"""Nothing to treat; each outcome and each reason to leave a lock alone; a failure."""
+"""Nothing to remediate; results, a refusal and every skip reason; and a failure."""

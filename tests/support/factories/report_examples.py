@@ -1,4 +1,4 @@
-"""Reports, locks and verdicts that more than one test shows."""
+"""Example reports, locks and verdicts shared by several tests."""
 
 from __future__ import annotations
 
@@ -76,11 +76,11 @@ HOSTILE = (
     b"n" * 10_000,
     bytes(range(1, 256)),
 )
-"""Names that try to get at the terminal, the shell or the layout."""
+"""Names that could break the terminal, a shell command or the layout."""
 
 
 def a_leak(name: bytes = b"/my-lock/orders", waiters: int = 4) -> LockReport:
-    """A lock that the mission's story leaves behind, on a first run."""
+    """Build a suspected leak with waiters, as a first scan reports it."""
     lock = a_lock(name, waiters=waiters)
     verdict = a_verdict(
         VerdictKind.SUSPECTED_LEAK,
@@ -115,26 +115,26 @@ def a_proven_leak() -> LockReport:
 
 
 def accepted(verdict: Verdict) -> Verdict:
-    """The same, known and lived with."""
+    """Return the verdict marked as accepted by the operator."""
     why = Accepted(date(2026, 3, 31), "the importer is rewritten in March [bold]\x1b[31m")
     return replace(verdict, accepted=why)
 
 
 def an_accepted_leak() -> LockReport:
-    """A proven leak that somebody lives with for a while."""
+    """Build a proven leak that the operator has accepted."""
     leak = a_proven_leak()
     return replace(leak, verdicts=tuple(map(accepted, leak.verdicts)))
 
 
 def an_eternal_lock(name: bytes = b"/my-lock/old") -> LockReport:
-    """A key that nothing will ever delete."""
+    """Build a lock whose key has no lease and so never expires."""
     lock = a_lock(name, holder=a_key(name, lease_id=0), recipe=Recipe.UNLEASED_KEY)
     evidence = (NoLease(in_lock_shape=True), Held(45.2, None))
     return a_lock_report(lock, a_verdict(VerdictKind.ETERNAL_LOCK, lock=lock, evidence=evidence))
 
 
 def a_healthy_lock(name: bytes = b"/my-lock/fine", lease_id: int = 0x77) -> LockReport:
-    """A lock that was released while we watched."""
+    """Build a lock that was handed over during the scan."""
     lock = a_lock(name, holder=a_key(lock=name, lease_id=lease_id))
     return a_lock_report(
         lock,
@@ -145,7 +145,7 @@ def a_healthy_lock(name: bytes = b"/my-lock/fine", lease_id: int = 0x77) -> Lock
 
 
 def a_passing_lock(name: bytes = b"/my-lock/brief") -> LockReport:
-    """A lock that was taken and given back while we watched, and stood neither before nor after."""
+    """Build a lock that was both acquired and released during the scan."""
     lock = replace(a_lock(name), holder=None)
     report = a_lock_report(
         lock,
@@ -156,7 +156,7 @@ def a_passing_lock(name: bytes = b"/my-lock/brief") -> LockReport:
 
 
 def a_freed_lock(name: bytes = b"/my-lock/crashed") -> LockReport:
-    """A lock whose holder has crashed, and whose lease has ended before our eyes."""
+    """Build a lock whose crashed holder's lease expired during the scan."""
     lock = a_lock(name, holder=a_key(lock=name, lease_id=0x7A))
     gone = LeaseNotFound(
         lease_id=LeaseId(0x7A), asked_at=NOON + 40, answered_at=NOON + 40, raft_term=2
@@ -173,7 +173,7 @@ def a_freed_lock(name: bytes = b"/my-lock/crashed") -> LockReport:
 
 
 def an_election() -> LockReport:
-    """A key kept by design."""
+    """Build a healthy election, whose key is held indefinitely by design."""
     name = b"/my-lock/leader"
     holder = a_key(lock=name, lease_id=0x78)
     lock = a_lock(name, holder=holder, recipe=Recipe.GO_ELECTION, kind=Kind.ELECTION)
@@ -183,7 +183,7 @@ def an_election() -> LockReport:
 
 
 def a_mentioned_hold(name: bytes = b"/my-lock/backup", held_s: float = 340.0) -> LockReport:
-    """A hold of which a check says its age, because it is long and no limit is stated."""
+    """Build a long hold that a check mentions without warning, as no limit is configured."""
     lock = a_lock(name)
     verdict = a_verdict(
         VerdictKind.SUSPECTED_LEAK,
@@ -195,7 +195,7 @@ def a_mentioned_hold(name: bytes = b"/my-lock/backup", held_s: float = 340.0) ->
 
 
 def an_undetermined_lock(waiters: int = 0, *, needed_s: int = 602) -> LockReport:
-    """A lock of a TTL too long for the window."""
+    """Build a lock whose TTL is too long for the window."""
     name = b"/my-lock/slow"
     lock = a_lock(name, holder=a_key(lock=name, lease_id=0x79), waiters=waiters)
     verdict = a_verdict(
@@ -211,7 +211,7 @@ def an_undetermined_lock(waiters: int = 0, *, needed_s: int = 602) -> LockReport
 
 
 def leaked_sessions(count: int = 5) -> Verdict:
-    """The verdict on a number of keyless leases that grows."""
+    """Build the verdict on a growing number of keyless leases."""
     leases = tuple(LeaseId(0x32698F1C0A1B2C00 + number) for number in range(count))
     grew = SessionsGrew(0, count, 45.2, 3, new=count, ended=0, over_runs=False)
     verdict = a_verdict(
@@ -224,7 +224,7 @@ def leaked_sessions(count: int = 5) -> Verdict:
 
 
 def a_deadlock(first: bytes = b"/my-lock/a", second: bytes = b"/my-lock/b") -> Report:
-    """Two locks whose holders wait for one another, and a third one that is stuck behind them."""
+    """Build a report with two deadlocked locks and a third stuck behind them."""
     ring = (
         CycleEdge(LeaseId(0xB2), first, LeaseId(0xB1), is_holder=True),
         CycleEdge(LeaseId(0xB1), second, LeaseId(0xB2), is_holder=True),
@@ -293,7 +293,7 @@ def everything() -> Report:
 
 
 def a_later_run() -> Report:
-    """A report of one more run, with an accepted finding and two that are gone."""
+    """Build a later run's report with one accepted and two resolved findings."""
     return a_report(
         an_accepted_leak(),
         a_healthy_lock(),

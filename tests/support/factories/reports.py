@@ -1,4 +1,4 @@
-"""Domain values for tests: say what matters, the rest is filled in sanely."""
+"""Factories for locks, verdicts and reports, with defaults for every field."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ def a_lock(
     kind: Kind = Kind.LOCK,
     **fields: Any,
 ) -> Lock:
-    """A mutex with so many waiters, whose leases are 0xa1, 0xa2, ..."""
+    """Build a mutex whose waiters have the leases 0xa1, 0xa2 and so on."""
     return Lock(
         name=name,
         recipe=recipe,
@@ -99,9 +99,9 @@ def a_trace(
     granted_ttl_s: int = 60,
     samples: Iterable[Sample] | None = None,
 ) -> RenewalTrace:
-    """What readings (seconds after noon, remaining TTL) prove under one leader."""
-    looks = remaining or ((0.0, 44), (21.8, 57), (42.0, 56))
-    found = [
+    """Build a trace from (seconds after `NOON`, remaining TTL) pairs, with no leader change."""
+    points = remaining or ((0.0, 44), (21.8, 57), (42.0, 56))
+    built = [
         an_observation(
             at=NOON + at,
             remaining_ttl_s=left,
@@ -109,10 +109,10 @@ def a_trace(
             lease_id=lease_id,
             attached_keys=(b"/my-lock/orders/%x" % lease_id,) if lease_id > 0 else (b"key",),
         )
-        for at, left in looks
+        for at, left in points
     ]
     leadership = Leadership({}, (), {}, confirmed=True)
-    return renewals.trace(LeaseId(lease_id), list(samples or found), leadership)
+    return renewals.trace(LeaseId(lease_id), list(samples or built), leadership)
 
 
 def a_verdict(
@@ -125,7 +125,7 @@ def a_verdict(
     remedy: Remedy = Advice.FREE_AND_FIX,
     **fields: Any,
 ) -> Verdict:
-    """A verdict on the holder of a lock; a leak unless said otherwise."""
+    """Build a verdict on a lock's holder, by default a leak."""
     subject = lock or a_lock()
     holder = subject.holder
     return Verdict(
@@ -151,22 +151,22 @@ def a_lock_report(
     age: HoldAge | None = None,
     activity: QueueActivity | None = None,
 ) -> LockReport:
-    """A lock with its verdicts, the holder's trace and age; a leak unless said otherwise."""
+    """Build a lock report, by default of a leak."""
     subject = lock or a_lock()
     holder = subject.holder
-    seen = trace or a_trace(lease_id=holder.lease_id if holder else HOLDER)
+    holder_trace = trace or a_trace(lease_id=holder.lease_id if holder else HOLDER)
     return LockReport(
         lock=subject,
         prefix=prefix,
         verdicts=verdicts or (a_verdict(lock=subject),),
         age=age or HoldAge(at_least_s=45.2),
         activity=activity or QueueActivity(watched_s=45.2),
-        traces={seen.lease_id: seen} if holder is None or holder.has_lease else {},
+        traces={holder_trace.lease_id: holder_trace} if holder is None or holder.has_lease else {},
     )
 
 
 def a_finding(lock: LockReport | None = None) -> Finding:
-    """The first verdict of a lock as a finding."""
+    """Build a finding from a lock's first verdict."""
     report = lock or a_lock_report()
     return Finding(report.verdict, report)
 
@@ -174,7 +174,7 @@ def a_finding(lock: LockReport | None = None) -> Finding:
 def a_session(
     lease_id: int = 0x51, kind: VerdictKind = VerdictKind.IDLE_SESSION, **fields: Any
 ) -> SessionReport:
-    """A lease without keys."""
+    """Build the report on a keyless lease."""
     trace = fields.pop("trace", None) or a_trace(lease_id=lease_id)
     return SessionReport(
         trace=trace,
@@ -193,7 +193,7 @@ def a_session(
 
 
 def a_report(*locks: LockReport, **fields: Any) -> Report:
-    """A run of 45 s over /my-lock/ that saw these locks and nothing else."""
+    """Build the report of a 45s scan of /my-lock/ that saw only these locks."""
     return Report(
         **{
             "started_at": NOON,
@@ -236,9 +236,9 @@ def _leak(lock: Lock) -> tuple[Evidence, ...]:
 
 
 def an_intent(entry_id: str = "e1", action: Action = Action.REVOKE, **fields: Any) -> Intent:
-    """The revocation of the lock orders, which its only key holds."""
+    """Build a journal intent to revoke the holder of /my-lock/orders."""
     key = a_key()
-    told: dict[str, Any] = {
+    defaults: dict[str, Any] = {
         "at": NOON,
         "who": Actor(user="ops", host="bastion", pid=4711),
         "why": Reason(verdict="leaked-lock", confidence="proven", evidence=("It was renewed.",)),
@@ -248,9 +248,9 @@ def an_intent(entry_id: str = "e1", action: Action = Action.REVOKE, **fields: An
         "locks": (b"/my-lock/orders",),
         "keys": (key,),
     }
-    return Intent(entry_id=EntryId(entry_id), action=action, **told | fields)
+    return Intent(entry_id=EntryId(entry_id), action=action, **defaults | fields)
 
 
 def an_outcome(entry_id: str = "e1", result: Result = Result.DONE, **fields: Any) -> Outcome:
-    told: dict[str, Any] = {"at": NOON + 1, "detail": "The lease is gone.", "took_s": 0.25}
-    return Outcome(entry_id=EntryId(entry_id), result=result, **told | fields)
+    defaults: dict[str, Any] = {"at": NOON + 1, "detail": "The lease is gone.", "took_s": 0.25}
+    return Outcome(entry_id=EntryId(entry_id), result=result, **defaults | fields)

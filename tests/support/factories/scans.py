@@ -1,4 +1,4 @@
-"""Everything that a scan gathered, as the rules judge it."""
+"""Factories for `ScanData`, the input of the analysis."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def scan_data_of(
     *events: WatchEvent,
     policy: Policy | None = None,
 ) -> ScanData:
-    """A scan of 45 s in which LEASE was read three times and renewed twice."""
+    """Build the data of a 45s scan in which `LEASE` was sampled three times and renewed twice."""
     end = 45.0
     policy = policy or Policy()
     later = a_snapshot(*(first if last is None else last), at=end, revision=1000)

@@ -1,4 +1,4 @@
-"""What a history stores, as its outputs are given it."""
+"""Factories for the stored records that the history commands display."""
 
 from __future__ import annotations
 
@@ -97,7 +97,7 @@ def a_stored_finding(**fields: Any) -> StoredFinding:
 
 
 def some_runs() -> tuple[StoredRun, ...]:
-    """Two prefixes and two lineages, the last run first."""
+    """Build runs with two prefixes and two lineages, newest first."""
     return (
         a_stored_run(3, severity=Severity.CRITICAL, findings=2, sessions=1050),
         a_stored_run(2, prefixes=(b"",), command="scan"),
@@ -129,7 +129,7 @@ def a_stored_lock() -> Stored:
 
 
 def a_cluster(**fields: Any) -> FleetCluster:
-    """A cluster of a fleet, whose only finding is an hour old."""
+    """Build a fleet cluster with one critical finding."""
     return FleetCluster(
         **{
             "cluster_id": 0xABC,

@@ -1,4 +1,4 @@
-"""A clock that moves when somebody sleeps, a cluster that lives by it, a journal in memory."""
+"""A fake clock, a fake etcd cluster that runs on it, and an in-memory journal."""
 
 from __future__ import annotations
 
@@ -38,26 +38,25 @@ from lockdoctor.remediation.plan.journal_entry import Entry, EntryId, Line, cut,
 
 START = 1_790_000_000.0
 IDLE_TURNS = 25
-"""After so many turns of the event loop the clock moves on, though a task may poll in each."""
+"""Event loop iterations before the clock advances even though a task keeps polling."""
 ELECTION_TIMEOUT_S = 1.0
 REVOKED_AFTER_S = 0.3
-"""etcd looks for expired leases twice a second."""
+"""The delay between expiry and revocation; etcd checks for expired leases every 500ms."""
 MIN_TTL_S = 2
 LOOK_UP_S = 1e-6
-"""No look-up sees a renewal in the very instant in which it happens."""
+"""Subtracted from each TTL so that a lookup never coincides exactly with a renewal."""
 TOGETHER = 32
 POLL_S = 0.05
 PROGRESS_S = 1.0
 
 
 class FakeClock:
-    """A clock whose sleep takes no time: when all tasks wait, it jumps to the next waking."""
+    """A clock that jumps to the next wakeup whenever all tasks are waiting."""
 
     def __init__(self, now: float = START) -> None:
-        """Start at a moment."""
         self._now = now
         self._end = math.inf
-        self._stands = threading.Event()
+        self._paused = threading.Event()
         self._numbers = itertools.count()
         self._sleepers: list[tuple[float, int, asyncio.Future[None]]] = []
         self._driver: asyncio.Task[None] | None = None
@@ -67,23 +66,23 @@ class FakeClock:
         return self._now
 
     async def sleep(self, seconds: float) -> None:
-        """Wait until the clock has moved on, which it does while nobody else has anything to do."""
+        """Wait until the clock has advanced, which happens once all other tasks are idle."""
         loop = asyncio.get_running_loop()
-        waking: asyncio.Future[None] = loop.create_future()
+        wakeup: asyncio.Future[None] = loop.create_future()
         until = self._now + max(0.0, seconds)
-        heapq.heappush(self._sleepers, (until, next(self._numbers), waking))
+        heapq.heappush(self._sleepers, (until, next(self._numbers), wakeup))
         if self._driver is None or self._driver.done():
             self._driver = loop.create_task(self._drive())
-        await waking
+        await wakeup
 
     def advance(self, seconds: float) -> None:
-        """Let time pass without anybody sleeping."""
+        """Advance the clock without waking sleepers."""
         self._now += seconds
 
     def stand_at(self, moment: float) -> threading.Event:
-        """Do not move on from a moment, and return what tells another thread that it is reached."""
+        """Stop the clock at `moment`; return an event that is set when it gets there."""
         self._end = moment
-        return self._stands
+        return self._paused
 
     async def _drive(self) -> None:
         others = asyncio.get_running_loop()._ready  # type: ignore[attr-defined]  # not in its API
@@ -93,13 +92,13 @@ class FakeClock:
                 if not others:
                     break
             if self._sleepers[0][0] > self._end:
-                self._stands.set()
+                self._paused.set()
                 await asyncio.sleep(POLL_S)
                 continue
-            until, _, waking = heapq.heappop(self._sleepers)
-            if not waking.done():  # the sleeper may have been cancelled
+            until, _, wakeup = heapq.heappop(self._sleepers)
+            if not wakeup.done():  # the sleeper may have been cancelled
                 self._now = max(self._now, until)
-                waking.set_result(None)
+                wakeup.set_result(None)
 
 
 @dataclass
@@ -109,7 +108,7 @@ class FakeLease:
     granted_ttl_s: int
     deadline: float
     renewal_period_s: float | None = None
-    """None where nobody renews it."""
+    """The keepalive interval, or None if the lease is not kept alive."""
     keys: set[bytes] = field(default_factory=set)
 
 
@@ -129,29 +128,29 @@ def _numbers(key: LockKey) -> tuple[bytes, int, int, int, int]:
 
 
 def sifted(keys: Iterable[LockKey], may_matter: MayMatter) -> tuple[list[LockKey], Counter[bytes]]:
-    """Return ordered keys without most of the plain ones, and the number of these."""
+    """Drop most plain keys; return the remaining keys, sorted, and counts of the dropped ones."""
     plain = PlainKeys(may_matter)
     sent = plain.sift(SentKey(*_numbers(key), key) for key in keys)
-    kept = [*(each.whole for each in sent), *plain.blocking()]
+    kept = [*(sent_key.whole for sent_key in sent), *plain.blocking()]
     return sorted(kept, key=lambda key: key.key), plain.left_out
 
 
 class FakeCluster:
     """
-    A Cluster (see ports) on a simulated lessor and store of keys.
+    A Cluster backed by a simulated lessor and key-value store.
 
-    The upper methods are what lockdoctor reads; those from grant() on are what others do to the
-    cluster, at the moment of the clock. Public attributes are its faults.
+    The async methods are what lockdoctor reads. The methods from `grant` onward act as other
+    clients, at the clock's current time. Set the public attributes to inject faults.
 
-    Source: lessor.go in etcd's server/lease; what it does was compared in etcd/test_contract.py.
+    Modeled on etcd's server/lease/lessor.go; the contract tests compare it with a real etcd.
     """
 
     def __init__(self, clock: FakeClock) -> None:
         """Start empty, at revision 1 and raft term 2, as etcd does."""
         self.latency_s = 0.001
-        """How long each answer takes, on the clock."""
+        """The simulated duration of each request."""
         self.unreachable: ClusterError | WrongClusterError | None = None
-        """What every reading raises."""
+        """If set, every request raises this error."""
         self.cluster_id = 0xC1
         self.notes: list[str] = []
         self.lease_list_denied = False
@@ -159,22 +158,22 @@ class FakeCluster:
         self.status_denied = False
         self.alarms: tuple[ClusterAlarm, ...] | None = ()
         self.attached_keys_denied = False
-        """Look-ups with keys are refused, as to a role that may not read all of them."""
+        """Lookups omit attached keys, as for a role that cannot read all of them."""
         self.denied_prefixes: set[bytes] = set()
         self.denied_leases: set[LeaseId] = set()
         self.is_unable_to_revoke = False
-        """Leases whose time is over stay, as where etcd's own revokes are refused."""
+        """Expired leases stay, as when etcd's own revoke requests fail."""
         self.ghosts: set[LeaseId] = set()
-        """The list has these, too."""
+        """IDs that appear in the lease list but cannot be looked up."""
         self.lookups = 0
-        """Leases looked up so far ..."""
+        """The number of lease lookups so far."""
         self.lookups_with_keys = 0
-        """... and those of them whose keys were asked for, too."""
+        """The number of lease lookups that also requested keys."""
         self.old_reads = 0
-        """Reads of old revisions."""
+        """The number of reads at past revisions."""
         self.is_closed = False
         self.new_ids: Iterator[int] = itertools.count(0x1000)
-        """The IDs that it gives to leases."""
+        """The source of IDs for new leases."""
         self.clock = self._clock = clock
         self._moment = clock.now()
         self._is_settling = False
@@ -191,7 +190,7 @@ class FakeCluster:
         self._numbers = itertools.count()
 
     async def status(self) -> MemberStatus:
-        """Say who answers, and whom it follows."""
+        """Return the status of the answering member."""
         asked_at, answered_at = await self._answer()
         return MemberStatus(
             asked_at=asked_at,
@@ -207,7 +206,7 @@ class FakeCluster:
         )
 
     async def keys(self, prefix: bytes, may_matter: MayMatter | None = None) -> KeySnapshot:
-        """Give every key with this prefix, without most of the plain ones if so asked."""
+        """Return the keys under a prefix, dropping most plain ones if `may_matter` is given."""
         asked_at, answered_at = await self._answer()
         self._refuse_denied(prefix)
         keys = [key for name, key in sorted(self._keys.items()) if name.startswith(prefix)]
@@ -231,7 +230,7 @@ class FakeCluster:
         return sum(name.startswith(prefix) != outside for name in self._keys)
 
     async def mark(self, prefix: bytes) -> KeySnapshot:
-        """Tell the revision."""
+        """Return the current revision without any keys."""
         asked_at, answered_at = await self._answer()
         self._refuse_denied(prefix)
         return KeySnapshot(
@@ -243,7 +242,7 @@ class FakeCluster:
         )
 
     async def oldest_key(self, prefix: bytes, revision: int, limit: int = 1) -> KeySnapshot | None:
-        """Give the key that was created first, as it was at an old revision."""
+        """Return the oldest keys at a past revision, or None if it was compacted."""
         asked_at, answered_at = await self._answer()
         self._refuse_denied(prefix)
         self.old_reads += 1
@@ -254,8 +253,8 @@ class FakeCluster:
             for written_at, name, key in self._log
             if written_at <= revision and name.startswith(prefix)
         }
-        standing = [key for key in then.values() if key]
-        oldest = sorted(standing, key=lambda key: key.create_revision)[:limit]
+        existing = [key for key in then.values() if key]
+        oldest = sorted(existing, key=lambda key: key.create_revision)[:limit]
         return KeySnapshot(
             asked_at=asked_at,
             answered_at=answered_at,
@@ -277,7 +276,7 @@ class FakeCluster:
         )
 
     async def members(self) -> frozenset[int]:
-        """Tell the IDs of all members."""
+        """Return the IDs of all members."""
         await self._answer()
         if self.member_list_denied:
             raise AccessDeniedError("This etcd user is not allowed to list the members")
@@ -288,7 +287,7 @@ class FakeCluster:
         return ()
 
     async def watch(self, prefix: bytes, from_revision: int) -> AsyncIterator[WatchEvent]:
-        """Tell what happens to the keys of a prefix."""
+        """Yield the watch events for a prefix."""
         await self._answer()
         self._refuse_denied(prefix)
         position, progress_at = from_revision, self._clock.now() + PROGRESS_S
@@ -310,7 +309,7 @@ class FakeCluster:
     async def read_leases(
         self, lease_ids: Iterable[LeaseId], *, with_keys: bool
     ) -> AsyncIterator[Sample | FailedSample]:
-        """Look up leases, some at a time."""
+        """Look up leases in batches."""
         ids = iter(lease_ids)
         while batch := list(itertools.islice(ids, TOGETHER)):
             asked_at, answered_at = await self._answer()
@@ -320,7 +319,7 @@ class FakeCluster:
                 yield self._read(lease_id, asked_at, answered_at, with_keys=with_keys)
 
     async def close(self) -> None:
-        """Remember that it was closed."""
+        """Record that the connection was closed."""
         self.is_closed = True
 
     @property
@@ -331,11 +330,11 @@ class FakeCluster:
 
     @property
     def now(self) -> float:
-        """The moment of what happens now."""
+        """The simulated time; inside a scheduled action, the time it was scheduled for."""
         return self._moment
 
     def grant(self, ttl_s: int, lease_id: int | None = None) -> LeaseId:
-        """Grant a lease; etcd raises short ones to two seconds."""
+        """Grant a lease. Like etcd, raise a shorter TTL to two seconds."""
         self._settle()
         new_id = LeaseId(next(self.new_ids) if lease_id is None else lease_id)
         granted = max(ttl_s, MIN_TTL_S)
@@ -356,19 +355,19 @@ class FakeCluster:
         return frozenset(self._keys)
 
     def session(self, ttl_s: int, *, renewed_every_s: float | None = None) -> LeaseId:
-        """Grant a lease that a client renews, every third of its TTL unless told otherwise."""
+        """Grant a lease and keep it alive, by default every third of its TTL."""
         lease_id = self.grant(ttl_s)
         self.renew_every(lease_id, renewed_every_s or ttl_s / 3)
         return lease_id
 
     def renew_every(self, lease_id: LeaseId, seconds: float) -> None:
-        """Keep a lease alive from now on, the first renewal one period ahead."""
+        """Keep a lease alive, starting one interval from now."""
         self._settle()
         self._leases[lease_id].renewal_period_s = seconds
-        self._plan(self._moment + seconds, lambda: self._renew_and_go_on(lease_id))
+        self._plan(self._moment + seconds, lambda: self._renew_and_reschedule(lease_id))
 
     def stop_renewing(self, lease_id: LeaseId) -> None:
-        """Let a lease run out, as a client that crashed does."""
+        """Stop a lease's keepalives, as if its client had crashed."""
         self._settle()
         self._leases[lease_id].renewal_period_s = None
 
@@ -381,7 +380,7 @@ class FakeCluster:
             self._plan_expiry(lease_id)
 
     def revoke(self, lease_id: LeaseId) -> None:
-        """End a lease and delete its keys, in one revision."""
+        """Revoke a lease and delete its keys in one revision."""
         self._settle()
         lease = self._leases.pop(lease_id)
         if lease.keys:
@@ -391,7 +390,7 @@ class FakeCluster:
             self._log.append((self._revision, key, None))
 
     def lose(self, lease_id: LeaseId) -> None:
-        """Forget a lease but not its keys, as damaged data do."""
+        """Drop a lease but keep its keys, as data corruption can."""
         self._settle()
         del self._leases[lease_id]
 
@@ -426,16 +425,16 @@ class FakeCluster:
             self._log.append((self._revision, key, None))
 
     def compact(self) -> None:
-        """Forget the history up to now."""
+        """Compact the history up to the current revision."""
         self._settle()
         self._compacted = self._revision
 
     def change_leader(self, *, term_lag_s: float = 0.0) -> None:
         """
-        Let a new leader take office: every lease gets its full TTL and a second.
+        Elect a new leader, which resets every lease to its TTL plus the election timeout.
 
         Args:
-            term_lag_s: How long headers go on carrying the old term.
+            term_lag_s: How long response headers keep showing the old term.
         """
         self._settle()
         self._term_before, self._term = self._shown_term, self._term + 1
@@ -446,7 +445,7 @@ class FakeCluster:
             self._plan_expiry(lease_id)
 
     def at(self, moment: float, action: Callable[[], object]) -> None:
-        """Plan something that others do, at a moment of the clock."""
+        """Schedule an action by another client at the given time."""
         self._plan(moment, action)
 
     @property
@@ -454,7 +453,7 @@ class FakeCluster:
         return self._term if self._moment >= self._term_shown_at else self._term_before
 
     async def _answer(self) -> tuple[float, float]:
-        """Take the time that an answer takes; the state is that of its end."""
+        """Simulate a request's latency; the response reflects the state at its end."""
         self._fail_if_unreachable()
         asked_at = self._clock.now()
         await self._clock.sleep(self.latency_s)
@@ -509,12 +508,12 @@ class FakeCluster:
         if before is not None and before.lease_id in self._leases:
             self._leases[before.lease_id].keys.discard(key)
 
-    def _renew_and_go_on(self, lease_id: LeaseId) -> None:
+    def _renew_and_reschedule(self, lease_id: LeaseId) -> None:
         lease = self._leases.get(lease_id)
         if lease is not None and lease.renewal_period_s is not None:
             self.keep_alive(lease_id)
             self._plan(
-                self._moment + lease.renewal_period_s, lambda: self._renew_and_go_on(lease_id)
+                self._moment + lease.renewal_period_s, lambda: self._renew_and_reschedule(lease_id)
             )
 
     def _plan_expiry(self, lease_id: LeaseId) -> None:
@@ -531,9 +530,9 @@ class FakeCluster:
         heapq.heappush(self._agenda, (moment, next(self._numbers), action))
 
     def _settle(self) -> None:
-        """Let happen what was due up to now, each at its own moment."""
+        """Run every action that is due, each at its scheduled time."""
         if self._is_settling:
-            return  # what is due happens one after the other
+            return  # Called from a scheduled action; the outer loop runs the rest in order.
         self._is_settling = True
         now = self._clock.now()
         while self._agenda and self._agenda[0][0] <= now:
@@ -545,10 +544,10 @@ class FakeCluster:
 
 
 class FakeJournal:
-    """A Journal (see treatment/plan/entry) in memory; it may run out of room."""
+    """An in-memory Journal that can simulate a full disk."""
 
     def __init__(self, room: float = math.inf) -> None:
-        """Take so many lines; the next one fails, as on a full disk."""
+        """Accept `room` lines, then fail every write."""
         self.notes: list[str] = []
         self.newer = 0
         self.lines: list[Line] = []
@@ -556,19 +555,19 @@ class FakeJournal:
         self._numbers = itertools.count(1)
 
     def new_entry_id(self) -> EntryId:
-        """Number the entries."""
+        """Return the next sequential ID."""
         return EntryId(f"e{next(self._numbers)}")
 
     def write(self, line: Line) -> None:
-        """Keep a line."""
+        """Append a line."""
         if len(self.lines) >= self.room:
             raise JournalError("the journal cannot be written (No space left on device)")
         self.lines.append(cut(line))
 
     def entries(self) -> tuple[Entry, ...]:
-        """Give all entries."""
+        """Return all entries."""
         return entries(self.lines)
 
     def find(self, entry_id: EntryId) -> Entry | None:
-        """Give one entry."""
+        """Return the entry with this ID, if any."""
         return next((e for e in self.entries() if e.intent.entry_id == entry_id), None)

@@ -43,7 +43,7 @@ class World:
         self.cluster = FakeCluster(self.clock)
         self.at = {1: self.clock.now()}
         self.marks: list[RevisionTime] = []
-        self.said: Evidence | None = None
+        self.evidence: Evidence | None = None
         """The last scan's evidence about the lock's previous holds."""
 
     def wait(self, seconds: float) -> None:
@@ -79,9 +79,7 @@ class World:
     async def scan(
         self, writes: int, compacts_after_s: float | None = None
     ) -> tuple[EarlierHolds | None, int]:
-        """
-        Sample the lock for a minute, then read its previous holds, optionally during a compaction.
-        """
+        """Sample the lock for a minute, then read its previous holds."""
         first = await self.cluster.keys(b"/l/")
         self.noise(writes, 60.0)
         last = await self.cluster.keys(b"/l/")
@@ -96,8 +94,8 @@ class World:
         if compacts_after_s is not None:
             self.cluster.at(self.clock.now() + compacts_after_s, self.cluster.compact)
         evidence = await EarlierHoldsReader(self.cluster, self.clock).read([prefix], marks)
-        self.said = next((item for lock, item in evidence.items() if lock.name == NAME), None)
-        return self.said if isinstance(self.said, EarlierHolds) else None, last.revision
+        self.evidence = next((item for lock, item in evidence.items() if lock.name == NAME), None)
+        return self.evidence if isinstance(self.evidence, EarlierHolds) else None, last.revision
 
     def holds(self, now: int) -> list[TrueHold]:
         """Replay every write and return the true sequence of holds."""
@@ -184,7 +182,7 @@ def test_reported_bounds_are_true_for_any_random_history(seed: int) -> None:
     assert previous.this_at_least_s <= this.ended_at - this.began_at + 1e-6
     lengths = [hold.ended - hold.began for hold in covered]
     assert max(lengths, default=0) <= previous.longest_at_most
-    assert max((each.writes for each in previous.latest), default=0) <= max(lengths, default=0)
+    assert max((hold.writes for hold in previous.latest), default=0) <= max(lengths, default=0)
     assert previous.alike <= sum(length >= now - this.began for length in lengths)
     seconds = [hold.ended_at - hold.began_at for hold in covered]
     assert previous.longest_at_least_s <= max(seconds, default=0) + 1e-6
@@ -211,7 +209,7 @@ def test_previous_holds_are_unreadable_only_after_compaction(
 
     asyncio.run(world.scan(9))
 
-    assert world.said == said
+    assert world.evidence == said
 
 
 def jobs(world: World, number: int, for_s: float, writes: int) -> None:
