@@ -20,21 +20,21 @@ from pathlib import Path
 from tests.support.factories.reports import a_key, an_intent, an_outcome
 from lockdoctor.remediation.journal_file import FileJournal
 
-def append(journal, said):
+def append(journal, write_fd):
     while True:
         entry_id = journal.new_entry_id()
         size = random.choice((10, 10_000, 1_000_000))
         journal.write(an_intent(entry_id, keys=(a_key(value=bytes(size)),) * 3))
-        os.write(said, entry_id.encode() + b"\\n")
+        os.write(write_fd, entry_id.encode() + b"\\n")
         journal.write(an_outcome(entry_id))
 
 for _ in range(20):
-    heard, said = os.pipe()
+    read_fd, write_fd = os.pipe()
     child = os.fork()
     if not child:
-        append(FileJournal(Path(sys.argv[1])), said)
-    os.close(said)
-    with open(heard) as ids:
+        append(FileJournal(Path(sys.argv[1])), write_fd)
+    os.close(write_fd)
+    with open(read_fd) as ids:
         print(*(ids.readline() for _ in range(random.randrange(1, 4))), end="")
         time.sleep(random.uniform(0, 0.02))
         os.kill(child, signal.SIGKILL)

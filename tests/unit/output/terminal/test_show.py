@@ -89,7 +89,7 @@ def test_candidate_is_shown_and_hostile_name_is_escaped() -> None:
 
 
 @pytest.mark.parametrize(
-    ("members", "said"),
+    ("members", "expected"),
     [
         (frozenset({0xAB32698F1C0A1B2C}), None),
         (frozenset({0xABCDEF0123453269}), "lease granted by member abcdef0123453269 at"),
@@ -97,12 +97,12 @@ def test_candidate_is_shown_and_hostile_name_is_escaped() -> None:
     ],
 )
 def test_granting_member_is_shown_when_the_lease_id_matches_one(
-    members: frozenset[int], said: str | None
+    members: frozenset[int], expected: str | None
 ) -> None:
     report = a_report(a_leak(waiters=0))
     text = " ".join(page(replace(report, cluster=replace(report.cluster, members=members))).split())
 
-    assert (said in text) if said else ("lease granted" not in text)
+    assert (expected in text) if expected else ("lease granted" not in text)
 
 
 def test_long_queue_is_truncated_without_details() -> None:

@@ -50,7 +50,7 @@ def one_key(**fields: Any) -> dict[bytes, LockKey]:
 
 
 @pytest.mark.parametrize(
-    ("changed", "found"),
+    ("changed", "expected"),
     [
         ({"raft_term": 3}, LeaderChangedSince(2, 3)),
         ({"lease": GONE}, LeaseGoneAlready()),
@@ -68,8 +68,8 @@ def one_key(**fields: Any) -> dict[bytes, LockKey]:
         ({"locks": [a_lock(b"/my-lock/other")]}, HolderChanged(ORDERS, None)),
     ],
 )
-def test_each_change_since_the_plan_is_detected(changed: dict[str, Any], found: Change) -> None:
-    assert changes(a_target(), a_plan(), now(**changed)) == (found,)
+def test_each_change_since_the_plan_is_detected(changed: dict[str, Any], expected: Change) -> None:
+    assert changes(a_target(), a_plan(), now(**changed)) == (expected,)
 
 
 @pytest.mark.parametrize(
