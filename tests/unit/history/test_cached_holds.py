@@ -1,4 +1,4 @@
-"""A check that leaves settled locks out has seen their holds, as one that examines every lock."""
+"""A check that skips locks with cached verdicts stores the same holds as a full scan."""
 
 from __future__ import annotations
 
@@ -26,27 +26,27 @@ EVERY_S = 60.0
 DAY_S = 86_400.0
 
 
-def checks(choose: Random) -> Iterator[tuple[RunRecord, bool]]:
-    """Checks by two sets of limits, and scans, while locks come and go; which may leave out."""
+def checks(rng: Random) -> Iterator[tuple[RunRecord, bool]]:
+    """Yield runs under two sets of limits as locks come and go, and whether each uses the cache."""
     holds: set[Hold] = set()
     for number in range(RUNS):
         at, revision = NOON + number * EVERY_S, 100 * (number + 1)
-        holds = {hold for hold in holds if choose.random() < 0.9}
+        holds = {hold for hold in holds if rng.random() < 0.9}
         holds |= {
             Hold(b"/my-lock/orders/%x" % (revision + n), revision - n)
-            for n in range(choose.randrange(3))
+            for n in range(rng.randrange(3))
         }
         run = a_run(
             at,
             marks=(a_mark(at, revision),),
             holds=[a_sight(at, hold) for hold in sorted(holds)],
-            judged_by=choose.choice(["check", "check", "other"]),
+            judged_by=rng.choice(["check", "check", "other"]),
         )
-        yield run, choose.random() < 0.8
+        yield run, rng.random() < 0.8
 
 
 def store(place: HistoryPlace, run: RunRecord, examined: Collection[bytes]) -> None:
-    """Store a check that leaves out the settled locks but some, and settles the others."""
+    """Store a check that skips cached locks, except `examined`, and caches the other verdicts."""
     keys = tuple(a_key(seen.hold) for seen in run.holds)
     query = HistoryQuery(
         cluster_id=CLUSTER,
@@ -58,49 +58,47 @@ def store(place: HistoryPlace, run: RunRecord, examined: Collection[bytes]) -> N
     )
     state = CachedVerdict(Kind.LOCK, VerdictKind.HEALTHY, run.started_at, -inf, inf, inf, 2)
     with open_history(place, a_clock(run.started_at)) as history:
-        found = history.load_cached_verdicts(query)
-        kept = [lock for lock in found.locks if lock[0].key not in examined]
-        left_out = {key.key for key, _ in kept}
-        stored = [key.key for key, _ in found.locks]
+        cache = history.load_cached_verdicts(query)
+        kept = [lock for lock in cache.locks if lock[0].key not in examined]
+        skipped = {key.key for key, _ in kept}
+        stored = [key.key for key, _ in cache.locks]
         cached = CacheUpdate(
-            turn=found.turn,
+            turn=cache.turn,
             kept=kept,
-            dropped=(*found.gone, *(key for key in stored if key not in left_out)),
-            added={key.key: (key, state) for key in keys if key.key not in left_out},
+            dropped=(*cache.gone, *(key for key in stored if key not in skipped)),
+            added={key.key: (key, state) for key in keys if key.key not in skipped},
         )
-        seen = [each for each in run.holds if each.hold.key not in left_out]
+        seen = [sight for sight in run.holds if sight.hold.key not in skipped]
         history.record(replace(run, holds=seen, cached=cached))
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
-def test_the_holds_are_those_of_runs_that_examine_all(
+def test_cached_and_full_runs_store_the_same_holds(
     history_place: HistoryPlace, tmp_path: Path, seed: int
 ) -> None:
-    """Each with its last sight, the number of its runs, and what it adds to the usual holds."""
-    choose, whole = Random(seed), tmp_path / "whole"  # noqa: S311 - no secret
-    for run, leaves_out in checks(choose):
-        with open_history(whole, a_clock(run.started_at)) as history:
+    rng, uncached = Random(seed), tmp_path / "whole"  # noqa: S311 - no secret
+    for run, uses_cache in checks(rng):
+        with open_history(uncached, a_clock(run.started_at)) as history:
             history.record(run)
-        if leaves_out:
-            keys = {seen.hold.key for seen in run.holds if choose.random() < 0.1}
+        if uses_cache:
+            keys = {seen.hold.key for seen in run.holds if rng.random() < 0.1}
             store(history_place, run, keys)
         else:
             with open_history(history_place, a_clock(run.started_at)) as history:
                 history.record(run)
 
     now = a_clock(NOON + DAY_S)
-    with open_reader(whole, now) as one, open_reader(history_place, now) as other:
-        expected, found = one.about(b"/my-lock/orders"), other.about(b"/my-lock/orders")
+    with open_reader(uncached, now) as one, open_reader(history_place, now) as other:
+        expected, actual = one.about(b"/my-lock/orders"), other.about(b"/my-lock/orders")
 
     assert len(expected.holds) > RUNS / 2
-    assert found.holds == expected.holds
+    assert actual.holds == expected.holds
     assert expected.usual
-    assert found.usual == expected.usual
+    assert actual.usual == expected.usual
 
 
-def test_a_settled_lock_outlives_the_runs_that_examined_it(tmp_path: Path) -> None:
-    """Daily checks forget the first one after 30 days, but not since when the lock is held."""
+def test_cached_hold_keeps_its_age_after_first_run_is_pruned(tmp_path: Path) -> None:
     place = tmp_path / "history"
     days = int(KEEP_S / DAY_S) + 5
     for day in range(days):

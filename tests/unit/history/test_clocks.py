@@ -1,4 +1,4 @@
-"""Time between runs: clocks that were set, boots, other machines."""
+"""Time across runs: clock steps, reboots and other machines."""
 
 from __future__ import annotations
 
@@ -33,13 +33,12 @@ def path(history_place: HistoryPlace) -> HistoryPlace:
 
 
 def first_seen(path: HistoryPlace, clock: ClockAnchor) -> float:
-    """How long ago, by a run with such a clock, the hold was first seen."""
+    """Return how long ago the hold was first seen, according to a run with this clock."""
     return clock.wall_at - recalled(path, clock).holds[HOLD].first_answered_at
 
 
 @pytest.mark.parametrize("stepped_s", [-HOUR, HOUR, 0.25])
-def test_a_stepped_wall_clock_changes_no_age(path: HistoryPlace, stepped_s: float) -> None:
-    """On one boot, five minutes stay five minutes, whatever was done to the wall clock."""
+def test_wall_clock_step_does_not_change_hold_age(path: HistoryPlace, stepped_s: float) -> None:
     stored(path, a_run(holds=[a_sight()]))
 
     later = a_clock(NOON + 300 + stepped_s, stepped_s=stepped_s)
@@ -47,8 +46,7 @@ def test_a_stepped_wall_clock_changes_no_age(path: HistoryPlace, stepped_s: floa
     assert first_seen(path, later) == pytest.approx(299.99, abs=1e-3)
 
 
-def test_readings_are_told_in_this_runs_time(path: HistoryPlace) -> None:
-    """A reading before a step lies as far back as it does on the steady clock."""
+def test_samples_are_converted_to_current_wall_clock(path: HistoryPlace) -> None:
     stored(path, a_run(samples=by_lease(an_observation(took_s=0.5))))
 
     (sample,) = recalled(path, a_clock(NOON + 300 + HOUR, stepped_s=HOUR)).samples[HOLDER]
@@ -57,22 +55,23 @@ def test_readings_are_told_in_this_runs_time(path: HistoryPlace) -> None:
     assert sample.answered_at == pytest.approx(NOON + HOUR + 0.5)
 
 
-def test_a_step_between_runs_mixes_no_order(path: HistoryPlace) -> None:
-    """Readings of three runs with two steps between them stay in order, five minutes apart."""
+def test_clock_steps_between_runs_keep_sample_order(path: HistoryPlace) -> None:
     for number, stepped_s in enumerate((0.0, -HOUR, HOUR)):
         at = NOON + 300 * number + stepped_s
         run = a_run(at, samples=by_lease(an_observation(at=at, raft_term=number)), raft_term=number)
         stored(path, run, a_clock(at, stepped_s=stepped_s))
 
-    past = recalled(path, a_clock(NOON + 900), raft_term=2)
+    prior = recalled(path, a_clock(NOON + 900), raft_term=2)
 
-    moments = [sample.asked_at for sample in past.samples[HOLDER]]
+    moments = [sample.asked_at for sample in prior.samples[HOLDER]]
     assert moments == pytest.approx([NOON, NOON + 300, NOON + 600])
 
 
 @pytest.mark.parametrize("boot_id", ["another boot", None])
-def test_another_boot_tells_by_its_wall_clock(path: HistoryPlace, boot_id: str | None) -> None:
-    """Its moments are taken as wider by what two clocks may differ, so that this proves nothing."""
+def test_hold_from_another_boot_is_shortened_by_clock_skew(
+    path: HistoryPlace, boot_id: str | None
+) -> None:
+    """Only wall clocks compare across boots, and their skew must not prove an age."""
     stored(path, a_run(holds=[a_sight(NOON), a_sight(NOON + 100)], ended_at=NOON + 101))
 
     seen = recalled(path, a_clock(NOON + 300, boot_id=boot_id)).holds[HOLD]
@@ -81,8 +80,7 @@ def test_another_boot_tells_by_its_wall_clock(path: HistoryPlace, boot_id: str |
     assert seen.last_asked_at == pytest.approx(NOON + 100 - SKEW_S)
 
 
-def test_without_a_named_boot_the_wall_clock_is_all_there_is(path: HistoryPlace) -> None:
-    """Two runs that do not know their boot do not trust their steady clocks."""
+def test_unknown_boot_id_falls_back_to_wall_clock(path: HistoryPlace) -> None:
     nameless = a_clock(NOON, boot_id=None)
     stored(path, a_run(holds=[a_sight()]), nameless)
 
@@ -91,8 +89,8 @@ def test_without_a_named_boot_the_wall_clock_is_all_there_is(path: HistoryPlace)
     assert first_seen(path, later) == pytest.approx(299.99 - SKEW_S)
 
 
-def test_a_reading_of_another_machine_is_wider(path: HistoryPlace) -> None:
-    """Both of its ends move, so that neither a renewal nor an age comes from the clocks."""
+def test_sample_from_another_boot_is_widened_by_clock_skew(path: HistoryPlace) -> None:
+    """Both ends move, so that skew can fake neither a renewal nor an age."""
     stored(path, a_run(samples=by_lease(an_observation())))
 
     (sample,) = recalled(path, a_clock(NOON + 300, boot_id="b")).samples[HOLDER]
@@ -100,18 +98,17 @@ def test_a_reading_of_another_machine_is_wider(path: HistoryPlace) -> None:
     assert (sample.asked_at, sample.answered_at) == (NOON - SKEW_S, NOON + SKEW_S)
 
 
-def test_no_moment_is_told_as_later_than_now(path: HistoryPlace) -> None:
-    """However wide, it was before this run began."""
+def test_widened_timestamps_are_capped_at_now(path: HistoryPlace) -> None:
     stored(path, a_run(samples=by_lease(an_observation()), holds=[a_sight()]))
 
-    past = recalled(path, a_clock(NOON + 2, boot_id="b"))
+    prior = recalled(path, a_clock(NOON + 2, boot_id="b"))
 
-    assert past.samples[HOLDER][0].answered_at == NOON + 2
-    assert past.holds[HOLD].first_answered_at == NOON + 2
+    assert prior.samples[HOLDER][0].answered_at == NOON + 2
+    assert prior.holds[HOLD].first_answered_at == NOON + 2
 
 
-def test_the_future_of_another_boot_is_left_out(path: HistoryPlace) -> None:
-    """A clock that was set back over a boot invents no age and proves no renewal."""
+def test_future_run_from_another_boot_is_ignored(path: HistoryPlace) -> None:
+    """A clock set back across a reboot must not invent an age or a renewal."""
     at = NOON + HOUR
     run = a_run(
         at,
@@ -122,49 +119,48 @@ def test_the_future_of_another_boot_is_left_out(path: HistoryPlace) -> None:
     )
     stored(path, run)
 
-    past = recalled(path, a_clock(NOON, boot_id="b"))
+    prior = recalled(path, a_clock(NOON, boot_id="b"))
 
-    assert past.runs == 0
-    assert (past.holds, past.samples, past.keyless_since) == ({}, {}, {})
-    assert (past.marks, past.probes) == ((), ())
-    assert [listing.new for listing in past.listings] == [frozenset()]
+    assert prior.runs == 0
+    assert (prior.holds, prior.samples, prior.keyless_since) == ({}, {}, {})
+    assert (prior.marks, prior.probes) == ((), ())
+    assert [listing.new for listing in prior.listings] == [frozenset()]
 
 
-def test_what_was_seen_before_and_in_the_future_counts_from_before(path: HistoryPlace) -> None:
-    """Only the part that a wrong clock wrote is left out."""
+def test_future_run_does_not_hide_earlier_evidence(path: HistoryPlace) -> None:
     stored(path, a_run(holds=[a_sight()], samples=by_lease(an_observation())))
     at = NOON + HOUR
     wrong = a_run(at, holds=[a_sight(at)], samples=by_lease(an_observation(at=at)))
     stored(path, wrong, a_clock(at, boot_id="b"))
 
-    past = recalled(path, a_clock(NOON + 600, boot_id="c"))
+    prior = recalled(path, a_clock(NOON + 600, boot_id="c"))
 
-    seen = past.holds[HOLD]
+    seen = prior.holds[HOLD]
     assert (seen.first_answered_at, seen.last_asked_at) == (NOON + 0.01 + SKEW_S, NOON + 600)
-    assert [sample.asked_at for sample in past.samples[HOLDER]] == [NOON - SKEW_S]
+    assert [sample.asked_at for sample in prior.samples[HOLDER]] == [NOON - SKEW_S]
 
 
-def test_a_wrong_clock_does_not_blind_those_after_it(path: HistoryPlace) -> None:
-    """Once a run has been stored with a right clock, the next one builds on that."""
+def test_future_run_does_not_hide_later_evidence(path: HistoryPlace) -> None:
     at = NOON + 1000 * HOUR
     stored(path, a_run(at, samples=by_lease(an_observation(at=at)), holds=[a_sight(at)]))
     right = a_run(samples=by_lease(an_observation()), holds=[a_sight()])
     stored(path, right, a_clock(boot_id="b"))
 
-    past = recalled(path, a_clock(NOON + 300, boot_id="b"))
+    prior = recalled(path, a_clock(NOON + 300, boot_id="b"))
 
-    assert past.runs == 1
-    assert [sample.asked_at for sample in past.samples[HOLDER]] == [NOON]
-    assert past.holds[HOLD].first_answered_at == NOON + 1.0 + SKEW_S  # stored before that run
+    assert prior.runs == 1
+    assert [sample.asked_at for sample in prior.samples[HOLDER]] == [NOON]
+    assert prior.holds[HOLD].first_answered_at == NOON + 1.0 + SKEW_S  # stored before that run
 
 
 @pytest.mark.parametrize("behind_s", [61.0, 240 * HOUR])
-def test_a_clock_that_was_set_back_costs_nothing(path: HistoryPlace, behind_s: float) -> None:
+def test_clock_set_back_loses_no_runs_and_inflates_no_age(
+    path: HistoryPlace, behind_s: float
+) -> None:
     """
-    Twenty daily runs, then one after a boot with a clock that is behind, then a right one.
+    Twenty daily runs, then a reboot with a slow clock, then a correct clock.
 
-    Meanwhile the runs that lie ahead are left out. Nothing of them is deleted, nothing of the
-    wrong run makes a hold look older, and once the clock is right all of it is there.
+    Runs that appear to be in the future are ignored, but not deleted.
     """
     late = Hold(b"/my-lock/late/1a2b3c", 11)
     for number in range(20):
@@ -179,34 +175,33 @@ def test_a_clock_that_was_set_back_costs_nothing(path: HistoryPlace, behind_s: f
     stored(path, a_run(wrong, holds=seen, samples=samples), a_clock(wrong, boot_id="b"))
 
     meanwhile = recalled(path, a_clock(wrong + 300, boot_id="b"), holds=(HOLD, late, new))
-    past = recalled(path, a_clock(last + 600, boot_id="c"), holds=(HOLD, late, new))
+    prior = recalled(path, a_clock(last + 600, boot_id="c"), holds=(HOLD, late, new))
 
     assert meanwhile.runs == sum(NOON + n * 24 * HOUR + 1 <= wrong + 300 for n in range(20)) + 1
     assert meanwhile.holds[late].first_answered_at <= wrong + 300
-    assert past.runs == 21
-    assert past.holds[HOLD].first_answered_at == NOON + 0.01 + SKEW_S
-    assert past.holds[late].first_answered_at == NOON + 15 * 24 * HOUR + 0.01 + SKEW_S
-    assert past.holds[new].first_answered_at >= last
-    asked = [sample.asked_at for sample in past.samples[HOLDER]]
+    assert prior.runs == 21
+    assert prior.holds[HOLD].first_answered_at == NOON + 0.01 + SKEW_S
+    assert prior.holds[late].first_answered_at == NOON + 15 * 24 * HOUR + 0.01 + SKEW_S
+    assert prior.holds[new].first_answered_at >= last
+    asked = [sample.asked_at for sample in prior.samples[HOLDER]]
     days = [NOON, NOON + 24 * HOUR, last - 24 * HOUR, last]
     assert asked == [day - SKEW_S for day in days]
 
 
-def test_a_machine_that_was_set_back_to_a_snapshot_starts_again(path: HistoryPlace) -> None:
-    """The same boot with a steady clock that went back: what lies ahead is left out."""
+def test_vm_snapshot_rollback_ignores_later_runs(path: HistoryPlace) -> None:
+    """The boot ID stays the same, but the monotonic clock goes back."""
     listed = ListedLeases(lease_ids=(HOLDER,), sessions=())
     stored(path, a_run(NOON + HOUR, holds=[a_sight(NOON + HOUR)], listed=listed))
 
     assert recalled(path, a_clock(NOON)).holds == {}
     listed = ListedLeases(lease_ids=(LeaseId(7),), sessions=())
     stored(path, a_run(NOON, holds=[a_sight(NOON)], listed=listed))
-    past = recalled(path, a_clock(NOON + 300), lease_ids=(LeaseId(7),))
-    assert past.holds[HOLD].last_asked_at == NOON
-    assert past.listings[-1].new == frozenset()
+    prior = recalled(path, a_clock(NOON + 300), lease_ids=(LeaseId(7),))
+    assert prior.holds[HOLD].last_asked_at == NOON
+    assert prior.listings[-1].new == frozenset()
 
 
-def test_one_boot_takes_one_clock(path: HistoryPlace) -> None:
-    """The clocks of runs that nobody stepped between are the same, but for what reading takes."""
+def test_jitter_within_one_boot_stores_one_clock_row(path: HistoryPlace) -> None:
     for number in range(20):
         at = NOON + 300 * number
         jitter = ClockAnchor(
@@ -222,8 +217,7 @@ def test_one_boot_takes_one_clock(path: HistoryPlace) -> None:
     assert count == 1
 
 
-def test_the_run_that_tells_is_the_run_that_asks(path: HistoryPlace) -> None:
-    """A run can ask for what it has just stored; none of it is lost on the way."""
+def test_run_reads_back_its_own_sample_exactly(path: HistoryPlace) -> None:
     with open_history(path, a_clock(NOON + 10)) as history:
         history.record(a_run(samples=by_lease(an_observation(took_s=0.123))))
         (sample,) = ask(history).samples[HOLDER]

@@ -1,4 +1,4 @@
-"""`lockdoctor history` from the outside."""
+"""The `lockdoctor history` command."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ DAY = 86_400.0
 
 
 MARK_BYTES = 72
-"""A shorter file does not show that it is lockdoctor's."""
+"""A shorter file has no application ID to identify it as a history."""
 
 
 @pytest.fixture(autouse=True)
-def _own_folders(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Keep the history of whoever runs the tests out of them."""
+def _isolated_state_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Isolate the tests from the developer's own history."""
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     monkeypatch.delenv("LOCKDOCTOR_HISTORY", raising=False)
     monkeypatch.setenv("COLUMNS", "120")
@@ -40,7 +40,7 @@ def _own_folders(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def path(tmp_path: Path) -> Path:
-    """Two runs, ten days and ten minutes ago; a leak and a name that nobody should trust."""
+    """A history with a leak and a hostile lock name, seen ten days and ten minutes ago."""
     path = tmp_path / "state" / "lockdoctor" / "history.sqlite3"
     now = time.time()
     with open_history(path, SystemClock().mark()) as history:
@@ -62,8 +62,7 @@ def run(*argv: str | bytes) -> int:
 
 
 @pytest.mark.usefixtures("path")
-def test_runs_are_listed(capsys: pytest.CaptureFixture[str]) -> None:
-    """Those of the history in the XDG state folder, without being told where."""
+def test_runs_lists_history_in_xdg_state_directory(capsys: pytest.CaptureFixture[str]) -> None:
     assert run("runs") == 0
 
     out, err = capsys.readouterr()
@@ -73,20 +72,18 @@ def test_runs_are_listed(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 @pytest.mark.usefixtures("path")
-def test_runs_are_listed_for_programs(capsys: pytest.CaptureFixture[str]) -> None:
-    """As JSON."""
+def test_runs_as_json_lists_newest_first(capsys: pytest.CaptureFixture[str]) -> None:
     assert run("runs", "--format", "json") == 0
 
     runs = json.loads(capsys.readouterr().out)["runs"]
-    assert [each["number"] for each in runs] == [2, 1]
+    assert [record["number"] for record in runs] == [2, 1]
 
 
 @pytest.mark.parametrize("name", [ORDERS.name, HOLD.key, f"{HOLDER:x}", f"0x{HOLDER:016x}"])
 @pytest.mark.usefixtures("path")
-def test_a_lock_is_shown_by_its_name_key_or_lease(
+def test_show_accepts_lock_name_key_or_lease(
     name: str | bytes, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Each tells of the hold, the readings and the finding."""
     assert run("show", name) == 0
 
     out = " ".join(capsys.readouterr().out.split())  # whatever the width
@@ -96,23 +93,20 @@ def test_a_lock_is_shown_by_its_name_key_or_lease(
 
 
 @pytest.mark.usefixtures("path")
-def test_a_name_of_any_bytes_is_found_and_shown_escaped(capsys: pytest.CaptureFixture[str]) -> None:
-    """The very bytes of the command line; nothing of them reaches the terminal as such."""
+def test_show_finds_binary_name_and_escapes_it(capsys: pytest.CaptureFixture[str]) -> None:
     assert run("show", HOSTILE.name) == 0
 
     assert capsys.readouterr().out.startswith("/my-lock/\\xff\\x1b[31m|[bold]: 1 hold, ")
 
 
 @pytest.mark.usefixtures("path")
-def test_nothing_stored_is_said(capsys: pytest.CaptureFixture[str]) -> None:
-    """With the status of all that does not exist."""
+def test_show_of_unknown_name_exits_3(capsys: pytest.CaptureFixture[str]) -> None:
     assert run("show", b"/nobody\x1b") == 3
     assert "/nobody\\x1b is not in the history." in capsys.readouterr().err
 
 
 @pytest.mark.usefixtures("path")
-def test_everything_is_exported(capsys: pytest.CaptureFixture[str]) -> None:
-    """A line of JSON for each record."""
+def test_export_writes_one_json_line_per_record(capsys: pytest.CaptureFixture[str]) -> None:
     assert run("export") == 0
 
     lines = [json.loads(line) for line in capsys.readouterr().out.splitlines()]
@@ -120,8 +114,9 @@ def test_everything_is_exported(capsys: pytest.CaptureFixture[str]) -> None:
     assert kinds == ["run", "run", "hold", "hold", "lease", "finding"]
 
 
-def test_pruning_says_what_it_did(path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """How many runs went, how many stay, and what the file takes."""
+def test_prune_reports_deleted_and_remaining_runs(
+    path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert run("prune", "--older-than", "7d") == 0
     assert capsys.readouterr().out.startswith("Deleted 1 run; 1 run left (")
 
@@ -138,10 +133,9 @@ def test_pruning_says_what_it_did(path: Path, capsys: pytest.CaptureFixture[str]
     assert capsys.readouterr().out == "No runs are stored.\n"
 
 
-def test_the_flag_beats_the_variable_and_that_the_state_folder(
+def test_path_precedence_is_flag_then_environment_then_default(
     path: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Each missing one is named, and none is begun."""
     monkeypatch.setenv("LOCKDOCTOR_HISTORY", str(tmp_path / "variable"))
 
     assert run("runs") == 3
@@ -151,16 +145,15 @@ def test_the_flag_beats_the_variable_and_that_the_state_folder(
     assert run("export", "--history", str(tmp_path / "flag")) == 3
     assert f"There is no history at {tmp_path / 'flag'}." in capsys.readouterr().err
     assert run("runs", "--history", str(path)) == 0
-    assert sorted(each.name for each in tmp_path.iterdir()) == ["state"]
+    assert sorted(entry.name for entry in tmp_path.iterdir()) == ["state"]
 
 
 @pytest.mark.parametrize(
     "words", ["runs", "runs --format json", "show /a", "prune --max-size 1MB", "export"]
 )
-def test_a_damaged_history_is_a_sentence_and_3(
+def test_truncated_history_gives_one_line_error_and_is_unchanged(
     words: str, path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Nothing on standard output, no traceback, and the file is where and as it was."""
     content = path.read_bytes()
     for cut in {1, 99, 100, 511, 512, 4095, 4096, len(content) // 2, len(content) - 1}:
         path.write_bytes(content[:cut])
@@ -170,14 +163,15 @@ def test_a_damaged_history_is_a_sentence_and_3(
         out, err = capsys.readouterr()
         assert (out, err.count("\n")) == ("", 1)
         is_marked = cut >= MARKED_BYTES
-        begins = f"The history {path} is damaged" if is_marked else f"{path} is not a lockdoctor"
-        assert err.startswith(f"lockdoctor: {begins}")
+        expected_start = (
+            f"The history {path} is damaged" if is_marked else f"{path} is not a lockdoctor"
+        )
+        assert err.startswith(f"lockdoctor: {expected_start}")
         assert path.read_bytes() == content[:cut]
         assert not list(path.parent.glob("*.corrupt-*"))
 
 
-def test_no_subcommand_shows_the_help(capsys: pytest.CaptureFixture[str]) -> None:
-    """Bad usage, with what there is to do."""
+def test_no_subcommand_prints_help_and_exits_2(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["history"]) == 2
 
     out = capsys.readouterr().out
@@ -200,10 +194,9 @@ def test_no_subcommand_shows_the_help(capsys: pytest.CaptureFixture[str]) -> Non
         ("forget", "No such command 'forget'"),
     ],
 )
-def test_bad_usage_is_one_sentence_and_2(
+def test_usage_error_prints_one_line_and_exits_2(
     argv: str, sentence: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Told with where the help is."""
     assert run(*argv.split()) == 2
 
     err = capsys.readouterr().err
@@ -213,8 +206,7 @@ def test_bad_usage_is_one_sentence_and_2(
 
 
 @pytest.mark.usefixtures("path")
-def test_it_does_not_load_what_talks_to_etcd() -> None:
-    """Looking at a file takes no gRPC."""
+def test_history_command_does_not_import_grpc() -> None:
     code = (
         "import sys; from lockdoctor.cli.main import main; assert main(['history', 'runs']) == 0;"
         "print('LOADED', *sys.modules)"

@@ -1,4 +1,4 @@
-"""A history that an earlier lockdoctor wrote; fixtures/README.md says how it was made."""
+"""A schema 1 history written by an earlier version. See fixtures/README.md for its origin."""
 
 from __future__ import annotations
 
@@ -36,32 +36,31 @@ LOCK = LockId(b"/my-lock/orders", Recipe.GO_MUTEX)
 
 
 def clock(after_s: float) -> ClockAnchor:
-    """Return the time of a run on the same boot, so many seconds after the last stored run."""
+    """Return a clock on the same boot, `after_s` seconds after the last stored run."""
     at = LAST_RUN_ENDED_AT + after_s
     return ClockAnchor(wall_at=at, boot_id=BOOT_ID, steady_at=at - BOOTED_AT)
 
 
 @pytest.fixture
 def path(tmp_path: Path) -> Path:
-    """A copy of the file, for it is migrated where it is opened."""
+    """A copy of the file, because opening it migrates it in place."""
     return Path(shutil.copy(FILE, tmp_path / "history.sqlite3"))
 
 
 def recalled(path: Path, after_s: float) -> PriorRuns:
     with open_history(path, clock(after_s)) as history:
-        past = ask(history, cluster_id=CLUSTER_ID, revision=3, holds=(HOLD,), lease_ids=(LEASE,))
+        prior = ask(history, cluster_id=CLUSTER_ID, revision=3, holds=(HOLD,), lease_ids=(LEASE,))
         assert history.notes == []
-    return past
+    return prior
 
 
-def layout(path: Path) -> int:
+def schema_version(path: Path) -> int:
     with contextlib.closing(sqlite3.connect(path)) as connection:
         return version(connection)
 
 
-def test_a_reader_that_may_not_write_reads_the_earlier_layout(path: Path) -> None:
-    """It reads every run, and the file stays as it is."""
-    assert layout(path) == 1 < len(STEPS)
+def test_read_only_old_schema_is_readable_and_unchanged(path: Path) -> None:
+    assert schema_version(path) == 1 < len(STEPS)
     path.chmod(0o400)
 
     with open_reader(path, clock(60)) as history:
@@ -75,11 +74,10 @@ def test_a_reader_that_may_not_write_reads_the_earlier_layout(path: Path) -> Non
     assert path.read_bytes() == FILE.read_bytes()
 
 
-def test_opening_it_migrates_it_and_keeps_every_run(path: Path) -> None:
-    """Two scans, a check and a revoke, with what they reported."""
+def test_migration_keeps_every_run(path: Path) -> None:
     recalled(path, 60)
 
-    assert layout(path) == len(STEPS)
+    assert schema_version(path) == len(STEPS)
     with open_reader(path, clock(60)) as history:
         runs = history.runs()
     assert [(run.number, run.command, run.severity, run.findings) for run in runs] == [
@@ -91,21 +89,19 @@ def test_opening_it_migrates_it_and_keeps_every_run(path: Path) -> None:
     assert {run.prefixes for run in runs} == {(b"/my-lock/",)}
 
 
-def test_the_age_of_the_hold_and_its_renewals_are_recalled(path: Path) -> None:
-    """The next run builds on all of them, to the second, and proves the same renewals."""
-    past = recalled(path, 60)
+def test_migration_keeps_hold_age_and_renewals(path: Path) -> None:
+    prior = recalled(path, 60)
 
-    assert past.runs == 4
-    hold = past.holds[HOLD]
+    assert prior.runs == 4
+    hold = prior.holds[HOLD]
     assert hold.first_answered_at == pytest.approx(FIRST_RUN_AT, abs=1.0)
     assert hold.held_first_answered_at == hold.first_answered_at
     assert LAST_RUN_ENDED_AT - 25 < hold.last_asked_at < LAST_RUN_ENDED_AT
-    samples = past.samples[LEASE]
-    assert trace(LEASE, samples, Leadership.of(samples, past.probes)).renewals >= 2
+    samples = prior.samples[LEASE]
+    assert trace(LEASE, samples, Leadership.of(samples, prior.probes)).renewals >= 2
 
 
-def test_the_migrated_file_takes_the_next_runs(path: Path) -> None:
-    """A run is stored with the rest, and the run after it builds on all five."""
+def test_migrated_history_accepts_new_runs(path: Path) -> None:
     at = LAST_RUN_ENDED_AT + 60
     leak = FindingSeen(VerdictKind.LEAKED_LOCK, LOCK, hold=HOLD)
     run = a_run(
@@ -119,20 +115,19 @@ def test_the_migrated_file_takes_the_next_runs(path: Path) -> None:
     with open_history(path, clock(60)) as history:
         history.record(run)
 
-    past = recalled(path, 120)
-    assert past.runs == 5
-    assert past.holds[HOLD].first_answered_at == pytest.approx(FIRST_RUN_AT, abs=1.0)
-    assert past.holds[HOLD].last_asked_at == pytest.approx(at)
-    assert [found.kind for found in past.findings] == [VerdictKind.LEAKED_LOCK]
+    prior = recalled(path, 120)
+    assert prior.runs == 5
+    assert prior.holds[HOLD].first_answered_at == pytest.approx(FIRST_RUN_AT, abs=1.0)
+    assert prior.holds[HOLD].last_asked_at == pytest.approx(at)
+    assert [finding.kind for finding in prior.findings] == [VerdictKind.LEAKED_LOCK]
     with contextlib.closing(sqlite3.connect(path)) as connection:
         assert connection.execute("PRAGMA integrity_check").fetchone() == ("ok",)
         assert connection.execute("PRAGMA foreign_key_check").fetchall() == []
 
 
-def test_the_commands_of_the_history_read_the_migrated_file(
+def test_history_subcommands_work_on_migrated_file(
     path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Runs, one lock, export and prune."""
     recalled(path, 60)
 
     assert main(["history", "runs", "--history", str(path), "--format", "json"]) == 0

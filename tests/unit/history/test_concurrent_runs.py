@@ -1,4 +1,4 @@
-"""Several runs at once on one file, each a process of its own."""
+"""Several processes that share one history file."""
 
 from __future__ import annotations
 
@@ -10,10 +10,8 @@ import pytest
 
 from lockdoctor.history.reader import open_reader
 from lockdoctor.history.sqlite_store import history_path, open_history
-from lockdoctor.model.run_record import FindingSeen
-from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.options.run import HistoryFlags
-from tests.support.factories.history import HOLD, ORDERS, a_clock, a_run, recalled
+from tests.support.factories.history import HOLD, a_clock, a_run, recalled
 from tests.support.factories.reports import NOON
 from tests.unit.history.database.test_paths import a_damaged_history, corrupt_files
 
@@ -21,10 +19,12 @@ RUNS = 15
 WRITER = f"""
 import sys
 from pathlib import Path
+from lockdoctor.model.run_record import FindingSeen
+from lockdoctor.model.verdict import VerdictKind
 from tests.support.factories.reports import an_observation
 from tests.support.factories.history import *
-from tests.unit.history.test_concurrent_runs import LEAK
 
+LEAK = FindingSeen(VerdictKind.LEAKED_LOCK, ORDERS)
 path, phase_s = Path(sys.argv[1]), float(sys.argv[2])
 for number in range({RUNS}):
     at = NOON + number + phase_s
@@ -49,17 +49,14 @@ for path in sys.argv[1:]:
     with open_history(Path(path), a_clock(at), wait_s=60) as history:
         history.record(a_run(at))
 """
-LEAK = FindingSeen(VerdictKind.LEAKED_LOCK, ORDERS)
 
 
 @pytest.mark.parametrize("again", ["read", "write", "check"])
-def test_a_history_that_is_open_here_stays_in_use_for_other_runs(
-    again: str, tmp_path: Path
-) -> None:
+def test_second_open_in_same_process_keeps_wal_in_use(again: str, tmp_path: Path) -> None:
     """
-    `serve` has it open, and reads it for its pages.
+    `serve` keeps the history open and opens it again to render pages.
 
-    A run that ends meanwhile must not take itself for the last one, and delete the -wal.
+    Another run that exits meanwhile must not think it is the last user and delete the -wal.
     """
     path = tmp_path / "history.sqlite3"
     other = f"from tests.support.factories.history import *; stored(Path({str(path)!r}), a_run())"
@@ -77,8 +74,7 @@ def test_a_history_that_is_open_here_stays_in_use_for_other_runs(
 
 
 @pytest.mark.slow
-def test_runs_at_once_wait_for_each_other(tmp_path: Path) -> None:
-    """Three processes that begin, read, write and prune one history lose nothing of any."""
+def test_concurrent_writers_lose_no_runs(tmp_path: Path) -> None:
     path = tmp_path / "history.sqlite3"
     writers = [
         subprocess.Popen([sys.executable, "-c", WRITER, path, str(phase_s)])
@@ -87,15 +83,14 @@ def test_runs_at_once_wait_for_each_other(tmp_path: Path) -> None:
 
     assert [writer.wait(timeout=100) for writer in writers] == [0, 0, 0]
 
-    past = recalled(path, NOON + RUNS + 10)
-    assert past.runs == 3 * RUNS
-    assert [finding.runs for finding in past.findings] == [3 * RUNS]
-    assert NOON <= past.holds[HOLD].first_answered_at < NOON + 2
+    prior = recalled(path, NOON + RUNS + 10)
+    assert prior.runs == 3 * RUNS
+    assert [finding.runs for finding in prior.findings] == [3 * RUNS]
+    assert NOON <= prior.holds[HOLD].first_answered_at < NOON + 2
 
 
 @pytest.mark.slow
-def test_runs_at_once_set_a_damaged_history_aside_once(tmp_path: Path) -> None:
-    """However many find the damage at one moment, none renames the good file of another."""
+def test_concurrent_runs_rename_corrupt_history_once(tmp_path: Path) -> None:
     paths = [tmp_path / str(number) / "history.sqlite3" for number in range(ROUNDS)]
     for path in paths:
         path.parent.mkdir()

@@ -1,4 +1,4 @@
-"""The clusters of one history, by the last checks of each."""
+"""The fleet view: every cluster in a history, as of its latest checks."""
 
 from __future__ import annotations
 
@@ -39,25 +39,24 @@ def fleet(place: HistoryPlace) -> tuple[FleetCluster, ...]:
         return history.fleet()
 
 
-def test_clusters_are_listed_the_worst_first(history_place: HistoryPlace) -> None:
-    """With their findings, since when these last, and how many there were on each day."""
+def test_clusters_are_listed_worst_first_with_age_and_trend(history_place: HistoryPlace) -> None:
     check(history_place, 1, 60)
     check(history_place, 2, 3 * DAY + 60, **leaks())
     check(history_place, 2, 60, **leaks())
 
     bad, good = fleet(history_place)
 
-    assert [(each.name, each.severity) for each in (bad, good)] == [
+    assert [(cluster.name, cluster.severity) for cluster in (bad, good)] == [
         ("etcd-2:2379", Severity.CRITICAL),
         ("etcd-1:2379", Severity.OK),
     ]
-    assert [round(NOON - each.since_at) for each in bad.findings] == [3 * DAY + 60]
+    assert [round(NOON - finding.since_at) for finding in bad.findings] == [3 * DAY + 60]
     assert (good.trend, len(good.trend)) == ((*[None] * (DAYS - 1), 0), DAYS)
     assert bad.trend[-4:] == (1, None, None, 1)
 
 
-def test_only_the_last_checks_count(history_place: HistoryPlace) -> None:
-    """Not scans by hand, earlier limits, a restored cluster, or prefixes that nobody checks."""
+def test_only_latest_checks_count(history_place: HistoryPlace) -> None:
+    """Manual scans, old limits, runs before a restore and abandoned prefixes are ignored."""
     other = FindingSeen(VerdictKind.ETERNAL_LOCK, ORDERS)
     check(history_place, 1, 3 * DAY, prefixes=(b"/old/",), **leaks())
     check(history_place, 1, 600, judged_by="other limits", **leaks())
@@ -69,12 +68,11 @@ def test_only_the_last_checks_count(history_place: HistoryPlace) -> None:
 
     first, second = fleet(history_place)
 
-    assert [each.verdict for each in first.findings] == ["eternal-lock"]
+    assert [finding.verdict for finding in first.findings] == ["eternal-lock"]
     assert (first.severity, second.severity, second.findings) == (Severity.WARNING, 0, ())
 
 
-def test_an_accepted_finding_is_left_out(history_place: HistoryPlace) -> None:
-    """As long as lockdoctor.toml accepts it; its age goes on."""
+def test_accepted_finding_is_hidden_but_keeps_its_age(history_place: HistoryPlace) -> None:
     check(history_place, 1, 900, **leaks())
     check(history_place, 1, 600, findings=(LEAK._replace(is_accepted=True),))
     (accepted,) = fleet(history_place)
@@ -82,11 +80,13 @@ def test_an_accepted_finding_is_left_out(history_place: HistoryPlace) -> None:
     (again,) = fleet(history_place)
 
     assert (accepted.severity, accepted.findings, accepted.trend[-1]) == (Severity.OK, (), 1)
-    assert [(each.runs, round(NOON - each.since_at)) for each in again.findings] == [(3, 900)]
+    assert [(finding.runs, round(NOON - finding.since_at)) for finding in again.findings] == [
+        (3, 900)
+    ]
 
 
-def test_code_that_leaks_in_several_processes_is_named(history_place: HistoryPlace) -> None:
-    """By the last profile of each, whatever the line; a profile without it ends it."""
+def test_function_leaking_in_several_processes_is_reported(history_place: HistoryPlace) -> None:
+    """Each process's latest profile counts, and line numbers are ignored."""
     take = OpenerPlace("acme/locks.(*Pool).Take", "pool.go:40", 12)
     own = OpenerPlace("main.run", "main.go:9", 3)
     check(history_place, 1, 900)
@@ -95,12 +95,12 @@ def test_code_that_leaks_in_several_processes_is_named(history_place: HistoryPla
     other_line = replace(take, place="pool.go:41")
     check(history_place, 2, 500, command="scan", openers={"jobs": [other_line]})
 
-    found = shared_openers(fleet(history_place))
+    openers = shared_openers(fleet(history_place))
     check(history_place, 1, 300, command="scan", openers={"old": []})
     later = shared_openers(fleet(history_place))
 
-    assert found.keys() == later.keys() == {(take.function, "pool.go")}
-    (places,), (later_places,) = found.values(), later.values()
+    assert openers.keys() == later.keys() == {(take.function, "pool.go")}
+    (places,), (later_places,) = openers.values(), later.values()
     assert {opener.process for opener, _ in places} == {"orders", "old", "jobs"}
     assert {(opener.process, opener.sessions) for opener, _ in later_places} == {
         ("orders", 12),
@@ -112,17 +112,16 @@ def test_code_that_leaks_in_several_processes_is_named(history_place: HistoryPla
 
 
 @pytest.mark.parametrize("clusters", [1, 3])
-def test_a_lock_that_leaks_in_several_clusters_is_named(
+def test_lock_leaking_in_several_clusters_is_reported(
     history_place: HistoryPlace, clusters: int
 ) -> None:
-    """It is probably the same code."""
     for number in range(clusters):
         check(history_place, number + 1, 60, **leaks())
 
-    found = fleet(history_place)
+    listed = fleet(history_place)
     out = io.StringIO()
-    write_fleet(found, out)
+    write_fleet(listed, out)
 
-    shared = {name: len(them) for name, them in shared_locks(found).items()}
+    shared = {name: len(sharing) for name, sharing in shared_locks(listed).items()}
     assert shared == ({ORDERS.name: 3} if clusters > 1 else {})
     assert len(validate("fleet", out.getvalue())["clusters"]) == clusters

@@ -1,4 +1,4 @@
-"""The history for programs."""
+"""JSON output of the history."""
 
 from __future__ import annotations
 
@@ -20,8 +20,7 @@ def lines(*records: dict[str, Any]) -> list[dict[str, Any]]:
     return [json.loads(line) for line in out.getvalue().splitlines()]
 
 
-def test_the_runs_are_one_document() -> None:
-    """Named and written as in the report: names twice, moments in ISO 8601, IDs in hexadecimal."""
+def test_runs_are_written_as_one_json_document() -> None:
     out = io.StringIO()
     write_runs([a_stored_run(2, severity=Severity.WARNING), a_stored_run(1)], out)
     document = json.loads(out.getvalue())
@@ -45,16 +44,14 @@ def test_the_runs_are_one_document() -> None:
     assert [run["number"] for run in document["runs"]] == [2, 1]
 
 
-def test_no_runs_are_a_document_too() -> None:
-    """An empty list."""
+def test_no_runs_gives_empty_list() -> None:
     out = io.StringIO()
     write_runs([], out)
 
     assert json.loads(out.getvalue())["runs"] == []
 
 
-def test_a_record_is_a_line_of_ascii() -> None:
-    """Whatever the bytes: as text that is safe to print, and exactly."""
+def test_binary_values_are_exported_escaped_and_as_base64() -> None:
     (line,) = lines(
         {
             "record": "hold",
@@ -83,8 +80,7 @@ def test_a_record_is_a_line_of_ascii() -> None:
     assert lines({"lease_id": LeaseId(0)}) == [{"lease": None}]
 
 
-def test_lines_are_written_as_the_records_come() -> None:
-    """Nothing is gathered first, however much there is."""
+def test_export_streams_records() -> None:
     out = io.StringIO()
 
     def records() -> Iterator[dict[str, Any]]:

@@ -1,4 +1,4 @@
-"""What the history lists for people and for other programs."""
+"""Listing and exporting the contents of the history."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ OTHER = LockId(b"/my-lock/\xff", Recipe.SINGLE_KEY)
 
 @pytest.fixture
 def path(history_place: HistoryPlace) -> HistoryPlace:
-    """Two checks that found the same leak; the second one found the lease gone at last."""
+    """Two checks that found the same leak; the lease disappears during the second."""
     path = history_place
     leak = FindingSeen(VerdictKind.LEAKED_LOCK, ORDERS)
     seen = [a_sight(), a_sight(hold=HOLD._replace(key=b"\xff"), lock=OTHER, is_holder=False)]
@@ -49,8 +49,7 @@ def path(history_place: HistoryPlace) -> HistoryPlace:
     return path
 
 
-def test_runs_are_listed_the_last_one_first(path: HistoryPlace) -> None:
-    """With what they saw and how bad it was."""
+def test_runs_are_listed_newest_first(path: HistoryPlace) -> None:
     with open_reader(path, a_clock(NOON + 600)) as history:
         second, first = history.runs()
 
@@ -72,12 +71,11 @@ def test_runs_are_listed_the_last_one_first(path: HistoryPlace) -> None:
     assert (second.number, second.started_at, second.sessions) == (2, NOON + 300, None)
 
 
-def test_a_lock_is_listed_with_its_holds_and_findings(path: HistoryPlace) -> None:
-    """Who contended for it, and since when until when it was found leaked."""
+def test_lock_lookup_returns_holds_and_findings(path: HistoryPlace) -> None:
     with open_reader(path, a_clock(NOON + 600)) as history:
-        found = history.about(ORDERS.name)
+        details = history.about(ORDERS.name)
 
-    assert found.holds == (
+    assert details.holds == (
         StoredHold(
             cluster_id=CLUSTER,
             lineage=1,
@@ -91,7 +89,7 @@ def test_a_lock_is_listed_with_its_holds_and_findings(path: HistoryPlace) -> Non
             runs=2,
         ),
     )
-    assert found.findings == (
+    assert details.findings == (
         StoredFinding(
             cluster_id=CLUSTER,
             lineage=1,
@@ -105,13 +103,12 @@ def test_a_lock_is_listed_with_its_holds_and_findings(path: HistoryPlace) -> Non
     )
 
 
-def test_a_lease_is_listed_until_its_end(path: HistoryPlace) -> None:
-    """What was read of it, folded, and when it was gone."""
+def test_lease_lookup_returns_compacted_samples_and_expiry(path: HistoryPlace) -> None:
     with open_reader(path, a_clock(NOON + 600)) as history:
-        found = history.about(b"32698f1c0a1b2c3d", HOLDER)
+        details = history.about(b"32698f1c0a1b2c3d", HOLDER)
 
-    assert {each.lock_name for each in found.holds} == {ORDERS.name, OTHER.name}
-    assert found.leases == (
+    assert {hold.lock_name for hold in details.holds} == {ORDERS.name, OTHER.name}
+    assert details.leases == (
         StoredLease(
             cluster_id=CLUSTER,
             lineage=1,
@@ -137,18 +134,14 @@ def test_a_lease_is_listed_until_its_end(path: HistoryPlace) -> None:
     )
 
 
-def test_what_is_not_stored_is_not_listed(path: HistoryPlace) -> None:
-    """An unknown lock or lease gives nothing, and no error."""
+def test_unknown_lock_or_lease_returns_nothing(path: HistoryPlace) -> None:
     with open_reader(path, a_clock()) as history:
         assert history.about(b"/nobody") == Stored()
         assert history.about(b"1", LeaseId(1)) == Stored()
 
 
 @pytest.mark.parametrize("name", [HOLD.key, b"32698f1c0a1b2c3d"])
-def test_of_a_key_or_lease_the_findings_are_told_that_stood_with_it(
-    path: HistoryPlace, name: bytes
-) -> None:
-    """What was found of the lock before or after this hold is another one's story."""
+def test_key_or_lease_lookup_omits_findings_of_other_holds(path: HistoryPlace, name: bytes) -> None:
     later = a_sight(NOON + 900, Hold(b"/my-lock/orders/7", 99), lease_id=7)
     leak = FindingSeen(VerdictKind.BLOCKED_QUEUE, ORDERS)
     stored(path, a_run(NOON + 900, holds=[later], findings=[leak]))
@@ -157,13 +150,12 @@ def test_of_a_key_or_lease_the_findings_are_told_that_stood_with_it(
         of_lock = history.about(ORDERS.name)
         of_lease = history.about(name, HOLDER)
 
-    assert [each.verdict for each in of_lock.findings] == ["leaked-lock", "blocked-queue"]
-    assert [each.verdict for each in of_lease.findings] == ["leaked-lock"]
-    assert {each.lease_id for each in of_lease.leases} == {HOLDER}
+    assert [finding.verdict for finding in of_lock.findings] == ["leaked-lock", "blocked-queue"]
+    assert [finding.verdict for finding in of_lease.findings] == ["leaked-lock"]
+    assert {lease.lease_id for lease in of_lease.leases} == {HOLDER}
 
 
-def test_everything_is_exported_as_plain_values(path: HistoryPlace) -> None:
-    """Each record says what it is; bytes stay bytes, and enums are words."""
+def test_export_contains_only_plain_values(path: HistoryPlace) -> None:
     with open_reader(path, a_clock(NOON + 600)) as history:
         records = list(history.export())
 
@@ -176,7 +168,6 @@ def test_everything_is_exported_as_plain_values(path: HistoryPlace) -> None:
     assert records[-1]["lock_name"] is None
 
 
-def test_moments_are_listed_in_this_runs_time(path: HistoryPlace) -> None:
-    """A wall clock that was set since the runs shifts them all."""
+def test_run_times_are_converted_to_current_wall_clock(path: HistoryPlace) -> None:
     with open_reader(path, a_clock(NOON + 3600, stepped_s=3000)) as history:
         assert [run.started_at for run in history.runs()] == [NOON + 3300, NOON + 3000]

@@ -1,4 +1,4 @@
-"""What was reported to a destination, from one run to the next."""
+"""Notification state that is kept between runs."""
 
 from __future__ import annotations
 
@@ -35,19 +35,18 @@ def opened(path: HistoryPlace) -> Any:  # either store
 
 
 def stored(path: HistoryPlace, scope: str = "chat ams1") -> tuple[StoredNotification, ...]:
-    found: list[StoredNotification] = []
+    loaded: list[StoredNotification] = []
 
-    def look(notifications: tuple[StoredNotification, ...]) -> tuple[StoredNotification, ...]:
-        found.extend(notifications)
+    def capture(notifications: tuple[StoredNotification, ...]) -> tuple[StoredNotification, ...]:
+        loaded.extend(notifications)
         return notifications
 
     with opened(path) as history:
-        history.update_notifications(scope, look)
-    return tuple(found)
+        history.update_notifications(scope, capture)
+    return tuple(loaded)
 
 
-def test_notices_are_replaced_within_their_scope(path: HistoryPlace) -> None:
-    """Those of other destinations and clusters stay."""
+def test_update_replaces_notifications_only_in_its_scope(path: HistoryPlace) -> None:
     sent = replace(LEAK, sent_at=NOON + 1, claimed_until=0.0, lock_name=None)
     with opened(path) as history:
         history.update_notifications("chat ams1", lambda _: [LEAK])
@@ -59,8 +58,7 @@ def test_notices_are_replaced_within_their_scope(path: HistoryPlace) -> None:
     assert stored(path, "mail ams1") == ()
 
 
-def test_a_failure_changes_no_notice(path: HistoryPlace) -> None:
-    """All of an update takes effect, or no part."""
+def test_failed_update_changes_nothing(path: HistoryPlace) -> None:
     with opened(path) as history:
         history.update_notifications("chat ams1", lambda _: [LEAK])
         with pytest.raises(ZeroDivisionError):
@@ -69,8 +67,7 @@ def test_a_failure_changes_no_notice(path: HistoryPlace) -> None:
     assert stored(path) == (LEAK,)
 
 
-def test_one_run_at_a_time_updates_a_scope(path: HistoryPlace) -> None:
-    """Of many runs at the same instant, one finds that there is no notice yet."""
+def test_concurrent_updates_of_one_scope_are_serialized(path: HistoryPlace) -> None:
     opened(path).close()
     first: list[int] = []
 

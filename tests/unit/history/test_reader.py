@@ -1,4 +1,4 @@
-"""Reading a history for people: what is there is told, and nothing of it ever changes."""
+"""Reading and pruning an existing history, including missing and corrupt files."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def runs(path: Path, *, wait_s: float = 1.0) -> int:
-    """Read everything there is to read."""
+    """Read the whole history, and return its number of runs."""
     with open_reader(path, a_clock(NOON + DAY), wait_s=wait_s) as reader:
         assert list(reader.export())
         return len(reader.runs())
@@ -47,8 +47,8 @@ def set_pragma(path: Path, pragma: str) -> None:
         connection.execute(f"PRAGMA {pragma}")
 
 
-def small(path: Path) -> bytes:
-    """Two runs in a file of small pages, so that each of its bytes can be tried."""
+def small_history(path: Path) -> bytes:
+    """Store two runs in a file with 512-byte pages, to keep fuzzing cheap; return its bytes."""
     for at in (NOON, NOON + 300):
         stored(path, a_run(at, samples=by_lease(an_observation(at=at)), sessions=2))
     smaller = path.with_name("smaller")
@@ -60,8 +60,7 @@ def small(path: Path) -> bytes:
     return path.read_bytes()
 
 
-def test_reading_changes_nothing(path: Path) -> None:
-    """Not a byte of the file."""
+def test_reading_does_not_modify_file(path: Path) -> None:
     stored(path, a_run())
     before = path.read_bytes(), path.stat().st_mtime_ns
 
@@ -70,8 +69,9 @@ def test_reading_changes_nothing(path: Path) -> None:
 
 
 @pytest.mark.parametrize("use", [runs, prune])
-def test_what_is_not_there_is_not_begun(path: Path, use: Callable[[Path], object]) -> None:
-    """No file, no folder."""
+def test_missing_history_is_an_error_and_not_created(
+    path: Path, use: Callable[[Path], object]
+) -> None:
     with pytest.raises(HistoryError) as missing:
         use(path)
 
@@ -95,10 +95,9 @@ def test_what_is_not_there_is_not_begun(path: Path, use: Callable[[Path], object
         ),
     ],
 )
-def test_what_is_no_history_is_left_as_it_is(
+def test_invalid_file_is_refused_and_unchanged(
     path: Path, use: Callable[[Path], object], content: bytes, why: str
 ) -> None:
-    """Whoever only looks sets nothing aside, and begins nothing."""
     path.parent.mkdir()
     path.write_bytes(content)
 
@@ -110,8 +109,9 @@ def test_what_is_no_history_is_left_as_it_is(
 
 
 @pytest.mark.parametrize("use", [runs, prune])
-def test_a_damage_that_shows_later_is_told(path: Path, use: Callable[[Path], object]) -> None:
-    """A page within that is damaged ends the reading in a sentence."""
+def test_corrupt_page_is_reported_without_renaming_file(
+    path: Path, use: Callable[[Path], object]
+) -> None:
     stored(path, a_run(samples=by_lease(*(an_observation(lease_id=n) for n in range(1, 2000)))))
     content = bytearray(path.read_bytes())
     content[4096 * 4 :] = b"\xff" * (len(content) - 4096 * 4)
@@ -124,8 +124,7 @@ def test_a_damage_that_shows_later_is_told(path: Path, use: Callable[[Path], obj
 
 
 @pytest.mark.parametrize("use", [runs, prune])
-def test_a_newer_or_foreign_one_is_left_alone(path: Path, use: Callable[[Path], object]) -> None:
-    """Each is named for what it is."""
+def test_newer_or_foreign_database_is_refused(path: Path, use: Callable[[Path], object]) -> None:
     stored(path, a_run())
     set_pragma(path, f"user_version = {len(STEPS) + 1}")
     with pytest.raises(HistoryTooNewError, match="from a newer lockdoctor"):
@@ -136,8 +135,7 @@ def test_a_newer_or_foreign_one_is_left_alone(path: Path, use: Callable[[Path], 
         use(path)
 
 
-def test_one_that_cannot_be_migrated_is_left_as_it_is(path: Path) -> None:
-    """Its application ID alone does not make it a history."""
+def test_unmigratable_database_is_refused_and_unchanged(path: Path) -> None:
     path.parent.mkdir()
     with contextlib.closing(sqlite3.connect(path)) as connection:
         connection.execute("CREATE TABLE run (id INTEGER PRIMARY KEY)")
@@ -150,8 +148,8 @@ def test_one_that_cannot_be_migrated_is_left_as_it_is(path: Path) -> None:
     assert path.read_bytes() == before
 
 
-def test_a_path_that_is_no_file_is_refused(tmp_path: Path) -> None:
-    """A pipe would otherwise be waited for, for ever."""
+def test_non_regular_file_is_refused(tmp_path: Path) -> None:
+    """Opening a pipe would block forever."""
     os.mkfifo(tmp_path / "pipe")
 
     for other, why in (
@@ -164,8 +162,7 @@ def test_a_path_that_is_no_file_is_refused(tmp_path: Path) -> None:
             runs(other)
 
 
-def test_what_no_lockdoctor_writes_is_told(path: Path) -> None:
-    """A value that SQLite keeps and nobody can read is a damage, not a traceback."""
+def test_invalid_column_value_is_history_error_for_reader(path: Path) -> None:
     stored(path, a_run())
     for column, value in (("prefixes", "x"), ("severity", 9), ("started_at", 1e300)):
         with contextlib.closing(sqlite3.connect(path)) as connection, connection:
@@ -177,8 +174,7 @@ def test_what_no_lockdoctor_writes_is_told(path: Path) -> None:
             connection.execute(f"UPDATE run SET {column} = ?", (old,))  # noqa: S608
 
 
-def test_what_no_lockdoctor_writes_is_told_to_a_run(path: Path) -> None:
-    """It goes on without a past, and the file stays where it is."""
+def test_invalid_column_value_is_history_error_for_run(path: Path) -> None:
     stored(path, a_run())
     with contextlib.closing(sqlite3.connect(path)) as connection, connection:
         connection.execute("UPDATE probe SET leader_id = 'x'")
@@ -188,21 +184,20 @@ def test_what_no_lockdoctor_writes_is_told_to_a_run(path: Path) -> None:
         assert history.notes == []
 
 
-def test_a_read_only_folder_can_be_read() -> None:
-    """A copy on a disk that nothing can be written to, where SQLite needs to put files beside."""
-    with somebody_else() as folder:
-        path = folder / "history.sqlite3"
+def test_history_in_read_only_directory_is_readable() -> None:
+    """SQLite normally needs to create -wal and -shm files next to it."""
+    with somebody_else() as directory:
+        path = directory / "history.sqlite3"
         stored(path, a_run())
-        folder.chmod(0o500)
+        directory.chmod(0o500)
         try:
             assert runs(path) == 1
-            assert [each.name for each in folder.iterdir()] == [path.name]
+            assert [file.name for file in directory.iterdir()] == [path.name]
         finally:
-            folder.chmod(0o700)
+            directory.chmod(0o700)
 
 
-def test_a_run_that_writes_meanwhile_is_not_in_the_way(path: Path) -> None:
-    """Who reads sees what was there when the reading began."""
+def test_reader_sees_snapshot_during_concurrent_write(path: Path) -> None:
     stored(path, a_run())
     with (
         open_history(path, a_clock(NOON + 300)) as history,
@@ -214,8 +209,7 @@ def test_a_run_that_writes_meanwhile_is_not_in_the_way(path: Path) -> None:
     assert runs(path) == 2
 
 
-def test_a_locked_one_is_waited_for_and_then_given_up(path: Path) -> None:
-    """The message says that another run has it."""
+def test_locked_history_times_out_as_busy(path: Path) -> None:
     stored(path, a_run())
     with contextlib.closing(sqlite3.connect(path, isolation_level=None)) as other:
         other.execute("BEGIN IMMEDIATE")
@@ -230,33 +224,30 @@ def test_a_locked_one_is_waited_for_and_then_given_up(path: Path) -> None:
     assert runs(path) == 1
 
 
-def test_what_a_killed_run_has_stored_is_read(path: Path) -> None:
-    """It lies beside the file still."""
+def test_killed_run_is_read_from_wal(path: Path) -> None:
     assert store_and_die(path) == 9
     assert path.with_name(f"{path.name}-wal").stat().st_size
     assert runs(path) == 1
 
 
-def test_a_killed_run_that_was_cut_off_costs_only_itself(path: Path) -> None:
-    """Wherever what lies beside the file ends, the runs before are read."""
+def test_truncated_wal_loses_only_the_killed_run(path: Path) -> None:
     stored(path, a_run())
     assert store_and_die(path) == 9
-    beside = path.with_name(f"{path.name}-wal")
-    content, whole = path.read_bytes(), beside.read_bytes()
-    found = []
+    sidecar = path.with_name(f"{path.name}-wal")
+    content, whole = path.read_bytes(), sidecar.read_bytes()
+    run_counts = []
     for cut in range(0, len(whole) + 1, 499):
-        for each in path.parent.iterdir():
-            each.unlink()
+        for file in path.parent.iterdir():
+            file.unlink()
         path.write_bytes(content)
-        beside.write_bytes(whole[:cut])
-        found.append(runs(path))
+        sidecar.write_bytes(whole[:cut])
+        run_counts.append(runs(path))
 
-    assert found == sorted(found)
-    assert set(found) <= {1, 2}
+    assert run_counts == sorted(run_counts)
+    assert set(run_counts) <= {1, 2}
 
 
-def test_pruning_forgets_all_that_is_old(path: Path) -> None:
-    """However much it is, in one go; what is younger stays."""
+def test_prune_deletes_all_old_runs_and_shrinks_file(path: Path) -> None:
     with open_history(path, a_clock(NOON + DAY)) as history:
         for number in range(450):
             history.record(a_run(NOON + number, holds=()))
@@ -272,8 +263,7 @@ def test_pruning_forgets_all_that_is_old(path: Path) -> None:
     assert runs(path) == 1
 
 
-def test_pruning_to_a_size_keeps_the_last_run(path: Path) -> None:
-    """Whatever the size."""
+def test_prune_by_size_keeps_latest_run(path: Path) -> None:
     for number in range(3):
         stored(path, a_run(NOON + number))
 
@@ -283,33 +273,31 @@ def test_pruning_to_a_size_keeps_the_last_run(path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_truncated_anywhere_it_is_told_in_a_sentence(path: Path) -> None:
-    """Whoever reads says so and changes nothing; whoever writes is told before it writes."""
-    content = small(path)
+def test_truncation_at_any_offset_raises_history_error(path: Path) -> None:
+    content = small_history(path)
     assert len(content) < 44_000
     assert runs(path) == 2
-    for beside in path.parent.glob("*-*"):
-        beside.unlink()
+    for sidecar in path.parent.glob("*-*"):
+        sidecar.unlink()
 
     for cut in range(len(content) - 1, 0, -17):
         os.truncate(path, cut)
-        for look in (connect, connect_to_read):
+        for open_file in (connect, connect_to_read):
             with pytest.raises(HistoryError) as refused:
-                look(path, 1.0)
+                open_file(path, 1.0)
             assert isinstance(refused.value, HistoryDamagedError) == (cut >= MARKED_BYTES)
-        for beside in path.parent.glob("*-*"):  # or they were in use, and not judged by their size
-            beside.unlink()
+        for sidecar in path.parent.glob("*-*"):  # with these, the size check is skipped
+            sidecar.unlink()
         assert path.stat().st_size == cut
 
 
 @pytest.mark.slow
-def test_with_any_byte_changed_it_ends_in_a_sentence_or_tells_something(path: Path) -> None:
-    """A disk that forgets is no reason for a traceback."""
-    content = small(path)
-    chance = random.Random(20261125)  # noqa: S311
-    for position in chance.sample(range(len(content)), 600):
+def test_bit_flip_raises_nothing_but_history_error(path: Path) -> None:
+    content = small_history(path)
+    rng = random.Random(20261125)  # noqa: S311
+    for position in rng.sample(range(len(content)), 600):
         changed = bytearray(content)
-        changed[position] ^= 1 << chance.randrange(8)
+        changed[position] ^= 1 << rng.randrange(8)
         path.write_bytes(changed)
         with contextlib.suppress(HistoryError), open_reader(path, a_clock(NOON + 600)) as reader:
             reader.runs()

@@ -1,4 +1,4 @@
-"""The history for people: whole texts, and what must never reach a terminal."""
+"""Terminal output of the history."""
 
 from __future__ import annotations
 
@@ -29,8 +29,7 @@ def text_of(name: bytes, stored: Stored, width: int = 80) -> str:
     return page(stored_parts(name, stored, NOON + 4 * HOUR), width)
 
 
-def test_many_runs_are_counted() -> None:
-    """The last ones are listed, the rest is said to be there."""
+def test_long_run_list_is_truncated_with_count() -> None:
     text = text_of_runs(*(a_stored_run(number) for number in range(MAX_RUNS + 9, 0, -1)))
 
     assert f"{MAX_RUNS + 9} runs since 2026-01-01 12:05 UTC" in text
@@ -38,16 +37,14 @@ def test_many_runs_are_counted() -> None:
     assert text.endswith("\n… and 9 earlier runs; --format json has them all\n")
 
 
-def test_only_a_cluster_that_was_set_back_has_lineages() -> None:
-    """Else the number says nothing: another cluster has another one."""
+def test_lineage_is_hidden_for_clusters_never_restored() -> None:
     text = text_of_runs(a_stored_run(2, cluster_id=0xDEF, lineage=2), a_stored_run(1))
 
     assert "/my-lock/ in cluster def\n" in text
     assert "/my-lock/ in cluster abc\n" in text
 
 
-def test_runs_ahead_of_the_clock_are_told() -> None:
-    """A clock that was set back leaves them out, and says so."""
+def test_runs_dated_in_the_future_are_reported() -> None:
     ahead = a_stored_run(2, started_at=NOON + 48 * HOUR, ended_at=NOON + 49 * HOUR)
 
     text = " ".join(text_of_runs(ahead, a_stored_run(1)).split())
@@ -56,16 +53,14 @@ def test_runs_ahead_of_the_clock_are_told() -> None:
     assert "Dated after" not in text_of_runs(a_stored_run(1))
 
 
-def test_a_hold_without_a_lease() -> None:
-    """Says so."""
+def test_hold_without_lease_shows_none() -> None:
     text = text_of(b"/k", Stored(holds=(a_stored_hold(b"/k", b"/k", lease_id=LeaseId(0)),)))
 
     assert ["none", "10"] in [line.split()[:2] for line in text.splitlines()]
     assert text.count("/k") == 1
 
 
-def test_many_rows_are_counted() -> None:
-    """Of each kind the last ones are listed."""
+def test_long_tables_are_truncated_with_counts() -> None:
     holds = tuple(a_stored_hold(last_asked_at=NOON + 4 * HOUR + n) for n in range(60))
     leases = tuple(a_stored_lease(last_answered_at=NOON + n) for n in range(51))
     findings = tuple(a_stored_finding(last_at=NOON + n) for n in range(52))
@@ -77,8 +72,7 @@ def test_many_rows_are_counted() -> None:
 
 
 @pytest.mark.parametrize("name", HOSTILE)
-def test_hostile_names_are_only_text(name: bytes) -> None:
-    """No name, prefix, verdict or command of the file moves the cursor or brings colour."""
+def test_hostile_names_are_escaped(name: bytes) -> None:
     verdict = "leak\x1b[31m\n[bold]ed"
     stored = Stored(
         holds=(a_stored_hold(name, name),), findings=(a_stored_finding(verdict=verdict),)
@@ -90,9 +84,8 @@ def test_hostile_names_are_only_text(name: bytes) -> None:
         assert "[bold]" in text
 
 
-def test_colour_is_for_what_is_bad() -> None:
-    """And words say the same without it."""
-    coloured = text_of_runs(a_stored_run(severity=Severity.CRITICAL), color=True)
+def test_critical_is_red_only_with_color_enabled() -> None:
+    colored = text_of_runs(a_stored_run(severity=Severity.CRITICAL), color=True)
 
-    assert "\x1b[1;31mCRITICAL\x1b[0m" in coloured
+    assert "\x1b[1;31mCRITICAL\x1b[0m" in colored
     assert "\x1b" not in text_of_runs(a_stored_run(severity=Severity.CRITICAL))

@@ -1,4 +1,4 @@
-"""How small the history stays, and how quick."""
+"""Retention, size and speed of the history."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def hold(number: int) -> Hold:
 
 
 def a_check(at: float, locks: int, *, first: int = 0, **fields: object) -> RunRecord:
-    """A check that sees so many locks, each with a lease of its own."""
+    """Return a check that sees `locks` locks, each on its own lease."""
     numbers = range(first, first + locks)
     return a_run(
         at,
@@ -54,8 +54,7 @@ def size(path: Path) -> int:
     return path.stat().st_size
 
 
-def test_what_no_run_has_seen_for_long_is_forgotten(path: Path) -> None:
-    """Runs of more than 30 days ago go, and what they were the last to see; the rest stays."""
+def test_prune_deletes_old_runs_and_holds_only_they_saw(path: Path) -> None:
     stored(path, a_check(NOON, 3))
     later = NOON + KEEP_S - 10
     stored(path, a_check(later, 1))
@@ -63,21 +62,22 @@ def test_what_no_run_has_seen_for_long_is_forgotten(path: Path) -> None:
     with open_history(path, a_clock(now)) as history:
         history.prune()
         keys = [a_key(hold(n), lease_id=1 + n) for n in range(3)]
-        past = ask(history, keys=keys, lease_ids=(1, 2, 3))
+        prior = ask(history, keys=keys, lease_ids=(1, 2, 3))
 
-    assert past.runs == 1
-    assert {h: seen.first_answered_at for h, seen in past.holds.items()} == {hold(0): NOON + 0.01}
-    assert [sample.asked_at for sample in past.samples[an_observation(lease_id=1).lease_id]] == [
+    assert prior.runs == 1
+    assert {h: seen.first_answered_at for h, seen in prior.holds.items()} == {hold(0): NOON + 0.01}
+    assert [sample.asked_at for sample in prior.samples[an_observation(lease_id=1).lease_id]] == [
         NOON,
         later,
     ]
-    assert len(past.samples) == 1
+    assert len(prior.samples) == 1
 
 
 @pytest.mark.parametrize("ahead_s", [10 * DAY, 3650 * DAY])
 @pytest.mark.parametrize("boot_id", ["b", None])
-def test_a_wrong_clock_forgets_nothing(path: Path, ahead_s: float, boot_id: str | None) -> None:
-    """After a boot with a clock that is ahead, runs and pruning go on, and nothing young goes."""
+def test_clock_ahead_after_reboot_prunes_no_recent_runs(
+    path: Path, ahead_s: float, boot_id: str | None
+) -> None:
     with open_history(path, a_clock(NOON + 29 * DAY)) as history:
         for number in range(29):
             at = NOON + number * DAY
@@ -89,14 +89,13 @@ def test_a_wrong_clock_forgets_nothing(path: Path, ahead_s: float, boot_id: str 
             for _ in range(3):
                 ahead.prune()
 
-    past = recalled(path, NOON + 30 * DAY)
+    prior = recalled(path, NOON + 30 * DAY)
 
-    assert past.runs == 29
-    assert past.holds[HOLD].first_answered_at == NOON + 0.01
+    assert prior.runs == 29
+    assert prior.holds[HOLD].first_answered_at == NOON + 0.01
 
 
-def test_clocks_that_flip_prove_no_age(path: Path) -> None:
-    """Boots with a clock ahead and set right in turn add up to nothing."""
+def test_alternating_wrong_clock_prunes_nothing(path: Path) -> None:
     for number in range(40):
         at = NOON + 600 * number + 3650 * DAY * (number % 2)
         with open_history(path, a_clock(at, boot_id=str(number))) as history:
@@ -107,8 +106,7 @@ def test_clocks_that_flip_prove_no_age(path: Path) -> None:
         assert len(reader.runs()) == 40
 
 
-def test_boots_do_not_keep_runs_for_ever(path: Path) -> None:
-    """A machine that boots each morning forgets after 30 days as any other does."""
+def test_daily_reboots_do_not_prevent_pruning(path: Path) -> None:
     for number in range(40):
         at = NOON + number * DAY
         with open_history(path, a_clock(at, boot_id=str(number))) as history:
@@ -119,8 +117,7 @@ def test_boots_do_not_keep_runs_for_ever(path: Path) -> None:
         assert len(reader.runs()) == 31
 
 
-def test_a_file_that_grows_too_large_loses_its_oldest_runs(path: Path) -> None:
-    """It stays near its limit while every run sees other locks, and the last run is always kept."""
+def test_size_limit_prunes_oldest_runs_and_keeps_latest(path: Path) -> None:
     limit = 400_000
     with open_history(path, a_clock(NOON + DAY)) as history:
         for number in range(60):
@@ -129,7 +126,7 @@ def test_a_file_that_grows_too_large_loses_its_oldest_runs(path: Path) -> None:
             history.prune(max_bytes=limit)
             assert used_bytes(history._connection) <= limit
         with open_reader(path, a_clock(NOON + DAY)) as reader:
-            kept = [each["key"] for each in reader.export() if each["record"] == "hold"]
+            kept = [record["key"] for record in reader.export() if record["record"] == "hold"]
         history.prune(max_bytes=1)
         assert ask(history, holds=()).runs == 1
 
@@ -138,8 +135,7 @@ def test_a_file_that_grows_too_large_loses_its_oldest_runs(path: Path) -> None:
     assert size(path) < 2 * limit
 
 
-def test_room_is_given_back(path: Path) -> None:
-    """After a large cluster is gone, the file shrinks, a part with each run."""
+def test_repeated_pruning_shrinks_file(path: Path) -> None:
     with open_history(path, a_clock(NOON + 2 * KEEP_S)) as history:
         history.record(a_check(NOON, 20_000))
         history.record(a_run(NOON + 2 * KEEP_S))
@@ -148,11 +144,10 @@ def test_room_is_given_back(path: Path) -> None:
             history.prune()
 
     assert large > 4_000_000
-    assert size(path) < 1_100_000  # what is spared for the next run, and a little
+    assert size(path) < 1_100_000  # the free pages reserved for the next run, plus slack
 
 
-def test_lineages_without_runs_are_forgotten(path: Path) -> None:
-    """Clusters that came and went leave nothing."""
+def test_lineages_without_runs_are_pruned(path: Path) -> None:
     for number in range(3):
         stored(path, a_run(NOON + number, cluster_id=number))
     with open_history(path, a_clock(NOON + 2 * KEEP_S)) as history:
@@ -164,14 +159,13 @@ def test_lineages_without_runs_are_forgotten(path: Path) -> None:
 
 
 def checks(number: int, locks: int) -> Iterator[RunRecord]:
-    for each in range(number):
-        at = NOON + 300 * each
-        yield a_check(at, locks, marks=(a_mark(at, 100 + each),), sessions=3)
+    for index in range(number):
+        at = NOON + 300 * index
+        yield a_check(at, locks, marks=(a_mark(at, 100 + index),), sessions=3)
 
 
 @pytest.mark.slow
-def test_stable_locks_take_no_more_room_with_every_run(path: Path) -> None:
-    """Two days of checks every five minutes of 200 locks that stand: the locks are stored once."""
+def test_unchanged_locks_are_stored_once(path: Path) -> None:
     runs = 600
     with open_history(path, a_clock(NOON + 300 * runs)) as history:
         sizes = []
@@ -179,19 +173,19 @@ def test_stable_locks_take_no_more_room_with_every_run(path: Path) -> None:
             history.record(run)
             if number in (0, runs // 2, runs - 1):
                 sizes.append(used_bytes(history._connection))
-        past = ask(history, revision=100 + runs, holds=[hold(7)], lease_ids=(8,))
+        prior = ask(history, revision=100 + runs, holds=[hold(7)], lease_ids=(8,))
 
     first, half, whole = sizes
     assert (whole - first) / runs < 500
     assert whole - half == pytest.approx(half - first, rel=0.2)
-    assert past.runs == runs
-    assert past.holds[hold(7)].first_answered_at == NOON + 0.01
-    assert len(next(iter(past.samples.values()))) == 4
+    assert prior.runs == runs
+    assert prior.holds[hold(7)].first_answered_at == NOON + 0.01
+    assert len(next(iter(prior.samples.values()))) == 4
 
 
 @pytest.mark.slow
-def test_ten_thousand_locks_are_stored_and_told_quickly(path: Path) -> None:
-    """A generous bound, for busy machines: it takes a fraction of a second on an idle one."""
+def test_ten_thousand_locks_load_and_store_within_5s(path: Path) -> None:
+    """The bound allows for busy machines; an idle one needs under a second."""
     locks = 10_000
     holds, leases = [hold(n) for n in range(locks)], range(1, locks + 1)
     first, second = a_check(NOON, locks), a_check(NOON + 300, locks)
@@ -199,10 +193,10 @@ def test_ten_thousand_locks_are_stored_and_told_quickly(path: Path) -> None:
 
     began = time.process_time()
     with open_history(path, a_clock(NOON + 300)) as history:
-        past = ask(history, holds=holds, lease_ids=leases)
+        prior = ask(history, holds=holds, lease_ids=leases)
         history.record(second)
         history.prune()
     took_s = time.process_time() - began
 
-    assert len(past.holds) == len(past.samples) == locks
+    assert len(prior.holds) == len(prior.samples) == locks
     assert took_s < 5

@@ -1,4 +1,4 @@
-"""Which history a command uses."""
+"""How a command chooses its history file."""
 
 from __future__ import annotations
 
@@ -11,8 +11,7 @@ from lockdoctor.history.sqlite_store import history_path
 from lockdoctor.options.run import HistoryFlags
 
 
-def test_flag_beats_variable_beats_the_state_folder() -> None:
-    """The history lies where it is said to, else in the XDG state folder."""
+def test_flag_overrides_environment_overrides_default() -> None:
     variable = {"LOCKDOCTOR_HISTORY": "of-variable", "XDG_STATE_HOME": "/state"}
     flag = HistoryFlags(history=Path("of-flag"))
 
@@ -23,8 +22,7 @@ def test_flag_beats_variable_beats_the_state_folder() -> None:
     )
 
 
-def test_no_history_beats_the_variable_and_contradicts_the_flag() -> None:
-    """--no-history is meant; beside --history nobody knows what is."""
+def test_no_history_overrides_environment_and_conflicts_with_flag() -> None:
     variable = {"LOCKDOCTOR_HISTORY": "of-variable"}
 
     assert history_path(HistoryFlags(no_history=True), variable) is None

@@ -1,4 +1,4 @@
-"""How long earlier holds of a lock lasted: what two runs bracket, and what a watch sees."""
+"""Usual hold durations, bounded by consecutive runs or measured by a watch."""
 
 from __future__ import annotations
 
@@ -32,17 +32,17 @@ WATCHED = WholeHolds(MIN_HOLDS, 5.0, 20.0, 150, 160)
 
 @pytest.fixture
 def path(history_place: HistoryPlace) -> HistoryPlace:
-    """No history yet."""
+    """An empty history."""
     return history_place
 
 
 def hold(number: int) -> Hold:
-    """A hold that was created after the run of one minute, before that of the next."""
+    """Return a hold created between the runs at minute `number` and the next minute."""
     return Hold(b"/my-lock/orders/%x" % number, 100 + 10 * number + 5)
 
 
 def run_at(minute: int, *holds: int, waits: bool = False, **fields: Any) -> RunRecord:
-    """A check in one minute that reads some holds."""
+    """Return a check at `minute` that sees the given holds."""
     at = NOON + minute * MINUTE_S
     return a_run(
         at,
@@ -57,61 +57,58 @@ def usual(path: HistoryPlace) -> tuple[StoredUsualHold, ...]:
         return history.about(ORDERS.name).usual
 
 
-def told(path: HistoryPlace) -> UsualHold | None:
-    past = recalled(path, NOON + 86_400, revision=10**6, holds=())
-    return past.usual.get(ORDERS)
+def loaded_usual_hold(path: HistoryPlace) -> UsualHold | None:
+    prior = recalled(path, NOON + 86_400, revision=10**6, holds=())
+    return prior.usual.get(ORDERS)
 
 
-def test_two_runs_bracket_each_end_of_a_hold(path: HistoryPlace) -> None:
-    """Not there in minute 0, seen in 1 and 2, gone in 3: between one minute and three."""
+def test_runs_before_and_after_bound_hold_duration(path: HistoryPlace) -> None:
+    """Absent at minute 0, seen at 1 and 2, gone at 3: the hold lasted one to three minutes."""
     for run in (run_at(0), run_at(1, 0), run_at(2, 0), run_at(3)):
         stored(path, run)
 
-    (found,) = usual(path)
+    (usual_hold,) = usual(path)
 
-    assert found.holds == 1
-    assert found.at_least_s == pytest.approx(MINUTE_S, abs=0.1)
-    assert found.at_most_s == pytest.approx(3 * MINUTE_S, abs=1.1)
+    assert usual_hold.holds == 1
+    assert usual_hold.at_least_s == pytest.approx(MINUTE_S, abs=0.1)
+    assert usual_hold.at_most_s == pytest.approx(3 * MINUTE_S, abs=1.1)
 
 
-def test_a_hold_that_goes_on_is_not_counted(path: HistoryPlace) -> None:
-    """It has no end yet."""
+def test_ongoing_hold_is_not_counted(path: HistoryPlace) -> None:
     for run in (run_at(0), run_at(1, 0), run_at(2, 0)):
         stored(path, run)
 
     assert usual(path) == ()
 
 
-def test_a_hold_without_a_bound_for_its_beginning_is_not_counted(path: HistoryPlace) -> None:
-    """The first run of all reads it; but it lasted at least as long as it was read."""
+def test_hold_with_unknown_start_is_not_counted(path: HistoryPlace) -> None:
+    """It still raises the upper bound: it lasted at least as long as it was seen."""
     for run in (run_at(1, 0), run_at(2, 0), run_at(3), run_at(3, 3), run_at(4)):
         stored(path, run)
 
-    (found,) = usual(path)
+    (usual_hold,) = usual(path)
 
-    assert found.holds == 1
-    assert found.at_least_s == 0.0
-    assert found.at_most_s >= MINUTE_S
+    assert usual_hold.holds == 1
+    assert usual_hold.at_least_s == 0.0
+    assert usual_hold.at_most_s >= MINUTE_S
 
 
-def test_a_pause_of_hours_between_runs_bounds_nothing(path: HistoryPlace) -> None:
-    """A hold might have ended at once, or after a day."""
+def test_hold_ending_in_long_gap_between_runs_is_not_counted(path: HistoryPlace) -> None:
     for run in (run_at(0), run_at(1, 0), run_at(600)):
         stored(path, run)
 
     assert usual(path) == ()
 
 
-def test_a_waiter_that_left_never_held(path: HistoryPlace) -> None:
-    """Only a key that was read as holder is a hold."""
+def test_waiter_that_left_is_not_counted(path: HistoryPlace) -> None:
     for run in (run_at(0), run_at(1, 0, waits=True), run_at(2)):
         stored(path, run)
 
     assert usual(path) == ()
 
 
-def test_a_hold_with_a_finding_is_not_usual(path: HistoryPlace) -> None:
-    """Else one leak would hide the next one."""
+def test_hold_with_finding_is_not_counted(path: HistoryPlace) -> None:
+    """Otherwise one leak would mask the next."""
     finding = FindingSeen(VerdictKind.LEAKED_LOCK, ORDERS, hold(0))
     for run in (run_at(0), run_at(1, 0, findings=[finding]), run_at(2)):
         stored(path, run)
@@ -119,56 +116,50 @@ def test_a_hold_with_a_finding_is_not_usual(path: HistoryPlace) -> None:
     assert usual(path) == ()
 
 
-def test_runs_over_other_prefixes_end_no_hold(path: HistoryPlace) -> None:
-    """They do not read the key."""
+def test_run_on_other_prefixes_does_not_end_hold(path: HistoryPlace) -> None:
     for run in (run_at(0), run_at(1, 0), run_at(2, prefixes=(b"/other/",))):
         stored(path, run)
 
     assert usual(path) == ()
 
 
-def test_a_hold_counts_once_where_a_run_that_read_it_is_stored_late(path: HistoryPlace) -> None:
-    """A scan began before a check and ended after it."""
+def test_hold_counts_once_when_overlapping_run_is_stored_late(path: HistoryPlace) -> None:
     for run in (run_at(0), run_at(1, 0), run_at(3), run_at(2, 0), run_at(4)):
         stored(path, run)
 
-    assert [each.holds for each in usual(path)] == [1]
+    assert [row.holds for row in usual(path)] == [1]
 
 
-def test_runs_are_told_what_is_usual_from_twenty_holds_on(path: HistoryPlace) -> None:
-    """Nineteen show nothing yet."""
+def test_usual_hold_is_loaded_only_after_min_holds(path: HistoryPlace) -> None:
     stored(path, run_at(0))
     for number in range(MIN_HOLDS):
-        assert told(path) is None
+        assert loaded_usual_hold(path) is None
         stored(path, run_at(2 * number + 1, 2 * number))
         stored(path, run_at(2 * number + 2))
 
-    found = told(path)
-    assert found is not None
-    assert found.holds == MIN_HOLDS
-    assert found.longest_s == pytest.approx(2 * MINUTE_S, abs=1.1)
+    usual_hold = loaded_usual_hold(path)
+    assert usual_hold is not None
+    assert usual_hold.holds == MIN_HOLDS
+    assert usual_hold.longest_s == pytest.approx(2 * MINUTE_S, abs=1.1)
 
 
-def test_what_a_watch_saw_is_added(path: HistoryPlace) -> None:
-    """The holds of one scan."""
+def test_watched_holds_are_counted(path: HistoryPlace) -> None:
     stored(path, run_at(0, whole_holds={ORDERS: WATCHED}))
 
-    assert told(path) == WATCHED.bounds
+    assert loaded_usual_hold(path) == WATCHED.bounds
 
 
-def test_two_watches_at_the_same_time_count_a_hold_once(path: HistoryPlace) -> None:
-    """The second one is stored while its first hold was among those counted already."""
+def test_overlapping_watches_count_holds_once(path: HistoryPlace) -> None:
     later = WholeHolds(3, 1.0, 30.0, 161, 170)
     for whole in (WATCHED, WATCHED, later):
         stored(path, run_at(0, whole_holds={ORDERS: whole}))
 
-    found = told(path)
-    assert found is not None
-    assert (found.holds, found.longest_at_most_s) == (MIN_HOLDS + 3, 31.0)
+    usual_hold = loaded_usual_hold(path)
+    assert usual_hold is not None
+    assert (usual_hold.holds, usual_hold.longest_at_most_s) == (MIN_HOLDS + 3, 31.0)
 
 
-def test_it_is_forgotten_with_the_last_run_that_added_to_it(tmp_path: Path) -> None:
-    """As everything in the file."""
+def test_usual_hold_is_pruned_with_its_last_run(tmp_path: Path) -> None:
     path = tmp_path / "history.sqlite3"
     stored(path, run_at(0, whole_holds={ORDERS: WATCHED}))
     month = a_clock(NOON + 40 * 86_400)
@@ -177,11 +168,12 @@ def test_it_is_forgotten_with_the_last_run_that_added_to_it(tmp_path: Path) -> N
     assert usual(path) == ()
 
 
-def test_it_is_exported(path: HistoryPlace) -> None:
-    """One record for each lock."""
+def test_usual_hold_is_exported(path: HistoryPlace) -> None:
     stored(path, run_at(0, whole_holds={ORDERS: WATCHED}))
 
     with open_reader(path, a_clock(NOON + 60)) as history:
-        records = [each for each in history.export() if each["record"] == "usual-hold"]
+        records = [record for record in history.export() if record["record"] == "usual-hold"]
 
-    assert [(each["lock_name"], each["holds"]) for each in records] == [(ORDERS.name, MIN_HOLDS)]
+    assert [(record["lock_name"], record["holds"]) for record in records] == [
+        (ORDERS.name, MIN_HOLDS)
+    ]

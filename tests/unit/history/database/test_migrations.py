@@ -1,4 +1,4 @@
-"""From any earlier layout to the present one."""
+"""Schema migrations of the SQLite history."""
 
 from __future__ import annotations
 
@@ -39,8 +39,7 @@ def schema(connection: sqlite3.Connection) -> list[tuple[str, str]]:
 
 
 @pytest.mark.parametrize("taken", range(len(STEPS) + 1))
-def test_every_layout_becomes_the_present_one(tmp_path: Path, taken: int) -> None:
-    """Whatever steps a file has taken, the rest lead to the same layout, and it can be used."""
+def test_every_schema_version_migrates_to_current(tmp_path: Path, taken: int) -> None:
     old, fresh = tmp_path / "old.sqlite3", tmp_path / "fresh.sqlite3"
     with contextlib.closing(sqlite3.connect(old, isolation_level=None)) as connection:
         migrate(connection, STEPS[:taken])
@@ -56,8 +55,7 @@ def test_every_layout_becomes_the_present_one(tmp_path: Path, taken: int) -> Non
     assert recalled(old, NOON + 300).runs == 1
 
 
-def test_a_step_that_fails_leaves_the_layout_before_it() -> None:
-    """The file goes from one whole layout to another, or stays."""
+def test_failed_migration_keeps_previous_schema() -> None:
     steps = (("CREATE TABLE one (id)",), ("CREATE TABLE two (id)", "CREATE TABLE one (id)"))
     with contextlib.closing(sqlite3.connect(":memory:", isolation_level=None)) as connection:
         with pytest.raises(sqlite3.OperationalError):
@@ -68,8 +66,7 @@ def test_a_step_that_fails_leaves_the_layout_before_it() -> None:
         assert not connection.in_transaction
 
 
-def test_a_step_is_taken_once() -> None:
-    """A second run finds nothing to do."""
+def test_migrating_twice_is_a_no_op() -> None:
     with contextlib.closing(sqlite3.connect(":memory:", isolation_level=None)) as connection:
         migrate(connection)
         migrate(connection)
@@ -77,8 +74,7 @@ def test_a_step_is_taken_once() -> None:
         assert version(connection) == len(STEPS)
 
 
-def test_the_file_says_what_it_is(tmp_path: Path) -> None:
-    """Other programs can tell it from their own, and pages can be given back, one by one."""
+def test_new_database_sets_application_id_and_pragmas(tmp_path: Path) -> None:
     with open_history(tmp_path / "history.sqlite3", a_clock()) as history:
         pragmas = {
             name: history._connection.execute(f"PRAGMA {name}").fetchone()[0]
@@ -94,8 +90,8 @@ def test_the_file_says_what_it_is(tmp_path: Path) -> None:
     }
 
 
-def test_findings_of_an_older_layout_neither_end_nor_stand(tmp_path: Path) -> None:
-    """Layout 1 did not store what a finding is about, nor by which limits it was judged."""
+def test_schema_1_findings_are_ignored_after_migration(tmp_path: Path) -> None:
+    """Schema 1 stored neither a finding's subject nor the limits that produced it."""
     path = tmp_path / "history.sqlite3"
     with contextlib.closing(sqlite3.connect(path, isolation_level=None)) as connection:
         migrate(connection, STEPS[:1])
@@ -107,10 +103,10 @@ def test_findings_of_an_older_layout_neither_end_nor_stand(tmp_path: Path) -> No
         finding = (1, 1, "leaked-lock", "mutex", ORDERS.name, 1, NOON, 7, 1)
         connection.execute("INSERT INTO finding VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", finding)
 
-    past = recalled(path, NOON + 300)
-    assert (past.runs, past.findings, past.listings) == (1, (), ())
+    prior = recalled(path, NOON + 300)
+    assert (prior.runs, prior.findings, prior.listings) == (1, (), ())
 
     leak = FindingSeen(VerdictKind.LEAKED_LOCK, ORDERS, hold=HOLD)
     stored(path, a_run(NOON + 300, findings=[leak]))
-    past = recalled(path, NOON + 600)
-    assert (past.runs, [found.runs for found in past.findings]) == (2, [1])
+    prior = recalled(path, NOON + 600)
+    assert (prior.runs, [finding.runs for finding in prior.findings]) == (2, [1])

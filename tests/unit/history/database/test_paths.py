@@ -1,4 +1,4 @@
-"""The file itself: where it lies, who may read it, and what happens when it is damaged."""
+"""The history file: its location, its permissions, and recovery from corruption."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ from tests.support.factories.reports import NOON, an_observation
 NOBODY = 65534
 FULL_DISK_BYTES = 400_000
 MARKED_BYTES = 72
-"""The header up to and with the application_id. Source: sqlite.org/fileformat2.html."""
+"""Length of the header through application_id. See sqlite.org/fileformat2.html."""
 
 
 @pytest.fixture
@@ -57,38 +57,38 @@ def mode(path: Path) -> int:
     return stat.S_IMODE(path.stat().st_mode)
 
 
-def a_damaged_history(path: Path, text: bytes) -> bytes:
-    """Leave a history of ours whose pages hold something else; tell what is in it."""
-    path.unlink(missing_ok=True)
-    open_history(path, a_clock()).close()
-    content = path.read_bytes()[:100] + text * 1000
-    path.write_bytes(content)
+def a_damaged_history(file: Path, text: bytes) -> bytes:
+    """Create a history with a valid header and corrupt pages, and return its bytes."""
+    file.unlink(missing_ok=True)
+    open_history(file, a_clock()).close()
+    content = file.read_bytes()[:100] + text * 1000
+    file.write_bytes(content)
     return content
 
 
-def corrupt_files(path: Path) -> list[Path]:
-    return sorted(path.parent.glob(f"{path.name}.corrupt-*"))
+def corrupt_files(file: Path) -> list[Path]:
+    return sorted(file.parent.glob(f"{file.name}.corrupt-*"))
 
 
 @contextlib.contextmanager
 def somebody_else() -> Iterator[Path]:
-    """A folder of one's own, and no rights beyond it, whoever runs the tests."""
-    with tempfile.TemporaryDirectory() as folder:
-        Path(folder).chmod(0o777)
+    """Yield a temporary directory, and run as `nobody` if root, so that permissions apply."""
+    with tempfile.TemporaryDirectory() as directory:
+        Path(directory).chmod(0o777)
         if os.geteuid():
-            yield Path(folder)
+            yield Path(directory)
             return
-        names()  # which may lie where nobody else may read
-        os.chown(folder, NOBODY, -1)
+        names()  # Load the queries first: `nobody` may be unable to read the source tree.
+        os.chown(directory, NOBODY, -1)
         os.seteuid(NOBODY)
         try:
-            yield Path(folder)
+            yield Path(directory)
         finally:
             os.seteuid(0)
 
 
 @pytest.mark.parametrize(
-    ("environ", "folder"),
+    ("environ", "directory"),
     [
         ({"XDG_STATE_HOME": "/var/lib/me", "HOME": "/home/me"}, "/var/lib/me"),
         ({"HOME": "/home/me"}, "/home/me/.local/state"),
@@ -96,36 +96,33 @@ def somebody_else() -> Iterator[Path]:
         ({"XDG_STATE_HOME": "state", "HOME": "/home/me"}, "/home/me/.local/state"),
     ],
 )
-def test_the_history_lies_in_the_state_folder(environ: dict[str, str], folder: str) -> None:
-    """As the XDG base directory specification says."""
-    assert default_path(environ) == Path(folder) / "lockdoctor" / "history.sqlite3"
+def test_default_path_follows_xdg_spec(environ: dict[str, str], directory: str) -> None:
+    assert default_path(environ) == Path(directory) / "lockdoctor" / "history.sqlite3"
 
 
-def test_without_a_home_the_user_database_says_where() -> None:
-    """A cron job may start with hardly any environment."""
+def test_default_path_is_absolute_without_home() -> None:
+    """A cron job may start with an almost empty environment."""
     assert default_path({}).is_absolute()
 
 
-def test_nobody_else_may_read_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Not the folders that were made for it, not the file, not what SQLite puts beside it."""
+def test_history_files_and_directories_are_owner_only(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     path = tmp_path / "state" / "lockdoctor" / "history.sqlite3"
     old_umask = os.umask(0)
     try:
         with open_history(path, a_clock()) as history:
             history.record(a_run())
-            found = {each.name: mode(each) for each in path.parent.iterdir()}
+            modes = {file.name: mode(file) for file in path.parent.iterdir()}
     finally:
         os.umask(old_umask)
 
-    assert found == dict.fromkeys((path.name, f"{path.name}-wal", f"{path.name}-shm"), 0o600)
+    assert modes == dict.fromkeys((path.name, f"{path.name}-wal", f"{path.name}-shm"), 0o600)
     assert (mode(path.parent), mode(path.parent.parent)) == (0o700, 0o700)
 
 
-def test_a_path_that_sqlite_would_misread_is_a_file(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """`:memory:` is a name like any other."""
+def test_memory_path_is_treated_as_a_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
     stored(Path(":memory:"), a_run())
@@ -133,29 +130,27 @@ def test_a_path_that_sqlite_would_misread_is_a_file(
     assert recalled(Path(":memory:"), NOON + 300).runs == 1
 
 
-def store_and_die(path: Path) -> int:
-    """Store a run in a process that nobody gives the time to close the file."""
+def store_and_die(file: Path) -> int:
+    """Store a run in a subprocess that exits without closing the file; return its status."""
     code = (
         "import os, sys; from pathlib import Path\n"
         "from tests.support.factories.history import *\n"
         "history = open_history(Path(sys.argv[1]), a_clock())\n"
         "history.record(a_run()); os._exit(9)"
     )
-    return subprocess.run([sys.executable, "-c", code, path], check=False, timeout=60).returncode
+    return subprocess.run([sys.executable, "-c", code, file], check=False, timeout=60).returncode
 
 
-def test_it_survives_a_run_that_was_killed(path: Path) -> None:
-    """What a run has stored is there, though nobody closed the file."""
+def test_stored_run_survives_killed_process(path: Path) -> None:
     assert store_and_die(path) == 9
     assert recalled(path, NOON + 300).runs == 1
 
 
-def test_a_damaged_one_is_set_aside(path: Path) -> None:
-    """It is kept under another name, and the history begins anew."""
+def test_corrupt_history_is_renamed_and_recreated(path: Path) -> None:
     content = a_damaged_history(path, b"first")
 
     with open_history(path, a_clock(NOON)) as history:
-        past, notes = ask(history), history.notes
+        prior, notes = ask(history), history.notes
         history.record(a_run())
 
     (aside,) = corrupt_files(path)
@@ -164,35 +159,33 @@ def test_a_damaged_one_is_set_aside(path: Path) -> None:
     assert notes == [
         f"the history {path} was damaged: it is now {aside}, and this run begins a new one"
     ]
-    assert past.runs == 0
+    assert prior.runs == 0
     assert recalled(path, NOON + 300).runs == 1
 
 
-def test_two_damaged_ones_at_one_time_are_both_kept(path: Path) -> None:
-    """The second one does not take the place of the first."""
+def test_two_corrupt_files_in_one_second_are_both_kept(path: Path) -> None:
     contents = []
     for text in (b"first", b"second"):
         contents.append(a_damaged_history(path, text))
         open_history(path, a_clock(NOON)).close()
 
-    assert [each.read_bytes() for each in corrupt_files(path)] == contents
+    assert [file.read_bytes() for file in corrupt_files(path)] == contents
 
 
 @pytest.mark.parametrize("ending", ["-wal", "-journal"])
-def test_what_lies_beside_a_damaged_one_goes_with_it(path: Path, ending: str) -> None:
-    """SQLite would play an old -wal or -journal into the fresh file."""
+def test_wal_and_journal_move_with_corrupt_history(path: Path, ending: str) -> None:
+    """SQLite would otherwise replay the old -wal or -journal into the new file."""
     content = a_damaged_history(path, b"x")[:300]
     path.write_bytes(content)
-    beside = path.with_name(f"{path.name}{ending}")
-    beside.write_bytes(b"of that one")
+    sidecar = path.with_name(f"{path.name}{ending}")
+    sidecar.write_bytes(b"of that one")
 
     open_history(path, a_clock(NOON)).close()
 
-    assert sorted(each.read_bytes() for each in corrupt_files(path)) == [content, b"of that one"]
+    assert sorted(file.read_bytes() for file in corrupt_files(path)) == [content, b"of that one"]
 
 
-def test_a_damaged_one_behind_a_link_is_set_aside_and_the_link_stays(path: Path) -> None:
-    """What the link leads to is renamed, and begun anew in its place."""
+def test_corrupt_symlink_target_is_renamed_and_link_kept(path: Path) -> None:
     link = path.with_name("link")
     link.symlink_to(path)
     content = a_damaged_history(path, b"x")
@@ -200,24 +193,20 @@ def test_a_damaged_one_behind_a_link_is_set_aside_and_the_link_stays(path: Path)
     open_history(link, a_clock(NOON)).close()
 
     assert link.is_symlink()
-    assert [each.read_bytes() for each in corrupt_files(path)] == [content]
+    assert [file.read_bytes() for file in corrupt_files(path)] == [content]
     assert recalled(path, NOON).runs == 0
 
 
 def truncations(size: int) -> list[int]:
-    """Every byte of the header, both sides of every page's end, and many between."""
+    """Return offsets to truncate at: each header byte, page boundaries, and a sample between."""
     near_pages = {page + step for page in range(0, size, 4096) for step in (-1, 0, 1, 512)}
     chosen = {*range(100), *range(0, size, 1009), *near_pages}
     return sorted(cut for cut in chosen if 0 <= cut < size)
 
 
 @pytest.mark.slow
-def test_a_truncated_history_is_set_aside(tmp_path: Path) -> None:
-    """
-    Wherever it was cut off, it begins anew, and nothing of the old is deleted.
-
-    A stump that does not say any more whose it is may be another program's, and stays.
-    """
+def test_truncated_history_is_renamed_and_recreated(tmp_path: Path) -> None:
+    """A file too short to hold the application ID may be another program's, so it is refused."""
     whole = tmp_path / "whole.sqlite3"
     stored(whole, a_busy_run())
     content = whole.read_bytes()
@@ -235,14 +224,13 @@ def test_a_truncated_history_is_set_aside(tmp_path: Path) -> None:
         with open_history(path, a_clock(NOON + 300)) as history:
             assert ask(history).runs == 0, cut
             history.record(a_run(NOON + 300))
-            kept = [each.read_bytes() for each in corrupt_files(path)]
+            kept = [file.read_bytes() for file in corrupt_files(path)]
         assert kept == ([content[:cut]] if cut else []), cut
         assert recalled(path, NOON + 600).runs == 1, cut
         shutil.rmtree(path.parent)
 
 
-def test_a_damage_that_shows_later_is_set_aside_then(path: Path) -> None:
-    """Where only a page within is damaged, the step that comes upon it begins anew."""
+def test_corrupt_page_found_on_write_recreates_history(path: Path) -> None:
     stored(path, a_busy_run(locks=500))
     content = bytearray(path.read_bytes())
     content[4096 * 4 :] = b"\xff" * (len(content) - 4096 * 4)
@@ -256,11 +244,11 @@ def test_a_damage_that_shows_later_is_set_aside_then(path: Path) -> None:
     assert recalled(path, NOON + 600).runs == 1
 
 
-def test_a_run_that_finds_the_damage_late_sets_nothing_aside(path: Path) -> None:
-    """Between its look and its rename another run has begun a good history in the same place."""
+def test_slow_run_does_not_rename_history_recreated_by_another(path: Path) -> None:
+    """Another run recreates the history after this one detects the corruption."""
 
     class Slow(SqliteHistory):
-        """Another run is faster as soon as this one has found the damage."""
+        """A history that another run recreates as soon as this one detects corruption."""
 
         def _connect(self) -> sqlite3.Connection:
             try:
@@ -275,12 +263,11 @@ def test_a_run_that_finds_the_damage_late_sets_nothing_aside(path: Path) -> None
         slow.record(a_run(NOON + 301))
         assert slow.notes == []
 
-    assert [each.read_bytes() for each in corrupt_files(path)] == [content]
+    assert [file.read_bytes() for file in corrupt_files(path)] == [content]
     assert recalled(path, NOON + 600).runs == 2
 
 
-def test_the_fresh_file_of_another_run_is_not_set_aside(path: Path) -> None:
-    """Two runs that come upon the same damage begin one new history, not two."""
+def test_two_runs_on_corrupt_page_recreate_history_once(path: Path) -> None:
     stored(path, a_busy_run(locks=500))
     content = bytearray(path.read_bytes())
     content[4096 * 4 :] = b"\xff" * (len(content) - 4096 * 4)
@@ -296,8 +283,7 @@ def test_the_fresh_file_of_another_run_is_not_set_aside(path: Path) -> None:
     assert recalled(path, NOON + 600).runs == 2
 
 
-def test_a_newer_history_is_left_alone(path: Path) -> None:
-    """It is refused in a sentence, and not a byte of it changes."""
+def test_newer_schema_is_refused_and_unchanged(path: Path) -> None:
     stored(path, a_run())
     with contextlib.closing(sqlite3.connect(path)) as connection:
         connection.execute(f"PRAGMA user_version = {len(STEPS) + 1}")
@@ -315,8 +301,7 @@ def test_a_newer_history_is_left_alone(path: Path) -> None:
     assert corrupt_files(path) == []
 
 
-def test_another_programs_database_is_left_alone(path: Path) -> None:
-    """A slip in --history costs nobody's data."""
+def test_foreign_database_is_refused_and_unchanged(path: Path) -> None:
     with contextlib.closing(sqlite3.connect(path)) as connection:
         connection.execute("CREATE TABLE bookmarks (address TEXT)")
     before = path.read_bytes()
@@ -327,8 +312,8 @@ def test_another_programs_database_is_left_alone(path: Path) -> None:
     assert path.read_bytes() == before
 
 
-def test_an_empty_file_is_a_fresh_history(path: Path) -> None:
-    """As mktemp makes it."""
+def test_empty_file_is_a_new_history(path: Path) -> None:
+    """`mktemp` creates such a file."""
     path.touch()
 
     with open_history(path, a_clock()) as history:
@@ -336,10 +321,9 @@ def test_an_empty_file_is_a_fresh_history(path: Path) -> None:
         assert history.notes == []
 
 
-def test_a_read_only_history_is_refused_and_kept() -> None:
-    """Nothing is lost, and the message says what to do."""
-    with somebody_else() as folder:
-        path = folder / "history.sqlite3"
+def test_read_only_history_is_refused_and_unchanged() -> None:
+    with somebody_else() as directory:
+        path = directory / "history.sqlite3"
         stored(path, a_run())
         before = path.read_bytes()
         path.chmod(0o400)
@@ -354,32 +338,31 @@ def test_a_read_only_history_is_refused_and_kept() -> None:
         assert path.read_bytes() == before
 
 
-def test_a_read_only_folder_is_refused() -> None:
-    """Whether there is a history in it, where SQLite needs to put files beside, or none."""
-    with somebody_else() as folder:
-        path = folder / "history.sqlite3"
+def test_read_only_directory_is_refused() -> None:
+    """SQLite creates its -wal and -shm files next to an existing history, too."""
+    with somebody_else() as directory:
+        path = directory / "history.sqlite3"
         stored(path, a_run())
-        folder.chmod(0o500)
+        directory.chmod(0o500)
         try:
-            for refused in (path, folder / "other.sqlite3"):
+            for refused in (path, directory / "other.sqlite3"):
                 with pytest.raises(HistoryError, match="cannot be used"):
                     open_history(refused, a_clock())
         finally:
-            folder.chmod(0o700)
+            directory.chmod(0o700)
         assert recalled(path, NOON + 300).runs == 1
 
 
-def test_a_damaged_history_in_a_read_only_folder_is_refused() -> None:
-    """It cannot be set aside, and the message says so."""
-    with somebody_else() as folder:
-        path = folder / "history.sqlite3"
+def test_corrupt_history_in_read_only_directory_is_refused() -> None:
+    with somebody_else() as directory:
+        path = directory / "history.sqlite3"
         content = a_damaged_history(path, b"x")
-        folder.chmod(0o500)
+        directory.chmod(0o500)
         try:
             with pytest.raises(HistoryError, match="cannot be used"):
                 open_history(path, a_clock())
         finally:
-            folder.chmod(0o700)
+            directory.chmod(0o700)
         assert path.read_bytes() == content
 
 
@@ -392,17 +375,15 @@ def test_a_damaged_history_in_a_read_only_folder_is_refused() -> None:
         ("n" * 300, "cannot be used: File name too long"),
     ],
 )
-def test_a_path_that_cannot_be_a_file_is_refused(tmp_path: Path, name: str, why: str) -> None:
-    """A folder, a place below a file, a folder that is missing, a name that is too long."""
+def test_invalid_path_is_refused_and_nothing_created(tmp_path: Path, name: str, why: str) -> None:
     (tmp_path / "file").touch()
 
     with pytest.raises(HistoryError, match=why):
         open_history(tmp_path / name, a_clock())
-    assert [each.name for each in tmp_path.iterdir()] == ["file"]
+    assert [entry.name for entry in tmp_path.iterdir()] == ["file"]
 
 
-def test_a_locked_history_is_waited_for_and_then_given_up(path: Path) -> None:
-    """The message says that another run has it."""
+def test_write_to_locked_history_times_out_as_busy(path: Path) -> None:
     stored(path, a_run())
     with (
         contextlib.closing(sqlite3.connect(path, isolation_level=None)) as other,
@@ -419,20 +400,19 @@ def test_a_locked_history_is_waited_for_and_then_given_up(path: Path) -> None:
 
 
 def fill(history: SqliteHistory) -> int:
-    """Store runs until no more of them fit; say how many did."""
+    """Store runs until the history is full, and return how many fit."""
     for number in range(1000):
         at = NOON + number
         sights = [a_sight(at, HOLD._replace(create_revision=n)) for n in range(number * 50)]
         try:
             history.record(a_run(at, holds=sights))
         except HistoryError as full:
-            assert "cannot be used" in str(full)  # noqa: PT017 - which run it is cannot be told
+            assert "cannot be used" in str(full)  # noqa: PT017 - any run may be the one
             return number
     pytest.fail("there was room for everything")
 
 
-def test_a_full_database_loses_nothing(path: Path) -> None:
-    """A run that has no room is not stored at all; those before it stay."""
+def test_full_database_keeps_earlier_runs(path: Path) -> None:
     with open_history(path, a_clock(NOON + 2000)) as history:
         history._connection.execute("PRAGMA max_page_count = 100")
         runs = fill(history)
@@ -441,11 +421,12 @@ def test_a_full_database_loses_nothing(path: Path) -> None:
     assert recalled(path, NOON + 2000).runs == runs > 1
 
 
-def test_a_file_that_may_not_grow_loses_nothing(path: Path) -> None:
-    """The same where the system ends the growth, in the middle of writing."""
+def test_file_size_limit_keeps_earlier_runs(path: Path) -> None:
+    """The kernel fails the write midway, unlike SQLite's own page limit."""
     code = (
         "import resource, sys; from pathlib import Path\n"
-        "from tests.unit.history.database.test_paths import *\n"
+        "from tests.support.factories.history import *\n"
+        "from tests.unit.history.database.test_paths import fill\n"
         "with open_history(Path(sys.argv[1]), a_clock(NOON + 2000)) as history:\n"
         f"    resource.setrlimit(resource.RLIMIT_FSIZE, ({FULL_DISK_BYTES},) * 2)\n"
         "    print(fill(history))"
@@ -456,8 +437,7 @@ def test_a_file_that_may_not_grow_loses_nothing(path: Path) -> None:
     assert recalled(path, NOON + 2000).runs == int(done.stdout) > 1
 
 
-def test_a_full_disk_loses_nothing(small_disk: Path) -> None:
-    """A real disk that fills up: what was stored stays, and is told once there is room again."""
+def test_full_disk_keeps_earlier_runs(small_disk: Path) -> None:
     path = small_disk / "history.sqlite3"
     for at in (NOON, NOON + 2000):
         stored(path, a_busy_run(at))
@@ -476,10 +456,9 @@ def test_a_full_disk_loses_nothing(small_disk: Path) -> None:
     assert corrupt_files(path) == []
 
 
-def test_a_disk_without_shared_memory_has_a_history(
+def test_history_works_on_filesystem_without_shared_memory(
     path: Path, disk_without_shared_memory: Path
 ) -> None:
-    """A new one, and one that was moved there, which is read before a run writes to it."""
     new, moved = (disk_without_shared_memory / name for name in ("new.sqlite3", "moved.sqlite3"))
     stored(path, a_run())
     shutil.copy(path, moved)
