@@ -1,4 +1,4 @@
-"""The examples of docs/lint.md: the code that leaks and the code that does not, of each rule."""
+"""The bad and good example of each rule in docs/lint.md."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ PACKAGES = {
     "clientv3": "go.etcd.io/etcd/client/v3",
     "concurrency": "go.etcd.io/etcd/client/v3/concurrency",
 }
-"""The imports whose path does not end in their name."""
+"""Import paths by package name, for packages outside the standard library."""
 
 
 class Example(NamedTuple):
-    """One code block of the page."""
+    """One code block of docs/lint.md."""
 
     rule: str
     is_bad: bool
@@ -28,12 +28,12 @@ class Example(NamedTuple):
 
     @property
     def name(self) -> str:
-        """Its name in the program that runs it."""
+        """The example's name in the program that runs it."""
         return f"{self.rule}/{'bad' if self.is_bad else 'good'}"
 
     @property
     def source(self) -> str:
-        """A file of package main with the example and its imports."""
+        """The example as a complete `package main` file, with its imports."""
         used = sorted(set(re.findall(r"\b([a-z]\w*)\.[A-Z]", self.code)) & IMPORTS)
         lines = [f'\t{name} "{PACKAGES.get(name, name)}"' for name in used]
         return "\n".join(["package main", "", "import (", *lines, ")", "", self.code])
@@ -43,21 +43,21 @@ IMPORTS = frozenset({"context", "errors", "fmt", "time", *PACKAGES})
 
 
 def examples() -> list[Example]:
-    """Return the two examples of each rule that has functions as examples."""
-    found = []
-    for each in explanations(RULES):
-        blocks = [code for language, code in FENCED.findall(each.text) if language == "go"]
+    """Return the bad and the good Go example of each rule."""
+    parsed = []
+    for section in explanations(RULES):
+        blocks = [code for language, code in FENCED.findall(section.text) if language == "go"]
         bad, good = blocks
-        found += [Example(each.verdict, True, bad), Example(each.verdict, False, good)]
-    return found
+        parsed += [Example(section.verdict, True, bad), Example(section.verdict, False, good)]
+    return parsed
 
 
-def build_examples(which: list[Example]) -> Path:
-    """Build one program that runs all examples, unless that has been done."""
-    with tempfile.TemporaryDirectory() as folder:
-        module = Path(folder) / "examples"
+def build_examples(selected: list[Example]) -> Path:
+    """Build one program that runs the given examples, or reuse a cached build."""
+    with tempfile.TemporaryDirectory() as directory:
+        module = Path(directory) / "examples"
         shutil.copytree(SOURCES / "examples", module)
-        for example in which:
+        for example in selected:
             suffix = re.sub(r"\W", "_", f"_{example.name}")
             names = set(re.findall(r"^func (\w+)\(", example.code, re.MULTILINE))
             code = example.source

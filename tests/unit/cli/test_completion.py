@@ -1,4 +1,4 @@
-"""What a shell completes, asked as bash, zsh and fish ask."""
+"""Shell completion for bash, zsh and fish."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ endpoints = ["127.0.0.1:2379"]
 
 
 @pytest.fixture(autouse=True)
-def _own_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Run where no configuration file is."""
+def _isolated_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Run in a directory without a config file."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
@@ -52,7 +52,7 @@ def ask(**environ: str) -> tuple[list[str], set[str]]:
 
 
 def as_bash(line: str) -> dict[str, str]:
-    """Return the variables with which typer's script for bash asks for the last word of a line."""
+    """Return the variables that typer's bash script sets to complete the last word of `line`."""
     count = len(line.split(" ")) - 1
     return {"_LOCKDOCTOR_COMPLETE": "complete_bash", "COMP_WORDS": line, "COMP_CWORD": f"{count}"}
 
@@ -67,13 +67,12 @@ def bash(line: str) -> list[str]:
 @pytest.mark.parametrize(
     "words", ["", "history ", "explain ", "revoke --how ", "check --cluster ", "help con"]
 )
-def test_completions_load_nothing_slow(words: str) -> None:
-    """Each of these lines loads other modules, and none what talks to etcd."""
+def test_completion_imports_nothing_slow(words: str) -> None:
     Path("lockdoctor.toml").write_text(TOML)
 
-    found, loaded = ask(**as_bash(f"lockdoctor {words}"))
+    completions, loaded = ask(**as_bash(f"lockdoctor {words}"))
 
-    assert found
+    assert completions
     assert "lockdoctor.cli.main" in loaded
     assert not SLOW & loaded
 
@@ -102,13 +101,11 @@ def test_completions_load_nothing_slow(words: str) -> None:
         ("lockdoctor help sel", ["selfcheck"]),
     ],
 )
-def test_bash_completes_words(line: str, expected: list[str]) -> None:
-    """Commands, options and the words of an option."""
+def test_bash_completes_commands_options_and_values(line: str, expected: list[str]) -> None:
     assert bash(line) == expected
 
 
-def test_bash_completes_the_clusters_of_the_configuration_file(tmp_path: Path) -> None:
-    """Those of the default file, or of the file that the line names."""
+def test_bash_completes_clusters_from_config_file(tmp_path: Path) -> None:
     Path("lockdoctor.toml").write_text(TOML)
     other = tmp_path / "other.toml"
     other.write_text("[clusters.elsewhere]\n")
@@ -119,8 +116,7 @@ def test_bash_completes_the_clusters_of_the_configuration_file(tmp_path: Path) -
 
 
 @pytest.mark.parametrize("text", [None, "[clusters", "[clusters]\nx = 1\n", "[unknown]\n", "\xff"])
-def test_a_file_that_cannot_be_read_completes_no_cluster(text: str | None) -> None:
-    """The line that a person types stays as it is."""
+def test_unreadable_config_completes_no_clusters(text: str | None) -> None:
     if text is not None:
         Path("lockdoctor.toml").write_text(text, encoding="latin-1")
 
@@ -128,8 +124,8 @@ def test_a_file_that_cannot_be_read_completes_no_cluster(text: str | None) -> No
     assert bash("lockdoctor scan --config /no/such.toml --cluster ") == []
 
 
-def test_zsh_and_fish_complete_too() -> None:
-    """By typer's own protocols; without descriptions, which would load rich."""
+def test_zsh_and_fish_complete_without_slow_imports() -> None:
+    """Descriptions are omitted because they would import rich."""
     words, loaded = ask(
         _LOCKDOCTOR_COMPLETE="complete_zsh", _TYPER_COMPLETE_ARGS="lockdoctor scan --form"
     )
@@ -146,10 +142,9 @@ def test_zsh_and_fish_complete_too() -> None:
 
 
 @pytest.mark.parametrize("instruction", ["complete_bash", "nonsense", "complete_tcsh"])
-def test_a_broken_question_has_no_answer(
+def test_invalid_completion_request_fails_with_empty_stdout(
     instruction: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """A status that is not 0, and an empty standard output."""
     monkeypatch.setenv("_LOCKDOCTOR_COMPLETE", instruction)
 
     assert main([]) != 0
@@ -158,7 +153,7 @@ def test_a_broken_question_has_no_answer(
 
 @pytest.fixture
 def _lockdoctor_in_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let a shell find the program of this environment."""
+    """Put this environment's lockdoctor on PATH."""
     file = tmp_path / "lockdoctor"
     file.write_text(f'#!/bin/sh\nexec "{sys.executable}" -m lockdoctor "$@"\n')
     file.chmod(0o755)
@@ -182,8 +177,7 @@ FISH = "lockdoctor --show-completion | source; complete -C 'lockdoctor explain d
 @pytest.mark.parametrize(
     ("shell", "lines"), [(("bash", "--norc"), BASH), (("fish", "--no-config"), FISH)]
 )
-def test_a_shell_completes_with_the_script(shell: tuple[str, ...], lines: str) -> None:
-    """Bash and fish take the script that --show-completion prints, and complete with it."""
+def test_completion_script_works_in_bash_and_fish(shell: tuple[str, ...], lines: str) -> None:
     done = subprocess.run(
         [program(shell[0]), *shell[1:], "-c", lines],
         capture_output=True,
@@ -202,10 +196,9 @@ SCRIPT = 'eval "$(lockdoctor --show-completion)"'
 @pytest.mark.slow
 @pytest.mark.usefixtures("_lockdoctor_in_path")
 @pytest.mark.parametrize("lines", [(COMPINIT, SCRIPT), (SCRIPT, COMPINIT), (SCRIPT,)])
-def test_zsh_completes_with_the_script(
+def test_completion_script_works_in_zsh_regardless_of_compinit(
     lines: tuple[str, ...], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Wherever .zshrc has the line, and without a message."""
     monkeypatch.setenv("ZDOTDIR", str(tmp_path))
     (tmp_path / ".zshrc").write_text("\n".join((*lines, "PS1='> '", "")))
 
@@ -218,8 +211,7 @@ def test_zsh_completes_with_the_script(
     assert "compdef" not in printed
 
 
-def test_the_script_is_installed_in_the_home_of_the_user(tmp_path: Path) -> None:
-    """--install-completion exits with 0."""
+def test_install_completion_writes_script_to_home(tmp_path: Path) -> None:
     done = subprocess.run(
         ["bash", "--norc", "-c", f'"{sys.executable}" -m lockdoctor --install-completion; exit $?'],
         env=os.environ | {"HOME": str(tmp_path)},
@@ -233,10 +225,9 @@ def test_the_script_is_installed_in_the_home_of_the_user(tmp_path: Path) -> None
     assert (tmp_path / ".bash_completions" / "lockdoctor.sh").is_file()
 
 
-def test_the_help_has_one_line_for_each_option(
+def test_completion_options_take_one_help_line_each(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Two lines in all, at 80 columns."""
     monkeypatch.setenv("COLUMNS", "80")
     assert main(["--help"]) == 0
 

@@ -1,4 +1,4 @@
-"""What holds for all commands: one table of exit statuses, and one way to ask for a format."""
+"""Conventions that all commands share: exit statuses and --format."""
 
 from __future__ import annotations
 
@@ -16,30 +16,30 @@ from tests.support.factories.reports import an_intent
 from tests.support.paths import ROOT
 
 WITHOUT_JSON = frozenset({"demo", "help", "man", "schema", "serve", "history export"})
-"""They print text for a person, a schema, or JSON lines in any case; or nothing: serve."""
+"""Commands without --format: they print prose, a schema, JSON lines, or nothing."""
 
-AWAY = "--endpoints 127.0.0.1:1"
+UNREACHABLE = "--endpoints 127.0.0.1:1"
 
-EVERY = [
-    f"{name} {each}".strip()
+ALL_COMMANDS = [
+    f"{name} {subcommand}".strip()
     for name in COMMANDS
-    for each in getattr(load(name), "commands", None) or [""]
+    for subcommand in getattr(load(name), "commands", None) or [""]
 ]
-"""Every command that does something, with the name of its group."""
+"""Every runnable command, prefixed with its group."""
 
 SITUATIONS = {
     "etcd cannot be reached": (
         ExitStatus.NOT_EXAMINED,
         [
-            f"scan /a {AWAY}",
-            f"watch /a {AWAY}",
-            f"check /a {AWAY}",
-            f"show /a {AWAY}",
-            f"revoke /a {AWAY}",
-            f"revoke --prefix /a --yes {AWAY}",
-            f"selfcheck /a {AWAY}",
-            f"guard --prefix /a {AWAY} -- true",
-            f"journal restore e1 {AWAY}",
+            f"scan /a {UNREACHABLE}",
+            f"watch /a {UNREACHABLE}",
+            f"check /a {UNREACHABLE}",
+            f"show /a {UNREACHABLE}",
+            f"revoke /a {UNREACHABLE}",
+            f"revoke --prefix /a --yes {UNREACHABLE}",
+            f"selfcheck /a {UNREACHABLE}",
+            f"guard --prefix /a {UNREACHABLE} -- true",
+            f"journal restore e1 {UNREACHABLE}",
         ],
     ),
     "what is named is not there": (
@@ -89,38 +89,35 @@ def _files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     ("status", "line"),
     [(status, line) for status, lines in SITUATIONS.values() for line in lines],
 )
-def test_one_situation_has_one_status(status: ExitStatus, line: str) -> None:
-    """Whatever the command is."""
+def test_same_situation_gives_same_exit_status(status: ExitStatus, line: str) -> None:
     assert main(line.split()) == status
 
 
-@pytest.mark.parametrize("command", EVERY)
-def test_bad_usage_is_2_and_never_critical(command: str) -> None:
-    """Monitoring would read the 2 of a check as CRITICAL."""
+@pytest.mark.parametrize("command", ALL_COMMANDS)
+def test_usage_error_exits_2_except_check_exits_3(command: str) -> None:
+    """Nagios would read status 2 from `check` as CRITICAL."""
     expected = ExitStatus.NOT_EXAMINED if command == "check" else ExitStatus.BAD_USAGE
 
     assert main([*command.split(), "--no-such-option"]) == expected
 
 
-@pytest.mark.parametrize("command", ["", *EVERY])
-def test_the_help_says_what_the_table_says(
+@pytest.mark.parametrize("command", ["", *ALL_COMMANDS])
+def test_exit_statuses_in_help_are_listed_in_readme(
     command: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The same numbers mean the same; README.md has a row for each."""
     main([*command.split()[:1], "--help"])
-    told = " ".join(capsys.readouterr().out.partition("Exit status:")[2].split())
+    statuses = " ".join(capsys.readouterr().out.partition("Exit status:")[2].split())
     table = (ROOT / "README.md").read_text()
 
     assert command == "demo" or re.search(
-        "3 UNKNOWN" if command == "check" else "2 (bad )?usage", told
+        "3 UNKNOWN" if command == "check" else "2 (bad )?usage", statuses
     )
-    for number in set(re.findall(r"(?:^|, |; )(\d+)\b", told)):
+    for number in set(re.findall(r"(?:^|, |; )(\d+)\b", statuses)):
         assert re.search(rf"^\| {ExitStatus(int(number)).value} \|", table, re.MULTILINE)
 
 
-@pytest.mark.parametrize("command", EVERY)
-def test_every_command_writes_json_and_has_a_schema(command: str) -> None:
-    """`-o json` is `--format json`; the schema has the command's name."""
+@pytest.mark.parametrize("command", ALL_COMMANDS)
+def test_commands_with_format_option_have_a_schema(command: str) -> None:
     group, _, name = command.partition(" ")
     loaded = load(group)
     params = (loaded.commands[name] if name else loaded).params

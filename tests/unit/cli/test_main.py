@@ -1,4 +1,4 @@
-"""The program from the outside: help, bad usage, errors and exit statuses."""
+"""The CLI entry point: help, usage errors and exit statuses."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from tests.support.paths import ROOT
 
 PROGRAM = (sys.executable, "-m", "lockdoctor")
 CLOSED_PORT = "127.0.0.1:1"
-"""Nobody listens there without being root."""
+"""A privileged port where nothing listens."""
 
 SCAN_OPTIONS = (
     *("--prefix", "--prefix-hex", "--all-keys"),
@@ -57,8 +57,8 @@ VARIABLES = (
 
 
 @pytest.fixture(autouse=True)
-def _empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Keep the configuration of whoever runs the tests out of them."""
+def _isolated_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Isolate the tests from the developer's own configuration."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
@@ -77,10 +77,9 @@ def run(*argv: str | bytes, **environ: str) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.parametrize("flag", ["-h", "--help"])
-def test_help_names_every_option_and_variable(
+def test_scan_and_connection_help_list_every_option_and_variable(
     flag: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The help of scan fits a terminal, gives examples, and leaves the connection to its topic."""
     assert main(["scan", flag]) == 0
     text = capsys.readouterr().out
     assert main(["help", "connection"]) == 0
@@ -95,7 +94,7 @@ def test_help_names_every_option_and_variable(
 
 
 def every_help() -> Iterator[list[str]]:
-    """All words after which `lockdoctor help` has a page."""
+    """Yield every argument list that `lockdoctor help` accepts."""
     yield []
     for name in COMMANDS:
         yield [name]
@@ -104,7 +103,7 @@ def every_help() -> Iterator[list[str]]:
 
 
 @pytest.mark.parametrize("words", [*every_help()], ids=" ".join)
-def test_every_help_fits_a_terminal(
+def test_every_help_fits_80_columns(
     words: list[str], capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("COLUMNS", "80")
@@ -115,8 +114,9 @@ def test_every_help_fits_a_terminal(
 
 
 @pytest.mark.parametrize("command", ["scan", "check", "show", "revoke"])
-def test_every_option_is_in_its_help(command: str, capsys: pytest.CaptureFixture[str]) -> None:
-    """Also where a topic has the details; those of the connection are in their topic alone."""
+def test_help_lists_every_option_except_connection_options(
+    command: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert main([command, "--help"]) == 0
     text = capsys.readouterr().out
 
@@ -126,8 +126,9 @@ def test_every_option_is_in_its_help(command: str, capsys: pytest.CaptureFixture
 
 
 @pytest.mark.parametrize("words", [[], ["scan"], ["history", "show"]])
-def test_help_is_a_command_as_well(words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
-    """People type it: it prints what --help prints."""
+def test_help_command_matches_help_flag(
+    words: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
     assert main(["help", *words]) == 0
     text = capsys.readouterr().out
 
@@ -136,7 +137,7 @@ def test_help_is_a_command_as_well(words: list[str], capsys: pytest.CaptureFixtu
 
 
 def named(text: str) -> set[str]:
-    """Return the options and variables that a text names."""
+    """Return the options and environment variables that `text` mentions."""
     return set(re.findall(r"--[a-z-]+|[A-Z]+_[A-Z_]+", text))
 
 
@@ -153,10 +154,9 @@ def named(text: str) -> set[str]:
         ("help", "[COMMAND-OR-TOPIC]...", ""),
     ],
 )
-def test_help_says_what_is_to_be_given(
+def test_usage_line_names_arguments_without_types(
     command: str, usage: str, argument: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """In words, without the types and the second brackets that typer puts around them."""
     assert main([*command.split(), "--help"]) == 0
 
     text = capsys.readouterr().out
@@ -166,8 +166,7 @@ def test_help_says_what_is_to_be_given(
     assert "<" not in text
 
 
-def test_help_of_the_program(capsys: pytest.CaptureFixture[str]) -> None:
-    """The program's help lists its commands, each with its first sentence whole."""
+def test_top_level_help_does_not_truncate_summaries(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--help"]) == 0
 
     text = capsys.readouterr().out
@@ -175,8 +174,7 @@ def test_help_of_the_program(capsys: pytest.CaptureFixture[str]) -> None:
     assert "..." not in text.rpartition("Diagnose:")[2]
 
 
-def test_no_command_shows_the_help(capsys: pytest.CaptureFixture[str]) -> None:
-    """Without a command there is nothing to do: bad usage, with the help."""
+def test_no_command_prints_help_and_exits_2(capsys: pytest.CaptureFixture[str]) -> None:
     assert main([]) == 2
     headings = re.findall(r"^(\w+):$", capsys.readouterr().out, re.MULTILINE)
     assert headings == ["Diagnose", "Fix", "Monitor", "Develop", "Other", "Options"]
@@ -190,8 +188,7 @@ def test_ls_is_an_alias_of_list(capsys: pytest.CaptureFixture[str]) -> None:
     assert helps[0] == helps[1]
 
 
-def test_version(capsys: pytest.CaptureFixture[str]) -> None:
-    """--version says name and version."""
+def test_version_flag_prints_name_and_version(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--version"]) == 0
     assert capsys.readouterr().out == f"lockdoctor {__version__}\n"
 
@@ -236,10 +233,9 @@ def test_version(capsys: pytest.CaptureFixture[str]) -> None:
         ),
     ],
 )
-def test_bad_usage_is_one_sentence_and_2(
+def test_usage_error_prints_one_line_and_exits_2(
     argv: str, sentence: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Bad usage is told in one line on stderr, with status 2 and nothing on stdout."""
     assert main(argv.split()) == 2
 
     out, err = capsys.readouterr()
@@ -248,8 +244,7 @@ def test_bad_usage_is_one_sentence_and_2(
     assert err.count("\n") == 1
 
 
-def test_bad_configuration_names_its_line(capsys: pytest.CaptureFixture[str]) -> None:
-    """A bad line of lockdoctor.toml is bad usage, told with its number."""
+def test_config_error_names_its_line_and_exits_2(capsys: pytest.CaptureFixture[str]) -> None:
     Path("lockdoctor.toml").write_text('[[prefix]]\nprefix = "/a/"\nmax_hold = "5"\n')
 
     assert main(["scan"]) == 2
@@ -259,10 +254,9 @@ def test_bad_configuration_names_its_line(capsys: pytest.CaptureFixture[str]) ->
     )
 
 
-def test_bad_variable_is_bad_usage(
+def test_invalid_environment_variable_is_named_and_exits_2(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A variable that does not make sense is named."""
     monkeypatch.setenv("ETCDCTL_COMMAND_TIMEOUT", "5")
 
     assert main(["scan", "--prefix", "/a"]) == 2
@@ -276,14 +270,13 @@ def test_bad_variable_is_bad_usage(
         ("ETCDCTL_KEEPALIVE_TIME", "2", "ETCDCTL_KEEPALIVE_TIME: '2' has no unit"),
     ],
 )
-def test_variables_that_stop_a_run(
+def test_invalid_connection_variable_exits_2_or_3_for_check(
     variable: str,
     text: str,
     sentence: str,
     capsys: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """What says how to connect, and cannot be read, is named: 2, and 3 for a check."""
     monkeypatch.setenv(variable, text)
 
     assert main(["scan", "--prefix", "/a"]) == 2
@@ -292,10 +285,9 @@ def test_variables_that_stop_a_run(
     assert sentence in capsys.readouterr().out
 
 
-def test_what_is_ignored_or_unsafe_is_said(
+def test_unknown_variable_and_skipped_tls_verification_warn(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A variable that etcdctl does not have, and a server that anybody may be: a line for each."""
     monkeypatch.setenv("ETCDCTL_CA_CERT", "secret.pem")
     monkeypatch.setenv("ETCDCTL_INSECURE_SKIP_TLS_VERIFY", "true")
     argv = ["scan", "--prefix", "/a", "--endpoints", CLOSED_PORT, "--dial-timeout", "1s"]
@@ -307,10 +299,9 @@ def test_what_is_ignored_or_unsafe_is_said(
     assert CLOSED_PORT in refused
 
 
-def test_errors_are_printed_without_what_a_terminal_would_obey(
+def test_control_characters_in_errors_are_escaped(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """An escape sequence or a newline in what was typed does not reach the terminal as such."""
     assert main(["scan", "--prefix", "/a", "--config", "a\x1b[31m\nb\udcff"]) == 2
 
     assert capsys.readouterr().err == (
@@ -319,8 +310,7 @@ def test_errors_are_printed_without_what_a_terminal_would_obey(
     )
 
 
-def test_cluster_that_does_not_answer_is_3() -> None:
-    """An etcd that cannot be reached is one sentence on stderr and status 3."""
+def test_unreachable_cluster_prints_one_line_and_exits_3() -> None:
     done = run("scan", "--prefix", "/a", "--endpoints", CLOSED_PORT, "--dial-timeout", "1s")
 
     assert done.returncode == 3
@@ -330,8 +320,7 @@ def test_cluster_that_does_not_answer_is_3() -> None:
     assert CLOSED_PORT in done.stderr
 
 
-def test_debug_shows_where_an_error_came_from() -> None:
-    """--debug, wherever it stands, and LOCKDOCTOR_DEBUG put the traceback before the sentence."""
+def test_debug_prints_traceback_before_error() -> None:
     argv = ("scan", "--prefix", "/a", "--config", "no.toml")
 
     for done in (run(*argv, "--debug"), run("--debug", *argv), run(*argv, LOCKDOCTOR_DEBUG="1")):
@@ -340,8 +329,7 @@ def test_debug_shows_where_an_error_came_from() -> None:
         assert done.stderr.splitlines()[-1].startswith("lockdoctor: Cannot read the config file")
 
 
-def test_secrets_are_never_shown() -> None:
-    """No password is in what is printed, not even with the traceback of a failure."""
+def test_password_is_never_printed_even_with_debug() -> None:
     environ = {"ETCDCTL_PASSWORD": "hunter2", "LOCKDOCTOR_DEBUG": "1"}
     argv = ("scan", "--prefix", "/a", "--endpoints", CLOSED_PORT, "--dial-timeout", "1s")
 
@@ -358,10 +346,12 @@ def test_secrets_are_never_shown() -> None:
 
 @pytest.mark.parametrize(
     "words",
-    [["scan", "--help"], *(["history", "runs", "-o", each] for each in ("table", "json", "csv"))],
+    [
+        ["scan", "--help"],
+        *(["history", "runs", "-o", output_format] for output_format in ("table", "json", "csv")),
+    ],
 )
-def test_reader_that_has_gone_is_no_error(words: list[str], tmp_path: Path) -> None:
-    """Output into a closed pipe ends the program quietly, in each format."""
+def test_broken_pipe_exits_141_silently(words: list[str], tmp_path: Path) -> None:
     stored(tmp_path / "history", a_run())
     reader, writer = os.pipe()
     os.close(reader)
@@ -387,17 +377,16 @@ def test_reader_that_has_gone_is_no_error(words: list[str], tmp_path: Path) -> N
     ],
     ids=lambda words: words[0],
 )
-def test_sigterm_ends_what_waits(words: list[str], tmp_path: Path) -> None:
-    """Also where nobody speaks to etcd: quietly, with 130, for nothing was done."""
+def test_sigterm_during_blocking_read_exits_130_silently(words: list[str], tmp_path: Path) -> None:
     pipe = tmp_path / "pipe"
     os.mkfifo(pipe)
     command = [*PROGRAM, *words, str(pipe)]
     with (
         subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process,
-        pipe.open("wb"),  # waits for the reader, who then waits for us
+        pipe.open("wb"),  # blocks until the process opens the pipe, which then blocks reading
     ):
         out = None
-        while out is None:  # one that comes right before the read is noticed after it only
+        while out is None:  # a signal just before the read is handled only after it, so retry
             process.terminate()
             with contextlib.suppress(subprocess.TimeoutExpired):
                 out, _ = process.communicate(timeout=3)
@@ -406,8 +395,9 @@ def test_sigterm_ends_what_waits(words: list[str], tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("words", [["version"], ["version", "-o", "json"]], ids=" ".join)
-def test_version_is_a_command(words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
-    """It names lockdoctor, Python and the libraries."""
+def test_version_command_lists_library_versions(
+    words: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
     assert main(words) == 0
     out = capsys.readouterr().out
 
@@ -431,8 +421,7 @@ def test_version_is_a_command(words: list[str], capsys: pytest.CaptureFixture[st
     ],
     ids=" ".join,
 )
-def test_prefixes_need_no_flag(argv: tuple[str, ...]) -> None:
-    """They are arguments as well as flags: the command runs, up to a closed port."""
+def test_prefixes_are_accepted_as_arguments_or_flags(argv: tuple[str, ...]) -> None:
     parsed = load(argv[0]).make_context(argv[0], list(argv[1:]))
 
     assert [*parsed.params["positional"], *parsed.params["prefix"]] == ["/a", "/b"]
@@ -448,8 +437,7 @@ def test_prefixes_need_no_flag(argv: tuple[str, ...]) -> None:
     ],
     ids=" ".join,
 )
-def test_short_flags(argv: tuple[str, ...]) -> None:
-    """-q is --quiet and -o is --format."""
+def test_short_flags_set_quiet_and_format(argv: tuple[str, ...]) -> None:
     parsed = load(argv[0]).make_context(argv[0], list(argv[1:]))
 
     assert parsed.params["quiet"] is True
@@ -457,8 +445,8 @@ def test_short_flags(argv: tuple[str, ...]) -> None:
 
 
 @pytest.mark.parametrize("words", [["version"], ["--version"], ["explain"], ["check", "/a"]])
-def test_closed_standard_output_is_one_sentence(words: list[str]) -> None:
-    """A result has no place to go, and no file takes that place."""
+def test_closed_stdout_prints_one_line_and_exits_3(words: list[str]) -> None:
+    """Otherwise the next file opened would get descriptor 1, and the output with it."""
     done = subprocess.run(
         ["sh", "-c", 'exec "$@" >&-', "sh", *PROGRAM, *words],
         stderr=subprocess.PIPE,
@@ -473,8 +461,7 @@ def test_closed_standard_output_is_one_sentence(words: list[str]) -> None:
     ]
 
 
-def test_closed_standard_input_and_error_are_no_error() -> None:
-    """A result is still written."""
+def test_closed_stdin_and_stderr_are_tolerated() -> None:
     done = subprocess.run(
         ["sh", "-c", 'exec "$@" <&- 2>&-', "sh", *PROGRAM, "version"],
         stdout=subprocess.PIPE,
@@ -488,8 +475,7 @@ def test_closed_standard_input_and_error_are_no_error() -> None:
 
 
 @pytest.mark.parametrize("encoding", ["iso-8859-1", "ascii"])
-def test_a_page_is_drawn_with_what_the_stream_can_encode(encoding: str, tmp_path: Path) -> None:
-    """A rule of a table is made of dashes, not of escapes."""
+def test_box_drawing_falls_back_to_ascii(encoding: str, tmp_path: Path) -> None:
     page = tmp_path / "page"
     with page.open("w", encoding=encoding) as out:
         write([Text("─" * 10 + " │ █…")], out, width=40, color=False)
@@ -497,8 +483,7 @@ def test_a_page_is_drawn_with_what_the_stream_can_encode(encoding: str, tmp_path
     assert page.read_text(encoding) == "-" * 10 + " | #~\n"
 
 
-def test_colors_are_obeyed(monkeypatch: pytest.MonkeyPatch) -> None:
-    """FORCE_COLOR colors a pipe, too; NO_COLOR beats it."""
+def test_force_color_enables_color_unless_no_color_is_set(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("NO_COLOR", raising=False)
 
     assert "\x1b[" in run("explain", FORCE_COLOR="1").stdout
@@ -506,8 +491,7 @@ def test_colors_are_obeyed(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "\x1b[" not in run("explain").stdout
 
 
-def test_a_narrow_terminal_does_not_break_words() -> None:
-    """Every verdict is whole where COLUMNS is 20."""
+def test_narrow_terminal_does_not_split_verdict_names() -> None:
     text = run("explain", COLUMNS="20").stdout
 
     assert {kind.value for kind in VerdictKind} - {"healthy", "undetermined"} <= set(text.split())
@@ -520,8 +504,9 @@ def test_a_narrow_terminal_does_not_break_words() -> None:
         (("10.0.0.5:2379",), "Use `--endpoints HOST:2379`, or set ETCDCTL_ENDPOINTS."),
     ],
 )
-def test_the_default_endpoint_is_named_as_such(endpoints: tuple[str, ...], remedy: str) -> None:
-    """Its refusal comes with the flag and the variable."""
+def test_connection_error_says_how_to_set_the_endpoint(
+    endpoints: tuple[str, ...], remedy: str
+) -> None:
     settings = ConnectionSettings(endpoints=endpoints) if endpoints else ConnectionSettings()
 
     error = asyncio.run(no_member_error((), None, settings))

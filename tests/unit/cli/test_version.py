@@ -1,4 +1,4 @@
-"""The command `version`."""
+"""The `lockdoctor version` command."""
 
 from __future__ import annotations
 
@@ -13,10 +13,9 @@ from lockdoctor.cli.main import main
 from tests.integration.etcd_matrix import LINES
 
 
-def test_the_document_has_what_a_report_of_a_fault_needs(
+def test_json_lists_python_libraries_and_tested_etcd_versions(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """Python, each library with its version, and the lines that the matrix tests."""
     assert main(["version", "-o", "json"]) == 0
 
     document = json.loads(capsys.readouterr().out)

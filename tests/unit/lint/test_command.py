@@ -1,4 +1,4 @@
-"""`lockdoctor lint` as a user runs it: paths, formats, baseline and exit statuses."""
+"""The `lockdoctor lint` command: paths, formats, baselines and exit statuses."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ FINE = HEAD + function("\tdefer s.Close()\n\treturn nil")
 
 @pytest.fixture(autouse=True)
 def _sources(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """One folder with a leak, in a test and in other people's code, too."""
+    """A tree with the same leak in application, test, vendored and generated code."""
     monkeypatch.chdir(tmp_path)
     for name in ("app/leak.go", "app/leak_test.go", "vendor/x/leak.go", "app/testdata/leak.go"):
         file = tmp_path / name
@@ -37,8 +37,7 @@ def run(*words: str, capsys: pytest.CaptureFixture[str]) -> tuple[int, str]:
     return status, printed.out or printed.err
 
 
-def test_text(capsys: pytest.CaptureFixture[str]) -> None:
-    """The line that editors read, the source with a caret below the call, and the numbers."""
+def test_text_output_shows_location_source_and_summary(capsys: pytest.CaptureFixture[str]) -> None:
     status, out = run(capsys=capsys)
     first, source, caret, *_ = out.splitlines()
 
@@ -49,10 +48,9 @@ def test_text(capsys: pytest.CaptureFixture[str]) -> None:
     assert "1 error in 2 files." in out
 
 
-def test_the_rule_to_read_about_is_that_of_an_error(
+def test_explain_hint_prefers_error_over_earlier_warning(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Also where a warning stands before it."""
     code = "func f(c *clientv3.Client) {\n\ts, _ := concurrency.NewSession(c)\n\t_ = s\n}\n"
     (tmp_path / "both.go").write_text(HEAD + code)
     out = run("both.go", capsys=capsys)[1]
@@ -61,8 +59,10 @@ def test_the_rule_to_read_about_is_that_of_an_error(
     assert out.endswith(": lockdoctor explain session-not-closed\n")
 
 
-def test_only_regular_files_are_read(capsys: pytest.CaptureFixture[str]) -> None:
-    """A pipe that is named like a source has no end."""
+def test_pipe_is_skipped_in_directory_and_refused_if_named(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    """Reading a pipe would block forever."""
     os.mkfifo("app/pipe.go")
 
     assert run(capsys=capsys)[0] == 1
@@ -70,28 +70,28 @@ def test_only_regular_files_are_read(capsys: pytest.CaptureFixture[str]) -> None
     assert (status, "is not a regular file" in out) == (2, True)
 
 
-def test_json_has_the_form_of_its_schema(capsys: pytest.CaptureFixture[str]) -> None:
-    """Related places are FILE:LINE."""
+def test_json_output_matches_schema(capsys: pytest.CaptureFixture[str]) -> None:
     status, out = run("-o", "json", capsys=capsys)
     document = json.loads(out)
     Draft202012Validator(json.loads(schema_text("lint"))).validate(document)
-    (found,) = document["findings"]
+    (finding,) = document["findings"]
 
     assert status == 1
-    assert (found["file"], found["line"], found["rule"]) == (
+    assert (finding["file"], finding["line"], finding["rule"]) == (
         "app/leak.go",
         14,
         "session-not-closed",
     )
-    assert [each["at"] for each in found["related"]] == ["app/leak.go:18"]
+    assert [related["at"] for related in finding["related"]] == ["app/leak.go:18"]
 
 
-def test_a_named_file_is_judged_with_its_package(capsys: pytest.CaptureFixture[str]) -> None:
-    """Also a test; the files beside it are read, and not judged."""
+def test_named_test_file_is_linted_but_its_siblings_are_not(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     status, out = run("app/leak_test.go", "-o", "json", capsys=capsys)
 
     assert status == 1
-    assert [each["file"] for each in json.loads(out)["findings"]] == ["app/leak_test.go"]
+    assert [finding["file"] for finding in json.loads(out)["findings"]] == ["app/leak_test.go"]
 
 
 @pytest.mark.parametrize(
@@ -113,24 +113,22 @@ def test_a_named_file_is_judged_with_its_package(capsys: pytest.CaptureFixture[s
         (["-o", "xml"], 2, "'xml' is not one of: text, json, sarif, github"),
     ],
 )
-def test_exit_statuses(
+def test_exit_status_and_summary_follow_findings_and_flags(
     words: list[str], status: int, expected: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """0 none that counts, 1 findings, 2 bad usage."""
     Path("empty").mkdir()
     Path("tests").mkdir()
     Path("tests/leak_test.go").write_text(LEAK)
     Path("exits.go").write_text(
         HEAD + function(f"{TAKE}if g() {{\n\t\tos.Exit(1)\n\t}}\n\treturn nil")
     )
-    found, text = run(*words, capsys=capsys)
+    actual_status, text = run(*words, capsys=capsys)
 
-    assert found == status
+    assert actual_status == status
     assert expected in text
 
 
-def test_a_baseline_survives_edits(capsys: pytest.CaptureFixture[str]) -> None:
-    """A finding that moved is known, a second one is new, and one that is gone is counted."""
+def test_baseline_tracks_moved_new_and_fixed_findings(capsys: pytest.CaptureFixture[str]) -> None:
     baseline = Path("lint.sarif")
     baseline.write_text(run("-o", "sarif", capsys=capsys)[1])
     leak = Path("app/leak.go")
@@ -149,8 +147,9 @@ def test_a_baseline_survives_edits(capsys: pytest.CaptureFixture[str]) -> None:
     assert "1 fixed since the baseline" in run("--baseline", "lint.sarif", capsys=capsys)[1]
 
 
-def test_sarif(capsys: pytest.CaptureFixture[str]) -> None:
-    """What code scanning needs: rules, relative paths, and ignored findings as suppressed."""
+def test_sarif_is_valid_and_marks_ignored_findings_suppressed(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     comment = "// lockdoctor: ignore[session-not-closed] as long as the process"
     Path("app/ignored.go").write_text(LEAK.replace("(c)", f"(c) {comment}"))
     document = json.loads(run("-o", "sarif", capsys=capsys)[1])
@@ -164,8 +163,7 @@ def test_sarif(capsys: pytest.CaptureFixture[str]) -> None:
         assert log["tool"]["driver"]["rules"][result["ruleIndex"]]["id"] == result["ruleId"]
 
 
-def test_new_syntax_is_named(capsys: pytest.CaptureFixture[str]) -> None:
-    """With its file and line, in each format; the rest is judged."""
+def test_syntax_error_is_reported_with_file_and_line(capsys: pytest.CaptureFixture[str]) -> None:
     Path("new.go").write_text(f"{HEAD}func g() {{\n\tx = 1 2\n}}\n")
 
     assert "new.go:14: Syntax error, or syntax newer than the parser." in run(capsys=capsys)[1]
@@ -174,8 +172,7 @@ def test_new_syntax_is_named(capsys: pytest.CaptureFixture[str]) -> None:
     assert (document["not_read"], document["unread"]) == (1, ["new.go:14"])
 
 
-def test_annotations(capsys: pytest.CaptureFixture[str]) -> None:
-    """One workflow command a finding; a path cannot end its property."""
+def test_github_annotation_escapes_comma_in_path(capsys: pytest.CaptureFixture[str]) -> None:
     Path("app/leak.go").rename("app/a,b.go")
     out = run("-o", "github", capsys=capsys)[1]
 

@@ -1,4 +1,4 @@
-"""The page on the rules against reality: the bad example leaks, the good one does not."""
+"""The examples in docs/lint.md: each bad one leaks, and each good one does not."""
 
 from __future__ import annotations
 
@@ -16,29 +16,27 @@ from tests.support.go_programs import NoGoError
 from tests.support.lint.examples import Example, build_examples, examples
 
 EXAMPLES = examples()
-FUNCTIONS = [each for each in EXAMPLES if each.code.startswith("func ")]
+FUNCTIONS = [example for example in EXAMPLES if example.code.startswith("func ")]
 
 
-def test_every_rule_has_its_section() -> None:
-    """In the order of the rules, which is that of `lockdoctor explain`."""
-    assert [each.verdict for each in explanations(RULES)] == [rule.value for rule in Rule]
+def test_docs_have_a_section_per_rule_in_order() -> None:
+    assert [section.verdict for section in explanations(RULES)] == [rule.value for rule in Rule]
 
 
-@pytest.mark.parametrize("example", FUNCTIONS, ids=lambda each: str(each.name))
-def test_the_linter_finds_the_bad_example_alone(example: Example) -> None:
-    """With its own rule; the good example has no finding, but maybe a note of another rule."""
+@pytest.mark.parametrize("example", FUNCTIONS, ids=lambda example: str(example.name))
+def test_only_bad_example_triggers_its_rule(example: Example) -> None:
     is_optional = example.rule in set(OPTIONAL)
     report = lint_sources([Source("a.go", example.source.encode())], notes=is_optional)
 
     expected = {example.rule} if example.is_bad else set()
-    found = {found.rule.value for found in report.findings}
-    assert (found & {example.rule} if is_optional else found) == expected
+    rules = {finding.rule.value for finding in report.findings}
+    assert (rules & {example.rule} if is_optional else rules) == expected
 
 
 @pytest.mark.etcd
 @pytest.mark.go
-def test_the_bad_examples_leak(etcd: EtcdServer) -> None:
-    """Run against a real etcd: a lease, a key or work without the lock is left of the bad ones."""
+def test_only_bad_examples_leak_on_real_etcd(etcd: EtcdServer) -> None:
+    """A bad example leaves a lease or a key behind, or keeps working without the lock."""
     try:
         program = build_examples(FUNCTIONS)
     except NoGoError as error:
@@ -46,8 +44,8 @@ def test_the_bad_examples_leak(etcd: EtcdServer) -> None:
             raise
         pytest.skip(str(error))
     # Good examples that leaked in every run, and bad ones that leaked in none.
-    leaking = {each.name for each in FUNCTIONS if not each.is_bad}
-    clean = {each.name for each in FUNCTIONS if each.is_bad}
+    leaking = {example.name for example in FUNCTIONS if not example.is_bad}
+    clean = {example.name for example in FUNCTIONS if example.is_bad}
     for patience in (1, 2, 4):  # a busy machine can stop an example for seconds
         done = subprocess.run(
             [program, etcd.endpoint, str(patience)],

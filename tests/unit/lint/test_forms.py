@@ -1,4 +1,4 @@
-"""Forms of owners from public code, retold: who ends a session, lease or lock, and who does not."""
+"""Ownership patterns for sessions, leases and locks, adapted from public Go code."""
 
 from __future__ import annotations
 
@@ -19,8 +19,7 @@ FILES = sorted(path for path in FORMS.glob("*.go") if path != HELPERS)
 
 
 @pytest.mark.parametrize("path", FILES, ids=[path.stem for path in FILES])
-def test_a_form_has_the_findings_that_its_comments_want(path: Path) -> None:
-    """On the line and with the rule of each `// want`, and no others."""
+def test_findings_match_want_comments(path: Path) -> None:
     lines = path.read_text().splitlines()
     wanted = [
         (number, rule)
@@ -30,22 +29,21 @@ def test_a_form_has_the_findings_that_its_comments_want(path: Path) -> None:
     helpers = Source("form/helpers.go", HELPERS.read_bytes(), is_judged=False)
     report = lint_sources([Source("form/form.go", path.read_bytes()), helpers])
 
-    assert [(each.place.line, each.rule.value) for each in report.findings] == wanted
+    assert [(finding.place.line, finding.rule.value) for finding in report.findings] == wanted
 
 
 @pytest.mark.slow
 @pytest.mark.go
 @pytest.mark.skipif(not shutil.which("go") and not os.environ.get("CI"), reason="needs Go")
 def test_every_form_compiles(tmp_path: Path) -> None:
-    """Each is a package of its own, with the functions that all use."""
     for name in ("go.mod", "go.sum"):
         shutil.copy(SOURCES / "examples" / name, tmp_path)
     for path in FILES:
-        folder = tmp_path / path.stem
-        folder.mkdir()
-        shutil.copy(path, folder)
-        shutil.copy(HELPERS, folder)
-    command = ["go", "build", "-trimpath", "./..."]  # as the clients: Go compiles etcd's once
+        package_dir = tmp_path / path.stem
+        package_dir.mkdir()
+        shutil.copy(path, package_dir)
+        shutil.copy(HELPERS, package_dir)
+    command = ["go", "build", "-trimpath", "./..."]  # -trimpath shares the clients' build cache
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
 
     assert done.stderr == ""

@@ -55,16 +55,16 @@ def test_huge_file_is_refused_if_named_and_skipped_if_found(tmp_path):
         huge.truncate(2 << 30)
 
     named = run_here(["lint", str(tmp_path / "huge.go")])
-    found = json.loads(run_here(["lint", str(tmp_path), "-o", "json"])["stdout"])
+    document = json.loads(run_here(["lint", str(tmp_path), "-o", "json"])["stdout"])
 
     assert named["status"] == 2
     assert f"{SOURCE.max_bytes >> 20} MiB" in named["stderr"]
-    assert [gap["at"] for gap in found["not_analyzed"]] == [f"{tmp_path / 'huge.go'}:1"]
-    assert len(found["findings"]) == 1
+    assert [gap["at"] for gap in document["not_analyzed"]] == [f"{tmp_path / 'huge.go'}:1"]
+    assert len(document["findings"]) == 1
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_source_and_baseline_from_windows(encoding, tmp_path):
+def test_windows_encodings_work_for_source_and_baseline(encoding, tmp_path):
     (tmp_path / "leak.go").write_text(LEAK, encoding, newline="\r\n")
     first = run_here(["lint", str(tmp_path), "-o", "sarif"])
     (tmp_path / "baseline").write_text(first["stdout"], encoding, newline="\r\n")

@@ -1,4 +1,4 @@
-"""Locks that nothing can release any more: behind `select {}`, or dropped from a map."""
+"""Locks that can never be released: held at `select {}`, or dropped from a map."""
 
 import pytest
 
@@ -71,7 +71,7 @@ def test_parking_is_not_reported_if_the_lock_is_or_can_be_released(more):
     assert not unreleased(REFERENCE_LEAK.replace("MORE", more))
 
 
-def test_a_leader_may_park():
+def test_parking_as_election_leader_is_not_reported():
     code = REFERENCE_LEAK.replace("NewMutex", "NewElection").replace(
         "Lock(ctx", 'Campaign(ctx, "a"'
     )

@@ -1,4 +1,4 @@
-"""The other rules, with near misses of each, and the comments that accept findings."""
+"""Lock, lease, context and Python lint rules, their near misses, and ignore comments."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ MADE = "\tm := concurrency.NewMutex(s, x)\n"
 
 
 def rules(code: str) -> list[str]:
-    """Return the rules that a file breaks."""
-    return [each.rule.value for each in lint(code)]
+    """Return the rules that the code violates."""
+    return [finding.rule.value for finding in lint(code)]
 
 
 @pytest.mark.parametrize(
@@ -56,8 +56,10 @@ def rules(code: str) -> list[str]:
         ("err := m.Lock(ctx)\nerr = wrap(err)\nif err != nil { return err }\nm.Unlock(c)", False),
     ],
 )
-def test_locks_of_a_session_of_others(body: str, expected: bool) -> None:  # noqa: FBT001  # a case
-    """Judged if this function made the lock, or releases it on some path."""
+def test_lock_on_callers_session_is_reported_if_a_path_skips_unlock(
+    body: str,
+    expected: bool,  # noqa: FBT001
+) -> None:
     taken = "if err := m.Lock(ctx); err != nil { return err }"
     body = body.replace("TAKEN", taken)
     assert rules(f"{PARAMETER}{MADE}{body}\n}}\n") == ["lock-not-released"] * expected
@@ -91,14 +93,12 @@ def test_locks_of_a_session_of_others(body: str, expected: bool) -> None:  # noq
         ("c.Put(ctx, other.Key(), v)\nreturn nil", []),
     ],
 )
-def test_errors_contexts_and_keys(body: str, expected: list[str]) -> None:
-    """Each rule, and what only looks like it."""
+def test_error_context_and_key_rules_ignore_near_misses(body: str, expected: list[str]) -> None:
     timed = "n, err := concurrency.NewSession(c, concurrency.WithContext(t))"
     assert rules(f"{PARAMETER}{MADE}{body}\n}}\n".replace("TIMED", timed)) == expected
 
 
-def test_a_closed_session_releases_the_lock_all_the_same() -> None:
-    """So a context that is done does no damage."""
+def test_canceled_unlock_is_not_reported_if_session_is_closed() -> None:
     signature = SIGNATURE.replace("(ctx", "(r *http.Request, ctx")
     body = f"{LOCKED}defer m.Unlock(r.Context())\nreturn nil"
 
@@ -123,10 +123,9 @@ def test_a_closed_session_releases_the_lock_all_the_same() -> None:
         ),
     ],
 )
-def test_locks_of_a_session_of_this_function(code: str, expected: str | None) -> None:
-    """One report for both, a note in main; a field is known by its type."""
-    found = lint(code, HEAD.replace("package app", "package main"))
-    whys = {each.why.value for each in found}
+def test_lock_on_own_session_is_reported_with_its_reason(code: str, expected: str | None) -> None:
+    findings = lint(code, HEAD.replace("package app", "package main"))
+    whys = {finding.why.value for finding in findings}
 
     assert whys - {"found"} == ({expected} - {"found"} if expected else set())
     assert "found" in whys or expected != "found"
@@ -157,8 +156,10 @@ RENEW = "\tk, err := c.KeepAlive(context.Background(), l.ID)\n\tgo drain(k)\n"
         ("\tp.KeepAlive(ctx)\n\treturn nil", []),
     ],
 )
-def test_leases(body: str, expected: list[str]) -> None:
-    """A success may leave a registration, an error may not; someone has to read the answers."""
+def test_lease_rules_report_missing_revoke_and_unread_keepalive(
+    body: str, expected: list[str]
+) -> None:
+    """A successful return may leave a registration behind, but an error may not."""
     assert rules(f"{SIGNATURE}{{\n{body}\n}}\n") == expected
 
 
@@ -173,14 +174,16 @@ def test_leases(body: str, expected: list[str]) -> None:
         (("outer", '"/a/b"'), ["outer"]),
     ],
 )
-def test_nested_names(names: tuple[str, str], expected: list[str]) -> None:
-    """Go's client waits for each older key below the name and a slash; constants are read."""
+def test_nested_lock_names_are_reported(names: tuple[str, str], expected: list[str]) -> None:
+    """The Go client waits for every older key under `name/`, including a nested lock's."""
     returns = "func f{}(s *concurrency.Session) any {{ return concurrency.NewMutex(s, {}) }}\n"
-    code = 'const outer = "/a"\n' + "".join(returns.format(*each) for each in enumerate(names))
-    found = lint(code)
+    code = 'const outer = "/a"\n' + "".join(
+        returns.format(*numbered) for numbered in enumerate(names)
+    )
+    findings = lint(code)
 
-    assert [each.source.split(", ")[1].rstrip(") }") for each in found] == expected
-    assert all(each.rule.value == "nested-lock-names" for each in found)
+    assert [finding.source.split(", ")[1].rstrip(") }") for finding in findings] == expected
+    assert all(finding.rule.value == "nested-lock-names" for finding in findings)
 
 
 @pytest.mark.parametrize(
@@ -194,16 +197,15 @@ def test_nested_names(names: tuple[str, str], expected: list[str]) -> None:
         ("// lockdoctor: ignore[lock-not-released] why", ["returns", "unused"]),
     ],
 )
-def test_ignore_comments(comment: str, expected: list[str]) -> None:
-    """On the line of the finding or above it; each needs a rule, a reason and a finding."""
+def test_ignore_comment_needs_rule_reason_and_finding(comment: str, expected: list[str]) -> None:
     body = OPEN + "\treturn nil\n}\n"
     above = f"{SIGNATURE}{{\n\t{comment}\n{body}"
     behind = f"{SIGNATURE}{{\n{body}".replace("(c)", f"(c) {comment}", 1)
     for code in (above, behind):
         report = lint_sources([Source("app/a.go", (HEAD + code).encode())])
-        assert sorted(each.why.value for each in report.findings) == expected
+        assert sorted(finding.why.value for finding in report.findings) == expected
         reason = comment.rpartition("] ")[2]
-        assert [each.reason for each in report.ignored] == [reason] * (not expected)
+        assert [finding.reason for finding in report.ignored] == [reason] * (not expected)
 
 
 PYTHON = "import etcd3\n\ndef f(client):\n    lock = client.lock('orders')\n"
@@ -235,11 +237,12 @@ PYTHON = "import etcd3\n\ndef f(client):\n    lock = client.lock('orders')\n"
         ("    with client.lock('x'):\n        g()\n", []),
     ],
 )
-def test_python(body: str, expected: list[str]) -> None:
-    """`acquire` without `release`, or with its result ignored."""
+def test_python_acquire_without_release_or_check_is_reported(
+    body: str, expected: list[str]
+) -> None:
     report = lint_sources([Source("a.py", (PYTHON + body).encode())])
 
-    assert sorted(each.rule.value for each in report.findings) == expected
+    assert sorted(finding.rule.value for finding in report.findings) == expected
 
 
 @pytest.mark.parametrize(
@@ -251,16 +254,16 @@ def test_python(body: str, expected: list[str]) -> None:
         ("import etcd3\nfrom threading import Lock", "Lock", []),
     ],
 )
-def test_locks_of_python(imports: str, makes: str, expected: list[str]) -> None:
-    """A lock can be made without a client's method."""
+def test_python_lock_constructor_is_recognized_by_import(
+    imports: str, makes: str, expected: list[str]
+) -> None:
     code = f"{imports}\n\ndef f(c):\n    lock = {makes}('a')\n    if lock.acquire():\n        g()\n"
     report = lint_sources([Source("a.py", code.encode())])
 
-    assert [each.rule.value for each in report.findings] == expected
+    assert [finding.rule.value for finding in report.findings] == expected
 
 
-def test_what_cannot_be_parsed_is_named() -> None:
-    """New syntax of Go and Python; the rest of the file is judged."""
+def test_syntax_error_is_reported_and_rest_of_file_is_linted() -> None:
     go = f"{HEAD}func f() {{\n\tx = 1 2\n}}\n\n{SIGNATURE}{{\n{OPEN}\treturn nil\n}}\n"
     report = lint_sources([Source("a.go", go.encode()), Source("a.py", b"import etcd3\nx = = 1\n")])
 

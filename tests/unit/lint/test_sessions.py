@@ -1,4 +1,4 @@
-"""Which paths leave a session open, and which hand it on: one function for each case."""
+"""Which code paths leak a session, and which close it or hand it off."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ SIGNATURE = "func f(ctx context.Context, c *clientv3.Client) error "
 
 
 def lint(code: str, head: str = HEAD, *, notes: bool = False) -> list[Finding]:
-    """Lint one file that has some code below its imports."""
+    """Lint one file that consists of `head` and `code`."""
     return list(lint_sources([Source("app/a.go", (head + code).encode())], notes=notes).findings)
 
 
 def function(body: str) -> str:
-    """Return a function that opens a session and goes on."""
+    """Return a Go function that creates a session and then runs `body`."""
     return f"{SIGNATURE}{{\n{OPEN}{body}\n}}\n"
 
 
@@ -89,7 +89,7 @@ CLOSED = {
     "passed to a variadic helper": "h(1, s)\nreturn nil\n}\n\nfunc h(x ...any) {",
 }
 
-LEFT = {
+LEFT_OPEN = {
     "closed on a condition that has changed": (
         "if x { g() }\nx = g()\nif !x { s.Close() }\nreturn nil"
     ),
@@ -119,8 +119,7 @@ LEFT = {
 
 
 @pytest.mark.parametrize("body", CLOSED.values(), ids=CLOSED)
-def test_no_finding(body: str) -> None:
-    """The session is closed on every path, or handed on."""
+def test_closed_or_handed_off_session_is_not_reported(body: str) -> None:
     assert lint(function(body)) == []
 
 
@@ -134,21 +133,19 @@ def test_no_finding(body: str) -> None:
         ("if s == nil {\nOPEN}\nif s == nil { s.Close() }\nreturn nil", True),
     ],
 )
-def test_a_session_that_is_opened_on_a_condition(body: str, is_found: bool) -> None:  # noqa: FBT001  # a case
-    """Closed on the same condition, if its variables have not changed."""
+def test_conditional_session_must_be_closed_on_same_condition(body: str, is_found: bool) -> None:  # noqa: FBT001  # parametrized
     opened = OPEN.replace(":=", "=")
     code = f"{SIGNATURE}{{\n\tvar s *concurrency.Session\n{body.replace('OPEN', opened)}\n}}\n"
     assert bool(lint(code)) is is_found
 
 
-@pytest.mark.parametrize("body", LEFT.values(), ids=LEFT)
-def test_a_path_leaves_the_session_open(body: str) -> None:
-    """One finding, at the line of the call that opens it."""
-    (found,) = lint(function(body))
+@pytest.mark.parametrize("body", LEFT_OPEN.values(), ids=LEFT_OPEN)
+def test_path_leaving_session_open_is_reported_at_new_session(body: str) -> None:
+    (finding,) = lint(function(body))
 
-    assert (found.rule.value, found.severity.value) == ("session-not-closed", "error")
-    assert found.source == "\ts, err := concurrency.NewSession(c)"
-    assert found.place.line == HEAD.count("\n") + 2
+    assert (finding.rule.value, finding.severity.value) == ("session-not-closed", "error")
+    assert finding.source == "\ts, err := concurrency.NewSession(c)"
+    assert finding.place.line == HEAD.count("\n") + 2
 
 
 @pytest.mark.parametrize(
@@ -209,20 +206,18 @@ def test_a_path_leaves_the_session_open(body: str) -> None:
         ),
     ],
 )
-def test_rules_and_severities(code: str, expected: str | None) -> None:
-    """The most specific rule; a note where the process ends with a lock."""
+def test_most_specific_rule_and_severity_are_reported(code: str, expected: str | None) -> None:
     head = HEAD.replace("package app", "package main")
-    found = [
-        f"{each.rule.value} {each.severity.value} {each.why.value}"
-        for each in lint(code, head, notes=True)
-        if each.rule.value not in ("ignored-lock-error", "lost-lock-not-watched")
+    summaries = [
+        f"{finding.rule.value} {finding.severity.value} {finding.why.value}"
+        for finding in lint(code, head, notes=True)
+        if finding.rule.value not in ("ignored-lock-error", "lost-lock-not-watched")
     ]
 
-    assert found == ([expected] if expected else [])
+    assert summaries == ([expected] if expected else [])
 
 
-def test_callers_of_a_function_that_opens_sessions() -> None:
-    """What a function of the package returns is followed to its callers, also in other files."""
+def test_session_from_helper_in_other_file_is_reported_at_caller() -> None:
     opens = HEAD + (
         "func open(c *clientv3.Client) (*concurrency.Session, error) {\n"
         "\treturn concurrency.NewSession(c)\n}\n"
@@ -233,9 +228,9 @@ def test_callers_of_a_function_that_opens_sessions() -> None:
 
     assert report.not_judged == 1, "the lease is handed on"
     files[1] = Source("app/use.go", calls.replace("g(s.Lease())", "nil").encode())
-    (found,) = lint_sources(files).findings
-    assert (found.place.file, found.place.line, found.call) == ("app/use.go", 4, "open")
-    assert [(each.place.file, each.role.value) for each in found.related][-1] == (
+    (finding,) = lint_sources(files).findings
+    assert (finding.place.file, finding.place.line, finding.call) == ("app/use.go", 4, "open")
+    assert [(related.place.file, related.role.value) for related in finding.related][-1] == (
         "app/open.go",
         "opened",
     )
@@ -254,8 +249,7 @@ def test_callers_of_a_function_that_opens_sessions() -> None:
         "mu.Lock()\nif err != nil { return err }",
     ],
 )
-def test_without_a_session_there_is_no_leak(check: str) -> None:
-    """An error of the opening is recognized in every form."""
+def test_return_after_failed_new_session_is_not_reported(check: str) -> None:
     body = f"s, err := concurrency.NewSession(c)\n{check}\nreturn s.Close()"
 
     assert lint(f"{SIGNATURE}{{\n{body}\n}}\n") == []
@@ -264,8 +258,7 @@ def test_without_a_session_there_is_no_leak(check: str) -> None:
 @pytest.mark.parametrize(
     "options", ["concurrency.WithContext(x)", "append(o, concurrency.WithContext(x))..."]
 )
-def test_a_session_that_ends_with_a_context(options: str) -> None:
-    """It is not judged, also where another function opens it."""
+def test_session_bound_to_context_is_not_reported(options: str) -> None:
     opens = f"func open() (*S, error) {{\nreturn concurrency.NewSession(c, {options})\n}}\n"
 
     assert lint(f"{opens}func f() {{\ns, err := open()\n}}\n") == []
@@ -281,25 +274,24 @@ def test_a_session_that_ends_with_a_context(options: str) -> None:
         ('"example.com/concurrency"', None),
     ],
 )
-def test_imports(spec: str, call: str | None) -> None:
-    """Old paths, aliases and dot imports; another package of the name is not etcd's."""
+def test_old_aliased_and_dot_imports_of_etcd_are_recognized(spec: str, call: str | None) -> None:
     name = call or "concurrency.NewSession"
     code = f"func f() {{\n\ts, err := {name}(c)\n\tg(err)\n}}\n"
-    found = lint(code, f"package app\n\nimport {spec}\n\n")
+    findings = lint(code, f"package app\n\nimport {spec}\n\n")
 
-    assert [each.call for each in found] == ([call] if call else [])
+    assert [finding.call for finding in findings] == ([call] if call else [])
 
 
 @pytest.mark.parametrize(("end", "expected"), [("nil", 1), ("s.Close()", 0)])
-def test_many_flags_that_are_tested_twice(end: str, expected: int) -> None:
-    """They have millions of combinations, of which a few show whether a path leaves it open."""
+def test_many_correlated_flags_are_still_analyzed(end: str, expected: int) -> None:
+    """24 flags have millions of combinations, but a few are enough to find a leaking path."""
     flags = "".join(f"if a{number} {{\nx = {number}\n}}\n" for number in range(24))
 
     assert len(lint(function(f"{flags}{flags}return {end}"))) == expected
 
 
-def test_a_computed_key() -> None:
-    """In a regular expression, `[n-1]` would be a wrong range of characters."""
+def test_index_expression_is_not_treated_as_regex() -> None:
+    """In a regular expression, `[n-1]` is an invalid character range."""
     opens = (
         "\tk.all[n-1], err = concurrency.NewSession(c)\n\tif err != nil {\n\t\treturn err\n\t}\n"
     )
