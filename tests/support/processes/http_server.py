@@ -1,4 +1,4 @@
-"""A server on loopback that answers as a test wants, well or badly."""
+"""A loopback HTTP server with scripted responses, valid or not."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ import threading
 from collections.abc import Callable, Iterator, Mapping
 
 Reply = Callable[[socket.socket], None]
-"""Answers one request on its connection, which is closed after that."""
+"""Responds to one request on its connection, which is then closed."""
 
 
 def http(body: bytes, status: str = "200 OK", **headers: str) -> Reply:
-    """Answer in good order."""
+    """Return a reply that sends a well-formed HTTP response."""
     lines = [f"HTTP/1.1 {status}", f"Content-Length: {len(body)}", "Connection: close"]
     lines += [f"{name}: {value}" for name, value in headers.items()]
     raw = ("\r\n".join(lines) + "\r\n\r\n").encode() + body
@@ -20,27 +20,27 @@ def http(body: bytes, status: str = "200 OK", **headers: str) -> Reply:
 
 
 def raw(answer: bytes) -> Reply:
-    """Answer with these bytes."""
+    """Return a reply that sends exactly these bytes."""
     return lambda connection: connection.sendall(answer)
 
 
 class Serving:
-    """The server, and what it was asked."""
+    """A running server and the requests it has received."""
 
     def __init__(self, listener: socket.socket, pages: Mapping[str, Reply]) -> None:
-        """Take the pages by path and query; any other page is a 404."""
+        """Serve `pages` by path and query, and 404 for anything else."""
         self.asked: list[str] = []
         self.headers: list[str] = []
         self.is_over = threading.Event()
         self.left = threading.Event()
-        """For a reply that never ends: the other side has closed the connection."""
+        """Set by an endless reply when the client closes the connection."""
         self.port: int = listener.getsockname()[1]
         self.url = f"http://127.0.0.1:{self.port}"
         self._listener = listener
         self._pages = pages
 
     def run(self) -> None:
-        """Answer until the listener is closed."""
+        """Accept connections until the listener is closed."""
         while True:
             try:
                 connection, _ = self._listener.accept()
@@ -62,7 +62,7 @@ class Serving:
 
 @contextlib.contextmanager
 def serving(**pages: Reply) -> Iterator[Serving]:
-    """Serve pages by their path without the slash; `page` alone serves the path /."""
+    """Serve each keyword at `/<name>`; the keyword `page` is served at `/`."""
     by_path = {"/" if name == "page" else f"/{name}": reply for name, reply in pages.items()}
     with serving_paths(by_path) as server:
         yield server

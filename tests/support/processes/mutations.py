@@ -1,4 +1,4 @@
-"""Real pages with something wrong in them: bytes, words and whole lines changed."""
+"""A Hypothesis strategy that corrupts real input by changing bytes, tokens or lines."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 _TOKENS = re.compile(rb"[A-Za-z_]+|[0-9]+|\s|[^A-Za-z_0-9\s]")
 
-ODD = (
+EDGE_TOKENS = (
     b"",
     b"0",
     b"-1",
@@ -43,12 +43,12 @@ ODD = (
     b"goroutine ",
     b"created by ",
 )
-"""Words that a page might hold where another one belongs."""
+"""Edge-case tokens to substitute into the input."""
 
 
 @st.composite
 def mutated(draw: st.DrawFn, pages: Sequence[bytes]) -> bytes:
-    """One of the pages, with up to eight changes."""
+    """Draw one of `pages` with one to eight mutations."""
     page = draw(st.sampled_from(pages))
     for _ in range(draw(st.integers(1, 8))):
         page = draw(st.sampled_from([_bytes_changed, _word_changed, _lines_changed]))(draw, page)
@@ -62,23 +62,25 @@ def _bytes_changed(draw: st.DrawFn, page: bytes) -> bytes:
 
 
 def _word_changed(draw: st.DrawFn, page: bytes) -> bytes:
-    """Put an odd word, or one from elsewhere on the page, in the place of another."""
+    """Replace one token with an edge case, or with another token from the input."""
     words = list(_TOKENS.finditer(page))
     if not words:
         return page
     word = draw(st.sampled_from(words))
-    other = draw(st.one_of(st.sampled_from(ODD), st.sampled_from(words).map(lambda w: w[0])))
+    other = draw(
+        st.one_of(st.sampled_from(EDGE_TOKENS), st.sampled_from(words).map(lambda w: w[0]))
+    )
     return page[: word.start()] + other + page[word.end() :]
 
 
 def _lines_changed(draw: st.DrawFn, page: bytes) -> bytes:
-    """Leave some lines out, or give them once more somewhere else."""
+    """Delete a few lines, or duplicate them elsewhere."""
     lines = page.splitlines(keepends=True)
     if not lines:
         return page
     at = draw(st.integers(0, len(lines) - 1))
-    some = lines[at : at + draw(st.integers(1, 5))]
+    chosen = lines[at : at + draw(st.integers(1, 5))]
     if draw(st.booleans()):
-        return b"".join(lines[:at] + lines[at + len(some) :])
+        return b"".join(lines[:at] + lines[at + len(chosen) :])
     to = draw(st.integers(0, len(lines)))
-    return b"".join(lines[:to] + some + lines[to:])
+    return b"".join(lines[:to] + chosen + lines[to:])

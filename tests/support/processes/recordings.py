@@ -11,20 +11,20 @@ from tests.support.paths import PROFILES
 
 @dataclass(frozen=True, kw_only=True)
 class Recording:
-    """One build's goroutines, and the leases that it kept alive."""
+    """One build's goroutine dump, and the leases that it kept alive."""
 
     build: str
     """For example go1.19-etcd-3.5."""
     raw: bytes
-    """The text of each goroutine (debug=2)."""
+    """The full dump (debug=2)."""
     holder: LeaseId
-    """Its session holds the lock."""
+    """The lease of the session that holds the lock."""
     requests: tuple[LeaseId, ...]
-    """Their sessions gave up, and were never closed."""
+    """The leases of sessions that gave up waiting and were never closed."""
     waiter: LeaseId
-    """Its session waits for the lock."""
+    """The lease of the session that waits for the lock."""
     bare: LeaseId
-    """It is kept alive without a session."""
+    """A lease kept alive without a session."""
 
     @property
     def keyless(self) -> tuple[LeaseId, ...]:
@@ -33,13 +33,13 @@ class Recording:
 
     @property
     def leases(self) -> frozenset[LeaseId]:
-        """All of them."""
+        """Every lease that the program kept alive."""
         return frozenset({self.holder, self.waiter, *self.keyless})
 
 
 def recordings() -> tuple[Recording, ...]:
-    """Read all that record.py has written."""
-    found = json.loads((PROFILES / "leases.json").read_text("utf-8"))
+    """Load the recordings that record.py wrote."""
+    leases_by_build = json.loads((PROFILES / "leases.json").read_text("utf-8"))
     return tuple(
         Recording(
             build=build,
@@ -49,7 +49,7 @@ def recordings() -> tuple[Recording, ...]:
             waiter=_lease(leases["waiter"]),
             bare=_lease(leases["raw"]),
         )
-        for build, leases in found.items()
+        for build, leases in leases_by_build.items()
     )
 
 

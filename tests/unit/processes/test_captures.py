@@ -1,4 +1,4 @@
-"""Keep-alives in real traffic, in each form of a capture, and what is no capture."""
+"""Finding keepalives in packet captures of real clients."""
 
 from __future__ import annotations
 
@@ -37,17 +37,21 @@ from tests.support.paths import CAPTURES
 from tests.support.processes.mutations import mutated
 
 TRUTH = json.loads((CAPTURES / "truth.json").read_text())
-CLIENTS = {(int(each["lease"], 16), each["address"]) for each in TRUTH.values()}
+CLIENTS = {(int(client["lease"], 16), client["address"]) for client in TRUTH.values()}
 """The leases, and the addresses of the clients that keep them alive."""
 
 ETHERNET = (CAPTURES / "EN10MB.pcap").read_bytes()
 SENT = list(packets(io.BytesIO(ETHERNET).read))
 
 
-def found(sent: list[Packet]) -> set[tuple[int, str]]:
-    """Return the leases and addresses of the keep-alives in some packets."""
+def keepalives_in(sent: list[Packet]) -> set[tuple[int, str]]:
+    """Return the lease and client address of each keepalive in the packets."""
     finder = KeepAliveFinder()
-    return {(each.lease_id, each.address) for packet in sent for each in finder.find(packet)}
+    return {
+        (keepalive.lease_id, keepalive.address)
+        for packet in sent
+        for keepalive in finder.find(packet)
+    }
 
 
 def read(source: PacketCapture, raw: bytes) -> list[LeaseClient]:
@@ -56,19 +60,19 @@ def read(source: PacketCapture, raw: bytes) -> list[LeaseClient]:
 
 
 @pytest.mark.parametrize("name", ["EN10MB", "LINUX_SLL", "LINUX_SLL2"])
-def test_real_clients_in_each_form_of_tcpdump(name: str) -> None:
-    """Each lease has the address of its client; look-ups of its TTL are no keep-alives."""
+def test_each_tcpdump_link_type_maps_leases_to_clients(name: str) -> None:
+    """The captures also contain TTL requests, which must not count as keepalives."""
     capture = PacketCapture()
     clients = read(capture, (CAPTURES / f"{name}.pcap").read_bytes())
 
-    assert {(each.lease_id, each.address) for each in clients} == CLIENTS
-    assert all(each.times >= 4 for each in clients)
-    assert all(each.every_s and 0.9 < each.every_s < 1.6 for each in clients)
+    assert {(client.lease_id, client.address) for client in clients} == CLIENTS
+    assert all(client.times >= 4 for client in clients)
+    assert all(client.every_s and 0.9 < client.every_s < 1.6 for client in clients)
     assert capture.problem() is None
 
 
 def ipv6(packet: Packet) -> Packet:
-    """Return the packet's TCP data in IPv6, behind a header that may precede it."""
+    """Return the packet's TCP segment in IPv6, after a hop-by-hop header."""
     tcp = packet.data[34:]
     hops = bytes([6, 0]) + bytes(6)
     head = struct.pack(">IHBB", 6 << 28, len(hops + tcp), 0, 64) + bytes(15) + b"\x07" + bytes(16)
@@ -82,23 +86,22 @@ def vlan(packet: Packet) -> Packet:
 
 
 def loopback(packet: Packet) -> Packet:
-    """Return the packet as BSD's loopback has it."""
+    """Return the packet with a BSD loopback header."""
     return packet._replace(link=0, data=b"\x02\0\0\0" + packet.data[14:])
 
 
-def test_other_networks() -> None:
-    """VLANs, loopback and plain IP packets give the same; IPv6 has its own form of an address."""
-    assert found(list(map(vlan, SENT))) == CLIENTS
-    assert found(list(map(loopback, SENT))) == CLIENTS
-    assert found([p._replace(link=101, data=p.data[14:]) for p in SENT]) == CLIENTS
-    assert found([p._replace(link=147) for p in SENT]) == set()
-    assert found(list(map(ipv6, SENT))) == {
+def test_vlan_loopback_raw_ip_and_ipv6_are_decoded() -> None:
+    assert keepalives_in(list(map(vlan, SENT))) == CLIENTS
+    assert keepalives_in(list(map(loopback, SENT))) == CLIENTS
+    assert keepalives_in([p._replace(link=101, data=p.data[14:]) for p in SENT]) == CLIENTS
+    assert keepalives_in([p._replace(link=147) for p in SENT]) == set()
+    assert keepalives_in(list(map(ipv6, SENT))) == {
         (lease, f"[::7]:{address.rpartition(':')[2]}") for lease, address in CLIENTS
     }
 
 
 def in_two(packet: Packet, at: int) -> Iterator[Packet]:
-    """Yield the packet's data in two packets."""
+    """Split the packet's TCP payload into two packets at offset `at`."""
     segment = segment_of(packet)
     assert segment is not None
     head, data = packet.data[: -len(segment.data)], segment.data
@@ -108,20 +111,18 @@ def in_two(packet: Packet, at: int) -> Iterator[Packet]:
         yield packet._replace(data=start[:16] + size + start[18:] + part)
 
 
-def test_keep_alive_across_two_packets() -> None:
-    """It is found wherever it is cut, and once, also if a packet was captured twice."""
-    packet = next(each for each in SENT if found([each]))
+def test_split_or_duplicated_keepalive_is_found_once() -> None:
+    packet = next(candidate for candidate in SENT if keepalives_in([candidate]))
     segment = segment_of(packet)
     assert segment is not None
     for at in range(1, len(segment.data)):
         finder = KeepAliveFinder()
         first, second = in_two(packet, at)
         sent = (first, first, second, second, packet)
-        assert len([each for part in sent for each in finder.find(part)]) == 1
+        assert len([keepalive for part in sent for keepalive in finder.find(part)]) == 1
 
 
-def test_cut_packets_are_said() -> None:
-    """With a small snap length, the report says that keep-alives can be missing."""
+def test_small_snap_length_is_reported() -> None:
     capture = PacketCapture()
     cut = bytearray(ETHERNET[:24])
     for packet in SENT:
@@ -131,10 +132,9 @@ def test_cut_packets_are_said() -> None:
     assert "tcpdump -s 0" in (capture.problem() or "")
 
 
-def test_tls_is_said() -> None:
-    """One sentence names the port."""
+def test_tls_traffic_is_reported_with_its_port() -> None:
     capture = PacketCapture()
-    hello = next(each for each in SENT if segment_of(each))
+    hello = next(packet for packet in SENT if segment_of(packet))
     segment = segment_of(hello)
     assert segment is not None
     data = hello.data[: -len(segment.data)] + b"\x16\x03\x01" + segment.data[3:]
@@ -145,8 +145,7 @@ def test_tls_is_said() -> None:
 
 
 @pytest.mark.parametrize("order", ["<", ">"])
-def test_pcapng(order: str) -> None:
-    """The form of Wireshark and dumpcap gives the same, in nanoseconds and both byte orders."""
+def test_pcapng_is_read_in_both_byte_orders(order: str) -> None:
 
     def block(kind: int, body: bytes) -> bytes:
         body += bytes(-len(body) % 4)
@@ -156,14 +155,14 @@ def test_pcapng(order: str) -> None:
     unit = struct.pack(f"{order}2HB3x", 9, 1, 9)
     raw = block(0x0A0D0D0A, struct.pack(f"{order}IHHq", 0x1A2B3C4D, 1, 0, -1))
     raw += block(1, struct.pack(f"{order}HHI", 1, 0, 0) + unit) + block(5, bytes(8))
-    for each in SENT:
-        at = int(each.at * 1e9)
-        sizes = (0, at >> 32, at & 0xFFFFFFFF, len(each.data), len(each.data))
-        raw += block(6, struct.pack(f"{order}5I", *sizes) + each.data)
+    for packet in SENT:
+        at = int(packet.at * 1e9)
+        sizes = (0, at >> 32, at & 0xFFFFFFFF, len(packet.data), len(packet.data))
+        raw += block(6, struct.pack(f"{order}5I", *sizes) + packet.data)
 
     again = list(packets(io.BytesIO(raw).read))
-    assert [each.data for each in again] == [each.data for each in SENT]
-    assert [each.at for each in again] == pytest.approx([each.at for each in SENT])
+    assert [packet.data for packet in again] == [packet.data for packet in SENT]
+    assert [packet.at for packet in again] == pytest.approx([packet.at for packet in SENT])
 
 
 @pytest.mark.parametrize(
@@ -174,20 +173,18 @@ def test_pcapng(order: str) -> None:
         (ETHERNET[:24] + b"\xff" * 16, "corrupt"),
     ],
 )
-def test_what_is_no_capture(raw: bytes, why: str) -> None:
-    """It is refused in one sentence."""
+def test_invalid_capture_is_refused(raw: bytes, why: str) -> None:
     with pytest.raises(ProcessReadError, match=why):
         list(packets(io.BytesIO(raw).read))
 
 
 @given(mutated([ETHERNET[:3_000], (CAPTURES / "LINUX_SLL2.pcap").read_bytes()[:3_000]]))
-def test_any_bytes_end_in_clients_or_a_refusal(raw: bytes) -> None:
-    """A damaged capture raises nothing else."""
+def test_mutated_capture_raises_nothing_but_read_error(raw: bytes) -> None:
     capture = PacketCapture()
     with contextlib.suppress(ProcessReadError):
         capture.read(io.BytesIO(raw))
-    for each in capture.clients():
-        assert each.every_s is None or 0 < each.every_s < MAX_PERIOD_S
+    for client in capture.clients():
+        assert client.every_s is None or 0 < client.every_s < MAX_PERIOD_S
 
 
 def polled(source: Recording) -> ProcessData:
@@ -198,8 +195,9 @@ def polled(source: Recording) -> ProcessData:
     return asyncio.run(run())
 
 
-def test_pipe_that_does_not_end(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """What arrived counts, although the capture goes on."""
+def test_open_pipe_yields_packets_received_so_far(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(captures, "PIPE_S", 0.5)
     pipe = tmp_path / "pipe"
     os.mkfifo(pipe)
@@ -219,19 +217,17 @@ def test_pipe_that_does_not_end(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
     finally:
         ended.set()
         writer.join()
-    assert {(each.lease_id, each.address) for each in data.clients} == CLIENTS
+    assert {(client.lease_id, client.address) for client in data.clients} == CLIENTS
     assert data.coverage_gaps == ()
 
 
-def test_file_that_is_no_capture_is_listed() -> None:
-    """The run goes on, and the report names the file."""
+def test_invalid_capture_file_is_a_coverage_gap() -> None:
     (source,) = recordings([str(CAPTURES / "truth.json")], [])
     (coverage_gaps,) = polled(source).coverage_gaps
     assert "not a packet capture" in str(coverage_gaps.why)
 
 
-def test_bad_names() -> None:
-    """A missing file, and a second use of standard input."""
+def test_missing_file_and_second_stdin_are_config_errors() -> None:
     with pytest.raises(ConfigError, match="etcd log /no/such/file"):
         list(recordings([], ["/no/such/file"]))
     flags = ProcessFlags(pcap=["-"], pprof_file=[Path("-")])
@@ -239,8 +235,7 @@ def test_bad_names() -> None:
         process_sources(flags, ConnectionSettings(), SystemClock(), watches=False)
 
 
-def test_program_ends_while_its_pipe_is_open() -> None:
-    """A thread that waits for the capture does not keep the program from its end."""
+def test_program_exits_while_capture_pipe_is_open() -> None:
     program = (
         "import asyncio; from lockdoctor.processes import client_addresses as captures\n"
         "captures.PIPE_S = 0.2\n"
@@ -249,13 +244,13 @@ def test_program_ends_while_its_pipe_is_open() -> None:
         "    await source.poll(is_last=False); print(await source.poll(is_last=True))\n"
         "asyncio.run(run())"
     )
-    sample, writing = os.pipe()
+    read_fd, write_fd = os.pipe()
     try:
         command = [sys.executable, "-c", program]
-        ended = subprocess.run(command, stdin=sample, capture_output=True, timeout=60, check=False)
+        ended = subprocess.run(command, stdin=read_fd, capture_output=True, timeout=60, check=False)
     finally:
-        os.close(sample)
-        os.close(writing)
+        os.close(read_fd)
+        os.close(write_fd)
     assert (ended.returncode, ended.stderr) == (0, b"")
 
 

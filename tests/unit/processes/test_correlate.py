@@ -1,4 +1,4 @@
-"""What processes and counters add to a report, and what they never claim."""
+"""The evidence that process profiles and etcd's counters add to a report."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ from tests.support.factories.processes import goroutine_counts
 from tests.support.factories.report_examples import a_healthy_lock, a_leak, leaked_sessions
 from tests.support.factories.reports import HOLDER, a_report, a_session
 
-NOBODY = ProcessData()
+NO_DATA = ProcessData()
 NO_WORDS: frozenset[LeaseId] = frozenset()
 
 
 def process(
     sessions: int = 0, *, at: float | None = 55.0, name: str = "orders-7f", **fields: Any
 ) -> ProcessSnapshot:
-    """A process with so many live sessions, none of which waits."""
+    """Return a process with `sessions` live sessions, by default none of them waiting."""
     counts = {"sessions": sessions, "keepalives": sessions, "lock_waiters": 0, "words": NO_WORDS}
     shows_ids = bool(fields.get("words"))
     counts["named_keepalives"] = fields.get("keepalives", sessions) if shows_ids else 0
@@ -44,7 +44,7 @@ def process(
 
 
 def leaking(renewed: int, undecided: int = 0, **fields: Any) -> Report:
-    """A report with the finding that sessions leak, and so many leases without keys."""
+    """Return a report with a session leak and the given numbers of keyless leases."""
     renewed_ones = [a_session(n) for n in range(1, renewed + 1)]
     young = [a_session(10_000 + n, VerdictKind.UNDETERMINED) for n in range(undecided)]
     return a_report(
@@ -53,7 +53,7 @@ def leaking(renewed: int, undecided: int = 0, **fields: Any) -> Report:
 
 
 def counters(read_at: float, **fields: Any) -> MemberCounters:
-    """What a member that leads has counted."""
+    """Return a leader's counters."""
     return MemberCounters(
         **{
             "member": "a",
@@ -72,17 +72,17 @@ def counters(read_at: float, **fields: Any) -> MemberCounters:
 
 
 def added(report: Report, kind: type[Evidence]) -> list[Any]:
-    """Evidence of one kind on the finding that sessions leak."""
+    """Return the session leak's evidence of one type."""
     (verdict,) = report.session_verdicts
-    return [each for each in verdict.evidence if isinstance(each, kind)]
+    return [evidence for evidence in verdict.evidence if isinstance(evidence, kind)]
 
 
 def agreement(sessions: int, renewed: int, undecided: int = 0, **fields: Any) -> CountComparison:
-    """How a process's sessions compare."""
-    heard = ProcessData(processes=(process(sessions, **fields),))
-    (told,) = add_process_evidence(leaking(renewed, undecided), NOBODY, heard).processes
-    assert told.agreement is not None
-    return told.agreement
+    """Return how a process's session count compares with etcd's keyless leases."""
+    data = ProcessData(processes=(process(sessions, **fields),))
+    (summary,) = add_process_evidence(leaking(renewed, undecided), NO_DATA, data).processes
+    assert summary.agreement is not None
+    return summary.agreement
 
 
 @pytest.mark.parametrize(
@@ -101,37 +101,34 @@ def agreement(sessions: int, renewed: int, undecided: int = 0, **fields: Any) ->
         (0, 4, 0, CountComparison.FEWER),
     ],
 )
-def test_numbers_agree_within_five_per_cent_or_three(
+def test_counts_agree_within_five_percent_or_three(
     sessions: int, renewed: int, undecided: int, expected: CountComparison
 ) -> None:
-    """Young leases, of which nothing is proven yet, may be the process's or not."""
+    """Undetermined leases may or may not belong to the process."""
     assert agreement(sessions, renewed, undecided) is expected
 
 
-def test_sessions_that_wait_have_keys() -> None:
-    """They are left out when a process is compared with leases without keys."""
+def test_waiting_sessions_are_not_counted_as_keyless() -> None:
     assert agreement(140, 100, lock_waiters=30, candidates=10) is CountComparison.AS_MANY
 
 
-def test_a_leak_goes_on_between_the_last_list_and_the_look() -> None:
-    """What a growing process has opened in two seconds is no disagreement."""
+def test_growth_since_lease_listing_is_not_a_mismatch() -> None:
     before = ProcessData(processes=(process(100, at=10.0),))
     after = ProcessData(processes=(process(320, at=54.0),))
-    (told,) = add_process_evidence(leaking(300), before, after).processes
+    (summary,) = add_process_evidence(leaking(300), before, after).processes
 
-    assert (told.sessions_before, told.watched_s) == (100, 44.0)
-    assert told.agreement is CountComparison.AS_MANY
+    assert (summary.sessions_before, summary.watched_s) == (100, 44.0)
+    assert summary.agreement is CountComparison.AS_MANY
 
 
-def test_the_process_that_leaks_by_ids() -> None:
-    """IDs that are leases of etcd are counted exactly; pointers beside them are nobody's leases."""
+def test_lease_ids_in_profile_are_counted_and_pointers_ignored() -> None:
     words = frozenset(map(LeaseId, [*range(1, 98), 0xC000123456, -7]))
     report = add_process_evidence(
-        leaking(100), NOBODY, ProcessData(processes=(process(97, words=words),))
+        leaking(100), NO_DATA, ProcessData(processes=(process(97, words=words),))
     )
 
-    (found,) = added(report, ProcessSessions)
-    assert (found.process, found.sessions, found.kept, found.keyless_leases) == (
+    (evidence,) = added(report, ProcessSessions)
+    assert (evidence.process, evidence.sessions, evidence.kept, evidence.keyless_leases) == (
         "orders-7f",
         97,
         97,
@@ -141,29 +138,27 @@ def test_the_process_that_leaks_by_ids() -> None:
     assert added(report, KeptAliveBy) == []
 
 
-def test_the_process_that_holds_the_lock() -> None:
-    """A verdict on a lock names the process whose goroutines name its lease."""
+def test_lock_verdict_names_process_that_keeps_its_lease_alive() -> None:
     holds = process(1, words=frozenset({HOLDER}))
     other = process(1, name="b", words=frozenset({LeaseId(5)}))
     report = add_process_evidence(
         a_report(a_leak(), a_healthy_lock(lease_id=5)),
-        NOBODY,
+        NO_DATA,
         ProcessData(processes=(holds, other)),
     )
 
     leak, healthy = report.all_locks
     assert leak.verdict.evidence[-1] == KeptAliveBy(process="orders-7f", kept=1, of=1, saved=False)
     assert healthy.verdict.evidence[-1] == KeptAliveBy(process="b", kept=1, of=1, saved=False)
-    assert [each.locks_held for each in report.processes] == [1, 1]
+    assert [summary.locks_held for summary in report.processes] == [1, 1]
 
 
-def test_profiles_that_show_no_ids_claim_none() -> None:
-    """Without arguments, or cut off, a profile proves nothing by IDs; numbers are compared."""
+def test_profile_without_ids_or_truncated_compares_counts_only() -> None:
     cut = process(97, name="cut", words=frozenset({LeaseId(1)}), is_whole=False)
-    report = add_process_evidence(leaking(100), NOBODY, ProcessData(processes=(process(97), cut)))
+    report = add_process_evidence(leaking(100), NO_DATA, ProcessData(processes=(process(97), cut)))
 
-    assert [each.keyless_kept for each in report.processes] == [None, None]
-    assert [(each.kept, each.agreement) for each in added(report, ProcessSessions)] == [
+    assert [summary.keyless_kept for summary in report.processes] == [None, None]
+    assert [(evidence.kept, evidence.agreement) for evidence in added(report, ProcessSessions)] == [
         (None, "as-many"),
         (None, "as-many"),
     ]
@@ -183,23 +178,22 @@ SOME = frozenset(map(LeaseId, range(1, 21)))
     ],
     ids=["no arguments", "pointers alone", "some IDs", "cut off", "saved earlier"],
 )
-def test_no_process_is_cleared_by_numbers(unsure: dict[str, Any]) -> None:
-    """A process that might keep leases which its profile does not name is never cleared of them."""
+def test_incomplete_profile_leaves_no_lease_unattributed(unsure: dict[str, Any]) -> None:
+    """The process may keep leases alive that its profile does not show."""
     sure = process(40, name="sure", words=frozenset(map(LeaseId, range(1, 41))))
-    for heard in ((process(40, **unsure),), (process(40, **unsure), sure)):
-        report = add_process_evidence(leaking(100), NOBODY, ProcessData(processes=heard))
+    for data in ((process(40, **unsure),), (process(40, **unsure), sure)):
+        report = add_process_evidence(leaking(100), NO_DATA, ProcessData(processes=data))
         assert added(report, UnattributedSessions) == []
 
     early = ProcessData(processes=(process(40, words=SOME, at=10.0),))
-    assert added(add_process_evidence(leaking(100), early, NOBODY), UnattributedSessions) == []
+    assert added(add_process_evidence(leaking(100), early, NO_DATA), UnattributedSessions) == []
 
 
-def test_some_ids_still_accuse() -> None:
-    """Of a profile that names some leases only, these are proven, and numbers are compared."""
+def test_partial_ids_still_attribute_those_leases() -> None:
     mixed = process(100, words=SOME, named_keepalives=20)
     verdict = replace(leaked_sessions(), leases=tuple(SOME))
     report = a_report(sessions=tuple(map(a_session, range(1, 101))), session_verdicts=(verdict,))
-    report = add_process_evidence(report, NOBODY, ProcessData(processes=(mixed,)))
+    report = add_process_evidence(report, NO_DATA, ProcessData(processes=(mixed,)))
 
     (live,) = added(report, ProcessSessions)
     assert (live.kept, live.agreement) == (None, "as-many")
@@ -208,21 +202,20 @@ def test_some_ids_still_accuse() -> None:
     ]
 
 
-def test_what_comes_from_elsewhere_by_ids() -> None:
-    """Where all profiles name all their leases, those that none names are counted, each once."""
+def test_leases_missing_from_all_complete_profiles_are_unattributed() -> None:
 
-    def found(first: range, second: range) -> list[int]:
-        heard = ProcessData(
+    def unattributed(first: range, second: range) -> list[int]:
+        data = ProcessData(
             processes=(
                 process(999, words=frozenset(map(LeaseId, first))),
                 process(999, name="b", words=frozenset(map(LeaseId, second))),
             )
         )
-        told = added(add_process_evidence(leaking(100), NOBODY, heard), UnattributedSessions)
-        return [each.leases for each in told]
+        gaps = added(add_process_evidence(leaking(100), NO_DATA, data), UnattributedSessions)
+        return [evidence.leases for evidence in gaps]
 
-    assert found(range(1, 51), range(41, 91)) == [10]
-    assert found(range(1, 51), range(41, 98)) == []
+    assert unattributed(range(1, 51), range(41, 91)) == [10]
+    assert unattributed(range(1, 51), range(41, 98)) == []
 
 
 @pytest.mark.parametrize(
@@ -232,19 +225,17 @@ def test_what_comes_from_elsewhere_by_ids() -> None:
         {"interrupted": "Ctrl-C"},
     ],
 )
-def test_nothing_is_compared_with_what_is_not_known(fields: dict[str, Any]) -> None:
-    """Where the leases without keys are not all known, a process is told by itself."""
+def test_incomplete_lease_list_disables_comparison(fields: dict[str, Any]) -> None:
     report = add_process_evidence(
-        leaking(4, **fields), NOBODY, ProcessData(processes=(process(400),))
+        leaking(4, **fields), NO_DATA, ProcessData(processes=(process(400),))
     )
 
-    (told,) = report.processes
-    assert (told.agreement, told.keyless_kept, told.counts.sessions) == (None, None, 400)
+    (summary,) = report.processes
+    assert (summary.agreement, summary.keyless_kept, summary.counts.sessions) == (None, None, 400)
     assert added(report, ProcessSessions) == []
 
 
-def test_process_that_was_heard_only_once() -> None:
-    """One look stands; a failure that a later look mends is not told, another one is."""
+def test_single_snapshot_is_kept_and_recovered_failure_dropped() -> None:
     failed = CoverageGap(what=ProcessPart("a"), count=None, why="refused")
     other = CoverageGap(what=ProcessPart("b"), count=None, why="refused")
     before = ProcessData(processes=(process(3, name="b", at=1.0),), coverage_gaps=(failed,))
@@ -256,48 +247,50 @@ def test_process_that_was_heard_only_once() -> None:
     assert report.coverage_gaps == (other,)
 
 
-def test_what_etcd_counted() -> None:
-    """The counters are evidence of a leak of sessions, and stand in the report."""
+def test_counter_deltas_are_added_to_session_leak() -> None:
     after = counters(55.0, granted=112)
     report = add_process_evidence(
         leaking(4), ProcessData(counters=(counters(10.0),)), ProcessData(counters=(after,))
     )
 
-    (found,) = added(report, ServerCounted)
-    assert (found.granted, found.revoked, found.expired, found.watched_s) == (12, 0, 0, 45.0)
+    (evidence,) = added(report, ServerCounted)
+    assert (evidence.granted, evidence.revoked, evidence.expired, evidence.watched_s) == (
+        12,
+        0,
+        0,
+        45.0,
+    )
     assert report.server is not None
 
 
-def test_counters_that_cannot_be_compared() -> None:
-    """Read in one instant, or by one that restarted, they are no evidence."""
+def test_counters_too_close_or_across_restart_add_no_evidence() -> None:
     first = ProcessData(counters=(counters(10.0),))
     at_once = add_process_evidence(leaking(4), first, ProcessData(counters=(counters(10.9),)))
-    anew = add_process_evidence(
+    restarted = add_process_evidence(
         leaking(4), first, ProcessData(counters=(counters(55.0, started_at=9.0),))
     )
 
     assert at_once.server is None
-    assert anew.server is not None
-    assert added(at_once, ServerCounted) == added(anew, ServerCounted) == []
+    assert restarted.server is not None
+    assert added(at_once, ServerCounted) == added(restarted, ServerCounted) == []
 
 
 COUNT = st.integers(0, 200)
 
 
 @given(sessions=COUNT, keepalives=COUNT, waiting=COUNT, renewed=COUNT, undecided=COUNT)
-def test_witnesses_change_no_verdict(
+def test_process_evidence_never_changes_verdicts(
     sessions: int, keepalives: int, waiting: int, renewed: int, undecided: int
 ) -> None:
-    """Whatever they say, verdicts, severities and findings stay; they only add evidence."""
     report = leaking(renewed, undecided)
-    heard = ProcessData(
+    data = ProcessData(
         processes=(process(sessions, keepalives=keepalives, lock_waiters=waiting),),
         counters=(counters(55.0, granted=100 + sessions),),
     )
-    told = add_process_evidence(report, ProcessData(counters=(counters(10.0),)), heard)
+    enriched = add_process_evidence(report, ProcessData(counters=(counters(10.0),)), data)
 
-    assert [(f.kind, f.severity, f.confidence) for f in told.findings] == [
+    assert [(f.kind, f.severity, f.confidence) for f in enriched.findings] == [
         (f.kind, f.severity, f.confidence) for f in report.findings
     ]
-    elsewhere = sum(each.leases for each in added(told, UnattributedSessions))
+    elsewhere = sum(evidence.leases for evidence in added(enriched, UnattributedSessions))
     assert elsewhere <= max(0, renewed - sessions)

@@ -1,4 +1,4 @@
-"""--etcd-log reads etcd's log in the forms that people have, or names the real cause."""
+"""--etcd-log reads etcd's log in its common formats, or says why it cannot."""
 
 import asyncio
 import contextlib
@@ -74,7 +74,7 @@ def read(file):
 
 
 @pytest.mark.parametrize("form", FORMS)
-def test_finds_the_writers(form, tmp_path):
+def test_lease_writers_are_found_in_every_log_format(form, tmp_path):
     (tmp_path / "log").write_bytes(FORMS[form])
 
     assert read(tmp_path / "log") == (CLIENTS, ())
@@ -96,7 +96,7 @@ def test_finds_the_writers(form, tmp_path):
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )
-def test_names_the_real_cause(content, cause, tmp_path):
+def test_unusable_log_is_a_gap_that_names_the_cause(content, cause, tmp_path):
     (tmp_path / "log").write_bytes(content)
 
     clients, (gap,) = read(tmp_path / "log")
@@ -126,7 +126,7 @@ def test_damaged_log_gives_clients_or_a_cause(raw):
 @pytest.mark.etcd
 @pytest.mark.slow
 @pytest.mark.parametrize("binary", ["/usr/bin/etcd", None], ids=["system", "default"])
-def test_log_of_a_real_server_in_its_default_format(binary, etcd_binary, tmp_path):
+def test_real_server_log_maps_lease_to_client(binary, etcd_binary, tmp_path):
     """Debian's etcd is 3.4, whose default logger is capnslog."""
     binary = binary or etcd_binary
     if not Path(binary).exists() or not shutil.which("etcdctl"):
@@ -143,7 +143,7 @@ def test_log_of_a_real_server_in_its_default_format(binary, etcd_binary, tmp_pat
         stack.callback(client.kill)
         lease = int(client.stdout.readline().rpartition("/")[2], 16)
 
-        ((found, address),) = eventually(lambda: read(tmp_path / "etcd.log")[0], within_s=10)
+        ((logged_lease, address),) = eventually(lambda: read(tmp_path / "etcd.log")[0], within_s=10)
 
-    assert found == lease
+    assert logged_lease == lease
     assert address.startswith("127.0.0.1:")

@@ -1,4 +1,4 @@
-"""The search for keepalive map entries, in memory that the tests lay out themselves."""
+"""Searching for keepalive map entries in a synthetic Go heap."""
 
 import contextlib
 import ctypes
@@ -23,7 +23,7 @@ class _FakeMemory:
     """A heap with one entry of lessor.keepAlives."""
 
     def __init__(self, gap=8, deadline_in_s=60, channels=1, contexts=1, closed=0, pointer=None):
-        """Lay it out; the defaults make a live entry."""
+        """Build the heap; the defaults describe a live entry."""
         self.heap = bytearray(0x1000)
         wall = 1 << 63 | int(time.time() + deadline_in_s + 2_682_288_000) << 30
         self.put(KEY, LEASE)
@@ -69,7 +69,7 @@ def test_a_mere_copy_of_the_id_or_a_stopped_keepalive_is_not_found(change):
     assert find_kept_alive(_FakeMemory(**change), {LEASE}, math.inf).leases == set()
 
 
-def test_stops_at_the_deadline_and_says_so():
+def test_search_past_deadline_is_marked_incomplete():
     assert find_kept_alive(_FakeMemory(), {LEASE}, until=0) == ({LEASE}, False)
 
 
@@ -83,9 +83,9 @@ def test_word_finder_agrees_with_a_plain_loop(leases, data):
     )
     words = data.draw(st.lists(st.sampled_from([0, *leases]) | near | IDS, max_size=60))
 
-    found = WordFinder(leases).find(struct.pack(f"<{len(words)}q", *words))
+    matches = WordFinder(leases).find(struct.pack(f"<{len(words)}q", *words))
 
-    assert list(found) == [(8 * at, word) for at, word in enumerate(words) if word in leases]
+    assert list(matches) == [(8 * at, word) for at, word in enumerate(words) if word in leases]
 
 
 @pytest.mark.skipif(not Path("/proc/self/pagemap").exists(), reason="needs Linux")

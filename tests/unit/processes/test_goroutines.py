@@ -1,4 +1,4 @@
-"""What the goroutines of a process tell of its sessions."""
+"""Counting sessions, keepalives and waiters in a process's goroutines."""
 
 from __future__ import annotations
 
@@ -23,14 +23,13 @@ PACKAGES = (
 
 
 def stack(*functions: str, count: int = 1, **fields: int) -> Stack:
-    """Goroutines at these calls, the innermost first."""
+    """Return `count` goroutines with this call stack, innermost first."""
     frames = tuple(Frame(function, "x.go:1") for function in functions)
     return Stack(frames=frames, count=count, **fields)  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize("package", PACKAGES)
-def test_every_generation_of_the_client(package: str) -> None:
-    """Sessions, keep-alives, clients and waiters are told apart in each of its packages."""
+def test_goroutines_are_classified_for_every_client_package(package: str) -> None:
     lock = f"{package}/concurrency.(*Mutex).Lock"
     counts = count_goroutines(
         [
@@ -62,22 +61,19 @@ def test_every_generation_of_the_client(package: str) -> None:
         "",
     ],
 )
-def test_what_merely_looks_like_it(function: str) -> None:
-    """Functions of other packages, and other functions of these, do not count."""
+def test_lookalike_functions_are_not_counted(function: str) -> None:
     counts = count_goroutines([stack(function)])
 
     assert (counts.goroutines, counts.sessions, counts.keepalives) == (1, 0, 0)
 
 
-def test_lock_that_does_not_wait_for_its_turn() -> None:
-    """A goroutine whose Lock waits for an answer of etcd is no waiter: it has no place yet."""
+def test_lock_call_blocked_on_rpc_is_not_a_waiter() -> None:
     lock = "go.etcd.io/etcd/client/v3/concurrency.(*Mutex).Lock"
 
     assert count_goroutines([stack("google.golang.org/grpc.invoke", lock, "main.f")]).waiting == 0
 
 
-def test_only_the_most_frequent_callers_are_named() -> None:
-    """Of many callers the most frequent come first, equals by name, the rest is left out."""
+def test_only_most_frequent_callers_are_named() -> None:
     package = "go.etcd.io/etcd/client/v3/concurrency"
     wait = (f"{package}.waitDeletes", f"{package}.(*Mutex).Lock")
     counts = count_goroutines(stack(*wait, f"main.f{n}", count=1 + n // 4) for n in range(8))
@@ -87,8 +83,7 @@ def test_only_the_most_frequent_callers_are_named() -> None:
     assert len(named) == MAX_CALLERS
 
 
-def test_opener_that_has_ended_is_not_known() -> None:
-    """Sessions whose opener is gone have no caller; age is that of the oldest keep-alive."""
+def test_exited_creator_is_unnamed_and_age_is_oldest_keepalive() -> None:
     package = "go.etcd.io/etcd/client/v3"
     counts = count_goroutines(
         [
@@ -102,7 +97,6 @@ def test_opener_that_has_ended_is_not_known() -> None:
     assert (counts.callers, counts.oldest_keepalive_s) == ((), 7200)
 
 
-def test_the_call_whose_arguments_name_a_lease() -> None:
-    """Only the call that keeps one lease alive is asked for its arguments."""
+def test_only_keepalive_ctx_closer_carries_a_lease_id() -> None:
     assert keeps_a_lease_alive("go.etcd.io/etcd/client/v3.(*lessor).keepAliveCtxCloser")
     assert not keeps_a_lease_alive("go.etcd.io/etcd/client/v3.(*lessor).keepAliveOnce")

@@ -1,4 +1,4 @@
-"""Who the Holder, Code and Fix lines name, and who they must not."""
+"""Which process the Holder, Code and Fix lines name."""
 
 import shlex
 
@@ -38,7 +38,7 @@ def lines(report):
     return [(line.label, line.text) for line in holder_lines(report)]
 
 
-def test_nothing_is_said_without_a_source():
+def test_no_lines_without_a_process_source():
     assert (lines(REPORT), names_holder(REPORT)) == ([], False)
 
 

@@ -1,4 +1,4 @@
-"""The counters of etcd's members, from pages good and bad."""
+"""Parsing the metrics of etcd members, valid and malformed."""
 
 from __future__ import annotations
 
@@ -46,18 +46,14 @@ process_start_time_seconds 1.7955729828e+09
 
 
 MAX_CPU_S = 60.0
-"""
-For the biggest page, also while coverage is measured on a busy machine; a cost that grows faster
-than the page would be minutes.
-"""
+"""CPU limit for the largest input, with slack for coverage. Superlinear cost takes minutes."""
 
 
 def read(page: str) -> MemberCounters:
     return counters_of(page.encode(), "a", 10.0)
 
 
-def test_a_page_of_etcd() -> None:
-    """Each counter by its name; streams are those started without those that have ended."""
+def test_counters_are_parsed_and_open_streams_derived() -> None:
     assert read(PAGE) == MemberCounters(
         member="a",
         read_at=10.0,
@@ -72,8 +68,8 @@ def test_a_page_of_etcd() -> None:
     )
 
 
-def test_labels_are_summed() -> None:
-    """A page that a proxy has gathered from several shards is the sum of its parts."""
+def test_series_with_different_labels_are_summed() -> None:
+    """A proxy may aggregate the metrics of several shards."""
     name = NAMES["granted"]
 
     assert (
@@ -81,27 +77,24 @@ def test_labels_are_summed() -> None:
     )
 
 
-def test_what_is_wrong_with_one_line_does_not_matter() -> None:
-    """Lines of others, broken, absurd and endless ones are passed over."""
+def test_malformed_lines_are_skipped() -> None:
     name = NAMES["granted"]
     lines = ["}{", f"{name}{{", f"{name} x", f"{name} NaN", f"{name} -5", f"{name} +Inf"]
     lines += [f'{name}{{a="{"b" * 5_000}"}} 7', f"{name}_bucket 9", f"{name} 2", "\x00\xff"]
-    found = read("\n".join(lines))
+    counters = read("\n".join(lines))
 
-    assert (found.granted, found.revoked, found.is_leader) == (2, None, None)
+    assert (counters.granted, counters.revoked, counters.is_leader) == (2, None, None)
 
 
 @pytest.mark.parametrize(
     "page", ["", "<html>etcd_server_is_leader 1</html>", "process_start_time_seconds 1\n", "{}"]
 )
-def test_what_is_no_page_of_etcd(page: str) -> None:
-    """A page without any of etcd's counters is not etcd's."""
+def test_page_without_etcd_counters_is_refused(page: str) -> None:
     with pytest.raises(ProcessReadError, match="not the metrics of an etcd member"):
         read(page)
 
 
-def test_endless_page() -> None:
-    """So many lines of one name no etcd has."""
+def test_page_with_too_many_series_is_refused() -> None:
     with pytest.raises(ProcessReadError, match="not the metrics of an etcd member"):
         read('etcd_server_is_leader{a=""} 1\n' * 5_001)
 
@@ -109,60 +102,59 @@ def test_endless_page() -> None:
 REAL = (PROFILES / "etcd.metrics.txt").read_bytes()
 
 
-def test_a_recorded_page() -> None:
-    """What etcd showed after eleven leases, which one client keeps alive, were granted."""
-    found = counters_of(REAL, "a", 10.0)
+def test_recorded_etcd_page_is_parsed() -> None:
+    counters = counters_of(REAL, "a", 10.0)
 
-    assert (found.granted, found.revoked, found.expired, found.leader_changes) == (11, 0, 0, 1)
-    assert found.is_leader is True
-    assert found.keepalive_streams == 0  # the client had ended by then
+    assert (counters.granted, counters.revoked, counters.expired, counters.leader_changes) == (
+        11,
+        0,
+        0,
+        1,
+    )
+    assert counters.is_leader is True
+    assert counters.keepalive_streams == 0  # the client had ended by then
 
 
 @pytest.mark.parametrize(
     "value", ["1e308", "1e300", "9" * 400, "NaN", "+Inf", "-Inf", "-1", "1e16"]
 )
 @pytest.mark.parametrize("name", sorted(WANTED))
-def test_numbers_that_count_nothing(name: str, value: str) -> None:
-    """Two samples of it once ended the run: what cannot be a count is passed over."""
+def test_out_of_range_values_are_skipped(name: str, value: str) -> None:
     labels = LEASE if name.startswith("grpc_") else 'a="1"'
     samples = "".join(f'{name}{{{labels},n="{n}"}} {value}\n' for n in (1, 2))
-    found = read(samples + "etcd_debugging_lease_granted_total 3\n")
+    counters = read(samples + "etcd_debugging_lease_granted_total 3\n")
 
-    assert found.granted == 3
-    assert found.started_at is found.is_leader is found.keepalive_streams is None
+    assert counters.granted == 3
+    assert counters.started_at is counters.is_leader is counters.keepalive_streams is None
 
 
-def test_more_streams_ended_than_began() -> None:
-    """Counters that contradict each other give no negative number."""
+def test_open_stream_count_is_never_negative() -> None:
     ended = f'grpc_server_handled_total{{grpc_code="OK",{LEASE}}} 9\n'
     assert read(f"etcd_server_is_leader 1\ngrpc_server_started_total{{{LEASE}}} 4\n{ended}") == (
         read(f"etcd_server_is_leader 1\ngrpc_server_started_total{{{LEASE}}} 9\n{ended}")
     )
 
 
-def test_a_series_that_is_given_twice_counts_once() -> None:
-    """A page may repeat a series, in whatever order its labels are."""
+def test_duplicate_series_counts_once() -> None:
     name = NAMES["granted"]
     twice = f'{name}{{a="1",b="2"}} 3\n{name}{{b="2",a="1"}} 3\n{name}{{a="2",b="2"}} 4\n'
     assert read(twice).granted == 7
     assert read(f"{name} 5\n{name} 5\n").granted == 5
 
 
-def test_streams_without_labels_are_nobodys() -> None:
-    """A page without labels does not tell streams of leases from others."""
+def test_unlabeled_streams_are_not_counted_as_keepalive_streams() -> None:
     assert read("etcd_server_is_leader 1\ngrpc_server_started_total 9\n").keepalive_streams is None
 
 
 @given(st.lists(mutated([REAL]), min_size=2, max_size=2))
-def test_mutated_pages_give_counters_that_can_be_told(pages: list[bytes]) -> None:
-    """Whatever two readings of a page hold, their comparison is worded, and written as JSON."""
-    found = list[MemberCounters]()
+def test_mutated_pages_compare_and_render_without_error(pages: list[bytes]) -> None:
+    samples = list[MemberCounters]()
     for at, page in enumerate(pages):
         with contextlib.suppress(ProcessReadError):
-            found.append(counters_of(page, "a", 10.0 * at))
-    for each in found:
-        assert all(0 <= (getattr(each, name) or 0) <= MAX_COUNTED * 5_000 for name in NAMES)
-    server = compare(found[:1], found[1:])
+            samples.append(counters_of(page, "a", 10.0 * at))
+    for counters in samples:
+        assert all(0 <= (getattr(counters, name) or 0) <= MAX_COUNTED * 5_000 for name in NAMES)
+    server = compare(samples[:1], samples[1:])
     if server is not None:
         server_line(server)
         assert json.loads(json.dumps(server_json(server), allow_nan=False))
@@ -179,8 +171,7 @@ def test_mutated_pages_give_counters_that_can_be_told(pages: list[bytes]) -> Non
     ],
     ids=["lines", "one line", "quotes", "escapes"],
 )
-def test_hostile_pages_are_read_in_little_time(page: bytes) -> None:
-    """No page takes more than its size: a few seconds of the processor, for the biggest."""
+def test_hostile_pages_parse_within_cpu_limit(page: bytes) -> None:
     began = time.process_time()
     with contextlib.suppress(ProcessReadError):
         counters_of(page, "a", 0.0)
@@ -199,15 +190,14 @@ NAME = st.sampled_from(sorted(NAMES.values())).map(str.encode)
         ),
     )
 )
-def test_any_bytes_end_in_counters_or_a_refusal(page: bytes) -> None:
-    """Whatever a page holds, it is read or refused, and no counter is negative."""
+def test_arbitrary_bytes_give_nonnegative_counters_or_read_error(page: bytes) -> None:
     with contextlib.suppress(ProcessReadError):
-        found = counters_of(page, "a", 0.0)
-        assert all((getattr(found, name) or 0) >= 0 for name in NAMES)
+        counters = counters_of(page, "a", 0.0)
+        assert all((getattr(counters, name) or 0) >= 0 for name in NAMES)
 
 
-def hear_twice(url: str, *, are_named: bool) -> tuple[ProcessData, ProcessData]:
-    """Hear a member at both ends of a window."""
+def poll_twice(url: str, *, are_named: bool) -> tuple[ProcessData, ProcessData]:
+    """Poll a member at the start and the end of a scan."""
     source = MemberMetrics(
         [parse_address(url, "--metrics")], None, FakeClock(), are_named=are_named
     )
@@ -218,21 +208,19 @@ def hear_twice(url: str, *, are_named: bool) -> tuple[ProcessData, ProcessData]:
     return run(both())
 
 
-def test_member_that_answers() -> None:
-    """Its counters are read at both ends."""
+def test_member_counters_are_read_at_start_and_end() -> None:
     with serving(metrics=http(PAGE.encode())) as server:
-        for heard in hear_twice(f"{server.url}/metrics", are_named=False):
-            (counters,) = heard.counters
+        for data in poll_twice(f"{server.url}/metrics", are_named=False):
+            (counters,) = data.counters
             assert (counters.member, counters.granted) == (f"{server.url}/metrics", 21)
 
 
 @pytest.mark.parametrize("are_named", [True, False])
-def test_member_that_does_not_answer(are_named: bool) -> None:  # noqa: FBT001
-    """It is asked once; who has not named it is not bothered with it."""
+def test_failing_member_is_polled_once_and_reported_only_if_named(are_named: bool) -> None:  # noqa: FBT001
     with serving(metrics=http(b"<html>")) as server:
-        first, last = hear_twice(f"{server.url}/metrics", are_named=are_named)
+        first, last = poll_twice(f"{server.url}/metrics", are_named=are_named)
         assert len(server.asked) == 1
         assert last == ProcessData()
-        told = [(each.what, each.why) for each in first.coverage_gaps]
+        gaps = [(gap.what, gap.why) for gap in first.coverage_gaps]
         why = "these are not the metrics of an etcd member"
-        assert told == [(MetricsPart(f"{server.url}/metrics"), why)] * are_named
+        assert gaps == [(MetricsPart(f"{server.url}/metrics"), why)] * are_named

@@ -1,4 +1,4 @@
-"""Who opened a session, and whether that goroutine has ended, by the Go that built the program."""
+"""Finding the goroutine that created a session, for each Go version."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from lockdoctor.processes.evidence import Sightings, session_openers, sites
 from lockdoctor.processes.pprof_parser import counts_of
 from tests.support.processes.recordings import Recording, recordings
 
-ALL = {each.build: each for each in recordings()}
+ALL = {recording.build: recording for recording in recordings()}
 NAMES_THE_OPENER = [b for b in ALL if int(b.partition("-")[0][4:].partition(".")[0]) >= 21]
 NAMES_THE_LEASE = [build for build in NAMES_THE_OPENER if not build.startswith("go1.21")]
 
@@ -33,7 +33,7 @@ main.main(...)
 
 
 def session(number: int, opener: int, lease: int, *, origin: str = "", client: str = CLIENT) -> str:
-    """The two goroutines of one session, as Go 1.26 prints them."""
+    """Return the two goroutines of one session, as Go 1.26 prints them."""
     return (
         f"goroutine {number} [chan receive]:\n{client}/concurrency.NewSession.func1()\n"
         f"\tsession.go:73 +0x77\ncreated by {client}/concurrency.NewSession in goroutine {opener}\n"
@@ -46,7 +46,7 @@ def session(number: int, opener: int, lease: int, *, origin: str = "", client: s
 
 
 def running(number: int, *calls: str) -> str:
-    """One goroutine of the program's own code."""
+    """Return one goroutine in the program's own code."""
     frames = "".join(f"{call}\n\t/src/orders/orders.go:82 +0x1\n" for call in calls)
     return f"goroutine {number} [select]:\n{frames}\n"
 
@@ -56,22 +56,20 @@ def parsed(*goroutines: str) -> GoroutineCounts:
 
 
 @pytest.mark.parametrize("build", NAMES_THE_LEASE)
-def test_each_lease_has_its_opener(build: str) -> None:
-    """Requests that gave up have ended; the holder's and the waiter's opener live."""
-    found: Recording = ALL[build]
-    openers = dict(session_openers("p", counts_of(found.raw), {}))
+def test_each_lease_maps_to_the_goroutine_that_created_it(build: str) -> None:
+    recording: Recording = ALL[build]
+    openers = dict(session_openers("p", counts_of(recording.raw), {}))
 
-    assert set(openers) == found.leases
-    assert all(openers[lease].has_ended for lease in found.requests)
-    assert len({openers[lease].number for lease in found.requests}) == len(found.requests)
-    assert not openers[found.holder].has_ended
-    assert [frame.function for frame in openers[found.waiter].frames] == ["main.wait"]
-    assert openers[found.waiter].frames[0].folder.startswith("lockdoctor.test/")
+    assert set(openers) == recording.leases
+    assert all(openers[lease].has_ended for lease in recording.requests)
+    assert len({openers[lease].number for lease in recording.requests}) == len(recording.requests)
+    assert not openers[recording.holder].has_ended
+    assert [frame.function for frame in openers[recording.waiter].frames] == ["main.wait"]
+    assert openers[recording.waiter].frames[0].folder.startswith("lockdoctor.test/")
 
 
 @pytest.mark.parametrize("build", ALL)
-def test_what_each_go_shows(build: str) -> None:
-    """Go 1.21 has the openers without the leases; older ones have neither, and nothing is said."""
+def test_creators_need_go_1_21_and_lease_ids_go_1_22(build: str) -> None:
     counts = counts_of(ALL[build].raw)
 
     assert sum(opener.sessions for opener in counts.openers.values()) == (
@@ -80,14 +78,13 @@ def test_what_each_go_shows(build: str) -> None:
     assert bool(counts.opened_by) == (build in NAMES_THE_LEASE)
 
 
-def test_profile_that_was_cut_off_ends_nobody() -> None:
-    """The opener might be in the missing part."""
+def test_truncated_profile_reports_no_creators() -> None:
+    """A creator that seems to have exited may be in the missing part."""
     raw = ALL[NAMES_THE_LEASE[-1]].raw
     assert counts_of(raw[: len(raw) // 2]).openers == {}
 
 
-def test_ended_opener_was_seen_before() -> None:
-    """What an earlier profile showed of it remains; the table has what was added since."""
+def test_exited_creator_keeps_frames_from_earlier_profile() -> None:
     before = parsed(
         session(10, 8, 7 << 56),
         running(8, f"{CLIENT}/concurrency.(*Mutex).Lock(0x1)", "main.Take[...](0x2)", "main.do()"),
@@ -108,8 +105,7 @@ def test_ended_opener_was_seen_before() -> None:
     assert (sightings.profiles, sightings.paused_at_most_s) == (2, 0.5)
 
 
-def test_go_can_note_where_each_session_was_opened() -> None:
-    """With GODEBUG=tracebackancestors, the line is known although the goroutine was never seen."""
+def test_tracebackancestors_locates_exited_creator() -> None:
     counts = parsed(session(10, 8, 7 << 56, origin=ORIGIN))
 
     (opener,) = counts.openers.values()
@@ -121,23 +117,21 @@ def test_go_can_note_where_each_session_was_opened() -> None:
     assert (counts.sessions, counts.goroutines) == (1, 2)
 
 
-def test_vendored_client() -> None:
-    """A copy of the client below the program's own path is no code of the program."""
+def test_vendored_client_frames_are_not_program_code() -> None:
     vendored = f"github.com/acme/orders/vendor/{CLIENT}"
     counts = parsed(
         session(10, 8, 7 << 56, client=vendored),
         running(8, f"{vendored}/concurrency.(*Mutex).Lock(0x1)", "main.request(0x1)"),
     )
-    assert [each.frames[0].function for each in counts.openers.values()] == ["main.request"]
+    assert [opener.frames[0].function for opener in counts.openers.values()] == ["main.request"]
 
 
-def test_20_000_goroutines() -> None:
-    """A profile as big as lockdoctor asks for is read in a few seconds."""
-    each = "".join(session(n, n + 1_000_000, (7 << 56) + n) for n in range(0, 20_000, 2))
+def test_profile_of_20_000_goroutines_parses_within_10s() -> None:
+    dump = "".join(session(n, n + 1_000_000, (7 << 56) + n) for n in range(0, 20_000, 2))
     began = time.process_time()
-    counts = parsed(each)
+    counts = parsed(dump)
 
     assert time.process_time() - began < 10
     assert (counts.goroutines, len(counts.opened_by)) == (20_000, 10_000)
     assert all(opener.has_ended for opener in counts.openers.values())
-    assert re.match(r"goroutine 0 ", each)
+    assert re.match(r"goroutine 0 ", dump)

@@ -1,4 +1,4 @@
-"""Goroutine profiles in each form, of each generation of etcd's client, and what is none."""
+"""Parsing goroutine profiles in every format, for every version of etcd's client."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from tests.support.processes.mutations import mutated
 from tests.support.processes.recordings import recordings
 
 MAX_CPU_S = 10.0
-"""Each takes a second or two; much more would mean a cost that grows faster than the size."""
+"""Each input takes a second or two; much more would mean superlinear cost."""
 
 
 def saved(name: str) -> bytes:
@@ -45,14 +45,14 @@ def varint(number: int) -> bytes:
 
 
 def entry(field: int, value: bytes | int) -> bytes:
-    """One field of a protobuf message."""
+    """Encode one field of a protobuf message."""
     if isinstance(value, int):
         return varint(field << 3) + varint(value)
     return varint(field << 3 | 2) + varint(len(value)) + value
 
 
 def a_protobuf(*, kind: bytes = b"goroutine", count: int = 3, packed: bool = True) -> bytes:
-    """Go's own form: three sessions whose frame is inlined into another, and a raw keep-alive."""
+    """Return a protobuf profile of three sessions with an inlined frame, and a bare keepalive."""
     names = [
         b"",
         kind,
@@ -84,7 +84,7 @@ def a_protobuf(*, kind: bytes = b"goroutine", count: int = 3, packed: bool = Tru
 
 
 def main_counts(counts: GoroutineCounts) -> tuple[int, ...]:
-    """Goroutines, sessions, keep-alives, clients, waiters for a lock and for an election."""
+    """Return the counts of goroutines, sessions, keepalives, clients, waiters and candidates."""
     return (
         counts.goroutines,
         counts.sessions,
@@ -95,8 +95,7 @@ def main_counts(counts: GoroutineCounts) -> tuple[int, ...]:
     )
 
 
-def test_vendored_client_of_etcd_3_3() -> None:
-    """A vendored copy of the oldest package is known; its waiters' caller is named."""
+def test_vendored_3_3_client_is_counted_with_callers() -> None:
     counts = counts_of(saved("etcd-3.3-vendored.debug1.txt"))
 
     assert main_counts(counts) == (11, 3, 4, 1, 2, 0)
@@ -107,8 +106,7 @@ def test_vendored_client_of_etcd_3_3() -> None:
     assert (counts.oldest_keepalive_s, counts.words) == (None, frozenset())
 
 
-def test_client_of_etcd_3_4_goroutine_by_goroutine() -> None:
-    """The text of each goroutine tells ages, candidates, and the IDs of leases, negative too."""
+def test_full_dump_of_3_4_client_gives_ages_and_lease_ids() -> None:
     counts = counts_of(saved("etcd-3.4.debug2.txt"))
 
     assert main_counts(counts) == (6, 1, 2, 1, 0, 1)
@@ -119,8 +117,7 @@ def test_client_of_etcd_3_4_goroutine_by_goroutine() -> None:
     )
 
 
-def test_client_of_etcd_3_5_and_who_opened_its_sessions() -> None:
-    """An opener that still lives is named by where it is now; borrowed stacks are not counted."""
+def test_full_dump_of_3_5_client_names_live_session_creator() -> None:
     counts = counts_of(saved("etcd-3.5.debug2.txt"))
     caller = Frame("main.(*Server).handle[...]", "server.go:12")
 
@@ -131,19 +128,17 @@ def test_client_of_etcd_3_5_and_who_opened_its_sessions() -> None:
 
 
 @pytest.mark.parametrize("packed", [True, False])
-def test_protobuf_plain_and_packed(packed: bool) -> None:  # noqa: FBT001
-    """Go's default form is read, compressed or not, with frames that were inlined."""
+def test_protobuf_is_read_packed_unpacked_and_gzipped(packed: bool) -> None:  # noqa: FBT001
     for raw in (a_protobuf(packed=packed), gzip.compress(a_protobuf(packed=packed))):
         assert main_counts(counts_of(raw)) == (4, 3, 1, 0, 0, 0)
 
 
-def test_text_that_was_cut_off_counts_the_fewest() -> None:
-    """A cut text still counts, and says that its numbers are the fewest."""
-    summed, each = saved("etcd-3.3-vendored.debug1.txt"), saved("etcd-3.4.debug2.txt")
+def test_truncated_text_is_marked_incomplete() -> None:
+    grouped, full = saved("etcd-3.3-vendored.debug1.txt"), saved("etcd-3.4.debug2.txt")
 
-    assert not counts_of(summed[: len(summed) // 2]).is_whole
-    assert not counts_of(each[: len(each) // 2]).is_whole
-    assert counts_of(gzip.compress(summed)).is_whole
+    assert not counts_of(grouped[: len(grouped) // 2]).is_whole
+    assert not counts_of(full[: len(full) // 2]).is_whole
+    assert counts_of(gzip.compress(grouped)).is_whole
 
 
 @pytest.mark.parametrize(
@@ -165,14 +160,12 @@ def test_text_that_was_cut_off_counts_the_fewest() -> None:
         (b"\x0a\x00\x0b", "corrupt"),
     ],
 )
-def test_what_is_no_goroutine_profile(raw: bytes, why: str) -> None:
-    """It is refused in one sentence that says what it seems to be."""
+def test_invalid_profile_is_refused_with_reason(raw: bytes, why: str) -> None:
     with pytest.raises(ProcessReadError, match=why):
         counts_of(raw)
 
 
-def test_bomb() -> None:
-    """A small file that unpacks to more than the limit is refused."""
+def test_gzip_bomb_is_refused() -> None:
     packing = zlib.compressobj(1, wbits=31)
     piece = bytes(1 << 20)
     bomb = b"".join(packing.compress(piece) for _ in range((MAX_PROFILE_BYTES >> 20) + 1))
@@ -181,8 +174,7 @@ def test_bomb() -> None:
 
 
 @pytest.mark.slow
-def test_small_file_that_names_its_calls_again_and_again() -> None:
-    """A protobuf whose samples each name all calls of a long location is refused in time."""
+def test_protobuf_that_expands_to_millions_of_calls_is_refused() -> None:
     lines = entry(4, entry(1, 1)) * 10_000
     hostile = b"".join(
         [
@@ -218,8 +210,7 @@ MANY_LINES = a_protobuf() + b"".join(
     ],
     ids=["goroutines", "lines", "bytes", "entries", "lines of code"],
 )
-def test_more_than_any_process_has(raw: bytes, why: str) -> None:
-    """A profile beyond all measure is refused before it takes the memory for itself."""
+def test_oversized_profile_is_refused(raw: bytes, why: str) -> None:
     with pytest.raises(ProcessReadError, match=why):
         counts_of(raw)
 
@@ -258,18 +249,17 @@ HOSTILE = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("raw", HOSTILE.values(), ids=HOSTILE)
-def test_hostile_profiles_are_read_in_little_time_and_memory(raw: bytes) -> None:
-    """No profile takes more than its size: it repeats nothing that costs more than it is long."""
+def test_hostile_profiles_parse_within_cpu_and_memory_limits(raw: bytes) -> None:
     began = time.process_time()
     tracemalloc.start()
     try:
         with contextlib.suppress(ProcessReadError):
             counts_of(raw)
-        _, most = tracemalloc.get_traced_memory()
+        _, peak = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
     assert time.process_time() - began < MAX_CPU_S
-    assert most < 100 << 20
+    assert peak < 100 << 20
 
 
 SEEDS = [
@@ -277,7 +267,7 @@ SEEDS = [
     saved("etcd-3.4.debug2.txt"),
     saved("etcd-3.5.debug2.txt"),
     saved("go1.26-etcd-3.6.debug1.txt"),
-    *(each.raw for each in recordings()),
+    *(recording.raw for recording in recordings()),
     a_protobuf(),
 ]
 
@@ -293,17 +283,16 @@ SEEDS = [
         mutated([gzip.compress(raw) for raw in SEEDS]),
     )
 )
-def test_any_bytes_end_in_counts_or_a_refusal(raw: bytes) -> None:
-    """Whatever a file holds, it is counted or refused; what is counted is told in any report."""
+def test_arbitrary_bytes_give_renderable_counts_or_read_error(raw: bytes) -> None:
     with contextlib.suppress(ProcessReadError):
         counts = counts_of(raw)
         assert min(main_counts(counts)) >= 0
         assert 0 <= counts.named_keepalives <= counts.keepalives
-        seen = ProcessSnapshot(name="p", source="p", seen_at=55.0, counts=counts)
-        earlier = replace(seen, seen_at=54.999)
-        heard = ProcessData(processes=(seen,))
+        snapshot = ProcessSnapshot(name="p", source="p", seen_at=55.0, counts=counts)
+        earlier = replace(snapshot, seen_at=54.999)
+        data = ProcessData(processes=(snapshot,))
         (process,) = add_process_evidence(
-            a_report(), ProcessData(processes=(earlier,)), heard
+            a_report(), ProcessData(processes=(earlier,)), data
         ).processes
         assert all(line.isprintable() for line in process_lines(process))
         assert json.loads(json.dumps(process_json(process), allow_nan=False))

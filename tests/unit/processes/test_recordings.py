@@ -1,4 +1,4 @@
-"""What profiles of real programs tell of their leases, by the Go that built them."""
+"""Attributing leases to processes, from real profiles of each Go version."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ SHOW_THE_ID = {
     "go1.27-etcd-3.5",
 }
 ALL = recordings()
-HIDING = [each for each in ALL if each.build not in SHOW_THE_ID]
-SHOWING = [each for each in ALL if each.build in SHOW_THE_ID]
-STRANGERS = tuple(LeaseId(0x7A00_0000_0000_0000 + n) for n in range(8))
-"""Leases of somebody else."""
+HIDING = [recording for recording in ALL if recording.build not in SHOW_THE_ID]
+SHOWING = [recording for recording in ALL if recording.build in SHOW_THE_ID]
+OTHER_LEASES = tuple(LeaseId(0x7A00_0000_0000_0000 + n) for n in range(8))
+"""Leases that belong to another process."""
 
 
-def heard(*raws: bytes) -> ProcessData:
-    """Processes that answer at the end of a run."""
+def snapshots(*raws: bytes) -> ProcessData:
+    """Return a snapshot per profile, as polled at the end of a run."""
     seen = [
         ProcessSnapshot(name=f"p{n}", source=f"p{n}", seen_at=55.0, counts=counts_of(raw))
         for n, raw in enumerate(raws)
@@ -38,43 +38,43 @@ def heard(*raws: bytes) -> ProcessData:
 
 
 def leaking(*keyless: LeaseId) -> Report:
-    """A report of sessions that leak."""
+    """Return a report with a session leak of these leases."""
     leaks = leaked_sessions()
     verdict = a_verdict(leaks.kind, leases=keyless, evidence=leaks.evidence)
     return a_report(sessions=tuple(map(a_session, keyless)), session_verdicts=(verdict,))
 
 
-def told(report: Report, kind: type[object]) -> list[object]:
-    """Evidence of one kind on the finding that sessions leak."""
+def evidence_of(report: Report, kind: type[object]) -> list[object]:
+    """Return the session leak's evidence of one type."""
     (verdict,) = report.session_verdicts
-    return [each for each in verdict.evidence if isinstance(each, kind)]
+    return [evidence for evidence in verdict.evidence if isinstance(evidence, kind)]
 
 
-def test_each_version_was_recorded() -> None:
-    """Those that hide the lease's ID, and those that show it."""
-    assert {each.build.partition("-")[0] for each in HIDING} == HIDE_THE_ID
-    assert {each.build for each in SHOWING} == SHOW_THE_ID
+def test_every_go_version_has_a_recording() -> None:
+    assert {recording.build.partition("-")[0] for recording in HIDING} == HIDE_THE_ID
+    assert {recording.build for recording in SHOWING} == SHOW_THE_ID
 
 
-@pytest.mark.parametrize("found", ALL, ids=lambda found: found.build)
-def test_counts_are_those_of_the_program(found: Recording) -> None:
-    """Whatever Go shows of arguments, goroutines are counted alike."""
-    counts = counts_of(found.raw)
+@pytest.mark.parametrize("recording", ALL, ids=lambda recording: recording.build)
+def test_counts_are_the_same_for_every_go_version(recording: Recording) -> None:
+    counts = counts_of(recording.raw)
 
     assert (counts.sessions, counts.keepalives, counts.clients) == (10, 11, 1)
     assert (counts.lock_waiters, counts.beyond_sessions, counts.is_whole) == (1, 1, True)
-    assert counts.oldest_keepalive_s == 0  # whatever the labels say of minutes
+    assert counts.oldest_keepalive_s == 0  # "minutes" in a goroutine label is not an age
 
 
-@pytest.mark.parametrize("found", HIDING, ids=lambda found: found.build)
-def test_what_go_hides_is_not_taken_for_an_id(found: Recording) -> None:
-    """Go 1.17 to 1.21 show something else: numbers are compared, and the culprit is not cleared."""
-    counts = counts_of(found.raw)
-    assert (counts.named_keepalives, counts.words & found.leases) == (0, frozenset())
+@pytest.mark.parametrize("recording", HIDING, ids=lambda recording: recording.build)
+def test_hidden_ids_fall_back_to_comparing_counts(recording: Recording) -> None:
+    """Go 1.17 to 1.21 print other values in place of the lease ID."""
+    counts = counts_of(recording.raw)
+    assert (counts.named_keepalives, counts.words & recording.leases) == (0, frozenset())
 
-    report = add_process_evidence(leaking(*found.keyless), ProcessData(), heard(found.raw))
-    assert told(report, UnattributedSessions) == told(report, KeptAliveBy) == []
-    (live,) = told(report, ProcessSessions)
+    report = add_process_evidence(
+        leaking(*recording.keyless), ProcessData(), snapshots(recording.raw)
+    )
+    assert evidence_of(report, UnattributedSessions) == evidence_of(report, KeptAliveBy) == []
+    (live,) = evidence_of(report, ProcessSessions)
     assert isinstance(live, ProcessSessions)
     assert (live.sessions, live.kept, live.agreement) == (10, None, "as-many")
     (process,) = report.processes
@@ -82,61 +82,61 @@ def test_what_go_hides_is_not_taken_for_an_id(found: Recording) -> None:
     assert "0 of 11 keepalives show their lease ID" in next(process_lines(process))
 
 
-@pytest.mark.parametrize("found", HIDING, ids=lambda found: found.build)
-def test_not_even_strangers_are_said_to_come_from_elsewhere(found: Recording) -> None:
-    """Where no ID is shown, nothing tells whose the leases are."""
+@pytest.mark.parametrize("recording", HIDING, ids=lambda recording: recording.build)
+def test_hidden_ids_leave_no_lease_unattributed(recording: Recording) -> None:
     report = add_process_evidence(
-        leaking(*found.keyless, *STRANGERS), ProcessData(), heard(found.raw)
+        leaking(*recording.keyless, *OTHER_LEASES), ProcessData(), snapshots(recording.raw)
     )
 
-    assert told(report, UnattributedSessions) == []
+    assert evidence_of(report, UnattributedSessions) == []
 
 
-@pytest.mark.parametrize("found", SHOWING, ids=lambda found: found.build)
-def test_every_lease_is_attributed(found: Recording) -> None:
-    """Go 1.22 and later show the ID of every lease: what is not among them is another's."""
-    counts = counts_of(found.raw)
-    assert (counts.named_keepalives, counts.words & found.leases) == (11, found.leases)
+@pytest.mark.parametrize("recording", SHOWING, ids=lambda recording: recording.build)
+def test_visible_ids_attribute_every_lease(recording: Recording) -> None:
+    counts = counts_of(recording.raw)
+    assert (counts.named_keepalives, counts.words & recording.leases) == (11, recording.leases)
 
     report = add_process_evidence(
-        leaking(*found.keyless, *STRANGERS), ProcessData(), heard(found.raw)
+        leaking(*recording.keyless, *OTHER_LEASES), ProcessData(), snapshots(recording.raw)
     )
-    (live,) = told(report, ProcessSessions)
+    (live,) = evidence_of(report, ProcessSessions)
     assert isinstance(live, ProcessSessions)
-    assert (live.kept, live.keyless_leases) == (len(found.keyless), len(found.keyless) + 8)
-    assert told(report, UnattributedSessions) == [UnattributedSessions(leases=8, processes=1)]
+    assert (live.kept, live.keyless_leases) == (len(recording.keyless), len(recording.keyless) + 8)
+    assert evidence_of(report, UnattributedSessions) == [
+        UnattributedSessions(leases=8, processes=1)
+    ]
 
-    held = a_report(a_healthy_lock(lease_id=found.holder))
-    (process,) = add_process_evidence(held, ProcessData(), heard(found.raw)).processes
+    held = a_report(a_healthy_lock(lease_id=recording.holder))
+    (process,) = add_process_evidence(held, ProcessData(), snapshots(recording.raw)).processes
     assert process.locks_held == 1
 
 
 @pytest.mark.parametrize("hidden", [1, 5, 11])
-@pytest.mark.parametrize("found", SHOWING, ids=lambda found: found.build)
-def test_some_ids_hidden(found: Recording, hidden: int) -> None:
-    """A hidden ID might be of any lease; those that are shown are attributed all the same."""
+@pytest.mark.parametrize("recording", SHOWING, ids=lambda recording: recording.build)
+def test_partly_hidden_ids_attribute_only_visible_leases(recording: Recording, hidden: int) -> None:
     shown = re.compile(rb"(keepAliveCtxCloser\(.*, 0x[0-9a-f]{14,16})(, )")
-    raw = shown.sub(rb"\1?\2", found.raw, count=hidden)
+    raw = shown.sub(rb"\1?\2", recording.raw, count=hidden)
     counts = counts_of(raw)
     assert counts.named_keepalives == 11 - hidden
 
-    report = add_process_evidence(leaking(*found.keyless, *STRANGERS), ProcessData(), heard(raw))
-    assert told(report, UnattributedSessions) == []
-    (live,) = told(report, ProcessSessions)
+    report = add_process_evidence(
+        leaking(*recording.keyless, *OTHER_LEASES), ProcessData(), snapshots(raw)
+    )
+    assert evidence_of(report, UnattributedSessions) == []
+    (live,) = evidence_of(report, ProcessSessions)
     assert isinstance(live, ProcessSessions)
     assert live.kept is None
-    kept = len(counts.words & set(found.keyless))
-    of = len(found.keyless) + 8
+    kept = len(counts.words & set(recording.keyless))
+    of = len(recording.keyless) + 8
     expected = [KeptAliveBy(process="p0", kept=kept, of=of, saved=False)] if kept else []
-    assert told(report, KeptAliveBy) == expected
+    assert evidence_of(report, KeptAliveBy) == expected
 
 
-def test_a_process_that_hides_beside_one_that_shows() -> None:
-    """One process that hides its IDs is enough: any lease might be its."""
+def test_one_process_with_hidden_ids_leaves_no_lease_unattributed() -> None:
     report = add_process_evidence(
-        leaking(*SHOWING[0].keyless, *STRANGERS),
+        leaking(*SHOWING[0].keyless, *OTHER_LEASES),
         ProcessData(),
-        heard(SHOWING[0].raw, HIDING[0].raw),
+        snapshots(SHOWING[0].raw, HIDING[0].raw),
     )
 
-    assert told(report, UnattributedSessions) == []
+    assert evidence_of(report, UnattributedSessions) == []

@@ -1,4 +1,4 @@
-"""Ten times the input costs about ten times the CPU, for each kind of file read here."""
+"""CPU time grows linearly with the size of each kind of input file."""
 
 import io
 import time

@@ -1,4 +1,4 @@
-"""etcd's own counters at both ends of the window, compared."""
+"""Comparing etcd's counters at the start and the end of a scan."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from lockdoctor.processes.evidence import COUNTERS, compare
 
 
 def counters(read_at: float, **fields: Any) -> MemberCounters:
-    """A leader's page."""
+    """Return a leader's counters."""
     return MemberCounters(
         **{
             "member": "a",
@@ -29,19 +29,18 @@ def counters(read_at: float, **fields: Any) -> MemberCounters:
     )
 
 
-def view(before: dict[str, Any], after: dict[str, Any]) -> CounterChanges:
-    found = compare([counters(10.0, **before)], [counters(55.0, **after)])
-    assert found is not None
-    return found
+def changes_between(before: dict[str, Any], after: dict[str, Any]) -> CounterChanges:
+    changes = compare([counters(10.0, **before)], [counters(55.0, **after)])
+    assert changes is not None
+    return changes
 
 
-def test_what_was_counted_meanwhile() -> None:
-    """The counters' rises, and the streams at the end."""
-    found = view({}, {"granted": 112, "revoked": 45, "expired": 12, "renewed": 5_600})
+def test_changes_are_counter_deltas_and_final_stream_count() -> None:
+    changes = changes_between({}, {"granted": 112, "revoked": 45, "expired": 12, "renewed": 5_600})
 
-    assert (found.watched_s, found.granted, found.revoked) == (45.0, 12, 5)
-    assert (found.expired, found.renewed) == (2, 600)
-    assert (found.leader_changes, found.keepalive_streams) == (0, 2)
+    assert (changes.watched_s, changes.granted, changes.revoked) == (45.0, 12, 5)
+    assert (changes.expired, changes.renewed) == (2, 600)
+    assert (changes.leader_changes, changes.keepalive_streams) == (0, 2)
 
 
 @pytest.mark.parametrize(
@@ -53,46 +52,46 @@ def test_what_was_counted_meanwhile() -> None:
         ({}, {"leader_changes": 2}),
     ],
 )
-def test_only_the_leader_of_the_whole_time_counts_renewals(
+def test_renewals_and_expiries_need_an_unchanged_leader(
     before: dict[str, Any], after: dict[str, Any]
 ) -> None:
-    """What only a leader counts is not known of one that was not the leader all the time."""
-    found = view(before, after)
+    """Only the leader counts renewals and expiries."""
+    changes = changes_between(before, after)
 
-    assert (found.granted, found.expired, found.renewed) == (0, None, None)
+    assert (changes.granted, changes.expired, changes.renewed) == (0, None, None)
 
 
 @pytest.mark.parametrize(
     "after", [{"started_at": 2_000.0}, {"started_at": None}, {"granted": 99}, {"renewed": 0}]
 )
-def test_restart_is_said_and_never_negative(after: dict[str, Any]) -> None:
-    """A member that began to count anew meanwhile tells nothing of the time, and is named."""
-    (member,) = view({}, after).members
+def test_restarted_member_is_flagged_and_has_no_deltas(after: dict[str, Any]) -> None:
+    (member,) = changes_between({}, after).members
 
     assert member.was_restarted
     assert [getattr(member, name) for name in COUNTERS] == [None] * len(COUNTERS)
-    assert view({}, after).granted is None
+    assert changes_between({}, after).granted is None
 
 
-def test_members_count_the_same_leases() -> None:
-    """Of several members the one that has counted most is right; streams add up."""
+def test_members_combine_by_max_delta_and_sum_of_streams() -> None:
     before = [counters(10.0), counters(10.2, member="b", is_leader=False, granted=98)]
     after = [counters(55.0, granted=112), counters(55.0, member="b", is_leader=False, granted=109)]
-    found = compare(before, after)
+    changes = compare(before, after)
 
-    assert found is not None
-    assert (found.granted, found.renewed, found.keepalive_streams) == (12, 0, 4)
+    assert changes is not None
+    assert (changes.granted, changes.renewed, changes.keepalive_streams) == (12, 0, 4)
 
 
-def test_a_member_that_lacks_counters() -> None:
-    """An etcd without these counters tells what it has."""
+def test_missing_counters_give_none() -> None:
     lacking = dict.fromkeys([*COUNTERS, "keepalive_streams"])
-    found = view(lacking, lacking)
+    changes = changes_between(lacking, lacking)
 
-    assert (found.granted, found.keepalive_streams, found.leader_changes) == (None, None, None)
+    assert (changes.granted, changes.keepalive_streams, changes.leader_changes) == (
+        None,
+        None,
+        None,
+    )
 
 
-def test_members_that_did_not_answer_twice() -> None:
-    """Only who answered both times can be compared."""
+def test_member_without_both_samples_is_not_compared() -> None:
     assert compare([], [counters(55.0)]) is None
     assert compare([counters(10.0)], [counters(55.0, member="b")]) is None
