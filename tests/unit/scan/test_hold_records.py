@@ -201,8 +201,8 @@ def simulate(path: Path, seed: int) -> tuple[Jobs, Scanners, PriorRuns]:
     return run(scenario())
 
 
-@pytest.anchor.slow
-@pytest.anchor.parametrize("seed", range(4))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(4))
 def test_hold_statistics_never_claim_more_than_ground_truth(
     tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

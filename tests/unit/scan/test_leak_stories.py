@@ -103,7 +103,7 @@ def test_lone_holder_is_a_finding_in_scan_and_a_warning_in_check_after_an_hour(s
     assert kinds(scenario.run(CHECK, after_s=8 * 24 * 60 * MINUTE)) == [VerdictKind.SUSPECTED_LEAK]
 
 
-@pytest.anchor.parametrize("ttl_s", [2, 3, 60])
+@pytest.mark.parametrize("ttl_s", [2, 3, 60])
 def test_keepalive_every_second_is_detected(scenario, ttl_s):
     key = scenario.lock(ttl_s=ttl_s)
     scenario.every(1.0, partial(scenario.cluster.keep_alive, key.lease_id))
@@ -140,7 +140,7 @@ def test_check_warns_about_waiters_that_come_and_go_between_checks(scenario):
     assert [kinds(check) for check in checks] == [[]] * 2 + [[VerdictKind.BLOCKED_QUEUE]] * 2
 
 
-@pytest.anchor.parametrize("was_released", [True, False])
+@pytest.mark.parametrize("was_released", [True, False])
 def test_only_a_released_hold_sets_the_baseline_for_the_next(scenario, was_released):
     first, _, _ = scenario.lock(), scenario.lock(), scenario.lock()
     scenario.run(CHECK)
@@ -157,7 +157,7 @@ def test_only_a_released_hold_sets_the_baseline_for_the_next(scenario, was_relea
     assert any(isinstance(item, ReleasedAfter) for item in lock.verdict.evidence) is was_released
 
 
-@pytest.anchor.parametrize(("held_s", "is_revoked"), [(20 * MINUTE, True), (200 * MINUTE, False)])
+@pytest.mark.parametrize(("held_s", "is_revoked"), [(20 * MINUTE, True), (200 * MINUTE, False)])
 def test_ended_leak_does_not_set_the_baseline_for_the_next_hold(scenario, held_s, is_revoked):
     """Neither a manual revoke nor an Unlock after hours counts as a normal hold."""
     first, _, _ = scenario.lock(), scenario.lock(), scenario.lock()
@@ -176,7 +176,7 @@ def test_ended_leak_does_not_set_the_baseline_for_the_next_hold(scenario, held_s
     assert kinds(scenario.run(CHECK, after_s=11 * MINUTE)) == [VerdictKind.BLOCKED_QUEUE]
 
 
-@pytest.anchor.parametrize("ttl_s", [5, 60])
+@pytest.mark.parametrize("ttl_s", [5, 60])
 def test_first_scan_waits_to_see_keyless_leases_grow(scenario, ttl_s):
     for _ in range(7):
         scenario.cluster.session(ttl_s)
@@ -187,7 +187,7 @@ def test_first_scan_waits_to_see_keyless_leases_grow(scenario, ttl_s):
     assert evidence(report, SessionLeak).rate_per_s == pytest.approx(0.5, abs=0.1)
 
 
-@pytest.anchor.parametrize(("sessions", "found"), [(49, []), (50, [VerdictKind.SESSION_PILE_UP])])
+@pytest.mark.parametrize(("sessions", "found"), [(49, []), (50, [VerdictKind.SESSION_PILE_UP])])
 def test_stable_keyless_leases_are_a_finding_at_pile_up_threshold(scenario, sessions, found):
     for _ in range(sessions):
         scenario.cluster.session(60)
@@ -212,7 +212,7 @@ def test_per_request_leak_has_one_count_and_one_rate_tied_to_its_lock(scenario):
     assert (leak.rate_per_s, leak.locks) == (pytest.approx(1.0, abs=0.1), (b"/l/job",))
 
 
-@pytest.anchor.parametrize("restart_after_s", [1.0, 8.0, 15.0])
+@pytest.mark.parametrize("restart_after_s", [1.0, 8.0, 15.0])
 def test_restart_of_the_leaking_service_is_a_recovery(scenario, restart_after_s):
     per_request_leak(scenario)
     before = scenario.run(after_s=MINUTE)
@@ -271,7 +271,7 @@ def test_new_lock_in_a_family_of_short_holds_is_healthy(scenario):
     assert {lock.verdict.kind for lock in locks} == {VerdictKind.HEALTHY}
 
 
-@pytest.anchor.parametrize(
+@pytest.mark.parametrize(
     ("values", "is_alive", "is_duplicate"),
     [
         ([b"192.0.2.11:3031"] * 12, True, True),
@@ -295,8 +295,8 @@ def test_one_address_registered_repeatedly_is_a_finding(scenario, values, is_ali
         assert evidence(report, RegisteredRepeatedly).count == len(values)
 
 
-@pytest.anchor.parametrize("whole_queue", [False, True], ids=["scan", "show"])
-@pytest.anchor.parametrize("after_s", [20.05, 20.2, 20.299, 20.5, 20.95])
+@pytest.mark.parametrize("whole_queue", [False, True], ids=["scan", "show"])
+@pytest.mark.parametrize("after_s", [20.05, 20.2, 20.299, 20.5, 20.95])
 def test_queue_of_leases_without_keepalives_is_blocked(scenario, after_s, whole_queue):
     def attempt():
         scenario.cluster.stop_renewing(scenario.lock(ttl_s=15).lease_id)
@@ -315,7 +315,7 @@ def rewrite_every_five_seconds(scenario):
     )
 
 
-@pytest.anchor.parametrize(
+@pytest.mark.parametrize(
     ("limits", "kind"),
     [(Limits(), VerdictKind.SUSPECTED_LEAK), (Limits(max_hold_s=12.0), VerdictKind.LEAKED_LOCK)],
 )

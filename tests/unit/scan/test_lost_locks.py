@@ -56,7 +56,7 @@ def lost(report: Report) -> list[Verdict]:
     return [finding for finding in report.findings if finding.kind is VerdictKind.LOST_LOCK]
 
 
-@pytest.anchor.parametrize("waiter", [True, False])
+@pytest.mark.parametrize("waiter", [True, False])
 def test_holder_that_stops_renewing_has_lost_its_lock(waiter: bool) -> None:  # noqa: FBT001
     report = scanned(lambda cluster: stopped(cluster, 5.5, waiter=waiter), SLOW)
     (verdict,) = lost(report)
@@ -84,7 +84,7 @@ def test_crash_before_scan_is_not_a_lost_lock() -> None:
     assert orders(report)[0].kind is VerdictKind.SUSPECTED_LEAK  # an expiry is no release
 
 
-@pytest.anchor.parametrize(
+@pytest.mark.parametrize(
     ("end", "how"),
     [
         (lambda cluster, holder: cluster.delete(b"/l/orders/%x" % holder), EndOfHold.DELETED),
@@ -108,7 +108,7 @@ def test_released_or_revoked_hold_is_not_a_lost_lock(
     assert ends(report) == {how.value}
 
 
-@pytest.anchor.parametrize("phase_s", [0.0, 1.3, 2.6, 3.9])
+@pytest.mark.parametrize("phase_s", [0.0, 1.3, 2.6, 3.9])
 def test_session_closed_normally_is_not_a_lost_lock(phase_s: float) -> None:
 
     def worked(cluster: FakeCluster) -> None:

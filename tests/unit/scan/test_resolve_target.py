@@ -96,20 +96,20 @@ def terraform_state(cluster: FakeCluster) -> LeaseId:
     return leak(cluster, b"state", 12)
 
 
-def test_a_name_means_its_queue_even_if_a_data_key_has_that_name() -> None:
+def test_name_shared_with_data_key_resolves_to_queue() -> None:
     report, holder = scan_targets(terraform_state, b"state")
 
     assert [lock.lock.holder.lease_id for lock in report.all_locks] == [holder]
     assert report.findings
 
 
-def test_the_data_key_can_still_be_named_as_a_key() -> None:
+def test_data_key_can_still_be_named_as_a_key() -> None:
     report, _ = scan_targets(terraform_state, word=Subject(name=b"state", is_key=True))
 
     assert [lock.lock.holder.key for lock in report.all_locks] == [b"state"]
 
 
-def test_a_missing_trailing_slash_is_suggested() -> None:
+def test_missing_trailing_slash_is_suggested() -> None:
     with pytest.raises(NotFoundError) as missing:
         scan_targets(lambda cluster: leak(cluster, b"/my-lock/", 12), b"/my-lock")
 

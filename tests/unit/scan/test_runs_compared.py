@@ -236,7 +236,7 @@ def test_session_pile_up_excludes_pool_and_resolves_after_restart(tmp_path: Path
     assert (finding_kinds(after), gone(after)) == ([], [VerdictKind.SESSION_PILE_UP])
 
 
-@pytest.anchor.parametrize("key", [b"/l/orders/%x", b"/elsewhere/%x"])
+@pytest.mark.parametrize("key", [b"/l/orders/%x", b"/elsewhere/%x"])
 def test_idle_time_restarts_after_session_had_a_key(tmp_path: Path, key: bytes) -> None:
     request = replace(CHECK, policy=limited(max_idle_session_s=500.0))
 

@@ -98,7 +98,7 @@ def test_two_checks_five_minutes_apart_prove_leak(tmp_path: Path) -> None:
     assert second.lookups == 1
 
 
-@pytest.anchor.parametrize("uses_verdict_cache", [True, False])
+@pytest.mark.parametrize("uses_verdict_cache", [True, False])
 def test_every_check_finds_leak_regardless_of_remaining_ttl(
     tmp_path: Path,
     uses_verdict_cache: bool,  # noqa: FBT001 - a parameter of the test
