@@ -1,7 +1,7 @@
 """
-Treatments of a real etcd in which something happens at a chosen step.
+Remediation against a real etcd, with hooks before and after each write.
 
-As a program it carries a saved plan out and ends itself at that step, as kill -9 would.
+Run as a program, it executes a saved plan and sends itself SIGKILL at the chosen step.
 """
 
 from __future__ import annotations
@@ -33,22 +33,22 @@ from lockdoctor.runtime.clock import SystemClock
 from tests.support.etcd.connections import connected
 
 T = TypeVar("T")
-Steer = Callable[[str], Awaitable[None]]
+Hook = Callable[[str], Awaitable[None]]
 
 
-async def _nothing(_: str) -> None:
-    """Let it be."""
+async def _no_hook(_: str) -> None:
+    """Do nothing: the default hook."""
 
 
 class SteeredKeyWriter:
-    """A KeyWriter (see ports) that does nothing unobserved."""
+    """A KeyWriter that calls a hook before and after each write."""
 
     def __init__(self, key_writer: KeyWriter) -> None:
-        """Do what this one does."""
-        self.before: Steer = _nothing
-        """Awaited with the name of each write before it is asked for."""
-        self.after: Steer = _nothing
-        """Awaited once it was answered."""
+        """Wrap a real key writer."""
+        self.before: Hook = _no_hook
+        """Awaited with the name of each write before the request is sent."""
+        self.after: Hook = _no_hook
+        """Awaited with the name of each write after its response arrives."""
         self._key_writer = key_writer
 
     async def key(self, key: bytes) -> LockKey | None:
@@ -56,37 +56,37 @@ class SteeredKeyWriter:
         return await self._key_writer.key(key)
 
     async def delete(self, keys: Sequence[LockKey]) -> WriteResult:
-        """Delete keys, guarded."""
-        return await self._steered("delete", self._key_writer.delete(keys))
+        """Delete keys in a guarded transaction."""
+        return await self._with_hooks("delete", self._key_writer.delete(keys))
 
     async def move(self, keys: Sequence[LockKey], to: LeaseId) -> WriteResult:
-        """Put keys onto another lease, guarded."""
-        return await self._steered("move", self._key_writer.move(keys, to))
+        """Move keys to another lease in a guarded transaction."""
+        return await self._with_hooks("move", self._key_writer.move(keys, to))
 
     async def create(self, keys: Sequence[LockKey], lease_id: LeaseId) -> WriteResult:
-        """Write keys where there are none."""
-        return await self._steered("create", self._key_writer.create(keys, lease_id))
+        """Create keys unless they exist."""
+        return await self._with_hooks("create", self._key_writer.create(keys, lease_id))
 
     async def grant(self, ttl_s: int) -> LeaseId:
         """Grant a lease."""
-        return await self._steered("grant", self._key_writer.grant(ttl_s))
+        return await self._with_hooks("grant", self._key_writer.grant(ttl_s))
 
     async def revoke(self, lease_id: LeaseId) -> WriteResult:
-        """End a lease."""
-        return await self._steered("revoke", self._key_writer.revoke(lease_id))
+        """Revoke a lease."""
+        return await self._with_hooks("revoke", self._key_writer.revoke(lease_id))
 
-    async def _steered(self, step: str, work: Awaitable[T]) -> T:
+    async def _with_hooks(self, step: str, work: Awaitable[T]) -> T:
         await self.before(step)
-        done = await work
+        result = await work
         await self.after(step)
-        return done
+        return result
 
 
 @asynccontextmanager
 async def context_at(
     journal: Path, *endpoints: str, command_timeout_s: float = 8.0, look_up_s: float = 15.0
 ) -> AsyncIterator[tuple[RemediationContext, SteeredKeyWriter]]:
-    """Connect, and have all that a treatment needs."""
+    """Connect to etcd and yield a remediation context and its hooked key writer."""
     clock = SystemClock()
     async with connected(*endpoints, command_timeout_s=command_timeout_s) as cluster:
         key_writer = SteeredKeyWriter(EtcdWriter(cluster.connection, clock))
@@ -106,7 +106,7 @@ async def context_at(
 async def plan_for(
     context: RemediationContext, name: bytes, lease_id: LeaseId, action: Action
 ) -> RevokePlan:
-    """Plan the treatment of a Go mutex that this lease holds, as if it had been judged leaked."""
+    """Plan the remediation of the Go mutex that this lease holds, as if it had leaked."""
     hold = await context.key_writer.key(name + b"/%x" % lease_id)
     assert hold is not None
     status = await context.cluster.status()
@@ -135,10 +135,10 @@ async def plan_for(
 
 
 async def end_at(step: str, moment: str, plan: RevokePlan, journal: Path, endpoint: str) -> None:
-    """Carry a saved plan out, and end as kill -9 would: before or after a step."""
+    """Execute a saved plan, and kill this process with SIGKILL before or after a step."""
 
-    async def die(now: str) -> None:
-        if now == step:
+    async def die(current_step: str) -> None:
+        if current_step == step:
             os.kill(os.getpid(), signal.SIGKILL)
 
     async with context_at(journal, endpoint) as (context, key_writer):
@@ -147,6 +147,6 @@ async def end_at(step: str, moment: str, plan: RevokePlan, journal: Path, endpoi
 
 
 if __name__ == "__main__":
-    _, its_step, its_moment, file, its_journal, its_endpoint = sys.argv
+    _, kill_step, kill_moment, file, journal_path, etcd_endpoint = sys.argv
     saved = read_plan(Path(file).read_text(encoding="utf-8"))
-    asyncio.run(end_at(its_step, its_moment, saved, Path(its_journal), its_endpoint))
+    asyncio.run(end_at(kill_step, kill_moment, saved, Path(journal_path), etcd_endpoint))

@@ -1,4 +1,4 @@
-"""Every command on an etcd that has raised an alarm: full, or with members that disagree."""
+"""Commands against an etcd with a NOSPACE or CORRUPT alarm."""
 
 from __future__ import annotations
 
@@ -27,10 +27,10 @@ QUOTA_BYTES = 2_000_000
 
 @pytest.fixture(scope="module")
 def full(etcd_binary: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[EtcdServer]:
-    """A server with a lock, whose database is over its quota: just below, etcd still deletes."""
+    """An etcd with two locks that is over its quota. Just under the quota, deletes still work."""
     flags: list[str] = []
     with EtcdServer(tmp_path_factory.mktemp("full"), binary=etcd_binary, flags=flags) as server:
-        run(_take(server, b"orders", b"stock"))
+        run(_acquire_locks(server, b"orders", b"stock"))
         run(_write_more_than_the_quota(server))
         flags.append(f"--quota-backend-bytes={QUOTA_BYTES}")
         server.restart()
@@ -40,14 +40,14 @@ def full(etcd_binary: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterato
 
 @pytest.fixture(scope="module")
 def damaged(etcd_binary: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[EtcdServer]:
-    """A server with a lock, and with the alarm for members that disagree."""
+    """An etcd with two locks and a CORRUPT alarm."""
     with EtcdServer(tmp_path_factory.mktemp("damaged"), binary=etcd_binary) as server:
-        run(_take(server, b"orders", b"stock"))
+        run(_acquire_locks(server, b"orders", b"stock"))
         run(_raise_corrupt(server))
         yield server
 
 
-async def _take(server: EtcdServer, *names: bytes) -> None:
+async def _acquire_locks(server: EtcdServer, *names: bytes) -> None:
     async with writing(server.address) as writer:
         for name in names:
             lease = await writer.grant(600)
@@ -61,15 +61,15 @@ async def _write_more_than_the_quota(server: EtcdServer) -> None:
 
 
 async def _fill(server: EtcdServer) -> None:
-    """Write until etcd refuses it: it notices its own size with a delay."""
+    """Write until etcd refuses, because it notices its database size with a delay."""
     async with writing(server.address) as writer:
         for number in range(1000):
-            if not await _is_taken(writer, b"/full/%d" % number):
+            if not await _try_put(writer, b"/full/%d" % number):
                 return
     pytest.fail("it takes far more than its quota")
 
 
-async def _is_taken(writer: Writer, key: bytes) -> bool:
+async def _try_put(writer: Writer, key: bytes) -> bool:
     try:
         await writer.put(key, b"x" * 300_000)
     except grpc.aio.AioRpcError as error:
@@ -93,31 +93,30 @@ async def _holder(server: EtcdServer, name: str) -> str | None:
 
 async def _version(server: EtcdServer) -> Version:
     async with connected(server.endpoint) as cluster:
-        found = parse_version((await cluster.status()).version)
-        assert found is not None
-        return found
+        version = parse_version((await cluster.status()).version)
+        assert version is not None
+        return version
 
 
-def lockdoctor(server: EtcdServer, folder: Path, *words: str) -> tuple[int, str]:
-    command, *others = words
-    where = ("--endpoints", server.endpoint, f"--history={folder / 'h'}")
-    done = run_here((command, *where, *others))
-    return done["status"], done["stdout"]
+def lockdoctor(server: EtcdServer, directory: Path, *args: str) -> tuple[int, str]:
+    command, *others = args
+    flags = ("--endpoints", server.endpoint, f"--history={directory / 'h'}")
+    result = run_here((command, *flags, *others))
+    return result["status"], result["stdout"]
 
 
 @pytest.mark.parametrize("alarm", ["NOSPACE", "CORRUPT"])
 def test_every_read_only_command_reports_an_alarm(
     full: EtcdServer, damaged: EtcdServer, alarm: str, tmp_path: Path
 ) -> None:
-    """Scan, check, show and selfcheck; reading works on, whatever the alarm."""
     server = full if alarm == "NOSPACE" else damaged
-    below, textfile = f"--prefix={PREFIX}", tmp_path / "lockdoctor.prom"
+    prefix_flag, textfile = f"--prefix={PREFIX}", tmp_path / "lockdoctor.prom"
 
-    status, out = lockdoctor(server, tmp_path, "scan", below, "--window=0")
+    status, out = lockdoctor(server, tmp_path, "scan", prefix_flag, "--window=0")
     assert (status, f"CRITICAL  etcd alarm {alarm} (" in out) == (1, True), out
     assert "2 locks, " in out
 
-    status, out = lockdoctor(server, tmp_path, "check", below, f"--textfile={textfile}")
+    status, out = lockdoctor(server, tmp_path, "check", prefix_flag, f"--textfile={textfile}")
     assert status == 2
     assert out.startswith(f"LOCKDOCTOR CRITICAL - etcd alarm {alarm} (member ")
     gauges = textfile.read_text()
@@ -127,81 +126,83 @@ def test_every_read_only_command_reports_an_alarm(
     status, out = lockdoctor(server, tmp_path, "show", f"{PREFIX}stock", "--window=0")
     assert (status, f"CRITICAL  etcd alarm {alarm} (" in out) == (1, True), out
 
-    status, out = lockdoctor(server, tmp_path, "selfcheck", below)
+    status, out = lockdoctor(server, tmp_path, "selfcheck", prefix_flag)
     assert (status, f"etcd alarm {alarm} (" in out) == (1, True), out
 
-    _, out = lockdoctor(server, tmp_path, "scan", below, "--window=0", "--format=json")
-    (told,) = json.loads(out)["cluster"]["alarms"]
-    assert told["alarm"] == alarm
-    assert int(told["member"], 16)
+    _, out = lockdoctor(server, tmp_path, "scan", prefix_flag, "--window=0", "--format=json")
+    (reported,) = json.loads(out)["cluster"]["alarms"]
+    assert reported["alarm"] == alarm
+    assert int(reported["member"], 16)
 
 
-def test_a_quarantine_is_refused_while_etcd_is_full(full: EtcdServer, tmp_path: Path) -> None:
-    """It would grant a lease and write; nothing is sent to etcd."""
+def test_quarantine_is_refused_under_nospace_alarm(full: EtcdServer, tmp_path: Path) -> None:
+    """A quarantine needs a new lease and a put, which a full etcd refuses."""
     key = run(_holder(full, "orders"))
     assert key is not None
-    found = Operator(tmp_path, full.endpoint).revoke(*_words(key, "quarantine"))
+    result = Operator(tmp_path, full.endpoint).revoke(*_revoke_args(key, "quarantine"))
 
-    assert (found.status, found.refused) == (1, ["alarm-forbids"])
-    assert found.planned == []
-    assert found.document["plan"]["alarms"][0]["alarm"] == "NOSPACE"
+    assert (result.status, result.refused) == (1, ["alarm-forbids"])
+    assert result.planned == []
+    assert result.document["plan"]["alarms"][0]["alarm"] == "NOSPACE"
     assert run(_holder(full, "orders")) == key
 
 
 @pytest.mark.parametrize(("how", "name"), [("release", "orders"), ("revoke", "stock")])
-def test_freeing_works_while_etcd_is_full(
+def test_release_and_revoke_under_nospace_alarm(
     full: EtcdServer, how: str, name: str, tmp_path: Path
 ) -> None:
-    """A deletion makes nothing larger; an old etcd refuses it, but not the end of the lease."""
+    """An old etcd refuses deletes when it is full, but still revokes leases."""
     key = run(_holder(full, name))
     assert key is not None
-    found = Operator(tmp_path, full.endpoint).revoke(*_words(key, how))
-    (target,) = found.targets
+    result = Operator(tmp_path, full.endpoint).revoke(*_revoke_args(key, how))
+    (target,) = result.targets
     might_refuse = not deletes_when_full(run(_version(full)))
 
-    assert found.document["plan"]["might_refuse_deletes"] is might_refuse
+    assert result.document["plan"]["might_refuse_deletes"] is might_refuse
     if how == "release" and might_refuse:
-        assert (found.status, target["result"]) == (1, "failed")
+        assert (result.status, target["result"]) == (1, "failed")
         assert "database space exceeded" in target["failure"]
         assert "--how revoke still works" in target["text"]
         assert run(_holder(full, name)) == key
     else:
-        assert (found.status, target["result"]) == (0, "done")
+        assert (result.status, target["result"]) == (0, "done")
         assert run(_holder(full, name)) is None
 
 
 @pytest.mark.parametrize("how", ["release", "revoke", "quarantine"])
-def test_nothing_is_planned_where_members_disagree(
+def test_remediation_is_refused_under_corrupt_alarm(
     damaged: EtcdServer, how: str, tmp_path: Path
 ) -> None:
-    """This etcd refuses every write."""
+    """With a CORRUPT alarm, etcd refuses every write."""
     key = run(_holder(damaged, "orders"))
     assert key is not None
-    found = Operator(tmp_path, damaged.endpoint).revoke(*_words(key, how))
+    result = Operator(tmp_path, damaged.endpoint).revoke(*_revoke_args(key, how))
 
-    assert (found.status, found.refused) == (1, ["alarm-forbids"])
+    assert (result.status, result.refused) == (1, ["alarm-forbids"])
     assert run(_holder(damaged, "orders")) == key
 
 
-def test_a_saved_plan_is_certainly_not_carried_out(etcd_binary: Path, tmp_path: Path) -> None:
-    """The alarm came after the plan: etcd's refusal is certain, and no outcome is unknown."""
+def test_saved_plan_fails_if_corrupt_alarm_is_raised_after_planning(
+    etcd_binary: Path, tmp_path: Path
+) -> None:
+    """The refusal from etcd is definite, so the result is "failed" and not "unknown"."""
     with EtcdServer(tmp_path / "etcd", binary=etcd_binary) as server:
-        run(_take(server, b"orders"))
+        run(_acquire_locks(server, b"orders"))
         key = run(_holder(server, "orders"))
         assert key is not None
         operator, plan = Operator(tmp_path, server.endpoint), str(tmp_path / "plan")
-        words = [word for word in _words(key, "revoke") if word != "--yes"]
-        assert operator.revoke(*words, f"--plan={plan}").status == 0
+        args = [arg for arg in _revoke_args(key, "revoke") if arg != "--yes"]
+        assert operator.revoke(*args, f"--plan={plan}").status == 0
         run(_raise_corrupt(server))
-        found = operator.revoke(f"--from-plan={plan}", "--yes")
+        result = operator.revoke(f"--from-plan={plan}", "--yes")
 
-        (target,) = found.targets
-        assert (found.status, target["result"]) == (1, "failed")
+        (target,) = result.targets
+        assert (result.status, target["result"]) == (1, "failed")
         assert "corrupt cluster" in target["failure"]
         assert run(_holder(server, "orders")) == key
 
 
-def _words(key: str, how: str) -> list[str]:
+def _revoke_args(key: str, how: str) -> list[str]:
     return [
         *("--lock-key", key, f"--prefix={PREFIX}", "--window=0", "--even-if-healthy", "--yes"),
         *("--how", how),

@@ -1,4 +1,4 @@
-"""Health checks of locks that leak and of locks that do not, with histories that fail."""
+"""`lockdoctor check` on leaked and healthy locks, and with a broken history."""
 
 from __future__ import annotations
 
@@ -24,25 +24,23 @@ from tests.support.lock_clients import GoClient, eventually
 pytestmark = pytest.mark.etcd
 
 TTL_S = 3
-SHORT_S = "--max-hold=2s"
-"""Older holds than that are leaked, where they are renewed."""
+SHORT_MAX_HOLD = "--max-hold=2s"
+"""A hold limit short enough that a renewed hold exceeds it during a test."""
 
 
 @pytest.fixture
 def checker(etcd: EtcdServer, prefix: bytes, tmp_path: Path) -> Checker:
-    """Checks a prefix of the shared server; what others leave there is not looked at."""
+    """A checker for this test's prefix on the shared etcd."""
     return Checker(endpoint=etcd.endpoint, prefix=prefix, history=tmp_path / "history.sqlite3")
 
 
 @pytest.mark.go
-def test_two_checks_apart_prove_the_leak(checker: Checker, go: GoClient, tmp_path: Path) -> None:
-    """
-    The first check takes the baseline, a later one proves the leak, with one look at each lease.
-
-    The one after it says since when the leak stands, and one with an acceptance does not alarm.
-    """
+def test_later_check_proves_leak_and_acceptance_silences_it(
+    checker: Checker, go: GoClient, tmp_path: Path
+) -> None:
+    """The first check records a baseline, so a later one needs only one sample per lease."""
     textfile = tmp_path / "lockdoctor.prom"
-    flags = (SHORT_S, "--no-sessions", f"--textfile={textfile}")
+    flags = (SHORT_MAX_HOLD, "--no-sessions", f"--textfile={textfile}")
     name = checker.prefix + b"orders"
     with go.start("leak", name, ttl=TTL_S) as leak:
         (lost,) = leak.wait_for("locked")
@@ -53,7 +51,7 @@ def test_two_checks_apart_prove_the_leak(checker: Checker, go: GoClient, tmp_pat
             third = checker.by_cron(*flags)
             fleet = ["fleet", "--history", str(checker.history)]
             with_leak = run_here(fleet)
-            accepted = checker.here(*flags, f"--config={an_acceptance(tmp_path, name)}")
+            accepted = checker.here(*flags, f"--config={write_acceptance(tmp_path, name)}")
             without_leak = run_here(fleet)
 
     assert (first.status, first.stderr) == (0, "")
@@ -73,14 +71,14 @@ def test_two_checks_apart_prove_the_leak(checker: Checker, go: GoClient, tmp_pat
 
 
 @pytest.mark.go
-def test_a_suspect_is_named_then_warns_and_the_printed_lines_silence_it(checker, go, tmp_path):
-    """The name has a vertical bar, which starts the perfdata in Nagios output."""
+def test_suspect_warns_after_threshold_and_printed_config_silences_it(checker, go, tmp_path):
+    """The lock name contains a vertical bar, which starts the perfdata in Nagios output."""
     name, config = checker.prefix + b"a|b", tmp_path / "lockdoctor.toml"
     flags = ("--no-sessions", f"--config={config}")
 
-    def check(suspect_after, pasted=""):
+    def check(suspect_after, extra_config=""):
         prefix = f'[[prefix]]\nprefix = "{checker.prefix.decode()}"\n'
-        config.write_text(f'{prefix}suspect_after = "{suspect_after}"\n{pasted}\n')
+        config.write_text(f'{prefix}suspect_after = "{suspect_after}"\n{extra_config}\n')
         return checker.here(*flags)
 
     with go.start("leak", name, ttl=TTL_S) as leak:
@@ -91,19 +89,19 @@ def test_a_suspect_is_named_then_warns_and_the_printed_lines_silence_it(checker,
         snippets = re.findall(r"^ +(\[\[lock]]\n.*\n.*)", warning.stdout, re.MULTILINE)
         silenced = [check("1s", snippet).status for snippet in snippets]
         (command,) = re.findall(r"Release it.*: lockdoctor (.*)", warning.stdout)
-        words = subprocess.check_output(["bash", "-c", f"printf '%s\\0' {command}"], text=True)
+        args = subprocess.check_output(["bash", "-c", f"printf '%s\\0' {command}"], text=True)
         check("1s")
-        plan = run_here([*words.split("\0")[:-1], "--dry-run"])
+        plan = run_here([*args.split("\0")[:-1], "--dry-run"])
 
-    assert all(found.status == 0 and "; warns at 1h |" in found.line for found in steady)
+    assert all(result.status == 0 and "; warns at 1h |" in result.line for result in steady)
     assert warning.line.startswith(rf"LOCKDOCTOR WARNING - {checker.prefix.decode()}a\x7cb suspect")
     assert warning.stdout.count("|") == 1
     assert silenced == [0, 0]
     assert lease[-6:] in plan["stdout"], plan
 
 
-def an_acceptance(folder: Path, name: bytes) -> Path:
-    file = folder / "accept.toml"
+def write_acceptance(directory: Path, name: bytes) -> Path:
+    file = directory / "accept.toml"
     file.write_text(
         f'[[accept]]\nlock = "{name.decode()}"\nverdict = "leaked-lock"\nuntil = 2999-12-31\n'
         'reason = "known"\n'
@@ -113,28 +111,27 @@ def an_acceptance(folder: Path, name: bytes) -> Path:
 
 @pytest.mark.slow
 @pytest.mark.go
-def test_fifty_checks_of_a_healthy_worker(checker: Checker, go: GoClient) -> None:
-    """A worker that takes the same key with the same lease all the time is never called leaked."""
+def test_healthy_worker_passes_fifty_checks(checker: Checker, go: GoClient) -> None:
+    """The worker reuses one key and one lease, which could be mistaken for a single long hold."""
     with go.start("work", checker.prefix + b"job", ttl=2, hold="150ms", pause="50ms") as worker:
         worker.wait_for("locked")
-        found = [checker.here(SHORT_S, "--no-sessions") for _ in range(48)]
-        found += [checker.by_cron(SHORT_S, "--no-sessions") for _ in range(2)]
+        results = [checker.here(SHORT_MAX_HOLD, "--no-sessions") for _ in range(48)]
+        results += [checker.by_cron(SHORT_MAX_HOLD, "--no-sessions") for _ in range(2)]
         worker.wait_for("locked", 20)
 
-    assert {checked.status for checked in found} == {0}, [each.line for each in found]
+    assert {checked.status for checked in results} == {0}, [result.line for result in results]
 
 
-def test_two_checks_at_once(checker: Checker) -> None:
-    """Neither stands in the other's way, and both are kept."""
-    together = [checker.started("--no-sessions") for _ in range(2)]
-    found = [finished(each) for each in together]
+def test_concurrent_checks_both_succeed_and_are_stored(checker: Checker) -> None:
+    processes = [checker.started("--no-sessions") for _ in range(2)]
+    results = [finished(process) for process in processes]
 
-    assert [(each.status, each.stderr) for each in found] == [(0, "")] * 2, found
+    assert [(result.status, result.stderr) for result in results] == [(0, "")] * 2, results
     assert past_runs(checker) == 2
 
 
 def past_runs(checker: Checker) -> int:
-    """Ask another check how many it builds on."""
+    """Run another check and return how many prior runs it loaded."""
     document = json.loads(checker.here("--no-sessions", "--format=json").stdout)
     return int(document["run"]["past_runs"])
 
@@ -151,35 +148,36 @@ def a_newer_history(path: Path) -> None:
         connection.execute("PRAGMA user_version = 999")
 
 
-def test_damaged_history(checker: Checker) -> None:
-    """It is set aside and said so; the check begins anew and is well."""
+def test_corrupt_history_is_set_aside_and_check_starts_over(checker: Checker) -> None:
     a_damaged_history(checker.history)
-    found = checker.here("--no-sessions")
+    result = checker.here("--no-sessions")
 
-    assert (found.status, found.stderr) == (0, "")
-    assert found.line.startswith("LOCKDOCTOR OK - 0 locks")
-    assert "; first run" in found.line
-    assert "\nNote: the history " in found.stdout
-    assert ".corrupt-" in found.stdout
+    assert (result.status, result.stderr) == (0, "")
+    assert result.line.startswith("LOCKDOCTOR OK - 0 locks")
+    assert "; first run" in result.line
+    assert "\nNote: the history " in result.stdout
+    assert ".corrupt-" in result.stdout
     assert past_runs(checker) == 1
 
 
-def test_history_that_cannot_be_used(checker: Checker, etcd: EtcdServer) -> None:
-    """The cluster is examined all the same; without a memory the check cannot vouch for it."""
+def test_history_from_newer_version_is_unknown_but_locks_are_scanned(
+    checker: Checker, etcd: EtcdServer
+) -> None:
     a_newer_history(checker.history)
     hold_without_renewal(etcd.address, checker.prefix, ttl_s=60)
-    found = checker.here("--no-sessions")
+    result = checker.here("--no-sessions")
 
-    assert (found.status, found.stderr) == (3, "")
-    assert found.line.startswith(
+    assert (result.status, result.stderr) == (3, "")
+    assert result.line.startswith(
         "LOCKDOCTOR UNKNOWN - could not scan history of earlier runs (The history "
     )
-    assert "1 lock, 0 waiters; no history" in found.line
-    assert " locks=1;" in found.line
+    assert "1 lock, 0 waiters; no history" in result.line
+    assert " locks=1;" in result.line
 
 
-def test_history_on_a_full_disk(checker: Checker, etcd: EtcdServer, small_disk: Path) -> None:
-    """What cannot be stored is told; what was stored serves again once there is room."""
+def test_full_disk_is_unknown_and_history_survives(
+    checker: Checker, etcd: EtcdServer, small_disk: Path
+) -> None:
     hold_without_renewal(etcd.address, checker.prefix, ttl_s=600)
     on_disk = Checker(
         endpoint=checker.endpoint, prefix=checker.prefix, history=small_disk / "history"
@@ -200,21 +198,22 @@ def test_history_on_a_full_disk(checker: Checker, etcd: EtcdServer, small_disk: 
 
 @pytest.mark.go
 @pytest.mark.parametrize("step_s", [86_400.0, -86_400.0])
-def test_wall_clock_stepped_between_two_checks(
+def test_wall_clock_step_neither_ages_a_hold_nor_hides_a_leak(
     checker: Checker, go: GoClient, step_s: float, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A day more or less on the wall makes no hold older, and hides no leak."""
     if SystemClock().mark().boot_id is None:
         pytest.skip("this system does not name its boots")
-    off = vars(time) | {"time": lambda: time.time() + step_s}
+    stepped_time = vars(time) | {"time": lambda: time.time() + step_s}
     with go.start("leak", checker.prefix + b"orders", ttl=2) as leak:
         leak.wait_for("locked")
         first = checker.here("--no-sessions")
-        # seen by our clock alone: gRPC reads the wall clock for its deadlines
-        monkeypatch.setattr("lockdoctor.runtime.clock.time", SimpleNamespace(**off))
-        patient = checker.here("--no-sessions", "--max-hold=1h")
-        strict = eventually(lambda: alarming(checker.here("--no-sessions", SHORT_S)), within_s=30)
+        # Patch only lockdoctor's clock: gRPC reads the wall clock for its deadlines.
+        monkeypatch.setattr("lockdoctor.runtime.clock.time", SimpleNamespace(**stepped_time))
+        lenient = checker.here("--no-sessions", "--max-hold=1h")
+        strict = eventually(
+            lambda: alarming(checker.here("--no-sessions", SHORT_MAX_HOLD)), within_s=30
+        )
 
-    assert (first.status, patient.status) == (0, 0), patient.stdout
+    assert (first.status, lenient.status) == (0, 0), lenient.stdout
     assert strict is not None
     assert re.search(r" leaked: held \d+s\+ ", strict.line)

@@ -1,4 +1,4 @@
-"""A lasting watch of a real etcd that is away for a while, and compacted."""
+"""A continuous scan of a real etcd that goes down and is compacted."""
 
 from __future__ import annotations
 
@@ -22,63 +22,64 @@ from tests.support.eventually import eventually, run
 
 pytestmark = pytest.mark.etcd
 
-PATIENCE_S = 60.0
+TIMEOUT_S = 60.0
 REQUEST = ScanRequest(prefixes=(b"/l/",), policy=Policy(), window_s=0.0, sessions=True)
 
 
 @asynccontextmanager
-async def observing(cluster: EtcdCluster) -> AsyncIterator[list[LiveState]]:
-    """Collect the pictures; the watch ends with the context."""
+async def scanning(cluster: EtcdCluster) -> AsyncIterator[list[LiveState]]:
+    """Run a continuous scan for the duration of the context, and collect its live states."""
     live_states: list[LiveState] = []
     stop = StopRequest()
 
     async def collect() -> None:
         async for live_state in scan_continuously(cluster, SystemClock(), REQUEST, stop):
-            live_states.append(live_state)  # noqa: PERF401  # the list is looked at meanwhile
+            live_states.append(live_state)  # noqa: PERF401  # the test reads the list meanwhile
 
     task = asyncio.ensure_future(collect())
     try:
         yield live_states
     finally:
         stop.end_watch()
-        await asyncio.wait_for(task, PATIENCE_S)
+        await asyncio.wait_for(task, TIMEOUT_S)
 
 
-def names(live_state: LiveState) -> list[bytes]:
-    """The locks that are held."""
+def held_lock_names(live_state: LiveState) -> list[bytes]:
+    """Return the names of the held locks."""
     return (
-        [each.lock.name for each in live_state.report.all_locks if each.lock.holder]
+        [analyzed.lock.name for analyzed in live_state.report.all_locks if analyzed.lock.holder]
         if live_state.report
         else []
     )
 
 
-def test_a_restarted_and_compacted_etcd_is_read_anew(etcd_binary: Path, tmp_path: Path) -> None:
-    """The pictures report the failure, then what has changed meanwhile."""
+def test_scan_recovers_after_etcd_restart_and_compaction(etcd_binary: Path, tmp_path: Path) -> None:
 
-    async def story(server: EtcdServer) -> list[LiveState]:
+    async def scenario(server: EtcdServer) -> list[LiveState]:
         async with (
             connected(server.endpoint, command_timeout_s=1.0) as cluster,
             writing(server.address) as writer,
         ):
             lease_id = await writer.grant(600)
             await writer.put(b"/l/a/%x" % lease_id, lease_id=lease_id)
-            async with observing(cluster) as live_states:
-                await eventually(lambda: any(map(names, live_states)), within_s=PATIENCE_S)
+            async with scanning(cluster) as live_states:
+                await eventually(lambda: any(map(held_lock_names, live_states)), within_s=TIMEOUT_S)
                 server.stop()
                 await eventually(
-                    lambda: live_states[-1].health.error is not None, within_s=PATIENCE_S
+                    lambda: live_states[-1].health.error is not None, within_s=TIMEOUT_S
                 )
                 server.start()
                 async with writing(server.address) as again:
                     await again.put(b"/l/b/%x" % lease_id, lease_id=lease_id)
                     await again.delete(b"/l/a/%x" % lease_id)
                     await again.compact()
-                await eventually(lambda: names(live_states[-1]) == [b"/l/b"], within_s=PATIENCE_S)
+                await eventually(
+                    lambda: held_lock_names(live_states[-1]) == [b"/l/b"], within_s=TIMEOUT_S
+                )
         return live_states
 
     with EtcdServer(tmp_path, binary=etcd_binary) as server:
-        live_states = run(story(server), within_s=4 * PATIENCE_S)
+        live_states = run(scenario(server), within_s=4 * TIMEOUT_S)
     events = [event.kind for live_state in live_states for event in live_state.events]
 
     assert live_states[-1].health.error is None

@@ -1,4 +1,4 @@
-"""Deadlocks of Go's own lock client: proven, told from mere queues, gone once they are broken."""
+"""Deadlocks and wait chains between real Go lock clients."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ TTL_S = 3
 
 @contextmanager
 def nested(go: GoClient, names: Sequence[bytes]) -> Iterator[list[Locker]]:
-    """Processes each of which holds the lock of its turn and waits for the next one's."""
+    """Start one process per lock. Each holds its own lock and waits for the next one."""
     with ExitStack() as stack:
         lockers = []
         for name, then in zip(names, [*names[1:], names[0]], strict=True):
-            words = {"then": then.decode(), "on_signal": True, "ttl": TTL_S}
-            lockers.append(stack.enter_context(go.start("nest", name, **words)))
+            flags = {"then": then.decode(), "on_signal": True, "ttl": TTL_S}
+            lockers.append(stack.enter_context(go.start("nest", name, **flags)))
         for locker in lockers:
             locker.wait_for("locked")
         for locker in lockers:
@@ -36,81 +36,77 @@ def nested(go: GoClient, names: Sequence[bytes]) -> Iterator[list[Locker]]:
         yield lockers
 
 
-def the_locks(prefix: bytes, parties: int) -> list[bytes]:
+def lock_names(prefix: bytes, parties: int) -> list[bytes]:
     return [prefix + b"lock-%d" % number for number in range(parties)]
 
 
-def of_kind(finding: dict[str, Any], kind: str) -> dict[str, Any]:
-    """The only evidence of a kind."""
-    (found,) = (each for each in finding["evidence"] if each["kind"] == kind)
-    return dict(found)
+def evidence_of_kind(finding: dict[str, Any], kind: str) -> dict[str, Any]:
+    """Return a finding's only evidence of this kind."""
+    (match,) = (evidence for evidence in finding["evidence"] if evidence["kind"] == kind)
+    return dict(match)
 
 
-def test_circles_of_processes_with_one_session_each(
+def test_wait_cycles_are_proven_deadlocks_and_suggested_revoke_breaks_them(
     go: GoClient, etcd: EtcdServer, etcdctl: Path, prefix: bytes
 ) -> None:
-    """
-    Two and three processes, each with one session, hold what the next one wants.
-
-    It is proven who holds what and waits for what; ending the named session frees the next one.
-    """
-    rings = {parties: the_locks(prefix + b"%d/" % parties, parties) for parties in (2, 3)}
+    rings = {parties: lock_names(prefix + b"%d/" % parties, parties) for parties in (2, 3)}
     with nested(go, rings[2]) as two, nested(go, rings[3]) as three:
         eventually(lambda: waiters(etcd, prefix) == 5, within_s=20)
-        found = scan(etcd.endpoint, prefix)
+        result = scan(etcd.endpoint, prefix)
 
-        assert (found.status, found.findings) == (1, ["deadlock"] * 2)
-        assert found.verdicts == dict.fromkeys(rings[2] + rings[3], "deadlock")
-        for finding in found.document["findings"]:
-            circle = of_kind(finding, "wait-circle")
-            parties = len(circle["ring"])
+        assert (result.status, result.findings) == (1, ["deadlock"] * 2)
+        assert result.verdicts == dict.fromkeys(rings[2] + rings[3], "deadlock")
+        for finding in result.document["findings"]:
+            cycle = evidence_of_kind(finding, "wait-circle")
+            parties = len(cycle["ring"])
             lockers = {2: two, 3: three}[parties]
             held = [locker.wait_for("locked")[0]["lease"] for locker in lockers]
 
             assert (finding["severity"], finding["confidence"]) == ("critical", "proven")
-            assert {wait["waiter"] for wait in circle["ring"]} == set(held)
-            for wait in circle["ring"]:
+            assert {wait["waiter"] for wait in cycle["ring"]} == set(held)
+            for wait in cycle["ring"]:
                 name = rings[parties][held.index(wait["behind"])].decode()
                 assert (wait["waits_for"], wait["is_holder"]) == (name, True)
 
-            named = of_kind(finding, "least-harm")["lease"]
-            end(etcd, etcdctl, named)
-            assert len(lockers[held.index(named) - 1].wait_for("locked", 2)) == 2
+            suggested_lease = evidence_of_kind(finding, "least-harm")["lease"]
+            revoke_lease(etcd, etcdctl, suggested_lease)
+            assert len(lockers[held.index(suggested_lease) - 1].wait_for("locked", 2)) == 2
         assert "deadlock" not in scan(etcd.endpoint, prefix, "--window=0").findings
 
 
 @pytest.mark.slow
-def test_locks_behind_a_leaked_one(go: GoClient, etcd: EtcdServer, prefix: bytes) -> None:
-    """A chain is no circle: the leak is the root, and what it blocks in all makes it critical."""
-    names = the_locks(prefix, 3)
+def test_wait_chain_behind_leaked_lock_is_a_critical_leak_and_no_deadlock(
+    go: GoClient, etcd: EtcdServer, prefix: bytes
+) -> None:
+    names = lock_names(prefix, 3)
     with ExitStack() as stack:
         stack.enter_context(go.start("leak", names[0], ttl=TTL_S)).wait_for("locked")
         for name, then in zip(names[1:], names, strict=False):
-            words = {"then": then.decode(), "ttl": TTL_S}
-            stack.enter_context(go.start("nest", name, **words)).wait_for("wants")
+            flags = {"then": then.decode(), "ttl": TTL_S}
+            stack.enter_context(go.start("nest", name, **flags)).wait_for("wants")
         stack.enter_context(go.start("wait", names[2], ttl=TTL_S))
         eventually(lambda: waiters(etcd, prefix) == 3, within_s=20)
-        found = scan(etcd.endpoint, prefix, "--max-hold=3s")
+        result = scan(etcd.endpoint, prefix, "--max-hold=3s")
 
-        assert found.findings == ["leaked-lock"] * 3
-        first, *others = found.document["findings"]
+        assert result.findings == ["leaked-lock"] * 3
+        first, *others = result.document["findings"]
         assert (first["lock"], first["severity"]) == (names[0].decode(), "critical")
-        assert of_kind(first, "blocks")["locks"] == 2
-        assert {of_kind(other, "holder-waits")["lock"] for other in others} == {
+        assert evidence_of_kind(first, "blocks")["locks"] == 2
+        assert {evidence_of_kind(other, "holder-waits")["lock"] for other in others} == {
             name.decode() for name in names[:2]
         }
         assert [
-            (each["level"], each["lock"], each["blocks"]) for each in found.document["blocking"]
+            (node["level"], node["lock"], node["blocks"]) for node in result.document["blocking"]
         ] == [(0, names[0].decode(), 3), (1, names[1].decode(), None), (2, names[2].decode(), None)]
 
 
 def waiters(etcd: EtcdServer, prefix: bytes) -> int:
-    """Count those who wait, as one reading sees them."""
+    """Count the waiters under a prefix."""
     locks = scan(etcd.endpoint, prefix, "--window=0").document["locks"]
     return sum(len(lock["waiters"]) for lock in locks)
 
 
-def end(etcd: EtcdServer, etcdctl: Path, lease: str) -> None:
+def revoke_lease(etcd: EtcdServer, etcdctl: Path, lease: str) -> None:
     """Revoke a lease, as the report advises."""
-    words = [str(etcdctl), "--endpoints", etcd.endpoint, "lease", "revoke", lease]
-    subprocess.run(words, check=True, stdout=subprocess.DEVNULL)
+    command = [str(etcdctl), "--endpoints", etcd.endpoint, "lease", "revoke", lease]
+    subprocess.run(command, check=True, stdout=subprocess.DEVNULL)

@@ -1,4 +1,4 @@
-"""What can be wrong before anything is examined: one sentence, the right exit status."""
+"""Connection, authentication and usage errors: one line on stderr, and the exit status."""
 
 from __future__ import annotations
 
@@ -22,78 +22,73 @@ pytestmark = pytest.mark.etcd
 PREFIX = b"/my-lock/"
 
 
-def test_etcd_is_down() -> None:
-    """Nothing listens: not examined, and the sentence names the endpoint."""
+def test_closed_port_error_names_the_endpoint() -> None:
     endpoint = f"{LOOPBACK}:{reserve_port()}"
 
-    _complains(scan(endpoint, PREFIX), of=endpoint)
+    _assert_scan_fails(scan(endpoint, PREFIX), mentioning=endpoint)
 
 
-def test_something_else_listens() -> None:
-    """A web server on the port is not taken for an etcd."""
+def test_web_server_is_not_mistaken_for_etcd() -> None:
     with http.server.HTTPServer((LOOPBACK, 0), http.server.BaseHTTPRequestHandler) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         try:
             endpoint = f"{LOOPBACK}:{server.server_port}"
-            _complains(finish_scan(start_scan(endpoint, PREFIX)), of=endpoint)
+            _assert_scan_fails(finish_scan(start_scan(endpoint, PREFIX)), mentioning=endpoint)
         finally:
             server.shutdown()
 
 
 @pytest.mark.etcd
-def test_tls_where_none_is_spoken(etcd: EtcdServer) -> None:
-    """Https to a server that speaks plain HTTP ends in a word on TLS."""
-    _complains(scan(f"https://{etcd.address}", PREFIX), of="does not use TLS")
+def test_https_to_plaintext_etcd_says_it_does_not_use_tls(etcd: EtcdServer) -> None:
+    _assert_scan_fails(scan(f"https://{etcd.address}", PREFIX), mentioning="does not use TLS")
 
 
 @pytest.mark.etcd
-def test_nothing_below_the_prefix(etcd: EtcdServer, prefix: bytes) -> None:
-    """A prefix without keys is no finding, and no error."""
-    found = scan(etcd.endpoint, prefix)
+def test_prefix_without_keys_exits_0(etcd: EtcdServer, prefix: bytes) -> None:
+    result = scan(etcd.endpoint, prefix)
 
-    assert (found.status, found.document["locks"], found.findings) == (0, [], [])
+    assert (result.status, result.document["locks"], result.findings) == (0, [], [])
 
 
 @pytest.mark.etcd
-def test_a_slash_is_missing(etcd: EtcdServer, prefix: bytes) -> None:
-    """Without its first slash nothing is there: not examined, and the hint names the other."""
+def test_missing_leading_slash_exits_3_and_suggests_the_prefix(
+    etcd: EtcdServer, prefix: bytes
+) -> None:
 
     async def write() -> None:
         async with writing(etcd.address) as writer:
             await writer.put(prefix + b"orders", b"", 0)
 
     run(write())
-    found = scan(etcd.endpoint, prefix.lstrip(b"/"))
+    result = scan(etcd.endpoint, prefix.lstrip(b"/"))
 
     assert prefix.startswith(b"/")
-    assert (found.status, found.document["locks"]) == (3, [])
-    (note,) = found.document["notes"]
+    assert (result.status, result.document["locks"]) == (3, [])
+    (note,) = result.document["notes"]
     assert f"Did you mean {prefix.decode()} (1 key)?" in note
 
 
-def test_empty_prefix() -> None:
-    """Everything is examined only when asked for by name."""
-    found = finish_scan(start_scan(LOOPBACK, b""))
+def test_empty_prefix_is_usage_error_that_suggests_all_keys() -> None:
+    result = finish_scan(start_scan(LOOPBACK, b""))
 
-    assert found.status == 2
-    assert "--all-keys" in _sentence(found)
+    assert result.status == 2
+    assert "--all-keys" in _error_line(result)
 
 
-def test_bad_usage() -> None:
-    """A flag that makes no sense is named."""
-    found = finish_scan(start_scan(LOOPBACK, PREFIX, "--max-hold=soon"))
+def test_invalid_flag_value_is_usage_error() -> None:
+    result = finish_scan(start_scan(LOOPBACK, PREFIX, "--max-hold=soon"))
 
-    assert found.status == 2
-    assert "soon" in _sentence(found)
+    assert result.status == 2
+    assert "soon" in _error_line(result)
 
 
 @pytest.fixture(scope="module")
-def guarded(
+def auth_etcd(
     etcd_binary: Path, etcdctl: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[EtcdServer]:
-    """A server where ops may read /allowed/ alone."""
+    """An etcd with authentication, where the user ops may read only /allowed/."""
     with EtcdServer(tmp_path_factory.mktemp("guarded"), binary=etcd_binary) as server:
-        for words in (
+        for args in (
             "user add root:root",
             "user grant-role root root",
             "role add reader",
@@ -102,108 +97,105 @@ def guarded(
             "user grant-role ops reader",
             "auth enable",
         ):
-            command = [str(etcdctl), "--endpoints", server.endpoint, *words.split()]
+            command = [str(etcdctl), "--endpoints", server.endpoint, *args.split()]
             subprocess.run(command, check=True, capture_output=True, timeout=30)
         yield server
 
 
 @pytest.mark.etcd
-def test_wrong_password(guarded: EtcdServer) -> None:
-    """A refused password is said so, and never repeated."""
-    found = scan(guarded.endpoint, b"/allowed/", "--user=ops", "--password=wr0ng")
+def test_wrong_password_is_reported_but_not_printed(auth_etcd: EtcdServer) -> None:
+    result = scan(auth_etcd.endpoint, b"/allowed/", "--user=ops", "--password=wr0ng")
 
-    _complains(found, of="password")
-    assert "wr0ng" not in found.stderr
-
-
-@pytest.mark.etcd
-def test_no_password(guarded: EtcdServer) -> None:
-    """A cluster that wants to know who asks is told apart from one that refuses."""
-    _complains(scan(guarded.endpoint, b"/allowed/"), of="--user")
+    _assert_scan_fails(result, mentioning="password")
+    assert "wr0ng" not in result.stderr
 
 
 @pytest.mark.etcd
-def test_keys_that_may_not_be_read(guarded: EtcdServer) -> None:
-    """A prefix beyond the role's is refused, and named."""
-    found = scan(guarded.endpoint, PREFIX, "--user=ops", "--password=secret")
-
-    _complains(found, of=PREFIX.decode())
+def test_missing_credentials_suggest_user_flag(auth_etcd: EtcdServer) -> None:
+    _assert_scan_fails(scan(auth_etcd.endpoint, b"/allowed/"), mentioning="--user")
 
 
 @pytest.mark.etcd
-def test_smallest_role(guarded: EtcdServer) -> None:
-    """A role that may read the prefix alone gets its diagnosis."""
-    found = scan(guarded.endpoint, b"/allowed/", "--user=ops", "--password=secret")
+def test_permission_denied_names_the_prefix(auth_etcd: EtcdServer) -> None:
+    result = scan(auth_etcd.endpoint, PREFIX, "--user=ops", "--password=secret")
 
-    assert (found.status, found.findings) == (0, [])
+    _assert_scan_fails(result, mentioning=PREFIX.decode())
+
+
+@pytest.mark.etcd
+def test_read_only_role_on_the_prefix_can_scan(auth_etcd: EtcdServer) -> None:
+    result = scan(auth_etcd.endpoint, b"/allowed/", "--user=ops", "--password=secret")
+
+    assert (result.status, result.findings) == (0, [])
 
 
 @pytest.fixture(scope="module")
 def certificates(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A folder with the certificates of an authority, a server, a client and a stranger."""
-    folder = tmp_path_factory.mktemp("certificates")
-    authority = Authority(folder, "authority")
+    """A directory with certificates for a CA, a server, a client and an unrelated CA."""
+    directory = tmp_path_factory.mktemp("certificates")
+    authority = Authority(directory, "authority")
     authority.sign("server")
     authority.sign("client")
-    Authority(folder, "stranger")
-    return folder
+    Authority(directory, "stranger")
+    return directory
 
 
 @pytest.fixture(scope="module")
-def mutual(
+def mtls_etcd(
     etcd_binary: Path, certificates: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[EtcdServer]:
-    """A server that speaks TLS and wants to see a client's certificate."""
+    """An etcd that requires TLS and a client certificate."""
     tls = ServerTls(
         cert=certificates / "server.pem",
         key=certificates / "server.key",
         client_ca=certificates / "authority.pem",
     )
-    folder = tmp_path_factory.mktemp("mutual")
-    with EtcdServer(folder, binary=etcd_binary, tls=tls) as server:
+    directory = tmp_path_factory.mktemp("mutual")
+    with EtcdServer(directory, binary=etcd_binary, tls=tls) as server:
         yield server
 
 
 @pytest.mark.etcd
-def test_mutual_tls(mutual: EtcdServer, certificates: Path) -> None:
-    """With the right certificates the cluster is examined."""
+def test_mutual_tls_with_valid_certificates_succeeds(
+    mtls_etcd: EtcdServer, certificates: Path
+) -> None:
     flags = (
         f"--cacert={certificates / 'authority.pem'}",
         f"--cert={certificates / 'client.pem'}",
         f"--key={certificates / 'client.key'}",
     )
 
-    assert scan(mutual.endpoint, PREFIX, *flags).status == 0
+    assert scan(mtls_etcd.endpoint, PREFIX, *flags).status == 0
 
 
 @pytest.mark.etcd
-def test_certificate_of_an_unknown_authority(mutual: EtcdServer, certificates: Path) -> None:
-    """A server that nobody vouches for is refused, and the flag that would help is named."""
-    found = scan(mutual.endpoint, PREFIX, f"--cacert={certificates / 'stranger.pem'}")
+def test_unknown_ca_suggests_cacert_flag(mtls_etcd: EtcdServer, certificates: Path) -> None:
+    result = scan(mtls_etcd.endpoint, PREFIX, f"--cacert={certificates / 'stranger.pem'}")
 
-    _complains(found, of="--cacert")
-
-
-@pytest.mark.etcd
-def test_no_client_certificate(mutual: EtcdServer, certificates: Path) -> None:
-    """A server that wants a certificate of us says so; etcdctl would only time out."""
-    found = scan(mutual.endpoint, PREFIX, f"--cacert={certificates / 'authority.pem'}")
-
-    _complains(found, of="--cert")
+    _assert_scan_fails(result, mentioning="--cacert")
 
 
 @pytest.mark.etcd
-def test_no_tls_where_it_is_spoken(mutual: EtcdServer) -> None:
-    """Plain HTTP to a server that speaks TLS is told apart, and the way out is named."""
-    _complains(scan(mutual.address, PREFIX), of=mutual.endpoint)
+def test_missing_client_certificate_suggests_cert_flag(
+    mtls_etcd: EtcdServer, certificates: Path
+) -> None:
+    """In this situation, etcdctl only times out."""
+    result = scan(mtls_etcd.endpoint, PREFIX, f"--cacert={certificates / 'authority.pem'}")
+
+    _assert_scan_fails(result, mentioning="--cert")
 
 
-def _complains(found: Scanned, *, of: str) -> None:
-    """Check that the run examined nothing and says why, in one sentence."""
-    assert (found.status, found.stdout) == (3, "")
-    assert of in _sentence(found)
+@pytest.mark.etcd
+def test_plaintext_to_tls_etcd_suggests_the_https_endpoint(mtls_etcd: EtcdServer) -> None:
+    _assert_scan_fails(scan(mtls_etcd.address, PREFIX), mentioning=mtls_etcd.endpoint)
 
 
-def _sentence(found: Scanned) -> str:
-    (sentence,) = found.stderr.splitlines()
-    return sentence
+def _assert_scan_fails(result: Scanned, *, mentioning: str) -> None:
+    """Assert that the scan exits with status 3 and a one-line error that contains this text."""
+    assert (result.status, result.stdout) == (3, "")
+    assert mentioning in _error_line(result)
+
+
+def _error_line(result: Scanned) -> str:
+    (line,) = result.stderr.splitlines()
+    return line

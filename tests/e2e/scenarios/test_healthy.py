@@ -1,4 +1,4 @@
-"""Lock users that do nothing wrong: never a finding."""
+"""Well-behaved lock clients never produce a finding."""
 
 from __future__ import annotations
 
@@ -22,68 +22,71 @@ pytestmark = [pytest.mark.etcd, pytest.mark.go, pytest.mark.timeout(300)]
 TTL_S = 3
 
 
-def test_workers_pool_and_election(go: GoClient, etcd: EtcdServer, prefix: bytes) -> None:
-    """Workers, idle sessions and an election with its candidates are all fine."""
-    brisk = {"ttl": TTL_S, "n": 2, "hold": "200ms", "pause": "100ms"}
+def test_workers_session_pool_and_election_have_no_findings(
+    go: GoClient, etcd: EtcdServer, prefix: bytes
+) -> None:
+    fast_worker = {"ttl": TTL_S, "n": 2, "hold": "200ms", "pause": "100ms"}
     with (
-        go.start("work", prefix + b"a", **brisk) as lasting,
-        go.start("work", prefix + b"b", **brisk, session_per_lock=True) as fresh,
+        go.start("work", prefix + b"a", **fast_worker) as shared_session,
+        go.start("work", prefix + b"b", **fast_worker, session_per_lock=True) as session_per_lock,
         go.start("pool", ttl=TTL_S, n=5) as pool,
         go.start("elect", prefix + b"leader", ttl=TTL_S, n=3) as election,
     ):
-        lasting.wait_for("locked")
-        fresh.wait_for("locked")
+        shared_session.wait_for("locked")
+        session_per_lock.wait_for("locked")
         pool.wait_for("session", 5)
         (leader,) = election.wait_for("leader")
         election.wait_for("session", 3)
-        found = scan(etcd.endpoint, prefix)
+        result = scan(etcd.endpoint, prefix)
 
-        assert (found.status, found.findings) == (0, [])
-        assert found.verdicts[prefix + b"leader"] == "healthy"
-        assert found.lock(prefix + b"leader")["holder"]["lease"] == leader["lease"]
-        assert len(found.lock(prefix + b"leader")["waiters"]) == 2
-        assert len(found.document["sessions"]) >= 5
+        assert (result.status, result.findings) == (0, [])
+        assert result.verdicts[prefix + b"leader"] == "healthy"
+        assert result.lock(prefix + b"leader")["holder"]["lease"] == leader["lease"]
+        assert len(result.lock(prefix + b"leader")["waiters"]) == 2
+        assert len(result.document["sessions"]) >= 5
 
 
 @pytest.mark.slow
-def test_leader_that_crashes(go: GoClient, etcd: EtcdServer, prefix: bytes) -> None:
-    """An election whose leader was killed moves on to a living one and stays healthy."""
+def test_election_stays_healthy_after_leader_crash(
+    go: GoClient, etcd: EtcdServer, prefix: bytes
+) -> None:
     name = prefix + b"leader"
     with (
         go.start("elect", name, ttl=TTL_S) as crash,
-        go.start("elect", name, ttl=TTL_S) as heir,
+        go.start("elect", name, ttl=TTL_S) as successor,
     ):
         crash.wait_for("session")
-        heir.wait_for("session")
+        successor.wait_for("session")
         crash.kill()
-        (leader,) = heir.wait_for("leader")
-        found = scan(etcd.endpoint, prefix)
+        (leader,) = successor.wait_for("leader")
+        result = scan(etcd.endpoint, prefix)
 
-        assert (found.status, found.verdicts) == (0, {name: "healthy"})
-        assert found.lock(name)["holder"]["lease"] == leader["lease"]
+        assert (result.status, result.verdicts) == (0, {name: "healthy"})
+        assert result.lock(name)["holder"]["lease"] == leader["lease"]
 
 
 @pytest.mark.slow
-def test_churn(go: GoClient, etcd: EtcdServer, prefix: bytes) -> None:
-    """Twenty scans amid fifty busy workers neither crash nor find anything."""
-    brisk = {"ttl": TTL_S, "n": 25, "locks": 5, "hold": "20ms", "pause": "50ms"}
+def test_twenty_scans_of_fifty_busy_workers_have_no_findings(
+    go: GoClient, etcd: EtcdServer, prefix: bytes
+) -> None:
+    fast_worker = {"ttl": TTL_S, "n": 25, "locks": 5, "hold": "20ms", "pause": "50ms"}
     with (
-        go.start("work", prefix + b"a", **brisk) as lasting,
-        go.start("work", prefix + b"b", **brisk, session_per_lock=True) as fresh,
+        go.start("work", prefix + b"a", **fast_worker) as shared_session,
+        go.start("work", prefix + b"b", **fast_worker, session_per_lock=True) as session_per_lock,
     ):
-        lasting.wait_for("locked", 25)
-        fresh.wait_for("locked", 25)
+        shared_session.wait_for("locked", 25)
+        session_per_lock.wait_for("locked", 25)
 
-        found = [
+        reports = [
             report for _ in range(4) for report in asyncio.run(_five_scans(etcd.endpoint, prefix))
         ]
 
-    assert [report.findings for report in found] == [()] * 20
-    assert all(report.all_locks and report.interrupted is None for report in found)
+    assert [report.findings for report in reports] == [()] * 20
+    assert all(report.all_locks and report.interrupted is None for report in reports)
 
 
 async def _five_scans(endpoint: str, prefix: bytes) -> list[Report]:
-    """Scan five times at once, each with a connection of its own."""
+    """Run five scans concurrently, each on its own connection."""
     request = ScanRequest(prefixes=(prefix,), policy=Policy(), window_s=3.0, sessions=True)
 
     async def one() -> Report:

@@ -1,4 +1,4 @@
-"""Two scans with a history between them, of a leak by Go's own client."""
+"""Scans that share a history."""
 
 from __future__ import annotations
 
@@ -14,10 +14,9 @@ from tests.support.lock_clients import GoClient, eventually
 pytestmark = [pytest.mark.etcd, pytest.mark.go]
 
 
-def test_a_second_scan_proves_what_the_first_suspected(
+def test_second_scan_uses_history_to_prove_suspected_leak(
     go: GoClient, etcd: EtcdServer, prefix: bytes, tmp_path: Path
 ) -> None:
-    """With the history of the first scan, one look each proves the leak and its age."""
     history = f"--history={tmp_path / 'history'}"
     orders = prefix + b"orders"
     with go.start("leak", orders, ttl=3) as leak:
@@ -26,23 +25,22 @@ def test_a_second_scan_proves_what_the_first_suspected(
             waiter.wait_for("session")
             first = scan(etcd.endpoint, prefix, history, "--no-sessions")
 
-            def second_is_sure() -> bool:
+            def second_scan_proves_leak() -> bool:
                 again = scan(
                     etcd.endpoint, prefix, history, "--no-sessions", "--window=0", "--max-hold=5s"
                 )
                 return again.findings == ["leaked-lock"]
 
             assert first.findings == ["suspected-leak"]
-            assert eventually(second_is_sure, within_s=30)
+            assert eventually(second_scan_proves_leak, within_s=30)
 
 
-def test_a_history_that_cannot_be_used_does_not_stand_in_the_way(
+def test_unusable_history_is_reported_and_scan_continues(
     etcd: EtcdServer, prefix: bytes, tmp_path: Path
 ) -> None:
-    """The scan goes on as a first run, and says what is wrong with the history."""
     a_newer_history(tmp_path / "history")
 
-    found = scan(etcd.endpoint, prefix, f"--history={tmp_path / 'history'}", "--window=0")
+    result = scan(etcd.endpoint, prefix, f"--history={tmp_path / 'history'}", "--window=0")
 
-    assert found.status == 0
-    assert "history of earlier runs" in found.stdout
+    assert result.status == 0
+    assert "history of earlier runs" in result.stdout

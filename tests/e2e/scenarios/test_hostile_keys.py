@@ -1,4 +1,4 @@
-"""Lock names that would like to be obeyed by a terminal, or are no text at all."""
+"""Lock names with terminal escape sequences, markup or invalid UTF-8."""
 
 from __future__ import annotations
 
@@ -22,8 +22,9 @@ NAMES = (
 )
 
 
-def test_names_come_out_whole_and_harmless(go: GoClient, etcd: EtcdServer, prefix: bytes) -> None:
-    """JSON gives each name back byte for byte; the table holds nothing that a terminal obeys."""
+def test_hostile_names_are_exact_in_json_and_escaped_in_the_table(
+    go: GoClient, etcd: EtcdServer, prefix: bytes
+) -> None:
     with contextlib.ExitStack() as running:
         for name in NAMES:
             leak = running.enter_context(go.start("leak", prefix + name, ttl=60))
@@ -32,7 +33,7 @@ def test_names_come_out_whole_and_harmless(go: GoClient, etcd: EtcdServer, prefi
         table = finish_scan(start_scan(etcd.endpoint, prefix, "--window=0"))
 
     assert document.verdicts == {prefix + name: "undetermined" for name in NAMES}
-    assert (document.status, table.status) == (3, 3)  # one look judges no lease
+    assert (document.status, table.status) == (3, 3)  # one sample cannot classify a lease
     assert [c for c in table.stdout if not c.isprintable() and c != "\n"] == []
     assert "[red]markup[/red]" in table.stdout
     assert len(table.stdout) < 20_000

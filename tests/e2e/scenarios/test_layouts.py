@@ -1,4 +1,4 @@
-"""Keys that well-known products keep as long as they live: never called leaked for that."""
+"""Long-lived keys of well-known products are not reported as leaks."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ LEAKS = {"leaked-lock", "suspected-leak", "eternal-lock"}
 
 @pytest.fixture(scope="module")
 def scans(etcd: EtcdServer) -> Iterator[tuple[Scanned, Scanned]]:
-    """All layouts, scanned without a word on them, and with holds limited to a second."""
+    """Two scans of all layouts: one with the defaults and one with `--max-hold=1s`."""
     with Layouts(etcd.address, BASE):
         running = [
             start_scan(etcd.endpoint, BASE, "--format=json", *flags)
             for flags in ((), ("--max-hold=1s",))
         ]
-        unsaid, limited = map(finish_scan, running)
-        yield unsaid, limited
+        default, limited = map(finish_scan, running)
+        yield default, limited
 
 
 ELECTIONS = {
@@ -38,12 +38,11 @@ ELECTIONS = {
 
 
 @pytest.mark.parametrize(("name", "recipe"), ELECTIONS.items())
-def test_elections_are_known_and_healthy(
+def test_election_is_recognized_and_healthy_despite_max_hold(
     scans: tuple[Scanned, Scanned], name: bytes, recipe: str
 ) -> None:
-    """A leader leads as long as it lives, whatever the limit of a hold."""
-    for found in scans:
-        lock = found.lock(BASE + name)
+    for result in scans:
+        lock = result.lock(BASE + name)
 
         assert (lock["recipe"], lock["kind"]) == (recipe, "election")
         assert lock["verdict"] == "healthy"
@@ -60,35 +59,36 @@ REGISTRATIONS = (
 
 
 @pytest.mark.parametrize("name", REGISTRATIONS)
-def test_registrations_are_known_and_healthy(scans: tuple[Scanned, Scanned], name: bytes) -> None:
-    """A service's entry stands as long as it lives, whether it is renewed or written again."""
-    for found in scans:
-        lock = found.lock(BASE + name)
+def test_registration_is_recognized_and_healthy(
+    scans: tuple[Scanned, Scanned], name: bytes
+) -> None:
+    for result in scans:
+        lock = result.lock(BASE + name)
 
         assert (lock["recipe"], lock["verdict"]) == ("registration", "healthy")
 
 
-def test_registrations_under_numbers_are_known(scans: tuple[Scanned, Scanned]) -> None:
-    """TiDB's servers and go-zero's services tell themselves by number, one entry each."""
-    for place in (b"tidb/server/info/", b"orders.rpc/"):
-        (name,) = (each for each in scans[0].verdicts if each.startswith(BASE + place))
+def test_registrations_keyed_by_id_are_recognized(scans: tuple[Scanned, Scanned]) -> None:
+    """TiDB servers and go-zero services each register one key that ends in an ID."""
+    for parent in (b"tidb/server/info/", b"orders.rpc/"):
+        (name,) = (key for key in scans[0].verdicts if key.startswith(BASE + parent))
 
         assert scans[0].lock(name)["recipe"] == "registration"
 
 
-def test_none_is_called_leaked_but_locks(scans: tuple[Scanned, Scanned]) -> None:
-    """Of all that stands and is renewed only what is a lock is ever accused."""
-    unsaid, limited = scans
-    accused = {BASE + b"vt/keyspaces/main", BASE + b"rw"}
+def test_only_locks_are_reported_as_leaks(scans: tuple[Scanned, Scanned]) -> None:
+    default, limited = scans
+    leaks = {BASE + b"vt/keyspaces/main", BASE + b"rw"}
 
-    for found in scans:
-        assert {name for name, verdict in found.verdicts.items() if verdict in LEAKS} == accused
-    assert {unsaid.verdicts[name] for name in accused} == {"suspected-leak"}
-    assert {limited.verdicts[name] for name in accused} == {"leaked-lock"}
+    for result in scans:
+        assert {name for name, verdict in result.verdicts.items() if verdict in LEAKS} == leaks
+    assert {default.verdicts[name] for name in leaks} == {"suspected-leak"}
+    assert {limited.verdicts[name] for name in leaks} == {"leaked-lock"}
 
 
-def test_locks_are_known_with_their_queue(scans: tuple[Scanned, Scanned]) -> None:
-    """Vitess's lock has its waiter, a read-write lock its readers and the writer behind them."""
+def test_vitess_and_rw_locks_are_recognized_with_their_waiters(
+    scans: tuple[Scanned, Scanned],
+) -> None:
     vitess, rw = (scans[0].lock(BASE + name) for name in (b"vt/keyspaces/main", b"rw"))
 
     assert (vitess["recipe"], len(vitess["waiters"])) == ("vitess", 1)
@@ -96,8 +96,7 @@ def test_locks_are_known_with_their_queue(scans: tuple[Scanned, Scanned]) -> Non
     assert rw["held_claimed_s"] is not None
 
 
-def test_what_nobody_knows_is_left_open(scans: tuple[Scanned, Scanned]) -> None:
-    """A broker's keys may be anything: said to be unknown, never accused."""
+def test_unrecognized_keys_are_undetermined(scans: tuple[Scanned, Scanned]) -> None:
     broker = [name for name in scans[1].verdicts if name.startswith(BASE + b"namespace/")]
 
     assert len(broker) == 12

@@ -1,4 +1,4 @@
-"""Leaks by Go's own lock client: found while they last, gone from the report when they end."""
+"""Leaks by real Go lock clients are reported, and resolve once the client stops."""
 
 from __future__ import annotations
 
@@ -13,29 +13,29 @@ pytestmark = [pytest.mark.etcd, pytest.mark.go, pytest.mark.timeout(300)]
 TTL_S = 3
 
 
-def test_first_look_at_the_program_of_the_story(
+def test_held_lock_with_waiter_is_suspected_leak(
     go: GoClient, etcd: EtcdServer, prefix: bytes
 ) -> None:
-    """A leaked session with a mutex that another one waits for: no flag but the prefix."""
     name = prefix + b"orders"
     with go.start("leak", name, ttl=TTL_S) as leak:
         (locked,) = leak.wait_for("locked")
         with go.start("wait", name, ttl=TTL_S, n=1) as waiting:
             waiting.wait_for("session")
-            found = scan(etcd.endpoint, prefix)
+            result = scan(etcd.endpoint, prefix)
 
-            assert (found.status, found.verdicts) == (1, {prefix + b"orders": "suspected-leak"})
-            finding = found.finding("suspected-leak")
+            assert (result.status, result.verdicts) == (1, {prefix + b"orders": "suspected-leak"})
+            finding = result.finding("suspected-leak")
             assert (finding["confidence"], finding["lease"]) == ("possible", locked["lease"])
-            assert found.lock(prefix + b"orders")["holder"]["renewals"] >= 2
+            assert result.lock(prefix + b"orders")["holder"]["renewals"] >= 2
 
             waiting.stop()
             leak.stop()
             eventually(lambda: not scan(etcd.endpoint, prefix, "--window=0").verdicts, within_s=20)
 
 
-def test_leaked_lock_with_workers_behind_it(go: GoClient, etcd: EtcdServer, prefix: bytes) -> None:
-    """A hold proven too long, with others waiting, is critical; once it is gone, all is healthy."""
+def test_hold_over_limit_with_waiters_is_critical_leak(
+    go: GoClient, etcd: EtcdServer, prefix: bytes
+) -> None:
     name = prefix + b"orders"
     with (
         go.start("leak", name, ttl=TTL_S) as leak,
@@ -43,12 +43,12 @@ def test_leaked_lock_with_workers_behind_it(go: GoClient, etcd: EtcdServer, pref
     ):
         leak.wait_for("locked")
         work.wait_for("session", 2)
-        found = scan(etcd.endpoint, prefix, "--max-hold=3s")
+        result = scan(etcd.endpoint, prefix, "--max-hold=3s")
 
-        assert (found.status, found.verdicts) == (1, {name: "leaked-lock"})
-        finding = found.finding("leaked-lock")
+        assert (result.status, result.verdicts) == (1, {name: "leaked-lock"})
+        finding = result.finding("leaked-lock")
         assert (finding["severity"], finding["confidence"]) == ("critical", "proven")
-        assert len(found.lock(name)["waiters"]) == 2
+        assert len(result.lock(name)["waiters"]) == 2
 
         leak.kill()
         work.wait_for("locked")
@@ -58,21 +58,19 @@ def test_leaked_lock_with_workers_behind_it(go: GoClient, etcd: EtcdServer, pref
 
 
 @pytest.mark.slow
-def test_crash_is_no_leak(go: GoClient, etcd: EtcdServer, prefix: bytes) -> None:
-    """A holder that was killed renews no more: expiring, and nothing to alarm about."""
+def test_crashed_holder_is_expiring(go: GoClient, etcd: EtcdServer, prefix: bytes) -> None:
     with go.start("leak", prefix + b"orders", ttl=6) as crash:
         crash.wait_for("locked")
         crash.kill()
-        found = scan(etcd.endpoint, prefix)
+        result = scan(etcd.endpoint, prefix)
 
-        assert (found.status, found.verdicts) == (0, {prefix + b"orders": "expiring"})
+        assert (result.status, result.verdicts) == (0, {prefix + b"orders": "expiring"})
 
 
 @pytest.mark.slow
-def test_session_for_each_request_that_times_out(
+def test_timed_out_requests_that_never_close_sessions_are_a_session_leak(
     go: GoClient, etcd: EtcdServer, prefix: bytes
 ) -> None:
-    """Requests that give up behind a leaked lock, and never close their sessions, are found."""
     name = prefix + b"orders"
     with (
         go.start("leak", name, ttl=TTL_S) as leak,
@@ -80,12 +78,12 @@ def test_session_for_each_request_that_times_out(
     ):
         leak.wait_for("locked")
         requests.wait_for("gave-up", 2)
-        found = scan(etcd.endpoint, prefix)
+        result = scan(etcd.endpoint, prefix)
 
-        assert found.status == 1
-        assert found.findings == ["suspected-leak", "leaked-session"]
-        assert found.finding("suspected-leak")["confidence"] == "possible"
-        assert len(found.document["sessions"]) >= 3
+        assert result.status == 1
+        assert result.findings == ["suspected-leak", "leaked-session"]
+        assert result.finding("suspected-leak")["confidence"] == "possible"
+        assert len(result.document["sessions"]) >= 3
 
         requests.stop()
         leak.stop()
@@ -95,16 +93,15 @@ def test_session_for_each_request_that_times_out(
 
 
 @pytest.mark.slow
-def test_session_for_each_request_that_unlocks(
+def test_unlocking_without_closing_sessions_is_a_session_leak(
     go: GoClient, etcd: EtcdServer, prefix: bytes
 ) -> None:
-    """A service that unlocks but forgets to close leaks sessions, though no lock is ever stuck."""
     with go.start("requests", prefix + b"orders", ttl=TTL_S, rate=3) as requests:
         requests.wait_for("unlocked", 2)
-        found = scan(etcd.endpoint, prefix)
+        result = scan(etcd.endpoint, prefix)
 
-        assert (found.status, found.findings) == (1, ["leaked-session"])
-        assert found.finding("leaked-session")["confidence"] == "likely"
+        assert (result.status, result.findings) == (1, ["leaked-session"])
+        assert result.finding("leaked-session")["confidence"] == "likely"
 
         requests.stop()
         after = scan(etcd.endpoint, prefix)
@@ -113,12 +110,13 @@ def test_session_for_each_request_that_unlocks(
 
 
 @pytest.mark.slow
-def test_raw_lease_kept_alive(go: GoClient, etcd: EtcdServer, prefix: bytes) -> None:
-    """A key that no recipe knows is judged only once somebody says what it is for."""
+def test_unrecognized_key_is_suspected_only_with_kind_lock(
+    go: GoClient, etcd: EtcdServer, prefix: bytes
+) -> None:
     with go.start("keepalive", prefix + b"mine", ttl=TTL_S) as rogue:
         rogue.wait_for("put")
-        unsaid = scan(etcd.endpoint, prefix)
-        said = scan(etcd.endpoint, prefix, "--kind=lock")
+        default = scan(etcd.endpoint, prefix)
+        as_lock = scan(etcd.endpoint, prefix, "--kind=lock")
 
-        assert (unsaid.status, unsaid.verdicts) == (0, {prefix + b"mine": "undetermined"})
-        assert (said.status, said.verdicts) == (1, {prefix + b"mine": "suspected-leak"})
+        assert (default.status, default.verdicts) == (0, {prefix + b"mine": "undetermined"})
+        assert (as_lock.status, as_lock.verdicts) == (1, {prefix + b"mine": "suspected-leak"})

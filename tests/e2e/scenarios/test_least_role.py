@@ -1,8 +1,8 @@
 """
-Every command with the least role that it needs, whatever etcd keeps for root.
+Every command works with a least-privilege role, whichever RPCs etcd restricts to root.
 
-A member stands in between that shows its status and its members to root alone, as etcd 3.4.42 to
-3.4.45, 3.5.28 to 3.5.31 and 3.6.0 to 3.6.11 do; `make test-matrix` runs this on real ones, too.
+A proxy restricts Status and MemberList to root, as etcd 3.4.42 to 3.4.45, 3.5.28 to 3.5.31 and
+3.6.0 to 3.6.11 do. `make test-matrix` also runs these tests against real releases.
 """
 
 from __future__ import annotations
@@ -35,14 +35,14 @@ READER = ("lockdoctor", "reads")
 WRITER = ("freer", "writes")
 STRANGER = ("stranger", "knows-nothing")
 
-FRONTS = {
+PROXIES = {
     "as it is": None,
     "status for root": ONLY_FOR_ROOT,
     "all for root": ONLY_FOR_ROOT | {"/etcdserverpb.Lease/LeaseLeases"},
 }
-"""What the member in between keeps for root; None for none in between."""
+"""The RPCs that each proxy restricts to root. None means a direct connection."""
 
-MEMBER = """
+PROXY_SCRIPT = """
 import asyncio, sys
 from tests.support.etcd.guarded_member import guarded_member
 
@@ -56,29 +56,29 @@ asyncio.run(serve())
 """
 
 Runner: TypeAlias = Callable[..., Run]
-"""Takes a user and the words of a command."""
+"""Runs a command, given a user and the command's arguments."""
 
 DENIED = "leader, etcd version, alarms, member list"
 
 
 @pytest.fixture(scope="module")
-def guarded(
+def auth_etcd(
     etcd_binary: Path, etcdctl: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[EtcdServer]:
-    """A server that demands users, with the very role that selfcheck prints, and a held lock."""
+    """An etcd with authentication, the role that selfcheck prints, and a held lock."""
     with EtcdServer(tmp_path_factory.mktemp("guarded"), binary=etcd_binary) as server:
-        run(_appoint(server))
+        run(_create_users_and_lock(server))
         for command in role_commands([PREFIX]):
-            _typed(
+            _run_in_bash(
                 command.replace("user add lockdoctor", f"user add {':'.join(READER)}"),
                 etcdctl,
                 server,
             )
-        run(_demand_users(server))
+        run(_enable_auth(server))
         yield server
 
 
-async def _appoint(server: EtcdServer) -> None:
+async def _create_users_and_lock(server: EtcdServer) -> None:
     async with writing(server.address) as writer:
         for (name, password), prefix, may in (
             (WRITER, PREFIX, "READWRITE"),
@@ -89,14 +89,14 @@ async def _appoint(server: EtcdServer) -> None:
         await writer.put(NAME.encode() + b"/%x" % lease, lease_id=lease)
 
 
-async def _demand_users(server: EtcdServer) -> None:
+async def _enable_auth(server: EtcdServer) -> None:
     async with writing(server.address) as writer:
         await writer.allow("root", "root", None)
         await writer.demand_users()
 
 
-def _typed(command: str, etcdctl: Path, server: EtcdServer) -> None:
-    """Run a command line in bash, as an operator would who copies it."""
+def _run_in_bash(command: str, etcdctl: Path, server: EtcdServer) -> None:
+    """Run a command line in bash, as an operator who pastes it would."""
     script = f'etcdctl() {{ {shlex.quote(str(etcdctl))} --endpoints={server.endpoint} "$@"; }}\n'
     done = subprocess.run(
         ["bash", "-c", script + command], capture_output=True, text=True, check=False
@@ -104,30 +104,30 @@ def _typed(command: str, etcdctl: Path, server: EtcdServer) -> None:
     assert done.returncode == 0, f"{command}: {done.stderr}"
 
 
-@pytest.fixture(params=FRONTS)
+@pytest.fixture(params=PROXIES)
 def front(request: pytest.FixtureRequest) -> str:
-    """What stands in between."""
+    """The name of the proxy in front of etcd."""
     name: str = request.param
     return name
 
 
 @pytest.fixture(scope="module")
-def endpoints(guarded: EtcdServer) -> Iterator[dict[str, str]]:
-    """Where each of them is reached."""
+def endpoints(auth_etcd: EtcdServer) -> Iterator[dict[str, str]]:
+    """The endpoint of each proxy, by name."""
     with ExitStack() as members:
         yield {
-            front: members.enter_context(_member(guarded, only_for_root))
+            front: members.enter_context(_start_proxy(auth_etcd, only_for_root))
             if only_for_root
-            else guarded.endpoint
-            for front, only_for_root in FRONTS.items()
+            else auth_etcd.endpoint
+            for front, only_for_root in PROXIES.items()
         }
 
 
 @contextmanager
-def _member(server: EtcdServer, only_for_root: frozenset[str]) -> Iterator[str]:
-    """Start a member in between, in a process of its own, which must deny something."""
+def _start_proxy(server: EtcdServer, only_for_root: frozenset[str]) -> Iterator[str]:
+    """Start a proxy in a subprocess, and assert on exit that it denied at least one request."""
     with subprocess.Popen(
-        [sys.executable, "-c", MEMBER, server.address, *only_for_root],
+        [sys.executable, "-c", PROXY_SCRIPT, server.address, *only_for_root],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         text=True,
@@ -141,78 +141,79 @@ def _member(server: EtcdServer, only_for_root: frozenset[str]) -> Iterator[str]:
 
 @pytest.fixture
 def lockdoctor(endpoints: dict[str, str], front: str, tmp_path: Path) -> Runner:
-    """Run a command as a user, through what stands in between."""
+    """Run a command as a user, through the proxy."""
     state = {"XDG_STATE_HOME": str(tmp_path), "LOCKDOCTOR_JOURNAL": str(tmp_path / "journal")}
 
-    def run_as(user: tuple[str, str], *words: str) -> Run:
+    def run_as(user: tuple[str, str], *args: str) -> Run:
         where = ("--endpoints", endpoints[front], "--user", ":".join(user))
-        return Run(**run_here((*words, *where), **state))
+        return Run(**run_here((*args, *where), **state))
 
     return run_as
 
 
-def _says_what_is_not_seen(notes: list[str], front: str, server: EtcdServer) -> None:
-    if FRONTS[front]:
+def _assert_denied_note(notes: list[str], front: str, server: EtcdServer) -> None:
+    if PROXIES[front]:
         assert f"This etcd user is not allowed to read: {DENIED}." in notes
     else:  # it depends on the release
         assert len([note for note in notes if "may not see" in note]) <= 1, server
 
 
-def test_scan(lockdoctor: Runner, guarded: EtcdServer, front: str) -> None:
-    """The lock is seen, too short to judge it, and one line says what is not."""
-    words = ("scan", "--prefix", "/my-lock/", "--window=5s", "--format=json")
-    found = lockdoctor(READER, *words)
+def test_reader_can_scan_and_denied_rpcs_are_noted(
+    lockdoctor: Runner, auth_etcd: EtcdServer, front: str
+) -> None:
+    """The status is 3 because the window is too short to classify the lock."""
+    args = ("scan", "--prefix", "/my-lock/", "--window=5s", "--format=json")
+    result = lockdoctor(READER, *args)
 
-    assert found.status == 3, found.stderr
-    (lock,) = found.document["locks"]
+    assert result.status == 3, result.stderr
+    (lock,) = result.document["locks"]
     assert lock["name"] == NAME
     assert lock["holder"]["granted_ttl_s"] == 600
-    assert int(found.document["cluster"]["cluster_id"], 16)
-    assert found.document["cluster"]["raft_term"] > 0
-    assert found.document["cluster"]["revision"] > 0
-    _says_what_is_not_seen(found.document["notes"], front, guarded)
+    assert int(result.document["cluster"]["cluster_id"], 16)
+    assert result.document["cluster"]["raft_term"] > 0
+    assert result.document["cluster"]["revision"] > 0
+    _assert_denied_note(result.document["notes"], front, auth_etcd)
 
 
-def test_check_twice(lockdoctor: Runner, guarded: EtcdServer, front: str) -> None:
-    """OK, and the second run builds on the first: the cluster is told from its headers."""
-    words = ("check", "--prefix", "/my-lock/", "--format=json")
-    first = lockdoctor(READER, *words)
-    second = lockdoctor(READER, *words)
+def test_second_check_as_reader_loads_the_first_run(
+    lockdoctor: Runner, auth_etcd: EtcdServer, front: str
+) -> None:
+    """Without the Status RPC, the cluster is identified from response headers."""
+    args = ("check", "--prefix", "/my-lock/", "--format=json")
+    first = lockdoctor(READER, *args)
+    second = lockdoctor(READER, *args)
 
     assert (first.status, second.status) == (0, 0), first.stderr + second.stderr
     assert second.document["run"]["past_runs"] == 1
     assert second.document["locks"][0]["name"] == NAME
-    _says_what_is_not_seen(second.document["notes"], front, guarded)
+    _assert_denied_note(second.document["notes"], front, auth_etcd)
 
 
-def test_show(lockdoctor: Runner) -> None:
-    """By the lock's name."""
-    words = ("show", NAME, "--window=0", "--format=json")
-    found = lockdoctor(READER, *words)
+def test_reader_can_show_a_lock(lockdoctor: Runner) -> None:
+    args = ("show", NAME, "--window=0", "--format=json")
+    result = lockdoctor(READER, *args)
 
-    assert found.status == 0, found.stderr
-    assert found.document["locks"][0]["name"] == NAME
+    assert result.status == 0, result.stderr
+    assert result.document["locks"][0]["name"] == NAME
 
 
-def test_selfcheck(lockdoctor: Runner, front: str) -> None:
-    """What only root may see is a note, and the status stays 0."""
-    words = ("selfcheck", "--prefix", "/my-lock/", "--format=json")
-    found = lockdoctor(READER, *words)
+def test_selfcheck_reports_root_only_rpcs_as_a_note(lockdoctor: Runner, front: str) -> None:
+    args = ("selfcheck", "--prefix", "/my-lock/", "--format=json")
+    result = lockdoctor(READER, *args)
 
-    assert found.status == 0, found.stdout + found.stderr
-    remarks = {each["about"]: each for each in found.document["remarks"]}
+    assert result.status == 0, result.stdout + result.stderr
+    remarks = {remark["about"]: remark for remark in result.document["remarks"]}
     assert remarks["read the keys"]["state"] == "ok"
-    if FRONTS[front]:
+    if PROXIES[front]:
         assert remarks["see the cluster"]["state"] == "note"
         assert DENIED in remarks["see the cluster"]["text"]
 
 
-def test_revoke(lockdoctor: Runner, guarded: EtcdServer) -> None:
-    """A user who may write the prefix frees a lock, by its key and by its lease."""
+def test_writer_can_revoke_by_key_and_by_lease(lockdoctor: Runner, auth_etcd: EtcdServer) -> None:
     for name in ("key", "lease"):
-        key, lease = run(_take(guarded, f"{NAME}-{name}".encode()))
+        key, lease = run(_acquire_lock(auth_etcd, f"{NAME}-{name}".encode()))
         what = ["--lock-key", key] if name == "key" else [lease]
-        words = (
+        args = (
             "revoke",
             *what,
             "--prefix=/my-lock/",
@@ -221,33 +222,32 @@ def test_revoke(lockdoctor: Runner, guarded: EtcdServer) -> None:
             "--yes",
             "--format=json",
         )
-        found = lockdoctor(WRITER, *words)
+        result = lockdoctor(WRITER, *args)
 
-        assert found.status == 0, found.stdout + found.stderr
-        assert [target["result"] for target in found.targets] == ["done"]
-        assert key not in run(_keys(guarded))
+        assert result.status == 0, result.stdout + result.stderr
+        assert [target["result"] for target in result.targets] == ["done"]
+        assert key not in run(_keys(auth_etcd))
 
 
-def test_undo_and_restore(lockdoctor: Runner, guarded: EtcdServer) -> None:
-    """What was put into quarantine comes back, and so does what was deleted."""
-    key, _ = run(_take(guarded, f"{NAME}-restored".encode()))
-    words = ("--lock-key", key, "--prefix=/my-lock/", "--even-if-healthy", "--yes")
+def test_writer_can_undo_and_restore(lockdoctor: Runner, auth_etcd: EtcdServer) -> None:
+    key, _ = run(_acquire_lock(auth_etcd, f"{NAME}-restored".encode()))
+    args = ("--lock-key", key, "--prefix=/my-lock/", "--even-if-healthy", "--yes")
     more = ("--window=0", "--format=json")
 
     def entry(how: str) -> str:
-        found = lockdoctor(WRITER, "revoke", "--how", how, *words, *more)
-        assert found.status == 0, found.stdout + found.stderr
-        told: str = found.targets[0]["entry"]
-        return told
+        result = lockdoctor(WRITER, "revoke", "--how", how, *args, *more)
+        assert result.status == 0, result.stdout + result.stderr
+        entry_id: str = result.targets[0]["entry"]
+        return entry_id
 
     undone = lockdoctor(WRITER, "revoke", "--undo", entry("quarantine"), "--yes")
     assert undone.status == 0, undone.stdout + undone.stderr
     restored = lockdoctor(WRITER, "journal", "restore", entry("release"), "--yes")
     assert restored.status == 0, restored.stdout + restored.stderr
-    assert key in run(_keys(guarded))
+    assert key in run(_keys(auth_etcd))
 
 
-async def _take(server: EtcdServer, name: bytes) -> tuple[str, str]:
+async def _acquire_lock(server: EtcdServer, name: bytes) -> tuple[str, str]:
     async with connected(server.endpoint, user="root", password="root") as root:
         token = root.connection.new_attempt("write").token
         async with writing(server.address, token) as writer:
@@ -262,20 +262,25 @@ async def _keys(server: EtcdServer) -> list[str]:
 
 
 @pytest.mark.parametrize("command", ["scan", "check"])
-def test_a_user_who_may_not_read_the_prefix(lockdoctor: Runner, command: str) -> None:
-    """The sentence names the user, the prefix and the permission that is wanted."""
-    found = lockdoctor(STRANGER, command, "--prefix=/my-lock/")
+def test_user_without_read_permission_is_told_the_grant_command(
+    lockdoctor: Runner, command: str
+) -> None:
+    result = lockdoctor(STRANGER, command, "--prefix=/my-lock/")
 
-    assert found.status == 3
+    assert result.status == 3
     grant = "Run: `etcdctl role grant-permission ROLE read --prefix -- /my-lock/`"
-    assert f"etcd user 'stranger' may not read '/my-lock/'. {grant}" in found.stdout + found.stderr
+    assert (
+        f"etcd user 'stranger' may not read '/my-lock/'. {grant}" in result.stdout + result.stderr
+    )
 
 
-@pytest.mark.parametrize("front", [front for front, denied in FRONTS.items() if denied])
-def test_no_user(endpoints: dict[str, str], front: str) -> None:
-    """tests/integration/etcd/test_auth.py covers the same for an unmodified member."""
-    words = ("--prefix=/my-lock/", "--window=0", "--no-history", "--format=json")
-    found = run_here(("scan", "--endpoints", endpoints[front], *words))
+@pytest.mark.parametrize("front", [front for front, denied in PROXIES.items() if denied])
+def test_scan_without_user_says_authentication_is_required(
+    endpoints: dict[str, str], front: str
+) -> None:
+    """tests/integration/etcd/test_auth.py covers this without a proxy."""
+    args = ("--prefix=/my-lock/", "--window=0", "--no-history", "--format=json")
+    result = run_here(("scan", "--endpoints", endpoints[front], *args))
 
-    assert found["status"] == 3
-    assert "requires authentication" in found["stderr"]
+    assert result["status"] == 3
+    assert "requires authentication" in result["stderr"]

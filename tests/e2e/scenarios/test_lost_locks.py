@@ -1,4 +1,4 @@
-"""A holder that is stopped until its lease expires, against a real etcd."""
+"""A holder that is paused until its lease expires, against a real etcd."""
 
 from __future__ import annotations
 
@@ -16,20 +16,19 @@ pytestmark = [pytest.mark.etcd, pytest.mark.go, pytest.mark.slow, pytest.mark.ti
 
 TTL_S = 18
 UNTIL_RENEWED = 1 + TTL_S // 3 + 4
-"""Samples: one of the waiter, and one a second of the holder until a keepalive must have shown."""
+"""TTL requests until a keepalive must have been seen: one for the waiter, then one a second."""
 
 
 @pytest.fixture
 def etcd(etcd_binary: Path, tmp_path: Path) -> Iterator[EtcdServer]:
-    """A server without the leases of other tests, which a scan would look up, too."""
+    """A private etcd, so that the scan does not also sample the leases of other tests."""
     with EtcdServer(tmp_path / "etcd", binary=etcd_binary) as server:
         yield server
 
 
-def test_stopped_holder_loses_its_lock(
+def test_holder_paused_until_its_lease_expires_is_lost_lock(
     go: GoClient, etcd: EtcdServer, prefix: bytes, tmp_path: Path
 ) -> None:
-    """SIGSTOP after a renewal: the waiter gets a lock that was not released. Fault B10."""
     name, history = prefix + b"orders", f"--history={tmp_path / 'history'}"
     with go.start("leak", name, ttl=TTL_S) as holder:
         (locked,) = holder.wait_for("locked")
@@ -39,9 +38,9 @@ def test_stopped_holder_loses_its_lock(
             running = start_scan(etcd.endpoint, prefix, "--format", "json", "--window=50s", history)
             eventually(lambda: lookups(etcd) >= UNTIL_RENEWED, within_s=60)
             holder.pause()
-            found = finish_scan(running)
+            result = finish_scan(running)
 
-    assert found.verdicts[name] == "lost-lock"
-    finding = found.finding("lost-lock")
+    assert result.verdicts[name] == "lost-lock"
+    finding = result.finding("lost-lock")
     assert (finding["severity"], finding["lease"]) == ("warning", locked["lease"])
-    assert {"hold-expired", "renewed"} <= {each["kind"] for each in finding["evidence"]}
+    assert {"hold-expired", "renewed"} <= {evidence["kind"] for evidence in finding["evidence"]}

@@ -1,4 +1,4 @@
-"""Messages to people: one for each change, from processes that share a history."""
+"""`check --notify` sends one notification per change, even from processes sharing a history."""
 
 from __future__ import annotations
 
@@ -32,14 +32,14 @@ CLOSED_PORT = "127.0.0.1:1"
 
 @pytest.fixture
 def sink() -> Iterator[Sink]:
-    """Where the messages arrive."""
-    with http_sink() as found:
-        yield found
+    """An HTTP server that records notifications."""
+    with http_sink() as server:
+        yield server
 
 
 @pytest.fixture
 def checker(etcd: EtcdServer, prefix: bytes, tmp_path: Path) -> Checker:
-    """Checks a prefix of the shared server."""
+    """A checker for this test's prefix on the shared etcd."""
     return Checker(endpoint=etcd.endpoint, prefix=prefix, history=tmp_path / "history.sqlite3")
 
 
@@ -47,7 +47,7 @@ def checker(etcd: EtcdServer, prefix: bytes, tmp_path: Path) -> Checker:
 def checker_anywhere(
     checker: Checker, history_place: HistoryPlace, monkeypatch: pytest.MonkeyPatch
 ) -> Checker:
-    """The same, with the history in a file, then in PostgreSQL."""
+    """A checker whose history is in SQLite or in PostgreSQL, by parameter."""
     monkeypatch.setenv("PGPASSWORD", PASSWORD)
     return replace(checker, history=history_place)
 
@@ -67,7 +67,7 @@ def validated(document: Any) -> Any:
 
 
 def changes(sink: Sink) -> list[list[tuple[str, str]]]:
-    """Return the changes of each message that arrived, with their severities."""
+    """Return the changes and their severities for each notification received."""
     return [
         [(change["change"], change["severity"]) for change in validated(document)["changes"]]
         for document in sink.take()
@@ -75,18 +75,17 @@ def changes(sink: Sink) -> list[list[tuple[str, str]]]:
 
 
 @pytest.mark.slow
-def test_a_leak_rings_when_new_worse_and_gone(
+def test_finding_notifies_once_when_it_appears_escalates_and_resolves(
     etcd: EtcdServer, checker_anywhere: Checker, sink: Sink
 ) -> None:
-    """Once each, whichever process sees it, also if two see it at the same instant."""
     checker = checker_anywhere
     notify = ("--kind=lock", "--no-sessions", f"--notify=webhook+{sink.url}/hook")
     key, waiter = checker.prefix + KEY, checker.prefix + WAITER
     checker.here(*notify)
 
     write(etcd, lambda writer: writer.put(key))
-    together: list[subprocess.Popen[str]] = [checker.started(*notify) for _ in range(2)]
-    assert [finished(check).status for check in together] == [1, 1]
+    processes: list[subprocess.Popen[str]] = [checker.started(*notify) for _ in range(2)]
+    assert [finished(check).status for check in processes] == [1, 1]
     (posted,) = sink.posts
     assert posted[0] == "/hook"
     assert posted[1]["text"].startswith("WARNING 127.0.0.1:")
@@ -115,10 +114,10 @@ async def _delete(writer: Writer, *keys: bytes) -> None:
         await writer.delete(key)
 
 
-def test_alertmanager_gets_each_alert_until_it_ends(
+def test_alertmanager_alert_is_resent_until_resolved(
     etcd: EtcdServer, checker: Checker, sink: Sink
 ) -> None:
-    """With each check, since it ends what is not sent again; a worse one ends the earlier alert."""
+    """Alertmanager resolves alerts that are not resent. An escalation ends the earlier alert."""
     notify = ("--kind=lock", "--no-sessions", f"--notify=alertmanager+{sink.url}/am")
     key, waiter = checker.prefix + KEY, checker.prefix + WAITER
     checker.here(*notify)
@@ -141,34 +140,32 @@ def test_alertmanager_gets_each_alert_until_it_ends(
     assert gone[0]["endsAt"] < worse[1]["endsAt"]
 
 
-def test_an_unreachable_cluster_rings_on_request_only(
+def test_unreachable_cluster_notifies_once_and_only_with_notify_unknown(
     sink: Sink, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Once, by its name."""
     config = tmp_path / "lockdoctor.toml"
     config.write_text(f'[clusters.ams1]\nendpoints = ["{CLOSED_PORT}"]\n')
-    words = ["check", "/a", "--config", str(config), "--history", str(tmp_path / "history")]
-    words += [f"--notify=webhook+{sink.url}"]
+    args = ["check", "/a", "--config", str(config), "--history", str(tmp_path / "history")]
+    args += [f"--notify=webhook+{sink.url}"]
 
-    assert main([*words, "--cluster=ams1"]) == 3
+    assert main([*args, "--cluster=ams1"]) == 3
     assert sink.take() == []
-    assert main([*words, "--cluster=ams1", "--notify-unknown"]) == 3
-    assert main([*words, "--all-clusters", "--notify-unknown"]) == 3
+    assert main([*args, "--cluster=ams1", "--notify-unknown"]) == 3
+    assert main([*args, "--all-clusters", "--notify-unknown"]) == 3
     (document,) = sink.take()
     assert document["text"].startswith("UNKNOWN ams1: Cannot reach etcd")
     assert capsys.readouterr().err == ""
 
 
-def test_what_could_not_be_sent_is_sent_by_the_next_check(
+def test_failed_notification_is_unknown_and_resent_by_next_check(
     etcd: EtcdServer, checker: Checker, sink: Sink
 ) -> None:
-    """The check is UNKNOWN meanwhile, and names the host without any secret."""
     url = f"webhook+{sink.url}/SECRET".replace("http://", "http://user:SECRET@")
     write(etcd, lambda writer: writer.put(checker.prefix + KEY))
     checker.here()
     sink.statuses = [400]
     failed = checker.here("--kind=lock", "--no-sessions", f"--notify={url}")
-    sink.statuses = [503]  # tried again at once
+    sink.statuses = [503]  # retried immediately
     sent = checker.here("--kind=lock", "--no-sessions", f"--notify={url}")
 
     assert failed.status == 3

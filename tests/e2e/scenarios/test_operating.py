@@ -1,4 +1,4 @@
-"""The ready files at work: what cron and the unit run, on a lock that is leaked for real."""
+"""The shipped crontab, systemd unit and alert rules, run against a real leak."""
 
 from __future__ import annotations
 
@@ -21,24 +21,24 @@ from tests.support.paths import ROOT
 pytestmark = pytest.mark.etcd
 
 TTL_S = 2
-"""As short as etcd grants it."""
+"""The shortest TTL that etcd grants."""
 
 
 @dataclass(frozen=True)
 class Machine:
-    """What a machine that runs checks has: a configuration and a state folder."""
+    """A host that runs checks, with its config and state in one directory."""
 
-    folder: Path
+    directory: Path
 
     def run(self, command: str) -> subprocess.CompletedProcess[str]:
-        """Run a command of the ready files as their reader would, with the program of the tests."""
+        """Run a command from the shipped files, using the lockdoctor under test."""
         program = f"{shlex.quote(sys.executable)} -m lockdoctor"
         return subprocess.run(
             ["/bin/sh", "-c", command.replace(PROGRAM, program)],
             env=os.environ
             | {
-                "XDG_STATE_HOME": str(self.folder),
-                "LOCKDOCTOR_CONFIG": str(self.folder / "lockdoctor.toml"),
+                "XDG_STATE_HOME": str(self.directory),
+                "LOCKDOCTOR_CONFIG": str(self.directory / "lockdoctor.toml"),
             },
             cwd=ROOT,
             capture_output=True,
@@ -57,22 +57,21 @@ def machine(tmp_path: Path, etcd: EtcdServer, prefix: bytes) -> Machine:
     return Machine(tmp_path)
 
 
-def alerts(page: Path) -> list[str]:
-    """Name the alerts that fire on a page, of those that compare what stands on it."""
-    found = samples(page.read_text())
-    comparing = (rule for rule in rules() if "(" not in rule["expr"])
-    return [rule["alert"] for rule in comparing if fires(rule["expr"], found)]
+def alerts(textfile: Path) -> list[str]:
+    """Return the alerts that fire on a textfile, among the rules that are plain comparisons."""
+    metrics = samples(textfile.read_text())
+    comparisons = (rule for rule in rules() if "(" not in rule["expr"])
+    return [rule["alert"] for rule in comparisons if fires(rule["expr"], metrics)]
 
 
 @pytest.mark.slow
-def test_a_leak_is_mailed_and_alerted_and_its_end_is_too(
+def test_leak_triggers_cron_mail_and_alert_until_it_resolves(
     machine: Machine, etcd: EtcdServer, prefix: bytes
 ) -> None:
-    """Silence for the baseline, a mail and an alert with the proof, silence again afterwards."""
-    page = machine.folder / "lockdoctor.prom"
+    textfile = machine.directory / "lockdoctor.prom"
     drop_in = unit("lockdoctor-check.service.d/textfile.conf")["Service"]
-    folder = drop_in["ReadWritePaths"].removeprefix("-")
-    systemd = drop_in["ExecStart"].replace(folder, str(machine.folder))
+    directory = drop_in["ReadWritePaths"].removeprefix("-")
+    systemd = drop_in["ExecStart"].replace(directory, str(machine.directory))
     client = LockClient(etcd.address)
     try:
         Mutex(client.session(TTL_S), prefix + b"orders").queue_up()
@@ -86,35 +85,35 @@ def test_a_leak_is_mailed_and_alerted_and_its_end_is_too(
         mail = eventually(mailed, within_s=30)
         assert mail.startswith(f"LOCKDOCTOR CRITICAL - {prefix.decode()}orders leaked: held ")
         assert machine.run(systemd).returncode == 2
-        assert alerts(page) == ["EtcdLockFindingCritical"]
+        assert alerts(textfile) == ["EtcdLockFindingCritical"]
     finally:
         client.close()
 
     assert eventually(lambda: machine.run(cron_command()).returncode == 0, within_s=30)
     assert machine.run(systemd).returncode == 0
-    assert alerts(page) == []
+    assert alerts(textfile) == []
 
 
-def test_an_etcd_that_is_gone_is_unknown_and_alerted(machine: Machine) -> None:
-    """A mail that says so, and a page that does not claim that all is well."""
-    (machine.folder / "lockdoctor.toml").write_text(
+def test_unreachable_etcd_is_unknown_and_fires_an_alert(machine: Machine) -> None:
+    (machine.directory / "lockdoctor.toml").write_text(
         'connection.endpoints = ["127.0.0.1:1"]\n[[prefix]]\nprefix = "/a/"\n'
     )
-    page = machine.folder / "lockdoctor.prom"
-    done = machine.run(f"{cron_command()} --textfile {shlex.quote(str(page))}")
+    textfile = machine.directory / "lockdoctor.prom"
+    result = machine.run(f"{cron_command()} --textfile {shlex.quote(str(textfile))}")
 
-    assert done.returncode == 3
-    assert done.stdout.startswith("LOCKDOCTOR UNKNOWN - ")
-    assert alerts(page) == ["EtcdLockCheckUnknown"]
+    assert result.returncode == 3
+    assert result.stdout.startswith("LOCKDOCTOR UNKNOWN - ")
+    assert alerts(textfile) == ["EtcdLockCheckUnknown"]
 
 
-def test_a_typo_is_unknown_and_never_critical(machine: Machine) -> None:
-    """Status 3 and one line, whether in the crontab or in the file."""
+def test_typo_in_flag_or_config_is_unknown(machine: Machine) -> None:
     typo = machine.run(cron_command().replace("--quiet", "--quite"))
-    (machine.folder / "lockdoctor.toml").write_text('[[prefix]]\nprefix = "/a/"\nmax_hld = "5m"\n')
-    misspelt = machine.run(cron_command())
+    (machine.directory / "lockdoctor.toml").write_text(
+        '[[prefix]]\nprefix = "/a/"\nmax_hld = "5m"\n'
+    )
+    misspelled = machine.run(cron_command())
 
-    for done in (typo, misspelt):
-        assert done.returncode == 3
-        assert done.stdout.startswith("LOCKDOCTOR UNKNOWN - ")
-    assert "line 3" in misspelt.stdout
+    for result in (typo, misspelled):
+        assert result.returncode == 3
+        assert result.stdout.startswith("LOCKDOCTOR UNKNOWN - ")
+    assert "line 3" in misspelled.stdout

@@ -1,4 +1,4 @@
-"""Locks of etcdctl and python-etcd3, and keys that somebody typed."""
+"""Locks held by etcdctl and python-etcd3, and keys written by hand."""
 
 from __future__ import annotations
 
@@ -22,56 +22,59 @@ pytestmark = [pytest.mark.etcd, pytest.mark.slow, pytest.mark.timeout(300)]
 TTL_S = 3
 
 
-def test_etcdctl_lock_left_running(etcdctl: Path, etcd: EtcdServer, prefix: bytes) -> None:
-    """`etcdctl lock` in a forgotten terminal is a suspect until it is stopped."""
+def test_etcdctl_lock_is_suspected_leak_until_stopped(
+    etcdctl: Path, etcd: EtcdServer, prefix: bytes
+) -> None:
     name = prefix + b"deploy"
-    with etcdctl_lock(etcdctl, etcd.endpoint, name.decode(), ttl=TTL_S) as forgotten:
-        forgotten.wait_for("locked")
-        found = scan(etcd.endpoint, prefix)
+    with etcdctl_lock(etcdctl, etcd.endpoint, name.decode(), ttl=TTL_S) as abandoned:
+        abandoned.wait_for("locked")
+        result = scan(etcd.endpoint, prefix)
 
-        assert (found.status, found.verdicts) == (1, {name: "suspected-leak"})
-        assert found.lock(name)["recipe"] == "mutex"
+        assert (result.status, result.verdicts) == (1, {name: "suspected-leak"})
+        assert result.lock(name)["recipe"] == "mutex"
 
-        forgotten.stop()
+        abandoned.stop()
         after = scan(etcd.endpoint, prefix)
 
         assert (after.status, after.verdicts) == (0, {})
 
 
-def test_python_etcd3_lock(etcd: EtcdServer, prefix: bytes) -> None:
-    """A python-etcd3 lock is known by its value; it is renewed, and then released."""
+def test_python_etcd3_lock_is_suspected_leak_until_released(
+    etcd: EtcdServer, prefix: bytes
+) -> None:
     name = prefix.strip(b"/") + b"/report"
-    place = b"/locks/" + prefix.strip(b"/") + b"/"
+    locks_prefix = b"/locks/" + prefix.strip(b"/") + b"/"
     with python_lock(etcd.address, name.decode(), ttl=TTL_S) as holder:
         holder.wait_for("locked")
-        found = scan(etcd.endpoint, place)
+        result = scan(etcd.endpoint, locks_prefix)
 
-        assert (found.status, found.verdicts) == (1, {b"/locks/" + name: "suspected-leak"})
-        assert found.lock(b"/locks/" + name)["recipe"] == "python-etcd3"
+        assert (result.status, result.verdicts) == (1, {b"/locks/" + name: "suspected-leak"})
+        assert result.lock(b"/locks/" + name)["recipe"] == "python-etcd3"
 
         holder.stop()
         holder.wait_for("unlocked")
-        after = scan(etcd.endpoint, place)
+        after = scan(etcd.endpoint, locks_prefix)
 
         assert (after.status, after.verdicts) == (0, {})
 
 
-def test_python_etcd3_lock_whose_process_died(etcd: EtcdServer, prefix: bytes) -> None:
-    """A python-etcd3 lock that nobody renews any more is about to be freed."""
+def test_python_etcd3_lock_of_dead_process_is_expiring(etcd: EtcdServer, prefix: bytes) -> None:
     name = prefix.strip(b"/") + b"/report"
     with python_lock(etcd.address, name.decode(), ttl=10) as holder:
         holder.wait_for("locked")
         holder.kill()
-        found = scan(etcd.endpoint, b"/locks/" + prefix.strip(b"/"))
+        result = scan(etcd.endpoint, b"/locks/" + prefix.strip(b"/"))
 
-        assert (found.status, found.verdicts) == (0, {b"/locks/" + name: "expiring"})
+        assert (result.status, result.verdicts) == (0, {b"/locks/" + name: "expiring"})
 
 
-def test_python_etcd3_attempts_drop_their_leases(etcd: EtcdServer, prefix: bytes) -> None:
+def test_failed_python_etcd3_attempts_are_not_a_session_leak(
+    etcd: EtcdServer, prefix: bytes
+) -> None:
     """
-    Each attempt of python-etcd3 behind a holder leaves a lease that counts down: no leaked session.
+    Each failed attempt leaves a lease that is never renewed.
 
-    With a current tenacity such an attempt even ends in a TypeError; its lease is left as well.
+    With a current version of tenacity, the attempt also raises TypeError.
     """
     name = (prefix.strip(b"/") + b"/report").decode()
     ended = threading.Event()
@@ -89,38 +92,39 @@ def test_python_etcd3_attempts_drop_their_leases(etcd: EtcdServer, prefix: bytes
         attempts = threading.Thread(target=attempt)
         attempts.start()
         try:
-            found = scan(etcd.endpoint, b"/locks/" + prefix.strip(b"/"))
+            result = scan(etcd.endpoint, b"/locks/" + prefix.strip(b"/"))
         finally:
             ended.set()
             attempts.join()
 
-    assert found.findings == ["suspected-leak"]  # the holder, and no session leak
-    assert len(found.document["sessions"]) >= 3
-    assert {session["verdict"] for session in found.document["sessions"]} <= {
+    assert result.findings == ["suspected-leak"]  # the holder, and no session leak
+    assert len(result.document["sessions"]) >= 3
+    assert {session["verdict"] for session in result.document["sessions"]} <= {
         "expiring",
         "undetermined",
     }
 
 
 @pytest.mark.go
-def test_lock_without_a_lease(go: GoClient, etcdctl: Path, etcd: EtcdServer, prefix: bytes) -> None:
-    """A lock key without a lease blocks its queue for ever; deleted, it is gone from the report."""
+def test_lock_key_without_lease_is_eternal_lock_until_deleted(
+    go: GoClient, etcdctl: Path, etcd: EtcdServer, prefix: bytes
+) -> None:
     name = prefix + b"orders"
     key = name.decode() + "/694d81f4d5c1a00b"
     _etcdctl(etcdctl, etcd, "put", key, "")
     with go.start("wait", name, ttl=TTL_S) as waiter:
         waiter.wait_for("session")
-        found = eventually(
+        result = eventually(
             lambda: [
-                seen
-                for seen in [scan(etcd.endpoint, prefix, "--window=0")]
-                if seen.lock(name)["waiters"]
+                scanned
+                for scanned in [scan(etcd.endpoint, prefix, "--window=0")]
+                if scanned.lock(name)["waiters"]
             ],
             within_s=20,
         )[0]
 
-        assert (found.status, found.verdicts) == (1, {name: "eternal-lock"})
-        assert found.finding("eternal-lock")["severity"] == "critical"
+        assert (result.status, result.verdicts) == (1, {name: "eternal-lock"})
+        assert result.finding("eternal-lock")["severity"] == "critical"
 
         _etcdctl(etcdctl, etcd, "del", key)
         waiter.wait_for("locked")
@@ -129,6 +133,6 @@ def test_lock_without_a_lease(go: GoClient, etcdctl: Path, etcd: EtcdServer, pre
         assert "eternal-lock" not in after.findings
 
 
-def _etcdctl(etcdctl: Path, etcd: EtcdServer, *words: str) -> None:
-    command = [str(etcdctl), "--endpoints", etcd.endpoint, *words]
+def _etcdctl(etcdctl: Path, etcd: EtcdServer, *args: str) -> None:
+    command = [str(etcdctl), "--endpoints", etcd.endpoint, *args]
     subprocess.run(command, check=True, capture_output=True, timeout=30)

@@ -1,4 +1,4 @@
-"""An etcd that cannot end leases by itself: its token provider may not act as root."""
+"""An etcd that cannot expire leases, because its token provider cannot act as root."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ PREFIX = b"/my-lock/"
 @pytest.fixture
 def root(tmp_path: Path) -> Iterator[tuple[EtcdServer, list[str]]]:
     """
-    A server with users whose tokens are JWTs that it can only verify, and the flags of its root.
+    An etcd that can verify JWTs but not sign them, and the flags to connect as root.
 
-    Such a server of version 3.4 and 3.5 is refused by itself when it ends a lease with keys. Root
-    comes with a certificate, for which no token is needed. Source: etcd issue 14616.
+    With this setup, etcd 3.4 and 3.5 deny their own request to revoke an expired lease that has
+    keys (etcd-io/etcd#14616). Root authenticates with a certificate, which needs no token.
     """
     authority = Authority(tmp_path, "authority")
     server, pair = authority.sign("server"), authority.sign("root")
@@ -44,35 +44,36 @@ def root(tmp_path: Path) -> Iterator[tuple[EtcdServer, list[str]]]:
         yield etcd, [f"--cacert={authority.cert}", f"--cert={pair.cert}", f"--key={pair.key}"]
 
 
-def test_lock_that_etcd_does_not_end(root: tuple[EtcdServer, list[str]], etcdctl: Path) -> None:
-    """A crashed holder's lock stays for good: overdue, told with how late etcd is."""
+def test_lease_that_etcd_fails_to_expire_is_overdue(
+    root: tuple[EtcdServer, list[str]], etcdctl: Path
+) -> None:
     server, flags = root
 
-    def control(*words: str) -> str:
-        command = [str(etcdctl), "--endpoints", server.endpoint, *flags, *words]
+    def run_etcdctl(*args: str) -> str:
+        command = [str(etcdctl), "--endpoints", server.endpoint, *flags, *args]
         done = subprocess.run(command, check=True, capture_output=True, text=True, timeout=30)
         return done.stdout
 
-    for words in ("user add root:secret", "user grant-role root root", "auth enable"):
-        control(*words.split())
-    lease = control("lease", "grant", "2").split()[1]
-    control("put", f"--lease={lease}", f"/my-lock/orders/{lease.lstrip('0')}", "")
-    told = eventually(
+    for args in ("user add root:secret", "user grant-role root root", "auth enable"):
+        run_etcdctl(*args.split())
+    lease = run_etcdctl("lease", "grant", "2").split()[1]
+    run_etcdctl("put", f"--lease={lease}", f"/my-lock/orders/{lease.lstrip('0')}", "")
+    ttl_match = eventually(
         lambda: re.search(
-            r"already expired|remaining\(-[2-9]s\)", control("lease", "timetolive", lease)
+            r"already expired|remaining\(-[2-9]s\)", run_etcdctl("lease", "timetolive", lease)
         ),
         within_s=20,
     )
-    if told and told[0] == "already expired":
+    if ttl_match and ttl_match[0] == "already expired":
         pytest.skip("this etcd ends leases all the same")
-    found = scan(server.endpoint, PREFIX, *flags)
+    result = scan(server.endpoint, PREFIX, *flags)
 
-    assert (found.status, found.findings) == (1, ["overdue"])
-    finding = found.finding("overdue")
+    assert (result.status, result.findings) == (1, ["overdue"])
+    finding = result.finding("overdue")
     assert (finding["lease"], finding["confidence"]) == (lease, "proven")
     assert finding["evidence"][0]["for_s"] >= 5
 
-    control("lease", "revoke", lease)
+    run_etcdctl("lease", "revoke", lease)
     after = scan(server.endpoint, PREFIX, "--window=0", *flags)
 
     assert (after.status, after.verdicts) == (0, {})

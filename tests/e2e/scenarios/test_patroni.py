@@ -1,4 +1,4 @@
-"""Real Patroni and PostgreSQL: the leader moves, is cut off while paused, and etcd is restored."""
+"""Real Patroni and PostgreSQL: a switchover, a leader lost while paused, and an etcd restore."""
 
 from __future__ import annotations
 
@@ -30,12 +30,12 @@ LEADER = "/service/shop-db/leader"
 
 
 class Member:
-    """One Patroni with its PostgreSQL, which refuses to run as root."""
+    """A Patroni member and its PostgreSQL, which refuses to run as root."""
 
-    def __init__(self, name: str, folder: Path, etcd: str) -> None:
-        """Start it."""
+    def __init__(self, name: str, directory: Path, etcd: str) -> None:
+        """Start Patroni."""
         self.api, database = (f"127.0.0.1:{reserve_port()}" for _ in range(2))
-        self._file, self._data = folder / f"{name}.yml", folder / name
+        self._file, self._data = directory / f"{name}.yml", directory / name
         self._settings = {
             "scope": "shop-db",
             "name": name,
@@ -53,19 +53,19 @@ class Member:
                     "superuser": {"username": "ops"},
                     "replication": {"username": "copy"},
                 },
-                "parameters": {"unix_socket_directories": str(folder), "fsync": "off"},
+                "parameters": {"unix_socket_directories": str(directory), "fsync": "off"},
             },
         }
         self._file.write_text(json.dumps(self._settings))
         self.process = subprocess.Popen(
             [installed("patroni", "patroni python3-etcd postgresql"), self._file],
-            cwd=folder,
-            env={"PATH": os.defpath, "HOME": str(folder)},
-            user=folder.owner(),
+            cwd=directory,
+            env={"PATH": os.defpath, "HOME": str(directory)},
+            user=directory.owner(),
         )
 
-    def ask(self, path: str, method: str = "POST", **fields: object) -> bool:
-        """Return whether its API answers with success."""
+    def call_api(self, path: str, method: str = "POST", **fields: object) -> bool:
+        """Call the REST API and return whether it responds with 200."""
         with suppress(OSError), closing(http.client.HTTPConnection(self.api, timeout=60)) as api:
             api.request(method if fields else "GET", path, json.dumps(fields) if fields else None)
             return api.getresponse().status == 200
@@ -77,13 +77,13 @@ class Member:
         query = [Path(find_postgres(), "psql"), url, "-Atc", "select pg_is_in_recovery()"]
         return subprocess.check_output(query, text=True, timeout=60) == "f\n"
 
-    def never_lead(self) -> None:
+    def disable_failover(self) -> None:
         """Keep it a replica, whatever happens to the leader."""
         self._file.write_text(json.dumps({**self._settings, "tags": {"nofailover": True}}))
         self.process.send_signal(signal.SIGHUP)
 
     def close(self) -> None:
-        """End both programs at once."""
+        """Stop Patroni and PostgreSQL immediately."""
         self.process.kill()
         self.process.wait()
         with suppress(OSError):
@@ -91,25 +91,24 @@ class Member:
 
 
 @pytest.fixture
-def folder() -> Iterator[Path]:
-    """A folder of the user that runs PostgreSQL."""
+def directory() -> Iterator[Path]:
+    """A temporary directory owned by the user that runs PostgreSQL."""
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as name:
         if not os.getuid():
             shutil.chown(name, unprivileged())
         yield Path(name)
 
 
-def wait_until(is_so: Callable[[], object]) -> None:
+def wait_until(condition: Callable[[], object]) -> None:
     until = time.monotonic() + 90
-    while not is_so():
+    while not condition():
         assert time.monotonic() < until
         time.sleep(1)
 
 
-def test_a_night_of_patroni(
-    folder: Path, tmp_path: Path, etcd_binary: Path, capsys: pytest.CaptureFixture[str]
+def test_switchover_lost_leader_and_etcd_restore_are_reported(
+    directory: Path, tmp_path: Path, etcd_binary: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Each command names the leader, the one before, and that none is left."""
 
     def run(line: str) -> str:
         main([*line.split(), "--endpoints", etcd.endpoint])
@@ -119,33 +118,33 @@ def test_a_night_of_patroni(
     data.mkdir()
     with (
         EtcdServer(data, binary=etcd_binary) as etcd,
-        closing(Member("pg1", folder, etcd.address)) as pg1,
+        closing(Member("pg1", directory, etcd.address)) as pg1,
     ):
         shutil.copytree(data, backup)
-        wait_until(lambda: pg1.ask("/primary"))
-        with closing(Member("pg2", folder, etcd.address)) as pg2:
-            wait_until(lambda: pg2.ask("/replica"))
+        wait_until(lambda: pg1.call_api("/primary"))
+        with closing(Member("pg2", directory, etcd.address)) as pg2:
+            wait_until(lambda: pg2.call_api("/replica"))
             assert "Patroni shop-db leader pg1 2 members" in run("scan /")
 
-            move = partial(pg1.ask, "/switchover", leader="pg1", candidate="pg2")
-            wait_until(lambda: pg2.ask("/primary") or move())
+            move = partial(pg1.call_api, "/switchover", leader="pg1", candidate="pg2")
+            wait_until(lambda: pg2.call_api("/primary") or move())
             assert "pg2 (was pg1)" in run("scan / --window 0 --no-history")
             checked = run("check /service/")
             assert checked.startswith("LOCKDOCTOR OK")
             assert re.search(f"{LEADER}: pg1 lost the leadership .*; pg2 took over", checked)
 
-            pg1.never_lead()
-            assert pg1.ask("/config", "PATCH", pause=True)
+            pg1.disable_failover()
+            assert pg1.call_api("/config", "PATCH", pause=True)
             pg2.process.send_signal(signal.SIGSTOP)
             wait_until(lambda: run("check /service/").startswith("LOCKDOCTOR WARNING"))
-            page = run("scan / --window 0")
+            output = run("scan / --window 0")
             assert pg2.is_primary()
-            assert "Patroni is paused" in page
-            assert f"{LEADER} lost its leader pg2" in page
-            assert "1 member of Patroni shop-db (pg2) disappeared" in page
-            assert "Patroni shop-db no-leader 1 member, paused" in page
+            assert "Patroni is paused" in output
+            assert f"{LEADER} lost its leader pg2" in output
+            assert "1 member of Patroni shop-db (pg2) disappeared" in output
+            assert "Patroni shop-db no-leader 1 member, paused" in output
 
-            assert pg1.ask("/config", "PATCH", pause=None)
+            assert pg1.call_api("/config", "PATCH", pause=None)
             wait_until(lambda: "may still be running as a primary" in run("scan /service/"))
             assert pg2.is_primary()
 

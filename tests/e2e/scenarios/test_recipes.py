@@ -1,4 +1,4 @@
-"""What keys are, on a real etcd: stuck leader keys, recipes of one's own, and why."""
+"""Built-in and custom recipes, and `show --explain-kind`, against a real etcd."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ import etcd3  # isort: skip
 pytestmark = [pytest.mark.etcd, pytest.mark.timeout(120)]
 
 CONFIG = b'{"ttl": 30, "loop_wait": 10, "retry_timeout": 10}'
-OWN = """\
+CUSTOM_RECIPE = """\
 [[recipe]]
 name = "tasks"
 match = "{root:path}/tasks/{lock}/{worker}"
@@ -33,24 +33,23 @@ kind = "lock"
 
 @pytest.fixture
 def client(etcd: EtcdServer) -> Any:
-    """A client of another library."""
+    """A python-etcd3 client."""
     host, port = etcd.address.split(":")
     return etcd3.client(host=host, port=int(port), timeout=10)
 
 
-def explained(etcd: EtcdServer, key: bytes, *flags: str) -> dict[str, Any]:
-    words = ["show", key.decode(), "--explain-kind", "--format", "json", *flags]
-    done = run_here([*words, "--endpoints", etcd.endpoint])
-    assert done["status"] == 0, done["stderr"]
-    found: dict[str, Any] = json.loads(done["stdout"])
-    return found
+def explain_kind(etcd: EtcdServer, key: bytes, *flags: str) -> dict[str, Any]:
+    args = ["show", key.decode(), "--explain-kind", "--format", "json", *flags]
+    result = run_here([*args, "--endpoints", etcd.endpoint])
+    assert result["status"] == 0, result["stderr"]
+    document: dict[str, Any] = json.loads(result["stdout"])
+    return document
 
 
-def test_a_stuck_leader_is_found_and_the_data_beside_it_stay_data(
+def test_patroni_leader_without_lease_is_the_only_finding(
     etcd: EtcdServer, client: Any, prefix: bytes
 ) -> None:
-    """Patroni's leader was put without its lease: that alone is said, and nothing else offered."""
-    place = prefix + b"service/pg/"
+    scope = prefix + b"service/pg/"
     for name, value in (
         (b"leader", b"node-a"),
         (b"config", CONFIG),
@@ -58,24 +57,27 @@ def test_a_stuck_leader_is_found_and_the_data_beside_it_stay_data(
         (b"status", b'{"optime": 1}'),
         (b"sync", b'{"leader": "node-a"}'),
     ):
-        client.put(place + name, value)
-    found = scan(etcd.endpoint, prefix, "--window", "0")
-    finding = found.finding("eternal-lock")
+        client.put(scope + name, value)
+    result = scan(etcd.endpoint, prefix, "--window", "0")
+    finding = result.finding("eternal-lock")
 
     assert (finding["severity"], finding["confidence"]) == ("critical", "proven")
-    assert found.findings == ["eternal-lock"]
-    assert list(found.verdicts) == [place + b"leader"]
-    why = explained(etcd, place + b"leader")
-    assert (why["taken_by"], why["kind"], why["kind_basis"]) == ("patroni", "election", "layout")
-    assert explained(etcd, place + b"sync")["kind"] == "data"
+    assert result.findings == ["eternal-lock"]
+    assert list(result.verdicts) == [scope + b"leader"]
+    explanation = explain_kind(etcd, scope + b"leader")
+    assert (explanation["taken_by"], explanation["kind"], explanation["kind_basis"]) == (
+        "patroni",
+        "election",
+        "layout",
+    )
+    assert explain_kind(etcd, scope + b"sync")["kind"] == "data"
 
 
-def test_a_recipe_of_ones_own_makes_locks_of_keys(
+def test_custom_recipe_turns_unknown_keys_into_a_lock(
     etcd: EtcdServer, client: Any, prefix: bytes, tmp_path: Path
 ) -> None:
-    """With it, the oldest key holds and the other one waits; without it, both are unknown."""
     file = tmp_path / "lockdoctor.toml"
-    file.write_text(OWN)
+    file.write_text(CUSTOM_RECIPE)
     first, second = client.lease(60), client.lease(60)
     client.put(prefix + b"tasks/mail/b", b"x", lease=first)
     client.put(prefix + b"tasks/mail/a", b"x", lease=second)
@@ -86,17 +88,17 @@ def test_a_recipe_of_ones_own_makes_locks_of_keys(
     assert lock["holder"]["key"].endswith("/b")
     unknown = scan(etcd.endpoint, prefix, "--window", "0")
     assert {lock["kind"] for lock in unknown.document["locks"]} == {"unknown"}
-    why = explained(etcd, prefix + b"tasks/mail/a", "--config", str(file))
-    assert (why["taken_by"], why["kind_basis"]) == ("tasks", "own-recipe")
+    explanation = explain_kind(etcd, prefix + b"tasks/mail/a", "--config", str(file))
+    assert (explanation["taken_by"], explanation["kind_basis"]) == ("tasks", "own-recipe")
 
 
 @contextmanager
 def renewed(lease: Any, every_s: float = 0.5) -> Iterator[None]:
-    """Renew a lease without end, as a client does whose job hangs."""
-    over = threading.Event()
+    """Keep a lease alive in the background, like a client whose job hangs."""
+    stop = threading.Event()
 
     def renew() -> None:
-        while not over.wait(every_s):
+        while not stop.wait(every_s):
             lease.refresh()
 
     thread = threading.Thread(target=renew, daemon=True)
@@ -104,44 +106,43 @@ def renewed(lease: Any, every_s: float = 0.5) -> Iterator[None]:
     try:
         yield
     finally:
-        over.set()
+        stop.set()
         thread.join()
 
 
-def first(client: Any, folder: bytes, order: str) -> bytes | None:
-    """The key that its client takes for the holder: each reads the queue and looks for itself."""
-    queue = [(getattr(meta, order), meta.key) for _, meta in client.get_prefix(folder)]
+def first(client: Any, queue_prefix: bytes, order: str) -> bytes | None:
+    """Return the key that clients treat as the holder: the one with the lowest revision."""
+    queue = [(getattr(meta, order), meta.key) for _, meta in client.get_prefix(queue_prefix)]
     return min(queue)[1] if queue else None
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("order", "writes"), [("create_revision", "ba"), ("mod_revision", "aba")])
-def test_a_leak_of_ones_own_recipe_is_revoked(
+def test_revoking_a_custom_recipe_leak_hands_the_lock_to_the_waiter(
     etcd: EtcdServer, client: Any, prefix: bytes, tmp_path: Path, order: str, writes: str
 ) -> None:
-    """The plan has its holder and who is next; then the waiter has the lock."""
     file = tmp_path / "lockdoctor.toml"
-    file.write_text(OWN.replace("create-revision", order.replace("_", "-")))
-    operator, folder = Operator(tmp_path, etcd.endpoint), prefix + b"tasks/mail/"
+    file.write_text(CUSTOM_RECIPE.replace("create-revision", order.replace("_", "-")))
+    operator, queue_prefix = Operator(tmp_path, etcd.endpoint), prefix + b"tasks/mail/"
     leases = {"a": client.lease(2), "b": client.lease(2)}
     flags = ("--config", str(file), "--max-hold=1s")
-    where = (b"--prefix", prefix, *flags)
+    target_flags = (b"--prefix", prefix, *flags)
     with renewed(leases["a"]), renewed(leases["b"]):
         for worker in writes:
-            client.put(folder + worker.encode(), b"x", lease=leases[worker])
-        found = scan(etcd.endpoint, prefix, *flags)
-        assert found.lock(folder[:-1])["verdict"] == "leaked-lock"
-        quarantine = operator.revoke(*where, "--how=quarantine")
-        planned = operator.revoke(*where)
-        assert first(client, folder, order) == folder + b"b"
-        done = operator.revoke(*where, "--yes", "--verify=1s")
-        eventually(lambda: first(client, folder, order) == folder + b"a", within_s=10)
+            client.put(queue_prefix + worker.encode(), b"x", lease=leases[worker])
+        result = scan(etcd.endpoint, prefix, *flags)
+        assert result.lock(queue_prefix[:-1])["verdict"] == "leaked-lock"
+        quarantine = operator.revoke(*target_flags, "--how=quarantine")
+        planned = operator.revoke(*target_flags)
+        assert first(client, queue_prefix, order) == queue_prefix + b"b"
+        done = operator.revoke(*target_flags, "--yes", "--verify=1s")
+        eventually(lambda: first(client, queue_prefix, order) == queue_prefix + b"a", within_s=10)
 
     lost_place = ["loses-place"] if order == "mod_revision" else []
     assert quarantine.refused == lost_place
     (hold,) = planned.planned[0]["holds"]
-    assert (raw(hold, "key"), raw(hold, "next")) == (folder + b"b", folder + b"a")
+    assert (raw(hold, "key"), raw(hold, "next")) == (queue_prefix + b"b", queue_prefix + b"a")
     (target,) = done.targets
     assert (done.status, target["result"]) == (0, "done")
-    assert raw(target["queues"][0], "holder") == folder + b"a"
+    assert raw(target["queues"][0], "holder") == queue_prefix + b"a"
     assert target["queues"][0]["was_next"]

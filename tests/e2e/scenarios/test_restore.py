@@ -1,4 +1,4 @@
-"""`lockdoctor journal restore` on a real etcd, from the outside."""
+"""`lockdoctor journal restore` against a real etcd."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ VALUES = {b"config": b"\x00\xff\x1b[31m\n", b"empty": b"", b"large": bytes(1 << 
 
 @pytest.fixture(autouse=True)
 def journal(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FileJournal:
-    """An empty journal, which the environment names."""
+    """An empty journal, selected by LOCKDOCTOR_JOURNAL."""
     path = tmp_path / "journal.jsonl"
     monkeypatch.setenv("LOCKDOCTOR_JOURNAL", str(path))
     monkeypatch.chdir(tmp_path)
@@ -44,13 +44,13 @@ def journal(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FileJournal:
 
 @pytest.fixture
 def entry(etcd: EtcdServer, prefix: bytes, journal: FileJournal) -> Iterator[str]:
-    """A lease with three keys, revoked as a treatment does it; they are deleted in the end."""
-    run(_revoked(etcd, prefix, journal))
+    """The ID of a journal entry for a revoked lease with three keys. Teardown deletes the keys."""
+    run(_revoke_and_journal(etcd, prefix, journal))
     yield "e1"
-    run(_deleted(etcd, prefix))
+    run(_delete_keys(etcd, prefix))
 
 
-async def _revoked(etcd: EtcdServer, prefix: bytes, journal: FileJournal) -> None:
+async def _revoke_and_journal(etcd: EtcdServer, prefix: bytes, journal: FileJournal) -> None:
     async with connected(etcd.endpoint) as cluster, writing(etcd.address) as writer:
         lease_id = await writer.grant(60)
         for name, value in VALUES.items():
@@ -70,14 +70,14 @@ async def _revoked(etcd: EtcdServer, prefix: bytes, journal: FileJournal) -> Non
         journal.write(an_outcome("e1"))
 
 
-async def _deleted(etcd: EtcdServer, prefix: bytes) -> None:
+async def _delete_keys(etcd: EtcdServer, prefix: bytes) -> None:
     async with writing(etcd.address) as writer:
         for name in VALUES:
             await writer.delete(prefix + name)
 
 
-def found(etcd: EtcdServer, prefix: bytes) -> dict[bytes, LockKey]:
-    """The keys that exist, with their whole values, by their names below the prefix."""
+def existing_keys(etcd: EtcdServer, prefix: bytes) -> dict[bytes, LockKey]:
+    """Return the existing keys with their full values, by name relative to the prefix."""
 
     async def read() -> dict[bytes, LockKey]:
         async with connected(etcd.endpoint) as cluster:
@@ -97,81 +97,80 @@ def put(etcd: EtcdServer, key: bytes, value: bytes) -> None:
 
 
 def restore(etcd: EtcdServer, *argv: str | bytes) -> int:
-    words = map(os.fsdecode, argv)
-    return main(["journal", "restore", "--endpoints", etcd.endpoint, *words])
+    args = map(os.fsdecode, argv)
+    return main(["journal", "restore", "--endpoints", etcd.endpoint, *args])
 
 
-def test_without_a_word_it_only_plans(
+def test_restore_without_confirmation_only_prints_the_plan(
     etcd: EtcdServer,
     prefix: bytes,
     entry: str,
     journal: FileJournal,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """No terminal and no --yes, or --dry-run: the plan, and nothing is written anywhere."""
     for argv in ((), ("--yes", "--dry-run")):
         assert restore(etcd, entry, *argv) == 0
 
         text = capsys.readouterr().out
         assert text.count("restore (no lease)") == 3
         assert "Nothing was changed." in text
-    assert found(etcd, prefix) == {}
+    assert existing_keys(etcd, prefix) == {}
     assert len(journal.entries()) == 1
 
 
-def test_deleted_keys_come_back_with_their_values(
+def test_deleted_keys_are_restored_exactly_and_without_a_lease(
     etcd: EtcdServer,
     prefix: bytes,
     entry: str,
     journal: FileJournal,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """Byte for byte, a mebibyte of it too, without a lease; and the journal tells of it."""
     assert restore(etcd, entry, "--yes") == 0
 
-    back = found(etcd, prefix)
-    assert {name: key.value for name, key in back.items()} == VALUES
-    assert {key.lease_id for key in back.values()} == {NO_LEASE}
+    restored = existing_keys(etcd, prefix)
+    assert {name: key.value for name, key in restored.items()} == VALUES
+    assert {key.lease_id for key in restored.values()} == {NO_LEASE}
     assert "Restored 3 keys" in capsys.readouterr().out
-    _, own = journal.entries()
-    assert (own.intent.action, own.intent.of, own.result) == (Action.RESTORE, "e1", Result.DONE)
+    _, restore_entry = journal.entries()
+    assert (restore_entry.intent.action, restore_entry.intent.of, restore_entry.result) == (
+        Action.RESTORE,
+        "e1",
+        Result.DONE,
+    )
 
 
-def test_deleted_keys_come_back_on_a_new_lease(
+def test_ttl_flag_restores_keys_on_a_new_lease(
     etcd: EtcdServer, prefix: bytes, entry: str, journal: FileJournal
 ) -> None:
-    """One that was granted for them, with the TTL that was asked for."""
     assert restore(etcd, entry, "--yes", "--ttl", "90s", "--only", prefix + b"config") == 0
 
-    (key,) = found(etcd, prefix).values()
-    _, own = journal.entries()
-    assert (key.lease_id, own.intent.new_ttl_s) == (own.intent.new_lease_id, 90)
+    (key,) = existing_keys(etcd, prefix).values()
+    _, restore_entry = journal.entries()
+    assert (key.lease_id, restore_entry.intent.new_ttl_s) == (restore_entry.intent.new_lease_id, 90)
     assert key.has_lease
 
 
-def test_a_key_that_exists_is_never_overwritten(
+def test_existing_key_is_skipped_and_exits_1(
     etcd: EtcdServer, prefix: bytes, entry: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """It is named, keeps its value, and the exit status tells that not all came back."""
     put(etcd, prefix + b"config", b"new")
 
     assert restore(etcd, entry, "--yes") == 1
 
-    assert found(etcd, prefix)[b"config"].value == b"new"
-    assert set(found(etcd, prefix)) == set(VALUES)
+    assert existing_keys(etcd, prefix)[b"config"].value == b"new"
+    assert set(existing_keys(etcd, prefix)) == set(VALUES)
     assert re.search(r"/config .* skip: the key exists", capsys.readouterr().out)
     assert restore(etcd, entry, "--yes") == 1
     assert "Nothing to restore" in capsys.readouterr().out
 
 
-def test_a_value_that_was_cut_is_refused_by_name(
+def test_truncated_value_is_skipped_and_other_keys_are_restored(
     etcd: EtcdServer,
     prefix: bytes,
     entry: str,
     journal: FileJournal,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """Half a value is not put back; the others are."""
     (revoked,) = journal.entries()
     long = replace(revoked.intent.keys[0], value=bytes(MAX_VALUE_BYTES + 1), value_size=1 << 21)
     journal.write(
@@ -180,16 +179,15 @@ def test_a_value_that_was_cut_is_refused_by_name(
 
     assert restore(etcd, "e2", "--yes") == 1
 
-    assert set(found(etcd, prefix)) == {b"empty"}
+    assert set(existing_keys(etcd, prefix)) == {b"empty"}
     text = " ".join(capsys.readouterr().out.split())
     assert "config 2.1 MB skip: its value is truncated" in text
-    assert entry in {each.intent.entry_id for each in journal.entries()}
+    assert entry in {recorded.intent.entry_id for recorded in journal.entries()}
 
 
-def test_what_a_real_revocation_deleted_comes_back(
+def test_key_deleted_by_a_real_revoke_can_be_restored(
     etcd: EtcdServer, prefix: bytes, journal: FileJournal, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The journal that `revoke` writes is enough to put back the key that it took along."""
 
     async def locked() -> LeaseId:
         async with writing(etcd.address) as writer:
@@ -201,17 +199,17 @@ def test_what_a_real_revocation_deleted_comes_back(
     lease = hex_id(run(locked()))
     where = ("--endpoints", etcd.endpoint, "--prefix-hex", prefix.hex(), "--no-history")
     assert main(["revoke", lease, *where, "--window=0", "--even-if-healthy", "--yes"]) == 0
-    assert found(etcd, prefix) == {}
+    assert existing_keys(etcd, prefix) == {}
     (entry,) = journal.entries()
     assert entry.result is Result.DONE
 
     assert restore(etcd, entry.intent.entry_id, "--yes", "--only", prefix + b"config") == 0
 
-    assert {name: key.value for name, key in found(etcd, prefix).items()} == {
+    assert {name: key.value for name, key in existing_keys(etcd, prefix).items()} == {
         b"config": VALUES[b"config"]
     }
     assert capsys.readouterr().err == ""
-    run(_deleted(etcd, prefix))
+    run(_delete_keys(etcd, prefix))
 
 
 @pytest.mark.parametrize(
@@ -224,7 +222,7 @@ def test_what_a_real_revocation_deleted_comes_back(
     ],
 )
 @pytest.mark.usefixtures("entry")
-def test_what_cannot_be_restored_is_one_sentence(
+def test_invalid_restore_request_fails_with_an_error_message(
     etcd: EtcdServer,
     journal: FileJournal,
     argv: tuple[str, ...],
@@ -232,7 +230,6 @@ def test_what_cannot_be_restored_is_one_sentence(
     sentence: str,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """A key that the entry has not deleted, an entry that deleted none, another cluster's."""
     journal.write(an_intent("refused"))
     journal.write(an_outcome("refused", Result.REFUSED))
     journal.write(an_intent("other", cluster_id=0xBEEF))
@@ -244,10 +241,9 @@ def test_what_cannot_be_restored_is_one_sentence(
     assert sentence in err
 
 
-def test_a_journal_that_cannot_be_written_stops_it(
+def test_nothing_is_restored_if_the_journal_disk_is_full(
     etcd: EtcdServer, prefix: bytes, entry: str, journal: FileJournal, small_disk: Path
 ) -> None:
-    """Its disk is full: nothing is put back."""
     (revoked,) = journal.entries()
     copy = FileJournal(small_disk / "journal.jsonl")  # which has room for the value once
     value = bytes(SMALL_DISK_BYTES // 2)
@@ -255,41 +251,40 @@ def test_a_journal_that_cannot_be_written_stops_it(
     copy.write(replace(revoked.intent, keys=(large,)))
 
     assert restore(etcd, entry, "--yes", "--journal", str(copy.path)) == 3
-    assert found(etcd, prefix) == {}
+    assert existing_keys(etcd, prefix) == {}
 
 
-def on_a_terminal(etcd: EtcdServer, entry: str, answer: bytes) -> tuple[int, str, str]:
-    """Run it as a person does who types an answer: status, standard output, what was asked."""
-    ours, theirs = pty.openpty()
-    words = ("journal", "restore", entry, "--endpoints", etcd.endpoint)
+def restore_on_terminal(etcd: EtcdServer, entry: str, answer: bytes) -> tuple[int, str, str]:
+    """Run restore on a terminal and type an answer. Return the status, stdout and the prompt."""
+    controller, terminal = pty.openpty()
+    args = ("journal", "restore", entry, "--endpoints", etcd.endpoint)
     with subprocess.Popen(
-        [sys.executable, "-m", "lockdoctor", *words],
-        stdin=theirs,
+        [sys.executable, "-m", "lockdoctor", *args],
+        stdin=terminal,
         stdout=subprocess.PIPE,
-        stderr=theirs,
+        stderr=terminal,
         env=os.environ | {"PYTHONPATH": str(ROOT)},
     ) as process:
-        os.close(theirs)
-        asked = b""
-        while not asked.endswith(b" keys: "):
-            asked += os.read(ours, 1000)
-        os.write(ours, answer)
+        os.close(terminal)
+        prompt = b""
+        while not prompt.endswith(b" keys: "):
+            prompt += os.read(controller, 1000)
+        os.write(controller, answer)
         out, _ = process.communicate(timeout=60)
-    os.close(ours)
-    return process.returncode, out.decode(), asked.decode()
+    os.close(controller)
+    return process.returncode, out.decode(), prompt.decode()
 
 
-def test_on_a_terminal_the_typed_number_does_it(
+def test_terminal_prompt_requires_the_key_count_and_rejects_y(
     etcd: EtcdServer, prefix: bytes, entry: str
 ) -> None:
-    """A plain y is not enough."""
-    status, _, asked = on_a_terminal(etcd, entry, b"y\n")
+    status, _, prompt = restore_on_terminal(etcd, entry, b"y\n")
 
-    assert (status, found(etcd, prefix)) == (0, {})
-    assert asked.endswith("Type 3 to restore 3 keys: ")
+    assert (status, existing_keys(etcd, prefix)) == (0, {})
+    assert prompt.endswith("Type 3 to restore 3 keys: ")
 
-    status, out, _ = on_a_terminal(etcd, entry, b"3\n")
+    status, out, _ = restore_on_terminal(etcd, entry, b"3\n")
 
     assert status == 0
     assert "Restored 3 keys" in out
-    assert set(found(etcd, prefix)) == set(VALUES)
+    assert set(existing_keys(etcd, prefix)) == set(VALUES)

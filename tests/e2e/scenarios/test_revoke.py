@@ -1,4 +1,4 @@
-"""Real Go clients, and the one command that writes: what is freed, what is left alone."""
+"""`lockdoctor revoke` against real Go lock clients."""
 
 from __future__ import annotations
 
@@ -23,16 +23,16 @@ LIMIT = "--max-hold=1s"
 
 @pytest.fixture
 def operator(etcd: EtcdServer, tmp_path: Path) -> Operator:
-    """Somebody at the server of the tests."""
+    """An operator who runs commands against the shared etcd."""
     return Operator(tmp_path, etcd.endpoint)
 
 
-def below(prefix: bytes) -> tuple[bytes | str, ...]:
+def prefix_flags(prefix: bytes) -> tuple[bytes | str, ...]:
     return (b"--prefix", prefix, LIMIT)
 
 
 def keys(server: EtcdServer, prefix: bytes) -> dict[bytes, int]:
-    """The keys that are there now, with their leases."""
+    """Return the lease ID of each key under the prefix."""
 
     async def read() -> dict[bytes, int]:
         async with connected(server.endpoint) as cluster:
@@ -42,7 +42,7 @@ def keys(server: EtcdServer, prefix: bytes) -> dict[bytes, int]:
 
 
 def put(server: EtcdServer, key: bytes, lease: str) -> None:
-    """Write a key onto somebody's lease."""
+    """Write a key attached to an existing lease."""
 
     async def write() -> None:
         async with writing(server.address) as writer:
@@ -62,14 +62,9 @@ def delete(server: EtcdServer, key: bytes) -> None:
 
 
 @pytest.mark.go
-def test_a_leaked_holder_is_revoked(
+def test_revoking_leaked_holder_hands_the_lock_to_the_first_waiter(
     go: GoClient, etcd: EtcdServer, prefix: bytes, operator: Operator
 ) -> None:
-    """
-    The first waiter gets the lock, and the leaked session ends: its client renews no more.
-
-    First the plan alone, which changes nothing, then the action; the journal has both.
-    """
     name = prefix + b"orders"
     with go.start("leak", name, ttl=TTL_S) as leak:
         (locked,) = leak.wait_for("locked")
@@ -78,18 +73,18 @@ def test_a_leaked_holder_is_revoked(
             eventually(lambda: len(keys(etcd, name)) == 2, within_s=10)
             with go.start("wait", name, ttl=TTL_S) as second:
                 second.wait_for("session")
-                planned = operator.revoke(*below(prefix))
+                planned = operator.revoke(*prefix_flags(prefix))
                 assert (planned.status, planned.document["treatment"]) == (0, None)
                 assert len(keys(etcd, name)) == 3
                 assert operator.lines == []
 
-                done = operator.revoke(*below(prefix), "--yes")
-                (got,) = first.wait_for("locked")
+                done = operator.revoke(*prefix_flags(prefix), "--yes")
+                (acquired,) = first.wait_for("locked")
                 leak.wait_for("ended")
 
     (target,) = done.targets
     assert (done.status, target["result"], target["lease"]) == (0, "done", locked["lease"])
-    assert raw(target["queues"][0], "holder") == got["key"].encode()
+    assert raw(target["queues"][0], "holder") == acquired["key"].encode()
     assert target["queues"][0]["was_next"]
     assert 0 < target["took_s"] < 30
     assert not any(event["event"] == "locked" for event in second.events)
@@ -101,25 +96,23 @@ def test_a_leaked_holder_is_revoked(
 
 @pytest.mark.slow
 @pytest.mark.go
-def test_a_released_session_lives_on(
+def test_release_deletes_the_key_and_keeps_the_session_alive(
     go: GoClient, etcd: EtcdServer, prefix: bytes, operator: Operator
 ) -> None:
-    """Only its hold is gone; its client is told nothing."""
     with go.start("leak", prefix + b"orders", ttl=TTL_S) as leak:
         (locked,) = leak.wait_for("locked")
-        assert operator.revoke(*below(prefix), "--yes", "--how=release").status == 0
+        assert operator.revoke(*prefix_flags(prefix), "--yes", "--how=release").status == 0
 
         assert keys(etcd, prefix) == {}
-        assert alive(etcd, locked["lease"])
+        assert lease_exists(etcd, locked["lease"])
         assert not any(event["event"] == "ended" for event in leak.events)
 
 
 @pytest.mark.slow
 @pytest.mark.go
-def test_a_quarantine_is_undone_or_runs_out(
+def test_quarantine_blocks_waiters_until_it_expires_and_can_be_undone(
     go: GoClient, etcd: EtcdServer, prefix: bytes, operator: Operator
 ) -> None:
-    """The waiter waits on while the hold is in quarantine, and gets the lock when that is over."""
     name = prefix + b"orders"
     with go.start("leak", name, ttl=TTL_S) as leak:
         (locked,) = leak.wait_for("locked")
@@ -127,72 +120,73 @@ def test_a_quarantine_is_undone_or_runs_out(
             waiter.wait_for("session")
             eventually(lambda: len(keys(etcd, name)) == 2, within_s=10)
             held = locked["key"].encode()
-            away = operator.revoke(
-                *below(prefix), "--yes", "--how=quarantine", "--quarantine-for=60s"
+            quarantined = operator.revoke(
+                *prefix_flags(prefix), "--yes", "--how=quarantine", "--quarantine-for=60s"
             )
             assert keys(etcd, name)[held] != int(locked["lease"], 16)
-            back = operator.revoke("--undo", away.targets[0]["entry"])
-            assert (back.status, back.document["result"]) == (0, "done")
+            undone = operator.revoke("--undo", quarantined.targets[0]["entry"])
+            assert (undone.status, undone.document["result"]) == (0, "done")
             assert keys(etcd, name)[held] == int(locked["lease"], 16)
             assert not any(event["event"] == "locked" for event in waiter.events)
 
-            operator.revoke(*below(prefix), "--yes", "--how=quarantine", "--quarantine-for=2s")
+            operator.revoke(
+                *prefix_flags(prefix), "--yes", "--how=quarantine", "--quarantine-for=2s"
+            )
             waiter.wait_for("locked")
-            assert alive(etcd, locked["lease"])
+            assert lease_exists(etcd, locked["lease"])
 
 
 @pytest.mark.go
-def test_a_lease_with_keys_elsewhere_is_refused(
+def test_lease_with_outside_keys_needs_include_outside_keys(
     go: GoClient, etcd: EtcdServer, prefix: bytes, operator: Operator
 ) -> None:
-    """Until its own flag allows it; --yes alone does not."""
     outside = b"/elsewhere" + prefix
     with go.start("leak", prefix + b"orders", ttl=TTL_S) as leak:
         (locked,) = leak.wait_for("locked")
         put(etcd, outside, locked["lease"])
-        refused = operator.revoke(*below(prefix), "--yes")
+        refused = operator.revoke(*prefix_flags(prefix), "--yes")
         assert (refused.status, refused.refused) == (1, ["outside-keys"])
         assert outside in keys(etcd, outside)
         assert operator.lines == []
 
-        done = operator.revoke(*below(prefix), "--yes", "--include-outside-keys")
+        done = operator.revoke(*prefix_flags(prefix), "--yes", "--include-outside-keys")
         assert (done.status, done.targets[0]["result"]) == (0, "done")
         assert keys(etcd, outside) == {}
 
 
 @pytest.mark.go
-def test_a_saved_plan_is_not_carried_out_on_somebody_else(
+def test_saved_plan_is_refused_after_the_holder_changes(
     go: GoClient, etcd: EtcdServer, prefix: bytes, operator: Operator, tmp_path: Path
 ) -> None:
-    """The lock was released and taken by another: refused, and it is said what has changed."""
     name, plan = prefix + b"orders", str(tmp_path / "plan.json")
     with go.start("leak", name, ttl=TTL_S) as leak:
         (locked,) = leak.wait_for("locked")
-        assert operator.revoke(*below(prefix), "--plan", plan).status == 0
+        assert operator.revoke(*prefix_flags(prefix), "--plan", plan).status == 0
         assert (tmp_path / "plan.json").stat().st_mode & 0o777 == 0o600
         with go.start("wait", name, ttl=TTL_S) as other:
             other.wait_for("session")
             eventually(lambda: len(keys(etcd, name)) == 2, within_s=10)
             delete(etcd, locked["key"].encode())
-            (got,) = other.wait_for("locked")
+            (acquired,) = other.wait_for("locked")
             refused = operator.revoke("--from-plan", plan, "--yes")
             now = keys(etcd, name)
 
     (target,) = refused.targets
     assert (refused.status, target["result"]) == (1, "refused")
-    assert {each["kind"] for each in target["changed"]} == {"key-gone", "holder-changed"}
-    assert list(now) == [got["key"].encode()]
+    assert {item["kind"] for item in target["changed"]} == {"key-gone", "holder-changed"}
+    assert list(now) == [acquired["key"].encode()]
     assert operator.lines == []
 
 
 @pytest.mark.slow
 @pytest.mark.go
-def test_a_leak_that_comes_back_is_told(go: GoClient, prefix: bytes, operator: Operator) -> None:
-    """The process still runs and takes its lock anew, on another lease, and renews that."""
+def test_verify_reports_a_relapse_on_a_new_lease(
+    go: GoClient, prefix: bytes, operator: Operator
+) -> None:
     name = prefix + b"orders"
     with go.start("relapse", name, ttl=TTL_S) as leak:
         leak.wait_for("locked")
-        done = operator.revoke(*below(prefix), "--yes", "--verify=6s")
+        done = operator.revoke(*prefix_flags(prefix), "--yes", "--verify=6s")
         leak.wait_for("locked", 2)
 
     assert done.status == 1
@@ -203,7 +197,7 @@ def test_a_leak_that_comes_back_is_told(go: GoClient, prefix: bytes, operator: O
 
 @pytest.mark.slow
 @pytest.mark.go
-def test_the_result_is_printed_before_a_verification_that_finds_the_lock_still_blocking(
+def test_result_is_printed_before_verify_reports_still_blocking(
     go: GoClient, etcd: EtcdServer, prefix: bytes, operator: Operator
 ) -> None:
     name = prefix + b"orders"
@@ -223,9 +217,7 @@ def test_the_result_is_printed_before_a_verification_that_finds_the_lock_still_b
 
 @pytest.mark.slow
 @pytest.mark.go
-def test_the_plan_names_the_process_of_the_holder(
-    go: GoClient, prefix: bytes, operator: Operator
-) -> None:
+def test_plan_names_the_holder_process(go: GoClient, prefix: bytes, operator: Operator) -> None:
     with go.start("leak", prefix + b"orders", ttl=TTL_S) as leak:
         leak.wait_for("locked")
         plan = operator.here(prefix + b"orders", "--dry-run", f"--pid={leak._process.pid}")
@@ -237,8 +229,9 @@ def test_the_plan_names_the_process_of_the_holder(
 
 @pytest.mark.slow
 @pytest.mark.go
-def test_many_sessions_at_a_pace(lockclient: Path, etcd_binary: Path, tmp_path: Path) -> None:
-    """A thousand leases without keys are ended one by one; one that has a key by then is not."""
+def test_thousand_sessions_are_revoked_except_one_that_gained_a_key(
+    lockclient: Path, etcd_binary: Path, tmp_path: Path
+) -> None:
     with EtcdServer(tmp_path / "etcd", binary=etcd_binary) as server:
         operator = Operator(tmp_path, server.endpoint)
         plan = str(tmp_path / "plan.json")
@@ -247,31 +240,30 @@ def test_many_sessions_at_a_pace(lockclient: Path, etcd_binary: Path, tmp_path: 
             planned = operator.revoke(
                 "--sessions", "--even-if-healthy", "--max=2000", "--plan", plan
             )
-            at_work = planned.planned[500]["lease"]
-            put(server, b"/late", at_work)
+            lease_in_use = planned.planned[500]["lease"]
+            put(server, b"/late", lease_in_use)
             done = operator.revoke("--from-plan", plan, "--yes", "--pause=1ms")
 
         results = [target["result"] for target in done.targets]
         assert (results.count("done"), results.count("refused")) == (999, 1)
-        assert keys(server, b"/late") == {b"/late": int(at_work, 16)}
+        assert keys(server, b"/late") == {b"/late": int(lease_in_use, 16)}
         assert len(operator.lines) == 2 * 999
 
 
-def alive(server: EtcdServer, lease: str) -> bool:
-    """Whether a lease exists."""
+def lease_exists(server: EtcdServer, lease: str) -> bool:
+    """Return whether a lease exists."""
 
-    async def look() -> bool:
+    async def read() -> bool:
         async with connected(server.endpoint) as cluster:
             return int(lease, 16) in (await cluster.leases()).lease_ids
 
-    return run(look())
+    return run(read())
 
 
 @pytest.mark.go
-def test_a_lock_is_revoked_by_its_name_alone(
+def test_revoke_by_lock_name_leaves_other_leaks_alone(
     go: GoClient, etcd: EtcdServer, prefix: bytes, operator: Operator
 ) -> None:
-    """Without a prefix: only its queue is examined; another leaked lock stays."""
     name, other = prefix + b"orders", prefix + b"mail"
     with go.start("leak", name, ttl=TTL_S) as leak, go.start("leak", other, ttl=TTL_S) as stays:
         (locked,) = leak.wait_for("locked")
@@ -279,15 +271,15 @@ def test_a_lock_is_revoked_by_its_name_alone(
         done = operator.revoke(name, LIMIT, "--yes")
         now = keys(etcd, prefix)
 
-    assert [each["lease"] for each in done.planned] == [locked["lease"]]
+    assert [item["lease"] for item in done.planned] == [locked["lease"]]
     assert (done.status, done.targets[0]["result"]) == (0, "done")
     assert list(now) == [kept["key"].encode()]
 
 
-def test_a_lease_whose_last_digits_are_missing(
+def test_truncated_lease_id_is_an_error_but_revoked_lease_is_not(
     etcd: EtcdServer, prefix: bytes, operator: Operator
 ) -> None:
-    """Its lock still blocks, so it is not called gone; one that has ended is nothing to do."""
+    """A truncated ID must not be reported as already gone, because its lock still blocks."""
 
     async def lock() -> LeaseId:
         async with writing(etcd.address) as writer:
@@ -300,11 +292,11 @@ def test_a_lease_whose_last_digits_are_missing(
             await writer.revoke(lease)
 
     lease = run(lock())
-    for where in ((), below(prefix)):
-        words = ("--window=0", "--yes", "--verdict=suspected-leak", *where)
-        cut = operator.here(*words, hex_id(lease)[:-2])
-        assert (cut.status, cut.stdout) == (3, "")
-        assert "Did you mean lease " in cut.stderr
+    for where in ((), prefix_flags(prefix)):
+        args = ("--window=0", "--yes", "--verdict=suspected-leak", *where)
+        truncated = operator.here(*args, hex_id(lease)[:-2])
+        assert (truncated.status, truncated.stdout) == (3, "")
+        assert "Did you mean lease " in truncated.stderr
     run(end(lease))
 
     ended = operator.revoke("--window=0", hex_id(lease))

@@ -1,4 +1,4 @@
-"""The question at a terminal, and Ctrl-C in the middle of a treatment."""
+"""The confirmation prompt of `lockdoctor revoke`, and Ctrl-C during a remediation."""
 
 from __future__ import annotations
 
@@ -25,8 +25,8 @@ pytestmark = [pytest.mark.etcd, pytest.mark.timeout(120)]
 WITHIN_S = 40.0
 
 
-def take(server: EtcdServer, prefix: bytes, number: int) -> None:
-    """Hold some locks, each with a session of its own."""
+def acquire_locks(server: EtcdServer, prefix: bytes, number: int) -> None:
+    """Acquire some locks, each with its own lease."""
 
     async def write() -> None:
         async with writing(server.address) as writer:
@@ -47,66 +47,64 @@ def held(server: EtcdServer, prefix: bytes) -> int:
     return run(read())
 
 
-def answered(
+def revoke_on_terminal(
     server: EtcdServer,
     prefix: bytes,
     answer: bytes,
     state: Path,
     *,
-    early: bytes = b"",
-    words: tuple | None = None,
+    typed_ahead: bytes = b"",
+    args: tuple | None = None,
 ) -> tuple[int, str]:
     """Run on a terminal, answer each question with one line, and return status and screen."""
-    if words is None:
-        words = (b"--prefix", prefix, "--whole-prefix", "--window=0")
-    ours, theirs = pty.openpty()
+    if args is None:
+        args = (b"--prefix", prefix, "--whole-prefix", "--window=0")
+    controller, terminal = pty.openpty()
     running = subprocess.Popen(
-        [*PROGRAM, "revoke", "--endpoints", server.endpoint, *words],
-        stdin=theirs,
-        stdout=theirs,
-        stderr=theirs,
+        [*PROGRAM, "revoke", "--endpoints", server.endpoint, *args],
+        stdin=terminal,
+        stdout=terminal,
+        stderr=terminal,
         env=os.environ | {"XDG_STATE_HOME": str(state), "COLUMNS": "80", "TERM": "xterm"},
         start_new_session=True,
     )
-    os.close(theirs)
-    os.write(ours, early)
+    os.close(terminal)
+    os.write(controller, typed_ahead)
     screen, asked, deadline = b"", 0, time.monotonic() + WITHIN_S
     try:
         while time.monotonic() < deadline:
-            if select.select([ours], [], [], 0.1)[0]:
+            if select.select([controller], [], [], 0.1)[0]:
                 try:
-                    read = os.read(ours, 65536)
-                except OSError:  # how Linux says that nobody is at the other end any more
+                    read = os.read(controller, 65536)
+                except OSError:  # on Linux, a read fails once the other end of the pty is closed
                     break
                 if not read:
                     break
                 screen += read
             if screen.count(b" to confirm: ") > asked:
-                os.write(ours, answer.splitlines(keepends=True)[asked])
+                os.write(controller, answer.splitlines(keepends=True)[asked])
                 asked += 1
         return running.wait(WITHIN_S), screen.decode()
     finally:
         running.kill()
         running.wait()
-        os.close(ours)
+        os.close(controller)
 
 
-def test_a_bare_yes_changes_nothing(etcd: EtcdServer, prefix: bytes, tmp_path: Path) -> None:
-    """The question names the locks and what to type; anything else cancels."""
-    take(etcd, prefix, 2)
-    status, screen = answered(etcd, prefix, b"y\n", tmp_path)
+def test_answering_y_changes_nothing(etcd: EtcdServer, prefix: bytes, tmp_path: Path) -> None:
+    acquire_locks(etcd, prefix, 2)
+    status, screen = revoke_on_terminal(etcd, prefix, b"y\n", tmp_path)
 
     assert (status, held(etcd, prefix)) == (0, 2)
     assert "Skipped: expected 2, not y.\r\nNothing was changed." in screen
     assert not (tmp_path / "lockdoctor" / "journal.jsonl").exists()
 
 
-def test_the_right_answer_carries_the_plan_out(
+def test_typing_the_target_count_executes_the_plan(
     etcd: EtcdServer, prefix: bytes, tmp_path: Path
 ) -> None:
-    """Two targets: whoever has read the plan types 2."""
-    take(etcd, prefix, 2)
-    status, screen = answered(etcd, prefix, b"2\n", tmp_path)
+    acquire_locks(etcd, prefix, 2)
+    status, screen = revoke_on_terminal(etcd, prefix, b"2\n", tmp_path)
 
     assert (status, held(etcd, prefix)) == (0, 0)
     plain = re.sub(r"\x1b\[[0-9;?]*[a-zA-Z]", "", screen)
@@ -115,7 +113,7 @@ def test_the_right_answer_carries_the_plan_out(
 
 
 @pytest.mark.go
-def test_a_bare_revoke_offers_the_suspects_of_the_last_scan_one_by_one(
+def test_revoke_without_arguments_offers_each_suspect_of_the_last_scan(
     go: GoClient, etcd: EtcdServer, prefix: bytes, tmp_path: Path
 ) -> None:
     operator = Operator(tmp_path, etcd.endpoint)
@@ -130,7 +128,9 @@ def test_a_bare_revoke_offers_the_suspects_of_the_last_scan_one_by_one(
 
             assert operator.here("--yes").status == 2  # a script never follows the history
             dry_run = operator.here("--dry-run")
-            status, screen = answered(etcd, prefix, b"\n" + second + b"\n", tmp_path, words=())
+            status, screen = revoke_on_terminal(
+                etcd, prefix, b"\n" + second + b"\n", tmp_path, args=()
+            )
             other.wait_for("ended")
 
             assert (status, held(etcd, first), held(etcd, second)) == (0, 1, 0)
@@ -139,22 +139,22 @@ def test_a_bare_revoke_offers_the_suspects_of_the_last_scan_one_by_one(
 
 
 @pytest.mark.slow
-def test_what_was_typed_before_the_question_is_no_answer(
+def test_input_typed_before_the_prompt_is_discarded(
     etcd: EtcdServer, prefix: bytes, tmp_path: Path
 ) -> None:
-    """Enter, or a number, while the scan still ran."""
-    take(etcd, prefix, 2)
-    status, screen = answered(etcd, prefix, b"n\n", tmp_path, early=b"2\n")
+    acquire_locks(etcd, prefix, 2)
+    status, screen = revoke_on_terminal(etcd, prefix, b"n\n", tmp_path, typed_ahead=b"2\n")
 
     assert (status, held(etcd, prefix)) == (0, 2)
     assert "Skipped: expected 2, not n." in screen
 
 
 @pytest.mark.slow
-def test_no_answer_changes_nothing(etcd: EtcdServer, prefix: bytes, tmp_path: Path) -> None:
-    """Ctrl-D ends the input: nobody has agreed to anything."""
-    take(etcd, prefix, 1)
-    status, screen = answered(etcd, prefix, b"\x04", tmp_path)
+def test_ctrl_d_at_the_prompt_changes_nothing(
+    etcd: EtcdServer, prefix: bytes, tmp_path: Path
+) -> None:
+    acquire_locks(etcd, prefix, 1)
+    status, screen = revoke_on_terminal(etcd, prefix, b"\x04", tmp_path)
 
     assert (status, held(etcd, prefix)) == (0, 1)
     assert "Traceback" not in screen
@@ -162,27 +162,27 @@ def test_no_answer_changes_nothing(etcd: EtcdServer, prefix: bytes, tmp_path: Pa
 
 @pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_ctrl_c_before_there_is_a_plan(
+def test_signal_while_planning_reports_etcd_unchanged(
     etcd: EtcdServer, prefix: bytes, tmp_path: Path, number: signal.Signals
 ) -> None:
-    """Whoever ends it while it still looks is told that nothing was written."""
-    take(etcd, prefix, 1)
+    acquire_locks(etcd, prefix, 1)
     before = watchers(etcd)
     operator = Operator(tmp_path, etcd.endpoint)
     running = operator.start("--prefix", prefix, "--whole-prefix", "--window=1h", "--yes")
     eventually(lambda: watchers(etcd) > before, within_s=WITHIN_S)
     running.send_signal(number)
-    found = finish(running)
+    result = finish(running)
 
-    assert (found.status, found.stdout) == (130, "")
-    assert found.stderr == "lockdoctor: Interrupted while planning. etcd was not changed.\n"
+    assert (result.status, result.stdout) == (130, "")
+    assert result.stderr == "lockdoctor: Interrupted while planning. etcd was not changed.\n"
     assert (held(etcd, prefix), operator.lines) == (1, [])
 
 
 @pytest.mark.slow
-def test_ctrl_c_finishes_the_current_one(etcd: EtcdServer, prefix: bytes, tmp_path: Path) -> None:
-    """The report tells what was done and how much was left; the journal agrees."""
-    take(etcd, prefix, 3)
+def test_ctrl_c_after_first_target_leaves_the_rest_untouched(
+    etcd: EtcdServer, prefix: bytes, tmp_path: Path
+) -> None:
+    acquire_locks(etcd, prefix, 3)
     operator = Operator(tmp_path, etcd.endpoint)
     running = operator.start(
         "--format=json", "--prefix", prefix, "--whole-prefix", "--window=0", "--yes", "--pause=1m"
@@ -190,11 +190,11 @@ def test_ctrl_c_finishes_the_current_one(etcd: EtcdServer, prefix: bytes, tmp_pa
     assert running.stderr is not None
     assert "1 of 3" in running.stderr.readline()
     running.send_signal(signal.SIGINT)
-    found = finish(running)
+    result = finish(running)
 
-    assert found.status == 130
-    assert [target["result"] for target in found.targets] == ["done"]
-    assert found.document["treatment"]["stopped"] == "Ctrl-C"
-    assert found.document["treatment"]["untouched"] == 2
+    assert result.status == 130
+    assert [target["result"] for target in result.targets] == ["done"]
+    assert result.document["treatment"]["stopped"] == "Ctrl-C"
+    assert result.document["treatment"]["untouched"] == 2
     assert held(etcd, prefix) == 2
     assert [line["line"] for line in operator.lines] == ["intent", "outcome"]

@@ -1,4 +1,4 @@
-"""Treatments of a real etcd that somebody or something crosses, at every step."""
+"""Races, crashes and failures at each step of a remediation, against a real etcd."""
 
 from __future__ import annotations
 
@@ -30,21 +30,21 @@ from tests.support.eventually import run
 
 pytestmark = [pytest.mark.etcd, pytest.mark.timeout(180)]
 
-WAYS = [Action.REVOKE, Action.RELEASE, Action.QUARANTINE]
+ACTIONS = [Action.REVOKE, Action.RELEASE, Action.QUARANTINE]
 
 
 class Lock:
     """A Go mutex that one session holds and another waits for."""
 
     def __init__(self, writer: Writer, name: bytes) -> None:
-        """Take it over."""
+        """Remember the writer and the lock name; nothing is written yet."""
         self.writer = writer
         self.name = name
         self.holder = LeaseId(0)
         self.waiter = LeaseId(0)
 
     async def take(self) -> None:
-        """Let the first hold it, the second wait."""
+        """Create the holder's key, then the waiter's."""
         self.holder, self.waiter = await self.writer.grant(600), await self.writer.grant(600)
         await self.contend(self.holder)
         await self.contend(self.waiter)
@@ -54,24 +54,24 @@ class Lock:
         await self.writer.put(self.key(lease), lease_id=lease)
 
     def key(self, lease: LeaseId) -> bytes:
-        """The key of a contender."""
+        """Return a contender's key."""
         return self.name + b"/%x" % lease
 
     async def release(self) -> None:
-        """Let the holder unlock: the waiter has the lock."""
+        """Unlock as the holder, so that the waiter acquires the lock."""
         await self.writer.delete(self.key(self.holder))
 
     async def lock_again(self) -> None:
-        """Let the holder unlock and lock again, behind the waiter: the same key, another hold."""
+        """Unlock and lock again as the holder: the same key, now queued behind the waiter."""
         await self.release()
         await self.contend(self.holder)
 
     async def write_again(self) -> None:
-        """Let the holder give a sign of life."""
+        """Rewrite the holder's key, as a heartbeat does."""
         await self.writer.put(self.key(self.holder), b"alive", self.holder)
 
     async def end(self) -> None:
-        """Let the holder close its session."""
+        """Close the holder's session."""
         await self.writer.revoke(self.holder)
 
 
@@ -79,20 +79,19 @@ Race = Callable[[Lock], Awaitable[None]]
 RACES = [Lock.release, Lock.lock_again, Lock.write_again, Lock.end]
 
 
-async def keys_below(server: EtcdServer, prefix: bytes) -> dict[bytes, int]:
+async def keys_under(server: EtcdServer, prefix: bytes) -> dict[bytes, int]:
     async with connected(server.endpoint) as cluster:
         return {key.key: key.mod_revision for key in (await cluster.keys(prefix)).keys}
 
 
 @pytest.mark.parametrize("moment", ["after the plan", "before the write"])
-@pytest.mark.parametrize("action", WAYS, ids=lambda action: str(action.value))
+@pytest.mark.parametrize("action", ACTIONS, ids=lambda action: str(action.value))
 @pytest.mark.parametrize("race", RACES, ids=lambda race: str(race.__name__))
-def test_nobody_who_is_faster_loses_anything(
+def test_client_that_races_the_remediation_wins_and_keeps_its_keys(
     race: Race, action: Action, moment: str, etcd: EtcdServer, prefix: bytes, tmp_path: Path
 ) -> None:
-    """What others have made of the lock stays as they made it, and the journal says no more."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         journal = tmp_path / "journal.jsonl"
         async with (
             writing(etcd.address) as writer,
@@ -101,36 +100,35 @@ def test_nobody_who_is_faster_loses_anything(
             lock = Lock(writer, prefix + b"orders")
             await lock.take()
             plan = await plan_for(context, lock.name, lock.holder, action)
-            left: list[dict[bytes, int]] = []
+            keys_after_race: list[dict[bytes, int]] = []
 
-            async def cross(step: str) -> None:
-                if step in {"plan", "delete", "move"} and not left:
+            async def run_race(step: str) -> None:
+                if step in {"plan", "delete", "move"} and not keys_after_race:
                     await race(lock)
-                    left.append(await keys_below(etcd, prefix))
+                    keys_after_race.append(await keys_under(etcd, prefix))
 
             if moment == "after the plan":
-                await cross("plan")
+                await run_race("plan")
             else:
-                key_writer.before = cross
+                key_writer.before = run_race
             (treated,) = (
                 await execute_plan(context, plan, ExecutionOptions(), StopRequest())
             ).treated
 
             assert treated.result in {Result.REFUSED, Result.ALREADY_GONE}
-            assert await keys_below(etcd, prefix) == left[0]
+            assert await keys_under(etcd, prefix) == keys_after_race[0]
             entries = FileJournal(journal).entries()
             assert len(entries) == (0 if moment == "after the plan" else 1)
             assert all(entry.perhaps_deleted == () for entry in entries)
 
-    run(story())
+    run(scenario())
 
 
-def test_a_session_that_locks_again_before_its_end(
+def test_key_recreated_between_delete_and_revoke_survives(
     etcd: EtcdServer, prefix: bytes, tmp_path: Path
 ) -> None:
-    """The old hold is deleted, the new one on the same key and lease is not."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         async with (
             writing(etcd.address) as writer,
             context_at(tmp_path / "journal", etcd.endpoint) as (context, key_writer),
@@ -149,9 +147,9 @@ def test_a_session_that_locks_again_before_its_end(
             ).treated
 
             assert treated.result is Result.PARTLY
-            assert lock.key(lock.holder) in await keys_below(etcd, prefix)
+            assert lock.key(lock.holder) in await keys_under(etcd, prefix)
 
-    run(story())
+    run(scenario())
 
 
 KILLS = [
@@ -167,7 +165,7 @@ KILLS = [
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("action", "step", "moment", "is_deleted"), KILLS)
-def test_killed_at_any_step(
+def test_sigkill_at_any_step_journals_unknown_or_nothing(
     action: Action,
     step: str,
     moment: str,
@@ -176,7 +174,6 @@ def test_killed_at_any_step(
     prefix: bytes,
     tmp_path: Path,
 ) -> None:
-    """The journal never claims what is not so: an intent whose outcome nobody knows, or nothing."""
     plan_file, journal = tmp_path / "plan.json", tmp_path / "journal.jsonl"
 
     async def prepare() -> RevokePlan:
@@ -191,7 +188,7 @@ def test_killed_at_any_step(
     plan = run(prepare())
     hold = plan.targets[0].holds[0]
     write_file(plan_file, PLAN, lambda out: write_plan_file(plan, out))
-    words = [
+    args = [
         "-m",
         "tests.e2e.scenarios.scripted_remediation",
         step,
@@ -200,12 +197,12 @@ def test_killed_at_any_step(
         journal,
         etcd.endpoint,
     ]
-    killed = subprocess.run([sys.executable, *map(str, words)], check=False, timeout=60)
+    killed = subprocess.run([sys.executable, *map(str, args)], check=False, timeout=60)
 
     assert killed.returncode == -signal.SIGKILL
     entries = FileJournal(journal).entries()
-    assert (hold.key not in run(keys_below(etcd, prefix))) is is_deleted
-    if step == "grant":  # an empty lease, which ends by itself
+    assert (hold.key not in run(keys_under(etcd, prefix))) is is_deleted
+    if step == "grant":  # only a keyless lease was created, and it expires
         assert entries == ()
     else:
         (entry,) = entries
@@ -215,19 +212,20 @@ def test_killed_at_any_step(
 
 
 @pytest.fixture
-def three(etcd_binary: Path, tmp_path: Path) -> Iterator[EtcdServers]:
-    """Three members, of which one may be lost."""
+def three_members(etcd_binary: Path, tmp_path: Path) -> Iterator[EtcdServers]:
+    """A three-member cluster, which survives the loss of one member."""
     with EtcdServers(tmp_path / "three", binary=etcd_binary) as servers:
         yield servers
 
 
 @pytest.mark.slow
-def test_a_leader_that_is_lost_right_after_the_request(three: EtcdServers, tmp_path: Path) -> None:
-    """No answer comes; what became of it is looked up at those who are left, and told as it is."""
+def test_leader_lost_during_a_write_is_resolved_from_other_members(
+    three_members: EtcdServers, tmp_path: Path
+) -> None:
 
-    async def story(relays: dict[str, Relay]) -> None:
+    async def scenario(relays: dict[str, Relay]) -> None:
         journal = tmp_path / "journal.jsonl"
-        member = three.members[0]
+        member = three_members.members[0]
         async with (
             writing(member.address) as writer,
             context_at(journal, *relays, command_timeout_s=3.0, look_up_s=5.0) as (context, _),
@@ -237,7 +235,7 @@ def test_a_leader_that_is_lost_right_after_the_request(three: EtcdServers, tmp_p
             plan = await plan_for(context, lock.name, lock.holder, Action.REVOKE)
             status = await context.cluster.status()
             relay = relays[status.endpoint]
-            leader = next(m for m in three.members if m.address == relay.upstream)
+            leader = next(m for m in three_members.members if m.address == relay.upstream)
             assert status.leader_id == status.member_id
 
             def lose(request: bytes) -> None:
@@ -263,14 +261,13 @@ def test_a_leader_that_is_lost_right_after_the_request(three: EtcdServers, tmp_p
             assert waiting is not None
 
     with contextlib.ExitStack() as stack:
-        relays = [stack.enter_context(Relay(member.address)) for member in three.members]
-        run(story({relay.address: relay for relay in relays}))
+        relays = [stack.enter_context(Relay(member.address)) for member in three_members.members]
+        run(scenario({relay.address: relay for relay in relays}))
 
 
-def test_a_full_disk_stops_everything(
+def test_full_journal_disk_prevents_any_write(
     etcd: EtcdServer, prefix: bytes, tmp_path: Path, small_disk: Path
 ) -> None:
-    """Where the journal has no room, nothing is done, and that is said."""
 
     async def take() -> bytes:
         async with writing(etcd.address) as writer:
@@ -286,16 +283,17 @@ def test_a_full_disk_stops_everything(
     with contextlib.suppress(OSError):
         filler.write_bytes(b"x" * 1_000_000)
     named = [b"--prefix", prefix, b"--lock-key", key]
-    found = operator.revoke(*named, "--even-if-healthy", "--window=0", "--yes")
+    result = operator.revoke(*named, "--even-if-healthy", "--window=0", "--yes")
 
-    assert (found.status, found.stdout) == (3, "")
-    assert "No space left on device" in found.stderr
-    assert key in run(keys_below(etcd, prefix))
+    assert (result.status, result.stdout) == (3, "")
+    assert "No space left on device" in result.stderr
+    assert key in run(keys_under(etcd, prefix))
 
 
 @pytest.mark.slow
-def test_a_user_who_may_not_write(etcd_binary: Path, tmp_path: Path) -> None:
-    """Refused by etcd, nothing is done, the sentence names what the role lacks."""
+def test_read_only_user_fails_and_is_told_write_access_is_needed(
+    etcd_binary: Path, tmp_path: Path
+) -> None:
 
     async def prepare(server: EtcdServer) -> bytes:
         async with writing(server.address) as writer:
@@ -309,13 +307,13 @@ def test_a_user_who_may_not_write(etcd_binary: Path, tmp_path: Path) -> None:
     with EtcdServer(tmp_path / "etcd", binary=etcd_binary) as server:
         key = run(prepare(server))
         operator = Operator(tmp_path, server.endpoint)
-        who = ["--user=reader:secret", "--prefix=/l/", "--window=0", "--even-if-healthy"]
-        found = operator.revoke(*who, "--yes", "--lock-key", key)
+        flags = ["--user=reader:secret", "--prefix=/l/", "--window=0", "--even-if-healthy"]
+        result = operator.revoke(*flags, "--yes", "--lock-key", key)
 
-        (target,) = found.targets
-        assert (found.status, target["result"]) == (1, "failed")
+        (target,) = result.targets
+        assert (result.status, target["result"]) == (1, "failed")
         assert "write access" in target["failure"]
         assert [line["line"] for line in operator.lines] == ["intent", "outcome"]
         assert operator.lines[1]["result"] == "failed"
-        again = operator.revoke(*who, "--lock-key", key)
+        again = operator.revoke(*flags, "--lock-key", key)
         assert len(again.planned) == 1

@@ -1,4 +1,4 @@
-"""`lockdoctor selfcheck` against real servers, and the very role that it advises."""
+"""`lockdoctor selfcheck` against real servers, including the role that it suggests."""
 
 from __future__ import annotations
 
@@ -23,19 +23,19 @@ pytestmark = pytest.mark.etcd
 
 PREFIXES = (b"/my-lock/", b"/it's got \n in it/")
 USER = "--user=lockdoctor:night-shift"
-NEVER_SHOWN = "night-shift"
+PASSWORD = "night-shift"
 
 
 def selfcheck(
     endpoints: str, tmp_path: Path, *flags: str, prefixes: tuple[bytes, ...] = PREFIXES[:1]
 ) -> tuple[int, dict[str, Any], str]:
-    """Run it, and give its status, its document and everything that it printed."""
-    words = ["selfcheck", "--endpoints", endpoints, "--format", "json"]
-    words += [f"--history={tmp_path / 'h'}", f"--journal={tmp_path / 'j'}"]
-    words += [word for prefix in prefixes for word in ("--prefix-hex", prefix.hex())]
-    done = run_here([*words, *flags])
-    document = json.loads(done["stdout"]) if done["stdout"] else {}
-    return done["status"], document, done["stdout"] + done["stderr"]
+    """Run selfcheck and return its exit status, its JSON document and all its output."""
+    args = ["selfcheck", "--endpoints", endpoints, "--format", "json"]
+    args += [f"--history={tmp_path / 'h'}", f"--journal={tmp_path / 'j'}"]
+    args += [arg for prefix in prefixes for arg in ("--prefix-hex", prefix.hex())]
+    result = run_here([*args, *flags])
+    document = json.loads(result["stdout"]) if result["stdout"] else {}
+    return result["status"], document, result["stdout"] + result["stderr"]
 
 
 def states(document: dict[str, Any]) -> dict[str, str]:
@@ -43,12 +43,12 @@ def states(document: dict[str, Any]) -> dict[str, str]:
 
 
 @pytest.fixture(scope="module")
-def guarded(
+def auth_etcd(
     etcd_binary: Path, etcdctl: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[EtcdServer]:
-    """A server that demands users, with the role that selfcheck advises, and a lock in it."""
+    """An etcd with authentication, the role that selfcheck suggests, and held locks."""
     with EtcdServer(tmp_path_factory.mktemp("guarded"), binary=etcd_binary) as server:
-        run(_take_locks(server))
+        run(_acquire_locks(server))
         commands = [
             *role_commands(PREFIXES),
             "etcdctl user add root:root",
@@ -56,61 +56,60 @@ def guarded(
             "etcdctl auth enable",
         ]
         for command in commands:
-            _typed(
-                command.replace("user add lockdoctor", f"user add lockdoctor:{NEVER_SHOWN}"),
+            _run_in_bash(
+                command.replace("user add lockdoctor", f"user add lockdoctor:{PASSWORD}"),
                 etcdctl,
                 server,
             )
         yield server
 
 
-async def _take_locks(server: EtcdServer) -> None:
+async def _acquire_locks(server: EtcdServer) -> None:
     async with writing(server.address) as writer:
         for prefix in (*PREFIXES, b"/others/"):
             lease = await writer.grant(600)
             await writer.put(prefix + b"q/%x" % lease, lease_id=lease)
 
 
-def _typed(command: str, etcdctl: Path, server: EtcdServer) -> None:
-    """Run a command line in bash, as an operator would who copies it."""
+def _run_in_bash(command: str, etcdctl: Path, server: EtcdServer) -> None:
+    """Run a command line in bash, as an operator who pastes it would."""
     script = f'etcdctl() {{ {shlex.quote(str(etcdctl))} --endpoints={server.endpoint} "$@"; }}\n'
-    done = subprocess.run(
+    result = subprocess.run(
         ["bash", "-c", script + command], capture_output=True, text=True, check=False
     )
-    assert done.returncode == 0, f"{command}: {done.stderr}"
+    assert result.returncode == 0, f"{command}: {result.stderr}"
 
 
 @pytest.mark.etcd
-def test_the_advised_role_suffices(guarded: EtcdServer, tmp_path: Path) -> None:
-    """With it selfcheck finds no problem, and a scan sees the locks of every prefix."""
-    status, _document, printed = selfcheck(guarded.endpoint, tmp_path, USER, prefixes=PREFIXES)
+def test_suggested_role_passes_selfcheck_and_can_scan_every_prefix(
+    auth_etcd: EtcdServer, tmp_path: Path
+) -> None:
+    status, _document, printed = selfcheck(auth_etcd.endpoint, tmp_path, USER, prefixes=PREFIXES)
 
     assert status == 0, printed
-    assert NEVER_SHOWN not in printed
+    assert PASSWORD not in printed
     for prefix in PREFIXES:
-        found = scan(guarded.endpoint, prefix, USER, "--window=0", "--no-history")
-        assert len(found.document["locks"]) == 1
-        assert not [u for u in found.document["unseen"] if u["what"] == "leases"]
+        result = scan(auth_etcd.endpoint, prefix, USER, "--window=0", "--no-history")
+        assert len(result.document["locks"]) == 1
+        assert not [u for u in result.document["unseen"] if u["what"] == "leases"]
 
 
 @pytest.mark.etcd
-def test_the_role_sees_no_more_than_it_must(guarded: EtcdServer, tmp_path: Path) -> None:
-    """A prefix that it was not granted is a problem, said for that prefix alone."""
+def test_prefix_outside_the_role_is_a_problem(auth_etcd: EtcdServer, tmp_path: Path) -> None:
     status, document, printed = selfcheck(
-        guarded.endpoint, tmp_path, USER, prefixes=(PREFIXES[0], b"/others/")
+        auth_etcd.endpoint, tmp_path, USER, prefixes=(PREFIXES[0], b"/others/")
     )
 
     assert status == 1
     (problem,) = (remark for remark in document["remarks"] if remark["state"] == "problem")
     assert problem["prefix"] == "/others/"
     assert "'lockdoctor' may not read '/others/'. Run: `etcdctl role" in problem["text"]
-    assert NEVER_SHOWN not in printed
+    assert PASSWORD not in printed
 
 
 @pytest.mark.etcd
-def test_a_wrong_password(guarded: EtcdServer, tmp_path: Path) -> None:
-    """Nothing could be read: the login is the problem, and the status says that it was blind."""
-    status, _, printed = selfcheck(guarded.endpoint, tmp_path, "--user=lockdoctor:wrong-one")
+def test_wrong_password_exits_3_and_is_not_printed(auth_etcd: EtcdServer, tmp_path: Path) -> None:
+    status, _, printed = selfcheck(auth_etcd.endpoint, tmp_path, "--user=lockdoctor:wrong-one")
 
     assert status == 3
     assert "rejected the user name or password" in printed
@@ -118,8 +117,9 @@ def test_a_wrong_password(guarded: EtcdServer, tmp_path: Path) -> None:
 
 
 @pytest.mark.etcd
-def test_one_endpoint_of_several_is_down(etcd: EtcdServer, tmp_path: Path) -> None:
-    """It is named, and the rest is looked at all the same."""
+def test_dead_endpoint_is_a_problem_and_others_are_still_checked(
+    etcd: EtcdServer, tmp_path: Path
+) -> None:
     dead = f"{LOOPBACK}:{reserve_port()}"
 
     status, document, printed = selfcheck(f"{dead},{etcd.endpoint}", tmp_path)
@@ -130,8 +130,7 @@ def test_one_endpoint_of_several_is_down(etcd: EtcdServer, tmp_path: Path) -> No
     assert states(document)["read the keys"] == "ok"
 
 
-def test_nothing_answers(tmp_path: Path) -> None:
-    """No member at all: it was blind, and says why."""
+def test_no_reachable_endpoint_exits_3(tmp_path: Path) -> None:
     status, document, _ = selfcheck(f"{LOOPBACK}:{reserve_port()}", tmp_path)
 
     assert status == 3
@@ -139,8 +138,9 @@ def test_nothing_answers(tmp_path: Path) -> None:
 
 
 @pytest.mark.etcd
-def test_certificates_and_clocks_are_told(etcd_binary: Path, tmp_path: Path) -> None:
-    """Over TLS the days that are left of the certificate; a clock of the same machine is right."""
+def test_certificate_expiry_is_reported_without_a_clock_warning(
+    etcd_binary: Path, tmp_path: Path
+) -> None:
     authority = Authority(tmp_path, "ca")
     pair = authority.sign("server")
     tls = ServerTls(cert=pair.cert, key=pair.key)
@@ -155,8 +155,9 @@ def test_certificates_and_clocks_are_told(etcd_binary: Path, tmp_path: Path) -> 
 
 
 @pytest.mark.etcd
-def test_files_are_looked_at_and_never_made(etcd: EtcdServer, tmp_path: Path) -> None:
-    """A history that is damaged is a problem and stays as it is; a missing one stays missing."""
+def test_history_file_is_checked_but_never_created_or_changed(
+    etcd: EtcdServer, tmp_path: Path
+) -> None:
     status, _, _ = selfcheck(etcd.endpoint, tmp_path)
     assert status == 0
     assert not list(tmp_path.iterdir())

@@ -1,4 +1,4 @@
-"""`lockdoctor serve` as its users run it: a process, a real etcd, signals."""
+"""`lockdoctor serve` as a subprocess, with a real etcd and real signals."""
 
 from __future__ import annotations
 
@@ -24,36 +24,36 @@ WITHIN_S = 60.0
 
 
 class Serving:
-    """The program, and what it answers."""
+    """A running `lockdoctor serve` process."""
 
-    def __init__(self, *words: str, log: Path) -> None:
+    def __init__(self, *args: str, log: Path) -> None:
         self._log = log
         with log.open("w") as out:
             self.process = subprocess.Popen(
-                [*PROGRAM, "serve", "--listen", "127.0.0.1:0", *words], stderr=out
+                [*PROGRAM, "serve", "--listen", "127.0.0.1:0", *args], stderr=out
             )
         self.wait_until(lambda: "Serving" in self.log)
         self._url = re.findall(r"http://\S+:\d+", self.log)[0]
 
     @property
     def log(self) -> str:
-        """Return what it has written on standard error."""
+        """Return the process's stderr so far."""
         return self._log.read_text()
 
     def get(self, path: str) -> str:
-        """Return the page at a path; empty if there is none."""
+        """Return the response body for a path, or an empty string on an HTTP error."""
         try:
-            with urllib.request.urlopen(self._url + path, timeout=WITHIN_S) as answer:  # noqa: S310  # our own server
-                text: str = answer.read().decode()
+            with urllib.request.urlopen(self._url + path, timeout=WITHIN_S) as response:  # noqa: S310  # our own server
+                text: str = response.read().decode()
                 return text
-        except urllib.error.HTTPError as refused:
-            with refused:
+        except urllib.error.HTTPError as error:
+            with error:
                 return ""
 
-    def wait_until(self, holds: Callable[[], bool]) -> None:
-        """Wait until something holds, while the program runs."""
+    def wait_until(self, condition: Callable[[], bool]) -> None:
+        """Wait for a condition, and fail if the process exits first."""
         deadline = time.monotonic() + WITHIN_S
-        while not holds():
+        while not condition():
             assert self.process.poll() is None, self.log
             assert time.monotonic() < deadline, self.log
             time.sleep(0.1)
@@ -61,7 +61,7 @@ class Serving:
 
 @pytest.fixture
 def config(etcd: EtcdServer, prefix: bytes, tmp_path: Path) -> Path:
-    """Two clusters, of which one does not answer."""
+    """A config with two clusters, one of them unreachable."""
     file = tmp_path / "lockdoctor.toml"
     file.write_text(
         f'[clusters.prod]\nendpoints = ["{etcd.address}"]\n'
@@ -74,16 +74,15 @@ def config(etcd: EtcdServer, prefix: bytes, tmp_path: Path) -> Path:
 @pytest.fixture
 def serving(config: Path, tmp_path: Path) -> Iterator[Serving]:
     history = f"--history={tmp_path}/history.sqlite3"
-    found = Serving("--all-clusters", "--config", str(config), history, log=tmp_path / "log")
-    yield found
-    found.process.kill()
-    found.process.wait()
+    server = Serving("--all-clusters", "--config", str(config), history, log=tmp_path / "log")
+    yield server
+    server.process.kill()
+    server.process.wait()
 
 
-def test_from_the_first_reading_to_the_end(
+def test_serve_exports_locks_reloads_config_and_stops_on_sigterm(
     serving: Serving, config: Path, etcd: EtcdServer, prefix: bytes
 ) -> None:
-    """It follows etcd, keeps its settings where a new file is invalid, and ends by SIGTERM."""
     take_locks(etcd.address, prefix, 3)
     held = f'lockdoctor_held{{cluster="prod",prefix="{prefix.decode()}"}} 3.0'
     serving.wait_until(lambda: held in serving.get("/metrics"))

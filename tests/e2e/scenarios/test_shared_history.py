@@ -1,4 +1,4 @@
-"""Checks on several machines that share one PostgreSQL, while checks and the server are killed."""
+"""Checks on several hosts that share a PostgreSQL history, while checks and the database crash."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.support.postgres_server import PASSWORD, PostgresServer
 pytestmark = [pytest.mark.etcd, pytest.mark.slow, pytest.mark.go]
 
 
-def test_any_machine_proves_what_another_one_saw_first(
+def test_leak_first_seen_on_one_host_is_proven_on_another(
     etcd: EtcdServer,
     postgres: PostgresServer,
     go: GoClient,
@@ -25,10 +25,10 @@ def test_any_machine_proves_what_another_one_saw_first(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Neither a killed check nor a crashed database loses a run that was reported as stored."""
-    place = postgres.new_history()
+    """Neither a killed check nor a database crash may lose a run that was reported as stored."""
+    history = postgres.new_history()
     monkeypatch.setenv("PGPASSWORD", PASSWORD)
-    checker = Checker(endpoint=etcd.endpoint, prefix=prefix, history=place)
+    checker = Checker(endpoint=etcd.endpoint, prefix=prefix, history=history)
 
     def check(machine: str) -> Checked:
         monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / machine))
@@ -45,7 +45,7 @@ def test_any_machine_proves_what_another_one_saw_first(
             killed.kill()
             finished(killed)
         postgres.stop()
-        away = check("c")
+        during_outage = check("c")
         postgres.start()
         third = check("c")
 
@@ -54,10 +54,10 @@ def test_any_machine_proves_what_another_one_saw_first(
     assert "orders leaked: held " in second.line
     assert " lookups=1;" in second.line
     assert "since 20" in third.stdout
-    assert away.status == 3
-    assert "could not scan history of earlier runs" in away.line
+    assert during_outage.status == 3
+    assert "could not scan history of earlier runs" in during_outage.line
     assert not list(tmp_path.iterdir())
-    with open_reader(place, SystemClock().mark()) as reader:
+    with open_reader(history, SystemClock().mark()) as reader:
         runs = [run for run in reader.runs() if run.prefixes == (prefix,)]
     assert 3 <= len(runs) <= 5
     assert len({run.lineage for run in runs}) == 1

@@ -17,21 +17,20 @@ pytestmark = [pytest.mark.etcd, pytest.mark.go]
 TTL_S = 3
 
 
-def shown(etcd: EtcdServer, *words: str) -> tuple[int, str, str]:
-    done = run_here(["show", "--endpoints", etcd.endpoint, "--no-history", *words])
-    return done["status"], done["stdout"], done["stderr"]
+def run_show(etcd: EtcdServer, *args: str) -> tuple[int, str, str]:
+    result = run_here(["show", "--endpoints", etcd.endpoint, "--no-history", *args])
+    return result["status"], result["stdout"], result["stderr"]
 
 
-def test_the_story_of_a_leaked_lock(
+def test_leaked_lock_is_shown_by_name_by_lease_and_as_html(
     etcd: EtcdServer, go: GoClient, prefix: bytes, tmp_path: Path
 ) -> None:
-    """By its name and by its lease: who holds, the sawtooth, the verdict; and an HTML page."""
     name = prefix.decode() + "orders"
     html = tmp_path / "orders.html"
     with go.start("leak", name, ttl=TTL_S) as leak:
         lease = leak.wait_for("locked")[0]["lease"]
-        status, out, _ = shown(etcd, name, "--max-hold=1s", "--window=4s", f"--html={html}")
-        by_lease, document, _ = shown(etcd, lease, "--window=0", "--format=json")
+        status, out, _ = run_show(etcd, name, "--max-hold=1s", "--window=4s", f"--html={html}")
+        by_lease, document, _ = run_show(etcd, lease, "--window=0", "--format=json")
 
     assert status == 1
     assert re.match(rf"Lock: +{name} .*\nStatus: +leaked: ", out)
@@ -43,9 +42,8 @@ def test_the_story_of_a_leaked_lock(
     assert lock["name"] == name
 
 
-def test_nothing_of_that_name(etcd: EtcdServer, prefix: bytes) -> None:
-    """One sentence, and the status of what could not be examined."""
-    status, out, err = shown(etcd, prefix.decode() + "nothing")
+def test_unknown_lock_name_exits_3_with_one_line(etcd: EtcdServer, prefix: bytes) -> None:
+    status, out, err = run_show(etcd, prefix.decode() + "nothing")
 
     assert (status, out) == (3, "")
     assert err.count("\n") == 1

@@ -1,4 +1,4 @@
-"""Check after check of healthy clients, without one finding, and of sessions that leak."""
+"""Many consecutive checks: healthy clients produce no finding, and a session leak does."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ TTL_S = 3
 POOL = 5
 SOAK_S = 25.0
 MIN_CHECKS = 11
-"""Also where a busy machine makes fewer in that time."""
+"""The minimum number of checks, even if a busy machine needs longer than SOAK_S."""
 EXPIRES_TIMEOUT_S = 3.0
 """etcd looks for expired leases twice a second."""
 LIMIT = "--max-hold=20s"
@@ -28,18 +28,19 @@ LIMIT = "--max-hold=20s"
 
 @pytest.fixture
 def checker(etcd: EtcdServer, prefix: bytes, tmp_path: Path) -> Checker:
-    """Checks a prefix of the shared server, and all leases of it."""
+    """A checker for this test's prefix and all leases of the shared etcd."""
     return Checker(endpoint=etcd.endpoint, prefix=prefix, history=tmp_path / "history.sqlite3")
 
 
-def test_healthy_clients(checker: Checker, go: GoClient, etcd: EtcdServer) -> None:
+def test_healthy_clients_never_produce_a_finding(
+    checker: Checker, go: GoClient, etcd: EtcdServer
+) -> None:
     """
-    A pool that locks now and then, idle sessions, a session for each lock, an election, Python.
+    The pool's sessions unlock one after another, so each check sees more keyless leases.
 
-    The sessions of the pool put their keys down one after the other: from check to check more
-    leases have no keys, and all of them are the same as before. Fault B30.
+    That is not a session leak, because none of the leases is new.
     """
-    found: list[Checked] = []
+    results: list[Checked] = []
     job = checker.prefix + b"job"
     brief = {"hold": "1s", "pause": "500ms", "session_per_lock": True}
     with contextlib.ExitStack() as clients:
@@ -58,23 +59,24 @@ def test_healthy_clients(checker: Checker, go: GoClient, etcd: EtcdServer) -> No
         for client, event, count in others:
             client.wait_for(event, count)
         until = time.monotonic() + SOAK_S
-        while time.monotonic() < until or len(found) < MIN_CHECKS:
-            with python_lock(etcd.address, f"soak-{len(found)}", ttl=TTL_S) as python:
+        while time.monotonic() < until or len(results) < MIN_CHECKS:
+            with python_lock(etcd.address, f"soak-{len(results)}", ttl=TTL_S) as python:
                 python.wait_for("locked")
-                found.append(checker.here(LIMIT))
+                results.append(checker.here(LIMIT))
             time.sleep(0.3)
 
-    assert [each.stdout for each in found if each.status] == []
-    assert not any("Resolved" in each.stdout for each in found)
+    assert [result.stdout for result in results if result.status] == []
+    assert not any("Resolved" in result.stdout for result in results)
 
 
-def test_sessions_that_leak_from_check_to_check(checker: Checker, go: GoClient) -> None:
-    """Likely, of new sessions alone; once their process has stopped, the leak has ended."""
+def test_session_leak_lists_only_new_sessions_and_resolves_when_process_stops(
+    checker: Checker, go: GoClient
+) -> None:
     with go.start("pool", ttl=TTL_S, n=4) as pool:
         pool.wait_for("session", 4)
         checker.here(LIMIT)
         with go.start("requests", checker.prefix + b"orders", ttl=TTL_S, rate=2) as requests:
-            leaked = eventually(lambda: finding(a_while_later(checker)), within_s=60)
+            leaked = eventually(lambda: finding(check_after_renewal(checker)), within_s=60)
             pooled = {event["lease"] for event in pool.events}
 
             assert (leaked["verdict"], leaked["confidence"]) == ("leaked-session", "likely")
@@ -84,19 +86,19 @@ def test_sessions_that_leak_from_check_to_check(checker: Checker, go: GoClient) 
         time.sleep(TTL_S + EXPIRES_TIMEOUT_S)
         after = json.loads(checker.here(LIMIT, "--format=json").stdout)
 
-    assert (after["findings"], [each["verdict"] for each in after["gone"]]) == (
+    assert (after["findings"], [resolved["verdict"] for resolved in after["gone"]]) == (
         [],
         ["leaked-session"],
     )
 
 
-def a_while_later(checker: Checker) -> Checked:
-    """Check once leases have had the time to be renewed."""
+def check_after_renewal(checker: Checker) -> Checked:
+    """Wait long enough for leases to be renewed, then check."""
     time.sleep(TTL_S / 2)
     return checker.here(LIMIT, "--format=json")
 
 
 def finding(checked: Checked) -> dict[str, Any]:
-    """Give the first finding of a check; nothing where there is none."""
+    """Return the first finding of a check, or an empty dict."""
     findings = json.loads(checked.stdout)["findings"]
     return dict(findings[0]) if findings else {}

@@ -1,4 +1,4 @@
-"""`lockdoctor check --treat` on locks that are leaked for real."""
+"""`lockdoctor check --treat` on real leaks."""
 
 from __future__ import annotations
 
@@ -18,48 +18,44 @@ from tests.support.lock_clients import eventually
 pytestmark = pytest.mark.etcd
 
 TTL_S = 2
-"""As short as etcd grants it."""
+"""The shortest TTL that etcd grants."""
 
 
 @pytest.fixture
 def checker(etcd: EtcdServer, prefix: bytes, tmp_path: Path) -> Checker:
-    """Checks a prefix for which the policy allows a release after two runs."""
+    """A checker for this test's prefix."""
     return Checker(endpoint=etcd.endpoint, prefix=prefix, history=tmp_path / "history.sqlite3")
 
 
 @pytest.fixture
 def client(etcd: EtcdServer) -> Iterator[LockClient]:
-    """Somebody who leaks."""
+    """A client that keeps its leases alive and never unlocks."""
     client = LockClient(etcd.address)
     yield client
     client.close()
 
 
-def flags(folder: Path, prefix: bytes, *, treat: bool = True) -> tuple[str, ...]:
-    config = folder / "lockdoctor.toml"
+def flags(directory: Path, prefix: bytes, *, treat: bool = True) -> tuple[str, ...]:
+    config = directory / "lockdoctor.toml"
     rule = f'[[prefix]]\nprefix = "{prefix.decode()}"\nkind = "lock"\nmax_hold = "1s"\n'
     allowed = 'treat = "release"\ntreat_min_held = "2s"\ntreat_min_runs = 2\ntreat_max_per_day = 1'
     config.write_text(rule + (allowed if treat else ""))
-    return ("--treat", "--config", str(config), "--journal", str(folder / "journal.jsonl"))
+    return ("--treat", "--config", str(config), "--journal", str(directory / "journal.jsonl"))
 
 
-def test_a_leak_is_treated_once_it_is_proven_often_enough(
+def test_proven_leak_is_released_up_to_the_daily_limit(
     checker: Checker, client: LockClient, tmp_path: Path
 ) -> None:
-    """
-    Two checks find it, the second releases it, and the one who waited holds the lock.
-
-    The status is that before the treatment; a second leak of the day is left to people.
-    """
+    """The exit status describes the state before the remediation."""
     leaked, waiting = client.session(TTL_S), client.session(TTL_S)
     Mutex(leaked, checker.prefix + b"orders").queue_up()
     waiter = Mutex(waiting, checker.prefix + b"orders")
     waiter.queue_up()
-    given = flags(tmp_path, checker.prefix)
+    args = flags(tmp_path, checker.prefix)
     journal = FileJournal(tmp_path / "journal.jsonl")
 
     def treated() -> Checked | None:
-        checked = checker.here(*given, "--no-sessions")
+        checked = checker.here(*args, "--no-sessions")
         return checked if " treated=1;" in checked.line else None
 
     checked = eventually(treated, within_s=30)
@@ -72,28 +68,27 @@ def test_a_leak_is_treated_once_it_is_proven_often_enough(
     assert (entry.intent.action, entry.result) == (Action.RELEASE, Result.DONE)
     assert entry.intent.treated_under == checker.prefix
     assert entry.intent.locks == (checker.prefix + b"orders",)
-    assert eventually(lambda: "ENOUGH" in _why(checker.here(*given)), within_s=30)
+    assert eventually(lambda: "ENOUGH" in _skip_reason(checker.here(*args)), within_s=30)
     assert len(journal.entries()) == 1
 
 
-def _why(checked: Checked) -> str:
-    """Name why nothing was treated, once the next leak is proven."""
-    told = "treat_max_per_day was reached"
-    return "ENOUGH" if told in checked.stdout and " treated=0;" in checked.line else ""
+def _skip_reason(checked: Checked) -> str:
+    """Return "ENOUGH" if the check skipped a proven leak because of the daily limit."""
+    message = "treat_max_per_day was reached"
+    return "ENOUGH" if message in checked.stdout and " treated=0;" in checked.line else ""
 
 
-def test_a_policy_that_proves_too_little_hides_no_finding(
+def test_invalid_treat_policy_warns_only_with_treat_and_hides_no_finding(
     checker: Checker, client: LockClient, tmp_path: Path
 ) -> None:
-    """Without a limit, or with one run as proof, a check reports as before; only --treat warns."""
     put(client, checker.prefix + b"orders")
     file = tmp_path / "lockdoctor.toml"
     table = f'[[prefix]]\nprefix = "{checker.prefix.decode()}"\nkind = "lock"\n'
     file.write_text(f'{table}treat = "release"\ntreat_min_held = "2s"\ntreat_min_runs = 1\n')
-    given = ("--config", str(file), "--no-sessions")
+    args = ("--config", str(file), "--no-sessions")
 
-    plain = checker.here(*given)
-    treating = checker.here(*given, "--treat", "--journal", str(tmp_path / "journal.jsonl"))
+    plain = checker.here(*args)
+    treating = checker.here(*args, "--treat", "--journal", str(tmp_path / "journal.jsonl"))
 
     assert plain.line.startswith("LOCKDOCTOR WARNING - ")
     assert "has no lease" in plain.line
@@ -103,8 +98,7 @@ def test_a_policy_that_proves_too_little_hides_no_finding(
     assert "treat_min_runs" not in plain.stderr
 
 
-def test_a_policy_that_allows_nothing_is_bad_usage(checker: Checker, tmp_path: Path) -> None:
-    """UNKNOWN, and said in one line: whoever wrote --treat expects something."""
+def test_treat_without_a_treat_policy_exits_unknown(checker: Checker, tmp_path: Path) -> None:
     checked = checker.here(*flags(tmp_path, checker.prefix, treat=False))
 
     assert checked.status == 3
@@ -112,8 +106,7 @@ def test_a_policy_that_allows_nothing_is_bad_usage(checker: Checker, tmp_path: P
     assert not (tmp_path / "journal.jsonl").exists()
 
 
-def test_a_journal_that_is_a_folder_is_refused(checker: Checker, tmp_path: Path) -> None:
-    """No check that treats begins without a place to write down what it does."""
+def test_treat_with_a_directory_as_journal_exits_unknown(checker: Checker, tmp_path: Path) -> None:
     (tmp_path / "journal.jsonl").mkdir()
 
     checked = checker.here(*flags(tmp_path, checker.prefix), "--no-sessions")

@@ -1,4 +1,4 @@
-"""A quarantine of many keys that kill -9 ends between two writes, on a real etcd."""
+"""Undoing a quarantine of many keys after SIGKILL between two writes, against a real etcd."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.support.eventually import run
 
 pytestmark = [pytest.mark.etcd, pytest.mark.slow, pytest.mark.timeout(120)]
 
-NUMBER = 100
+LOCK_COUNT = 100
 WITHIN_S = 40.0
 
 
@@ -25,7 +25,7 @@ class Session:
     """A session that holds many locks."""
 
     def __init__(self, server: EtcdServer, prefix: bytes) -> None:
-        """Take them."""
+        """Acquire the locks."""
         self.server = server
         self.prefix = prefix
         self.lease = run(self._take())
@@ -33,22 +33,22 @@ class Session:
     async def _take(self) -> int:
         async with writing(self.server.address) as writer:
             lease = await writer.grant(600)
-            for n in range(NUMBER):
+            for n in range(LOCK_COUNT):
                 await writer.put(self.key(n, lease), b"", lease)
         return lease
 
     def key(self, number: int, lease: int | None = None) -> bytes:
-        """The key of one of its locks."""
+        """Return the key of one of the locks."""
         return b"%s%03d/%x" % (self.prefix, number, lease or self.lease)
 
     @property
     def moved(self) -> int:
-        """How many of its keys are not on its lease; none may be missing."""
+        """The number of keys that are on another lease. Fails if a key is missing."""
 
         async def read() -> int:
             async with connected(self.server.endpoint) as cluster:
                 keys = (await cluster.keys(self.prefix)).keys
-            assert len(keys) == NUMBER
+            assert len(keys) == LOCK_COUNT
             return sum(key.lease_id != self.lease for key in keys)
 
         return run(read())
@@ -56,31 +56,31 @@ class Session:
 
 @pytest.fixture
 def session(etcd: EtcdServer, prefix: bytes) -> Session:
-    """A session."""
+    """A session that holds LOCK_COUNT locks."""
     return Session(etcd, prefix)
 
 
 @pytest.fixture
 def relay(etcd: EtcdServer) -> Iterator[Relay]:
-    """What lies between lockdoctor and etcd."""
+    """A TCP relay between lockdoctor and etcd."""
     with Relay(etcd.address) as relay:
         yield relay
 
 
 @pytest.fixture
 def operator(relay: Relay, tmp_path: Path) -> Operator:
-    """Somebody who works through the relay."""
+    """An operator who connects through the relay."""
     return Operator(tmp_path, relay.address)
 
 
 def quarantine(session: Session) -> tuple[str | bytes, ...]:
-    """The words that put all its holds into quarantine."""
+    """Return the arguments that quarantine all of a session's holds."""
     where = (f"{session.lease:x}", "--prefix", session.prefix, "--window=0", "--no-history")
     return (*where, "--even-if-healthy", "--how=quarantine", "--quarantine-for=10m", "--yes")
 
 
-def killed(operator: Operator, relay: Relay, key: bytes, *words: str | bytes) -> None:
-    """Run, and kill -9 it when a guarded write of this key is on its way, which never arrives."""
+def kill_at_write(operator: Operator, relay: Relay, key: bytes, *args: str | bytes) -> None:
+    """Run revoke, drop its guarded write of this key, and kill it with SIGKILL."""
     reached = threading.Event()
 
     def hold_back(request: bytes) -> None:
@@ -89,7 +89,7 @@ def killed(operator: Operator, relay: Relay, key: bytes, *words: str | bytes) ->
             raise ConnectionAbortedError
 
     relay.on_request = hold_back
-    running = operator.start(*words)
+    running = operator.start(*args)
     assert reached.wait(WITHIN_S)
     running.kill()
     running.communicate(timeout=WITHIN_S)
@@ -102,14 +102,14 @@ def undo(operator: Operator) -> Run:
 
 
 @pytest.mark.parametrize("batch", [0, 1, 2])
-def test_an_undo_that_was_killed_is_completed(
+def test_killed_undo_is_completed_by_a_second_undo(
     operator: Operator, relay: Relay, session: Session, batch: int
 ) -> None:
-    """What is back is left alone, and is no sign of life of anybody."""
+    """Keys that the first undo moved back must not be mistaken for activity by the client."""
     assert operator.revoke(*quarantine(session)).status == 0
     entry = operator.lines[0]["entry"]
-    killed(operator, relay, session.key(MAX_KEYS_PER_WRITE * batch), "--undo", entry)
-    assert session.moved == NUMBER - MAX_KEYS_PER_WRITE * batch
+    kill_at_write(operator, relay, session.key(MAX_KEYS_PER_WRITE * batch), "--undo", entry)
+    assert session.moved == LOCK_COUNT - MAX_KEYS_PER_WRITE * batch
     assert operator.lines[-1]["line"] == "intent"
 
     completed, again = undo(operator), undo(operator)
@@ -120,11 +120,10 @@ def test_an_undo_that_was_killed_is_completed(
     assert session.moved == 0
 
 
-def test_a_quarantine_that_was_killed_is_undone(
+def test_partial_quarantine_can_be_undone(
     operator: Operator, relay: Relay, session: Session
 ) -> None:
-    """The keys that never left are left alone."""
-    killed(operator, relay, session.key(MAX_KEYS_PER_WRITE), *quarantine(session))
+    kill_at_write(operator, relay, session.key(MAX_KEYS_PER_WRITE), *quarantine(session))
     assert session.moved == MAX_KEYS_PER_WRITE
 
     assert undo(operator).status == 0

@@ -28,10 +28,9 @@ def command(etcd: EtcdServer, prefix: bytes, *flags: str) -> list[str]:
 
 
 @pytest.mark.go
-def test_a_leak_is_seen_and_its_command_remains(
+def test_blocking_lock_is_shown_and_its_revoke_command_is_printed_on_quit(
     go: GoClient, etcd: EtcdServer, prefix: bytes
 ) -> None:
-    """The first lock is the leaked one; r shows how to free it, and q prints that again."""
     name = prefix + b"orders"
     with (
         go.start("leak", name, ttl=TTL_S) as leak,
@@ -74,10 +73,9 @@ def sent(number: signal.Signals) -> Callable[[InFront], None]:
         pytest.param(sent(signal.SIGUSR1), 130, id="SIGUSR1", marks=pytest.mark.slow),
     ],
 )
-def test_the_terminal_is_as_before(
+def test_terminal_is_restored_on_every_kind_of_exit(
     end: Callable[[InFront], None], status: int, etcd: EtcdServer, prefix: bytes
 ) -> None:
-    """Its cursor, its first screen and its line mode, however the watch ends."""
     with InFront(command(etcd, prefix, "--no-history")) as screen:
         screen.wait_for(ENTER)
         screen.wait_for("No lock is held")
@@ -88,8 +86,9 @@ def test_the_terminal_is_as_before(
 
 
 @pytest.mark.slow
-def test_ctrl_z_gives_the_terminal_to_the_shell(etcd: EtcdServer, prefix: bytes) -> None:
-    """And fg draws all of it again, in the size of by then."""
+def test_ctrl_z_restores_the_terminal_and_resume_redraws_at_the_new_size(
+    etcd: EtcdServer, prefix: bytes
+) -> None:
     with InFront(command(etcd, prefix, "--no-history")) as screen:
         screen.wait_for("No lock is held")
         screen.type(b"\x1a")
@@ -107,8 +106,7 @@ def test_ctrl_z_gives_the_terminal_to_the_shell(etcd: EtcdServer, prefix: bytes)
 
 
 @pytest.mark.slow
-def test_a_closed_terminal_ends_the_watch(etcd: EtcdServer, prefix: bytes) -> None:
-    """It does not run on unseen."""
+def test_closing_the_terminal_exits_130(etcd: EtcdServer, prefix: bytes) -> None:
     with InFront(command(etcd, prefix, "--no-history")) as screen:
         screen.wait_for("No lock is held")
         screen.close()
@@ -118,15 +116,14 @@ def test_a_closed_terminal_ends_the_watch(etcd: EtcdServer, prefix: bytes) -> No
 
 @pytest.mark.go
 @pytest.mark.parametrize("form", ["table", "json"])
-def test_a_pipe_gets_a_line_per_event(
+def test_pipe_gets_one_line_per_event_and_closing_it_exits_141(
     form: str, go: GoClient, etcd: EtcdServer, prefix: bytes
 ) -> None:
-    """As it happens; a reader that goes ends the watch."""
     name = prefix + b"orders"
-    words = command(etcd, prefix, "--no-history", "-o", form)
+    args = command(etcd, prefix, "--no-history", "-o", form)
     with (
         go.start("work", name, ttl=TTL_S, hold="100ms", pause="50ms") as work,
-        subprocess.Popen(words, stdout=subprocess.PIPE, text=True) as watch,
+        subprocess.Popen(args, stdout=subprocess.PIPE, text=True) as watch,
     ):
         assert watch.stdout is not None
         lines = [watch.stdout.readline() for _ in range(4)]

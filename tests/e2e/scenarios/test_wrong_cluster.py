@@ -1,4 +1,4 @@
-"""Another cluster behind the endpoint in the middle of a command: nothing of it is believed."""
+"""The endpoint switches to another cluster during a command, and lockdoctor must notice."""
 
 from __future__ import annotations
 
@@ -32,42 +32,42 @@ WITHIN_S = 40.0
 
 @dataclass(frozen=True, slots=True)
 class Pair:
-    """A cluster behind a relay, and another one that is to come in its place."""
+    """A cluster behind a relay, and a second cluster that can replace it."""
 
     ours: EtcdServer
     theirs: EtcdServer
     relay: Relay
     operator: Operator
-    folder: Path
+    directory: Path
 
     @property
-    def mine(self) -> int:
-        """The ID of our cluster."""
+    def our_id(self) -> int:
+        """The ID of the original cluster."""
         return cluster_id(self.ours)
 
     @property
-    def other(self) -> int:
-        """The ID of the other one."""
+    def their_id(self) -> int:
+        """The ID of the replacement cluster."""
         return cluster_id(self.theirs)
 
     def swap(self) -> None:
-        """Let the other one come."""
+        """Point the relay at the replacement cluster."""
         self.relay.swap(self.theirs.address)
 
     def swap_at(self, marker: bytes) -> None:
-        """Let the other one come when a request of this kind does."""
+        """Swap clusters when a request that contains the marker arrives."""
         self.relay.on_request = lambda request: self.swap() if marker in request else None
 
-    def assert_sentence(self, text: str, *, wanted: int | None = None) -> None:
-        """One line, on a terminal one a sentence: the endpoint, both IDs in hex, what to do."""
+    def assert_mismatch_error(self, text: str, *, wanted: int | None = None) -> None:
+        """Assert that the error is at most two lines, with the endpoint and both cluster IDs."""
         assert len(text.splitlines()) <= 2
-        assert f"{self.relay.address} belongs to etcd cluster {self.other:x}," in text
-        assert f"is for cluster {self.mine if wanted is None else wanted:x}." in text
+        assert f"{self.relay.address} belongs to etcd cluster {self.their_id:x}," in text
+        assert f"is for cluster {self.our_id if wanted is None else wanted:x}." in text
 
     @property
     def runs(self) -> list[Any]:
-        """What the history has stored."""
-        path = self.folder / "lockdoctor" / "history.sqlite3"
+        """The runs stored in the history."""
+        path = self.directory / "lockdoctor" / "history.sqlite3"
         if not path.exists():
             return []
         with contextlib.closing(sqlite3.connect(path)) as history:
@@ -75,7 +75,7 @@ class Pair:
 
 
 def cluster_id(server: EtcdServer) -> int:
-    """The ID of a cluster."""
+    """Return a cluster's ID."""
 
     async def read() -> int:
         async with connected(server.endpoint) as cluster:
@@ -85,19 +85,23 @@ def cluster_id(server: EtcdServer) -> int:
 
 
 def contents(server: EtcdServer) -> tuple[int, frozenset[bytes], int]:
-    """All that a write would change: revision, keys, and how many leases there are."""
+    """Return everything a write would change: the revision, the keys and the lease count."""
 
     async def read() -> tuple[int, frozenset[bytes], int]:
         async with connected(server.endpoint) as cluster:
-            found = await cluster.keys(b"")
+            key_range = await cluster.keys(b"")
             listed = await cluster.leases()
-            return found.revision, frozenset(key.key for key in found.keys), len(listed.lease_ids)
+            return (
+                key_range.revision,
+                frozenset(key.key for key in key_range.keys),
+                len(listed.lease_ids),
+            )
 
     return run(read())
 
 
-def hold(server: EtcdServer, number: int = 2) -> None:
-    """Hold some locks, the same in both clusters, down to keys, revisions and leases."""
+def acquire_locks(server: EtcdServer, number: int = 2) -> None:
+    """Acquire locks with fixed keys and lease IDs, so that both clusters look identical."""
 
     async def write() -> None:
         async with writing(server.address) as writer:
@@ -118,7 +122,7 @@ def pair(etcd_binary: Path, tmp_path: Path) -> Iterator[Pair]:
         Relay(ours.address) as relay,
     ):
         for server in (ours, theirs):
-            hold(server)
+            acquire_locks(server)
         yield Pair(ours, theirs, relay, Operator(tmp_path, relay.address), tmp_path)
 
 
@@ -126,34 +130,32 @@ WHERE = ("--prefix", PREFIX)
 ALL = (*WHERE, "--whole-prefix", "--window=0", "--yes", "--no-history")
 
 
-def test_in_the_window_of_a_scan(pair: Pair) -> None:
-    """No report, nothing stored, status 3."""
+def test_swap_during_scan_window_exits_3_and_stores_nothing(pair: Pair) -> None:
     before = watchers(pair.ours)
     running = pair.operator.start(*WHERE, "--window=1h", command="scan")
     eventually(lambda: watchers(pair.ours) > before, within_s=WITHIN_S)
     pair.swap()
-    found = finish(running)
+    completed = finish(running)
 
-    assert (found.status, found.stdout) == (3, "")
-    pair.assert_sentence(found.stderr)
+    assert (completed.status, completed.stdout) == (3, "")
+    pair.assert_mismatch_error(completed.stderr)
     assert pair.runs == []
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("marker", [b"KV/Range", b"Lease/LeaseLeases", b"Watch/Watch", PREFIX])
-def test_at_a_step_of_a_scan(pair: Pair, marker: bytes) -> None:
-    """Wherever it comes, and though it has locks of the same names."""
+def test_swap_at_any_scan_request_exits_3_and_stores_nothing(pair: Pair, marker: bytes) -> None:
     pair.swap_at(marker)
-    found = pair.operator.here(*WHERE, "--window=5s", command="scan")
+    completed = pair.operator.here(*WHERE, "--window=5s", command="scan")
 
-    assert (found.status, found.stdout) == (3, "")
-    pair.assert_sentence(found.stderr)
+    assert (completed.status, completed.stdout) == (3, "")
+    pair.assert_mismatch_error(completed.stderr)
     assert pair.runs == []
 
 
 @pytest.mark.slow
-def test_behind_the_look_ups_alone(pair: Pair) -> None:
-    """They have a connection of their own, the second one: the others stay where they were."""
+def test_swap_of_only_the_ttl_connection_exits_3(pair: Pair) -> None:
+    """TTL requests use a second connection; the first one stays on the original cluster."""
     connections: list[bytes] = []
 
     def note(request: bytes) -> None:
@@ -162,49 +164,48 @@ def test_behind_the_look_ups_alone(pair: Pair) -> None:
             pair.relay.upstream = pair.theirs.address
 
     pair.relay.on_request = note
-    found = pair.operator.here(*WHERE, "--window=5s", command="scan")
+    completed = pair.operator.here(*WHERE, "--window=5s", command="scan")
 
     assert len(connections) >= 2
-    assert (found.status, found.stdout) == (3, "")
-    pair.assert_sentence(found.stderr)
+    assert (completed.status, completed.stdout) == (3, "")
+    pair.assert_mismatch_error(completed.stderr)
 
 
-def test_in_a_check(pair: Pair) -> None:
-    """UNKNOWN, and the history has only the run before."""
+def test_swap_during_check_is_unknown_and_not_stored(pair: Pair) -> None:
     check = (*WHERE, "--max-hold=2s")
     assert pair.operator.here(*check, command="check").status == 0
     pair.swap_at(b"KV/Range")
-    found = pair.operator.here(*check, command="check")
+    completed = pair.operator.here(*check, command="check")
 
-    assert found.status == 3
-    assert found.stdout.startswith("LOCKDOCTOR UNKNOWN - ")
-    assert f"{pair.relay.address} belongs to etcd cluster {pair.other:x}" in found.stdout
-    pair.assert_sentence(found.stderr)
+    assert completed.status == 3
+    assert completed.stdout.startswith("LOCKDOCTOR UNKNOWN - ")
+    assert f"{pair.relay.address} belongs to etcd cluster {pair.their_id:x}" in completed.stdout
+    pair.assert_mismatch_error(completed.stderr)
     pair.relay.on_request = lambda _: None
     assert len(pair.runs) == 1
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("command", "words"), [("show", (PREFIX + b"0",)), ("selfcheck", WHERE)])
-def test_in_what_else_reads(pair: Pair, command: str, words: tuple[str | bytes, ...]) -> None:
-    """No page, and no table that mixes them up."""
+def test_swap_during_show_or_selfcheck_prints_no_report(
+    pair: Pair, command: str, words: tuple[str | bytes, ...]
+) -> None:
     pair.swap_at(b"KV/Range")
-    found = pair.operator.here(*words, command=command)
+    completed = pair.operator.here(*words, command=command)
 
-    assert (found.status, found.stdout) == (3, "")
-    pair.assert_sentence(found.stderr)
+    assert (completed.status, completed.stdout) == (3, "")
+    pair.assert_mismatch_error(completed.stderr)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("how", ["revoke", "release", "quarantine"])
-def test_before_a_revocation_is_planned(pair: Pair, how: str) -> None:
-    """No plan, nothing written anywhere."""
+def test_swap_while_planning_writes_nothing(pair: Pair, how: str) -> None:
     before = contents(pair.ours), contents(pair.theirs)
     pair.swap_at(b"KV/Range")
-    found = pair.operator.here(*ALL, f"--how={how}")
+    completed = pair.operator.here(*ALL, f"--how={how}")
 
-    assert (found.status, found.stdout) == (3, "")
-    pair.assert_sentence(found.stderr)
+    assert (completed.status, completed.stdout) == (3, "")
+    pair.assert_mismatch_error(completed.stderr)
     assert pair.operator.lines == []
     assert (contents(pair.ours), contents(pair.theirs)) == before
 
@@ -219,112 +220,109 @@ def test_before_a_revocation_is_planned(pair: Pair, how: str) -> None:
         ("quarantine", b"KV/Txn", "unknown"),
     ],
 )
-def test_when_a_write_is_on_its_way(pair: Pair, how: str, marker: bytes, result: str) -> None:
-    """The journal gets its outcome, the report is given, and the next target is not touched."""
+def test_swap_during_a_write_journals_unknown_and_stops(
+    pair: Pair, how: str, marker: bytes, result: str
+) -> None:
     before = contents(pair.theirs)
     pair.swap_at(marker)
-    found = pair.operator.here("--format=json", *ALL, f"--how={how}")
+    completed = pair.operator.here("--format=json", *ALL, f"--how={how}")
 
-    assert found.status == 3
-    pair.assert_sentence(found.stderr.splitlines(keepends=True)[-1])
-    assert [target["result"] for target in found.targets] == [result]
-    assert found.document["treatment"]["untouched"] == 1
+    assert completed.status == 3
+    pair.assert_mismatch_error(completed.stderr.splitlines(keepends=True)[-1])
+    assert [target["result"] for target in completed.targets] == [result]
+    assert completed.document["treatment"]["untouched"] == 1
     assert [line["line"] for line in pair.operator.lines] == ["intent", "outcome"]
     assert pair.operator.lines[1]["result"] == result
     assert contents(pair.theirs) == before
 
 
 @pytest.mark.parametrize("how", ["revoke", "release"])
-def test_right_before_a_write(pair: Pair, how: str) -> None:
-    """The read before it shows another cluster: nothing was sent, and the journal says so."""
+def test_swap_before_a_write_journals_failed_and_writes_nothing(pair: Pair, how: str) -> None:
     before = contents(pair.ours), contents(pair.theirs)
     pair.swap_at(b"Lease/LeaseTimeToLive")
-    found = pair.operator.here("--format=json", *ALL, f"--how={how}")
+    completed = pair.operator.here("--format=json", *ALL, f"--how={how}")
 
-    assert found.status == 3
-    pair.assert_sentence(found.stderr.splitlines(keepends=True)[-1])
-    assert [target["result"] for target in found.targets] == ["failed"]
+    assert completed.status == 3
+    pair.assert_mismatch_error(completed.stderr.splitlines(keepends=True)[-1])
+    assert [target["result"] for target in completed.targets] == ["failed"]
     assert [line.get("result") for line in pair.operator.lines] == [None, "failed"]
     assert (contents(pair.ours), contents(pair.theirs)) == before
 
 
 @pytest.mark.slow
-def test_right_before_the_lease_of_a_quarantine(pair: Pair) -> None:
-    """Not even that is granted, and nothing was to be written down yet."""
+def test_swap_before_quarantine_grants_no_lease(pair: Pair) -> None:
     before = contents(pair.ours), contents(pair.theirs)
     pair.swap_at(b"Lease/LeaseTimeToLive")
-    found = pair.operator.here("--format=json", *ALL, "--how=quarantine")
+    completed = pair.operator.here("--format=json", *ALL, "--how=quarantine")
 
-    assert (found.status, found.stdout, pair.operator.lines) == (3, "", [])
-    pair.assert_sentence(found.stderr)
+    assert (completed.status, completed.stdout, pair.operator.lines) == (3, "", [])
+    pair.assert_mismatch_error(completed.stderr)
     assert (contents(pair.ours), contents(pair.theirs)) == before
 
 
 @pytest.mark.slow
-def test_between_two_targets(pair: Pair) -> None:
-    """What was done is reported; then it ends."""
+def test_swap_between_targets_reports_the_first_and_stops(pair: Pair) -> None:
     before = contents(pair.theirs)
     running = pair.operator.start("--format=json", *ALL, "--pause=3s")
     assert running.stderr is not None
     assert "1 of 2" in running.stderr.readline()
     pair.swap()
-    found = finish(running)
+    completed = finish(running)
 
-    assert found.status == 3
-    pair.assert_sentence(found.stderr)
-    assert [target["result"] for target in found.targets] == ["done"]
-    assert f"belongs to etcd cluster {pair.other:x}" in found.document["treatment"]["stopped"]
+    assert completed.status == 3
+    pair.assert_mismatch_error(completed.stderr)
+    assert [target["result"] for target in completed.targets] == ["done"]
+    assert (
+        f"belongs to etcd cluster {pair.their_id:x}" in completed.document["treatment"]["stopped"]
+    )
     assert [line["line"] for line in pair.operator.lines] == ["intent", "outcome"]
     assert contents(pair.theirs) == before
 
 
 @pytest.mark.slow
-def test_while_it_watches_for_a_relapse(pair: Pair) -> None:
-    """What was done is reported; of a relapse nothing is said."""
+def test_swap_during_verify_reports_targets_but_no_relapse(pair: Pair) -> None:
     running = pair.operator.start("--format=json", *ALL, "--pause=0s", "--verify=1m")
     assert running.stderr is not None
     assert any("Verifying for" in line for line in running.stderr)
     pair.swap()
-    found = finish(running)
+    completed = finish(running)
 
-    assert found.status == 3
-    pair.assert_sentence(found.stderr)
-    assert [target["result"] for target in found.targets] == ["done", "done"]
-    assert found.document["treatment"]["relapses"] == []
+    assert completed.status == 3
+    pair.assert_mismatch_error(completed.stderr)
+    assert [target["result"] for target in completed.targets] == ["done", "done"]
+    assert completed.document["treatment"]["relapses"] == []
 
 
 @pytest.mark.slow
-def test_a_saved_plan_of_another_cluster(pair: Pair) -> None:
-    """Its sentence says that it is the plan's."""
-    plan = pair.folder / "plan.json"
+def test_saved_plan_for_another_cluster_is_refused(pair: Pair) -> None:
+    plan = pair.directory / "plan.json"
     words = (*WHERE, "--whole-prefix", "--window=0", "--no-history")
     assert pair.operator.here(*words, "--plan", str(plan)).status == 0
     before = contents(pair.theirs)
     pair.relay.upstream = pair.theirs.address
-    found = pair.operator.here("--from-plan", str(plan), "--yes")
+    completed = pair.operator.here("--from-plan", str(plan), "--yes")
 
-    assert found.status == 3
-    pair.assert_sentence(found.stderr)
-    assert "but the plan is for cluster" in found.stderr
+    assert completed.status == 3
+    pair.assert_mismatch_error(completed.stderr)
+    assert "but the plan is for cluster" in completed.stderr
     assert (pair.operator.lines, contents(pair.theirs)) == ([], before)
 
 
 def quarantined(pair: Pair) -> str:
-    """Put the locks into quarantine, and name an entry of it."""
+    """Quarantine the locks and return the first journal entry ID."""
     done = pair.operator.revoke(*ALL, "--how=quarantine", "--quarantine-for=10m")
     assert done.status == 0
     return str(done.targets[0]["entry"])
 
 
-def test_in_an_undo(pair: Pair) -> None:
-    """The journal gets its outcome; once the right cluster is back, it can be completed."""
+def test_swap_during_undo_journals_unknown_and_undo_can_be_retried(pair: Pair) -> None:
     entry = quarantined(pair)
     before, lines = contents(pair.theirs), len(pair.operator.lines)
     pair.swap_at(b"KV/Txn")
-    found = pair.operator.revoke("--undo", entry)
+    completed = pair.operator.revoke("--undo", entry)
 
-    assert (found.status, found.document["result"]) == (3, "unknown")
-    pair.assert_sentence(found.stderr)
+    assert (completed.status, completed.document["result"]) == (3, "unknown")
+    pair.assert_mismatch_error(completed.stderr)
     assert [line["line"] for line in pair.operator.lines[lines:]] == ["intent", "outcome"]
     assert contents(pair.theirs) == before
 
@@ -334,122 +332,117 @@ def test_in_an_undo(pair: Pair) -> None:
 
 
 @pytest.mark.slow
-def test_an_undo_in_another_cluster(pair: Pair) -> None:
-    """It is refused before anything is read of the keys."""
+def test_undo_in_another_cluster_is_refused(pair: Pair) -> None:
     entry = quarantined(pair)
     before, lines = contents(pair.theirs), pair.operator.lines
     pair.relay.upstream = pair.theirs.address
-    found = pair.operator.revoke("--undo", entry)
+    completed = pair.operator.revoke("--undo", entry)
 
-    assert (found.status, found.stdout) == (3, "")
-    pair.assert_sentence(found.stderr)
-    assert f"but entry {entry} of the journal is for cluster" in found.stderr
+    assert (completed.status, completed.stdout) == (3, "")
+    pair.assert_mismatch_error(completed.stderr)
+    assert f"but entry {entry} of the journal is for cluster" in completed.stderr
     assert (pair.operator.lines, contents(pair.theirs)) == (lines, before)
 
 
 def revoked(pair: Pair) -> str:
-    """Revoke the locks, and name an entry of it."""
+    """Revoke the locks and return the first journal entry ID."""
     done = pair.operator.revoke(*ALL)
     assert done.status == 0
     return str(done.targets[0]["entry"])
 
 
 @pytest.mark.parametrize("marker", [b"KV/Range", b"Lease/LeaseTimeToLive", b"KV/Txn"])
-def test_in_a_restore(pair: Pair, marker: bytes) -> None:
-    """A key and its value never go to another cluster."""
+def test_swap_during_restore_writes_nothing_to_the_other_cluster(pair: Pair, marker: bytes) -> None:
     entry = revoked(pair)
     before, lines = contents(pair.theirs), len(pair.operator.lines)
     pair.swap_at(marker)
-    found = pair.operator.here(entry, "--yes", command="journal restore")
+    completed = pair.operator.here(entry, "--yes", command="journal restore")
 
-    assert found.status == 3
-    pair.assert_sentence(found.stderr)
+    assert completed.status == 3
+    pair.assert_mismatch_error(completed.stderr)
     written = [line["line"] for line in pair.operator.lines[lines:]]
     assert written == ([] if marker == b"KV/Range" else ["intent", "outcome"])
     assert contents(pair.theirs) == before
 
 
 @pytest.mark.slow
-def test_while_a_restore_asks(pair: Pair) -> None:
-    """It was planned in ours: the connection that would write finds another one."""
+def test_swap_at_restore_prompt_writes_nothing(pair: Pair) -> None:
     entry = revoked(pair)
     before, lines = contents(pair.theirs), pair.operator.lines
-    ours, theirs = pty.openpty()
-    words = ("journal", "restore", entry, "--endpoints", pair.relay.address)
+    controller, terminal = pty.openpty()
+    args = ("journal", "restore", entry, "--endpoints", pair.relay.address)
     with subprocess.Popen(
-        [*PROGRAM, *words, "--journal", str(pair.operator.journal)],
-        stdin=theirs,
+        [*PROGRAM, *args, "--journal", str(pair.operator.journal)],
+        stdin=terminal,
         stdout=subprocess.PIPE,
-        stderr=theirs,
+        stderr=terminal,
         env=os.environ | {"COLUMNS": "200"},
     ) as process:
-        os.close(theirs)
+        os.close(terminal)
         screen = b""
         while not (b"Type " in screen and screen.endswith(b": ")):
-            screen += os.read(ours, 1000)
+            screen += os.read(controller, 1000)
         pair.swap()
-        os.write(ours, screen.rpartition(b"Type ")[2].split()[0] + b"\n")
+        os.write(controller, screen.rpartition(b"Type ")[2].split()[0] + b"\n")
         process.communicate(timeout=WITHIN_S)
-        screen = os.read(ours, 10_000)
-    os.close(ours)
+        screen = os.read(controller, 10_000)
+    os.close(controller)
 
     assert process.returncode == 3
-    pair.assert_sentence(screen.decode().partition("\r\n")[2])
+    pair.assert_mismatch_error(screen.decode().partition("\r\n")[2])
     assert (pair.operator.lines, contents(pair.theirs)) == (lines, before)
 
 
 @pytest.mark.slow
-def test_an_entry_that_another_cluster_wrote(pair: Pair) -> None:
-    """The journal says of which cluster it is."""
+def test_restore_of_an_entry_from_another_cluster_is_refused(pair: Pair) -> None:
     journal = FileJournal(pair.operator.journal)
-    journal.write(an_intent("e1", cluster_id=pair.mine))
+    journal.write(an_intent("e1", cluster_id=pair.our_id))
     journal.write(an_outcome("e1"))
     pair.relay.upstream = pair.theirs.address
-    found = pair.operator.here("e1", "--yes", command="journal restore")
+    completed = pair.operator.here("e1", "--yes", command="journal restore")
 
-    assert (found.status, found.stdout) == (3, "")
-    pair.assert_sentence(found.stderr)
+    assert (completed.status, completed.stdout) == (3, "")
+    pair.assert_mismatch_error(completed.stderr)
 
 
 @pytest.mark.slow
-def test_an_endpoint_that_comes_up_as_another_cluster(pair: Pair) -> None:
-    """A2: B is down at first and another cluster later; A dies in the run."""
+def test_failover_to_an_endpoint_of_another_cluster_exits_3(pair: Pair) -> None:
+    """The second endpoint is down at first, and comes up before the first one dies."""
     both = f"{pair.ours.address},{pair.relay.address}"
     pair.relay.swap("127.0.0.1:1")
     before = watchers(pair.ours), contents(pair.theirs)
-    mine = pair.mine
-    running = Operator(pair.folder, both).start(*WHERE, "--window=1h", command="scan")
+    our_id = pair.our_id
+    running = Operator(pair.directory, both).start(*WHERE, "--window=1h", command="scan")
     eventually(lambda: watchers(pair.ours) > before[0], within_s=WITHIN_S)
     pair.relay.upstream = pair.theirs.address
     pair.ours.kill()
-    found = finish(running)
+    completed = finish(running)
 
-    assert (found.status, found.stdout) == (3, "")
-    pair.assert_sentence(found.stderr, wanted=mine)
+    assert (completed.status, completed.stdout) == (3, "")
+    pair.assert_mismatch_error(completed.stderr, wanted=our_id)
     assert contents(pair.theirs) == before[1]
 
 
 @pytest.mark.slow
-def test_another_cluster_on_the_same_port(etcd_binary: Path, tmp_path: Path) -> None:
-    """Etcd is ended and another one started in its place, with another token."""
+def test_new_cluster_on_the_same_port_exits_3(etcd_binary: Path, tmp_path: Path) -> None:
     ours = EtcdServer(tmp_path / "ours", binary=etcd_binary)
     theirs = EtcdServer(
         tmp_path / "theirs", binary=etcd_binary, flags=("--initial-cluster-token", "other")
     )
     theirs.client_port = ours.client_port
     with ours:
-        hold(ours)
-        mine, before = cluster_id(ours), watchers(ours)
+        acquire_locks(ours)
+        our_id, before = cluster_id(ours), watchers(ours)
         operator = Operator(tmp_path, ours.address)
         running = operator.start(*WHERE, "--window=1h", command="scan")
         eventually(lambda: watchers(ours) > before, within_s=WITHIN_S)
         ours.kill()
         with theirs:
-            hold(theirs)
-            found = finish(running)
-            other = cluster_id(theirs)
+            acquire_locks(theirs)
+            completed = finish(running)
+            their_id = cluster_id(theirs)
 
-    assert (found.status, found.stdout) == (3, "")
-    assert found.stderr.count("\n") == 1
-    assert f"{ours.address} belongs to etcd cluster {other:x}" in found.stderr
-    assert f"is for cluster {mine:x}" in found.stderr
+    assert (completed.status, completed.stdout) == (3, "")
+    assert completed.stderr.count("\n") == 1
+    assert f"{ours.address} belongs to etcd cluster {their_id:x}" in completed.stderr
+    assert f"is for cluster {our_id:x}" in completed.stderr
