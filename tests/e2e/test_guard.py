@@ -33,7 +33,7 @@ host, port = os.environ["ETCD_ENDPOINTS"].split(":")
 etcd3.client(host=host, port=int(port)).lock("orders", ttl=5).acquire()
 sys.exit(int(sys.argv[1]))
 """
-"""A lock of python-etcd3 that is not released; the test has the given status."""
+"""A script that acquires a python-etcd3 lock, never releases it, and exits with argv[1]."""
 
 
 SERVICE = """
@@ -53,14 +53,16 @@ open(f"{folder}/orders", "wb").write(profile)
 
 @pytest.fixture
 def leak(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """A Python program that leaks; add its exit status."""
+    """The command line of a Python program that leaks a lock. Append its exit status."""
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
     (tmp_path / "leak.py").write_text(LEAK)
     return [sys.executable, str(tmp_path / "leak.py")]
 
 
-def test_a_prefix_in_place_of_the_command(capsys: pytest.CaptureFixture[str]) -> None:
-    """Other commands take it there; the message has the option."""
+def test_prefix_as_positional_argument_suggests_prefix_flag(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    """Other commands accept a prefix in that position."""
     assert main(["guard", "/my-lock/", "--", "true"]) == 2
     assert capsys.readouterr().err.endswith(" For a key prefix, use --prefix /my-lock/\n")
 
@@ -72,27 +74,27 @@ def test_guard_runs_without_the_lint_extra(etcd: EtcdServer) -> None:
         "from lockdoctor.cli.main import main\n"
         "print([+main([*sys.argv[1:], *x, '--', 'true']) for x in ([], ['--source', '.'])])"
     )
-    words = ["guard", "--endpoints", etcd.endpoint, "--prefix", "/my-lock/"]
-    done = subprocess.run(
-        [sys.executable, "-c", script, *words], capture_output=True, text=True, check=True, cwd=ROOT
+    args = ["guard", "--endpoints", etcd.endpoint, "--prefix", "/my-lock/"]
+    result = subprocess.run(
+        [sys.executable, "-c", script, *args], capture_output=True, text=True, check=True, cwd=ROOT
     )
 
-    assert done.stdout == "[0, 2]\n"
-    assert "lint" in done.stderr
+    assert result.stdout == "[0, 2]\n"
+    assert "lint" in result.stderr
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_a_baseline_saved_on_windows(
+def test_baseline_with_bom_and_crlf_is_read(
     etcd: EtcdServer, tmp_path: Path, capfd: pytest.CaptureFixture[str], encoding: str
 ) -> None:
     (tmp_path / "known").write_text("1 lock /my-lock/a\r\n", encoding=encoding)
-    words = ["guard", "--endpoints", etcd.endpoint, "--prefix", "/my-lock/"]
+    args = ["guard", "--endpoints", etcd.endpoint, "--prefix", "/my-lock/"]
 
-    assert main([*words, "--baseline", str(tmp_path / "known"), "--", "true"]) == 0
+    assert main([*args, "--baseline", str(tmp_path / "known"), "--", "true"]) == 0
     assert "Unused baseline entry: 1 lock /my-lock/a\n" in capfd.readouterr().err
 
 
-def test_a_huge_baseline_is_refused(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+def test_huge_baseline_is_refused(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     with (tmp_path / "known").open("wb") as file:
         file.truncate(2**31)
 
@@ -100,10 +102,9 @@ def test_a_huge_baseline_is_refused(tmp_path: Path, capfd: pytest.CaptureFixture
     assert "64 MiB" in capfd.readouterr().err
 
 
-def test_a_leak_in_python(
+def test_leaked_lock_fails_guard_unless_in_the_baseline(
     leak: list[str], tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    """The command passed, and guard fails it; with a baseline it does not."""
     junit, known = tmp_path / "guard.xml", tmp_path / "known"
     base = ["guard", "--start-etcd", "--baseline", str(known)]
 
@@ -112,35 +113,40 @@ def test_a_leak_in_python(
     assert main([*base, "--", *leak, "0"]) == 0
 
     capfd.readouterr()
-    words = ["guard", "--start-etcd", "-o", "json", "--junit", str(junit), "--", *leak]
-    assert main([*words, "0"]) == 1
+    args = ["guard", "--start-etcd", "-o", "json", "--junit", str(junit), "--", *leak]
+    assert main([*args, "0"]) == 1
     document = json.loads(capfd.readouterr().out)
     Draft202012Validator(json.loads(schema_text("guard"))).validate(document)
-    (left,) = document["leftovers"]
-    assert (left["kind"], left["lock"], left["renewed"]) == ("lock", "/locks/orders", False)
+    (leftover,) = document["leftovers"]
+    assert (leftover["kind"], leftover["lock"], leftover["renewed"]) == (
+        "lock",
+        "/locks/orders",
+        False,
+    )
     (case,) = ET.parse(junit).getroot().iter("testcase")  # noqa: S314  # our own
-    assert [each.get("type") for each in case] == ["lock"]
+    assert [child.get("type") for child in case] == ["lock"]
 
 
-def test_a_failed_command_keeps_its_status(
+def test_failed_command_keeps_its_status_and_leak_is_reported(
     leak: list[str], capfd: pytest.CaptureFixture[str]
 ) -> None:
-    """What it left is reported as well."""
     assert main(["guard", "--start-etcd", "--", *leak, "7"]) == 7
     assert "/locks/orders" in capfd.readouterr().err
 
 
-def test_a_command_without_writes(etcd: EtcdServer, capfd: pytest.CaptureFixture[str]) -> None:
-    """Cached results prove nothing; --require-writes makes that a failure."""
-    words = ["guard", "--endpoints", etcd.endpoint, "--prefix", "/my-lock/"]
+def test_command_without_writes_fails_only_with_require_writes(
+    etcd: EtcdServer, capfd: pytest.CaptureFixture[str]
+) -> None:
+    """A test run with cached results never touches etcd, and so proves nothing."""
+    args = ["guard", "--endpoints", etcd.endpoint, "--prefix", "/my-lock/"]
 
-    assert main([*words, "--", "true"]) == 0
+    assert main([*args, "--", "true"]) == 0
     assert "The command wrote no keys under /my-lock/." in capfd.readouterr().err
-    assert main([*words, "--require-writes", "--", "true"]) == 3
+    assert main([*args, "--require-writes", "--", "true"]) == 3
 
 
 @pytest.mark.parametrize(
-    "words",
+    "args",
     [
         ["--start-etcd", "--", "no-such-program"],
         ["--start-etcd", "--", "go test ./..."],
@@ -152,14 +158,14 @@ def test_a_command_without_writes(etcd: EtcdServer, capfd: pytest.CaptureFixture
         ["--start-etcd"],
     ],
 )
-def test_bad_usage_runs_nothing(words: list[str]) -> None:
-    """A program that does not exist, options that contradict each other, no prefix."""
-    assert main(["guard", *words]) == 2
+def test_bad_usage_exits_2(args: list[str]) -> None:
+    assert main(["guard", *args]) == 2
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGKILL])
-def test_a_signal(number: signal.Signals, tmp_path: Path) -> None:
-    """It reaches the command once. The etcd and its files go even where guard is killed."""
+def test_signal_is_forwarded_once_and_etcd_is_cleaned_up_even_on_sigkill(
+    number: signal.Signals, tmp_path: Path
+) -> None:
     script = (
         'trap "echo caught; seen=1" INT TERM; echo $$ $ETCD_ENDPOINTS;'
         ' until [ "$seen" ]; do sleep 0.1; done; sleep 0.3; exit 5'
@@ -178,7 +184,7 @@ def test_a_signal(number: signal.Signals, tmp_path: Path) -> None:
         guard.send_signal(number)
         if number is signal.SIGKILL:
             assert guard.wait() == -signal.SIGKILL
-            os.killpg(int(group), signal.SIGKILL)  # guard never ends what the command started
+            os.killpg(int(group), signal.SIGKILL)  # guard never stops the command's processes
         else:
             assert guard.stdout.read() == "caught\n"
             assert guard.wait() == 5
@@ -193,8 +199,7 @@ def test_a_signal(number: signal.Signals, tmp_path: Path) -> None:
     eventually(lambda: not list(tmp_path.iterdir()), within_s=10)
 
 
-def test_a_second_signal_kills() -> None:
-    """For a command that goes on after the first one."""
+def test_second_signal_kills_a_command_that_ignores_the_first() -> None:
     script = 'trap "echo caught" TERM; echo ready; while :; do sleep 0.1; done'
     with subprocess.Popen(
         [sys.executable, "-m", "lockdoctor", "guard", "--start-etcd", "--", "sh", "-c", script],
@@ -213,18 +218,19 @@ def test_a_second_signal_kills() -> None:
 @pytest.mark.go
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-def test_the_story_in_its_own_test(capfd: pytest.CaptureFixture[str]) -> None:
-    """The test passes; guard names the lock that it leaves, and the line that lint finds, too."""
+def test_passing_go_test_that_leaks_fails_guard_with_its_source_line(
+    capfd: pytest.CaptureFixture[str],
+) -> None:
     if shutil.which("go") is None:
         (pytest.fail if os.environ.get("CI") else pytest.skip)("go is not in PATH")
     story = CLIENTS / "story"
-    words = ["go", "test", "-C", str(story), "-trimpath", "-count=1", "-vet=off", "."]
+    args = ["go", "test", "-C", str(story), "-trimpath", "-count=1", "-vet=off", "."]
 
-    assert main(["guard", "--start-etcd", "--source", str(story), "-o", "json", "--", *words]) == 1
+    assert main(["guard", "--start-etcd", "--source", str(story), "-o", "json", "--", *args]) == 1
 
     document = json.loads(capfd.readouterr().out)
     assert document["command_status"] == 0
-    assert [(left["kind"], left["lock"]) for left in document["leftovers"]] == [
+    assert [(leftover["kind"], leftover["lock"]) for leftover in document["leftovers"]] == [
         ("lock", "/guard/orders")
     ]
     (code,) = document["code"]
@@ -235,21 +241,22 @@ def test_the_story_in_its_own_test(capfd: pytest.CaptureFixture[str]) -> None:
 @pytest.mark.go
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-def test_a_service_that_still_runs(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
-    """Its lease is renewed, guard does not end it, and its profile has who opened the session."""
+def test_running_service_is_reported_as_renewing_and_is_not_stopped(
+    tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
     try:
         program = build("story")
     except NoGoError as error:
         (pytest.fail if os.environ.get("CI") else pytest.skip)(str(error))
-    words = ["guard", "--start-etcd", "--pprof-file", str(tmp_path / "orders"), "-o", "json"]
+    args = ["guard", "--start-etcd", "--pprof-file", str(tmp_path / "orders"), "-o", "json"]
     command = [sys.executable, "-c", SERVICE, str(program), str(tmp_path)]
     try:
-        assert main([*words, "--", *command]) == 1
+        assert main([*args, "--", *command]) == 1
     finally:
-        os.kill(int((tmp_path / "pid").read_text()), signal.SIGKILL)  # it must be there
+        os.kill(int((tmp_path / "pid").read_text()), signal.SIGKILL)  # fails if it was stopped
 
     document = json.loads(capfd.readouterr().out)
     Draft202012Validator(json.loads(schema_text("guard"))).validate(document)
-    (left,) = document["leftovers"]
-    assert (left["lock"], left["renewed"]) == ("/my-lock/orders", True)
-    assert left["opener"]["process"] == "orders"
+    (leftover,) = document["leftovers"]
+    assert (leftover["lock"], leftover["renewed"]) == ("/my-lock/orders", True)
+    assert leftover["opener"]["process"] == "orders"

@@ -38,7 +38,7 @@ as_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 
 LOCK = "/my-lock/"
 NOBODY = 65534
-AT_ONCE = "--window=0"
+NO_WINDOW = "--window=0"
 
 
 @dataclass
@@ -83,15 +83,15 @@ def holder_pids(scanned):
     return {fact["pid"] for fact in evidence if fact["kind"] == "kept-alive-by"}
 
 
-def screen(endpoint, *words):
+def screen(endpoint, *args):
     """Return the text output of a command, without its line wrapping."""
-    result = run_here([*words, "--endpoints", endpoint, "--no-history"])
+    result = run_here([*args, "--endpoints", endpoint, "--no-history"])
     return " ".join(result["stdout"].split())
 
 
 def wait_for_queue(endpoint, *flags):
     def has_waiter():
-        return scan(endpoint, LOCK.encode(), AT_ONCE, *flags).document["locks"][0]["waiters"]
+        return scan(endpoint, LOCK.encode(), NO_WINDOW, *flags).document["locks"][0]["waiters"]
 
     eventually(has_waiter, within_s=30)
 
@@ -102,7 +102,7 @@ def test_names_the_holder_and_never_the_waiter_or_an_observer(program, server, s
     wait_for_queue(server.endpoint)
     observer = start(server.endpoint, "observe", program())
 
-    scanned = scan(server.endpoint, LOCK.encode(), AT_ONCE, "--local")
+    scanned = scan(server.endpoint, LOCK.encode(), NO_WINDOW, "--local")
 
     leases = leases_by_pid(scanned)
     assert leases.pop(server.pid, []) == []  # etcd's gateway is connected to etcd itself
@@ -110,19 +110,19 @@ def test_names_the_holder_and_never_the_waiter_or_an_observer(program, server, s
     assert holder_pids(scanned) == {holder.pid}
     assert not scanned.document["unseen"]
     for command in ("scan", "show"):
-        text = screen(server.endpoint, command, LOCK, AT_ONCE, "--local")
+        text = screen(server.endpoint, command, LOCK, NO_WINDOW, "--local")
         assert f"(pid {holder.pid}, user " in text
         assert text.count("holds the lock") == 1
         assert f"pid {waiter.pid}" not in text
         assert f"pid {observer.pid}" not in text
 
     only_others = (f"--pid={waiter.pid}", f"--pid={observer.pid}")
-    scanned = scan(server.endpoint, LOCK.encode(), AT_ONCE, *only_others)
+    scanned = scan(server.endpoint, LOCK.encode(), NO_WINDOW, *only_others)
     assert leases_by_pid(scanned).keys() == {waiter.pid, observer.pid}
     assert holder_pids(scanned) == set()
 
 
-def test_plan_of_revoke_names_the_holder(server, start):
+def test_revoke_plan_names_the_holder(server, start):
     holder = start(server.endpoint, "leak")
 
     assert f"(pid {holder.pid})" in screen(server.endpoint, "revoke", LOCK, "--local", "--dry-run")
@@ -134,7 +134,7 @@ def test_names_the_holder_over_tls(etcd_binary, tmp_path, start):
     tls = ServerTls(cert=pair.cert, key=pair.key)
     with EtcdServer(tmp_path / "etcd", binary=etcd_binary, tls=tls) as server:
         holder = start(server.endpoint, "leak", wrapper=("env", f"CACERT={authority.cert}"))
-        flags = (AT_ONCE, "--local", f"--cacert={authority.cert}")
+        flags = (NO_WINDOW, "--local", f"--cacert={authority.cert}")
 
         assert holder_pids(scan(server.endpoint, LOCK.encode(), *flags)) == {holder.pid}
 
@@ -144,12 +144,12 @@ def test_finds_clients_of_other_members_but_not_of_other_clusters(
 ):
     with EtcdServers(tmp_path / "cluster", size=2, binary=etcd_binary) as cluster:
         holder = start(cluster.endpoints[1], "leak")
-        stranger = start(server.endpoint, "leak")
+        other_client = start(server.endpoint, "leak")
 
-        scanned = scan(cluster.endpoints[0], LOCK.encode(), AT_ONCE, "--local")
+        scanned = scan(cluster.endpoints[0], LOCK.encode(), NO_WINDOW, "--local")
 
     assert holder_pids(scanned) == {holder.pid}
-    assert stranger.pid not in leases_by_pid(scanned)
+    assert other_client.pid not in leases_by_pid(scanned)
 
 
 @pytest.fixture
@@ -191,16 +191,16 @@ def test_names_a_holder_in_its_own_network_namespace(two_networks, etcd_binary, 
             etcd = stack.enter_context(subprocess.Popen(command, stderr=subprocess.DEVNULL))
             stack.callback(etcd.kill)
         holder = start("192.0.2.1:2379", "leak", wrapper=pod)
-        stranger = start("127.0.0.1:2379", "leak", wrapper=pod)
+        other_client = start("127.0.0.1:2379", "leak", wrapper=pod)
 
-        words = ["scan", LOCK, "--endpoints=127.0.0.1:2379", "--local", AT_ONCE, "--no-history"]
-        done = subprocess.run(
-            [*host, *PROGRAM, *words, "-o", "json"], capture_output=True, text=True, check=False
+        args = ["scan", LOCK, "--endpoints=127.0.0.1:2379", "--local", NO_WINDOW, "--no-history"]
+        result = subprocess.run(
+            [*host, *PROGRAM, *args, "-o", "json"], capture_output=True, text=True, check=False
         )
 
-    scanned = Scanned(status=done.returncode, stdout=done.stdout, stderr=done.stderr)
+    scanned = Scanned(status=result.returncode, stdout=result.stdout, stderr=result.stderr)
     assert holder_pids(scanned) == {holder.pid}
-    assert stranger.pid not in leases_by_pid(scanned)
+    assert other_client.pid not in leases_by_pid(scanned)
 
 
 AS_NOBODY = f"""
@@ -226,34 +226,34 @@ def test_non_root_reads_its_own_processes_and_reports_the_others(server, start):
             "--clear-groups",
         )
         holder = start(server.endpoint, "leak", binary, drop)
-        of_root = start(server.endpoint, "observe")
-        words = [
+        root_client = start(server.endpoint, "observe")
+        args = [
             "scan",
             LOCK,
             f"--endpoints={server.endpoint}",
-            AT_ONCE,
+            NO_WINDOW,
             "--no-history",
             "-o",
             "json",
         ]
-        command = [sys.executable, "-c", AS_NOBODY, *words, "--local", f"--pid={of_root.pid}"]
+        command = [sys.executable, "-c", AS_NOBODY, *args, "--local", f"--pid={root_client.pid}"]
         environ = {**os.environ, "HOME": directory}
-        done = subprocess.run(
+        result = subprocess.run(
             command, capture_output=True, text=True, check=False, cwd=directory, env=environ
         )
 
-    scanned = Scanned(status=done.returncode, stdout=done.stdout, stderr=done.stderr)
+    scanned = Scanned(status=result.returncode, stdout=result.stdout, stderr=result.stderr)
     assert scanned.stderr == ""
     assert holder_pids(scanned) == {holder.pid}
     (process,) = scanned.document["local_processes"]
     assert (process["program"], process["user"]) == ("orders", "nobody")
     named, discovered = scanned.document["unseen"]
-    assert f"pid {of_root.pid}" in named["what"]
+    assert f"pid {root_client.pid}" in named["what"]
     assert "permission denied" in named["why"]
     assert "as root" in discovered["why"]
 
 
-def test_a_connected_python_process_is_only_a_candidate(server, start):
+def test_connected_python_process_is_only_a_candidate(server, start):
     start(server.endpoint, "leak").process.kill()  # its key stays for the TTL
     program = (
         f"import socket, time; s = socket.create_connection(('127.0.0.1', {server.client_port}));"
@@ -261,7 +261,7 @@ def test_a_connected_python_process_is_only_a_candidate(server, start):
     )
     with Locker([sys.executable, "-c", program, "--token=s3cret"], read=json.loads) as python:
         python.wait_for("ready")
-        scanned = scan(server.endpoint, LOCK.encode(), AT_ONCE, "--local")
+        scanned = scan(server.endpoint, LOCK.encode(), NO_WINDOW, "--local")
 
     (candidate,) = (p for p in scanned.document["local_processes"] if p["is_candidate"])
     assert candidate["program"].startswith("python")
@@ -276,14 +276,14 @@ def test_memory_shows_the_keepalives_that_a_dump_hides(server, start):
     from_dump = screen(
         server.endpoint, "scan", LOCK, f"--pprof=app={app.pprof}", "--max-idle-session=1s"
     )
-    from_memory = scan(server.endpoint, LOCK.encode(), AT_ONCE, f"--pid={app.pid}")
+    from_memory = scan(server.endpoint, LOCK.encode(), NO_WINDOW, f"--pid={app.pid}")
 
     assert "app keeps at least 1 keyless lease alive" in from_dump
     assert "A dump can hide lease IDs" in from_dump
     assert leases_by_pid(from_memory) == {app.pid: leases}
 
 
-def test_a_process_that_exits_midway_is_an_error_not_an_empty_result(server, start):
+def test_process_that_exits_during_a_memory_read_raises(server, start):
     holder = start(server.endpoint, "leak")
     lease = LeaseId(int(holder.lease, 16))
     with contextlib.closing(ProcessMemory(Path(f"/proc/{holder.pid}"))) as memory:
@@ -314,7 +314,7 @@ def test_pprof_and_lint_explain_the_reference_leak(server, start):
 
 
 @pytest.mark.parametrize("program", [programs.current, programs.older])
-def test_reads_the_traceback_of_sigquit(program, server):
+def test_sigquit_traceback_is_parsed_as_a_profile(program, server):
     command = [program(), server.endpoint, "leak", LOCK]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
         try:
@@ -349,7 +349,7 @@ def test_per_request_leak_is_traced_to_its_line_in_one_command(server):
         try:
             eventually(
                 lambda: (
-                    len(scan(server.endpoint, LOCK.encode(), AT_ONCE).document["sessions"]) >= 3
+                    len(scan(server.endpoint, LOCK.encode(), NO_WINDOW).document["sessions"]) >= 3
                 ),
                 within_s=60,
             )

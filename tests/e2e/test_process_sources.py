@@ -1,4 +1,4 @@
-"""`scan --pprof`, `--pprof-file` and `--metrics`: what is told, what is refused, what is secret."""
+"""`scan --pprof`, `--pprof-file` and `--metrics`: reporting, validation and secret handling."""
 
 from __future__ import annotations
 
@@ -23,31 +23,30 @@ from tests.support.paths import PROFILES
 from tests.support.processes.http_server import http, serving
 
 PROFILE = PROFILES / "etcd-3.4.debug2.txt"
-REAL = (PROFILE.parent / "etcd.metrics.txt").read_bytes()
+REAL_METRICS = (PROFILE.parent / "etcd.metrics.txt").read_bytes()
 SECRET = "s3cret"
 REPORTED = frozenset({0, 1, 3})
-"""Exit statuses of a scan; a short watch may judge no lock, which is 3."""
+"""Exit statuses of a scan that printed a report. A short one may classify no lock and exit 3."""
 
 
 @pytest.fixture(autouse=True)
-def _empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Keep the configuration of whoever runs the tests out of them."""
+def _isolate_config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Isolate the tests from the developer's own config files."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
 
 
-def made(**flags: Any) -> int:
-    """How many sources the options make."""
+def count_sources(**flags: Any) -> int:
+    """Return the number of process sources that these flags create."""
     return len(
         process_sources(ProcessFlags(**flags), ConnectionSettings(), FakeClock(), watches=True)
     )
 
 
-def test_witnesses_of_the_options() -> None:
-    """Each endpoint's metrics unless they are not wanted, processes, and files."""
-    assert made() == 1
-    assert made(no_metrics=True) == 0
-    assert made(pprof=["a:1", "b:1"], pprof_file=[PROFILE]) == 3
+def test_each_flag_adds_its_sources_and_metrics_are_the_default() -> None:
+    assert count_sources() == 1
+    assert count_sources(no_metrics=True) == 0
+    assert count_sources(pprof=["a:1", "b:1"], pprof_file=[PROFILE]) == 3
     assert process_sources(ProcessFlags(), ConnectionSettings(), FakeClock(), watches=False) == ()
 
 
@@ -65,16 +64,18 @@ def test_witnesses_of_the_options() -> None:
         ({"pprof_file": [Path("nothing")]}, "Cannot read the goroutine dump nothing"),
     ],
 )
-def test_options_that_make_no_sense(flags: dict[str, Any], why: str) -> None:
-    """They are refused before etcd is asked, and without their passwords."""
-    with pytest.raises(ConfigError, match=why) as refused:
-        made(**flags)
-    assert SECRET not in str(refused.value)
+def test_invalid_flags_are_rejected_without_revealing_passwords(
+    flags: dict[str, Any], why: str
+) -> None:
+    with pytest.raises(ConfigError, match=why) as raised:
+        count_sources(**flags)
+    assert SECRET not in str(raised.value)
     assert SECRET not in repr(ProcessFlags(**flags))
 
 
-def test_bad_usage_is_2(capsys: pytest.CaptureFixture[str]) -> None:
-    """One sentence on standard error, no password in it."""
+def test_invalid_pprof_url_exits_2_without_revealing_the_password(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     assert main(["scan", "--prefix", "/a/", "--pprof", f"file://u:{SECRET}@x/y"]) == 2
 
     out, err = capsys.readouterr()
@@ -83,20 +84,19 @@ def test_bad_usage_is_2(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 @pytest.mark.etcd
-def test_what_cannot_be_heard_is_told_and_changes_no_status(
+def test_unreadable_sources_are_coverage_gaps_and_not_errors(
     etcd: EtcdServer, prefix: bytes, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """A login page instead of a profile: not seen, exit status 0, and nobody's password shown."""
-    words = ["scan", "--endpoints", etcd.endpoint, "--prefix", prefix.decode(), "--format", "json"]
+    args = ["scan", "--endpoints", etcd.endpoint, "--prefix", prefix.decode(), "--format", "json"]
     with serving(page=http(b"<html>Log in")) as server:
         url = f"http://bob:{SECRET}@127.0.0.1:{server.port}"
-        pages = ["--pprof", f"{url}/goroutine", "--pprof", f"a={url}", "--metrics", url]
-        assert main([*words, *pages, "--pprof-file", str(PROFILE), "--window=2s"]) in REPORTED
+        source_flags = ["--pprof", f"{url}/goroutine", "--pprof", f"a={url}", "--metrics", url]
+        assert main([*args, *source_flags, "--pprof-file", str(PROFILE), "--window=2s"]) in REPORTED
 
     out, err = capsys.readouterr()
     document = json.loads(out)
     assert SECRET not in out + err
-    assert [each["what"] for each in document["unseen"]] == [
+    assert [gap["what"] for gap in document["unseen"]] == [
         f"process 127.0.0.1:{server.port}",
         "process a",
         f"metrics of {server.url}/metrics",
@@ -114,25 +114,24 @@ ABSURD = b"".join(
 
 
 @pytest.mark.etcd
-def test_a_page_of_absurd_numbers_ends_no_run(
+def test_absurd_metric_values_are_a_coverage_gap(
     etcd: EtcdServer, prefix: bytes, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Two samples of 1e308 are no counters: the report comes, and says that they were not seen."""
     put(etcd, prefix + b"lock/%x", ttl_s=9)
-    words = ["scan", "--endpoints", etcd.endpoint, "--prefix", prefix.decode(), "--format", "json"]
+    args = ["scan", "--endpoints", etcd.endpoint, "--prefix", prefix.decode(), "--format", "json"]
     with serving(metrics=http(ABSURD)) as server:
-        assert main([*words, "--window=2s", "--metrics", f"{server.url}/metrics"]) in REPORTED
+        assert main([*args, "--window=2s", "--metrics", f"{server.url}/metrics"]) in REPORTED
 
     document = json.loads(capsys.readouterr().out)
     assert document["server"] is None
-    assert [(each["what"], each["why"]) for each in document["unseen"]] == [
+    assert [(gap["what"], gap["why"]) for gap in document["unseen"]] == [
         (f"metrics of {server.url}/metrics", "these are not the metrics of an etcd member")
     ]
 
 
 @pytest.mark.etcd
 @pytest.mark.parametrize("form", ["table", "json"])
-def test_no_proxy_is_asked_and_no_password_kept(
+def test_proxy_variables_are_ignored_and_passwords_are_never_printed_or_stored(
     etcd: EtcdServer,
     prefix: bytes,
     form: str,
@@ -140,27 +139,26 @@ def test_no_proxy_is_asked_and_no_password_kept(
     monkeypatch: pytest.MonkeyPatch,
     tmp_path: Path,
 ) -> None:
-    """Neither etcd, nor what is named, nor the unasked /metrics goes through a proxy."""
     put(etcd, prefix + b"lock/%x", ttl_s=9)
     history = tmp_path / "history.db"
-    words = ["scan", "--endpoints", etcd.endpoint, "--prefix", prefix.decode(), "--window=2s"]
-    words += ["--history", str(history), "--format", form]
-    with serving() as trap, serving(metrics=http(REAL)) as server:
+    args = ["scan", "--endpoints", etcd.endpoint, "--prefix", prefix.decode(), "--window=2s"]
+    args += ["--history", str(history), "--format", form]
+    with serving() as trap, serving(metrics=http(REAL_METRICS)) as server:
         for name in ("http_proxy", "https_proxy", "all_proxy", "grpc_proxy"):
             monkeypatch.setenv(name, trap.url)
             monkeypatch.setenv(name.upper(), trap.url)
         secret = f"http://ops:{SECRET}@127.0.0.1:{server.port}"
-        assert main(words) in REPORTED
+        assert main(args) in REPORTED
         out, err = capsys.readouterr()
-        assert main([*words, f"--metrics={secret}", f"--pprof=a={secret}"]) in REPORTED
+        assert main([*args, f"--metrics={secret}", f"--pprof=a={secret}"]) in REPORTED
         assert trap.asked == []
         asked = [path for path in server.asked if path == "/metrics"]
         assert len(asked) == 2
         assert all("Authorization: Basic" in headers for headers in server.headers)
 
-    told = capsys.readouterr()
-    assert SECRET not in out + err + told.out + told.err
-    assert "no pprof endpoint" in told.out
+    captured = capsys.readouterr()
+    assert SECRET not in out + err + captured.out + captured.err
+    assert "no pprof endpoint" in captured.out
     encoded = base64.b64encode(f"ops:{SECRET}".encode())
     for file in history.parent.iterdir():
         content = file.read_bytes() if file.is_file() else b""
@@ -170,14 +168,15 @@ def test_no_proxy_is_asked_and_no_password_kept(
 
 @pytest.mark.etcd
 @pytest.mark.foresees_failures
-def test_debug_shows_where_a_source_broke(etcd: EtcdServer, prefix: bytes, tmp_path: Path) -> None:
-    """A run that went on without a source leaves the traceback to who asks for it."""
+def test_source_crash_shows_a_traceback_only_with_debug(
+    etcd: EtcdServer, prefix: bytes, tmp_path: Path
+) -> None:
     broken = tmp_path / "broken.py"
     broken.write_text(BROKEN)
-    words = [etcd.endpoint, prefix.decode()]
-    quiet, loud = (
+    args = [etcd.endpoint, prefix.decode()]
+    quiet, debug = (
         subprocess.run(
-            [sys.executable, str(broken), *words, *flags],
+            [sys.executable, str(broken), *args, *flags],
             capture_output=True,
             text=True,
             check=True,
@@ -187,8 +186,8 @@ def test_debug_shows_where_a_source_broke(etcd: EtcdServer, prefix: bytes, tmp_p
     )
     assert "metrics of etcd: internal error: ZeroDivisionError" in quiet.stdout
     assert "Traceback" not in quiet.stdout + quiet.stderr
-    assert "Traceback" in loud.stderr
-    assert "Traceback" not in loud.stdout
+    assert "Traceback" in debug.stderr
+    assert "Traceback" not in debug.stdout
 
 
 BROKEN = """
@@ -203,21 +202,20 @@ sources.MemberMetrics.poll = poll
 endpoint, prefix, *flags = sys.argv[1:]
 sys.exit(main(["scan", "--endpoints", endpoint, "--prefix", prefix, "--window=1s", *flags]))
 """
-"""A run whose source has a bug that nobody has foreseen."""
+"""A script that runs a scan whose metrics source raises an unexpected exception."""
 
 
 @pytest.mark.etcd
-def test_metrics_of_the_endpoint_by_default(
+def test_endpoint_metrics_are_read_unless_no_metrics_is_set(
     etcd: EtcdServer, prefix: bytes, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """What etcd counted stands in the report without a flag, and not with --no-metrics."""
-    words = ["scan", "--endpoints", etcd.endpoint, "--prefix", prefix.decode(), "--details"]
-    words.append("--window=3s")
+    args = ["scan", "--endpoints", etcd.endpoint, "--prefix", prefix.decode(), "--details"]
+    args.append("--window=3s")
 
     def counts(*flags: str) -> bool:
         put(etcd, prefix + b"lock/%x", ttl_s=3)
-        assert main([*words, "--max-hold=1s", "--details", *flags]) in REPORTED
+        assert main([*args, "--max-hold=1s", "--details", *flags]) in REPORTED
         return "etcd counted" in capsys.readouterr().out
 
-    assert any(counts() for _ in range(3))  # a page that nobody named must answer quickly
+    assert any(counts() for _ in range(3))  # the default /metrics request has a short timeout
     assert not counts("--no-metrics")

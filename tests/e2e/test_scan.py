@@ -1,4 +1,4 @@
-"""`lockdoctor scan` against a real etcd: status, streams, and how it ends early."""
+"""`lockdoctor scan` against a real etcd: exit statuses, output streams and interruptions."""
 
 from __future__ import annotations
 
@@ -24,15 +24,15 @@ from tests.support.paths import ROOT
 pytestmark = [pytest.mark.etcd]
 
 ETERNAL = b"lock/694d71ddacfda227"
-"""A key like those of Go's mutex, which has lost its lease: it holds up those behind it."""
+"""A Go mutex key. Written without a lease, it blocks its waiters forever."""
 
 SLOW_TTL_S = 900
-"""Cannot be decided within any window of these tests."""
+"""A TTL too long to classify within any window that these tests wait for."""
 
 
 @pytest.fixture(autouse=True)
-def _empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Keep the configuration of whoever runs the tests out of them."""
+def _isolate_config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Isolate the tests from the developer's own config files."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
@@ -40,12 +40,12 @@ def _empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def snapshot(etcd: EtcdServer, prefix: bytes) -> list[str]:
-    """Give the words of a scan that ends at once."""
+    """The arguments of a scan that takes one sample and exits."""
     return ["scan", "--endpoints", etcd.endpoint, "--prefix", prefix.decode(), "--window", "0"]
 
 
 def put(etcd: EtcdServer, key: bytes, ttl_s: int | None = None) -> None:
-    """Write a key, with a lease of its own where a TTL is given."""
+    """Write a key, on a new lease if a TTL is given. A %x in the key becomes the lease ID."""
 
     async def write() -> None:
         async with grpc.aio.insecure_channel(etcd.address) as channel:
@@ -57,25 +57,26 @@ def put(etcd: EtcdServer, key: bytes, ttl_s: int | None = None) -> None:
 
 
 def put_eternal_lock(etcd: EtcdServer, prefix: bytes) -> None:
-    """Write a lock key without a lease, and the key of one that waits behind it."""
+    """Write a lock key without a lease, and a waiter behind it."""
     put(etcd, prefix + ETERNAL)
     put(etcd, prefix + b"lock/%x", 60)
 
 
-def start_watching(etcd: EtcdServer, prefix: bytes, *flags: str) -> subprocess.Popen[str]:
-    """Start a scan that has a reason to go on for an hour."""
+def start_long_scan(etcd: EtcdServer, prefix: bytes, *flags: str) -> subprocess.Popen[str]:
+    """Start a scan that cannot finish early, with a window of one hour."""
     put(etcd, prefix + b"lock/%x", SLOW_TTL_S)
-    words = ["scan", "--endpoints", etcd.endpoint, "--prefix", prefix.decode(), "--window", "1h"]
+    args = ["scan", "--endpoints", etcd.endpoint, "--prefix", prefix.decode(), "--window", "1h"]
     return subprocess.Popen(
-        [sys.executable, "-m", "lockdoctor", *words, *flags],
+        [sys.executable, "-m", "lockdoctor", *args, *flags],
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         text=True,
     )
 
 
-def test_nothing_found_is_0(snapshot: list[str], capsys: pytest.CaptureFixture[str]) -> None:
-    """A prefix without locks is 0, and off a terminal stderr stays empty."""
+def test_no_findings_exits_0_with_empty_stderr(
+    snapshot: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
     assert main([*snapshot, "--format", "json"]) == 0
 
     out, err = capsys.readouterr()
@@ -83,13 +84,12 @@ def test_nothing_found_is_0(snapshot: list[str], capsys: pytest.CaptureFixture[s
     assert err == ""
 
 
-def test_findings_are_1(
+def test_finding_exits_1_in_json_and_table_format(
     etcd: EtcdServer,
     prefix: bytes,
     snapshot: list[str],
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """A finding is 1, in the table as in the document."""
     put_eternal_lock(etcd, prefix)
 
     assert main([*snapshot, "--format", "json"]) == 1
@@ -101,31 +101,30 @@ def test_findings_are_1(
 
 
 @pytest.mark.parametrize("name", ["list", "ls"])
-def test_list_prints_the_table_at_once_and_exits_0(
+def test_list_prints_the_table_and_exits_0_despite_findings(
     name: str, etcd: EtcdServer, prefix: bytes, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """It is an inventory: neither a finding nor an unknown lock changes its exit status."""
     put_eternal_lock(etcd, prefix)
     put(etcd, prefix + b"slow/%x", 60)
-    words = [name, prefix.decode(), "--endpoints", etcd.endpoint]
+    args = [name, prefix.decode(), "--endpoints", etcd.endpoint]
 
-    assert main(words) == 0
+    assert main(args) == 0
     rows = capsys.readouterr().out.split("\n\n")[0].splitlines()[1:]
     assert [row.split()[1] for row in rows] == ["no-lease", "unknown"]
 
-    assert main([*words, "--leases"]) == 0
+    assert main([*args, "--leases"]) == 0
     rows = capsys.readouterr().out.split("\n\n")[0].splitlines()[1:]
     assert [row.split()[1] for row in rows[:2]] == ["waiter", "holder"]
 
-    assert main([*words, "--leases", "-o", "csv"]) == 2
+    assert main([*args, "--leases", "-o", "csv"]) == 2
 
 
 @pytest.mark.parametrize("command", ["scan", "show"])
 @pytest.mark.parametrize("window", [(), ("--window", "60s")])
-def test_only_an_explicit_window_is_sampled_to_its_end(
+def test_only_an_explicit_window_is_sampled_in_full(
     command: str, window: tuple[str, ...], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Even one that equals the default."""
+    """This also applies to an explicit window that equals the default."""
     requests = []
 
     def record(_settings: object, request: object, *_: object) -> None:
@@ -138,7 +137,7 @@ def test_only_an_explicit_window_is_sampled_to_its_end(
     assert [(request.window_s, request.full_window) for request in requests] == [(60, bool(window))]
 
 
-def test_show_reports_a_process_source_that_it_could_not_read(
+def test_show_reports_an_unreadable_process_source(
     etcd: EtcdServer, prefix: bytes, capsys: pytest.CaptureFixture[str]
 ) -> None:
     put(etcd, prefix + b"slow/%x", 60)
@@ -148,10 +147,9 @@ def test_show_reports_a_process_source_that_it_could_not_read(
     assert re.search(r"Not read: +app: ", capsys.readouterr().out)
 
 
-def test_everything_from_the_file(
+def test_config_file_supplies_endpoints_prefixes_and_ignore_rules(
     etcd: EtcdServer, prefix: bytes, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """With a configuration file `lockdoctor scan` needs no flag, and a rule to ignore holds."""
     put_eternal_lock(etcd, prefix)
     put_eternal_lock(etcd, prefix + b"mine/")
     name = prefix.decode()
@@ -172,26 +170,24 @@ def test_everything_from_the_file(
     assert [lock["name"] for lock in locks] == [f"{name}lock"]
 
 
-def test_scans_remember_one_another(
+def test_scans_share_a_history_by_default(
     snapshot: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Without a flag a scan builds on the one before it, in the XDG state folder."""
     as_json = [*snapshot, "--format", "json"]
     past_runs = []
-    for words in (as_json, as_json, [*as_json, "--no-history"], as_json):
-        assert main(words) == 0
+    for args in (as_json, as_json, [*as_json, "--no-history"], as_json):
+        assert main(args) == 0
         past_runs.append(json.loads(capsys.readouterr().out)["run"]["past_runs"])
 
     assert past_runs == [0, 1, None, 2]
 
 
-def test_no_place_for_a_history_is_only_told(
+def test_unwritable_history_directory_is_reported_but_not_an_error(
     snapshot: list[str],
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """A user without a home gets a whole scan; what is missing stands at its end."""
     (tmp_path / "file").touch()
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "file"))
 
@@ -204,12 +200,11 @@ def test_no_place_for_a_history_is_only_told(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_a_signal_brings_a_partial_report_and_130(
+def test_signal_prints_a_partial_report_and_exits_130(
     etcd: EtcdServer, prefix: bytes, number: signal.Signals
 ) -> None:
-    """Ctrl-C ends a scan with a report of what was seen until then."""
     before = watchers(etcd)
-    running = start_watching(etcd, prefix, "--format", "json")
+    running = start_long_scan(etcd, prefix, "--format", "json")
     eventually(lambda: watchers(etcd) > before, within_s=30)
 
     running.send_signal(number)
@@ -223,9 +218,10 @@ def test_a_signal_brings_a_partial_report_and_130(
 
 
 @pytest.mark.slow
-def test_out_of_time_is_not_nothing_found(etcd: EtcdServer, prefix: bytes) -> None:
-    """A scan cut short by its time-out reports what it saw, and is 3 where that is no finding."""
-    running = start_watching(etcd, prefix, "--format", "json", "--timeout", "5s", "--max-ttl", "1h")
+def test_timeout_without_findings_exits_3(etcd: EtcdServer, prefix: bytes) -> None:
+    running = start_long_scan(
+        etcd, prefix, "--format", "json", "--timeout", "5s", "--max-ttl", "1h"
+    )
 
     out, err = running.communicate(timeout=30)
 
@@ -235,10 +231,9 @@ def test_out_of_time_is_not_nothing_found(etcd: EtcdServer, prefix: bytes) -> No
 
 
 @pytest.mark.skipif(not Path("/dev/full").exists(), reason="needs Linux's /dev/full")
-def test_report_that_cannot_be_written_is_3(snapshot: list[str]) -> None:
-    """A full disk is told in one sentence."""
+def test_unwritable_stdout_exits_3_with_one_line(snapshot: list[str]) -> None:
     with Path("/dev/full").open("w") as full:
-        done = subprocess.run(
+        result = subprocess.run(
             [sys.executable, "-m", "lockdoctor", *snapshot],
             stdout=full,
             stderr=subprocess.PIPE,
@@ -247,7 +242,7 @@ def test_report_that_cannot_be_written_is_3(snapshot: list[str]) -> None:
             check=False,
         )
 
-    assert done.returncode == 3
-    assert done.stderr == (
+    assert result.returncode == 3
+    assert result.stderr == (
         "lockdoctor: Cannot write the report to standard output: No space left on device.\n"
     )

@@ -1,4 +1,4 @@
-"""What `lockdoctor scan` writes of a real etcd: JSON as in its schema, CSV, and a page."""
+"""The JSON, CSV and HTML output of `lockdoctor scan` against a real etcd."""
 
 from __future__ import annotations
 
@@ -22,18 +22,19 @@ from tests.support.etcd.servers import EtcdServer
 pytestmark = [pytest.mark.etcd, pytest.mark.slow]
 
 
-def test_the_document_of_a_real_scan(etcd: EtcdServer, prefix: bytes, tmp_path: Path) -> None:
-    """Locks of every kind, sessions and findings are in it, and it is valid."""
+def test_real_scan_produces_valid_json_csv_and_html(
+    etcd: EtcdServer, prefix: bytes, tmp_path: Path
+) -> None:
     with running(etcd.address, prefix), closing(LockClient(etcd.address)) as client:
         crashed = client.session(12)
         Mutex(crashed, prefix + b"backup").queue_up()
         crashed.orphan()
         client.session(12)  # it stays without a key
-        client.etcd.put(prefix + b"stuck", b"")  # neither a lease nor data: a lock, if stated so
+        client.etcd.put(prefix + b"stuck", b"")  # no lease and no value: a lock under --kind lock
         scanned = scan(etcd.endpoint, prefix)
-        words = ("--kind", "lock", "--window", "0", "--no-history", "-o", "csv", "--html", "x.html")
+        args = ("--kind", "lock", "--window", "0", "--no-history", "-o", "csv", "--html", "x.html")
         listed = subprocess.run(
-            [sys.executable, "-m", "lockdoctor", "scan", prefix, *words],
+            [sys.executable, "-m", "lockdoctor", "scan", prefix, *args],
             env={**os.environ, "ETCDCTL_ENDPOINTS": etcd.endpoint},
             cwd=tmp_path,
             capture_output=True,
@@ -48,8 +49,8 @@ def test_the_document_of_a_real_scan(etcd: EtcdServer, prefix: bytes, tmp_path: 
     assert scanned.document["sessions"]
 
     names = {line["lock"] for line in csv.DictReader(listed.stdout.splitlines(), strict=True)}
-    page = (tmp_path / "x.html").read_text()
+    html = (tmp_path / "x.html").read_text()
     assert prefix.decode() in names, listed.stderr
-    # The page's reader has another shell, without ETCDCTL_ENDPOINTS.
+    # The HTML report is read in another shell, where ETCDCTL_ENDPOINTS is not set.
     command = f"--lock-key {prefix.decode()}stuck --endpoints {etcd.endpoint}"
-    assert command in re.sub("<[^>]*>", "", page)
+    assert command in re.sub("<[^>]*>", "", html)

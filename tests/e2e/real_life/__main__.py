@@ -1,7 +1,8 @@
 """
-Run and cut off each command that only reads, on old and new releases of etcd and their proxies.
+Run and interrupt each read-only command against old and new etcd releases and their proxies.
 
-`make test-real-life` runs it, and writes the table in docs/installing.md. CI cuts off less often.
+`make test-real-life` runs this and writes the table in docs/installing.md. CI interrupts each
+command fewer times.
 """
 
 from __future__ import annotations
@@ -30,11 +31,11 @@ from tests.support.go_programs import BuildError, NoGoError
 
 TTL_S = 10
 CUTS = 20
-"""The number for the table, which less runs do not write."""
+"""Interruptions per command. A run with fewer does not update the table."""
 
 
-def old(line: str) -> Path:
-    """Find a release whose proxy panics at calls that later ones refuse, or the next best."""
+def old_release(line: str) -> Path:
+    """Return a release whose proxy panics on calls that later ones reject, or the installed one."""
     try:
         return from_conda_forge("3.4.16")
     except NotHereError:
@@ -42,23 +43,23 @@ def old(line: str) -> Path:
 
 
 RELEASES: dict[str, Callable[[str], Path]] = {
-    "3.4": old,
-    "3.5.1": installed,  # ends when a transaction that only reads is cut off
-    "3.5.6": built,  # does so if that takes over 100 ms
+    "3.4": old_release,
+    "3.5.1": installed,  # crashes when a read-only transaction is canceled
+    "3.5.6": built,  # also crashes if that transaction takes over 100ms
     "3.6": built,
     "3.7": built,
 }
 
 
 def main() -> int:
-    """Run all of it; return 1 where something is wrong, or where CI lacks a release."""
+    """Test every release. Return 1 on any failure, or if a release is missing in CI."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--cuts", type=int, default=CUTS, help="of each command (%(default)s)")
     parser.add_argument("releases", nargs="*", help=f"some of {', '.join(RELEASES)}")
-    given = parser.parse_args()
-    cuts = given.cuts
+    args = parser.parse_args()
+    cuts = args.cuts
     rows, missing = [], []
-    for release in given.releases or RELEASES:
+    for release in args.releases or RELEASES:
         try:
             binary = RELEASES[release](release)
         except (NotHereError, NoGoError, BuildError) as error:
@@ -70,26 +71,26 @@ def main() -> int:
         rows.append(row)
     if missing:
         say(*missing)
-    if cuts >= CUTS and not (missing or given.releases):
+    if cuts >= CUTS and not (missing or args.releases):
         header = ("etcd", "directly", "through its gRPC proxy")
         write_table(ROOT / "docs" / "installing.md", "make test-real-life", header, rows)
-    is_right = all(cell == RIGHT for _, *cells in rows for cell in cells)
-    return 0 if is_right and not (missing and os.environ.get("CI")) else 1
+    all_passed = all(cell == PASSED for _, *cells in rows for cell in cells)
+    return 0 if all_passed and not (missing and os.environ.get("CI")) else 1
 
 
-RIGHT = "lives, report each time"
+PASSED = "lives, report each time"
 
 
 def outcome(binary: Path, cuts: int, has_proxy: bool) -> str:  # noqa: FBT001  # is mapped
-    """Return what came of the runs on one server: right, or the first fault."""
+    """Run all commands against one server, and return the success text or the first failure."""
     with (
-        tempfile.TemporaryDirectory() as folder,
-        Scene(Path(folder), binary, ttl_s=TTL_S, has_proxy=has_proxy) as scene,
+        tempfile.TemporaryDirectory() as directory,
+        Scene(Path(directory), binary, ttl_s=TTL_S, has_proxy=has_proxy) as scene,
     ):
         faults = every_command(scene, cuts)
     if faults:
         say(*faults)
-    return faults[0].partition("\n")[0].replace("|", "\\|") if faults else RIGHT
+    return faults[0].partition("\n")[0].replace("|", "\\|") if faults else PASSED
 
 
 if __name__ == "__main__":

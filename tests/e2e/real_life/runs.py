@@ -1,4 +1,4 @@
-"""Runs of the installed program on a terminal, as a person starts them, and what cuts them off."""
+"""Run the installed lockdoctor on a terminal, and optionally interrupt it."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.support.etcd.relay import Relay
 from tests.support.terminal import InFront
 
 PROGRAM = str(Path(sys.executable).with_name("lockdoctor"))
-"""What `make setup` has installed."""
+"""The executable that `make setup` installs."""
 
 COMMANDS = {
     "scan": ("scan", "/", "--format=json"),
@@ -34,14 +34,14 @@ COMMANDS = {
 MAX_RUN_S = 150.0
 
 LAST_CUT_S = 4.0
-"""The last moment of a cut, after the first call to etcd: the keys are read long before."""
+"""The latest interruption, measured from the first RPC. The keys are read long before that."""
 
 MORE_S = 1.5
-"""How long a watch goes on after it was cut off, if that does not end it."""
+"""How long `watch` keeps running after an interruption that does not stop it."""
 
 TIMEOUT = "--timeout"
 TIMED = {"scan", "check"}
-"""The commands that have this option."""
+"""The commands that accept --timeout."""
 
 CUTS: dict[str, Callable[[InFront, Relay], object]] = {
     TIMEOUT: lambda _run, _relay: None,  # the program does it
@@ -52,7 +52,7 @@ CUTS: dict[str, Callable[[InFront, Relay], object]] = {
 }
 
 ERASED = "\x1b[2K"
-"""Precedes each new picture of the progress, and the report."""
+"""The escape sequence that precedes each progress update and the final report."""
 
 CALL = re.compile(rb"/etcdserverpb\.(\w+/\w+)")
 
@@ -61,28 +61,28 @@ _numbers = itertools.count(1)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Cut:
-    """The end of a run before its time."""
+    """How and when a run is interrupted."""
 
     how: str
     after_s: float
 
     @classmethod
     def draw(cls, command: str, random: Random) -> Cut:
-        """Draw the way and the moment."""
+        """Pick a random kind of interruption and a random time."""
         ways = [how for how in CUTS if how != TIMEOUT or command in TIMED]
         return cls(how=random.choice(ways), after_s=random.uniform(0.1, LAST_CUT_S))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Run:
-    """What came of a run."""
+    """The result of a run."""
 
     words: tuple[str, ...]
     cut: Cut | None
     status: int
     printed: str
     calls: frozenset[str]
-    """The methods of etcd that it has called."""
+    """The etcd RPCs that the run called."""
 
     @property
     def shown(self) -> str:
@@ -91,22 +91,22 @@ class Run:
 
     @property
     def document(self) -> dict[str, Any] | None:
-        """Return the report of a run with --format=json, if it has written one."""
+        """Return the JSON report, or None if the run printed none."""
         at = self.shown.find("{")
-        found: dict[str, Any] | None = (
+        document: dict[str, Any] | None = (
             None if at < 0 else json.JSONDecoder().raw_decode(self.shown, at)[0]
         )
-        return found
+        return document
 
     def __str__(self) -> str:
-        """Name it so that it can be repeated."""
+        """Describe the run so that it can be reproduced."""
         cut = f", {self.cut.how} after {self.cut.after_s:.2f} s" if self.cut else ""
         return f"lockdoctor {' '.join(self.words)}{cut}"
 
 
 def on_terminal(scene: Scene, *words: str, cut: Cut | None = None) -> Run:
-    """Run lockdoctor on a terminal of its own, until it ends or is cut off."""
-    given = [f"--timeout={cut.after_s:.2f}s"] if cut and cut.how == TIMEOUT else []
+    """Run lockdoctor on its own pty until it exits or is interrupted."""
+    timeout_flags = [f"--timeout={cut.after_s:.2f}s"] if cut and cut.how == TIMEOUT else []
     calls: set[bytes] = set()
     has_called = threading.Event()
 
@@ -117,7 +117,7 @@ def on_terminal(scene: Scene, *words: str, cut: Cut | None = None) -> Run:
     with Relay(scene.address) as relay:
         relay.on_request = note
         environ = variables(scene, relay.address)
-        with InFront([PROGRAM, *words, *given], environ=environ) as running:
+        with InFront([PROGRAM, *words, *timeout_flags], environ=environ) as running:
             if cut:
                 has_called.wait(MAX_RUN_S)
                 time.sleep(cut.after_s)
@@ -135,7 +135,7 @@ def on_terminal(scene: Scene, *words: str, cut: Cut | None = None) -> Run:
 
 
 def _end_watch(running: InFront, *, was_cut: bool) -> None:
-    """Press q, which must work even where its server is lost."""
+    """Press q, which must work even when etcd is unreachable."""
     if was_cut:
         time.sleep(MORE_S)
     else:
@@ -144,19 +144,19 @@ def _end_watch(running: InFront, *, was_cut: bool) -> None:
 
 
 def in_pipe(scene: Scene, *words: str) -> dict[str, Any]:
-    """Return the document that lockdoctor writes without a terminal; empty without a report."""
-    done = subprocess.run(
+    """Run lockdoctor without a terminal, and return its JSON report or an empty dict."""
+    result = subprocess.run(
         [PROGRAM, *words],
         env=variables(scene, scene.address),
         capture_output=True,
         check=False,
         timeout=MAX_RUN_S,
     )
-    document: dict[str, Any] = json.loads(done.stdout or "{}")
+    document: dict[str, Any] = json.loads(result.stdout or "{}")
     return document
 
 
 def variables(scene: Scene, address: str) -> dict[str, str]:
-    """Return the variables of somebody who has not used lockdoctor before."""
+    """Return the environment of a first-time user, with an empty state directory."""
     home = scene.folder / f"home{next(_numbers)}"
     return {"ETCDCTL_ENDPOINTS": address, "XDG_STATE_HOME": str(home)}

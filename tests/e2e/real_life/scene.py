@@ -1,4 +1,4 @@
-"""An etcd in daily use: others write, take locks and wait for them, and one lock is leaked."""
+"""A busy etcd: clients write, acquire locks and wait for them, and one lock is leaked."""
 
 from __future__ import annotations
 
@@ -17,20 +17,20 @@ LEAKED = f"{PREFIX}orders"
 WRITES_PER_S = 200
 
 DATA_KEYS = 3000
-"""Enough for several pages: from the third on, they are read in another way."""
+"""Enough keys for several pages, because pages after the second are read differently."""
 
 ERRORS = re.compile(
     r'^(?:panic|fatal error): .*|^.*"level":"(?:error|dpanic|panic|fatal)".*|^.* [EC] \| .*',
     re.MULTILINE,
 )
-"""Lines of etcd's log: of Go itself, of 3.5 and later, and of 3.4."""
+"""Matches error lines in etcd's log: from the Go runtime, from 3.5 and later, and from 3.4."""
 
 ERROR_CHARACTERS = 200
 
 
 @final
 class Scene:
-    """A server of some release with its clients; lockdoctor connects to it or to its proxy."""
+    """An etcd of a given release with its clients, and optionally a gRPC proxy in front."""
 
     def __init__(self, folder: Path, binary: Path, *, ttl_s: int, has_proxy: bool = False) -> None:
         """
@@ -43,30 +43,30 @@ class Scene:
         self.server = EtcdServer(folder, binary=binary)
         self.folder = folder
         self.held: dict[str, str] = {}
-        """The key of the holder of each lock that is held for as long as this lasts."""
+        """The holder's key for each lock that stays held throughout the scene."""
         self._ttl_s = ttl_s
         self._proxy = GrpcProxy(self.server) if has_proxy else None
         self._clients = ExitStack()
 
     @property
     def address(self) -> str:
-        """Return where lockdoctor connects."""
+        """Return the address that lockdoctor connects to."""
         return self._proxy.address if self._proxy else self.server.address
 
     def faults(self) -> list[str]:
-        """Return what is wrong with the servers: ended, or errors in their logs."""
-        found = [] if self.server.is_running else ["etcd has ended"]
+        """Return the faults of the servers: an exit, or an error in a log."""
+        faults = [] if self.server.is_running else ["etcd has ended"]
         logs = [self.folder / "etcd.log"]
         if self._proxy:
-            found += [] if self._proxy.is_running else ["the proxy has ended"]
+            faults += [] if self._proxy.is_running else ["the proxy has ended"]
             logs.append(self._proxy.log)
         for log in logs:
             errors = ERRORS.findall(log.read_text("utf-8", errors="replace"))
-            found += [f"{log.name} has {errors[0][:ERROR_CHARACTERS]}"] if errors else []
-        return found
+            faults += [f"{log.name} has {errors[0][:ERROR_CHARACTERS]}"] if errors else []
+        return faults
 
     def __enter__(self) -> Scene:
-        """Start all of it, and wait until the locks are held."""
+        """Start the servers and the clients, and wait until the locks are held."""
         with ExitStack() as started:
             started.enter_context(self.server)
             if self._proxy:
@@ -77,7 +77,7 @@ class Scene:
         return self
 
     def __exit__(self, *_: object) -> None:
-        """End the clients and the servers."""
+        """Stop the clients and the servers."""
         self._clients.close()
 
     def _start_clients(self, started: ExitStack) -> None:

@@ -1,4 +1,4 @@
-"""A scan on a terminal while its server is in trouble."""
+"""A scan on a terminal while etcd hangs and restarts."""
 
 from __future__ import annotations
 
@@ -17,12 +17,11 @@ pytestmark = [pytest.mark.etcd, pytest.mark.go, pytest.mark.slow]
 HANGS_S = 1.0
 
 
-def test_a_server_that_hangs_and_restarts(etcd_binary: Path, tmp_path: Path) -> None:
-    """The scan goes on after both, and its report is whole."""
-    words = ("scan", PREFIX, "--format=json")
+def test_scan_completes_after_etcd_hangs_and_restarts(etcd_binary: Path, tmp_path: Path) -> None:
+    args = ("scan", PREFIX, "--format=json")
     with Scene(tmp_path, etcd_binary, ttl_s=5) as scene:
         environ = variables(scene, scene.address)
-        with InFront([PROGRAM, *words], environ=environ) as running:
+        with InFront([PROGRAM, *args], environ=environ) as running:
             running.wait_for(LEAKED)
             scene.server.freeze()
             time.sleep(HANGS_S)
@@ -30,6 +29,6 @@ def test_a_server_that_hangs_and_restarts(etcd_binary: Path, tmp_path: Path) -> 
             scene.server.restart()
             printed = running.read_to_end(within_s=MAX_RUN_S)
         status = running.process.returncode
-        run = Run(words=words, cut=None, status=status, printed=printed, calls=frozenset())
+        run = Run(words=args, cut=None, status=status, printed=printed, calls=frozenset())
         faults = faults_of(run, scene)
     assert not faults, "\n".join(faults)

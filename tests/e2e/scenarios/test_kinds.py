@@ -51,10 +51,10 @@ def operator(etcd: EtcdServer, tmp_path: Path) -> Operator:
     return Operator(tmp_path, etcd.endpoint)
 
 
-def put(client: LockClient, key: bytes, value: bytes = b"", ttl_s: int = 0) -> int:
+def put(lock_client: LockClient, key: bytes, value: bytes = b"", ttl_s: int = 0) -> int:
     """Write a key and return its lease ID. With a TTL, the lease is kept alive."""
-    lease_id = client.session(ttl_s).lease_id if ttl_s else 0
-    client.etcd.put(key, value, lease=lease_id or None)
+    lease_id = lock_client.session(ttl_s).lease_id if ttl_s else 0
+    lock_client.etcd.put(key, value, lease=lease_id or None)
     return lease_id
 
 

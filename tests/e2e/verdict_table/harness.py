@@ -25,7 +25,7 @@ READY_TIMEOUT_S = 60
 
 @dataclass(frozen=True)
 class Bench:
-    """What all cases share."""
+    """Resources shared by all cases."""
 
     workloads: Path
     launcher: Launcher

@@ -127,7 +127,7 @@ class _Server(socketserver.ForkingMixIn, socketserver.UnixStreamServer):
 
 
 def _warm_up() -> None:
-    """Do once what every command would do alike: import, build its parser, compile the recipes."""
+    """Do the startup work once for all commands: imports, parsers and recipes."""
     for module in PRELOADED:
         importlib.import_module(module)
     main.load, main.program = functools.cache(main.load), functools.cache(main.program)

@@ -104,7 +104,7 @@ def table_statuses(text):
     return sorted(words & STATUS_KINDS.keys())
 
 
-def test_the_table_holds_both_sides():
+def test_table_covers_every_case_with_enough_leaks_and_healthy_programs():
     assert TABLE.keys() == CASES.keys()
     leaks = [row for row in TABLE.values() if row["section"] == "leaks"]
     healthy = [row for row in TABLE.values() if row["section"] == "healthy"]
@@ -117,7 +117,7 @@ def test_the_table_holds_both_sides():
 
 
 @pytest.mark.parametrize("case", rows_with("scan"))
-def test_scan(case, results):
+def test_scan_status_matches_the_table(case, results):
     scan = results[case].result()["scan"]
 
     status = ",".join(table_statuses(scan.stdout)) or "none"
@@ -126,7 +126,7 @@ def test_scan(case, results):
 
 
 @pytest.mark.parametrize("case", rows_with("findings"))
-def test_scan_names_the_finding(case, results):
+def test_scan_reports_the_expected_finding_once(case, results):
     scan = results[case].result()["findings"]
 
     verdicts = [finding["verdict"] for finding in json.loads(scan.stdout)["findings"]]
@@ -136,7 +136,7 @@ def test_scan_names_the_finding(case, results):
 
 
 @pytest.mark.parametrize("case", rows_with("show"))
-def test_show(case, results):
+def test_show_status_matches_the_table(case, results):
     show = results[case].result()["show"]
 
     status = ",".join(re.findall(r"^Status: +([\w-]+)", show.stdout, re.MULTILINE)) or "none"
@@ -145,7 +145,7 @@ def test_show(case, results):
 
 
 @pytest.mark.parametrize("case", rows_with("65m"))
-def test_check(case, results):
+def test_check_states_over_time_match_the_table(case, results):
     checks = {f"{minutes}m": results[case].result()[f"{minutes}m"] for minutes in CHECKS_MIN}
     expected = {at: TABLE[case][at] for at in checks if at in TABLE[case]}
     if TABLE[case]["section"] != "leaks":
@@ -159,7 +159,7 @@ def test_check(case, results):
 
 
 @pytest.mark.parametrize("case", rows_with("revoke"))
-def test_revoke(case, results):
+def test_revoke_plan_matches_the_table(case, results):
     runs = results[case].result()
     expected = TABLE[case]["revoke"]
     status = TABLE[case]["scan"].partition("/")[0]
@@ -176,7 +176,7 @@ def test_revoke(case, results):
 @pytest.mark.parametrize(
     "leak", ["per-request", pytest.param("stuck-queue", marks=pytest.mark.slow)]
 )
-def test_a_restart_with_the_fix_resolves_the_leak(leak, results):
+def test_restart_with_the_fix_resolves_the_leak(leak, results):
     """The dead process's leases outlive it by up to a TTL, and must not count as kept alive."""
     runs = results[leak, "fixed"].result()
     transcript = "\n".join(map(str, runs.values()))

@@ -35,12 +35,12 @@ from tests.support.factories.report_examples import a_later_run, an_accepted_lea
 from tests.support.factories.reports import NOON, a_lock, a_lock_report, a_verdict
 
 
-def _doubtful() -> Checked:
+def _unproven_first_run() -> Checked:
     verdict = a_verdict(VerdictKind.ETERNAL_LOCK, confidence=Confidence.POSSIBLE)
     return a_checkup(a_lock_report(None, verdict), past_runs=0)
 
 
-def _not_seen() -> Checked:
+def _with_coverage_gap() -> Checked:
     failed = CoverageGap(
         what=Part.LEASES, count=3, why="etcd did not answer in time.", is_failure=True
     )
@@ -64,9 +64,9 @@ CHECKS: dict[str, Callable[[], Checked]] = {
     "healthy": lambda: a_checkup(a_healthy_lock()),
     "first_run": lambda: a_checkup(a_healthy_lock(), past_runs=0),
     "first_run_leak": lambda: a_checkup(a_leak(), past_runs=0),
-    "first_run_doubt": _doubtful,
+    "first_run_doubt": _unproven_first_run,
     "no_history": lambda: a_checkup(a_healthy_lock(), past_runs=None),
-    "not_seen": _not_seen,
+    "not_seen": _with_coverage_gap,
     "timed_out": lambda: a_checkup(
         a_healthy_lock(), interrupted="stopped by `--timeout 30s` while reading the leases"
     ),
@@ -88,7 +88,7 @@ def nagios(checked: Callable[[], Checked]) -> str:
 
 
 def prometheus_help() -> str:
-    """Return the explanation of each metric; the values are asserted elsewhere."""
+    """Return the HELP line of each metric. Other tests assert the values."""
     out = io.StringIO()
     write_prometheus(replace(a_checkup(a_leak()), unattended=UNATTENDED[1]), out, {})
     lines = out.getvalue().splitlines(keepends=True)
@@ -96,7 +96,7 @@ def prometheus_help() -> str:
 
 
 def message(reported: Callable[[], list[Change]]) -> str:
-    """Return what a person reads of changes."""
+    """Return the title and the body of a notification."""
     changes = reported()
     return f"{title('ams1', changes)}\n\n{body(changes, 'https://wiki.example.org/locks')}\n"
 
@@ -110,11 +110,11 @@ def _changes(checked: CheckResult) -> list[Change]:
 
 
 def _many() -> list[Change]:
-    alike = [a_lock(b"/my-lock/job-%d" % number) for number in range(11)]
-    return _reported(*(a_lock_report(lock, a_verdict(lock=lock)) for lock in alike), a_leak())
+    locks = [a_lock(b"/my-lock/job-%d" % number) for number in range(11)]
+    return _reported(*(a_lock_report(lock, a_verdict(lock=lock)) for lock in locks), a_leak())
 
 
-def _ended() -> list[Change]:
+def _resolved() -> list[Change]:
     """Return the changes of the next check, which finds nothing."""
     reported, until = _many(), NOON + 60
     rows = plan(
@@ -129,7 +129,7 @@ def _ended() -> list[Change]:
 
 
 def _reminder() -> list[Change]:
-    """Return the changes of a check that finds the same hours later."""
+    """Return the changes of a check that repeats the same findings hours later."""
     return [replace(change, kind=ChangeKind.REMINDER) for change in _many()]
 
 
@@ -137,7 +137,7 @@ def _times(until: float) -> dict[str, float]:
     return {"at": NOON, "repeat_s": 3600.0, "until": until}
 
 
-def _question() -> list[Change]:
+def _blocking_and_eternal() -> list[Change]:
     lock = a_lock(waiters=2)
     kind, confidence = VerdictKind.BLOCKED_QUEUE, Confidence.PROVEN
     verdict = a_verdict(kind, confidence=confidence, lock=lock, evidence=(KeptOut(11_000.0),))
@@ -152,8 +152,8 @@ MESSAGES: dict[str, Callable[[], list[Change]]] = {
     "blocking": lambda: _reported(a_suspect(waiters=5, gave_up=180)),
     "groups": lambda: _reported(group_verdicts=(a_pile_up(), a_duplicate())),
     "many": _many,
-    "question": _question,
-    "gone": _ended,
+    "question": _blocking_and_eternal,
+    "gone": _resolved,
     "reminder": _reminder,
     "treated": lambda: _changes(replace(a_checkup(a_leak()), unattended=UNATTENDED[1])),
     "unknown": lambda: _reported(a_healthy_lock(), interrupted="stopped by `--timeout 30s`"),

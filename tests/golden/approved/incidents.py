@@ -31,14 +31,14 @@ LIMIT = Policy(overrides=Limits(max_hold_s=300.0))
 
 
 def take(cluster: FakeCluster, name: bytes = ORDERS, ttl_s: int = 15) -> LeaseId:
-    """Ask for a lock as Go's mutex does."""
+    """Queue for a lock as Go's mutex does, and return the new session's lease ID."""
     lease_id = cluster.session(ttl_s)
     cluster.put(b"%s/%x" % (name, lease_id), lease_id=lease_id)
     return lease_id
 
 
 def jobs(cluster: FakeCluster, lasting_s: float, until: float, name: bytes = ORDERS) -> None:
-    """Hold the lock again and again, for some time each."""
+    """Schedule back-to-back jobs that each hold the lock for `lasting_s`."""
     at = START + 1.0
     while at + lasting_s < until:
         cluster.at(at, partial(_job, cluster, name, lasting_s, at))
@@ -51,23 +51,23 @@ def _job(cluster: FakeCluster, name: bytes, lasting_s: float, at: float) -> None
 
 
 def writes(cluster: FakeCluster) -> None:
-    """Write other keys all the time, as services do."""
+    """Write an unrelated key every second, as a busy cluster does."""
     for second in range(3700):
         cluster.at(START + second, lambda: cluster.put(b"/data/x"))
 
 
 def no_lock(cluster: FakeCluster) -> None:
-    """Nobody has taken a lock."""
+    """The cluster has data but no locks."""
     cluster.put(b"/config/web", value=b"{}")
 
 
 def one_long_job(cluster: FakeCluster) -> None:
-    """A backup works for half an hour, and nobody waits."""
+    """A backup has held its lock for half an hour, with no waiters."""
     cluster.at(NOW - 1800.0, lambda: take(cluster, b"/my-lock/backup"))
 
 
 def a_queue_of_jobs(cluster: FakeCluster) -> None:
-    """Reports take 75 s each; two more wait for their turn."""
+    """Reports take 75s each, and two more are waiting."""
     writes(cluster)
     jobs(cluster, 75.0, NOW - 50.0, b"/my-lock/report")
     for wait_s in (45.0, 40.0, 30.0):
@@ -75,7 +75,7 @@ def a_queue_of_jobs(cluster: FakeCluster) -> None:
 
 
 def a_leak(cluster: FakeCluster) -> None:
-    """Orders took 2 s each, until one forgot to unlock; requests wait for 5 s and give up."""
+    """Orders took 2s each until one never unlocked. Requests now wait 5s and give up."""
     writes(cluster)
     jobs(cluster, 2.0, NOW - 500.0)
     cluster.at(NOW - 480.0, lambda: take(cluster))
@@ -85,7 +85,7 @@ def a_leak(cluster: FakeCluster) -> None:
 
 
 def a_returning_leak(cluster: FakeCluster) -> None:
-    """Somebody freed the lock six minutes ago, and the service forgot it again."""
+    """An operator released the leaked lock six minutes ago, and the service leaked it again."""
     a_leak(cluster)
     cluster.at(NOW - 380.0, lambda: take(cluster))
 
@@ -96,7 +96,7 @@ def _give_up(cluster: FakeCluster, at: float) -> None:
 
 
 def a_deadlock(cluster: FakeCluster) -> None:
-    """Two sessions hold one lock each, and want the other's."""
+    """Two sessions each hold one lock and wait for the other."""
     first, second = cluster.session(15), cluster.session(15)
     names = (b"/my-lock/stock", b"/my-lock/price")
     for lease_id, order in ((first, names), (second, names[::-1])):
@@ -106,7 +106,7 @@ def a_deadlock(cluster: FakeCluster) -> None:
 
 
 def a_dead_queue(cluster: FakeCluster) -> None:
-    """Each client has gone when it gets the lock: only the ends of leases move the queue."""
+    """Every client dies before it acquires the lock, so only lease expiry moves the queue."""
     for attempt in range(60):
         cluster.at(NOW - 60.0 + 3 * attempt, partial(_die, cluster))
 
@@ -117,7 +117,7 @@ def _die(cluster: FakeCluster) -> None:
 
 
 def many_held(cluster: FakeCluster) -> None:
-    """Each user's cart is locked while the user shops; three have a second tab."""
+    """Each user's cart is locked while they shop. Three users have a second tab waiting."""
     for number in range(500):
         at = NOW - 600.0 + number
         cluster.at(at, partial(take, cluster, b"/my-lock/cart/%d" % number, 60))
@@ -126,18 +126,18 @@ def many_held(cluster: FakeCluster) -> None:
 
 
 def scanned(
-    happens: Callable[[FakeCluster], None],
+    set_up: Callable[[FakeCluster], None],
     *,
     prefix: bytes = b"/my-lock/",
     policy: Policy | None = None,
     is_freed: bool = False,
 ) -> Report:
-    """Scan now, and seven minutes ago where a limit is stated or the lock was freed then."""
+    """Scan now. With a policy or `is_freed`, also scan seven minutes earlier."""
 
-    async def story(folder: Path) -> Report:
+    async def scenario(directory: Path) -> Report:
         clock = FakeClock()
         cluster = FakeCluster(clock)
-        happens(cluster)
+        set_up(cluster)
         request = ScanRequest(
             prefixes=(prefix,),
             policy=policy or Policy(),
@@ -147,22 +147,19 @@ def scanned(
         )
         for moment in (NOW - 400.0, NOW) if policy or is_freed else (NOW,):
             await clock.sleep(moment - clock.now())
-            mark = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
-            with open_history(folder / "history", mark) as history:
+            anchor = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
+            with open_history(directory / "history", anchor) as history:
                 report = await scan(request, ScanEnvironment(cluster, clock, history=history))
             if is_freed and moment < NOW:
                 holder = next(lock.lock.holder for lock in report.all_locks if lock.lock.holder)
                 freed = FreedHold(holder.hold, LockId(ORDERS, Recipe.GO_MUTEX))
                 cluster.revoke(holder.lease_id)
-                with open_history(folder / "history", mark) as history:
+                with open_history(directory / "history", anchor) as history:
                     history.note_freed(cluster.cluster_id, [freed])
         return report
 
-    with tempfile.TemporaryDirectory() as folder:
-        return run(story(Path(folder)))
-
-
-# The screens that users see first
+    with tempfile.TemporaryDirectory() as directory:
+        return run(scenario(Path(directory)))
 
 
 MY_LOCK = b"/my-lock/"
@@ -231,36 +228,36 @@ MIX_POLICY = Policy(
 
 @cache
 def sampled(
-    happens: Callable[[FakeCluster], object],
+    set_up: Callable[[FakeCluster], object],
     target: bytes = MY_LOCK,
     *,
     command: str = "scan",
     runs: int = 1,
 ) -> Report:
     """Run a command with default flags, 200s apart and with one history; return the last report."""
-    policy = MIX_POLICY if happens is mixed_locks else Policy()
+    policy = MIX_POLICY if set_up is mixed_locks else Policy()
     window_s = 0.0 if command == "list" else 60.0
 
-    async def story(folder: Path) -> Report:
+    async def scenario(directory: Path) -> Report:
         clock = FakeClock()
         cluster = FakeCluster(clock)
         cluster.new_ids = itertools.count(FIRST_LEASE_ID, 3)
-        happens(cluster)
+        set_up(cluster)
         common = {"policy": policy, "window_s": window_s, "mode": ScanMode(command)}
         request = ScanRequest(prefixes=(target,), sessions=True, **common)
         if command == "show":
             request = NamedRequest(subjects=(Subject(name=target),), whole_queue=True, **common)
         for number in range(runs):
             await clock.sleep(NOW + 200.0 * number - clock.now())
-            mark = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
-            with open_history(folder / "history", mark) as history:
+            anchor = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
+            with open_history(directory / "history", anchor) as history:
                 report = await run_request(
                     request, ScanEnvironment(cluster, clock, history=history)
                 )
         return report
 
-    with tempfile.TemporaryDirectory() as folder:
-        return run(story(Path(folder)))
+    with tempfile.TemporaryDirectory() as directory:
+        return run(scenario(Path(directory)))
 
 
 def _scan(report: Callable[[], Report], width: int, view: View = View()) -> str:  # noqa: B008

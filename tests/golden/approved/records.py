@@ -1,4 +1,4 @@
-"""The pages of `history`, `journal` and `selfcheck`."""
+"""The output of `history`, `journal` and `selfcheck`."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def stored_lock(stored: Stored) -> str:
     return page(stored_parts(NAME, stored, NOON + 4 * HOUR))
 
 
-def _much() -> Stored:
+def _long_history() -> Stored:
     return Stored(
         holds=tuple(a_stored_hold(lease_id=NO_LEASE) for _ in range(60)),
         leases=tuple(a_stored_lease(last_answered_at=NOON + n) for n in range(51)),
@@ -106,7 +106,7 @@ PAGES: dict[str, Callable[[], str]] = {
         a_stored_run(1, severity=Severity.WARNING),
     ),
     "history/lock": lambda: stored_lock(a_stored_lock()),
-    "history/much": lambda: stored_lock(_much()),
+    "history/much": lambda: stored_lock(_long_history()),
     "journal/list": partial(journal, LISTED, 70),
     "journal/all": partial(journal, (DONE,), 1),
     "journal/empty": partial(journal, (), 0, "no journal at /x yet"),

@@ -1,4 +1,4 @@
-"""The pages of `revoke`, of `revoke --undo` and of `journal restore`."""
+"""The output of `revoke`, `revoke --undo` and `journal restore`."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ def _suspect(name=b"/my-lock/", lease=0x0AA7A2AF21901807, status="blocking", wai
     )
 
 
-class _Typist(io.StringIO):
+class _EchoingInput(io.StringIO):
     """Answers that are echoed to the screen, as on a terminal."""
 
     def __init__(self, typed, screen):
@@ -90,11 +90,11 @@ class _Typist(io.StringIO):
 def _dialog(plan: RevokePlan, typed: str, width: int):
     screen = io.StringIO()
     screen.write(page(plan_parts(plan), width))
-    return confirm_plan(plan, _Typist(typed, screen), screen), screen
+    return confirm_plan(plan, _EchoingInput(typed, screen), screen), screen
 
 
 def revoke_screen(width: int) -> str:
-    """The whole of `revoke /my-lock/ --verify 30s` on the per-request leak."""
+    """Return the full screen of `revoke /my-lock/ --verify 30s` on the per-request leak."""
     plan, screen = _dialog(
         replace(a_plan(), targets=(), offered=(_suspect(),)), "/my-lock/\n", width
     )
@@ -200,12 +200,12 @@ TREATMENTS: dict[str, Parts] = {
 
 def restore_plan(*, will_act: bool = False, **fields: Any) -> str:
     entry = Entry(an_intent(keys=(CONFIG, a_key())), an_outcome())
-    told = {"entry": entry, "keys": (CONFIG,), "left": (), "ttl_s": None, **fields}
-    return page(restore.plan_parts(RestorePlan(**told), will_act=will_act))
+    values = {"entry": entry, "keys": (CONFIG,), "left": (), "ttl_s": None, **fields}
+    return page(restore.plan_parts(RestorePlan(**values), will_act=will_act))
 
 
 def restored(result: Result = Result.DONE, **fields: Any) -> str:
-    told: dict[str, Any] = {
+    values: dict[str, Any] = {
         "entry_id": EntryId("f00d"),
         "result": result,
         "put": (CONFIG,),
@@ -215,11 +215,11 @@ def restored(result: Result = Result.DONE, **fields: Any) -> str:
         "took_s": 0.1,
         **fields,
     }
-    keys = (*told.pop("put"), *(each.key for each in told["skipped"]))
-    told["target"] = RestorePlan(
+    keys = (*values.pop("put"), *(skipped_key.key for skipped_key in values["skipped"]))
+    values["target"] = RestorePlan(
         entry=Entry(an_intent(), an_outcome()), keys=keys, left=(), ttl_s=None
     )
-    return page(restore.restored_parts(ActionResult(**told)))
+    return page(restore.restored_parts(ActionResult(**values)))
 
 
 PAGES: dict[str, Callable[[], str]] = {

@@ -1,4 +1,4 @@
-"""The pages of `scan` and `show`, and what `check` prints as a table."""
+"""The output of `scan`, `show` and `explain`, and of `check` as a table."""
 
 from __future__ import annotations
 
@@ -70,8 +70,8 @@ def show(report: Callable[[], Report]) -> str:
 
 def check() -> str:
     out = io.StringIO()
-    for done in UNATTENDED:
-        checked = replace(a_checkup(a_healthy_lock()), unattended=done)
+    for unattended in UNATTENDED:
+        checked = replace(a_checkup(a_healthy_lock()), unattended=unattended)
         write_check(checked, out, width=80, color=False)
         out.write("-" * 80 + "\n")
     write_check(FAILED, out, width=80, color=False)
@@ -80,8 +80,10 @@ def check() -> str:
 
 def explain() -> str:
     text = "**Means**: it.\n\n- one\n- two\n\n      a command\n"
-    found = Explanation("long-ttl", text)
-    return page(explanation_parts(found)) + "-" * 80 + "\n" + page(summary_parts([found]))
+    explanation = Explanation("long-ttl", text)
+    return (
+        page(explanation_parts(explanation)) + "-" * 80 + "\n" + page(summary_parts([explanation]))
+    )
 
 
 def _leak_with_waits() -> Report:

@@ -1,4 +1,4 @@
-"""The live screen of `watch`, in terminals of different sizes, and its events as lines."""
+"""The `watch` screen at different terminal sizes, and its events as lines."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.support.factories.report_examples import everything
 
 
 def screen(columns: int, rows: int, *pressed: Key | str, error: str | None = None) -> str:
-    """Return a screen with something in every part, with a frame that shows its size."""
+    """Render a screen with every panel filled, followed by a rule that shows its width."""
     repeated = (an_event(EventKind.GAVE_UP, number) for number in range(20, 33))
     live_state = a_picture(everything(), *every_event(), *repeated, error=error)
     ui = reduce(step, pressed, step(Ui(size=Size(columns, rows)), live_state))
@@ -30,7 +30,7 @@ def events() -> str:
     return out.getvalue()
 
 
-AWAY = "Cannot reach etcd: 10.0.0.1:2379: connection refused."
+UNREACHABLE_ERROR = "Cannot reach etcd: 10.0.0.1:2379: connection refused."
 
 PAGES: dict[str, Callable[[], str]] = {
     "watch/80x24": partial(screen, 80, 24),
@@ -41,6 +41,6 @@ PAGES: dict[str, Callable[[], str]] = {
     "watch/lock_80x24": partial(screen, 80, 24, Key.OPEN),
     "watch/lock_140x40": partial(screen, 140, 40, Key.OPEN),
     "watch/command_80x24": partial(screen, 80, 24, Key.REVOKE),
-    "watch/paused_without_etcd": partial(screen, 80, 24, Key.PAUSE, error=AWAY),
+    "watch/paused_without_etcd": partial(screen, 80, 24, Key.PAUSE, error=UNREACHABLE_ERROR),
     "watch/events": events,
 }

@@ -1,4 +1,4 @@
-"""One sentence of each kind: evidence, headlines, refusals, reasons, commands to copy."""
+"""One message of each kind: evidence, headlines, refusals, reasons and suggested commands."""
 
 from __future__ import annotations
 
@@ -30,11 +30,11 @@ from tests.support.factories.remediation_examples import OUTCOMES, REASONS, UNAT
 
 
 def evidence() -> Iterator[str]:
-    for each in EVIDENCE:
-        yield f"{type(each).__name__}: {each.sentence()}"
-        short = each.clause()
-        if short is not None:
-            yield f"    in a headline: {short}"
+    for item in EVIDENCE:
+        yield f"{type(item).__name__}: {item.sentence()}"
+        clause = item.clause()
+        if clause is not None:
+            yield f"    in a headline: {clause}"
 
 
 def statuses() -> Iterator[str]:
@@ -51,19 +51,19 @@ def suggested(findings: Iterable[tuple[str, Finding]]) -> Iterator[str]:
 
 
 def treated() -> Iterator[str]:
-    for each in OUTCOMES:
-        yield f"{type(each.target).__name__} {each.result.value}: {outcome(each)}"
+    for result in OUTCOMES:
+        yield f"{type(result.target).__name__} {result.result.value}: {outcome(result)}"
     report = everything_treated()
-    yield from (f"QueueState: {queue_after(q)}" for each in report.treated for q in each.queues)
-    yield from (f"Reacquired: {reacquired(each)}" for each in report.relapses)
+    yield from (f"QueueState: {queue_after(q)}" for result in report.treated for q in result.queues)
+    yield from (f"Reacquired: {reacquired(relapse)}" for relapse in report.relapses)
     for target in everything_planned().targets:
         yield f"after {target.action.value}: {old_client(target)}"
 
 
 def unattended() -> Iterator[str]:
-    for each in UNATTENDED:
-        yield "; ".join(unattended_summary(each)) or "(no summary)"
-        yield from (f"  {line}" for line in unattended_details(each))
+    for run in UNATTENDED:
+        yield "; ".join(unattended_summary(run)) or "(no summary)"
+        yield from (f"  {line}" for line in unattended_details(run))
 
 
 def remedies() -> Iterator[str]:
@@ -76,7 +76,7 @@ def remedies() -> Iterator[str]:
 
 
 def processes() -> Iterator[str]:
-    cut = goroutine_counts(
+    truncated = goroutine_counts(
         sessions=1,
         keepalives=3,
         lock_waiters=0,
@@ -90,7 +90,11 @@ def processes() -> Iterator[str]:
     yield from process_lines(a_process())
     yield from process_lines(
         a_process(
-            counts=cut, is_saved=True, sessions_before=None, keyless_kept=None, locks_held=None
+            counts=truncated,
+            is_saved=True,
+            sessions_before=None,
+            keyless_kept=None,
+            locks_held=None,
         )
     )
     yield next(process_lines(a_process(counts=hidden, keyless_kept=None)))

@@ -1,4 +1,4 @@
-"""What a person reads is as approved; `pytest tests/golden/approved --update` renews the pages."""
+"""Compare rendered output with its golden file. `--update` rewrites the files."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.golden.approved import (
 )
 from tests.support.approval import Approval
 
-FOLDER = Path(__file__).parent
+DIRECTORY = Path(__file__).parent
 
 PAGES: dict[str, Callable[[], str]] = {
     **sentences.PAGES,
@@ -29,15 +29,13 @@ PAGES: dict[str, Callable[[], str]] = {
     **records.PAGES,
     **screens.PAGES,
 }
-"""What renders each page, by its place below this folder without .txt."""
+"""The renderer of each golden file, by its path in this directory without .txt."""
 
 
 @pytest.mark.parametrize("name", PAGES)
-def test_the_page_is_as_approved(name: str, pytestconfig: pytest.Config) -> None:
-    """Every character; the difference is a wording to be read, then approved with --update."""
-    Approval(FOLDER, pytestconfig).require({name: PAGES[name]()})
+def test_output_matches_its_golden_file(name: str, pytestconfig: pytest.Config) -> None:
+    Approval(DIRECTORY, pytestconfig).require({name: PAGES[name]()})
 
 
-def test_no_approved_page_is_left_over(pytestconfig: pytest.Config) -> None:
-    """A page that nothing renders any more goes with its renderer."""
-    Approval(FOLDER, pytestconfig).require_no_others(PAGES)
+def test_every_golden_file_has_a_renderer(pytestconfig: pytest.Config) -> None:
+    Approval(DIRECTORY, pytestconfig).require_no_others(PAGES)

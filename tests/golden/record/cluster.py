@@ -1,4 +1,4 @@
-"""The fixed state of the record: a cluster with much of what users meet, some minutes old."""
+"""The fake cluster that commands are recorded against, with one example of each common state."""
 
 from __future__ import annotations
 
@@ -10,21 +10,21 @@ from lockdoctor.locks.leases import LeaseId
 from tests.support.fakes.cluster import START, FakeClock, FakeCluster
 
 AGE_S = 900.0
-"""How long all of it has gone on when the first command runs."""
+"""How long the cluster has been running when the first command starts."""
 
 FIRST_LEASE = 1 << 48 | int((START - 86_400) * 1000) % (1 << 40) << 8
-"""The first ID that etcd's member 1 gives to a lease, started a day ago: see lease_origin."""
+"""The first lease ID that etcd member 1 grants if it started a day ago. See lease_origin."""
 
 WORK = b"/my-lock/"
 HOSTILE = WORK + b"\x1b[31mred\n<b>\xff|`$(id)`\"'"
-"""A name that would harm a terminal, a page, a table and a shell."""
+"""A lock name with characters that are special to terminals, HTML, tables and shells."""
 
 
 def a_cluster(clock: FakeClock) -> FakeCluster:
-    """Return the cluster; its clients go on while commands read it."""
+    """Build the cluster. Its simulated clients keep running while commands read it."""
     cluster = FakeCluster(clock)
     cluster.new_ids = itertools.count(FIRST_LEASE)
-    cluster.latency_s = 0.0  # so no time depends on how often Python's event loop turns
+    cluster.latency_s = 0.0  # so that no timestamp depends on event loop iterations
     _leaked_lock(cluster)
     _healthy_lock(cluster)
     _deadlock(cluster)
@@ -38,20 +38,20 @@ def a_cluster(clock: FakeClock) -> FakeCluster:
 
 
 def queue_up(cluster: FakeCluster, lock: bytes, lease_id: int = 0, value: bytes = b"") -> LeaseId:
-    """Write the key of an attempt on a lock of Go's client, on its own session if none is given."""
+    """Queue for a Go mutex and return the lease ID. Opens a session unless one is given."""
     session = LeaseId(lease_id or cluster.session(60))
     cluster.put(b"%s/%x" % (lock, session), value, session)
     return session
 
 
 def repeat(cluster: FakeCluster, every_s: float, act: Callable[[], object]) -> None:
-    """Do something now, and again after each period."""
+    """Run an action now and then periodically."""
     act()
     cluster.at(cluster.now + every_s, lambda: repeat(cluster, every_s, act))
 
 
 def _leaked_lock(cluster: FakeCluster) -> None:
-    """Hold a lock for ever: two workers wait, and requests give up; some leave sessions open."""
+    """Leak a lock. Two workers wait, and requests give up, some without closing their session."""
     orders = WORK + b"orders"
     queue_up(cluster, orders)
     cluster.at(cluster.now + 60, partial(queue_up, cluster, orders))
@@ -79,7 +79,7 @@ def _healthy_lock(cluster: FakeCluster) -> None:
 
 
 def _deadlock(cluster: FakeCluster) -> None:
-    """Let two sessions wait for each other's lock."""
+    """Make two sessions wait for each other's lock."""
     first, second = (queue_up(cluster, WORK + lock) for lock in (b"stock", b"price"))
     queue_up(cluster, WORK + b"price", first)
     queue_up(cluster, WORK + b"stock", second)
@@ -92,14 +92,14 @@ def _crashed_holder(cluster: FakeCluster) -> None:
 
 
 def _keys_without_lease(cluster: FakeCluster) -> None:
-    """Write a lock that never ends, with a waiter, and plain data."""
+    """Write a lock key without a lease, a waiter behind it, and plain data."""
     cluster.put(WORK + b"backup/694d71ddacfda227")
     queue_up(cluster, WORK + b"backup")
     cluster.put(WORK + b"settings", b'{"workers": 4}')
 
 
 def _keys_held_by_design(cluster: FakeCluster) -> None:
-    """Elect a leader of two candidates, and register two services."""
+    """Run an election with two candidates, and register two services."""
     for candidate in (b"api-1", b"api-2"):
         queue_up(cluster, b"/leader/api", value=candidate)
     for address in (b"10.0.3.7:8080", b"10.0.3.8:8080"):
@@ -108,6 +108,6 @@ def _keys_held_by_design(cluster: FakeCluster) -> None:
 
 
 def _keys_of_unknown_kind(cluster: FakeCluster) -> None:
-    """Write keys on leases that could be locks or anything else; one is outside of /."""
+    """Write leased keys that may or may not be locks. One has no leading slash."""
     cluster.put(b"/app/primary", b"10.0.3.7", cluster.session(30))
     cluster.put(b"jobs/export", b"", cluster.session(30))

@@ -1,4 +1,4 @@
-"""The connection of the recorded commands: every endpoint but one is the fake cluster."""
+"""A fake Connection for recorded commands. Every endpoint but one leads to the fake cluster."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from tests.support.fakes.cluster import FakeClock, FakeCluster
 AWAY = "10.0.9.9:2379"
 """The endpoint that does not answer."""
 CONNECT_S = 1.0
-TOLD = (
+STATUS_FIELDS = (
     *("cluster_id", "member_id", "leader_id", "raft_term", "version"),
     *("asked_at", "answered_at"),
 )
-"""What `selfcheck` reads of a member's status."""
+"""The status fields that `selfcheck` reads."""
 
 
 def connection_to(cluster: FakeCluster, clock: FakeClock) -> type:
@@ -33,23 +33,26 @@ def connection_to(cluster: FakeCluster, clock: FakeClock) -> type:
             self.identity.require(cluster.cluster_id, self.endpoints[0])
 
         async def close(self) -> None:
-            """Have nothing to close."""
+            """Do nothing."""
 
         async def status_of_all(self) -> list[tuple[Any, Any]]:
-            """Answer `selfcheck`, which also looks for HTTP at the address: port 0 has none."""
+            """Respond to `selfcheck`. It also probes the address over HTTP, so use port 0."""
             status = await cluster.status()
-            told = {name: getattr(status, name) for name in TOLD}
-            found = SimpleNamespace(**told, is_learner=False)
-            where = {"host": "127.0.0.1", "port": 0, "uses_tls": False}
+            fields = {name: getattr(status, name) for name in STATUS_FIELDS}
+            member_status = SimpleNamespace(**fields, is_learner=False)
+            address = {"host": "127.0.0.1", "port": 0, "uses_tls": False}
             return [
-                (SimpleNamespace(text=each, **where), "no answer" if each == AWAY else found)
-                for each in self.endpoints
+                (
+                    SimpleNamespace(text=endpoint, **address),
+                    "no answer" if endpoint == AWAY else member_status,
+                )
+                for endpoint in self.endpoints
             ]
 
         async def call(self, _method: object, request: Any, *_: object) -> Any:
             """Answer the one Range of `selfcheck`."""
             keys = (await cluster.keys(request.key)).keys
-            found = [SimpleNamespace(lease=key.lease_id) for key in keys]
-            return SimpleNamespace(message=SimpleNamespace(kvs=found))
+            kvs = [SimpleNamespace(lease=key.lease_id) for key in keys]
+            return SimpleNamespace(message=SimpleNamespace(kvs=kvs))
 
     return FakeConnection

@@ -1,4 +1,4 @@
-"""Commands that need no etcd, and what lockdoctor refuses."""
+"""Recorded commands that need no etcd, and error messages."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
 """
-A machine that is the same everywhere: its clock, its etcd, its names, its versions.
+A deterministic host for recorded commands.
 
-All that differs between two machines, or two runs, and that a command shows, is replaced here.
+Replaces everything in the output that varies between hosts or runs: the clock, etcd, names and
+versions.
 """
 
 from __future__ import annotations
@@ -47,25 +48,25 @@ ENVIRONMENT = {
     "TZ": "UTC",
 }
 UNSET = ("FORCE_COLOR", "NO_COLOR", "SUDO_USER", "XDG_CONFIG_HOME")
-WORDS = {
+PLACEHOLDERS = {
     rf"(?<![\d.]){re.escape(__version__)}(?![\d.])": "VERSION",
     r"(?<=127\.0\.0\.1:)\d{5}\b": "PORT",
 }
-"""What replaces the version of lockdoctor, and free ports."""
+"""Patterns for lockdoctor's version and for ephemeral ports, and their placeholders."""
 ETCD_PORT = 2379
 
 
 @contextmanager
-def machine(folder: Path, clock: FakeClock, cluster: FakeCluster) -> Iterator[None]:
-    """Run commands in a folder, at the time of the clock, and let them reach the cluster."""
+def machine(directory: Path, clock: FakeClock, cluster: FakeCluster) -> Iterator[None]:
+    """Run commands in a directory, with a fake clock and a fake cluster."""
     umask = os.umask(0o022)
     with pytest.MonkeyPatch.context() as patch:
-        patch.chdir(folder)
-        _name_everything(patch)
+        patch.chdir(directory)
+        _pin_environment(patch)
         time.tzset()
         _act_as(patch, SystemClock, clock)
         patch.setattr(SystemClock, "mark", lambda _: a_clock(clock.now()))
-        patch.setattr(thread, "threading", SimpleNamespace(Thread=_Now))
+        patch.setattr(thread, "threading", SimpleNamespace(Thread=_InlineThread))
         patch.setattr(socket, "create_connection", _no_etcd)
         connection = connection_to(cluster, clock)
         patch.setattr(Connection, "__init__", vars(connection)["__init__"])
@@ -78,15 +79,15 @@ def machine(folder: Path, clock: FakeClock, cluster: FakeCluster) -> Iterator[No
 
 
 def stable(text: str) -> str:
-    """Return a text without what differs, and with a sign for each control character."""
-    for pattern, word in WORDS.items():
-        text = re.sub(pattern, word, text)
-    text = re.sub(r"[\0-\x08\x0b-\x1f]", lambda found: chr(0x2400 + ord(found[0])), text)
+    """Replace varying text with placeholders, and control characters with visible symbols."""
+    for pattern, placeholder in PLACEHOLDERS.items():
+        text = re.sub(pattern, placeholder, text)
+    text = re.sub(r"[\0-\x08\x0b-\x1f]", lambda match: chr(0x2400 + ord(match[0])), text)
     return text.encode(errors="backslashreplace").decode()
 
 
-def _name_everything(patch: pytest.MonkeyPatch) -> None:
-    """Fix the environment, the names, the versions and the random numbers."""
+def _pin_environment(patch: pytest.MonkeyPatch) -> None:
+    """Pin the environment, host and user names, versions and random numbers."""
     for name in UNSET:
         patch.delenv(name, raising=False)
     for name, value in ENVIRONMENT.items():
@@ -101,15 +102,15 @@ def _name_everything(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(importlib.metadata, "requires", lambda _: ["library>=1"])
 
 
-class _Now:
-    """A thread whose work is done as soon as it starts, so that no clock moves meanwhile."""
+class _InlineThread:
+    """A thread that runs synchronously in start(), so that the fake clock cannot advance."""
 
     def __init__(self, target: Callable[[], object], **_: object) -> None:
         self.start = target
 
 
 def _no_etcd(address: tuple[str, int], *args: Any, **options: Any) -> socket.socket:
-    """Connect, but not to an etcd that happens to run on the real machine."""
+    """Connect as usual, but never to an etcd that happens to run on the real host."""
     if address[1] == ETCD_PORT:
         raise ConnectionRefusedError(errno.ECONNREFUSED, os.strerror(errno.ECONNREFUSED))
     return _connect(address, *args, **options)
@@ -119,7 +120,7 @@ _connect = socket.create_connection
 
 
 def _act_as(patch: pytest.MonkeyPatch, real: type, fake: object) -> None:
-    """Let every object of a class do what the fake does."""
+    """Redirect the public methods of a class to a fake."""
     for name in vars(real):
         if not name.startswith("_") and hasattr(fake, name):
             patch.setattr(real, name, getattr(fake, name))

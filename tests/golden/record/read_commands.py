@@ -1,4 +1,4 @@
-"""Commands that only read the cluster, and what they remember."""
+"""Recorded read-only commands, and the history that they store."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Writes documents and databases so that a difference shows where it is."""
+"""Format JSON, HTML and SQLite files so that their diffs are readable."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from pathlib import Path
 from typing import Any
 
 WIDTH = 100
-"""JSON values that fit into so many columns stay on one line."""
+"""JSON values that fit in this many columns stay on one line."""
 MAX_TEXT = 500
-"""A longer text in a document is a page of the manual; its first line is enough here."""
+"""Longer JSON strings are manual pages, and are cut to their first line."""
 
 
 def readable(text: str) -> str:
-    """Return JSON with a value on each line, HTML with an element on each, others as they are."""
+    """Pretty-print JSON, put each HTML element on its own line, and leave other text as is."""
     if text.lower().startswith("<!doctype html>"):
         without_style = re.sub(r"(?s)(<style>).*?(</style>)", r"\1\2", text)
         return without_style.replace("><", ">\n<")
@@ -27,7 +27,7 @@ def readable(text: str) -> str:
 
 
 def content(file: Path) -> str:
-    """Return the text of a file; of a database every row."""
+    """Return the text of a file, or every row of a SQLite database."""
     if file.suffix != ".sqlite3":
         return readable(file.read_text(encoding="utf-8"))
     with closing(sqlite3.connect(file)) as database:
@@ -43,10 +43,10 @@ def _json(value: Any, indent: str = "") -> str:
         return line
     deeper = f"{indent} "
     if isinstance(value, list):
-        items = [_json(each, deeper) for each in value]
+        items = [_json(element, deeper) for element in value]
         begin, end = "[]"
     else:
-        items = [f"{json.dumps(name)}: {_json(each, deeper)}" for name, each in value.items()]
+        items = [f"{json.dumps(name)}: {_json(element, deeper)}" for name, element in value.items()]
         begin, end = "{}"
     inside = ",\n".join(f"{deeper}{item}" for item in items)
     return f"{begin}\n{inside}\n{indent}{end}"

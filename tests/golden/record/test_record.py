@@ -15,7 +15,7 @@ from tests.golden.record.shell import Shell
 from tests.support.approval import SUFFIX, Approval
 from tests.support.fakes.cluster import FakeClock
 
-FOLDER = Path(__file__).parent
+DIRECTORY = Path(__file__).parent
 STORIES = {
     story.__name__: story
     for story in (*read_commands.STORIES, *write_commands.STORIES, *help_commands.STORIES)
@@ -24,7 +24,7 @@ STORIES = {
 
 @pytest.fixture
 def shell(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> Iterator[Shell]:
-    """A user who has an empty folder, and reaches the fixed cluster."""
+    """A shell in an empty directory, connected to the fake cluster."""
     clock = FakeClock()
     cluster = a_cluster(clock)
     with machine(tmp_path, clock, cluster):
@@ -32,25 +32,27 @@ def shell(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> Iterator[Shell]:
 
 
 @pytest.mark.parametrize("name", STORIES)
-def test_the_output_is_as_recorded(name: str, shell: Shell, pytestconfig: pytest.Config) -> None:
-    """Text, documents, exit statuses and files, of a user who runs one command after the other."""
+def test_story_output_matches_its_recording(
+    name: str, shell: Shell, pytestconfig: pytest.Config
+) -> None:
     STORIES[name](shell)
 
     pages = {f"{name}/{page}": text for page, text in shell.pages.items()}
-    approval = Approval(FOLDER, pytestconfig)
+    approval = Approval(DIRECTORY, pytestconfig)
     approval.require(pages)
     approval.require_no_others(pages, below=name)
 
 
-def test_every_command_is_recorded() -> None:
-    """A new command gets a line in a story; the files of a story that is gone are deleted."""
-    files = [file.relative_to(FOLDER) for file in FOLDER.rglob(f"*{SUFFIX}")]
-    record = "".join((FOLDER / file).read_text(encoding="utf-8") for file in files)
-    every = (
+def test_every_command_is_recorded_and_every_recording_has_a_story() -> None:
+    files = [file.relative_to(DIRECTORY) for file in DIRECTORY.rglob(f"*{SUFFIX}")]
+    record = "".join((DIRECTORY / file).read_text(encoding="utf-8") for file in files)
+    commands = (
         " ".join(["$ lockdoctor", name, *command])
         for name in COMMANDS
-        for command in ([each] for each in getattr(load(name), "commands", None) or [""])
+        for command in (
+            [subcommand] for subcommand in getattr(load(name), "commands", None) or [""]
+        )
     )
 
     assert {file.parts[0] for file in files} == STORIES.keys()
-    assert [command for command in every if command not in record] == []
+    assert [command for command in commands if command not in record] == []

@@ -1,4 +1,4 @@
-"""Reads the pages of `lockdoctor serve` at one moment, and ends it."""
+"""Fetch pages from `lockdoctor serve` at a fixed time, then stop it."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ WITHIN_S = 60.0
 
 @contextmanager
 def visitor(shell: Shell, paths: Mapping[str, str], *, after_s: float) -> Iterator[None]:
-    """Add the answer of each path to a page, as it is when the server has run for a time."""
+    """Record the response for each path after the server has run for `after_s`."""
     listeners: list[socket.socket] = []
     listen, is_time = socket.create_server, shell.clock.stand_at(shell.clock.now() + after_s)
-    answers: dict[str, str] = {}
+    responses: dict[str, str] = {}
 
     def create_server(*args: Any, **options: Any) -> socket.socket:
         listeners.append(listen(*args, **options))
@@ -34,7 +34,7 @@ def visitor(shell: Shell, paths: Mapping[str, str], *, after_s: float) -> Iterat
         try:
             if is_time.wait(WITHIN_S):
                 url = f"http://127.0.0.1:{listeners[0].getsockname()[1]}/"
-                answers.update({page: _answer(url + path) for page, path in paths.items()})
+                responses.update({page: _fetch(url + path) for page, path in paths.items()})
         finally:
             signal.raise_signal(signal.SIGTERM)
 
@@ -45,13 +45,13 @@ def visitor(shell: Shell, paths: Mapping[str, str], *, after_s: float) -> Iterat
         yield
     thread.join()
     for page, path in paths.items():
-        shell.add(page, f"GET /{path}", readable(answers[page]))
+        shell.add(page, f"GET /{path}", readable(responses[page]))
 
 
-def _answer(url: str) -> str:
+def _fetch(url: str) -> str:
     try:
-        with urllib.request.urlopen(url, timeout=WITHIN_S) as got:  # noqa: S310  # our own server
-            return str(got.read(), "utf-8")
-    except urllib.error.HTTPError as refused:
-        with refused:
-            return f"{refused.code} {refused.reason}\n{refused.read().decode()}"
+        with urllib.request.urlopen(url, timeout=WITHIN_S) as response:  # noqa: S310  # our own server
+            return str(response.read(), "utf-8")
+    except urllib.error.HTTPError as error:
+        with error:
+            return f"{error.code} {error.reason}\n{error.read().decode()}"

@@ -1,4 +1,4 @@
-"""Commands that write to etcd, and the files that they leave."""
+"""Recorded commands that write to etcd, and the files that they create."""
 
 from __future__ import annotations
 

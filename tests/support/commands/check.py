@@ -1,4 +1,4 @@
-"""Running `lockdoctor check`, as cron does and within the test's own process."""
+"""Run `lockdoctor check` as a subprocess or in the test process."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ MAX_CHECK_S = 60.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Checked:
-    """What one check left behind."""
+    """The exit status and the output of a check."""
 
     status: int
     stdout: str
@@ -32,32 +32,32 @@ class Checked:
 
 @dataclass(frozen=True, kw_only=True)
 class Checker:
-    """One line of a crontab: a prefix of a cluster, with a history."""
+    """Runs checks of one prefix with one history, like a crontab entry."""
 
     endpoint: str
     prefix: bytes
     history: Any  # a file, or the address of a database
 
     def by_cron(self, *flags: str) -> Checked:
-        """Check in a process of its own."""
+        """Run a check in a subprocess, as cron does."""
         return finished(self.started(*flags))
 
     def started(self, *flags: str) -> subprocess.Popen[str]:
-        """Start a check in a process of its own."""
-        words = [*PROGRAM, *self._words(*flags)]
-        return subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+        """Start a check in a subprocess."""
+        args = [*PROGRAM, *self._args(*flags)]
+        return subprocess.Popen(args, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
     def here(self, *flags: str) -> Checked:
-        """Check within this process, which saves the start of another."""
-        return Checked(**run_here(self._words(*flags)))
+        """Run a check in this process, which avoids the startup cost."""
+        return Checked(**run_here(self._args(*flags)))
 
-    def _words(self, *flags: str) -> list[str]:
-        where = ("--endpoints", self.endpoint, "--prefix-hex", self.prefix.hex())
-        return ["check", *where, "--history", str(self.history), *flags]
+    def _args(self, *flags: str) -> list[str]:
+        target_flags = ("--endpoints", self.endpoint, "--prefix-hex", self.prefix.hex())
+        return ["check", *target_flags, "--history", str(self.history), *flags]
 
 
 def finished(running: subprocess.Popen[str]) -> Checked:
-    """Wait for a check."""
+    """Wait for a check subprocess, and return its result."""
     try:
         stdout, stderr = running.communicate(timeout=MAX_CHECK_S)
     finally:
@@ -66,12 +66,12 @@ def finished(running: subprocess.Popen[str]) -> Checked:
 
 
 def alarming(checked: Checked) -> Checked | None:
-    """Give a check back where it is not OK."""
+    """Return the check if its status is not OK, and otherwise None."""
     return checked if checked.status else None
 
 
 def hold_without_renewal(address: str, prefix: bytes, ttl_s: int) -> float:
-    """Take a lock as a process does that then crashes; say when its lease runs out."""
+    """Acquire a lock and never renew it, like a crashed client. Return its monotonic expiry."""
 
     async def take() -> float:
         async with grpc.aio.insecure_channel(address) as channel:

@@ -1,4 +1,4 @@
-"""Running `lockdoctor revoke` as a person does, and reading the document that it writes."""
+"""Run `lockdoctor revoke` and read its JSON output."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ MAX_S = 120.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Run:
-    """What one run left behind."""
+    """The exit status and the output of a command."""
 
     status: int
     stdout: str
@@ -25,46 +25,46 @@ class Run:
 
     @property
     def document(self) -> dict[str, Any]:
-        """What a run with --format json wrote."""
+        """The parsed output of a run with `--format json`."""
         document: dict[str, Any] = json.loads(self.stdout)
         return document
 
     @property
     def targets(self) -> list[dict[str, Any]]:
-        """What became of each target."""
-        told: list[dict[str, Any]] = self.document["treatment"]["targets"]
-        return told
+        """The result for each remediated target."""
+        targets: list[dict[str, Any]] = self.document["treatment"]["targets"]
+        return targets
 
     @property
     def planned(self) -> list[dict[str, Any]]:
         """The targets of the plan."""
-        told: list[dict[str, Any]] = self.document["plan"]["targets"]
-        return told
+        targets: list[dict[str, Any]] = self.document["plan"]["targets"]
+        return targets
 
     @property
     def refused(self) -> list[str]:
-        """The kinds of all reasons for which something was refused."""
+        """The kind of every refusal reason in the plan."""
         plan = self.document["plan"]
-        return [reason["kind"] for each in plan["refused"] for reason in each["reasons"]]
+        return [reason["kind"] for refusal in plan["refused"] for reason in refusal["reasons"]]
 
 
 class Operator:
-    """Somebody with an etcd, and with a journal and a history of their own."""
+    """Runs commands against an etcd, with a private journal and history."""
 
-    def __init__(self, folder: Path, *endpoints: str) -> None:
-        """Write down everything in this folder."""
-        self.journal = folder / "journal.jsonl"
-        self._folder = folder
+    def __init__(self, directory: Path, *endpoints: str) -> None:
+        """Keep the journal and the history in this directory."""
+        self.journal = directory / "journal.jsonl"
+        self._directory = directory
         self._endpoints = ",".join(endpoints)
 
     @property
     def _state(self) -> dict[str, str]:
-        return {"XDG_STATE_HOME": str(self._folder), "LOCKDOCTOR_JOURNAL": str(self.journal)}
+        return {"XDG_STATE_HOME": str(self._directory), "LOCKDOCTOR_JOURNAL": str(self.journal)}
 
-    def start(self, *words: str | bytes, command: str = "revoke") -> subprocess.Popen[str]:
-        """Start a run in a process of its own."""
+    def start(self, *args: str | bytes, command: str = "revoke") -> subprocess.Popen[str]:
+        """Start a command in a subprocess."""
         return subprocess.Popen(
-            [*PROGRAM, *command.split(), "--endpoints", self._endpoints, *words],
+            [*PROGRAM, *command.split(), "--endpoints", self._endpoints, *args],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
@@ -72,24 +72,24 @@ class Operator:
             env=os.environ | self._state,
         )
 
-    def revoke(self, *words: str | bytes) -> Run:
-        """Plan and treat within this process, and have both as JSON."""
-        return self.here("--format=json", *words)
+    def revoke(self, *args: str | bytes) -> Run:
+        """Run `revoke --format=json` in this process."""
+        return self.here("--format=json", *args)
 
-    def here(self, *words: str | bytes, command: str = "revoke") -> Run:
-        """Run within this process, which saves the start of another."""
-        words = (*command.split(), "--endpoints", self._endpoints, *words)
-        return Run(**run_here(words, **self._state))
+    def here(self, *args: str | bytes, command: str = "revoke") -> Run:
+        """Run a command in this process, which avoids the startup cost."""
+        args = (*command.split(), "--endpoints", self._endpoints, *args)
+        return Run(**run_here(args, **self._state))
 
     @property
     def lines(self) -> list[dict[str, Any]]:
-        """The journal, line by line."""
+        """The parsed lines of the journal."""
         text = self.journal.read_text(encoding="utf-8") if self.journal.exists() else ""
         return [json.loads(line) for line in text.splitlines()]
 
 
 def finish(running: subprocess.Popen[str]) -> Run:
-    """Wait for a run; whatever came of it, it never shows a traceback."""
+    """Wait for a subprocess, assert that it printed no traceback, and return its result."""
     try:
         stdout, stderr = running.communicate(timeout=MAX_S)
     finally:
@@ -98,6 +98,6 @@ def finish(running: subprocess.Popen[str]) -> Run:
     return Run(status=running.returncode, stdout=stdout, stderr=stderr)
 
 
-def raw(told: dict[str, Any], field: str) -> bytes:
-    """Read a field of bytes from its exact form."""
-    return base64.b64decode(told[f"{field}_base64"])
+def raw(record: dict[str, Any], field: str) -> bytes:
+    """Decode the exact bytes of a field from its `_base64` companion."""
+    return base64.b64decode(record[f"{field}_base64"])

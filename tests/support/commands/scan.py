@@ -1,4 +1,4 @@
-"""Running `lockdoctor scan`, and reading the document that it writes."""
+"""Run `lockdoctor scan` and read its JSON report."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ MAX_SCAN_S = 120.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Scanned:
-    """What one run left behind."""
+    """The exit status and the output of a scan."""
 
     status: int
     stdout: str
@@ -37,35 +37,35 @@ class Scanned:
 
     @property
     def verdicts(self) -> dict[bytes, str]:
-        """The verdict that names each lock's state, by the lock's name."""
+        """The verdict of each lock, by lock name."""
         return {_bytes(lock): lock["verdict"] for lock in self.document["locks"]}
 
     @property
     def findings(self) -> list[str]:
-        """The verdicts of WARNING or worse."""
+        """The verdict of each finding."""
         return [finding["verdict"] for finding in self.document["findings"]]
 
     def lock(self, name: bytes) -> dict[str, Any]:
-        """Everything about one lock."""
-        found: dict[str, Any] = next(
+        """Return the report's entry for a lock."""
+        entry: dict[str, Any] = next(
             lock for lock in self.document["locks"] if _bytes(lock) == name
         )
-        return found
+        return entry
 
     def finding(self, verdict: str) -> dict[str, Any]:
-        """The only finding with this verdict."""
-        (found,) = (f for f in self.document["findings"] if f["verdict"] == verdict)
-        return dict(found)
+        """Return the only finding with this verdict."""
+        (finding,) = (f for f in self.document["findings"] if f["verdict"] == verdict)
+        return dict(finding)
 
 
 def start_scan(endpoint: str, prefix: bytes, *flags: str) -> subprocess.Popen[str]:
-    """Start a scan in a process of its own; it knows of no other unless a flag says so."""
-    words = [*PROGRAM, *_words(endpoint, prefix, *flags)]
-    return subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+    """Start a scan in a subprocess. It uses no history unless a flag names one."""
+    args = [*PROGRAM, *_scan_args(endpoint, prefix, *flags)]
+    return subprocess.Popen(args, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
 
 def finish_scan(running: subprocess.Popen[str]) -> Scanned:
-    """Wait for a scan; whatever it found, it never shows a traceback."""
+    """Wait for a scan, assert that it printed no traceback, and return its result."""
     try:
         stdout, stderr = running.communicate(timeout=MAX_SCAN_S)
     finally:
@@ -75,31 +75,31 @@ def finish_scan(running: subprocess.Popen[str]) -> Scanned:
 
 
 def scan(endpoint: str, prefix: bytes, *flags: str) -> Scanned:
-    """Scan within this process, and have the report as JSON."""
-    return Scanned(**run_here(_words(endpoint, prefix, "--format", "json", *flags)))
+    """Run a scan with JSON output in this process."""
+    return Scanned(**run_here(_scan_args(endpoint, prefix, "--format", "json", *flags)))
 
 
-def run_here(words: Sequence[str | bytes], **environ: str) -> dict[str, Any]:
+def run_here(args: Sequence[str | bytes], **environ: str) -> dict[str, Any]:
     """
-    Run a command line within this process, which saves the start of another.
+    Run a command line in this process, and return its exit status, stdout and stderr.
 
-    It gives the exit status and both outputs. Only one thread at a time may do so.
+    This avoids the startup cost of a subprocess, but is not thread-safe.
     """
     out, err = io.StringIO(), io.StringIO()
     with pytest.MonkeyPatch.context() as patch:
         for name, value in environ.items():
             patch.setenv(name, value)
         with contextlib.redirect_stdout(out), contextlib.redirect_stderr(err):
-            status = main(list(map(os.fsdecode, words)))
+            status = main(list(map(os.fsdecode, args)))
     assert "Traceback" not in err.getvalue()
     return {"status": status, "stdout": out.getvalue(), "stderr": err.getvalue()}
 
 
-def _words(endpoint: str, prefix: bytes, *flags: str) -> list[str]:
-    words = ["scan", "--endpoints", endpoint, "--prefix-hex", prefix.hex(), *flags]
+def _scan_args(endpoint: str, prefix: bytes, *flags: str) -> list[str]:
+    args = ["scan", "--endpoints", endpoint, "--prefix-hex", prefix.hex(), *flags]
     if not any(flag.startswith("--history") for flag in flags):
-        words.append("--no-history")
-    return words
+        args.append("--no-history")
+    return args
 
 
 def _bytes(lock: dict[str, Any]) -> bytes:
