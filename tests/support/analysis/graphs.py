@@ -1,4 +1,4 @@
-"""Graphs, examined the slow way."""
+"""Brute-force graph algorithms, used as references in property tests."""
 
 from __future__ import annotations
 
@@ -9,19 +9,19 @@ N = TypeVar("N", bound=Hashable)
 
 
 def mutually_reachable(edges: Collection[tuple[N, N]]) -> list[set[N]]:
-    """Sets of nodes that can reach one another, by reaching everything from everywhere."""
+    """Return the strongly connected components that contain a cycle."""
     nodes = {node for edge in edges for node in edge}
     reach = {node: reach_from(node, edges) for node in nodes}
-    found: list[set[N]] = []
+    components: list[set[N]] = []
     for node in nodes:
         mutual = {other for other in nodes if other in reach[node] and node in reach[other]}
-        if mutual and mutual not in found:
-            found.append(mutual)
-    return found
+        if mutual and mutual not in components:
+            components.append(mutual)
+    return components
 
 
 def reach_from(node: N, edges: Collection[tuple[N, N]]) -> set[N]:
-    """What can be reached from a node over at least one edge."""
+    """Return the nodes reachable from `node` over at least one edge."""
     reached: set[N] = set()
     pending = [node]
     while pending:

@@ -1,4 +1,4 @@
-"""From everything that a run gathered to its report."""
+"""Tests of `analyze`, which turns scan data into a report."""
 
 from __future__ import annotations
 
@@ -32,8 +32,7 @@ from tests.support.simulated_lease import LEASE
 WAITER = a_key(lock=b"/l/q", lease_id=77, create_revision=20)
 
 
-def test_a_leaked_lock_that_keeps_others_out_is_asked_about() -> None:
-    """One finding, WARNING, held for the time watched."""
+def test_held_lock_with_waiter_is_suspected_leak() -> None:
     report = analyze(scan_data_of([HOLDER, WAITER]))
 
     assert [finding.kind for finding in report.findings] == [VerdictKind.SUSPECTED_LEAK]
@@ -44,43 +43,43 @@ def test_a_leaked_lock_that_keeps_others_out_is_asked_about() -> None:
     assert lock.age.at_least_s == 45.0
 
 
-def test_the_limit_turns_the_suspicion_into_a_leak() -> None:
-    """Once it is said how long a hold may last, a hold watched for longer is leaked."""
+def test_hold_that_reaches_max_hold_is_leaked() -> None:
     data = scan_data_of([HOLDER], policy=Policy(overrides=Limits(max_hold_s=45.0)))
 
     assert [finding.kind for finding in analyze(data).findings] == [VerdictKind.LEAKED_LOCK]
 
 
-def test_a_hold_that_began_meanwhile_is_not_accused() -> None:
-    """The same key with another create revision is another hold: the lock was handed over."""
-    again = a_key(lock=b"/l/q", lease_id=LEASE, create_revision=500)
-    gone = KeyDeleted(seen_at=20.0, key=HOLDER.key, revision=400)
-    report = analyze(scan_data_of([HOLDER], [again], gone, KeyPut(seen_at=21.0, key=again)))
+def test_lock_reacquired_during_the_scan_is_healthy() -> None:
+    """The same key with a new create revision is a different hold."""
+    reacquired = a_key(lock=b"/l/q", lease_id=LEASE, create_revision=500)
+    deleted = KeyDeleted(seen_at=20.0, key=HOLDER.key, revision=400)
+    report = analyze(
+        scan_data_of([HOLDER], [reacquired], deleted, KeyPut(seen_at=21.0, key=reacquired))
+    )
 
     assert report.findings == ()
     assert report.all_locks[0].verdict.kind is VerdictKind.HEALTHY
     assert report.all_locks[0].activity.hand_overs == 1
 
 
-def test_a_waiter_that_moved_up_is_not_accused() -> None:
-    """Whoever got the lock while we watched has not held it long, however long it waited."""
+def test_waiter_promoted_during_the_scan_is_not_a_finding() -> None:
+    """Time spent waiting does not count as time held."""
     waiter = a_key(lock=b"/l/q", lease_id=77, create_revision=20)
-    gone = KeyDeleted(seen_at=20.0, key=HOLDER.key, revision=400)
-    report = analyze(scan_data_of([HOLDER, waiter], [waiter], gone))
+    deleted = KeyDeleted(seen_at=20.0, key=HOLDER.key, revision=400)
+    report = analyze(scan_data_of([HOLDER, waiter], [waiter], deleted))
 
     assert report.findings == ()
 
 
-def test_a_lock_that_is_gone_at_the_end_is_still_reported() -> None:
-    """What was there at the beginning is never dropped from the report."""
-    gone = KeyDeleted(seen_at=20.0, key=HOLDER.key, revision=400)
-    report = analyze(scan_data_of([HOLDER], [], gone))
+def test_lock_released_during_the_scan_is_reported_as_healthy() -> None:
+    deleted = KeyDeleted(seen_at=20.0, key=HOLDER.key, revision=400)
+    report = analyze(scan_data_of([HOLDER], [], deleted))
 
     assert [lock.verdict.kind for lock in report.all_locks] == [VerdictKind.HEALTHY]
 
 
-def test_nobody_waits_for_a_lock_that_is_gone_at_the_end() -> None:
-    """Its waiter has left, too: how long it waited was not seen."""
+def test_max_wait_does_not_apply_to_a_lock_gone_by_the_end_of_the_scan() -> None:
+    """The waiter left too, so its wait time is unknown."""
     waiter = a_key(lock=b"/l/q", lease_id=LeaseId(3), create_revision=90)
     short = Policy(overrides=Limits(max_wait_s=5.0))
     (lock,) = analyze(scan_data_of([HOLDER, waiter], [], policy=short)).all_locks
@@ -89,8 +88,7 @@ def test_nobody_waits_for_a_lock_that_is_gone_at_the_end() -> None:
     assert lock.verdict.evidence == (HandedOver(1, watched_s=45.0),)
 
 
-def test_a_lock_that_stood_only_in_between_is_reported() -> None:
-    """A worker whose lock was free at both readings is healthy, not missing."""
+def test_lock_held_only_between_key_reads_is_reported_as_healthy() -> None:
     events = (
         KeyPut(seen_at=5.0, key=HOLDER),
         KeyDeleted(seen_at=8.0, key=HOLDER.key, revision=300),
@@ -101,96 +99,83 @@ def test_a_lock_that_stood_only_in_between_is_reported() -> None:
     assert lock.activity.releases == 1
 
 
-def test_a_lock_taken_after_the_last_reading_is_not_called_released() -> None:
-    """It was only seen to be taken; one that was seen to leave was released."""
-    taken = KeyPut(seen_at=44.9, key=HOLDER)
-    left = KeyDeleted(seen_at=45.0, key=HOLDER.key, revision=400)
+def test_lock_acquired_after_the_last_key_read_is_reported_only_if_released() -> None:
+    acquired = KeyPut(seen_at=44.9, key=HOLDER)
+    released = KeyDeleted(seen_at=45.0, key=HOLDER.key, revision=400)
 
-    assert analyze(scan_data_of([], [], taken)).all_locks == ()
-    (lock,) = analyze(scan_data_of([], [], taken, left)).all_locks
+    assert analyze(scan_data_of([], [], acquired)).all_locks == ()
+    (lock,) = analyze(scan_data_of([], [], acquired, released)).all_locks
     assert lock.activity.releases == 1
 
 
-def test_attempts_that_gave_up_were_kept_out() -> None:
-    """Attempts seen to come and go are evidence, and their sessions are known."""
+def test_waiters_that_gave_up_are_counted() -> None:
     events: list[WatchEvent] = []
     for number in (1, 2):
         attempt = a_key(lock=b"/l/q", lease_id=80 + number, create_revision=200 + number)
         events.append(KeyPut(seen_at=5.0 * number, key=attempt))
-        gone = KeyDeleted(seen_at=5.0 * number + 3, key=attempt.key, revision=300 + number)
-        events += [gone, WatchProgress(seen_at=40.0, revision=310)]
+        deleted = KeyDeleted(seen_at=5.0 * number + 3, key=attempt.key, revision=300 + number)
+        events += [deleted, WatchProgress(seen_at=40.0, revision=310)]
     report = analyze(scan_data_of([HOLDER], None, *events))
 
     assert report.all_locks[0].activity.gave_up == 2
     assert report.findings[0].confidence is Confidence.POSSIBLE
 
 
-def test_a_run_without_a_second_reading_of_the_keys_accuses_nobody() -> None:
-    """Without the keys at the end nothing is known to have stood, and the report says so."""
+def test_missing_final_key_read_gives_zero_age_and_a_coverage_gap() -> None:
     data = scan_data_of([HOLDER])
     data = replace(data, prefixes=(replace(data.prefixes[0], last=None),), interrupted="lost")
     report = analyze(data)
 
     assert report.all_locks[0].age is not None
     assert report.all_locks[0].age.at_least_s == 0.0
-    assert any(coverage_gaps.what == Part.KEYS_AT_END for coverage_gaps in report.coverage_gaps)
+    assert any(gap.what == Part.KEYS_AT_END for gap in report.coverage_gaps)
 
 
-def test_a_gap_in_the_watch_is_reported() -> None:
-    """What the watch missed is among what was not seen."""
+def test_watch_gap_is_reported_as_a_coverage_gap() -> None:
     report = analyze(scan_data_of([HOLDER], None, WatchGap(seen_at=1.0, why="compacted")))
 
-    assert [coverage_gaps.why for coverage_gaps in report.coverage_gaps] == ["compacted"]
+    assert [gap.why for gap in report.coverage_gaps] == ["compacted"]
 
 
-def test_leases_that_were_not_read_are_counted() -> None:
-    """Look-ups that brought nothing are counted by their reason."""
+def test_unread_leases_are_counted_in_one_coverage_gap() -> None:
     data = replace(
         scan_data_of([HOLDER]), samples={}, unread={LEASE: "denied", LeaseId(3): "denied"}
     )
     report = analyze(data)
 
-    assert [
-        (coverage_gaps.what, coverage_gaps.count) for coverage_gaps in report.coverage_gaps
-    ] == [(Part.LEASES, 2)]
+    assert [(gap.what, gap.count) for gap in report.coverage_gaps] == [(Part.LEASES, 2)]
     assert report.all_locks[0].verdict.kind is VerdictKind.UNDETERMINED
 
 
 @pytest.mark.parametrize("value", [b"x", b""])
-def test_data_among_the_keys_is_not_called_eternal_locks(value: bytes) -> None:
-    """A few keys without leases are shown as unknown; many are data and counted; none accused."""
-    data = [a_key(b"/l/%d" % n, value=value, lease_id=NO_LEASE) for n in range(11)]
-    compact_samples = analyze(scan_data_of(data[:2]))
-    many = analyze(scan_data_of(data))
+def test_keys_without_leases_are_not_eternal_locks(value: bytes) -> None:
+    """A few such keys are listed as undetermined. Many are treated as data and only counted."""
+    keys = [a_key(b"/l/%d" % n, value=value, lease_id=NO_LEASE) for n in range(11)]
+    few = analyze(scan_data_of(keys[:2]))
+    many = analyze(scan_data_of(keys))
 
-    assert [lock.verdict.kind for lock in compact_samples.all_locks] == [
-        VerdictKind.UNDETERMINED
-    ] * 2
-    assert (compact_samples.findings, many.findings, many.all_locks) == ((), (), ())
-    assert [(coverage_gaps.what, coverage_gaps.count) for coverage_gaps in many.coverage_gaps] == [
-        (Part.KEYS_WITHOUT_LEASE, 11)
-    ]
+    assert [lock.verdict.kind for lock in few.all_locks] == [VerdictKind.UNDETERMINED] * 2
+    assert (few.findings, many.findings, many.all_locks) == ((), (), ())
+    assert [(gap.what, gap.count) for gap in many.coverage_gaps] == [(Part.KEYS_WITHOUT_LEASE, 11)]
 
 
-def test_numbers_that_only_look_like_leases_are_data() -> None:
-    """Many keys that end in digits make no queue: no layout proves that they are locks."""
+def test_plain_keys_ending_in_lease_like_numbers_are_data() -> None:
     hexadecimal = [a_key(b"/l/seen/%016x" % n, lease_id=NO_LEASE) for n in range(6)]
     decimal = [a_key(b"/l/locks/%d" % n, value=b"{}", lease_id=NO_LEASE) for n in range(1, 7)]
     report = analyze(scan_data_of([*hexadecimal, *decimal]))
 
     assert (report.all_locks, report.findings) == ((), ())
-    assert [
-        (coverage_gaps.what, coverage_gaps.count) for coverage_gaps in report.coverage_gaps
-    ] == [(Part.KEYS_WITHOUT_LEASE, 12)]
+    assert [(gap.what, gap.count) for gap in report.coverage_gaps] == [
+        (Part.KEYS_WITHOUT_LEASE, 12)
+    ]
 
 
-def test_a_plain_key_that_is_deleted_was_no_lock_that_was_released() -> None:
-    """Data come and go."""
+def test_deleted_plain_key_is_not_a_released_lock() -> None:
     assert analyze(scan_data_of([a_key(b"/l/x", lease_id=NO_LEASE)], [])).all_locks == ()
 
 
 def a_patroni_cluster(*, leader_lease: int = NO_LEASE) -> list[LockKey]:
-    """A leader's key, one member that is alive, and the cluster's state, as Patroni keeps them."""
+    """Return Patroni's keys: the leader key, one live member and the cluster state."""
     member = b'{"conn_url": "postgres://b", "api_url": "http://b"}'
     names = (b"config", b"failover", b"history", b"initialize", b"status", b"sync")
     return [
@@ -200,8 +185,8 @@ def a_patroni_cluster(*, leader_lease: int = NO_LEASE) -> list[LockKey]:
     ]
 
 
-def test_patronis_leader_without_a_lease_is_the_finding_and_its_state_is_data() -> None:
-    """The leader may be gone, with its member's key: any member tells that it is Patroni."""
+def test_patroni_leader_without_a_lease_is_eternal_and_its_state_is_data() -> None:
+    """Any member key identifies Patroni, even if the leader's own member key is gone."""
     report = analyze(scan_data_of(a_patroni_cluster()))
     (finding,) = report.findings
 
@@ -211,61 +196,58 @@ def test_patronis_leader_without_a_lease_is_the_finding_and_its_state_is_data() 
         b"/l/pg/leader",
         b"/l/pg/members/node-b",
     }
-    (coverage_gaps,) = report.coverage_gaps
-    assert (coverage_gaps.what, coverage_gaps.count) == (Part.KEYS_WITHOUT_LEASE, 6)
-    assert (
-        coverage_gaps.why is CoverageGapReason.DATA_BESIDE_LOCKS
-    )  # --kind lock would change nothing
+    (gap,) = report.coverage_gaps
+    assert (gap.what, gap.count) == (Part.KEYS_WITHOUT_LEASE, 6)
+    assert gap.why is CoverageGapReason.DATA_BESIDE_LOCKS  # --kind lock would change nothing
 
 
 @pytest.mark.parametrize("is_led", [True, False])
-def test_what_a_product_keeps_beside_its_locks_is_data_whatever_is_stated(
+def test_kind_lock_does_not_turn_patroni_or_vitess_data_into_locks(
     is_led: bool,  # noqa: FBT001
 ) -> None:
-    """A kind that is stated for a whole prefix makes no lock of Patroni's or Vitess's data."""
     patroni = [key for key in a_patroni_cluster() if is_led or key.key != b"/l/pg/leader"]
     lease = LeaseId(77)
     vitess = [
         a_key(b"/l/vt/keyspaces/main/Keyspace", value=b"\x0a", lease_id=NO_LEASE),
         a_key(b"/l/vt/keyspaces/main/locks/%d" % lease, value=b"{}", lease_id=lease),
     ]
-    stated = Policy(overrides=Limits(kind=Kind.LOCK))
-    report = analyze(scan_data_of([*patroni, *vitess], policy=stated))
+    configured = Policy(overrides=Limits(kind=Kind.LOCK))
+    report = analyze(scan_data_of([*patroni, *vitess], policy=configured))
 
-    judged = {lock.lock.name for lock in report.all_locks} - {b"/l/pg/leader"}
-    assert judged == {b"/l/pg/members/node-b", b"/l/vt/keyspaces/main"}
+    names = {lock.lock.name for lock in report.all_locks} - {b"/l/pg/leader"}
+    assert names == {b"/l/pg/members/node-b", b"/l/vt/keyspaces/main"}
 
 
-def test_a_check_finds_no_mere_possibility_that_the_waits_made_of_a_likely_leak() -> None:
-    """Whose session waits for another lock is but possibly a leak: the other lock is told."""
+def test_suspected_leak_whose_holder_waits_is_ok_when_alerting() -> None:
+    """The holder waits for another lock, so the leak is only possible and does not alert."""
     waiting = [a_key(lock=b"/l/q", lease_id=n, create_revision=20 + n) for n in (5, 6)]
     behind = a_key(lock=b"/l/x", lease_id=LEASE, create_revision=30)
     keys = [HOLDER, *waiting, a_key(lock=b"/l/x", lease_id=9, create_revision=9), behind]
     held = PriorHold(first_answered_at=-400.0, last_asked_at=-1.0, held_first_answered_at=-400.0)
-    past = replace(NO_PRIOR_RUNS, holds={HOLDER.hold: held})
-    found = {}
+    prior_runs = replace(NO_PRIOR_RUNS, holds={HOLDER.hold: held})
+    verdicts = {}
     for suspects in (True, False):
         data = scan_data_of(keys, policy=Policy(is_alerting=not suspects))
-        report = analyze(replace(data, past=past))
-        (lock,) = (each for each in report.all_locks if each.lock.name == b"/l/q")
-        found[suspects] = lock.verdict
+        report = analyze(replace(data, past=prior_runs))
+        (lock,) = (
+            lock_report for lock_report in report.all_locks if lock_report.lock.name == b"/l/q"
+        )
+        verdicts[suspects] = lock.verdict
 
-    assert {verdict.kind for verdict in found.values()} == {VerdictKind.SUSPECTED_LEAK}
-    assert {verdict.confidence for verdict in found.values()} == {Confidence.POSSIBLE}
-    assert (found[True].severity, found[False].severity) == (Severity.WARNING, Severity.OK)
+    assert {verdict.kind for verdict in verdicts.values()} == {VerdictKind.SUSPECTED_LEAK}
+    assert {verdict.confidence for verdict in verdicts.values()} == {Confidence.POSSIBLE}
+    assert (verdicts[True].severity, verdicts[False].severity) == (Severity.WARNING, Severity.OK)
 
 
-def test_ignored_keys_are_counted() -> None:
-    """What the policy ignores is not judged, and said."""
+def test_ignored_keys_are_counted_but_not_analyzed() -> None:
     policy = Policy(rules=(Rule(b"/l/", Limits(kind=Kind.IGNORE)),))
     report = analyze(scan_data_of([HOLDER], policy=policy))
 
     assert report.all_locks == ()
-    assert [coverage_gaps.count for coverage_gaps in report.coverage_gaps] == [1]
+    assert [gap.count for gap in report.coverage_gaps] == [1]
 
 
-def test_a_leader_change_is_no_renewal() -> None:
-    """Rises across a change of the leader leave the lock undetermined."""
+def test_ttl_increase_across_a_leader_change_is_not_a_renewal() -> None:
     late = [
         *READINGS[:1],
         *(replace(r, raft_term=3) for r in READINGS[1:2] if isinstance(r, LeaseSample)),
@@ -281,8 +263,8 @@ def test_a_leader_change_is_no_renewal() -> None:
     assert report.renewals == 0
 
 
-def test_a_registration_written_anew_onto_fresh_leases_is_healthy() -> None:
-    """Kubernetes renews no lease: it writes its entry again, and that is what keeps it alive."""
+def test_registration_rewritten_with_a_new_lease_is_healthy() -> None:
+    """Kubernetes never renews the lease. It rewrites the key with a new one."""
     entry = a_key(b"/l/masterleases/x", lease_id=5, value=b"k8s\x00", version=4)
     report = analyze(scan_data_of([entry], [replace(entry, lease_id=LeaseId(6), version=6)]))
     (lock,) = report.all_locks
@@ -291,33 +273,32 @@ def test_a_registration_written_anew_onto_fresh_leases_is_healthy() -> None:
     assert lock.verdict.evidence == (ByDesign("registration"), Rewritten(2, 45.0))
 
 
-def test_a_reader_that_outlasts_the_one_before_it_is_no_new_hold() -> None:
-    """Readers hold together: who moves to the front when another leaves has held all along."""
+def test_read_lock_keeps_its_age_when_an_earlier_reader_leaves() -> None:
+    """Readers share the lock, so the second one has held it all along."""
     first, second = (
         a_key(b"/l/rw/read/%d" % (10**18 + n), lease_id=n, create_revision=n) for n in (3, LEASE)
     )
-    gone = KeyDeleted(seen_at=20.0, key=first.key, revision=400)
-    (lock,) = analyze(scan_data_of([first, second], [second], gone)).all_locks
+    deleted = KeyDeleted(seen_at=20.0, key=first.key, revision=400)
+    (lock,) = analyze(scan_data_of([first, second], [second], deleted)).all_locks
 
     assert lock.verdict.confidence is Confidence.POSSIBLE
     assert lock.age is not None
     assert lock.age.at_least_s == 45.0
 
 
-def test_what_is_kept_of_those_who_come_and_go() -> None:
-    """The two readings of the keys are put together: each contender once, since when, till when."""
+def test_run_record_merges_both_key_reads_into_one_row_per_hold() -> None:
     leaving, staying, coming = (
         a_key(lock=b"/l/q", lease_id=LEASE + place, create_revision=10 + place)
         for place in range(3)
     )
     data = scan_data_of([leaving, staying], [staying, coming])
 
-    kept = {
-        seen.hold: (seen.first_answered_at, seen.last_asked_at, seen.held_first_answered_at)
-        for seen in run_record(data, analyze(data), "scan", "limits").holds
+    times = {
+        row.hold: (row.first_answered_at, row.last_asked_at, row.held_first_answered_at)
+        for row in run_record(data, analyze(data), "scan", "limits").holds
     }
 
-    assert kept == {
+    assert times == {
         leaving.hold: (0.0, 0.0, 0.0),
         staying.hold: (0.0, 45.0, 45.0),
         coming.hold: (45.0, 45.0, None),
@@ -325,19 +306,20 @@ def test_what_is_kept_of_those_who_come_and_go() -> None:
 
 
 def losses(data: ScanData, *names: bytes) -> dict[bytes, tuple[VerdictKind, ...]]:
-    """The verdicts of a check on each lock, where an earlier run saw these locks lost."""
-    past = tuple(
+    """Return each lock's verdict kinds, given that a prior run saw the named locks lost."""
+    prior_losses = tuple(
         PriorLoss(lock=LockId(name, Recipe.GO_MUTEX), key=name + b"/1", run_at=-100.0)
         for name in names
     )
-    data = replace(data, past=replace(NO_PRIOR_RUNS, losses=past))
-    found = analyze(data).all_locks
-    assert all((each.prefix, each.traces) == (b"/l/", data.traces) for each in found)
-    return {each.lock.name: tuple(verdict.kind for verdict in each.verdicts) for each in found}
+    data = replace(data, past=replace(NO_PRIOR_RUNS, losses=prior_losses))
+    reports = analyze(data).all_locks
+    assert all((report.prefix, report.traces) == (b"/l/", data.traces) for report in reports)
+    return {
+        report.lock.name: tuple(verdict.kind for verdict in report.verdicts) for report in reports
+    }
 
 
-def test_a_check_reports_the_losses_that_an_earlier_run_saw() -> None:
-    """Below its own prefixes: first on a lock that is fine, and on one that is free."""
+def test_alerting_run_reports_prior_losses_under_its_prefixes() -> None:
     check = Policy(is_alerting=True)
     lost = VerdictKind.LOST_LOCK
 
@@ -352,8 +334,8 @@ def test_a_check_reports_the_losses_that_an_earlier_run_saw() -> None:
     }
 
 
-def test_a_loss_of_an_earlier_run_says_which_key_and_how_long_ago() -> None:
-    """It is likely at most: what happened since is not known. A loss of this run replaces it."""
+def test_prior_loss_is_likely_and_yields_to_a_loss_in_this_run() -> None:
+    """It is never proven, because what happened since that run is unknown."""
     loss = PriorLoss(lock=LockId(b"/l/q", Recipe.GO_MUTEX), key=b"/l/q/1", run_at=-100.0)
     report = a_lock_report(None, a_verdict(VerdictKind.HEALTHY))
     verdict = _with_loss(report, loss, 45.0).verdict
@@ -372,8 +354,7 @@ def test_a_loss_of_an_earlier_run_says_which_key_and_how_long_ago() -> None:
     assert _with_loss(seen, loss, 45.0) is seen
 
 
-def test_the_settled_locks_of_a_check_are_summed_up_by_prefix() -> None:
-    """Those that it did not examine; the leases are counted where there was a list."""
+def test_cached_verdicts_are_summarized_by_prefix() -> None:
     state = CachedVerdict(
         kind=Kind.ELECTION,
         verdict=VerdictKind.UNDETERMINED,
@@ -383,15 +364,17 @@ def test_the_settled_locks_of_a_check_are_summed_up_by_prefix() -> None:
         ends_by=10.0,
         raft_term=2,
     )
-    kept = [(a_key(lock=name, lease_id=9), state) for name in (b"/l/a", b"/l/b", b"/m/c")]
+    cached = [(a_key(lock=name, lease_id=9), state) for name in (b"/l/a", b"/l/b", b"/m/c")]
     sessions = SessionData(listed=(LEASE, LeaseId(9)))
-    data = replace(scan_data_of([HOLDER]), cached=CacheUpdate(turn=1, kept=kept), sessions=sessions)
+    data = replace(
+        scan_data_of([HOLDER]), cached=CacheUpdate(turn=1, kept=cached), sessions=sessions
+    )
     report = analyze(data)
 
-    (found,) = report.cached
-    assert (found.prefix, found.number, found.oldest.name) == (b"/l/", 2, b"/l/a")
-    assert (found.oldest_s, found.longest_s) == (100.0, 120.0)
-    assert found.verdict is VerdictKind.HEALTHY  # its lease was renewed, under the same term
+    (summary,) = report.cached
+    assert (summary.prefix, summary.number, summary.oldest.name) == (b"/l/", 2, b"/l/a")
+    assert (summary.oldest_s, summary.longest_s) == (100.0, 120.0)
+    assert summary.verdict is VerdictKind.HEALTHY  # its lease was renewed, under the same term
     assert report.leases == 2
     unlisted = analyze(scan_data_of([HOLDER]))
     assert (unlisted.cached, unlisted.leases) == ((), 0)

@@ -1,4 +1,4 @@
-"""A shared etcd: who leads, what is stuck, and what has ended, in every command."""
+"""The cluster map of a shared etcd: leaders, stuck locks and changes, across commands."""
 
 from __future__ import annotations
 
@@ -49,63 +49,63 @@ LEADER = b"/service/shop-db/leader"
 
 
 class Etcd(FakeCluster):
-    """Thirteen products, and what can happen to them."""
+    """A fake cluster shared by thirteen products, with methods that simulate incidents."""
 
     def __init__(self) -> None:
-        """Let them run for a while."""
+        """Start the products and let them run for 15 minutes."""
         super().__init__(FakeClock())
         self.latency_s = 0.0
         for number in range(40):
             self.put(b"/app/settings/%d" % number, b"v")
         run_products(self)
-        self.delete(b"/tooz/lockscinder-volume-1-delete")  # held forever, it would be a suspect
+        self.delete(b"/tooz/lockscinder-volume-1-delete")  # would be a suspected leak
         self.put(b"tooz/groups/cinder/", b"")
         self.clock.advance(900)
 
     def _fail_if_unreachable(self) -> None:
-        self._settle()  # the end of an outage is planned, too
+        self._settle()  # run scheduled events, which may end the outage
         super()._fail_if_unreachable()
 
     def lead(self, member: bytes) -> None:
-        """Make a member of Patroni the leader."""
+        """Make `member` the Patroni leader."""
         self.delete(LEADER)
         self.put(LEADER, member, self._keys[b"/service/shop-db/members/" + member].lease_id)
 
     def cut_off(self, prefix: bytes) -> None:
-        """Stop the clients of some keys."""
+        """Stop renewing the leases of the keys under `prefix`."""
         for key in list(self._keys.values()):
             if key.key.startswith(prefix):
                 self.stop_renewing(key.lease_id)
 
     def stick(self) -> None:
-        """Let two clients wait behind a lock outside /."""
+        """Add a lock outside / with a holder and two waiters."""
         for _ in range(3):
             lease = self.session(60)
             self.put(b"jobs/invoice-export/%x" % lease, b"", lease)
 
     def restore(self, revision: int) -> None:
-        """Lose all that was created after a revision."""
+        """Simulate a snapshot restore: drop the keys created after `revision`."""
         self._settle()
         self._keys = {n: key for n, key in self._keys.items() if key.create_revision <= revision}
         self._revision, self._log = revision, []
 
 
 class Shell:
-    """Runs command lines against these products."""
+    """Runs lockdoctor commands against the fake cluster."""
 
     def __init__(self, printed: pytest.CaptureFixture[str]) -> None:
         """Start the products."""
         self.etcd, self.status, self.page, self._printed = Etcd(), 0, "", printed
 
     def __call__(self, line: str, after_s: float = 0.0) -> str:
-        """Return what a command prints after some time, as one line."""
+        """Advance the clock, run a command, and return its output as one line."""
         self.etcd.clock.advance(after_s)
         self.status = main(line.split())
         self.page = self._printed.readouterr().out
         return " ".join(self.page.split())
 
     def map(self, *flags: str) -> dict[str, Any]:
-        """Return the entries of the map in JSON, by their names."""
+        """Return the cluster map's JSON entries by name."""
         self(" ".join(("scan --all-keys --no-history -o json", *flags)))
         entries = json.loads(self.page)["instances"]
         return {entry["text"].partition(": ")[0]: entry for entry in entries}
@@ -113,41 +113,40 @@ class Shell:
 
 @pytest.fixture
 def shell(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> Iterator[Shell]:
-    found = Shell(capfd)
-    with machine(tmp_path, found.etcd.clock, found.etcd):
-        yield found
+    runner = Shell(capfd)
+    with machine(tmp_path, runner.etcd.clock, runner.etcd):
+        yield runner
 
 
-def test_a_calm_day_and_a_bad_night(shell: Shell, pytestconfig: pytest.Config) -> None:
-    """The thirteen fit 24 lines of 80 columns; problems come first."""
-    pages, etcd = {}, shell.etcd
+def test_cluster_map_matches_approved_output(shell: Shell, pytestconfig: pytest.Config) -> None:
+    """A healthy map of thirteen products fits in 24 lines, and problems come first."""
+    outputs, etcd = {}, shell.etcd
     shell("scan --all-keys")
-    pages["calm"] = shell.page
+    outputs["calm"] = shell.page
     etcd.stick()
     shell("scan /")
-    pages["root"] = shell.page
+    outputs["root"] = shell.page
     shell("check --all-keys", 300)
     etcd.lead(b"pg1")
     etcd.cut_off(b"v1/")
     shell("check --all-keys", 60)
     shell("scan --all-keys", 600)
-    pages["night"] = shell.page
+    outputs["night"] = shell.page
     etcd.cut_off(LEADER)
     shell("scan /service/", 60)
-    pages["no-leader"] = shell.page
+    outputs["no-leader"] = shell.page
     shell("history changes")
-    pages["history"] = shell.page
+    outputs["history"] = shell.page
 
-    assert len(pages["calm"].splitlines()) <= 24
+    assert len(outputs["calm"].splitlines()) <= 24
     Approval(Path(__file__).parent, pytestconfig).require(
-        {f"maps/{k}": v for k, v in pages.items()}
+        {f"maps/{k}": v for k, v in outputs.items()}
     )
     for line, name in (("scan --all-keys", "report"), ("history changes", "history-changes")):
         jsonschema.validate(json.loads(shell(f"{line} -o json")), json.loads(schema_text(name)))
 
 
-def test_a_first_scan_reads_who_led_before(shell: Shell) -> None:
-    """Also after a time without a leader; not after a compaction."""
+def test_first_scan_shows_the_previous_leader_unless_compacted(shell: Shell) -> None:
     shell.etcd.delete(LEADER)
     shell.etcd.clock.advance(100)
     shell.etcd.lead(b"pg1")
@@ -157,8 +156,8 @@ def test_a_first_scan_reads_who_led_before(shell: Shell) -> None:
 
 
 @pytest.mark.parametrize("other_writes", [0, 50])
-def test_the_previous_leader_is_the_last_one_that_led(shell: Shell, other_writes: int) -> None:
-    """All three campaigned while a led."""
+def test_previous_leader_is_the_most_recent_one(shell: Shell, other_writes: int) -> None:
+    """All three candidates campaigned while `a` was the leader."""
     etcd, keys = shell.etcd, []
     for name in (b"a", b"b", b"c"):
         lease = etcd.session(60)
@@ -173,7 +172,7 @@ def test_the_previous_leader_is_the_last_one_that_led(shell: Shell, other_writes
     assert (leader["owner"], leader["earlier"]) == ("c", "b")
 
 
-def test_entries_have_names_that_an_operator_can_use(shell: Shell) -> None:
+def test_map_entries_are_named_by_product_and_instance(shell: Shell) -> None:
     etcd, lease = shell.etcd, shell.etcd.session(30)
     etcd.put(b"/service/citus/0/members/pg1", b'{"conn_url":"x","api_url":"y"}', lease)
     etcd.put(b"/service/citus/0/leader", b"pg1", lease)
@@ -204,23 +203,22 @@ def test_entries_have_names_that_an_operator_can_use(shell: Shell) -> None:
         (b"../shop-db2/config", b'{"ttl":30,"loop_wait":10,"pause":true}', False),
     ],
 )
-def test_a_paused_patroni_is_called_paused(
+def test_patroni_pause_flag_is_shown(
     shell: Shell, key: bytes, value: bytes, *, is_paused: bool
 ) -> None:
-    """Paused or not, a missing leader key does not prove that no primary runs."""
+    """Paused or not, a missing leader key does not prove that no primary is running."""
     etcd, name = shell.etcd, (b"/service/shop-db/" + key).replace(b"shop-db/../", b"")
     etcd.put(name, value, etcd._keys[name].lease_id if name in etcd._keys else NO_LEASE)
     etcd.delete(LEADER)
-    page = shell("scan /service/")
+    output = shell("scan /service/")
 
     assert shell.status == 1
-    assert ("is paused" in page) is is_paused
-    assert "no primary" not in page
+    assert ("is paused" in output) is is_paused
+    assert "no primary" not in output
     assert ("paused" in shell.map()["Patroni shop-db"]["text"]) is is_paused
 
 
-def test_a_registration_without_a_lease_is_a_finding(shell: Shell) -> None:
-    """Also among more plain keys than a scan keeps."""
+def test_registration_without_a_lease_is_found_among_many_plain_keys(shell: Shell) -> None:
     for number in range(20):
         shell.etcd.put(b"shop.rpc/0-setting-%d" % number, b"on")
     shell.etcd.put(b"shop.rpc/12", b"192.0.2.12:3031")
@@ -230,15 +228,14 @@ def test_a_registration_without_a_lease_is_a_finding(shell: Shell) -> None:
         assert (finding["verdict"], finding["key"]) == ("eternal-registration", "shop.rpc/12")
 
 
-def test_keys_outside_that_may_not_be_read(shell: Shell) -> None:
-    """That is a note, and no failure."""
+def test_permission_denied_outside_the_prefix_is_a_note_not_a_failure(shell: Shell) -> None:
     shell.etcd.denied_prefixes.add(b"")
     assert "may not count them" in shell("scan /")
     assert shell.status == 0
 
 
-def test_no_leader_needs_live_candidates_and_time(shell: Shell) -> None:
-    """Neither a hand-over, nor a prefix without the leader's key, nor a stopped cluster."""
+def test_no_leader_warning_needs_live_candidates_and_a_grace_period(shell: Shell) -> None:
+    """A handover, a prefix that excludes the leader key, and a stopped cluster do not warn."""
     shell("check /service/")
     shell("check /service/", 60)
     shell.etcd.delete(LEADER)
@@ -251,8 +248,7 @@ def test_no_leader_needs_live_candidates_and_time(shell: Shell) -> None:
     assert shell("check /service/", 60).startswith("LOCKDOCTOR OK")
 
 
-def test_a_restore_is_named_with_what_it_cost(shell: Shell) -> None:
-    """It is no first run like others."""
+def test_restore_is_reported_with_revisions_and_lost_keys(shell: Shell) -> None:
     backup = shell.etcd.revision
     shell.etcd.clock.advance(3600)
     shell.etcd.lead(b"pg1")
@@ -269,8 +265,8 @@ def test_a_restore_is_named_with_what_it_cost(shell: Shell) -> None:
     assert f"{LEADER.decode()} no-leader" in later
 
 
-def test_each_change_is_one_message(shell: Shell) -> None:
-    """It has neither a reminder nor an end; a deployment is none."""
+def test_cluster_changes_are_notified_once(shell: Shell) -> None:
+    """Changes get no reminder or resolution, and a redeployment is not a change."""
     etcd = shell.etcd
     with http_sink() as sink:
         check = partial(shell, f"check --all-keys --notify webhook+{sink.url}")
@@ -286,15 +282,14 @@ def test_each_change_is_one_message(shell: Shell) -> None:
             check(after_s)
         (message,) = sink.take()
 
-    cause, leader, workers = (each["text"] for each in message["changes"])
+    cause, leader, workers = (change["text"] for change in message["changes"])
     assert message["text"].startswith("CHANGED")
     assert cause.startswith("etcd restarted or elected a new leader")
     assert leader.endswith("pg1 took over.")
     assert workers.startswith("2 workers of NVIDIA Dynamo llm/backend disappeared together")
 
 
-def test_a_secret_is_no_name(shell: Shell, tmp_path: Path) -> None:
-    """Neither a value that no recipe calls an owner, nor a URL with a password."""
+def test_secret_values_are_not_printed_or_stored_as_owners(shell: Shell, tmp_path: Path) -> None:
     lease = shell.etcd.session(60)
     shell.etcd.put(b"/own/leader/%x" % lease, b"hunter2", lease)
     shell.etcd.put(b"mooncake-store/b/master_view", b"redis://a:hunter2@db", lease)
@@ -303,8 +298,7 @@ def test_a_secret_is_no_name(shell: Shell, tmp_path: Path) -> None:
     assert b"hunter2" not in (tmp_path / "history.sqlite3").read_bytes()
 
 
-def test_the_status_line_has_one_oldest_hold(shell: Shell) -> None:
-    """A leader or a registration is no hold of a lock."""
+def test_oldest_hold_metric_excludes_leaders_and_registrations(shell: Shell) -> None:
     shell("check /service/")
     shell.etcd.clock.advance(600)
     lease = shell.etcd.session(60)
@@ -313,76 +307,82 @@ def test_the_status_line_has_one_oldest_hold(shell: Shell) -> None:
     assert re.search(r"\|.* oldest_hold=0s", shell("check /service/"))
 
 
-def watched(
+def watch_changes(
     etcd: Etcd, for_s: float, place: HistoryPlace | None, prefixes: Sequence[bytes] = (b"",)
 ) -> list[str]:
-    """Return the changes among the events of a lasting watch."""
+    """Run a continuous scan for `for_s` and return the text of its change events."""
     request = ScanRequest(prefixes=tuple(prefixes), policy=Policy(), window_s=0, sessions=False)
 
     def opened() -> Any:
         return open_history(place, a_clock(etcd.clock.now() + 0.01)) if place else nullcontext()
 
-    async def story() -> list[str]:
+    async def collect_changes() -> list[str]:
         stop = StopRequest()
         etcd.at(etcd.clock.now() + for_s, stop.end_watch)
         live_states = scan_continuously(etcd, etcd.clock, request, stop, opened)
-        return [event_text(e) async for each in live_states for e in each.events if e.change]
+        return [event_text(e) async for state in live_states for e in state.events if e.change]
 
     with patch("lockdoctor.scan.collector.REPORT_INTERVAL_S", 4):
-        return run(story())
+        return run(collect_changes())
 
 
-def test_a_watch_names_each_leader_once_and_stores_it(history_place: HistoryPlace) -> None:
-    """Also those of a run that a restore ends."""
+def test_watch_reports_and_stores_each_leader_change_once(history_place: HistoryPlace) -> None:
+    """This includes the changes in a run that a restore cut short."""
     etcd = Etcd()
     for after_s, member in ((10, b"pg1"), (30, b"pg2"), (50, b"pg1")):
         etcd.at(etcd.clock.now() + after_s, partial(etcd.lead, member))
     etcd.at(etcd.clock.now() + 70, partial(etcd.restore, etcd.revision - 20))
 
-    told = watched(etcd, 110, history_place)
+    messages = watch_changes(etcd, 110, history_place)
     with open_reader(history_place, a_clock(etcd.clock.now())) as reader:
         (stored,) = reader.changes(etcd.clock.now()).values()
 
     assert (
-        told[0]
+        messages[0]
         == f"{LEADER.decode()}: pg2 lost the leadership at {time(START + 910)}; pg1 took over"
     )
-    assert [each.endswith("took over") for each in told] == [True, True, True, False, False]
-    assert "went back" in told[3]
-    assert "lost its leader pg1" in told[4]
-    assert [type(each) for each in stored] == [*[LeaderEnded] * 3, Disruption, LeaderEnded]
+    assert [message.endswith("took over") for message in messages] == [
+        True,
+        True,
+        True,
+        False,
+        False,
+    ]
+    assert "went back" in messages[3]
+    assert "lost its leader pg1" in messages[4]
+    assert [type(change) for change in stored] == [*[LeaderEnded] * 3, Disruption, LeaderEnded]
 
 
-def test_an_outage_is_told_once_before_what_ended() -> None:
-    """Without a history, too."""
+def test_outage_is_reported_once_before_the_workers_that_disappeared() -> None:
     etcd = Etcd()
     etcd.at(etcd.clock.now() + 10, partial(setattr, etcd, "unreachable", ClusterError("no answer")))
     etcd.at(etcd.clock.now() + 20, partial(etcd.cut_off, b"v1/"))
     etcd.at(etcd.clock.now() + 70, partial(setattr, etcd, "unreachable", None))
 
-    outage, workers = watched(etcd, 120, None)
+    outage, workers = watch_changes(etcd, 120, None)
 
     assert outage.startswith("etcd was unreachable between")
     assert workers.startswith("2 workers of NVIDIA Dynamo llm/backend disappeared together")
 
 
-def test_writes_between_the_reads_of_two_prefixes_are_no_restore(tmp_path: Path) -> None:
-    """The next run of a watch begins with keys that are older than the last stored revision."""
+def test_writes_between_two_prefix_reads_are_not_a_restore(tmp_path: Path) -> None:
+    """A watch's next run starts from keys older than the last stored revision."""
 
     class Busy(Etcd):
         async def keys(self, prefix: bytes, may_matter: MayMatter | None = None) -> KeySnapshot:
             self.put(b"/elsewhere")
             return await super().keys(prefix, may_matter)
 
-    assert watched(Busy(), RUN_S + 20, tmp_path / "history", (b"/service/", b"v1/")) == []
+    assert watch_changes(Busy(), RUN_S + 20, tmp_path / "history", (b"/service/", b"v1/")) == []
 
 
 @examples(15)
 @given(
     st.lists(st.tuples(st.integers(1, 20), st.sampled_from([b"pg1", b"pg2", 0, 10])), max_size=10)
 )
-def test_each_change_is_within_its_bounds(steps: list[tuple[int, bytes | int]]) -> None:
-    """Whenever leaders change, during scans or between them: owners and times are true."""
+def test_leader_changes_have_the_true_owner_and_time_bounds(
+    steps: list[tuple[int, bytes | int]],
+) -> None:
     etcd, ended = Etcd(), {}
 
     def lead(member: bytes) -> None:
@@ -393,10 +393,10 @@ def test_each_change_is_within_its_bounds(steps: list[tuple[int, bytes | int]]) 
         request = ScanRequest(
             prefixes=(b"/service/",), policy=Policy(), window_s=window_s, sessions=False
         )
-        with open_history(Path(folder) / "history", a_clock(etcd.clock.now())) as history:
+        with open_history(Path(directory) / "history", a_clock(etcd.clock.now())) as history:
             return await scan(request, ScanEnvironment(etcd, etcd.clock, history=history))
 
-    with TemporaryDirectory() as folder:
+    with TemporaryDirectory() as directory:
         for after_s, step in [(0, 0), *steps, (30, 0)]:
             if isinstance(step, bytes):
                 etcd.at(etcd.clock.now() + after_s + 0.3, partial(lead, step))
@@ -405,10 +405,10 @@ def test_each_change_is_within_its_bounds(steps: list[tuple[int, bytes | int]]) 
                 report = run(scanned(step))
 
     assert bool(report.changes) == bool(ended)
-    for each in report.changes:
-        assert isinstance(each, LeaderEnded)
-        owner, at = ended[each.before.create_revision]
-        assert each.before.owner == owner
-        assert each.after_at - 1 <= at <= each.by_at
-        assert each.next is not None
-        assert each.next.create_revision > each.before.create_revision
+    for change in report.changes:
+        assert isinstance(change, LeaderEnded)
+        owner, at = ended[change.before.create_revision]
+        assert change.before.owner == owner
+        assert change.after_at - 1 <= at <= change.by_at
+        assert change.next is not None
+        assert change.next.create_revision > change.before.create_revision

@@ -1,4 +1,4 @@
-"""Verdicts on sessions that wait for one another, and what waiting says of the other verdicts."""
+"""Deadlock verdicts, and how waits between locks affect other verdicts."""
 
 from __future__ import annotations
 
@@ -28,12 +28,12 @@ from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, PriorHold, PriorRuns
 from lockdoctor.model.verdict import Advice, Confidence, Severity, VerdictKind
 from tests.support.factories.reports import a_lock, a_lock_report, a_verdict, an_observation
 
-KEPT = ((0.1, 58), (22.0, 57), (43.0, 56))
-"""Readings of a lease of 60 s that is renewed every 20 s."""
+RENEWED_TTLS = ((0.1, 58), (22.0, 57), (43.0, 56))
+"""(time, remaining TTL) samples of a 60s lease that is renewed every 20s."""
 
 
 def a_queue(name: bytes, *leases: int, since: int = 10) -> list[LockKey]:
-    """The keys of a mutex, the holder first."""
+    """Return the keys of a mutex, holder first."""
     return [
         LockKey(
             key=b"%s/%x" % (name, lease),
@@ -55,7 +55,7 @@ def a_run(
     past: PriorRuns = NO_PRIOR_RUNS,
     prefixes: Sequence[bytes] = (b"/l/",),
 ) -> Report:
-    """Judge a scan of 45 s in which every lease was renewed twice, but those that end."""
+    """Analyze a 45s scan in which every lease, except those in `ending`, was renewed twice."""
     first_keys = [key for queue in queues for key in queue]
     last_keys = [key for queue in (queues if last is None else last) for key in queue]
     samples: dict[LeaseId, list[Sample]] = {
@@ -66,11 +66,11 @@ def a_run(
                 lease_id=lease,
                 attached_keys=(attached or {}).get(lease),
             )
-            for at, left in KEPT
+            for at, left in RENEWED_TTLS
         ]
         for lease in {key.lease_id for key in (*first_keys, *last_keys)}
     }
-    everything = [sample for found in samples.values() for sample in found]
+    everything = [sample for lease_samples in samples.values() for sample in lease_samples]
     return analyze(
         ScanData(
             started_at=0.0,
@@ -107,16 +107,15 @@ def _first_locks(prefix: bytes, keys: list[LockKey], policy: Policy) -> list[Loc
 
 
 def _snapshot(prefix: bytes, keys: list[LockKey], at: float) -> KeySnapshot:
-    below = sorted((key for key in keys if key.key.startswith(prefix)), key=lambda key: key.key)
-    return KeySnapshot(asked_at=at, answered_at=at, revision=100, raft_term=2, keys=tuple(below))
+    matching = sorted((key for key in keys if key.key.startswith(prefix)), key=lambda key: key.key)
+    return KeySnapshot(asked_at=at, answered_at=at, revision=100, raft_term=2, keys=tuple(matching))
 
 
 def _lock(report: Report, name: bytes) -> LockReport:
     return next(lock for lock in report.all_locks if lock.lock.name == name)
 
 
-def test_a_deadlock_is_told_once_and_explains_its_locks() -> None:
-    """Both locks are named by it, neither is called leaked, and it says who is in the way."""
+def test_deadlock_is_reported_once_for_both_locks() -> None:
     report = a_run(a_queue(b"/l/a", 1, 2, 3), a_queue(b"/l/b", 2, 1))
 
     (finding,) = report.located_findings
@@ -141,8 +140,8 @@ def test_a_deadlock_is_told_once_and_explains_its_locks() -> None:
     assert finding.blocks == 3
 
 
-def test_a_deadlock_seen_once_is_likely() -> None:
-    """One reading proves that they wait for one another now, not that it lasts."""
+def test_deadlock_seen_in_one_key_read_is_likely() -> None:
+    """One read shows that the cycle exists, not that it persists."""
     first = [a_queue(b"/l/a", 1), a_queue(b"/l/b", 2)]
     report = a_run(*first, last=[a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 1)])
 
@@ -150,31 +149,28 @@ def test_a_deadlock_seen_once_is_likely() -> None:
     assert (verdict.kind, verdict.confidence) == (VerdictKind.DEADLOCK, Confidence.LIKELY)
 
 
-def test_the_same_key_taken_anew_is_another_hold() -> None:
-    """A session that released and locked again while we watched was not stuck all the time."""
+def test_deadlock_with_a_reacquired_key_is_only_likely() -> None:
     first = [a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 1)]
     again = [a_queue(b"/l/a", 1, 2, since=50), a_queue(b"/l/b", 2, 1)]
 
     assert a_run(*first, last=again).findings[0].confidence is Confidence.LIKELY
 
 
-def test_a_circle_with_a_dying_session_is_no_finding() -> None:
-    """A session that nobody renews ends by itself, and the circle with it."""
+def test_cycle_with_an_expiring_session_is_not_a_deadlock() -> None:
+    """The cycle breaks when the lease expires."""
     report = a_run(a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 1), ending=[2])
 
     assert VerdictKind.DEADLOCK not in {finding.kind for finding in report.findings}
 
 
-def test_a_proven_leak_in_a_deadlock_is_explained_by_it() -> None:
-    """However long it is held: the deadlock is why."""
+def test_deadlock_replaces_the_leaked_lock_verdict() -> None:
     policy = Policy(overrides=Limits(max_hold_s=10.0))
     report = a_run(a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 1), policy=policy)
 
     assert [finding.kind for finding in report.findings] == [VerdictKind.DEADLOCK]
 
 
-def test_a_leak_in_front_of_a_circle_stays_a_leak() -> None:
-    """Its holder waits for nothing; the circle behind it is told as well, but only as likely."""
+def test_leak_ahead_of_a_cycle_is_reported_with_a_likely_deadlock() -> None:
     report = a_run(a_queue(b"/l/a", 9, 1, 2), a_queue(b"/l/b", 8, 2, 1))
 
     kinds = [verdict.kind for verdict in _lock(report, b"/l/a").verdicts]
@@ -184,8 +180,7 @@ def test_a_leak_in_front_of_a_circle_stays_a_leak() -> None:
     assert set(deadlock.leases) == {1, 2}
 
 
-def test_a_leak_in_front_of_a_chain_is_no_deadlock() -> None:
-    """The root is asked about, for all that it blocks; what is stuck behind it is no leak."""
+def test_chain_of_waits_is_attributed_to_its_root_lock() -> None:
     report = a_run(a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 3), a_queue(b"/l/c", 3, 4, 5))
 
     assert [(row.level, row.lock.name, row.blocks) for row in report.blocking] == [
@@ -202,8 +197,8 @@ def test_a_leak_in_front_of_a_chain_is_no_deadlock() -> None:
     assert HolderWaits(lock=b"/l/b") in _lock(report, b"/l/c").verdict.evidence
 
 
-def test_a_session_behind_its_own_key_is_a_self_deadlock() -> None:
-    """Go's Mutex waits for the session's own older key below its name."""
+def test_session_waiting_behind_its_own_key_is_a_self_deadlock() -> None:
+    """Go's Mutex waits for every older key under its prefix, even one of the same session."""
     inner, outer = a_queue(b"/l/a/b", 7, since=5), a_queue(b"/l/a", 7)
     report = a_run(inner, outer)
 
@@ -213,8 +208,7 @@ def test_a_session_behind_its_own_key_is_a_self_deadlock() -> None:
     assert _lock(report, b"/l/a").verdict is verdict
 
 
-def test_a_leak_that_blocks_no_lock_is_as_severe_as_it_is_by_itself() -> None:
-    """Only waiters make a proven leak CRITICAL, whether or not other locks are blocked."""
+def test_leaked_lock_is_critical_only_with_waiters() -> None:
     policy = Policy(overrides=Limits(max_hold_s=10.0))
     report = a_run(a_queue(b"/l/a", 1), a_queue(b"/l/b", 2, 3), policy=policy)
 
@@ -222,16 +216,14 @@ def test_a_leak_that_blocks_no_lock_is_as_severe_as_it_is_by_itself() -> None:
     assert _lock(report, b"/l/b").verdict.severity is Severity.CRITICAL
 
 
-def test_keys_elsewhere_count_as_damage() -> None:
-    """A session that carries keys outside the locks is spared, where there is another one."""
+def test_cheapest_break_avoids_a_session_with_keys_elsewhere() -> None:
     attached = {2: (b"/l/a/2", b"/l/b/2", b"/x"), 1: (b"/l/a/1", b"/l/b/1")}
     report = a_run(a_queue(b"/l/a", 1, 2, 3, 4, 5), a_queue(b"/l/b", 2, 1), attached=attached)
 
     assert report.findings[0].evidence[1] == CheapestBreak(LeaseId(1), keys=2, waiters=4)
 
 
-def test_the_keys_of_the_circle_itself_are_no_news() -> None:
-    """A session has a key in each of its locks; only a key elsewhere is told as shared."""
+def test_only_keys_outside_the_cycle_make_a_lease_shared() -> None:
     attached = {1: (b"/l/a/1", b"/l/b/1"), 2: (b"/l/a/2", b"/l/b/2", b"/x")}
     report = a_run(a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 1), attached=attached)
     kinds = {
@@ -244,8 +236,7 @@ def test_the_keys_of_the_circle_itself_are_no_news() -> None:
     }
 
 
-def test_no_single_way_out_is_said() -> None:
-    """Where no session undoes it alone, none is named."""
+def test_deadlock_that_no_single_revoke_breaks_names_no_session() -> None:
     names = [(1, 2), (2, 1), (2, 3), (3, 2), (1, 3), (3, 1)]
     report = a_run(*(a_queue(b"/l/%d%d" % pair, *pair) for pair in names))
 
@@ -253,30 +244,32 @@ def test_no_single_way_out_is_said() -> None:
     assert report.findings[0].remedy is Advice.END_SESSIONS_ONE_BY_ONE
 
 
-def test_a_deadlock_is_found_across_prefixes() -> None:
-    """Two prefixes are read one after the other: the holds stood at both ends all the same."""
+def test_deadlock_is_found_across_prefixes() -> None:
+    """The prefixes are read one after another, but every hold exists in both key reads."""
     report = a_run(a_queue(b"/l/a", 1, 2), a_queue(b"/m/b", 2, 1), prefixes=(b"/l/", b"/m/"))
 
     (verdict,) = report.findings
     assert (verdict.kind, verdict.confidence) == (VerdictKind.DEADLOCK, Confidence.PROVEN)
 
 
-def test_one_reading_suffices_where_an_earlier_run_saw_the_same() -> None:
-    """The same keys of the same create revisions stood an hour ago, and so did the circle."""
+def test_one_key_read_proves_a_deadlock_that_a_prior_run_saw() -> None:
     queues = [a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 1)]
-    seen = PriorHold(first_answered_at=-3600.0, last_asked_at=-60.0, held_first_answered_at=-3600.0)
-    past = replace(NO_PRIOR_RUNS, holds={key.hold: seen for queue in queues for key in queue})
-    report = a_run(*queues, last=[], past=past)
+    prior_hold = PriorHold(
+        first_answered_at=-3600.0, last_asked_at=-60.0, held_first_answered_at=-3600.0
+    )
+    prior_runs = replace(
+        NO_PRIOR_RUNS, holds={key.hold: prior_hold for queue in queues for key in queue}
+    )
+    report = a_run(*queues, last=[], past=prior_runs)
 
     (verdict,) = report.findings
     assert (verdict.kind, verdict.confidence) == (VerdictKind.DEADLOCK, Confidence.PROVEN)
-    circle = verdict.evidence[0]
-    assert isinstance(circle, WaitCycle)
-    assert circle.stood_s >= 3600
+    cycle = verdict.evidence[0]
+    assert isinstance(cycle, WaitCycle)
+    assert cycle.stood_s >= 3600
 
 
-def test_a_proven_deadlock_explains_a_leak_whatever_the_next_one_is() -> None:
-    """A session can be in two of them; what neither explains stays."""
+def test_proven_deadlock_replaces_the_leak_despite_a_second_likely_one() -> None:
     report = a_lock_report(None, a_verdict(), a_verdict(VerdictKind.LONG_TTL))
     holder = report.lock.holder
     assert holder is not None
@@ -290,17 +283,17 @@ def test_a_proven_deadlock_explains_a_leak_whatever_the_next_one_is() -> None:
         for confidence in (Confidence.PROVEN, Confidence.LIKELY)
     )
 
-    kinds = [each.kind for each in _with_deadlocks(report, [proven, likely]).verdicts]
+    kinds = [verdict.kind for verdict in _with_deadlocks(report, [proven, likely]).verdicts]
     assert kinds == [VerdictKind.DEADLOCK, VerdictKind.DEADLOCK, VerdictKind.LONG_TTL]
 
 
-def test_a_lost_lock_says_nothing_of_what_its_present_holder_blocks() -> None:
-    """The verdict is about the holder before."""
+def test_lost_lock_verdict_ignores_what_the_current_holder_blocks() -> None:
+    """The verdict is about the previous holder."""
     first, second = a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 3)
     reports = []
     for name, (holder, waiter) in ((b"/l/a", first), (b"/l/b", second)):
         lock = replace(a_lock(name, holder=holder), waiters=(waiter,))
         reports.append(a_lock_report(lock, a_verdict(VerdictKind.LOST_LOCK, lock=lock)))
 
-    judged, tree = analyze_waits(reports, lambda *_: 45.0)
-    assert (judged, len(tree)) == (reports, 2)
+    analyzed, tree = analyze_waits(reports, lambda *_: 45.0)
+    assert (analyzed, len(tree)) == (reports, 2)

@@ -1,4 +1,4 @@
-"""Successive runs of a lasting watch are judged as one, and leave little to the next."""
+"""Joining the successive runs of a continuous scan, and what carries over between them."""
 
 from __future__ import annotations
 
@@ -36,12 +36,11 @@ EVENTS: tuple[WatchEvent, ...] = (
     KeyDeleted(seen_at=25.0, key=WAITER.key, revision=400),
 )
 KEYS = ([HOLDER], [HOLDER, WAITER], [HOLDER, WAITER, OTHER], [HOLDER, OTHER])
-"""At the beginning, and after each event."""
+"""The keys at the start and after each event."""
 
 
-@given(events=st.integers(0, 3), looks=st.integers(0, 3))
-def test_two_runs_without_a_gap_are_as_one(events: int, looks: int) -> None:
-    """Wherever the whole run is cut: the second part has the readings of the first."""
+@given(events=st.integers(0, 3), sample_count=st.integers(0, 3))
+def test_run_split_at_any_point_joins_back_to_the_whole(events: int, sample_count: int) -> None:
     probes = LeadershipProbe(20.0, 1, 5), LeadershipProbe(44.5, 2, 7)
     marks = [a_snapshot(at=at) for at in (10.0, 40.0)]
     whole = scan_data_of(KEYS[0], KEYS[-1], *EVENTS)
@@ -56,9 +55,9 @@ def test_two_runs_without_a_gap_are_as_one(events: int, looks: int) -> None:
         probes=probes[:1],
         marks=(marks[0],),
         prefixes=(replace(prefix, last=middle, events=EVENTS[:events]),),
-        samples={LEASE: READINGS[:looks], LeaseId(6): READINGS[:1]},
+        samples={LEASE: READINGS[:sample_count], LeaseId(6): READINGS[:1]},
         unread={LeaseId(77): "timed out", LEASE: "timed out"},
-        leadership=Leadership.of(READINGS[:looks], probes[:1]),
+        leadership=Leadership.of(READINGS[:sample_count], probes[:1]),
     )
     grouped = locks(middle.keys, b"/l/", Policy())
     second = replace(
@@ -68,7 +67,7 @@ def test_two_runs_without_a_gap_are_as_one(events: int, looks: int) -> None:
         marks=(marks[1],),
         samples={LEASE: READINGS},
         prefixes=(replace(prefix, first=middle, first_locks=grouped, events=EVENTS[events:]),),
-        leadership=Leadership.of(READINGS[looks:], probes[1:]),
+        leadership=Leadership.of(READINGS[sample_count:], probes[1:]),
     )
 
     assert joined(first, second) == whole
@@ -80,8 +79,7 @@ def leases(*ids: int) -> frozenset[LeaseId]:
     return frozenset(map(LeaseId, ids))
 
 
-def test_a_session_of_the_first_run_counts_while_it_is_listed() -> None:
-    """The second run says what became of each: new, in use, idle or ended."""
+def test_joined_sessions_take_their_state_from_the_second_run() -> None:
     idle, closed, taken, used, put_down, ended, new, late, released = map(LeaseId, range(1, 10))
     first = SessionData(
         first_listed_at={idle: 0.0, closed: 0.0, taken: 5.0},
@@ -98,11 +96,11 @@ def test_a_session_of_the_first_run_counts_while_it_is_listed() -> None:
         in_use=leases(taken),
     )
     data = scan_data_of([HOLDER])
-    found = joined(
+    sessions = joined(
         replace(data, sessions=first), replace(data, started_at=45.0, sessions=second)
     ).sessions
 
-    assert found == replace(
+    assert sessions == replace(
         second,
         first_listed_at={idle: 0.0, closed: 0.0, taken: 5.0, new: 45.0, late: 70.0},
         at_start=leases(idle, put_down, released),
@@ -111,33 +109,34 @@ def test_a_session_of_the_first_run_counts_while_it_is_listed() -> None:
     )
 
 
-def test_the_next_run_needs_few_readings_of_the_leases_that_exist() -> None:
-    """The first two and the last two of this run; else those of the run before."""
+def test_next_run_gets_compacted_samples_of_existing_leases() -> None:
     idle, gone = LeaseId(5), LeaseId(6)
     data = scan_data_of([HOLDER, WAITER])
-    before = [replace(each, raft_term=1) for each in READINGS if isinstance(each, LeaseSample)]
+    before = [
+        replace(sample, raft_term=1) for sample in READINGS if isinstance(sample, LeaseSample)
+    ]
     older = dict.fromkeys((LEASE, WAITER.lease_id, idle, gone), before)
     sessions = SessionData(listed=(idle,), keyless=leases(idle, gone))
     probes = (LeadershipProbe(44.5, 2, 7),)
     now = replace(data, sessions=sessions, probes=probes)
-    left = for_next_run(replace(data, samples=older), now)
+    carried = for_next_run(replace(data, samples=older), now)
 
-    assert left.samples == {
+    assert carried.samples == {
         LEASE: compact_samples(READINGS),
         WAITER.lease_id: before,
         idle: before,
     }
-    assert left.leadership == Leadership.of([*before, *READINGS], probes)
+    assert carried.leadership == Leadership.of([*before, *READINGS], probes)
     assert for_next_run(None, now).samples == {LEASE: compact_samples(READINGS)}
 
 
-def left_by(data: ScanData, known: PriorHold | None) -> PriorHold:
-    """What a run leaves of its only hold, which earlier runs may have seen."""
+def carried_over(data: ScanData, known: PriorHold | None) -> PriorHold:
+    """Return what a run carries over about its only hold, given what prior runs knew."""
     other = {OTHER.hold: a_hold(-9.0, -1.0, None)}  # it is gone
-    past = replace(
+    prior_runs = replace(
         NO_PRIOR_RUNS, runs=4, holds={**other, **({HOLDER.hold: known} if known else {})}
     )
-    after = prior_runs_after(run_record(data, analyze(data), "scan", "limits"), past)
+    after = prior_runs_after(run_record(data, analyze(data), "scan", "limits"), prior_runs)
     assert (after.runs, list(after.holds)) == (5, [HOLDER.hold])
     return after.holds[HOLDER.hold]
 
@@ -155,9 +154,10 @@ def a_hold(first: float, last: float, held: float | None) -> PriorHold:
         (a_hold(3.0, 4.0, 3.0), a_hold(0.0, 45.0, 0.0)),
     ],
 )
-def test_a_run_leaves_since_when_its_holds_exist(known: PriorHold | None, left: PriorHold) -> None:
-    """As the first run saw them, whether or not there is a history."""
-    assert left_by(scan_data_of([HOLDER]), known) == left
+def test_carried_over_hold_keeps_its_earliest_sighting(
+    known: PriorHold | None, left: PriorHold
+) -> None:
+    assert carried_over(scan_data_of([HOLDER]), known) == left
 
 
 @pytest.mark.parametrize(
@@ -170,14 +170,13 @@ def test_a_run_leaves_since_when_its_holds_exist(known: PriorHold | None, left: 
         (None, a_hold(3.0, 9.0, 4.0), a_hold(3.0, 9.0, 4.0)),
     ],
 )
-def test_the_history_and_the_watch_know_a_hold_since_the_earlier_of_both(
+def test_merging_prior_runs_keeps_the_earliest_sighting_of_a_hold(
     stored: PriorHold | None, seen: PriorHold, both: PriorHold
 ) -> None:
-    """What else the history has stays."""
     other = {OTHER.hold: a_hold(0.0, 1.0, 0.0)}
     known = {HOLDER.hold: stored} if stored else {}
-    past = replace(NO_PRIOR_RUNS, runs=7, holds={**other, **known})
+    prior_runs = replace(NO_PRIOR_RUNS, runs=7, holds={**other, **known})
 
-    assert merge_prior_runs(past, replace(NO_PRIOR_RUNS, holds={HOLDER.hold: seen})) == replace(
-        past, holds={**other, HOLDER.hold: both}
-    )
+    assert merge_prior_runs(
+        prior_runs, replace(NO_PRIOR_RUNS, holds={HOLDER.hold: seen})
+    ) == replace(prior_runs, holds={**other, HOLDER.hold: both})

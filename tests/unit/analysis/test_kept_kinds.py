@@ -1,4 +1,4 @@
-"""Which keys keep their kind though another one is stated."""
+"""The note on keys whose recognized kind overrides the configured one."""
 
 from __future__ import annotations
 
@@ -17,15 +17,14 @@ LEADER = Lock(
 POLICY = Policy(overrides={"kind": Kind.LOCK})
 
 
-def test_a_key_of_a_known_kind_keeps_it() -> None:
-    """The note counts the keys, and names one."""
+def test_recognized_kind_overrides_the_configured_kind_with_a_note() -> None:
     kept = KindKept(Kind.LOCK, Kind.ELECTION, keys=1, example=LEADER.name)
 
     assert list(kept_kinds([LEADER], POLICY)) == [kept]
 
 
-def test_a_lock_that_is_gone_has_no_key_to_keep_its_kind() -> None:
-    """A check reports for an hour that it was lost."""
+def test_lock_without_keys_gets_no_kind_note() -> None:
+    """A lost lock stays in check reports for an hour after its key is gone."""
     gone = Lock(name=LEADER.name, recipe=LEADER.recipe, kind=LEADER.kind, holder=None)
 
     assert list(kept_kinds([gone], POLICY)) == []

@@ -1,4 +1,4 @@
-"""What each verdict on a lease rests on, in full, and what it advises."""
+"""The evidence and remedy of each lease verdict."""
 
 from __future__ import annotations
 
@@ -41,13 +41,13 @@ ANY_TTL = Thresholds(max_ttl_s=math.inf)
 
 
 def of_kind(context: LockContext, kind: VerdictKind) -> Verdict:
-    """The verdict of this kind, the only one."""
-    (verdict,) = (each for each in diagnose(context) if each.kind is kind)
+    """Return the only verdict of this kind."""
+    (verdict,) = (candidate for candidate in diagnose(context) if candidate.kind is kind)
     return verdict
 
 
 def gone(lease: int, *times: float) -> RenewalTrace:
-    """A lease that look-ups found gone."""
+    """Return the trace of a lease that was not found at these times."""
     samples = [
         LeaseNotFound(lease_id=LeaseId(lease), asked_at=at, answered_at=at, raft_term=2)
         for at in times
@@ -56,7 +56,7 @@ def gone(lease: int, *times: float) -> RenewalTrace:
 
 
 def late(lease: int, *left: tuple[float, int]) -> RenewalTrace:
-    """A lease of 10 s whose remaining TTL is below zero."""
+    """Return the trace of a 10s lease whose remaining TTL is negative."""
     samples: list[Sample] = [
         an_observation(at=at, remaining_ttl_s=ttl, granted_ttl_s=10, lease_id=lease)
         for at, ttl in left
@@ -64,8 +64,7 @@ def late(lease: int, *left: tuple[float, int]) -> RenewalTrace:
     return a_trace(samples=samples, lease_id=lease)
 
 
-def test_leases_that_etcd_does_not_end_are_one_finding() -> None:
-    """How many, and the latest; revokes fail somewhere."""
+def test_overdue_leases_are_one_finding() -> None:
     traces = {
         LeaseId(3): late(3, (1.0, -1), (8.0, -8)),
         LeaseId(2): late(2, (1.0, -2), (8.0, -9)),
@@ -83,8 +82,7 @@ def test_leases_that_etcd_does_not_end_are_one_finding() -> None:
     )
 
 
-def test_leases_that_only_a_list_has_are_one_finding() -> None:
-    """Listed at least five seconds after two look-ups found them gone; members are to compare."""
+def test_listed_leases_that_lookups_cannot_find_are_one_ghost_finding() -> None:
     traces = {
         LeaseId(1): gone(1, 0.0, 10.0),
         LeaseId(2): gone(2, 5.0, 10.0),
@@ -104,8 +102,7 @@ def test_leases_that_only_a_list_has_are_one_finding() -> None:
     )
 
 
-def test_a_dangling_key_is_to_be_compared_on_all_members() -> None:
-    """How long it outlived its lease, the hold, and who waits behind it."""
+def test_dangling_key_advises_comparing_members() -> None:
     context = a_case(CONTENDED, dangling=Dangling(HOLDER, 7.0), waited_s=(9.0,))
     verdict = of_kind(context, VerdictKind.DANGLING)
 
@@ -117,8 +114,7 @@ def test_a_dangling_key_is_to_be_compared_on_all_members() -> None:
     )
 
 
-def test_an_overdue_holder_can_be_revoked_by_hand() -> None:
-    """Its lease is named as one, beside its queue and its hold."""
+def test_overdue_holder_advises_a_manual_revoke() -> None:
     context = a_case(CONTENDED, trace=late(LEASE, (11.0, -1), (22.0, -12)), waited_s=(9.0,))
     verdict = of_kind(context, VerdictKind.OVERDUE)
 
@@ -130,41 +126,38 @@ def test_an_overdue_holder_can_be_revoked_by_hand() -> None:
     )
 
 
-def test_a_late_renewal_says_how_little_was_left() -> None:
-    """At most so much of the granted TTL, and how often it was renewed."""
+def test_late_renewal_reports_the_ttl_that_was_left() -> None:
     life = SimulatedLease(30, 0.0, renewals=[26.0, 45.0])
-    found = seen(life, 1.0, 25.9, 40.0)
-    verdict = of_kind(a_case(trace=found), VerdictKind.LATE_RENEWAL)
+    lease_trace = seen(life, 1.0, 25.9, 40.0)
+    verdict = of_kind(a_case(trace=lease_trace), VerdictKind.LATE_RENEWAL)
 
-    late_by = found.late_by()
+    late_by = lease_trace.late_by()
     assert late_by is not None
     assert verdict.remedy is Advice.RENEW_EARLIER
-    assert verdict.evidence == (LateRenewal(late_by, 30), renewed(found))
+    assert verdict.evidence == (LateRenewal(late_by, 30), renewed(lease_trace))
 
 
 @pytest.mark.parametrize(("over_s", "is_late"), [(-0.1, True), (0.0, True), (0.1, False)])
-def test_a_sixth_of_the_ttl_is_late(over_s: float, is_late: bool) -> None:  # noqa: FBT001
-    """At the sixth itself it is late still."""
+def test_renewal_with_at_most_a_sixth_of_the_ttl_left_is_late(over_s: float, is_late: bool) -> None:  # noqa: FBT001
     life = SimulatedLease(30, 0.0, renewals=[26.0, 45.0])
-    found = seen(life, 1.0, 25.9, 40.0)
-    found = replace(
-        found, increases=(replace(found.increases[0], left_s=30 * LATE_SHARE + over_s),)
+    lease_trace = seen(life, 1.0, 25.9, 40.0)
+    lease_trace = replace(
+        lease_trace, increases=(replace(lease_trace.increases[0], left_s=30 * LATE_SHARE + over_s),)
     )
 
-    kinds = [verdict.kind for verdict in diagnose(a_case(trace=found))]
+    kinds = [verdict.kind for verdict in diagnose(a_case(trace=lease_trace))]
     assert (VerdictKind.LATE_RENEWAL in kinds) is is_late
 
 
-def test_a_long_ttl_is_compared_with_the_limit() -> None:
-    """It is to be shortened."""
+def test_long_ttl_reports_the_limit_and_advises_shortening() -> None:
     verdict = of_kind(a_case(trace=seen(SimulatedLease(601, 0.0), 1.0)), VerdictKind.LONG_TTL)
 
     assert verdict.remedy is Advice.SHORTEN_TTL
     assert verdict.evidence == (LongTtl(601, 600.0),)
 
 
-def test_a_lock_of_a_client_that_never_renews_ends_with_its_lease() -> None:
-    """As ShedLock's does: no longer watch would show a renewal."""
+def test_lock_of_a_recipe_that_never_renews_is_expiring() -> None:
+    """ShedLock works this way, so a longer scan would show no renewal either."""
     lock = replace(MUTEX, renewal=Renewal.NEVER)
     trace = seen(SimulatedLease(3600, 0.0), 1.0)
     (verdict,) = diagnose(a_case(lock, trace=trace, thresholds=ANY_TTL))
@@ -184,10 +177,10 @@ def test_a_lock_of_a_client_that_never_renews_ends_with_its_lease() -> None:
         (Kind.REGISTRATION, 0, 30_000.0, VerdictKind.HEALTHY),
     ],
 )
-def test_a_lease_that_is_renewed_after_hours_needs_no_longer_watch(
+def test_rarely_renewed_lease_does_not_suggest_a_longer_scan(
     kind: Kind, waiters: int, after_s: float, expected: VerdictKind
 ) -> None:
-    """As those of Vitess' named locks and of flannel's machines, of a day each."""
+    """Vitess named locks and flannel subnets use leases of one day."""
     lock = replace(MUTEX, renewal=Renewal.RARE, kind=kind, waiters=(WAITER,) * waiters)
     trace = seen(SimulatedLease(86_400, 0.0), 0.5, after_s)
     (verdict,) = diagnose(a_case(lock, trace=trace, thresholds=ANY_TTL))
@@ -196,8 +189,7 @@ def test_a_lease_that_is_renewed_after_hours_needs_no_longer_watch(
     assert not isinstance(verdict.remedy, WatchLonger)
 
 
-def test_a_shared_lease_names_the_keys_that_go_with_it() -> None:
-    """Whoever revokes the lease deletes them."""
+def test_shared_lease_lists_the_keys_that_a_revoke_would_delete() -> None:
     samples: list[Sample] = [
         an_observation(at=at, remaining_ttl_s=left, lease_id=LEASE, attached_keys=keys)
         for at, left, keys in ((0.0, 44, (HOLDER.key, b"/x")), (21.8, 57, None), (42.0, 56, None))
@@ -207,11 +199,11 @@ def test_a_shared_lease_names_the_keys_that_go_with_it() -> None:
 
     assert verdict.remedy is Advice.KEYS_GO_WITH_LEASE
     assert verdict.evidence == (OtherKeys(count=1, keys=(b"/x",)),)
-    assert all(each.kind is not VerdictKind.SHARED_LEASE for each in diagnose(a_case(trace=KEPT)))
+    assert all(other.kind is not VerdictKind.SHARED_LEASE for other in diagnose(a_case(trace=KEPT)))
 
 
 def under_terms(*seen_left: tuple[float, int, int], took_s: float = 0.0) -> RenewalTrace:
-    """Look-ups of a lease of 30 s: the moment, the remaining TTL, and the raft term."""
+    """Return the trace of a 30s lease from (time, remaining TTL, raft term) samples."""
     samples: list[Sample] = [
         an_observation(
             at=at,
@@ -227,10 +219,10 @@ def under_terms(*seen_left: tuple[float, int, int], took_s: float = 0.0) -> Rene
 
 
 def reset(**changes: Any) -> LockContext:
-    """A hold past its limit of 43 s, whose lease only a new leader can have set back."""
+    """Return a hold at its 43s limit whose TTL was reset only across a leader change."""
     limits = Thresholds(max_hold_s=43.0)
-    found = under_terms((0.0, 17, 2), (31.0, 29, 3))
-    return a_case(**{"trace": found, "thresholds": limits, "renewals_of_hold": 0, **changes})
+    lease_trace = under_terms((0.0, 17, 2), (31.0, 29, 3))
+    return a_case(**{"trace": lease_trace, "thresholds": limits, "renewals_of_hold": 0, **changes})
 
 
 @pytest.mark.parametrize(
@@ -241,13 +233,13 @@ def reset(**changes: Any) -> LockContext:
         (18, 0.0, Confidence.POSSIBLE),
     ],
 )
-def test_a_hold_that_elections_keep_is_likely_if_its_client_was_overdue(
+def test_reset_by_elections_is_likely_if_a_renewal_was_overdue(
     left_s: int, took_s: float, confidence: Confidence
 ) -> None:
-    """A client that renews every 10 s is overdue after 11.5 s."""
-    found = under_terms((1.0, left_s, 2), (32.0, 29, 3), took_s=took_s)
+    """A client that renews every 10s is overdue after 11.5s."""
+    lease_trace = under_terms((1.0, left_s, 2), (32.0, 29, 3), took_s=took_s)
     verdict = of_kind(
-        reset(lock=CONTENDED, trace=found, waited_s=(9.0,)), VerdictKind.RESET_BY_ELECTIONS
+        reset(lock=CONTENDED, trace=lease_trace, waited_s=(9.0,)), VerdictKind.RESET_BY_ELECTIONS
     )
 
     assert (verdict.severity, verdict.confidence) == (Severity.CRITICAL, confidence)
@@ -300,15 +292,14 @@ def test_a_hold_that_elections_keep_is_likely_if_its_client_was_overdue(
         "gone",
     ],
 )
-def test_elections_are_blamed_only_for_a_hold_past_its_limit_without_a_renewal(
+def test_reset_by_elections_needs_an_unrenewed_hold_past_its_limit(
     changes: dict[str, Any],
 ) -> None:
-    """Each of these facts explains the hold, or leaves the question open."""
     assert reset_by_elections(reset(**changes)) is None
 
 
 def stopped(at: float, left_s: int) -> RenewalTrace:
-    """A lease of 10 s that was renewed once, and its remaining TTL at the last look-up."""
+    """Return the trace of a 10s lease, renewed once, that has `left_s` left at time `at`."""
     samples: list[Sample] = [
         an_observation(at=moment, remaining_ttl_s=left, granted_ttl_s=10, lease_id=LEASE)
         for moment, left in ((0.0, 4), (5.0, 9), (at, left_s))
@@ -319,24 +310,24 @@ def stopped(at: float, left_s: int) -> RenewalTrace:
 BEFORE = a_key(lock=b"/l/q", lease_id=5, create_revision=1)
 
 
-def expired(found: RenewalTrace | None, how: EndOfHold = EndOfHold.EXPIRED) -> WatchedEnd:
-    """The end of the hold before the present one, seen at 17.0."""
-    return WatchedEnd(EndedHold(BEFORE, 17.0, with_others=False), how, found)
+def expired(lease_trace: RenewalTrace | None, how: EndOfHold = EndOfHold.EXPIRED) -> WatchedEnd:
+    """Return the end of the previous hold, seen at 17s."""
+    return WatchedEnd(EndedHold(BEFORE, 17.0, with_others=False), how, lease_trace)
 
 
 @pytest.mark.parametrize(
     ("at", "left_s", "confidence"),
     [(15.0, 0, Confidence.LIKELY), (16.0, -1, Confidence.PROVEN)],
 )
-def test_a_lock_is_lost_if_a_renewed_lease_expired(
+def test_lock_is_lost_if_its_renewed_lease_expired(
     at: float, left_s: int, confidence: Confidence
 ) -> None:
-    """It is proven where a look-up still found the lease after its end; the last loss counts."""
-    found = stopped(at, left_s)
+    """It is proven if a sample showed a negative TTL. Only the latest loss is reported."""
+    lease_trace = stopped(at, left_s)
     earlier = WatchedEnd(
         EndedHold(WAITER, 16.5, with_others=False), EndOfHold.EXPIRED, stopped(14.0, 0)
     )
-    context = a_case(CONTENDED, ended=(earlier, expired(found)), waited_s=(9.0,))
+    context = a_case(CONTENDED, ended=(earlier, expired(lease_trace)), waited_s=(9.0,))
     verdict = of_kind(context, VerdictKind.LOST_LOCK)
 
     assert (verdict.severity, verdict.confidence) == (Severity.WARNING, confidence)
@@ -344,11 +335,11 @@ def test_a_lock_is_lost_if_a_renewed_lease_expired(
     assert verdict.evidence == (
         HoldExpired(
             seen_at=17.0,
-            unrenewed_for_s=found.unrenewed_for_s,
+            unrenewed_for_s=lease_trace.unrenewed_for_s,
             granted_s=10,
             is_certain=left_s < 0,
         ),
-        renewed(found),
+        renewed(lease_trace),
         Waiters(1, longest_at_least_s=9.0),
     )
 
@@ -363,8 +354,9 @@ def test_a_lock_is_lost_if_a_renewed_lease_expired(
     ],
     ids=["no lock", "revoked", "not read", "never renewed"],
 )
-def test_a_lock_is_not_lost_without_a_renewal_and_an_expiry(kind: Kind, ended: WatchedEnd) -> None:
-    """A client released it, or wanted it for its TTL only."""
+def test_lock_is_not_lost_without_both_a_renewal_and_an_expiry(
+    kind: Kind, ended: WatchedEnd
+) -> None:
     context = a_case(replace(MUTEX, kind=kind), ended=(ended,))
 
     assert lost_lock(context, diagnose(a_case())[0]) is None

@@ -1,4 +1,4 @@
-"""The evidence that all rules take from the case of a lock."""
+"""The evidence that a lock's context provides to all rules."""
 
 from __future__ import annotations
 
@@ -22,15 +22,14 @@ from tests.support.simulated_lease import LEASE
 
 
 def carrying(*keys: bytes) -> RenewalTrace:
-    """A lease on which a look-up found these keys; etcd gives them in order."""
+    """Return the trace of a lease with these keys attached, in sorted order."""
     samples: list[Sample] = [
         an_observation(at=0.0, lease_id=LEASE, attached_keys=tuple(sorted(keys)))
     ]
     return a_trace(samples=samples, lease_id=LEASE)
 
 
-def test_a_hold_is_told_with_its_bounds_and_its_claim() -> None:
-    """Unless the lock was released: then it is held no more."""
+def test_hold_evidence_has_bounds_and_claimed_age_unless_released() -> None:
     age = HoldAge(at_least_s=43.0, at_most_s=50.0, claimed_s=44.0)
 
     assert list(a_case(age=age).hold_evidence()) == [Held(43.0, 50.0), ClaimedAge(44.0)]
@@ -39,8 +38,7 @@ def test_a_hold_is_told_with_its_bounds_and_its_claim() -> None:
     assert list(a_case(age=None).hold_evidence()) == []
 
 
-def test_a_key_of_another_kind_that_blocks_the_queue_is_named() -> None:
-    """Whatever is known of its age."""
+def test_hold_evidence_names_a_foreign_holder() -> None:
     blocked = replace(MUTEX, foreign_holder=True)
 
     assert list(a_case(blocked, age=None).hold_evidence()) == [ForeignHolder(key=HOLDER.key)]
@@ -48,8 +46,8 @@ def test_a_key_of_another_kind_that_blocks_the_queue_is_named() -> None:
 
 
 @pytest.mark.parametrize("recipe", [Recipe.GO_MUTEX, Recipe.GO_ELECTION, Recipe.RW_MUTEX])
-def test_a_key_that_was_written_again_names_its_first_lease(recipe: Recipe) -> None:
-    """Go's keys end in their lease; one without a lease, or of another recipe, names none."""
+def test_hold_evidence_names_the_original_lease_of_a_rewritten_key(recipe: Recipe) -> None:
+    """Go mutex and election keys end in the ID of the lease that created them."""
     lock = replace(MUTEX, recipe=recipe)
     moved = replace(lock, holder=replace(HOLDER, key=b"/l/q/abc"))
     bare = replace(lock, holder=replace(HOLDER, key=b"/l/q/abc", lease_id=NO_LEASE))
@@ -60,8 +58,7 @@ def test_a_key_that_was_written_again_names_its_first_lease(recipe: Recipe) -> N
     assert list(a_case(bare, age=None).hold_evidence()) == []
 
 
-def test_a_queue_is_told_with_who_waits_and_who_gave_up() -> None:
-    """The longest wait is what counts."""
+def test_queue_evidence_has_the_longest_wait_and_waiters_that_gave_up() -> None:
     activity = QueueActivity(watched_s=43.0, gave_up=3)
     context = a_case(
         replace(CONTENDED, waiters=(WAITER, WAITER)), waited_s=(7.0, 5.0), activity=activity
@@ -78,41 +75,39 @@ def test_a_queue_is_told_with_who_waits_and_who_gave_up() -> None:
 
 
 @given(st.sets(st.binary(min_size=1, max_size=3), max_size=30))
-def test_other_keys_are_those_of_the_lease_outside_the_lock(others: set[bytes]) -> None:
-    """The count is exact, and the first of them are named."""
+def test_other_keys_evidence_counts_the_leases_keys_outside_the_lock(others: set[bytes]) -> None:
     context = a_case(CONTENDED, trace=carrying(HOLDER.key, WAITER.key, *others))
-    found = list(context.other_keys_evidence())
+    evidence = list(context.other_keys_evidence())
 
     if not others:
-        assert found == []
+        assert evidence == []
     else:
-        assert found == [OtherKeys(count=len(others), keys=tuple(sorted(others)[:MAX_OTHER_KEYS]))]
+        assert evidence == [
+            OtherKeys(count=len(others), keys=tuple(sorted(others)[:MAX_OTHER_KEYS]))
+        ]
 
 
-def test_a_lease_whose_keys_were_read_before_it_had_the_lock_has_other_keys() -> None:
-    """Whether or not the lock's own key is among them, and wherever it would stand in order."""
+def test_lease_sampled_before_the_hold_needs_two_keys_to_count_as_shared() -> None:
     for others in ((b"/a", b"/b"), (b"/x", b"/y"), (b"/a", b"/z")):
-        found = list(a_case(trace=carrying(*others)).other_keys_evidence())
+        evidence = list(a_case(trace=carrying(*others)).other_keys_evidence())
 
-        assert found == [OtherKeys(count=2, keys=others)]
+        assert evidence == [OtherKeys(count=2, keys=others)]
 
-    one = a_case(trace=carrying(b"/x"))  # it might be the key of the session's lock before
+    one = a_case(trace=carrying(b"/x"))  # may be the key of its previous lock
     assert list(one.other_keys_evidence()) == []
 
 
 @pytest.mark.parametrize("recipe", [Recipe.RW_MUTEX, Recipe.GO_MUTEX])
-def test_each_attempt_on_a_read_write_mutex_has_a_key_of_its_own(recipe: Recipe) -> None:
-    """Keys below the lock's name belong to it there; below a mutex they do not."""
+def test_keys_under_the_lock_name_belong_only_to_a_read_write_mutex(recipe: Recipe) -> None:
     lock = replace(MUTEX, recipe=recipe)
     context = a_case(lock, trace=carrying(HOLDER.key, b"/l/q/read/5", b"/l/qq", b"/x"))
-    (found,) = context.other_keys_evidence()
+    (evidence,) = context.other_keys_evidence()
 
-    below = () if recipe is Recipe.RW_MUTEX else (b"/l/q/read/5",)
-    assert found == OtherKeys(count=2 + len(below), keys=(*below, b"/l/qq", b"/x"))
+    nested = () if recipe is Recipe.RW_MUTEX else (b"/l/q/read/5",)
+    assert evidence == OtherKeys(count=2 + len(nested), keys=(*nested, b"/l/qq", b"/x"))
 
 
-def test_the_keys_of_what_blocks_a_queue_from_outside_are_not_told() -> None:
-    """It is no contender: its lease is another program's."""
+def test_no_other_keys_evidence_for_a_foreign_holder_or_an_unshared_lease() -> None:
     blocked = replace(MUTEX, foreign_holder=True)
 
     assert list(a_case(blocked, trace=carrying(HOLDER.key, b"/x")).other_keys_evidence()) == []

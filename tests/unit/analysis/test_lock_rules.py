@@ -1,4 +1,4 @@
-"""What each verdict on a lock rests on, in full, and what it advises."""
+"""The evidence and remedy of each lock verdict."""
 
 from __future__ import annotations
 
@@ -54,29 +54,27 @@ from tests.support.factories.reports import a_key
 from tests.support.simulated_lease import LEASE, SimulatedLease
 
 RENEWED = renewed(KEPT)
-"""Twice in 43 s."""
+"""Evidence of two renewals in 44s."""
 HELD = Held(at_least_s=43.0, at_most_s=None)
 
 
 def state(context: LockContext) -> Verdict:
-    """The verdict that names the lock."""
+    """Return the lock's primary verdict."""
     return diagnose(context)[0]
 
 
 def of_kind(context: LockContext, kind: VerdictKind) -> Verdict:
-    """The verdict of this kind, the only one."""
-    (verdict,) = (each for each in diagnose(context) if each.kind is kind)
+    """Return the only verdict of this kind."""
+    (verdict,) = (candidate for candidate in diagnose(context) if candidate.kind is kind)
     return verdict
 
 
-def test_a_renewal_is_told_with_its_numbers() -> None:
-    """How many, over which time, and how far apart at most."""
+def test_renewal_evidence_has_count_duration_and_maximum_period() -> None:
     assert (RENEWED.renewals, RENEWED.watched_s) == (2, 44.0)
     assert RENEWED.at_most_every_s == 22.0
 
 
-def test_a_leak_rests_on_its_age_its_renewals_and_its_queue() -> None:
-    """In this order; and it is to be freed, and its cause mended."""
+def test_leaked_lock_evidence_lists_age_renewals_and_queue() -> None:
     activity = QueueActivity(watched_s=43.0, gave_up=2, gave_up_patiently=1)
     age = HoldAge(at_least_s=43.0, at_most_s=50.0, claimed_s=44.0)
     limits = Thresholds(max_hold_s=43.0)
@@ -94,8 +92,7 @@ def test_a_leak_rests_on_its_age_its_renewals_and_its_queue() -> None:
     )
 
 
-def test_a_question_rests_on_what_was_seen() -> None:
-    """Renewed, not released, who waits, since when; a limit would decide."""
+def test_suspected_leak_lists_its_evidence_and_advises_a_limit() -> None:
     verdict = state(a_case(CONTENDED, waited_s=(43.0,)))
 
     assert verdict.remedy is Advice.STATE_LIMIT
@@ -116,10 +113,9 @@ def test_a_question_rests_on_what_was_seen() -> None:
         (2, Thresholds(), VerdictKind.SUSPECTED_LEAK),
     ],
 )
-def test_a_suspicion_needs_two_renewals_and_no_limit(
+def test_suspected_leak_needs_two_renewals_and_no_max_hold(
     renewals: int, limits: Thresholds, kind: VerdictKind
 ) -> None:
-    """Of the hold itself, whatever its lease did before."""
     context = a_case(CONTENDED, renewals_of_hold=renewals, thresholds=limits, waited_s=(43.0,))
 
     assert state(context).kind is kind
@@ -128,10 +124,10 @@ def test_a_suspicion_needs_two_renewals_and_no_limit(
 @pytest.mark.parametrize(
     ("value", "remedy"), [(b"", Advice.DELETE_KEY), (b"data", Advice.FIND_PURPOSE_OF_KEY)]
 )
-def test_a_key_of_a_lock_without_a_lease_is_to_be_deleted_unless_it_may_be_data(
+def test_eternal_lock_advises_deletion_unless_the_key_may_be_data(
     value: bytes, remedy: Advice
 ) -> None:
-    """Below a mutex's name any key blocks the queue; only the mutex's own is safe to delete."""
+    """Any key under a mutex's prefix blocks it, but only the mutex's own are safe to delete."""
     lock = replace(MUTEX, holder=replace(HOLDER, lease_id=NO_LEASE))
     if value:
         lock = replace(lock, foreign_holder=True, foreign_kind=Kind.UNKNOWN)
@@ -140,8 +136,7 @@ def test_a_key_of_a_lock_without_a_lease_is_to_be_deleted_unless_it_may_be_data(
     assert (verdict.kind, verdict.remedy) == (VerdictKind.ETERNAL_LOCK, remedy)
 
 
-def test_a_reader_without_a_lease_is_named_beside_the_first_one() -> None:
-    """Readers hold together: the first one has a lease, and is in order."""
+def test_second_reader_without_a_lease_is_an_eternal_lock() -> None:
     reader = a_key(b"/l/q/read/2", lease_id=NO_LEASE)
     verdict = state(a_case(replace(MUTEX, recipe=Recipe.RW_MUTEX, sharers=(reader,))))
 
@@ -149,8 +144,7 @@ def test_a_reader_without_a_lease_is_named_beside_the_first_one() -> None:
     assert (verdict.key, verdict.leases) == (reader.key, ())
 
 
-def test_an_expiring_lock_counts_down_and_frees_itself() -> None:
-    """Its lease is not renewed: for how long, what remains, and of how much."""
+def test_unrenewed_lock_is_likely_expiring() -> None:
     verdict = state(a_case(CONTENDED, trace=LEFT_ALONE, waited_s=(43.0,)))
 
     assert (verdict.kind, verdict.confidence) == (VerdictKind.EXPIRING, Confidence.LIKELY)
@@ -161,8 +155,7 @@ def test_an_expiring_lock_counts_down_and_frees_itself() -> None:
     )
 
 
-def test_an_expired_lock_was_freed() -> None:
-    """Its lease ended at its deadline, after renewals that stopped; a leader change is named."""
+def test_lock_freed_by_lease_expiry_is_proven_expiring() -> None:
     ran_out = seen(SimulatedLease(10, 0.0, renewals=[3.0, 6.0]), 1.0, 7.0, 18.0)
     context = a_case(is_released=True, age=None, trace=replace(ran_out, unconfirmed=1))
     verdict = state(context)
@@ -178,8 +171,7 @@ def test_an_expired_lock_was_freed() -> None:
     )
 
 
-def test_a_lease_that_was_never_found_tells_of_no_countdown() -> None:
-    """A lock that came meanwhile, or whose lease was gone at once, is not expiring."""
+def test_lease_that_was_never_found_is_undetermined_not_expiring() -> None:
     gone = LeaseNotFound(lease_id=LEASE, asked_at=12.0, answered_at=12.0, raft_term=2)
     never = trace(LEASE, [gone], Leadership.of([]))
 
@@ -187,8 +179,7 @@ def test_a_lease_that_was_never_found_tells_of_no_countdown() -> None:
     assert state(a_case(trace=LEFT_ALONE, is_new_hold=True)).kind is VerdictKind.EXPIRING
 
 
-def test_a_lock_that_was_released_but_not_by_its_lease_is_healthy() -> None:
-    """Its lease lives on: the client unlocked it."""
+def test_released_lock_whose_lease_survives_is_healthy() -> None:
     released = state(a_case(is_released=True, age=None, trace=LEFT_ALONE))
 
     assert (released.kind, released.remedy) == (VerdictKind.HEALTHY, Advice.NOTHING)
@@ -220,16 +211,16 @@ def test_a_lock_that_was_released_but_not_by_its_lease_is_healthy() -> None:
         ),
     ],
 )
-def test_a_healthy_lock_says_what_proves_it(context: LockContext, evidence: list[Evidence]) -> None:
-    """A release, its design, or its limit; there is nothing to do."""
+def test_healthy_verdict_cites_a_release_the_kind_or_the_limit(
+    context: LockContext, evidence: list[Evidence]
+) -> None:
     verdict = state(context)
 
     assert (verdict.kind, verdict.remedy) == (VerdictKind.HEALTHY, Advice.NOTHING)
     assert list(verdict.evidence) == evidence
 
 
-def test_a_lock_is_undetermined_for_what_is_missing() -> None:
-    """A lease that was not read, one without a proof, and a likely registration without one."""
+def test_undetermined_verdict_says_what_is_missing() -> None:
     unread = state(a_case(trace=None))
     bare = replace(HOLDER, lease_id=NO_LEASE)
     likely = replace(MUTEX, kind=Kind.REGISTRATION, basis=Basis.LIKELY, holder=bare)
@@ -241,12 +232,11 @@ def test_a_lock_is_undetermined_for_what_is_missing() -> None:
     assert state(registered).evidence[0] == NoLease(in_lock_shape=True)
     assert state(registered).remedy is Advice.FIND_SERVICE
     assert state(a_case(trace=lost)).evidence[0] == LeaseEnded()
-    compact_samples = state(a_case(trace=KEPT_ONCE, renewals_of_hold=1))
-    assert compact_samples.undetermined_reason is UndeterminedReason.FEW_RENEWALS
+    few_renewals = state(a_case(trace=KEPT_ONCE, renewals_of_hold=1))
+    assert few_renewals.undetermined_reason is UndeterminedReason.FEW_RENEWALS
 
 
-def test_a_blocked_queue_names_what_the_holder_must_answer() -> None:
-    """Who waits and for how long, the releases, the hold; its holder is to be asked."""
+def test_blocked_queue_lists_its_evidence_and_advises_asking_the_holder() -> None:
     context = a_case(
         CONTENDED,
         age=HoldAge(at_least_s=1.0, at_most_s=2.0),
@@ -264,8 +254,7 @@ def test_a_blocked_queue_names_what_the_holder_must_answer() -> None:
     )
 
 
-def test_a_registration_without_a_lease_outlives_its_process() -> None:
-    """It is to be deleted, unless it has a lease, is gone already, or might be something else."""
+def test_proven_registration_without_a_lease_is_eternal() -> None:
     bare = replace(MUTEX, kind=Kind.REGISTRATION, holder=replace(HOLDER, lease_id=NO_LEASE))
     verdict = state(a_case(bare, trace=None))
 
@@ -318,10 +307,10 @@ def a_page(error_status: int | None = None) -> PageSample:
         ),
     ],
 )
-def test_a_stalled_holder_made_no_progress_during_its_hold(
+def test_stall_is_proven_by_keys_and_likely_by_a_progress_url(
     changes: dict[str, Any], evidence: Evidence, confidence: Confidence
 ) -> None:
-    """Keys prove it, a page makes it likely; the time before the hold does not count."""
+    """Time before the hold began does not count."""
     lock = replace(CONTENDED, kind=Kind.ELECTION)
     context = a_case(lock, thresholds=STALLS, waited_s=(9.0,), **changes)
     verdict = of_kind(context, VerdictKind.STALLED_HOLDER)
@@ -335,10 +324,9 @@ def test_a_stalled_holder_made_no_progress_during_its_hold(
     ("critical_s", "severity"),
     [(None, Severity.WARNING), (43.1, Severity.WARNING), (43.0, Severity.CRITICAL)],
 )
-def test_a_stalled_holder_is_critical_by_the_age_of_its_hold(
+def test_stalled_holder_is_critical_at_critical_hold(
     critical_s: float | None, severity: Severity
 ) -> None:
-    """The time without progress does not matter for that."""
     limits = replace(STALLS, critical_hold_s=critical_s)
     context = a_case(ELECTION, thresholds=limits, stalled_s=40.0)
 
@@ -358,8 +346,7 @@ def test_a_stalled_holder_is_critical_by_the_age_of_its_hold(
     ],
     ids=["at work", "new", "no age", "no limit", "not renewed", "no holder", "blocked"],
 )
-def test_a_holder_is_not_stalled(changes: dict[str, Any]) -> None:
-    """It is at work, had no time to begin, might have ended, or is no holder of this lock."""
+def test_stall_needs_a_renewed_holder_idle_for_max_stall(changes: dict[str, Any]) -> None:
     stalled = {"lock": ELECTION, "thresholds": STALLS, "stalled_s": 99.0}
 
     assert stalled_holder(a_case(**{**stalled, **changes}), state(a_case())) is None
@@ -378,20 +365,22 @@ def test_a_holder_is_not_stalled(changes: dict[str, Any]) -> None:
         (b"", [b""], None),
     ],
 )
-def test_a_candidate_likely_waits_behind_its_own_key_by_its_value(
+def test_candidate_with_the_leaders_value_is_a_likely_self_deadlock(
     leader: bytes, waiters: list[bytes], place: int | None
 ) -> None:
-    """The first with the leader's value is named, unless all of several have that value."""
+    """Unless several candidates all share the value, which then identifies none of them."""
     keys = [
         a_key(lock=b"/l/q", lease_id=70 + n, create_revision=20 + n, value=value)
         for n, value in enumerate(waiters)
     ]
     holder = a_key(lock=b"/l/q", lease_id=LEASE, value=leader)
     lock = replace(ELECTION, holder=holder, waiters=tuple(keys))
-    found = [each for each in diagnose(a_case(lock)) if each.kind is VerdictKind.SELF_DEADLOCK]
+    deadlocks = [
+        verdict for verdict in diagnose(a_case(lock)) if verdict.kind is VerdictKind.SELF_DEADLOCK
+    ]
 
-    assert [each.key for each in found] == ([] if place is None else [keys[place].key])
-    for verdict in found:
+    assert [verdict.key for verdict in deadlocks] == ([] if place is None else [keys[place].key])
+    for verdict in deadlocks:
         assert (verdict.severity, verdict.confidence, verdict.remedy) == (
             Severity.WARNING,
             Confidence.LIKELY,
@@ -400,21 +389,21 @@ def test_a_candidate_likely_waits_behind_its_own_key_by_its_value(
         assert verdict.evidence == (SameCandidate(), RENEWED, Waiters(len(keys), 0.0))
 
 
-def test_a_value_names_a_candidate_only_if_it_was_read_whole() -> None:
-    """And only a leader that is renewed lives: another one may be its earlier process."""
+def test_same_candidate_needs_complete_values_and_a_renewed_leader() -> None:
+    """An unrenewed leader key may belong to the candidate's previous process."""
     holder, waiter = (
         a_key(lock=b"/l/q", lease_id=lease, create_revision=lease, value=b"a:8080")
         for lease in (LEASE, 77)
     )
     lock = replace(ELECTION, holder=holder, waiters=(waiter,))
-    cut = replace(holder, value_size=9)
+    truncated = replace(holder, value_size=9)
     for context in (
         a_case(lock, trace=SEEN_ONCE),
         a_case(replace(lock, kind=Kind.LOCK)),
         a_case(replace(lock, foreign_holder=True)),
         a_case(replace(lock, holder=None)),
-        a_case(replace(lock, holder=cut)),
-        a_case(replace(lock, holder=cut, waiters=(replace(waiter, value_size=9),))),
+        a_case(replace(lock, holder=truncated)),
+        a_case(replace(lock, holder=truncated, waiters=(replace(waiter, value_size=9),))),
         a_case(replace(lock, waiters=(replace(waiter, value_size=9),))),
     ):
         assert same_candidate(context, state(a_case())) is None

@@ -1,4 +1,4 @@
-"""A hold and its lock's history: usual, suspect, likely leaked or blocking, at each threshold."""
+"""Comparing a hold with its lock's history: usual, suspected, likely leaked or blocking."""
 
 from __future__ import annotations
 
@@ -38,13 +38,13 @@ ENDED = OpenerEnded("orders", 1, ())
 
 
 def a_record(**changes: Any) -> HoldRecord:
-    """Twenty holds of a minute, in five different hours."""
-    known = {"since_at": 0.0, "released": 20, "hours": 5, "longest_s": MINUTE}
-    return HoldRecord(**{**known, **changes})
+    """Return a record of twenty one-minute holds in five different hours."""
+    defaults = {"since_at": 0.0, "released": 20, "hours": 5, "longest_s": MINUTE}
+    return HoldRecord(**{**defaults, **changes})
 
 
 def a_case(held_s: float = 43.0, **changes: Any) -> LockContext:
-    """A hold that is renewed, of which nothing else is known."""
+    """Return the context of a renewed hold with no history."""
     context = a_context(
         lock=ALONE,
         thresholds=Thresholds(),
@@ -56,7 +56,7 @@ def a_case(held_s: float = 43.0, **changes: Any) -> LockContext:
     return changed(context, **changes)
 
 
-def known(held_s: float, history_s: float = 3 * DAY, **record: Any) -> LockContext:
+def with_history(held_s: float, history_s: float = 3 * DAY, **record: Any) -> LockContext:
     return a_case(held_s, record=a_record(**record), history_s=history_s)
 
 
@@ -65,60 +65,59 @@ def state(context: LockContext) -> tuple[VerdictKind, Severity, Confidence]:
     return first.kind, first.severity, first.confidence
 
 
-def test_who_keeps_others_out_is_asked_about() -> None:
-    """A scan has a finding, a health check has none."""
-    question = (VerdictKind.SUSPECTED_LEAK, Severity.WARNING, Confidence.POSSIBLE)
-    calm = a_case(lock=CONTENDED, thresholds=Thresholds(is_alerting=True))
+def test_possible_leak_with_a_waiter_warns_in_scan_but_not_in_check() -> None:
+    warning = (VerdictKind.SUSPECTED_LEAK, Severity.WARNING, Confidence.POSSIBLE)
+    in_check = a_case(lock=CONTENDED, thresholds=Thresholds(is_alerting=True))
 
-    assert state(a_case(lock=CONTENDED)) == question
-    assert state(calm) == (VerdictKind.SUSPECTED_LEAK, Severity.OK, Confidence.POSSIBLE)
+    assert state(a_case(lock=CONTENDED)) == warning
+    assert state(in_check) == (VerdictKind.SUSPECTED_LEAK, Severity.OK, Confidence.POSSIBLE)
 
 
 @pytest.mark.parametrize(
     ("context", "is_leak"),
     [
-        (known(12 * HOUR), True),
-        (known(12 * HOUR - 1), False),
-        (known(12 * HOUR, longest_s=24 * MINUTE), True),
-        (known(12 * HOUR, longest_s=24 * MINUTE + 1), False),
-        (known(12 * HOUR, released=19), False),
-        (known(12 * HOUR, hours=4), False),
-        (known(12 * HOUR, history_s=3 * DAY - 1), False),
-        (changed(known(6 * HOUR, released=5, hours=3), opener_ended=ENDED), True),
-        (changed(known(6 * HOUR - 1, released=5, hours=3), opener_ended=ENDED), False),
-        (changed(known(6 * HOUR, released=4, hours=3), opener_ended=ENDED), False),
-        (changed(known(6 * HOUR, released=5, hours=2), opener_ended=ENDED), False),
-        (changed(known(6 * HOUR, longest_s=36 * MINUTE), opener_ended=ENDED), True),
-        (changed(known(6 * HOUR, longest_s=36 * MINUTE + 1), opener_ended=ENDED), False),
-        (known(30 * DAY, history_s=60 * DAY), True),
+        (with_history(12 * HOUR), True),
+        (with_history(12 * HOUR - 1), False),
+        (with_history(12 * HOUR, longest_s=24 * MINUTE), True),
+        (with_history(12 * HOUR, longest_s=24 * MINUTE + 1), False),
+        (with_history(12 * HOUR, released=19), False),
+        (with_history(12 * HOUR, hours=4), False),
+        (with_history(12 * HOUR, history_s=3 * DAY - 1), False),
+        (changed(with_history(6 * HOUR, released=5, hours=3), opener_ended=ENDED), True),
+        (changed(with_history(6 * HOUR - 1, released=5, hours=3), opener_ended=ENDED), False),
+        (changed(with_history(6 * HOUR, released=4, hours=3), opener_ended=ENDED), False),
+        (changed(with_history(6 * HOUR, released=5, hours=2), opener_ended=ENDED), False),
+        (changed(with_history(6 * HOUR, longest_s=36 * MINUTE), opener_ended=ENDED), True),
+        (changed(with_history(6 * HOUR, longest_s=36 * MINUTE + 1), opener_ended=ENDED), False),
+        (with_history(30 * DAY, history_s=60 * DAY), True),
         (a_case(12 * HOUR, opener_ended=ENDED), False),
         (a_case(30 * DAY, opener_ended=ENDED), False),
     ],
 )
-def test_only_its_past_makes_a_leak_likely(context: LockContext, *, is_leak: bool) -> None:
-    """Just under, at and over each threshold."""
+def test_leak_is_likely_only_far_beyond_the_locks_history(
+    context: LockContext, *, is_leak: bool
+) -> None:
     assert bool(far_beyond_history(context)) is is_leak
     likely = (VerdictKind.SUSPECTED_LEAK, Severity.WARNING, Confidence.LIKELY)
     assert (state(context) == likely) is is_leak
 
 
-def test_the_evidence_has_the_numbers_that_decided() -> None:
-    """A page says how long, and how often."""
-    leak = known(12 * HOUR, released=23, longest_s=90.0)
+def test_evidence_has_the_deciding_numbers() -> None:
+    leak = with_history(12 * HOUR, released=23, longest_s=90.0)
 
     assert far_beyond_history(leak) == FarBeyondPast(released=23, longest_s=90.0)
     assert blocked_too_long(a_case(9 * HOUR, kept_out_s=4 * HOUR)) == KeptOut(4 * HOUR)
 
 
 def an_end(how: EndOfHold = EndOfHold.EXPIRED, *, was_renewed: bool = False) -> WatchedEnd:
-    """A hold that ended while the run watched, and the readings of its lease."""
+    """Return a hold that ended during the run, with the trace of its lease."""
     seen_at = 55.5 if how is EndOfHold.EXPIRED else 53.0  # the lease runs out at 55 s
     ended = EndedHold(a_key(lease_id=LEASE), seen_at, with_others=False)
     return WatchedEnd(ended, how, KEPT if was_renewed else LEFT_ALONE)
 
 
 def unsampled(lived_s: float) -> WatchedEnd:
-    """A hold that ended before its lease was sampled."""
+    """Return a hold that ended before its lease was sampled."""
     return WatchedEnd(an_end().ended._replace(lived_s=lived_s), EndOfHold.UNKNOWN, None)
 
 
@@ -138,14 +137,15 @@ def unsampled(lived_s: float) -> WatchedEnd:
         ([*[an_end()] * 3, unsampled(2.0)], 1, False),
     ],
 )
-def test_a_queue_of_ended_clients(ended: list[WatchedEnd], waiters: int, *, is_dead: bool) -> None:
-    """It moves, but no client ever gets the lock. One that works shows that it is none."""
+def test_queue_moves_by_expiry_only_if_no_holder_was_alive(
+    ended: list[WatchedEnd], waiters: int, *, is_dead: bool
+) -> None:
     context = a_case(lock=a_lock(waiters=waiters), ended=tuple(ended))
-    found = moves_by_expiry(context)
+    evidence = moves_by_expiry(context)
 
     sampled = [end for end in ended if end.trace]
     expected = MovesByExpiry(holds=len(sampled) - 1, watched_s=43.0)  # the first began before
-    assert found == (expected if is_dead else None)
+    assert evidence == (expected if is_dead else None)
 
 
 @given(
@@ -154,19 +154,18 @@ def test_a_queue_of_ended_clients(ended: list[WatchedEnd], waiters: int, *, is_d
     history_s=st.floats(0, 30 * DAY),
     longer_s=st.floats(0, 10 * DAY),
 )
-def test_a_likely_leak_stays_one_as_it_ages(
+def test_likely_leak_stays_likely_as_it_ages(
     held_s: float, longest_s: float, history_s: float, longer_s: float
 ) -> None:
-    """A verdict does not weaken because somebody looks longer."""
-    now = known(held_s, max(history_s, held_s), longest_s=longest_s)
-    later = known(held_s + longer_s, max(history_s, held_s) + longer_s, longest_s=longest_s)
+    now = with_history(held_s, max(history_s, held_s), longest_s=longest_s)
+    later = with_history(held_s + longer_s, max(history_s, held_s) + longer_s, longest_s=longest_s)
 
     if far_beyond_history(now):
         assert far_beyond_history(later)
 
 
-LEAKED = known(12 * HOUR)
-"""A leak, as far as its past can show it."""
+LEAKED = with_history(12 * HOUR)
+"""A hold that its history makes a likely leak."""
 
 
 @pytest.mark.parametrize(
@@ -190,18 +189,16 @@ LEAKED = known(12 * HOUR)
         ),
     ],
 )
-def test_what_is_certain_comes_before_what_is_likely(
+def test_max_hold_handover_and_renewals_take_precedence_over_history(
     context: LockContext, kind: VerdictKind
 ) -> None:
-    """A stated limit decides alone, and a guess needs two renewals of this very hold."""
     assert state(context)[0] is kind
 
 
-def test_a_stuck_lock_is_one_finding() -> None:
-    """The question beside it is none, in a scan, too."""
-    found = diagnose(a_case(9 * HOUR, lock=CONTENDED, kept_out_s=3 * HOUR))
+def test_blocked_queue_downgrades_the_suspected_leak_to_ok() -> None:
+    verdicts = diagnose(a_case(9 * HOUR, lock=CONTENDED, kept_out_s=3 * HOUR))
 
-    assert [(each.kind, each.severity) for each in found] == [
+    assert [(verdict.kind, verdict.severity) for verdict in verdicts] == [
         (VerdictKind.BLOCKED_QUEUE, Severity.WARNING),
         (VerdictKind.SUSPECTED_LEAK, Severity.OK),
     ]
@@ -213,7 +210,7 @@ QUIET_SUSPECT = (VerdictKind.SUSPECTED_LEAK, Severity.OK, Confidence.POSSIBLE)
 
 
 @given(held_s=st.floats(1, 400 * DAY), is_contended=st.booleans(), is_scan=st.booleans())
-def test_age_never_clears_a_lock(held_s, is_contended, is_scan):
+def test_lock_without_history_is_suspected_at_any_age(held_s, is_contended, is_scan):
     lock = CONTENDED if is_contended else ALONE
     context = a_case(held_s, lock=lock, thresholds=Thresholds(is_alerting=not is_scan))
 
@@ -224,7 +221,7 @@ def test_age_never_clears_a_lock(held_s, is_contended, is_scan):
     ("suspect_after_s", "released_after_s", "warns_at_s"),
     [(HOUR, 0.0, HOUR), (MINUTE, 0.0, MINUTE), (HOUR, 19 * MINUTE, HOUR), (HOUR, HOUR, 3 * HOUR)],
 )
-def test_check_warns_about_a_lone_holder_at_the_age_it_announced(
+def test_check_warns_about_an_uncontended_hold_at_the_announced_age(
     suspect_after_s, released_after_s, warns_at_s
 ):
     limits = Thresholds(is_alerting=True, suspect_after_s=suspect_after_s)
@@ -236,7 +233,7 @@ def test_check_warns_about_a_lone_holder_at_the_age_it_announced(
     assert state(a_case(warns_at_s, thresholds=limits, record=record)) == SUSPECT
 
 
-def test_suspect_after_off_silences_only_locks_that_block_nobody():
+def test_suspect_after_off_silences_only_locks_without_waiters():
     off = a_case(9 * DAY, thresholds=Thresholds(is_alerting=True, suspect_after_s=math.inf))
 
     assert state(off) == QUIET_SUSPECT
@@ -250,18 +247,21 @@ def test_suspect_after_off_silences_only_locks_that_block_nobody():
         (a_case(20 * MINUTE, kept_out_s=10 * MINUTE, lock=CONTENDED), True),
         (a_case(20 * MINUTE, kept_out_s=10 * MINUTE), True),  # no waiter is queued right now
         (a_case(20 * MINUTE, kept_out_s=10 * MINUTE - 1, lock=CONTENDED), False),
-        (changed(known(30 * MINUTE, released_after_s=10 * MINUTE), kept_out_s=HOUR), True),
-        (changed(known(30 * MINUTE, released_after_s=10 * MINUTE + 1), kept_out_s=HOUR), False),
+        (changed(with_history(30 * MINUTE, released_after_s=10 * MINUTE), kept_out_s=HOUR), True),
+        (
+            changed(with_history(30 * MINUTE, released_after_s=10 * MINUTE + 1), kept_out_s=HOUR),
+            False,
+        ),
         (a_case(9 * HOUR), False),
     ],
 )
-def test_ten_minutes_of_blocking_are_a_blocked_queue(context, is_blocked, thresholds):
+def test_ten_minutes_of_blocking_is_a_blocked_queue(context, is_blocked, thresholds):
     kind, severity, _ = state(context._replace(thresholds=thresholds))
 
     assert ((kind, severity) == (VerdictKind.BLOCKED_QUEUE, Severity.WARNING)) is is_blocked
 
 
-def test_configured_limit_alone_decides_about_a_blocking_lock():
+def test_blocking_lock_within_max_hold_is_not_a_finding():
     context = a_case(HOUR, lock=CONTENDED, kept_out_s=HOUR, thresholds=Thresholds(max_hold_s=DAY))
 
     assert not any(verdict.is_finding for verdict in diagnose(context))
@@ -278,7 +278,7 @@ def test_hold_is_usual_only_if_proven_under_three_times_a_released_one(at_most_s
     assert (ReleasedAfter(MINUTE) in verdict.evidence) is is_usual
 
 
-def test_holds_that_merely_ended_clear_nothing():
+def test_holds_that_ended_without_a_release_do_not_make_a_hold_usual():
     """They may have been the same leak, ended by restarts."""
     hour = EarlierHold(400, HOUR, 420, HOUR + 5)
     earlier = EarlierHolds(5, 5, (hour,) * 5, 420, 60, 900, HOUR + 5, 8.0, 0.0)

@@ -1,4 +1,4 @@
-"""The locks of one prefix, and what of it was not judged."""
+"""The lock reports and coverage gaps of one prefix."""
 
 from __future__ import annotations
 
@@ -30,13 +30,11 @@ def coverage_gaps(data: ScanData) -> list[CoverageGap]:
     return list(view_of(data).coverage_gaps())
 
 
-def test_a_prefix_that_was_read_completely_has_nothing_unseen() -> None:
-    """Two readings of its keys, and a watch without a gap."""
+def test_fully_read_prefix_has_no_coverage_gaps() -> None:
     assert coverage_gaps(scan_data_of([HOLDER, WAITER])) == []
 
 
-def test_ignored_keys_are_unseen_by_the_policy() -> None:
-    """They are counted as keys, and it is no failure."""
+def test_ignored_keys_are_a_coverage_gap_but_not_a_failure() -> None:
     policy = Policy(rules=(Rule(b"/l/", Limits(kind=Kind.IGNORE)),))
 
     assert coverage_gaps(scan_data_of([HOLDER], policy=policy)) == [
@@ -52,17 +50,16 @@ def test_ignored_keys_are_unseen_by_the_policy() -> None:
         ("etcd said no.", "etcd said no."),
     ],
 )
-def test_a_gap_of_the_watch_is_unseen_by_its_reason(
+def test_watch_gap_is_a_coverage_gap_with_its_reason(
     gap: GapReason | str, why: CoverageGapReason | str
 ) -> None:
-    """How many changes it missed is unknown; an error keeps its text."""
     assert coverage_gaps(scan_data_of([HOLDER], None, WatchGap(seen_at=1.0, why=gap))) == [
         CoverageGap(what=Part.QUEUE_CHANGES, count=None, why=why)
     ]
 
 
-def test_keys_that_were_not_read_again_are_a_failure() -> None:
-    """A check must not call such a prefix healthy."""
+def test_missing_final_key_read_is_a_failure() -> None:
+    """A check must not report such a prefix as healthy."""
     data = scan_data_of([HOLDER])
     data = replace(data, prefixes=(replace(data.prefixes[0], last=None),))
 
@@ -73,97 +70,93 @@ def test_keys_that_were_not_read_again_are_a_failure() -> None:
     ]
 
 
-def test_many_keys_without_leases_look_like_data() -> None:
-    """They are counted, and it is no failure."""
-    data = [a_key(b"/l/%d" % n, value=b"x", lease_id=NO_LEASE) for n in range(11)]
+def test_many_keys_without_leases_are_counted_as_data() -> None:
+    keys = [a_key(b"/l/%d" % n, value=b"x", lease_id=NO_LEASE) for n in range(11)]
 
-    assert coverage_gaps(scan_data_of(data)) == [
+    assert coverage_gaps(scan_data_of(keys)) == [
         CoverageGap(what=Part.KEYS_WITHOUT_LEASE, count=11, why=CoverageGapReason.LOOKS_LIKE_DATA)
     ]
 
 
-def test_a_lock_that_came_and_stays_is_reported_once() -> None:
-    """The watch saw it come, and the last reading of the keys has it."""
-    came = KeyPut(seen_at=20.0, key=HOLDER)
+def test_lock_acquired_during_the_scan_is_reported_once() -> None:
+    joined = KeyPut(seen_at=20.0, key=HOLDER)
     left = KeyDeleted(seen_at=25.0, key=HOLDER.key, revision=300)
     again = KeyPut(seen_at=30.0, key=replace(HOLDER, create_revision=400, mod_revision=400))
     for data in (
-        scan_data_of([], [HOLDER], came),
-        scan_data_of([], [again.key], came, left, again),
+        scan_data_of([], [HOLDER], joined),
+        scan_data_of([], [again.key], joined, left, again),
     ):
         assert [report.lock.name for report in view_of(data).reports()] == [b"/l/q"]
 
 
-def test_a_lock_that_only_its_neighbors_proved_is_not_released_while_its_key_stands() -> None:
-    """Patroni's leader is known by its members; without them it is a key with a lease."""
+def test_patroni_leader_is_not_released_when_only_its_members_vanish() -> None:
+    """The member keys identify the leader key. Without them it is just a leased key."""
     leader = a_key(b"/l/pg/leader", value=b"node-a", lease_id=LEASE)
     member = b'{"conn_url": "postgres://b", "api_url": "http://b"}'
-    beside = a_key(b"/l/pg/members/node-b", value=member, lease_id=77, create_revision=11)
-    reports = list(view_of(scan_data_of([leader, beside], [leader])).reports())
+    member_key = a_key(b"/l/pg/members/node-b", value=member, lease_id=77, create_revision=11)
+    reports = list(view_of(scan_data_of([leader, member_key], [leader])).reports())
 
-    assert [(each.lock.name, each.is_released) for each in reports] == [
+    assert [(report.lock.name, report.is_released) for report in reports] == [
         (leader.key, False),
-        (beside.key, True),
+        (member_key.key, True),
     ]
 
 
-def test_a_report_has_the_waits_and_the_stated_limit() -> None:
-    """For whoever reads the report as data: no limit is given where none was stated."""
+def test_report_has_wait_times_and_only_a_configured_max_hold() -> None:
     policy = Policy(overrides=Limits(max_hold_s=7.0))
     (limited,) = view_of(scan_data_of([HOLDER, WAITER], policy=policy)).reports()
-    (free,) = view_of(scan_data_of([HOLDER])).reports()
+    (unlimited,) = view_of(scan_data_of([HOLDER])).reports()
 
     assert (limited.waited_s, limited.max_hold_s) == ((45.0,), 7.0)
-    assert (free.waited_s, free.max_hold_s) == ((), None)
+    assert (unlimited.waited_s, unlimited.max_hold_s) == ((), None)
 
 
-def test_the_queue_of_ones_own_recipe_is_replayed() -> None:
-    """A hand-over in it is seen as one."""
+def test_handovers_are_counted_for_a_custom_recipe() -> None:
     recipe = own_recipe(
         {"name": "jobs", "kind": "lock", "match": "/l/{lock}/{attempt}"}, built_in().names
     )
     first = a_key(b"/l/job/a", lease_id=LEASE, create_revision=10)
     second = a_key(b"/l/job/b", lease_id=LeaseId(5), create_revision=20)
-    gone = KeyDeleted(seen_at=20.0, key=first.key, revision=400)
+    deleted = KeyDeleted(seen_at=20.0, key=first.key, revision=400)
     policy = Policy(recipes=built_in().with_own((recipe,)))
-    (report,) = view_of(scan_data_of([first, second], [second], gone, policy=policy)).reports()
+    (report,) = view_of(scan_data_of([first, second], [second], deleted, policy=policy)).reports()
 
     assert report.lock.name == b"/l/job"
     assert (report.activity.hand_overs, report.activity.releases) == (1, 1)
 
-    came = KeyPut(seen_at=5.0, key=first)
-    (passing,) = view_of(scan_data_of([], [], came, gone, policy=policy)).reports()
+    joined = KeyPut(seen_at=5.0, key=first)
+    (passing,) = view_of(scan_data_of([], [], joined, deleted, policy=policy)).reports()
     assert (passing.lock.name, passing.lock.recipe.value) == (b"/l/job", "jobs")
     assert passing.activity.releases == 1
 
 
-def test_a_queue_behind_a_key_below_its_name_was_never_held() -> None:
-    """An attempt behind an older key came and left: it gave up, and no lock was released."""
-    came = KeyPut(seen_at=5.0, key=HOLDER)
+def test_attempt_behind_an_older_nested_key_is_not_a_released_lock() -> None:
+    joined = KeyPut(seen_at=5.0, key=HOLDER)
     left = KeyDeleted(seen_at=8.0, key=HOLDER.key, revision=300)
-    found = []
+    names = []
     for older in (b"/l/q/config", b"/l/qq/config", b"/l/p"):
         key = a_key(older, lease_id=LeaseId(5), create_revision=1)
-        found.append(
-            [each.lock.name for each in view_of(scan_data_of([key], None, came, left)).reports()]
+        names.append(
+            [
+                report.lock.name
+                for report in view_of(scan_data_of([key], None, joined, left)).reports()
+            ]
         )
 
-    assert found == [[b"/l/q/config"], [b"/l/qq/config", b"/l/q"], [b"/l/p", b"/l/q"]]
+    assert names == [[b"/l/q/config"], [b"/l/qq/config", b"/l/q"], [b"/l/p", b"/l/q"]]
 
 
-def test_plain_keys_that_were_not_examined_are_counted_as_data() -> None:
-    """Only beside others that look like data, and not among the data of a known product."""
+def test_skipped_plain_keys_are_added_to_the_data_count() -> None:
     data = scan_data_of([a_key(b"/l/%d" % n, value=b"x", lease_id=NO_LEASE) for n in range(11)])
     prefix = data.prefixes[0]
     assert prefix.last is not None
     data = replace(data, prefixes=(replace(prefix, last=replace(prefix.last, plain={b"/": 100})),))
 
-    assert [each.count for each in coverage_gaps(data)] == [111]
+    assert [gap.count for gap in coverage_gaps(data)] == [111]
 
 
-def test_a_lock_that_passed_is_reported() -> None:
-    """It has no holder, so no lease of one matters."""
-    passed = KeyPut(seen_at=5.0, key=HOLDER), KeyDeleted(seen_at=8.0, key=HOLDER.key, revision=300)
-    (report,) = view_of(scan_data_of([], [], *passed)).reports()
+def test_lock_acquired_and_released_during_the_scan_is_healthy() -> None:
+    events = KeyPut(seen_at=5.0, key=HOLDER), KeyDeleted(seen_at=8.0, key=HOLDER.key, revision=300)
+    (report,) = view_of(scan_data_of([], [], *events)).reports()
 
     assert (report.verdict.kind, report.is_released) == (VerdictKind.HEALTHY, True)

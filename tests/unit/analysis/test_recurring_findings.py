@@ -1,4 +1,4 @@
-"""What stands since an earlier run, and what has ended."""
+"""Findings that persist from prior runs, and findings that have resolved."""
 
 from __future__ import annotations
 
@@ -18,17 +18,17 @@ ORDERS = LockId(b"/my-lock/orders", Recipe.GO_MUTEX)
 HOLD = a_key().hold
 
 
-def a_trend(*findings: PriorFinding) -> RecurringFindings:
+def recurring_from(*findings: PriorFinding) -> RecurringFindings:
     return RecurringFindings(PriorRuns(runs=3, findings=findings), now=1000.0)
 
 
-def a_past_finding(
+def a_prior_finding(
     kind: VerdictKind = VerdictKind.LEAKED_LOCK, hold: Hold | None = HOLD
 ) -> PriorFinding:
     return PriorFinding(kind=kind, lock=ORDERS, hold=hold, since_at=400.0, runs=2)
 
 
-def of_sessions(*leases: int) -> PriorFinding:
+def a_prior_session_leak(*leases: int) -> PriorFinding:
     kind, ids = VerdictKind.LEAKED_SESSION, tuple(map(LeaseId, leases))
     return PriorFinding(kind=kind, lock=None, leases=ids, since_at=400.0, runs=2)
 
@@ -39,35 +39,33 @@ def a_leak_of(*leases: int) -> Verdict:
 
 
 def evidence(*before: PriorFinding) -> tuple[Evidence, ...]:
-    """The evidence of a leak of orders in this run, with what the last one found."""
+    """Return the evidence of a leaked lock, given the previous run's findings."""
     report = a_lock_report(None, a_verdict(VerdictKind.LEAKED_LOCK))
-    return a_trend(*before).with_durations(report).verdict.evidence
+    return recurring_from(*before).with_durations(report).verdict.evidence
 
 
-def test_a_finding_of_the_last_run_stands() -> None:
-    """The same verdict on the same hold in the last run: it says for how many runs, since when."""
-    assert SeenInEarlierRuns(runs=3, for_s=600.0, since_at=400.0) in evidence(a_past_finding())
+def test_repeated_finding_reports_its_run_count_and_duration() -> None:
+    assert SeenInEarlierRuns(runs=3, for_s=600.0, since_at=400.0) in evidence(a_prior_finding())
 
 
-def test_a_new_finding_has_not_stood() -> None:
-    """Another verdict, another lock, or another hold of the lock is no standing finding."""
+def test_finding_with_another_verdict_or_hold_is_new() -> None:
     bare = evidence()
 
-    assert evidence(a_past_finding(VerdictKind.SUSPECTED_LEAK)) == bare
-    assert evidence(a_past_finding(hold=Hold(HOLD.key, HOLD.create_revision - 1))) == bare
-    assert evidence(a_past_finding(hold=None)) == bare
+    assert evidence(a_prior_finding(VerdictKind.SUSPECTED_LEAK)) == bare
+    assert evidence(a_prior_finding(hold=Hold(HOLD.key, HOLD.create_revision - 1))) == bare
+    assert evidence(a_prior_finding(hold=None)) == bare
 
 
-def test_a_leak_of_sessions_stands_while_it_names_some_of_them() -> None:
-    """New sessions join it and others end; one of other sessions alone is another one."""
-    told = a_trend(of_sessions(1, 2, 3)).with_duration(a_leak_of(3, 4))
+def test_session_leak_recurs_while_it_shares_a_lease_with_the_prior_one() -> None:
+    verdict = recurring_from(a_prior_session_leak(1, 2, 3)).with_duration(a_leak_of(3, 4))
 
-    assert SeenInEarlierRuns(runs=3, for_s=600.0, since_at=400.0) in told.evidence
-    assert a_trend(of_sessions(1, 2)).with_duration(a_leak_of(3, 4)) == a_leak_of(3, 4)
+    assert SeenInEarlierRuns(runs=3, for_s=600.0, since_at=400.0) in verdict.evidence
+    assert recurring_from(a_prior_session_leak(1, 2)).with_duration(a_leak_of(3, 4)) == a_leak_of(
+        3, 4
+    )
 
 
-def test_a_finding_names_the_hold_that_it_is_about() -> None:
-    """The holder or a waiter by its key and create revision; sessions by their leases."""
+def test_finding_is_identified_by_its_hold_or_its_leases() -> None:
     lock = a_lock(waiters=2)
     waits = a_verdict(VerdictKind.BLOCKED_QUEUE, lock=lock, key=lock.waiters[0].key)
 
@@ -79,29 +77,29 @@ def test_a_finding_names_the_hold_that_it_is_about() -> None:
     )
 
 
-def test_a_finding_whose_hold_ended_is_told() -> None:
-    """What still stands has not ended, whatever its verdict; nor has what is found otherwise."""
+def test_finding_resolves_only_if_it_ended_and_its_lock_has_no_finding() -> None:
     worse = a_lock_report(None, a_verdict(VerdictKind.LEAKED_LOCK))
-    trend = a_trend(a_past_finding(VerdictKind.SUSPECTED_LEAK), of_sessions(1))
+    recurring = recurring_from(a_prior_finding(VerdictKind.SUSPECTED_LEAK), a_prior_session_leak(1))
 
-    assert trend.gone((), lambda _: True) == trend.past.findings
-    assert trend.gone((), lambda _: False) == ()
-    assert trend.gone({worse.lock.id}, lambda _: True) == (of_sessions(1),)
+    assert recurring.gone((), lambda _: True) == recurring.past.findings
+    assert recurring.gone((), lambda _: False) == ()
+    assert recurring.gone({worse.lock.id}, lambda _: True) == (a_prior_session_leak(1),)
 
 
-def test_only_a_finding_stands_and_for_no_time_below_zero() -> None:
-    """A verdict that is fine lasts for no time; a clock that was set back takes none away."""
-    fine = a_verdict(VerdictKind.HEALTHY)
-    before = replace(a_past_finding(VerdictKind.HEALTHY), since_at=400.0)
-    later = replace(a_past_finding(), since_at=1000.5)
+def test_duration_is_added_only_to_findings_and_is_never_negative() -> None:
+    """The clock may have been set back."""
+    healthy = a_verdict(VerdictKind.HEALTHY)
+    before = replace(a_prior_finding(VerdictKind.HEALTHY), since_at=400.0)
+    later = replace(a_prior_finding(), since_at=1000.5)
 
-    assert a_trend(before).with_duration(fine, a_lock_report(None, fine)) == fine
+    assert recurring_from(before).with_duration(healthy, a_lock_report(None, healthy)) == healthy
     assert SeenInEarlierRuns(runs=3, for_s=0.0, since_at=1000.5) in evidence(later)
 
 
-def test_each_finding_that_ended_is_asked_about_itself() -> None:
-    """One can have ended and another not."""
+def test_findings_resolve_independently() -> None:
     healthy = a_lock_report(None, a_verdict(VerdictKind.HEALTHY))
-    trend = a_trend(a_past_finding(), of_sessions(1))
+    recurring = recurring_from(a_prior_finding(), a_prior_session_leak(1))
 
-    assert trend.gone([healthy], lambda finding: finding.lock is None) == (of_sessions(1),)
+    assert recurring.gone([healthy], lambda finding: finding.lock is None) == (
+        a_prior_session_leak(1),
+    )

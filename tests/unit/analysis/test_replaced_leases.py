@@ -1,4 +1,4 @@
-"""Leases that lost their last key to another lease, by the events of a watch."""
+"""Detecting from watch events that a lease's last key moved to another lease."""
 
 from __future__ import annotations
 
@@ -15,16 +15,18 @@ LEASES = st.integers(0, 3)
 
 @given(
     first=st.dictionaries(st.sampled_from([b"a", b"b", b"c"]), LEASES),
-    acts=st.lists(st.tuples(st.sampled_from([b"a", b"b", b"c"]), LEASES | st.none()), max_size=12),
+    writes=st.lists(
+        st.tuples(st.sampled_from([b"a", b"b", b"c"]), LEASES | st.none()), max_size=12
+    ),
 )
-def test_a_lease_is_replaced_when_its_last_key_gets_another_one(
-    first: dict[bytes, int], acts: list[tuple[bytes, int | None]]
+def test_lease_is_replaced_when_its_last_key_moves_to_another_lease(
+    first: dict[bytes, int], writes: list[tuple[bytes, int | None]]
 ) -> None:
-    """Until it gets a key again; a key that is deleted leaves its lease to its client."""
+    """Deleting a key does not replace its lease, and attaching a new key undoes it."""
     keys, versions = dict(first), dict.fromkeys(first, 1)
     events: list[WatchEvent] = []
     expected: dict[LeaseId, float] = {}
-    for at, (key, lease) in enumerate(acts):
+    for at, (key, lease) in enumerate(writes):
         before = keys.pop(key, NO_LEASE)
         if lease is None:
             versions.pop(key, None)

@@ -1,4 +1,4 @@
-"""What the readings of holders' progress show."""
+"""Stall times derived from samples of a holder's progress."""
 
 from __future__ import annotations
 
@@ -28,8 +28,10 @@ PAGE = PageSample(
         (replace(PAGE, error_status=503), math.inf),
     ],
 )
-def test_a_page_stalls_since_its_content_was_first_read(page: PageSample, stalled_s: float) -> None:
-    """An error is the page's own word for a stall."""
+def test_progress_url_is_stalled_since_its_content_was_first_seen(
+    page: PageSample, stalled_s: float
+) -> None:
+    """An HTTP error means that the endpoint itself reports a stall."""
     data = replace(scan_data_of([HOLDER]), past=replace(NO_PRIOR_RUNS, pages={("p", "c"): -100.0}))
 
     assert data.page_stalled_s(page) == stalled_s
@@ -38,20 +40,18 @@ def test_a_page_stalls_since_its_content_was_first_read(page: PageSample, stalle
 @pytest.mark.parametrize(
     ("revision", "stalled_s"), [(50, 240.0), (51, 40.0), (100, 40.0), (101, 0.0)]
 )
-def test_keys_stall_since_the_first_answer_with_their_last_write(
+def test_progress_keys_are_stalled_since_their_last_revision_was_first_seen(
     revision: int, stalled_s: float
 ) -> None:
-    """The clock is the cluster's revision, in this run and in earlier ones."""
-    marks = (RevisionTime(asked_at=-201.0, answered_at=-200.0, revision=50),)
+    revision_times = (RevisionTime(asked_at=-201.0, answered_at=-200.0, revision=50),)
     data = replace(
         scan_data_of([HOLDER]),
-        past=replace(NO_PRIOR_RUNS, marks=marks),
+        past=replace(NO_PRIOR_RUNS, marks=revision_times),
         progress={b"/jobs/": ProgressSample(40.0, revision)},
     )
 
     assert data.stalled_s == {b"/jobs/": stalled_s}
 
 
-def test_a_lease_that_was_not_read_has_no_readings() -> None:
-    """Nor does a look-up of one fail."""
+def test_unread_lease_has_no_samples() -> None:
     assert scan_data_of([HOLDER]).present(LeaseId(5)) == []

@@ -1,4 +1,4 @@
-"""When leases without keys are a leak, and when they are a pool."""
+"""Session rules: telling a leak of keyless leases from a session pool."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ NO_LIMITS = Thresholds()
 
 
 def a_trace(lease: int, *remaining: int | None) -> RenewalTrace:
-    """Readings ten seconds apart of a lease of 30 s; None where it was gone."""
+    """Return the trace of a 30s lease sampled every 10s. None means not found."""
     samples: list[Sample] = [
         LeaseNotFound(lease_id=LeaseId(lease), asked_at=at, answered_at=at, raft_term=2)
         if left is None
@@ -70,7 +70,7 @@ def a_trace(lease: int, *remaining: int | None) -> RenewalTrace:
 def a_session(
     lease: int, *remaining: int | None, listed_at: float = 0.0, gave_up: bool = False
 ) -> SessionContext:
-    """A session without keys; one that was listed later is new."""
+    """Return a keyless session, which is new if `listed_at` is after the start of the run."""
     return SessionContext(
         trace=a_trace(lease, *(remaining or (29, 29))),
         first_listed_at=listed_at,
@@ -84,17 +84,17 @@ def a_session(
     )
 
 
-def judged(
+def verdicts_for(
     contexts: list[SessionContext],
     thresholds: Thresholds = NO_LIMITS,
     past: PriorRuns = NO_PRIOR_RUNS,
 ) -> tuple[Verdict, ...]:
-    """Judge them after a run of 40 s."""
+    """Analyze the sessions after a 40s run."""
     return tuple(analyze_sessions(contexts, thresholds, Watch(0.0, 40.0), past))
 
 
 def listed(*added: tuple[range, int]) -> PriorRuns:
-    """Runs five minutes apart, the last one now: the leases that are new, and how many ended."""
+    """Return runs five minutes apart, ending now, from (new leases, number ended) pairs."""
     return PriorRuns(
         listings=tuple(
             Listing(
@@ -109,7 +109,7 @@ def listed(*added: tuple[range, int]) -> PriorRuns:
 
 
 def growing(*counts: int) -> PriorRuns:
-    """Runs that first listed so many leases: 1 and 2, then 3 and so on."""
+    """Return runs that each listed this many new leases, numbered consecutively from 1."""
     first, added = 1, []
     for count in counts:
         added.append((range(first, first + count), 0))
@@ -117,15 +117,13 @@ def growing(*counts: int) -> PriorRuns:
     return listed(*added)
 
 
-def test_a_pool_that_stays_the_same_is_no_leak() -> None:
-    """Fewer than pile_up keyless leases are no finding unless they grow."""
-    assert judged([a_session(n) for n in range(49)]) == ()
+def test_stable_pool_under_pile_up_is_not_a_leak() -> None:
+    assert verdicts_for([a_session(n) for n in range(49)]) == ()
 
 
-def test_new_sessions_again_and_again_are_a_likely_leak() -> None:
-    """Sessions that come in several parts of the window are renewed: the new ones are named."""
+def test_new_sessions_throughout_the_window_are_a_likely_leak() -> None:
     contexts = [a_session(9), *(a_session(n, listed_at=n * 10.0) for n in (1, 2, 3))]
-    (verdict,) = judged(contexts)
+    (verdict,) = verdicts_for(contexts)
 
     assert (verdict.kind, verdict.confidence) == (
         VerdictKind.LEAKED_SESSION,
@@ -138,38 +136,37 @@ def test_new_sessions_again_and_again_are_a_likely_leak() -> None:
     )
 
 
-def test_two_more_sessions_are_no_leak() -> None:
-    """Fewer than three new sessions may be a worker's start."""
+def test_two_new_sessions_are_not_a_leak() -> None:
+    """Fewer than three new sessions may be a worker starting up."""
     contexts = [a_session(n, listed_at=n * 10.0) for n in (1, 3)]
 
-    assert judged(contexts) == ()
+    assert verdicts_for(contexts) == ()
 
 
-def test_a_session_that_was_not_renewed_since_its_unlock_is_no_growth() -> None:
-    """It was renewed while it had a key, and its client might be about to close it."""
+def test_session_not_renewed_since_its_unlock_is_not_growth() -> None:
+    """Its client may be about to close it."""
     kept = [a_session(n, listed_at=n * 10.0) for n in (1, 2, 3)]
     closing = replace(a_session(4, listed_at=15.0), is_kept=False)
-    (verdict,) = judged([*kept, closing])
+    (verdict,) = verdicts_for([*kept, closing])
 
     assert verdict.leases == (1, 2, 3)
-    assert judged([*kept[:2], closing]) == ()
+    assert verdicts_for([*kept[:2], closing]) == ()
     over_runs = [a_session(n) for n in range(1, 8)]
     over_runs[-1] = replace(over_runs[-1], is_kept=False)
-    (verdict,) = judged(over_runs, past=growing(1, 2, 2, 2))
+    (verdict,) = verdicts_for(over_runs, past=growing(1, 2, 2, 2))
     assert verdict.leases == (2, 3, 4, 5, 6)
 
 
-def test_a_service_that_starts_is_no_leak() -> None:
-    """Many sessions that come all at once are a pool being filled."""
+def test_sessions_created_all_at_once_are_not_a_leak() -> None:
+    """A service that starts up fills its pool this way."""
     contexts = [a_session(n, listed_at=1.0) for n in range(30)]
 
-    assert judged(contexts) == ()
+    assert verdicts_for(contexts) == ()
 
 
-def test_sessions_of_attempts_that_gave_up_are_a_likely_leak() -> None:
-    """Sessions whose attempt gave up, and which live on, need no second part of the window."""
+def test_new_sessions_of_waiters_that_gave_up_are_a_likely_leak() -> None:
     contexts = [a_session(n, listed_at=1.0, gave_up=True) for n in range(3)]
-    (verdict,) = judged(contexts)
+    (verdict,) = verdicts_for(contexts)
 
     assert verdict.confidence is Confidence.LIKELY
     assert AbandonedSessions(sessions=3) in verdict.evidence
@@ -179,14 +176,14 @@ def test_sessions_of_attempts_that_gave_up_are_a_likely_leak() -> None:
 @pytest.mark.parametrize(
     ("sessions", "confidence"), [(1, Confidence.POSSIBLE), (3, Confidence.LIKELY)]
 )
-def test_sessions_left_open_by_attempts_need_not_be_new(
+def test_old_sessions_of_waiters_that_gave_up_are_a_leak(
     sessions: int, confidence: Confidence
 ) -> None:
-    """One might be of a pool. A session that counts down is no leak. Fault B6."""
+    """A single one may belong to a pool. Expiring sessions do not count."""
     new = [a_session(n, listed_at=1.0) for n in range(3)]
     old = [a_session(n, gave_up=True) for n in range(10, 10 + sessions)]
     ending = [a_session(n, 20, 10, 0, listed_at=1.0, gave_up=True) for n in range(20, 25)]
-    (verdict,) = judged([*new, *old, *ending])
+    (verdict,) = verdicts_for([*new, *old, *ending])
 
     assert (verdict.kind, verdict.confidence) == (VerdictKind.LEAKED_SESSION, confidence)
     assert (verdict.severity, verdict.remedy) == (
@@ -197,69 +194,64 @@ def test_sessions_left_open_by_attempts_need_not_be_new(
     assert verdict.evidence[:-1] == (AbandonedSessions(sessions),)
 
 
-def test_an_attempt_whose_session_was_not_renewed_since_is_no_leak() -> None:
-    """Its client might be about to close the session."""
+def test_session_not_renewed_since_giving_up_is_not_a_leak() -> None:
+    """Its client may be about to close it."""
     contexts = [replace(a_session(n, gave_up=True), is_left_open=False) for n in range(5)]
 
-    assert judged(contexts) == ()
+    assert verdicts_for(contexts) == ()
 
 
-def test_two_parts_of_the_window_suffice() -> None:
-    """What comes in one part only can be a start-up."""
+def test_growth_in_two_parts_of_the_window_is_a_leak() -> None:
     contexts = [a_session(n, listed_at=at) for n, at in ((1, 1.0), (2, 1.0), (3, 39.0))]
-    (verdict,) = judged(contexts)
+    (verdict,) = verdicts_for(contexts)
 
     grew, _ = verdict.evidence
     assert isinstance(grew, SessionsGrew)
     assert grew.steps == 2
 
 
-def test_sessions_that_ended_early_were_there_before() -> None:
-    """The number before has those that ended, and is without the new ones."""
+def test_count_before_growth_includes_ended_sessions_and_excludes_new_ones() -> None:
     new = [a_session(n, listed_at=n * 8.0) for n in (1, 2, 3, 4)]
-    (verdict,) = judged([*new, a_session(9), a_session(10, 29, None)])
+    (verdict,) = verdicts_for([*new, a_session(9), a_session(10, 29, None)])
 
     assert verdict.evidence[:-1] == (
         SessionsGrew(before=2, after=5, watched_s=40.0, steps=3, new=4, ended=1, over_runs=False),
     )
 
 
-def test_sessions_that_are_closed_again_are_set_off() -> None:
-    """Where old sessions are closed as new ones come, the number does not grow."""
+def test_closed_sessions_offset_new_ones() -> None:
     new = [a_session(n, listed_at=n * 10.0) for n in (1, 2, 3)]
     closed = [a_session(n, 29, None) for n in range(10, 13)]
 
-    assert judged([*new, *closed]) == ()
+    assert verdicts_for([*new, *closed]) == ()
 
 
-def test_sessions_that_expire_after_renewals_were_closed() -> None:
-    """python-etcd3 stops renewing instead of a revoke."""
+def test_session_that_expires_after_renewals_counts_as_closed() -> None:
+    """python-etcd3 stops renewing a lease instead of revoking it."""
     new = [a_session(n, listed_at=n * 10.0) for n in (1, 2, 3)]
     gone = LeaseNotFound(lease_id=LeaseId(10), asked_at=50.0, answered_at=50.0, raft_term=2)
     samples = [*a_trace(10, 8, 27).samples, gone]
     expired = trace(LeaseId(10), samples, Leadership({}, (), {}, confirmed=True))
 
     assert (expired.renewals, expired.ended_early) == (1, False)
-    assert judged([*new, replace(a_session(10), trace=expired)]) == ()
+    assert verdicts_for([*new, replace(a_session(10), trace=expired)]) == ()
 
 
-def test_sessions_that_run_out_do_not_hide_a_leak() -> None:
-    """Leases that end by themselves, as python-etcd3 drops them, are no closed sessions."""
+def test_never_renewed_leases_that_expire_do_not_hide_a_leak() -> None:
+    """python-etcd3 drops such leases. They are not closed sessions."""
     new = [a_session(n, listed_at=n * 10.0) for n in (1, 2, 3)]
     dropped = [a_session(n, 5, None) for n in range(10, 13)]
 
-    assert judged([*new, *dropped]) != ()
+    assert verdicts_for([*new, *dropped]) != ()
 
 
-def test_dropped_leases_that_count_down_are_no_growth() -> None:
-    """New leases that nobody renews are not sessions."""
+def test_new_leases_without_renewals_are_not_growth() -> None:
     contexts = [a_session(n, 20, 10, listed_at=n * 10.0) for n in (1, 2, 3)]
 
-    assert judged(contexts) == ()
+    assert verdicts_for(contexts) == ()
 
 
-def test_each_session_is_named_for_what_it_shows() -> None:
-    """A renewed one is idle, one that counts down is expiring, one seen once is undetermined."""
+def test_session_is_idle_expiring_or_undetermined_by_its_samples() -> None:
 
     def kind(*remaining: int | None) -> VerdictKind:
         return report_session(a_session(1, *remaining)).verdict.kind
@@ -270,10 +262,9 @@ def test_each_session_is_named_for_what_it_shows() -> None:
     assert kind(29, None) is VerdictKind.EXPIRING
 
 
-def test_each_session_says_how_that_is_known_and_what_to_do() -> None:
-    """The evidence has the numbers of the readings; one seen once needs a longer window."""
+def test_session_verdict_has_confidence_remedy_and_evidence() -> None:
 
-    def told(*remaining: int | None) -> tuple[Confidence, Remedy, tuple[Evidence, ...]]:
+    def summary(*remaining: int | None) -> tuple[Confidence, Remedy, tuple[Evidence, ...]]:
         verdict = report_session(a_session(1, *remaining)).verdict
         assert (verdict.severity, verdict.lock, verdict.key) == (Severity.OK, None, None)
         assert verdict.leases == (LeaseId(1),)
@@ -282,27 +273,26 @@ def test_each_session_says_how_that_is_known_and_what_to_do() -> None:
         return verdict.confidence, verdict.remedy, tuple(others)
 
     proven, likely = Confidence.PROVEN, Confidence.LIKELY
-    found = a_trace(1, 20, 10, 0)
-    kept = a_trace(1, 29, 29)
-    renewals = Renewed(kept.renewals, kept.watched_s, kept.at_most_every_s)
-    assert told(29, 29) == (proven, Advice.NOTHING_TO_DO_FOR_ONE, (renewals,))
-    assert told(29, None) == (proven, Advice.NOTHING_TO_DO_LEASE_ENDED, (LeaseEnded(),))
-    assert told(20, 10, 0) == (
+    expiring = a_trace(1, 20, 10, 0)
+    renewed = a_trace(1, 29, 29)
+    renewals = Renewed(renewed.renewals, renewed.watched_s, renewed.at_most_every_s)
+    assert summary(29, 29) == (proven, Advice.NOTHING_TO_DO_FOR_ONE, (renewals,))
+    assert summary(29, None) == (proven, Advice.NOTHING_TO_DO_LEASE_ENDED, (LeaseEnded(),))
+    assert summary(20, 10, 0) == (
         likely,
         Advice.NOTHING_TO_DO_EXPIRES,
-        (not_renewed(found, 30),),
+        (not_renewed(expiring, 30),),
     )
-    assert told(29) == (
+    assert summary(29) == (
         Confidence.UNDETERMINED,
         WatchLonger(12),
         (Unobservable(12.0, 30, 0.0, shows_within_s=12.0),),
     )
 
 
-def test_a_session_that_only_a_new_leader_may_have_renewed_says_so() -> None:
-    """The rises are counted, and another scan decides."""
-    found = replace(a_trace(1, 29), unconfirmed=2)
-    verdict = report_session(replace(a_session(1), trace=found)).verdict
+def test_unconfirmed_ttl_increases_appear_in_session_evidence() -> None:
+    unconfirmed = replace(a_trace(1, 29), unconfirmed=2)
+    verdict = report_session(replace(a_session(1), trace=unconfirmed)).verdict
 
     assert verdict.evidence[-1] == TermUnconfirmed(discarded=2)
     assert verdict.undetermined_reason is UndeterminedReason.TERM_UNCONFIRMED
@@ -310,14 +300,15 @@ def test_a_session_that_only_a_new_leader_may_have_renewed_says_so() -> None:
     idle = report_session(replace(a_session(1), trace=renewed)).verdict
     assert (len(idle.evidence), idle.evidence[-1]) == (3, TermUnconfirmed(discarded=1))
     assert idle.undetermined_reason is None
-    led = report_session(replace(a_session(1), trace=replace(found, term_rose=True))).verdict
-    assert led.evidence[-1] == LeaderChanged(discarded=2)
+    after_election = report_session(
+        replace(a_session(1), trace=replace(unconfirmed, term_rose=True))
+    ).verdict
+    assert after_election.evidence[-1] == LeaderChanged(discarded=2)
     never = replace(a_trace(1, None), samples=())
     assert report_session(replace(a_session(1), trace=never)).verdict.remedy is Advice.SCAN_AGAIN
 
 
-def test_a_session_keeps_what_is_known_of_its_attempt_and_its_lease() -> None:
-    """Whether it is new, whether its attempt gave up, and which member granted the lease."""
+def test_session_report_keeps_is_new_gave_up_and_origin() -> None:
     origin = LeaseOrigin(member_bits=7, member_id=7, not_before_at=0.0)
     report = report_session(a_session(1, listed_at=5.0, gave_up=True), origin)
 
@@ -325,9 +316,9 @@ def test_a_session_keeps_what_is_known_of_its_attempt_and_its_lease() -> None:
     assert report.trace.lease_id == 1
 
 
-def test_new_sessions_in_three_runs_in_a_row_are_a_likely_leak() -> None:
-    """A service that is scaled up does the same; only the new ones are named. Fault B7."""
-    (verdict,) = judged([a_session(n) for n in range(1, 10)], past=growing(4, 2, 1, 2))
+def test_new_sessions_in_three_consecutive_runs_are_a_likely_leak() -> None:
+    """Not proven, because scaling up a service looks the same."""
+    (verdict,) = verdicts_for([a_session(n) for n in range(1, 10)], past=growing(4, 2, 1, 2))
 
     assert (verdict.kind, verdict.severity) == (VerdictKind.LEAKED_SESSION, Severity.WARNING)
     assert verdict.confidence is Confidence.LIKELY
@@ -336,130 +327,133 @@ def test_new_sessions_in_three_runs_in_a_row_are_a_likely_leak() -> None:
     assert grew in verdict.evidence
 
 
-def test_a_number_that_grows_without_new_leases_is_no_leak() -> None:
-    """Pool sessions that put their keys down are more without keys, and the same as before."""
-    assert judged([a_session(n) for n in range(1, 10)], past=growing(9, 0, 0, 0)) == ()
+def test_more_keyless_sessions_without_new_leases_are_not_a_leak() -> None:
+    """Pooled sessions become keyless when they release their locks."""
+    assert verdicts_for([a_session(n) for n in range(1, 10)], past=growing(9, 0, 0, 0)) == ()
 
 
-def test_fewer_than_three_runs_or_sessions_are_no_leak() -> None:
-    """Two growing runs may be a deployment; a run that adds none breaks the row."""
+def test_growth_in_fewer_than_three_consecutive_runs_is_not_a_leak() -> None:
+    """Two growing runs may be a deployment."""
     contexts = [a_session(n) for n in range(1, 10)]
 
-    assert judged(contexts, past=growing(1, 0, 4, 4)) == ()
-    assert judged(contexts, past=growing(1, 4, 4, 0)) == ()
-    assert judged(contexts, past=growing(1, 4, 0, 4)) == ()
+    assert verdicts_for(contexts, past=growing(1, 0, 4, 4)) == ()
+    assert verdicts_for(contexts, past=growing(1, 4, 4, 0)) == ()
+    assert verdicts_for(contexts, past=growing(1, 4, 0, 4)) == ()
 
 
-def test_ended_sessions_are_set_off_in_each_run() -> None:
-    """A service that opens a session for each that it closes has none too many."""
+def test_ended_sessions_offset_new_ones_in_each_run() -> None:
     contexts = [a_session(n) for n in range(1, 10)]
 
     assert (
-        judged(contexts, past=listed((range(1), 0), *((range(n, n + 2), 2) for n in (1, 3, 5))))
+        verdicts_for(
+            contexts, past=listed((range(1), 0), *((range(n, n + 2), 2) for n in (1, 3, 5)))
+        )
         == ()
     )
-    assert judged(contexts, past=listed((range(1), 0), *((range(n, n + 2), 1) for n in (1, 3, 5))))
+    assert verdicts_for(
+        contexts, past=listed((range(1), 0), *((range(n, n + 2), 1) for n in (1, 3, 5)))
+    )
 
 
-def test_sessions_that_ended_or_took_a_key_are_no_growth() -> None:
-    """Only what is there now, renewed and without a key, counts."""
-    at_work = [replace(a_session(n), was_keyless=False) for n in (4, 5, 6)]
+def test_expiring_or_in_use_sessions_are_not_growth() -> None:
+    in_use = [replace(a_session(n), was_keyless=False) for n in (4, 5, 6)]
     ended = [a_session(n, 20, 10, 0) for n in (7, 8, 9)]
 
-    assert judged([*at_work, *ended], past=growing(3, 1, 1, 1, 1, 1, 1)) == ()
+    assert verdicts_for([*in_use, *ended], past=growing(3, 1, 1, 1, 1, 1, 1)) == ()
 
 
-def test_what_this_run_saw_come_and_end_belongs_to_it() -> None:
-    """Its list of leases is older than what it watched."""
+def test_sessions_that_start_or_end_during_the_run_count_toward_it() -> None:
+    """The run listed the leases before those changes happened."""
     kept = [a_session(n) for n in range(2, 6)]
     came = a_session(9, listed_at=5.0)
     ended = a_session(50, 29, None)
 
-    assert judged(kept, past=growing(1, 2, 2, 0)) == ()
-    (verdict,) = judged([*kept, came], past=growing(1, 2, 2, 0))
+    assert verdicts_for(kept, past=growing(1, 2, 2, 0)) == ()
+    (verdict,) = verdicts_for([*kept, came], past=growing(1, 2, 2, 0))
     assert verdict.leases == (2, 3, 4, 5, 9)
-    assert judged([*kept, came, ended], past=growing(1, 2, 2, 0)) == ()
+    assert verdicts_for([*kept, came, ended], past=growing(1, 2, 2, 0)) == ()
 
 
-def test_sessions_that_work_between_two_locks_are_no_growth() -> None:
-    """They had a key when this run looked first."""
+def test_sessions_with_a_key_at_the_first_sample_are_not_growth() -> None:
     sessions = [a_session(n) for n in (2, 3, 4)]
-    at_work = [replace(each, was_keyless=False) for each in sessions]
+    in_use = [replace(session, was_keyless=False) for session in sessions]
 
-    assert judged(sessions, past=growing(1, 1, 1, 1))
-    assert judged(at_work, past=growing(1, 1, 1, 1)) == ()
+    assert verdicts_for(sessions, past=growing(1, 1, 1, 1))
+    assert verdicts_for(in_use, past=growing(1, 1, 1, 1)) == ()
 
 
-def test_three_runs_that_add_none_end_a_leak_whatever_ended_in_them() -> None:
-    """New sessions that are gone again, or that replace as many, are no growth."""
+def test_leak_resolves_after_three_runs_without_net_growth() -> None:
     kept = [a_session(n) for n in range(2, 8)]
     gone = [a_session(n, 29, None) for n in (8, 9, 10)]
     ending = [a_session(n, 20, 10, 0) for n in (8, 9, 10)]
     replaced = [(range(n, n + 1), 1) for n in (8, 9, 10)]
-    past = listed(*((range(n, n + 2), 0) for n in (0, 2, 4, 6)), *replaced)
+    prior_runs = listed(*((range(n, n + 2), 0) for n in (0, 2, 4, 6)), *replaced)
 
-    assert judged([*kept, *gone], past=growing(1, 2, 2, 2, 1, 1, 1)) == ()
-    assert judged([*kept, *ending], past=growing(1, 2, 2, 2, 1, 1, 1)) == ()
-    assert judged([*kept, *(a_session(n) for n in (8, 9, 10))], past=past) == ()
-    assert judged(kept, past=PriorRuns(listings=past.listings[:4]))
+    assert verdicts_for([*kept, *gone], past=growing(1, 2, 2, 2, 1, 1, 1)) == ()
+    assert verdicts_for([*kept, *ending], past=growing(1, 2, 2, 2, 1, 1, 1)) == ()
+    assert verdicts_for([*kept, *(a_session(n) for n in (8, 9, 10))], past=prior_runs) == ()
+    assert verdicts_for(kept, past=PriorRuns(listings=prior_runs.listings[:4]))
 
 
-def test_a_leak_stands_over_a_pause() -> None:
-    """One run that adds none ends no finding; three in a row, or fewer sessions, do."""
+def test_leak_persists_until_three_flat_runs_or_a_decline() -> None:
     contexts = [a_session(n) for n in range(1, 10)]
 
-    assert judged(contexts, past=growing(1, 2, 2, 2, 0, 0))
-    assert judged(contexts, past=growing(1, 2, 2, 2, 0, 0, 0)) == ()
+    assert verdicts_for(contexts, past=growing(1, 2, 2, 2, 0, 0))
+    assert verdicts_for(contexts, past=growing(1, 2, 2, 2, 0, 0, 0)) == ()
     assert (
-        judged(contexts, past=listed(*((range(n, n + 2), 0) for n in (1, 3, 5, 7)), (range(0), 1)))
+        verdicts_for(
+            contexts, past=listed(*((range(n, n + 2), 0) for n in (1, 3, 5, 7)), (range(0), 1))
+        )
         == ()
     )
 
 
-def test_leases_too_new_to_tell_neither_grow_nor_break_the_row() -> None:
-    """A check looks once, so that what came since the last run is not proven to be renewed yet."""
+def test_leases_sampled_once_neither_count_as_growth_nor_break_the_streak() -> None:
+    """A check samples once, so it cannot yet prove that a new lease is renewed."""
     contexts = [a_session(n) for n in range(1, 8)]
     too_new = [a_session(n, 29) for n in (8, 9)]
 
-    assert judged([*contexts, *too_new], past=growing(3, 2, 2, 2)) == ()
-    (verdict,) = judged([*contexts, *too_new], past=growing(1, 2, 2, 2, 2))
+    assert verdicts_for([*contexts, *too_new], past=growing(3, 2, 2, 2)) == ()
+    (verdict,) = verdicts_for([*contexts, *too_new], past=growing(1, 2, 2, 2, 2))
     assert verdict.leases == (2, 3, 4, 5, 6, 7)
 
 
-def test_runs_of_another_kind_in_between_hide_no_growth() -> None:
-    """A scan by hand between two checks adds nothing, and breaks no row of theirs."""
-    past = growing(1, 2, 0, 2, 0, 2)
-    unlike = {number: replace(past.listings[number], is_comparable=False) for number in (2, 4)}
-    mixed = tuple(unlike.get(number, each) for number, each in enumerate(past.listings))
+def test_incomparable_runs_do_not_break_the_growth_streak() -> None:
+    """An example is a manual scan between two checks."""
+    prior_runs = growing(1, 2, 0, 2, 0, 2)
+    incomparable = {
+        number: replace(prior_runs.listings[number], is_comparable=False) for number in (2, 4)
+    }
+    mixed = tuple(
+        incomparable.get(number, listing) for number, listing in enumerate(prior_runs.listings)
+    )
     contexts = [a_session(n) for n in range(1, 8)]
 
-    assert judged(contexts, past=past) == ()
-    assert judged(contexts, past=PriorRuns(listings=mixed))
+    assert verdicts_for(contexts, past=prior_runs) == ()
+    assert verdicts_for(contexts, past=PriorRuns(listings=mixed))
 
 
-def test_many_new_sessions_pile_up() -> None:
-    """Growth to the limit is CRITICAL."""
+def test_growth_that_reaches_pile_up_is_critical() -> None:
     limits = Thresholds(pile_up=9)
-    (verdict,) = judged([a_session(n) for n in range(1, 12)], limits, growing(2, 3, 3, 3))
-    (below,) = judged([a_session(n) for n in range(1, 12)], limits, growing(3, 3, 3, 2))
+    (verdict,) = verdicts_for([a_session(n) for n in range(1, 12)], limits, growing(2, 3, 3, 3))
+    (below,) = verdicts_for([a_session(n) for n in range(1, 12)], limits, growing(3, 3, 3, 2))
 
     assert (verdict.kind, verdict.severity) == (VerdictKind.SESSION_PILE_UP, Severity.CRITICAL)
     assert verdict.confidence is Confidence.LIKELY
     assert below.kind is VerdictKind.LEAKED_SESSION
 
 
-def test_pile_up_sessions_that_do_not_grow_are_a_possible_leak() -> None:
-    """They may be a large pool, so nothing revokes them unattended."""
-    (verdict,) = judged([a_session(n) for n in range(9)], Thresholds(pile_up=9))
+def test_stable_count_at_pile_up_is_only_a_possible_leak() -> None:
+    """It may be a large pool, so it must not be revoked unattended."""
+    (verdict,) = verdicts_for([a_session(n) for n in range(9)], Thresholds(pile_up=9))
 
     assert (verdict.kind, verdict.severity) == (VerdictKind.SESSION_PILE_UP, Severity.WARNING)
     assert verdict.confidence is Confidence.POSSIBLE
-    assert judged([a_session(n) for n in range(8)], Thresholds(pile_up=9)) == ()
+    assert verdicts_for([a_session(n) for n in range(8)], Thresholds(pile_up=9)) == ()
 
 
-def test_a_session_idle_for_too_long_is_a_leak_where_somebody_said_so() -> None:
-    """Sessions never seen with a key for max_idle_session are leaked, by that word only."""
-    (verdict,) = judged([a_session(1)], Thresholds(max_idle_session_s=10.0))
+def test_session_that_reaches_max_idle_session_is_a_proven_leak() -> None:
+    (verdict,) = verdicts_for([a_session(1)], Thresholds(max_idle_session_s=10.0))
 
     assert (verdict.confidence, verdict.leases) == (Confidence.PROVEN, (1,))
     assert (verdict.kind, verdict.severity, verdict.remedy) == (
@@ -468,62 +462,61 @@ def test_a_session_idle_for_too_long_is_a_leak_where_somebody_said_so() -> None:
         Advice.CLOSE_SESSIONS,
     )
     assert SessionsIdle(sessions=1, longest_at_least_s=10.0, limit_s=10.0) in verdict.evidence
-    assert judged([a_session(1)], Thresholds(max_idle_session_s=10.1)) == ()
+    assert verdicts_for([a_session(1)], Thresholds(max_idle_session_s=10.1)) == ()
 
 
-def test_what_is_idle_too_long_and_what_grows_are_two_findings() -> None:
-    """The one is proven by a limit that was set, the other likely; each names its own leases."""
+def test_idle_sessions_and_growing_sessions_are_separate_findings() -> None:
     idle = [replace(a_session(n), keyless_s=99.0) for n in (1, 2)]
     fresh = [a_session(n) for n in (3, 4, 5)]
-    found = judged([*idle, *fresh], Thresholds(max_idle_session_s=50.0), growing(2, 1, 1, 1))
+    verdicts = verdicts_for(
+        [*idle, *fresh], Thresholds(max_idle_session_s=50.0), growing(2, 1, 1, 1)
+    )
 
-    assert {verdict.confidence: verdict.leases for verdict in found} == {
+    assert {verdict.confidence: verdict.leases for verdict in verdicts} == {
         Confidence.PROVEN: (1, 2),
         Confidence.LIKELY: (3, 4, 5),
     }
 
 
-def judged_each_run(
+def verdicts_per_run(
     new: list[range], idle: Callable[[int], Iterable[int]]
 ) -> Iterator[tuple[Verdict, ...]]:
-    """Judge run after run, five minutes apart; `idle` gives the leases without keys in a run."""
+    """Yield the verdicts of runs five minutes apart. `idle` returns a run's keyless leases."""
     listings = tuple(
         Listing(at=300.0 * run, new=frozenset(map(LeaseId, leases)), ended=0, is_comparable=True)
         for run, leases in enumerate(new)
     )
-    sessions = [a_session(lease) for lease in range(max(each.stop for each in new))]
+    sessions = [a_session(lease) for lease in range(max(lease_range.stop for lease_range in new))]
     for run in range(len(new)):
         contexts = [sessions[lease] for lease in idle(run)]
         watch = Watch(300.0 * run, 0.0)
-        past = PriorRuns(listings=listings[: run + 1])
-        yield tuple(analyze_sessions(contexts, NO_LIMITS, watch, past))
+        prior_runs = PriorRuns(listings=listings[: run + 1])
+        yield tuple(analyze_sessions(contexts, NO_LIMITS, watch, prior_runs))
 
 
 def in_order(counts: list[int]) -> list[range]:
-    """Leases 1 and so on: as many in each run."""
+    """Return consecutive ranges of lease IDs with these lengths, starting at 1."""
     ends = list(accumulate(counts, initial=1))
-    return [range(*each) for each in pairwise(ends)]
+    return [range(*bounds) for bounds in pairwise(ends)]
 
 
 @given(
     keyless=st.lists(st.sets(st.integers(1, 12)), min_size=1, max_size=60),
     others=st.integers(0, 5),
 )
-def test_a_pool_never_grows(keyless: list[set[int]], others: int) -> None:
-    """Whatever keys its sessions take and put down: leases that were there before are not new."""
+def test_fixed_pool_is_never_a_leak(keyless: list[set[int]], others: int) -> None:
     new = in_order([12 + others, *[0] * (len(keyless) - 1)])
-    found = judged_each_run(new, lambda run: {*keyless[run], *range(13, 13 + others)})
+    runs = verdicts_per_run(new, lambda run: {*keyless[run], *range(13, 13 + others)})
 
-    assert all(verdicts == () for verdicts in found)
+    assert all(verdicts == () for verdicts in runs)
 
 
 @given(added=st.lists(st.integers(1, 60), max_size=30), before=st.integers(0, 9))
 @examples(40)
-def test_a_leak_is_found_from_its_third_growing_run_on(added: list[int], before: int) -> None:
-    """Each run adds sessions that never end: said in each run from the third, of the new ones."""
+def test_steady_leak_is_reported_from_the_third_growing_run(added: list[int], before: int) -> None:
     new = in_order([before, *added])
-    found = judged_each_run(new, lambda run: range(1, new[run].stop))
-    for run, verdicts in enumerate(found):
+    runs = verdicts_per_run(new, lambda run: range(1, new[run].stop))
+    for run, verdicts in enumerate(runs):
         leaked = tuple(range(before + 1, new[run].stop))
         likely = [verdict for verdict in verdicts if verdict.confidence is Confidence.LIKELY]
 
@@ -533,10 +526,10 @@ def test_a_leak_is_found_from_its_third_growing_run_on(added: list[int], before:
 
 @given(st.lists(st.integers(1, 239), min_size=5, max_size=5))
 @examples(30)
-def test_a_service_that_is_scaled_up_is_a_likely_leak_at_most(scaled: list[int]) -> None:
-    """2 sessions become 7 in 20 hours, checks every 5 min: never a pile-up, only new ones named."""
+def test_scaled_up_service_is_at_most_a_likely_leak(scaled: list[int]) -> None:
+    """Two sessions grow to seven over 20 hours, with a check every five minutes."""
     new = in_order([2, *(scaled.count(run) for run in range(1, 240))])
-    for verdicts in judged_each_run(new, lambda run: range(1, new[run].stop)):
+    for verdicts in verdicts_per_run(new, lambda run: range(1, new[run].stop)):
         assert {verdict.kind for verdict in verdicts} <= {VerdictKind.LEAKED_SESSION}
         assert {verdict.confidence for verdict in verdicts} <= {Confidence.LIKELY}
         assert {lease for verdict in verdicts for lease in verdict.leases} <= {3, 4, 5, 6, 7}

@@ -1,4 +1,4 @@
-"""The parts of a graph whose nodes can all reach one another."""
+"""Finding the strongly connected components of a graph."""
 
 from __future__ import annotations
 
@@ -16,29 +16,29 @@ graphs = st.sets(st.tuples(nodes, nodes), max_size=20)
 
 
 def by_start(edges: Iterable[tuple[int, int]]) -> dict[int, list[int]]:
-    """The same edges, by where they begin."""
-    found: dict[int, list[int]] = {}
+    """Return the edges as an adjacency list."""
+    successors: dict[int, list[int]] = {}
     for start, to in edges:
-        found.setdefault(start, []).append(to)
-    return found
+        successors.setdefault(start, []).append(to)
+    return successors
 
 
 @given(graphs)
-def test_exactly_the_sets_that_can_reach_one_another(edges: set[tuple[int, int]]) -> None:
-    """No set reaches one after it."""
-    found = strongly_connected(by_start(edges))
+def test_components_match_brute_force_in_reverse_topological_order(
+    edges: set[tuple[int, int]],
+) -> None:
+    components = strongly_connected(by_start(edges))
 
     expected = mutually_reachable(edges)
-    assert len(found) == len(expected)
-    assert all(set(members) in expected for members in found)
-    for number, members in enumerate(found):
-        later = {node for after in found[number + 1 :] for node in after}
+    assert len(components) == len(expected)
+    assert all(set(members) in expected for members in components)
+    for number, members in enumerate(components):
+        later = {node for after in components[number + 1 :] for node in after}
         assert not any(start in members and to in later for start, to in edges)
 
 
 @pytest.mark.parametrize("length", [2, 3, 50_000])
-def test_a_long_cycle_is_one_set(length: int) -> None:
-    """However long: Tarjan's algorithm needs no stack of the interpreter."""
+def test_long_cycle_is_one_component_without_recursion(length: int) -> None:
     edges = {n: [(n + 1) % length] for n in range(length)}
 
-    assert [sorted(found) for found in strongly_connected(edges)] == [list(range(length))]
+    assert [sorted(component) for component in strongly_connected(edges)] == [list(range(length))]

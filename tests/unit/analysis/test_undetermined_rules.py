@@ -1,4 +1,4 @@
-"""Why a lock is undetermined: each reason of the closed list, with the case that has it."""
+"""Every reason for an undetermined verdict, with a context that produces it."""
 
 from __future__ import annotations
 
@@ -82,8 +82,8 @@ CASES: dict[UndeterminedReason, tuple[LockContext, Remedy]] = {
 
 
 @pytest.mark.parametrize("reason", UndeterminedReason)
-def test_each_reason_is_given_where_it_is_true(reason: UndeterminedReason) -> None:
-    """With what would decide. The list is closed: a new reason needs a case here."""
+def test_each_undetermined_reason_has_a_context_and_a_remedy(reason: UndeterminedReason) -> None:
+    """A new reason needs an entry in CASES."""
     context, remedy = CASES[reason]
     verdict = diagnose(context)[0]
 
@@ -99,13 +99,11 @@ def test_each_reason_is_given_where_it_is_true(reason: UndeterminedReason) -> No
         (CASES[UndeterminedReason.NO_TTL][0], ReadFailed(NoSample.NO_TTL)),
     ],
 )
-def test_a_lease_without_readings_has_its_reason(context: LockContext, evidence: Evidence) -> None:
-    """An error keeps its text."""
+def test_unread_lease_reports_why_the_read_failed(context: LockContext, evidence: Evidence) -> None:
     assert diagnose(context)[0].evidence[0] == evidence
 
 
-def test_a_key_that_was_written_again_is_not_followed() -> None:
-    """It is on another lease now, of which there is no reading."""
+def test_key_rewritten_with_an_unsampled_lease_is_undetermined() -> None:
     verdict = diagnose(a_case(trace=None, rewrites=1, renewals_of_hold=0))[0]
 
     assert (verdict.undetermined_reason, verdict.remedy) == (
@@ -119,10 +117,9 @@ def test_a_key_that_was_written_again_is_not_followed() -> None:
     ("at_least_s", "reason"),
     [(299.9, UndeterminedReason.NOT_OLD), (300.0, UndeterminedReason.FEW_RENEWALS)],
 )
-def test_an_old_hold_is_undetermined_for_its_renewals(
+def test_check_reason_is_not_old_until_five_minutes_then_few_renewals(
     at_least_s: float, reason: UndeterminedReason
 ) -> None:
-    """A check says nothing of a young one; of an old one it asks for a renewal."""
     context = a_case(thresholds=CHECK, age=HoldAge(at_least_s=at_least_s), renewals_of_hold=0)
 
     assert diagnose(context)[0].undetermined_reason is reason

@@ -1,4 +1,4 @@
-"""Keys of unknown kind are grouped, and are no locks in any count."""
+"""Grouping keys that match no recipe."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.support.factories.reports import a_lock_report, a_verdict
 
 
 def unknown(key: bytes, lease: int, severity: Severity = Severity.OK) -> LockReport:
-    """A key that no recipe knows."""
+    """Return the report of a key that matches no recipe."""
     holder = LockKey(
         key=key,
         create_revision=1,
@@ -29,8 +29,7 @@ def unknown(key: bytes, lease: int, severity: Severity = Severity.OK) -> LockRep
     return replace(a_lock_report(), lock=lock, verdicts=(verdict,))
 
 
-def test_keys_are_grouped_by_the_lease_that_carries_several_else_by_folder() -> None:
-    """Registrations have a lease each; 20,000 keys of one lease are one group. Fault B22."""
+def test_keys_are_grouped_by_shared_lease_or_else_by_directory() -> None:
     locks = [
         *(unknown(b"/data/%d" % n, 7) for n in range(3)),
         *(unknown(b"/workers/w%d" % n, 100 + n) for n in range(2)),
@@ -48,8 +47,7 @@ def test_keys_are_grouped_by_the_lease_that_carries_several_else_by_folder() -> 
 
 
 @given(st.dictionaries(st.binary(min_size=1, max_size=4), st.integers(0, 4), max_size=12))
-def test_every_key_is_in_one_group(leases: dict[bytes, int]) -> None:
-    """No key is dropped, none is counted twice, and a group's lease carries its keys."""
+def test_every_key_is_in_exactly_one_group(leases: dict[bytes, int]) -> None:
     groups = unknown_groups([unknown(key, lease) for key, lease in leases.items()])
 
     assert sum(group.keys for group in groups) == len(leases)

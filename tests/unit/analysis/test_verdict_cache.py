@@ -1,4 +1,4 @@
-"""Which locks need no look-up: by their age, by what stands beside them, and by their renewals."""
+"""The verdict cache: which locks a check can skip, and for how long."""
 
 from __future__ import annotations
 
@@ -58,61 +58,56 @@ def a_key(name: bytes, lease_id: int = LEASE, revision: int = 10) -> LockKey:
     )
 
 
-def by_chance(seed: int) -> Random:
+def seeded(seed: int) -> Random:
     return Random(seed)  # noqa: S311  # no secret
 
 
-def kept(locks: list[CachedLock], *others: LockKey, **given: object) -> list[bytes]:
-    """The settled locks that a check leaves out, by name."""
+def skipped(locks: list[CachedLock], *others: LockKey, **given: object) -> list[bytes]:
+    """Return the names of the cached locks that a check skips."""
     stored = StoredCache(locks=locks, turn=given.pop("turn", 0), lost=given.pop("lost", ()))  # type: ignore[arg-type]
     keys = sorted([*(key for key, _ in locks), *others], key=lambda key: key.key)
-    found = left_out(stored, keys, None, Policy(), given.pop("now", 300.0))  # type: ignore[arg-type]
-    return [key.key.rpartition(b"/")[0] for key, _ in found]
+    left = left_out(stored, keys, None, Policy(), given.pop("now", 300.0))  # type: ignore[arg-type]
+    return [key.key.rpartition(b"/")[0] for key, _ in left]
 
 
 ORDERS = (a_key(b"/l/orders"), STATE)
 
 
-def test_a_settled_lock_is_left_out_until_its_verdict_can_change() -> None:
-    """From that moment on it is examined."""
-    assert kept([ORDERS], now=899.9) == [b"/l/orders"]
-    assert kept([ORDERS], now=900.0) == []
+def test_cached_lock_is_skipped_until_its_verdict_expires() -> None:
+    assert skipped([ORDERS], now=899.9) == [b"/l/orders"]
+    assert skipped([ORDERS], now=900.0) == []
 
 
-def test_what_stands_beside_another_key_is_examined_with_it() -> None:
-    """A waiter, a key on the same lease, an older key below the name of another lock."""
-    assert kept([ORDERS], a_key(b"/l/orders", LEASE + 1, 20)) == []
-    assert kept([ORDERS], a_key(b"/l/other", LEASE, 20)) == []
-    assert kept([ORDERS], a_key(b"/l", LEASE + 1, 20)) == []
-    assert kept([ORDERS], a_key(b"/l/order", LEASE + 1, 20)) == [b"/l/orders"]
-    assert kept([ORDERS], lost=(b"/l/orders",)) == []
+def test_cached_lock_is_scanned_if_it_has_a_related_key_or_was_lost() -> None:
+    assert skipped([ORDERS], a_key(b"/l/orders", LEASE + 1, 20)) == []
+    assert skipped([ORDERS], a_key(b"/l/other", LEASE, 20)) == []
+    assert skipped([ORDERS], a_key(b"/l", LEASE + 1, 20)) == []
+    assert skipped([ORDERS], a_key(b"/l/order", LEASE + 1, 20)) == [b"/l/orders"]
+    assert skipped([ORDERS], lost=(b"/l/orders",)) == []
 
 
-def test_a_settled_lock_is_examined_if_no_list_has_its_lease() -> None:
-    """Where the leases were listed: its key exists without a lease then."""
+def test_cached_lock_is_scanned_if_its_lease_is_not_listed() -> None:
     stored = StoredCache(locks=[ORDERS])
     for listed, left in ((None, [ORDERS]), ({LeaseId(LEASE)}, [ORDERS]), ({LeaseId(5)}, [])):
         assert left_out(stored, [ORDERS[0]], listed, Policy(), 300.0) == left
 
 
-def test_each_lease_is_refreshed_once_in_so_many_checks() -> None:
-    """And no check has to refresh many at once."""
+def test_refreshes_are_spread_evenly_over_refresh_runs() -> None:
     locks = [(a_key(b"/l/%d" % number, LEASE + 5 * number), STATE) for number in range(500)]
 
-    examined = [500 - len(kept(locks, turn=turn)) for turn in range(REFRESH_RUNS)]
+    scanned = [500 - len(skipped(locks, turn=turn)) for turn in range(REFRESH_RUNS)]
 
-    assert sum(examined) == 500
-    assert max(examined) <= 2 * 500 // REFRESH_RUNS
+    assert sum(scanned) == 500
+    assert max(scanned) <= 2 * 500 // REFRESH_RUNS
 
 
-def test_the_sample_has_only_leases_that_were_renewed() -> None:
-    """Others prove nothing: they need not have ended yet."""
+def test_spot_check_samples_only_leases_that_must_have_been_renewed() -> None:
     locks = [(a_key(b"/l/%d" % number, LEASE + number), STATE) for number in range(50)]
 
-    assert sample(locks, 2, 60.0 + CONFIRM_AFTER_S, by_chance(1)) == []
-    assert sample(locks, 3, 300.0, by_chance(1)) == []
-    assert len(set(sample(locks, 2, 300.0, by_chance(1)))) == SAMPLE
-    assert sample(locks, 2, 300.0, by_chance(1)) != sample(locks, 2, 300.0, by_chance(2))
+    assert sample(locks, 2, 60.0 + CONFIRM_AFTER_S, seeded(1)) == []
+    assert sample(locks, 3, 300.0, seeded(1)) == []
+    assert len(set(sample(locks, 2, 300.0, seeded(1)))) == SAMPLE
+    assert sample(locks, 2, 300.0, seeded(1)) != sample(locks, 2, 300.0, seeded(2))
 
 
 @given(
@@ -122,14 +117,13 @@ def test_the_sample_has_only_leases_that_were_renewed() -> None:
     looked_up_at=st.floats(0, 300),
     later_s=st.floats(0, 400),
 )
-def test_existence_proves_a_renewal_only_where_one_happened(
+def test_outliving_the_deadline_in_one_term_implies_a_renewal(
     ttl_s: int,
     renewals: list[float],
     promotions: list[float],
     looked_up_at: float,
     later_s: float,
 ) -> None:
-    """A lease that exists after its earlier end was renewed, under one raft term."""
     lease = SimulatedLease(ttl_s, 0.0, renewals=sorted(renewals), promotions=sorted(promotions))
     seen = lease.read(looked_up_at, asked_s=0.01, answered_s=0.01)
     now = looked_up_at + later_s
@@ -143,14 +137,14 @@ def test_existence_proves_a_renewal_only_where_one_happened(
 CHECK = Policy(is_alerting=True)
 
 
-def settled_by(data: ScanData) -> dict[bytes, CachedVerdict]:
-    """The states of the locks that a check settles, by the names of the locks."""
-    found = newly_cached(data, analyze(data).all_locks)
-    return {key.rpartition(b"/")[0]: state for key, (_, state) in found.items()}
+def cached_by(data: ScanData) -> dict[bytes, CachedVerdict]:
+    """Return the verdicts that a check caches, by lock name."""
+    cached = newly_cached(data, analyze(data).all_locks)
+    return {key.rpartition(b"/")[0]: state for key, (_, state) in cached.items()}
 
 
 def check_of(*keys: LockKey, held_since: float | None = None, **changes: object) -> ScanData:
-    """A check of these keys, of which an earlier run may have seen the first as a holder."""
+    """Return a check's scan data. A prior run saw the first key holding at `held_since`."""
     data = replace(scan_data_of([*keys], policy=CHECK), **changes)
     if held_since is None:
         return data
@@ -193,13 +187,12 @@ RECORDS = {LockId(b"/l/q", Recipe.GO_MUTEX): RECORD}
     ],
     ids=["no limit", "limits", "old", "old, with a record", "a lease of hours"],
 )
-def test_a_lock_is_settled_until_its_age_or_a_renewal_matters(
+def test_verdict_is_cached_until_age_or_a_renewal_could_change_it(
     data: ScanData, verdict: VerdictKind, since: float, until: float
 ) -> None:
-    """Its lease needs no look-up before; the state has what was last proven."""
     last = data.samples[SCANNED][-1]
     assert isinstance(last, LeaseSample)
-    assert settled_by(data) == {
+    assert cached_by(data) == {
         b"/l/q": CachedVerdict(
             kind=Kind.LOCK,
             verdict=verdict,
@@ -213,21 +206,22 @@ def test_a_lock_is_settled_until_its_age_or_a_renewal_matters(
 
 
 @pytest.mark.parametrize("limit_s", [45.0, 300.0])
-def test_a_new_hold_is_settled_until_it_might_be_as_old_as_a_limit(limit_s: float) -> None:
-    """By the maximum of its age, which passes the limit before the minimum does."""
-    came = KeyPut(seen_at=20.0, key=HOLDER)
+def test_new_hold_is_cached_until_its_maximum_age_reaches_the_limit(limit_s: float) -> None:
+    acquired = KeyPut(seen_at=20.0, key=HOLDER)
     limits = Policy(is_alerting=True, overrides=Limits(max_hold_s=limit_s))
-    (state,) = settled_by(scan_data_of([], [HOLDER], came, policy=limits)).values()
+    (state,) = cached_by(scan_data_of([], [HOLDER], acquired, policy=limits)).values()
 
     assert (state.verdict, state.held_since, state.not_before) == (VerdictKind.HEALTHY, 20.0, 0.0)
     assert state.until == limit_s
 
 
 def a_new_hold(**changes: Any) -> ScanData:
-    """A check whose holder came while it watched, with other readings of its lease."""
-    came = KeyPut(seen_at=20.0, key=HOLDER)
-    rows = [replace(each, **changes) for each in READINGS if isinstance(each, LeaseSample)]
-    return replace(scan_data_of([], [HOLDER], came, policy=CHECK), samples={SCANNED: rows})
+    """Return a check that saw the lock being acquired, with `changes` applied to the samples."""
+    acquired = KeyPut(seen_at=20.0, key=HOLDER)
+    rows = [
+        replace(original, **changes) for original in READINGS if isinstance(original, LeaseSample)
+    ]
+    return replace(scan_data_of([], [HOLDER], acquired, policy=CHECK), samples={SCANNED: rows})
 
 
 GONE = LeaseNotFound(lease_id=SCANNED, asked_at=44.0, answered_at=44.0, raft_term=2)
@@ -268,13 +262,12 @@ GONE = LeaseNotFound(lease_id=SCANNED, asked_at=44.0, answered_at=44.0, raft_ter
         "blocked",
     ],
 )
-def test_a_lock_is_not_settled_if_more_than_its_age_matters(data: ScanData) -> None:
-    """Each check examines it again."""
-    assert settled_by(data) == {}
+def test_verdict_is_not_cached_if_it_depends_on_more_than_age(data: ScanData) -> None:
+    assert cached_by(data) == {}
 
 
-def test_settled_locks_are_summed_up_by_kind_and_verdict() -> None:
-    """With the oldest of them; an election is healthy once its leader was renewed."""
+def test_cached_locks_are_summarized_by_kind_and_verdict() -> None:
+    """An election becomes healthy once its leader's lease is known to have been renewed."""
     waits = STATE._replace(kind=Kind.ELECTION, verdict=VerdictKind.UNDETERMINED, held_since=50.0)
     younger = STATE._replace(held_since=100.0, not_before=20.0)
     older = STATE._replace(held_since=90.0, not_before=30.0)
@@ -285,8 +278,15 @@ def test_settled_locks_are_summed_up_by_kind_and_verdict() -> None:
 
     def summed(term: int) -> list[tuple[object, ...]]:
         return [
-            (each.kind, each.verdict, each.number, each.oldest.name, each.oldest_s, each.longest_s)
-            for each in summary(b"/l/", locks, Policy(), term, 300.0)
+            (
+                group.kind,
+                group.verdict,
+                group.number,
+                group.oldest.name,
+                group.oldest_s,
+                group.longest_s,
+            )
+            for group in summary(b"/l/", locks, Policy(), term, 300.0)
         ]
 
     lock = (Kind.LOCK, VerdictKind.HEALTHY, 3, b"/l/2", 210.0, 280.0)

@@ -1,4 +1,4 @@
-"""Cycles of sessions that wait for one another, and locks behind locks."""
+"""The wait graph: cycles of waiting sessions, and the tree of locks blocked by locks."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ from tests.support.factories.reports import a_key
 Queues = dict[str, list[int]]
 
 
-def the_locks(queues: Queues) -> list[Lock]:
-    """Mutexes by name, each with its queue of leases, the holder first."""
+def mutexes(queues: Queues) -> list[Lock]:
+    """Return a mutex for each name, with its queue of leases, holder first."""
     return [a_queue(name.encode(), leases) for name, leases in queues.items()]
 
 
@@ -37,118 +37,104 @@ def a_queue(name: bytes, leases: Sequence[int], kind: Kind = Kind.LOCK) -> Lock:
 
 
 def cycles(queues: Queues) -> list[Cycle]:
-    return WaitGraph(the_locks(queues)).cycles()
+    return WaitGraph(mutexes(queues)).cycles()
 
 
 def edges(cycle: Cycle) -> list[tuple[int, str, int]]:
     return [(wait.waiter, wait.lock.name.decode(), wait.on) for wait in cycle.edges]
 
 
-def test_two_sessions_that_hold_what_the_other_wants() -> None:
-    """AB-BA: the classic one."""
-    (found,) = cycles({"a": [1, 2], "b": [2, 1]})
+def test_two_sessions_with_opposite_lock_order_form_a_cycle() -> None:
+    (cycle,) = cycles({"a": [1, 2], "b": [2, 1]})
 
-    assert edges(found) == [(2, "a", 1), (1, "b", 2)]
-    assert found.sessions == {1, 2}
-    assert found.is_of_holders
-
-
-def test_three_sessions_in_a_cycle() -> None:
-    """A cycle of three, the locks in an order of their own."""
-    (found,) = cycles({"a": [1, 3], "b": [2, 1], "c": [3, 2]})
-
-    assert edges(found) == [(3, "a", 1), (1, "b", 2), (2, "c", 3)]
+    assert edges(cycle) == [(2, "a", 1), (1, "b", 2)]
+    assert cycle.sessions == {1, 2}
+    assert cycle.is_of_holders
 
 
-def test_a_holder_in_front_is_no_part_of_it() -> None:
-    """Whoever waits for nothing is in no cycle, however many stand behind."""
+def test_three_sessions_form_a_cycle() -> None:
+    (cycle,) = cycles({"a": [1, 3], "b": [2, 1], "c": [3, 2]})
+
+    assert edges(cycle) == [(3, "a", 1), (1, "b", 2), (2, "c", 3)]
+
+
+def test_chain_of_waits_is_not_a_cycle() -> None:
     assert cycles({"a": [9, 1, 2], "b": [1, 2], "c": [2, 3]}) == []
 
 
-def test_a_cycle_behind_a_holder_stands_without_it() -> None:
-    """
-    Two that stand before each other in two queues are caught even once both holders are gone.
-
-    9 and 8 merely sit in front, and freeing them helps nobody.
-    """
+def test_cycle_among_waiters_survives_removing_a_holder() -> None:
+    """Sessions 1 and 2 are queued in opposite orders, so releasing 9 or 8 does not help."""
     queues = {"a": [9, 1, 2], "b": [8, 2, 1]}
-    (found,) = cycles(queues)
+    (cycle,) = cycles(queues)
 
-    assert found.sessions == {1, 2}
-    assert not found.is_of_holders
-    assert found.breaker in {1, 2}
+    assert cycle.sessions == {1, 2}
+    assert not cycle.is_of_holders
+    assert cycle.breaker in {1, 2}
     assert [c.sessions for c in cycles(_without(queues, 9))] == [{1, 2}]
-    assert cycles(_without(queues, found.breaker)) == []
+    assert cycles(_without(queues, cycle.breaker)) == []
 
 
-def test_bystanders_in_the_queues_are_no_part_of_it() -> None:
-    """Those who wait beside the two that are caught are blocked, but not in the cycle."""
-    (found,) = cycles({"a": [1, 7, 8, 2, 9], "b": [2, 1, 6]})
+def test_other_waiters_are_not_part_of_the_cycle() -> None:
+    (cycle,) = cycles({"a": [1, 7, 8, 2, 9], "b": [2, 1, 6]})
 
-    assert found.sessions == {1, 2}
-    assert len(found.edges) == 2
+    assert cycle.sessions == {1, 2}
+    assert len(cycle.edges) == 2
 
 
-def test_a_session_that_waits_behind_its_own_key() -> None:
-    """Go's Mutex waits for every older key below its name: for the session's own, too."""
+def test_session_behind_its_own_key_is_a_cycle() -> None:
+    """Go's Mutex waits for every older key under its prefix, even one of the same session."""
     inner = a_key(b"/a/b/7", lease_id=7, create_revision=5)
     outer = a_key(lock=b"/a", lease_id=7, create_revision=6)
     lock = Lock(
         name=b"/a", recipe=Recipe.GO_MUTEX, kind=Kind.LOCK, holder=inner, waiters=(outer,),
         foreign_holder=True,
     )  # fmt: skip
-    (found,) = WaitGraph([lock]).cycles()
+    (cycle,) = WaitGraph([lock]).cycles()
 
-    assert edges(found) == [(7, "/a", 7)]
+    assert edges(cycle) == [(7, "/a", 7)]
 
 
-def test_keys_without_a_lease_are_nobody() -> None:
-    """Two keys without a lease belong to nobody known: they close no cycle."""
+def test_keys_without_a_lease_do_not_form_a_cycle() -> None:
     first = a_queue(b"a", [NO_LEASE, 1])
     second = a_queue(b"b", [1, NO_LEASE])
 
     assert WaitGraph([first, second]).cycles() == []
 
 
-def test_elections_are_waited_for_by_design() -> None:
-    """A candidate waits beside its work; that is no deadlock."""
+def test_election_does_not_form_a_cycle() -> None:
+    """A candidate campaigns in the background, so waiting does not block its work."""
     work, election = a_queue(b"a", [1, 2]), a_queue(b"b", [2, 1], Kind.ELECTION)
 
     assert WaitGraph([work, election]).cycles() == []
 
 
-def test_read_write_locks_are_left_out() -> None:
-    """Readers that hold side by side do not wait for one another."""
+def test_read_write_lock_does_not_form_a_cycle() -> None:
     shared = replace(a_queue(b"b", [2, 1]), recipe=Recipe.RW_MUTEX)
 
     assert WaitGraph([a_queue(b"a", [1, 2]), shared]).cycles() == []
 
 
-def test_several_cycles_at_once() -> None:
-    """Cycles that share no session are told apart, in the order of their locks."""
-    found = cycles({"c": [3, 4], "d": [4, 3], "a": [1, 2], "b": [2, 1]})
+def test_disjoint_cycles_are_reported_separately_in_lock_order() -> None:
+    disjoint = cycles({"c": [3, 4], "d": [4, 3], "a": [1, 2], "b": [2, 1]})
 
-    assert [sorted(cycle.sessions) for cycle in found] == [[1, 2], [3, 4]]
-
-
-def test_cycles_that_share_a_session_end_with_it() -> None:
-    """One session that waits for two locks ties two cycles together, and ends both."""
-    (found,) = cycles({"a": [1, 2], "b": [2, 1], "c": [3, 1], "d": [1, 3]})
-
-    assert found.sessions == {1, 2, 3}
-    assert found.breaker == 1
+    assert [sorted(cycle.sessions) for cycle in disjoint] == [[1, 2], [3, 4]]
 
 
-def test_no_single_session_ends_two_cycles_side_by_side() -> None:
-    """Where every session can be spared, none is named."""
+def test_session_shared_by_two_cycles_is_their_breaker() -> None:
+    (cycle,) = cycles({"a": [1, 2], "b": [2, 1], "c": [3, 1], "d": [1, 3]})
+
+    assert cycle.sessions == {1, 2, 3}
+    assert cycle.breaker == 1
+
+
+def test_no_breaker_if_no_single_session_ends_all_cycles() -> None:
     pairs = itertools.permutations([1, 2, 3], 2)
-    (found,) = cycles({f"{one}{other}": [one, other] for one, other in pairs})
+    (cycle,) = cycles({f"{one}{other}": [one, other] for one, other in pairs})
 
-    assert found.breaker is None
+    assert cycle.breaker is None
 
 
-def test_the_least_damage_is_chosen() -> None:
-    """Fewest keys first, then fewest waiters, then the lower lease."""
+def test_breaker_has_fewest_keys_then_fewest_waiters_then_lowest_lease() -> None:
     more_keys = {"a": [1, 2], "b": [2, 1], "c": [1, 9]}
     more_waiters = {"a": [1, 2, 8, 9], "b": [2, 1]}
 
@@ -156,8 +142,8 @@ def test_the_least_damage_is_chosen() -> None:
     assert cycles(more_waiters)[0].breaker == 2
     assert cycles({"a": [1, 2], "b": [2, 1]})[0].breaker == 1
     keys = {LeaseId(1): 50, LeaseId(2): 3}
-    (found,) = WaitGraph(the_locks({"a": [1, 2], "b": [2, 1]}), keys.__getitem__).cycles()
-    assert found.breaker == 2
+    (cycle,) = WaitGraph(mutexes({"a": [1, 2], "b": [2, 1]}), keys.__getitem__).cycles()
+    assert cycle.breaker == 2
 
 
 @st.composite
@@ -168,8 +154,7 @@ def some_queues(draw: st.DrawFn) -> Queues:
 
 @given(some_queues())
 @examples(400)
-def test_cycles_against_brute_force(queues: Queues) -> None:
-    """Exactly those who can come back to themselves are caught; the break is the best there is."""
+def test_cycles_and_breakers_match_brute_force(queues: Queues) -> None:
     waits = {
         (later, earlier)
         for leases in queues.values()
@@ -180,17 +165,16 @@ def test_cycles_against_brute_force(queues: Queues) -> None:
     }
     closed, components = mutually_reachable(to_holders), mutually_reachable(waits)
     loose = [component for component in components if not any(core <= component for core in closed)]
-    found = cycles(queues)
+    actual = cycles(queues)
 
-    assert sorted(map(sorted, (c.sessions for c in found))) == sorted(map(sorted, closed + loose))
-    for cycle in found:
+    assert sorted(map(sorted, (c.sessions for c in actual))) == sorted(map(sorted, closed + loose))
+    for cycle in actual:
         _check_edges(cycle, queues)
         _check_breaker(cycle, queues, next(t for t in components if cycle.sessions <= t))
 
 
 @given(some_queues())
-def test_the_order_of_the_locks_does_not_matter(queues: Queues) -> None:
-    """The same waits end in the same answer."""
+def test_cycles_do_not_depend_on_lock_order(queues: Queues) -> None:
     backwards = dict(reversed(queues.items()))
 
     assert cycles(backwards) == cycles(queues)
@@ -198,9 +182,8 @@ def test_the_order_of_the_locks_does_not_matter(queues: Queues) -> None:
 
 @given(some_queues())
 @examples(200)
-def test_the_tree_has_each_lock_once_behind_one_that_its_holder_waits_for(queues: Queues) -> None:
-    """Roots block what a brute force counts, and come in that order."""
-    rows = WaitGraph(the_locks(queues)).tree()
+def test_tree_lists_each_lock_once_under_a_lock_its_holder_waits_for(queues: Queues) -> None:
+    rows = WaitGraph(mutexes(queues)).tree()
     names = [row.lock.name for row in rows]
     behind = {
         name: {n for n, other in queues.items() if n != name and leases[0] in other[1:]}
@@ -211,7 +194,7 @@ def test_the_tree_has_each_lock_once_behind_one_that_its_holder_waits_for(queues
     assert set(names) == {
         name.encode()
         for name, others in behind.items()
-        if others or any(name in each for each in behind.values())
+        if others or any(name in blockers for blockers in behind.values())
     }
     for row in rows:
         name = row.lock.name.decode()
@@ -220,15 +203,14 @@ def test_the_tree_has_each_lock_once_behind_one_that_its_holder_waits_for(queues
             assert row.behind.name.decode() in behind[name]
             assert names.index(row.behind.name) < names.index(row.lock.name)
         else:
-            below = _all_behind(name, behind)
-            assert row.blocks == sum(len(queues[n]) - 1 for n in below)
+            subtree = _all_behind(name, behind)
+            assert row.blocks == sum(len(queues[n]) - 1 for n in subtree)
             assert not behind[name] or name in _all_behind_strictly(name, behind)
 
 
-def test_the_roots_that_block_most_come_first() -> None:
-    """A tree of three levels, and one of two; a lock with nothing behind it is left out."""
+def test_tree_roots_are_sorted_by_blocked_waiters() -> None:
     rows = WaitGraph(
-        the_locks({
+        mutexes({
             "a": [1, 2], "b": [2, 9], "x": [5, 6, 3], "y": [6, 7], "z": [7, 8], "alone": [4, 10],
         })
     ).tree()  # fmt: skip
@@ -242,9 +224,8 @@ def test_the_roots_that_block_most_come_first() -> None:
     ]
 
 
-def test_locks_behind_a_cycle_hang_on_it() -> None:
-    """The cycle is the root of whatever is stuck behind it."""
-    rows = WaitGraph(the_locks({"p": [1, 2], "q": [2, 1, 3], "c": [3, 4]})).tree()
+def test_locks_blocked_by_a_cycle_are_nested_under_it() -> None:
+    rows = WaitGraph(mutexes({"p": [1, 2], "q": [2, 1, 3], "c": [3, 4]})).tree()
 
     assert [(row.level, row.lock.name, row.blocks) for row in rows] == [
         (0, b"p", 4),
@@ -254,24 +235,22 @@ def test_locks_behind_a_cycle_hang_on_it() -> None:
 
 
 @pytest.mark.slow
-def test_a_hundred_thousand_waiters_cost_little() -> None:
-    """One queue of 100,000 behind a cycle: seconds at most, and no recursion."""
+def test_cycle_with_100_000_waiters_is_found_in_seconds() -> None:
     leases = list(range(10, 100_010))
-    locks = the_locks({"a": [1, *leases, 2], "b": [2, 1]})
+    locks = mutexes({"a": [1, *leases, 2], "b": [2, 1]})
     started = time.process_time()
     graph = WaitGraph(locks)
-    (found,) = graph.cycles()
+    (cycle,) = graph.cycles()
     tree = graph.tree()
 
-    assert found.sessions == {1, 2}
-    assert found.breaker == 2
+    assert cycle.sessions == {1, 2}
+    assert cycle.breaker == 2
     assert [row.blocks for row in tree] == [100_002, None]
-    assert time.process_time() - started < 20  # it takes one or two on an idle machine
+    assert time.process_time() - started < 20  # 1-2s on an idle machine
 
 
-def test_a_long_queue_costs_little_memory() -> None:
-    """A few hundred bytes for each contender."""
-    locks = the_locks({"a": [1, *range(10, 10_010), 2], "b": [2, 1]})
+def test_long_queue_needs_under_2_kb_per_waiter() -> None:
+    locks = mutexes({"a": [1, *range(10, 10_010), 2], "b": [2, 1]})
     tracemalloc.start()
     WaitGraph(locks).cycles()
     _, peak = tracemalloc.get_traced_memory()
@@ -281,7 +260,9 @@ def test_a_long_queue_costs_little_memory() -> None:
 
 
 def _without(queues: Queues, lease: int | None) -> Queues:
-    return {name: [each for each in leases if each != lease] for name, leases in queues.items()}
+    return {
+        name: [queued for queued in leases if queued != lease] for name, leases in queues.items()
+    }
 
 
 def _check_edges(cycle: Cycle, queues: Queues) -> None:
@@ -293,13 +274,14 @@ def _check_edges(cycle: Cycle, queues: Queues) -> None:
 
 
 def _check_breaker(cycle: Cycle, queues: Queues, component: set[int]) -> None:
-    """Try every session: nobody of the component is caught without it."""
+    """Check the breaker by brute force: remove each session and see whether a cycle remains."""
     works = [
         lease for lease in sorted(component) if not _caught(_without(queues, lease), component)
     ]
-    keys = {lease: sum(lease in each for each in queues.values()) for lease in works}
+    keys = {lease: sum(lease in queue for queue in queues.values()) for lease in works}
     behind = {
-        lease: sum(len(each) - 1 for each in queues.values() if each[0] == lease) for lease in works
+        lease: sum(len(queue) - 1 for queue in queues.values() if queue[0] == lease)
+        for lease in works
     }
     best = min(works, key=lambda lease: (keys[lease], behind[lease], lease), default=None)
     assert cycle.breaker == best

@@ -1,4 +1,4 @@
-"""No verdict is more confident than the kind of its key."""
+"""A verdict's confidence is capped by how certain the key's kind is."""
 
 from __future__ import annotations
 
@@ -10,14 +10,15 @@ from lockdoctor.model.verdict import Confidence
 
 @pytest.mark.parametrize("basis", Basis)
 @pytest.mark.parametrize("confidence", Confidence)
-def test_no_verdict_is_more_confident_than_its_kind(basis: Basis, confidence: Confidence) -> None:
-    """Stated and proven kinds limit nothing; what is said of unknown keys is not on the kind."""
-    found = confidence.capped(KnownKind(Kind.LOCK, basis))
+def test_confidence_is_capped_only_when_the_kind_is_likely(
+    basis: Basis, confidence: Confidence
+) -> None:
+    capped = confidence.capped(KnownKind(Kind.LOCK, basis))
     order = list(Confidence)
 
-    assert order.index(found) >= order.index(confidence)
+    assert order.index(capped) >= order.index(confidence)
     if basis is Basis.LIKELY:
-        assert found is not Confidence.PROVEN
+        assert capped is not Confidence.PROVEN
         assert not KnownKind(Kind.LOCK, basis).may_be_planned
     else:
-        assert found is confidence
+        assert capped is confidence

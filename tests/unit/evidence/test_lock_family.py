@@ -1,4 +1,4 @@
-"""Locks whose names differ by an ID only."""
+"""Lock families: locks whose names differ only by an ID."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from lockdoctor.locks.locks import LockId, Recipe
 from lockdoctor.model import prior_runs as past
 
 WORDS = st.text("ghijklmnopqrstuvwxyzGHIJKLMNOPQRSTUVWXYZ_-./:", min_size=1).map(str.encode)
-"""Text without a digit, in which no letter is one of a hexadecimal number."""
+"""Text without hexadecimal digits."""
 
 HEX = st.text(string.hexdigits, min_size=8, max_size=64).map(str.encode)
 IDS = st.one_of(
     st.integers(0, 2**64).map(b"%d".__mod__),
-    st.uuids().map(lambda each: str(each).encode()),
+    st.uuids().map(lambda value: str(value).encode()),
 )
 
 
@@ -42,16 +42,14 @@ def family_of(name: bytes) -> bytes:
         (b"", b""),
     ],
 )
-def test_each_id_is_left_out(name: bytes, family: bytes) -> None:
-    """Numbers, hexadecimal numbers and UUIDs, as a whole segment or a part of one."""
+def test_numbers_hex_ids_and_uuids_become_a_placeholder(name: bytes, family: bytes) -> None:
     assert family_of(name) == family
 
 
 @given(st.lists(WORDS, min_size=1, max_size=4), st.data())
-def test_names_that_differ_by_ids_only_are_one_family(
+def test_names_that_differ_only_by_ids_are_one_family(
     words: list[bytes], data: st.DataObject
 ) -> None:
-    """Whatever the IDs are, and wherever they stand; other words make another family."""
 
     def a_name() -> bytes:
         return b"".join(word + data.draw(IDS) for word in words)
@@ -60,21 +58,21 @@ def test_names_that_differ_by_ids_only_are_one_family(
 
 
 @given(HEX, HEX, WORDS)
-def test_hexadecimal_ids_stand_alone(one: bytes, other: bytes, word: bytes) -> None:
-    """Beside letters, digits might be a part of a word."""
+def test_hex_id_that_fills_a_segment_becomes_a_placeholder(
+    one: bytes, other: bytes, word: bytes
+) -> None:
     assert family_of(word + b"/" + one) == family_of(word + b"/" + other) == word + b"/#"
 
 
 @given(st.text("17abcdefx-#/").map(str.encode))
 @example(b"x1deadbeef")
 @example(b"deadbeef1x")
-def test_a_family_is_its_own(name: bytes) -> None:
-    """Its name has no ID left, so a record can be found by it."""
+def test_family_of_is_idempotent(name: bytes) -> None:
+    """A record can therefore be looked up by its family name."""
     assert family_of(family_of(name)) == family_of(name)
 
 
-def test_random_uuids_never_fall_apart() -> None:
-    """Their parts can be letters alone."""
+def test_uuid_of_only_digits_or_only_letters_is_one_id() -> None:
     assert {
-        family_of(b"/x/%s" % str(uuid.UUID(int=each)).encode()) for each in (0, 2**128 - 1)
+        family_of(b"/x/%s" % str(uuid.UUID(int=number)).encode()) for number in (0, 2**128 - 1)
     } == {b"/x/#"}

@@ -1,4 +1,4 @@
-"""Every kind of evidence has its sentence; tests/golden/approved has their words."""
+"""Every kind of evidence has an example. Their text is approved in tests/golden/approved."""
 
 from __future__ import annotations
 
@@ -9,14 +9,12 @@ from tests.support.factories.evidence import EVIDENCE
 from tests.support.factories.kinds import EVIDENCE_KINDS
 
 
-def test_no_kind_of_evidence_lacks_an_example() -> None:
-    """Each kind has an example whose sentence is approved."""
+def test_every_evidence_kind_has_an_example() -> None:
     assert {type(evidence) for evidence in EVIDENCE} == EVIDENCE_KINDS
 
 
 @pytest.mark.parametrize("evidence", EVIDENCE)
-def test_clauses_fit_into_a_headline(evidence: Evidence) -> None:
-    """Where evidence has a short form, it is short and on one line."""
+def test_evidence_clause_is_one_short_line(evidence: Evidence) -> None:
     short = evidence.clause()
 
     assert short is None or (short.isprintable() and len(short) < 50)

@@ -1,4 +1,4 @@
-"""The choice of old revisions to read, and what counts as a waiter in them."""
+"""Choosing which old revisions to read, and finding the waiters in them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How a hold ended, by the readings of its lease."""
+"""Inferring how a hold ended from the samples of its lease."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ def not_found(at: float) -> LeaseNotFound:
     [
         (20.0, 19.9, EndOfHold.REVOKED),
         (20.0, 20.5, EndOfHold.REVOKED),  # the watch was a little late
-        (20.0, 23.0, EndOfHold.UNKNOWN),  # damaged data: the lease took its key not with it
+        (20.0, 23.0, EndOfHold.UNKNOWN),  # corrupt data: the key outlived its lease
     ],
 )
-def test_a_key_that_outlived_its_lease_was_not_deleted_by_a_revocation(
+def test_hold_counts_as_revoked_only_if_key_and_lease_ended_together(
     gone_at: float, deleted_at: float, how: EndOfHold
 ) -> None:
-    """Etcd deletes a lease and its keys at once, so an earlier end of the lease is another one."""
+    """A revoke deletes a lease and its keys atomically."""
     alive = kept_alive(60, phase_s=1.0, until=100.0).read(10.0, asked_s=0.01, answered_s=0.01)
     samples = [alive, not_found(gone_at), not_found(gone_at + 8.0)]
 

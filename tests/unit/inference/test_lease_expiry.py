@@ -1,4 +1,4 @@
-"""Leases that etcd fails to end, loses, or lists in vain: told only when seen twice."""
+"""Overdue, lost and ghost leases, each reported only when two samples confirm it."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ LEASE = LeaseId(7)
 
 
 def late(at: float, remaining: int, lease: int = LEASE) -> Sample:
-    """A look at a lease of 8 s, so many seconds after noon."""
+    """Return a sample of an 8s lease, taken `at` seconds after noon."""
     return an_observation(
         at=NOON + at, remaining_ttl_s=remaining, granted_ttl_s=8, lease_id=lease, took_s=0.5
     )
 
 
 def gone(at: float, lease: int = LEASE) -> Sample:
-    """A look that found no such lease."""
+    """Return a sample that did not find the lease."""
     return LeaseNotFound(
         lease_id=LeaseId(lease), asked_at=NOON + at, answered_at=NOON + at + 0.5, raft_term=2
     )
@@ -47,8 +47,9 @@ def gone(at: float, lease: int = LEASE) -> Sample:
         ([], None),
     ],
 )
-def test_an_end_is_overdue_when_seen_twice(samples: list[Sample], for_s: float | None) -> None:
-    """Two negative readings at least five seconds apart with nothing else in between."""
+def test_two_negative_ttls_five_seconds_apart_are_overdue(
+    samples: list[Sample], for_s: float | None
+) -> None:
     assert expired_for_s(samples) == for_s
 
 
@@ -56,8 +57,9 @@ def test_an_end_is_overdue_when_seen_twice(samples: list[Sample], for_s: float |
     moments=st.lists(st.floats(-8.0, 20.0), min_size=1, max_size=8).map(sorted),
     late_by_s=st.floats(0.0, 4.9),
 )
-def test_a_crowd_that_ends_late_is_never_overdue(moments: list[float], late_by_s: float) -> None:
-    """However one looks: what etcd ends within five seconds of its time is not told."""
+def test_lease_revoked_within_five_seconds_of_expiry_is_never_overdue(
+    moments: list[float], late_by_s: float
+) -> None:
     samples: list[Sample] = [
         late(at, math.trunc(-at - 0.5)) if at + 0.5 < late_by_s else gone(at) for at in moments
     ]
@@ -66,8 +68,8 @@ def test_a_crowd_that_ends_late_is_never_overdue(moments: list[float], late_by_s
         assert expired_for_s(samples[:end]) is None
 
 
-def test_a_late_end_is_looked_at_again_until_it_is_proven() -> None:
-    """Soon at first, for most late ends come in a moment; then once more, then never again."""
+def test_expired_lease_is_resampled_until_proven_overdue() -> None:
+    """The first retry comes soon, because etcd revokes most expired leases within moments."""
     first, second = late(0.0, -1), late(1.5, -2)
     proof = late(7.25, -8)
 
@@ -90,40 +92,36 @@ def test_a_late_end_is_looked_at_again_until_it_is_proven() -> None:
         ([], None),
     ],
 )
-def test_a_lease_is_lost_when_it_was_missed_twice(
+def test_lease_not_found_twice_five_seconds_apart_is_gone(
     samples: list[Sample], since: float | None
 ) -> None:
-    """Two look-ups at least five seconds apart that found none, with nothing else in between."""
     assert gone_since(samples) == since
 
 
-def traces(*found: list[Sample]) -> dict[LeaseId, RenewalTrace]:
+def traces(*sample_lists: list[Sample]) -> dict[LeaseId, RenewalTrace]:
     return {
         samples[0].lease_id: a_trace(samples=samples, lease_id=samples[0].lease_id)
-        for samples in found
+        for samples in sample_lists
     }
 
 
 @pytest.mark.parametrize(("listed_at", "is_ghost"), [(5.4, False), (5.5, True), (5.6, True)])
-def test_a_lease_that_only_the_list_has_is_a_ghost(
+def test_lease_listed_five_seconds_after_it_was_not_found_is_a_ghost(
     listed_at: float,
     is_ghost: bool,  # noqa: FBT001
 ) -> None:
-    """The list must have it long after a look-up found none, and a look-up must find none again."""
-    found = analyze_expiry(traces([gone(0.0), gone(9.0)]), (), {LEASE: NOON + listed_at})
+    verdicts = analyze_expiry(traces([gone(0.0), gone(9.0)]), (), {LEASE: NOON + listed_at})
 
-    assert [verdict.kind for verdict in found] == [VerdictKind.GHOST_LEASE] * is_ghost
+    assert [verdict.kind for verdict in verdicts] == [VerdictKind.GHOST_LEASE] * is_ghost
 
 
-def test_a_list_that_lags_makes_no_ghosts() -> None:
-    """A lease that only one look-up found gone may be gone since a moment: nothing is said."""
+def test_lease_not_found_once_or_not_listed_is_not_a_ghost() -> None:
     assert list(analyze_expiry(traces([gone(0.0)]), (), {LEASE: NOON + 60.0})) == []
     assert list(analyze_expiry(traces([gone(0.0), gone(9.0)]), (), {})) == []
 
 
-def test_all_ghosts_and_all_late_ends_are_told_together() -> None:
-    """One finding for each kind, whatever the number of leases."""
-    found = analyze_expiry(
+def test_overdue_and_ghost_leases_are_one_finding_each() -> None:
+    verdicts = analyze_expiry(
         traces(
             [gone(0.0, 1), gone(9.0, 1)],
             [gone(0.0, 2), gone(9.0, 2)],
@@ -134,7 +132,7 @@ def test_all_ghosts_and_all_late_ends_are_told_together() -> None:
         {LeaseId(1): NOON + 8.0, LeaseId(2): NOON + 7.0},
     )
 
-    overdue, ghosts = found
+    overdue, ghosts = verdicts
     assert (overdue.kind, overdue.leases) == (VerdictKind.OVERDUE, (3,))
     assert overdue.evidence == (Expired(leases=1, for_s=10.0),)
     assert ghosts.leases == (1, 2)

@@ -1,4 +1,4 @@
-"""What the ID of a lease tells of its grant, and which IDs tell nothing."""
+"""Decoding the granting member and the grant time from a lease ID."""
 
 from __future__ import annotations
 
@@ -20,17 +20,16 @@ from lockdoctor.locks.leases import LeaseId
 from tests.support.factories.reports import NOON, a_trace
 
 MEMBER = 0x8E9E05C52164E94D
-"""Its sixteenth bit is set, which a lease's ID never shows."""
+"""A member ID with bit 15 set. Lease IDs are positive, so they drop that bit."""
 BITS = 0x694D
 
 
 def an_id(started_at: float = NOON, grants: int = 0, bits: int = BITS) -> LeaseId:
-    """The ID that a member gives as so many-th, of a process started at a moment."""
+    """Return the lease ID that a member started at `started_at` issues after `grants` grants."""
     return LeaseId((bits << 48) + (int(started_at * 1000) % CYCLE_MS << 8) + grants)
 
 
-def test_the_granting_member_is_told_by_its_lowest_bits() -> None:
-    """Fifteen of them, and the start of its process."""
+def test_granting_member_is_identified_by_its_low_15_bits() -> None:
     assert origin(an_id(), {MEMBER, 7}, NOON + 60) == LeaseOrigin(BITS, MEMBER, NOON)
 
 
@@ -39,32 +38,32 @@ def test_the_granting_member_is_told_by_its_lowest_bits() -> None:
     grants=st.integers(0, 1 << 24),
     later_s=st.floats(0.0, 3e8),
 )
-def test_the_time_in_an_id_is_a_lower_bound(started_at: float, grants: int, later_s: float) -> None:
-    """A member that gives fewer than 256 IDs a millisecond never writes a time ahead of it."""
+def test_time_in_a_lease_id_is_a_lower_bound(
+    started_at: float, grants: int, later_s: float
+) -> None:
+    """This holds while the member issues fewer than 256 IDs per millisecond."""
     granted_at = started_at + grants / 256_000 + later_s
-    found = origin(an_id(started_at, grants), {MEMBER}, granted_at)
+    decoded = origin(an_id(started_at, grants), {MEMBER}, granted_at)
 
-    assert found is not None
-    assert started_at - 0.001 <= found.not_before_at <= granted_at
+    assert decoded is not None
+    assert started_at - 0.001 <= decoded.not_before_at <= granted_at
 
 
 @pytest.mark.parametrize(
     "lease_id",
     [1234, -7, 1, 0x1122334455667788, an_id(bits=BITS + 1), an_id(FIRST_ETCD_AT - 1)],
 )
-def test_an_id_that_no_member_gives_tells_nothing(lease_id: int) -> None:
-    """A client's own choice, or the ID of a member that has left: said to be unknown."""
+def test_id_from_no_current_member_has_no_origin(lease_id: int) -> None:
+    """The client chose the ID, or the member has left the cluster."""
     assert origin(LeaseId(lease_id), {MEMBER}, NOON + 60) is None
 
 
-def test_a_time_in_the_future_is_none() -> None:
-    """Clocks may differ by a day; beyond that the ID was not made of a clock."""
+def test_id_more_than_a_day_in_the_future_has_no_origin() -> None:
     assert origin(an_id(NOON), {MEMBER}, NOON - 86_399) is not None
     assert origin(an_id(NOON), {MEMBER}, NOON - 86_401) is None
 
 
-def test_without_a_list_of_members_the_bits_are_told() -> None:
-    """So they are where two members share them: which of the two is not known."""
+def test_unknown_or_ambiguous_member_gives_only_the_member_bits() -> None:
     unknown = LeaseOrigin(BITS, None, NOON)
 
     assert origin(an_id(), (), NOON) == unknown
@@ -72,16 +71,15 @@ def test_without_a_list_of_members_the_bits_are_told() -> None:
 
 
 def a_session(lease_id: int, granted_ttl_s: int = 60, every_s: float = 20.0) -> RenewalTrace:
-    """A lease that was granted three seconds before the first look, and renewed twice."""
-    looks = [(0.0, granted_ttl_s - 4)]
+    """Return the trace of a lease granted 3s before the first sample and renewed twice."""
+    ttls = [(0.0, granted_ttl_s - 4)]
     for renewals in (1, 2):
         at = every_s * renewals + 2.0
-        looks.append((at, int(granted_ttl_s - (at - (every_s * renewals - 3.0)))))
-    return a_trace(*looks, lease_id=lease_id, granted_ttl_s=granted_ttl_s)
+        ttls.append((at, int(granted_ttl_s - (at - (every_s * renewals - 3.0)))))
+    return a_trace(*ttls, lease_id=lease_id, granted_ttl_s=granted_ttl_s)
 
 
-def test_sessions_are_grouped_by_member_ttl_and_rhythm() -> None:
-    """The largest group first; a client's own IDs stand for themselves."""
+def test_sessions_are_grouped_by_member_ttl_and_renewal_period() -> None:
     groups = group_by_origin(
         [
             a_session(an_id(grants=1)),
@@ -106,21 +104,21 @@ def test_sessions_are_grouped_by_member_ttl_and_rhythm() -> None:
     assert (groups[3].member_bits, groups[3].granted_after_at) == (None, None)
 
 
-@given(every_s=st.floats(2.0, 55.0), looked_s=st.floats(0.0, 50.0), then_s=st.floats(0.5, 100.0))
-def test_a_period_is_never_told_too_short(every_s: float, looked_s: float, then_s: float) -> None:
-    """Whenever one looks at a lease that is renewed in even steps."""
+@given(every_s=st.floats(2.0, 55.0), first_s=st.floats(0.0, 50.0), then_s=st.floats(0.5, 100.0))
+def test_renewal_period_is_never_underestimated(
+    every_s: float, first_s: float, then_s: float
+) -> None:
 
     def left(at: float) -> int:
         return int(60 - at % every_s - 1e-6)
 
-    found = a_trace((looked_s, left(looked_s)), (looked_s + then_s, left(looked_s + then_s)))
+    lease_trace = a_trace((first_s, left(first_s)), (first_s + then_s, left(first_s + then_s)))
 
-    period_s = period_at_most_s(found)
+    period_s = period_at_most_s(lease_trace)
     assert period_s is None or period_s >= every_s - 0.01
 
 
-def test_no_sessions_make_no_groups() -> None:
-    """Nothing is told of nothing."""
+def test_no_sessions_give_no_groups() -> None:
     nothing: tuple[SessionsAlike, ...] = ()
 
     assert group_by_origin([], {MEMBER}, NOON) == nothing

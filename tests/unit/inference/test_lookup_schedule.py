@@ -1,4 +1,4 @@
-"""When to look at a lease next: early enough to prove, never a look in vain."""
+"""Scheduling lease lookups to prove renewals with as few samples as possible."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from tests.support.effort import examples
 from tests.support.simulated_lease import LEASE, SimulatedLease, kept_alive
 
 
-def follow(life: SimulatedLease, needed: int, *, until: float, latency_s: float) -> list[Sample]:
-    """Look as the schedule says until the lease is decided or the time is up."""
+def track(life: SimulatedLease, needed: int, *, until: float, latency_s: float) -> list[Sample]:
+    """Sample a lease on schedule until it is decided or the time is up."""
     samples = [life.read(0.0, asked_s=latency_s, answered_s=latency_s)]
     while (at := next_sample_at(samples, needed)) is not None and at <= until:
         assert at > samples[-1].answered_at
@@ -33,16 +33,15 @@ def follow(life: SimulatedLease, needed: int, *, until: float, latency_s: float)
     needed=st.integers(1, 2),
     latency_s=st.floats(0.0, 0.1),
 )
-@example(granted=5, phase=0.5, needed=2, latency_s=0.0)  # the last look at the window's very end
-def test_a_kept_lease_is_proven_within_the_needed_window(
+@example(granted=5, phase=0.5, needed=2, latency_s=0.0)  # last sample at the end of the window
+def test_go_keepalive_is_proven_within_the_needed_window(
     granted: int, phase: float, needed: int, latency_s: float
 ) -> None:
-    """A lease that a client of Go's kind renews is proven so, in as many looks plus one."""
     life = kept_alive(granted, phase_s=phase * granted / 3, until=granted * 4.0 + 30)
     first = life.read(0.0, asked_s=latency_s, answered_s=latency_s)
     assert isinstance(first, LeaseSample)
     window = needed_window_s(first, needed)
-    samples = follow(life, needed, until=window, latency_s=latency_s)
+    samples = track(life, needed, until=window, latency_s=latency_s)
 
     assert trace(LEASE, samples, ASSUME_STEADY_LEADER).renewals >= needed
     assert len(samples) <= needed + 1
@@ -50,39 +49,35 @@ def test_a_kept_lease_is_proven_within_the_needed_window(
 
 @examples(300)
 @given(granted=st.integers(2, 600), age=st.floats(0.0, 0.95), latency_s=st.floats(0.0, 0.1))
-def test_a_lease_left_alone_is_seen_to_end_in_few_looks(
+def test_unrenewed_lease_is_seen_to_expire_within_five_samples(
     granted: int, age: float, latency_s: float
 ) -> None:
-    """A lease that nobody renews is never called renewed, and its end is seen."""
     life = SimulatedLease(granted, -age * granted)
-    samples = follow(life, 2, until=granted * 2.0 + 10, latency_s=latency_s)
+    samples = track(life, 2, until=granted * 2.0 + 10, latency_s=latency_s)
 
     assert trace(LEASE, samples, ASSUME_STEADY_LEADER).renewals == 0
     assert isinstance(samples[-1], LeaseNotFound)
     assert len(samples) <= 5
 
 
-def test_sixty_seconds_take_about_forty() -> None:
-    """For Go's default TTL the worst case of two renewals stays below 44 s."""
+def test_two_renewals_of_a_60s_lease_are_proven_within_44s() -> None:
     life = kept_alive(60, phase_s=0.0, until=120.0)
-    samples = follow(life, 2, until=60.0, latency_s=0.01)
+    samples = track(life, 2, until=60.0, latency_s=0.01)
 
     assert len(samples) == 3
     assert 40.0 < samples[-1].answered_at < 44.0
 
 
-def test_a_late_renewer_is_caught_in_the_act() -> None:
-    """A client that renews one second before the end is looked at just before, and just after."""
+def test_renewal_just_before_expiry_is_detected_as_late() -> None:
     life = SimulatedLease(30, 0.0, renewals=[29.0, 58.0])
-    samples = follow(life, 1, until=60.0, latency_s=0.01)
-    found = trace(LEASE, samples, ASSUME_STEADY_LEADER)
+    samples = track(life, 1, until=60.0, latency_s=0.01)
+    lease_trace = trace(LEASE, samples, ASSUME_STEADY_LEADER)
 
-    assert found.renewals == 1
-    assert (found.late_by() or 30) < 30 / 6
+    assert lease_trace.renewals == 1
+    assert (lease_trace.late_by() or 30) < 30 / 6
 
 
-def test_a_missed_renewal_is_overdue() -> None:
-    """A lease below two thirds of its TTL is overdue; just above, it may be renewed any moment."""
+def test_lease_below_two_thirds_of_its_ttl_is_overdue() -> None:
     life = SimulatedLease(60, 0.0)
     in_time = [life.read(20.0, asked_s=0.0, answered_s=0.0)]
     late = [life.read(24.0, asked_s=0.0, answered_s=0.0)]
@@ -91,8 +86,7 @@ def test_a_missed_renewal_is_overdue() -> None:
     assert is_overdue(trace(LEASE, late, ASSUME_STEADY_LEADER))
 
 
-def test_a_habit_is_not_overdue() -> None:
-    """A client that renews one second before the end is not called stopped in between."""
+def test_client_known_to_renew_late_is_not_overdue() -> None:
     life = SimulatedLease(30, 0.0, renewals=[29.0, 58.0, 87.0])
     samples = [life.read(at, asked_s=0.0, answered_s=0.0) for at in (5.0, 28.0, 30.0, 56.0)]
 

@@ -1,4 +1,4 @@
-"""What came and went in a queue, counted from events."""
+"""Counting a queue's arrivals, releases and handovers from watch events."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ QUEUE = QueueId(b"/l/q", Recipe.GO_MUTEX)
 
 
 def contender(lease: int) -> LockKey:
-    """A contender that came in the order of its lease's number."""
+    """Return a key whose create revision, and so its queue position, is its lease ID."""
     return a_key(lock=b"/l/q", lease_id=lease, create_revision=lease)
 
 
-def came(lease: int) -> KeyPut:
+def joined(lease: int) -> KeyPut:
     return KeyPut(seen_at=1.0, key=contender(lease))
 
 
@@ -33,82 +33,74 @@ def left(lease: int) -> KeyDeleted:
     return KeyDeleted(seen_at=2.0, key=contender(lease).key, revision=99)
 
 
-def counted(keys: list[LockKey], *events: WatchEvent) -> QueueActivity:
-    found = replay(locks(keys, b"/l/", Policy()), events, 0.0)
-    return found.moved.get(QUEUE, found.still)
+def activity_of(keys: list[LockKey], *events: WatchEvent) -> QueueActivity:
+    replayed = replay(locks(keys, b"/l/", Policy()), events, 0.0)
+    return replayed.moved.get(QUEUE, replayed.still)
 
 
-def test_a_queue_that_stands_still_has_no_activity() -> None:
-    """Without events nothing is counted, and the time watched is that of the last progress."""
-    found = counted([contender(1), contender(2)], WatchProgress(seen_at=42.0, revision=5))
+def test_queue_without_key_events_has_no_activity() -> None:
+    activity = activity_of([contender(1), contender(2)], WatchProgress(seen_at=42.0, revision=5))
 
-    assert (found.releases, found.gave_up, found.watched_s) == (0, 0, 42.0)
-
-
-def test_the_holder_leaving_is_a_hand_over() -> None:
-    """When the holder's key goes, the next in line holds."""
-    found = counted([contender(1), contender(2)], left(1))
-
-    assert (found.releases, found.hand_overs, found.gave_up) == (1, 1, 0)
+    assert (activity.releases, activity.gave_up, activity.watched_s) == (0, 0, 42.0)
 
 
-def test_a_waiter_leaving_gave_up() -> None:
-    """A key that goes before its turn is an attempt that gave up; its lease is remembered."""
-    found = counted([contender(1), contender(2)], left(2))
+def test_holder_leaving_is_a_handover() -> None:
+    activity = activity_of([contender(1), contender(2)], left(1))
 
-    assert (found.releases, found.gave_up) == (0, 1)
-    assert found.gave_up_at == {2: 2.0}
+    assert (activity.releases, activity.hand_overs, activity.gave_up) == (1, 1, 0)
 
 
-def test_attempts_that_come_and_go_while_one_holds() -> None:
-    """The mission's symptom: attempts come, wait and leave, and nobody is ever served."""
-    found = counted([contender(1)], came(2), came(3), left(2), came(4), left(3))
+def test_waiter_leaving_counts_as_giving_up() -> None:
+    activity = activity_of([contender(1), contender(2)], left(2))
 
-    assert (found.arrivals, found.gave_up, found.hand_overs) == (3, 2, 0)
-
-
-def test_a_lock_taken_again_after_a_release_is_a_hand_over() -> None:
-    """A worker that unlocks and locks again makes one release and one hand-over."""
-    found = counted([contender(1)], left(1), came(2))
-
-    assert (found.releases, found.hand_overs) == (1, 1)
+    assert (activity.releases, activity.gave_up) == (0, 1)
+    assert activity.gave_up_at == {2: 2.0}
 
 
-def test_a_key_written_again_keeps_its_place() -> None:
-    """An owner that writes its key anew has neither come nor gone."""
+def test_waiters_that_come_and_go_behind_one_holder_are_not_handovers() -> None:
+    activity = activity_of([contender(1)], joined(2), joined(3), left(2), joined(4), left(3))
+
+    assert (activity.arrivals, activity.gave_up, activity.hand_overs) == (3, 2, 0)
+
+
+def test_lock_acquired_after_a_release_is_a_handover() -> None:
+    activity = activity_of([contender(1)], left(1), joined(2))
+
+    assert (activity.releases, activity.hand_overs) == (1, 1)
+
+
+def test_rewritten_key_is_not_activity() -> None:
     again = a_key(lock=b"/l/q", lease_id=1, create_revision=1, version=2)
-    found = counted([contender(1)], KeyPut(seen_at=1.0, key=again))
+    activity = activity_of([contender(1)], KeyPut(seen_at=1.0, key=again))
 
-    assert found == QueueActivity(watched_s=1.0)
-
-
-def test_nothing_is_counted_after_a_gap() -> None:
-    """After a gap nobody knows who holds, so the counts end there and say so."""
-    found = counted([contender(1)], WatchGap(seen_at=1.0, why="compacted"), left(1))
-
-    assert found.releases == 0
-    assert found.has_gap
+    assert activity == QueueActivity(watched_s=1.0)
 
 
-def test_a_lock_that_comes_up_meanwhile_is_counted() -> None:
-    """A queue that did not stand at the beginning has its activity, too."""
-    found = replay([], [came(1), left(1)], 0.0).moved[QUEUE]
+def test_events_after_a_watch_gap_are_not_counted() -> None:
+    activity = activity_of([contender(1)], WatchGap(seen_at=1.0, why="compacted"), left(1))
 
-    assert (found.arrivals, found.releases) == (1, 1)
+    assert activity.releases == 0
+    assert activity.has_gap
 
 
-def test_a_foreign_holder_that_leaves_frees_the_queue() -> None:
-    """While an older key below the name stands, those who leave the queue gave up."""
+def test_lock_created_during_the_scan_is_counted() -> None:
+    activity = replay([], [joined(1), left(1)], 0.0).moved[QUEUE]
+
+    assert (activity.arrivals, activity.releases) == (1, 1)
+
+
+def test_foreign_holder_blocks_the_queue_until_it_leaves() -> None:
     foreign = a_key(b"/l/q/x/y", create_revision=1, value=b"z")
-    found = counted([foreign, contender(5), contender(6)], left(6))
-    freed = counted([foreign, contender(5)], KeyDeleted(seen_at=1.0, key=foreign.key, revision=9))
+    blocked = activity_of([foreign, contender(5), contender(6)], left(6))
+    freed = activity_of(
+        [foreign, contender(5)], KeyDeleted(seen_at=1.0, key=foreign.key, revision=9)
+    )
 
-    assert (found.gave_up, found.releases) == (1, 0)
+    assert (blocked.gave_up, blocked.releases) == (1, 0)
     assert freed.hand_overs == 1
 
 
-def test_readers_leave_a_read_write_lock_without_giving_up() -> None:
-    """Each reader in front of the writer holds; only the last of them to go hands the lock over."""
+def test_readers_release_and_the_last_one_hands_over() -> None:
 
     def rw(kind: bytes, number: int) -> LockKey:
         key = b"/rw/%s/%d" % (kind, 1_763_942_400_000_000_000 + number)
@@ -121,63 +113,65 @@ def test_readers_leave_a_read_write_lock_without_giving_up() -> None:
     (lock,) = locks(keys, b"/", Policy())
 
     def counted_rw(*left: LockKey) -> tuple[int, int, int]:
-        found = replay([lock], list(map(gone, left)), 0.0).of(lock)
-        return found.releases, found.hand_overs, found.gave_up
+        activity = replay([lock], list(map(gone, left)), 0.0).of(lock)
+        return activity.releases, activity.hand_overs, activity.gave_up
 
     assert counted_rw(keys[1]) == (1, 0, 0)
     assert counted_rw(keys[1], keys[0]) == (2, 1, 0)
     assert counted_rw(keys[2]) == (0, 0, 1)
 
 
-def test_a_long_queue_that_everybody_leaves_is_followed_step_by_step() -> None:
-    """Each step costs the same, however many wait: 20,000 of them that leave take no minutes."""
+def test_replay_handles_20_000_waiters_giving_up() -> None:
+    """Each event must take constant time, or this would run for minutes."""
     many = range(1, 20_001)
-    found = counted([contender(number) for number in many], *(left(n) for n in reversed(many)))
+    activity = activity_of(
+        [contender(number) for number in many], *(left(n) for n in reversed(many))
+    )
 
-    assert (found.gave_up, found.releases, found.hand_overs) == (19_999, 1, 0)
+    assert (activity.gave_up, activity.releases, activity.hand_overs) == (19_999, 1, 0)
 
 
-def test_a_long_queue_that_is_served_is_followed_step_by_step() -> None:
-    """The same where each gets its turn."""
+def test_replay_handles_20_000_handovers() -> None:
     many = range(1, 20_001)
-    found = counted([contender(number) for number in many], *map(left, many))
+    activity = activity_of([contender(number) for number in many], *map(left, many))
 
-    assert (found.gave_up, found.releases, found.hand_overs) == (0, 20_000, 19_999)
+    assert (activity.gave_up, activity.releases, activity.hand_overs) == (0, 20_000, 19_999)
 
 
-def test_one_write_that_deletes_keys_of_two_sessions_is_told_apart() -> None:
-    """No lease's end does that; two deletes in two revisions prove nothing."""
+def test_keys_of_two_sessions_deleted_in_one_revision_are_flagged() -> None:
+    """A lease expiry or revoke cannot do that."""
     last = KeyDeleted(seen_at=3.0, key=contender(2).key, revision=100)
     keys = [contender(1), contender(2)]
 
-    together, apart = counted(keys, left(1), left(2)), counted(keys, left(1), last)
+    together, apart = activity_of(keys, left(1), left(2)), activity_of(keys, left(1), last)
 
-    assert [(each.key, each.with_others) for each in together.ended] == [
+    assert [(hold.key, hold.with_others) for hold in together.ended] == [
         (contender(1), True),
         (contender(2), True),
     ]
-    assert [each.with_others for each in apart.ended] == [False, False]
+    assert [hold.with_others for hold in apart.ended] == [False, False]
 
 
-def test_a_hold_begins_with_its_key_or_with_the_end_of_the_one_before() -> None:
-    """The time of the event is its start."""
-    taken, moved_up = counted([], came(1)), counted([contender(1), contender(2)], left(1))
+def test_hold_begins_at_its_put_or_at_the_previous_release() -> None:
+    acquired, moved_up = (
+        activity_of([], joined(1)),
+        activity_of([contender(1), contender(2)], left(1)),
+    )
 
-    assert taken.began == {contender(1).hold: Beginning(1.0, contender(1).mod_revision)}
+    assert acquired.began == {contender(1).hold: Beginning(1.0, contender(1).mod_revision)}
     assert moved_up.began == {contender(2).hold: Beginning(2.0, 99)}
 
 
-def test_no_beginning_is_known_where_an_older_key_below_the_name_may_block() -> None:
-    """Go's Mutex `q` waits for the keys of the lock `q/inner`, too."""
+def test_hold_start_is_unknown_while_an_older_nested_key_may_block() -> None:
+    """Go's Mutex `q` also waits for the keys of the lock `q/inner`."""
     inner = a_key(lock=b"/l/q/inner", lease_id=7, create_revision=1)
 
-    assert counted([inner], came(2)).began == {}
-    assert counted([inner, contender(2), contender(3)], left(2)).began == {}
+    assert activity_of([inner], joined(2)).began == {}
+    assert activity_of([inner, contender(2), contender(3)], left(2)).began == {}
 
 
-def test_a_key_that_might_only_have_waited_is_neither_a_hold_nor_an_attempt() -> None:
-    """It came and went while the lock `q/inner` was held."""
+def test_key_that_leaves_behind_a_nested_lock_neither_released_nor_gave_up() -> None:
     inner = a_key(lock=b"/l/q/inner", lease_id=7, create_revision=1)
-    found = counted([inner], came(2), left(2))
+    activity = activity_of([inner], joined(2), left(2))
 
-    assert (found.arrivals, found.releases, found.gave_up, found.ended) == (1, 0, 0, ())
+    assert (activity.arrivals, activity.releases, activity.gave_up, activity.ended) == (1, 0, 0, ())
