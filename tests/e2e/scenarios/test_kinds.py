@@ -58,7 +58,7 @@ def put(lock_client: LockClient, key: bytes, value: bytes = b"", ttl_s: int = 0)
     return lease_id
 
 
-def value(client: LockClient, key: bytes) -> bytes | None:
+def current_value(client: LockClient, key: bytes) -> bytes | None:
     """Return the current value of a key."""
     current: bytes | None = client.etcd.get(key)[0]
     return current
@@ -99,7 +99,7 @@ def test_renewed_key_of_unknown_kind_is_never_remediated(
 
     assert not (tmp_path / "journal.jsonl").exists()
     assert [result.status for result in results] == [0] * 4, results[-1].stdout
-    assert value(client, key) == b""
+    assert current_value(client, key) == b""
 
 
 @pytest.mark.slow
@@ -110,7 +110,7 @@ def test_key_configured_as_a_lock_is_remediated(
     put(client, key, ttl_s=TTL_S)
     results = run_treat_checks(checker, policy_flags(tmp_path, checker.prefix, 'kind = "lock"'))
 
-    assert value(client, key) is None
+    assert current_value(client, key) is None
     assert [result for result in results if " treated=1;" in result.line], results[-1].stdout
 
 
