@@ -20,38 +20,38 @@ FLAGS = (
 
 
 def find_chromium() -> str | None:
-    """Return the browser in PATH; None without one."""
+    """Return the path of Chromium, or None if it is not in PATH."""
     return next(filter(None, map(shutil.which, ("chromium", "chromium-browser"))), None)
 
 
 @final
 class Browser:
-    """One tab of a browser of its own; use it as a context manager."""
+    """A private browser process with one tab. Use it as a context manager."""
 
     def __init__(self, program: str, profile: Path) -> None:
-        """Store the program and a new folder for its profile."""
+        """Store the browser's path and a new directory for its profile."""
         self._program, self._profile = program, profile
-        self._numbers = count(1)
+        self._request_ids = count(1)
         self._session: str | None = None
         self._is_loaded = False
         self._open = ExitStack()
         self.requests: list[str] = []
-        """The addresses that the present page has asked for."""
+        """The URLs that the current page has requested."""
 
     def __enter__(self) -> Browser:
         """Start the browser, and open its tab."""
-        (commands, to_browser), (from_browser, answers) = os.pipe(), os.pipe()
-        # Numbers of two digits, so that the shell does not overwrite one by the other.
-        theirs = [fcntl.fcntl(number, fcntl.F_DUPFD, 10) for number in (commands, answers)]
-        root = ("--no-sandbox",) if os.geteuid() == 0 else ()
-        line = (self._program, *FLAGS, *root, f"--user-data-dir={self._profile}")
+        (commands, to_browser), (from_browser, responses) = os.pipe(), os.pipe()
+        # Use two-digit descriptors, so that the shell's redirects to 3 and 4 cannot clobber them.
+        child_fds = [fcntl.fcntl(fd, fcntl.F_DUPFD, 10) for fd in (commands, responses)]
+        root_flags = ("--no-sandbox",) if os.geteuid() == 0 else ()
+        command = (self._program, *FLAGS, *root_flags, f"--user-data-dir={self._profile}")
         browser = subprocess.Popen(
-            ["bash", "-c", 'exec "$@" 3<&{} 4>&{}'.format(*theirs), "bash", *line],
-            pass_fds=theirs,
+            ["bash", "-c", 'exec "$@" 3<&{} 4>&{}'.format(*child_fds), "bash", *command],
+            pass_fds=child_fds,
             stderr=subprocess.DEVNULL,
         )
-        for number in (commands, answers, *theirs):
-            os.close(number)
+        for fd in (commands, responses, *child_fds):
+            os.close(fd)
         self._open.callback(browser.wait)
         self._open.callback(browser.terminate)
         self._to = self._open.enter_context(os.fdopen(to_browser, "wb"))
@@ -64,40 +64,40 @@ class Browser:
         return self
 
     def __exit__(self, *_: object) -> None:
-        """End the browser."""
+        """Stop the browser."""
         self._open.close()
 
     def open(self, page: Path | str, width: int = 1600, height: int = 1000) -> None:
-        """Show a file or an address in a window of this size, and wait until it is loaded."""
+        """Load a file or URL in a window of this size, and wait for the load event."""
         self.requests.clear()
         self._is_loaded = False
         size = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": False}
         self.call("Emulation.setDeviceMetricsOverride", **size)
         self.call("Page.navigate", url=page.as_uri() if isinstance(page, Path) else page)
         while not self._is_loaded:
-            self._next()
+            self._read_message()
 
     def js(self, expression: str) -> Any:
-        """Return the value of an expression in the page."""
-        done = self.call("Runtime.evaluate", expression=expression, returnByValue=True)
-        assert "exceptionDetails" not in done, done
-        return done["result"].get("value")
+        """Evaluate a JavaScript expression in the page, and return its value."""
+        evaluation = self.call("Runtime.evaluate", expression=expression, returnByValue=True)
+        assert "exceptionDetails" not in evaluation, evaluation
+        return evaluation["result"].get("value")
 
     def call(self, method: str, **params: Any) -> Any:
-        """Return the result of one method of the protocol."""
-        number = next(self._numbers)
-        message = {"id": number, "method": method, "params": params}
+        """Call a DevTools method, and return its result."""
+        request_id = next(self._request_ids)
+        message = {"id": request_id, "method": method, "params": params}
         if self._session:
             message["sessionId"] = self._session
         self._to.write(json.dumps(message).encode() + b"\0")
         self._to.flush()
-        while (answer := self._next()).get("id") != number:
+        while (response := self._read_message()).get("id") != request_id:
             pass
-        assert "error" not in answer, answer
-        return answer["result"]
+        assert "error" not in response, response
+        return response["result"]
 
-    def _next(self) -> dict[str, Any]:
-        """Return the next message, and keep what it says of the page."""
+    def _read_message(self) -> dict[str, Any]:
+        """Read the next message, and track the page's requests and load event."""
         text = b""
         while not text.endswith(b"\0"):
             byte = self._from.read(1)

@@ -1,4 +1,4 @@
-"""How much `make test` tries: a part of the examples and combinations. Longer runs try all."""
+"""Limits the examples and combinations that `make test` tries. Longer runs try them all."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ import pytest
 from hypothesis import settings
 
 ALL_EXAMPLES = 100
-"""Of a property, with `--hypothesis-profile thorough`."""
+"""Examples per property with `--hypothesis-profile thorough`."""
 
 FEW_EXAMPLES = 25
 
 
 def examples(thorough: int) -> settings:
-    """Return the settings of a property that a thorough run tries with this many examples."""
+    """Return Hypothesis settings that scale a thorough run's example count to the profile."""
     return settings(max_examples=max(1, thorough * settings().max_examples // ALL_EXAMPLES))
 
 
 def pairs(firsts: Collection[str], seconds: Collection[str]) -> list[Any]:
-    """Return all pairs as parameters; those that are not slow have each value once at least."""
+    """Return all pairs as parameters, marked slow except for a subset that covers each value."""
     fewer = min(len(firsts), len(seconds))
     return [
         pytest.param(first, second, marks=[pytest.mark.slow] if (row - column) % fewer else [])

@@ -1,4 +1,4 @@
-"""Waiting in tests: until something holds, and never longer than said."""
+"""Async test helpers that wait with a timeout."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ T = TypeVar("T")
 PAUSE_S = 0.02
 
 
-async def eventually(holds: Callable[[], bool], *, within_s: float) -> None:
-    """Wait until something holds, while other tasks run; fail where it does not in time."""
+async def eventually(condition: Callable[[], bool], *, within_s: float) -> None:
+    """Poll a condition while other tasks run, and fail if it is not true in time."""
     deadline = time.monotonic() + within_s
-    while not holds():
+    while not condition():
         assert time.monotonic() < deadline, f"not within {within_s} s"
         await asyncio.sleep(PAUSE_S)
 
 
-def run(story: Coroutine[Any, Any, T], *, within_s: float = 60.0) -> T:
-    """Run a coroutine to its end, or fail when it takes too long."""
-    return asyncio.run(asyncio.wait_for(story, within_s))
+def run(coroutine: Coroutine[Any, Any, T], *, within_s: float = 60.0) -> T:
+    """Run a coroutine to completion, or fail on timeout."""
+    return asyncio.run(asyncio.wait_for(coroutine, within_s))

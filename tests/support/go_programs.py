@@ -1,4 +1,4 @@
-"""Building the Go programs under tests/support/clients, once for each change of their sources."""
+"""Builds the Go programs under tests/support/clients, cached by a hash of their sources."""
 
 from __future__ import annotations
 
@@ -17,17 +17,17 @@ CACHE = Path(
     os.environ.get("LOCKDOCTOR_TEST_CACHE")
     or Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "lockdoctor-tests"
 )
-"""Outside the tree, so that a fresh clone finds what an earlier one has built."""
+"""The build cache. It is outside the repository so that a fresh clone can reuse it."""
 
 STRIPPED = ("-ldflags=-s -w",)
 
 
 class NoGoError(Exception):
-    """There is no Go that could build the program; the message says what is missing."""
+    """No suitable Go toolchain is available. The message says what is missing."""
 
 
 class BuildError(Exception):
-    """Go could not build the program; the message carries what Go said."""
+    """The build failed. The message includes Go's output."""
 
 
 def build(
@@ -38,17 +38,17 @@ def build(
     flags: Sequence[str] = STRIPPED,
 ) -> Path:
     """
-    Build the Go module in tests/support/clients/PROGRAM or in a folder, unless that has been done.
+    Build the Go module in `folder` or tests/support/clients/PROGRAM, unless it is cached.
 
-    Processes that ask for the same program at the same time build it once.
+    Concurrent requests for the same program build it only once.
 
     Args:
         toolchain: A Go release such as go1.22.12, which Go downloads; by default, the one in PATH.
-        flags: Flags of `go build`.
+        flags: Flags for `go build`.
 
     Raises:
         NoGoError: Go is missing, or too old for the module.
-        BuildError: Go failed.
+        BuildError: The build failed.
     """
     folder = folder or SOURCES / program
     variant = "" if (toolchain, flags) == (None, STRIPPED) else f"{toolchain} {flags}"
@@ -57,35 +57,35 @@ def build(
     with _locked(CACHE / f"{program}.lock"):
         if not binary.exists():
             unfinished = binary.with_suffix(".unfinished")
-            words = ("build", "-trimpath", *flags, "-o", str(unfinished), ".")
-            _go(folder, *words, toolchain=toolchain)
+            args = ("build", "-trimpath", *flags, "-o", str(unfinished), ".")
+            _go(folder, *args, toolchain=toolchain)
             unfinished.rename(binary)
     return binary
 
 
-def _go_version(folder: Path) -> str:
-    """Ask inside the module, where a newer Go may take over or an older one refuse."""
+def _go_version(directory: Path) -> str:
+    """Return Go's version inside the module, whose go.mod may require another toolchain."""
     if shutil.which("go") is None:
         raise NoGoError(f"go is not in PATH ({os.environ.get('PATH', '')}); install Go")
     try:
-        return _go(folder, "env", "GOVERSION", "GOOS", "GOARCH")
+        return _go(directory, "env", "GOVERSION", "GOOS", "GOARCH")
     except BuildError as error:
         raise NoGoError(str(error)) from error
 
 
-def _go(folder: Path, *words: str, toolchain: str | None = None) -> str:
+def _go(directory: Path, *args: str, toolchain: str | None = None) -> str:
     env = {**os.environ, "GOTOOLCHAIN": toolchain} if toolchain else None
-    done = subprocess.run(
-        ["go", *words], cwd=folder, env=env, capture_output=True, text=True, check=False
+    result = subprocess.run(
+        ["go", *args], cwd=directory, env=env, capture_output=True, text=True, check=False
     )
-    if done.returncode != 0:
-        raise BuildError(f"go {words[0]} in {folder.name}: {done.stderr.strip()}")
-    return done.stdout
+    if result.returncode != 0:
+        raise BuildError(f"go {args[0]} in {directory.name}: {result.stderr.strip()}")
+    return result.stdout
 
 
-def _digest(folder: Path, go_version: str) -> str:
+def _digest(directory: Path, go_version: str) -> str:
     digest = hashlib.sha256(go_version.encode())
-    for source in sorted(folder.iterdir()):
+    for source in sorted(directory.iterdir()):
         digest.update(source.name.encode() + b"\0" + source.read_bytes() + b"\0")
     return digest.hexdigest()[:16]
 
@@ -98,5 +98,5 @@ def _locked(path: Path) -> Iterator[None]:
 
 
 if __name__ == "__main__":
-    for each in sys.argv[1:]:
-        build(each)
+    for program_name in sys.argv[1:]:
+        build(program_name)

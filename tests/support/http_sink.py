@@ -1,4 +1,4 @@
-"""An HTTP server that keeps what is posted to it."""
+"""An HTTP server that records POST requests."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from urllib.parse import parse_qsl
 
 @dataclass
 class Sink:
-    """What was posted, and the statuses of the next answers; then each is 200."""
+    """The recorded requests, and the statuses to respond with."""
 
     url: str = ""
     posts: list[tuple[str, Any]] = field(default_factory=list)
-    """Path, and the document or the fields of a form."""
+    """The path and the JSON body or form fields of each request."""
     statuses: list[int] = field(default_factory=list)
-    """Requests with another status than 200 are not kept."""
+    """Statuses for the next responses, then 200. Only requests that get a 200 are recorded."""
 
     def take(self) -> list[Any]:
         """Return the documents that arrived since the last call."""
@@ -47,7 +47,7 @@ def http_sink() -> Iterator[Sink]:
             self.wfile.write(b"ok")  # Slack's answer
 
         def log_message(self, *_: object) -> None:
-            """Print no line."""
+            """Suppress request logging."""
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
         sink.url = f"http://127.0.0.1:{server.server_address[1]}"

@@ -1,4 +1,4 @@
-"""PgBouncer in front of a database, as Debian has it, with a connection for each transaction."""
+"""Runs Debian's PgBouncer in transaction pooling mode in front of a test database."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from tests.support.programs import installed
 
 @contextlib.contextmanager
 def pooled(postgres: PostgresServer, database: str) -> Iterator[DatabaseAddress]:
-    """Give the address of a database behind a pool of two connections; skip without PgBouncer."""
+    """Yield a database's address behind a pool of two connections. Skip without PgBouncer."""
     program = installed("pgbouncer", "pgbouncer")
     port = reserve_port()
-    folder = Path(tempfile.mkdtemp(prefix="lockdoctor-pgbouncer-"))
-    settings = folder / "pgbouncer.ini"
+    directory = Path(tempfile.mkdtemp(prefix="lockdoctor-pgbouncer-"))
+    settings = directory / "pgbouncer.ini"
     settings.write_text(
         f"""[databases]
 {database} = host=127.0.0.1 port={postgres.port} user=ops password='{PASSWORD}'
@@ -37,12 +37,12 @@ default_pool_size = 2
     )
     user = None if os.getuid() else unprivileged()  # it refuses root
     if user:
-        folder.chmod(0o755)
-    with subprocess.Popen([program, settings], user=user, stderr=subprocess.PIPE) as running:
+        directory.chmod(0o755)
+    with subprocess.Popen([program, settings], user=user, stderr=subprocess.PIPE) as process:
         try:
-            assert running.stderr is not None
-            assert any(b"process up" in line for line in running.stderr)
+            assert process.stderr is not None
+            assert any(b"process up" in line for line in process.stderr)
             yield DatabaseAddress(f"postgresql://ops@127.0.0.1:{port}/{database}")
         finally:
-            running.kill()
-            shutil.rmtree(folder)
+            process.kill()
+            shutil.rmtree(directory)

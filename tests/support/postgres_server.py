@@ -1,4 +1,4 @@
-"""A PostgreSQL server for tests, from Debian's package, in a folder of its own."""
+"""A PostgreSQL server for tests, from Debian's package, in a temporary directory."""
 
 from __future__ import annotations
 
@@ -30,28 +30,32 @@ _numbers = itertools.count(1)
 
 
 def find_postgres() -> Path | None:
-    """Return the folder of the newest installed server's programs."""
-    found = sorted(
+    """Return the bin directory of the newest installed PostgreSQL, or None."""
+    installed = sorted(
         Path("/usr/lib/postgresql").glob("*/bin/initdb"), key=lambda p: float(p.parts[4])
     )
-    named = shutil.which("initdb")
-    return found[-1].parent if found else Path(named).resolve().parent if named else None
+    on_path = shutil.which("initdb")
+    return (
+        installed[-1].parent if installed else Path(on_path).resolve().parent if on_path else None
+    )
 
 
 @final
 class PostgresServer:
-    """One server; initdb refuses root, so root runs it as another user."""
+    """A PostgreSQL server. initdb refuses to run as root, so root runs it as another user."""
 
     def __init__(self, programs: Path) -> None:
-        """Make the data folder; start() starts the server."""
+        """Create the data directory. Call start() to start the server."""
         self._programs = programs
-        self._folder = Path(tempfile.mkdtemp(prefix="lockdoctor-postgres-", dir=_fast_folder()))
+        self._directory = Path(
+            tempfile.mkdtemp(prefix="lockdoctor-postgres-", dir=_memory_directory())
+        )
         self._user = None if os.getuid() else unprivileged()
         if self._user:
-            shutil.chown(self._folder, self._user)
+            shutil.chown(self._directory, self._user)
         self.port = reserve_port()
         self._template: str | None = None
-        secret = self._folder / "password"
+        secret = self._directory / "password"
         secret.write_text(PASSWORD)
         secret.chmod(0o644)
         self._run(
@@ -73,13 +77,13 @@ class PostgresServer:
 
     @property
     def _data(self) -> Path:
-        return self._folder / "data"
+        return self._directory / "data"
 
     def start(self) -> None:
-        """Start the server, and wait until it answers."""
+        """Start the server, and wait until it accepts connections."""
         settings = (
             f"-p {self.port} -c listen_addresses=127.0.0.1 -c fsync=off"
-            f" -c unix_socket_directories={self._folder}"
+            f" -c unix_socket_directories={self._directory}"
         )
         self._run(
             "pg_ctl",
@@ -88,35 +92,35 @@ class PostgresServer:
             "--pgdata",
             str(self._data),
             "--log",
-            str(self._folder / "log"),
+            str(self._directory / "log"),
             "--options",
             settings,
         )
 
     def use_tls(self, certificate: Pair) -> None:
-        """Accept TLS, too, with this certificate."""
+        """Enable TLS with this certificate. Plaintext connections still work."""
         for setting, file in (
             ("ssl_cert_file", certificate.cert),
             ("ssl_key_file", certificate.key),
         ):
-            own = Path(shutil.copy(file, self._folder))
+            copy = Path(shutil.copy(file, self._directory))
             if self._user:
-                shutil.chown(own, self._user)
-            own.chmod(0o600)
-            self.ask(f"ALTER SYSTEM SET {setting} = '{own}'")
+                shutil.chown(copy, self._user)
+            copy.chmod(0o600)
+            self.ask(f"ALTER SYSTEM SET {setting} = '{copy}'")
         self.ask("ALTER SYSTEM SET ssl = on")
         self.ask("SELECT pg_reload_conf()")
 
     @contextlib.contextmanager
     def standby(self) -> Iterator[int]:
-        """Run a copy that only reads, as Patroni keeps them, and give its port."""
-        folder, port = self._folder / "standby", reserve_port()
-        where = ["--host", "127.0.0.1", "--port", str(self.port), "--username", "ops"]
-        copy = ["--write-recovery-conf", "--checkpoint", "fast", "--no-sync"]
-        self._run("pg_basebackup", *where, *copy, "--pgdata", str(folder))
-        pgdata = ["--pgdata", str(folder)]
-        settings = f"-p {port} -c listen_addresses=127.0.0.1 -c unix_socket_directories={folder}"
-        log = ["--log", str(folder / "log")]
+        """Run a read-only standby, as in a Patroni cluster, and yield its port."""
+        directory, port = self._directory / "standby", reserve_port()
+        primary_flags = ["--host", "127.0.0.1", "--port", str(self.port), "--username", "ops"]
+        backup_flags = ["--write-recovery-conf", "--checkpoint", "fast", "--no-sync"]
+        self._run("pg_basebackup", *primary_flags, *backup_flags, "--pgdata", str(directory))
+        pgdata = ["--pgdata", str(directory)]
+        settings = f"-p {port} -c listen_addresses=127.0.0.1 -c unix_socket_directories={directory}"
+        log = ["--log", str(directory / "log")]
         self._run("pg_ctl", "start", "--wait", *pgdata, *log, "--options", settings)
         try:
             yield port
@@ -124,34 +128,34 @@ class PostgresServer:
             self._run("pg_ctl", "stop", "--wait", "--mode", "immediate", *pgdata)
 
     def stop(self, mode: str = "immediate") -> None:
-        """End the server; by default as a crash does."""
+        """Stop the server. The default mode simulates a crash."""
         self._run("pg_ctl", "stop", "--wait", "--mode", mode, "--pgdata", str(self._data))
 
     def close(self) -> None:
-        """End the server, and delete its folder."""
+        """Stop the server and delete its directory."""
         if (self._data / "postmaster.pid").exists():
             self.stop()
-        shutil.rmtree(self._folder)
+        shutil.rmtree(self._directory)
 
     def log(self) -> str:
         """Return what the server has logged."""
-        return (self._folder / "log").read_text()
+        return (self._directory / "log").read_text()
 
     def signal(self, number: signal.Signals) -> None:
-        """Send a signal to the server's first process and to those of its connections."""
-        first = int((self._data / "postmaster.pid").read_text().split()[0])
-        children = Path(f"/proc/{first}/task/{first}/children").read_text().split()
-        for process in (first, *map(int, children)):
-            os.kill(process, number)
+        """Send a signal to the postmaster and its child processes."""
+        postmaster = int((self._data / "postmaster.pid").read_text().split()[0])
+        children = Path(f"/proc/{postmaster}/task/{postmaster}/children").read_text().split()
+        for pid in (postmaster, *map(int, children)):
+            os.kill(pid, number)
 
     def new_database(self, template: str = "template1") -> DatabaseAddress:
-        """Return the address of an empty database, or of a copy; options can follow its name."""
+        """Create a database from a template, and return an address that takes appended options."""
         name = f"test_{next(_numbers)}"
         self.ask(f"CREATE DATABASE {name} TEMPLATE {template}")
         return self.address(name)
 
     def new_history(self) -> DatabaseAddress:
-        """Return the address of a history without runs; only the first one is made anew."""
+        """Create an empty history database. After the first call, this copies a template."""
         if self._template is None:
             address = self.new_database()
             open_history(address, a_clock()).close()
@@ -165,7 +169,7 @@ class PostgresServer:
         )
 
     def connection(self, database: str) -> psycopg.Connection:
-        """Return a connection of the owner."""
+        """Connect as the database owner."""
         import psycopg  # noqa: PLC0415  # an extra
 
         return psycopg.connect(self.address(database).whole, autocommit=True)
@@ -176,26 +180,27 @@ class PostgresServer:
             cursor = connection.execute(query.encode())
             return cursor.fetchall() if cursor.description else []
 
-    def _run(self, program: str, *words: str) -> None:
-        command: Sequence[str] = [str(self._programs / program), *words]
+    def _run(self, program: str, *args: str) -> None:
+        command: Sequence[str] = [str(self._programs / program), *args]
         subprocess.run(
             command,
             check=True,
             user=self._user,
-            cwd=self._folder,
+            cwd=self._directory,
             stdout=subprocess.DEVNULL,
             stdin=subprocess.DEVNULL,
             env={"PATH": os.environ["PATH"], "LC_ALL": "C.UTF-8", "PGPASSWORD": PASSWORD},
         )
 
 
-def _fast_folder() -> str | None:
-    """Return a folder in memory: each database has a thousand files; None is the usual one."""
+def _memory_directory() -> str | None:
+    """Return /dev/shm if it has room, else None. Each database has about a thousand files."""
     memory = Path("/dev/shm")  # noqa: S108  # mkdtemp makes a folder of its own there
     has_room = memory.is_dir() and shutil.disk_usage(memory).free > MEMORY_BYTES
     return str(memory) if has_room else None
 
 
 def unprivileged() -> str:
-    names = {each.pw_name for each in pwd.getpwall()}
+    """Return the user to run servers as when the tests run as root."""
+    names = {entry.pw_name for entry in pwd.getpwall()}
     return "postgres" if "postgres" in names else "nobody"

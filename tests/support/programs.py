@@ -1,4 +1,4 @@
-"""The programs of others that tests run."""
+"""Locates third-party programs that tests run."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ import pytest
 
 
 def installed(name: str, package: str) -> str:
-    """Return the path of a program; without it the test is skipped, in CI it fails."""
-    found = shutil.which(name, path=f"{os.environ['PATH']}:/usr/sbin")
-    if found is None:
+    """Return a program's path. If it is missing, skip the test, or fail it in CI."""
+    executable = shutil.which(name, path=f"{os.environ['PATH']}:/usr/sbin")
+    if executable is None:
         missing = f"no {name}; on Debian: apt-get install {package}"
         (pytest.fail if os.environ.get("CI") else pytest.skip)(missing)
-    return found
+    return executable

@@ -1,4 +1,4 @@
-"""A lease as etcd's lessor keeps it: renewals, promotions and expiry, read at any moment."""
+"""A model of a lease in etcd's lessor: renewals, leader promotions and expiry."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ from lockdoctor.locks.leases import LeaseId, LeaseNotFound, LeaseSample, Sample
 LEASE = LeaseId(0x32698F1C)
 ELECTION_TIMEOUT_S = 1.0
 LOOK_UP_S = 1e-6
-"""No look-up sees a renewal in the very instant in which it happens."""
+"""Request latency, so that no sample sees a renewal at the instant it happens."""
 REVOKED_AFTER_S = 1.2
-"""etcd removes an expired lease so long after its end, at the latest."""
+"""Maximum delay between a lease's deadline and its removal by etcd."""
 
 
 @dataclass(frozen=True)
 class SimulatedLease:
     """
-    The life of one lease, told in advance.
+    A lease whose renewals and leader changes are scripted in advance.
 
     Source: Renew, Promote and Remaining in etcd's server/lease/lessor.go.
     """
@@ -27,14 +27,14 @@ class SimulatedLease:
     granted_ttl_s: int
     granted_at: float
     renewals: Sequence[float] = ()
-    """When its client asks for a renewal; none counts after the lease has ended."""
+    """When the client sends keepalives. Those after the deadline have no effect."""
     promotions: Sequence[float] = ()
-    """When a new leader takes office."""
+    """When a new leader is elected."""
     term_lag_s: float = 0.0
-    """How long after a promotion the answering member's header still has the old term."""
+    """How long after a promotion the member's response header still has the old term."""
 
     def deadline_at(self, moment: float) -> float | None:
-        """When the lease ends, as things stand at a moment; None where it has ended."""
+        """Return the deadline as of a given time, or None if the lease has been removed."""
         deadline = self.granted_at + self.granted_ttl_s
         for at, refreshed_to in sorted(self._refreshes(), key=lambda refresh: refresh[0]):
             if at > moment or at > deadline + REVOKED_AFTER_S:
@@ -46,14 +46,14 @@ class SimulatedLease:
         return None if moment > deadline + REVOKED_AFTER_S else deadline
 
     def renewals_between(self, earlier: float, later: float) -> int:
-        """Count the renewals that took effect in a stretch of time."""
+        """Count the renewals that took effect in an interval."""
         return sum(
             earlier < at <= later and (self.deadline_at(at - 1e-9) or 0) > at
             for at in self.renewals
         )
 
     def read(self, moment: float, *, asked_s: float, answered_s: float) -> Sample:
-        """Answer a look-up at a moment, asked so long before and answered so long after it."""
+        """Sample the lease with a request sent `asked_s` before and answered `answered_s` after."""
         term = 2 + sum(at + self.term_lag_s <= moment for at in self.promotions)
         deadline = self.deadline_at(moment)
         if deadline is None:
@@ -78,7 +78,7 @@ class SimulatedLease:
 
 
 def kept_alive(granted_ttl_s: int, *, phase_s: float, until: float) -> SimulatedLease:
-    """A lease that a client of Go's kind renews: every third of the TTL, on a loop of 500 ms."""
+    """Return a lease kept alive as Go's client does it: every TTL/3, on a 500ms loop."""
     period_s = math.ceil(granted_ttl_s / 3 / 0.5) * 0.5
     count = int(until / period_s) + 2
     return SimulatedLease(

@@ -1,4 +1,4 @@
-"""A mail server that keeps what is sent to it."""
+"""An SMTP server that records the messages it receives."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from socketserver import StreamRequestHandler, ThreadingTCPServer
 
 @contextlib.contextmanager
 def smtp_sink() -> Iterator[tuple[int, list[EmailMessage]]]:
-    """Serve on a free port of this machine, and give the port and the mails."""
+    """Serve on a free local port, and yield the port and the list of received messages."""
     mails: list[EmailMessage] = []
 
     class Handler(StreamRequestHandler):
