@@ -1,14 +1,14 @@
 """
-The simulation: checks every statement of lockdoctor against a known truth. `make audit` runs it.
+Simulation that checks lockdoctor's reports against ground truth. Run it with `make audit`.
 
-A world is one cluster, drawn from a seed: clients of every known kind, faults of etcd, and runs of
-lockdoctor that share a history. It is played twice. The model in truth.py knows what etcd cannot
-show: who keeps a lease alive, what a key is for, which lock has leaked. lockdoctor sees only the
-fake etcd of the tests. The two must agree on every key, lease and revision. never.py lists the
-statements that no world can produce.
+A world is one cluster, generated from a seed: clients of every known kind, etcd faults, and
+lockdoctor runs that share a history. Each world runs twice. The model in truth.py knows what etcd
+cannot show: who keeps a lease alive, what a key is for, which lock has leaked. lockdoctor sees only
+the fake etcd. The two must agree on every key, lease and revision. Each statement in a report is
+then checked by its predicate; never.py lists the statements that no world can produce.
 
-Every other world has three locks with two weeks of history, from the simulated companies of
-companies.py. alarms.py uses the same companies to measure leaks found, delay and false alarms.
+Every other world has three locks with two weeks of history, from the simulated companies in
+companies.py. alarms.py uses the same companies to measure detection rate, delay and false alarms.
 
 The run fails if a statement is false, if a lock is called healthy without a reason, if anything
 healthy is planned or revoked, or if over 1% of one kind of statement cannot be decided. A run of
@@ -37,50 +37,50 @@ from tests.simulation.predicates.registry import PREDICATES
 from tests.simulation.world import FAULTS
 from tests.support.paths import ROOT
 
-PAGE = ROOT / "docs" / "how-it-decides.md"
+DOC_PATH = ROOT / "docs" / "how-it-decides.md"
 BEGIN, END = "<!-- made by `make audit` -->\n", "<!-- end -->\n"
-BATCH = 20
-RARE = 20
-"""A predicate must be asked so often in WORLDS worlds; fewer prove nothing."""
+BATCH_SIZE = 20
+MIN_CHECKS = 20
+"""Minimum number of times that a full run must exercise each predicate."""
 WORLDS = 10_000
 PROVEN = "VerdictKind.LEAKED_LOCK (proven)"
-LIKELY = 200
-"""The least number of leaks that must be called likely in WORLDS worlds."""
-WATCHED = 10
-"""One world in this many is also watched as `serve` would."""
-REPLAYED = 5
+MIN_LIKELY_LEAKS = 200
+"""Minimum number of likely leaks that a full run must report."""
+WATCH_EVERY = 10
+"""One world in this many also gets a continuous scan, as in `serve`."""
+REPLAY_EVERY = 5
 """For one world in this many, a leak and a healthy lock are replayed under `check`."""
 
 
-def all_judged(numbers: range) -> Tally:
+def check_batch(seeds: range) -> Tally:
     """Check the worlds with these seeds, and measure the default alarms."""
-    tally = judged(numbers)
-    for number in numbers:
-        if number % WATCHED == 0:
-            tally.merge(watched(world(number)))
-    tally.alarms = measure(number for number in numbers if number % REPLAYED == 0)
+    tally = judged(seeds)
+    for seed in seeds:
+        if seed % WATCH_EVERY == 0:
+            tally.merge(watched(world(seed)))
+    tally.alarms = measure(seed for seed in seeds if seed % REPLAY_EVERY == 0)
     return tally
 
 
-def vacuous(tally: Tally) -> list[str]:
-    """Return the sentences that were said too rarely, for so many worlds."""
-    asked = dict.fromkeys(map(name_of, {*PREDICATES, *EventKind} - SELDOM), 0)
+def undertested_statements(tally: Tally) -> list[str]:
+    """Return the statements that occurred too rarely for the number of worlds."""
+    counts = dict.fromkeys(map(name_of, {*PREDICATES, *EventKind} - SELDOM), 0)
     for name, count in tally.checked.items():
-        short = name.split(" (")[0]
-        if short in asked:
-            asked[short] += count
-    least = max(1, RARE * tally.worlds // WORLDS)
-    return sorted(name for name, count in asked.items() if count < least)
+        base_name = name.split(" (")[0]
+        if base_name in counts:
+            counts[base_name] += count
+    min_count = max(1, MIN_CHECKS * tally.worlds // WORLDS)
+    return sorted(name for name, count in counts.items() if count < min_count)
 
 
-def never_met(tally: Tally) -> list[str]:
-    """Return the kinds of clients and of faults that no world has had together."""
+def untested_pairs(tally: Tally) -> list[str]:
+    """Return the pairs of client kind and fault that never occurred in the same world."""
     clients = sorted(make.__name__ for make, _ in CLIENTS)
     pairs = {f"{client} and {fault}" for client in clients for fault in FAULTS}
     return sorted(pairs - tally.met.keys())
 
 
-def shares(tally: Tally) -> Iterator[str]:
+def summary_lines(tally: Tally) -> Iterator[str]:
     """Yield the measured figures, as they appear in docs/how-it-decides.md."""
     yield (
         f"{tally.worlds:,} simulated clusters, {tally.runs:,} runs of lockdoctor,"
@@ -95,22 +95,22 @@ def shares(tally: Tally) -> Iterator[str]:
 
 
 def table(tally: Tally) -> Iterator[str]:
-    """Yield each sentence with its numbers, and which verdicts were not reported."""
+    """Yield Markdown tables of the results per statement and the recall per verdict."""
     yield "\n| sentence | checked | false | could not be judged |\n| --- | ---: | ---: | ---: |\n"
     for name in sorted(tally.checked):
-        numbers = tally.checked[name], tally.false[name], tally.cannot_tell[name]
-        yield f"| `{name}` | " + " | ".join(f"{number:,}" for number in numbers) + " |\n"
+        counts = tally.checked[name], tally.false[name], tally.cannot_tell[name]
+        yield f"| `{name}` | " + " | ".join(f"{number:,}" for number in counts) + " |\n"
     yield "\n| verdict | could be reported | reported | recall |\n| --- | ---: | ---: | ---: |\n"
     for name in sorted({*tally.told, *tally.missed}):
-        told = tally.told[name]
-        could = told + tally.missed[name]
-        yield f"| `{name}` | {could:,} | {told:,} | {100 * told / could:.1f} % |\n"
+        reported = tally.told[name]
+        total = reported + tally.missed[name]
+        yield f"| `{name}` | {total:,} | {reported:,} | {100 * reported / total:.1f} % |\n"
 
 
 def write(lines: list[str]) -> None:
-    """Put the lines into their place in docs/how-it-decides.md."""
-    before, _, rest = PAGE.read_text().partition(BEGIN)
-    PAGE.write_text(before + BEGIN + "".join(lines) + END + rest.partition(END)[2])
+    """Replace the generated section of docs/how-it-decides.md."""
+    before, _, rest = DOC_PATH.read_text().partition(BEGIN)
+    DOC_PATH.write_text(before + BEGIN + "".join(lines) + END + rest.partition(END)[2])
 
 
 def main() -> int:
@@ -126,24 +126,26 @@ def main() -> int:
     started = time.monotonic()
     sys.stderr.write(f"first world: {options.first}\n")
     tally = Tally()
-    numbers = range(options.first, options.first + options.worlds)
-    parts = [numbers[at : at + BATCH] for at in range(0, options.worlds, BATCH)]
+    seeds = range(options.first, options.first + options.worlds)
+    batches = [seeds[at : at + BATCH_SIZE] for at in range(0, options.worlds, BATCH_SIZE)]
     with Pool(options.processes) as pool:
-        for each in pool.imap_unordered(all_judged, parts):
-            tally.merge(each)
-            sys.stderr.writelines(f"\nFALSE {false}\n" for false in each.first_false[:3])
+        for result in pool.imap_unordered(check_batch, batches):
+            tally.merge(result)
+            sys.stderr.writelines(f"\nFALSE {false}\n" for false in result.first_false[:3])
             sys.stderr.write(f"\r{tally.worlds:,} worlds, {time.monotonic() - started:.0f} s ")
-    lines = list(shares(tally))
+    lines = list(summary_lines(tally))
     sys.stdout.writelines([*lines, *table(tally)])
-    problems = [f"false {each.split(':', 1)[0]}" for each in tally.first_false[:10]]
+    problems = [f"false {failure.split(':', 1)[0]}" for failure in tally.first_false[:10]]
     problems += [f"could not be judged: {name}, {n:,} times" for name, n in tally.doubtful.items()]
     problems += list(tally.alarms.problems())[:10]
-    is_whole = options.worlds >= WORLDS
-    problems += degrees.problems(tally.degrees, LIKELY if is_whole else 0)
-    if is_whole:
-        problems += [f"said too rarely to be judged: {name}" for name in vacuous(tally)]
-        problems += [f"never together: {pair}" for pair in never_met(tally)]
-    if is_whole or options.write:
+    is_full_run = options.worlds >= WORLDS
+    problems += degrees.problems(tally.degrees, MIN_LIKELY_LEAKS if is_full_run else 0)
+    if is_full_run:
+        problems += [
+            f"said too rarely to be judged: {name}" for name in undertested_statements(tally)
+        ]
+        problems += [f"never together: {pair}" for pair in untested_pairs(tally)]
+    if is_full_run or options.write:
         write(lines)
     sys.stderr.writelines(f"\n{problem}" for problem in problems)
     sys.stderr.write(f"\n{len(problems)} problems\n")

@@ -64,7 +64,7 @@ SERVE = ScanRequest(
 
 
 class Setup(enum.Enum):
-    """What has recorded the lock's earlier holds."""
+    """The source of the lock's history."""
 
     NO_HISTORY = "first acquisition, or no history"
     CRON = "history from `check` every 5m"
@@ -72,7 +72,7 @@ class Setup(enum.Enum):
 
 
 class Leak(NamedTuple):
-    """What `check` made of one leak."""
+    """How `check` responded to one leak."""
 
     delay_s: float | None
     """From the acquisition to the first warning; None if it never warned."""
@@ -95,7 +95,7 @@ class Alarms:
     """Locks that are held by design and warn until they are declared."""
 
     def __add__(self, other: Alarms) -> Alarms:
-        """Return the results of both."""
+        """Combine two sets of results."""
         return Alarms(
             self.leaks + other.leaks,
             self.locks + other.locks,
@@ -107,16 +107,18 @@ class Alarms:
         """Return the delay of each leak that was found, optionally only of some leaks."""
         return [
             leak.delay_s
-            for where, leak in self.leaks
-            if where is setup and leak.delay_s is not None and blocking in {None, leak.is_blocking}
+            for leak_setup, leak in self.leaks
+            if leak_setup is setup
+            and leak.delay_s is not None
+            and blocking in {None, leak.is_blocking}
         ]
 
     def found(self, setup: Setup) -> float:
-        """Return the share of the leaks that were found."""
+        """Return the fraction of leaks that were detected."""
         return len(self.delays_s(setup)) / self.locks
 
     def problems(self) -> Iterator[str]:
-        """Yield each broken promise that needs no statistics."""
+        """Yield each flapping or late alarm. A single one fails the simulation."""
         for setup, leak in self.leaks:
             if leak.flapped:
                 yield f"an alarm resolved while the lock was still leaked ({setup.value})"
@@ -124,7 +126,7 @@ class Alarms:
                 yield f"a leak without a history had no warning in its first hour: {leak}"
 
     def lines(self) -> Iterator[str]:
-        """Yield a Markdown table with both sides."""
+        """Yield a Markdown table of detections and false alarms."""
         if not self.locks:
             return
         yield f"`check` on {self.locks:,} leaks, and on the healthy holds of as many locks:\n\n"
@@ -197,9 +199,10 @@ def _add_healthy_lock(alarms: Alarms, random: Random) -> None:
 
 def _stratified_sample(lock: LockUse, holds: list[Use], random: Random) -> list[tuple[Use, float]]:
     """
-    Return some holds, each with the number of holds that it stands for.
+    Return a sample of holds, each weighted by the number of holds that it represents.
 
-    The few that are longer than every earlier hold cause most false alarms, so all of those are in.
+    The few holds that are longer than every earlier one cause most false alarms, so all of them are
+    included.
     """
     records = [
         use
@@ -295,7 +298,7 @@ class _Replay:
         return warnings
 
     def _longest_of_each_kind(self, use: Use) -> list[Use]:
-        """Return the longest earlier job and leak, each as released and as ended by a restart."""
+        """Return the longest earlier job and leak, both released and ended by a restart."""
         by_length = sorted(_earlier(self._lock, use), key=_length_s)
         longest = {(hold.work.is_leak, hold.has_lapsed): hold for hold in by_length}
         holds: list[Use] = []
@@ -339,7 +342,7 @@ class _Replay:
             self._cluster.revoke(lease)
 
     def _plan_attempts(self, use: Use, wanted_at: float, checks: list[float]) -> None:
-        """Let patient clients queue up, and impatient ones fail at most once before each check."""
+        """Queue the clients that wait; let those that time out fail at most once per check."""
         lock, gap_s = self._lock, 1 / self._lock.per_s
         if lock.patience_s == NEVER:
             for waiter in range(min(MAX_WAITERS, lock.own.processes - 1)):

@@ -1,9 +1,10 @@
 """
-How the services of a company use their locks for two weeks: healthy, slow, leaking.
+Generates two weeks of lock usage for a company's services: healthy, slow and leaking.
 
-Whether a hold is a leak shows in days only, so the audit draws locks with a past. Each company has
-its own rates. Those of sessions come from the public code of 55 Go programs, the others are
-estimates, and wide. A lock is leaked if no client will release it while its process lives.
+It can take days to tell a leak from a long hold, so the simulation needs locks with a history. Each
+company has its own rates. The session rates come from the public code of 55 Go programs; the others
+are estimates with wide ranges. A lock is leaked if no client will release it while its process is
+running.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ MINUTE_S, HOUR_S, DAY_S = 60.0, 3600.0, 86400.0
 SPAN_S = 14 * DAY_S
 NEVER = math.inf
 MAX_ATTEMPTS = 1500
-"""The holds of a busy lock are thinned out."""
+"""Cap on the attempts generated for a busy lock."""
 
 
 class Work(enum.Enum):
@@ -36,7 +37,7 @@ class Work(enum.Enum):
 
     @property
     def is_leak(self) -> bool:
-        """Return whether only the end of its process releases the lock."""
+        """Return whether the holder never releases the lock while its process is running."""
         return self in {Work.FORGOTTEN, Work.HUNG}
 
 
@@ -47,9 +48,9 @@ class Use(NamedTuple):
     end: float
     work: Work
     has_lapsed: bool = False
-    """It ended with its lease: its process was gone."""
+    """Whether the hold ended by lease expiry because its process was gone."""
     name: int = 0
-    """Which lock, of those whose names differ by an ID only."""
+    """Index of the lock within its family, whose names differ only by an ID."""
 
 
 @dataclass
@@ -57,32 +58,32 @@ class Habits:
     """How a service's code opens and closes sessions, and when it is restarted."""
 
     per_attempt: bool
-    """A session for each attempt, else one for each process."""
+    """Whether it opens a session per attempt rather than per process."""
     leaves: bool
-    """An attempt that fails leaves its session open."""
+    """Whether a failed attempt leaks its session."""
     ttl_s: int
     processes: int
     deploys: list[float]
 
     def restart_after(self, moment: float) -> float:
-        """Return when the process ends that takes a lock at a moment."""
-        place = bisect_right(self.deploys, moment)
-        return self.deploys[place] + 300.0 if place < len(self.deploys) else NEVER
+        """Return when the process that is running at `moment` gets restarted."""
+        index = bisect_right(self.deploys, moment)
+        return self.deploys[index] + 300.0 if index < len(self.deploys) else NEVER
 
 
 @dataclass
 class LockUse:
-    """The holds of one lock, or of locks whose names differ by an ID only."""
+    """The holds of one lock, or of a family of locks whose names differ only by an ID."""
 
     uses: list[Use]
     own: Habits
     per_s: float
-    """Attempts per second at one lock."""
+    """Attempts per second on one lock."""
     patience_s: float
-    """Their time-out; 0 for those that do not wait."""
+    """Timeout of an attempt; 0 for a try-lock."""
     is_family: bool = False
     is_held_by_design: bool = False
-    """A leader's lock, or one that is held for as long as a user is connected."""
+    """Whether it is a leader's lock, or is held for as long as a user is connected."""
 
 
 @dataclass
@@ -91,29 +92,29 @@ class Company:
 
     random: Random
     leaky: float = field(init=False)
-    """The share of services that forget a lock now and then."""
+    """Fraction of services that occasionally leak a lock."""
 
     def __post_init__(self) -> None:
-        """Draw them."""
-        of, uniform = self.of, self.random.uniform
-        self.leaky = of(0.005, 0.3)
+        """Draw the company's rates."""
+        log_uniform, uniform = self.log_uniform, self.random.uniform
+        self.leaky = log_uniform(0.005, 0.3)
         self.leaves, self.per_attempt = uniform(0.2, 0.7), uniform(0.3, 0.8)
         self.leaders, self.two_speed = uniform(0.05, 0.4), uniform(0.02, 0.4)
-        self.deploy_every_s = of(0.3 * DAY_S, 30 * DAY_S)
+        self.deploy_every_s = log_uniform(0.3 * DAY_S, 30 * DAY_S)
         self.impatient = uniform(0.3, 0.8)
-        self.noticed_s = of(HOUR_S / 2, 3 * DAY_S)
-        self.stalls_a_day, self.changes = of(0.0005, 0.1), of(0.00004, 0.002)
+        self.noticed_s = log_uniform(HOUR_S / 2, 3 * DAY_S)
+        self.stalls_a_day, self.changes = log_uniform(0.0005, 0.1), log_uniform(0.00004, 0.002)
 
-    def of(self, low: float, high: float) -> float:
-        """Return a number of which each order of magnitude is as likely."""
+    def log_uniform(self, low: float, high: float) -> float:
+        """Return a log-uniform random number: every order of magnitude is equally likely."""
         return math.exp(self.random.uniform(math.log(low), math.log(high)))
 
-    def has(self, share: float) -> bool:
-        """Return whether something is so that is so in a share of all cases."""
-        return self.random.random() < share
+    def chance(self, probability: float) -> bool:
+        """Return True with the given probability."""
+        return self.random.random() < probability
 
     def locks(self) -> Iterator[LockUse]:
-        """Yield the locks of its services, one for each."""
+        """Yield one lock per service, indefinitely."""
         kinds: Sequence[Callable[[bool], LockUse]] = (
             self._request_lock,
             self._cron_lock,
@@ -121,24 +122,24 @@ class Company:
             self._owner_lock,
         )
         while True:
-            if self.has(self.leaders):
+            if self.chance(self.leaders):
                 yield self._leader_lock()
             else:
                 (make,) = self.random.choices(kinds, (50, 33, 12, 5))
-                yield make(self.has(self.leaky))
+                yield make(self.chance(self.leaky))
 
     def _habits(self, *, is_leaky: bool) -> Habits:
-        """Code that forgets a lock does not close its sessions with `defer` either."""
-        per_attempt = self.has(self.per_attempt)
+        """Draw a service's habits. Code that leaks locks tends to leak its sessions too."""
+        per_attempt = self.chance(self.per_attempt)
         return Habits(
             per_attempt=per_attempt,
-            leaves=per_attempt and self.has(0.8 if is_leaky else self.leaves),
+            leaves=per_attempt and self.chance(0.8 if is_leaky else self.leaves),
             ttl_s=self.random.choice((10, 15, 30, 60, 60)),
-            processes=int(self.of(2, 20)),
-            deploys=self._times(self.deploy_every_s),
+            processes=int(self.log_uniform(2, 20)),
+            deploys=self._poisson_times(self.deploy_every_s),
         )
 
-    def _times(self, every_s: float) -> list[float]:
+    def _poisson_times(self, every_s: float) -> list[float]:
         times, now = [], self.random.expovariate(1 / every_s)
         while now < SPAN_S:
             times.append(now)
@@ -146,141 +147,159 @@ class Company:
         return times
 
     def _patience_s(self) -> float:
-        if not self.has(self.impatient):
+        if not self.chance(self.impatient):
             return NEVER
-        return 0.0 if self.has(0.35) else self.of(1, 60)
+        return 0.0 if self.chance(0.35) else self.log_uniform(1, 60)
 
     def _arrivals(self, per_s: float) -> list[float]:
         number = int(min(MAX_ATTEMPTS, per_s * SPAN_S)) + 1
         return sorted(self.random.uniform(0, SPAN_S) for _ in range(number))
 
-    def _spoiled(
-        self, work_s: list[float], *, is_leaky: bool, often: float = 1.0
+    def _add_anomalies(
+        self, work_s: list[float], *, is_leaky: bool, max_leaks_per_day: float = 1.0
     ) -> list[tuple[float, Work]]:
-        """Put rare long jobs, stalled calls and leaks among the usual jobs."""
-        jobs = [(each, Work.JOB) for each in work_s]
+        """Replace some of the usual jobs with rare long jobs, stalled calls and leaks."""
+        jobs = [(duration_s, Work.JOB) for duration_s in work_s]
 
-        def some(a_day: float) -> list[int]:
-            number = len(self._times(DAY_S / a_day))
+        def random_job_indexes(per_day: float) -> list[int]:
+            number = len(self._poisson_times(DAY_S / per_day))
             return [self.random.randrange(len(jobs)) for _ in range(min(number, len(jobs)))]
 
-        if self.has(self.two_speed):
-            for at in some(self.of(1 / 30, 3)):  # one in twenty takes over two hours
+        if self.chance(self.two_speed):
+            for at in random_job_indexes(self.log_uniform(1 / 30, 3)):
+                # One in twenty of these jobs takes over two hours.
                 long_s = 15 * MINUTE_S * self.random.lognormvariate(0, 1.3)
                 jobs[at] = max(jobs[at][0], long_s), Work.RARE
-        for at in some(
-            self.stalls_a_day
-        ):  # Linux gives a connection up after 16 min, or 2 h 11 min
-            jobs[at] = jobs[at][0] + (self.of(30, 1000) if self.has(0.8) else 7860.0), Work.STALL
+        # Linux gives up on a dead connection after 16m or 2h11m.
+        for at in random_job_indexes(self.stalls_a_day):
+            jobs[at] = (
+                jobs[at][0] + (self.log_uniform(30, 1000) if self.chance(0.8) else 7860.0),
+                Work.STALL,
+            )
         if is_leaky:
-            for at in some(self.of(0.02, often)):
-                jobs[at] = NEVER, Work.HUNG if self.has(0.15) else Work.FORGOTTEN
-        if self.has(self.changes):
+            for at in random_job_indexes(self.log_uniform(0.02, max_leaks_per_day)):
+                jobs[at] = NEVER, Work.HUNG if self.chance(0.15) else Work.FORGOTTEN
+        if self.chance(self.changes):
             since = self.random.randrange(len(jobs))
             jobs[since:] = [(NEVER, Work.CHANGED)] * (len(jobs) - since)
         return jobs
 
-    def _play(self, arrive: list[float], jobs: list[tuple[float, Work]], lock: LockUse) -> LockUse:
-        """Serve attempts in order. A leak lasts until a restart, or until somebody frees it."""
-        own, free = lock.own, 0.0
-        for came, (long_s, work) in zip(arrive, jobs, strict=True):
-            got = max(came, free)
-            if got - came > lock.patience_s:
+    def _play(
+        self, arrivals: list[float], jobs: list[tuple[float, Work]], lock: LockUse
+    ) -> LockUse:
+        """Serve attempts in order. A leak lasts until a restart or until it is released."""
+        habits, free_at = lock.own, 0.0
+        for arrived_at, (duration_s, work) in zip(arrivals, jobs, strict=True):
+            acquired_at = max(arrived_at, free_at)
+            if acquired_at - arrived_at > lock.patience_s:
                 continue
-            saved_s, is_restarted = NEVER, False
+            released_after_s, is_restarted = NEVER, False
             if work.is_leak:
                 is_noticed = lock.per_s > 1 / HOUR_S
-                saved_s = self.random.expovariate(1 / self.noticed_s) if is_noticed else NEVER
-                is_restarted = own.per_attempt and self.has(0.5)  # else by `lease revoke`
-                if not own.per_attempt:  # the same session locks again, and unlocks
-                    again_s = self.random.expovariate(lock.per_s / own.processes)
-                    saved_s = min(saved_s, again_s)
-            restart = own.restart_after(got)
-            free = min(got + long_s, restart, got + saved_s)
-            lock.uses.append(Use(got, free, work, free == restart or is_restarted))
-            if free >= SPAN_S:
+                released_after_s = (
+                    self.random.expovariate(1 / self.noticed_s) if is_noticed else NEVER
+                )
+                is_restarted = habits.per_attempt and self.chance(0.5)  # else by `lease revoke`
+                if not habits.per_attempt:  # the same session locks again, and unlocks
+                    again_s = self.random.expovariate(lock.per_s / habits.processes)
+                    released_after_s = min(released_after_s, again_s)
+            restart = habits.restart_after(acquired_at)
+            free_at = min(acquired_at + duration_s, restart, acquired_at + released_after_s)
+            lock.uses.append(Use(acquired_at, free_at, work, free_at == restart or is_restarted))
+            if free_at >= SPAN_S:
                 break
         return lock
 
-    def _request_lock(self, is_leaky: bool) -> LockUse:  # noqa: FBT001 - as each kind of lock
-        """A lock that is held for milliseconds to seconds, up to twenty times a second."""
-        own, median_s = self._habits(is_leaky=is_leaky), self.of(0.005, 10)
+    def _request_lock(self, is_leaky: bool) -> LockUse:  # noqa: FBT001 - shared signature
+        """Generate a lock held for milliseconds to seconds, up to 20 times a second."""
+        habits, median_s = self._habits(is_leaky=is_leaky), self.log_uniform(0.005, 10)
         sigma = self.random.uniform(0.4, 1.5)
-        per_s = min(20.0, self.of(0.001, 0.5) / (median_s * math.exp(sigma**2 / 2)))
-        arrive, is_one = self._arrivals(per_s), self.has(0.6)
-        work_s = [median_s * self.random.lognormvariate(0, sigma) for _ in arrive]
-        jobs = self._spoiled(work_s, is_leaky=is_leaky, often=1 if is_one else 20)
-        lock = LockUse([], own, per_s, self._patience_s(), is_family=not is_one)
-        if is_one:
-            return self._play(arrive, jobs, lock)
-        lock.per_s /= self.of(50, 1e5)  # a family: one lock for each order, file or user
-        if is_leaky and self.has(0.15):  # no code unlocks, and no test sees it: each name is new
+        per_s = min(20.0, self.log_uniform(0.001, 0.5) / (median_s * math.exp(sigma**2 / 2)))
+        arrivals, is_single = self._arrivals(per_s), self.chance(0.6)
+        work_s = [median_s * self.random.lognormvariate(0, sigma) for _ in arrivals]
+        jobs = self._add_anomalies(
+            work_s, is_leaky=is_leaky, max_leaks_per_day=1 if is_single else 20
+        )
+        lock = LockUse([], habits, per_s, self._patience_s(), is_family=not is_single)
+        if is_single:
+            return self._play(arrivals, jobs, lock)
+        lock.per_s /= self.log_uniform(50, 1e5)  # a family: one lock for each order, file or user
+        if is_leaky and self.chance(0.15):  # never unlocks, which goes unnoticed as names are new
             jobs = [(NEVER, Work.FORGOTTEN)] * len(jobs)
-        for number, (came, (long_s, work)) in enumerate(zip(arrive, jobs, strict=True)):
+        for number, (arrived_at, (duration_s, work)) in enumerate(zip(arrivals, jobs, strict=True)):
             again_s = NEVER
-            if work.is_leak and not own.per_attempt:
-                again_s = self.random.expovariate(lock.per_s / own.processes)
-            restart = own.restart_after(came)
-            end = min(came + min(long_s, again_s), restart)
-            lock.uses.append(Use(came, end, work, end == restart, number))
+            if work.is_leak and not habits.per_attempt:
+                again_s = self.random.expovariate(lock.per_s / habits.processes)
+            restart = habits.restart_after(arrived_at)
+            end = min(arrived_at + min(duration_s, again_s), restart)
+            lock.uses.append(Use(arrived_at, end, work, end == restart, number))
         return lock
 
-    def _owner_lock(self, _: bool) -> LockUse:  # noqa: FBT001 - as each kind of lock
-        """A lock for each user, device or open file: held for as long as it is connected."""
-        own, median_s = self._habits(is_leaky=False), self.of(MINUTE_S, 3 * DAY_S)
+    def _owner_lock(self, _: bool) -> LockUse:  # noqa: FBT001 - shared signature
+        """Generate a lock per user, device or open file, held while it is connected."""
+        habits, median_s = self._habits(is_leaky=False), self.log_uniform(MINUTE_S, 3 * DAY_S)
         sigma = self.random.uniform(0.5, 2)
-        lock = LockUse([], own, 1e-7, 0.0, is_family=True, is_held_by_design=True)
-        for number, came in enumerate(self._arrivals(self.of(50, 2000) / SPAN_S)):
-            restart = own.restart_after(came)
-            end = min(came + median_s * self.random.lognormvariate(0, sigma), restart)
-            lock.uses.append(Use(came, end, Work.JOB, end == restart, number))
+        lock = LockUse([], habits, 1e-7, 0.0, is_family=True, is_held_by_design=True)
+        for number, arrived_at in enumerate(self._arrivals(self.log_uniform(50, 2000) / SPAN_S)):
+            restart = habits.restart_after(arrived_at)
+            end = min(arrived_at + median_s * self.random.lognormvariate(0, sigma), restart)
+            lock.uses.append(Use(arrived_at, end, Work.JOB, end == restart, number))
         return lock
 
-    def _cron_lock(self, is_leaky: bool) -> LockUse:  # noqa: FBT001 - as each kind of lock
-        """A job of seconds to two hours; every host tries at each tick, and one wins."""
-        own, every_s = self._habits(is_leaky=is_leaky), self.of(300, DAY_S)
-        median_s = min(max(every_s * self.of(0.005, 0.7), 1), 1.5 * HOUR_S)
+    def _cron_lock(self, is_leaky: bool) -> LockUse:  # noqa: FBT001 - shared signature
+        """Generate a cron lock held for up to 2h. Every host tries at each tick; one wins."""
+        habits, every_s = self._habits(is_leaky=is_leaky), self.log_uniform(300, DAY_S)
+        median_s = min(max(every_s * self.log_uniform(0.005, 0.7), 1), 1.5 * HOUR_S)
         first, sigma = self.random.uniform(0, every_s), self.random.uniform(0.1, 1.0)
-        arrive = [first + every_s * number for number in range(int((SPAN_S - first) / every_s) + 1)]
-        work_s = [min(median_s * self.random.lognormvariate(0, sigma), 2 * HOUR_S) for _ in arrive]
-        if self.has(self.two_speed):  # mostly there is nothing to do
-            share = self.of(0.01, 0.3)
-            work_s = [each if self.has(share) else 1.0 for each in work_s]
-        jobs = self._spoiled(work_s, is_leaky=is_leaky)
-        lock = LockUse([], own, own.processes / every_s, min(self._patience_s(), 60.0))
-        return self._play(arrive, jobs, lock)
+        arrivals = [
+            first + every_s * number for number in range(int((SPAN_S - first) / every_s) + 1)
+        ]
+        work_s = [
+            min(median_s * self.random.lognormvariate(0, sigma), 2 * HOUR_S) for _ in arrivals
+        ]
+        if self.chance(self.two_speed):  # mostly there is nothing to do
+            share = self.log_uniform(0.01, 0.3)
+            work_s = [duration_s if self.chance(share) else 1.0 for duration_s in work_s]
+        jobs = self._add_anomalies(work_s, is_leaky=is_leaky)
+        lock = LockUse([], habits, habits.processes / every_s, min(self._patience_s(), 60.0))
+        return self._play(arrivals, jobs, lock)
 
-    def _queue_lock(self, is_leaky: bool) -> LockUse:  # noqa: FBT001 - as each kind of lock
-        """A queue of healthy long jobs."""
-        own, median_s = self._habits(is_leaky=is_leaky), self.of(60, HOUR_S)
+    def _queue_lock(self, is_leaky: bool) -> LockUse:  # noqa: FBT001 - shared signature
+        """Generate a lock with a queue of long jobs."""
+        habits, median_s = self._habits(is_leaky=is_leaky), self.log_uniform(60, HOUR_S)
         sigma = self.random.uniform(0.1, 0.8)
         per_s = self.random.uniform(0.3, 0.95) / (median_s * math.exp(sigma**2 / 2))
-        arrive = self._arrivals(per_s)
-        work_s = [min(median_s * self.random.lognormvariate(0, sigma), 2 * HOUR_S) for _ in arrive]
-        patience_s = NEVER if self.has(0.8) else self.of(10, HOUR_S)
-        jobs = self._spoiled(work_s, is_leaky=is_leaky)
-        return self._play(arrive, jobs, LockUse([], own, per_s, patience_s))
+        arrivals = self._arrivals(per_s)
+        work_s = [
+            min(median_s * self.random.lognormvariate(0, sigma), 2 * HOUR_S) for _ in arrivals
+        ]
+        patience_s = NEVER if self.chance(0.8) else self.log_uniform(10, HOUR_S)
+        jobs = self._add_anomalies(work_s, is_leaky=is_leaky)
+        return self._play(arrivals, jobs, LockUse([], habits, per_s, patience_s))
 
     def _leader_lock(self) -> LockUse:
-        """A mutex that is held until a restart; now and then one for each shard."""
-        own, retries = self._habits(is_leaky=False), self.has(0.6)
-        own.per_attempt &= self.has(0.5)
-        own.leaves &= own.per_attempt
-        per_s = (own.processes - 1) / self.of(1, 60) if retries else 1e-7
+        """Generate a mutex that is held until a restart, sometimes one per shard."""
+        habits, retries = self._habits(is_leaky=False), self.chance(0.6)
+        habits.per_attempt &= self.chance(0.5)
+        habits.leaves &= habits.per_attempt
+        per_s = (habits.processes - 1) / self.log_uniform(1, 60) if retries else 1e-7
         patience_s = NEVER
         if retries:
-            patience_s = 0.0 if self.has(0.75) else self.of(1, 30)
-        shards, has_lapsed = int(self.of(3, 30)) if self.has(0.25) else 1, self.has(0.5)
-        lock = LockUse([], own, per_s, patience_s, is_family=shards > 1, is_held_by_design=True)
+            patience_s = 0.0 if self.chance(0.75) else self.log_uniform(1, 30)
+        shards, has_lapsed = (
+            int(self.log_uniform(3, 30)) if self.chance(0.25) else 1,
+            self.chance(0.5),
+        )
+        lock = LockUse([], habits, per_s, patience_s, is_family=shards > 1, is_held_by_design=True)
         for shard in range(shards):
             changes = [0.0]
-            for deploy in own.deploys:  # each holder in turn is restarted during the rollout
-                turns = self.random.randint(1, own.processes)
+            for deploy in habits.deploys:  # each holder in turn is restarted during the rollout
+                turns = self.random.randint(1, habits.processes)
                 changes += [deploy + self.random.uniform(0, 900) for _ in range(turns)]
-            if self.has(0.15):  # it crashes again and again, until it is mended
+            if self.chance(0.15):  # a crash loop
                 crash = self.random.uniform(0, SPAN_S)
                 for _ in range(self.random.randint(5, 60)):
-                    crash += self.of(5, 300)
+                    crash += self.log_uniform(5, 300)
                     changes.append(crash)
             changes.sort()
             ends = [*changes[1:], 2 * SPAN_S]

@@ -13,14 +13,14 @@ from tests.simulation.companies import Work
 from tests.simulation.play import Played, Run
 from tests.simulation.truth import Truth
 
-MIN_RIGHT = 0.9
-"""The share of likely leaks that must be leaks."""
-FEW = 20
-"""Fewer accusations show no share."""
+MIN_PRECISION = 0.9
+"""Minimum fraction of likely leaks that must be real leaks."""
+MIN_SAMPLE_SIZE = 20
+"""Minimum number of likely leaks for that fraction to be meaningful."""
 
 
-class Said(enum.Enum):
-    """What a report can say of a hold that goes on."""
+class Status(enum.Enum):
+    """The status that a report can give an ongoing hold."""
 
     LIKELY = "likely leak: far beyond the lock's history"
     STUCK = "`blocking` for over 10m"
@@ -29,31 +29,31 @@ class Said(enum.Enum):
 
 
 class Degree(NamedTuple):
-    """What was said of one lock that has a past, and why it is held."""
+    """A status reported for a lock with a history, and the true reason for its hold."""
 
-    said: Said | None
-    """None once for each lock, whatever was said."""
+    said: Status | None
+    """None marks the one entry per lock that counts it regardless of status."""
     work: Work
 
 
 def degrees(played: Played) -> Iterator[Degree]:
-    """Yield what was said of the locks of companies; only they are held as in real life."""
+    """Yield the statuses of company locks, the only ones with realistic hold times."""
     for name, aged in played.truth.aged.items():
         yield Degree(None, aged.use.work)
-        found = {
-            said
+        statuses = {
+            status
             for run in played.runs
-            if _stands(played.truth, name, run)
+            if _is_still_held(played.truth, name, run)
             for lock in run.report.all_locks
             if lock.lock.name == name
             for verdict in lock.verdicts
-            if (said := _said(verdict))
+            if (status := _status_of(verdict))
         }
-        for said in sorted(found, key=lambda each: each.name):
-            yield Degree(said, aged.use.work)
+        for status in sorted(statuses, key=lambda candidate: candidate.name):
+            yield Degree(status, aged.use.work)
 
 
-def lines(said: Counter[Degree], proven: int, proven_wrong: int) -> Iterator[str]:
+def lines(counts: Counter[Degree], proven: int, proven_wrong: int) -> Iterator[str]:
     """
     Yield a table of how many locks got each status, and how many of those had leaked.
 
@@ -61,7 +61,7 @@ def lines(said: Counter[Degree], proven: int, proven_wrong: int) -> Iterator[str
         proven: How often reports called a leak proven, in all worlds.
         proven_wrong: How often that was false.
     """
-    seen = {work: said[Degree(None, work)] for work in Work}
+    seen = {work: counts[Degree(None, work)] for work in Work}
     leaked = sum(number for work, number in seen.items() if work.is_leak)
     yield f"`leaked` (over `max_hold`) was false in {proven_wrong:,} of {proven:,} reports.\n"
     yield (
@@ -70,30 +70,30 @@ def lines(said: Counter[Degree], proven: int, proven_wrong: int) -> Iterator[str
     )
     yield "| status | locks | really leaked | the others are mostly |\n"
     yield "| --- | ---: | ---: | --- |\n"
-    for status in Said:
-        made = Made.of(said, status)
-        mostly = max(made.others, key=lambda work: made.others[work], default=None)
-        share = f"{made.leaked_share:.0%}" if made.locks else "-"
-        yield f"| {status.value} | {made.locks:,} | {share} | {mostly.value if mostly else '-'} |\n"
+    for status in Status:
+        row = StatusStats.of(counts, status)
+        mostly = max(row.others, key=lambda work: row.others[work], default=None)
+        share = f"{row.leaked_share:.0%}" if row.locks else "-"
+        yield f"| {status.value} | {row.locks:,} | {share} | {mostly.value if mostly else '-'} |\n"
 
 
-class Made(NamedTuple):
-    """How often one statement was made."""
+class StatusStats(NamedTuple):
+    """How often one status was reported, and how often the lock had leaked."""
 
     locks: int
     leaked: float
     others: dict[Work, float]
-    """By why the lock was held; few leaders are drawn, so each counts for several."""
+    """Weighted counts of healthy locks by kind of work. Leaders are undersampled."""
 
     @classmethod
-    def of(cls, said: Counter[Degree], what: Said) -> Made:
-        """Count one statement."""
-        found = {degree: number for degree, number in said.items() if degree.said is what}
-        weighed = {each: number * _weight(each.work) for each, number in found.items()}
+    def of(cls, counts: Counter[Degree], status: Status) -> StatusStats:
+        """Count the locks with one status."""
+        matching = {degree: number for degree, number in counts.items() if degree.said is status}
+        weighted = {degree: number * _weight(degree.work) for degree, number in matching.items()}
         return cls(
-            locks=sum(found.values()),
-            leaked=sum(number for key, number in weighed.items() if key.work.is_leak),
-            others={key.work: number for key, number in weighed.items() if not key.work.is_leak},
+            locks=sum(matching.values()),
+            leaked=sum(number for key, number in weighted.items() if key.work.is_leak),
+            others={key.work: number for key, number in weighted.items() if not key.work.is_leak},
         )
 
     @property
@@ -106,30 +106,30 @@ def _weight(work: Work) -> float:
     return 1 / LEADERS_KEPT if work is Work.LEADER else 1.0
 
 
-def problems(said: Counter[Degree], least: int) -> Iterator[str]:
+def problems(counts: Counter[Degree], min_locks: int) -> Iterator[str]:
     """
-    Yield why *likely* is not likely enough.
+    Yield a problem if likely leaks are too few or too often wrong.
 
     Args:
-        least: So many accusations must be there, or they prove nothing.
+        min_locks: Minimum number of likely leaks for the result to be meaningful.
     """
-    likely = Made.of(said, Said.LIKELY)
-    if likely.locks < least:
-        yield f"only {likely.locks} likely leaks, {least} are needed"
-    if likely.locks >= FEW and likely.leaked_share < MIN_RIGHT:
+    likely = StatusStats.of(counts, Status.LIKELY)
+    if likely.locks < min_locks:
+        yield f"only {likely.locks} likely leaks, {min_locks} are needed"
+    if likely.locks >= MIN_SAMPLE_SIZE and likely.leaked_share < MIN_PRECISION:
         yield f"of {likely.locks} likely leaks, {100 * likely.leaked_share:.0f} % were right"
 
 
-def _stands(truth: Truth, name: bytes, run: Run) -> bool:
-    """Return whether the hold still goes on: a fault can end it, and another one follows."""
+def _is_still_held(truth: Truth, name: bytes, run: Run) -> bool:
+    """Return whether the original hold is still in place. A fault may have ended it."""
     return truth.held_since(name, run.read_at) == truth.aged[name].use.start
 
 
-def _said(verdict: Verdict) -> Said | None:
+def _status_of(verdict: Verdict) -> Status | None:
     if verdict.kind is VerdictKind.BLOCKED_QUEUE:
-        return Said.STUCK
+        return Status.STUCK
     if verdict.kind is VerdictKind.HEALTHY:
-        return Said.OK
+        return Status.OK
     if verdict.kind is not VerdictKind.SUSPECTED_LEAK:
         return None
-    return Said.LIKELY if verdict.confidence is Confidence.LIKELY else Said.SUSPECT
+    return Status.LIKELY if verdict.confidence is Confidence.LIKELY else Status.SUSPECT

@@ -1,8 +1,8 @@
 """
-Draws worlds at random, each by its number, and makes one smaller that shows a fault.
+Generates random worlds from seeds, and shrinks a failing world.
 
-Plain choices, where hypothesis prefers small examples and repeats them with little changes: of 250
-of its worlds, 45 had clients of different kinds.
+This uses plain `random` because Hypothesis prefers small examples and repeats them with small
+changes: only 45 of its 250 worlds had clients of different kinds.
 """
 
 from __future__ import annotations
@@ -40,12 +40,12 @@ from tests.simulation.world import FAULTS, Fault, Limits, Look, World
 
 Options = dict[str, Sequence[Any]]
 
-YES_OR_NO = (False, True)
+BOOLEANS = (False, True)
 RARELY = (*[False] * 7, True)
 EVENTFUL = (Crash, Requests, Election, NewNames)
-"""What they do soon after their beginning is seldom seen otherwise."""
+"""Clients whose early behavior a scan at a random time would rarely see."""
 QUIET_S = 200.0
-"""The end of each world, without faults: what stands is to be told then."""
+"""Length of the fault-free period at the end of a world, in which recall is measured."""
 
 _SESSION: Options = {
     "from_s": (0.01, 2.013, 10.027, 40.031),
@@ -70,7 +70,7 @@ CLIENTS: tuple[tuple[Callable[..., Client], Options], ...] = (
             "job_s": _SHORT,
             "rest_s": _SHORT,
             "patience_s": (None, None, 4.0),
-            "closes": YES_OR_NO,
+            "closes": BOOLEANS,
         },
     ),
     (Job, {**_QUEUE, "job_s": (19.0, 55.0, 130.0, 420.0)}),
@@ -102,7 +102,7 @@ CLIENTS: tuple[tuple[Callable[..., Client], Options], ...] = (
     ),
     (
         Nested,
-        {**_SESSION, "is_one_session": YES_OR_NO, "note_for_s": (None, None, 9.0, 100.0)},
+        {**_SESSION, "is_one_session": BOOLEANS, "note_for_s": (None, None, 9.0, 100.0)},
     ),
     (
         Registrations,
@@ -116,7 +116,7 @@ CLIENTS: tuple[tuple[Callable[..., Client], Options], ...] = (
     ),
     (
         Readers,
-        {**_SESSION, "count": (1, 3), "have_value": YES_OR_NO, "stays_s": (None, None, 20.0)},
+        {**_SESSION, "count": (1, 3), "have_value": BOOLEANS, "stays_s": (None, None, 20.0)},
     ),
     (Product, {**_SESSION, "product": sorted(rows()), "ends_after_s": (None, None, 30.0)}),
     (
@@ -125,7 +125,7 @@ CLIENTS: tuple[tuple[Callable[..., Client], Options], ...] = (
             **_SESSION,
             "candidates": (1, 2, 3),
             "leads_s": (None, 7.0, 50.0),
-            "crashes": YES_OR_NO,
+            "crashes": BOOLEANS,
             "forgets": (False, False, True),
             "drops_lease_after_s": (None, None, None, 30.0),
         },
@@ -149,10 +149,10 @@ CLIENTS: tuple[tuple[Callable[..., Client], Options], ...] = (
             "every_s": (1.0, 5.0, 31.0),
         },
     ),
-    (Spoiler, {**_SESSION, "is_waiter": YES_OR_NO, "moves": YES_OR_NO, "after_s": (3.0, 31.0)}),
+    (Spoiler, {**_SESSION, "is_waiter": BOOLEANS, "moves": BOOLEANS, "after_s": (3.0, 31.0)}),
 )
 
-_PASTS: Options = {
+_HISTORY_OPTIONS: Options = {
     "least_s": (LONG_S, LONG_S, LONG_S, SHORT_S),
     "writes_per_s": (0.0, 0.1, 5.0),
 }
@@ -168,62 +168,64 @@ _LIMITS: Options = {
 
 
 def world(number: int) -> World:
-    """Return the world of a number; in every other one, locks have a past of two weeks."""
+    """Generate the world for a seed. Odd seeds have locks with two weeks of history."""
     random = Random(number)  # noqa: S311  # no secret
-    return _world_with_pasts(random) if number % 2 else _world(random)
+    return _world_with_history(random) if number % 2 else _world(random)
 
 
 def _world(random: Random) -> World:
     """Draw a world: first its kinds of clients and faults, then the rest."""
     kinds = random.sample(CLIENTS, random.randint(1, 4))
-    clients = _at_home(_made(random, *random.choice(kinds)) for _ in range(random.randint(1, 5)))
+    clients = _assign_prefixes(
+        _draw(random, *random.choice(kinds)) for _ in range(random.randint(1, 5))
+    )
     busy_s = random.choice([60.0, 240.0, 420.0])
-    limits = tuple(_made(random, Limits, _LIMITS) for _ in range(random.randint(1, 2)))
-    looks = _looks(random, busy_s, len(limits), clients)
+    limits = tuple(_draw(random, Limits, _LIMITS) for _ in range(random.randint(1, 2)))
+    runs = _draw_runs(random, busy_s, len(limits), clients)
     return World(
         clients,
-        looks,
+        runs,
         limits,
-        tuple(_faults(random, busy_s, [look.at_s for look in looks if look.window_s])),
+        tuple(_draw_faults(random, busy_s, [run.at_s for run in runs if run.window_s])),
         kinds_stated=random.choice((False, False, False, True)),
         lease_list_denied=random.choice(RARELY),
         keys_of_leases_denied=random.choice(RARELY),
         leases_denied=3 * random.choice(RARELY),
-        treats=random.choice(YES_OR_NO),
+        treats=random.choice(BOOLEANS),
     )
 
 
-def _world_with_pasts(random: Random) -> World:
-    """Draw locks of companies. No limit is stated: only their past can show a leak."""
-    pasts = [_made(random, LockWithPast, _PASTS) for _ in range(3)]
-    pasts = [replace(each, number=random.randrange(10**9)) for each in pasts]
-    others = [_made(random, *random.choice(CLIENTS)) for _ in range(random.choice((0, 0, 1)))]
+def _world_with_history(random: Random) -> World:
+    """Draw company locks. No limit is configured, so only their history can reveal a leak."""
+    locks = [_draw(random, LockWithPast, _HISTORY_OPTIONS) for _ in range(3)]
+    locks = [replace(lock, number=random.randrange(10**9)) for lock in locks]
+    others = [_draw(random, *random.choice(CLIENTS)) for _ in range(random.choice((0, 0, 1)))]
     scan = Look(5.5, window_s=random.choice((0.0, 45.0)))
-    looks = scan, *(Look(at_s, sessions=scan.window_s > 0) for at_s in (70.5, 130.5, 190.5))
-    faults = tuple(_faults(random, 60.0, [5.5])) if random.choice(RARELY) else ()
-    return World(_at_home([*pasts, *others]), looks, faults=faults, treats=True)
+    runs = scan, *(Look(at_s, sessions=scan.window_s > 0) for at_s in (70.5, 130.5, 190.5))
+    faults = tuple(_draw_faults(random, 60.0, [5.5])) if random.choice(RARELY) else ()
+    return World(_assign_prefixes([*locks, *others]), runs, faults=faults, treats=True)
 
 
-def _at_home(clients: Iterable[Client]) -> tuple[Client, ...]:
-    """Give each client a folder of its own; one product has one folder."""
-    found: dict[bytes, Client] = {}
-    for place, client in enumerate(clients):
-        at_home = dataclasses.replace(client, home=b"/l/%d/" % place)
-        found.setdefault(at_home.prefix, at_home)
-    return tuple(found.values())
+def _assign_prefixes(clients: Iterable[Client]) -> tuple[Client, ...]:
+    """Give each client its own prefix, and drop duplicates of a product."""
+    by_prefix: dict[bytes, Client] = {}
+    for index, client in enumerate(clients):
+        placed = dataclasses.replace(client, home=b"/l/%d/" % index)
+        by_prefix.setdefault(placed.prefix, placed)
+    return tuple(by_prefix.values())
 
 
-def _made(random: Random, make: Callable[..., Any], options: Options) -> Any:
-    return make(**{name: random.choice(each) for name, each in options.items()})
+def _draw(random: Random, make: Callable[..., Any], options: Options) -> Any:
+    return make(**{name: random.choice(choices) for name, choices in options.items()})
 
 
-def _looks(
-    random: Random, busy_s: float, limits: int, clients: Sequence[Client]
+def _draw_runs(
+    random: Random, busy_s: float, limit_count: int, clients: Sequence[Client]
 ) -> tuple[Look, ...]:
     """
-    Draw runs of lockdoctor on a grid or a millisecond beside it, then three in the quiet.
+    Draw runs on a half-second grid (or 1ms off it), then three in the quiet period.
 
-    Half of the worlds have a scan that begins soon after a client, if possible an eventful one.
+    Half of the worlds get a scan that starts soon after a client, preferably an eventful one.
     """
     clocks = random.choice([(0.0,)] * 4 + [(0.0, 3600.0, -600.0)])
     runs = [
@@ -231,15 +233,15 @@ def _looks(
         for _ in range(random.randint(0, 4))
     ]
     if random.randint(0, 1):
-        watched = [each for each in clients if isinstance(each, EVENTFUL)] or clients
-        runs.append((random.choice(watched).from_s + random.choice((0.5, 5.5)), 45.0))
+        candidates = [client for client in clients if isinstance(client, EVENTFUL)] or clients
+        runs.append((random.choice(candidates).from_s + random.choice((0.5, 5.5)), 45.0))
     looks: list[Look] = []
     for at_s, window_s in sorted(runs):
         looks.append(
             Look(
                 at_s=_after(looks, at_s + random.choice((0.0, 0.001, -0.001))),
                 window_s=window_s,
-                limits=random.randrange(limits),
+                limits=random.randrange(limit_count),
                 clock_s=random.choice(clocks),
                 boot=random.choice((0, 0, 0, 1)) if len(clocks) == 1 else 0,
                 sessions=random.choice((True, True, True, False)),
@@ -251,41 +253,45 @@ def _looks(
 
 
 def _after(looks: list[Look], at_s: float) -> float:
-    """Return a time that is not before the end of the last run."""
+    """Return `at_s`, postponed if necessary until all earlier runs have ended."""
     return max([at_s, 0.0, *(look.at_s + look.window_s + 6.5 for look in looks)])
 
 
-def _faults(random: Random, busy_s: float, scanned: list[float]) -> Iterator[Fault]:
-    """Draw faults at any time, and as often while a scan watches."""
-    what = random.sample(sorted(FAULTS), random.randint(0, 2))
-    for _ in range(random.randint(1, 4) if what else 0):
+def _draw_faults(random: Random, busy_s: float, scan_times: list[float]) -> Iterator[Fault]:
+    """Draw faults, half of them at random times and half during a scan."""
+    fault_names = random.sample(sorted(FAULTS), random.randint(0, 2))
+    for _ in range(random.randint(1, 4) if fault_names else 0):
         at_s = busy_s * random.randint(1, 19) / 20
-        if scanned and random.randint(0, 1):
-            at_s = random.choice(scanned) + random.randint(1, 9)
-        yield Fault(random.choice(what), min(at_s, busy_s) + 0.07, random.randint(0, 5))
+        if scan_times and random.randint(0, 1):
+            at_s = random.choice(scan_times) + random.randint(1, 9)
+        yield Fault(random.choice(fault_names), min(at_s, busy_s) + 0.07, random.randint(0, 5))
 
 
-def smallest(found: World, is_wrong: Callable[[World], bool], tries: int = 60) -> World:
-    """Leave out what can be left out of a world that is still wrong; it plays some worlds."""
-    plain: dict[str, Any] = {
+def smallest(failing: World, is_wrong: Callable[[World], bool], tries: int = 60) -> World:
+    """Shrink a failing world by removing parts for as long as `is_wrong` holds."""
+    defaults: dict[str, Any] = {
         "kinds_stated": False,
         "lease_list_denied": False,
         "keys_of_leases_denied": False,
     }
-    plain |= {"leases_denied": 0, "treats": False}
+    defaults |= {"leases_denied": 0, "treats": False}
     is_smaller = True
     while is_smaller:
         is_smaller = False
-        candidates = [dataclasses.replace(found, **{name: value}) for name, value in plain.items()]
+        candidates = [
+            dataclasses.replace(failing, **{name: value}) for name, value in defaults.items()
+        ]
         for name in ("clients", "faults", "looks"):
-            parts = getattr(found, name)
-            less = (parts[:at] + parts[at + 1 :] for at in range(len(parts)))
-            candidates += [dataclasses.replace(found, **{name: each}) for each in less]
-        for each in candidates:
-            if each == found or not (each.clients and each.looks) or not tries:
+            parts = getattr(failing, name)
+            subsets = (parts[:at] + parts[at + 1 :] for at in range(len(parts)))
+            candidates += [
+                dataclasses.replace(failing, **{name: candidate}) for candidate in subsets
+            ]
+        for candidate in candidates:
+            if candidate == failing or not (candidate.clients and candidate.looks) or not tries:
                 continue
             tries -= 1
-            if is_wrong(each):
-                found, is_smaller = each, True
+            if is_wrong(candidate):
+                failing, is_smaller = candidate, True
                 break
-    return found
+    return failing

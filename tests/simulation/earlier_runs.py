@@ -1,7 +1,7 @@
 """
-What days of `lockdoctor serve` would have stored before a world begins.
+Generates the history that days of `lockdoctor serve` would have stored before a world begins.
 
-To play these days takes minutes for one world. So record_of() says what their runs add up to, and
+Simulating those days would take minutes per world, so record_of() computes the result directly.
 tests/simulation/test_earlier_runs.py compares it with what real runs store.
 """
 
@@ -30,7 +30,7 @@ from tests.simulation.companies import Use
 from tests.simulation.truth import START, Truth
 
 RUN_S = 300.0
-"""The length of a run of `serve`: within one, ends are in one hour."""
+"""Length of one stored `serve` run. Holds that end in the same run count as the same hour."""
 HOUR_S = 3600.0
 
 
@@ -53,35 +53,35 @@ def record_of(past: Iterable[Use], since: float) -> HoldRecord | None:
 
 
 def _at_most_s(use: Use, since: float) -> float:
-    """Return the bound for a hold: one that several runs saw counts from the start of the first."""
+    """Return a hold's upper bound. One that spans runs counts from the start of the first."""
     runs_before, offset_s = divmod(max(use.start, since) - since, RUN_S)
     is_of_one_run = (use.end - since) // RUN_S == runs_before
     return use.end - max(use.start, since) + (0.0 if is_of_one_run else offset_s)
 
 
 def _hours(ends: Sequence[float]) -> int:
-    """Count different hours as the history does: from the last end that it has counted."""
-    found, last = 0, float("-inf")
+    """Count distinct hours as the history does: measured from the last counted end."""
+    hours, last = 0, float("-inf")
     for end in ends:
         began = end // RUN_S * RUN_S
         if began >= last + HOUR_S:
-            found, last = found + 1, began + RUN_S
-    return found
+            hours, last = hours + 1, began + RUN_S
+    return hours
 
 
 class EarlierRuns:
-    """A History (see ports) that began days before the world."""
+    """A History that adds generated runs from the days before the world began."""
 
     def __init__(self, store: History, truth: Truth, clock: Clock, now: float) -> None:
-        """Add to what a history has; its clock can differ from the true time."""
+        """Wrap a history store. `clock` may be offset from the true time `now`."""
         self.notes = store.notes
         self._store, self._truth = store, truth
         self._shift_s = clock.now() - now
 
     def load_prior_runs(self, query: HistoryQuery) -> PriorRuns:
-        """Return what the runs of the world saw, and those before."""
+        """Return the stored runs merged with the generated ones."""
         past = self._store.load_prior_runs(query)
-        if self._truth.rebuilt_at:  # perhaps later: then less is known than could be
+        if self._truth.rebuilt_at:  # even a later rebuild: that only withholds history
             return past
         records = {lock: past.records[lock] for lock in past.records}
         holds, kept_out, marks = dict(past.holds), dict(past.kept_out), list(past.marks)
@@ -97,7 +97,7 @@ class EarlierRuns:
                     last_ended_at=record.last_ended_at + self._shift_s,
                 )
                 records[family] = record.plus(records[family]) if family in records else record
-            hold = self._present(name, aged)
+            hold = self._current_hold(name, aged)
             if hold not in standing:
                 continue
             seen_at = max(aged.use.start, aged.since) + self._shift_s
@@ -110,7 +110,7 @@ class EarlierRuns:
             if aged.wanted_at < START:
                 wanted_at = max(aged.wanted_at, aged.since) + self._shift_s
                 kept_out[hold] = min(wanted_at, kept_out.get(hold, wanted_at))
-            marks += self._marks(aged)
+            marks += self._revision_times(aged)
         return replace(
             past,
             records=HoldRecords(records),
@@ -119,20 +119,20 @@ class EarlierRuns:
             marks=tuple(sorted(marks, key=lambda mark: (mark.revision, mark.answered_at))),
         )
 
-    def _present(self, name: bytes, aged: Aged) -> Hold | None:
+    def _current_hold(self, name: bytes, aged: Aged) -> Hold | None:
         lives = (life for life in self._truth.lives if life.queue == name)
-        found = next((life for life in lives if life.created_at == aged.use.start), None)
-        return Hold(found.key, found.create_revision) if found else None
+        life_of_hold = next((life for life in lives if life.created_at == aged.use.start), None)
+        return Hold(life_of_hold.key, life_of_hold.create_revision) if life_of_hold else None
 
-    def _marks(self, aged: Aged) -> Iterator[RevisionTime]:
-        """Yield the revisions that runs saw just before the present hold, and soon after it."""
+    def _revision_times(self, aged: Aged) -> Iterator[RevisionTime]:
+        """Yield the revisions that runs saw just before and soon after the current hold began."""
         for moment in (aged.use.start - 1.0, aged.use.start + RUN_S):
             if moment >= aged.since:
                 at, revision = moment + self._shift_s, self._truth.revision_at(moment)
                 yield RevisionTime(asked_at=at, answered_at=at, revision=revision)
 
     def load_cached_verdicts(self, query: HistoryQuery) -> StoredCache:
-        """Ask the store."""
+        """Load cached verdicts from the wrapped store."""
         return self._store.load_cached_verdicts(query)
 
     def record(self, run: RunRecord) -> None:
@@ -140,7 +140,7 @@ class EarlierRuns:
         self._store.record(run)
 
     def update_notifications(self, scope: str, update: UpdateNotifications) -> None:
-        """Store notices."""
+        """Update the notification state in the wrapped store."""
         self._store.update_notifications(scope, update)
 
     def prune(self) -> None:

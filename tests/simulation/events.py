@@ -1,4 +1,4 @@
-"""Holds the reports and the events of a lasting watch against the truth of a world."""
+"""Checks the reports and events of a continuous scan against a world's ground truth."""
 
 from __future__ import annotations
 
@@ -27,21 +27,21 @@ from tests.support.fakes.cluster import FakeClock
 
 WATCHED_S = 60.0
 SEEN_WITHIN_S = 3.0
-"""A watch shows an event so soon; an end waits for a look-up."""
+"""Maximum delay of an event. The end of a hold has to wait for a lease request."""
 NEAR_S = 0.55
-"""The simulated watch reads the events twice a second."""
+"""Timing tolerance: the simulated watch polls for events twice a second."""
 
 
 class WatchedCluster(PlayedCluster):
-    """Notes at which moment the keys were as a report has them: its watch lags a little."""
+    """Records the time that a report's keys reflect, because the watch lags slightly."""
 
     polled_at = keys_at = START
     polled_revision = 1
     watched_since = 0
-    """The number of the cluster, of those that were set up, in which the watch began."""
+    """The number of cluster rebuilds when the watch started."""
 
     async def watch(self, prefix: bytes, from_revision: int) -> AsyncIterator[WatchEvent]:
-        """Begin a watch."""
+        """Start a watch."""
         self.watched_since = self.rebuilds
         async for event in super().watch(prefix, from_revision):
             yield event
@@ -51,31 +51,31 @@ class WatchedCluster(PlayedCluster):
         return super()._events(prefix, from_revision)
 
     async def mark(self, prefix: bytes) -> KeySnapshot:
-        """A report follows at once, with the events so far; a wipe ends each connection."""
+        """Record the time of the keys in the report that follows. Fail after a rebuild."""
         if self.rebuilds != self.watched_since:
             raise ClusterUnreachableError("etcd does not answer")
         answer = await super().mark(prefix)
-        if prefix != PREFIX:  # the past of one lock is read
+        if prefix != PREFIX:  # a read of one lock's previous holds
             return answer
         is_current = answer.revision == self.polled_revision
         self.keys_at = answer.answered_at if is_current else self.polled_at
         return answer
 
     async def keys(self, prefix: bytes, may_matter: MayMatter | None = None) -> KeySnapshot:
-        """The keys of the first report of a run, and of its last."""
+        """Read the keys for a run's first or last report, and record the time."""
         answer = await super().keys(prefix, may_matter)
         self.keys_at = answer.answered_at
         return answer
 
 
 def watched(world: World) -> Tally:
-    """Watch the beginning of a world, and judge every report and every event."""
+    """Scan the start of a world continuously, and check every report and event."""
     played, tally = Played(world, world.lived()), Tally(watches=1)
     look = Look(0.0, window_s=1.0)
-    # One prefix, so that all keys of a report are of one moment.
+    # Use one prefix, so that all keys in a report are from the same moment.
     request = replace(request_of(world, look), prefixes=(PREFIX,))
 
-    async def story() -> None:
+    async def scan_and_check() -> None:
         clock, stop = FakeClock(played.truth.began_at), StopRequest()
         cluster = WatchedCluster(clock, played.truth)
         await clock.sleep(START - clock.now())
@@ -91,15 +91,15 @@ def watched(world: World) -> Tally:
                 run = Run(look, world.limits[0], last.started_at, request)
                 run.report, run.keys_read_at = last, [last.started_at, cluster.keys_at]
                 played.runs = [run]
-                tally.add_report(played, run)  # at once: later readings go into the same traces
+                tally.add_report(played, run)  # now, before later samples extend the traces
 
     with mock.patch.object(fakes, "POLL_S", 0.5):
-        asyncio.run(story())
+        asyncio.run(scan_and_check())
     return tally
 
 
 def _is_true(event: LockEvent, truth: Truth) -> bool:
-    """Return whether an event has happened, and lasted for as long as it says."""
+    """Return whether an event happened, and lasted at least as long as reported."""
     if event.change is not None:
         return has_happened(event.change, truth, SEEN_WITHIN_S)
     if event.kind in OF_CLUSTER:
@@ -122,7 +122,7 @@ Moments: TypeAlias = Callable[[Truth, KeyLife], Sequence[float]]
 
 
 def _ended_with_lease(*ends: End) -> Moments:
-    """Of a client that deletes its key and closes its session at once, only the latter shows."""
+    """Match keys whose lease ended this way. Unlock plus Close shows only as the latter."""
 
     def ended(truth: Truth, life: KeyLife) -> Sequence[float]:
         lease = truth.leases.get(life.leases[-1][1])
@@ -132,22 +132,22 @@ def _ended_with_lease(*ends: End) -> Moments:
 
 
 def _has_waited(truth: Truth, life: KeyLife) -> bool:
-    """Return whether an older key stood in its way."""
-    folder = truth.folders.get(life.queue or life.key, life.key)
+    """Return whether the key was queued behind an older key."""
+    prefix = truth.folders.get(life.queue or life.key, life.key)
     older = (
-        each for each in truth.lives if each.key.startswith(folder) and each.order < life.order
+        other for other in truth.lives if other.key.startswith(prefix) and other.order < life.order
     )
-    return any(each.created_at <= life.created_at <= each.ended_at for each in older)
+    return any(other.created_at <= life.created_at <= other.ended_at for other in older)
 
 
 def _ended_when_due(truth: Truth, life: KeyLife) -> Sequence[float]:
-    """A renewal after the last look-up does not show, so that a lease seems to end when due."""
+    """Match keys that expired, or appear to because a keepalive followed the last sample."""
     lease = truth.leases.get(life.leases[-1][1])
     if lease is not None and lease.end is End.RAN_OUT:
         return [life.ended_at]
     refreshed = [lease.granted_at, *lease.renewals] if lease else []
     late_s = (life.ended_at - at - lease.ttl_s for at in refreshed if lease)
-    return [life.ended_at] if any(-1.0 < each < 5.0 for each in late_s) else []
+    return [life.ended_at] if any(-1.0 < delay_s < 5.0 for delay_s in late_s) else []
 
 
 OF_KEY: dict[EventKind, Moments] = {
@@ -161,7 +161,7 @@ OF_KEY: dict[EventKind, Moments] = {
     EventKind.GAVE_UP: lambda _, life: [life.ended_at] * (life.held_from > life.ended_at),
     EventKind.WRITTEN_AGAIN: lambda _, life: life.writes[1:],
 }
-"""Of each kind: when it happened to a key."""
+"""For each event kind, the times at which it really happened to a key."""
 
 OF_CLUSTER: dict[EventKind, Callable[[Truth], Sequence[float]]] = {
     EventKind.LEADER_CHANGED: lambda truth: truth.elections,

@@ -1,4 +1,4 @@
-"""Holds each sentence of each report of a world against the truth."""
+"""Checks every statement in a world's reports against the ground truth."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from tests.simulation.world import World
 
 
 def name_of(sentence: Sentence) -> str:
-    """Return how the table and a failure name a sentence."""
+    """Return a statement's name as shown in the results table and in failures."""
     if isinstance(sentence, type):
         return sentence.__name__
     return sentence if isinstance(sentence, str) else str(sentence)
@@ -38,11 +38,11 @@ def name_of(sentence: Sentence) -> str:
 
 @dataclass
 class Tally:
-    """What the audit has found in many worlds."""
+    """Results accumulated over many worlds."""
 
     worlds: int = 0
     watches: int = 0
-    """Worlds that a lasting watch has seen, too."""
+    """Number of worlds that also got a continuous scan."""
     runs: int = 0
     checked: Counter[str] = field(default_factory=Counter)
     false: Counter[str] = field(default_factory=Counter)
@@ -50,19 +50,19 @@ class Tally:
     told: Counter[str] = field(default_factory=Counter)
     missed: Counter[str] = field(default_factory=Counter)
     targets: int = 0
-    """What was planned by default or treated."""
+    """Number of targets that were planned by default or remediated."""
     wrong: int = 0
     degrees: Counter[Degree] = field(default_factory=Counter)
-    """What was said of locks that have a past, once for each lock."""
+    """Statuses reported for locks with a history, counted once per lock."""
     alarms: Alarms = field(default_factory=Alarms)
     met: Counter[str] = field(default_factory=Counter)
-    """How often a kind of client was there when something happened to etcd."""
+    """How often each kind of client occurred together with each fault."""
     first_false: list[str] = field(default_factory=list)
-    """Each thing that may never be said or done, as the first world showed it."""
+    """A description of each false statement or unsafe action, in order of occurrence."""
 
     @property
     def doubtful(self) -> dict[str, int]:
-        """Return the sentences of which more than one in a hundred could not be judged."""
+        """Return the statements that could not be decided in over 1% of checks."""
         return {
             name: number
             for name, number in self.cannot_tell.items()
@@ -70,7 +70,7 @@ class Tally:
         }
 
     def add(self, played: Played) -> None:
-        """Judge one world."""
+        """Check one world."""
         self.worlds += 1
         self.runs += len(played.runs)
         clients = {type(client).__name__ for client in played.world.clients}
@@ -89,41 +89,48 @@ class Tally:
         self.degrees.update(degrees(played))
 
     def add_report(self, played: Played, run: Run) -> None:
-        """Judge the report of one run."""
+        """Check the report of one run."""
         for sentence, claim in claims(played, run):
-            self._judge(sentence, claim)
+            self._check_claim(sentence, claim)
 
     def add_answer(self, name: str, what: object, *, is_true: bool) -> None:
-        """Take the answer of a predicate on something else than a report."""
+        """Record the result of a check on something other than a report, such as an event."""
         self.checked[name] += 1
         if not is_true:
             self.false[name] += 1
             self._fail(name, str(what))
 
     def merge(self, other: Tally) -> None:
-        """Add what another process has found."""
-        for each in fields(self):
-            mine, its = getattr(self, each.name), getattr(other, each.name)
-            setattr(self, each.name, mine + its)
+        """Add another tally's results to this one."""
+        for tally_field in fields(self):
+            own_value, other_value = (
+                getattr(self, tally_field.name),
+                getattr(other, tally_field.name),
+            )
+            setattr(self, tally_field.name, own_value + other_value)
 
-    def _judge(self, sentence: Sentence, claim: Claim) -> None:
-        sure = claim.verdict.confidence if claim.verdict and claim.said is claim.verdict else None
-        name = name_of(sentence) if sure is None else f"{name_of(sentence)} ({sure.value})"
+    def _check_claim(self, sentence: Sentence, claim: Claim) -> None:
+        confidence = (
+            claim.verdict.confidence if claim.verdict and claim.said is claim.verdict else None
+        )
+        name = (
+            name_of(sentence) if confidence is None else f"{name_of(sentence)} ({confidence.value})"
+        )
         self.checked[name] += 1
         if sentence not in PREDICATES:
             self._fail(name, "it has no predicate, or is listed as never said")
             return
         try:
             answer = PREDICATES[sentence](claim)
-        except StopIteration as error:  # it would end a generator without a word
+        except StopIteration as error:  # it would silently end an enclosing generator
             raise AssertionError(name) from error
         if answer is None or not (answer or _can_be_told_apart(claim)):
             self.cannot_tell[name] += 1
         elif not answer:
             self.false[name] += 1
-            if sure in {None, Confidence.PROVEN}:
-                about = claim.verdict and (claim.verdict.lock or claim.verdict.leases)
-                self._fail(name, f"{claim.said} of {about} at {claim.run.look}")
+            if confidence in {None, Confidence.PROVEN}:
+                subject = claim.verdict and (claim.verdict.lock or claim.verdict.leases)
+                self._fail(name, f"{claim.said} of {subject} at {claim.run.look}")
 
     def _recall(self, recall: Recall) -> None:
         (self.told if recall.is_told else self.missed)[recall.verdict] += 1
@@ -133,26 +140,28 @@ class Tally:
 
 
 def judged(numbers: Iterable[int]) -> Tally:
-    """Judge the worlds of some numbers; the first that is wrong is made smaller."""
+    """Check the worlds with these seeds, and shrink the first one that fails."""
     tally = Tally()
-    for number in numbers:
-        found = Tally()
-        found.add(play(world(number)))
-        if found.first_false and not tally.first_false:
-            first = found.first_false[0].split(":", 1)[0]
-            least = smallest(world(number), lambda each, what=first: _is_said(each, what))  # type: ignore[misc]
-            found.first_false[0] += f"\n    in world {number}, and in {least}"
-        tally.merge(found)
+    for seed in numbers:
+        world_tally = Tally()
+        world_tally.add(play(world(seed)))
+        if world_tally.first_false and not tally.first_false:
+            first = world_tally.first_false[0].split(":", 1)[0]
+            shrunk = smallest(
+                world(seed), lambda candidate, what=first: _reproduces(candidate, what)
+            )  # type: ignore[misc]
+            world_tally.first_false[0] += f"\n    in world {seed}, and in {shrunk}"
+        tally.merge(world_tally)
     return tally
 
 
 def _can_be_told_apart(claim: Claim) -> bool:
     """
-    Return whether anything shows that a lock's keys are not those of a cluster that was wiped.
+    Return whether a lock's keys can be distinguished from those before a cluster wipe.
 
-    Nothing in etcd does where the new cluster has the same ID, its revisions have caught up, and
-    the keys are not on their first lease, no key of today has the name and the revision of one that
-    an earlier run read, or it was wiped while a run watched the old one.
+    They cannot if the new cluster has the same ID, its revisions have caught up, and one of these
+    holds: a key is not on its first lease, the wipe happened during a run, or no current key has
+    the name and revision of one that an earlier run read.
     """
     truth, queue, runs = claim.truth, claim.queue if claim.lock else [], claim.played.runs
     wiped = [act.at for act in truth.acts if act.name == "rebuild" and not act.args[0]]
@@ -172,21 +181,21 @@ def _holds(truth: Truth, moment: float) -> set[tuple[bytes, int]]:
     return {(life.key, life.create_revision) for life in truth.keys_at(moment)}
 
 
-def _is_said(small: World, what: str) -> bool:
-    """Return whether the same is false in another world."""
-    found = Tally()
-    found.add(play(small))
-    return any(each.startswith(f"{what}:") for each in found.first_false)
+def _reproduces(candidate: World, name: str) -> bool:
+    """Return whether the named statement is also false in this world."""
+    tally = Tally()
+    tally.add(play(candidate))
+    return any(failure.startswith(f"{name}:") for failure in tally.first_false)
 
 
 def claims(played: Played, run: Run) -> Iterator[tuple[Sentence, Claim]]:
-    """Yield everything that one report says."""
+    """Yield every statement in one report."""
     report = run.report
     for lock in report.all_locks:
-        yield from _of_lock(played, run, lock)
+        yield from _lock_claims(played, run, lock)
     of_sessions = (session.verdict for session in report.sessions)
     for verdict in (*report.group_verdicts, *report.session_verdicts, *of_sessions):
-        yield from _of_verdict(played, run, verdict, None)
+        yield from _verdict_claims(played, run, verdict, None)
     for group in report.session_groups:
         yield type(group), Claim(played, run, group)
     for cached in report.cached:
@@ -201,18 +210,18 @@ def claims(played: Played, run: Run) -> Iterator[tuple[Sentence, Claim]]:
         yield "ended", Claim(played, run, finding)
 
 
-def _of_lock(played: Played, run: Run, lock: LockReport) -> Iterator[tuple[Sentence, Claim]]:
+def _lock_claims(played: Played, run: Run, lock: LockReport) -> Iterator[tuple[Sentence, Claim]]:
     yield "holder", Claim(played, run, lock.lock, lock.verdict, lock)
     if (since := run.report.held_since(lock)) is not None:
         yield "held since", Claim(played, run, since, lock.verdict, lock)
     for verdict in lock.verdicts:
-        if verdict.lock == lock.lock.id:  # what it shares with another lock is listed there
-            yield from _of_verdict(played, run, verdict, lock)
+        if verdict.lock == lock.lock.id:  # a verdict shared with another lock is listed there
+            yield from _verdict_claims(played, run, verdict, lock)
     if lock.verdict.kind is VerdictKind.HEALTHY:
         yield REASON, Claim(played, run, REASON, lock.verdict, lock)
 
 
-def _of_verdict(
+def _verdict_claims(
     played: Played, run: Run, verdict: Verdict, lock: LockReport | None
 ) -> Iterator[tuple[Sentence, Claim]]:
     yield verdict.kind, Claim(played, run, verdict, verdict, lock)

@@ -1,4 +1,4 @@
-"""Faults planted in lockdoctor, each with the sentence or the gate that must find it."""
+"""Bugs injected into lockdoctor, each with the check that must catch it."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ PROVEN_LEAK = "VerdictKind.LEAKED_LOCK (proven)"
 
 
 class Mutant(NamedTuple):
-    """One planted fault."""
+    """One injected bug."""
 
     what: str
     plant: Plant
     found_by: str
-    """The predicate that must say that something is false."""
+    """The name of the check that must fail."""
 
 
 def _flipped_comparison(patch: pytest.MonkeyPatch) -> None:
@@ -91,7 +91,7 @@ def _gate_without_kind(patch: pytest.MonkeyPatch) -> None:
 
 
 def _cleared_without_reason(patch: pytest.MonkeyPatch) -> None:
-    """Call every lock healthy that is merely kept alive."""
+    """Report every lock whose lease is kept alive as healthy."""
 
     def healthy(context: LockContext, *_: object) -> Verdict:
         kind, confidence = VerdictKind.HEALTHY, Confidence.POSSIBLE

@@ -1,4 +1,4 @@
-"""The sentences that no world of the audit can bring, and those that claim nothing."""
+"""Statements without a predicate: those that no world produces, and those that claim nothing."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from tests.simulation.predicates.registry import Sentence
 
 _PROCESSES = "no world has processes to profile; tests/unit/processes has recordings of real ones"
 _ADDRESSES = "no world has a network to capture; tests/support/data/captures has recordings"
-_HISTORY = "the history of a world never fails; tests/unit/history breaks it"
-_PROGRESS = "no policy of a world names progress; tests/unit/scan has some"
-_ANSWERED = "the fake cluster answers or denies every look-up; tests/unit/analysis has the others"
-_POLICY = "no world has acceptances; tests/unit/check judges them"
+_HISTORY = "a world's history never fails; tests/unit/history covers failures"
+_PROGRESS = "no world configures a progress check; tests/unit/scan covers them"
+_ANSWERED = "the fake cluster answers or denies every request; tests/unit/analysis covers the rest"
+_POLICY = "no world has accepted findings; tests/unit/check covers them"
 
 _MAP = "no world has Patroni or the prefix /: tests/unit/analysis/test_cluster_map.py has both"
 
@@ -64,7 +64,7 @@ NEVER: dict[Sentence, str] = {
     queue.NoSingleBreak: "no cycle of a world needs two ends; test_wait_graph.py has some",
     Advice.END_SESSIONS_ONE_BY_ONE: "as NoSingleBreak",
 }
-"""Each with its reason; one that occurs nevertheless fails the audit."""
+"""Statements that no world produces, with the reason. The simulation fails if one occurs."""
 
 SELDOM: frozenset[Sentence] = frozenset(
     {
@@ -74,10 +74,11 @@ SELDOM: frozenset[Sentence] = frozenset(
     }
 )
 """
-A key of a kind that is likely or stated, without a lease or below the name of a lock; and one with
-hundreds of leases.
+Statements that are too rare in random worlds to require a minimum count.
 
-The audit judges them where they occur; tests/unit/analysis and a scene bring them about.
+They need a key of a likely or configured kind that has no lease or lies under a lock's name, or a
+key with hundreds of leases. The simulation checks them when they occur; tests/unit/analysis and a
+fixed scene produce them on purpose.
 """
 
 ASKS_ONLY: frozenset[Sentence] = frozenset(
@@ -118,4 +119,4 @@ ASKS_ONLY: frozenset[Sentence] = frozenset(
         Advice.END_NAMED_SESSION,
     }
 )
-"""Advice that says what to do, and no fact besides its verdict."""
+"""Advice that only recommends an action, and claims nothing beyond its verdict."""

@@ -1,4 +1,4 @@
-"""Plays the calls of a world on the fake cluster, while lockdoctor's own workflows look at it."""
+"""Replays a world's calls on the fake cluster while lockdoctor's real workflows scan it."""
 
 from __future__ import annotations
 
@@ -47,52 +47,52 @@ from tests.support.fakes.key_writer import FakeKeyWriter
 
 MEMBERS = frozenset({0x8E9E05C52164694D, 2, 3})
 MIN_HELD_S = 20.0
-MEMORY = Path("/dev/shm")  # noqa: S108  # a folder of random name in it
+MEMORY = Path("/dev/shm")  # noqa: S108  # only the parent of a randomly named directory
 
 
 @dataclass
 class Run:
-    """One run of lockdoctor, and what it said."""
+    """One run of lockdoctor and its report."""
 
     look: Look
     limits: Stated
-    """What the operator stated for it."""
+    """The limits configured for this run."""
     started_at: float
-    """In true time, as every moment here."""
+    """On the true clock, like every time in this class."""
     request: ScanRequest
     report: Report = field(init=False)
     keys_read_at: list[float] = field(default_factory=list)
     last_read_at: dict[bytes, float] = field(default_factory=dict)
-    """Of each prefix, when its keys were read for the last time."""
+    """When each prefix was last read."""
 
     @property
     def judged_by(self) -> str:
-        """Return what its verdicts depend on besides etcd."""
+        """Return the settings that the run's verdicts depend on."""
         return self.request.judged_by
 
     @property
     def policy(self) -> Policy:
-        """Return what was stated."""
+        """Return the configured policy."""
         return self.request.policy
 
     @property
     def read_at(self) -> float:
-        """Return when the keys were read for the last time."""
+        """Return when the keys were last read."""
         return self.keys_read_at[-1]
 
     def true(self, moment: float) -> float:
-        """Return the true time of a moment on the run's clock."""
+        """Convert a time on the run's clock to the true time."""
         return moment - self.look.clock_s
 
     @cached_property
     def ended_at(self) -> float:
-        """Return when the run had read everything."""
+        """Return when the run finished reading."""
         return self.true(self.report.started_at) + self.report.watched_s
 
 
 @dataclass
 class Played:
-    """A world that has been played: the truth, and all that was said and done."""
+    """The result of playing a world: its ground truth, reports and remediations."""
 
     world: World
     truth: Truth
@@ -100,17 +100,17 @@ class Played:
     treated: list[tuple[float, LockKey]] = field(default_factory=list)
     """Every key that the last run deleted or changed, and when."""
     targets: list[tuple[Run, Target]] = field(default_factory=list)
-    """Everything that was planned by default, or treated."""
+    """Every target that was planned by default or remediated."""
     denied_leases: frozenset[int] = frozenset()
     difference: str | None = None
-    """Where the two etcds differ, which would make every predicate worthless."""
+    """How the fake cluster differs from the model. Any difference invalidates the predicates."""
 
 
 class PlayedCluster(FakeCluster):
-    """The fake cluster, on which the recorded calls happen; it notes when keys are read."""
+    """A fake cluster that replays the recorded calls and records when keys are read."""
 
     def __init__(self, clock: FakeClock, truth: Truth) -> None:
-        """Plan all calls."""
+        """Schedule all recorded calls."""
         super().__init__(clock)
         self.run: Run | None = None
         self.rebuilds = 0
@@ -135,7 +135,7 @@ class PlayedCluster(FakeCluster):
         ]
 
     async def keys(self, prefix: bytes, may_matter: MayMatter | None = None) -> KeySnapshot:
-        """Note the moment."""
+        """Read keys, and record the time in the current run."""
         snapshot = await super().keys(prefix, may_matter)
         if self.run is not None:
             self.run.keys_read_at.append(snapshot.answered_at)
@@ -143,12 +143,12 @@ class PlayedCluster(FakeCluster):
         return snapshot
 
     async def members(self) -> frozenset[int]:
-        """Tell of the member whose IDs the leases have."""
+        """Return the members, including the one that the lease IDs encode."""
         await super().members()
         return MEMBERS
 
     async def watch(self, prefix: bytes, from_revision: int) -> AsyncIterator[WatchEvent]:
-        """Break where the cluster is set up anew: of its events nothing more is seen."""
+        """Watch a prefix, and fail once the cluster has been rebuilt."""
         before = self.rebuilds
         async for event in super().watch(prefix, from_revision):
             if self.rebuilds != before:
@@ -163,7 +163,7 @@ class PlayedCluster(FakeCluster):
     def _write_elsewhere(self, writes: int) -> None:
         self._revision += writes
 
-    def _rebuild(self, is_another: bool) -> None:  # noqa: FBT001  # as the act has it
+    def _rebuild(self, is_another: bool) -> None:  # noqa: FBT001  # replayed positionally
         self.rebuilds += 1
         self.cluster_id += is_another
         if is_another and self.run is not None:  # each answer's cluster ID is compared
@@ -174,10 +174,10 @@ class PlayedCluster(FakeCluster):
 
 
 class ShiftedClock(FakeClock):
-    """The clock of a machine that is off, by the time of the world."""
+    """A host clock with a fixed offset from the world's clock."""
 
     def __init__(self, clock: FakeClock, by_s: float) -> None:
-        """Show another time than the world's clock."""
+        """Offset the world's clock by `by_s` seconds."""
         super().__init__()
         self._true, self._by_s = clock, by_s
 
@@ -191,10 +191,10 @@ class ShiftedClock(FakeClock):
 
 
 class ShiftedCluster:
-    """The cluster as a machine with another wall clock reads it."""
+    """The cluster as seen from a host whose wall clock is offset."""
 
     def __init__(self, cluster: PlayedCluster, by_s: float) -> None:
-        """Shift every moment of every answer."""
+        """Offset every timestamp in every response by `by_s` seconds."""
         self._cluster, self._by_s = cluster, by_s
         self.notes: list[str] = []
 
@@ -216,8 +216,8 @@ class ShiftedCluster:
 
     async def oldest_key(self, prefix: bytes, revision: int, limit: int = 1) -> KeySnapshot | None:
         """Read the oldest keys at a revision."""
-        found = await self._cluster.oldest_key(prefix, revision, limit)
-        return found and self._shifted(found)
+        snapshot = await self._cluster.oldest_key(prefix, revision, limit)
+        return snapshot and self._shifted(snapshot)
 
     async def leases(self) -> LeaseList:
         """List the leases."""
@@ -257,7 +257,7 @@ KIND_OF = {
     Readers: Kind.REGISTRATION,
     Election: Kind.ELECTION,
 }
-"""Products have keys of known kinds, which no stated kind replaces."""
+"""The kind to configure for each client type. It never overrides a product's known kinds."""
 
 
 def _kind(client: Client) -> Kind:
@@ -266,28 +266,28 @@ def _kind(client: Client) -> Kind:
     return KIND_OF.get(type(client), Kind.LOCK)
 
 
-def _stated_for(client: Client) -> bytes:
-    """Return the keys for which a kind is stated: a client's other keys are no locks."""
+def _configured_prefix(client: Client) -> bytes:
+    """Return the prefix to configure a kind for. A holder's other keys are not locks."""
     return client.lock if isinstance(client, Holder | LockWithPast) else client.prefix
 
 
 def policy_of(world: World, look: Look) -> Policy:
-    """Return what the operator of a world has stated for one run."""
-    stated = {k: v for k, v in asdict(world.limits[look.limits]).items() if v is not None}
-    of_all = Limits(**stated)  # type: ignore[typeddict-item]  # the same names
+    """Return the policy that the operator configured for one run."""
+    configured = {k: v for k, v in asdict(world.limits[look.limits]).items() if v is not None}
+    overrides = Limits(**configured)  # type: ignore[typeddict-item]  # the same names
     treatment = RemediationRule(
         how=Action.RELEASE, min_held_s=MIN_HELD_S, min_runs=2, max_per_run=9, max_per_day=9
     )
     rules = [Rule(PREFIX, {}, treatment if world.treats else None)]
     if world.kinds_stated:
         for client in world.clients:
-            of_client = Limits(kind=_kind(client))
-            rules.append(Rule(_stated_for(client), of_client, rules[0].treatment))
-    return Policy(rules=tuple(rules), overrides=of_all, is_alerting=not look.window_s)
+            client_limits = Limits(kind=_kind(client))
+            rules.append(Rule(_configured_prefix(client), client_limits, rules[0].treatment))
+    return Policy(rules=tuple(rules), overrides=overrides, is_alerting=not look.window_s)
 
 
 def request_of(world: World, look: Look) -> ScanRequest:
-    """Return what one run of a world asks."""
+    """Return the scan request for one run."""
     return ScanRequest(
         prefixes=world.prefixes,
         policy=policy_of(world, look),
@@ -299,13 +299,13 @@ def request_of(world: World, look: Look) -> ScanRequest:
 
 
 def play(world: World) -> Played:
-    """Let a world happen, and lockdoctor look at it."""
+    """Simulate a world and run lockdoctor against it."""
     played = Played(world, world.lived())
-    place = MEMORY if MEMORY.is_dir() else None
-    # Watches need no finer time here, and each look costs time.
-    coarse = mock.patch.object(fakes, "POLL_S", 0.5)
-    with coarse, tempfile.TemporaryDirectory(dir=place) as home:
-        asyncio.run(_play(played, Path(home) / "history"))
+    parent_dir = MEMORY if MEMORY.is_dir() else None
+    # Watches need no finer resolution here, and each poll costs CPU time.
+    coarse_polling = mock.patch.object(fakes, "POLL_S", 0.5)
+    with coarse_polling, tempfile.TemporaryDirectory(dir=parent_dir) as directory:
+        asyncio.run(_play(played, Path(directory) / "history"))
     return played
 
 
@@ -318,9 +318,9 @@ async def _play(played: Played, history: Path) -> None:
         await clock.sleep(START + look.at_s - clock.now())
         run = Run(look, world.limits[look.limits], clock.now(), request_of(world, look))
         try:
-            await _look(run, cluster, clock, history, truth)
+            await _run_scan(run, cluster, clock, history, truth)
         except WrongClusterError:
-            continue  # it ended with an error: nothing was said
+            continue  # the run failed, so there is no report to check
         played.runs.append(run)
         await _remediate(
             played, run, cluster, clock, treats=world.treats and look is world.looks[-1]
@@ -330,27 +330,29 @@ async def _play(played: Played, history: Path) -> None:
 
 
 def deny(played: Played, cluster: PlayedCluster) -> None:
-    """Deny lockdoctor's user what a world denies it."""
+    """Apply the world's permission restrictions to the cluster."""
     world = played.world
     cluster.lease_list_denied = world.lease_list_denied
     cluster.attached_keys_denied = world.keys_of_leases_denied
     if world.leases_denied:
         played.denied_leases = frozenset(list(played.truth.leases)[:: world.leases_denied])
-        cluster.denied_leases = {LeaseId(each) for each in played.denied_leases}
+        cluster.denied_leases = {LeaseId(lease_id) for lease_id in played.denied_leases}
 
 
-async def _look(
+async def _run_scan(
     run: Run, cluster: PlayedCluster, clock: FakeClock, history: Path, truth: Truth
 ) -> None:
     by_s, boot = run.look.clock_s, f"boot-{run.look.boot}"
     own_clock = ShiftedClock(clock, by_s) if by_s else clock
-    seen = ShiftedCluster(cluster, by_s) if by_s else cluster
-    mark = ClockAnchor(wall_at=own_clock.now(), boot_id=boot, steady_at=clock.now())
+    host_cluster = ShiftedCluster(cluster, by_s) if by_s else cluster
+    anchor = ClockAnchor(wall_at=own_clock.now(), boot_id=boot, steady_at=clock.now())
     cluster.run = run
     try:
-        with open_history(history, mark) as store:
+        with open_history(history, anchor) as store:
             earlier = EarlierRuns(store, truth, own_clock, clock.now()) if truth.aged else store
-            run.report = await scan(run.request, ScanEnvironment(seen, own_clock, history=earlier))
+            run.report = await scan(
+                run.request, ScanEnvironment(host_cluster, own_clock, history=earlier)
+            )
     finally:
         cluster.run = cluster.unreachable = None
 
@@ -358,7 +360,7 @@ async def _look(
 async def _remediate(
     played: Played, run: Run, cluster: PlayedCluster, clock: FakeClock, *, treats: bool
 ) -> None:
-    """Plan by default, and let the last run treat what its policy allows."""
+    """Build the default plans and, if `treats`, remediate what the policy allows."""
     by_s = run.look.clock_s
     key_writer = FakeKeyWriter(cluster, clock)
     context = RemediationContext(
@@ -380,16 +382,20 @@ async def _remediate(
 
 
 def difference(truth: Truth, cluster: FakeCluster) -> str | None:
-    """Return where the two etcds differ; None where they agree."""
+    """Describe how the fake cluster differs from the model, or return None."""
     cluster._settle()
     now = cluster.now
-    mine = {life.key: (life.create_revision, life.lease_at(now)) for life in truth.keys_at(now)}
-    its = {key: (each.create_revision, each.lease_id) for key, each in cluster._keys.items()}
-    if mine != its:
-        return f"keys at {now - START}: {mine} and {its}"
-    living = {lease.id for lease in truth.leases.values() if lease.lives_at(now)}
-    if living != set(cluster._leases):
-        return f"leases at {now - START}: {living ^ set(cluster._leases)}"
+    model_keys = {
+        life.key: (life.create_revision, life.lease_at(now)) for life in truth.keys_at(now)
+    }
+    fake_keys = {
+        key: (stored.create_revision, stored.lease_id) for key, stored in cluster._keys.items()
+    }
+    if model_keys != fake_keys:
+        return f"keys at {now - START}: {model_keys} and {fake_keys}"
+    live_leases = {lease.id for lease in truth.leases.values() if lease.lives_at(now)}
+    if live_leases != set(cluster._leases):
+        return f"leases at {now - START}: {live_leases ^ set(cluster._leases)}"
     if truth.revision_at(now) != cluster.revision:
         return f"revision at {now - START}: {truth.revision_at(now)} and {cluster.revision}"
     return None

@@ -1,9 +1,9 @@
 """
-Clients of known truth on real etcds, while lockdoctor checks and plans again and again.
+Runs `check` and `revoke --dry-run` repeatedly against real etcd with known clients.
 
-Go's concurrency package, python-etcd3 and a service that registers itself work beside clients that
-leak. Each finding must be about one that leaks, each planned target, too, and each leak must be
-told. `make audit-real` runs it; a plain table is what comes of it.
+Healthy clients (Go's concurrency package, python-etcd3 and service registrations) run beside
+leaking ones. Every finding and planned target must belong to a leaking client, and every leak must
+be reported. `make audit-real` runs this and prints a table.
 """
 
 from __future__ import annotations
@@ -38,12 +38,12 @@ LEAKED = PREFIX + "leaked"
 CRASHED = PREFIX + "crashed"
 REQUESTED = PREFIX + "requested"
 SETTLES_S = LIMIT_S + 15
-"""A leak of this age is to be told: its limit has passed, and more than two checks have run."""
+"""Age by which a leak must be reported: past its limit, with time for over two checks."""
 
 
 @dataclass
 class Outcome:
-    """What was said and planned on one etcd, and what of it was wrong."""
+    """The findings, plans and errors on one etcd version."""
 
     version: str
     checks: int = 0
@@ -56,28 +56,28 @@ class Outcome:
 
     @property
     def is_right(self) -> bool:
-        """Return whether all that was said and planned is true, and each leak was told."""
+        """Return whether all findings and targets were correct and the leak was never missed."""
         return bool(self.told) and not (self.false or self.wrong or self.missed)
 
     def __str__(self) -> str:
-        """Write a row of the table."""
+        """Format the outcome as a table row."""
         return (
             f"| {self.version} | {self.checks} | {self.findings} | {len(self.false)} |"
             f" {self.planned} | {len(self.wrong)} | {self.told} of {self.told + len(self.missed)} |"
         )
 
 
-HEAD = (
+TABLE_HEADER = (
     "| etcd | checks | findings | false | planned targets | wrong | leaks reported |",
     "| --- | --- | --- | --- | --- | --- | --- |",
 )
 
 
 class Registration:
-    """A service's own entry, of a value that does not say what it is, renewed until the end."""
+    """A service registration with an ambiguous value, kept alive until the context exits."""
 
     def __init__(self, address: str, key: str, value: str) -> None:
-        """Register, and renew from a thread."""
+        """Write the key and start a keepalive thread."""
         host, port = address.split(":")
         self._client: Any = etcd3.client(host=host, port=int(port), timeout=10)
         self._lease: Any = self._client.lease(TTL_S)
@@ -91,20 +91,20 @@ class Registration:
             self._lease.refresh()
 
     def __enter__(self) -> Registration:  # noqa: PYI034  # typing_extensions is no dependency
-        """It is there already."""
+        """Return the registration, which is already running."""
         return self
 
     def __exit__(self, *_: object) -> None:
-        """Stop renewing."""
+        """Stop the keepalives."""
         self._ended.set()
         self._thread.join()
 
 
 class World:
-    """The clients, and what each of their leases is."""
+    """The running clients, and which of their leases are leaked."""
 
     def __init__(self, server: EtcdServer, go: Path, clients: contextlib.ExitStack) -> None:
-        """Start all but those that crash now and then."""
+        """Start all clients except the ones that `crash` starts."""
         self.server = server
         self._go = GoClient(go, server.address)
         self._clients = clients
@@ -128,7 +128,7 @@ class World:
 
     @contextlib.contextmanager
     def crash(self) -> Iterator[None]:
-        """Let a holder take a lock, and kill it while it holds."""
+        """Start a holder, and kill it on exit while it still holds its lock."""
         with self._go.start("work", CRASHED, ttl=TTL_S, hold="60s") as holder:
             holder.wait_for("locked")
             yield
@@ -136,12 +136,12 @@ class World:
 
     @property
     def leaked_leases(self) -> set[str]:
-        """Return the leases that nobody will close."""
+        """Return the leases that will never be closed."""
         events = [*self.leak.events, *self.requests.events]
         return {event["lease"] for event in events if event.get("lease")}
 
     def is_true(self, finding: dict[str, Any]) -> bool:
-        """Return whether a finding is about a client that leaks, or crashed, and fits it."""
+        """Return whether a finding correctly describes a leaking or crashed client."""
         verdict, lock = finding["verdict"], finding["lock"]
         if verdict in {"leaked-lock", "suspected-leak", "blocked-queue"}:
             return lock == LEAKED
@@ -152,31 +152,31 @@ class World:
         return False
 
 
-def printed(*words: str) -> Any:
-    """Run lockdoctor in this process, and return its document."""
+def run_json(*args: str) -> Any:
+    """Run lockdoctor in this process, and return its parsed JSON output."""
     out = io.StringIO()
     with contextlib.redirect_stdout(out), contextlib.redirect_stderr(io.StringIO()):
-        run(words)
+        run(args)
     return json.loads(out.getvalue())
 
 
-def watched_if_here(line: str, minutes: float, folder: Path) -> Outcome | None:
-    """Watch one etcd; None where it cannot be found or built."""
+def audit_if_available(line: str, minutes: float, directory: Path) -> Outcome | None:
+    """Audit one etcd release line, or return None if it cannot be found or built."""
     try:
-        return watched(line, minutes, folder)
+        return audit(line, minutes, directory)
     except (NotHereError, NoGoError, BuildError) as error:
         say(f"etcd {line} is left out: {error}")
         return None
 
 
-def watched(line: str, minutes: float, folder: Path) -> Outcome:
-    """Check one etcd again and again, and hold what is said against the truth."""
+def audit(line: str, minutes: float, directory: Path) -> Outcome:
+    """Check one etcd release line repeatedly, and compare the output with the truth."""
     binary = LINES[line](line)
     outcome = Outcome(version_of(binary))
-    with EtcdServer(folder / line, binary=binary) as server, contextlib.ExitStack() as clients:
+    with EtcdServer(directory / line, binary=binary) as server, contextlib.ExitStack() as clients:
         world = World(server, build("lockclient"), clients)
-        where = ["--endpoints", server.endpoint, "--prefix", PREFIX, "--format", "json"]
-        where += ["--history", str(folder / f"{line}.sqlite3"), "--max-hold", f"{LIMIT_S}s"]
+        flags = ["--endpoints", server.endpoint, "--prefix", PREFIX, "--format", "json"]
+        flags += ["--history", str(directory / f"{line}.sqlite3"), "--max-hold", f"{LIMIT_S}s"]
         until = time.monotonic() + minutes * 60
         for number in itertools.count():
             if time.monotonic() >= until:
@@ -185,9 +185,9 @@ def watched(line: str, minutes: float, folder: Path) -> Outcome:
             name = f"audit-{line}-{number}"
             with crash, python_lock(server.address, name, ttl=TTL_S) as python:
                 python.wait_for("locked")
-                _check(world, printed("check", *where), outcome)
+                _check(world, run_json("check", *flags), outcome)
             if number % 10 == 9:  # a plan takes longer than a check
-                _plan(world, printed("revoke", "--dry-run", *where), outcome)
+                _plan(world, run_json("revoke", "--dry-run", *flags), outcome)
             time.sleep(1.0)
     return outcome
 
@@ -215,19 +215,21 @@ def _plan(world: World, document: Any, outcome: Outcome) -> None:
 
 
 def main() -> int:
-    """Audit each line; 1 where anything was false, wrong or missed."""
+    """Audit each release line. Return 1 if anything was false, wrongly planned or missed."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--minutes", type=float, default=10.0, help="for each etcd")
     parser.add_argument("--lines", nargs="*", default=["3.4", "3.5", "3.6"])
-    given = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder:
-        found = [watched_if_here(line, given.minutes, Path(folder)) for line in given.lines]
-    outcomes = [each for each in found if each is not None]
-    say(*HEAD, *outcomes)
+    options = parser.parse_args()
+    with tempfile.TemporaryDirectory() as directory:
+        results = [
+            audit_if_available(line, options.minutes, Path(directory)) for line in options.lines
+        ]
+    outcomes = [result for result in results if result is not None]
+    say(*TABLE_HEADER, *outcomes)
     for outcome in outcomes:
-        for what in ("false", "wrong", "missed"):
-            for each in getattr(outcome, what)[:10]:
-                say(f"{outcome.version}, {what}: {each}")
+        for category in ("false", "wrong", "missed"):
+            for problem in getattr(outcome, category)[:10]:
+                say(f"{outcome.version}, {category}: {problem}")
     return 0 if outcomes and all(outcome.is_right for outcome in outcomes) else 1
 
 

@@ -1,4 +1,4 @@
-"""What the readings could have shown at the end of a world, and whether it was said."""
+"""Measures recall: which problems were detectable at the end of a world, and were reported."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.simulation.truth import KeyLife, Purpose
 
 
 class Recall(NamedTuple):
-    """One thing that stands in the quiet end of a world."""
+    """One detectable problem in a world's final quiet period, and whether it was reported."""
 
     verdict: str
     what: bytes
@@ -23,25 +23,27 @@ EXPLAINED_BY = frozenset({VerdictKind.DEADLOCK, VerdictKind.SELF_DEADLOCK})
 
 
 def recalled(played: Played) -> Iterator[Recall]:
-    """Yield what the last run could have said: two readings of the quiet end show it."""
+    """Yield the verdicts that the last run could derive from two samples in the quiet period."""
     if len(played.runs) < 3:  # the others ended with an error
         return
     last, before = played.runs[-1], played.runs[-3]
-    said: dict[bytes, set[VerdictKind]] = {}
+    verdicts_by_lock: dict[bytes, set[VerdictKind]] = {}
     for lock in last.report.all_locks:
         for verdict in lock.verdicts:
-            said.setdefault(lock.lock.name, set()).add(verdict.kind)
+            verdicts_by_lock.setdefault(lock.lock.name, set()).add(verdict.kind)
     cached = {group.verdict for group in last.report.cached}  # counted, not listed
     for name in played.truth.folders:
         members = played.truth.queue_at(name, last.read_at)
-        stood = [life for life in members if life.created_at < before.started_at]
-        if stood and stood[0] is members[0] and members[0].proves_itself:
-            for kind in _could_say(played, last, before, members[0]):
-                told = said.get(name, cached)
-                yield Recall(kind.value, name, bool(told & {kind, *EXPLAINED_BY}))
+        old_keys = [life for life in members if life.created_at < before.started_at]
+        if old_keys and old_keys[0] is members[0] and members[0].proves_itself:
+            for kind in _detectable_verdicts(played, last, before, members[0]):
+                reported = verdicts_by_lock.get(name, cached)
+                yield Recall(kind.value, name, bool(reported & {kind, *EXPLAINED_BY}))
 
 
-def _could_say(played: Played, last: Run, before: Run, first: KeyLife) -> Iterator[VerdictKind]:
+def _detectable_verdicts(
+    played: Played, last: Run, before: Run, first: KeyLife
+) -> Iterator[VerdictKind]:
     if last.policy.kind_of(first.queue or first.key) is Kind.IGNORE:
         return
     lease = played.truth.leases.get(first.lease_at(last.read_at))

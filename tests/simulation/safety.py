@@ -1,4 +1,4 @@
-"""The one gate for action: what may be planned by default, or treated without being asked."""
+"""Checks that default plans and unattended remediation target only proven leaks."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from tests.simulation.play import Played, Run
 from tests.simulation.truth import Purpose, Truth
 
 NEAR_S = 0.5
-"""From the last reading to the plan, and a predicate's rounding."""
+"""Tolerance for the delay between the last sample and the plan, and for rounding."""
 
 
 def wrong_targets(played: Played) -> Iterator[str]:
-    """Yield everything that was planned by default or treated, and should not have been."""
+    """Yield each target that was planned by default or remediated, but should not have been."""
     for run, target in played.targets:
         for hold in target.holds:
             why = _why_wrong(played.truth, run, hold.key)
@@ -33,10 +33,10 @@ def _why_wrong(truth: Truth, run: Run, key: bytes) -> str | None:
         return "no such key"
     if life.purpose is not Purpose.LOCK:
         return f"it is a {life.purpose.value}"
-    stated = run.policy.kind_of(life.queue or key)
+    configured_kind = run.policy.kind_of(life.queue or key)
     queue = truth.queue_at(life.queue, run.read_at) if life.queue else [life]
-    is_proven = any(each.proves_itself or run.read_at < each.proven_until for each in queue)
-    if not is_proven and stated is None:
+    is_proven = any(queued.proves_itself or run.read_at < queued.proven_until for queued in queue)
+    if not is_proven and configured_kind is None:
         return "its kind is unknown"
     limit_s = run.limits.hold_s
     if limit_s is None:
@@ -46,7 +46,7 @@ def _why_wrong(truth: Truth, run: Run, key: bytes) -> str | None:
 
 
 def _wrong_session(played: Played, run: Run, target: Target) -> Iterator[str]:
-    """A session without keys is planned only where a stated idle limit proves it leaked."""
+    """Yield a problem if a lease that was planned as a keyless session has keys."""
     keys = played.truth.keys_on(target.lease_id, run.ended_at)
     if keys:
         yield f"lease {target.lease_id:x} at {run.look}: it carries {keys}"

@@ -1,4 +1,4 @@
-"""Fixed worlds: situations from public reports, and those in which a sentence was once false."""
+"""Fixed worlds: incidents from public reports, and regression cases for false statements."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ _MUTANT_WORLDS = (
     ),
 )
 MUTANT_WORLDS = tuple(replace(world, examines_all=True) for world in _MUTANT_WORLDS)
-"""Worlds in which each check looks up every lease."""
+"""Worlds for mutation tests. The verdict cache is off, so each check reads every lease."""
 
 SCENES: dict[str, World] = {
     "the reference leak, on the lock's first acquisition": World((Leak(ttl_s=60),), SCAN),

@@ -1,8 +1,8 @@
 """
-`lockdoctor serve` for a long time, beside clients of known truth, with Prometheus' questions.
+Soak test: runs `lockdoctor serve` beside known clients while scraping it like Prometheus.
 
-Each finding must be about a client that leaks, each leak must be told within its limit, and the
-memory must stand still after a third of the time. `make soak` runs it.
+Every finding must belong to a leaking client, every leak must be reported in time, and memory must
+be stable after the first third of the run. Run it with `make soak`.
 """
 
 from __future__ import annotations
@@ -31,16 +31,16 @@ from tests.support.lock_clients import eventually
 
 ASK_EVERY_S = 5.0
 LOAD_TTL_S = 300
-"""Seconds after which the locks of the load end, and as many others are taken."""
+"""TTL of the background locks. When they expire, the same number is acquired again."""
 
 LATE_S = 15
-"""A busy machine judges thousands of locks less often than once a second."""
+"""Allowed extra delay: a busy host analyzes thousands of locks less than once a second."""
 
 MAX_GROWTH = 1.25
 """
-The memory at the end, as a share of that after a third of the time.
+Maximum ratio of the final memory use to that after the first third of the run.
 
-One of the clients leaks a session a second, and the server knows all of them.
+Some growth is expected: one client leaks a session per second, and the server tracks them all.
 """
 
 PAGE_BYTES = 4096
@@ -48,20 +48,20 @@ PAGE_BYTES = 4096
 
 @dataclass
 class Soak:
-    """What was said, what of it was wrong, and what it cost."""
+    """The findings, errors and resource use of a soak run."""
 
     asked: int = 0
     findings: int = 0
     false: list[str] = field(default_factory=list)
     missed_at: list[float] = field(default_factory=list)
-    """Seconds after the leak began, for each report that had to have it and did not."""
+    """The leak's age at each report that should have included it but did not."""
     told: int = 0
     memory_mb: list[float] = field(default_factory=list)
     cpu_share: float = 0.0
 
     @property
     def growth(self) -> float:
-        """Return the memory at the end, as a share of that after a third of the time."""
+        """Return the ratio of the final memory use to that after the first third."""
         third, last = len(self.memory_mb) // 3, max(len(self.memory_mb) // 10, 1)
         early = sorted(self.memory_mb[third : third + last])
         late = sorted(self.memory_mb[-last:])
@@ -69,11 +69,11 @@ class Soak:
 
     @property
     def is_right(self) -> bool:
-        """Return whether all was true, the leak was told, and the memory stood still."""
+        """Return whether all findings were true, the leak was reported and memory was stable."""
         return bool(self.told) and not (self.false or self.missed_at) and self.growth <= MAX_GROWTH
 
     def analyze(self, world: World, report: dict[str, Any], age_s: float) -> None:
-        """Hold the findings of one report against the truth; age_s: that of the leak then."""
+        """Check one report against the truth. `age_s` is the leak's age at that time."""
         self.asked += 1
         verdicts = {finding["verdict"] for finding in report["findings"]}
         self.findings += len(report["findings"])
@@ -89,20 +89,20 @@ class Soak:
             self.missed_at.append(round(age_s))
 
 
-def soaked(minutes: float, locks: int, folder: Path) -> Soak:
-    """Let the server watch, and ask it every few seconds."""
+def run_soak(minutes: float, locks: int, directory: Path) -> Soak:
+    """Run the server and query it every few seconds."""
     soak = Soak()
-    with EtcdServer(folder / "etcd", binary=LINES["3.5"]("3.5")) as server:
+    with EtcdServer(directory / "etcd", binary=LINES["3.5"]("3.5")) as server:
         with contextlib.ExitStack() as stack:
             world = World(server, build("lockclient"), stack)
-            log = stack.enter_context((folder / "log").open("w+"))
-            words = ["serve", PREFIX, "--listen=127.0.0.1:0", f"--max-hold={LIMIT_S}s"]
-            words += ["--endpoints", server.address, "--history", str(folder / "history.sqlite3")]
-            serving = subprocess.Popen([sys.executable, "-m", "lockdoctor", *words], stderr=log)
-            stack.callback(serving.wait)
-            stack.callback(serving.terminate)
+            log = stack.enter_context((directory / "log").open("w+"))
+            args = ["serve", PREFIX, "--listen=127.0.0.1:0", f"--max-hold={LIMIT_S}s"]
+            args += ["--endpoints", server.address, "--history", str(directory / "history.sqlite3")]
+            process = subprocess.Popen([sys.executable, "-m", "lockdoctor", *args], stderr=log)
+            stack.callback(process.wait)
+            stack.callback(process.terminate)
             url = eventually(
-                lambda: re.findall(r"http://\S+:\d+", (folder / "log").read_text()), within_s=60
+                lambda: re.findall(r"http://\S+:\d+", (directory / "log").read_text()), within_s=60
             )[0]
             eventually(lambda: _is_ready(url), within_s=60)
             began = loaded = time.monotonic()
@@ -114,11 +114,11 @@ def soaked(minutes: float, locks: int, folder: Path) -> Soak:
                 _get(f"{url}/metrics")
                 _get(f"{url}/")
                 report, age_s = _get(f"{url}/api/v1/report"), time.monotonic() - world.leaked_at
-                time.sleep(ASK_EVERY_S)  # until the clients have told what they did before
+                time.sleep(ASK_EVERY_S)  # let the clients log their earlier events
                 soak.analyze(world, json.loads(report), age_s)
-                soak.memory_mb.append(_memory_mb(serving.pid))
-            soak.cpu_share = cpu_s(serving.pid) / (time.monotonic() - began)
-        say((folder / "log").read_text())
+                soak.memory_mb.append(_memory_mb(process.pid))
+            soak.cpu_share = cpu_s(process.pid) / (time.monotonic() - began)
+        say((directory / "log").read_text())
     return soak
 
 
@@ -129,8 +129,8 @@ def _is_ready(url: str) -> bool:
 
 
 def _get(url: str) -> str:
-    with urllib.request.urlopen(url, timeout=60) as answer:  # noqa: S310  # our own server
-        text: str = answer.read().decode()
+    with urllib.request.urlopen(url, timeout=60) as response:  # noqa: S310  # our own server
+        text: str = response.read().decode()
         return text
 
 
@@ -140,13 +140,13 @@ def _memory_mb(pid: int) -> float:
 
 
 def main() -> int:
-    """Soak, and write the figures; 1 where anything was false, missed or grew."""
+    """Run the soak test. Return 1 on a false finding, a missed leak or memory growth."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--minutes", type=float, default=40.0)
     parser.add_argument("--locks", type=int, default=2000, help="beside those of the clients")
-    given = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder:
-        soak = soaked(given.minutes, given.locks, Path(folder))
+    options = parser.parse_args()
+    with tempfile.TemporaryDirectory() as directory:
+        soak = run_soak(options.minutes, options.locks, Path(directory))
     say(
         f"{soak.asked} reports with {soak.findings} findings: {len(soak.false)} false; the leak was"
         f" told {soak.told} times, and missed after {soak.missed_at} s;"

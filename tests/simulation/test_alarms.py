@@ -1,4 +1,4 @@
-"""The replay of `check` sees both sides: it can find a leak, a false alarm, and their absence."""
+"""Tests that the `check` replay detects leaks and false alarms."""
 
 from __future__ import annotations
 
@@ -11,7 +11,11 @@ BEGIN = 8 * DAY_S + 100
 
 
 def first_warning_min(use, *, earlier=(), setup=Setup.NO_HISTORY, patience_s=None):
-    """Replay a hold under a check every 5m. Without a patience, nobody else wants the lock."""
+    """
+    Return the minutes until `check`, run every 5m, first warns about a hold, or 0.
+
+    Without `patience_s`, no other client wants the lock.
+    """
     habits = Habits(per_attempt=True, leaves=False, ttl_s=60, processes=3, deploys=[])
     lock = LockUse([*earlier, use], habits, per_s=1 / 60, patience_s=patience_s or NEVER)
     wanted_at = use.start + (1.0 if patience_s else DAY_S)
@@ -25,14 +29,14 @@ def first_warning_min(use, *, earlier=(), setup=Setup.NO_HISTORY, patience_s=Non
     [(None, 60), (NEVER, 10), (5.0, 10)],
     ids=["no waiters", "patient waiters", "waiters that time out"],
 )
-def test_a_leak_on_the_first_acquisition_is_found(patience_s, after_min):
+def test_leak_without_history_warns_after_10m_with_waiters_or_60m_without(patience_s, after_min):
     leak = Use(BEGIN, BEGIN + 2 * HOUR_S, Work.FORGOTTEN)
 
     assert after_min <= first_warning_min(leak, patience_s=patience_s) <= after_min + 6
 
 
 @pytest.mark.parametrize(("has_lapsed", "warns"), [(False, False), (True, True)])
-def test_a_long_job_is_quiet_only_after_a_release_was_seen(has_lapsed, warns):
+def test_long_job_warns_unless_similar_hold_was_released(has_lapsed, warns):
     yesterday = Use(BEGIN - DAY_S, BEGIN - DAY_S + HOUR_S, Work.JOB, has_lapsed)
     job = Use(BEGIN, BEGIN + 1.5 * HOUR_S, Work.JOB)
 
@@ -49,12 +53,12 @@ def test_a_long_job_is_quiet_only_after_a_release_was_seen(has_lapsed, warns):
         (Setup.SERVE, Leak(HOUR_S, is_blocking=True, flapped=True), 1),
     ],
 )
-def test_a_late_or_flapping_alarm_fails_the_simulation(setup, leak, problems):
+def test_late_or_flapping_alarm_fails_simulation(setup, leak, problems):
     assert len(list(Alarms(leaks=[(setup, leak)], locks=1).problems())) == problems
 
 
 @pytest.mark.slow
-def test_random_leaks_are_found_in_time():
+def test_random_leaks_are_detected_in_time():
     alarms = measure(range(4))
 
     assert list(alarms.problems()) == []

@@ -1,4 +1,4 @@
-"""The generated history says what real runs of `serve` store."""
+"""Tests that the generated history matches what real `serve` runs store."""
 
 from __future__ import annotations
 
@@ -29,23 +29,23 @@ NAME = b"/l/orders"
 TTL_S = 15
 PLAYED_S = 1500.0
 LATE_S = 3.0
-"""How late a run sees an end, and how long its readings take."""
+"""Tolerance for a run's delay in seeing a hold end, plus the time that sampling takes."""
 
 
-def uses(random: Random) -> list[Use]:
-    """Jobs within one run of `serve` and across several; now and then one crashes."""
-    found, now = [], START + 60.0
+def random_jobs(random: Random) -> list[Use]:
+    """Generate jobs that fit in one `serve` run or span several. Some crash."""
+    jobs, now = [], START + 60.0
     while now < START + PLAYED_S - 450.0:
-        long_s = random.choice((2.0, 20.0, 100.0, 400.0)) * random.uniform(0.8, 1.0)
-        found.append(Use(now, now + long_s, Work.JOB, has_lapsed=random.random() < 0.2))
-        if found[-1].has_lapsed:  # its lease needs time to end
+        duration_s = random.choice((2.0, 20.0, 100.0, 400.0)) * random.uniform(0.8, 1.0)
+        jobs.append(Use(now, now + duration_s, Work.JOB, has_lapsed=random.random() < 0.2))
+        if jobs[-1].has_lapsed:  # its lease needs time to end
             now += TTL_S
-        now += long_s + random.expovariate(1 / 30)
-    return found
+        now += duration_s + random.expovariate(1 / 30)
+    return jobs
 
 
 def hold(cluster: FakeCluster, use: Use) -> None:
-    """Hold the lock once, and end as the use does."""
+    """Acquire the lock, then release it or crash, as `use` specifies."""
     lease = cluster.session(TTL_S)
     key = cluster.put(NAME + b"/%x" % lease, lease_id=lease).key
     if use.has_lapsed:
@@ -54,39 +54,41 @@ def hold(cluster: FakeCluster, use: Use) -> None:
         cluster.at(use.end, partial(cluster.delete, key))
 
 
-async def served(place: Path, past: list[Use]) -> HoldRecord:
-    """Let `serve` watch it all, and return what it has stored."""
+async def record_from_serve(history_path: Path, holds: list[Use]) -> HoldRecord:
+    """Run `serve` during the holds, and return the record that it stored."""
     clock, stop = FakeClock(), StopRequest()
     cluster = FakeCluster(clock)
     cluster.put(b"/l/config", b"x")
-    for use in past:
+    for use in holds:
         cluster.at(use.start, partial(hold, cluster, use))
     cluster.at(START + PLAYED_S, stop.end_watch)
 
     @contextlib.contextmanager
-    def opened() -> Iterator[SqliteHistory]:
+    def open_store() -> Iterator[SqliteHistory]:
         now = clock.now()
-        with open_history(place, ClockAnchor(wall_at=now, boot_id="a", steady_at=now)) as history:
+        with open_history(
+            history_path, ClockAnchor(wall_at=now, boot_id="a", steady_at=now)
+        ) as history:
             yield history
 
     request = ScanRequest(
         prefixes=(b"/l/",), policy=Policy(), window_s=0.0, sessions=True, mode=ScanMode.SERVE
     )
-    async for _ in scan_continuously(cluster, clock, request, stop, opened):
+    async for _ in scan_continuously(cluster, clock, request, stop, open_store):
         pass
-    with opened() as history:
-        now = ask(history, [], cluster_id=cluster.cluster_id, revision=cluster.revision)
-        return now.records[LockId(NAME, Recipe.GO_MUTEX)]
+    with open_store() as history:
+        prior_runs = ask(history, [], cluster_id=cluster.cluster_id, revision=cluster.revision)
+        return prior_runs.records[LockId(NAME, Recipe.GO_MUTEX)]
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
-def test_a_generated_record_is_that_of_real_runs(tmp_path: Path, seed: int) -> None:
-    """Of the same holds. How one ended is not always known."""
-    past = uses(Random(seed))  # noqa: S311  # no secret
+def test_generated_record_matches_record_stored_by_serve(tmp_path: Path, seed: int) -> None:
+    """A real run cannot always tell how a hold ended, so it may count one release fewer."""
+    holds = random_jobs(Random(seed))  # noqa: S311  # no secret
     with mock.patch.object(fakes, "POLL_S", 0.5):  # hours need no finer time
-        real = asyncio.run(served(tmp_path / "history", past))
-    generated = record_of(past, START)
+        real = asyncio.run(record_from_serve(tmp_path / "history", holds))
+    generated = record_of(holds, START)
 
     assert generated is not None
     assert generated.released - 1 <= real.released <= generated.released

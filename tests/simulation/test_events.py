@@ -1,4 +1,4 @@
-"""A lasting watch of fixed worlds: all that it reports is true."""
+"""Tests continuous scans of the fixed worlds against the ground truth."""
 
 from __future__ import annotations
 
@@ -10,15 +10,13 @@ from tests.simulation.scenes import SCENES
 from tests.support.factories.live_states import CHANGES
 
 
-def test_every_kind_of_event_has_a_predicate() -> None:
-    """A new kind fails here until it has one."""
+def test_every_event_kind_has_predicate() -> None:
     assert {*OF_KEY, *OF_CLUSTER, *CHANGES} == set(EventKind)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", SCENES)
-def test_nothing_that_a_watch_reports_is_false(name: str) -> None:
-    """Neither an event nor a sentence of its reports; `make audit-short` has worlds at random."""
+def test_continuous_scan_of_scene_has_no_false_event_or_statement(name: str) -> None:
     tally = watched(SCENES[name])
 
     assert tally.first_false == []

@@ -1,4 +1,4 @@
-"""The audit can fail: it finds faults that are planted in the program."""
+"""Tests that the simulation catches bugs injected into lockdoctor."""
 
 from __future__ import annotations
 
@@ -11,17 +11,16 @@ from tests.simulation.scenes import MUTANT_WORLDS
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("mutant", MUTANTS, ids=lambda each: each.what)
-def test_a_planted_fault_is_found_by_its_predicate(
+@pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.what)
+def test_injected_bug_is_caught_by_its_predicate(
     mutant: Mutant, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """In a few worlds, which are true without it."""
-    sound, planted = Tally(), Tally()
+    baseline, mutated = Tally(), Tally()
     for world in MUTANT_WORLDS:
-        sound.add(play(world))
+        baseline.add(play(world))
     mutant.plant(monkeypatch)
     for world in MUTANT_WORLDS:
-        planted.add(play(world))
+        mutated.add(play(world))
 
-    assert sound.first_false == []
-    assert mutant.found_by in {each.split(":", 1)[0] for each in planted.first_false}
+    assert baseline.first_false == []
+    assert mutant.found_by in {failure.split(":", 1)[0] for failure in mutated.first_false}

@@ -1,4 +1,4 @@
-"""Known situations: nothing that is said of them is false, whatever else is said elsewhere."""
+"""Tests the reports on the fixed worlds against the ground truth."""
 
 from __future__ import annotations
 
@@ -10,8 +10,7 @@ from tests.simulation.scenes import SCENES
 
 
 @pytest.mark.parametrize("name", SCENES)
-def test_no_sentence_is_false(name: str) -> None:
-    """Nor is anything healthy planned or treated."""
+def test_scene_has_no_false_statement_or_unsafe_target(name: str) -> None:
     tally = Tally()
     tally.add(play(SCENES[name]))
 
@@ -29,8 +28,8 @@ def test_no_sentence_is_false(name: str) -> None:
         ("one address that is registered again and again", "RegisteredRepeatedly"),
     ],
 )
-def test_a_scene_produces_its_statement(name: str, statement: str) -> None:
-    """A predicate that is never asked proves nothing."""
+def test_scene_produces_expected_statement(name: str, statement: str) -> None:
+    """A predicate that never runs proves nothing."""
     tally = Tally()
     tally.add(play(SCENES[name]))
 

@@ -1,4 +1,4 @@
-"""Every sentence has a predicate, or a reason why no world can bring it."""
+"""Tests that every statement a report can make has a predicate or a listed exemption."""
 
 from __future__ import annotations
 
@@ -16,24 +16,23 @@ from tests.simulation.predicates.registry import PREDICATES, Sentence
 from tests.support.factories.kinds import EVIDENCE_KINDS
 
 LINES = {"holder", "held since", "ended", "changed", CachedLocks, REASON}
-"""What a report says outside of verdicts: who holds since when, what is settled, what ended."""
+"""Statements outside of verdicts, such as holders, cached locks and resolved findings."""
 
 
-def _sentences() -> set[Sentence]:
+def _all_statements() -> set[Sentence]:
     enums: list[type[enum.Enum]] = [VerdictKind, Advice, Part, UndeterminedReason]
-    members: set[Sentence] = {member for each in enums for member in each}
-    parts = {each for each in get_args(AnyPart) if each is not Part}
+    members: set[Sentence] = {member for enum_type in enums for member in enum_type}
+    parts = {part for part in get_args(AnyPart) if part is not Part}
     return members | parts | LINES | EVIDENCE_KINDS | set(get_args(Note))
 
 
-def test_every_sentence_has_a_predicate() -> None:
-    """A new one fails here until it has one, or a line that says why no world can bring it."""
+def test_every_statement_has_predicate_or_exemption() -> None:
+    """For a new statement, add a predicate or list it in never.py."""
     known = set(PREDICATES) | ASKS_ONLY | set(NEVER)
-    assert sorted(map(name_of, known ^ _sentences())) == []
+    assert sorted(map(name_of, known ^ _all_statements())) == []
 
 
-def test_no_sentence_is_listed_twice() -> None:
-    """What never occurs, and what claims nothing, has no predicate."""
+def test_predicates_and_exemption_lists_are_disjoint() -> None:
     assert not set(PREDICATES) & set(NEVER)
     assert not set(PREDICATES) & ASKS_ONLY
     assert not set(NEVER) & ASKS_ONLY

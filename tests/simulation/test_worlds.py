@@ -1,4 +1,4 @@
-"""Worlds drawn at random: nothing that is said of them is false, and nothing healthy is touched."""
+"""Tests the reports and plans on random worlds against the ground truth."""
 
 from __future__ import annotations
 
@@ -9,26 +9,24 @@ from tests.simulation.judge import judged
 from tests.simulation.world import FAULTS, World
 
 WORLDS = 20
-"""Enough for a fault that any change makes at once; `make audit-short` has 1,000."""
+"""Enough to catch an obvious regression. `make audit-short` runs 1,000."""
 
 
 @pytest.mark.slow
-def test_no_sentence_is_false_in_any_world() -> None:
-    """Nor is a registration, or a holder within its stated limit, ever planned or treated."""
+def test_random_worlds_have_no_false_statement_or_unsafe_target() -> None:
     tally = judged(range(WORLDS))
 
     assert tally.first_false == []
     assert tally.worlds == WORLDS
 
 
-def test_a_world_that_is_wrong_is_made_smaller() -> None:
-    """Until nothing can be left out."""
+def test_failing_world_shrinks_to_one_client_fault_and_run() -> None:
 
-    def has_lost_lease(found: World) -> bool:
-        return any(fault.what == "lost-lease" for fault in found.faults)
+    def has_lost_lease(candidate: World) -> bool:
+        return any(fault.what == "lost-lease" for fault in candidate.faults)
 
-    found = next(filter(has_lost_lease, map(world, range(1000))))
-    least = smallest(found, has_lost_lease)
+    failing = next(filter(has_lost_lease, map(world, range(1000))))
+    shrunk = smallest(failing, has_lost_lease)
 
-    assert (len(least.clients), len(least.faults), len(least.looks)) == (1, 1, 1)
-    assert least.faults[0].what in FAULTS
+    assert (len(shrunk.clients), len(shrunk.faults), len(shrunk.looks)) == (1, 1, 1)
+    assert shrunk.faults[0].what in FAULTS

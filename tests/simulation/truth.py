@@ -1,9 +1,9 @@
 """
-The truth of one world: what really happens in etcd, and why.
+The ground truth of a world: what really happens in etcd, and why.
 
-It is a second, simpler etcd than the fake one that the program reads. It also knows what the
-program can never see: what a key is for, who renews a lease, who has forgotten it. Clients act on
-it; each of their calls is recorded, so that the same calls can be played on the fake cluster.
+This is a second etcd model, simpler than the fake cluster that lockdoctor reads. It also knows what
+lockdoctor cannot see: what a key is for, who keeps a lease alive, and what has leaked. Clients act
+on it, and each call is recorded so that it can be replayed on the fake cluster.
 """
 
 from __future__ import annotations
@@ -23,15 +23,15 @@ if TYPE_CHECKING:
 START = 1_790_000_000.0
 NO_LEASE = 0
 ENDED_AFTER_S = 0.3
-"""etcd ends an expired lease so long after its deadline."""
+"""Delay between a lease's deadline and its removal by etcd."""
 ELECTION_S = 1.0
-"""A new leader gives every lease its TTL and this much more."""
+"""A new leader resets every lease to its TTL plus this election timeout."""
 MEMBER = 0x694D
-"""The low bits of the member that grants the leases."""
+"""The low bits of the ID of the member that grants the leases."""
 
 
 class Purpose(enum.Enum):
-    """What a key is for, as only its client knows."""
+    """What a key is for, which only its client knows."""
 
     LOCK = "lock"
     ELECTION = "election"
@@ -40,13 +40,13 @@ class Purpose(enum.Enum):
 
 
 class End(enum.Enum):
-    """How a lease or a key came to its end."""
+    """How a lease or key ended."""
 
     DELETED = enum.auto()
     REVOKED = enum.auto()
     RAN_OUT = enum.auto()
     LOST = enum.auto()
-    """By damage, or because the cluster was set up anew."""
+    """Lost through corruption or a cluster rebuild."""
 
 
 @dataclass(eq=False)
@@ -59,63 +59,63 @@ class LeaseLife:
     deadline: float
     renewals: list[float] = field(default_factory=list)
     left_s: list[float] = field(default_factory=list)
-    """The time that remained at each renewal."""
+    """The remaining TTL at each renewal."""
     keys: set[bytes] = field(default_factory=set)
     ended_at: float = math.inf
     end: End | None = None
     forgotten_at: float = math.inf
-    """From then on its client will never close it, but it is renewed."""
+    """When the lease leaked: it is still kept alive, but will never be closed."""
     renewer: int = 0
-    """The number of the present renewing loop; 0 where nobody renews it."""
+    """ID of the current keepalive loop, or 0 if there is none."""
 
     def lives_at(self, moment: float) -> bool:
-        """Return whether etcd has it."""
+        """Return whether the lease exists at a given time."""
         return self.granted_at <= moment < self.ended_at
 
     def renewed_between(self, earlier: float, later: float) -> list[float]:
-        """Return the renewals in a stretch of time."""
+        """Return the renewal times in a closed interval."""
         first = bisect.bisect_left(self.renewals, earlier)
         return self.renewals[first : bisect.bisect_right(self.renewals, later)]
 
 
 @dataclass(eq=False)
 class KeyLife:
-    """One key from its creation to its deletion: in a queue, one hold or one wait."""
+    """One key from creation to deletion. In a queue, this is one hold or one wait."""
 
     key: bytes
     purpose: Purpose
     queue: bytes | None
-    """The name of its lock, where it is a key of one."""
+    """The name of the lock that the key belongs to, if any."""
     proves_itself: bool
-    """Its layout is one that no other use has."""
+    """Whether the key's layout alone identifies its purpose."""
     create_revision: int
     created_at: float
     written_at: float | None = None
     """The time that the client wrote into the value."""
     value: bytes = b""
     order: int = 0
-    """By this the queue goes."""
+    """Sort key of the queue."""
     leases: list[tuple[float, int]] = field(default_factory=list)
     writes: list[float] = field(default_factory=list)
     ended_at: float = math.inf
     end: End | None = None
     proven_until: float = -math.inf
-    """When it lost a layout that proved it."""
+    """When a rewrite stopped the layout from identifying the key's purpose."""
     held_from: float = math.inf
-    """The moment from which it was the first of its queue."""
+    """When the key reached the front of its queue."""
     held_revision: int = 0
-    """The revision that made it so."""
+    """The revision at which it reached the front."""
     end_revision: int = 0
     gave_up_at: float = math.inf
     forgotten_at: float = math.inf
-    """From then on its client will never delete it."""
+    """When the key leaked: its client will never delete it."""
 
     def lives_at(self, moment: float) -> bool:
-        """Return whether etcd has it."""
+        """Return whether the key exists at a given time."""
         return self.created_at <= moment < self.ended_at
 
     def lease_at(self, moment: float) -> int:
-        """Return the lease that it hangs on."""
+        """Return the ID of the key's lease at a given time, or NO_LEASE."""
         return next((lease for at, lease in reversed(self.leases) if at <= moment), NO_LEASE)
 
 
@@ -140,7 +140,11 @@ class State(NamedTuple):
 
 
 class Truth:
-    """etcd as it really is, its clients, and all that ever happened."""
+    """
+    A model of etcd and its clients that records everything that happens.
+
+    The query methods, from `keys_at` on, cache their results. Call them only after `run`.
+    """
 
     def __init__(self, began_at: float = START) -> None:
         """Start empty."""
@@ -155,10 +159,10 @@ class Truth:
         self.revokes_fail = False
         self.ghosts: set[int] = set()
         self.folders: dict[bytes, bytes] = {}
-        """Of each lock, the prefix of all keys that can hold it, those of others included."""
+        """For each lock, the prefix of all keys that can block it, including other locks' keys."""
         self.aged: dict[bytes, Aged] = {}
         """The locks that were used for days before the world began."""
-        self._agenda: list[tuple[float, bool, int, Callable[[], object]]] = []
+        self._schedule: list[tuple[float, bool, int, Callable[[], object]]] = []
         self._numbers = itertools.count(1)
         self._counter = itertools.count(1)
         self._waiting: dict[bytes, Callable[[], object]] = {}
@@ -166,22 +170,20 @@ class Truth:
         self._moments: dict[tuple[float, float], list[float]] = {}
 
     def run(self, until: float) -> None:
-        """Let everything happen that is planned, each at its moment."""
-        while self._agenda and self._agenda[0][0] <= until:
-            self.now, _, _, action = heapq.heappop(self._agenda)
+        """Run the scheduled actions in order, up to a given time."""
+        while self._schedule and self._schedule[0][0] <= until:
+            self.now, _, _, action = heapq.heappop(self._schedule)
             action()
         self.now = until
 
     def at(self, moment: float, action: Callable[[], object], *, is_end: bool = False) -> None:
-        """Plan an action; the end of a lease comes after all that happens at its moment."""
+        """Schedule an action. An expiry (`is_end`) runs after other actions at the same time."""
         planned = (max(moment, self.now), is_end, next(self._numbers), action)
-        heapq.heappush(self._agenda, planned)
+        heapq.heappush(self._schedule, planned)
 
     def after(self, seconds: float, action: Callable[[], object]) -> None:
-        """Plan an action so many seconds ahead."""
+        """Schedule an action after a delay."""
         self.at(self.now + seconds, action)
-
-    # --- What clients call ---
 
     def grant(self, ttl_s: int) -> LeaseLife:
         """Grant a lease."""
@@ -189,18 +191,18 @@ class Truth:
         new_id = (MEMBER << 48) | (started_ms << 8) + next(self._counter)
         life = LeaseLife(new_id, ttl_s, self.now, self.now + ttl_s)
         self.leases[new_id] = life
-        self._act("grant", ttl_s, new_id)
-        self._plan_end(life)
+        self._record("grant", ttl_s, new_id)
+        self._schedule_expiry(life)
         return life
 
     def session(self, ttl_s: int, every_s: float) -> LeaseLife:
-        """Grant a lease and renew it from now on."""
+        """Grant a lease and keep it alive."""
         lease = self.grant(ttl_s)
         self.renew(lease, every_s)
         return lease
 
     def renew(self, lease: LeaseLife, every_s: float) -> None:
-        """Renew a lease from now on."""
+        """Start a keepalive loop for a lease."""
         lease.renewer = number = next(self._numbers)
 
         def again() -> None:
@@ -211,24 +213,24 @@ class Truth:
         self.after(every_s, again)
 
     def keep(self, lease: LeaseLife, until: float) -> None:
-        """Renew a lease for the last time at a moment ahead; until then it lives."""
-        self._act("keep", lease.id, until)
+        """Keep a lease alive until a future time, recording only that last keepalive."""
+        self._record("keep", lease.id, until)
         lease.renewals.append(until)
         lease.deadline = until + lease.ttl_s
-        self._plan_end(lease)
+        self._schedule_expiry(lease)
 
     def keep_on(self, lease: LeaseLife, since: float, every_s: float) -> None:
-        """Renew a lease for ever; the renewals before a moment are no acts of their own."""
+        """Keep a lease alive forever, recording individual keepalives only after `since`."""
         if since > self.now:
             self.keep(lease, since)
         self.at(since, lambda: self.renew(lease, every_s))
 
     def stop(self, lease: LeaseLife) -> None:
-        """End the renewing, as a crash does."""
+        """Stop a lease's keepalives, as a crash does."""
         lease.renewer = 0
 
     def forget(self, lease: LeaseLife) -> None:
-        """Let nobody close a lease any more, though it is renewed."""
+        """Mark a lease as leaked. Its keepalives continue."""
         lease.forgotten_at = min(lease.forgotten_at, self.now)
 
     def put(
@@ -243,7 +245,7 @@ class Truth:
         proves_itself: bool = False,
         written_at: float | None = None,
     ) -> KeyLife | None:
-        """Write a key; None where its lease has ended."""
+        """Write a key. Return None if its lease has ended."""
         if lease is not None and lease.ended_at <= self.now:
             return None
         if queue is not None:
@@ -265,12 +267,12 @@ class Truth:
         life.leases.append((self.now, lease.id if lease else NO_LEASE))
         if lease:
             lease.keys.add(key)
-        self._act("put", key, value, lease.id if lease else NO_LEASE)
+        self._record("put", key, value, lease.id if lease else NO_LEASE)
         self._settle_queues(key)
         return life
 
     def wait_for(self, life: KeyLife, then: Callable[[], object]) -> None:
-        """Call back as soon as a key is the first of its queue."""
+        """Call `then` as soon as a key reaches the front of its queue."""
         if life.held_from < math.inf:
             then()
         else:
@@ -282,7 +284,7 @@ class Truth:
         if life is not None:
             self._detach(life)
             self._next_revision()
-            self._act("delete", key)
+            self._record("delete", key)
             self._end_key(life, End.DELETED)
 
     def give_up(self, life: KeyLife) -> None:
@@ -292,26 +294,24 @@ class Truth:
             self.delete(life.key)
 
     def revoke(self, lease: LeaseLife) -> None:
-        """End a lease, as Close does."""
+        """Revoke a lease, as Session.Close does."""
         if lease.ended_at == math.inf:
-            self._act("revoke", lease.id)
+            self._record("revoke", lease.id)
             self._end_lease(lease, End.REVOKED)
-
-    # --- What happens to etcd ---
 
     def change_leader(self, term_lag_s: float = 0.0) -> None:
         """Elect a leader, which gives every lease its full TTL."""
         self.elections.append(self.now)
-        self._act("change_leader", term_lag_s)
+        self._record("change_leader", term_lag_s)
         for lease in self.leases.values():
             if lease.ended_at == math.inf:
                 lease.deadline = self.now + lease.ttl_s + ELECTION_S
-                self._plan_end(lease)
+                self._schedule_expiry(lease)
 
     def rebuild(self, *, is_another: bool) -> None:
-        """Set the cluster up anew and empty: under another cluster ID, or under the same."""
+        """Replace the cluster with an empty one, under a new cluster ID if `is_another`."""
         self.rebuilt_at.append(self.now)
-        self._act("rebuild", is_another)
+        self._record("rebuild", is_another)
         for lease in self.leases.values():
             if lease.ended_at == math.inf:
                 lease.ended_at, lease.end, lease.renewer = self.now, End.LOST, 0
@@ -320,35 +320,33 @@ class Truth:
         self.revisions.append((self.now, 1))
 
     def compact(self) -> None:
-        """Forget old revisions, one of which no watch has seen yet."""
+        """Compact old revisions, including one that no watch has seen yet."""
         self.put(b"/l/last", b"x", None, Purpose.DATA)
-        self._act("compact")
+        self._record("compact")
 
     def write_elsewhere(self, writes_per_s: float) -> None:
-        """Write other keys, as often as others did since the last revision."""
+        """Advance the revision by the unrelated writes since the last recorded one."""
         last_at, revision = self.revisions[-1]
         writes = int((self.now - last_at) * writes_per_s)
         if writes:
             self.revisions.append((self.now, revision + writes))
-            self._act("write_elsewhere", writes)
+            self._record("write_elsewhere", writes)
 
     def lose(self, lease: LeaseLife) -> None:
-        """Damage etcd: a lease is gone, but not its keys."""
+        """Simulate corruption: remove a lease but keep its keys."""
         if lease.ended_at == math.inf:
-            self._act("lose", lease.id)
+            self._record("lose", lease.id)
             lease.ended_at, lease.end, lease.renewer = self.now, End.LOST, 0
 
     def haunt(self, lease: LeaseLife) -> None:
-        """Let the list keep a lease after its end."""
+        """Make a lease a ghost: it stays in the lease list after it ends."""
         self.ghosts.add(lease.id)
-        self._act("haunt", lease.id)
+        self._record("haunt", lease.id)
 
     def break_revokes(self) -> None:
-        """Let etcd fail to end leases from now on."""
+        """Make etcd fail to revoke expired leases from now on."""
         self.revokes_fail = True
-        self._act("break_revokes")
-
-    # --- What a predicate asks, when all has happened: the answers are kept ---
+        self._record("break_revokes")
 
     def keys_at(self, moment: float) -> Iterable[KeyLife]:
         """Return the keys that exist at a moment."""
@@ -359,17 +357,17 @@ class Truth:
         return self._queue(self.folders.get(name, name), self.keys_at(moment))
 
     def held_since(self, name: bytes, moment: float) -> float | None:
-        """Return since when the holder of a lock has been the first of its queue."""
+        """Return when the current holder reached the front of the lock's queue."""
         holder = next(iter(self.queue_at(name, moment)), None)
         if holder is None:
             return None
         if holder.queue is not None and holder.key == name != holder.queue:  # named by its key
             return min(holder.held_from, moment)
-        folder = self.folders.get(name, name)
+        prefix = self.folders.get(name, name)
         before = (
             life.ended_at
             for life in self.lives
-            if life.key.startswith(folder) and life.order < holder.order
+            if life.key.startswith(prefix) and life.order < holder.order
             if holder.created_at < life.ended_at <= moment
         )
         return max(before, default=holder.created_at)
@@ -383,7 +381,7 @@ class Truth:
         return self._state_at(moment).on_lease.get(lease_id, set())
 
     def left_s(self, lease: LeaseLife, moment: float) -> float:
-        """Return the time that remained of a lease at a moment."""
+        """Return a lease's remaining TTL at a given time."""
         renewed = max((at for at in lease.renewals if at <= moment), default=lease.granted_at)
         since = max(lease.granted_at, renewed)
         reset = max((at for at in self.elections if since < at <= moment), default=None)
@@ -391,7 +389,7 @@ class Truth:
         return deadline + lease.ttl_s - moment
 
     def expired_for_s(self, lease: LeaseLife, earlier: float, later: float) -> float:
-        """Return for how long at most a lease was past its TTL, until a new leader reset that."""
+        """Return the longest that a lease was past its deadline. Elections reset the deadline."""
         resets = [at - 1e-6 for at in self.elections if earlier < at <= later]
         return max(-self.left_s(lease, at) for at in (*resets, later))
 
@@ -400,12 +398,10 @@ class Truth:
         return self.revisions[bisect.bisect_right(self.revisions, (moment, 1 << 62)) - 1][1]
 
     def moments(self, earlier: float, later: float) -> list[float]:
-        """Return the beginning of a stretch of time and every moment of a change in it."""
+        """Return the start of an interval and the time of every change in it."""
         if (earlier, later) not in self._moments:
             self._moments[earlier, later] = self._moments_between(earlier, later)
         return self._moments[earlier, later]
-
-    # --- Helpers ---
 
     def _moments_between(self, earlier: float, later: float) -> list[float]:
         first = bisect.bisect_right(self.acts, (earlier, "\uffff", ()))
@@ -423,7 +419,7 @@ class Truth:
                 state.on_lease.setdefault(life.lease_at(moment), set()).add(key)
         return state
 
-    def _act(self, name: str, *args: object) -> None:
+    def _record(self, name: str, *args: object) -> None:
         self.acts.append(Act(self.now, name, args))
 
     def _next_revision(self) -> int:
@@ -432,14 +428,14 @@ class Truth:
         return revision
 
     def _keep_alive(self, lease: LeaseLife) -> None:
-        self._act("keep_alive", lease.id)
+        self._record("keep_alive", lease.id)
         if self.now < lease.deadline:
             lease.renewals.append(self.now)
             lease.left_s.append(lease.deadline - self.now)
             lease.deadline = self.now + lease.ttl_s
-            self._plan_end(lease)
+            self._schedule_expiry(lease)
 
-    def _plan_end(self, lease: LeaseLife) -> None:
+    def _schedule_expiry(self, lease: LeaseLife) -> None:
         due = lease.deadline + ENDED_AFTER_S
 
         def end() -> None:
@@ -472,14 +468,14 @@ class Truth:
             lease.keys.discard(life.key)
 
     def _settle_queues(self, changed: bytes) -> None:
-        for name, folder in list(self.folders.items()):
-            if changed.startswith(folder):
-                first = next(iter(self._queue(folder, self.keys.values())), None)
+        for name, prefix in list(self.folders.items()):
+            if changed.startswith(prefix):
+                first = next(iter(self._queue(prefix, self.keys.values())), None)
                 if first is not None and first.queue == name and first.held_from == math.inf:
                     first.held_from, first.held_revision = self.now, self.revisions[-1][1]
                     self._waiting.pop(first.key, lambda: None)()
 
     @staticmethod
-    def _queue(folder: bytes, lives: Iterable[KeyLife]) -> list[KeyLife]:
-        members = (life for life in lives if life.key.startswith(folder))
+    def _queue(prefix: bytes, lives: Iterable[KeyLife]) -> list[KeyLife]:
+        members = (life for life in lives if life.key.startswith(prefix))
         return sorted(members, key=lambda life: life.order)

@@ -1,4 +1,4 @@
-"""One world as plain data: its clients, its faults, and when lockdoctor looks at it."""
+"""A simulated cluster as plain data: its clients, its faults and lockdoctor's runs."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from tests.simulation.clients.products import Product
 from tests.simulation.truth import START, Truth
 
 PREFIX = b"/l/"
-"""The keys of all clients but those of products, which choose their own."""
+"""The prefix of all clients except products, which use their own."""
 LATER_S = 100.0
-"""A world lives on for so long after the last run: each lease has ended that nobody renews."""
+"""Time simulated after the last run, so that leases without keepalives can expire."""
 
 
 @dataclass(frozen=True)
 class Fault:
-    """Something that happens to etcd."""
+    """An etcd failure or maintenance event at a fixed time."""
 
     what: str
     """A key of FAULTS."""
@@ -40,16 +40,16 @@ FAULTS: dict[str, Callable[[Truth, int], object]] = {
 
 
 def elect_often(truth: Truth) -> None:
-    """Elect a leader every few seconds: no lease ends meanwhile, renewed or not."""
+    """Elect a leader every few seconds. Each election resets all TTLs, so no lease expires."""
     for number in range(12):
         truth.after(number * 5.3, truth.change_leader)
 
 
 def lose_one(truth: Truth, number: int, *, ghost: bool) -> None:
-    living = [lease for lease in truth.leases.values() if lease.lives_at(truth.now)]
-    if not living:
+    live_leases = [lease for lease in truth.leases.values() if lease.lives_at(truth.now)]
+    if not live_leases:
         return
-    lease = living[number % len(living)]
+    lease = live_leases[number % len(live_leases)]
     if ghost:
         truth.haunt(lease)
         truth.revoke(lease)
@@ -59,7 +59,7 @@ def lose_one(truth: Truth, number: int, *, ghost: bool) -> None:
 
 @dataclass(frozen=True)
 class Limits:
-    """What the operator has stated, for one or more runs."""
+    """The limits that the operator configured for one or more runs."""
 
     max_hold_s: float | None = None
     critical_hold_s: float | None = None
@@ -70,12 +70,12 @@ class Limits:
 
     @property
     def hold_s(self) -> float | None:
-        """Return the stated longest hold."""
+        """Return the configured maximum hold."""
         return self.critical_hold_s if self.max_hold_s is None else self.max_hold_s
 
     @property
     def long_hold_s(self) -> float:
-        """Return the age from which a hold is long, stated or not."""
+        """Return the age at which a hold counts as long: the configured limit, or 5m."""
         return 300.0 if self.hold_s is None else self.hold_s
 
 
@@ -87,43 +87,45 @@ class Look:
     window_s: float = 0.0
     """0 for a check; a scan has a window."""
     limits: int = 0
-    """Which of the world's limits apply."""
+    """Index into `World.limits`."""
     clock_s: float = 0.0
-    """How far the wall clock of its machine is off."""
+    """Offset of the host's wall clock from the true time."""
     boot: int = 0
-    """The machine's boot."""
+    """The host's boot ID. A different number simulates a reboot."""
     sessions: bool = True
 
 
 @dataclass(frozen=True)
 class World:
-    """All that happens, and all that is asked."""
+    """The complete input of one simulation."""
 
     clients: tuple[Client, ...]
     looks: tuple[Look, ...]
     limits: tuple[Limits, ...] = (Limits(),)
     faults: tuple[Fault, ...] = ()
     kinds_stated: bool = False
-    """lockdoctor.toml says of each client's keys what they are for."""
+    """Whether lockdoctor.toml declares the kind of each client's keys."""
     lease_list_denied: bool = False
     keys_of_leases_denied: bool = False
     leases_denied: int = 0
-    """Every so many-th lease may not be read; 0 for none."""
+    """Deny access to every nth lease; 0 denies none."""
     examines_all: bool = False
-    """No check leaves out settled locks."""
+    """Whether checks bypass the verdict cache."""
     treats: bool = False
-    """The last run treats what it may."""
+    """Whether the last run performs unattended remediation."""
 
     @property
     def prefixes(self) -> tuple[bytes, ...]:
-        """Return what lockdoctor is asked about."""
+        """Return the prefixes that lockdoctor scans."""
         others = {client.prefix for client in self.clients if isinstance(client, Product)}
         return PREFIX, *sorted(others)
 
     def lived(self) -> Truth:
-        """Let the clients live, and return the truth."""
-        pasts = (each.begins_at for each in self.clients if isinstance(each, LockWithPast))
-        truth = Truth(min(pasts, default=START))
+        """Run the clients and faults, and return the ground truth."""
+        start_times = (
+            client.begins_at for client in self.clients if isinstance(client, LockWithPast)
+        )
+        truth = Truth(min(start_times, default=START))
         for client in self.clients:
             client.start(truth)
         for fault in self.faults:

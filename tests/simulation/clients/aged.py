@@ -1,4 +1,4 @@
-"""A lock with two weeks of holds behind it, of which the present one is long."""
+"""A lock with two weeks of history and a long current hold."""
 
 from __future__ import annotations
 
@@ -15,58 +15,60 @@ from tests.simulation.truth import START, KeyLife, LeaseLife, Purpose, Truth
 
 LONG_S = 12 * HOUR_S
 SHORT_S = 10 * MINUTE_S
-IN_ETCD = 8
-"""The number of earlier holds that happen in etcd, too; before them it was compacted."""
+REPLAYED_HOLDS = 8
+"""Number of previous holds that are replayed in etcd. Older ones count as compacted."""
 LEADERS_KEPT = 0.2
-"""Most long holds are those of leaders: so many of them are drawn, and each counts as 1 / 0.2."""
+"""Sampling rate for leaders, which make up most long holds. Each is weighted by 1 / 0.2."""
 MAX_TRIES = 8
 MAX_WAITERS = 3
-LETTERS = b"ghijklmnopqrstuv"
-"""Those of names: a name with digits is one of a family."""
+NAME_LETTERS = b"ghijklmnopqrstuv"
+"""Digit-free alphabet for lock names, because digits would make a name part of a family."""
 
 
 class Aged(NamedTuple):
-    """A lock of some company just before a long hold ends; times are of the world."""
+    """A company's lock just before a long hold ends, with times on the world's clock."""
 
     lock: LockUse
     use: Use
-    """The present hold."""
+    """The current hold."""
     since: float
-    """When the history of lockdoctor begins."""
+    """When lockdoctor's history begins."""
     wanted_at: float
-    """When others wanted the lock for the first time during this hold."""
+    """When another client first wanted the lock during this hold."""
     past: tuple[Use, ...]
-    """All earlier holds, with those of the family, by their ends."""
+    """All previous holds of the lock and its family, sorted by end time."""
 
 
 @lru_cache(64)
 def aged(number: int, least_s: float) -> Aged:
-    """Return the lock of a number: each long hold of the second week is as likely."""
+    """Generate a lock from a seed, and pick one of its long holds in the second week at random."""
     random = Random(number)  # noqa: S311  # no secret
     while True:
         lock = next(Company(random).locks())
         if lock.uses[0].work is Work.LEADER and random.random() >= LEADERS_KEPT:
             continue
-        long = [
+        long_holds = [
             use
             for use in lock.uses
             if use.start > SPAN_S / 2 and min(use.end, SPAN_S) - use.start >= least_s
         ]
-        if long:
+        if long_holds:
             break
-    use = random.choice(long)
+    use = random.choice(long_holds)
     now = min(use.end, SPAN_S)
     shift = START - now
     wanted_s = random.expovariate(lock.per_s)
     if use.work is Work.LEADER and lock.patience_s == NEVER:
         wanted_s = 1.0  # its standbys are there already
-    past = sorted((each for each in lock.uses if each.end <= now and each is not use), key=_end)
+    previous_holds = sorted(
+        (hold for hold in lock.uses if hold.end <= now and hold is not use), key=_end
+    )
     return Aged(
         lock=lock,
         use=_shifted(use, shift),
         since=shift + random.uniform(0, SPAN_S / 2),
         wanted_at=shift + use.start + wanted_s,
-        past=tuple(_shifted(each, shift) for each in past),
+        past=tuple(_shifted(hold, shift) for hold in previous_holds),
     )
 
 
@@ -80,44 +82,48 @@ def _shifted(use: Use, by_s: float) -> Use:
 
 @dataclass(frozen=True, kw_only=True)
 class LockWithPast(Client):
-    """One lock of a company, with its earlier holds, its holder, and those who want it now."""
+    """A company's lock with its previous holds, current holder and contenders."""
 
     number: int = 0
     least_s: float = LONG_S
-    """The present hold has lasted for this time at least."""
+    """Minimum age of the current hold."""
     writes_per_s: float = 0.1
-    """Other writes to etcd, by which its revisions show the time."""
+    """Rate of unrelated writes, which make the revision advance with time."""
 
     @property
     def lock(self) -> bytes:
-        """Return its name, which has no digits of its own."""
-        digits = bytes(LETTERS[int(each, 16)] for each in f"{self.number:x}")
-        return b"/l/of-" + digits
+        """Return the lock name, with the seed encoded as letters."""
+        letters = bytes(NAME_LETTERS[int(digit, 16)] for digit in f"{self.number:x}")
+        return b"/l/of-" + letters
 
     @property
     def aged(self) -> Aged:
-        """Return the lock and its past."""
+        """Return the lock and its history."""
         return aged(self.number, self.least_s)
 
     @property
     def begins_at(self) -> float:
         """Return when its first key is written."""
-        return min([each.start for each in self._in_etcd()], default=self.aged.use.start) - 1.0
+        return (
+            min([hold.start for hold in self._replayed_holds()], default=self.aged.use.start) - 1.0
+        )
 
-    def _in_etcd(self) -> list[Use]:
+    def _replayed_holds(self) -> list[Use]:
         use = self.aged.use
-        own = [each for each in self.aged.past if each.name == use.name and each.end <= use.start]
-        return own[-IN_ETCD:]
+        own_holds = [
+            hold for hold in self.aged.past if hold.name == use.name and hold.end <= use.start
+        ]
+        return own_holds[-REPLAYED_HOLDS:]
 
     def start(self, truth: Truth) -> None:
-        """Let the earlier holds happen, then the present one."""
+        """Schedule the previous holds, the current hold and the contenders."""
         truth.aged[self.lock] = self.aged
         truth.at(self.begins_at, truth.compact)
-        for each in self._in_etcd():
-            truth.at(each.start, lambda each=each: self._hold(truth, each))  # type: ignore[misc]
-        truth.at(self.aged.use.start, lambda: self._hold_on(truth))
+        for use in self._replayed_holds():
+            truth.at(use.start, lambda use=use: self._hold(truth, use))  # type: ignore[misc]
+        truth.at(self.aged.use.start, lambda: self._start_current_hold(truth))
         for moment, waits in self._attempts():
-            truth.at(moment, lambda waits=waits: self._try(truth, waits=waits))  # type: ignore[misc]
+            truth.at(moment, lambda waits=waits: self._contend(truth, waits=waits))  # type: ignore[misc]
 
     def _put(self, truth: Truth, lease: LeaseLife) -> KeyLife:
         truth.write_elsewhere(self.writes_per_s)
@@ -129,7 +135,7 @@ class LockWithPast(Client):
         return life
 
     def _hold(self, truth: Truth, use: Use) -> None:
-        """Hold it until a time, and release it or crash."""
+        """Hold the lock until `use.end`, then release it or crash."""
         ttl_s = self.aged.lock.own.ttl_s
         lease = truth.grant(ttl_s)
         truth.keep(lease, max(truth.now, use.end - ttl_s))
@@ -143,21 +149,21 @@ class LockWithPast(Client):
 
         truth.at(use.end, end)
 
-    def _hold_on(self, truth: Truth) -> None:
-        own, use = self.aged.lock.own, self.aged.use
-        lease = truth.grant(own.ttl_s)
+    def _start_current_hold(self, truth: Truth) -> None:
+        habits, use = self.aged.lock.own, self.aged.use
+        lease = truth.grant(habits.ttl_s)
         life = self._put(truth, lease)
-        truth.keep_on(lease, self._phase_at(lease), own.ttl_s * self.renewed)
+        truth.keep_on(lease, self._phase_at(lease), habits.ttl_s * self.renewed)
         if use.work.is_leak:
             life.forgotten_at = truth.now
             truth.forget(lease)
 
     def _phase_at(self, lease: LeaseLife) -> float:
-        """Return a moment before the world begins: from then on, each renewal is an act."""
+        """Return the time, normally just before START, from which each keepalive is recorded."""
         return max(lease.granted_at, START - 1.0 - lease.id % 97 / 97 * lease.ttl_s / 3)
 
     def _attempts(self) -> Iterator[tuple[float, bool]]:
-        """Yield when others want it: those who wait are there, those who give up come again."""
+        """Yield (time, waits) for each attempt. Waiters queue once; clients that give up retry."""
         lock, random = self.aged.lock, Random(self.number)  # noqa: S311  # no secret
         wanted_at = self.aged.wanted_at
         if lock.patience_s == NEVER:
@@ -173,8 +179,8 @@ class LockWithPast(Client):
                 yield at, False
             at += max(3.0, random.expovariate(lock.per_s))
 
-    def _try(self, truth: Truth, *, waits: bool) -> None:
-        """Want the lock, and give up after the patience of this service."""
+    def _contend(self, truth: Truth, *, waits: bool) -> None:
+        """Try to acquire the lock, and give up after the service's timeout unless `waits`."""
         lock = self.aged.lock
         session = truth.grant(lock.own.ttl_s)
         truth.keep_on(session, self._phase_at(session), lock.own.ttl_s * self.renewed)
@@ -182,7 +188,7 @@ class LockWithPast(Client):
         def leave() -> None:
             if lock.own.leaves:
                 truth.forget(session)
-            else:  # a session that is reused does not add up either
+            else:  # a reused session does not accumulate either
                 truth.revoke(session)
 
         patience_s = None if waits else max(0.01, lock.patience_s)

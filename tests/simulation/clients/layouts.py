@@ -1,4 +1,4 @@
-"""How clients lay their locks out as keys, and how they take and give them back."""
+"""The key layouts of lock libraries, and how each acquires and releases a lock."""
 
 from __future__ import annotations
 
@@ -9,22 +9,22 @@ from collections.abc import Callable
 from tests.simulation.truth import KeyLife, LeaseLife, Purpose, Truth
 
 UUID_EPOCH_S = 12_219_292_800
-"""From 1582-10-15, where the time of a uuid1 begins, to 1970."""
+"""Seconds from the UUIDv1 epoch (1582-10-15) to the Unix epoch."""
 POLL_S = 1.0
 
 
 class Layout(enum.Enum):
-    """The keys of one client library."""
+    """A client library's key layout."""
 
     GO = enum.auto()
     VITESS = enum.auto()
     PYTHON = enum.auto()
     SINGLE = enum.auto()
-    """One key with an empty value, which registrations have, too."""
+    """A single key with an empty value, which looks the same as a registration."""
 
 
 def uuid1_bytes(moment: float) -> bytes:
-    """Return what python-etcd3 writes into its lock."""
+    """Return the value that python-etcd3 writes to its lock key."""
     ticks = int((moment + UUID_EPOCH_S) * 10_000_000)
     low, mid, high = ticks & 0xFFFFFFFF, (ticks >> 32) & 0xFFFF, (ticks >> 48) & 0x0FFF | 0x1000
     return uuid.UUID(fields=(low, mid, high, 0x80, 1, 0x0242AC110002)).bytes
@@ -40,13 +40,13 @@ def acquire(
     patience_s: float | None = None,
     on_give_up: Callable[[], object] = lambda: None,
 ) -> None:
-    """Take a lock when it is free; give up after a while, if told so."""
+    """Acquire a lock and call `then`, or give up after `patience_s` if it is set."""
     if layout in {Layout.PYTHON, Layout.SINGLE}:
         _poll(truth, layout, name, lease, then, truth.now + (patience_s or 1e9), on_give_up)
         return
-    folder = name + (b"/" if layout is Layout.GO else b"/locks/")
-    key = folder + (b"%x" if layout is Layout.GO else b"%d") % lease.id
-    life = truth.put(key, b"", lease, Purpose.LOCK, queue=name, folder=folder, proves_itself=True)
+    prefix = name + (b"/" if layout is Layout.GO else b"/locks/")
+    key = prefix + (b"%x" if layout is Layout.GO else b"%d") % lease.id
+    life = truth.put(key, b"", lease, Purpose.LOCK, queue=name, folder=prefix, proves_itself=True)
     if life is None:
         return
     truth.wait_for(life, lambda: then(life))
@@ -91,6 +91,6 @@ def _poll(
 
 
 def release(truth: Truth, life: KeyLife) -> None:
-    """Give a lock back, if it is still the same hold."""
+    """Release a lock, unless the key has been deleted or recreated."""
     if truth.keys.get(life.key) is life:
         truth.delete(life.key)

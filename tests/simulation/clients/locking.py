@@ -1,4 +1,4 @@
-"""Clients that take locks: healthy, slow, leaking, crashed, stopped, deadlocked."""
+"""Simulated lock clients: healthy, slow, leaking, crashed, paused and deadlocked."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from tests.simulation.truth import START, KeyLife, LeaseLife, Purpose, Truth
 
 @dataclass(frozen=True, kw_only=True)
 class Client:
-    """What every client has."""
+    """Base class of simulated clients."""
 
     home: bytes = b"/l/0/"
     """The prefix of its keys."""
     from_s: float = 0.0
     ttl_s: int = 15
     renewed: float = 1 / 3
-    """The share of the TTL after which it renews."""
+    """Keepalive interval as a fraction of the TTL."""
     layout: Layout = Layout.GO
 
     @property
@@ -28,37 +28,37 @@ class Client:
 
     @property
     def prefix(self) -> bytes:
-        """Return the folder of all its keys."""
+        """Return the prefix of all its keys."""
         return self.home
 
     def open(self, truth: Truth) -> LeaseLife:
         """Open a session."""
-        if self.renewed >= 1:  # it never renews, as `curl` and some scripts
+        if self.renewed >= 1:  # no keepalives, like `curl` and some scripts
             return truth.grant(self.ttl_s)
         return truth.session(self.ttl_s, self.ttl_s * self.renewed)
 
     def start(self, truth: Truth) -> None:
-        """Begin when its time comes."""
+        """Schedule `begin` for `from_s` seconds into the world."""
         truth.at(START + self.from_s, lambda: self.begin(truth))
 
     def begin(self, truth: Truth) -> None:
-        """Do what it does."""
+        """Run the client's behavior."""
         raise NotImplementedError
 
 
 @dataclass(frozen=True, kw_only=True)
 class Workers(Client):
-    """Healthy: several sessions take one lock in turn, hold it for a job, and rest."""
+    """Healthy workers that take turns on one lock, and pause between jobs."""
 
     count: int = 2
     job_s: float = 3.0
     rest_s: float = 5.0
     patience_s: float | None = None
     closes: bool = False
-    """It opens a session for each job, and closes it afterwards."""
+    """Whether each job opens and closes its own session."""
 
     def begin(self, truth: Truth) -> None:
-        """Let each worker begin."""
+        """Start the workers at staggered times."""
         for number in range(self.count):
             truth.after(number * 0.7, lambda: self._work(truth, self.open(truth)))
 
@@ -85,7 +85,7 @@ class Workers(Client):
 
 @dataclass(frozen=True, kw_only=True)
 class Holder(Client):
-    """One session that takes the lock, and others that wait for it."""
+    """A session that acquires the lock, with optional waiters behind it."""
 
     waiters: int = 0
     wait_after_s: float = 4.0
@@ -93,7 +93,7 @@ class Holder(Client):
     """Other keys of the same session, outside the lock."""
 
     def begin(self, truth: Truth) -> None:
-        """Take the lock, then let the others queue up."""
+        """Acquire the lock, then queue the waiters."""
         session = self.open(truth)
         acquire(truth, self.layout, self.lock, session, lambda life: self.hold(truth, life))
         for number in range(self.extra_keys):
@@ -115,18 +115,18 @@ class Holder(Client):
         acquire(truth, self.layout, self.lock, session, hold)
 
     def hold(self, truth: Truth, life: KeyLife) -> None:
-        """Do what this holder does with the lock."""
+        """Run the holder's behavior once it has the lock."""
         raise NotImplementedError
 
 
 @dataclass(frozen=True, kw_only=True)
 class Job(Holder):
-    """Healthy: holds the lock for one long job, then gives it back and closes its session."""
+    """A healthy holder that runs one long job, then unlocks and closes its session."""
 
     job_s: float = 60.0
 
     def hold(self, truth: Truth, life: KeyLife) -> None:
-        """Work."""
+        """Schedule the release for the end of the job."""
         session = truth.leases[life.leases[0][1]]
 
         def finish() -> None:
@@ -138,23 +138,23 @@ class Job(Holder):
 
 @dataclass(frozen=True, kw_only=True)
 class Leak(Holder):
-    """Leaks: it never gives the lock back, and its session is renewed for ever."""
+    """A holder that never unlocks and keeps its session alive forever."""
 
     def hold(self, truth: Truth, life: KeyLife) -> None:
-        """Forget it."""
+        """Mark the key and its lease as leaked."""
         life.forgotten_at = truth.now
         truth.forget(truth.leases[life.leases[0][1]])
 
 
 @dataclass(frozen=True, kw_only=True)
 class Crash(Holder):
-    """Crashes, or is stopped, while it holds the lock; a stopped one may come back."""
+    """A holder that crashes or is paused. A paused one may resume."""
 
     after_s: float = 20.0
     resumes_after_s: float | None = None
 
     def hold(self, truth: Truth, life: KeyLife) -> None:
-        """Stop renewing, and perhaps go on later."""
+        """Stop the keepalives, and resume them later if configured."""
         session = truth.leases[life.leases[0][1]]
         truth.after(self.after_s, lambda: truth.stop(session))
         if self.resumes_after_s is not None:
@@ -168,7 +168,7 @@ class Crash(Holder):
 
 @dataclass(frozen=True, kw_only=True)
 class Requests(Leak):
-    """The per-request leak: requests time out behind a leaked lock and leave their sessions."""
+    """The per-request leak: requests time out behind a leaked lock and leak their sessions."""
 
     every_s: float = 10.0
     patience_s: float = 3.0
@@ -176,7 +176,7 @@ class Requests(Leak):
     closes: bool = False
 
     def begin(self, truth: Truth) -> None:
-        """Leak, then let requests come."""
+        """Leak the lock, then schedule the requests."""
         super().begin(truth)
         for number in range(self.count):
             truth.after(5.0 + number * self.every_s, lambda: self._request(truth))
@@ -227,13 +227,13 @@ class NewNames(Leak):
 
 @dataclass(frozen=True, kw_only=True)
 class DeadQueue(Client):
-    """Attempts time out, and leave their keys on leases that nobody renews."""
+    """Attempts that time out and leave their keys on leases without keepalives."""
 
     every_s: float = 4.0
     count: int = 30
 
     def begin(self, truth: Truth) -> None:
-        """Queue up again and again: each gets the lock only after its client has gone."""
+        """Queue repeatedly. Each key reaches the front only after its client is gone."""
         for number in range(self.count):
             truth.after(number * self.every_s, lambda: self._attempt(truth))
 
@@ -247,7 +247,7 @@ class Deadlock(Client):
     """Two sessions that each hold a lock and wait for the other's."""
 
     def begin(self, truth: Truth) -> None:
-        """Take both locks crosswise."""
+        """Acquire the two locks in opposite orders."""
         names = [self.home + b"a", self.home + b"b"]
         sessions = [self.open(truth), self.open(truth)]
         for name, session in zip(names, sessions, strict=True):
@@ -258,12 +258,12 @@ class Deadlock(Client):
 
 @dataclass(frozen=True, kw_only=True)
 class Nested(Leak):
-    """A lock above a held one: Go's Mutex waits for every older key below its name."""
+    """A lock whose prefix contains a held lock. Go's Mutex waits for all older keys under it."""
 
     is_one_session: bool = False
-    """It waits behind its own key."""
+    """Whether one session takes both locks, and so waits behind its own key."""
     note_for_s: float | None = None
-    """The inner lock is a key without a lease instead, which is deleted after this time."""
+    """If set, the inner lock is a key without a lease, deleted after this time."""
 
     def begin(self, truth: Truth) -> None:
         """Hold the inner lock, then queue up for the outer one."""

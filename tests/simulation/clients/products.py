@@ -1,4 +1,4 @@
-"""Keys that real products wrote, and others that end in their own lease and are no lock."""
+"""Clients that replay real products' keys, or write keys that only look like locks."""
 
 from __future__ import annotations
 
@@ -13,76 +13,80 @@ from tests.simulation.truth import LeaseLife, Purpose, Truth
 from tests.support.paths import DATA
 
 KEYS = DATA / "product_keys.jsonl"
-"""Read from an etcd that the products have used."""
-SLOW, ANEW = "flannel-0.28", "kubernetes-1.34-masterleases"
-"""The first renews its lease of a day after 23 hours; the second writes its key anew each time, on
-a new lease."""
-ANEW_EVERY_S = 10.0
+"""Keys captured from an etcd that the real products used."""
+SLOW_RENEWING_PRODUCT, REWRITING_PRODUCT = "flannel-0.28", "kubernetes-1.34-masterleases"
+"""
+Products with unusual lease handling.
+
+Flannel renews its 24h lease after 23h. Kubernetes rewrites its key on a new lease each time.
+"""
+REWRITE_EVERY_S = 10.0
 WORKERS = b"workers"
 
 
 @cache
 def rows() -> dict[str, list[dict[str, Any]]]:
-    """Return the keys of each product."""
-    found: dict[str, list[dict[str, Any]]] = {}
+    """Return the captured keys, grouped by product."""
+    rows_by_product: dict[str, list[dict[str, Any]]] = {}
     for line in KEYS.read_text().splitlines():
         row = json.loads(line)
-        found.setdefault(row["product"], []).append(row)
-    return found
+        rows_by_product.setdefault(row["product"], []).append(row)
+    return rows_by_product
 
 
 @dataclass(frozen=True, kw_only=True)
 class Product(Client):
     """One product, with its leader, its registrations and its data."""
 
-    product: str = SLOW
+    product: str = SLOW_RENEWING_PRODUCT
     ends_after_s: float | None = None
-    """Its processes are killed, so that their leases run out."""
+    """When its processes are killed, so that their leases expire."""
 
     @property
     def prefix(self) -> bytes:
-        """Return the folder of its keys, which it chooses."""
+        """Return the product's own top-level prefix."""
         key = str(rows()[self.product][0]["key"])
         return key[: key.index("/", 1) + 1].encode()
 
     def begin(self, truth: Truth) -> None:
-        """Write its keys: those that had one lease have one again."""
+        """Write the product's keys. Keys that shared a lease in the capture share one here."""
         sessions: dict[str, LeaseLife] = {}
         for row in rows()[self.product]:
             if lease := row.get("lease"):
                 sessions[lease] = sessions.get(lease) or self._session(truth)
             self._put(truth, row, sessions.get(lease or ""))
-        if self.product == ANEW:
-            truth.after(ANEW_EVERY_S, lambda: self.begin(truth))
+        if self.product == REWRITING_PRODUCT:
+            truth.after(REWRITE_EVERY_S, lambda: self.begin(truth))
         if self.ends_after_s is not None:
             for session in sessions.values():
                 truth.after(self.ends_after_s, lambda session=session: truth.stop(session))  # type: ignore[misc]
 
     def _session(self, truth: Truth) -> LeaseLife:
-        if self.product == SLOW:
+        if self.product == SLOW_RENEWING_PRODUCT:
             return truth.grant(86_400)
-        return truth.grant(15) if self.product == ANEW else self.open(truth)
+        return truth.grant(15) if self.product == REWRITING_PRODUCT else self.open(truth)
 
     def _put(self, truth: Truth, row: dict[str, Any], session: LeaseLife | None) -> None:
-        """Write a key as the product did, with its present lease where it names that."""
+        """Write a captured key, replacing the captured lease ID in its name and value."""
         key = row["key"].encode()
         value = row.get("value", "").encode() or base64.b64decode(row["value_base64"])
         if session is not None:
-            before = int(row["lease"], 16)
-            for form in (b"%x", b"%d"):
+            captured_lease_id = int(row["lease"], 16)
+            for id_format in (b"%x", b"%d"):
                 key, value = (
-                    each.replace(form % before, form % session.id) for each in (key, value)
+                    text.replace(id_format % captured_lease_id, id_format % session.id)
+                    for text in (key, value)
                 )
         kind = row["kind"]
         purpose = Purpose.DATA if kind == "unknown" else Purpose(kind)
         is_known = kind != "unknown" and not key.endswith(b"/session/id")  # only beside a session
-        is_taken = purpose in {Purpose.LOCK, Purpose.ELECTION}
+        is_exclusive = purpose in {Purpose.LOCK, Purpose.ELECTION}
         life = truth.put(
             key,
             value,
             session,
             purpose,
-            queue=key if is_taken else None,
+            queue=key if is_exclusive else None,
             proves_itself=is_known,
         )
         if life is not None:
@@ -91,29 +95,29 @@ class Product(Client):
 
 @dataclass(frozen=True, kw_only=True)
 class Readers(Client):
-    """Healthy: keys that end in their own lease, of which none keeps another out."""
+    """Healthy clients whose keys end in their lease ID but do not block each other."""
 
     count: int = 3
     have_value: bool = False
-    """Workers with equal values, as candidates of an election have them; else readers."""
+    """If true, workers with identical values, which look like candidates; otherwise readers."""
     stays_s: float | None = None
 
     def begin(self, truth: Truth) -> None:
-        """Let them come one after the other."""
+        """Start the clients at staggered times."""
         for number in range(self.count):
-            truth.after(number * 1.3, lambda: self._come(truth))
+            truth.after(number * 1.3, lambda: self._join(truth))
 
-    def _come(self, truth: Truth) -> None:
+    def _join(self, truth: Truth) -> None:
         session = self.open(truth)
         if self.have_value:
-            folder = self.home + WORKERS + b"/"
+            prefix = self.home + WORKERS + b"/"
             truth.put(
-                folder + b"%x" % session.id,
+                prefix + b"%x" % session.id,
                 b'{"model":"large"}',
                 session,
                 Purpose.ELECTION,
-                queue=folder[:-1],
-                folder=folder,
+                queue=prefix[:-1],
+                folder=prefix,
                 proves_itself=True,
             )
         else:
@@ -123,6 +127,6 @@ class Readers(Client):
 
             def leave() -> None:
                 truth.revoke(session)
-                truth.after(2.0, lambda: self._come(truth))
+                truth.after(2.0, lambda: self._join(truth))
 
             truth.after(self.stays_s, leave)

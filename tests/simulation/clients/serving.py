@@ -1,4 +1,4 @@
-"""Clients that hold keys by design, or keep leases without keys: no locks at all."""
+"""Simulated registrations, elections, session pools and other writers."""
 
 from __future__ import annotations
 
@@ -11,24 +11,24 @@ from tests.simulation.clients.locking import Client
 from tests.simulation.truth import KeyLife, LeaseLife, Purpose, Truth
 
 REGISTERED = b'{"id":"%d","name":"api","version":"1","endpoints":[]}'
-"""The JSON of kratos, which only a registration has."""
+"""A kratos registration value, which identifies its key as a registration."""
 CANDIDATE = b"10.0.0.%d:7001"
-"""The address of a process, which names a candidate."""
+"""A candidate's value: the address of its process."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Registrations(Client):
-    """Healthy: keys of services, several on a lease, renewed as long as the services live."""
+    """Healthy service registrations that share a lease, kept alive while the service runs."""
 
     keys: int = 1
     value: str = "empty"
-    """`empty`, `uuid`, or the JSON that only a registration has: `kratos`."""
+    """The value format: `empty`, `uuid`, or `kratos` (JSON that identifies a registration)."""
     restarts_every_s: float | None = None
     leaves_key: bool = False
-    """Written without a lease: it stays when its process is gone."""
+    """Whether the keys have no lease, and so outlive their process."""
 
     def begin(self, truth: Truth) -> None:
-        """Register, and register anew after each restart."""
+        """Register at startup and after each restart."""
         session = self.open(truth)
         for number in range(self.keys):
             self._register(truth, session, number)
@@ -80,31 +80,31 @@ class Reregistering(Client):
 
 @dataclass(frozen=True, kw_only=True)
 class Election(Client):
-    """Candidates for one leadership; the leader stays, resigns, crashes, or loses its lease."""
+    """Candidates in one election. The leader stays, resigns, crashes or loses its lease."""
 
     candidates: int = 2
     leads_s: float | None = None
     crashes: bool = False
     forgets: bool = False
-    """It does not resign, and campaigns again behind its own key."""
+    """Whether the leader campaigns again without resigning, and so waits behind its own key."""
     drops_lease_after_s: float | None = None
-    """It writes its key again without the lease, as `etcdctl put` does."""
+    """When the leader rewrites its key without the lease, as `etcdctl put` does."""
 
     def begin(self, truth: Truth) -> None:
-        """Let every candidate campaign."""
+        """Start each candidate's campaign."""
         for number in range(self.candidates):
             truth.after(number * 1.5, partial(self._campaign, truth, number))
 
     def _campaign(self, truth: Truth, number: int) -> None:
-        session, folder = self.open(truth), self.home + b"leader/"
+        session, prefix = self.open(truth), self.home + b"leader/"
         value = CANDIDATE % number
         life = truth.put(
-            folder + b"%x" % session.id,
+            prefix + b"%x" % session.id,
             value,
             session,
             Purpose.ELECTION,
-            queue=folder[:-1],
-            folder=folder,
+            queue=prefix[:-1],
+            folder=prefix,
             proves_itself=True,
         )
         if life is not None:
@@ -142,15 +142,15 @@ class Election(Client):
 
 @dataclass(frozen=True, kw_only=True)
 class Pool(Client):
-    """Healthy: open sessions, most of them without a key; some come and go, or more come."""
+    """A healthy pool of mostly keyless sessions, which may rotate or grow."""
 
     sessions: int = 5
     lock_every_s: float = 9.0
     job_s: float = 2.0
     renews_one_every_s: float | None = None
-    """So often one session is closed, and a new one opened."""
+    """Interval at which one session is closed and replaced."""
     grows_every_s: float | None = None
-    """Autoscaling: so often one session more is opened."""
+    """Interval at which autoscaling adds a session."""
     grows_by: int = 5
 
     def begin(self, truth: Truth) -> None:
@@ -158,7 +158,7 @@ class Pool(Client):
         pool = [self.open(truth) for _ in range(self.sessions)]
         truth.after(self.lock_every_s, lambda: self._use(truth, pool, 0))
         if self.renews_one_every_s is not None:
-            truth.after(self.renews_one_every_s, lambda: self._exchange(truth, pool))
+            truth.after(self.renews_one_every_s, lambda: self._rotate(truth, pool))
         if self.grows_every_s is not None:
             for number in range(self.grows_by):
                 truth.after(
@@ -174,25 +174,29 @@ class Pool(Client):
         acquire(truth, Layout.GO, self.lock, session, hold, patience_s=1.0)
         truth.after(self.lock_every_s, lambda: self._use(truth, pool, turn + 1))
 
-    def _exchange(self, truth: Truth, pool: list[LeaseLife]) -> None:
+    def _rotate(self, truth: Truth, pool: list[LeaseLife]) -> None:
         truth.revoke(pool.pop(0))
         pool.append(self.open(truth))
-        truth.after(self.renews_one_every_s or 1e9, lambda: self._exchange(truth, pool))
+        truth.after(self.renews_one_every_s or 1e9, lambda: self._rotate(truth, pool))
 
 
 @dataclass(frozen=True, kw_only=True)
 class Writer(Client):
-    """Writes data, grants leases that nobody renews, or puts one key on ever new leases."""
+    """A client that writes data, grants short-lived leases, or rewrites a key on new leases."""
 
     what: str = "data"
-    """`data`, `short` (leases that run out), `fresh` (a key on ever new leases), `beat` (the same,
-    with the JSON of a registration)."""
+    """
+    The write pattern.
+
+    `data` writes a plain key, `short` grants leases that expire, `fresh` puts one key on a new
+    lease each time, and `beat` is `fresh` with a registration value.
+    """
     every_s: float = 5.0
     times: int = 60
-    """It ends after so many, or thousands of leases would make a world last for minutes."""
+    """Number of writes. Without a limit, thousands of leases would make a world take minutes."""
 
     def begin(self, truth: Truth) -> None:
-        """Write, again and again."""
+        """Start the write loop."""
         self._write(truth, self.times)
 
     def _write(self, truth: Truth, times: int) -> None:
@@ -216,26 +220,26 @@ class Writer(Client):
 
 @dataclass(frozen=True, kw_only=True)
 class Spoiler(Client):
-    """A lock's key is written again: without its lease, or on another one."""
+    """A client that overwrites a lock key, without its lease or on a different one."""
 
     is_waiter: bool = False
-    """The key that waits, not the one that holds."""
+    """Whether to overwrite the waiter's key instead of the holder's."""
     moves: bool = False
-    """On another lease."""
+    """Whether the key moves to a new lease instead of losing its lease."""
     after_s: float = 5.0
 
     def begin(self, truth: Truth) -> None:
-        """Take the lock, let another one wait, and spoil one of the keys."""
+        """Acquire the lock, queue a waiter, then overwrite one of the two keys."""
         sessions = [self.open(truth), self.open(truth)]
         for session in sessions:
             acquire(truth, Layout.GO, self.lock, session, lambda _: None)
-        spoiled = sessions[self.is_waiter]
-        truth.after(self.after_s, lambda: self._spoil(truth, self.lock + b"/%x" % spoiled.id))
+        victim = sessions[self.is_waiter]
+        truth.after(self.after_s, lambda: self._overwrite(truth, self.lock + b"/%x" % victim.id))
 
-    def _spoil(self, truth: Truth, key: bytes) -> None:
+    def _overwrite(self, truth: Truth, key: bytes) -> None:
         life = truth.keys.get(key)
         lease = self.open(truth) if self.moves else None
         if life is not None:
             life.forgotten_at = truth.now
-            folder = self.lock + b"/"
-            truth.put(key, b"", lease, life.purpose, queue=self.lock, folder=folder)
+            prefix = self.lock + b"/"
+            truth.put(key, b"", lease, life.purpose, queue=self.lock, folder=prefix)

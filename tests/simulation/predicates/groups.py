@@ -1,4 +1,4 @@
-"""Statements about groups of keys: held locks that pile up, and repeated registrations."""
+"""Predicates for groups of keys: held locks that pile up, and repeated registrations."""
 
 from __future__ import annotations
 
@@ -14,28 +14,28 @@ WATCH_LAG_S = 0.55
 
 @holds(VerdictKind.LOCK_PILE_UP, VerdictKind.DUPLICATE_REGISTRATION)
 def _group_has_leaked(claim: Claim) -> bool:
-    """Most of its leases will never be closed."""
+    """Check that most of the group's leases will never be closed."""
     leaked = [lease.forgotten_at <= claim.run.ended_at for lease in claim.named_leases]
     return sum(leaked) * 2 > len(leaked)
 
 
 @holds(LocksPileUp)
 def _locks_pile_up(claim: Claim) -> bool:
-    """So many are held, and the growth happened within the stated time."""
-    said = claim.said
+    """Check the number of held locks, and that they grew within the reported time."""
+    evidence = claim.said
     holders = [
         life
         for life in claim.truth.keys_at(claim.at)
-        if life.queue and without_ids(life.queue) == said.pattern and life.held_from <= claim.at
+        if life.queue and without_ids(life.queue) == evidence.pattern and life.held_from <= claim.at
     ]
-    since = claim.run.ended_at - said.over_s - NEAR_S
+    since = claim.run.ended_at - evidence.over_s - NEAR_S
     new = sum(life.held_from >= since for life in holders)
-    return len(holders) >= said.count and new >= said.count - said.before > 0
+    return len(holders) >= evidence.count and new >= evidence.count - evidence.before > 0
 
 
 @holds(SimilarReleased)
 def _similar_released(claim: Claim) -> bool:
-    """So many holds of its family were released in the run; one of them took that long."""
+    """Check the number of releases in the lock's family, and the longest reported hold."""
     since, until = claim.run.started_at - NEAR_S, claim.run.ended_at + NEAR_S
     released = [
         life
@@ -51,11 +51,11 @@ def _similar_released(claim: Claim) -> bool:
 
 @holds(RegisteredRepeatedly)
 def _registered_repeatedly(claim: Claim) -> bool:
-    """So many keys have the address, each on a lease of its own that has been kept alive."""
-    said = claim.said
+    """Check the number of keys with the address, each on its own kept-alive lease."""
+    evidence = claim.said
     leases = {
         life.lease_at(claim.at)
         for life in claim.truth.keys_at(claim.at)
-        if life.key.startswith(said.prefix) and said.address.encode() in life.value
+        if life.key.startswith(evidence.prefix) and evidence.address.encode() in life.value
     }
-    return sum(bool(claim.truth.leases[lease].renewals) for lease in leases) >= said.count
+    return sum(bool(claim.truth.leases[lease].renewals) for lease in leases) >= evidence.count

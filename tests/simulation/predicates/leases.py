@@ -1,4 +1,4 @@
-"""What is said of one lease: renewed or not, ended, expired, its TTL."""
+"""Predicates for statements about a lease: its renewals, expiry and TTL."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from tests.simulation.truth import End
 
 @holds(renewals.Renewed)
 def _renewed(claim: Claim) -> bool | None:
-    said, lease, trace = claim.said, claim.lease, claim.trace
+    evidence, lease, trace = claim.said, claim.lease, claim.trace
     if lease is None or trace is None:
         return None if lease else False
     end = claim.run.true(trace.samples[-1].answered_at)
-    true = lease.renewed_between(end - said.watched_s - NEAR_S, end)
-    if len(true) < said.renewals:
+    true_renewals = lease.renewed_between(end - evidence.watched_s - NEAR_S, end)
+    if len(true_renewals) < evidence.renewals:
         return False
-    if said.at_most_every_s is None:
+    if evidence.at_most_every_s is None:
         return True
     first, last = (
         claim.run.true(t)
@@ -25,20 +25,21 @@ def _renewed(claim: Claim) -> bool | None:
     )
     between = lease.renewed_between(first - NEAR_S, last + NEAR_S)
     mean = (between[-1] - between[0]) / (len(between) - 1) if len(between) > 1 else float("inf")
-    return mean <= said.at_most_every_s + NEAR_S
+    return mean <= evidence.at_most_every_s + NEAR_S
 
 
 @holds(renewals.NotRenewed)
 def _not_renewed(claim: Claim) -> bool | None:
-    said, lease, trace = claim.said, claim.lease, claim.trace
+    evidence, lease, trace = claim.said, claim.lease, claim.trace
     if lease is None or trace is None or trace.last is None:
         return None
-    read = claim.run.true(trace.last.asked_at)
+    sampled_at = claim.run.true(trace.last.asked_at)
     return (
-        not lease.renewed_between(read - said.unrenewed_for_s + NEAR_S, read)
-        and claim.truth.left_s(lease, read) <= said.remaining_s + NEAR_S
-        and lease.ttl_s == said.granted_s
-        and read + claim.truth.left_s(lease, read) <= claim.run.true(said.ends_at) + NEAR_S
+        not lease.renewed_between(sampled_at - evidence.unrenewed_for_s + NEAR_S, sampled_at)
+        and claim.truth.left_s(lease, sampled_at) <= evidence.remaining_s + NEAR_S
+        and lease.ttl_s == evidence.granted_s
+        and sampled_at + claim.truth.left_s(lease, sampled_at)
+        <= claim.run.true(evidence.ends_at) + NEAR_S
     )
 
 
@@ -49,21 +50,23 @@ def _lease_ended(claim: Claim) -> bool | None:
 
 @holds(renewals.Expired)
 def _expired(claim: Claim) -> bool | None:
-    """A lease may end after its last look-up."""
-    said, first, last = claim.said, claim.run.started_at, claim.run.ended_at
+    """Check how long the leases were overdue. A lease may end after its last sample."""
+    evidence, first, last = claim.said, claim.run.started_at, claim.run.ended_at
     leases = [lease for lease in claim.named_leases if lease.ended_at > first]
-    late = [claim.truth.expired_for_s(each, first, min(last, each.ended_at)) for each in leases]
-    return len(claim.named_leases) == said.leases == len(late) and (
-        max(late) >= said.for_s - NEAR_S
+    overdue_s = [
+        claim.truth.expired_for_s(lease, first, min(last, lease.ended_at)) for lease in leases
+    ]
+    return len(claim.named_leases) == evidence.leases == len(overdue_s) and (
+        max(overdue_s) >= evidence.for_s - NEAR_S
     )
 
 
 @holds(renewals.ListedNotFound)
 def _listed_not_found(claim: Claim) -> bool | None:
-    said, at, leases = claim.said, claim.run.ended_at, claim.named_leases
-    are_ghosts = all(each.id in claim.truth.ghosts and each.ended_at <= at for each in leases)
-    longest = max((at - each.ended_at for each in leases), default=0.0)
-    return are_ghosts and len(leases) == said.leases and longest >= said.for_s - NEAR_S
+    evidence, at, leases = claim.said, claim.run.ended_at, claim.named_leases
+    are_ghosts = all(lease.id in claim.truth.ghosts and lease.ended_at <= at for lease in leases)
+    longest = max((at - lease.ended_at for lease in leases), default=0.0)
+    return are_ghosts and len(leases) == evidence.leases and longest >= evidence.for_s - NEAR_S
 
 
 @holds(renewals.KeyWithoutLease)
@@ -75,16 +78,20 @@ def _key_without_lease(claim: Claim) -> bool | None:
 
 @holds(renewals.LateRenewal)
 def _late_renewal(claim: Claim) -> bool | None:
-    said, lease = claim.said, claim.lease
-    if lease is None or lease.ttl_s != said.granted_s:
+    evidence, lease = claim.said, claim.lease
+    if lease is None or lease.ttl_s != evidence.granted_s:
         return False
-    return any(left <= said.remaining_at_most_s + NEAR_S for left in lease.left_s)
+    return any(left <= evidence.remaining_at_most_s + NEAR_S for left in lease.left_s)
 
 
 @holds(renewals.LongTtl)
 def _long_ttl(claim: Claim) -> bool | None:
-    said, lease = claim.said, claim.lease
-    return lease is not None and lease.ttl_s == said.granted_s and said.granted_s > said.limit_s
+    evidence, lease = claim.said, claim.lease
+    return (
+        lease is not None
+        and lease.ttl_s == evidence.granted_s
+        and evidence.granted_s > evidence.limit_s
+    )
 
 
 @holds(renewals.Unobservable)
@@ -110,19 +117,19 @@ def _leader_changed(claim: Claim) -> bool | None:
 
 
 def ran_out(claim: Claim) -> bool:
-    """Return whether nobody renewed the lease after its last reading, and it ran out."""
+    """Return whether the lease expired without a keepalive after its last sample."""
     lease, trace = claim.lease, claim.trace
     if lease is None or trace is None or trace.last is None:
         return False
-    read = claim.run.true(trace.last.asked_at)
-    return not lease.renewed_between(read, float("inf")) and lease.end in {End.RAN_OUT, None}
+    sampled_at = claim.run.true(trace.last.asked_at)
+    return not lease.renewed_between(sampled_at, float("inf")) and lease.end in {End.RAN_OUT, None}
 
 
 @holds(renewals.ResetByLeaders)
 def _reset_by_leaders(claim: Claim) -> bool | None:
-    said, lease, trace = claim.said, claim.lease, claim.trace
+    evidence, lease, trace = claim.said, claim.lease, claim.trace
     if lease is None or trace is None:
         return False
     end = claim.run.true(trace.samples[-1].answered_at)
-    changes = [at for at in claim.truth.elections if end - said.over_s - NEAR_S <= at <= end]
-    return len(changes) >= said.leader_changes and lease.ttl_s == said.granted_s
+    changes = [at for at in claim.truth.elections if end - evidence.over_s - NEAR_S <= at <= end]
+    return len(changes) >= evidence.leader_changes and lease.ttl_s == evidence.granted_s

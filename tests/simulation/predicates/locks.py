@@ -1,4 +1,4 @@
-"""What is said of one lock: its age, its queue, its keys, the signs of a leak."""
+"""Predicates for statements about a lock: its age, queue, keys and signs of a leak."""
 
 from __future__ import annotations
 
@@ -16,31 +16,31 @@ from tests.simulation.predicates.registry import NEAR_S, Claim, holds
 from tests.simulation.truth import End, KeyLife, Purpose, looks_like_data
 
 LEFT = frozenset({End.DELETED, End.REVOKED, End.RAN_OUT})
-"""A watch does not show whether the client of a waiter deleted its key, or has ended."""
+"""Ways to leave a queue. A watch cannot tell a waiter's delete from the end of its lease."""
 
 
 @holds(held.Held)
 def _held(claim: Claim) -> bool | None:
-    said, held_s = claim.said, claim.held_s
+    evidence, held_s = claim.said, claim.held_s
     if held_s is None:
         return False
-    is_long_enough = said.at_least_s <= held_s + NEAR_S
-    return is_long_enough and (said.at_most_s is None or held_s <= said.at_most_s + NEAR_S)
+    is_long_enough = evidence.at_least_s <= held_s + NEAR_S
+    return is_long_enough and (evidence.at_most_s is None or held_s <= evidence.at_most_s + NEAR_S)
 
 
 @holds("held since")
 def _held_since(claim: Claim) -> bool | None:
     since = claim.truth.held_since(claim.name, claim.at)
-    said_ago_s = claim.run.report.ended_at - claim.said  # the wall clock of a run can be off
-    return since is not None and since <= claim.run.ended_at - said_ago_s + NEAR_S
+    reported_ago_s = claim.run.report.ended_at - claim.said  # the wall clock of a run can be off
+    return since is not None and since <= claim.run.ended_at - reported_ago_s + NEAR_S
 
 
 @holds(CachedLocks)
 def _cached(claim: Claim) -> bool | None:
-    """The oldest of them stands for all: alone in its queue, and held for so long."""
-    said, (first, *waiters) = claim.said, claim.truth.queue_at(claim.said.oldest.name, claim.at)
+    """Check that the oldest cached lock has no waiters and has the reported age."""
+    cached, (first, *waiters) = claim.said, claim.truth.queue_at(claim.said.oldest.name, claim.at)
     held_s = claim.at - first.held_from
-    return not waiters and said.oldest_s - NEAR_S <= held_s <= said.longest_s + NEAR_S
+    return not waiters and cached.oldest_s - NEAR_S <= held_s <= cached.longest_s + NEAR_S
 
 
 @holds(held.ClaimedAge)
@@ -59,23 +59,23 @@ def _within_limit(claim: Claim) -> bool | None:
 
 @holds(held.SeenInEarlierRuns)
 def _seen_in_earlier_runs(claim: Claim) -> bool | None:
-    said, verdict = claim.said, claim.verdict
+    evidence, verdict = claim.said, claim.verdict
     runs = claim.played.runs
     earlier = [r for r in runs[: runs.index(claim.run)] if r.judged_by == claim.run.judged_by]
-    before = earlier[-(said.runs - 1) :] if said.runs > 1 else []
+    before = earlier[-(evidence.runs - 1) :] if evidence.runs > 1 else []
     assert verdict is not None
     any_key = verdict.kind is VerdictKind.BLOCKED_QUEUE  # it names a waiter, and those come and go
     return (
-        len(before) == said.runs - 1
+        len(before) == evidence.runs - 1
         and all(
             any(
-                (each.kind, each.lock) == (verdict.kind, verdict.lock)
-                and (any_key or each.key == verdict.key)
-                for each in run.report.findings
+                (finding.kind, finding.lock) == (verdict.kind, verdict.lock)
+                and (any_key or finding.key == verdict.key)
+                for finding in run.report.findings
             )
             for run in before
         )
-        and claim.run.ended_at - before[0].started_at >= said.for_s - NEAR_S
+        and claim.run.ended_at - before[0].started_at >= evidence.for_s - NEAR_S
     )
 
 
@@ -90,14 +90,14 @@ def _handed_over(claim: Claim) -> bool | None:
 
 
 def _holds_ended(claim: Claim, within_s: float) -> list[KeyLife]:
-    """Return the holds that ended; a key that is no lock's has one holder."""
+    """Return the holds that ended. A key that is not a lock counts as its own holder."""
     since, until = claim.watched(within_s)
-    folder = claim.truth.folders.get(claim.name, claim.name)
+    prefix = claim.truth.folders.get(claim.name, claim.name)
     return [
         life
         for life in claim.truth.lives
         if life.key == claim.name
-        or (life.key.startswith(folder) and life.held_from <= life.ended_at < inf)
+        or (life.key.startswith(prefix) and life.held_from <= life.ended_at < inf)
         if since <= life.ended_at <= until
     ]
 
@@ -113,19 +113,21 @@ def _hold_ended(claim: Claim) -> bool | None:
     }[claim.said.how]
     ended = _holds_ended(claim, claim.run.ended_at - claim.run.started_at)
     leases = [claim.truth.leases.get(life.leases[-1][1]) for life in ended]
-    if claim.said.how == "revoked" and any(each and each.end in _EARLY for each in leases):
+    if claim.said.how == "revoked" and any(lease and lease.end in _EARLY for lease in leases):
         return True
-    if claim.said.how == "expired" and any(_ended_as_read(claim, life) for life in ended):
+    if claim.said.how == "expired" and any(
+        _ended_at_sampled_deadline(claim, life) for life in ended
+    ):
         return True
     return any(life.end in ends for life in ended)
 
 
 _EARLY = {End.REVOKED, End.LOST}
-"""Damage looks like a revocation, which is said to be most likely only."""
+"""Corruption looks like a revocation, which the report only calls most likely."""
 
 
-def _ended_as_read(claim: Claim, life: KeyLife) -> bool:
-    """Return whether a hold ended when the TTL of its lease, as last read, was over."""
+def _ended_at_sampled_deadline(claim: Claim, life: KeyLife) -> bool:
+    """Return whether a hold ended when its last sampled TTL ran out."""
     assert claim.lock is not None
     trace = claim.lock.traces.get(LeaseId(life.leases[-1][1]))
     if trace is None or trace.last is None:
@@ -137,26 +139,26 @@ def _ended_as_read(claim: Claim, life: KeyLife) -> bool:
 @holds(queue.HoldExpired)
 def _hold_expired(claim: Claim) -> bool | None:
     ended = _holds_ended(claim, claim.run.ended_at - claim.run.started_at)
-    return any(_expired_as_said(claim, life) for life in ended)
+    return any(_expired_as_reported(claim, life) for life in ended)
 
 
-def _expired_as_said(claim: Claim, life: KeyLife) -> bool:
-    said, lease = claim.said, claim.truth.leases.get(life.leases[-1][1])
-    if lease is None or lease.ttl_s != said.granted_s:
+def _expired_as_reported(claim: Claim, life: KeyLife) -> bool:
+    evidence, lease = claim.said, claim.truth.leases.get(life.leases[-1][1])
+    if lease is None or lease.ttl_s != evidence.granted_s:
         return False
     ran_out = lease.end is End.RAN_OUT and lease.ended_at <= claim.run.ended_at
     if life.end is not End.RAN_OUT and (
-        said.is_certain or not (ran_out or _ended_as_read(claim, life))
+        evidence.is_certain or not (ran_out or _ended_at_sampled_deadline(claim, life))
     ):
         return False
     assert claim.lock is not None
     trace = claim.lock.traces.get(LeaseId(lease.id))
-    if trace is None:  # a lasting watch has no use for its readings any more
+    if trace is None:  # a continuous scan has already dropped its samples
         return life.end is End.RAN_OUT and bool(lease.renewals)
     last = trace.last
     read_at = claim.run.true(last.answered_at) if last else 0.0
     renewed = [at for at in lease.renewals if at <= read_at]
-    return bool(renewed) and read_at - renewed[-1] >= said.unrenewed_for_s - NEAR_S
+    return bool(renewed) and read_at - renewed[-1] >= evidence.unrenewed_for_s - NEAR_S
 
 
 @holds(queue.LossSeenBefore)
@@ -180,8 +182,8 @@ def _waiters_not_renewed(claim: Claim) -> bool | None:
         trace, lease = claim.lock.traces.get(waiter.lease_id), claim.truth.leases[waiter.lease_id]
         if trace is None or trace.last is None:
             return False
-        read = claim.run.true(trace.last.asked_at)
-        if lease.renewed_between(read - claim.said.for_s + NEAR_S, read):
+        sampled_at = claim.run.true(trace.last.asked_at)
+        if lease.renewed_between(sampled_at - claim.said.for_s + NEAR_S, sampled_at):
             return False
     return True
 
@@ -206,11 +208,11 @@ def _only_waits(claim: Claim) -> bool | None:
 
 @holds(queue.GaveUp)
 def _gave_up(claim: Claim) -> bool | None:
-    return len(_left(claim, claim.said.watched_s)) >= claim.said.attempts
+    return len(_departed_waiters(claim, claim.said.watched_s)) >= claim.said.attempts
 
 
-def _left(claim: Claim, within_s: float) -> list[KeyLife]:
-    """Return the attempts on the lock that left its queue without it."""
+def _departed_waiters(claim: Claim, within_s: float) -> list[KeyLife]:
+    """Return the waiters that left the queue without acquiring the lock."""
     since, until = claim.watched(within_s)
     return [
         life
@@ -222,21 +224,21 @@ def _left(claim: Claim, within_s: float) -> list[KeyLife]:
 
 @holds(queue.GaveUpEarlier)
 def _gave_up_earlier(claim: Claim) -> bool | None:
-    """At least so many left the queue behind this holder before the run first read the keys."""
+    """Check how many waiters gave up behind this holder before the run's first read."""
     if not claim.queue:
         return False
-    holder, folder = claim.queue[0], claim.truth.folders.get(claim.name, claim.name)
+    holder, prefix = claim.queue[0], claim.truth.folders.get(claim.name, claim.name)
     gave_up = sum(
         holder.held_from <= life.ended_at <= claim.run.keys_read_at[0] + NEAR_S
         for life in claim.truth.lives
-        if life.key.startswith(folder) and life.order > holder.order
+        if life.key.startswith(prefix) and life.order > holder.order
     )
     return gave_up >= claim.said.count
 
 
 @holds(queue.PossibleAbandonedKey)
 def _possible_abandoned_key(claim: Claim) -> bool | None:
-    left = _left(claim, claim.run.ended_at - claim.run.started_at)
+    left = _departed_waiters(claim, claim.run.ended_at - claim.run.started_at)
     leases = {claim.truth.leases[life.leases[-1][1]] for life in left} if left else set()
     unclosed = sum(lease.lives_at(claim.at) for lease in leases)
     since, until = claim.run.started_at - NEAR_S, claim.run.ended_at + NEAR_S
@@ -251,8 +253,10 @@ def _possible_abandoned_key(claim: Claim) -> bool | None:
 @holds(queue.Blocks)
 def _blocks(claim: Claim) -> bool | None:
     assert claim.verdict is not None
-    found = [each for each in claim.verdict.evidence if isinstance(each, queue.WaitCycle)]
-    names = {edge.waits_for for each in found for edge in each.ring} or {claim.name}
+    cycles = [
+        evidence for evidence in claim.verdict.evidence if isinstance(evidence, queue.WaitCycle)
+    ]
+    names = {edge.waits_for for cycle in cycles for edge in cycle.ring} or {claim.name}
     blocked: set[bytes] = set()
     todo = set(names)
     while todo:
@@ -297,13 +301,14 @@ def _other_keys(claim: Claim) -> bool | None:
     own = {life.key for life in claim.queue}
     others = (claim.truth.keys_on(claim.lease_id, at) - own for at in claim.moments)
     return any(
-        len(each) == claim.said.count and each.issuperset(claim.said.keys) for each in others
+        len(other_keys) == claim.said.count and other_keys.issuperset(claim.said.keys)
+        for other_keys in others
     )
 
 
 @holds(keys.ByDesign)
 def _by_design(claim: Claim) -> bool | None:
-    """Workers look like candidates of an election, unless their kind is stated."""
+    """Check the key's kind. Workers look like election candidates unless configured."""
     key = claim.key
     if claim.name.endswith(WORKERS):
         return key is not None
@@ -319,13 +324,19 @@ def _rewritten(claim: Claim) -> bool | None:
 
 @holds(keys.LeasesLeftBehind)
 def _leases_left_behind(claim: Claim) -> bool | None:
-    """So many writes had a lease of their own, and as many leases live on that nobody renews."""
-    said, key = claim.said, claim.key
+    """Check the number of writes on new leases, and of leases left without keepalives."""
+    evidence, key = claim.said, claim.key
     since = claim.run.started_at - NEAR_S
     new = {lease for at, lease in key.leases if since <= at <= claim.at} if key else set()
-    alike = [each for each in claim.truth.leases.values() if each.ttl_s == said.granted_s]
-    left = [each for each in alike if each.ended_at > since and not each.renewals]
-    return len(new) >= said.times and len(left) >= said.leases
+    same_ttl = [
+        candidate
+        for candidate in claim.truth.leases.values()
+        if candidate.ttl_s == evidence.granted_s
+    ]
+    abandoned = [
+        candidate for candidate in same_ttl if candidate.ended_at > since and not candidate.renewals
+    ]
+    return len(new) >= evidence.times and len(abandoned) >= evidence.leases
 
 
 @holds(keys.UnknownRecipe)
@@ -353,7 +364,7 @@ def wait_cycle(claim: Claim) -> bool | None:
 
 @holds(queue.SameCandidate)
 def _same_candidate(claim: Claim) -> bool | None:
-    """Workers can all have one value, and nobody waits."""
+    """Check that a waiter has the leader's value. Workers share a value but do not wait."""
     if claim.name.endswith(WORKERS):
         return False
     waiting = {life.value for life in claim.queue[1:]}
@@ -374,22 +385,22 @@ def _holder_waits(claim: Claim) -> bool | None:
 
 @holds(notes.EmptyPrefix)
 def _empty_prefix(claim: Claim) -> bool | None:
-    """Return whether there was a moment of the run without a key below the prefix."""
+    """Return whether the prefix was empty at some point during the run."""
     moments = (claim.run.started_at, *claim.moments)
-    below = claim.said.prefix
+    prefix = claim.said.prefix
     return any(
-        not any(life.key.startswith(below) for life in claim.truth.keys_at(at)) for at in moments
+        not any(life.key.startswith(prefix) for life in claim.truth.keys_at(at)) for at in moments
     )
 
 
 @holds(notes.KindKept)
 def _kind_kept(claim: Claim) -> bool | None:
-    """The stated kind does not answer for this key: it is known otherwise, or looks like data."""
-    said, truth = claim.said, claim.truth
-    if claim.run.policy.kind_of(said.example) is not said.stated:
+    """Check that the configured kind does not apply: the key has a known kind or is data."""
+    note, truth = claim.said, claim.truth
+    if claim.run.policy.kind_of(note.example) is not note.stated:
         return False
-    keys = (next(iter(truth.queue_at(said.example, at)), None) for at in claim.moments)
-    key = next((each for each in keys if each), None)
-    if key is None or said.known is Kind.UNKNOWN:
+    keys = (next(iter(truth.queue_at(note.example, at)), None) for at in claim.moments)
+    key = next((candidate for candidate in keys if candidate), None)
+    if key is None or note.known is Kind.UNKNOWN:
         return key is not None and looks_like_data(key, claim.at)
-    return key.purpose.value == said.known.value and said.keys > 0
+    return key.purpose.value == note.known.value and note.keys > 0

@@ -1,4 +1,4 @@
-"""What is said of a hold beside the earlier holds of its lock, and of those whom it keeps out."""
+"""Predicates that compare a hold with the lock's previous holds, and for blocked waiters."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ BLOCKING_AFTER_S, SUSPECT_AFTER_S = 600.0, 3600.0
 
 
 class Span(NamedTuple):
-    """One earlier hold: from the write that began it to the one that ended it."""
+    """One previous hold, from the write that began it to the write that ended it."""
 
     began_at: float
     ended_at: float
@@ -25,13 +25,13 @@ class Span(NamedTuple):
     ended_revision: int
 
 
-def _earlier(claim: Claim) -> list[Span]:
-    """Return the holds before the present one that etcd can still show, the latest first."""
+def _previous_holds(claim: Claim) -> list[Span]:
+    """Return the previous holds since the last cluster rebuild, newest first."""
     truth, holder = claim.truth, next(iter(claim.queue), None)
     if holder is None:
         return []
     since = max((at for at in truth.rebuilt_at if at <= claim.at), default=-inf)
-    found = [
+    spans = [
         Span(
             life.held_from,
             life.ended_at,
@@ -42,49 +42,54 @@ def _earlier(claim: Claim) -> list[Span]:
         if life.queue == claim.name and life is not holder and life.created_at > since
         if life.held_from <= life.ended_at <= claim.at
     ]
-    return sorted(found, key=lambda each: -each.ended_at)
+    return sorted(spans, key=lambda span: -span.ended_at)
 
 
 @holds(held.EarlierHolds)
 def _earlier_holds(claim: Claim) -> bool | None:
-    """Each bound holds for the true lengths, in writes and in seconds."""
-    said, past, truth = claim.said, _earlier(claim), claim.truth
+    """Check each reported bound against the true lengths, in revisions and in seconds."""
+    evidence, previous, truth = claim.said, _previous_holds(claim), claim.truth
     holder = next(iter(claim.queue), None)
     if holder is None:
         return None
     began = holder.held_revision
-    this = truth.revision_at(claim.at) - began
-    # The reads went back from a moment of this hold, so at least as far from its beginning.
-    reached = [each for each in past if each.ended_revision > began + this - said.writes]
+    own_writes = truth.revision_at(claim.at) - began
+    # The reads went back from some point in this hold, so at least that far from its start.
+    reached = [
+        hold for hold in previous if hold.ended_revision > began + own_writes - evidence.writes
+    ]
     own_s = claim.at - holder.held_from
     return (
-        said.met <= len(past)
-        and _are_as_long([each.writes for each in said.latest], [each.writes for each in past])
+        evidence.met <= len(previous)
         and _are_as_long(
-            [each.for_s for each in said.latest], [e.ended_at - e.began_at + NEAR_S for e in past]
+            [hold.writes for hold in evidence.latest], [hold.writes for hold in previous]
         )
-        and said.this_at_least <= this
-        and said.this_at_least_s <= own_s + NEAR_S
-        and all(each.writes <= said.longest_at_most for each in reached)
+        and _are_as_long(
+            [hold.for_s for hold in evidence.latest],
+            [e.ended_at - e.began_at + NEAR_S for e in previous],
+        )
+        and evidence.this_at_least <= own_writes
+        and evidence.this_at_least_s <= own_s + NEAR_S
+        and all(hold.writes <= evidence.longest_at_most for hold in reached)
         and (
-            said.longest_at_most_s is None
-            or all(e.ended_at - e.began_at <= said.longest_at_most_s + NEAR_S for e in reached)
+            evidence.longest_at_most_s is None
+            or all(e.ended_at - e.began_at <= evidence.longest_at_most_s + NEAR_S for e in reached)
         )
     )
 
 
-def _are_as_long(said: Iterable[float], true: Iterable[float]) -> bool:
-    """Return whether there is another hold for each that is said, at least as long."""
-    longest = sorted(true, reverse=True)
-    wanted = sorted(said, reverse=True)
+def _are_as_long(reported: Iterable[float], actual: Iterable[float]) -> bool:
+    """Return whether each reported length has its own true hold that is at least as long."""
+    longest = sorted(actual, reverse=True)
+    wanted = sorted(reported, reverse=True)
     return len(wanted) <= len(longest) and all(
-        each <= other for each, other in zip(wanted, longest, strict=False)
+        length <= actual_length for length, actual_length in zip(wanted, longest, strict=False)
     )
 
 
 @holds(held.PastUnread)
 def _past_unread(claim: Claim) -> bool | None:
-    """Only a compaction hides the past here."""
+    """Check for a compaction, the only thing that hides previous holds in a world."""
     if claim.said.why is not WhyUnread.COMPACTED:
         return False
     return any(act.name == "compact" and act.at <= claim.at for act in claim.truth.acts)
@@ -92,7 +97,7 @@ def _past_unread(claim: Claim) -> bool | None:
 
 @holds(held.KeptOut)
 def _kept_out(claim: Claim) -> bool | None:
-    """Somebody wanted it so long ago, and this holder had it already."""
+    """Check that this holder has blocked another client for at least the reported time."""
     return _wanted_s(claim) >= claim.said.at_least_s - NEAR_S
 
 
@@ -100,8 +105,8 @@ def _wanted_s(claim: Claim) -> float:
     holder = next(iter(claim.queue), None)
     if holder is None:
         return -inf
-    folders = claim.truth.folders  # a Go mutex also waits for the locks under its name
-    blocked = {name for name, folder in folders.items() if holder.key.startswith(folder)}
+    prefixes = claim.truth.folders  # a Go mutex also waits for the locks under its name
+    blocked = {name for name, prefix in prefixes.items() if holder.key.startswith(prefix)}
     others = (life for life in claim.truth.lives if life.queue in blocked)
     wanted = [
         max(life.created_at, holder.held_from)
@@ -121,7 +126,7 @@ def _released_after(claim: Claim) -> bool | None:
 
 @holds(held.WarnsAfter)
 def _warns_after(claim: Claim) -> bool | None:
-    """It is no warning yet, and will be one after 10m to 1h, or 3 times a released hold."""
+    """Check that the warning is still pending, and due after 10m to 1h or 3x a released hold."""
     latest_s = max(SUSPECT_AFTER_S, SIMILAR * longest_released_s(claim))
     is_pending = not claim.verdict.is_finding and claim.lock.age.at_least_s < claim.said.after_s
     return is_pending and BLOCKING_AFTER_S - NEAR_S <= claim.said.after_s <= latest_s + NEAR_S
@@ -129,7 +134,7 @@ def _warns_after(claim: Claim) -> bool | None:
 
 @holds(held.FarBeyondPast)
 def _far_beyond_past(claim: Claim) -> bool | None:
-    """So many were released, none of them later."""
+    """Check the number of released holds, and that none was longer than reported."""
     aged = claim.truth.aged.get(claim.name)
     if aged is None:
         return False
@@ -140,7 +145,7 @@ def _far_beyond_past(claim: Claim) -> bool | None:
 
 @holds(held.MovesByExpiry)
 def _moves_by_expiry(claim: Claim) -> bool | None:
-    """Each holder had ended before it got the lock: nobody renewed its lease since."""
+    """Check that the reported number of holds expired without a keepalive while held."""
     since, until = claim.run.started_at - NEAR_S, claim.run.ended_at + NEAR_S
     ended = [
         life
@@ -158,8 +163,8 @@ def _renewed_while_held(claim: Claim, life: KeyLife) -> bool:
 
 @holds(renewals.SlowByDesign)
 def _slow_by_design(claim: Claim) -> bool | None:
-    said, lease = claim.said, claim.lease
-    if lease is None or lease.ttl_s != said.granted_s:
+    evidence, lease = claim.said, claim.lease
+    if lease is None or lease.ttl_s != evidence.granted_s:
         return False
-    ends_at = None if said.ends_at is None else claim.run.true(said.ends_at)
+    ends_at = None if evidence.ends_at is None else claim.run.true(evidence.ends_at)
     return ends_at is None or claim.at + claim.truth.left_s(lease, claim.at) <= ends_at + NEAR_S

@@ -1,8 +1,8 @@
 """
-Which sentence says what, and whether it is true: one predicate for each sentence.
+The registry of predicates, one for each statement that a report can make.
 
-A predicate sees the truth and what was said. It returns True where the sentence holds, False where
-it does not, and None where this world cannot tell.
+A predicate gets the ground truth and the statement. It returns True if the statement holds, False
+if it does not, and None if this world cannot decide it.
 """
 
 from __future__ import annotations
@@ -20,34 +20,34 @@ from tests.simulation.truth import KeyLife, LeaseLife, Truth
 from tests.simulation.world import Limits
 
 NEAR_S = 0.05
-"""A run takes some milliseconds, in which everything may move."""
+"""Timing tolerance: a run takes a few milliseconds, during which anything can change."""
 
 
 @dataclass(frozen=True)
 class Claim:
-    """One sentence, and what it is about."""
+    """One statement from a report, with its context."""
 
     played: Played
     run: Run
     said: Any
-    """The evidence, or whatever else was said."""
+    """The evidence, verdict or other item that the report contains."""
     verdict: Verdict | None = None
     lock: LockReport | None = None
 
     @property
     def truth(self) -> Truth:
-        """Return what really happened."""
+        """Return the world's ground truth."""
         return self.played.truth
 
     @property
     def at(self) -> float:
-        """Return when the keys were read for the last time."""
+        """Return when the keys were last read."""
         last = self.run.read_at
         return last if self.lock is None else self.run.last_read_at.get(self.lock.prefix, last)
 
     @property
     def moments(self) -> list[float]:
-        """Return every moment of the run between which something changed."""
+        """Return the start of the run and the time of every change during it."""
         return self.truth.moments(self.run.started_at, self.run.ended_at + NEAR_S)
 
     @property
@@ -74,7 +74,7 @@ class Claim:
 
     @property
     def lease_id(self) -> int:
-        """Return the lease that renewals are told of: the holder's, a lost one, or a session's."""
+        """Return the ID of the lease in question: the holder's, a lost lock's or a session's."""
         is_of_holder = self.verdict is None or self.verdict.kind is not VerdictKind.LOST_LOCK
         if self.lock is not None and is_of_holder:
             return self.lock.lock.holder.lease_id if self.lock.lock.holder else 0
@@ -82,17 +82,21 @@ class Claim:
 
     @property
     def lease(self) -> LeaseLife | None:
-        """Return that lease."""
+        """Return the true state of the lease in question."""
         return self.truth.leases.get(self.lease_id)
 
     @property
     def named_leases(self) -> list[LeaseLife]:
         """Return every lease that the verdict names."""
-        return [self.truth.leases[each] for each in self.verdict.leases] if self.verdict else []
+        return (
+            [self.truth.leases[lease_id] for lease_id in self.verdict.leases]
+            if self.verdict
+            else []
+        )
 
     @property
     def trace(self) -> RenewalTrace | None:
-        """Return the readings of that lease, for their moments."""
+        """Return the samples of the lease in question, for their timestamps."""
         if self.lock is not None:
             return self.lock.traces.get(LeaseId(self.lease_id))
         sessions = self.run.report.sessions
@@ -100,24 +104,24 @@ class Claim:
 
     @property
     def stated(self) -> Limits:
-        """Return the limits that the operator stated for the run."""
+        """Return the limits configured for the run."""
         return self.run.limits
 
     def watched(self, seconds: float) -> tuple[float, float]:
-        """Return the first so many seconds after the keys were read for the first time."""
+        """Return the interval of this length that starts at the first read of the keys."""
         first = self.run.keys_read_at[0]
         return first - NEAR_S, first + seconds + NEAR_S
 
 
 Sentence: TypeAlias = object
-"""A class of evidence, a verdict's kind, an advice, a part, or a name."""
+"""A kind of statement: an evidence class, verdict kind, advice, coverage gap or name."""
 Predicate: TypeAlias = Callable[[Claim], bool | None]
 
 PREDICATES: dict[Sentence, Predicate] = {}
 
 
 def holds(*sentences: Sentence) -> Callable[[Predicate], Predicate]:
-    """Register the predicate of some sentences."""
+    """Register the decorated function as the predicate for these statements."""
 
     def register(predicate: Predicate) -> Predicate:
         for sentence in sentences:

@@ -1,4 +1,4 @@
-"""What is said of leases without keys, one by one and together."""
+"""Predicates for statements about keyless leases, individually and in groups."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.simulation.truth import MEMBER, NO_LEASE, LeaseLife
 
 
 def is_keyless(claim: Claim, lease: LeaseLife) -> bool:
-    """Return whether a lease had no key at a moment of the run."""
+    """Return whether a lease had no keys at some point during the run."""
     return any(not claim.truth.keys_on(lease.id, at) for at in claim.moments)
 
 
@@ -24,25 +24,25 @@ def _keyless(claim: Claim) -> bool | None:
 
 @holds(keys.SessionsGrew)
 def _sessions_grew(claim: Claim) -> bool | None:
-    said, end, leases = claim.said, claim.run.ended_at, claim.named_leases
-    since = end - said.watched_s - NEAR_S
+    evidence, end, leases = claim.said, claim.run.ended_at, claim.named_leases
+    since = end - evidence.watched_s - NEAR_S
     new = sum(
         since <= lease.granted_at and bool(lease.renewals) and is_keyless(claim, lease)
         for lease in leases
     )
-    ended = sum(since <= each.ended_at <= end + NEAR_S for each in claim.truth.leases.values())
-    return new >= said.new and said.ended <= ended
+    ended = sum(since <= lease.ended_at <= end + NEAR_S for lease in claim.truth.leases.values())
+    return new >= evidence.new and evidence.ended <= ended
 
 
 @holds(SessionLeak)
 def _session_leak(claim: Claim) -> bool | None:
-    """So many were keyless, so many are new, and waiters of each named lock left their session."""
-    said, truth, end = claim.said, claim.truth, claim.run.ended_at + NEAR_S
+    """Check the keyless and new session counts, and that each named lock's waiters left one."""
+    evidence, truth, end = claim.said, claim.truth, claim.run.ended_at + NEAR_S
     start = claim.run.started_at
     live = (lease for lease in truth.leases.values() if lease.granted_at <= end)
     keyless = [lease for lease in live if lease.ended_at > start and is_keyless(claim, lease)]
     # Growth within a run is measured from its start to its last sample.
-    since, grown = min(start, end - said.over_s) - 2 * NEAR_S, said.count - said.before
+    since, grown = min(start, end - evidence.over_s) - 2 * NEAR_S, evidence.count - evidence.before
     new = sum(
         lease.granted_at >= since or bool(truth.keys_on(lease.id, since)) for lease in keyless
     )
@@ -53,28 +53,31 @@ def _session_leak(claim: Claim) -> bool | None:
         if life.ended_at <= min(end, life.held_from) and life.leases[-1][1] in ids
     }
     return (
-        said.count <= len(keyless)
+        evidence.count <= len(keyless)
         and 0 <= grown <= new
-        and abs(said.rate_per_s * said.over_s - grown) < 0.5
-        and gave_up_on.issuperset(said.locks)
+        and abs(evidence.rate_per_s * evidence.over_s - grown) < 0.5
+        and gave_up_on.issuperset(evidence.locks)
     )
 
 
 @holds(keys.SessionsAlike)
 def _similar_sessions(claim: Claim) -> bool | None:
-    said = claim.said
+    evidence = claim.said
     named = claim.named_leases or [
-        claim.truth.leases[each.trace.lease_id] for each in claim.run.report.sessions
+        claim.truth.leases[session.trace.lease_id] for session in claim.run.report.sessions
     ]
-    alike = [lease for lease in named if lease.ttl_s == said.granted_ttl_s]
-    own_clock = said.granted_after_at
-    gaps = [b - a for each in alike for a, b in pairwise([each.granted_at, *each.renewals])]
+    same_ttl = [lease for lease in named if lease.ttl_s == evidence.granted_ttl_s]
+    granted_after_at = evidence.granted_after_at
+    gaps = [b - a for lease in same_ttl for a, b in pairwise([lease.granted_at, *lease.renewals])]
     return (
-        len(alike) >= said.sessions
-        and (said.member is None or said.member in {f"{each:x}" for each in MEMBERS})
-        and (said.member_bits is None or said.member_bits == f"{MEMBER:04x}")
-        and (own_clock is None or all(own_clock <= each.granted_at for each in alike))
-        and (said.every_at_most_s is None or min(gaps) <= said.every_at_most_s + NEAR_S)
+        len(same_ttl) >= evidence.sessions
+        and (evidence.member is None or evidence.member in {f"{member:x}" for member in MEMBERS})
+        and (evidence.member_bits is None or evidence.member_bits == f"{MEMBER:04x}")
+        and (
+            granted_after_at is None
+            or all(granted_after_at <= lease.granted_at for lease in same_ttl)
+        )
+        and (evidence.every_at_most_s is None or min(gaps) <= evidence.every_at_most_s + NEAR_S)
     )
 
 
@@ -99,19 +102,21 @@ def _replaced_sessions(claim: Claim) -> bool | None:
 
 
 def _renewed_since(claim: Claim, left_at: Mapping[int, float]) -> int:
-    """Count the sessions that were renewed after their key was gone; one may have ended since."""
+    """Count the sessions kept alive after their key was gone, even if they ended later."""
     until = claim.run.ended_at + NEAR_S
     leases = claim.truth.leases
-    return sum(bool(leases[each].renewed_between(at, until)) for each, at in left_at.items())
+    return sum(
+        bool(leases[lease_id].renewed_between(at, until)) for lease_id, at in left_at.items()
+    )
 
 
 @holds(keys.SessionsIdle)
 def _sessions_idle(claim: Claim) -> bool | None:
-    said, leases = claim.said, claim.named_leases
+    evidence, leases = claim.said, claim.named_leases
     lived_s = [claim.run.ended_at - lease.granted_at for lease in leases]
     return (
-        len(leases) == said.sessions
-        and min(lived_s) >= said.limit_s - NEAR_S
-        and max(lived_s) >= said.longest_at_least_s - NEAR_S
+        len(leases) == evidence.sessions
+        and min(lived_s) >= evidence.limit_s - NEAR_S
+        and max(lived_s) >= evidence.longest_at_least_s - NEAR_S
         and all(is_keyless(claim, lease) for lease in leases)
     )

@@ -1,4 +1,4 @@
-"""Why something could not be judged: each reason must be the true one."""
+"""Predicates that check the reason given for an undetermined verdict."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ TERM_LAG_S = 1.0
 
 @holds(UndeterminedReason.KIND_UNKNOWN)
 def _kind_unknown(claim: Claim) -> bool | None:
-    """A stated kind makes no lock of a key that looks like data."""
+    """Check that the kind is unknown. A configured kind does not apply to a data-like key."""
     key = claim.key
-    is_stated = claim.run.policy.kind_of(claim.name) is not None
-    is_answered = is_stated and not (key and looks_like_data(key, claim.at))
-    return key is not None and not key.proves_itself and not is_answered
+    is_configured = claim.run.policy.kind_of(claim.name) is not None
+    kind_applies = is_configured and not (key and looks_like_data(key, claim.at))
+    return key is not None and not key.proves_itself and not kind_applies
 
 
 @holds(UndeterminedReason.NO_LEASE)
@@ -30,7 +30,7 @@ def _read_denied(claim: Claim) -> bool | None:
 
 @holds(UndeterminedReason.NOT_FOLLOWED)
 def _not_followed(claim: Claim) -> bool | None:
-    """The key was written with this lease during the run."""
+    """Check that the key was written with this lease during the run."""
     key = claim.key
     return key is not None and any(
         lease == claim.lease_id and at >= claim.run.started_at for at, lease in key.leases
@@ -61,7 +61,7 @@ def _not_old(claim: Claim) -> bool | None:
 
 @holds(UndeterminedReason.NEW_LEADER)
 def _new_leader(claim: Claim) -> bool | None:
-    """A renewal alone is no reason to speak of a leader; its term can show later."""
+    """Check for a real election, not just a keepalive. The new raft term can appear late."""
     first = _first_read_at(claim) - TERM_LAG_S
     return any(first <= at <= claim.run.ended_at for at in claim.truth.elections)
 

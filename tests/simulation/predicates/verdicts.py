@@ -1,4 +1,4 @@
-"""What a verdict, its advice, and the lines around the verdicts say."""
+"""Predicates for verdicts, their advice, and the other lines of a report."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tests.simulation.truth import End, Purpose, Truth
 
 @holds(VerdictKind.LEAKED_LOCK)
 def _leaked_lock(claim: Claim) -> bool | None:
-    """A lock, held longer than its stated limit, and renewed since."""
+    """Check that it is a lock, held past its configured limit and kept alive while held."""
     limit_s = claim.stated.hold_s
     held_s, first, lease = claim.held_s, next(iter(claim.queue), None), claim.lease
     if held_s is None or first is None or lease is None or limit_s is None:
@@ -37,7 +37,7 @@ def _leaked_lock(claim: Claim) -> bool | None:
 
 @holds(VerdictKind.SUSPECTED_LEAK)
 def _suspected_leak(claim: Claim) -> bool | None:
-    """Nobody will ever give it back."""
+    """Check that the holder will never release the lock."""
     return bool(claim.queue) and claim.queue[0].forgotten_at <= claim.at
 
 
@@ -57,13 +57,13 @@ def _eternal_registration(claim: Claim) -> bool | None:
 
 @holds(VerdictKind.RESET_BY_ELECTIONS)
 def _reset_by_elections(claim: Claim) -> bool | None:
-    """Nobody renews it any more."""
+    """Check that the lease has no keepalive loop."""
     return claim.lease is not None and not claim.lease.renewer
 
 
 @holds(VerdictKind.LOST_LOCK)
 def _lost_lock(claim: Claim) -> bool | None:
-    """A holder's lease ran out, and its client had renewed it."""
+    """Check that a holder's lease expired after its client had been keeping it alive."""
     since = claim.run.started_at - 3600.0 - claim.run.look.window_s
     return any(
         life.end is End.RAN_OUT and claim.truth.leases[life.leases[-1][1]].renewals
@@ -87,24 +87,26 @@ def _dangling(claim: Claim) -> bool | None:
 
 @holds(VerdictKind.DEADLOCK, VerdictKind.SELF_DEADLOCK)
 def _deadlock(claim: Claim) -> bool | None:
-    """The cycle that it names exists, and names its leases."""
+    """Check that the reported cycle exists and consists of the verdict's leases."""
     assert claim.verdict is not None
-    found = (each for each in claim.verdict.evidence if isinstance(each, queue.WaitCycle))
-    ring = next(found, None)
-    if ring is None:  # a candidate behind its own key, which other evidence names
+    cycles = (
+        evidence for evidence in claim.verdict.evidence if isinstance(evidence, queue.WaitCycle)
+    )
+    cycle = next(cycles, None)
+    if cycle is None:  # a candidate behind its own key, which other evidence names
         return claim.key is not None
-    leases = {lease for edge in ring.ring for lease in (edge.waiter, edge.behind)}
-    return leases == set(claim.verdict.leases) and wait_cycle(replace(claim, said=ring))
+    leases = {lease for edge in cycle.ring for lease in (edge.waiter, edge.behind)}
+    return leases == set(claim.verdict.leases) and wait_cycle(replace(claim, said=cycle))
 
 
 @holds(VerdictKind.SESSION_PILE_UP, VerdictKind.LEAKED_SESSION)
 def _leaked_session(claim: Claim) -> bool | None:
-    """Proven by a stated limit; likely where most of them were forgotten."""
+    """Check by confidence: proven sessions are keyless, and most likely ones have leaked."""
     assert claim.verdict is not None
     if claim.verdict.confidence is Confidence.PROVEN:
         return all(is_keyless(claim, lease) for lease in claim.named_leases)
     if claim.verdict.confidence is Confidence.POSSIBLE:
-        return bool(claim.named_leases)  # the evidence has the fact
+        return bool(claim.named_leases)  # the evidence is checked separately
     forgotten = [lease.forgotten_at <= claim.run.ended_at for lease in claim.named_leases]
     return sum(forgotten) * 2 > len(forgotten)
 
@@ -116,9 +118,9 @@ def _ghost_lease(claim: Claim) -> bool | None:
 
 @holds(VerdictKind.BLOCKED_QUEUE)
 def _blocked_queue(claim: Claim) -> bool | None:
-    """Others wait for longer than stated, or the evidence has another fact."""
+    """Check that a waiter exceeded the configured wait, unless other evidence is the cause."""
     assert claim.verdict is not None
-    if any(isinstance(each, KeptOut | MovesByExpiry) for each in claim.verdict.evidence):
+    if any(isinstance(evidence, KeptOut | MovesByExpiry) for evidence in claim.verdict.evidence):
         return bool(claim.queue)
     wait_s = claim.stated.max_wait_s
     return wait_s is not None and any(
@@ -128,7 +130,7 @@ def _blocked_queue(claim: Claim) -> bool | None:
 
 @holds(VerdictKind.LATE_RENEWAL, VerdictKind.LONG_TTL, VerdictKind.SHARED_LEASE)
 def _of_lease(claim: Claim) -> bool | None:
-    """The evidence has the fact; the lease must be the holder's."""
+    """Check that the lease is the holder's. The evidence is checked separately."""
     assert claim.lock is not None
     first = next(iter(claim.queue), None)
     is_released = claim.lock.age is None
@@ -151,13 +153,13 @@ def _idle_session(claim: Claim) -> bool | None:
 
 @holds(VerdictKind.UNDETERMINED)
 def _undetermined(claim: Claim) -> bool | None:
-    """It says nothing; its reason is evidence, and what it misses counts as recall."""
+    """Accept the verdict. Its reason is checked separately, and misses count against recall."""
     return claim.verdict is not None
 
 
 @holds(VerdictKind.HEALTHY)
 def _healthy(claim: Claim) -> bool | None:
-    """It changed hands in the run, or was not held longer than its stated limit."""
+    """Check that the lock changed hands during the run, or is within its configured limit."""
     assert claim.lock is not None
     assert claim.verdict is not None
     if claim.lock.age is None:
@@ -172,25 +174,25 @@ def _healthy(claim: Claim) -> bool | None:
 
 @holds("holder")
 def _holder(claim: Claim) -> bool | None:
-    """The lock's line: who holds it, and who waits."""
+    """Check the reported holder and waiters."""
     assert claim.lock is not None
     lock = claim.lock.lock
     if lock.kind.value not in {"lock", "election"} or not lock.queue_is_whole:
         return True
-    said = [] if claim.lock.age is None else [key.key for key in lock.keys]
+    reported_keys = [] if claim.lock.age is None else [key.key for key in lock.keys]
     is_known = any(life.proves_itself for life in claim.queue)  # else it is shown as another key
-    return said == [life.key for life in claim.queue] or not (said or is_known)
+    return reported_keys == [life.key for life in claim.queue] or not (reported_keys or is_known)
 
 
 @holds("changed")
 def _changed(claim: Claim) -> bool | None:
-    """Its times are those of the machines' clocks, and count where all of these are right."""
-    are_right = not any(run.look.clock_s for run in claim.played.runs)
-    return has_happened(claim.said, claim.truth, 1.0 if are_right else 1e12)
+    """Check that the change happened. Its times count only if no host's clock is offset."""
+    clocks_are_right = not any(run.look.clock_s for run in claim.played.runs)
+    return has_happened(claim.said, claim.truth, 1.0 if clocks_are_right else 1e12)
 
 
 def has_happened(change: ClusterChange, truth: Truth, slack_s: float) -> bool:
-    """Return whether each key of a change ended within its times, or etcd had that break."""
+    """Return whether the disruption happened, or each key ended, within the reported times."""
 
     def is_within(at: float) -> bool:
         return change.after_at - slack_s <= at <= change.by_at + slack_s
@@ -199,21 +201,23 @@ def has_happened(change: ClusterChange, truth: Truth, slack_s: float) -> bool:
         elections = truth.elections if change.kind is DisruptionKind.NEW_TERM else ()
         return any(map(is_within, (*truth.rebuilt_at, *elections)))
     assert isinstance(change, LeaderEnded | RegistrationsEnded)
-    ended = {(each.key, each.create_revision) for each in truth.lives if is_within(each.ended_at)}
+    ended = {(life.key, life.create_revision) for life in truth.lives if is_within(life.ended_at)}
     named = [change.before] if isinstance(change, LeaderEnded) else change.ended
-    return all(each.hold in ended for each in named)
+    return all(entry.hold in ended for entry in named)
 
 
 @holds("ended")
 def _ended(claim: Claim) -> bool | None:
-    """`Ended since the last run`: its hold, or all of its leases, have ended."""
+    """Check that a resolved finding's hold, or all of its leases, really ended."""
     finding, truth = claim.said, claim.truth
     if finding.hold is not None:
         lives = (
             life for life in truth.lives if (life.key, life.create_revision) == tuple(finding.hold)
         )
         return not any(life.lives_at(claim.at) for life in lives)
-    return not any(truth.leases[each].lives_at(claim.run.ended_at) for each in finding.leases)
+    return not any(
+        truth.leases[lease_id].lives_at(claim.run.ended_at) for lease_id in finding.leases
+    )
 
 
 def _lease_ended(claim: Claim) -> bool | None:
@@ -227,7 +231,7 @@ def _lock_freed(claim: Claim) -> bool | None:
 
 @holds(Advice.NOTHING_TO_DO_EXPIRES, Advice.NOTHING_TO_DO_UNLESS_RENEWED)
 def _expires(claim: Claim) -> bool | None:
-    """It says what etcd does; whether a client renews it is judged as NotRenewed."""
+    """Accept advice that describes etcd's behavior. Keepalives are checked as NotRenewed."""
     return claim.lease is not None
 
 
@@ -270,7 +274,7 @@ def _leases(claim: Claim) -> bool | None:
 
 @holds(Part.KEYS)
 def _keys(claim: Claim) -> bool | None:
-    """Ignored, as lockdoctor.toml says."""
+    """Check that lockdoctor.toml configures kinds, which is how keys get ignored."""
     return claim.played.world.kinds_stated
 
 
