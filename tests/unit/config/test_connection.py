@@ -1,4 +1,4 @@
-"""Who decides about the connection: flags, the named cluster, the environment, the file."""
+"""Precedence of connection settings: flags, the named cluster, the environment, the config file."""
 
 from __future__ import annotations
 
@@ -24,17 +24,17 @@ def settings(*sources: ConnectionValues, typed: str | None = None) -> Connection
     return connection_settings(sources, None if typed is None else lambda _prompt: str(typed))
 
 
-def test_nothing_given_is_etcdctls_default() -> None:
-    """Without any word about it, lockdoctor asks the etcd on this machine, as etcdctl does."""
-    plain = settings({}, {})
+def test_defaults_match_etcdctl() -> None:
+    defaults = settings({}, {})
 
-    assert plain.endpoints == ("127.0.0.1:2379",)
-    assert (plain.cacert, plain.cert, plain.key, plain.user, plain.password) == (None,) * 5
-    assert (plain.dial_timeout_s, plain.command_timeout_s) == (2, 8)
+    assert defaults.endpoints == ("127.0.0.1:2379",)
+    assert (defaults.cacert, defaults.cert, defaults.key, defaults.user, defaults.password) == (
+        None,
+    ) * 5
+    assert (defaults.dial_timeout_s, defaults.command_timeout_s) == (2, 8)
 
 
-def test_each_value_comes_from_the_strongest_source_that_has_it() -> None:
-    """A flag beats the environment and the environment the file, value by value."""
+def test_flag_overrides_environment_overrides_file_per_value() -> None:
     merged = settings(
         from_flags(ConnectionFlags(endpoints="flag:1", dial_timeout_s=1.0)),
         from_environment(
@@ -58,8 +58,7 @@ def test_each_value_comes_from_the_strongest_source_that_has_it() -> None:
     )
 
 
-def test_every_variable_is_read() -> None:
-    """All of etcdctl's variables count, and our own for the password file."""
+def test_all_supported_environment_variables_are_read() -> None:
     assert from_environment(
         {
             "ETCDCTL_ENDPOINTS": "a:1, b:2,",
@@ -102,13 +101,12 @@ def test_every_variable_is_read() -> None:
     assert from_environment({"ETCDCTL_PASSWORD": "hunter2"}) == {"password": "hunter2"}
 
 
-def test_empty_variables_are_not_set() -> None:
-    """An empty variable counts as none, as etcdctl has it."""
+def test_empty_variable_is_treated_as_unset() -> None:
+    """This matches etcdctl."""
     assert from_environment({"ETCDCTL_ENDPOINTS": "", "ETCDCTL_USER": ""}) == {}
 
 
-def test_an_empty_flag_takes_back_the_environment() -> None:
-    """`--user ""` connects as nobody, whatever the environment says."""
+def test_empty_user_flag_overrides_environment() -> None:
     merged = settings(
         from_flags(ConnectionFlags(user="")),
         from_environment({"ETCDCTL_USER": "ops:hunter2"}),
@@ -117,51 +115,45 @@ def test_an_empty_flag_takes_back_the_environment() -> None:
     assert merged.user is None
 
 
-def test_bad_variable_is_named() -> None:
-    """A duration that is none is refused with the name of its variable."""
+def test_invalid_duration_error_names_variable() -> None:
     with pytest.raises(ConfigError, match=r"^ETCDCTL_DIAL_TIMEOUT: '5' has no unit"):
         from_environment({"ETCDCTL_DIAL_TIMEOUT": "5"})
 
 
 @pytest.mark.parametrize("flags", [ConnectionFlags(endpoints=""), ConnectionFlags(endpoints=", ,")])
-def test_empty_list_of_endpoints_is_refused(flags: ConnectionFlags) -> None:
-    """A list of endpoints without an endpoint is a mistake, not the default."""
+def test_empty_endpoint_list_is_rejected(flags: ConnectionFlags) -> None:
     with pytest.raises(ConfigError, match=r"^The list of endpoints is empty"):
         from_flags(flags)
 
 
-def test_endpoints_are_split_at_commas() -> None:
-    """Endpoints are separated by commas; blanks around them do not count."""
+def test_endpoints_are_split_at_commas_semicolons_and_whitespace() -> None:
     assert split_endpoints("http://a:1, [::1]:2379 ,b") == ("http://a:1", "[::1]:2379", "b")
     assert split_endpoints("a:1;b:2 c :3\nhttp:// d:4,;") == ("a:1", "b:2", "c:3", "http://d:4")
     assert split_endpoints("\"a:1\",'b:2'") == ("a:1", "b:2")
 
 
-def test_password_behind_the_user() -> None:
-    """`name:password` is taken apart at the first colon."""
-    both = settings(from_flags(ConnectionFlags(user="ops:a:b")))
+def test_user_and_password_are_split_at_first_colon() -> None:
+    merged = settings(from_flags(ConnectionFlags(user="ops:a:b")))
 
-    assert (both.user, both.password) == ("ops", "a:b")
-
-
-def test_user_with_a_colon() -> None:
-    """Beside a password of its own the user is whole, colon and all, as etcdctl has it."""
-    both = settings(from_flags(ConnectionFlags(user="ops:a", password="b")))
-
-    assert (both.user, both.password) == ("ops:a", "b")
+    assert (merged.user, merged.password) == ("ops", "a:b")
 
 
-def test_flag_user_with_the_password_of_the_environment() -> None:
-    """A password whose source names no user serves whichever user is chosen."""
-    both = settings(
+def test_user_keeps_colon_if_password_is_separate() -> None:
+    """This matches etcdctl."""
+    merged = settings(from_flags(ConnectionFlags(user="ops:a", password="b")))
+
+    assert (merged.user, merged.password) == ("ops:a", "b")
+
+
+def test_user_flag_combines_with_password_variable() -> None:
+    merged = settings(
         from_flags(ConnectionFlags(user="ops")), from_environment({"ETCDCTL_PASSWORD": "x"})
     )
 
-    assert (both.user, both.password) == ("ops", "x")
+    assert (merged.user, merged.password) == ("ops", "x")
 
 
 def test_password_of_another_user_is_not_used() -> None:
-    """A password that was given for one user is never sent as another's."""
     flags = from_flags(ConnectionFlags(user="ops"))
     environ = from_environment({"ETCDCTL_USER": "root:hunter2"})
 
@@ -170,45 +162,41 @@ def test_password_of_another_user_is_not_used() -> None:
         settings(flags, environ)
 
 
-def test_password_file_beats_a_weaker_password(tmp_path: Path) -> None:
-    """The first line of a password file is the password, and wins over weaker sources."""
+def test_first_line_of_password_file_overrides_password_variable(tmp_path: Path) -> None:
     file = tmp_path / "pw"
     file.write_bytes(b"s\xc3\xa9cret \r\nsecond line\n")
-    both = settings(
+    merged = settings(
         from_flags(ConnectionFlags(user="ops", password_file=str(file))),
         from_environment({"ETCDCTL_PASSWORD": "x"}),
     )
 
-    assert both.password == "sécret "
+    assert merged.password == "sécret "
 
 
-def test_password_beats_a_weaker_password_file() -> None:
-    """A password given on the command line wins over a file named in the environment."""
-    both = settings(
+def test_password_flag_overrides_password_file_variable() -> None:
+    merged = settings(
         from_flags(ConnectionFlags(user="ops:x")),
         from_environment({"LOCKDOCTOR_PASSWORD_FILE": "nowhere"}),
     )
 
-    assert both.password == "x"
+    assert merged.password == "x"
 
 
-def test_two_passwords_in_one_place_are_refused() -> None:
-    """One source cannot give two passwords."""
+def test_password_and_password_file_in_one_source_are_rejected() -> None:
     with pytest.raises(ConfigError, match=r"^Both a password and"):
         from_flags(ConnectionFlags(user="ops", password="x", password_file="y"))
 
 
-def test_missing_password_is_asked_for() -> None:
-    """Where a person can be asked, a missing password is asked for, naming the user."""
+def test_missing_password_is_prompted_for() -> None:
     prompts: list[str] = []
 
     def ask(prompt: str) -> str:
         prompts.append(prompt)
         return "typed"
 
-    both = connection_settings([from_flags(ConnectionFlags(user="ops"))], ask)
+    merged = connection_settings([from_flags(ConnectionFlags(user="ops"))], ask)
 
-    assert both.password == "typed"
+    assert merged.password == "typed"
     assert prompts == ["Password for etcd user ops: "]
 
 
@@ -220,29 +208,26 @@ def test_missing_password_is_asked_for() -> None:
         (b"\xffhunter2", "is not UTF-8 text"),
     ],
 )
-def test_bad_password_files_are_refused(
+def test_invalid_password_file_error_names_file_and_hides_content(
     tmp_path: Path, content: bytes | None, complaint: str
 ) -> None:
-    """A password file that cannot serve is named, and what it holds is not shown."""
     file = tmp_path / "pw"
     if content is not None:
         file.write_bytes(content)
-    with pytest.raises(ConfigError, match=complaint) as refused:
+    with pytest.raises(ConfigError, match=complaint) as raised:
         settings(from_flags(ConnectionFlags(user="ops", password_file=str(file))))
 
-    assert str(file) in str(refused.value)
-    assert "hunter2" not in str(refused.value)
+    assert str(file) in str(raised.value)
+    assert "hunter2" not in str(raised.value)
 
 
 @pytest.mark.parametrize("flags", [ConnectionFlags(cert="c"), ConnectionFlags(key="k")])
-def test_certificate_and_key_go_together(flags: ConnectionFlags) -> None:
-    """A client certificate without its key, or the key alone, is refused."""
+def test_cert_without_key_or_key_without_cert_is_rejected(flags: ConnectionFlags) -> None:
     with pytest.raises(ConfigError, match=r"^A client certificate needs its key"):
         settings(from_flags(flags))
 
 
-def test_switches_that_are_off_are_given() -> None:
-    """False takes back what a weaker source turns on."""
+def test_boolean_flags_override_environment_even_when_false() -> None:
     merged = settings(
         {"insecure_skip_tls_verify": False, "insecure_transport": True},
         from_environment(
@@ -263,13 +248,14 @@ def test_switches_that_are_off_are_given() -> None:
         ({"cacert": "ca"}, True),
     ],
 )
-def test_when_bare_endpoints_use_tls(given: ConnectionValues, *, bare_is_tls: bool) -> None:
-    """As in etcdctl: with a file, without insecure transport, or to skip the verification."""
+def test_endpoint_without_scheme_uses_tls_if_any_tls_option_is_set(
+    given: ConnectionValues, *, bare_is_tls: bool
+) -> None:
+    """This matches etcdctl."""
     assert settings(given).tls.is_given is bare_is_tls
 
 
-def test_a_token_and_a_user() -> None:
-    """A token beats the user beside it and weaker ones; a user beats a weaker token."""
+def test_token_overrides_user_unless_user_has_higher_precedence() -> None:
     token = from_environment({"ETCDCTL_AUTH_JWT_TOKEN": "t", "ETCDCTL_USER": "ops:hunter2"})
     user = from_flags(ConnectionFlags(user="ops:x"))
     file = from_flags(ConnectionFlags(auth_token_file="f"))
@@ -280,8 +266,7 @@ def test_a_token_and_a_user() -> None:
     assert settings(file, token).token == GivenToken(file="f")
 
 
-def test_an_empty_flag_takes_back_a_token() -> None:
-    """Another user of a weaker source counts again."""
+def test_empty_flag_clears_token_but_not_user() -> None:
     token = from_environment({"ETCDCTL_AUTH_JWT_TOKEN": "t"})
     user = from_flags(ConnectionFlags(user="ops:x"))
 
@@ -290,14 +275,12 @@ def test_an_empty_flag_takes_back_a_token() -> None:
     assert settings(from_flags(ConnectionFlags(auth_token_file="")), user).user == "ops"
 
 
-def test_two_tokens_in_one_place_are_refused() -> None:
-    """One source cannot give two tokens."""
+def test_token_and_token_file_in_one_source_are_rejected() -> None:
     with pytest.raises(ConfigError, match=r"^Both a token and"):
         from_environment({"ETCDCTL_AUTH_JWT_TOKEN": "t", "LOCKDOCTOR_AUTH_TOKEN_FILE": "f"})
 
 
-def test_variables_of_the_v2_api() -> None:
-    """Endpoints are read where no source has newer ones; each other variable gets a warning."""
+def test_v2_variables_warn_and_only_endpoint_is_used_as_fallback() -> None:
     environ = {"ETCDCTL_CA_FILE": "ca", "ETCDCTL_ENDPOINT": "a:1", "ETCDCTL_CERT_FILE": ""}
     no_effect = "ETCDCTL_CA_FILE is for etcd's v2 API, and has no effect. Set ETCDCTL_CACERT"
     old = "ETCDCTL_ENDPOINT is for etcd's v2 API. Set ETCDCTL_ENDPOINTS instead."
@@ -310,29 +293,32 @@ def test_variables_of_the_v2_api() -> None:
     assert unknown_variables(environ) == ()
 
 
-def test_another_api() -> None:
-    """It selects nothing here, and old profiles of a shell have it."""
+def test_etcdctl_api_2_only_warns() -> None:
+    """Old shell profiles still set it."""
     assert from_old_variables({"ETCDCTL_API": "2"}, []) == (
         {},
         ("ETCDCTL_API=2 has no effect: lockdoctor reads etcd's v3 API.",),
     )
 
 
-def test_variables_that_do_not_matter() -> None:
-    """What only changes etcdctl's output or its limits is no reason for a word."""
+def test_irrelevant_etcdctl_variables_do_not_warn() -> None:
     names = ("DEBUG", "HEX", "WRITE_OUT", "MAX_REQUEST_BYTES", "MAX_RECV_BYTES", "WATCH_KEY")
     environ = dict.fromkeys((f"ETCDCTL_{name}" for name in names), "1")
-    given = {"ETCDCTL_API": "3", "ETCDCTL_ENDPOINTS": "a", "OTHER": "x", "ETCDCTL_EMPTY": ""}
+    other_variables = {
+        "ETCDCTL_API": "3",
+        "ETCDCTL_ENDPOINTS": "a",
+        "OTHER": "x",
+        "ETCDCTL_EMPTY": "",
+    }
 
-    assert unknown_variables(environ | given) == ()
-    assert from_old_variables(environ | given, []) == ({}, ())
+    assert unknown_variables(environ | other_variables) == ()
+    assert from_old_variables(environ | other_variables, []) == ({}, ())
 
 
 @pytest.mark.parametrize(
     "flags", [ConnectionFlags(user="ops:hunter2"), ConnectionFlags(user="o", password="hunter2")]
 )
-def test_passwords_stay_out_of_reprs(flags: ConnectionFlags) -> None:
-    """Nothing that is shown of the flags or the settings holds the password."""
+def test_secrets_are_hidden_in_repr(flags: ConnectionFlags) -> None:
     assert "hunter2" not in repr(flags)
     assert "hunter2" not in repr(settings(from_flags(flags)))
     assert "hunter2" not in repr(settings({"auth_jwt_token": "hunter2"}))

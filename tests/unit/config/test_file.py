@@ -1,4 +1,4 @@
-"""lockdoctor.toml: what it may say, and how it is told what it may not."""
+"""Parsing and validation of lockdoctor.toml."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from lockdoctor.locks.policy import RemediationRule, Rule
 from lockdoctor.locks.recipes.registry import built_in
 from lockdoctor.model.verdict import VerdictKind
 
-WHOLE = """\
+FULL_CONFIG = """\
 [connection]
 endpoints = ["10.0.0.1:2379", "10.0.0.2:2379"]
 cacert = "tls/ca.pem"
@@ -74,20 +74,19 @@ max_hold = "1h30m"
 """
 
 
-def a_file(folder: Path, text: str) -> Path:
-    file = folder / "lockdoctor.toml"
+def a_file(directory: Path, text: str) -> Path:
+    file = directory / "lockdoctor.toml"
     file.write_text(text, encoding="utf-8")
     return file
 
 
-def complaint(folder: Path, text: str) -> str:
-    with pytest.raises(ConfigError) as refused:
-        read_config(a_file(folder, text))
-    return str(refused.value).replace(str(folder) + "/", "")
+def config_error(directory: Path, text: str) -> str:
+    with pytest.raises(ConfigError) as raised:
+        read_config(a_file(directory, text))
+    return str(raised.value).replace(str(directory) + "/", "")
 
 
-def test_every_way_to_connect_is_read(tmp_path: Path) -> None:
-    """What etcdctl's newer variables say, and where a token lies."""
+def test_discovery_tls_keepalive_and_token_settings_are_read(tmp_path: Path) -> None:
     text = """\
 [clusters.srv]
 discovery_srv = "example.com"
@@ -119,14 +118,12 @@ auth_token_file = "token"
         ('auth_jwt_token = "t"', "unknown key"),
     ],
 )
-def test_connections_that_make_no_sense(line: str, says: str, tmp_path: Path) -> None:
-    """They are refused; a token itself has no place in the file."""
-    assert says in complaint(tmp_path, f"[connection]\n{line}\n")
+def test_invalid_connection_settings_are_rejected(line: str, says: str, tmp_path: Path) -> None:
+    assert says in config_error(tmp_path, f"[connection]\n{line}\n")
 
 
-def test_everything_is_read(tmp_path: Path) -> None:
-    """Every documented key is read, in seconds, with files found beside the configuration."""
-    config = read_config(a_file(tmp_path, WHOLE))
+def test_full_config_is_parsed_with_paths_relative_to_file(tmp_path: Path) -> None:
+    config = read_config(a_file(tmp_path, FULL_CONFIG))
 
     assert config.connection == {
         "endpoints": ("10.0.0.1:2379", "10.0.0.2:2379"),
@@ -359,29 +356,24 @@ def test_everything_is_read(tmp_path: Path) -> None:
         ),
     ],
 )
-def test_what_makes_no_sense_is_refused_with_its_line(
-    tmp_path: Path, text: str, message: str
-) -> None:
-    """An unknown key or a bad value is an error that names the line and says what to write."""
-    assert complaint(tmp_path, text).startswith(message)
+def test_invalid_config_error_gives_line_and_fix(tmp_path: Path, text: str, message: str) -> None:
+    assert config_error(tmp_path, text).startswith(message)
 
 
 @pytest.mark.parametrize("secret", ['password = "hunter2"', 'user = "ops:hunter2"'])
-def test_secrets_in_the_file_are_not_repeated(tmp_path: Path, secret: str) -> None:
-    """A password that stands where it should not is refused without being shown."""
-    assert "hunter2" not in complaint(tmp_path, f"[connection]\n{secret}\n")
+def test_misplaced_password_is_hidden_in_error(tmp_path: Path, secret: str) -> None:
+    assert "hunter2" not in config_error(tmp_path, f"[connection]\n{secret}\n")
 
 
-def test_the_secret_of_a_page_is_not_repeated(tmp_path: Path) -> None:
-    """Whatever is wrong with its URL, the message names the line and not the URL."""
+def test_invalid_progress_url_is_hidden_in_error(tmp_path: Path) -> None:
     for url in ("ftp://a/?token=hunter2", "http://ops:hunter2/@a/", "http://a b/hunter2"):
         text = f'[[prefix]]\nprefix = "/a/"\nmax_stall = "1m"\nprogress_url = "{url}"\n'
-        message = complaint(tmp_path, text)
+        message = config_error(tmp_path, text)
         assert message.startswith("lockdoctor.toml line 4: progress_url: must be a URL, like")
         assert "hunter2" not in message
 
 
-TREATED = """\
+REMEDIATION_CONFIG = """\
 [[prefix]]
 prefix = "/jobs/"
 treat = "release"
@@ -389,11 +381,10 @@ treat_min_held = "30m"
 """
 
 
-def test_what_may_be_treated_unattended_is_read(tmp_path: Path) -> None:
-    """Nothing unless the file says how and from when on; the rest has careful defaults."""
-    (rule,) = read_config(a_file(tmp_path, TREATED)).rules
+def test_remediation_rule_is_opt_in_and_has_defaults(tmp_path: Path) -> None:
+    (rule,) = read_config(a_file(tmp_path, REMEDIATION_CONFIG)).rules
     more = "treat_min_runs = 2\ntreat_max_per_run = 4\ntreat_max_per_day = 9\n"
-    (busy,) = read_config(a_file(tmp_path, TREATED + more)).rules
+    (busy,) = read_config(a_file(tmp_path, REMEDIATION_CONFIG + more)).rules
     (other,) = read_config(a_file(tmp_path, '[[prefix]]\nprefix = "/jobs/"\n')).rules
 
     assert rule == Rule(b"/jobs/", {}, RemediationRule(how=Action.RELEASE, min_held_s=1800.0))
@@ -423,27 +414,27 @@ def test_what_may_be_treated_unattended_is_read(tmp_path: Path) -> None:
         (("treat_min_held", "treat_min_hold"), 4, 'unknown key "treat_min_hold". Did you mean'),
     ],
 )
-def test_a_treatment_that_makes_no_sense_is_refused(
+def test_invalid_remediation_rule_is_rejected_with_line(
     tmp_path: Path, change: tuple[str, str], line: int, message: str
 ) -> None:
-    """What acts unattended is never guessed."""
-    refused = complaint(tmp_path, TREATED.replace(*change))
+    error = config_error(tmp_path, REMEDIATION_CONFIG.replace(*change))
 
-    assert refused.startswith(f"lockdoctor.toml line {line}: {message}")
+    assert error.startswith(f"lockdoctor.toml line {line}: {message}")
 
 
 @pytest.mark.parametrize(
     "encoding", ["utf-8-sig", "utf-16", "utf-8"], ids=["mark", "PowerShell", "plain"]
 )
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"], ids=["Unix", "Windows", "old Mac"])
-def test_files_as_editors_save_them(tmp_path: Path, encoding: str, end: str) -> None:
-    """The mark at the beginning and the ends of lines change nothing, also in a password file."""
+def test_bom_and_line_endings_do_not_affect_config_or_password_file(
+    tmp_path: Path, encoding: str, end: str
+) -> None:
     file, secret = tmp_path / "lockdoctor.toml", tmp_path / "pw"
-    file.write_bytes(WHOLE.replace("\n", end).encode(encoding))
+    file.write_bytes(FULL_CONFIG.replace("\n", end).encode(encoding))
     secret.write_bytes(f"p\u00e4ss{end}".encode(encoding))
     settings = connection_settings([{"user": "ops", "password_file": str(secret)}], None)
 
-    assert read_config(file) == read_config(a_file(tmp_path, WHOLE))
+    assert read_config(file) == read_config(a_file(tmp_path, FULL_CONFIG))
     assert settings.password == "p\u00e4ss"
 
 
@@ -462,13 +453,12 @@ def test_files_as_editors_save_them(tmp_path: Path, encoding: str, end: str) -> 
         ),
     ],
 )
-def test_values_that_can_mean_one_thing_only(
+def test_unambiguous_variants_equal_documented_form(
     tmp_path: Path, table: str, given: str, meant: str
 ) -> None:
-    """They are read as if they were written in the documented form."""
-    found = read_config(a_file(tmp_path, f"{table}\n{given}\n"))
+    config = read_config(a_file(tmp_path, f"{table}\n{given}\n"))
 
-    assert found == read_config(a_file(tmp_path, f"{table}\n{meant}\n"))
+    assert config == read_config(a_file(tmp_path, f"{table}\n{meant}\n"))
 
 
 @pytest.mark.parametrize(
@@ -489,15 +479,16 @@ def test_values_that_can_mean_one_thing_only(
         ("progress_url = http://ops:hunter2@orders", 'progress_url = "..."'),
     ],
 )
-def test_a_line_that_is_not_toml_is_corrected(tmp_path: Path, line: str, meant: str) -> None:
-    """The message has the line as it is probably meant, without a secret."""
-    message = complaint(tmp_path, f'[[prefix]]\nprefix = "/a/"\n{line}\n')
+def test_toml_syntax_error_suggests_fixed_line_without_secrets(
+    tmp_path: Path, line: str, meant: str
+) -> None:
+    message = config_error(tmp_path, f'[[prefix]]\nprefix = "/a/"\n{line}\n')
 
     assert message == f"lockdoctor.toml line 3 is not valid TOML. Write: `{meant}`"
 
 
-def test_a_path_in_the_home_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """No shell has replaced the ~ in the file, in --cacert=~/ca.pem and in a unit."""
+def test_tilde_is_expanded_in_paths(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """No shell expands ~ in a config file, in --cacert=~/ca.pem or in a systemd unit."""
     monkeypatch.setenv("HOME", "/home/ops")
     file = a_file(tmp_path, 'history = "~/locks.sqlite3"\n[connection]\ncacert = "~/ca.pem"\n')
 
@@ -507,8 +498,7 @@ def test_a_path_in_the_home_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     assert find_config(Path("~/locks.toml"), {}) == Path("/home/ops/locks.toml")
 
 
-def test_unreadable_files_are_refused(tmp_path: Path) -> None:
-    """A file that was named but cannot be read is an error, not an empty configuration."""
+def test_missing_or_non_utf8_file_is_rejected(tmp_path: Path) -> None:
     binary = tmp_path / "binary.toml"
     binary.write_bytes(b"# \xc3\xa9\n# \xe9\n")
 
@@ -518,8 +508,7 @@ def test_unreadable_files_are_refused(tmp_path: Path) -> None:
         read_config(binary)
 
 
-def test_unknown_cluster_names_those_that_there_are(tmp_path: Path) -> None:
-    """A cluster that the file does not have is an error that lists those that it has."""
+def test_unknown_cluster_error_lists_configured_clusters(tmp_path: Path) -> None:
     config = read_config(a_file(tmp_path, '[clusters.a]\nuser="x"\n[clusters.b]\nuser="x"\n'))
 
     with pytest.raises(ConfigError, match=r"has no cluster 'c'. Configured clusters: a, b.$"):
@@ -528,11 +517,12 @@ def test_unknown_cluster_names_those_that_there_are(tmp_path: Path) -> None:
         read_config(None).cluster("c")
 
 
-def test_the_file_is_looked_for_in_order(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The flag comes before LOCKDOCTOR_CONFIG, then the current folder, then the XDG folder."""
+def test_config_search_order_is_flag_variable_cwd_xdg(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     work, xdg, home = tmp_path / "work", tmp_path / "xdg", tmp_path / "home"
-    for folder in (work, xdg / "lockdoctor", home / ".config" / "lockdoctor"):
-        folder.mkdir(parents=True)
+    for directory in (work, xdg / "lockdoctor", home / ".config" / "lockdoctor"):
+        directory.mkdir(parents=True)
     monkeypatch.chdir(work)
     environ = {"HOME": str(home), "XDG_CONFIG_HOME": str(xdg)}
 
@@ -548,13 +538,13 @@ def test_the_file_is_looked_for_in_order(tmp_path: Path, monkeypatch: pytest.Mon
     assert find_config(Path("flag.toml"), environ) == Path("flag.toml")
 
 
-def test_a_folder_that_may_not_be_searched_has_no_file(
+def test_inaccessible_config_directory_is_skipped(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """`sudo -u` keeps HOME: another user's folder is passed over, and no traceback comes."""
+    """`sudo -u` keeps HOME, so the directory may belong to another user."""
 
-    def denied(place: Path) -> bool:
-        raise PermissionError(13, "Permission denied", str(place))
+    def denied(path: Path) -> bool:
+        raise PermissionError(13, "Permission denied", str(path))
 
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(Path, "is_file", denied)
@@ -562,9 +552,8 @@ def test_a_folder_that_may_not_be_searched_has_no_file(
     assert find_config(None, {"HOME": str(tmp_path)}) is None
 
 
-def test_what_is_no_finding_cannot_be_accepted(tmp_path: Path) -> None:
-    """Only what alarms can be kept from it; the message names what that is."""
-    text = complaint(tmp_path, '[[accept]]\nlock = "/a"\nverdict = "healthy"\n')
+def test_accepting_verdict_that_is_not_a_finding_is_rejected(tmp_path: Path) -> None:
+    text = config_error(tmp_path, '[[accept]]\nlock = "/a"\nverdict = "healthy"\n')
 
     assert text.startswith("lockdoctor.toml line 3: verdict: must be one of deadlock, ")
     assert "idle-session" not in text
@@ -578,8 +567,7 @@ kind = "lock"
 """
 
 
-def test_recipes_of_ones_own_are_read(tmp_path: Path) -> None:
-    """They come before the built-in ones, in the order of the file."""
+def test_custom_recipes_precede_built_in_ones_in_file_order(tmp_path: Path) -> None:
     more = RECIPE.replace('"jobs"', '"more"').replace("/jobs/", "/more/")
     config = read_config(a_file(tmp_path, RECIPE + more))
 
@@ -600,14 +588,15 @@ def test_recipes_of_ones_own_are_read(tmp_path: Path) -> None:
         (('"lock"', '"lock"\nwaiters = false'), 5, "waiters: false contradicts holder"),
     ],
 )
-def test_a_recipe_that_makes_no_sense_is_refused(
+def test_invalid_recipe_is_rejected_with_line(
     tmp_path: Path, change: tuple[str, str], line: int | None, message: str
 ) -> None:
-    """The error names the line, and says what to write."""
     text = RECIPE.replace(*change)
     if line is None:
         assert len(read_config(a_file(tmp_path, text)).recipes) == 1
         return
 
-    assert complaint(tmp_path, text).startswith(f"lockdoctor.toml line {line}: {message}")
-    assert complaint(tmp_path, RECIPE + RECIPE).startswith("lockdoctor.toml line 6: name: a recipe")
+    assert config_error(tmp_path, text).startswith(f"lockdoctor.toml line {line}: {message}")
+    assert config_error(tmp_path, RECIPE + RECIPE).startswith(
+        "lockdoctor.toml line 6: name: a recipe"
+    )

@@ -33,12 +33,12 @@ def read(tmp_path):
 
 @pytest.mark.parametrize("key", [*LIMITS, "suspect_after"])
 @pytest.mark.parametrize("zero", ['"0"', '"0s"', '"0.0h"', "0"])
-def test_a_limit_of_zero_is_refused(read, key, zero):
+def test_zero_limit_is_rejected(read, key, zero):
     with pytest.raises(ConfigError, match=f"line 3: {key}: must be .*greater than zero"):
         read(f'[[prefix]]\nprefix = "/a/"\n{key} = {zero}\n')
 
 
-def test_a_short_limit_is_accepted(read):
+def test_millisecond_limit_is_accepted(read):
     (rule,) = read('[[prefix]]\nprefix = "/a/"\nmax_hold = "1ms"\n').rules
     assert rule.limits == {"max_hold_s": 0.001}
 
@@ -51,7 +51,7 @@ def test_a_short_limit_is_accepted(read):
         ('suspect_after = "off"', math.inf),
     ],
 )
-def test_suspect_after_applies_from_the_most_specific_place(read, top, default_s):
+def test_most_specific_suspect_after_applies(read, top, default_s):
     config = read(
         f"{top}\n"
         '[[prefix]]\nprefix = "/plain/"\nmax_wait = "1m"\n'
@@ -70,13 +70,13 @@ def test_suspect_after_applies_from_the_most_specific_place(read, top, default_s
     assert {name: policy.thresholds_for(name).suspect_after_s for name in expected} == expected
 
 
-def test_an_invalid_suspect_after_names_its_line(read):
+def test_invalid_suspect_after_is_rejected_with_line(read):
     with pytest.raises(ConfigError, match=r'line 2: suspect_after: .* or "off"'):
         read('\nsuspect_after = "never"\n')
 
 
 @pytest.mark.parametrize("table", TABLES)
-def test_ten_times_the_tables_cost_about_ten_times_the_cpu(read, table):
+def test_parse_time_is_linear_in_table_count(read, table):
     def cpu_s(count, run):
         text = "".join(f"[[{table}]]\n{TABLES[table].format(n)}\n" for n in range(count))
         started = time.thread_time()
@@ -88,7 +88,7 @@ def test_ten_times_the_tables_cost_about_ten_times_the_cpu(read, table):
 
 
 @pytest.mark.parametrize("value", ["[" * 5000, "9" * 5000, '"' + "x" * 100_000])
-def test_a_pathological_value_is_refused_briefly(read, value):
+def test_pathological_value_gets_short_error(read, value):
     with pytest.raises(ConfigError) as raised:
         read(f"history = {value}\n")
     assert len(str(raised.value)) < 500
@@ -105,7 +105,7 @@ def test_a_pathological_value_is_refused_briefly(read, value):
         "--cert /dev/null --key",
     ],
 )
-def test_a_huge_file_is_refused_before_connecting(tmp_path, capsys, flags):
+def test_huge_file_is_rejected_before_connecting(tmp_path, capsys, flags):
     file = tmp_path / "huge"
     file.touch()
     os.truncate(file, 2 << 30)

@@ -1,4 +1,4 @@
-"""Lines of things in a TOML text."""
+"""Finding the line number of a key in a TOML document."""
 
 from __future__ import annotations
 
@@ -51,8 +51,9 @@ user = "d"
         (("prefix", 1, "max_hold"), 17),
     ],
 )
-def test_line_of_a_key(path: tuple[str | int, ...], line: int) -> None:
-    """A key's line is found whatever comments, lists and texts over several lines say around it."""
+def test_line_is_found_despite_comments_and_multiline_values(
+    path: tuple[str | int, ...], line: int
+) -> None:
     assert line_of(TEXT, path) == line
 
 
@@ -66,13 +67,13 @@ def test_line_of_a_key(path: tuple[str | int, ...], line: int) -> None:
         (("clusters", "three four", "user"), 5),
     ],
 )
-def test_line_of_a_nested_key(path: tuple[str | int, ...], line: int) -> None:
-    """Dotted keys, inline tables and quoted names are TOML as well."""
+def test_line_is_found_for_dotted_inline_and_quoted_keys(
+    path: tuple[str | int, ...], line: int
+) -> None:
     assert line_of(NESTED, path) == line
 
 
-def test_last_line_without_newline() -> None:
-    """A text may end without a newline."""
+def test_line_is_found_without_trailing_newline() -> None:
     assert line_of("a = 1\nb = 2", ("b",)) == 2
 
 
@@ -83,7 +84,7 @@ VALUES = (
 
 
 @pytest.mark.parametrize("seed", range(30))
-def test_line_of_every_statement_in_a_generated_document(seed):
+def test_line_is_found_for_every_statement_in_random_document(seed):
     rng = random.Random(seed)  # noqa: S311
     text, expected, table, tables = "", {}, (), 0
     for number in range(40):

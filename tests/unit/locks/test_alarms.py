@@ -1,4 +1,4 @@
-"""The alarms of a cluster: which comes first, and what they forbid."""
+"""Cluster alarms: their order, their effect on status and the actions they forbid."""
 
 from __future__ import annotations
 
@@ -24,12 +24,11 @@ FULL = ClusterAlarm(NOSPACE, 0xA1)
 DAMAGED = ClusterAlarm(CORRUPT, 0)
 
 
-def alarmed(report: Report, *alarms: ClusterAlarm) -> Report:
+def with_alarms(report: Report, *alarms: ClusterAlarm) -> Report:
     return replace(report, cluster=replace(report.cluster, alarms=alarms))
 
 
-def test_the_worst_comes_first_and_each_once() -> None:
-    """CORRUPT stops more than NOSPACE; one that is not known comes last."""
+def test_alarms_are_deduplicated_and_sorted_worst_first() -> None:
     new = ClusterAlarm("NEW", 1)
 
     assert worst_first([new, FULL, FULL, DAMAGED]) == (DAMAGED, FULL, new)
@@ -38,8 +37,7 @@ def test_the_worst_comes_first_and_each_once() -> None:
     assert not is_raised(NOSPACE, None)
 
 
-def test_an_alarm_says_what_etcd_refuses() -> None:
-    """With the member where etcd names one; of a new alarm only that it is raised."""
+def test_alarm_text_gives_member_and_effect() -> None:
     assert alarm_text(FULL) == (
         "etcd alarm NOSPACE (member a1): its database is full, so etcd refuses new leases and new"
         " keys"
@@ -51,22 +49,20 @@ def test_an_alarm_says_what_etcd_refuses() -> None:
 
 @pytest.mark.parametrize("past_runs", [None, 0, 3])
 @pytest.mark.parametrize("alarm", [FULL, DAMAGED, ClusterAlarm("NEW", 1)])
-def test_a_check_is_critical(alarm: ClusterAlarm, past_runs: int | None) -> None:
-    """Whatever the locks are like, in a first run too."""
-    well = a_checkup(a_healthy_lock(), past_runs=past_runs)
-    ill = replace(well, report=alarmed(well.report, alarm))
+def test_any_alarm_makes_check_critical(alarm: ClusterAlarm, past_runs: int | None) -> None:
+    healthy = a_checkup(a_healthy_lock(), past_runs=past_runs)
+    unhealthy = replace(healthy, report=with_alarms(healthy.report, alarm))
 
-    assert well.health is Health.OK
-    assert ill.health is Health.CRITICAL
-    assert ill.report.severity is Severity.CRITICAL
+    assert healthy.health is Health.OK
+    assert unhealthy.health is Health.CRITICAL
+    assert unhealthy.report.severity is Severity.CRITICAL
 
 
-def test_a_scan_has_found_something() -> None:
-    """The status of a scan and of show."""
+def test_alarm_makes_scan_exit_with_findings() -> None:
     report = a_report()
 
     assert scan_status(report, by_signal=False) is ExitStatus.NOTHING_FOUND
-    assert scan_status(alarmed(report, FULL), by_signal=False) is ExitStatus.FINDINGS
+    assert scan_status(with_alarms(report, FULL), by_signal=False) is ExitStatus.FINDINGS
 
 
 @pytest.mark.parametrize(
@@ -81,16 +77,16 @@ def test_a_scan_has_found_something() -> None:
         (Action.QUARANTINE, ClusterAlarm("NEW", 1), None),
     ],
 )
-def test_what_an_alarm_forbids_is_not_planned(
+def test_action_forbidden_by_alarm_is_refused(
     action: Action, alarm: ClusterAlarm, forbidden: str | None
 ) -> None:
-    """A quarantine grants and writes, which a full etcd refuses; a damaged one refuses all."""
+    """NOSPACE blocks the grant and put that a quarantine needs. CORRUPT blocks everything."""
     selection = Selection(action=action)
     (candidate,) = select(a_report(a_lock_report()), selection).candidates
-    keys = {each.key.key: each.key for each in candidate.contenders}
+    keys = {contender.key.key: contender.key for contender in candidate.contenders}
     lease = an_observation(lease_id=HOLDER, attached_keys=tuple(keys))
-    found = FreshSamples(lease=lease, keys=keys, alarms=(alarm,))
-    planned = approve(candidate, found, selection, (b"/my-lock/",), built_in())
+    samples = FreshSamples(lease=lease, keys=keys, alarms=(alarm,))
+    planned = approve(candidate, samples, selection, (b"/my-lock/",), built_in())
 
     if forbidden is None:
         assert isinstance(planned, Target)
@@ -99,9 +95,8 @@ def test_what_an_alarm_forbids_is_not_planned(
         assert planned.reasons == (AlarmForbids(forbidden),)
 
 
-def test_a_self_check_has_a_problem() -> None:
-    """The first one of all."""
-    found = analyze(SelfCheckFacts(now=NOON, members=(), alarms=(FULL,)))
+def test_alarm_is_first_selfcheck_problem() -> None:
+    result = analyze(SelfCheckFacts(now=NOON, members=(), alarms=(FULL,)))
 
-    assert found.has_problem
-    assert (found.remarks[0].mark, found.remarks[0].fact) == (CheckLevel.PROBLEM, FULL)
+    assert result.has_problem
+    assert (result.remarks[0].mark, result.remarks[0].fact) == (CheckLevel.PROBLEM, FULL)

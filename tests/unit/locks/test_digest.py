@@ -1,4 +1,4 @@
-"""The digest with which runs are compared: stored counts live as long as it stays the same."""
+"""The policy digest. Stored counts remain valid only while it stays the same."""
 
 from __future__ import annotations
 
@@ -56,26 +56,28 @@ STORED = {
         Rule(b"/jobs/", EVERY_LIMIT), own=(JOBS, AGENTS), is_alerting=True
     ),
 }
-"""What histories have, as the program computed it that first stored digests. Never change one."""
+"""Digests that existing histories contain. Never change one."""
 
 
 @pytest.mark.parametrize("stored", STORED)
-def test_stored_runs_stay_comparable(stored: str) -> None:
-    """Whatever the code calls its classes and fields since."""
+def test_digests_match_stored_values(stored: str) -> None:
+    """Renaming classes or fields must not change a digest."""
     assert digest(STORED[stored]) == stored
 
 
-def test_every_limit_counts() -> None:
-    """One that is new has a word in the digest, too; a URL has none, as it can have a password."""
+def test_every_limit_except_progress_url_changes_digest() -> None:
+    """The URL is excluded because it can contain a password."""
     limits = {**EVERY_LIMIT, "suspect_after_s": 60.0}
     assert limits.keys() | {"progress_url"} == Limits.__annotations__.keys()
 
-    every = [cast("Limits", {name: value}) for name, value in limits.items()]
-    assert len({digest(a_policy(overrides=limits)) for limits in every}) == len(every)
+    single_limits = [cast("Limits", {name: value}) for name, value in limits.items()]
+    assert len({digest(a_policy(overrides=limits)) for limits in single_limits}) == len(
+        single_limits
+    )
 
 
-def test_every_part_of_a_recipe_counts() -> None:
-    """But `waiters`, which only confirms the holder."""
+def test_every_recipe_field_except_waiters_changes_digest() -> None:
+    """`waiters` is excluded because it only confirms `holder`."""
     changes: dict[str, Any] = {
         "name": "work",
         "match": "/jobs/{lock}/{lease:dec}",
@@ -94,8 +96,7 @@ def test_every_part_of_a_recipe_counts() -> None:
     assert len({digest(a_policy(own=(recipe,))) for recipe in recipes}) == len(recipes)
 
 
-def test_whole_seconds_are_the_same_limit() -> None:
-    """However the number got here."""
+def test_int_and_float_limits_have_same_digest() -> None:
     whole, exact = (a_policy(overrides=Limits(max_hold_s=limit)) for limit in (300, 300.0))
 
     assert digest(whole) == digest(exact)

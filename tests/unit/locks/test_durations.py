@@ -1,4 +1,4 @@
-"""Durations as people write them, there and back."""
+"""Parsing and formatting of durations."""
 
 from __future__ import annotations
 
@@ -19,8 +19,7 @@ from lockdoctor.locks.durations import format_duration, parse_duration
         (172800.0, "2d"),
     ],
 )
-def test_seconds_as_people_write_them(seconds: float, text: str) -> None:
-    """In the largest unit that is exact, and it reads back."""
+def test_format_uses_largest_exact_unit_and_round_trips(seconds: float, text: str) -> None:
     assert format_duration(seconds) == text
     assert parse_duration(text) == seconds
 
@@ -53,8 +52,7 @@ def test_seconds_as_people_write_them(seconds: float, text: str) -> None:
         *(("1 h, 30 min", 5400), ("5\u00a0min", 300), ("250\u03bcs", 0.00025)),
     ],
 )
-def test_durations_are_read(text: str, seconds: float) -> None:
-    """What etcdctl takes is read the same, and so is what can mean one thing only."""
+def test_go_syntax_and_unambiguous_variants_are_parsed(text: str, seconds: float) -> None:
     assert parse_duration(text) == pytest.approx(seconds)
 
 
@@ -76,9 +74,8 @@ def test_durations_are_read(text: str, seconds: float) -> None:
         ("9" * 400 + "s", "'99999999999999999999...' is too long; write a shorter duration"),
     ],
 )
-def test_what_is_no_duration_is_refused(text: str, complaint: str) -> None:
-    """A bare number, a negative one and anything else are refused, saying what to write."""
-    with pytest.raises(ValueError, match=r".") as refused:
+def test_invalid_duration_error_gives_fix(text: str, complaint: str) -> None:
+    with pytest.raises(ValueError, match=r".") as raised:
         parse_duration(text)
 
-    assert str(refused.value) == complaint
+    assert str(raised.value) == complaint

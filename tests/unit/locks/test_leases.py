@@ -1,4 +1,4 @@
-"""Lease IDs as people write them."""
+"""Parsing of lease IDs from user input."""
 
 from __future__ import annotations
 
@@ -8,13 +8,12 @@ from lockdoctor.locks.leases import lease_id_of, parse_lease_id
 
 
 @pytest.mark.parametrize("word", ["32698f1c0a1b2c3d", "0x32698f1c0a1b2c3d", "32698F1C0A1B2C3D"])
-def test_a_word_that_is_a_lease(word: str) -> None:
-    """With or without 0x, in either case."""
+def test_hex_id_is_parsed_with_or_without_0x_in_any_case(word: str) -> None:
     assert lease_id_of(word) == parse_lease_id(word) == 0x32698F1C0A1B2C3D
 
 
-def test_a_decimal_id_is_one_that_cannot_be_hexadecimal() -> None:
-    """Vitess writes such keys; a shorter number is read as etcdctl reads it."""
+def test_id_is_decimal_only_if_too_long_for_hex() -> None:
+    """Vitess writes decimal IDs. Shorter numbers are read as hex, as etcdctl does."""
     assert lease_id_of(str(0x32698F1C0A1B2C3D)) == 0x32698F1C0A1B2C3D
     assert lease_id_of("3632559124") == 0x3632559124
 
@@ -23,6 +22,5 @@ def test_a_decimal_id_is_one_that_cannot_be_hexadecimal() -> None:
     "word",
     ["", "/my-lock/orders", "0", "9223372036854775808", "1800000000000000f", "dead_beef", "٣" * 18],
 )
-def test_a_word_that_is_none(word: str) -> None:
-    """A name, the ID that means no lease, and what is too large; none of them is an error."""
+def test_name_zero_or_overflow_is_not_lease_id(word: str) -> None:
     assert lease_id_of(word) is None

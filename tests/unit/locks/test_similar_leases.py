@@ -1,4 +1,4 @@
-"""Slips in the ID of a lease: which living lease was meant, if any."""
+"""Suggesting the live lease that a mistyped lease ID refers to."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from lockdoctor.locks.leases import LeaseId, hex_id, is_whole, might_be_lease, s
 HOLDER, WAITER, OTHER = map(LeaseId, (0x5258A2A73D3F071E, 0x5258A2A73D3F0722, 0x45A2A8CD736703))
 ALIVE = frozenset({HOLDER, WAITER, OTHER})
 
-SLIPS = {
+TYPOS = {
     "5258a2a73d3f07": (HOLDER, WAITER),  # two digits were not copied
     "58a2a73d3f071e": (HOLDER,),
     "5258a2a7d3f071e": (HOLDER,),
@@ -26,24 +26,23 @@ SLIPS = {
 }
 
 
-@pytest.mark.parametrize("word", SLIPS)
-def test_one_slip(word: str) -> None:
-    """A digit too few, too many, wrong, or swapped with the next one; a part; a decimal ID."""
-    assert similar_leases(word, ALIVE) == SLIPS[word]
+@pytest.mark.parametrize("word", TYPOS)
+def test_typo_partial_or_decimal_id_suggests_lease(word: str) -> None:
+    assert similar_leases(word, ALIVE) == TYPOS[word]
 
 
 @pytest.mark.parametrize(
     "word",
     ["5258a2a73d3f071f", "5258a2a73d3f0700", "45a2a8cd736704", "feed", "/a/orders", "orders"],
 )
-def test_no_slip(word: str) -> None:
-    """An ID that only the last digits tell from a living one is that of another session."""
+def test_neighboring_id_or_unrelated_word_suggests_nothing(word: str) -> None:
+    """An ID that differs only in its last digits belongs to another session."""
     assert similar_leases(word, ALIVE) == ()
 
 
 @given(lease=st.integers(1 << 40, (1 << 63) - 1), ended=st.integers(1, 0xFFFFF))
-def test_a_lease_that_has_ended_is_no_slip(lease: int, ended: int) -> None:
-    """Its neighbors live on: no ID that etcd has counted up is taken for theirs."""
+def test_expired_lease_is_not_mistaken_for_typo(lease: int, ended: int) -> None:
+    """Lease IDs are sequential, so an expired lease usually has live neighbors."""
     gone = (lease & ~0xFFFFF) | ended
     assume(gone != lease)
 
@@ -52,16 +51,14 @@ def test_a_lease_that_has_ended_is_no_slip(lease: int, ended: int) -> None:
 
 
 @given(lease=st.integers(1 << 60, (1 << 63) - 1), kept=st.integers(4, 15))
-def test_a_beginning_and_an_end_lead_to_the_lease(lease: int, kept: int) -> None:
-    """However much was cut off."""
+def test_prefix_or_suffix_of_id_suggests_lease(lease: int, kept: int) -> None:
     word = hex_id(LeaseId(lease))
 
     assert similar_leases(word[:kept], {LeaseId(lease)}) == (lease,)
     assert similar_leases(word[-kept:], {LeaseId(lease)}) == (lease,)
 
 
-def test_which_words_are_whole() -> None:
-    """Where leases cannot be listed, a short one might be a part of any."""
+def test_short_id_is_complete_only_if_leases_can_be_listed() -> None:
     assert is_whole("5258a2a73d3f071e", are_listed=False)
     assert not is_whole("45a2a8cd736703", are_listed=False)
     assert is_whole("45a2a8cd736703", are_listed=True)

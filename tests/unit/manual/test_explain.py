@@ -1,4 +1,4 @@
-"""`lockdoctor explain`: every verdict, from the page of the documentation."""
+"""`lockdoctor explain`, which reads its text from docs/verdicts.md."""
 
 from __future__ import annotations
 
@@ -22,10 +22,9 @@ from tests.support.paths import ROOT
 PAGE = Page(ROOT / "docs" / "verdicts.md")
 
 
-def test_every_verdict_is_explained_in_the_words_of_the_page(
+def test_every_verdict_is_explained_within_80_columns(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Means, evidence and remedy of the page come out, whatever the width."""
     monkeypatch.setenv("COLUMNS", "80")
     for kind in VerdictKind:
         assert main(["explain", kind.value]) == 0
@@ -33,13 +32,14 @@ def test_every_verdict_is_explained_in_the_words_of_the_page(
 
         assert out.startswith(f"{kind.value}\n\nMeaning.")
         assert max(map(len, out.splitlines())) <= 80
-    assert {told.verdict for told in explanations()} == {kind.value for kind in VerdictKind}
+    assert {explanation.verdict for explanation in explanations()} == {
+        kind.value for kind in VerdictKind
+    }
 
 
-def test_a_remedy_comes_with_code(
+def test_fix_includes_unwrapped_code_example(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The code that does not leak can be copied as it stands on the page, at 80 columns."""
     monkeypatch.setenv("COLUMNS", "80")
     main(["explain", "leaked-lock"])
     out = capsys.readouterr().out
@@ -48,18 +48,18 @@ def test_a_remedy_comes_with_code(
     assert "lock.refresh()" in out
 
 
-def test_without_a_verdict_all_are_named(capsys: pytest.CaptureFixture[str]) -> None:
-    """One short text for each: never empty, and without Markdown."""
+def test_no_argument_lists_all_verdicts_without_markdown(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     assert main(["explain"]) == 0
     out = capsys.readouterr().out
 
     assert all(kind.value in out for kind in VerdictKind)
-    assert all(told.summary.endswith(".") for told in explanations())
+    assert all(explanation.summary.endswith(".") for explanation in explanations())
     assert "**" not in out
 
 
-def test_an_unknown_verdict_is_bad_usage(capsys: pytest.CaptureFixture[str]) -> None:
-    """The one that comes nearest is offered."""
+def test_unknown_term_is_usage_error_with_suggestion(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["explain", "leeked-lock"]) == 2
     assert capsys.readouterr().err == (
         "lockdoctor: 'leeked-lock' is not a status, verdict, column or lint rule."
@@ -75,7 +75,7 @@ def explained(capsys, *words):
     }
 
 
-def test_a_status_is_explained_with_the_verdicts_behind_it(capsys):
+def test_status_is_explained_with_its_verdicts(capsys):
     for status, kinds in STATUS_KINDS.items():
         terms, verdicts = explained(capsys, status)
         assert verdicts == {kind.value for kind in kinds}
@@ -106,8 +106,7 @@ def test_severities_confidences_and_synonyms_are_explained(capsys):
         assert any(explained(capsys, word)), word
 
 
-def test_the_page_is_found_in_a_package_first() -> None:
-    """An installed program needs no checkout; a checkout has the page only once."""
+def test_packaged_doc_is_searched_before_checkout() -> None:
     packaged, in_checkout = PLACES
 
     assert packaged.parent.name == "lockdoctor"
@@ -115,8 +114,7 @@ def test_the_page_is_found_in_a_package_first() -> None:
     assert not packaged.exists()
 
 
-def test_the_python_of_the_page_is_python() -> None:
-    """Every example parses."""
+def test_python_examples_parse() -> None:
     examples = PAGE.blocks("python")
 
     assert examples
@@ -126,8 +124,7 @@ def test_the_python_of_the_page_is_python() -> None:
 
 @pytest.mark.go
 @pytest.mark.skipif(not shutil.which("gofmt"), reason="gofmt is not in PATH; install Go")
-def test_the_go_of_the_page_is_go(tmp_path: Path) -> None:
-    """Every example parses, and is laid out as gofmt does it."""
+def test_go_examples_pass_gofmt(tmp_path: Path) -> None:
     examples = PAGE.blocks("go")
 
     assert examples
@@ -135,8 +132,8 @@ def test_the_go_of_the_page_is_go(tmp_path: Path) -> None:
         body = example if re.match(r"func ", example) else f"func f() {{\n{_indented(example)}}}\n"
         file = tmp_path / f"{number}.go"
         file.write_text(f"package p\n\n{body}")
-        done = subprocess.run(["gofmt", "-l", file], capture_output=True, text=True, check=False)
-        assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
+        result = subprocess.run(["gofmt", "-l", file], capture_output=True, text=True, check=False)
+        assert (result.returncode, result.stdout, result.stderr) == (0, "", "")
 
 
 def _indented(code: str) -> str:

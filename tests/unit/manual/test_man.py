@@ -1,4 +1,4 @@
-"""`lockdoctor man`: the pages that `man` shows."""
+"""`lockdoctor man`: generating, installing and displaying manual pages."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ PAGES = {
 
 
 @pytest.fixture
-def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Install the pages beside a program in PATH, and return their folder."""
+def man_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Install the pages next to a fake executable on PATH and return the man directory."""
     program = tmp_path / "bin" / "lockdoctor"
     program.parent.mkdir()
     program.touch(0o755)
@@ -33,9 +33,9 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path / "share" / "man"
 
 
-def read(*words: str) -> subprocess.CompletedProcess[str]:
+def run_man(*args: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [terminal.program("man"), "--warnings=all", *words],
+        [terminal.program("man"), "--warnings=all", *args],
         capture_output=True,
         text=True,
         timeout=60,
@@ -43,30 +43,31 @@ def read(*words: str) -> subprocess.CompletedProcess[str]:
     )
 
 
-def test_man_finds_what_is_installed(folder: Path) -> None:
-    """By its name alone, with every option; a second installation replaces the first."""
-    done = read("lockdoctor-scan")
+def test_man_finds_installed_pages_and_reinstall_succeeds(man_dir: Path) -> None:
+    result = run_man("lockdoctor-scan")
 
-    assert "Find leaked locks under a prefix" in done.stdout
-    assert "       --max-hold TIME\n" in done.stdout
-    assert "       lockdoctor scan /jobs/ --max-hold 10m" in done.stdout
-    assert {file.stem for file in folder.rglob("*.1")} == PAGES.keys()
+    assert "Find leaked locks under a prefix" in result.stdout
+    assert "       --max-hold TIME\n" in result.stdout
+    assert "       lockdoctor scan /jobs/ --max-hold 10m" in result.stdout
+    assert {file.stem for file in man_dir.rglob("*.1")} == PAGES.keys()
     assert main(["man", "--install"]) == 0
 
 
-def test_man_has_no_complaint(folder: Path) -> None:
-    """The source of every page is valid, and no character of it is lost."""
-    done = read(*map(str, folder.rglob("*.1")))
+def test_pages_render_without_warnings_or_lost_text(man_dir: Path) -> None:
+    result = run_man(*map(str, man_dir.rglob("*.1")))
 
-    assert done.stderr == ""
-    records = [each for page in PAGES.values() for panel in page.options.values() for each in panel]
+    assert result.stderr == ""
+    records = [
+        record for page in PAGES.values() for panel in page.options.values() for record in panel
+    ]
     lines = [line for page in PAGES.values() for line in page.examples.splitlines()]
-    assert [text for text in (*(f for f, _ in records), *lines) if text not in done.stdout] == []
+    assert [text for text in (*(f for f, _ in records), *lines) if text not in result.stdout] == []
 
 
-def test_a_foreign_page_is_left_alone(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """The page of another program of that name is not replaced."""
-    other = folder / "man1" / "lockdoctor.1"
+def test_install_does_not_overwrite_foreign_page(
+    man_dir: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    other = man_dir / "man1" / "lockdoctor.1"
     other.write_text(".TH OTHER 1\n")
 
     assert main(["man", "--install"]) == 3
@@ -74,8 +75,7 @@ def test_a_foreign_page_is_left_alone(folder: Path, capsys: pytest.CaptureFixtur
     assert other.read_text() == ".TH OTHER 1\n"
 
 
-def test_a_page_is_shown_on_a_terminal() -> None:
-    """As `man` shows it; in a pipe it is the source."""
+def test_page_is_formatted_on_terminal() -> None:
     terminal.program("man")
     command = [sys.executable, "-m", "lockdoctor", "man", "history", "show"]
 
@@ -84,10 +84,9 @@ def test_a_page_is_shown_on_a_terminal() -> None:
     assert "LOCKDOCTOR-HISTORY-SHOW(1)" in printed
 
 
-def test_without_man_the_help_is_named(
+def test_missing_man_suggests_help_command(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """A small container has no `man`."""
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setattr("sys.stdout.isatty", lambda: True)
 
@@ -95,18 +94,16 @@ def test_without_man_the_help_is_named(
     assert "`lockdoctor help scan`" in capsys.readouterr().err
 
 
-def test_an_unknown_page_is_bad_usage(capsys: pytest.CaptureFixture[str]) -> None:
-    """A similar one is named."""
+def test_unknown_page_is_usage_error_with_suggestion(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["man", "histroy", "show"]) == 2
     assert "Did you mean history show?" in capsys.readouterr().err
 
 
 @pytest.mark.skipif(os.geteuid() == 0, reason="root may write everywhere")
-def test_a_folder_of_another_user_is_left_alone(
-    folder: Path, capsys: pytest.CaptureFixture[str]
+def test_unwritable_directory_error_says_who_can_install(
+    man_dir: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The error says who can install the pages."""
-    (folder / "man1").chmod(0o500)
+    (man_dir / "man1").chmod(0o500)
 
     assert main(["man", "--install"]) == 3
     assert "the user who installed it" in capsys.readouterr().err

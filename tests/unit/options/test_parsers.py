@@ -1,4 +1,4 @@
-"""How single options are read."""
+"""Parsers for option values."""
 
 from __future__ import annotations
 
@@ -17,14 +17,12 @@ def names(group: type) -> set[str]:
     return {field.name for field in dataclasses.fields(group)}
 
 
-def test_flags_bear_the_names_of_what_they_become() -> None:
-    """The fields of the flags are those of the limits, by name."""
+def test_limit_flag_names_match_limit_fields() -> None:
     only_in_policy = {"pile_up", "progress", "progress_url", "max_stall_s", "suspect_after_s"}
     assert names(LimitFlags) == Limits.__annotations__.keys() - only_in_policy
 
 
-def test_only_given_limits_count() -> None:
-    """A limit that was not given leaves the file's alone; zero was given."""
+def test_unset_limits_are_omitted_but_zero_is_kept() -> None:
     assert LimitFlags().limits() == {}
     assert LimitFlags(max_hold_s=0.0, kind=Kind.LOCK).limits() == {
         "max_hold_s": 0,
@@ -32,8 +30,7 @@ def test_only_given_limits_count() -> None:
     }
 
 
-def test_durations() -> None:
-    """A duration becomes seconds; a default that is in seconds already passes."""
+def test_duration_is_converted_to_seconds_and_needs_unit() -> None:
     assert duration("1m") == 60
     assert duration(7.0) == 7
     with pytest.raises(typer.BadParameter, match="has no unit"):
@@ -41,16 +38,14 @@ def test_durations() -> None:
 
 
 @pytest.mark.parametrize("text", ["0", "-1", "1.5", "x", ""])
-def test_counts_begin_at_one(text: str) -> None:
-    """A count is a whole number from 1 on."""
+def test_count_must_be_positive_integer(text: str) -> None:
     assert count("1") == count(1) == 1
     with pytest.raises(typer.BadParameter, match="is not a positive integer"):
         count(text)
 
 
 @pytest.mark.parametrize("text", ["1", "t", "T", "true", "True", "TRUE"])
-def test_switches_as_etcdctl_reads_them(text: str) -> None:
-    """True or false in the forms of Go; anything else is refused."""
+def test_booleans_accept_same_forms_as_etcdctl(text: str) -> None:
     opposite = {"1": "0", "t": "f", "T": "F", "true": "false", "True": "False", "TRUE": "FALSE"}
     assert switch(text) is True
     assert switch(opposite[text]) is False
@@ -58,8 +53,7 @@ def test_switches_as_etcdctl_reads_them(text: str) -> None:
         switch("yes")
 
 
-def test_choices_are_written_as_their_values() -> None:
-    """A choice is read by its value; what is not among the choices is refused, naming them."""
+def test_choice_is_parsed_by_value_and_error_lists_choices() -> None:
     read = one_of(Kind.LOCK, Kind.ELECTION)
 
     assert read("lock") is Kind.LOCK

@@ -1,4 +1,4 @@
-"""Which prefixes are examined."""
+"""Which prefixes are scanned."""
 
 from __future__ import annotations
 
@@ -14,35 +14,29 @@ from lockdoctor.options.cluster import PrefixFlags, prefixes
 RULES = (Rule(b"/a/", {}), Rule(b"", {}), Rule(b"/i/", {"kind": Kind.IGNORE}), Rule(b"\xff", {}))
 
 
-def test_prefixes_are_bytes_in_the_order_given() -> None:
-    """Text is taken as its UTF-8 bytes, hexadecimal digits as what they stand for."""
+def test_text_and_hex_prefixes_become_bytes_in_order() -> None:
     flags = PrefixFlags(prefix=["/é/", "/a"], prefix_hex=["FF00", "2f 62"])
 
     assert prefixes(flags, ()) == ("/é/".encode(), b"/a", b"\xff\x00", b"/b")
 
 
-def test_raw_bytes_of_the_command_line_pass() -> None:
-    """Bytes that are no text reach etcd as they were typed."""
+def test_non_utf8_argument_is_passed_unchanged() -> None:
     assert prefixes(PrefixFlags(prefix=[os.fsdecode(b"/\xff")]), ()) == (b"/\xff",)
 
 
-def test_a_prefix_inside_another_adds_nothing() -> None:
-    """A key is examined once, however many of the prefixes it has."""
+def test_nested_and_duplicate_prefixes_are_dropped() -> None:
     assert prefixes(PrefixFlags(prefix=["/a/b", "/c", "/a", "/a"]), ()) == (b"/c", b"/a")
 
 
-def test_all_keys_is_the_empty_prefix() -> None:
-    """--all-keys examines every key."""
+def test_all_keys_is_empty_prefix() -> None:
     assert prefixes(PrefixFlags(all_keys=True), RULES) == (b"",)
 
 
-def test_flags_leave_the_file_out() -> None:
-    """With a prefix on the command line those of the file are not examined."""
+def test_prefix_flag_replaces_configured_prefixes() -> None:
     assert prefixes(PrefixFlags(prefix=["/x"]), RULES) == (b"/x",)
 
 
-def test_without_flags_the_file_decides() -> None:
-    """The file's prefixes are examined, except those to ignore and the rule for all others."""
+def test_configured_prefixes_are_used_except_ignored_and_empty() -> None:
     assert prefixes(PrefixFlags(), RULES) == (b"/a/", b"\xff")
 
 
@@ -71,9 +65,10 @@ def test_without_flags_the_file_decides() -> None:
         ),
     ],
 )
-def test_what_makes_no_sense_is_refused(flags: PrefixFlags, complaint: str) -> None:
-    """Everything is examined only when asked for in so many words."""
-    with pytest.raises(ConfigError) as refused:
+def test_missing_empty_conflicting_or_invalid_prefix_is_rejected(
+    flags: PrefixFlags, complaint: str
+) -> None:
+    with pytest.raises(ConfigError) as raised:
         prefixes(flags, (Rule(b"", {}),))
 
-    assert str(refused.value).startswith(complaint)
+    assert str(raised.value).startswith(complaint)

@@ -1,4 +1,4 @@
-"""Dataclasses as groups of options."""
+"""Dataclasses as option groups for Typer commands."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class Fruit:
 
 @dataclass(frozen=True, kw_only=True)
 class Bowl:
-    """Another one."""
+    """A second group of options."""
 
     wooden: bool = option("--wooden", "A bowl of wood.", False)
 
@@ -49,26 +49,23 @@ def parse(*argv: str) -> Any:
     return typer.main.get_command(app).main(list(argv), "bowl", standalone_mode=False)
 
 
-def test_a_job_runs_only_when_called() -> None:
-    """Parsing gathers the options into their groups; the command runs when the job is called."""
+def test_parsing_fills_groups_and_defers_command() -> None:
     seen.clear()
-    ready = parse("--apples", "3", "--pear", "a", "--pear", "b", "--wooden")
+    run_command = parse("--apples", "3", "--pear", "a", "--pear", "b", "--wooden")
 
     assert not seen
-    assert ready() == 3
+    assert run_command() == 3
     assert seen == [(Fruit(apples=3, pears=["a", "b"]), Bowl(wooden=True))]
 
 
-def test_defaults_are_those_of_the_fields() -> None:
-    """What is not given is what the field says."""
+def test_omitted_options_use_field_defaults() -> None:
     seen.clear()
     parse()()
 
     assert seen == [(Fruit(), Bowl())]
 
 
-def test_help_puts_options_under_their_headings() -> None:
-    """Each heading is a section, and the command's docstring is the help."""
+def test_help_groups_options_under_headings() -> None:
     command = typer.Typer(add_completion=False, rich_markup_mode=None)
     command.command("fill", cls=PanelledCommand)(to_click_command(fill))
     click_command = typer.main.get_command(command)
@@ -80,8 +77,8 @@ def test_help_puts_options_under_their_headings() -> None:
 
 
 @pytest.mark.parametrize("flags", [ScanFlags, CheckFlags, ShowFlags, RevokeFlags])
-def test_joined_groups_have_no_option_in_common(flags: type) -> None:
-    """Only a group made from another one may replace its option: the first one would win unseen."""
+def test_combined_groups_share_no_option(flags: type) -> None:
+    """Only a subclass may redefine an option. Otherwise the first group would silently win."""
     owners: dict[str, list[type]] = {}
     for group in flags.__mro__:
         for name in set(inspect.get_annotations(group)) - {"heading"}:

@@ -1,4 +1,4 @@
-"""The built-in recipes: keys as each product writes them, and near misses."""
+"""Built-in recipes, tested on the keys that each product writes and on near misses."""
 
 from __future__ import annotations
 
@@ -214,8 +214,8 @@ EXAMPLES: dict[str, tuple[LockKey, KnownKind]] = {
 
 
 @pytest.mark.parametrize("name", [recipe.name for recipe in built_in().in_order])
-def test_each_recipe_knows_the_keys_of_its_product(name: str) -> None:
-    """Alone in its prefix, and without a word on its kind; Patroni's others have tests beside."""
+def test_each_recipe_recognizes_its_example_key(name: str) -> None:
+    """Recipes that depend on neighboring keys, such as Patroni's, are tested separately."""
     if built_in().named(name).beside:
         return
     example, known = EXAMPLES[name]
@@ -226,12 +226,11 @@ def test_each_recipe_knows_the_keys_of_its_product(name: str) -> None:
 
 
 KNOWN_BY_VALUE = {"dynamo-card", "dynamo-record"}
-"""With an empty value, their keys are exactly those of a mutex."""
+"""Recipes whose keys are indistinguishable from mutex keys when the value is empty."""
 
 
 @pytest.mark.parametrize("name", sorted(set(EXAMPLES) - KNOWN_BY_VALUE))
-def test_a_registration_is_never_called_a_lock(name: str) -> None:
-    """Whatever its value: only locks of known clients are locks."""
+def test_registration_is_never_classified_as_lock_whatever_its_value(name: str) -> None:
     example, known = EXAMPLES[name]
     if known.kind is not Kind.REGISTRATION:
         return
@@ -243,12 +242,12 @@ def test_a_registration_is_never_called_a_lock(name: str) -> None:
         assert not lock.known_kind.may_be_planned
 
 
-STUCK = ("vault-lock-unleased", "tidb-owner-unleased", "pd-leader", "pulsar-leader")
+UNLEASED_LEADERS = ("vault-lock-unleased", "tidb-owner-unleased", "pd-leader", "pulsar-leader")
 
 
-@pytest.mark.parametrize("name", STUCK)
-def test_a_leader_key_without_a_lease_is_an_election(name: str) -> None:
-    """Its candidates stay out until it is deleted: this must be found."""
+@pytest.mark.parametrize("name", UNLEASED_LEADERS)
+def test_leader_key_without_lease_is_election(name: str) -> None:
+    """Such a key blocks all candidates until it is deleted."""
     (lock,) = locks([EXAMPLES[name][0]], b"", Policy())
 
     assert lock.known_kind == ELECTION
@@ -256,8 +255,8 @@ def test_a_leader_key_without_a_lease_is_an_election(name: str) -> None:
     assert not lock.holder.has_lease
 
 
-def test_vaults_standbys_wait_behind_a_leader_without_a_lease() -> None:
-    """Both are in one queue, though a recipe of its own knows the leader."""
+def test_vault_standby_queues_behind_leader_without_lease() -> None:
+    """The two keys match different recipes but share one queue."""
     leader, _ = EXAMPLES["vault-lock-unleased"]
     standby = a_key(lock=b"/vault/core/lock", lease_id=HOLDER, create_revision=99)
     (lock,) = locks([leader, standby], b"/vault/", Policy())
@@ -301,15 +300,14 @@ NEAR_MISSES = {
 
 
 @pytest.mark.parametrize("example", NEAR_MISSES.values(), ids=NEAR_MISSES.keys())
-def test_what_merely_looks_alike_stays_unknown(example: LockKey) -> None:
-    """Not certain, so not claimed."""
+def test_near_miss_stays_unknown(example: LockKey) -> None:
     (lock,) = locks([example], b"", Policy())
 
     assert lock.known_kind == UNKNOWN
 
 
-def test_recipes_have_names_of_their_own() -> None:
-    """`show --explain-kind` and `beside` name them."""
+def test_recipe_names_are_unique_and_have_examples() -> None:
+    """`show --explain-kind` and `beside` refer to recipes by name."""
     names = [recipe.name for recipe in built_in().in_order]
 
     assert len(set(names)) == len(names)
@@ -317,8 +315,8 @@ def test_recipes_have_names_of_their_own() -> None:
     assert set(names) - set(EXAMPLES) == {r.name for r in built_in().with_neighbors}
 
 
-def test_keys_of_one_name_in_outputs_follow_one_rule() -> None:
-    """A queue is found again by the name of its recipe alone."""
+def test_recipes_with_same_output_name_share_queue_rules() -> None:
+    """The output name alone must be enough to find a queue again."""
     for recipe in built_in().in_order:
         rules = built_in().of(recipe.recipe)
 
@@ -326,7 +324,7 @@ def test_keys_of_one_name_in_outputs_follow_one_rule() -> None:
     assert built_in().of(Recipe("gone")).queue_prefix(b"/x") == b"/x"
 
 
-def as_stored(row: dict[str, Any]) -> LockKey:
+def key_from_row(row: dict[str, Any]) -> LockKey:
     value = (
         base64.b64decode(row["value_base64"]) if "value_base64" in row else row["value"].encode()
     )
@@ -339,29 +337,28 @@ PRODUCT_KEYS = [
 
 
 @pytest.mark.parametrize("product", sorted({row["product"] for row in PRODUCT_KEYS}))
-def test_keys_are_what_their_product_says(product: str) -> None:
-    """Read from an etcd that the product has used, whatever kind is stated for everything."""
+def test_recorded_product_keys_keep_their_kind_despite_kind_flag(product: str) -> None:
     rows = [row for row in PRODUCT_KEYS if row["product"] == product]
-    for stated in (Policy(), Policy(overrides={"kind": Kind.LOCK})):
-        found = {lock.name: lock for lock in locks(list(map(as_stored, rows)), b"", stated)}
+    for policy in (Policy(), Policy(overrides={"kind": Kind.LOCK})):
+        by_name = {lock.name: lock for lock in locks(list(map(key_from_row, rows)), b"", policy)}
 
-        assert {name.decode(): lock.kind.value for name, lock in found.items()} == {
+        assert {name.decode(): lock.kind.value for name, lock in by_name.items()} == {
             row["key"]: row["kind"] for row in rows
         }
-        assert not any(lock.waiters for lock in found.values())
+        assert not any(lock.waiters for lock in by_name.values())
 
 
 @pytest.mark.parametrize("name", sorted(EXAMPLES.keys() - {"mutex-unleased"}))
-def test_a_released_lock_keeps_its_kind(name: str) -> None:
-    """Only the name is left of a registration that ended, and it was no lock."""
+def test_released_lock_keeps_its_kind(name: str) -> None:
+    """Only the key name remains, and an ended registration must not turn into a lock."""
     last, _ = EXAMPLES[name]
     (before,) = locks([last], b"", Policy())
 
     assert released_lock(claim(last), Policy()).kind is before.kind
 
 
-def test_data_beside_a_lock_of_valkeyrie_are_no_lock() -> None:
-    """With DeleteOnUnlock, they are on the lease of the lock."""
+def test_data_key_next_to_valkeyrie_lock_is_data() -> None:
+    """With DeleteOnUnlock, the data key is attached to the lock's lease."""
     mutex, _ = EXAMPLES["valkeyrie"]
     data = key("traefik/acme", b"{}")
     alone, beside = (

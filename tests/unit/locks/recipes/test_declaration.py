@@ -1,4 +1,4 @@
-"""Recipes of one's own: what they take, and what of them makes no sense."""
+"""Custom recipes: what they match and how they are validated."""
 
 from __future__ import annotations
 
@@ -21,20 +21,19 @@ from tests.support.factories.reports import a_key
 JOBS = {"name": "jobs", "match": "/jobs/{lock}/{lease:hex}", "kind": "lock"}
 
 
-def declared(*tables: dict[str, Any], **policy: Any) -> Policy:
-    """A policy with recipes of one's own."""
+def policy_with(*tables: dict[str, Any], **policy: Any) -> Policy:
+    """Build a policy with these custom recipes."""
     own = tuple(own_recipe(table, built_in().names) for table in tables)
     return Policy(recipes=built_in().with_own(own), **policy)
 
 
-def only(keys: list[LockKey], policy: Policy) -> Lock:
+def only_lock(keys: list[LockKey], policy: Policy) -> Lock:
     (lock,) = locks(keys, b"/", policy)
     return lock
 
 
-def test_a_recipe_of_ones_own_states_the_kind_and_finds_the_queue() -> None:
-    """The keys of a client that nobody else knows form one lock with its waiters."""
-    policy = declared(
+def test_custom_recipe_sets_kind_and_groups_queue() -> None:
+    policy = policy_with(
         {
             "name": "tasks",
             "match": "/tasks/{lock}/{worker}",
@@ -46,56 +45,52 @@ def test_a_recipe_of_ones_own_states_the_kind_and_finds_the_queue() -> None:
         a_key(b"/tasks/mail/b", lease_id=5, create_revision=9, value=b"x"),
         a_key(b"/tasks/mail/a", lease_id=6, create_revision=11, value=b"x"),
     ]
-    lock = only(keys, policy)
+    lock = only_lock(keys, policy)
 
     assert (lock.name, lock.recipe.value) == (b"/tasks/mail", "tasks")
     assert lock.known_kind == KnownKind(Kind.LOCK, Basis.OWN_RECIPE)
     assert (lock.holder, lock.waiters) == (keys[0], (keys[1],))
 
 
-def test_the_first_write_holds_where_the_recipe_says_so() -> None:
-    """A later write of the same key loses its place."""
-    policy = declared(JOBS | {"holder": "lowest-mod-revision"})
+def test_lowest_mod_revision_holds_if_configured() -> None:
+    policy = policy_with(JOBS | {"holder": "lowest-mod-revision"})
     old = a_key(lock=b"/jobs/x", lease_id=5, create_revision=9, version=4)
     young = a_key(lock=b"/jobs/x", lease_id=6, create_revision=10)
-    lock = only([old, young], policy)
+    lock = only_lock([old, young], policy)
 
     assert old.mod_revision > young.mod_revision
     assert (lock.holder, lock.waiters) == (young, (old,))
 
 
-def test_a_recipe_of_ones_own_comes_before_the_built_in_ones() -> None:
-    """A registration by a mutex's keys is a registration, if the operator says so."""
+def test_custom_recipe_overrides_built_in() -> None:
     key = a_key(lock=b"/jobs/x", lease_id=7)
 
-    assert only([key], Policy()).kind is Kind.LOCK
-    policy = declared(JOBS | {"kind": "registration", "holder": "only-key"})
-    assert only([key], policy).known_kind == KnownKind(Kind.REGISTRATION, Basis.OWN_RECIPE)
+    assert only_lock([key], Policy()).kind is Kind.LOCK
+    policy = policy_with(JOBS | {"kind": "registration", "holder": "only-key"})
+    assert only_lock([key], policy).known_kind == KnownKind(Kind.REGISTRATION, Basis.OWN_RECIPE)
 
 
 @pytest.mark.parametrize("lease", [7, NO_LEASE])
-def test_a_stated_kind_needs_no_lease(lease: int) -> None:
-    """A key of it that has lost its lease is a lock all the same: it never expires."""
-    lock = only(
+def test_custom_recipe_matches_with_or_without_lease(lease: int) -> None:
+    lock = only_lock(
         [
             a_key(
                 b"/jobs/x/694d7aef9c2b3a01" if not lease else None, lock=b"/jobs/x", lease_id=lease
             )
         ],
-        declared(JOBS),
+        policy_with(JOBS),
     )
 
     assert lock.known_kind == KnownKind(Kind.LOCK, Basis.OWN_RECIPE)
 
 
-def test_a_recipe_precedes_a_prefix_and_a_flag_precedes_both() -> None:
-    """The recipe names its keys more exactly than the prefix does."""
+def test_kind_flag_overrides_recipe_which_overrides_prefix() -> None:
     key = a_key(lock=b"/jobs/x", lease_id=7)
     rules = (Rule(b"/jobs/", {"kind": Kind.ELECTION}),)
 
-    assert only([key], declared(JOBS, rules=rules)).kind is Kind.LOCK
-    flag = declared(JOBS, rules=rules, overrides={"kind": Kind.REGISTRATION})
-    assert only([key], flag).known_kind == KnownKind(Kind.REGISTRATION, Basis.POLICY)
+    assert only_lock([key], policy_with(JOBS, rules=rules)).kind is Kind.LOCK
+    flag = policy_with(JOBS, rules=rules, overrides={"kind": Kind.REGISTRATION})
+    assert only_lock([key], flag).known_kind == KnownKind(Kind.REGISTRATION, Basis.POLICY)
 
 
 @pytest.mark.parametrize(
@@ -119,18 +114,17 @@ def test_a_recipe_precedes_a_prefix_and_a_flag_precedes_both() -> None:
         ),
     ],
 )
-def test_conditions_restrict_a_recipe(
+def test_recipe_matches_only_if_conditions_hold(
     fields: dict[str, Any], matches: LockKey, differs: LockKey
 ) -> None:
-    """All of them must be met."""
-    policy = declared({"name": "own", "match": "/k/{lock}", "kind": "election"} | fields)
+    policy = policy_with({"name": "own", "match": "/k/{lock}", "kind": "election"} | fields)
 
-    assert only([matches], policy).basis is Basis.OWN_RECIPE
-    assert only([differs], policy).basis is not Basis.OWN_RECIPE
+    assert only_lock([matches], policy).basis is Basis.OWN_RECIPE
+    assert only_lock([differs], policy).basis is not Basis.OWN_RECIPE
 
 
-def test_who_holds_follows_from_the_pattern() -> None:
-    """A pattern that goes on after the lock's name has a queue; a registration never has one."""
+def test_default_holder_rule_follows_from_pattern_and_kind() -> None:
+    """A placeholder after {lock} implies a queue, except for registrations."""
 
     def holder(**fields: Any) -> HolderRule:
         return own_recipe(JOBS | fields, ()).holder
@@ -141,7 +135,7 @@ def test_who_holds_follows_from_the_pattern() -> None:
     assert holder(kind="registration") is HolderRule.ONLY_KEY
 
 
-WRONG: list[tuple[dict[str, Any], str | None, str]] = [
+INVALID_RECIPES: list[tuple[dict[str, Any], str | None, str]] = [
     ({"name": None}, None, "each [[recipe]] needs a name"),
     ({"name": ""}, "name", "must be a non-empty string"),
     ({"name": "mutex"}, "name", "a recipe named 'mutex' already exists. Choose another name"),
@@ -222,11 +216,10 @@ WRONG: list[tuple[dict[str, Any], str | None, str]] = [
 ]
 
 
-@pytest.mark.parametrize(("fields", "key", "reason"), WRONG)
-def test_what_makes_no_sense_is_refused(
+@pytest.mark.parametrize(("fields", "key", "reason"), INVALID_RECIPES)
+def test_invalid_recipe_error_gives_key_and_fix(
     fields: dict[str, Any], key: str | None, reason: str
 ) -> None:
-    """The error names the key of the table, and says what to write."""
     table = {name: value for name, value in (JOBS | fields).items() if value is not None}
     with pytest.raises(DeclarationError) as error:
         own_recipe(table, built_in().names)
@@ -234,7 +227,7 @@ def test_what_makes_no_sense_is_refused(
     assert (error.value.key, str(error.value)) == (key, reason)
 
 
-OWN = declared(
+CUSTOM_POLICY = policy_with(
     JOBS,
     {"name": "a", "match": "{lock:path}/x", "kind": "lock", "json_fields": "a"},
     {"name": "b", "match": "/{lock}/{rest}", "kind": "election", "value": "uuid"},
@@ -249,15 +242,19 @@ OWN = declared(
     lease=st.integers(-9, 2**63 - 1),
     is_cut=st.booleans(),
 )
-def test_no_bytes_break_a_recipe(key: bytes, value: bytes, lease: int, is_cut: bool) -> None:  # noqa: FBT001 - hypothesis draws it
-    """Whatever a key and its value hold, it stands in exactly one queue."""
-    given_key = a_key(key, lease_id=LeaseId(lease), value=value)
+def test_any_key_forms_one_lock(
+    key: bytes,
+    value: bytes,
+    lease: int,
+    is_cut: bool,  # noqa: FBT001 - supplied by Hypothesis
+) -> None:
+    lock_key = a_key(key, lease_id=LeaseId(lease), value=value)
     if is_cut:
-        given_key = LockKey(
+        lock_key = LockKey(
             key=key, create_revision=1, mod_revision=1, version=1, lease_id=LeaseId(lease),
             value=value, value_size=len(value) + 1,
         )  # fmt: skip
-    (lock,) = locks([given_key], b"", OWN)
+    (lock,) = locks([lock_key], b"", CUSTOM_POLICY)
 
-    assert lock.keys == (given_key,)
+    assert lock.keys == (lock_key,)
     assert key.startswith(lock.name)

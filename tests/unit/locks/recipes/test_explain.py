@@ -1,4 +1,4 @@
-"""Why a key has the kind that it has."""
+"""Explanations of how a key's kind was determined."""
 
 from __future__ import annotations
 
@@ -24,38 +24,35 @@ CONFIG = a_key(b"/service/pg/config", lease_id=NO_LEASE, value=b'{"ttl": 30, "lo
 LEADER = a_key(b"/service/pg/leader", lease_id=NO_LEASE, value=b"node-a")
 
 
-def step(found: Explanation, name: str) -> Step:
-    return next(each for each in found.steps if each.recipe.name == name)
+def step(explanation: Explanation, name: str) -> Step:
+    return next(recipe_step for recipe_step in explanation.steps if recipe_step.recipe.name == name)
 
 
 @pytest.mark.parametrize("name", EXAMPLES)
-def test_the_explanation_agrees_with_what_a_scan_makes_of_the_key(name: str) -> None:
-    """One recipe takes the key, and each other one says why not."""
+def test_explanation_agrees_with_scan_classification(name: str) -> None:
     key, known = EXAMPLES[name]
-    found = explain_key(key, [key], b"", Policy())
+    explanation = explain_key(key, [key], b"", Policy())
 
-    assert found.taken is built_in().named(name)
-    assert found.lock is not None
-    assert found.lock.known_kind == known
-    assert [each.outcome for each in found.steps].count(Outcome.TAKES) == 1
-    assert len(found.steps) == len(built_in().in_order)
-    for each in found.steps:
-        assert bool(each.conditions) == (each.outcome is Outcome.CONDITION)
+    assert explanation.taken is built_in().named(name)
+    assert explanation.lock is not None
+    assert explanation.lock.known_kind == known
+    assert [recipe_step.outcome for recipe_step in explanation.steps].count(Outcome.TAKES) == 1
+    assert len(explanation.steps) == len(built_in().in_order)
+    for recipe_step in explanation.steps:
+        assert bool(recipe_step.conditions) == (recipe_step.outcome is Outcome.CONDITION)
 
 
-def test_conditions_that_are_not_met_are_named() -> None:
-    """For the recipes whose pattern matches the name."""
+def test_unmet_conditions_are_listed() -> None:
     key = a_key(b"/l/q/7", lease_id=8)
-    found = explain_key(key, [key], b"", Policy())
+    explanation = explain_key(key, [key], b"", Policy())
 
-    assert step(found, "mutex").conditions == (OwnLease("hex"),)
-    assert step(found, "go-zero").conditions == (OwnLease("dec"), ValueIs(ValueForm.PROCESS))
-    assert step(found, "key-without-lease").outcome is Outcome.LATER
-    assert step(found, "pd-leader").outcome is Outcome.PATTERN
+    assert step(explanation, "mutex").conditions == (OwnLease("hex"),)
+    assert step(explanation, "go-zero").conditions == (OwnLease("dec"), ValueIs(ValueForm.PROCESS))
+    assert step(explanation, "key-without-lease").outcome is Outcome.LATER
+    assert step(explanation, "pd-leader").outcome is Outcome.PATTERN
 
 
-def test_neighbors_are_taken_into_account() -> None:
-    """Patroni's leader is known by the configuration beside it, and by nothing else."""
+def test_patroni_leader_matches_only_with_neighboring_config() -> None:
     proven = explain_key(LEADER, [LEADER, CONFIG], b"/service/pg/", Policy())
     alone = explain_key(LEADER, [LEADER], b"/service/pg/", Policy())
 
@@ -67,21 +64,22 @@ def test_neighbors_are_taken_into_account() -> None:
     assert step(alone, "patroni").conditions == (beside,)
 
 
-def test_a_name_alone_tells_what_must_hold() -> None:
-    """No key of that name is in etcd: which recipes could take it, and when."""
-    found = explain_name(b"/l/q/694d7aef9c2b3a01", built_in(), "etcd has no such key")
+def test_name_without_key_lists_conditions_for_each_recipe() -> None:
+    explanation = explain_name(b"/l/q/694d7aef9c2b3a01", built_in(), "etcd has no such key")
 
-    assert step(found, "mutex").outcome is Outcome.IF
-    assert step(found, "mutex").conditions == (HasLease(wanted=True), OwnLease("hex"))
-    assert step(found, "vitess").outcome is Outcome.PATTERN
-    assert found.steps[-1].outcome is Outcome.IF
-    assert (found.taken, found.lock, found.key) == (None, None, None)
+    assert step(explanation, "mutex").outcome is Outcome.IF
+    assert step(explanation, "mutex").conditions == (HasLease(wanted=True), OwnLease("hex"))
+    assert step(explanation, "vitess").outcome is Outcome.PATTERN
+    assert explanation.steps[-1].outcome is Outcome.IF
+    assert (explanation.taken, explanation.lock, explanation.key) == (None, None, None)
 
 
-def test_a_stated_kind_is_shown_as_stated() -> None:
-    """The recipe still says what it would be."""
+def test_configured_kind_is_shown_with_matching_recipe() -> None:
     key = EXAMPLES["go-zero-other"][0]
-    found = explain_key(key, [key], b"", Policy(rules=(Rule(b"", {"kind": Kind.LOCK}),)))
+    explanation = explain_key(key, [key], b"", Policy(rules=(Rule(b"", {"kind": Kind.LOCK}),)))
 
-    assert found.lock is not None
-    assert (found.lock.kind, found.taken) == (Kind.LOCK, built_in().named("go-zero-other"))
+    assert explanation.lock is not None
+    assert (explanation.lock.kind, explanation.taken) == (
+        Kind.LOCK,
+        built_in().named("go-zero-other"),
+    )

@@ -1,4 +1,4 @@
-"""From keys to locks: who holds, who waits, under every recipe."""
+"""Grouping keys into locks, with their holders and waiters, for each recipe."""
 
 from __future__ import annotations
 
@@ -20,18 +20,17 @@ from tests.support.factories.reports import HOLDER, a_key
 PYTHON_VALUE = uuid.uuid1().bytes
 
 
-def only(keys: list[LockKey], prefix: bytes = b"/") -> Lock:
+def only_lock(keys: list[LockKey], prefix: bytes = b"/") -> Lock:
     (lock,) = locks(keys, prefix, Policy())
     return lock
 
 
-def test_the_oldest_contender_holds_a_mutex() -> None:
-    """Go's mutex is held by the lowest create revision; the rest wait in that order."""
+def test_lowest_create_revision_holds_mutex() -> None:
     keys = [
         a_key(lock=b"/l/q", lease_id=lease, create_revision=rev)
         for lease, rev in ((9, 30), (7, 10), (8, 20))
     ]
-    lock = only(keys)
+    lock = only_lock(keys)
 
     assert lock.recipe is Recipe.GO_MUTEX
     assert lock.name == b"/l/q"
@@ -39,9 +38,8 @@ def test_the_oldest_contender_holds_a_mutex() -> None:
     assert lock.queue_is_whole
 
 
-def test_candidates_make_it_an_election() -> None:
-    """The same keys with values are an election, which is held long by design."""
-    lock = only(
+def test_mutex_keys_with_values_are_election() -> None:
+    lock = only_lock(
         [
             a_key(lock=b"/e", lease_id=7, value=b"node-1"),
             a_key(lock=b"/e", lease_id=8, value=b"node-2"),
@@ -51,16 +49,16 @@ def test_candidates_make_it_an_election() -> None:
     assert (lock.recipe, lock.kind) == (Recipe.GO_ELECTION, Kind.ELECTION)
 
 
-def test_a_name_ending_in_a_slash_keeps_it() -> None:
-    """NewMutex("/my-lock/") writes /my-lock//<lease>: the name keeps its slash."""
-    lock = only([a_key(lock=b"/my-lock/", lease_id=7)], b"/my-lock/")
+def test_lock_name_keeps_trailing_slash() -> None:
+    """NewMutex("/my-lock/") writes /my-lock//<lease>."""
+    lock = only_lock([a_key(lock=b"/my-lock/", lease_id=7)], b"/my-lock/")
 
     assert lock.name == b"/my-lock/"
     assert lock.queue_is_whole
 
 
-def test_an_older_key_below_the_name_holds_the_queue() -> None:
-    """Go's mutex waits for every older key below its name, those of a nested lock included."""
+def test_older_nested_key_blocks_outer_mutex() -> None:
+    """Go's Mutex waits for every older key under its name, including keys of nested locks."""
     nested = a_key(lock=b"/a/b", lease_id=5, create_revision=3)
     outer = a_key(lock=b"/a", lease_id=6, create_revision=9)
     first, second = locks([nested, outer], b"/a", Policy())
@@ -73,20 +71,18 @@ def test_an_older_key_below_the_name_holds_the_queue() -> None:
     assert not second.foreign_holder
 
 
-def test_the_name_of_a_lock_can_look_like_a_lease() -> None:
-    """Then, too, an older key below the name holds the queue."""
+def test_older_nested_key_blocks_mutex_named_like_lease_id() -> None:
     name = b"jobs/694d71ddacfda2ff"
     reader = a_key(name + b"/read/1700000000000000001", create_revision=10)
     waiter = a_key(lock=name, lease_id=0x694D71DDACFDA222, create_revision=20)
     above = a_key(lock=b"jobs", lease_id=0x694D71DDACFDA221, create_revision=30)
-    found = {lock.id: lock for lock in locks([reader, waiter, above], b"", Policy())}
-    blocked = found[LockId(name, Recipe.GO_MUTEX)]
+    by_id = {lock.id: lock for lock in locks([reader, waiter, above], b"", Policy())}
+    blocked = by_id[LockId(name, Recipe.GO_MUTEX)]
 
     assert (blocked.holder, blocked.foreign_holder, blocked.waiters) == (reader, True, (waiter,))
 
 
-def test_a_younger_key_below_the_name_does_not_matter() -> None:
-    """A nested lock that came later blocks nobody."""
+def test_newer_nested_key_does_not_block() -> None:
     outer = a_key(lock=b"/a", lease_id=6, create_revision=1)
     nested = a_key(lock=b"/a/b", lease_id=5, create_revision=9)
     first, _ = locks([outer, nested], b"/a", Policy())
@@ -95,35 +91,31 @@ def test_a_younger_key_below_the_name_does_not_matter() -> None:
     assert not first.waiters
 
 
-def test_names_that_begin_alike_are_two_locks() -> None:
-    """/l/order and /l/orders have nothing to do with each other."""
+def test_names_sharing_a_prefix_are_separate_locks() -> None:
     keys = [a_key(lock=b"/l/order", lease_id=7), a_key(lock=b"/l/orders", lease_id=8)]
 
     assert [lock.name for lock in locks(keys, b"/l/", Policy())] == [b"/l/order", b"/l/orders"]
 
 
-def test_one_lease_may_hold_many_locks() -> None:
-    """A session that holds two locks appears as the holder of both."""
-    found = locks(
+def test_one_lease_can_hold_several_locks() -> None:
+    grouped = locks(
         [a_key(lock=b"/l/a", lease_id=7), a_key(lock=b"/l/b", lease_id=7)], b"/l/", Policy()
     )
 
-    assert [lock.holder.lease_id for lock in found if lock.holder] == [7, 7]
+    assert [lock.holder.lease_id for lock in grouped if lock.holder] == [7, 7]
 
 
-def test_a_prefix_inside_a_queue_names_no_holder_for_sure() -> None:
-    """A scan that may miss older contenders says so."""
-    assert not only([a_key(lock=b"/l/q", lease_id=7)], b"/l/q/0").queue_is_whole
-    assert not only([a_key(lock=b"/l/q", lease_id=7)], b"/l/q/7").queue_is_whole
-    assert only([a_key(lock=b"/l/q", lease_id=7)], b"/l/q/").queue_is_whole
-    assert only([a_key(lock=b"/l/q", lease_id=7)], b"/l/q").queue_is_whole
+def test_prefix_inside_queue_marks_it_incomplete() -> None:
+    assert not only_lock([a_key(lock=b"/l/q", lease_id=7)], b"/l/q/0").queue_is_whole
+    assert not only_lock([a_key(lock=b"/l/q", lease_id=7)], b"/l/q/7").queue_is_whole
+    assert only_lock([a_key(lock=b"/l/q", lease_id=7)], b"/l/q/").queue_is_whole
+    assert only_lock([a_key(lock=b"/l/q", lease_id=7)], b"/l/q").queue_is_whole
 
 
-def test_a_contender_without_its_lease_stays_in_the_queue() -> None:
-    """A key whose name ends like a lease ID, and which has no lease, is still a contender."""
+def test_key_without_lease_stays_in_mutex_queue() -> None:
     bare = a_key(b"/l/q/694d7aef9c2b3a01", lease_id=NO_LEASE, create_revision=1)
     waiting = a_key(lock=b"/l/q", lease_id=8, create_revision=2)
-    lock = only([bare, waiting])
+    lock = only_lock([bare, waiting])
 
     assert lock.recipe is Recipe.GO_MUTEX
     assert lock.holder == bare
@@ -131,33 +123,28 @@ def test_a_contender_without_its_lease_stays_in_the_queue() -> None:
 
 
 @pytest.mark.parametrize("created", [1, 3])
-def test_a_key_on_another_lease_than_it_names_stays_in_the_queue(created: int) -> None:
-    """It was written again: whether it holds or waits, it is no lock of its own. Fault B13."""
+def test_key_rewritten_with_different_lease_stays_in_queue(created: int) -> None:
     moved = a_key(b"/l/q/694d7aef9c2b3a01", lease_id=7, create_revision=created)
     other = a_key(lock=b"/l/q", lease_id=8, create_revision=2)
-    lock = only([moved, other])
+    lock = only_lock([moved, other])
 
     assert lock.known_kind == KnownKind(Kind.LOCK, Basis.LAYOUT)
     assert list(lock.keys) == sorted([moved, other], key=lambda key: key.create_revision)
     assert not lock.foreign_holder
 
 
-def test_a_negative_lease_id_is_written_as_go_writes_it() -> None:
-    """Go prints a negative lease ID with its sign."""
+def test_negative_lease_id_matches_go_mutex() -> None:
+    """Go formats a negative lease ID with a minus sign."""
     assert claim(a_key(b"/l/q/-7", lease_id=LeaseId(-7))).recipe is Recipe.GO_MUTEX
 
 
-def test_python_etcd3_is_known_by_its_value() -> None:
-    """
-    Sixteen bytes of a uuid1 on a lease are python-etcd3's.
-
-    Without a lease they may be a record, except where python-etcd3 writes its locks.
-    """
-    lock = only([a_key(b"/locks/x", value=PYTHON_VALUE)])
+def test_python_etcd3_lock_is_recognized_by_uuid1_value() -> None:
+    """Without a lease, the key may be plain data unless it is under /locks/."""
+    lock = only_lock([a_key(b"/locks/x", value=PYTHON_VALUE)])
 
     assert (lock.recipe, lock.kind, lock.name) == (Recipe.PYTHON_ETCD3, Kind.LOCK, b"/locks/x")
-    bare = only([a_key(b"/locks/x", value=PYTHON_VALUE, lease_id=NO_LEASE)])
-    record = only([a_key(b"/ids/x", value=PYTHON_VALUE, lease_id=NO_LEASE)])
+    bare = only_lock([a_key(b"/locks/x", value=PYTHON_VALUE, lease_id=NO_LEASE)])
+    record = only_lock([a_key(b"/ids/x", value=PYTHON_VALUE, lease_id=NO_LEASE)])
     assert (bare.recipe, bare.kind) == (Recipe.PYTHON_ETCD3, Kind.LOCK)
     assert (record.recipe, record.kind) == (Recipe.UNLEASED_KEY, Kind.UNKNOWN)
 
@@ -167,26 +154,22 @@ def test_python_etcd3_is_known_by_its_value() -> None:
     [str(uuid.uuid1()).encode(), uuid.uuid4().bytes, b""],
     ids=["text", "bytes", "empty"],
 )
-def test_the_kind_of_single_keys_is_a_guess(value: bytes) -> None:
-    """
-    Clients lock with a UUID or with nothing as the value, and services register so.
-
-    Only the policy makes a lock of such a key, and it is remembered that it was stated.
-    """
+def test_single_key_is_unknown_unless_kind_is_configured(value: bytes) -> None:
+    """Locks and service registrations both use UUIDs or empty values."""
     key = a_key(b"/workers/x", value=value)
     (guessed,) = locks([key], b"/", Policy())
-    (stated,) = locks([key], b"/", Policy(rules=(Rule(b"", {"kind": Kind.LOCK}),)))
+    (configured,) = locks([key], b"/", Policy(rules=(Rule(b"", {"kind": Kind.LOCK}),)))
 
     assert (guessed.recipe, guessed.kind, guessed.kind_is_configured) == (
         Recipe.SINGLE_KEY,
         Kind.UNKNOWN,
         False,
     )
-    assert (stated.kind, stated.kind_is_configured) == (Kind.LOCK, True)
+    assert (configured.kind, configured.kind_is_configured) == (Kind.LOCK, True)
 
 
 def rw_key(kind: str, number: int, *, written: int | None = None) -> LockKey:
-    """A reader's or writer's key of the read-write lock /rw, in the order of the numbers."""
+    """Build a reader or writer key of the read-write lock /rw, ordered by `number`."""
     key = a_key(
         b"/rw/%s/%d" % (kind.encode(), 1_763_942_400_000_000_000 + number),
         lease_id=number,
@@ -195,66 +178,63 @@ def rw_key(kind: str, number: int, *, written: int | None = None) -> LockKey:
     return replace(key, mod_revision=written or number)
 
 
-def test_readers_before_the_first_writer_hold_a_read_write_lock_together() -> None:
-    """Go's RWMutex lets many readers in; a writer waits for all, later readers for the writer."""
+def test_readers_before_first_writer_share_rw_lock() -> None:
+    """In Go's RWMutex a writer waits for earlier readers, and later readers wait for the writer."""
     keys = [rw_key("read", 1), rw_key("read", 2), rw_key("write", 3), rw_key("read", 4)]
-    lock = only(keys)
+    lock = only_lock(keys)
 
     assert (lock.recipe, lock.kind, lock.name) == (Recipe.RW_MUTEX, Kind.LOCK, b"/rw")
     assert (lock.holder, lock.sharers, lock.waiters) == (keys[0], (keys[1],), tuple(keys[2:]))
 
 
-def test_a_writer_holds_a_read_write_lock_alone() -> None:
-    """Nobody shares it with a writer, and the last write counts, not the creation."""
+def test_writer_with_lowest_mod_revision_holds_rw_lock_alone() -> None:
     writer, reader = rw_key("write", 9, written=10), rw_key("read", 1, written=11)
-    lock = only([reader, writer])
+    lock = only_lock([reader, writer])
 
     assert (lock.holder, lock.sharers, lock.waiters) == (writer, (), (reader,))
 
 
-def test_a_read_write_lock_tells_when_its_attempt_began() -> None:
-    """The key's last part is the client's time in nanoseconds."""
-    lock = only([rw_key("read", 0)])
+def test_rw_lock_key_encodes_its_write_time() -> None:
+    """The last segment of the key is the client's time in nanoseconds."""
+    lock = only_lock([rw_key("read", 0)])
 
     assert lock.holder is not None
     assert BUILT_IN.of(lock.recipe).written_at(lock.holder) == 1_763_942_400.0
 
 
-def test_keys_of_a_double_barrier_are_no_locks() -> None:
-    """Go's DoubleBarrier has many empty keys at once; none is called a lock of its own."""
+def test_double_barrier_key_is_not_lock() -> None:
     key = a_key(b"/barrier/waiters/1763942400000000000", value=b"")
 
     assert claim(key).recipe is Recipe.LEASED_KEY
 
 
-def decimal_key(place: bytes, lease: int, value: bytes = b"{}", **fields: Any) -> LockKey:
-    """A key that ends in its lease, in decimal."""
-    return a_key(b"%s/%d" % (place, lease), lease_id=lease, value=value, **fields)
+def decimal_key(directory: bytes, lease: int, value: bytes = b"{}", **fields: Any) -> LockKey:
+    """Build a key that ends in its lease ID in decimal."""
+    return a_key(b"%s/%d" % (directory, lease), lease_id=lease, value=value, **fields)
 
 
-def test_vitess_locks_are_ordered_by_their_last_write() -> None:
-    """A folder of keys that end in their lease, in decimal; who wrote first holds."""
+def test_vitess_queue_is_ordered_by_mod_revision() -> None:
     late = decimal_key(b"/vt/keyspaces/main/locks", 70, create_revision=1, version=10)
     early = decimal_key(b"/vt/keyspaces/main/locks", 80, create_revision=5)
-    lock = only([late, early])
+    lock = only_lock([late, early])
 
     assert (lock.recipe, lock.kind) == (Recipe.VITESS, Kind.LOCK)
     assert lock.name == b"/vt/keyspaces/main"
     assert (lock.holder, lock.waiters) == (early, (late,))
 
 
-def test_a_prefix_inside_a_vitess_folder_cuts_the_queue() -> None:
-    """The whole queue is in view only from the folder's name on."""
+def test_prefix_inside_vitess_queue_marks_it_incomplete() -> None:
     key = decimal_key(b"/vt/locks", 77)
 
-    assert only([key], b"/vt/locks/").queue_is_whole
-    assert not only([key], b"/vt/locks/7").queue_is_whole
+    assert only_lock([key], b"/vt/locks/").queue_is_whole
+    assert not only_lock([key], b"/vt/locks/7").queue_is_whole
 
 
-def test_elections_of_vitess_and_node_are_held_by_design() -> None:
-    """Both write the lease in decimal, below a folder that tells an election."""
-    vitess = only([decimal_key(b"/vt/elections/vtctld/locks", 70)])
-    node = only([decimal_key(b"app:election/cron", lease, b"me") for lease in (70, 80)], b"app:")
+def test_vitess_and_node_election_layouts_are_elections() -> None:
+    vitess = only_lock([decimal_key(b"/vt/elections/vtctld/locks", 70)])
+    node = only_lock(
+        [decimal_key(b"app:election/cron", lease, b"me") for lease in (70, 80)], b"app:"
+    )
 
     assert (vitess.recipe, vitess.kind) == (Recipe("vitess-election"), Kind.ELECTION)
     assert vitess.name == b"/vt/elections/vtctld"
@@ -262,10 +242,9 @@ def test_elections_of_vitess_and_node_are_held_by_design() -> None:
     assert (node.name, len(node.waiters)) == (b"app:election/cron", 1)
 
 
-def test_another_number_than_the_own_lease_is_no_vitess_lock() -> None:
-    """Only the key's own lease makes it one: any other number is somebody's data."""
+def test_vitess_key_must_end_in_its_own_lease_id() -> None:
     assert claim(a_key(b"/vt/locks/7", lease_id=8, value=b"{}")).recipe is Recipe.LEASED_KEY
-    assert only([a_key(b"/vt/locks/7", lease_id=NO_LEASE)]).kind is Kind.UNKNOWN
+    assert only_lock([a_key(b"/vt/locks/7", lease_id=NO_LEASE)]).kind is Kind.UNKNOWN
 
 
 NO_OWN_LEASE = {
@@ -279,18 +258,18 @@ NO_OWN_LEASE = {
 
 
 @pytest.mark.parametrize(("name", "value"), NO_OWN_LEASE.values(), ids=NO_OWN_LEASE.keys())
-def test_a_key_without_a_lease_is_a_locks_only_beside_one_that_proves_the_layout(
+def test_key_without_lease_is_lock_only_next_to_leased_key_of_same_layout(
     name: bytes, value: bytes
 ) -> None:
-    """Digits at the end may be anybody's; in a queue of keys on leases they hold it up."""
+    """Any key can end in digits, but in a queue of leased keys it blocks the waiters."""
     bare = a_key(name, lease_id=NO_LEASE, value=value, create_revision=1)
-    place = name.rpartition(b"/")[0]
+    directory = name.rpartition(b"/")[0]
     is_decimal = b"read" not in name and not name.endswith(b"3a01")
-    own = place + (b"/%d" % HOLDER if is_decimal else b"/%x" % HOLDER)
+    leased_name = directory + (b"/%d" % HOLDER if is_decimal else b"/%x" % HOLDER)
     if b"read" in name:
-        own = b"/l/q/write/1763942400000000001"
-    alone = only([bare])
-    queue = only([bare, a_key(own, value=value, create_revision=9)])
+        leased_name = b"/l/q/write/1763942400000000001"
+    alone = only_lock([bare])
+    queue = only_lock([bare, a_key(leased_name, value=value, create_revision=9)])
 
     assert alone.kind is Kind.UNKNOWN
     assert is_plain(alone)
@@ -298,8 +277,8 @@ def test_a_key_without_a_lease_is_a_locks_only_beside_one_that_proves_the_layout
     assert (queue.holder, len(queue.waiters)) == (bare, 1)
 
 
-def test_what_blocks_a_mutex_from_outside_keeps_its_own_kind() -> None:
-    """Go's Mutex waits for a registration below its name, too: that makes no lock of it."""
+def test_foreign_key_blocking_mutex_keeps_its_own_kind() -> None:
+    """Go's Mutex also waits for a registration under its name, which does not make that a lock."""
     waiting = a_key(lock=b"/svc", lease_id=9, create_revision=9)
     kinds = {
         a_key(b"/svc/x", lease_id=5, value=b"", create_revision=1): Kind.UNKNOWN,
@@ -309,12 +288,14 @@ def test_what_blocks_a_mutex_from_outside_keeps_its_own_kind() -> None:
     }
     for older, kind in kinds.items():
         lock = next(
-            each for each in locks([older, waiting], b"/", Policy()) if each.name == b"/svc"
+            candidate
+            for candidate in locks([older, waiting], b"/", Policy())
+            if candidate.name == b"/svc"
         )
 
         assert (lock.foreign_holder, lock.foreign_kind) == (True, kind)
-        found = (lock.kind_of(older).kind, lock.kind_of(waiting).kind)
-        assert found == (kind, Kind.LOCK)
+        actual = (lock.kind_of(older).kind, lock.kind_of(waiting).kind)
+        assert actual == (kind, Kind.LOCK)
 
 
 PATRONI_MEMBER = b'{"conn_url": "postgres://a:5432/postgres", "api_url": "http://a:8008/patroni"}'
@@ -322,8 +303,8 @@ PATRONI_CONFIG = b'{"ttl": 30, "loop_wait": 10, "retry_timeout": 10}'
 
 
 def a_patroni(*, leader_lease: int = 7) -> dict[bytes, LockKey]:
-    """The keys of one Patroni cluster, by their names."""
-    said = {
+    """Build the keys of one Patroni cluster, indexed by relative name."""
+    entries = {
         b"leader": (b"node-a", leader_lease),
         b"members/node-a": (PATRONI_MEMBER, 7),
         b"members/node-b": (PATRONI_MEMBER, 8),
@@ -336,39 +317,40 @@ def a_patroni(*, leader_lease: int = 7) -> dict[bytes, LockKey]:
     }
     return {
         name: a_key(b"/service/pg/" + name, lease_id=lease, value=value)
-        for name, (value, lease) in said.items()
+        for name, (value, lease) in entries.items()
     }
 
 
 @pytest.mark.parametrize("lease", [7, NO_LEASE], ids=["leased", "without a lease"])
-def test_patronis_keys_are_known_beside_each_other(lease: int) -> None:
-    """The leader is an election with or without its lease; its data stay data."""
-    found = {
+def test_patroni_keys_are_classified_together(lease: int) -> None:
+    by_name = {
         lock.name: lock
         for lock in locks(list(a_patroni(leader_lease=lease).values()), b"/", Policy())
     }
-    kinds = {name.removeprefix(b"/service/pg/"): lock.known_kind for name, lock in found.items()}
+    kinds = {name.removeprefix(b"/service/pg/"): lock.known_kind for name, lock in by_name.items()}
 
     election = KnownKind(Kind.ELECTION, Basis.LAYOUT)
     assert kinds.pop(b"leader") == election
-    assert found[b"/service/pg/leader"].recipe is Recipe.PATRONI
+    assert by_name[b"/service/pg/leader"].recipe is Recipe.PATRONI
     members = {kinds.pop(b"members/node-a"), kinds.pop(b"members/node-b")}
     assert members == {KnownKind(Kind.REGISTRATION, Basis.LAYOUT)}
     assert set(kinds.values()) == {KnownKind(Kind.DATA, Basis.LAYOUT)}
 
 
-def test_patronis_leader_is_known_by_the_configuration_alone() -> None:
-    """All members may be gone: the leader key without a lease is stuck all the same."""
+def test_patroni_leader_is_recognized_from_config_key_alone() -> None:
+    """A leader key without a lease is stuck even when all members are gone."""
     keys = a_patroni(leader_lease=NO_LEASE)
-    left = [keys[b"leader"], keys[b"config"]]
-    leader = next(lock for lock in locks(left, b"/", Policy()) if lock.name.endswith(b"leader"))
+    remaining = [keys[b"leader"], keys[b"config"]]
+    leader = next(
+        lock for lock in locks(remaining, b"/", Policy()) if lock.name.endswith(b"leader")
+    )
 
     assert (leader.recipe, leader.kind) == (Recipe.PATRONI, Kind.ELECTION)
 
 
 @pytest.mark.parametrize("lease", [7, NO_LEASE], ids=["leased", "without a lease"])
-def test_the_queue_of_patronis_leader_is_that_of_its_key(lease: int) -> None:
-    """`show /service/pg/leader` finds the lock by its key, which shows nothing of Patroni."""
+def test_patroni_leader_queue_matches_claim_of_its_key(lease: int) -> None:
+    """`show` looks up the lock by its key, which alone does not identify Patroni."""
     keys = a_patroni(leader_lease=lease)
     leader = next(
         lock for lock in locks(list(keys.values()), b"/", Policy()) if lock.recipe is Recipe.PATRONI
@@ -377,33 +359,30 @@ def test_the_queue_of_patronis_leader_is_that_of_its_key(lease: int) -> None:
     assert queue_of(leader) == claim(keys[b"leader"])
 
 
-def test_a_leader_key_alone_is_not_patronis() -> None:
-    """A member of another cluster, or a value that no Patroni writes, proves nothing."""
+def test_leader_key_without_valid_patroni_neighbor_is_unknown() -> None:
     keys = a_patroni(leader_lease=NO_LEASE)
     leader, member = keys[b"leader"], keys[b"members/node-b"]
-    for beside in (
+    for neighbors in (
         [],
         [replace(member, key=b"/service/b/members/node-b")],
         [replace(member, value=b"x", value_size=1)],
     ):
         lock = next(
-            each
-            for each in locks([leader, *beside], b"/", Policy())
-            if each.name.endswith(b"leader")
+            candidate
+            for candidate in locks([leader, *neighbors], b"/", Policy())
+            if candidate.name.endswith(b"leader")
         )
 
         assert lock.known_kind == KnownKind(Kind.UNKNOWN, Basis.UNKNOWN)
 
 
-def test_other_keys_are_reported_as_what_they_are() -> None:
-    """A key in no lock's shape is never dropped."""
+def test_unrecognized_keys_fall_back_to_generic_recipes() -> None:
     assert claim(a_key(b"/x", value=b"10.0.0.7:8080")).recipe is Recipe.LEASED_KEY
     assert claim(a_key(b"/x", value=b"x", lease_id=NO_LEASE)).recipe is Recipe.UNLEASED_KEY
-    assert only([a_key(b"/x", value=b"10.0.0.7:8080")]).kind is Kind.UNKNOWN
+    assert only_lock([a_key(b"/x", value=b"10.0.0.7:8080")]).kind is Kind.UNKNOWN
 
 
-def test_the_policy_says_what_a_lock_is_for() -> None:
-    """The policy's word beats the shape's."""
+def test_configured_kind_overrides_layout() -> None:
     (lock,) = locks(
         [a_key(lock=b"/l/q", lease_id=7)],
         b"/l/",
@@ -427,14 +406,13 @@ def test_the_policy_says_what_a_lock_is_for() -> None:
         unique_by=lambda key: key.key,
     )
 )
-def test_every_key_stands_in_exactly_one_queue(keys: list[LockKey]) -> None:
-    """Whatever the keys: each is holder or waiter of one lock, foreign holders aside."""
-    found = locks(keys, b"", Policy())
-    standing = [
-        key for lock in found for key in (lock.waiters if lock.foreign_holder else lock.keys)
+def test_every_key_belongs_to_exactly_one_queue(keys: list[LockKey]) -> None:
+    grouped = locks(keys, b"", Policy())
+    queued = [
+        key for lock in grouped for key in (lock.waiters if lock.foreign_holder else lock.keys)
     ]
 
-    assert sorted(key.key for key in standing) == sorted(key.key for key in keys)
-    for lock in found:
+    assert sorted(key.key for key in queued) == sorted(key.key for key in keys)
+    for lock in grouped:
         ages = [BUILT_IN.of(lock.recipe).order(key) for key in lock.keys]
         assert ages == sorted(ages)

@@ -1,4 +1,4 @@
-"""The pattern language: which keys a pattern takes, and their parts."""
+"""Key patterns: parsing them, and splitting keys into placeholder values."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ VALUES = {
     "path": st.binary(max_size=12),
     "hex": st.from_regex(rb"[0-9a-f]{1,12}", fullmatch=True),
     "dec": st.from_regex(rb"[0-9]{1,12}", fullmatch=True),
-    "uuid": st.uuids().map(lambda found: str(found).encode()),
+    "uuid": st.uuids().map(lambda value: str(value).encode()),
     "ns": st.integers(10**18, 10**19 - 1).map(lambda number: b"%d" % number),
     "read|write": st.sampled_from([b"read", b"write"]),
 }
@@ -32,7 +32,7 @@ LITERAL = st.text(string.ascii_lowercase + ".-_@", max_size=4)
 
 @st.composite
 def patterns(draw: st.DrawFn) -> tuple[KeyPattern, dict[str, bytes]]:
-    """A valid pattern, and a value for each of its placeholders."""
+    """Generate a valid pattern and a value for each of its placeholders."""
     parts: list[str] = []
     values: dict[str, bytes] = {}
     has_path = False
@@ -49,37 +49,34 @@ def patterns(draw: st.DrawFn) -> tuple[KeyPattern, dict[str, bytes]]:
 
 
 def _key(pattern: KeyPattern, values: dict[str, bytes]) -> bytes:
-    """The key with these parts."""
+    """Fill in the pattern's placeholders to build a key."""
     return b"".join(
         part.encode() if isinstance(part, str) else values[part.name] for part in pattern.parts
     )
 
 
 @given(patterns())
-def test_a_key_made_from_a_pattern_has_the_same_parts(
-    made: tuple[KeyPattern, dict[str, bytes]],
+def test_key_built_from_pattern_splits_into_same_values(
+    example: tuple[KeyPattern, dict[str, bytes]],
 ) -> None:
-    """Whatever the bytes of the parts: a key can be split in one way only."""
-    pattern, values = made
-    found = pattern.split(_key(pattern, values))
+    pattern, values = example
+    match = pattern.split(_key(pattern, values))
 
-    assert found is not None
-    assert found.groupdict() == values
+    assert match is not None
+    assert match.groupdict() == values
 
 
 @given(patterns(), st.binary(max_size=30))
-def test_parts_that_are_found_make_the_same_key(
-    made: tuple[KeyPattern, dict[str, bytes]], key: bytes
+def test_matched_values_rebuild_same_key(
+    example: tuple[KeyPattern, dict[str, bytes]], key: bytes
 ) -> None:
-    """No key is taken for another one, and no bytes crash."""
-    found = made[0].split(key)
+    match = example[0].split(key)
 
-    assert found is None or _key(made[0], found.groupdict()) == key
+    assert match is None or _key(example[0], match.groupdict()) == key
 
 
 @given(st.text(alphabet="{}/:|abc lock\n\x00é", max_size=20))
-def test_any_text_is_a_pattern_or_a_clear_error(text: str) -> None:
-    """Nothing but a PatternError is raised."""
+def test_parsing_arbitrary_text_raises_only_pattern_error(text: str) -> None:
     with contextlib.suppress(PatternError):
         parse_pattern(text)
 
@@ -97,12 +94,13 @@ def test_any_text_is_a_pattern_or_a_clear_error(text: str) -> None:
         ("/{m:read|write}/x", b"/read/x", {"m": b"read"}),
     ],
 )
-def test_keys_are_split(pattern: str, key: bytes, parts: dict[str, bytes]) -> None:
-    """Text stands for itself; a placeholder takes what its type allows."""
-    found = parse_pattern(pattern).split(key)
+def test_matching_key_is_split_into_placeholders(
+    pattern: str, key: bytes, parts: dict[str, bytes]
+) -> None:
+    match = parse_pattern(pattern).split(key)
 
-    assert found is not None
-    assert found.groupdict() == parts
+    assert match is not None
+    assert match.groupdict() == parts
 
 
 @pytest.mark.parametrize(
@@ -118,8 +116,7 @@ def test_keys_are_split(pattern: str, key: bytes, parts: dict[str, bytes]) -> No
         ("/{lock}/{lease:dec}", b"/a/070"),
     ],
 )
-def test_other_keys_are_left(pattern: str, key: bytes) -> None:
-    """The pattern is for the whole key."""
+def test_non_matching_key_returns_none(pattern: str, key: bytes) -> None:
     assert parse_pattern(pattern).split(key) is None
 
 
@@ -160,14 +157,13 @@ def test_other_keys_are_left(pattern: str, key: bytes) -> None:
         ),
     ],
 )
-def test_what_is_no_pattern_is_refused(pattern: str, reason: str) -> None:
-    """The reason says what to write instead."""
+def test_invalid_pattern_error_gives_fix(pattern: str, reason: str) -> None:
     with pytest.raises(PatternError) as error:
         parse_pattern(pattern)
 
     assert str(error.value) == reason
 
 
-def test_the_lease_is_hexadecimal_unless_said_otherwise() -> None:
-    """Go's clients write it so."""
+def test_lease_placeholder_defaults_to_hex() -> None:
+    """Go clients write lease IDs in hex."""
     assert parse_pattern("/{lock}/{lease}").placeholder(LEASE) == Placeholder(LEASE, "hex")

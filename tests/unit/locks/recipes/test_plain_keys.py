@@ -1,4 +1,4 @@
-"""Plain keys are counted, and no lock is judged otherwise without them."""
+"""Plain data keys are counted and dropped without changing any lock."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from lockdoctor.locks.recipes.plain_keys import MAX_PLAIN
 from tests.support.fakes.cluster import sifted
 
 LEASE = 0x32698F1C0A1B2C3D
-FOLDERS = st.sampled_from([b"/a", b"/a/b", b"/a/b/c", b"/d", b"/d/config", b""])
+DIRECTORIES = st.sampled_from([b"/a", b"/a/b", b"/a/b/c", b"/d", b"/d/config", b""])
 NAMES = st.sampled_from([b"config", b"port", b"x", b"0", b"zone", b"LEASE"])
 
 
 def a_key(name: bytes, revision: int) -> LockKey:
-    """A key that has a lease where its name ends so."""
+    """Build a key, with a lease if its name ends in LEASE."""
     lease_id = LEASE + revision if name.endswith(b"LEASE") else NO_LEASE
     return LockKey(
         key=name.replace(b"LEASE", b"%x" % lease_id),
@@ -31,51 +31,51 @@ def a_key(name: bytes, revision: int) -> LockKey:
     )
 
 
-def of_go(found: list[Lock]) -> list[tuple[object, ...]]:
-    """What is said of the locks of Go's clients."""
+def go_mutex_summaries(all_locks: list[Lock]) -> list[tuple[object, ...]]:
+    """Return the name, holder and waiter count of each Go mutex."""
     return [
         (lock.name, lock.holder and lock.holder.key, lock.foreign_holder, len(lock.waiters))
-        for lock in found
+        for lock in all_locks
         if lock.recipe is Recipe.GO_MUTEX
     ]
 
 
-@given(st.lists(st.tuples(FOLDERS, NAMES), unique=True, max_size=40), st.randoms())
-def test_each_lock_has_the_same_holder_without_them(
-    names: list[tuple[bytes, bytes]], chance: object
+@given(st.lists(st.tuples(DIRECTORIES, NAMES), unique=True, max_size=40), st.randoms())
+def test_dropping_plain_keys_preserves_holders(
+    names: list[tuple[bytes, bytes]], rng: object
 ) -> None:
-    """Go's Mutex waits for older plain keys below its name, too: the oldest of them is kept."""
+    """Go's Mutex also waits for older plain keys under its name, so the oldest one is kept."""
     revisions = list(range(1, len(names) + 1))
-    chance.shuffle(revisions)  # type: ignore[attr-defined]
-    every = [a_key(b"/".join(name), at) for name, at in zip(names, revisions, strict=True)]
-    every.sort(key=lambda key: key.key)
+    rng.shuffle(revisions)  # type: ignore[attr-defined]
+    all_keys = [a_key(b"/".join(name), at) for name, at in zip(names, revisions, strict=True)]
+    all_keys.sort(key=lambda key: key.key)
 
-    kept, left_out = sifted(every, Policy().may_matter)
+    kept, dropped = sifted(all_keys, Policy().may_matter)
 
-    assert of_go(locks(kept, b"", Policy())) == of_go(locks(every, b"", Policy()))
-    assert len(kept) + left_out.total() == len(every)
-
-
-def test_few_plain_keys_are_kept() -> None:
-    """With their values, so that what they are can be said."""
-    every = [a_key(b"/app/%04d" % number, number + 1) for number in range(1000)]
-
-    kept, left_out = sifted(every, Policy().may_matter)
-
-    assert kept == every[:MAX_PLAIN]
-    assert left_out.total() == 1000 - MAX_PLAIN
+    assert go_mutex_summaries(locks(kept, b"", Policy())) == go_mutex_summaries(
+        locks(all_keys, b"", Policy())
+    )
+    assert len(kept) + dropped.total() == len(all_keys)
 
 
-def test_what_can_be_a_lock_without_its_lease_is_kept() -> None:
-    """By the name of the key, or because the operator has said what it is for."""
-    registry = Policy()
+def test_only_first_plain_keys_are_kept() -> None:
+    all_keys = [a_key(b"/app/%04d" % number, number + 1) for number in range(1000)]
+
+    kept, dropped = sifted(all_keys, Policy().may_matter)
+
+    assert kept == all_keys[:MAX_PLAIN]
+    assert dropped.total() == 1000 - MAX_PLAIN
+
+
+def test_possible_lock_keys_are_kept_by_name_or_configured_kind() -> None:
+    default = Policy()
     rules = (Rule(b"/jobs/", Limits(max_hold_s=60.0)), Rule(b"/app/", Limits(kind=Kind.LOCK)))
-    stated = Policy(rules=rules)
+    configured = Policy(rules=rules)
 
-    assert registry.may_matter(b"/my-lock/orders/32698f1c0a1b2c3d")
-    assert registry.may_matter(b"/service/main/leader")
-    assert registry.may_matter(b"/locks/orders")
-    assert not registry.may_matter(b"/app/00042")
-    assert not registry.may_matter(b"/app/users/deadbeef")
-    assert stated.may_matter(b"/app/00042")
-    assert not stated.may_matter(b"/jobs/00042")
+    assert default.may_matter(b"/my-lock/orders/32698f1c0a1b2c3d")
+    assert default.may_matter(b"/service/main/leader")
+    assert default.may_matter(b"/locks/orders")
+    assert not default.may_matter(b"/app/00042")
+    assert not default.may_matter(b"/app/users/deadbeef")
+    assert configured.may_matter(b"/app/00042")
+    assert not configured.may_matter(b"/jobs/00042")

@@ -1,4 +1,4 @@
-"""Which values name one process."""
+"""Which values identify a single process."""
 
 from __future__ import annotations
 
@@ -34,8 +34,7 @@ UUID = "0e4ff2cc-6d3c-4f2b-8d1c-0123456789ab"
         json.dumps({"addr": "10.0.0.7:80"}),
     ],
 )
-def test_these_name_a_process(value: str | bytes) -> None:
-    """No two processes write the same."""
+def test_unique_identifiers_name_a_process(value: str | bytes) -> None:
     assert names_process(value if isinstance(value, bytes) else value.encode())
 
 
@@ -59,6 +58,6 @@ def test_these_name_a_process(value: str | bytes) -> None:
         "[]",
     ],
 )
-def test_these_do_not(value: str) -> None:
-    """A name of a service, a host or a database is written by each of its clients."""
+def test_shared_names_do_not_name_a_process(value: str) -> None:
+    """Many clients can write the same service, host or database name."""
     assert not names_process(value.encode())

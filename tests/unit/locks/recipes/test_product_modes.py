@@ -1,4 +1,4 @@
-"""Recipes hold for every way that a product writes its keys, and spare their near misses."""
+"""Recipes match every variant of a product's keys, and reject near misses."""
 
 import json
 
@@ -46,13 +46,13 @@ def truncated(name, value, size=MAX_VALUE_BYTES):
         (b"/mayastor/VolumeLock/CoreAgent", b"", [Kind.LOCK]),
     ],
 )
-def test_keys_that_end_in_their_lease_are_not_always_a_queue(directory, value, expected):
+def test_keys_ending_in_lease_id_are_classified_by_path_and_value(directory, value, expected):
     keys = [a_key(b"%b/%x" % (directory, lease), lease_id=lease, value=value) for lease in LEASES]
 
     assert kinds(keys) == expected
 
 
-def test_a_json_value_is_recognized_by_its_start():
+def test_truncated_json_is_recognized_by_leading_fields():
     service = {"name": "shop", "version": "1", "endpoints": ["x" * 5000], "nodes": []}
     name = b"/micro/registry/shop/shop-1"
 
@@ -69,7 +69,7 @@ JSON_VALUES = st.recursive(
 
 @examples(60)
 @given(st.dictionaries(st.text(max_size=4), JSON_VALUES, max_size=4), st.sampled_from([None, 1]))
-def test_a_truncated_object_never_yields_a_wrong_member(members, indent):
+def test_truncated_json_never_yields_wrong_member(members, indent):
     value = json.dumps(members, indent=indent, ensure_ascii=False).encode()
     for size in range(len(value)):
         parsed = json_members(truncated(b"k", value, size))
@@ -91,7 +91,9 @@ def test_a_truncated_object_never_yields_a_wrong_member(members, indent):
         (b"shop.rpc", LEASES[1], b"a setting", False, Kind.UNKNOWN),
     ],
 )
-def test_a_go_zero_key_without_a_lease(service, suffix, value, is_alone, expected):
+def test_unleased_go_zero_key_needs_address_and_rpc_name_or_live_neighbor(
+    service, suffix, value, is_alone, expected
+):
     live = a_key(b"%b/%d" % (service, LEASES[0]), lease_id=LEASES[0], value=b"192.0.2.11:3031")
     stale = a_key(b"%b/%d" % (service, suffix), lease_id=0, value=value)
     by_name = {
@@ -103,7 +105,7 @@ def test_a_go_zero_key_without_a_lease(service, suffix, value, is_alone, expecte
     assert Policy().may_matter(stale.key)
 
 
-def test_a_configured_kind_reaches_stale_keys_of_a_service_registry():
+def test_configured_kind_applies_to_stale_registry_keys():
     live = a_key(b"orders/a", value=b'{"Op":0,"Addr":"10.0.0.7:80"}')
     stale = a_key(b"orders/b", lease_id=0, value=live.value)
 
@@ -114,7 +116,7 @@ def test_a_configured_kind_reaches_stale_keys_of_a_service_registry():
 
 
 @pytest.mark.parametrize("value", [b"", b"terraform state"])
-def test_declaring_a_mutex_a_leader_spares_the_key_that_it_is_named_after(value):
+def test_election_kind_for_mutex_does_not_affect_key_of_same_name(value):
     keys = [a_key(b"state", lease_id=0, value=value), a_key(lock=b"state")]
     policy = Policy(rules=(Rule(b"state", {"kind": Kind.ELECTION}, is_exact=True),))
 
@@ -132,7 +134,7 @@ def test_declaring_a_mutex_a_leader_spares_the_key_that_it_is_named_after(value)
         (b"/service/15", b"/service", b"15"),
     ],
 )
-def test_a_citus_group_is_named_with_its_scope(directory, root, instance):
+def test_citus_group_instance_includes_scope(directory, root, instance):
     member = a_key(directory + b"/members/pg1", value=b'{"conn_url":"x","api_url":"y"}')
     leader, candidate = map(
         built_in().product_key,
@@ -144,7 +146,7 @@ def test_a_citus_group_is_named_with_its_scope(directory, root, instance):
     assert candidate.leader == directory + b"/leader"
 
 
-def test_a_kubernetes_lease_names_its_holder():
+def test_kubernetes_lease_yields_holder():
     value = a_kubernetes_lease(b"cp_1_0e4ff2cc-6d3c-4f2b-8d1c-0123456789ab", 1_790_000_000)
 
     assert kubernetes_lease(value) == KubernetesLease(b"cp_1", 1_790_000_000, 15)
@@ -155,7 +157,7 @@ def test_a_kubernetes_lease_names_its_holder():
 
 @examples(100)
 @given(st.integers(0, 60), st.binary(max_size=12))
-def test_a_damaged_kubernetes_lease_is_no_error(position, noise):
+def test_corrupt_kubernetes_lease_does_not_raise(position, noise):
     value = a_kubernetes_lease(b"cp-1", 1_790_000_000)
     lease = kubernetes_lease(value[:position] + noise + value[position + 1 :])
 
@@ -163,6 +165,6 @@ def test_a_damaged_kubernetes_lease_is_no_error(position, noise):
 
 
 @pytest.mark.parametrize("pattern", ["/scheduler/*/leader", "/scheduler/**", "/jobs/.*"])
-def test_a_glob_is_refused_with_the_placeholder_to_use(pattern):
+def test_glob_is_rejected_with_placeholder_hint(pattern):
     with pytest.raises(PatternError, match=r"\{name\}"):
         parse_pattern(pattern)

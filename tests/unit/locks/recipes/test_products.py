@@ -1,4 +1,4 @@
-"""What a key is in its product: Patroni shop-db, led by pg2."""
+"""Mapping a key to its product, instance, role and owner, such as Patroni's leader pg2."""
 
 from __future__ import annotations
 
@@ -21,32 +21,29 @@ MEMBER_1 = ("Patroni", b"/service", b"shop-db", "member", b"pg1")
 KEYS = [LEADER, a_key(b"/service/shop-db/members/pg1", value=MEMBER)]
 
 
-def found(keys: list[LockKey], policy: Policy | None = None) -> dict[bytes, Lock]:
+def locks_by_name(keys: list[LockKey], policy: Policy | None = None) -> dict[bytes, Lock]:
     return {lock.name: lock for lock in locks(keys, b"", policy or Policy())}
 
 
-def test_a_map_reads_who_leads_which_instance() -> None:
-    """The leader is named by the value, a member by its key."""
-    of_leader, of_member = map(built_in().product_key, found(KEYS).values())
+def test_patroni_leader_is_named_by_value_and_member_by_key() -> None:
+    leader, member = map(built_in().product_key, locks_by_name(KEYS).values())
 
-    assert of_leader is not None
-    assert of_leader[:5] == ("Patroni", b"/service", b"shop-db", "leader", b"pg2")
-    assert "primary" in of_leader.loss
-    assert of_member is not None
-    assert of_member[:5] == MEMBER_1
+    assert leader is not None
+    assert leader[:5] == ("Patroni", b"/service", b"shop-db", "leader", b"pg2")
+    assert "primary" in leader.loss
+    assert member is not None
+    assert member[:5] == MEMBER_1
 
 
-def test_an_earlier_leader_is_named_by_its_key() -> None:
-    """The past has the key that another member wrote."""
-    lock = found(KEYS)[LEADER.key]
+def test_previous_leader_is_named_by_its_own_key_value() -> None:
+    lock = locks_by_name(KEYS)[LEADER.key]
     before = built_in().product_key(lock, replace(LEADER, value=b"pg7", value_size=3))
 
     assert before is not None
     assert before.owner == b"pg7"
 
 
-def test_a_registration_that_ended_keeps_its_product() -> None:
-    """Only the name of the key is left, so its owner is known only if that has it."""
+def test_ended_registration_keeps_product_and_owner_from_key_name() -> None:
     gone = released_lock(claim(KEYS[1]), Policy())
     part = built_in().product_key(gone)
 
@@ -54,20 +51,19 @@ def test_a_registration_that_ended_keeps_its_product() -> None:
     assert part[:5] == MEMBER_1
 
 
-def test_another_stated_kind_makes_it_no_key_of_the_product() -> None:
-    """The layout of go-zero has several uses."""
+def test_different_configured_kind_removes_product() -> None:
+    """The go-zero layout is ambiguous, so a configured kind can override it."""
     key = a_key(b"jobs/1234", lease_id=1234, value=b"10.0.0.7:80")
 
-    assert built_in().product_key(found([key])[key.key]) is not None
-    stated = Policy(overrides={"kind": Kind.ELECTION})
+    assert built_in().product_key(locks_by_name([key])[key.key]) is not None
+    configured = Policy(overrides={"kind": Kind.ELECTION})
     other = a_key(b"jobs/1234", lease_id=1234, value=b"worker")
-    lock = found([other], stated)[other.key]
+    lock = locks_by_name([other], configured)[other.key]
     assert built_in().product_key(lock) is None
 
 
-def test_a_lock_of_a_library_is_of_no_product() -> None:
-    """Any program can use Go's mutex."""
-    (lock,) = found([a_key(lock=b"jobs/mail")]).values()
+def test_go_mutex_has_no_product() -> None:
+    (lock,) = locks_by_name([a_key(lock=b"jobs/mail")]).values()
 
     assert built_in().product_key(lock) is None
 
@@ -84,16 +80,17 @@ def test_a_lock_of_a_library_is_of_no_product() -> None:
         ("{value.a}", b'{"a": true}', b"true"),
     ],
 )
-def test_a_template_takes_parts_of_the_key(template: str, value: bytes, text: bytes) -> None:
-    """A text that lacks a part would name another one, so it is empty."""
-    found = parse_pattern("/x/{name}").split(b"/x/k")
+def test_template_is_filled_from_key_or_empty_if_field_is_missing(
+    template: str, value: bytes, text: bytes
+) -> None:
+    """A partly filled template could name the wrong owner."""
+    match = parse_pattern("/x/{name}").split(b"/x/k")
 
-    assert found is not None
-    assert parse_template(template, ["name"]).fill(found, a_key(b"/x/k", value=value)) == text
+    assert match is not None
+    assert parse_template(template, ["name"]).fill(match, a_key(b"/x/k", value=value)) == text
 
 
 @pytest.mark.parametrize("template", ["{scope}", "{name", "}{name}"])
-def test_a_template_with_a_slip_is_refused(template: str) -> None:
-    """The message names what can be used."""
+def test_invalid_template_is_rejected(template: str) -> None:
     with pytest.raises(TemplateError):
         parse_template(template, ["name"])

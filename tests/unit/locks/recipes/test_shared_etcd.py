@@ -1,4 +1,4 @@
-"""Thirteen products on one etcd: what commands say of their keys, and never do to them."""
+"""Thirteen products on one etcd: commands classify their keys correctly and never delete them."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.support.fakes.cluster import FakeClock, FakeCluster
 Run = Callable[[str], str]
 
 LOCK = "/tooz/lockscinder-volume-1-delete"
-"""The one key that is a lock: it can be a leak."""
+"""The only lock among the keys, and so the only possible leak."""
 
 PREFIXES = ("/", "by-dev/", "config/", "mooncake-store/", "shop.rpc/", "traefik/", "v1/")
 LEAKED = "--verdict leaked-lock --verdict suspected-leak --verdict eternal-lock"
@@ -25,7 +25,7 @@ LEAKED = "--verdict leaked-lock --verdict suspected-leak --verdict eternal-lock"
 
 @pytest.fixture
 def cluster() -> FakeCluster:
-    """An etcd on which the products have run for a while."""
+    """Build a cluster on which the products have run for 15 minutes."""
     clock = FakeClock()
     cluster = FakeCluster(clock)
     cluster.latency_s = 0.0
@@ -36,7 +36,7 @@ def cluster() -> FakeCluster:
 
 @pytest.fixture
 def run(cluster: FakeCluster, tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> Iterator[Run]:
-    """Runs a command line, and returns what it printed; 41 s pass between two of them."""
+    """Yield a function that runs a command, returns its stdout and advances the clock by 41s."""
 
     def run(line: str) -> str:
         capfd.readouterr()
@@ -50,49 +50,48 @@ def run(cluster: FakeCluster, tmp_path: Path, capfd: pytest.CaptureFixture[str])
         yield run
 
 
-def documents(text: str) -> Any:
+def parse_json(text: str) -> Any:
     return json.loads(text)
 
 
 def kinds(text: str) -> dict[str, str]:
-    return {lock["name"]: lock["kind"] for lock in documents(text)["locks"]}
+    return {lock["name"]: lock["kind"] for lock in parse_json(text)["locks"]}
 
 
-def test_each_product_is_healthy_in_every_run(run: Run) -> None:
-    """Whenever a run comes: clients renew after a third or a half of the TTL, or write anew."""
+def test_every_product_is_healthy_in_every_run(run: Run) -> None:
+    """Clients renew after a third or half of the TTL, or rewrite their keys."""
     run("scan --all-keys")
     seen = set()
     for line in ("scan --all-keys --window 2s", "check --all-keys", "scan --all-keys") * 4:
-        found = documents(run(f"{line} --format json"))["locks"]
-        seen |= {(lock["name"], lock["verdict"]) for lock in found if lock["name"] != LOCK}
+        reported = parse_json(run(f"{line} --format json"))["locks"]
+        seen |= {(lock["name"], lock["verdict"]) for lock in reported if lock["name"] != LOCK}
 
     assert {verdict for _, verdict in seen} == {"healthy"}
     assert len(seen) == 13
 
 
 @pytest.mark.parametrize("kind", ["lock", "election", "registration"])
-def test_a_flag_changes_the_kind_of_no_product(run: Run, kind: str) -> None:
-    """It is for all keys of a run; only of a lock can its users say that a leader holds it."""
-    known = kinds(run("scan --all-keys --format json"))
-    stated = kinds(run(f"scan --all-keys --kind {kind} --format json"))
+def test_kind_flag_does_not_reclassify_product_keys(run: Run, kind: str) -> None:
+    detected = kinds(run("scan --all-keys --format json"))
+    configured = kinds(run(f"scan --all-keys --kind {kind} --format json"))
 
-    assert {name for name in known if stated[name] != known[name]} <= {LOCK}
-    assert stated.keys() == known.keys()
+    assert {name for name in detected if configured[name] != detected[name]} <= {LOCK}
+    assert configured.keys() == detected.keys()
 
 
-def test_a_plan_for_all_keys_has_only_locks(run: Run) -> None:
-    """Each of the others would cut off a live service, or lose data."""
+def test_revoke_all_keys_plans_only_the_lock(run: Run) -> None:
+    """Revoking any other key would cut off a live service or lose data."""
     line = f"revoke --dry-run --all-keys --kind lock --max-hold 1s {LEAKED} --format json"
     run("scan --all-keys --kind lock --max-hold 1s")
-    planned = documents(run(line))["plan"]["targets"]
+    planned = parse_json(run(line))["plan"]["targets"]
 
     assert [hold["key"] for target in planned for hold in target["holds"]] == [LOCK]
 
 
-def test_unattended_treatment_touches_only_locks(
+def test_unattended_remediation_deletes_only_the_lock(
     run: Run, cluster: FakeCluster, tmp_path: Path
 ) -> None:
-    """Though the policy calls everything a lock that may be held for a second."""
+    """The config deliberately declares every prefix a lock with a 1s limit."""
     table = """
 [[prefix]]
 prefix = "{}"
@@ -114,25 +113,24 @@ treat_max_per_day = 50
 
 @pytest.mark.parametrize("flags", ["", "--kind lock "])
 @pytest.mark.parametrize("key", ["/service/shop-db/leader", "/registry/masterleases/127.0.0.1"])
-def test_a_named_key_is_what_a_scan_says(run: Run, key: str, flags: str) -> None:
-    """Patroni's members beside the leader show its kind, though only the leader is named."""
-    known = kinds(run("scan --all-keys --format json"))[key]
-    refused = documents(run(f"revoke --dry-run {flags}{key} --format json"))["plan"]
+def test_show_and_revoke_classify_named_key_as_scan_does(run: Run, key: str, flags: str) -> None:
+    """Patroni's leader is recognized from its neighbors even when only the leader is named."""
+    scanned_kind = kinds(run("scan --all-keys --format json"))[key]
+    plan = parse_json(run(f"revoke --dry-run {flags}{key} --format json"))["plan"]
 
-    assert kinds(run(f"show {flags}{key} --format json")) == {key: known}
-    assert refused["targets"] == []
-    assert refused["refused"]
+    assert kinds(run(f"show {flags}{key} --format json")) == {key: scanned_kind}
+    assert plan["targets"] == []
+    assert plan["refused"]
 
 
 @pytest.mark.parametrize("kind", ["lock", "registration"])
-def test_a_client_that_renews_each_day_is_no_reason_to_wait(
+def test_daily_renewal_does_not_suggest_hours_long_window(
     run: Run, cluster: FakeCluster, kind: str
 ) -> None:
-    """No page proposes a window of hours, for it or for others."""
     cluster.put(b"agents/slow", b"10.0.0.9:80", cluster.session(86_400, renewed_every_s=82_800.0))
     for line in ("scan", "check", "scan --all-keys", "check --all-keys", "show agents/slow"):
-        where = "" if "/" in line or "--" in line else "agents/"
-        page = run(f"{line} --kind {kind} {where}")
+        prefix = "" if "/" in line or "--" in line else "agents/"
+        output = run(f"{line} --kind {kind} {prefix}")
 
-        assert "28802" not in page
-        assert "28803" not in page
+        assert "28802" not in output
+        assert "28803" not in output
