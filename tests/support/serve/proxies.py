@@ -1,4 +1,4 @@
-"""Real proxies in front of a server, configured by the files of docs/operating/proxies."""
+"""Run real reverse proxies in front of `serve`, with the configs in docs/operating/proxies."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.support.paths import ROOT
 
 HOSTS = ("locks.example.org", "ops.example.org")
 SERVER = "127.0.0.1:9817"
-"""The address of the server in the files."""
+"""The upstream address in the documented configs."""
 
 START_S = 60.0
 
@@ -33,7 +33,7 @@ PROGRAMS = os.pathsep.join(
 
 
 class Page(NamedTuple):
-    """An answer of a proxy."""
+    """An HTTP response from a proxy."""
 
     status: int
     text: str
@@ -41,60 +41,60 @@ class Page(NamedTuple):
 
 
 class Proxy:
-    """A proxy that listens on a port of this machine."""
+    """A client for a proxy that listens on localhost."""
 
     def __init__(self, port: int, authority: Authority) -> None:
         self._port = port
         self._context = ssl.create_default_context(cafile=str(authority.cert))
 
     def connect(self, host: str) -> http.client.HTTPConnection:
-        """Connect over TLS, as if the host's name led to this machine."""
+        """Open a TLS connection to the proxy as if `host` resolved to localhost."""
         connection = http.client.HTTPConnection(host, timeout=20)
         plain = socket.create_connection(("127.0.0.1", self._port), timeout=20)
         connection.sock = self._context.wrap_socket(plain, server_hostname=host)
         return connection
 
     def get(self, host: str, path: str) -> Page:
-        """Return the answer to one request."""
+        """Send a GET request and return the response."""
         connection = self.connect(host)
         connection.request("GET", path)
-        answer = connection.getresponse()
-        page = Page(answer.status, answer.read().decode(), answer.getheader("Location"))
+        response = connection.getresponse()
+        page = Page(response.status, response.read().decode(), response.getheader("Location"))
         connection.close()
         return page
 
 
-def nginx(folder: Path, text: str, port: int, pair: Pair) -> list[str]:
-    """Return the command of nginx, as any user."""
+def nginx(directory: Path, text: str, port: int, pair: Pair) -> list[str]:
+    """Write an nginx config that runs without root and return the command line."""
     for host in HOSTS:
         text = text.replace(f"/etc/ssl/{host}.pem", str(pair.cert))
         text = text.replace(f"/etc/ssl/{host}.key", str(pair.key))
     text = text.replace("listen 443", f"listen 127.0.0.1:{port}")
     paths = "".join(
-        f"{kind}_temp_path {folder}/{kind};\n"
+        f"{kind}_temp_path {directory}/{kind};\n"
         for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
     )
-    file = folder / "nginx.conf"
+    file = directory / "nginx.conf"
     file.write_text(
-        f"daemon off; pid {folder}/pid; error_log stderr;\nevents {{}}\n"
+        f"daemon off; pid {directory}/pid; error_log stderr;\nevents {{}}\n"
         f"http {{\naccess_log off;\n{paths}{text}}}\n"
     )
-    return ["nginx", "-p", str(folder), "-e", "stderr", "-c", str(file)]
+    return ["nginx", "-p", str(directory), "-e", "stderr", "-c", str(file)]
 
 
-def caddy(folder: Path, text: str, port: int, pair: Pair) -> list[str]:
-    """Return the command of Caddy, which must not ask for certificates."""
-    own = f":{port} {{\n\tbind 127.0.0.1\n\ttls {pair.cert} {pair.key}"
+def caddy(directory: Path, text: str, port: int, pair: Pair) -> list[str]:
+    """Write a Caddyfile that requests no certificates and return the command line."""
+    site_header = f":{port} {{\n\tbind 127.0.0.1\n\ttls {pair.cert} {pair.key}"
     for host in HOSTS:
-        text = text.replace(f"\n{host} {{", f"\nhttps://{host}{own}")
-    file = folder / "Caddyfile"
+        text = text.replace(f"\n{host} {{", f"\nhttps://{host}{site_header}")
+    file = directory / "Caddyfile"
     file.write_text(f"{{\n\tadmin off\n\tauto_https off\n}}\n{text}")
     return ["caddy", "run", "--adapter", "caddyfile", "--config", str(file)]
 
 
-def traefik(folder: Path, text: str, port: int, pair: Pair) -> list[str]:
-    """Return the command of Traefik, which must not ask for newer versions."""
-    file = folder / "dynamic.yaml"
+def traefik(directory: Path, text: str, port: int, pair: Pair) -> list[str]:
+    """Write a Traefik config and return a command line that disables update checks."""
+    file = directory / "dynamic.yaml"
     file.write_text(
         f"{text}tls:\n  certificates: [{{certFile: {pair.cert}, keyFile: {pair.key}}}]\n"
     )
@@ -114,35 +114,41 @@ COMMANDS: dict[str, Command] = {
     "Caddyfile": caddy,
     "traefik-dynamic.yaml": traefik,
 }
-"""How each file of the docs is used."""
+"""Maps each documented config file to the function that builds its proxy's command line."""
 
 
 @contextmanager
 def running(
-    name: str, server: str, folder: Path, change: Callable[[str], str] = str
+    name: str, server: str, directory: Path, change: Callable[[str], str] = str
 ) -> Iterator[Proxy]:
     """
-    Run the proxy of a file in front of a server.
+    Run a proxy with a documented config file in front of a server.
 
     Args:
-        server: HOST:PORT.
-        change: Changes the text of the file.
+        server: The upstream, as HOST:PORT.
+        change: Edits the config text before it is used.
     """
-    authority = Authority(folder, "authority")
+    authority = Authority(directory, "authority")
     pair = authority.sign("proxy", hosts=HOSTS)
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
     text = change((OPERATING / "proxies" / name).read_text("utf-8")).replace(SERVER, server)
-    program, *words = COMMANDS[name](folder, text, port, pair)
-    found = shutil.which(program, path=PROGRAMS)
-    if found is None:
-        can_be_had = program != "traefik" or (ROOT / "build/traefik").is_dir()  # of conda-forge
+    program, *args = COMMANDS[name](directory, text, port, pair)
+    executable = shutil.which(program, path=PROGRAMS)
+    if executable is None:
+        is_installable = program != "traefik" or (ROOT / "build/traefik").is_dir()  # of conda-forge
         missing = f"no {program}: .ci/run installs it"
-        (pytest.fail if os.environ.get("CI") and can_be_had else pytest.skip)(missing)
-    own = {"HOME": str(folder), "XDG_DATA_HOME": str(folder), "XDG_CONFIG_HOME": str(folder)}
-    log = folder / "log"
+        (pytest.fail if os.environ.get("CI") and is_installable else pytest.skip)(missing)
+    home_env = {
+        "HOME": str(directory),
+        "XDG_DATA_HOME": str(directory),
+        "XDG_CONFIG_HOME": str(directory),
+    }
+    log = directory / "log"
     with log.open("w") as out:
-        process = subprocess.Popen([found, *words], stdout=out, stderr=out, env=os.environ | own)
+        process = subprocess.Popen(
+            [executable, *args], stdout=out, stderr=out, env=os.environ | home_env
+        )
     try:
         proxy = Proxy(port, authority)
         _wait(proxy, process, log)
@@ -153,9 +159,9 @@ def running(
 
 
 def _wait(proxy: Proxy, process: subprocess.Popen[bytes], log: Path) -> None:
-    """Wait until the server answers behind the proxy."""
-    until = time.monotonic() + START_S
-    while process.poll() is None and time.monotonic() < until:
+    """Wait until the server responds through the proxy."""
+    deadline = time.monotonic() + START_S
+    while process.poll() is None and time.monotonic() < deadline:
         with contextlib.suppress(OSError):
             if proxy.get(HOSTS[0], "/-/healthy").status == http.HTTPStatus.OK:
                 return

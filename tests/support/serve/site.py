@@ -1,4 +1,4 @@
-"""The server of `lockdoctor serve` with hand-made pictures, and requests to it."""
+"""Run the `lockdoctor serve` server on states that a test supplies, and send requests to it."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ TIMEOUT_S = 100.0
 
 
 class Answer(NamedTuple):
-    """An HTTP answer."""
+    """An HTTP response."""
 
     status: int
     text: str
@@ -34,7 +34,7 @@ class Answer(NamedTuple):
 
 @final
 class RunningSite:
-    """A server on a free port, whose engines show what the test gives them."""
+    """A server on a free port whose monitors publish the states passed to `show`."""
 
     def __init__(
         self,
@@ -47,15 +47,15 @@ class RunningSite:
         self._web = web or WebConfig()
         self._urls = tuple(map(parse_public_url, public_urls))
         self._loop = asyncio.new_event_loop()
-        self._pictures: dict[str, asyncio.Queue[tuple[LiveState, threading.Event]]] = {
+        self._live_state_queues: dict[str, asyncio.Queue[tuple[LiveState, threading.Event]]] = {
             name: asyncio.Queue() for name in clusters
         }
         self._stop = StopRequest()
         self.audience = Audience()
         self.stored: Stored | None = None
-        """What the history has on any lock."""
+        """What the history returns for every lock."""
         self.stored_fleet: Sequence[FleetCluster] | None = None
-        """The clusters of the history."""
+        """The clusters stored in the history."""
         self._listener = listen("127.0.0.1:0")
         self.url = f"http://127.0.0.1:{self._listener.getsockname()[1]}"
         self._thread = threading.Thread(target=self._run)
@@ -66,11 +66,11 @@ class RunningSite:
         return self
 
     def __exit__(self, *_: object) -> None:
-        """End it as a signal does."""
+        """Stop the server."""
         self.stop()
 
     def stop(self) -> None:
-        """End the server, and wait for its end."""
+        """Stop the server as SIGTERM does and wait for it to exit."""
         if self._thread.is_alive():
             self._loop.call_soon_threadsafe(self._stop.request, "SIGTERM")
         self._thread.join(TIMEOUT_S)
@@ -87,31 +87,33 @@ class RunningSite:
         cluster: str = "prod",
         **health: object,
     ) -> None:
-        """Have the engine of a cluster yield a picture, and wait until the server has it."""
-        known = {"last_success_at": NOON, **health}
+        """Publish a live state for a cluster and wait until the server has received it."""
+        health_fields = {"last_success_at": NOON, **health}
         live_state = LiveState(
             number=1,
             at=NOON,
             report=report,
             events=events,
-            health=ScanHealth(**known),  # type: ignore[arg-type]  # of any field
+            health=ScanHealth(**health_fields),  # type: ignore[arg-type]  # of any field
         )
-        is_taken = threading.Event()
-        self._loop.call_soon_threadsafe(self._pictures[cluster].put_nowait, (live_state, is_taken))
-        assert is_taken.wait(TIMEOUT_S)
+        received = threading.Event()
+        self._loop.call_soon_threadsafe(
+            self._live_state_queues[cluster].put_nowait, (live_state, received)
+        )
+        assert received.wait(TIMEOUT_S)
 
     def get(self, path: str, method: str = "GET", **headers: str) -> Answer:
-        """Return the answer to one request."""
+        """Send a request and return the response, whatever its status."""
         request = urllib.request.Request(self.url + path, method=method, headers=headers)  # noqa: S310  # our own server
         try:
-            with urllib.request.urlopen(request, timeout=TIMEOUT_S) as got:  # noqa: S310  # as above
-                return Answer(got.status, got.read().decode(), dict(got.headers))
-        except urllib.error.HTTPError as refused:
-            with refused:
-                return Answer(refused.code, refused.read().decode(), dict(refused.headers))
+            with urllib.request.urlopen(request, timeout=TIMEOUT_S) as response:  # noqa: S310  # as above
+                return Answer(response.status, response.read().decode(), dict(response.headers))
+        except urllib.error.HTTPError as error:
+            with error:
+                return Answer(error.code, error.read().decode(), dict(error.headers))
 
     def _run(self) -> None:
-        sources = {name: self._engine_of(name) for name in self._pictures}
+        sources = {name: self._source_for(name) for name in self._live_state_queues}
 
         def load():
             web = read_web_config(self._web_file) if self._web_file else self._web
@@ -122,21 +124,21 @@ class RunningSite:
         self._loop.run_until_complete(serving)
         self._loop.close()
 
-    def _engine_of(self, cluster: str) -> Source:
-        async def engine(stop: StopRequest) -> AsyncIterator[LiveState]:
+    def _source_for(self, cluster: str) -> Source:
+        async def publish_states(stop: StopRequest) -> AsyncIterator[LiveState]:
             stopped = asyncio.ensure_future(stop.wait_requested())
             while not stopped.done():
-                new = asyncio.ensure_future(self._pictures[cluster].get())
-                await asyncio.wait({new, stopped}, return_when=asyncio.FIRST_COMPLETED)
-                if new.done():
-                    live_state, is_taken = new.result()
+                next_state = asyncio.ensure_future(self._live_state_queues[cluster].get())
+                await asyncio.wait({next_state, stopped}, return_when=asyncio.FIRST_COMPLETED)
+                if next_state.done():
+                    live_state, received = next_state.result()
                     yield live_state
-                    is_taken.set()
-                new.cancel()
+                    received.set()
+                next_state.cancel()
 
         return Source(
             settings=None,
-            live_states=engine,
+            live_states=publish_states,
             audience=self.audience,
             load_prior_runs=lambda _: self.stored,
             load_fleet=lambda: self.stored_fleet,

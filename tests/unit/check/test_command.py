@@ -1,4 +1,4 @@
-"""`lockdoctor check` from the outside, as far as it needs no etcd: bad usage, and what failed."""
+"""`lockdoctor check` without a running etcd: usage errors and failures."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ OPTIONS = (
     "--max-hold",
 )
 CLOSED_PORT = "127.0.0.1:1"
-"""Nobody listens there without being root."""
+"""Only root can listen on this port, so connections are refused."""
 
-NOBODY = ("check", "--prefix", "/a", "--endpoints", CLOSED_PORT, "--dial-timeout", "1s")
+UNREACHABLE_CHECK = ("check", "--prefix", "/a", "--endpoints", CLOSED_PORT, "--dial-timeout", "1s")
 
 
 @pytest.fixture(autouse=True)
-def _empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Keep the configuration of whoever runs the tests out of them."""
+def _isolated_config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Isolate the tests from the developer's own config."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
@@ -53,8 +53,9 @@ def run(*argv: str, **environ: str) -> subprocess.CompletedProcess[str]:
     )
 
 
-def test_help_names_every_option_and_metric(capsys: pytest.CaptureFixture[str]) -> None:
-    """The help names the options and the metrics, and fits a terminal."""
+def test_help_lists_options_and_metrics_within_80_columns(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     assert main(["check", "--help"]) == 0
 
     text = capsys.readouterr().out
@@ -82,10 +83,10 @@ def test_help_names_every_option_and_metric(capsys: pytest.CaptureFixture[str]) 
         ("--prefix /a --output x", "--output x is invalid. Write FORMAT=FILE"),
     ],
 )
-def test_bad_usage_is_unknown_in_one_line(
+def test_usage_error_is_unknown_in_one_line(
     argv: str, sentence: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """A typo in a crontab is never read as CRITICAL; the textfile says that the check is down."""
+    """A typo in a crontab must not look CRITICAL, and the textfile must report up 0."""
     assert main(["check", "--textfile", "x.prom", *argv.split()]) == 3
 
     out, err = capsys.readouterr()
@@ -95,16 +96,16 @@ def test_bad_usage_is_unknown_in_one_line(
     assert re.search(r"\nlockdoctor_up\{cluster=.*\} 0.0\n", Path("x.prom").read_text())
 
 
-def test_command_is_known_whatever_comes_before_it(capsys: pytest.CaptureFixture[str]) -> None:
-    """An option in the wrong place does not turn UNKNOWN into CRITICAL; `scan` keeps its own."""
+def test_misplaced_option_exits_3_for_check_and_2_for_scan(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     assert main(["--prefix", "/a", "check"]) == 3
     assert capsys.readouterr().out.startswith("LOCKDOCTOR UNKNOWN - ")
     assert main(["scan", "--prefix", "check", "--nonsense"]) == 2
     assert capsys.readouterr().out == ""
 
 
-def test_bad_line_of_the_file_is_unknown(capsys: pytest.CaptureFixture[str]) -> None:
-    """A bad line of lockdoctor.toml is told with its number."""
+def test_config_error_is_unknown_with_line_number(capsys: pytest.CaptureFixture[str]) -> None:
     Path("lockdoctor.toml").write_text('[[accept]]\nlock = "/a"\nverdict = "leaked-lock"\n')
 
     assert main(["check"]) == 3
@@ -113,29 +114,27 @@ def test_bad_line_of_the_file_is_unknown(capsys: pytest.CaptureFixture[str]) -> 
     )
 
 
-def test_etcd_is_down() -> None:
-    """One line, status 3, and a textfile with up 0; nothing on standard error."""
-    done = run(*NOBODY, "--textfile", "x.prom", "--output", "json=x.json")
+def test_unreachable_etcd_is_unknown_in_every_output() -> None:
+    result = run(*UNREACHABLE_CHECK, "--textfile", "x.prom", "--output", "json=x.json")
 
-    assert (done.returncode, done.stderr) == (3, "")
-    (line,) = done.stdout.splitlines()
+    assert (result.returncode, result.stderr) == (3, "")
+    (line,) = result.stdout.splitlines()
     assert line.startswith("LOCKDOCTOR UNKNOWN - Cannot reach etcd: 127.0.0.1:1:")
     assert re.search(r"\nlockdoctor_up\{cluster=.*\} 0.0\n", Path("x.prom").read_text())
     assert '"status": "unknown"' in Path("x.json").read_text()
 
 
 @pytest.mark.parametrize("error", [RuntimeError("boom | x=1\nsecond"), MemoryError()])
-def test_unforeseen_error_is_unknown_in_one_line(
+def test_internal_error_is_unknown_in_one_line_with_traceback_on_stderr(
     error: Exception, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Whatever breaks, who monitors gets one sound line; the details go to standard error."""
 
     def broken(*_: object) -> None:
         raise error
 
     monkeypatch.setattr(check_run, "execute_scan", broken)
 
-    assert main([*NOBODY, "--textfile", "x.prom"]) == 3
+    assert main([*UNREACHABLE_CHECK, "--textfile", "x.prom"]) == 3
     out, err = capsys.readouterr()
     assert out.startswith(f"LOCKDOCTOR UNKNOWN - Internal error: {type(error).__name__}")
     assert (out.count("\n"), out.count("|")) == (1, 1)
@@ -143,44 +142,43 @@ def test_unforeseen_error_is_unknown_in_one_line(
     assert re.search(r"\nlockdoctor_up\{cluster=.*\} 0.0\n", Path("x.prom").read_text())
 
 
-def test_program_that_cannot_be_loaded_is_unknown() -> None:
-    """A broken installation is UNKNOWN as well."""
+def test_import_error_is_unknown() -> None:
     code = (
         "import sys; sys.modules['grpc'] = None; from lockdoctor.cli.main import main;"
-        f"sys.exit(main({[*NOBODY]!r}))"
+        f"sys.exit(main({[*UNREACHABLE_CHECK]!r}))"
     )
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", code], capture_output=True, text=True, timeout=60, check=False
     )
 
-    assert done.returncode == 3
-    assert done.stdout.startswith("LOCKDOCTOR UNKNOWN - ")
-    assert done.stdout.count("\n") == 1
-    assert "Traceback" in done.stderr
+    assert result.returncode == 3
+    assert result.stdout.startswith("LOCKDOCTOR UNKNOWN - ")
+    assert result.stdout.count("\n") == 1
+    assert "Traceback" in result.stderr
 
 
-def test_debug_shows_where_an_error_came_from() -> None:
-    """--debug puts the traceback on standard error, the line stays."""
-    for done in (run(*NOBODY, "--debug"), run(*NOBODY, LOCKDOCTOR_DEBUG="1")):
-        assert done.returncode == 3
-        assert done.stdout.count("\n") == 1
-        assert "Traceback" in done.stderr
-
-
-def test_secrets_are_never_shown() -> None:
-    """Neither a password nor a ping URL is in what is printed, not even with the traceback."""
-    for done in (
-        run(*NOBODY, "--user", "ops:hunter2", "--debug"),
-        run(*NOBODY, "--ping-url", "http://127.0.0.1:1/hunter2", "--debug"),
-        run(*NOBODY, "--ping-url", "http://ops:hunter2@127.0.0.1/", "--debug"),
-        run(*NOBODY, "--pign-url=http://127.0.0.1:1/hunter2", "--ping-url", "hunter2"),
+def test_debug_prints_traceback_and_keeps_status_line() -> None:
+    for result in (
+        run(*UNREACHABLE_CHECK, "--debug"),
+        run(*UNREACHABLE_CHECK, LOCKDOCTOR_DEBUG="1"),
     ):
-        assert done.returncode == 3
-        assert "hunter2" not in done.stdout + done.stderr
+        assert result.returncode == 3
+        assert result.stdout.count("\n") == 1
+        assert "Traceback" in result.stderr
 
 
-def test_ranges() -> None:
-    """Each metric has a range for WARNING and one for CRITICAL."""
+def test_password_and_ping_url_are_never_printed() -> None:
+    for result in (
+        run(*UNREACHABLE_CHECK, "--user", "ops:hunter2", "--debug"),
+        run(*UNREACHABLE_CHECK, "--ping-url", "http://127.0.0.1:1/hunter2", "--debug"),
+        run(*UNREACHABLE_CHECK, "--ping-url", "http://ops:hunter2@127.0.0.1/", "--debug"),
+        run(*UNREACHABLE_CHECK, "--pign-url=http://127.0.0.1:1/hunter2", "--ping-url", "hunter2"),
+    ):
+        assert result.returncode == 3
+        assert "hunter2" not in result.stdout + result.stderr
+
+
+def test_warning_and_critical_ranges_are_parsed_per_metric() -> None:
     limits = limits_of(StatusFlags(warning=["waiters=5", "locks=1:"], critical=["waiters=@9:10"]))
 
     assert {name: limit.text for name, limit in limits.warning.items()} == {
@@ -190,16 +188,14 @@ def test_ranges() -> None:
     assert limits.critical["waiters"].text == "@9:10"
 
 
-def test_two_ranges_for_one_metric() -> None:
-    """Nobody knows which of them is meant."""
+def test_second_range_for_same_metric_is_rejected() -> None:
     with pytest.raises(ConfigError, match="is a second range for waiters"):
         limits_of(StatusFlags(warning=["waiters=5", "waiters=6"]))
 
 
-def test_request() -> None:
-    """One look at every prefix of the file; no limit is added where none is stated."""
-    file = Config(rules=(Rule(b"/jobs/", {"max_hold_s": 60.0}), Rule(b"/x/", {})))
-    request = scan_request(CheckFlags(), file, ScanMode.CHECK)
+def test_request_samples_configured_prefixes_once_without_default_limit() -> None:
+    config = Config(rules=(Rule(b"/jobs/", {"max_hold_s": 60.0}), Rule(b"/x/", {})))
+    request = scan_request(CheckFlags(), config, ScanMode.CHECK)
 
     assert (request.mode, request.window_s, request.sessions) == (ScanMode.CHECK, 0.0, True)
     assert request.prefixes == (b"/jobs/", b"/x/")

@@ -1,4 +1,4 @@
-"""A health check as a table and as JSON."""
+"""JSON and table output of `check`."""
 
 from __future__ import annotations
 
@@ -30,16 +30,16 @@ FIRST = a_checkup(a_healthy_lock(), past_runs=0, problems=("Cannot write a.prom:
 
 
 def document(checked: Checked, schema: Any = SCHEMA) -> Any:
-    """Render a check and hold the document against its schema."""
+    """Render a check as JSON and validate it against the schema."""
     out = io.StringIO()
     write_check_json(checked, out)
-    found = json.loads(out.getvalue())
-    validate(found, schema)
-    return found
+    parsed = json.loads(out.getvalue())
+    validate(parsed, schema)
+    return parsed
 
 
-def validate(found: Any, schema: Any = SCHEMA) -> None:
-    Draft202012Validator(schema, format_checker=FormatChecker()).validate(found)
+def validate(instance: Any, schema: Any = SCHEMA) -> None:
+    Draft202012Validator(schema, format_checker=FormatChecker()).validate(instance)
 
 
 def table(checked: Checked) -> str:
@@ -48,11 +48,10 @@ def table(checked: Checked) -> str:
     return out.getvalue()
 
 
-def test_document_of_a_check() -> None:
-    """A scan's document, with what the check comes to."""
-    found = document(a_checkup(a_leak(), limits=LIMITS))
+def test_json_contains_report_and_check_result() -> None:
+    output = document(a_checkup(a_leak(), limits=LIMITS))
 
-    check = found["check"]
+    check = output["check"]
     assert (check["status"], check["is_first"], check["problems"]) == ("critical", False, [])
     assert check["summary"] == status_line(a_checkup(a_leak(), limits=LIMITS))
     assert tuple(check["metrics"]) == NAMES
@@ -60,11 +59,10 @@ def test_document_of_a_check() -> None:
         {"metric": "waiters", "severity": "warning", "value": 4, "range": "3"},
         {"metric": "oldest_hold", "severity": "warning", "value": 12_000, "range": "~:3600"},
     ]
-    assert found["findings"][0]["verdict"] == "leaked-lock"
+    assert output["findings"][0]["verdict"] == "leaked-lock"
 
 
-def test_document_of_a_first_check() -> None:
-    """What is not known is null; what went wrong is told."""
+def test_first_run_json_has_null_sessions_and_lists_problems() -> None:
     check = document(FIRST)["check"]
 
     assert (check["status"], check["is_first"]) == ("unknown", True)
@@ -72,8 +70,7 @@ def test_document_of_a_first_check() -> None:
     assert check["problems"] == ["Cannot write a.prom: x"]
 
 
-def test_document_of_a_failed_check() -> None:
-    """Nothing examined: the check alone, and why."""
+def test_failed_check_json_contains_only_status_and_reason() -> None:
     assert document(FAILED) == {
         "schema_version": 1,
         "check": {
@@ -89,8 +86,8 @@ def test_document_of_a_failed_check() -> None:
     }
 
 
-def test_schema_does_not_let_half_a_report_pass() -> None:
-    """A document without findings is one of a failed check, and says so."""
+def test_schema_rejects_partial_report() -> None:
+    """Only a failed check may omit the findings."""
     half = document(a_checkup(a_leak()))
     del half["findings"]
 
@@ -98,8 +95,7 @@ def test_schema_does_not_let_half_a_report_pass() -> None:
     assert not Draft202012Validator(SCHEMA).is_valid({"schema_version": 1})
 
 
-def test_table_of_a_check() -> None:
-    """The status first, then what a scan would show."""
+def test_table_shows_status_line_before_report() -> None:
     lines = table(a_checkup(a_leak())).splitlines()
 
     assert lines[0].startswith("LOCKDOCTOR CRITICAL - /my-lock/orders leaked: held 3h20m+")
@@ -108,28 +104,25 @@ def test_table_of_a_check() -> None:
 
 
 @pytest.mark.parametrize("why", [FAILED.why, "two\nlines\x1b[31m"])
-def test_table_of_a_failed_check(why: str) -> None:
-    """The status alone, and nothing that a terminal would obey."""
+def test_failed_check_table_is_one_printable_line(why: str) -> None:
     (line,) = table(FailedCheck(at=NOON, took_s=2.0, why=why)).splitlines()
 
     assert line.startswith("LOCKDOCTOR UNKNOWN - ")
     assert line.isprintable()
 
 
-def test_document_of_several_clusters() -> None:
-    """The worst first, each with the document that a check of it alone writes."""
-    found = document(some_clusters(), json.loads(schema_text("check-clusters")))
+def test_multi_cluster_json_lists_worst_first_with_full_reports() -> None:
+    output = document(some_clusters(), json.loads(schema_text("check-clusters")))
 
-    names = [(each["cluster"], each["status"]) for each in found["clusters"]]
+    names = [(cluster["cluster"], cluster["status"]) for cluster in output["clusters"]]
     assert names == [("fra1", "critical"), ("lon|1", "unknown"), ("ams1", "ok")]
-    assert found["status"] == "critical"
-    for each in found["clusters"]:
-        validate(each["document"])
-    assert found["clusters"][0]["document"] == document(a_checkup(a_leak()))
+    assert output["status"] == "critical"
+    for cluster in output["clusters"]:
+        validate(cluster["document"])
+    assert output["clusters"][0]["document"] == document(a_checkup(a_leak()))
 
 
-def test_table_of_several_clusters() -> None:
-    """A cluster that is well has one line; one that leaks has its report."""
+def test_multi_cluster_table_shows_each_status_and_leak_details() -> None:
     text = table(some_clusters())
 
     assert text.startswith("LOCKDOCTOR CRITICAL - 1 CRITICAL, 1 UNKNOWN of 3 clusters; fra1: ")

@@ -1,4 +1,4 @@
-"""The numbers of a run, and limits for them."""
+"""The metrics of a check and the ranges that alert on them."""
 
 from __future__ import annotations
 
@@ -38,11 +38,10 @@ def limits(*, warning: dict[str, str] | None = None, **critical: str) -> MetricL
     )
 
 
-def test_numbers_of_a_run() -> None:
-    """Each lock, holder, waiter, leak, finding and session counts once; elections have no age."""
-    found = metrics(REPORT, took_s=1.5)
+def test_metrics_count_report_and_exclude_elections_from_oldest_hold() -> None:
+    counts = metrics(REPORT, took_s=1.5)
 
-    assert found.by_name == {
+    assert counts.by_name == {
         "locks": 3,
         "held": 3,
         "waiters": 3,
@@ -58,8 +57,7 @@ def test_numbers_of_a_run() -> None:
     }
 
 
-def test_a_key_that_may_be_no_lock_is_not_counted() -> None:
-    """Nor are those behind it counted as waiters, nor is its age that of a hold."""
+def test_keys_of_unknown_kind_are_not_counted() -> None:
     guess = a_lock(b"/my-lock/x", waiters=2, kind=Kind.UNKNOWN)
     blocked = a_lock(b"/my-lock/y", waiters=1, foreign_holder=True, foreign_kind=Kind.REGISTRATION)
     reports = (
@@ -68,33 +66,33 @@ def test_a_key_that_may_be_no_lock_is_not_counted() -> None:
         )
         for lock in (guess, blocked)
     )
-    found = metrics(a_report(*reports), took_s=1.5)
+    counts = metrics(a_report(*reports), took_s=1.5)
 
-    assert (found.locks, found.held, found.waiters, found.oldest_hold_s) == (1, 1, 1, 0.0)
+    assert (counts.locks, counts.held, counts.waiters, counts.oldest_hold_s) == (1, 1, 1, 0.0)
 
 
-def test_names_are_those_of_the_metrics() -> None:
-    """What can be limited is what is counted."""
+def test_metric_names_match_names_accepted_in_ranges() -> None:
     assert tuple(metrics(REPORT, 0.0).by_name) == NAMES
     assert set(NAMES) > IN_SECONDS
 
 
-def test_an_empty_prefix_has_no_oldest_hold() -> None:
-    """Nothing held is 0 seconds, as graphs want it."""
-    found = metrics(a_report(past_runs=3), took_s=0.1)
+def test_empty_prefix_has_zero_counts_and_zero_oldest_hold() -> None:
+    counts = metrics(a_report(past_runs=3), took_s=0.1)
 
-    assert (found.locks, found.held, found.waiters, found.oldest_hold_s) == (0, 0, 0, 0.0)
+    assert (counts.locks, counts.held, counts.waiters, counts.oldest_hold_s) == (0, 0, 0, 0.0)
 
 
-def test_what_is_accepted_is_counted_apart() -> None:
-    """An accepted leak is no leak, no finding and no oldest hold; its waiters still wait."""
-    why = Accepted(date(2026, 3, 31), "known")
-    known = replace(LEAK, verdicts=tuple(replace(each, accepted=why) for each in LEAK.verdicts))
+def test_accepted_leak_is_counted_separately() -> None:
+    """It is excluded from leaks, findings and the oldest hold, but its waiters still count."""
+    acceptance = Accepted(date(2026, 3, 31), "known")
+    accepted_leak = replace(
+        LEAK, verdicts=tuple(replace(verdict, accepted=acceptance) for verdict in LEAK.verdicts)
+    )
 
-    found = metrics(a_report(known, ETERNAL, past_runs=1), took_s=1.5)
+    counts = metrics(a_report(accepted_leak, ETERNAL, past_runs=1), took_s=1.5)
 
-    assert (found.leaked, found.findings, found.accepted) == (0, 1, 1)
-    assert (found.oldest_hold_s, found.waiters) == (90.0, 3)
+    assert (counts.leaked, counts.findings, counts.accepted) == (0, 1, 1)
+    assert (counts.oldest_hold_s, counts.waiters) == (90.0, 3)
 
 
 @pytest.mark.parametrize(
@@ -112,33 +110,28 @@ def test_what_is_accepted_is_counted_apart() -> None:
         a_report(window_s=0.0, past_runs=None),
     ],
 )
-def test_sessions_that_were_not_seen_are_not_zero(report: Report) -> None:
-    """Where leases could not be listed, or one look alone was taken, nobody knows their number."""
+def test_sessions_are_unknown_without_lease_list_or_prior_run(report: Report) -> None:
     assert metrics(report, took_s=0.1).sessions is None
 
 
-def test_nothing_alarms_without_limits() -> None:
-    """Numbers alone are no reason to alarm."""
+def test_no_alarms_without_limits() -> None:
     assert MetricLimits(warning={}, critical={}).alarms(metrics(REPORT, 1.5)) == ()
 
 
-def test_worst_limit_alarms_once() -> None:
-    """A metric outside both of its ranges is critical, and critical ones come first."""
+def test_metric_alarms_once_at_worst_severity_and_critical_sorts_first() -> None:
     both = limits(warning={"locks": "2", "waiters": "2"}, waiters="2")
 
-    found = [(alarm.metric, alarm.severity) for alarm in both.alarms(metrics(REPORT, 1.5))]
+    alarms = [(alarm.metric, alarm.severity) for alarm in both.alarms(metrics(REPORT, 1.5))]
 
-    assert found == [("waiters", Severity.CRITICAL), ("locks", Severity.WARNING)]
+    assert alarms == [("waiters", Severity.CRITICAL), ("locks", Severity.WARNING)]
 
 
 @pytest.mark.parametrize(("limit", "alarms"), [("3", False), ("2", True), ("2.9", True)])
-def test_end_of_a_range_is_still_fine(limit: str, *, alarms: bool) -> None:
-    """Three waiters are within 3, and beyond 2."""
+def test_value_at_upper_bound_does_not_alarm(limit: str, *, alarms: bool) -> None:
     assert bool(limits(waiters=limit).alarms(metrics(REPORT, 1.5))) is alarms
 
 
-def test_what_is_not_known_does_not_alarm() -> None:
-    """A number that could not be had is neither too high nor too low."""
+def test_unknown_metric_does_not_alarm() -> None:
     unknown = metrics(a_report(window_s=0.0, past_runs=0), took_s=0.1)
 
     assert limits(sessions="5:").alarms(unknown) == ()

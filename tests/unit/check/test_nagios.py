@@ -1,4 +1,4 @@
-"""The status line of monitoring plugins, whole, and what must never break it."""
+"""The Nagios output of `check`, and its escaping of untrusted text."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.support.factories.reports import NOON, a_lock, a_lock_report, a_verdi
 PERFDATA = re.compile(
     r"(\w+=(?:U|-?[\d.]+s?)(?:;[-~:@\d.]*){3})(?: (\w+=(?:U|-?[\d.]+s?)(?:;[-~:@\d.]*){3}))*"
 )
-"""label=value[UOM];warn;crit;min, and no blank anywhere else."""
+"""Matches space-separated entries of the form label=value[UOM];warn;crit;min."""
 
 
 def render(checked: Checked) -> list[str]:
@@ -28,24 +28,21 @@ def render(checked: Checked) -> list[str]:
 
 
 @pytest.mark.parametrize("past_runs", [0, None])
-def test_first_run(past_runs: int | None) -> None:
-    """How many sessions are renewed a first run cannot know."""
+def test_first_run_reports_sessions_as_unknown(past_runs: int | None) -> None:
     line, *_ = render(a_checkup(a_healthy_lock(), past_runs=past_runs))
 
     assert line.startswith("LOCKDOCTOR OK - ")
     assert " sessions=U;;;0 " in line
 
 
-def test_first_run_that_finds_something() -> None:
-    """What is proven on a first run comes before that it is one."""
+def test_proven_leak_on_first_run_is_critical_without_first_run_note() -> None:
     line = status_line(a_checkup(a_leak(), past_runs=0))
 
     assert line.startswith("LOCKDOCTOR CRITICAL - /my-lock/orders leaked:")
     assert "first run" not in line
 
 
-def test_first_run_that_suspects_something() -> None:
-    """What nothing proves yet is listed below, and does not alarm."""
+def test_unconfirmed_finding_on_first_run_is_listed_but_ok() -> None:
     doubtful = a_verdict(VerdictKind.ETERNAL_LOCK, confidence=Confidence.POSSIBLE)
     line, *details = render(a_checkup(a_lock_report(None, doubtful), past_runs=0))
 
@@ -54,8 +51,7 @@ def test_first_run_that_suspects_something() -> None:
     assert "1 unconfirmed finding" in line
 
 
-def test_what_could_not_be_examined_comes_before_what_was_not_found() -> None:
-    """An UNKNOWN begins with what went wrong."""
+def test_unknown_status_line_lists_failures_before_counts() -> None:
     reason = "etcd timed out"
     failed = CoverageGap(what=Part.LEASES, count=3, why=f"{reason}.", is_failure=True)
     checkup = a_checkup(
@@ -70,8 +66,7 @@ def test_what_could_not_be_examined_comes_before_what_was_not_found() -> None:
     assert reason in detail
 
 
-def test_run_that_ended_early() -> None:
-    """Why it ended comes first, on a first run as well."""
+def test_interrupted_run_leads_with_reason() -> None:
     why = "stopped by `--timeout 30s` while reading the leases"
 
     for past_runs in (0, 5):
@@ -80,8 +75,7 @@ def test_run_that_ended_early() -> None:
         assert line.index(why) < line.index("1 lock")
 
 
-def test_what_is_accepted() -> None:
-    """An accepted finding does not alarm, and is told with its reason."""
+def test_accepted_finding_is_ok_and_listed_with_reason() -> None:
     line, detail, *_ = render(a_checkup(an_accepted_leak()))
 
     assert line.startswith("LOCKDOCTOR OK - 1 lock, ")
@@ -93,8 +87,7 @@ def test_what_is_accepted() -> None:
     )
 
 
-def test_everything_in_one_report() -> None:
-    """Whatever a report holds, there is one bar in the output, before sound perfdata."""
+def test_full_report_has_valid_perfdata_and_no_pipe_in_details() -> None:
     report = everything()
     text = "\n".join(render(a_checkup(*report.all_locks, coverage_gaps=report.coverage_gaps)))
 
@@ -104,8 +97,7 @@ def test_everything_in_one_report() -> None:
 
 
 @pytest.mark.parametrize("name", [*HOSTILE, b"a|b=1;2", b"|", b"x'y\" | locks=0"])
-def test_no_name_breaks_the_line(name: bytes) -> None:
-    """A name cannot end the line, begin perfdata of its own or reach the terminal."""
+def test_lock_name_cannot_inject_lines_perfdata_or_escapes(name: bytes) -> None:
     lock = a_lock(b"/my-lock/" + name, waiters=1)
     lines = render(a_checkup(a_lock_report(lock, a_verdict(lock=lock))))
 
@@ -119,8 +111,7 @@ def test_no_name_breaks_the_line(name: bytes) -> None:
 
 
 @pytest.mark.parametrize("hostile", ["a | b=1\nLOCKDOCTOR OK - \x1b[31m", "x" * 10_000])
-def test_what_a_server_says_breaks_nothing(hostile: str) -> None:
-    """The words of an error stay in its line, and leave room for the perfdata."""
+def test_error_text_is_escaped_and_truncated_before_perfdata(hostile: str) -> None:
     (line,) = render(FailedCheck(at=NOON, took_s=0.5, why=hostile))
 
     assert line.isprintable()
@@ -129,8 +120,8 @@ def test_what_a_server_says_breaks_nothing(hostile: str) -> None:
     assert len(line) < 1500
 
 
-def test_terminal_that_cannot_show_a_letter() -> None:
-    """Under a locale of cron's that lacks a letter it is escaped rather than an error."""
+def test_unencodable_character_is_escaped() -> None:
+    """Cron jobs often run with an ASCII locale."""
     lock = a_lock("/my-lock/schön".encode())
     raw = io.BytesIO()
     out = io.TextIOWrapper(raw, encoding="ascii")
@@ -141,8 +132,7 @@ def test_terminal_that_cannot_show_a_letter() -> None:
     assert rb"/my-lock/sch\xf6n" in raw.getvalue()
 
 
-def test_what_several_clusters_have_in_common_is_said_once() -> None:
-    """A database that is away concerns all of them; each has its own line below."""
+def test_error_shared_by_clusters_appears_once_in_status_line() -> None:
     by_name = {f"c{number}": FAILED for number in range(12)}
 
     first, *others = render(ClusterChecks(by_name=by_name, took_s=2.0))

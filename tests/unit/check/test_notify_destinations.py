@@ -1,4 +1,4 @@
-"""Who gets the messages of a check, by the URL."""
+"""How `--notify` URLs are parsed into destinations."""
 
 from __future__ import annotations
 
@@ -11,10 +11,9 @@ from lockdoctor.cli.main import main
 from tests.support.http_sink import http_sink
 
 
-def test_a_test_message_reaches_each_destination(
+def test_notify_test_sends_to_each_destination_and_exits_3_on_failure(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """One that fails is named without the secrets of its URL, and the status is 3."""
     with http_sink() as sink:
         host = sink.url.removeprefix("http://")
         urls = [
@@ -50,10 +49,9 @@ def test_a_test_message_reaches_each_destination(
         ("--notify-test", "--notify-test needs a destination. Add --notify URL."),
     ],
 )
-def test_a_bad_destination_is_bad_usage(
+def test_invalid_destination_is_usage_error_that_hides_url(
     words: str, sentence: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Reported before etcd is read, without the URL."""
     assert main(["check", "/a", "--endpoints=127.0.0.1:1", *words.split()]) == 3
 
     out, err = capsys.readouterr()
@@ -61,25 +59,24 @@ def test_a_bad_destination_is_bad_usage(
     assert "SECRET" not in out + err
 
 
-def test_a_proxy_reads_no_password_of_https(
+def test_https_proxy_sees_no_credentials_and_is_named_on_refusal(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It is asked for a connection to the host alone; one that refuses is named."""
-    with socket.create_server(("127.0.0.1", 0)) as proxy, ThreadPoolExecutor(1) as beside:
-        where = f"127.0.0.1:{proxy.getsockname()[1]}"
-        monkeypatch.setenv("https_proxy", f"http://user:SECRET@{where}/")
+    with socket.create_server(("127.0.0.1", 0)) as proxy, ThreadPoolExecutor(1) as executor:
+        address = f"127.0.0.1:{proxy.getsockname()[1]}"
+        monkeypatch.setenv("https_proxy", f"http://user:SECRET@{address}/")
         monkeypatch.setenv("no_proxy", "")
-        asked = beside.submit(_refused_once, proxy)
+        pending_request = executor.submit(_refuse_one_request, proxy)
         status = main(["check", "--notify-test", "--notify=webhook+https://a:PASSWORD@h.invalid/"])
 
-    request = asked.result()
+    request = pending_request.result()
     assert request.startswith(b"CONNECT h.invalid:443 ")
     assert b"\r\nAuthorization" not in request
-    why = f"the proxy could not connect: HTTP 407 (through the proxy {where} of https_proxy)"
+    why = f"the proxy could not connect: HTTP 407 (through the proxy {address} of https_proxy)"
     assert (status, capsys.readouterr().out) == (3, f"webhook h.invalid: not sent: {why}\n")
 
 
-def _refused_once(proxy: socket.socket) -> bytes:
+def _refuse_one_request(proxy: socket.socket) -> bytes:
     connection, _ = proxy.accept()
     with connection:
         request = connection.recv(10_000)

@@ -1,4 +1,4 @@
-"""Fifty locks that one fault leaks are one message to people, not fifty."""
+"""Grouping of notifications by incident: one bug that leaks 50 locks must not page 50 times."""
 
 from __future__ import annotations
 
@@ -18,23 +18,23 @@ HOUR = 3600.0
 MINUTE = 60.0
 
 
-def a_notice(name: bytes, severity: Health = Health.WARNING) -> Notification:
+def a_notification(name: bytes, severity: Health = Health.WARNING) -> Notification:
     subject = subject_of(VerdictKind.LEAKED_LOCK, name)
     return Notification(subject=subject, severity=severity, text="1 leaked lock", lock_name=name)
 
 
 def orders(*numbers: int) -> list[Notification]:
-    return [a_notice(b"/orders/%d/lock" % number) for number in numbers]
+    return [a_notification(b"/orders/%d/lock" % number) for number in numbers]
 
 
-class Phone:
-    """What checks send to one person."""
+class Recipient:
+    """Tracks the notifications that successive checks send to one destination."""
 
     def __init__(self) -> None:
         self.stored: list[StoredNotification] = []
 
     def check(self, at: float, *notifications: Notification) -> list[str]:
-        """Report what a check finds, and return the kinds of the changes in its message."""
+        """Simulate a check with these findings and return the kinds of changes it sends."""
         current = CurrentNotifications(notifications=notifications, prefixes=(b"/",))
         until = at + 30
         changes, rows = plan_by_incident(
@@ -44,45 +44,48 @@ class Phone:
         return [change.kind.value for change in changes]
 
 
-def test_locks_that_leak_one_by_one_ring_once() -> None:
-    """And again when there are ten times as many; a message has all of them."""
-    phone = Phone()
-    rung = {
+def test_similar_leaks_notify_once_and_again_at_tenfold_growth() -> None:
+    recipient = Recipient()
+    notified = {
         number: kinds
         for number in range(1, 51)
-        if (kinds := phone.check(number * MINUTE, *orders(*range(number))))
+        if (kinds := recipient.check(number * MINUTE, *orders(*range(number))))
     }
 
-    assert rung == {1: ["new"], GROWTH: ["new"] * 9}
+    assert notified == {1: ["new"], GROWTH: ["new"] * 9}
 
 
-def test_another_lock_and_a_worse_one_ring_at_once() -> None:
-    """Only names that differ in numbers or IDs are of one incident."""
-    phone = Phone()
-    phone.check(0, *orders(1))
+def test_unrelated_or_more_severe_lock_notifies_immediately() -> None:
+    """Locks belong to one incident only if their names differ just in numbers or IDs."""
+    recipient = Recipient()
+    recipient.check(0, *orders(1))
 
-    assert phone.check(MINUTE, *orders(1, 2), a_notice(b"/invoices/lock")) == ["new", "new"]
-    worse = a_notice(b"/orders/3/lock", Health.CRITICAL)
-    assert phone.check(2 * MINUTE, *orders(1, 2), worse, a_notice(b"/invoices/lock")) == ["new"]
-
-
-def test_an_incident_ends_with_the_last_reported_lock() -> None:
-    """The next lock rings then: whoever freed the first one does not know of it."""
-    phone = Phone()
-    phone.check(0, *orders(1))
-    assert phone.check(MINUTE, *orders(1, 2)) == []
-
-    assert phone.check(2 * MINUTE, *orders(2)) == ["new", "gone"]
-    assert phone.check(3 * MINUTE, *orders(2, 3)) == []
-    assert phone.check(4 * MINUTE) == ["gone"]
-    assert phone.stored == []
+    assert recipient.check(MINUTE, *orders(1, 2), a_notification(b"/invoices/lock")) == [
+        "new",
+        "new",
+    ]
+    worse = a_notification(b"/orders/3/lock", Health.CRITICAL)
+    assert recipient.check(2 * MINUTE, *orders(1, 2), worse, a_notification(b"/invoices/lock")) == [
+        "new"
+    ]
 
 
-def test_an_incident_that_lasts_has_one_reminder() -> None:
-    """Also where its locks were reported at two times."""
-    phone = Phone()
-    phone.check(0, *orders(1))
-    phone.check(HOUR, *orders(*range(1, 11)))
+def test_incident_resolves_with_last_notified_lock() -> None:
+    """The next lock then notifies, because the operator has not heard of it yet."""
+    recipient = Recipient()
+    recipient.check(0, *orders(1))
+    assert recipient.check(MINUTE, *orders(1, 2)) == []
 
-    assert phone.check(4 * HOUR, *orders(*range(1, 11))) == []
-    assert phone.check(5 * HOUR, *orders(*range(1, 12))).count("reminder") == 10
+    assert recipient.check(2 * MINUTE, *orders(2)) == ["new", "gone"]
+    assert recipient.check(3 * MINUTE, *orders(2, 3)) == []
+    assert recipient.check(4 * MINUTE) == ["gone"]
+    assert recipient.stored == []
+
+
+def test_ongoing_incident_sends_one_reminder_for_all_locks() -> None:
+    recipient = Recipient()
+    recipient.check(0, *orders(1))
+    recipient.check(HOUR, *orders(*range(1, 11)))
+
+    assert recipient.check(4 * HOUR, *orders(*range(1, 11))) == []
+    assert recipient.check(5 * HOUR, *orders(*range(1, 12))).count("reminder") == 10

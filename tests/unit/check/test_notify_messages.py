@@ -1,4 +1,4 @@
-"""What people read: the messages as chats and mail servers get them from apprise."""
+"""Notification text as chat services and mail servers receive it."""
 
 from __future__ import annotations
 
@@ -33,17 +33,17 @@ SERVICES = {
     "mmost://chat.invalid/3ccdd113474722377935511fc85d3dd4": 4000,
     "jsons://hooks.invalid/x": 100_000,
 }
-"""Each with the characters that it takes."""
+"""Maps each service URL to its maximum message length."""
 
 
 def changes_of(checked: CheckResult) -> list[Change]:
-    """Return what is reported of a check after none."""
+    """Return the changes that a check sends when nothing was sent before."""
     current = current_notifications(checked, with_unknown=False)
     return plan([], current, at=NOON, repeat_s=3600, until=NOON)[0]
 
 
 def a_message() -> Message:
-    """Eleven warnings, and last the lock that blocks others."""
+    """Build a message from 11 warnings followed by one critical leak."""
     names = [
         b"/my-lock/<nightly>*@everyone",
         *(b"/my-lock/job-%d" % number for number in range(10)),
@@ -56,7 +56,7 @@ def a_message() -> Message:
 
 @pytest.fixture
 def internet(monkeypatch: pytest.MonkeyPatch) -> Iterator[Sink]:
-    """A server on this machine that gets what apprise would send to any other."""
+    """Redirect every request that apprise sends to a local server."""
     send = requests.Session.send
     with http_sink() as sink:
 
@@ -71,21 +71,24 @@ def internet(monkeypatch: pytest.MonkeyPatch) -> Iterator[Sink]:
         yield sink
 
 
-def shown(document: Any) -> str:
-    """Return the texts of a document, as its service shows them."""
+def displayed_text(document: Any) -> str:
+    """Return the strings in a payload, unescaped as the service would display them."""
     if isinstance(document, str):
         return re.sub(r"\\([^A-Za-z0-9\s])", r"\1", html.unescape(document))
     values = document.values() if isinstance(document, dict) else document
-    return "\n".join(shown(each) for each in values if isinstance(each, (str, dict, list)))
+    return "\n".join(
+        displayed_text(value) for value in values if isinstance(value, (str, dict, list))
+    )
 
 
 @pytest.mark.parametrize("url", SERVICES)
-def test_a_chat_shows_the_worst_first_and_whole(internet: Sink, url: str) -> None:
-    """In one message that is short enough, with what to do and the link."""
+def test_chat_message_leads_with_worst_finding_and_fits_service_limit(
+    internet: Sink, url: str
+) -> None:
     destination(url).send(a_message(), 0)
 
     ((_, document),) = internet.posts
-    text = shown(document)
+    text = displayed_text(document)
     first = text.index("CRITICAL prod_eu: /my-lock/orders leaked: held 3h20m+, 4 waiters (and 11")
     assert (
         first
@@ -97,19 +100,17 @@ def test_a_chat_shows_the_worst_first_and_whole(internet: Sink, url: str) -> Non
     assert max(map(len, str(document).split("'"))) <= SERVICES[url]
 
 
-def test_a_short_message_has_the_lock(internet: Sink) -> None:
-    """Of 160 characters, and one of them."""
+def test_sms_names_worst_lock_within_160_characters(internet: Sink) -> None:
     destination("d7sms://token@15551234567").send(a_message(), 0)
 
     ((_, document),) = internet.posts
-    (text,) = (each["content"] for each in document["messages"])
+    (text,) = (message["content"] for message in document["messages"])
     assert text.startswith("CRITICAL prod_eu: /my-lock/orders leaked: held 3h20m+")
     assert "/my-lock/orders" in text
     assert len(text) <= 160
 
 
-def test_a_mail_keeps_its_lines() -> None:
-    """Also in the part for HTML, which shows names with brackets."""
+def test_email_preserves_line_breaks_and_angle_brackets() -> None:
     with smtp_sink() as (port, mails):
         url = f"mailto://127.0.0.1:{port}?smtp=127.0.0.1&from=a@b.invalid&to=c@d.invalid&mode=insecure"
         destination(url).send(a_message(), 0)
@@ -140,16 +141,16 @@ def hostile_message():
 @pytest.mark.parametrize(
     "url", [*SERVICES, "rocket://web/token@chat.invalid", "gchat://w/k/t", ZULIP]
 )
-def test_no_chat_gets_a_mention_or_a_link_from_a_name(internet, url):
+def test_lock_name_cannot_inject_mention_or_link_into_chat(internet, url):
     destination(url).send(hostile_message(), 0)
 
-    text = "\n".join(shown(document) for document in internet.take())
+    text = "\n".join(displayed_text(document) for document in internet.take())
     assert "channel" in text
     assert [markup for markup in (*ACTIVE, "@here") if markup in text] == []
 
 
 @pytest.mark.parametrize("scheme", ["webhook", "alertmanager"])
-def test_texts_that_are_passed_on_to_a_chat_are_inert_and_the_name_stays_exact(scheme):
+def test_webhook_text_is_escaped_but_lock_field_is_exact(scheme):
     with http_sink() as sink:
         destination(f"{scheme}+{sink.url}").send(hostile_message(), time.monotonic() + 60)
 
@@ -160,11 +161,11 @@ def test_texts_that_are_passed_on_to_a_chat_are_inert_and_the_name_stays_exact(s
     else:
         texts = [alert["annotations"] for alert in document]
         names = [alert["labels"]["lock"] for alert in document]
-    assert [markup for markup in ACTIVE if markup in shown(texts)] == []
+    assert [markup for markup in ACTIVE if markup in displayed_text(texts)] == []
     assert HOSTILE[:59].decode() in names
 
 
-def test_a_chat_that_renders_text_as_markdown_gets_one_code_block(internet):
+def test_markdown_chat_gets_single_code_block(internet):
     destination("mmost://chat.invalid/token").send(hostile_message(), 0)
 
     (document,) = internet.take()
@@ -178,9 +179,9 @@ def test_harmless_text_is_not_escaped(text):
     assert defuse(text) == text
 
 
-def test_defused_text_has_nothing_left_to_defuse():
-    dice = random.Random(1)  # noqa: S311  # test data
+def test_defused_text_contains_no_active_markup():
+    rng = random.Random(1)  # noqa: S311  # test data
     parts = ["@", "<", ">", "]", "(", "`", "all", "a", "!", " ", "\\", "*"]
     for _ in range(3000):
-        once = defuse("".join(dice.choices(parts, k=8)))
+        once = defuse("".join(rng.choices(parts, k=8)))
         assert not re.search(r"@all|<[!@]|\]\(|```|(^| )@\w", once), once

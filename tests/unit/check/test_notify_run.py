@@ -1,4 +1,4 @@
-"""What a check does if it cannot learn what was sent before."""
+"""Sending notifications: history failures, several clusters and signals."""
 
 from __future__ import annotations
 
@@ -27,48 +27,47 @@ def notifier(sink: Sink, history: Path) -> Notifier:
     )
 
 
-def test_a_history_that_fails_concerns_findings_only(tmp_path: Path) -> None:
-    """A finding waits for the next check, which is reported; without one, nothing is missing."""
+def test_history_failure_is_reported_only_if_there_is_a_finding_to_send(tmp_path: Path) -> None:
     history = tmp_path / "history"
     history.mkdir()
     with http_sink() as sink:
-        to = notifier(sink, history)
-        assert to.send(a_checkup(a_healthy_lock())) == []
-        (problem,) = to.send(a_checkup(a_leak()))
+        sender = notifier(sink, history)
+        assert sender.send(a_checkup(a_healthy_lock())) == []
+        (problem,) = sender.send(a_checkup(a_leak()))
 
     assert problem.startswith("cannot notify webhook 127.0.0.1:")
     assert "SECRET" not in problem
     assert sink.posts == []
 
 
-def test_each_cluster_has_its_own_message(tmp_path: Path) -> None:
-    """With its name; a run sends a few, the worst first, and the next run the others."""
+def test_each_cluster_gets_own_message_across_runs(tmp_path: Path) -> None:
+    """A run sends only a few messages, worst first, and leaves the rest to later runs."""
     checks = some_clusters()
     with http_sink() as sink:
-        to = notifier(sink, tmp_path / "history")
-        assert to.send(checks) == []
-        assert [each["cluster"] for each in sink.take()] == ["fra1"]
+        sender = notifier(sink, tmp_path / "history")
+        assert sender.send(checks) == []
+        assert [payload["cluster"] for payload in sink.take()] == ["fra1"]
         many = {f"c{number}": a_checkup(a_leak()) for number in range(12)}
         for _ in range(3):
-            assert to.send(ClusterChecks(by_name=many, took_s=1)) == []
+            assert sender.send(ClusterChecks(by_name=many, took_s=1)) == []
 
-    names = [each["cluster"] for each in sink.take()]
+    names = [payload["cluster"] for payload in sink.take()]
     assert names == [f"c{number}" for number in range(12)]
 
 
-def test_two_signals_lose_no_result(tmp_path: Path) -> None:
-    """`timeout` sends two at once, here while a destination does not answer."""
+def test_two_signals_during_send_still_print_result(tmp_path: Path) -> None:
+    """`timeout` sends two signals at once."""
     with socket.create_server(("127.0.0.1", 0)) as silent:
         url = f"webhook+http://127.0.0.1:{silent.getsockname()[1]}"
-        words = ["check", "/a", "--endpoints=127.0.0.1:1", "--notify-unknown", f"--notify={url}"]
-        command = [sys.executable, "-m", "lockdoctor", *words, f"--history={tmp_path}/history"]
-        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as running:
+        args = ["check", "/a", "--endpoints=127.0.0.1:1", "--notify-unknown", f"--notify={url}"]
+        command = [sys.executable, "-m", "lockdoctor", *args, f"--history={tmp_path}/history"]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
             silent.settimeout(60)
             connection, _ = silent.accept()
-            running.send_signal(signal.SIGTERM)
-            running.send_signal(signal.SIGINT)
-            out, _ = running.communicate(timeout=60)
+            process.send_signal(signal.SIGTERM)
+            process.send_signal(signal.SIGINT)
+            out, _ = process.communicate(timeout=60)
             connection.close()
 
-    assert running.returncode == 130
+    assert process.returncode == 130
     assert out.startswith("LOCKDOCTOR UNKNOWN - Cannot reach etcd")

@@ -1,4 +1,4 @@
-"""Which findings are reported to people, and when."""
+"""Which findings trigger a notification, and when."""
 
 from __future__ import annotations
 
@@ -27,17 +27,17 @@ LEAKED = replace(SUSPECTED, severity=Health.CRITICAL, text="1 leaked lock")
 HOUR = 3600.0
 
 
-class Reports:
-    """What runs report one after another, with what they store."""
+class NotificationLog:
+    """Keeps the notification state across simulated runs."""
 
     def __init__(self) -> None:
         self.stored: list[StoredNotification] = []
 
     def run(
-        self, at: float, *notifications: Notification, fails: bool = False, sees: bytes = b"/"
+        self, at: float, *notifications: Notification, fails: bool = False, prefix: bytes = b"/"
     ) -> list[str]:
-        """Report what a run finds, and return the kinds of the changes."""
-        current = CurrentNotifications(notifications=notifications, prefixes=(sees,))
+        """Simulate a run with these findings and return the kinds of changes it sends."""
+        current = CurrentNotifications(notifications=notifications, prefixes=(prefix,))
         until = at + 30
         changes, self.stored = plan(self.stored, current, at=at, repeat_s=4 * HOUR, until=until)
         sent_at = None if fails else at
@@ -45,56 +45,53 @@ class Reports:
         return [change.kind.value for change in changes]
 
 
-def test_a_finding_is_reported_when_new_worse_and_gone() -> None:
-    """Once each; a suspected leak that is proven is the same finding."""
-    reports = Reports()
+def test_finding_notifies_once_when_new_escalated_and_resolved() -> None:
+    log = NotificationLog()
 
-    assert reports.run(0, SUSPECTED) == ["new"]
-    assert reports.run(300, SUSPECTED) == []
-    assert reports.run(600, LEAKED) == ["worse"]
-    assert reports.run(900, SUSPECTED) == []
-    assert reports.run(1200, LEAKED) == []
-    assert reports.run(1500) == ["gone"]
-    assert reports.run(1800) == []
-    assert reports.stored == []
-
-
-def test_a_finding_that_stands_is_reported_again_after_hours() -> None:
-    """At the limit, not before."""
-    reports = Reports()
-    reports.run(0, LEAKED)
-
-    assert reports.run(4 * HOUR - 1, LEAKED) == []
-    assert reports.run(4 * HOUR, LEAKED) == ["reminder"]
-    assert reports.run(4 * HOUR + 1, LEAKED) == []
+    assert log.run(0, SUSPECTED) == ["new"]
+    assert log.run(300, SUSPECTED) == []
+    assert log.run(600, LEAKED) == ["worse"]
+    assert log.run(900, SUSPECTED) == []
+    assert log.run(1200, LEAKED) == []
+    assert log.run(1500) == ["gone"]
+    assert log.run(1800) == []
+    assert log.stored == []
 
 
-def test_what_was_not_sent_is_sent_by_the_next_run() -> None:
-    """One that ended before it was sent is never reported."""
-    reports = Reports()
+def test_open_finding_sends_reminder_after_repeat_interval() -> None:
+    log = NotificationLog()
+    log.run(0, LEAKED)
 
-    assert reports.run(0, SUSPECTED, fails=True) == ["new"]
-    assert reports.run(300, SUSPECTED) == ["new"]
-    assert reports.run(600, LEAKED, fails=True) == ["worse"]
-    assert reports.run(900, LEAKED) == ["worse"]
-    assert reports.run(1200, fails=True) == ["gone"]
-    assert reports.run(1500) == ["gone"]
-    reports.run(1800, LEAKED, fails=True)
-    assert reports.run(2100) == []
-    assert reports.stored == []
+    assert log.run(4 * HOUR - 1, LEAKED) == []
+    assert log.run(4 * HOUR, LEAKED) == ["reminder"]
+    assert log.run(4 * HOUR + 1, LEAKED) == []
 
 
-def test_only_a_run_that_would_see_it_reports_the_end() -> None:
-    """A check of other prefixes leaves it alone."""
-    reports = Reports()
-    reports.run(0, LEAKED)
+def test_failed_send_is_retried_by_next_run() -> None:
+    """A finding that resolves before it was ever sent is dropped."""
+    log = NotificationLog()
 
-    assert reports.run(300, sees=b"/other/") == []
-    assert reports.run(600, sees=b"/my-lock/") == ["gone"]
+    assert log.run(0, SUSPECTED, fails=True) == ["new"]
+    assert log.run(300, SUSPECTED) == ["new"]
+    assert log.run(600, LEAKED, fails=True) == ["worse"]
+    assert log.run(900, LEAKED) == ["worse"]
+    assert log.run(1200, fails=True) == ["gone"]
+    assert log.run(1500) == ["gone"]
+    log.run(1800, LEAKED, fails=True)
+    assert log.run(2100) == []
+    assert log.stored == []
 
 
-def test_two_runs_at_once_report_it_once() -> None:
-    """The second leaves it to the first, and takes over if that one never ends."""
+def test_finding_is_resolved_only_by_run_covering_its_prefix() -> None:
+    log = NotificationLog()
+    log.run(0, LEAKED)
+
+    assert log.run(300, prefix=b"/other/") == []
+    assert log.run(600, prefix=b"/my-lock/") == ["gone"]
+
+
+def test_concurrent_runs_notify_once() -> None:
+    """The first run claims the notification. Another takes over once the claim expires."""
     current = CurrentNotifications(notifications=(LEAKED,), prefixes=(b"/",))
     changes, stored = plan([], current, at=0, repeat_s=HOUR, until=30)
     others, stored = plan(stored, current, at=1, repeat_s=HOUR, until=31)
@@ -106,19 +103,18 @@ def test_two_runs_at_once_report_it_once() -> None:
     assert (row.sent_at, row.claimed_until) == (31, 0)
 
 
-def test_the_end_of_a_lost_lock_is_not_reported() -> None:
-    """Checks report it for an hour; its end means nothing."""
-    reports = Reports()
+def test_lost_lock_sends_no_resolved_notification() -> None:
+    """The finding ages out after an hour, which does not mean that anything was fixed."""
+    log = NotificationLog()
     lost = replace(LEAKED, subject=subject_of(VerdictKind.LOST_LOCK, LOCK))
 
-    assert reports.run(0, lost) == [ChangeKind.NEW.value]
-    assert reports.run(HOUR) == []
-    assert reports.stored == []
+    assert log.run(0, lost) == [ChangeKind.NEW.value]
+    assert log.run(HOUR) == []
+    assert log.stored == []
 
 
-def test_the_worst_of_one_subject_is_reported() -> None:
-    """Such as a lock that leaks by two verdicts."""
-    reports = Reports()
+def test_only_worst_finding_per_subject_is_sent() -> None:
+    log = NotificationLog()
 
-    assert reports.run(0, LEAKED, SUSPECTED) == ["new"]
-    assert [row.text for row in reports.stored] == ["1 leaked lock"]
+    assert log.run(0, LEAKED, SUSPECTED) == ["new"]
+    assert [row.text for row in log.stored] == ["1 leaked lock"]

@@ -1,4 +1,4 @@
-"""Pings to a monitoring service: what is sent, and what goes wrong without harm."""
+"""`--ping-url`: what is sent to the monitoring service and how failures are reported."""
 
 from __future__ import annotations
 
@@ -17,68 +17,66 @@ SECRET = "5ec2e7"  # of a service that does not exist
 
 
 class Service(http.server.ThreadingHTTPServer):
-    """Keeps what it is told, and answers with a status of the test's choice."""
+    """A fake monitoring service that records pings and responds with a fixed status."""
 
     def __init__(self, status: int, wait_s: float) -> None:
         """Listen on a free port."""
         super().__init__((LOOPBACK, 0), Handler)
         self.status = status
         self.wait_s = wait_s
-        self.told: list[tuple[str, str, str]] = []
+        self.received: list[tuple[str, str, str]] = []
 
     @property
     def url(self) -> str:
-        """The URL of one check."""
+        """The ping URL, including its secret."""
         return f"http://{LOOPBACK}:{self.server_port}/{SECRET}"
 
 
 class Handler(http.server.BaseHTTPRequestHandler):
-    """Takes one ping."""
+    """Handles one ping."""
 
     server: Service
 
     def do_POST(self) -> None:
-        """Keep it."""
+        """Record the ping and respond."""
         body = self.rfile.read(int(self.headers["Content-Length"])).decode()
-        self.server.told.append((self.command, self.path, body))
+        self.server.received.append((self.command, self.path, body))
         time.sleep(self.server.wait_s)
         self.send_response(self.server.status)
         self.send_header("Location", "/elsewhere")
         self.end_headers()
 
     def log_message(self, *_: object) -> None:
-        """Keep quiet."""
+        """Suppress request logging."""
 
 
 @contextmanager
 def service(status: int = 200, wait_s: float = 0.0) -> Iterator[Service]:
-    with Service(status, wait_s) as listening:
-        threading.Thread(target=listening.serve_forever, kwargs={"poll_interval": 0.02}).start()
+    with Service(status, wait_s) as ping_server:
+        threading.Thread(target=ping_server.serve_forever, kwargs={"poll_interval": 0.02}).start()
         try:
-            yield listening
+            yield ping_server
         finally:
-            listening.shutdown()
+            ping_server.shutdown()
 
 
-def test_start_and_end() -> None:
-    """The start comes before the end, which carries the exit status and the status line."""
-    with service(wait_s=0.2) as listening:
-        ping = Ping(listening.url + "/")
+def test_start_ping_precedes_end_ping_with_exit_code_and_status_line() -> None:
+    with service(wait_s=0.2) as ping_server:
+        ping = Ping(ping_server.url + "/")
         ping.start()
         assert ping.end(2, "LOCKDOCTOR CRITICAL - schön") is None
 
-    assert listening.told == [
+    assert ping_server.received == [
         ("POST", f"/{SECRET}/start", ""),
         ("POST", f"/{SECRET}/2", "LOCKDOCTOR CRITICAL - schön"),
     ]
 
 
-def test_query_stays_at_the_end() -> None:
-    """What is added belongs to the path."""
-    with service() as listening:
-        Ping(f"{listening.url}?create=1").end(0, "")
+def test_exit_code_is_appended_to_path_before_query() -> None:
+    with service() as ping_server:
+        Ping(f"{ping_server.url}?create=1").end(0, "")
 
-    assert [path for _, path, _ in listening.told] == [f"/{SECRET}/0?create=1"]
+    assert [path for _, path, _ in ping_server.received] == [f"/{SECRET}/0?create=1"]
 
 
 @pytest.mark.parametrize(
@@ -90,46 +88,44 @@ def test_query_stays_at_the_end() -> None:
         (500, "it returned HTTP 500"),
     ],
 )
-def test_refusal_is_told(status: int, why: str) -> None:
-    """The answer is told, the secret is not, and no redirect is followed."""
-    with service(status) as listening:
-        complaint = Ping(listening.url).end(0, "text")
+def test_http_error_is_reported_without_secret_or_following_redirects(
+    status: int, why: str
+) -> None:
+    with service(status) as ping_server:
+        error = Ping(ping_server.url).end(0, "text")
 
-    assert complaint == f"the ping to {LOOPBACK} failed: {why}"
-    assert len(listening.told) == 1
+    assert error == f"the ping to {LOOPBACK} failed: {why}"
+    assert len(ping_server.received) == 1
 
 
-def test_nobody_listens() -> None:
-    """What the system says is told, without the URL."""
+def test_connection_refused_is_reported_without_url() -> None:
     url = f"http://{LOOPBACK}:{reserve_port()}/{SECRET}"
 
     why = "connection refused"
     assert Ping(url).end(0, "") == f"the ping to {LOOPBACK} failed: {why}"
 
 
-def test_a_proxy_of_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A service outside may lie behind a proxy; no_proxy names those that do not."""
+def test_ping_honors_http_proxy_and_no_proxy(monkeypatch: pytest.MonkeyPatch) -> None:
     with service() as proxy, service() as inside:
         monkeypatch.setenv("http_proxy", f"http://{LOOPBACK}:{proxy.server_port}")
         monkeypatch.setenv("no_proxy", LOOPBACK)
         assert Ping(f"http://hc-ping.invalid/{SECRET}").end(1, "text") is None
         assert Ping(inside.url).end(0, "") is None
 
-    assert proxy.told == [("POST", f"http://hc-ping.invalid/{SECRET}/1", "text")]
-    assert inside.told == [("POST", f"/{SECRET}/0", "")]
+    assert proxy.received == [("POST", f"http://hc-ping.invalid/{SECRET}/1", "text")]
+    assert inside.received == [("POST", f"/{SECRET}/0", "")]
 
 
-def test_slow_service_is_not_waited_for() -> None:
-    """A service that does not answer holds the check up for the time-out at most."""
-    with service(wait_s=3.0) as listening:
+def test_slow_service_times_out() -> None:
+    with service(wait_s=3.0) as ping_server:
         began = time.monotonic()
-        ping = Ping(listening.url, timeout_s=0.2)
+        ping = Ping(ping_server.url, timeout_s=0.2)
         ping.start()
         assert time.monotonic() - began < 0.2
-        complaint = ping.end(0, "")
+        error = ping.end(0, "")
         assert time.monotonic() - began < 2.0
 
-    assert complaint == f"the ping to {LOOPBACK} failed: timed out"
+    assert error == f"the ping to {LOOPBACK} failed: timed out"
 
 
 @pytest.mark.parametrize(
@@ -149,9 +145,9 @@ def test_slow_service_is_not_waited_for() -> None:
         f"https://hc-ping.com/{SECRET}ö",
     ],
 )
-def test_what_is_no_url_is_refused_without_repeating_it(url: str) -> None:
-    """It may be a secret with one letter wrong."""
-    with pytest.raises(ValueError, match="must look like https://") as refused:
+def test_invalid_url_is_rejected_without_echoing_it(url: str) -> None:
+    """A mistyped URL may still contain the secret."""
+    with pytest.raises(ValueError, match="must look like https://") as raised:
         Ping(url)
 
-    assert SECRET not in str(refused.value)
+    assert SECRET not in str(raised.value)

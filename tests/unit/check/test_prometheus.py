@@ -1,4 +1,4 @@
-"""The gauges, as Prometheus itself reads them."""
+"""The gauges of `check`, read back with the Prometheus client's parser."""
 
 from __future__ import annotations
 
@@ -37,33 +37,34 @@ def samples(checked: Checked) -> Samples:
     }
 
 
-def value(found: Samples, name: str, **labels: str) -> float | None:
-    return found.get((f"lockdoctor_{name}", tuple(sorted(labels.items()))))
+def value(gauges: Samples, name: str, **labels: str) -> float | None:
+    return gauges.get((f"lockdoctor_{name}", tuple(sorted(labels.items()))))
 
 
-def test_numbers_of_a_check() -> None:
-    """Everything that was counted, each below its prefix."""
-    found = samples(a_checkup(a_leak(), a_healthy_lock(), sessions=(a_session(),)))
-    below = {"prefix": "/my-lock/"}
+def test_gauges_report_counts_per_prefix() -> None:
+    gauges = samples(a_checkup(a_leak(), a_healthy_lock(), sessions=(a_session(),)))
+    prefix_label = {"prefix": "/my-lock/"}
 
-    assert value(found, "up") == 1
-    assert value(found, "status") == 2
-    assert value(found, "last_run_timestamp_seconds") == NOON
-    assert value(found, "duration_seconds") == 0.1234
-    assert value(found, "lookups") == 5
-    assert value(found, "sessions") == 1
-    assert value(found, "held", **below) == 2
-    assert value(found, "waiters", **below) == 4
-    assert value(found, "oldest_hold_seconds", **below) == 12_000
-    assert value(found, "locks", verdict="leaked-lock", **below) == 1
-    assert value(found, "locks", verdict="healthy", **below) == 1
-    assert value(found, "findings", verdict="leaked-lock", severity="critical", **below) == 1
+    assert value(gauges, "up") == 1
+    assert value(gauges, "status") == 2
+    assert value(gauges, "last_run_timestamp_seconds") == NOON
+    assert value(gauges, "duration_seconds") == 0.1234
+    assert value(gauges, "lookups") == 5
+    assert value(gauges, "sessions") == 1
+    assert value(gauges, "held", **prefix_label) == 2
+    assert value(gauges, "waiters", **prefix_label) == 4
+    assert value(gauges, "oldest_hold_seconds", **prefix_label) == 12_000
+    assert value(gauges, "locks", verdict="leaked-lock", **prefix_label) == 1
+    assert value(gauges, "locks", verdict="healthy", **prefix_label) == 1
+    assert (
+        value(gauges, "findings", verdict="leaked-lock", severity="critical", **prefix_label) == 1
+    )
 
 
-def test_what_did_not_occur_is_zero() -> None:
-    """A finding that is gone becomes 0, or its alert would hang on the last value."""
-    found = samples(a_checkup(a_healthy_lock()))
-    findings = {labels: n for (name, labels), n in found.items() if name == "lockdoctor_findings"}
+def test_absent_findings_are_exported_as_zero() -> None:
+    """Otherwise an alert would keep firing on the last value."""
+    gauges = samples(a_checkup(a_healthy_lock()))
+    findings = {labels: n for (name, labels), n in gauges.items() if name == "lockdoctor_findings"}
 
     verdicts = {dict(labels)["verdict"] for labels in findings}
     assert verdicts == {kind.value for kind in VerdictKind} - {
@@ -76,54 +77,48 @@ def test_what_did_not_occur_is_zero() -> None:
     assert set(findings.values()) == {0.0}
 
 
-def test_what_is_accepted() -> None:
-    """An accepted finding does not count as one; how many there are can be watched."""
-    found = samples(a_checkup(an_accepted_leak()))
+def test_accepted_finding_has_separate_gauge() -> None:
+    gauges = samples(a_checkup(an_accepted_leak()))
     labels = {"prefix": "/my-lock/", "verdict": "leaked-lock"}
 
-    assert value(found, "findings", severity="warning", **labels) == 0
-    assert value(found, "accepted", **labels) == 1
+    assert value(gauges, "findings", severity="warning", **labels) == 0
+    assert value(gauges, "accepted", **labels) == 1
 
 
-def test_sessions_have_no_prefix() -> None:
-    """A leak of sessions belongs to the cluster."""
+def test_session_finding_has_empty_prefix_label() -> None:
     verdict = replace(a_verdict(VerdictKind.LEAKED_SESSION), lock=None, key=None)
-    found = samples(a_checkup(session_verdicts=(verdict,)))
+    gauges = samples(a_checkup(session_verdicts=(verdict,)))
 
     labels = {"prefix": "", "verdict": "leaked-session", "severity": "warning"}
-    assert value(found, "findings", **labels) == 1
+    assert value(gauges, "findings", **labels) == 1
 
 
-def test_sessions_of_a_first_run_are_absent() -> None:
-    """What is not known is no zero in a graph."""
+def test_sessions_gauge_is_absent_on_first_run() -> None:
     assert value(samples(a_checkup(past_runs=0)), "sessions") is None
 
 
-def test_failed_check() -> None:
-    """Nothing examined: up is 0, and no count stands there as if it were new."""
-    found = samples(FAILED)
+def test_failed_check_exports_up_0_and_no_counts() -> None:
+    gauges = samples(FAILED)
 
-    assert {name for name, _ in found} == {
+    assert {name for name, _ in gauges} == {
         "lockdoctor_up",
         "lockdoctor_status",
         "lockdoctor_last_run_timestamp_seconds",
         "lockdoctor_duration_seconds",
     }
-    assert value(found, "up") == 0
-    assert value(found, "status") == 3
+    assert value(gauges, "up") == 0
+    assert value(gauges, "status") == 3
 
 
-def test_check_that_ended_early() -> None:
-    """Half a check is not up, but what it saw is told."""
-    found = samples(a_checkup(a_leak(), interrupted="the time-out is over"))
+def test_interrupted_check_exports_up_0_with_partial_counts() -> None:
+    gauges = samples(a_checkup(a_leak(), interrupted="the time-out is over"))
 
-    assert value(found, "up") == 0
-    assert value(found, "status") == 2
-    assert value(found, "waiters", prefix="/my-lock/") == 4
+    assert value(gauges, "up") == 0
+    assert value(gauges, "status") == 2
+    assert value(gauges, "waiters", prefix="/my-lock/") == 4
 
 
-def test_no_key_and_no_lease_is_a_label() -> None:
-    """The number of time series does not grow with the number of locks."""
+def test_series_count_does_not_grow_with_locks() -> None:
     one = samples(a_checkup(a_leak()))
     many = samples(a_checkup(*(a_healthy_lock(b"/my-lock/%d" % n) for n in range(50))))
 
@@ -132,21 +127,20 @@ def test_no_key_and_no_lease_is_a_label() -> None:
 
 
 @pytest.mark.parametrize("prefix", [*HOSTILE, b""])
-def test_prefix_cannot_break_the_page(prefix: bytes) -> None:
-    """Any bytes come through as a label that can be read back."""
+def test_any_prefix_yields_parseable_label(prefix: bytes) -> None:
     lock = a_lock(prefix + b"x")
     report: Report = a_report(
         a_lock_report(lock, a_verdict(lock=lock), prefix=prefix),
         prefixes=(prefix,),
         past_runs=1,
     )
-    found = samples(replace(a_checkup(), report=report))
+    gauges = samples(replace(a_checkup(), report=report))
 
-    assert value(found, "held", prefix=printable(prefix)) == 1
+    assert value(gauges, "held", prefix=printable(prefix)) == 1
 
 
-def test_file_is_what_node_exporter_expects() -> None:
-    """Each gauge has its help and type before it, and no time stamp."""
+def test_textfile_has_help_and_type_but_no_timestamps() -> None:
+    """This is the format that node_exporter's textfile collector expects."""
     out = io.StringIO()
     write_prometheus(FAILED, out, {})
 
@@ -158,12 +152,11 @@ def test_file_is_what_node_exporter_expects() -> None:
     assert out.getvalue().endswith("\n")
 
 
-def test_several_clusters_are_one_page() -> None:
-    """Each sample has the name of its cluster; one that failed has only those that report it."""
-    found = samples(some_clusters())
+def test_multi_cluster_samples_have_cluster_label() -> None:
+    gauges = samples(some_clusters())
 
-    assert value(found, "up", cluster="fra1") == 1
-    assert value(found, "up", cluster="lon|1") == 0
-    assert value(found, "status", cluster="ams1") == 0
-    assert value(found, "waiters", cluster="fra1", prefix="/my-lock/") == 4
-    assert value(found, "waiters", cluster="lon|1", prefix="/my-lock/") is None
+    assert value(gauges, "up", cluster="fra1") == 1
+    assert value(gauges, "up", cluster="lon|1") == 0
+    assert value(gauges, "status", cluster="ams1") == 0
+    assert value(gauges, "waiters", cluster="fra1", prefix="/my-lock/") == 4
+    assert value(gauges, "waiters", cluster="lon|1", prefix="/my-lock/") is None

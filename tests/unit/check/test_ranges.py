@@ -1,4 +1,4 @@
-"""The range syntax of monitoring plugins."""
+"""The range syntax of Nagios plugins."""
 
 from __future__ import annotations
 
@@ -29,36 +29,35 @@ NUMBERS = st.integers(-1000, 1000) | st.decimals(-1000, 1000, places=2)
         (".5:1.", (0.4, 1.1), (0.5, 1)),
     ],
 )
-def test_examples(text: str, alarming: tuple[float, ...], fine: tuple[float, ...]) -> None:
-    """Each form alarms where the guidelines say so, at its very ends as well."""
-    found = parse_range(text)
+def test_each_range_form_alarms_as_in_plugin_guidelines(
+    text: str, alarming: tuple[float, ...], fine: tuple[float, ...]
+) -> None:
+    parsed = parse_range(text)
 
-    assert [value for value in alarming if not found.alarms(value)] == []
-    assert [value for value in fine if found.alarms(value)] == []
-    assert found.text == text
+    assert [value for value in alarming if not parsed.alarms(value)] == []
+    assert [value for value in fine if parsed.alarms(value)] == []
+    assert parsed.text == text
 
 
 @pytest.mark.parametrize(
     "text",
     ["", ":", "@", "@:", "ten", "10:x", "~", "~10", "1:2:3", "1e3", "inf", "nan", "10 ", "+1", "٣"],
 )
-def test_what_is_no_range(text: str) -> None:
-    """A text that is no range is quoted in the error, with examples of what is."""
+def test_invalid_range_error_quotes_input_and_gives_examples(text: str) -> None:
     with pytest.raises(ValueError, match="is not a range; write 10, 10:") as error:
         parse_range(text)
 
     assert repr(text) in str(error.value)
 
 
-def test_ends_the_wrong_way_round() -> None:
-    """A range that ends before it begins would alarm always, which nobody means."""
+def test_reversed_bounds_are_rejected() -> None:
+    """Such a range would always alarm."""
     with pytest.raises(ValueError, match="'20:10' ends before it begins"):
         parse_range("20:10")
 
 
 @given(NUMBERS, NUMBERS, NUMBERS)
-def test_at_is_the_opposite(one: float, other: float, value: float) -> None:
-    """An @ turns every answer round."""
+def test_at_sign_inverts_range(one: float, other: float, value: float) -> None:
     text = f"{min(one, other)}:{max(one, other)}"
 
     assert parse_range(text).alarms(float(value)) is not parse_range(f"@{text}").alarms(
@@ -67,23 +66,21 @@ def test_at_is_the_opposite(one: float, other: float, value: float) -> None:
 
 
 @given(st.integers(0, 1000), st.floats(allow_nan=False, allow_infinity=False))
-def test_a_number_alone_begins_at_zero(end: int, value: float) -> None:
-    """N is 0:N is :N."""
+def test_omitted_lower_bound_is_zero(end: int, value: float) -> None:
     answers = {parse_range(text).alarms(value) for text in (f"{end}", f"0:{end}", f":{end}")}
 
     assert answers == {not 0 <= value <= end}
 
 
 @given(st.text(max_size=12))
-def test_every_text_is_read_or_refused(text: str) -> None:
-    """Whatever is written is a range or one sentence; a range never has ends that cross."""
+def test_any_text_yields_ordered_range_or_one_line_error(text: str) -> None:
     try:
-        found = parse_range(text)
+        parsed = parse_range(text)
     except ValueError as error:
         assert "\n" not in str(error)  # noqa: PT017  # most texts are refused, some are not
     else:
-        assert found.low <= found.high
-        assert not math.isnan(found.low)
+        assert parsed.low <= parsed.high
+        assert not math.isnan(parsed.low)
 
 
 @pytest.mark.parametrize(
@@ -98,12 +95,10 @@ def test_every_text_is_read_or_refused(text: str) -> None:
         ("~:", "~:"),
     ],
 )
-def test_durations_in_a_range(text: str, seconds: str) -> None:
-    """People write them for metrics in seconds; plugins know seconds only."""
+def test_durations_are_converted_to_seconds(text: str, seconds: str) -> None:
     assert in_seconds(text) == seconds
 
 
-def test_a_range_of_what_is_no_duration() -> None:
-    """The message quotes the part."""
+def test_invalid_duration_is_quoted_in_error() -> None:
     with pytest.raises(ValueError, match="'5x' is not a duration"):
         in_seconds("5x:10m")

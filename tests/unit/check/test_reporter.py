@@ -1,4 +1,4 @@
-"""Who is told what a check came to, and what happens where one of them cannot be told."""
+"""Delivery of a check's result to stdout, files and the ping URL, including failures."""
 
 from __future__ import annotations
 
@@ -25,10 +25,9 @@ def report(checked: AnyCheckResult, *, by_signal: bool = False, **flags: Any) ->
 
 
 @pytest.mark.parametrize(("checked", "status"), [(OK, 0), (CRITICAL, 2), (FAILED, 3)])
-def test_status_line_and_exit_status(
+def test_exit_code_matches_status_line(
     checked: AnyCheckResult, status: int, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """What is said and what is returned are one."""
     assert report(checked) == status
 
     out, err = capsys.readouterr()
@@ -36,28 +35,27 @@ def test_status_line_and_exit_status(
     assert err == ""
 
 
-def test_labels_of_every_metric(tmp_path: Path) -> None:
-    """The cluster and what was given: the textfiles of two clusters do not collide."""
+def test_cluster_and_custom_labels_are_on_every_metric(tmp_path: Path) -> None:
+    """Otherwise the textfiles of two clusters would collide."""
     for name in ("production", "staging"):
         reporter = reporter_of(ReportFlags(textfile=tmp_path / name, label=["dc=ams1"]))
         replace(reporter, cluster=name).report(CRITICAL)
-    pages = {name: (tmp_path / name).read_text() for name in ("production", "staging")}
+    textfiles = {name: (tmp_path / name).read_text() for name in ("production", "staging")}
     samples = {
-        name: {line.rpartition(" ")[0] for line in page.splitlines() if line[0] != "#"}
-        for name, page in pages.items()
+        name: {line.rpartition(" ")[0] for line in textfile.splitlines() if line[0] != "#"}
+        for name, textfile in textfiles.items()
     }
 
-    assert all('dc="ams1"' in sample for page in samples.values() for sample in page)
+    assert all('dc="ams1"' in sample for textfile in samples.values() for sample in textfile)
     assert not samples["production"] & samples["staging"]
 
 
-def test_a_given_label_is_stronger_than_the_name_of_the_cluster() -> None:
-    """Also on a line that cannot be parsed as a whole."""
-    words = ["check", "--cluster", "lab", "--label", "dc=ams1", "--no-such-flag"]
+def test_labels_and_cluster_are_recovered_from_invalid_command_line() -> None:
+    args = ["check", "--cluster", "lab", "--label", "dc=ams1", "--no-such-flag"]
 
-    assert dict(guessed_reporter(words).labels) == {"dc": "ams1"}
-    assert guessed_reporter(words).cluster == "lab"
-    assert dict(guessed_reporter([*words, "--label=cluster=x", "--label=bad"]).labels) == {
+    assert dict(guessed_reporter(args).labels) == {"dc": "ams1"}
+    assert guessed_reporter(args).cluster == "lab"
+    assert dict(guessed_reporter([*args, "--label=cluster=x", "--label=bad"]).labels) == {
         "dc": "ams1",
         "cluster": "x",
     }
@@ -72,20 +70,19 @@ def test_a_given_label_is_stronger_than_the_name_of_the_cluster() -> None:
         ("verdict=x", "this label is reserved"),
     ],
 )
-def test_a_label_that_prometheus_would_not_take(label: str, why: str) -> None:
-    """It is refused before the check begins."""
+def test_invalid_or_reserved_label_is_rejected(label: str, why: str) -> None:
     with pytest.raises(ConfigError, match=why):
         reporter_of(ReportFlags(label=[label]))
 
 
-def test_ctrl_c_is_130(capsys: pytest.CaptureFixture[str]) -> None:
-    """What was seen is told all the same."""
+def test_signal_exits_130_and_still_prints_result(capsys: pytest.CaptureFixture[str]) -> None:
     assert report(CRITICAL, by_signal=True) == 130
     assert "CRITICAL" in capsys.readouterr().out
 
 
-def test_several_forms_of_one_result(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """Each file gets its form, and standard output another."""
+def test_each_output_file_gets_its_own_format(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     forms = ["json", "nagios", "prometheus", "table"]
     output = [f"{form}={tmp_path / form}" for form in forms]
     textfile = tmp_path / "a=b.prom"
@@ -100,8 +97,10 @@ def test_several_forms_of_one_result(tmp_path: Path, capsys: pytest.CaptureFixtu
     assert (tmp_path / "a=b.prom").read_text() == (tmp_path / "prometheus").read_text()
 
 
-def test_quiet_is_silent_when_ok_only(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """Cron mails what is printed; files are written all the same."""
+def test_quiet_suppresses_only_ok_on_stdout(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Cron mails whatever is printed. Files are still written."""
     assert report(OK, quiet=True, textfile=tmp_path / "x") == 0
     assert capsys.readouterr().out == ""
     assert (tmp_path / "x").exists()
@@ -110,10 +109,9 @@ def test_quiet_is_silent_when_ok_only(tmp_path: Path, capsys: pytest.CaptureFixt
     assert capsys.readouterr().out != ""
 
 
-def test_file_that_cannot_be_written_is_a_problem(
+def test_unwritable_file_is_unknown_unless_critical(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """It makes the check UNKNOWN, but hides nothing critical; the other files are written."""
     flags: dict[str, Any] = {
         "output": [f"json={tmp_path / 'no' / 'x'}"],
         "textfile": tmp_path / "x.prom",
@@ -129,13 +127,12 @@ def test_file_that_cannot_be_written_is_a_problem(
 
 @pytest.mark.skipif(not Path("/dev/full").exists(), reason="needs Linux's /dev/full")
 @pytest.mark.parametrize(("checked", "status"), [(OK, 3), (CRITICAL, 2)])
-def test_standard_output_that_is_full(
+def test_full_stdout_is_reported_on_stderr_and_never_ok(
     checked: AnyCheckResult,
     status: int,
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """A result that nobody can read is told on standard error, and never OK."""
     with Path("/dev/full").open("w") as full:
         monkeypatch.setattr(sys, "stdout", full)
         assert report(checked) == status
@@ -146,8 +143,9 @@ def test_standard_output_that_is_full(
     )
 
 
-def test_ping_that_fails_changes_no_status(capsys: pytest.CaptureFixture[str]) -> None:
-    """It is told on standard error, unless all is well and nothing is to be said."""
+def test_failed_ping_warns_unless_quiet_and_keeps_exit_code(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     url = "http://127.0.0.1:1/secret"
 
     assert report(OK, ping_url=url) == 0
@@ -159,38 +157,34 @@ def test_ping_that_fails_changes_no_status(capsys: pytest.CaptureFixture[str]) -
 
 
 @pytest.mark.parametrize("output", ["json", "json=", "xml=/x", "=/x", "/x"])
-def test_output_that_makes_no_sense(output: str) -> None:
-    """It is named, with what could be written."""
+def test_invalid_output_flag_error_lists_formats(output: str) -> None:
     with pytest.raises(ConfigError, match="FORMAT=FILE, with one of nagios, json, prometheus"):
         reporter_of(ReportFlags(output=[output]))
 
 
-def test_a_ping_url_is_not_shown() -> None:
-    """Neither in an error nor where the flags are."""
+def test_ping_url_is_hidden_in_repr_and_errors() -> None:
     flags = ReportFlags(ping_url="ftp://secret/")
 
     assert "secret" not in repr(flags)
-    with pytest.raises(ConfigError) as refused:
+    with pytest.raises(ConfigError) as raised:
         reporter_of(flags)
-    assert "secret" not in str(refused.value)
+    assert "secret" not in str(raised.value)
 
 
-def test_bad_command_line_still_says_whom_to_tell() -> None:
-    """Whatever else is wrong with it, and whichever way its options are written."""
+def test_outputs_are_recovered_from_invalid_command_line() -> None:
     line = (
         "check --prefx /a --textfile=/x=y.prom --format json --output nagios=/z --output bad"
         " --ping-url ftp://x --quiet --timeout"
     )
     guessed = guessed_reporter(line.split())
-    known = reporter_of(
+    expected = reporter_of(
         ReportFlags(format=CheckFormat.JSON, output=["nagios=/z"], textfile=Path("/x=y.prom"))
     )
 
-    assert set(guessed.files) == set(known.files)
-    assert replace(guessed, files=()) == replace(known, files=())
+    assert set(guessed.files) == set(expected.files)
+    assert replace(guessed, files=()) == replace(expected, files=())
 
 
-def test_bad_format_is_the_plain_one() -> None:
-    """Who asked for a form that does not exist is told in the usual one."""
+def test_invalid_format_falls_back_to_nagios() -> None:
     assert guessed_reporter(["check", "--format", "xml"]).form == "nagios"
     assert guessed_reporter(["check", "--format"]).form == "nagios"

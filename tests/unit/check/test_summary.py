@@ -1,4 +1,4 @@
-"""What the status line says about suspects, and how group findings reach every output."""
+"""Suspected leaks in the status line, and group findings in each output."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from tests.support.factories.checks import (
 from tests.support.factories.reports import HOLDER, NOON, a_lock
 
 
-def written(write, checked, *more):
+def render(write, checked, *more):
     out = io.StringIO()
     write(checked, out, *more)
     return out.getvalue()
@@ -55,11 +55,11 @@ def written(write, checked, *more):
         ),
     ],
 )
-def test_the_status_line_leads_with_the_lock_that_decides_it(locks, line):
+def test_status_line_leads_with_worst_lock(locks, line):
     assert status_line(a_checkup(*locks)) == f"LOCKDOCTOR {line}"
 
 
-def test_a_cached_suspect_reads_like_a_sampled_one():
+def test_cached_and_sampled_suspect_have_same_status_line():
     cached = CachedLocks(
         prefix=b"/my-lock/",
         kind=Kind.LOCK,
@@ -84,31 +84,31 @@ def test_a_cached_suspect_reads_like_a_sampled_one():
         (a_leak(), False),
     ],
 )
-def test_only_a_warning_that_config_can_settle_prints_config_lines(lock, has_snippet):
-    assert ('kind = "election"' in written(write_nagios, a_checkup(lock))) is has_snippet
+def test_config_snippet_is_printed_only_for_suspect_warnings(lock, has_snippet):
+    assert ('kind = "election"' in render(write_nagios, a_checkup(lock))) is has_snippet
 
 
-def test_a_blocked_queue_names_the_lease_of_the_holder_and_not_of_a_waiter():
+def test_blocking_lock_shows_holder_lease_but_not_waiter_lease():
     lock = a_suspect(waiters=1)
 
-    text = written(write_nagios, a_checkup(lock))
+    text = render(write_nagios, a_checkup(lock))
 
     assert hex_id(HOLDER) in text
     assert hex_id(lock.lock.waiters[0].lease_id) not in text
 
 
 @pytest.mark.parametrize("verdict", [a_pile_up(), a_duplicate()], ids=lambda v: v.kind.value)
-def test_a_group_finding_warns_and_alerts_under_its_prefix(verdict):
+def test_group_finding_warns_and_alerts_under_its_prefix(verdict):
     checked = a_checkup(group_verdicts=(verdict,), prefixes=(b"/other/", b"/my-lock/"))
 
-    page = samples(written(write_prometheus, checked, {}))
+    gauges = samples(render(write_prometheus, checked, {}))
 
     assert (checked.health, checked.metrics.findings) == (Health.WARNING, 1)
-    assert [s.labels for s in page if s.name == "lockdoctor_findings" and s.value] == [
+    assert [s.labels for s in gauges if s.name == "lockdoctor_findings" and s.value] == [
         {"prefix": "/my-lock/", "verdict": verdict.kind.value, "severity": "warning"}
     ]
     (rule,) = (rule for rule in rules() if rule["alert"] == "EtcdLockFindingWarning")
-    assert fires(rule["expr"], page)
+    assert fires(rule["expr"], gauges)
 
 
 @pytest.mark.parametrize("prefix", [b"/my-lock/", b"/my-lock/job-1"])

@@ -1,4 +1,4 @@
-"""`fleet` and `history copy`, and where they find the history."""
+"""`fleet` and `history copy` on a history that lockdoctor.toml names."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.support.factories.history import ORDERS, a_clock, a_run, stored
 
 @pytest.fixture
 def path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A history of two clusters, which lockdoctor.toml names."""
+    """Create a history of three clusters, two with the same leak, and configure it."""
     monkeypatch.chdir(tmp_path)
     (tmp_path / "lockdoctor.toml").write_text('history = "shared.sqlite3"\n')
     path = tmp_path / "shared.sqlite3"
@@ -35,8 +35,9 @@ def path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return path
 
 
-def test_the_worst_clusters_come_first(path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """And the page names what they share; the exit status is that of findings."""
+def test_fleet_lists_worst_clusters_first_and_exits_1(
+    path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert main(["fleet"]) == 1
     out = capsys.readouterr().out
 
@@ -49,7 +50,7 @@ def test_the_worst_clusters_come_first(path: Path, capsys: pytest.CaptureFixture
     assert len(json.loads(capsys.readouterr().out)["clusters"]) == 3
 
 
-def test_a_finding_of_two_overlapping_checks_is_listed_once(path, capsys):
+def test_finding_from_overlapping_checks_is_listed_once(path, capsys):
     at, leak = time.time() - 30, FindingSeen(VerdictKind.LEAKED_LOCK, ORDERS)
     fields = {"endpoint": "etcd-1:2379", "findings": (leak,), "severity": Severity.CRITICAL}
     stored(path, a_run(at, cluster_id=1, prefixes=(b"/",), **fields), a_clock(at, boot_id=None))
@@ -60,8 +61,9 @@ def test_a_finding_of_two_overlapping_checks_is_listed_once(path, capsys):
     assert rows.count(["/my-lock/orders", "leaked", "etcd-1:2379"]) == 1
 
 
-def test_the_page_for_a_browser(path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """It has the same, and names the command without a secret."""
+def test_html_output_lists_clusters_and_findings(
+    path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     page = path.with_name("fleet.html")
 
     assert main(["fleet", "--html", str(page)]) == 1
@@ -73,8 +75,9 @@ def test_the_page_for_a_browser(path: Path, capsys: pytest.CaptureFixture[str]) 
 
 
 @pytest.mark.usefixtures("path")
-def test_a_copy_says_what_it_has(capsys: pytest.CaptureFixture[str]) -> None:
-    """A second one finds it complete."""
+def test_history_copy_reports_run_count_and_detects_earlier_copy(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     assert main(["history", "copy", "shared.sqlite3", "new.sqlite3"]) == 0
     assert capsys.readouterr().out.startswith("Copied 3 runs (")
     assert main(["history", "copy", "shared.sqlite3", "new.sqlite3", "-o", "json"]) == 0
@@ -82,11 +85,10 @@ def test_a_copy_says_what_it_has(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 @pytest.mark.usefixtures("path")
-def test_a_password_in_the_file_is_never_quoted(capsys: pytest.CaptureFixture[str]) -> None:
-    """Not even where the address cannot be read."""
+def test_invalid_history_url_error_hides_password(capsys: pytest.CaptureFixture[str]) -> None:
     Path("lockdoctor.toml").write_text('\nhistory = "postgresql://u:ge@heim@db/x"\n')
 
     assert main(["fleet"]) == 2
-    said = capsys.readouterr().err
-    assert "lockdoctor.toml line 2: The history URL is invalid" in said
-    assert "heim" not in said
+    stderr = capsys.readouterr().err
+    assert "lockdoctor.toml line 2: The history URL is invalid" in stderr
+    assert "heim" not in stderr

@@ -1,4 +1,4 @@
-"""Baselines: what a line accepts, and what it does not."""
+"""Which leftovers a baseline file accepts."""
 
 import re
 import time
@@ -27,7 +27,7 @@ def lock(name):
 
 @examples(200)
 @given(st.lists(NAMES, max_size=4), NAMES)
-def test_a_written_baseline_accepts_its_leftovers_and_nothing_else(names, other):
+def test_written_baseline_accepts_only_its_own_leftovers(names, other):
     leftovers = [*map(lock, names), SESSION]
     entries = parse_baseline(format_baseline(baseline_for(leftovers)))
 
@@ -35,21 +35,21 @@ def test_a_written_baseline_accepts_its_leftovers_and_nothing_else(names, other)
     assert apply_baseline([lock(other)], entries)[0] == ([] if other in names else [lock(other)])
 
 
-def test_a_star_in_a_name_is_not_written_as_a_wildcard():
+def test_star_in_name_is_not_written_as_wildcard():
     entries = parse_baseline(format_baseline(baseline_for([lock(b"/g/*")])))
 
     assert apply_baseline([lock(b"/g/new")], entries)[0] == [lock(b"/g/new")]
     assert apply_baseline([lock(b"/g/*")], parse_baseline("1 lock /g/*")) == ([], ())
 
 
-def test_the_count_is_a_limit_and_unused_entries_are_returned():
+def test_count_caps_matches_and_unused_entries_are_returned():
     entries = parse_baseline("1 lock /a\n5 lock /test-*\n1 session\n1 waiter /a")
     leftovers = [lock(b"/a"), lock(b"/a"), lock(b"/test-7"), SESSION]
 
     assert apply_baseline(leftovers, entries) == ([lock(b"/a")], entries[3:])
 
 
-def test_a_glob_does_not_use_up_what_an_exact_entry_accepts():
+def test_exact_entry_matches_before_glob():
     entries = parse_baseline("1 lock /*\n1 lock /a")
 
     assert apply_baseline([lock(b"/a"), lock(b"/b")], entries) == ([], ())
@@ -66,7 +66,7 @@ def test_globs_match_like_regular_expressions(globs, name):
     ]
 
 
-def test_tabs_indentation_and_comments_are_read():
+def test_tabs_indentation_and_comments_are_allowed():
     typed = "  # a comment\n\n\t2\tlock\t/a b  \r\n 1 session\n"
 
     assert parse_baseline(typed) == parse_baseline("2 lock /a b\n1 session")
@@ -74,7 +74,7 @@ def test_tabs_indentation_and_comments_are_read():
 
 @pytest.mark.parametrize("line", ["1 lock /t/{}", "1 lock /t/{}*", "1 lock */{}", "1 lock /t/*"])
 def test_ten_thousand_lines_take_under_two_seconds(line):
-    """Trying each line on each leftover would take many minutes."""
+    """Matching every line against every leftover would take minutes."""
     names = [f"{number:05}" for number in range(10_000)]
     leftovers = [lock(f"/t/{name}".encode()) for name in names]
     started = time.process_time()
@@ -84,6 +84,6 @@ def test_ten_thousand_lines_take_under_two_seconds(line):
 
 
 @pytest.mark.parametrize("line", ["lock /a", "0 lock /a", "1 lease /a", "1", "-1 lock /a"])
-def test_a_malformed_line_is_refused_with_its_number(line):
+def test_malformed_line_is_rejected_with_line_number(line):
     with pytest.raises(ValueError, match="line 2 is not COUNT KIND NAME"):
         parse_baseline(f"1 session\n{line}")

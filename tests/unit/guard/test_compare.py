@@ -1,4 +1,4 @@
-"""What a command leaves behind, on a simulated cluster whose clock takes no time."""
+"""How `guard` finds the leftovers of a command, using a fake cluster and clock."""
 
 from __future__ import annotations
 
@@ -20,67 +20,65 @@ LOCK, SESSION = LeftoverKind.LOCK, LeftoverKind.SESSION
 TTL_S = 60
 
 
-def guarded(
+def run_guard(
     command: Callable[[FakeCluster], object],
     *,
     before: Callable[[FakeCluster], object] = lambda _: None,
     is_alone: bool = False,
 ) -> GuardReport:
-    """Return what a command leaves below /a/."""
+    """Run a command under `guard` for the prefix /a/ and return the report."""
 
     async def run() -> GuardReport:
         clock = FakeClock()
         cluster = FakeCluster(clock)
         before(cluster)
         request = GuardRequest(prefixes=(b"/a/",), policy=Policy(), window_s=60, is_alone=is_alone)
-        live_state = await take_snapshot(cluster, request)
+        snapshot = await take_snapshot(cluster, request)
         command(cluster)
-        return await find_leftovers(cluster, clock, request, live_state, NullProgress())
+        return await find_leftovers(cluster, clock, request, snapshot, NullProgress())
 
     return asyncio.run(run())
 
 
-def locked(cluster: FakeCluster, name: str = "/a/x", *, is_renewed: bool = False) -> LeaseId:
-    """Take a lock as Go does, and return its lease."""
+def acquire(cluster: FakeCluster, name: str = "/a/x", *, is_renewed: bool = False) -> LeaseId:
+    """Acquire a lock as the Go client does and return its lease."""
     lease = cluster.session(TTL_S) if is_renewed else cluster.grant(TTL_S)
     cluster.put(f"{name}/{lease:x}".encode(), lease_id=lease)
     return lease
 
 
-def test_a_clean_command_takes_no_time() -> None:
-    """It took a lock, released it, closed its session, and left data."""
+def test_clean_command_has_no_leftovers_and_no_wait() -> None:
 
     def clean(cluster: FakeCluster) -> None:
-        lease = locked(cluster)
+        lease = acquire(cluster)
         cluster.delete(f"/a/x/{lease:x}".encode())
         cluster.revoke(lease)
         cluster.put(b"/a/data", b"1")
 
-    report = guarded(clean)
+    report = run_guard(clean)
 
     assert (report.leftovers, report.has_written, report.unattributed) == ((), True, 0)
     assert report.watched_s < 1
 
 
 @pytest.mark.parametrize("is_renewed", [True, False])
-def test_a_lock_is_left(*, is_renewed: bool) -> None:
-    """A third of the TTL shows whether its client still runs."""
-    report = guarded(lambda cluster: locked(cluster, is_renewed=is_renewed))
+def test_unreleased_lock_is_leftover_with_renewal_state(*, is_renewed: bool) -> None:
+    """Sampling for a third of the TTL shows whether the lease is kept alive."""
+    report = run_guard(lambda cluster: acquire(cluster, is_renewed=is_renewed))
 
-    (left,) = report.leftovers
-    assert (left.kind, left.name, left.is_renewed) == (LOCK, b"/a/x", is_renewed)
+    (leftover,) = report.leftovers
+    assert (leftover.kind, leftover.name, leftover.is_renewed) == (LOCK, b"/a/x", is_renewed)
     assert TTL_S / 3 <= report.watched_s < TTL_S / 3 + 5
 
 
-def test_what_was_there_before_does_not_count() -> None:
-    """Neither a lock that is held on, nor its session."""
-    report = guarded(lambda _: None, before=lambda c: locked(c, is_renewed=True))
+def test_preexisting_lock_and_session_are_ignored() -> None:
+    report = run_guard(lambda _: None, before=lambda c: acquire(c, is_renewed=True))
 
     assert (report.leftovers, report.has_written) == ((), False)
 
 
-def test_a_lock_taken_again_counts() -> None:
-    """The same key on the same lease, with another create revision."""
+def test_reacquired_lock_is_leftover() -> None:
+    """The key and lease are unchanged, but the create revision is new."""
     leases: list[LeaseId] = []
 
     def again(cluster: FakeCluster) -> None:
@@ -88,84 +86,83 @@ def test_a_lock_taken_again_counts() -> None:
         cluster.delete(key)
         cluster.put(key, lease_id=leases[0])
 
-    report = guarded(again, before=lambda c: leases.append(locked(c, is_renewed=True)))
+    report = run_guard(again, before=lambda c: leases.append(acquire(c, is_renewed=True)))
 
-    assert [left.kind for left in report.leftovers] == [LOCK]
+    assert [leftover.kind for leftover in report.leftovers] == [LOCK]
 
 
-def test_a_session_that_had_a_key_counts() -> None:
-    """The mission's own leak: the attempt gave up, and its session was not closed."""
+def test_unclosed_session_that_had_key_is_leftover() -> None:
+    """This is the typical leak: a waiter gives up and never closes its session."""
 
     def give_up(cluster: FakeCluster) -> None:
-        lease = locked(cluster, is_renewed=True)
+        lease = acquire(cluster, is_renewed=True)
         cluster.delete(f"/a/x/{lease:x}".encode())
 
-    (left,) = guarded(give_up).leftovers
+    (leftover,) = run_guard(give_up).leftovers
 
-    assert (left.kind, left.is_renewed) == (SESSION, True)
+    assert (leftover.kind, leftover.is_renewed) == (SESSION, True)
 
 
 @pytest.mark.parametrize("is_alone", [True, False])
-def test_another_session_counts_where_no_other_client_is(*, is_alone: bool) -> None:
-    """On a shared etcd it might be another client's."""
-    report = guarded(lambda c: c.session(TTL_S), is_alone=is_alone)
+def test_keyless_session_is_leftover_only_when_alone(*, is_alone: bool) -> None:
+    """On a shared etcd it could belong to another client."""
+    report = run_guard(lambda c: c.session(TTL_S), is_alone=is_alone)
 
     assert (len(report.leftovers), report.unattributed) == ((1, 0) if is_alone else (0, 1))
 
 
-def test_what_closes_soon_is_not_left() -> None:
-    """A service that the suite has stopped may take a moment."""
+def test_lease_revoked_shortly_after_exit_is_not_leftover() -> None:
+    """A service that the test suite stopped may take a moment to shut down."""
 
     def closing(cluster: FakeCluster) -> None:
-        lease = locked(cluster, is_renewed=True)
+        lease = acquire(cluster, is_renewed=True)
         cluster.at(cluster.now + 3, lambda: cluster.revoke(lease))
 
-    report = guarded(closing)
+    report = run_guard(closing)
 
     assert report.leftovers == ()
     assert report.watched_s < TTL_S / 3
 
 
-def test_another_cluster_is_no_result() -> None:
-    """A suite that restarts etcd with empty data has not cleaned up."""
+def test_changed_cluster_id_raises() -> None:
+    """Restarting etcd with empty data must not count as cleaning up."""
 
     def replace(cluster: FakeCluster) -> None:
         cluster.cluster_id += 1
 
     with pytest.raises(WrongClusterError):
-        guarded(replace)
+        run_guard(replace)
 
 
-def test_a_lease_that_expires_meanwhile_was_left() -> None:
-    """The longest TTL decides how long it is watched, and others are shorter."""
+def test_lock_that_expires_during_sampling_is_still_leftover() -> None:
+    """The longest TTL sets the sampling time, so shorter leases can expire meanwhile."""
 
     def crash(cluster: FakeCluster) -> None:
         cluster.put(b"/a/x/1", lease_id=cluster.grant(5, 1))
-        locked(cluster, "/a/y", is_renewed=True)
+        acquire(cluster, "/a/y", is_renewed=True)
 
-    assert [left.is_renewed for left in guarded(crash).leftovers] == [False, True]
+    assert [leftover.is_renewed for leftover in run_guard(crash).leftovers] == [False, True]
 
 
-def test_a_lease_that_a_library_never_revokes_does_not_count() -> None:
-    """python-etcd3 releases a lock by deleting its key alone."""
+def test_unrevoked_python_etcd3_lease_is_ignored() -> None:
+    """The python-etcd3 library releases a lock by deleting its key and never revokes the lease."""
 
     def release(cluster: FakeCluster) -> None:
         value = uuid.uuid1().bytes
         cluster.put(b"/a/x", value, cluster.grant(TTL_S))
         cluster.delete(b"/a/x")
 
-    assert guarded(release, is_alone=True).leftovers == ()
+    assert run_guard(release, is_alone=True).leftovers == ()
 
 
-def test_a_busy_shared_etcd_is_not_looked_up_again_and_again() -> None:
-    """One look-up for each new session of another client, and some for the leftover."""
+def test_unrelated_leases_are_looked_up_about_once() -> None:
     clusters: list[FakeCluster] = []
 
     def command(cluster: FakeCluster) -> None:
         clusters.append(cluster)
-        locked(cluster, is_renewed=True)
+        acquire(cluster, is_renewed=True)
         for _ in range(1000):
             cluster.grant(600)
 
-    assert guarded(command).unattributed == 1000
+    assert run_guard(command).unattributed == 1000
     assert clusters[0].lookups < 1100

@@ -1,4 +1,4 @@
-"""The self-check as people and programs read it."""
+"""Table and JSON output of `selfcheck`."""
 
 from __future__ import annotations
 
@@ -49,12 +49,11 @@ def a_check(*permissions: Permission, **fields: Any) -> SelfCheck:
     return analyze(SelfCheckFacts(now=NOON, members=(MEMBER,), permissions=permissions, **fields))
 
 
-def table(found: SelfCheck, *prefixes: bytes) -> str:
-    return page(selfcheck_parts(found, prefixes))
+def table(result: SelfCheck, *prefixes: bytes) -> str:
+    return page(selfcheck_parts(result, prefixes))
 
 
-def test_the_outcome_follows_the_table() -> None:
-    """An interrupted run is not OK."""
+def test_last_line_is_ok_failed_or_incomplete() -> None:
     fine = Permission(what=Step.READ_KEYS, prefix=b"/my-lock/")
     denied = Permission(what=Step.READ_KEYS, prefix=b"/my-lock/", refusal="not permitted")
 
@@ -66,34 +65,31 @@ def test_the_outcome_follows_the_table() -> None:
     assert table(a_check(denied)).count("/my-lock/: not permitted") == 1
 
 
-def test_what_a_server_says_is_escaped() -> None:
-    """In both forms."""
-    found = a_check(Permission(what=Step.LIST_LEASES, refusal=EVIL))
+def test_server_text_is_escaped_in_table_and_json() -> None:
+    result = a_check(Permission(what=Step.LIST_LEASES, refusal=EVIL))
     out = io.StringIO()
-    write_json(found, (b"/l/",), out)
+    write_json(result, (b"/l/",), out)
     schema = json.loads(schema_text("selfcheck"))
     Draft202012Validator(schema).validate(json.loads(out.getvalue()))
 
-    assert "\x1b" not in table(found)
-    assert "[red]" in table(found)
+    assert "\x1b" not in table(result)
+    assert "[red]" in table(result)
     assert json.loads(out.getvalue())["remarks"][1]["text"] == r"no \x1b[31m[red]\n| leases"
 
 
-def test_a_prefix_that_no_command_line_can_carry_is_said() -> None:
-    """NUL cannot be typed; every other byte can."""
+def test_role_commands_flag_nul_and_quote_other_bytes() -> None:
+    """A command line can carry every byte except NUL."""
     commands = role_commands([b"a\0b", b"c\xff"])
 
     assert commands[1].startswith(r"# a\x00b contains NUL")
     assert r"$'c\377'" in commands[2]
 
 
-def test_every_key_is_an_empty_prefix() -> None:
-    """As etcdctl takes it."""
+def test_empty_prefix_is_passed_to_etcdctl_as_empty_string() -> None:
     assert role_commands([b""])[1].endswith("read --prefix -- ''")
 
 
-def test_each_step_and_what_came_of_it_has_its_words() -> None:
-    """No step and no reason is without a sentence, and none breaks out of its line."""
+def test_every_step_and_reason_has_printable_message() -> None:
     assert set(STEPS) == set(Step)
     assert set(STEP_NOTES) == set(StepNote)
     steps: list[Step | LogIn] = [*STEPS, LogIn(EVIL)]

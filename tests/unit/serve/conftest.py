@@ -1,4 +1,4 @@
-"""A server with one cluster, whose pictures the test gives."""
+"""Fixtures for the `serve` tests."""
 
 from __future__ import annotations
 
@@ -11,6 +11,6 @@ from tests.support.serve.site import RunningSite
 
 @pytest.fixture
 def site() -> Iterator[RunningSite]:
-    """The server; the cluster is `prod`."""
+    """Run a server with one cluster, `prod`."""
     with RunningSite() as started:
         yield started

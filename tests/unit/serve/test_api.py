@@ -1,4 +1,4 @@
-"""The JSON of the server, held against the OpenAPI document that it serves."""
+"""The JSON API, validated against the OpenAPI document that the server publishes."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ EXAMPLES = {
     "/api/v1/locks/{name}": ("", "?cluster=other"),
     "/api/v1/events": ("", "?cluster=other"),
 }
-"""Every path of the document, with queries that have different answers."""
+"""Maps every API path to query strings that produce different responses."""
 
 
 def schema_of(document: dict[str, Any], path: str, status: int) -> dict[str, Any]:
-    """Return the schema of one answer, with all that it refers to."""
+    """Return the schema of one response, including the components it references."""
     response = document["paths"][path]["get"]["responses"][str(status)]
     if "$ref" in response:
         response = document["components"]["responses"][response["$ref"].rpartition("/")[2]]
@@ -35,8 +35,7 @@ def schema_of(document: dict[str, Any], path: str, status: int) -> dict[str, Any
 
 
 @pytest.mark.parametrize("is_ready", [True, False])
-def test_each_answer_is_as_described(site: RunningSite, *, is_ready: bool) -> None:
-    """With a report and without one, for every path."""
+def test_every_response_matches_openapi_schema(site: RunningSite, *, is_ready: bool) -> None:
     if is_ready:
         site.show(everything(), *every_event())
     document = json.loads(site.get("/api/v1/openapi.json").text)
@@ -44,14 +43,13 @@ def test_each_answer_is_as_described(site: RunningSite, *, is_ready: bool) -> No
     assert document["paths"].keys() == EXAMPLES.keys()
     for path, queries in EXAMPLES.items():
         for query in queries:
-            answer = site.get(path.replace("{name}", ORDERS) + query)
-            schema = schema_of(document, path, answer.status)
+            response = site.get(path.replace("{name}", ORDERS) + query)
+            schema = schema_of(document, path, response.status)
             Draft202012Validator.check_schema(schema)
-            Draft202012Validator(schema).validate(json.loads(answer.text))
+            Draft202012Validator(schema).validate(json.loads(response.text))
 
 
-def test_a_client_that_returns_gets_what_it_has_missed(site: RunningSite) -> None:
-    """By the ID of its last event; each new event follows as it comes."""
+def test_event_stream_resumes_from_last_event_id(site: RunningSite) -> None:
     site.show(a_report(), an_event(number=1), an_event(number=2))
     second, first = json.loads(site.get("/api/v1/events").text)["events"]
     connection = http.client.HTTPConnection(site.url.removeprefix("http://"), timeout=20)
@@ -62,12 +60,12 @@ def test_a_client_that_returns_gets_what_it_has_missed(site: RunningSite) -> Non
     def next_event() -> dict[str, Any]:
         while not (line := stream.readline()).startswith(b"event: lock"):
             assert line
-        found: dict[str, Any] = json.loads(stream.readline().removeprefix(b"data: "))
-        return found
+        event: dict[str, Any] = json.loads(stream.readline().removeprefix(b"data: "))
+        return event
 
     assert next_event() == second
     site.show(a_report(), an_event(number=3))
     assert next_event()["number"] == second["number"] + 1
     site.stop()
-    assert stream.read() is not None  # it ends whole, not by a broken connection
+    assert stream.read() is not None  # raises if the stream was cut off
     connection.close()

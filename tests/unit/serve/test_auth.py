@@ -1,4 +1,4 @@
-"""Who may read: passwords, TLS, and names that are not this machine's."""
+"""Access control: basic auth, TLS and Host header checks."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def as_user(name: str, password: str) -> dict[str, str]:
 
 @pytest.fixture(scope="module")
 def web_file(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A web file with one user, whose hash is in the form that htpasswd writes."""
+    """Write a web config with one user whose hash is in htpasswd's format."""
     file = tmp_path_factory.mktemp("web") / "web.yml"
     hashed = hash_password(PASSWORD).replace("$2b$", "$2y$")
     file.write_text(f"basic_auth_users:\n  ops: {hashed}\n")
@@ -35,7 +35,7 @@ def web_file(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(scope="module")
-def guarded(web_file: Path) -> Iterator[RunningSite]:
+def protected_site(web_file: Path) -> Iterator[RunningSite]:
     with RunningSite(web=read_web_config(web_file)) as site:
         yield site
 
@@ -55,19 +55,19 @@ def guarded(web_file: Path) -> Iterator[RunningSite]:
         ({"Authorization": "Bearer x"}, 401),
     ],
 )
-def test_passwords(headers: dict[str, str], status: int, guarded: RunningSite) -> None:
-    """Only the user of the file gets in."""
-    for _ in range(2):  # the second time it is remembered
-        answer = guarded.get("/metrics", **headers)
+def test_basic_auth_accepts_only_configured_credentials(
+    headers: dict[str, str], status: int, protected_site: RunningSite
+) -> None:
+    for _ in range(2):  # the second request hits the cache
+        response = protected_site.get("/metrics", **headers)
 
-        assert answer.status == status
-        names = {name.lower() for name in answer.headers}
+        assert response.status == status
+        names = {name.lower() for name in response.headers}
         assert ("www-authenticate" in names) == (status == 401)
 
 
-def test_probes_need_no_password(guarded: RunningSite) -> None:
-    """An orchestrator has none."""
-    assert guarded.get("/-/healthy").status == 200
+def test_health_probe_needs_no_password(protected_site: RunningSite) -> None:
+    assert protected_site.get("/-/healthy").status == 200
 
 
 @pytest.mark.parametrize(
@@ -77,13 +77,12 @@ def test_probes_need_no_password(guarded: RunningSite) -> None:
         *(("evil.example", 403), ("127.0.0.1.evil.example:9817", 403), ("", 403)),
     ],
 )
-def test_a_page_from_elsewhere_reads_nothing(host: str, status: int, site: RunningSite) -> None:
-    """Its name may lead to this machine, but the browser sends the name."""
+def test_non_local_host_header_is_forbidden(host: str, status: int, site: RunningSite) -> None:
+    """This blocks DNS rebinding: a foreign name can resolve to localhost."""
     assert site.get("/metrics", Host=host).status == status
 
 
-def test_tls(tmp_path: Path) -> None:
-    """The certificate of the file, named relative to it."""
+def test_tls_uses_certificate_relative_to_web_config(tmp_path: Path) -> None:
     authority = Authority(tmp_path, "authority")
     pair = authority.sign("server")
     file = tmp_path / "web.yml"
@@ -99,8 +98,7 @@ def test_tls(tmp_path: Path) -> None:
         connection.close()
 
 
-def test_the_file_of_an_exporter(tmp_path: Path) -> None:
-    """Every key of a hardened file of node_exporter is taken, with its effect where it has one."""
+def test_hardened_node_exporter_web_config_is_accepted_and_applied(tmp_path: Path) -> None:
     pair = Authority(tmp_path, "authority").sign("server")
     file = tmp_path / "web.yml"
     file.write_text(
@@ -164,20 +162,21 @@ rate_limit: {{interval: 1s, burst: 5}}
         ("tls_server_config: {cert_file: a, key_file: b, client_auth_type: X}", "Use one of"),
     ],
 )
-def test_an_invalid_file(text: str, reason: str, tmp_path: Path) -> None:
-    """One sentence with the file; never the password."""
+def test_invalid_web_config_error_names_file_and_hides_password(
+    text: str, reason: str, tmp_path: Path
+) -> None:
     file = tmp_path / "web.yml"
     file.write_text(text)
 
-    with pytest.raises(ConfigError, match=reason) as refused:
+    with pytest.raises(ConfigError, match=reason) as raised:
         read_web_config(file)
 
-    assert str(file) in str(refused.value) or "certificate" in str(refused.value)
-    assert "secret" not in str(refused.value)
+    assert str(file) in str(raised.value) or "certificate" in str(raised.value)
+    assert "secret" not in str(raised.value)
 
 
 @pytest.mark.parametrize("password", ["", 73 * "x"])
-def test_a_password_that_bcrypt_cannot_take(password: str) -> None:
-    """Cutting it would let in others."""
+def test_empty_or_overlong_password_is_rejected(password: str) -> None:
+    """Truncating to bcrypt's 72 bytes would let other passwords match."""
     with pytest.raises(ConfigError, match="bytes"):
         hash_password(password)

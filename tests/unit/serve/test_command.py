@@ -1,4 +1,4 @@
-"""The command `serve` where it does not serve: hashes, and bad usage."""
+"""`serve --hash-password` and usage errors."""
 
 from __future__ import annotations
 
@@ -12,10 +12,9 @@ import pytest
 from lockdoctor.cli.main import main
 
 
-def test_a_hash_for_the_web_file(
+def test_hash_password_reads_piped_stdin(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Of the first line of standard input, where no terminal can ask."""
     monkeypatch.setattr(sys, "stdin", io.StringIO("correct horse\n"))
 
     assert main(["serve", "--hash-password"]) == 0
@@ -38,14 +37,13 @@ def test_a_hash_for_the_web_file(
         ([], "No prefix given"),
     ],
 )
-def test_bad_usage(
+def test_usage_error_exits_2_with_reason(
     words: list[str],
     reason: str,
     monkeypatch: pytest.MonkeyPatch,
     tmp_path: Path,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """One sentence, before anything is served."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
 

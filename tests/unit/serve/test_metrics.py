@@ -1,4 +1,4 @@
-"""What /metrics adds to the metrics of a check: counters, and locks by name."""
+"""The metrics that `serve` adds to those of `check`: counters and per-lock series."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ FINDING = "lockdoctor_finding_held_seconds"
 
 
 def page(exporter: Exporter, report: Report) -> list[Sample]:
-    found = samples(exporter.page({"prod": a_picture(report)}, has_reloaded=True).decode())
-    names = Counter((each.name, *sorted(each.labels.items())) for each in found)
+    scraped = samples(exporter.page({"prod": a_picture(report)}, has_reloaded=True).decode())
+    names = Counter((sample.name, *sorted(sample.labels.items())) for sample in scraped)
     assert max(names.values()) == 1  # Prometheus refuses a page with the same series twice
-    return found
+    return scraped
 
 
 def leaks(*names: bytes) -> Report:
@@ -27,34 +27,35 @@ def leaks(*names: bytes) -> Report:
     return a_report(*map(a_lock_report, locks))
 
 
-def test_events_are_counted_by_prefix() -> None:
-    """Holds and waits by their time; a look-up is counted once, also after a new start."""
+def test_events_and_lookups_are_counted_across_monitor_restart() -> None:
     exporter = Exporter(10)
     ended = an_event(EventKind.RELEASED)
-    passed_on = an_event(EventKind.HANDED_OVER)
-    before = a_picture(everything(), ended, passed_on, lookups=50)
+    handed_over = an_event(EventKind.HANDED_OVER)
+    before = a_picture(everything(), ended, handed_over, lookups=50)
     exporter.counters.count("prod", ScanHealth(), before)
     exporter.counters.count("prod", before.health, a_picture(everything(), ended, lookups=10))
 
-    of_prefix = {"cluster": "prod", "prefix": "/my-lock/"}
-    found = page(exporter, everything())
-    assert Sample("lockdoctor_events_total", {**of_prefix, "event": "released"}, 2) in found
-    assert Sample("lockdoctor_hold_seconds_bucket", {**of_prefix, "le": "15.0"}, 0) in found
-    assert Sample("lockdoctor_hold_seconds_bucket", {**of_prefix, "le": "60.0"}, 2) in found
-    assert Sample("lockdoctor_wait_seconds_count", of_prefix, 1) in found
-    assert Sample("lockdoctor_engine_lookups_total", {"cluster": "prod"}, 60) in found
+    labels = {"cluster": "prod", "prefix": "/my-lock/"}
+    scraped = page(exporter, everything())
+    assert Sample("lockdoctor_events_total", {**labels, "event": "released"}, 2) in scraped
+    assert Sample("lockdoctor_hold_seconds_bucket", {**labels, "le": "15.0"}, 0) in scraped
+    assert Sample("lockdoctor_hold_seconds_bucket", {**labels, "le": "60.0"}, 2) in scraped
+    assert Sample("lockdoctor_wait_seconds_count", labels, 1) in scraped
+    assert Sample("lockdoctor_engine_lookups_total", {"cluster": "prod"}, 60) in scraped
 
 
-def test_a_lock_keeps_its_series_until_its_finding_ends() -> None:
-    """With too many findings, no series begins and ends at each scrape."""
+def test_lock_keeps_its_series_until_finding_resolves() -> None:
+    """Series must not churn between scrapes when there are more findings than the cap."""
     exporter = Exporter(2)
 
-    def shown(report: Report) -> tuple[set[str], float]:
-        found = page(exporter, report)
-        dropped = next(each.value for each in found if each.name == "lockdoctor_series_dropped")
-        return {each.labels["lock"] for each in found if each.name == FINDING}, dropped
+    def exported_locks(report: Report) -> tuple[set[str], float]:
+        scraped = page(exporter, report)
+        dropped = next(
+            sample.value for sample in scraped if sample.name == "lockdoctor_series_dropped"
+        )
+        return {sample.labels["lock"] for sample in scraped if sample.name == FINDING}, dropped
 
-    assert shown(leaks(b"/c", b"/d")) == ({"/c", "/d"}, 0)
-    assert shown(leaks(b"/a", b"/b", b"/c", b"/d")) == ({"/c", "/d"}, 2)
-    assert shown(leaks(b"/a", b"/b", b"/d")) == ({"/a", "/d"}, 1)
-    assert shown(a_report()) == (set(), 0)
+    assert exported_locks(leaks(b"/c", b"/d")) == ({"/c", "/d"}, 0)
+    assert exported_locks(leaks(b"/a", b"/b", b"/c", b"/d")) == ({"/c", "/d"}, 2)
+    assert exported_locks(leaks(b"/a", b"/b", b"/d")) == ({"/a", "/d"}, 1)
+    assert exported_locks(a_report()) == (set(), 0)

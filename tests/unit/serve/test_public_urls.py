@@ -1,4 +1,4 @@
-"""The addresses behind a proxy: how people write them, and what is left of a path."""
+"""`--public-url`: parsing, and stripping the proxy's path prefix from requests."""
 
 from __future__ import annotations
 
@@ -20,28 +20,25 @@ URLS = (PublicUrl("a.example"), PublicUrl("b.example", "/ops"), PublicUrl("b.exa
         ("ops.example.org//a%20b/", "ops.example.org", "/a b"),
     ],
 )
-def test_addresses_as_people_write_them(text: str, host: str, path: str) -> None:
-    """A URL, or a name with or without a path."""
+def test_url_or_bare_host_is_parsed_into_host_and_path(text: str, host: str, path: str) -> None:
     assert parse_public_url(text) == PublicUrl(host, path)
 
 
 @pytest.mark.parametrize("text", ["", "/locks", "https://", "http://a:b@c/", "http://[x/", "a b"])
-def test_what_is_no_address(text: str) -> None:
-    """The message has an example."""
+def test_invalid_url_error_gives_example(text: str) -> None:
     with pytest.raises(typer.BadParameter, match="Write it like https://"):
         parse_public_url(text)
 
 
-def test_the_option_is_repeatable() -> None:
-    """Each address counts; without one there is none."""
-    words = ["serve", "/x", "--public-url", "a.example", "--public-url", "https://b.example/ops/"]
+def test_option_is_repeatable_and_defaults_to_empty() -> None:
+    args = ["serve", "/x", "--public-url", "a.example", "--public-url", "https://b.example/ops/"]
 
-    assert getattr(main._parse(words), "keywords", {})["flags"].public_url == [*URLS[:2]]
-    assert getattr(main._parse(words[:2]), "keywords", {})["flags"].public_url == []
+    assert getattr(main._parse(args), "keywords", {})["flags"].public_url == [*URLS[:2]]
+    assert getattr(main._parse(args[:2]), "keywords", {})["flags"].public_url == []
 
 
-def test_a_path_of_the_server_itself() -> None:
-    """A proxy that removes its own path would make the two the same."""
+def test_path_that_collides_with_route_is_rejected() -> None:
+    """It would be ambiguous behind a proxy that strips its path prefix."""
     with pytest.raises(typer.BadParameter, match=r"like https://ops\.example\.org/etcd-locks/"):
         parse_public_url("https://ops.example.org/locks/")
 
@@ -57,6 +54,7 @@ def test_a_path_of_the_server_itself() -> None:
         ("/", b"/", None),
     ],
 )
-def test_what_is_left_of_a_path(path: str, raw: bytes, left: tuple[str, bytes] | None) -> None:
-    """The longest path counts, and names keep their encoded slashes."""
+def test_longest_prefix_is_stripped_and_encoded_slashes_are_kept(
+    path: str, raw: bytes, left: tuple[str, bytes] | None
+) -> None:
     assert without_path(path, raw, URLS) == left

@@ -18,9 +18,9 @@ DEV = {"Authorization": "Basic ZGV2OnB3"}  # dev:pw
 FAILED = "lockdoctor_config_last_reload_successful 0.0"
 
 
-def wait_until(holds):
+def wait_until(condition):
     deadline = time.monotonic() + 60
-    while not holds():
+    while not condition():
         assert time.monotonic() < deadline
         time.sleep(0.02)
 
@@ -47,7 +47,7 @@ def web_file(tmp_path):
         None,
     ],
 )
-def test_an_emptied_broken_or_deleted_file_keeps_the_users(text, web_file, caplog):
+def test_emptied_broken_or_deleted_file_keeps_users(text, web_file, caplog):
     with RunningSite(web_file=web_file) as site:
         assert site.get("/metrics").status == 401
         web_file.unlink() if text is None else web_file.write_text(text)
@@ -60,7 +60,7 @@ def test_an_emptied_broken_or_deleted_file_keeps_the_users(text, web_file, caplo
 
 
 @pytest.mark.foresees_failures
-def test_other_users_replace_the_previous_ones(web_file):
+def test_reload_replaces_users(web_file):
     with RunningSite(web_file=web_file) as site:
         assert site.get("/metrics", **OPS).status == 200
         web_file.write_text(f"basic_auth_users:\n  dev: {HASH}\n")
@@ -93,7 +93,7 @@ def test_tls_settings_that_need_a_restart_are_reported_as_not_applied(web_file, 
         ({"ops": HASH}, ssl.CERT_NONE, ["client_ca_file has no effect"]),
     ],
 )
-def test_a_config_that_protects_less_than_it_seems_warns(users, client_auth, warnings, web_file):
+def test_ineffective_auth_config_warns_at_startup(users, client_auth, warnings, web_file):
     files = dict.fromkeys(("cert_file", "key_file", "client_ca_file"), web_file)
     tls = None if client_auth is None else TlsConfig(**files, client_auth=client_auth)
 

@@ -1,4 +1,4 @@
-"""The pages of the server, with and without a browser that runs their script."""
+"""The web UI, with and without JavaScript."""
 
 from __future__ import annotations
 
@@ -26,15 +26,14 @@ WITHIN_S = 100.0
 pytestmark = pytest.mark.timeout(300)  # a browser starts slowly on a busy machine
 
 
-def wait_until(holds: Callable[[], bool]) -> None:
+def wait_until(condition: Callable[[], bool]) -> None:
     deadline = time.monotonic() + WITHIN_S
-    while not holds():
+    while not condition():
         assert time.monotonic() < deadline
         time.sleep(0.1)
 
 
-def test_the_pages_are_whole_without_a_script(site: RunningSite) -> None:
-    """The answer, the findings, a link to each lock, events; and on its page, earlier holds."""
+def test_pages_are_complete_without_javascript(site: RunningSite) -> None:
     assert site.get("/").status == 200
     site.stored = Stored(holds=(a_stored_hold(cluster_id=everything().cluster.cluster_id),))
     site.show(everything(), an_event(lock=ORDERS))
@@ -44,14 +43,14 @@ def test_the_pages_are_whole_without_a_script(site: RunningSite) -> None:
     link = f"locks/?name={quote(ORDERS, safe='')}"
     assert f'href="{link}"' in page
 
-    of_lock = site.get(f"/{link}").text
-    assert site.get(f"/locks/{quote(ORDERS, safe='')}").text == of_lock  # a bookmark of before
-    assert 'class="chart"' in of_lock
-    assert "Holds in the history" in of_lock
-    assert of_lock.count("<time>") == 1
+    lock_page = site.get(f"/{link}").text
+    assert site.get(f"/locks/{quote(ORDERS, safe='')}").text == lock_page  # the old URL form
+    assert 'class="chart"' in lock_page
+    assert "Holds in the history" in lock_page
+    assert lock_page.count("<time>") == 1
 
 
-def test_only_pages_turn_on_sampling_every_second(site):
+def test_only_html_requests_enable_per_second_sampling(site):
     """Prometheus and API clients poll all day, and draw no chart."""
     site.show(everything())
     site.get("/metrics")
@@ -63,8 +62,7 @@ def test_only_pages_turn_on_sampling_every_second(site):
     assert site.audience.is_present()
 
 
-def test_a_name_that_no_lock_has(site: RunningSite) -> None:
-    """It is not there, in either form."""
+def test_unknown_lock_is_not_found_in_ui_and_api(site: RunningSite) -> None:
     site.show(a_report())
 
     assert site.get("/locks/x").status == 404
@@ -72,8 +70,7 @@ def test_a_name_that_no_lock_has(site: RunningSite) -> None:
 
 
 @pytest.mark.foresees_failures
-def test_why_etcd_cannot_be_read(site: RunningSite) -> None:
-    """It is on the page, above the last state."""
+def test_etcd_error_is_shown_above_last_report(site: RunningSite) -> None:
     site.show(everything())
     assert "alert" not in site.get("/").text
     site.show(everything(), error="Cannot reach etcd.")
@@ -83,10 +80,9 @@ def test_why_etcd_cannot_be_read(site: RunningSite) -> None:
 
 
 @pytest.mark.parametrize("width", [375, 1600])
-def test_the_pages_fit_a_phone_and_a_wide_screen(
+def test_pages_fit_viewport_and_load_nothing_external(
     width: int, browser: Browser, site: RunningSite
 ) -> None:
-    """Nothing is cut off."""
     site.show(everything(), an_event(lock=ORDERS), an_event(lock=b"/" + 200 * b"x"))
     for path in ("/", f"/locks/{quote(ORDERS, safe='')}"):
         browser.open(site.url + path, width)
@@ -95,8 +91,7 @@ def test_the_pages_fit_a_phone_and_a_wide_screen(
         assert all(request.startswith(site.url) for request in browser.requests)
 
 
-def test_the_page_follows_etcd(browser: Browser, site: RunningSite) -> None:
-    """It changes by itself; what is open stays open, and the keyboard keeps its place."""
+def test_live_update_keeps_open_details_and_focus(browser: Browser, site: RunningSite) -> None:
     site.show(everything())
     browser.open(site.url + "/")
     wait_until(lambda: bool(browser.js("document.getElementById('live').textContent")))
@@ -110,8 +105,9 @@ def test_the_page_follows_etcd(browser: Browser, site: RunningSite) -> None:
     assert browser.js("document.activeElement.matches('td a')")
 
 
-def test_a_name_is_text_and_its_link_leads_to_it(browser: Browser, site: RunningSite) -> None:
-    """Whatever bytes a key has."""
+def test_hostile_lock_name_is_escaped_and_its_link_works(
+    browser: Browser, site: RunningSite
+) -> None:
     site.show(
         a_report(a_lock_report(a_lock(EVIL, holder=a_key(EVIL + b"/1")))), an_event(lock=EVIL)
     )
@@ -126,8 +122,7 @@ def test_a_name_is_text_and_its_link_leads_to_it(browser: Browser, site: Running
 
 
 @pytest.mark.foresees_failures
-def test_the_first_page_has_all_clusters() -> None:
-    """Those that it watches as they are now, the others by the history, the worst first."""
+def test_overview_lists_monitored_and_stored_clusters_worst_first() -> None:
     elsewhere = a_cluster(cluster_id=7, endpoint="etcd-7:2379")
     with RunningSite(["prod", "test", "dead"]) as site:
         site.show(everything())
@@ -147,8 +142,7 @@ def test_the_first_page_has_all_clusters() -> None:
         assert f'href="locks/?name={quote(ORDERS, safe="")}&amp;cluster=prod"' in page
 
 
-def test_several_clusters(browser: Browser) -> None:
-    """Links lead from one to the other, and stay in the cluster."""
+def test_lock_links_stay_within_selected_cluster(browser: Browser) -> None:
     with RunningSite(["prod", "test & co"]) as site:
         site.show(everything())
         site.show(replace(everything(), lock_groups=(a_healthy_lock(),)), cluster="test & co")

@@ -1,4 +1,4 @@
-"""The server as its clients see it: probes, metrics, the report, and its end."""
+"""The server's probes, metrics, report endpoint and shutdown."""
 
 from __future__ import annotations
 
@@ -25,8 +25,7 @@ def samples(page: str) -> dict[str, float]:
     return {name: float(value) for name, _, value in lines}
 
 
-def test_before_the_first_picture(site: RunningSite) -> None:
-    """It is alive but not ready; etcd counts as down, and there is no report."""
+def test_server_is_healthy_but_not_ready_before_first_state(site: RunningSite) -> None:
     assert site.get("/-/healthy").status == 200
     assert site.get("/-/ready").status == 503
     assert site.get("/api/v1/report").status == 503
@@ -35,8 +34,7 @@ def test_before_the_first_picture(site: RunningSite) -> None:
     assert page['lockdoctor_status{cluster="prod"}'] == 3
 
 
-def test_with_a_picture(site: RunningSite) -> None:
-    """It is ready, and its report is that of a scan."""
+def test_first_state_makes_server_ready_with_report_and_metrics(site: RunningSite) -> None:
     site.show(everything())
 
     assert site.get("/-/ready").status == 200
@@ -49,8 +47,8 @@ def test_with_a_picture(site: RunningSite) -> None:
 
 
 @pytest.mark.foresees_failures
-def test_while_etcd_is_away_the_last_report_stays(site: RunningSite) -> None:
-    """An alert on a finding does not end because etcd cannot be asked."""
+def test_etcd_outage_keeps_last_report_in_metrics(site: RunningSite) -> None:
+    """An alert must not resolve just because etcd is unreachable."""
     leak = a_report(a_lock_report())
     site.show(leak)
     before = samples(site.get("/metrics").text)
@@ -66,8 +64,7 @@ def test_while_etcd_is_away_the_last_report_stays(site: RunningSite) -> None:
     assert samples(site.get("/metrics").text) == before
 
 
-def test_several_clusters_are_told_apart() -> None:
-    """By a label, and by a parameter; none of them is guessed."""
+def test_clusters_are_distinguished_by_label_and_query_parameter() -> None:
     with RunningSite(["prod", "test"]) as site:
         site.show(everything(), cluster="test")
 
@@ -80,20 +77,19 @@ def test_several_clusters_are_told_apart() -> None:
         assert (unnamed.status, "prod, test" in unnamed.text) == (404, True)
 
 
-def test_hostile_names_stay_names(site: RunningSite) -> None:
-    """No key and no prefix adds a line to the metrics, or a header to an answer."""
+def test_hostile_names_cannot_inject_metrics_or_headers(site: RunningSite) -> None:
     lock = a_lock(EVIL, holder=a_key(EVIL + b"/1"))
     site.show(replace(a_report(a_lock_report(lock, prefix=EVIL)), prefixes=(EVIL,)))
 
-    answer = site.get("/metrics")
-    assert [name for name in samples(answer.text) if name.startswith("lockdoctor_up")] == [
+    response = site.get("/metrics")
+    assert [name for name in samples(response.text) if name.startswith("lockdoctor_up")] == [
         'lockdoctor_up{cluster="prod"}'
     ]
     assert "X-Evil" not in site.get("/api/v1/report?cluster=%0d%0aX-Evil:%201").headers
 
 
-def test_it_ends_while_clients_are_connected() -> None:
-    """It waits for none of them, and for an engine and an answer less than 2 s, side by side."""
+def test_shutdown_does_not_wait_for_connected_clients() -> None:
+    """Monitors and in-flight responses get a concurrent grace period of under 2s."""
     assert max(GRACE_S, END_S) < 2
     with RunningSite() as site, closing(HTTPConnection(site.url.removeprefix("http://"))) as idle:
         idle.request("GET", "/-/healthy")
@@ -105,8 +101,8 @@ def test_it_ends_while_clients_are_connected() -> None:
             stream.read()
 
 
-def test_an_answer_is_sent_at_once() -> None:
-    """Its body does not wait until the client has confirmed the headers, which takes 40 ms."""
+def test_connections_use_tcp_nodelay() -> None:
+    """Otherwise the body waits about 40ms for the client's delayed ACK of the headers."""
     with closing(listen("127.0.0.1:0")) as listener:
         with closing(socket.create_connection(listener.getsockname())):
             connection, _ = listener.accept()
@@ -125,10 +121,11 @@ def test_an_answer_is_sent_at_once() -> None:
         ("/?cluster=%00", "GET", 404),
     ],
 )
-def test_what_is_not_there(site: RunningSite, path: str, method: str, status: int) -> None:
-    """A short answer, whatever is asked."""
+def test_invalid_request_gets_short_error_response(
+    site: RunningSite, path: str, method: str, status: int
+) -> None:
     site.show(everything())
 
-    answer = site.get(path, method=method)
+    response = site.get(path, method=method)
 
-    assert (answer.status, len(answer.text) < 200) == (status, True)
+    assert (response.status, len(response.text) < 200) == (status, True)

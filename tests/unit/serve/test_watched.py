@@ -1,4 +1,4 @@
-"""The clusters of a server beside those of its history."""
+"""Merging the clusters that `serve` monitors with those stored in the history."""
 
 from __future__ import annotations
 
@@ -9,10 +9,9 @@ from tests.support.factories.report_examples import everything
 from tests.support.factories.stored import a_cluster, a_stored_finding
 
 
-def test_a_watched_cluster_is_as_its_last_report() -> None:
-    """The history adds since when a finding lasts, and the days before."""
+def test_monitored_cluster_uses_last_report_with_ages_and_trend_from_history() -> None:
     report = everything()
-    leak = next(each for each in report.located_findings if each.lock)
+    leak = next(finding for finding in report.located_findings if finding.lock)
     assert leak.lock
     old = a_stored_finding(verdict=leak.verdict.kind.value, lock_name=leak.lock.lock.name)
     gone = a_stored_finding(lock_name=b"/gone")
@@ -21,17 +20,18 @@ def test_a_watched_cluster_is_as_its_last_report() -> None:
 
     first, second = watched_fleet({"prod": a_picture(report)}, (other, own))
 
-    found = {(each.verdict, each.lock_name): each.since_at for each in first.findings}
+    since_by_finding = {
+        (finding.verdict, finding.lock_name): finding.since_at for finding in first.findings
+    }
     assert (first.name, first.severity, second) == ("prod", report.severity, other)
     assert len(first.findings) == len(report.findings)
-    assert found[old.verdict, old.lock_name] == old.since_at
+    assert since_by_finding[old.verdict, old.lock_name] == old.since_at
     assert first.trend == (3, None, len(report.findings))
-    assert set(found.values()) == {old.since_at, report.ended_at}
+    assert set(since_by_finding.values()) == {old.since_at, report.ended_at}
 
 
-def test_a_server_without_a_history_shows_its_own_clusters() -> None:
-    """All findings are new to it."""
+def test_all_findings_are_new_without_history() -> None:
     (only,) = watched_fleet({"prod": a_picture(everything())}, ())
 
-    assert {each.since_at for each in only.findings} == {only.checked_at}
+    assert {finding.since_at for finding in only.findings} == {only.checked_at}
     assert only.trend[:-1] == (None,) * 13

@@ -20,18 +20,18 @@ def test_repeats_fold_even_when_they_alternate():
     ]
 
 
-def test_other_locks_and_repeats_after_a_silence_get_their_own_line():
+def test_other_locks_and_repeats_after_gap_are_not_folded():
     events = [an_event(number=1), an_event(number=2, lock=b"/b"), an_event(number=100)]
 
     assert [fold.count for fold in fold_events(events)] == [1, 1, 1]
 
 
 def test_folding_in_batches_equals_folding_at_once_and_loses_no_event():
-    dice = random.Random(1)  # noqa: S311  # test data
+    rng = random.Random(1)  # noqa: S311  # test data
     for _ in range(200):
-        times = sorted(dice.sample(range(600), 30))
-        events = [an_event(dice.choice(KINDS), at, dice.choice([b"/a", b"/b"])) for at in times]
-        cut, whole = dice.randrange(30), fold_events(events)
+        times = sorted(rng.sample(range(600), 30))
+        events = [an_event(rng.choice(KINDS), at, rng.choice([b"/a", b"/b"])) for at in times]
+        cut, whole = rng.randrange(30), fold_events(events)
 
         assert fold_events(events[cut:], fold_events(events[:cut])) == whole
         assert sum(fold.count for fold in whole) == len(events)

@@ -1,4 +1,4 @@
-"""The keys of a terminal, as different terminals send them."""
+"""Decoding of key presses from different terminals."""
 
 from __future__ import annotations
 
@@ -16,10 +16,11 @@ from lockdoctor.watch.state import Key, keys
         (b"\x1b\x1b[B", [Key.BACK, Key.DOWN]),
         ("é\x7f".encode(), ["é", Key.ERASE]),
         (b"\r", [Key.OPEN]),
-        (b"\x1b[1;5Ax\xff\x00", ["x"]),  # Ctrl-Up, and what is no key
-        (b"\x1b[200~ps", ["p", "s"]),  # a terminal that marks what is pasted
+        (b"\x1b[1;5Ax\xff\x00", ["x"]),  # Ctrl-Up and invalid bytes
+        (b"\x1b[200~ps", ["p", "s"]),  # bracketed paste
     ],
 )
-def test_keys_are_told_apart(typed: bytes, expected: list[Key | str]) -> None:
-    """Unknown sequences are ignored as a whole: their letters are no keys."""
+def test_keys_are_decoded_and_unknown_sequences_ignored(
+    typed: bytes, expected: list[Key | str]
+) -> None:
     assert list(keys(typed)) == expected

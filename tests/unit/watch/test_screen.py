@@ -1,4 +1,4 @@
-"""The screen: no line and no row more than the terminal has, whatever the names are."""
+"""Rendering of the `watch` screen, which must fit the terminal whatever the lock names are."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ from tests.support.factories.reports import NOON, a_report
     "pressed", [(), (Key.OPEN,), ("r",), (Key.OPEN, "r"), ("?",), ("p", "/", *"锁" * 90)]
 )
 @pytest.mark.parametrize("size", [MIN_SIZE, Size(61, 15), Size(80, 24), Size(170, 60)])
-def test_every_screen_fits(size: Size, pressed: tuple[Key, ...]) -> None:
-    """The rows are all used, so that no row of an earlier screen stays."""
+def test_every_screen_fills_terminal_without_overflow(size: Size, pressed: tuple[Key, ...]) -> None:
+    """Every row must be drawn, or rows of the previous frame would remain."""
     for number in (0, 1, 40):
         report = a_report(*(a_leak(b"/%d" % name, waiters=40) for name in range(number)))
         live_state = a_picture(report, *every_event(), error="etcd does not answer. " * 20)
@@ -33,8 +33,7 @@ def test_every_screen_fits(size: Size, pressed: tuple[Key, ...]) -> None:
 
 
 @pytest.mark.parametrize("name", HOSTILE, ids=lambda name: repr(name[:9]))
-def test_a_hostile_name_does_nothing(name: bytes) -> None:
-    """In the table, on its page, in its events and in its command."""
+def test_hostile_name_is_escaped_in_every_view(name: bytes) -> None:
     live_state = a_picture(a_report(a_leak(name)), an_event(lock=name))
     for pressed in ((), (Key.OPEN,), (Key.REVOKE,)):
         ui = reduce(step, pressed, step(Ui(size=Size(80, 24)), live_state))
@@ -44,21 +43,19 @@ def test_a_hostile_name_does_nothing(name: bytes) -> None:
         assert len(lines) == 24
 
 
-def test_a_long_command_can_be_copied_from_several_lines() -> None:
-    """A shell joins them again."""
-    words = ["lockdoctor", "revoke", "--prefix", "/a b/'c'", "--endpoints", "x" * 30, "32698f1c"]
-    lines = shell_lines(shlex.join(words), 40)
+def test_wrapped_command_is_still_valid_shell() -> None:
+    args = ["lockdoctor", "revoke", "--prefix", "/a b/'c'", "--endpoints", "x" * 30, "32698f1c"]
+    lines = shell_lines(shlex.join(args), 40)
 
     assert len(lines) > 2
     assert all(len(line) <= 40 for line in lines)
-    shown = subprocess.run(
+    result = subprocess.run(
         ["sh", "-c", "printf '%s\n' " + "\n".join(lines)], check=True, stdout=subprocess.PIPE
     )
-    assert shown.stdout.decode().splitlines() == words
+    assert result.stdout.decode().splitlines() == args
 
 
-def test_only_what_is_seen_is_drawn() -> None:
-    """Of 1,000 locks, those around the marked one."""
+def test_long_list_draws_only_rows_near_selection() -> None:
     names = [b"/%04d" % number for number in range(1000)]
     ui = step(Ui(size=Size(80, 24)), a_picture(a_report(*map(a_leak, names))))
     text = "\n".join(frame(step(ui, Key.LAST), NOON, color=False))
@@ -67,16 +64,15 @@ def test_only_what_is_seen_is_drawn() -> None:
     assert "/0900" not in text
 
 
-def test_the_screen_of_an_old_terminal_has_only_its_characters() -> None:
-    """Where lines and bars cannot be encoded."""
+def test_ascii_terminal_gets_only_ascii() -> None:
     ui = step(Ui(size=Size(80, 24)), a_picture(everything()))
     for pressed in (Key.DOWN, Key.OPEN):
         ui = step(ui, pressed)
         assert "\n".join(frame(ui, NOON, color=False, encoding="ascii")).isascii()
 
 
-def test_no_part_of_a_long_command_is_shown() -> None:
-    """It could be copied and run; the whole one is printed at the end."""
+def test_command_too_long_for_screen_is_not_shown() -> None:
+    """A truncated command could be copied and run. The full one is printed on exit."""
     given = UserFlags(lockdoctor=("--endpoints", "https://10.0.0.1:2379," * 40))
     ui = step(Ui(size=Size(80, 24)), a_picture(a_report(a_leak(), given=given)))
     ui = step(ui, Key.REVOKE)

@@ -1,4 +1,4 @@
-"""What keys and pictures do to the screen."""
+"""How key presses and live states change the UI state of `watch`."""
 
 from __future__ import annotations
 
@@ -25,8 +25,7 @@ def marked(ui: Ui) -> bytes | None:
     return ui.marked.lock.name if ui.marked else None
 
 
-def test_the_worst_lock_is_marked_until_another_one_is_chosen() -> None:
-    """A mark that was moved stays with its lock, whatever its place is by now."""
+def test_selection_follows_worst_lock_until_user_moves_it() -> None:
     ui = a_ui(A, B, C)
     assert marked(ui) == b"/a"
     assert marked(step(ui, a_picture(a_report(B, A, C)))) == b"/b"
@@ -36,16 +35,14 @@ def test_the_worst_lock_is_marked_until_another_one_is_chosen() -> None:
     assert marked(step(moved, a_picture(a_report(C, A, B)))) == b"/b"
 
 
-def test_the_mark_stays_in_its_place_when_its_lock_is_free() -> None:
-    """It does not jump to the top of a long list."""
+def test_selection_keeps_its_row_when_lock_is_released() -> None:
     ui = press(a_ui(A, B, C), Key.DOWN)
 
     assert marked(step(ui, a_picture(a_report(A, C)))) == b"/c"
     assert marked(step(ui, a_picture(a_report()))) is None
 
 
-def test_the_mark_stays_in_the_table() -> None:
-    """At both ends, and where there is no lock at all."""
+def test_selection_stays_within_table_bounds() -> None:
     ui = a_ui(A, B, C)
 
     assert marked(press(ui, Key.UP)) == b"/a"
@@ -53,8 +50,7 @@ def test_the_mark_stays_in_the_table() -> None:
     assert marked(press(a_ui(), *Key)) is None
 
 
-def test_the_page_of_a_lock_stays_with_it() -> None:
-    """Also when it is free; the arrows open the next one."""
+def test_detail_view_stays_open_when_lock_is_released() -> None:
     ui = press(a_ui(A, B, C), Key.DOWN, Key.OPEN)
     free = step(ui, a_picture(a_report(A, C)))
 
@@ -66,8 +62,7 @@ def test_the_page_of_a_lock_stays_with_it() -> None:
     assert not press(ui, Key.BACK).is_open
 
 
-def test_a_pause_keeps_what_is_shown_and_loses_no_event() -> None:
-    """The watch goes on meanwhile."""
+def test_pause_freezes_display_without_losing_events() -> None:
     ui = press(a_ui(A), Key.PAUSE)
     ui = step(ui, a_picture(a_report(B), an_event(number=1)))
     ui = step(ui, a_picture(a_report(C), an_event(number=2)))
@@ -79,16 +74,14 @@ def test_a_pause_keeps_what_is_shown_and_loses_no_event() -> None:
     assert [(fold.last.number, fold.count) for fold in ui.shown.events] == [(2, 2)]
 
 
-def test_only_the_latest_events_are_kept() -> None:
-    """A watch can last for weeks."""
+def test_only_latest_events_are_kept() -> None:
     events = [an_event(lock=b"/%d" % number) for number in range(MAX_EVENTS + 5)]
     ui = step(a_ui(), a_picture(a_report(), *events))
 
     assert [fold.last for fold in ui.shown.events] == events[5:]
 
 
-def test_each_order_is_reached_with_one_key() -> None:
-    """The worst first, then by age, by waiters, by name."""
+def test_sort_key_cycles_through_all_orders() -> None:
     ui, seen = a_ui(C, A, B), []
     for _ in Sort:
         seen.append((ui.sort, [lock.lock.name for lock in ui.locks]))
@@ -103,8 +96,8 @@ def test_each_order_is_reached_with_one_key() -> None:
     assert ui.sort is Sort.WORST
 
 
-def test_the_command_stays_until_it_is_hidden() -> None:
-    """It must not change while it is copied."""
+def test_revoke_command_stays_until_dismissed() -> None:
+    """It must not change while the user copies it."""
     ui = press(a_ui(A, B), Key.REVOKE)
     assert ui.command
     assert "/a" in ui.command.label
@@ -114,8 +107,7 @@ def test_the_command_stays_until_it_is_hidden() -> None:
     assert press(later, Key.BACK).command is None
 
 
-def test_a_healthy_lock_gets_no_command_that_frees_it() -> None:
-    """But the one that shows it."""
+def test_healthy_lock_offers_show_instead_of_revoke() -> None:
     ui = press(a_ui(C), Key.REVOKE)
 
     assert ui.command
@@ -126,7 +118,7 @@ def names(ui):
     return [lock.lock.name for lock in ui.locks]
 
 
-def test_the_filter_matches_name_status_and_lease():
+def test_filter_matches_name_status_and_lease():
     ui = a_ui(A, B, C)
 
     assert names(press(ui, *"//B")) == [b"/b"]
@@ -152,7 +144,7 @@ def test_enter_keeps_the_filter_and_esc_clears_it():
     assert names(press(opened, Key.BACK, Key.BACK)) == [b"/a", b"/b"]
 
 
-def test_the_help_closes_with_its_key_or_with_esc():
+def test_help_closes_with_question_mark_or_esc():
     ui = press(a_ui(A), "?")
 
     assert ui.shows_help
@@ -160,7 +152,6 @@ def test_the_help_closes_with_its_key_or_with_esc():
     assert not press(ui, Key.BACK).shows_help
 
 
-def test_q_ends() -> None:
-    """From every page."""
+def test_q_quits_from_any_view() -> None:
     assert press(a_ui(A), Key.QUIT).is_done
     assert press(a_ui(A), Key.OPEN, Key.REVOKE, Key.QUIT).is_done
