@@ -29,8 +29,8 @@ from lockdoctor.analysis.live_events import EventKind
 from tests.simulation import degrees
 from tests.simulation.alarms import measure
 from tests.simulation.draw import CLIENTS, world
-from tests.simulation.events import watched
-from tests.simulation.judge import Tally, judged, name_of
+from tests.simulation.events import check_continuous_scan
+from tests.simulation.judge import Tally, check_worlds, name_of
 from tests.simulation.never import SELDOM
 from tests.simulation.predicates.reasons import REASON
 from tests.simulation.predicates.registry import PREDICATES
@@ -54,10 +54,10 @@ REPLAY_EVERY = 5
 
 def check_batch(seeds: range) -> Tally:
     """Check the worlds with these seeds, and measure the default alarms."""
-    tally = judged(seeds)
+    tally = check_worlds(seeds)
     for seed in seeds:
         if seed % WATCH_EVERY == 0:
-            tally.merge(watched(world(seed)))
+            tally.merge(check_continuous_scan(world(seed)))
     tally.alarms = measure(seed for seed in seeds if seed % REPLAY_EVERY == 0)
     return tally
 
@@ -96,13 +96,13 @@ def summary_lines(tally: Tally) -> Iterator[str]:
 
 def table(tally: Tally) -> Iterator[str]:
     """Yield Markdown tables of the results per statement and the recall per verdict."""
-    yield "\n| sentence | checked | false | could not be judged |\n| --- | ---: | ---: | ---: |\n"
+    yield "\n| sentence | checked | false | could not be decided |\n| --- | ---: | ---: | ---: |\n"
     for name in sorted(tally.checked):
         counts = tally.checked[name], tally.false[name], tally.cannot_tell[name]
         yield f"| `{name}` | " + " | ".join(f"{number:,}" for number in counts) + " |\n"
     yield "\n| verdict | could be reported | reported | recall |\n| --- | ---: | ---: | ---: |\n"
-    for name in sorted({*tally.told, *tally.missed}):
-        reported = tally.told[name]
+    for name in sorted({*tally.reported, *tally.missed}):
+        reported = tally.reported[name]
         total = reported + tally.missed[name]
         yield f"| `{name}` | {total:,} | {reported:,} | {100 * reported / total:.1f} % |\n"
 
@@ -136,14 +136,12 @@ def main() -> int:
     lines = list(summary_lines(tally))
     sys.stdout.writelines([*lines, *table(tally)])
     problems = [f"false {failure.split(':', 1)[0]}" for failure in tally.first_false[:10]]
-    problems += [f"could not be judged: {name}, {n:,} times" for name, n in tally.doubtful.items()]
+    problems += [f"could not be decided: {name}, {n:,} times" for name, n in tally.doubtful.items()]
     problems += list(tally.alarms.problems())[:10]
     is_full_run = options.worlds >= WORLDS
     problems += degrees.problems(tally.degrees, MIN_LIKELY_LEAKS if is_full_run else 0)
     if is_full_run:
-        problems += [
-            f"said too rarely to be judged: {name}" for name in undertested_statements(tally)
-        ]
+        problems += [f"too rare to be tested: {name}" for name in undertested_statements(tally)]
         problems += [f"never together: {pair}" for pair in untested_pairs(tally)]
     if is_full_run or options.write:
         write(lines)

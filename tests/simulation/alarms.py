@@ -113,7 +113,7 @@ class Alarms:
             and blocking in {None, leak.is_blocking}
         ]
 
-    def found(self, setup: Setup) -> float:
+    def detection_rate(self, setup: Setup) -> float:
         """Return the fraction of leaks that were detected."""
         return len(self.delays_s(setup)) / self.locks
 
@@ -138,7 +138,7 @@ class Alarms:
         for setup in Setup:
             cells = (
                 setup.value,
-                f"{self.found(setup):.0%}",
+                f"{self.detection_rate(setup):.0%}",
                 _median(self.delays_s(setup, blocking=True)),
                 _median(self.delays_s(setup, blocking=False)),
                 f"{100 * self.false[setup] / self.locks:,.0f}",

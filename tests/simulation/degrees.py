@@ -31,7 +31,7 @@ class Status(enum.Enum):
 class Degree(NamedTuple):
     """A status reported for a lock with a history, and the true reason for its hold."""
 
-    said: Status | None
+    status: Status | None
     """None marks the one entry per lock that counts it regardless of status."""
     work: Work
 
@@ -88,7 +88,7 @@ class StatusStats(NamedTuple):
     @classmethod
     def of(cls, counts: Counter[Degree], status: Status) -> StatusStats:
         """Count the locks with one status."""
-        matching = {degree: number for degree, number in counts.items() if degree.said is status}
+        matching = {degree: number for degree, number in counts.items() if degree.status is status}
         weighted = {degree: number * _weight(degree.work) for degree, number in matching.items()}
         return cls(
             locks=sum(matching.values()),

@@ -68,7 +68,7 @@ class WatchedCluster(PlayedCluster):
         return answer
 
 
-def watched(world: World) -> Tally:
+def check_continuous_scan(world: World) -> Tally:
     """Scan the start of a world continuously, and check every report and event."""
     played, tally = Played(world, world.lived()), Tally(watches=1)
     look = Look(0.0, window_s=1.0)
@@ -133,7 +133,7 @@ def _ended_with_lease(*ends: End) -> Moments:
 
 def _has_waited(truth: Truth, life: KeyLife) -> bool:
     """Return whether the key was queued behind an older key."""
-    prefix = truth.folders.get(life.queue or life.key, life.key)
+    prefix = truth.prefixes.get(life.queue or life.key, life.key)
     older = (
         other for other in truth.lives if other.key.startswith(prefix) and other.order < life.order
     )

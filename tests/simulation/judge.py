@@ -47,7 +47,7 @@ class Tally:
     checked: Counter[str] = field(default_factory=Counter)
     false: Counter[str] = field(default_factory=Counter)
     cannot_tell: Counter[str] = field(default_factory=Counter)
-    told: Counter[str] = field(default_factory=Counter)
+    reported: Counter[str] = field(default_factory=Counter)
     missed: Counter[str] = field(default_factory=Counter)
     targets: int = 0
     """Number of targets that were planned by default or remediated."""
@@ -133,13 +133,13 @@ class Tally:
                 self._fail(name, f"{claim.said} of {subject} at {claim.run.look}")
 
     def _recall(self, recall: Recall) -> None:
-        (self.told if recall.is_told else self.missed)[recall.verdict] += 1
+        (self.reported if recall.is_reported else self.missed)[recall.verdict] += 1
 
     def _fail(self, name: str, what: str) -> None:
         self.first_false.append(f"{name}: {what}")
 
 
-def judged(numbers: Iterable[int]) -> Tally:
+def check_worlds(numbers: Iterable[int]) -> Tally:
     """Check the worlds with these seeds, and shrink the first one that fails."""
     tally = Tally()
     for seed in numbers:

@@ -51,19 +51,20 @@ class Outcome:
     false: list[str] = field(default_factory=list)
     planned: int = 0
     wrong: list[str] = field(default_factory=list)
-    told: int = 0
+    reported: int = 0
     missed: list[str] = field(default_factory=list)
 
     @property
     def is_right(self) -> bool:
         """Return whether all findings and targets were correct and the leak was never missed."""
-        return bool(self.told) and not (self.false or self.wrong or self.missed)
+        return bool(self.reported) and not (self.false or self.wrong or self.missed)
 
     def __str__(self) -> str:
         """Format the outcome as a table row."""
         return (
             f"| {self.version} | {self.checks} | {self.findings} | {len(self.false)} |"
-            f" {self.planned} | {len(self.wrong)} | {self.told} of {self.told + len(self.missed)} |"
+            f" {self.planned} | {len(self.wrong)} |"
+            f" {self.reported} of {self.reported + len(self.missed)} |"
         )
 
 
@@ -202,7 +203,7 @@ def _check(world: World, document: Any, outcome: Outcome) -> None:
             outcome.false.append(json.dumps(finding)[:400])
     if time.monotonic() - world.leaked_at > SETTLES_S:
         if "leaked-lock" in verdicts:
-            outcome.told += 1
+            outcome.reported += 1
         else:
             outcome.missed.append(document["check"]["summary"])
 

@@ -16,7 +16,7 @@ class Recall(NamedTuple):
 
     verdict: str
     what: bytes
-    is_told: bool
+    is_reported: bool
 
 
 EXPLAINED_BY = frozenset({VerdictKind.DEADLOCK, VerdictKind.SELF_DEADLOCK})
@@ -32,7 +32,7 @@ def recalled(played: Played) -> Iterator[Recall]:
         for verdict in lock.verdicts:
             verdicts_by_lock.setdefault(lock.lock.name, set()).add(verdict.kind)
     cached = {group.verdict for group in last.report.cached}  # counted, not listed
-    for name in played.truth.folders:
+    for name in played.truth.prefixes:
         members = played.truth.queue_at(name, last.read_at)
         old_keys = [life for life in members if life.created_at < before.started_at]
         if old_keys and old_keys[0] is members[0] and members[0].proves_itself:

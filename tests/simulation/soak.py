@@ -55,7 +55,7 @@ class Soak:
     false: list[str] = field(default_factory=list)
     missed_at: list[float] = field(default_factory=list)
     """The leak's age at each report that should have included it but did not."""
-    told: int = 0
+    reported: int = 0
     memory_mb: list[float] = field(default_factory=list)
     cpu_share: float = 0.0
 
@@ -70,7 +70,9 @@ class Soak:
     @property
     def is_right(self) -> bool:
         """Return whether all findings were true, the leak was reported and memory was stable."""
-        return bool(self.told) and not (self.false or self.missed_at) and self.growth <= MAX_GROWTH
+        return (
+            bool(self.reported) and not (self.false or self.missed_at) and self.growth <= MAX_GROWTH
+        )
 
     def analyze(self, world: World, report: dict[str, Any], age_s: float) -> None:
         """Check one report against the truth. `age_s` is the leak's age at that time."""
@@ -84,7 +86,7 @@ class Soak:
             if not world.is_true(finding)
         ]
         if "leaked-lock" in verdicts:
-            self.told += 1
+            self.reported += 1
         elif age_s > SETTLES_S + LATE_S:
             self.missed_at.append(round(age_s))
 
@@ -149,7 +151,7 @@ def main() -> int:
         soak = run_soak(options.minutes, options.locks, Path(directory))
     say(
         f"{soak.asked} reports with {soak.findings} findings: {len(soak.false)} false; the leak was"
-        f" told {soak.told} times, and missed after {soak.missed_at} s;"
+        f" reported {soak.reported} times, and missed after {soak.missed_at} s;"
         f" {soak.memory_mb[-1]:.0f} MB, {soak.growth:.2f} times as much as after a third;"
         f" {soak.cpu_share:.1%} of a core",
         *soak.false[:10],

@@ -62,4 +62,4 @@ def test_random_leaks_are_detected_in_time():
     alarms = measure(range(4))
 
     assert list(alarms.problems()) == []
-    assert alarms.found(Setup.NO_HISTORY) == 1
+    assert alarms.detection_rate(Setup.NO_HISTORY) == 1

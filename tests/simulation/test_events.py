@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from lockdoctor.analysis.live_events import EventKind
-from tests.simulation.events import OF_CLUSTER, OF_KEY, watched
+from tests.simulation.events import OF_CLUSTER, OF_KEY, check_continuous_scan
 from tests.simulation.scenes import SCENES
 from tests.support.factories.live_states import CHANGES
 
@@ -17,7 +17,7 @@ def test_every_event_kind_has_predicate() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("name", SCENES)
 def test_continuous_scan_of_scene_has_no_false_event_or_statement(name: str) -> None:
-    tally = watched(SCENES[name])
+    tally = check_continuous_scan(SCENES[name])
 
     assert tally.first_false == []
     assert tally.checked

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.simulation.draw import smallest, world
-from tests.simulation.judge import judged
+from tests.simulation.judge import check_worlds
 from tests.simulation.world import FAULTS, World
 
 WORLDS = 20
@@ -14,7 +14,7 @@ WORLDS = 20
 
 @pytest.mark.slow
 def test_random_worlds_have_no_false_statement_or_unsafe_target() -> None:
-    tally = judged(range(WORLDS))
+    tally = check_worlds(range(WORLDS))
 
     assert tally.first_false == []
     assert tally.worlds == WORLDS

@@ -158,7 +158,7 @@ class Truth:
         self.revisions: list[tuple[float, int]] = [(began_at, 1)]
         self.revokes_fail = False
         self.ghosts: set[int] = set()
-        self.folders: dict[bytes, bytes] = {}
+        self.prefixes: dict[bytes, bytes] = {}
         """For each lock, the prefix of all keys that can block it, including other locks' keys."""
         self.aged: dict[bytes, Aged] = {}
         """The locks that were used for days before the world began."""
@@ -241,7 +241,7 @@ class Truth:
         purpose: Purpose,
         *,
         queue: bytes | None = None,
-        folder: bytes = b"",
+        prefix: bytes = b"",
         proves_itself: bool = False,
         written_at: float | None = None,
     ) -> KeyLife | None:
@@ -249,7 +249,7 @@ class Truth:
         if lease is not None and lease.ended_at <= self.now:
             return None
         if queue is not None:
-            self.folders[queue] = folder or key
+            self.prefixes[queue] = prefix or key
         revision = self._next_revision()
         life = self.keys.get(key)
         if life is None:
@@ -354,7 +354,7 @@ class Truth:
 
     def queue_at(self, name: bytes, moment: float) -> list[KeyLife]:
         """Return the keys in a queue at a moment, the holder first."""
-        return self._queue(self.folders.get(name, name), self.keys_at(moment))
+        return self._queue(self.prefixes.get(name, name), self.keys_at(moment))
 
     def held_since(self, name: bytes, moment: float) -> float | None:
         """Return when the current holder reached the front of the lock's queue."""
@@ -363,7 +363,7 @@ class Truth:
             return None
         if holder.queue is not None and holder.key == name != holder.queue:  # named by its key
             return min(holder.held_from, moment)
-        prefix = self.folders.get(name, name)
+        prefix = self.prefixes.get(name, name)
         before = (
             life.ended_at
             for life in self.lives
@@ -468,7 +468,7 @@ class Truth:
             lease.keys.discard(life.key)
 
     def _settle_queues(self, changed: bytes) -> None:
-        for name, prefix in list(self.folders.items()):
+        for name, prefix in list(self.prefixes.items()):
             if changed.startswith(prefix):
                 first = next(iter(self._queue(prefix, self.keys.values())), None)
                 if first is not None and first.queue == name and first.held_from == math.inf:

@@ -127,9 +127,9 @@ class LockWithPast(Client):
 
     def _put(self, truth: Truth, lease: LeaseLife) -> KeyLife:
         truth.write_elsewhere(self.writes_per_s)
-        key, folder = self.lock + b"/%x" % lease.id, self.lock + b"/"
+        key, prefix = self.lock + b"/%x" % lease.id, self.lock + b"/"
         life = truth.put(
-            key, b"", lease, Purpose.LOCK, queue=self.lock, folder=folder, proves_itself=True
+            key, b"", lease, Purpose.LOCK, queue=self.lock, prefix=prefix, proves_itself=True
         )
         assert life is not None
         return life

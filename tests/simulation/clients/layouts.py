@@ -46,7 +46,7 @@ def acquire(
         return
     prefix = name + (b"/" if layout is Layout.GO else b"/locks/")
     key = prefix + (b"%x" if layout is Layout.GO else b"%d") % lease.id
-    life = truth.put(key, b"", lease, Purpose.LOCK, queue=name, folder=prefix, proves_itself=True)
+    life = truth.put(key, b"", lease, Purpose.LOCK, queue=name, prefix=prefix, proves_itself=True)
     if life is None:
         return
     truth.wait_for(life, lambda: then(life))

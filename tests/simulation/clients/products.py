@@ -117,7 +117,7 @@ class Readers(Client):
                 session,
                 Purpose.ELECTION,
                 queue=prefix[:-1],
-                folder=prefix,
+                prefix=prefix,
                 proves_itself=True,
             )
         else:

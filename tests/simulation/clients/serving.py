@@ -104,7 +104,7 @@ class Election(Client):
             session,
             Purpose.ELECTION,
             queue=prefix[:-1],
-            folder=prefix,
+            prefix=prefix,
             proves_itself=True,
         )
         if life is not None:
@@ -120,7 +120,7 @@ class Election(Client):
                     None,
                     Purpose.ELECTION,
                     queue=life.queue,
-                    folder=self.home + b"leader/",
+                    prefix=self.home + b"leader/",
                 )
                 truth.after(5.0, lambda: truth.stop(session))
 
@@ -242,4 +242,4 @@ class Spoiler(Client):
         if life is not None:
             life.forgotten_at = truth.now
             prefix = self.lock + b"/"
-            truth.put(key, b"", lease, life.purpose, queue=self.lock, folder=prefix)
+            truth.put(key, b"", lease, life.purpose, queue=self.lock, prefix=prefix)

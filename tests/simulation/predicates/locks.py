@@ -92,7 +92,7 @@ def _handed_over(claim: Claim) -> bool | None:
 def _holds_ended(claim: Claim, within_s: float) -> list[KeyLife]:
     """Return the holds that ended. A key that is not a lock counts as its own holder."""
     since, until = claim.watched(within_s)
-    prefix = claim.truth.folders.get(claim.name, claim.name)
+    prefix = claim.truth.prefixes.get(claim.name, claim.name)
     return [
         life
         for life in claim.truth.lives
@@ -227,7 +227,7 @@ def _gave_up_earlier(claim: Claim) -> bool | None:
     """Check how many waiters gave up behind this holder before the run's first read."""
     if not claim.queue:
         return False
-    holder, prefix = claim.queue[0], claim.truth.folders.get(claim.name, claim.name)
+    holder, prefix = claim.queue[0], claim.truth.prefixes.get(claim.name, claim.name)
     gave_up = sum(
         holder.held_from <= life.ended_at <= claim.run.keys_read_at[0] + NEAR_S
         for life in claim.truth.lives
@@ -266,7 +266,7 @@ def _blocks(claim: Claim) -> bool | None:
         leases = {life.lease_at(claim.at) for life in waiting}
         behind = {
             other
-            for other in claim.truth.folders
+            for other in claim.truth.prefixes
             if (members := claim.truth.queue_at(other, claim.at))[1:]
             and members[0].lease_at(claim.at) in leases
         }

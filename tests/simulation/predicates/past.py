@@ -105,7 +105,7 @@ def _wanted_s(claim: Claim) -> float:
     holder = next(iter(claim.queue), None)
     if holder is None:
         return -inf
-    prefixes = claim.truth.folders  # a Go mutex also waits for the locks under its name
+    prefixes = claim.truth.prefixes  # a Go mutex also waits for the locks under its name
     blocked = {name for name, prefix in prefixes.items() if holder.key.startswith(prefix)}
     others = (life for life in claim.truth.lives if life.queue in blocked)
     wanted = [

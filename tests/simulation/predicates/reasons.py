@@ -28,13 +28,13 @@ def _has_reason(claim: Claim) -> bool:
 
 def _was_released_in_run(claim: Claim) -> bool:
     since, until = claim.run.started_at - NEAR_S, claim.run.ended_at + NEAR_S
-    folder = claim.truth.folders.get(claim.name, claim.name)
+    prefix = claim.truth.prefixes.get(claim.name, claim.name)
     ends = RELEASED if claim.queue else set(End)  # a lock that is free has not leaked
     return any(
         life.end in ends and since <= life.ended_at <= until
         for life in claim.truth.lives
         if life.key == claim.name
-        or (life.key.startswith(folder) and life.held_from <= life.ended_at)
+        or (life.key.startswith(prefix) and life.held_from <= life.ended_at)
     )
 
 
