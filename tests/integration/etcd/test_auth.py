@@ -86,7 +86,7 @@ def test_root_reads_all_keys_and_leases(auth_server: EtcdServer, shared_lease: L
 def test_wrong_password_or_unknown_user_is_denied(
     auth_server: EtcdServer, who: dict[str, Any]
 ) -> None:
-    """etcd gives the same error for both. The message must not contain the password."""
+    """The server gives the same error for both. The message must not contain the password."""
 
     async def scenario() -> None:
         with pytest.raises(AccessDeniedError, match="--user and --password") as caught:
@@ -137,7 +137,7 @@ def test_expired_token_is_refreshed_for_reads(
 def test_expired_token_is_refreshed_for_a_watch(
     auth_server: EtcdServer, shared_lease: LeaseId
 ) -> None:
-    """etcd reports an expired token on a watch as "permission denied"."""
+    """On a watch, etcd reports an expired token as "permission denied"."""
 
     async def scenario() -> None:
         assert shared_lease

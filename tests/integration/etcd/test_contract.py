@@ -317,7 +317,7 @@ def test_attached_keys_are_none_unless_requested(
 
 
 def test_short_ttl_is_raised_to_two_seconds(run_lease_scenario: ScenarioRunner) -> None:
-    """etcd's minimum TTL is 1.5 election timeouts."""
+    """The minimum TTL in etcd is 1.5 election timeouts."""
 
     async def scenario(backend: Backend) -> None:
         (sample,) = await read(backend, await backend.grant(1))
@@ -360,7 +360,7 @@ def test_lease_without_keepalive_expires_with_its_keys(
 
 
 def test_keepalive_resets_the_remaining_ttl(run_lease_scenario: ScenarioRunner) -> None:
-    """etcd rounds down, so the remaining TTL stays below the granted TTL."""
+    """The server rounds down, so the remaining TTL stays below the granted TTL."""
 
     async def scenario(backend: Backend) -> None:
         lease_id = await backend.grant(5)

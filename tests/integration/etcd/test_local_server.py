@@ -113,7 +113,7 @@ def test_frozen_server_can_be_stopped(etcd_binary: Path, tmp_path: Path) -> None
 def test_etcd_environment_variables_are_not_inherited(
     etcd_binary: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """etcd would read its flags from them."""
+    """The server would read its flags from them."""
     monkeypatch.setenv("ETCD_NAME", "mine")
     monkeypatch.setenv("ETCD_LISTEN_CLIENT_URLS", "http://127.0.0.1:1")
 

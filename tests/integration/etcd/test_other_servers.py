@@ -1,4 +1,4 @@
-"""Servers that are not etcd: kine, another gRPC server, a web server."""
+"""Errors for servers that are not etcd: kine, another gRPC server, a web server."""
 
 from __future__ import annotations
 
@@ -34,24 +34,24 @@ KINE = {
     "Lease/LeaseRevoke": "lease revoke is not supported",
 }
 """
-What kine answers; it registers no Auth service. A text is an error with the status UNKNOWN.
+The responses of kine, which has no Auth service. A string is an error with status UNKNOWN.
 
 Source: pkg/server of k3s-io/kine, August 2026.
 """
 
 OLD_KINE = {**KINE, "Maintenance/Status": None}
-"""Before its release of September 2021 it had no Maintenance service."""
+"""Before its September 2021 release, kine had no Maintenance service."""
 
 
-class Answering(grpc.GenericRpcHandler):  # type: ignore[misc]  # grpc has no types
-    """Answers calls of etcd's services, and no other."""
+class CannedResponses(grpc.GenericRpcHandler):  # type: ignore[misc]  # grpc has no types
+    """Serves fixed responses to the given etcd methods."""
 
     def __init__(self, answers: Mapping[str, Any]) -> None:
-        """Answer so, by the ends of the methods' paths."""
+        """Set the responses, keyed by "Service/Method"."""
         self._answers = {f"/etcdserverpb.{name}": answer for name, answer in answers.items()}
 
     def service(self, details: Any) -> Any:
-        """Find the answer; None is "unimplemented"."""
+        """Return the method's handler, or None for UNIMPLEMENTED."""
         answer = self._answers.get(details.method)
         if answer is None:
             return None
@@ -68,9 +68,9 @@ class Answering(grpc.GenericRpcHandler):  # type: ignore[misc]  # grpc has no ty
 
 @asynccontextmanager
 async def answering(answers: Mapping[str, Any]) -> AsyncIterator[str]:
-    """Serve on a free port, and give the address."""
+    """Serve the responses on a free port and yield the address."""
     server = grpc.aio.server()
-    server.add_generic_rpc_handlers((Answering(answers),))
+    server.add_generic_rpc_handlers((CannedResponses(answers),))
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()
     try:
@@ -79,7 +79,7 @@ async def answering(answers: Mapping[str, Any]) -> AsyncIterator[str]:
         await server.stop(None)
 
 
-async def refused(address: str) -> str:
+async def connect_error(address: str) -> str:
     try:
         async with connected(address, command_timeout_s=2) as cluster:
             await cluster.keys(b"/")
@@ -90,65 +90,60 @@ async def refused(address: str) -> str:
 
 
 @pytest.mark.parametrize("kine", [KINE, OLD_KINE])
-def test_kine(kine: Mapping[str, Any]) -> None:
-    """It is said what it lacks, and by which answer that is known."""
+def test_kine_is_reported_as_having_no_lease_api(kine: Mapping[str, Any]) -> None:
 
-    async def story() -> str:
+    async def scenario() -> str:
         async with answering(kine) as address:
-            return await refused(address)
+            return await connect_error(address)
 
-    said = run(story())
-    assert "this is not etcd" in said
-    assert "it answers 'lease leases is not supported' to LeaseLeases" in said
-    assert "it has no lease API" in said
-    assert "is the port right" not in said
+    message = run(scenario())
+    assert "this is not etcd" in message
+    assert "it answers 'lease leases is not supported' to LeaseLeases" in message
+    assert "it has no lease API" in message
+    assert "is the port right" not in message
 
 
-def test_kine_in_a_self_check() -> None:
-    """The same sentence."""
+def test_selfcheck_reports_that_kine_has_no_lease_api() -> None:
 
-    async def story() -> str | None:
+    async def scenario() -> str | None:
         async with answering(KINE) as address:
             settings = ConnectionSettings(endpoints=(address,), command_timeout_s=2)
             facts = await inspect(settings, SystemClock(), [b"/"], StopRequest())
             return facts.members[0].refusal
 
-    assert "it has no lease API" in (run(story()) or "")
+    assert "it has no lease API" in (run(scenario()) or "")
 
 
-def test_another_grpc_server() -> None:
-    """It has none of etcd's services."""
+def test_unrelated_grpc_server_is_reported_as_not_etcd() -> None:
 
-    async def story() -> str:
+    async def scenario() -> str:
         async with answering({}) as address:
-            return await refused(address)
+            return await connect_error(address)
 
-    said = run(story())
-    assert "this is not etcd (it answers 'Method not found!' to LeaseLeases)" in said
-    assert "it has no lease API" in said
+    message = run(scenario())
+    assert "this is not etcd (it answers 'Method not found!' to LeaseLeases)" in message
+    assert "it has no lease API" in message
 
 
-def test_a_web_server() -> None:
-    """One that speaks HTTP/1.1 alone, where another port is meant."""
+def test_http1_server_is_reported_as_the_wrong_port() -> None:
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.read(100)
         writer.write(b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n")
         writer.close()
 
-    async def story() -> str:
+    async def scenario() -> str:
         server = await asyncio.start_server(serve, "127.0.0.1", 0)
         async with server:
             host, port = server.sockets[0].getsockname()
-            return await refused(f"{host}:{port}")
+            return await connect_error(f"{host}:{port}")
 
-    assert "the server speaks HTTP, but is not etcd: check the port" in run(story())
+    assert "the server speaks HTTP, but is not etcd: check the port" in run(scenario())
 
 
-def test_a_scan_of_kine(tmp_path: Path) -> None:
-    """One sentence, and the status of a cluster that could not be examined."""
+def test_scan_of_kine_exits_3_with_a_one_line_error(tmp_path: Path) -> None:
 
-    async def story() -> tuple[int | None, bytes, bytes]:
+    async def scenario() -> tuple[int | None, bytes, bytes]:
         async with answering(KINE) as address:
             options = ["--prefix", "/", "--endpoints", address, "--command-timeout", "2s"]
             process = await asyncio.create_subprocess_exec(
@@ -161,22 +156,21 @@ def test_a_scan_of_kine(tmp_path: Path) -> None:
             out, err = await process.communicate()
             return process.returncode, out, err
 
-    status, out, err = run(story())
+    status, out, err = run(scenario())
     assert (status, out, err.count(b"\n")) == (3, b"", 1)
     assert b"it has no lease API" in err
 
 
-def test_a_lease_call_that_is_not_supported() -> None:
-    """It is said as well where it turns out in the middle of a run."""
-    half = {
+def test_unsupported_lease_call_after_connecting_is_reported_as_not_etcd() -> None:
+    etcd_like_kine = {
         **KINE,
         "Maintenance/Status": rpc.StatusResponse(header={"cluster_id": 5}, leader=1),
         "KV/Range": rpc.RangeResponse(header={"cluster_id": 5, "revision": 7}),
     }
 
-    async def story() -> str:
-        async with answering(half) as address:
-            return await refused(address)
+    async def scenario() -> str:
+        async with answering(etcd_like_kine) as address:
+            return await connect_error(address)
 
-    said = run(story())
-    assert "is not etcd: it answers 'lease leases is not supported' when asked to list" in said
+    message = run(scenario())
+    assert "is not etcd: it answers 'lease leases is not supported' when asked to list" in message

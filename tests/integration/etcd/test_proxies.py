@@ -44,14 +44,14 @@ def after_each_range(cluster, hook):
     stub.Range = hooked
 
 
-def test_reads_of_unchanged_keys_leave_nothing_in_the_grpc_proxys_cache(etcd, proxy, prefix):
+def test_reads_of_unchanged_keys_are_not_cached_by_the_grpc_proxy(etcd, proxy, prefix):
     """A cached request, repeated as serializable, would be answered with an old header."""
     requests = []
 
     async def note(request, _response):
         requests.append(request)
 
-    async def story():
+    async def scenario():
         async with connected(proxy.address) as cluster, writing(etcd.address) as writer:
             names = await fill(writer, prefix, 700, b"v" * 500)
             await cluster.status()
@@ -67,16 +67,16 @@ def test_reads_of_unchanged_keys_leave_nothing_in_the_grpc_proxys_cache(etcd, pr
                 request.serializable = True
                 assert (await client.kv.Range(request)).header.revision >= revision
 
-    run(story())
+    run(scenario())
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_keys_that_change_between_pages_are_read_as_at_the_first_page(etcd, proxy, prefix, seed):
+def test_keys_that_change_between_pages_are_read_at_the_first_revision(etcd, proxy, prefix, seed):
     """The result equals one direct read at that revision, and only small responses are cached."""
     rng = random.Random(seed)  # noqa: S311
     cached_sizes = []
 
-    async def story():
+    async def scenario():
         async with connected(proxy.address) as cluster, writing(etcd.address) as writer:
             names = await fill(writer, prefix, 700, b"v" * 100)
 
@@ -105,11 +105,11 @@ def test_keys_that_change_between_pages_are_read_as_at_the_first_page(etcd, prox
         ]
         assert 0 < max(cached_sizes) < 12 << 10
 
-    run(story())
+    run(scenario())
 
 
-def test_a_timed_read_of_the_past_is_not_answered_from_the_cache(etcd, proxy, prefix):
-    async def story():
+def test_oldest_key_read_bypasses_the_proxy_cache(etcd, proxy, prefix):
+    async def scenario():
         async with connected(proxy.address) as cluster, writing(etcd.address) as writer:
             await writer.put(prefix + b"b")
             revision = await writer.put(prefix + b"a")
@@ -119,10 +119,10 @@ def test_a_timed_read_of_the_past_is_not_answered_from_the_cache(etcd, proxy, pr
                 assert [key.key for key in snapshot.keys] == [prefix + b"b", prefix + b"a"]
                 assert snapshot.revision >= newest
 
-    run(story())
+    run(scenario())
 
 
-def test_only_the_grpc_proxy_is_taken_for_one(etcd, proxy):
+def test_grpc_proxy_is_detected_and_plain_etcd_is_not(etcd, proxy):
     async def is_proxy(address):
         async with connected(address) as cluster:
             return await cluster.connection.is_grpc_proxy()
@@ -132,7 +132,7 @@ def test_only_the_grpc_proxy_is_taken_for_one(etcd, proxy):
 
 
 @pytest.mark.parametrize("name", BALANCERS)
-def test_a_quiet_watch_outlives_the_timeout_and_a_compaction(
+def test_idle_watch_survives_a_balancer_timeout_and_compaction(
     etcd, tmp_path, prefix, name, monkeypatch
 ):
     """The balancer resets the silent stream, and etcd has compacted the prefix's last event."""
@@ -140,7 +140,7 @@ def test_a_quiet_watch_outlives_the_timeout_and_a_compaction(
     monkeypatch.setattr(watch, "SETTLE_S", 0.02)
     monkeypatch.setattr(watch, "CONFIRM_S", 0.2)
 
-    async def story(address):
+    async def scenario(address):
         async with connected(address) as cluster, writing(etcd.address) as writer:
             stub, streams, events = cluster.connection._member.watch, [], []
             open_stream = stub.Watch
@@ -173,19 +173,19 @@ def test_a_quiet_watch_outlives_the_timeout_and_a_compaction(
             await asyncio.wait({task})
 
     with load_balancer(name, etcd, tmp_path, timeout_s=2) as address:
-        run(story(address))
+        run(scenario(address))
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", BALANCERS)
-def test_leases_are_read_across_the_balancers_request_limit(etcd, tmp_path, name):
+def test_leases_are_read_across_the_balancer_request_limit(etcd, tmp_path, name):
     """By default, nginx closes a connection after 1,000 requests."""
 
-    async def story(address):
+    async def scenario(address):
         async with connected(address) as cluster, writing(etcd.address) as writer:
             lease_ids = [await writer.grant(120) for _ in range(1200)]
             samples = [sample async for sample in cluster.read_leases(lease_ids, with_keys=False)]
         assert [sample.granted_ttl_s for sample in samples] == [120] * len(lease_ids)
 
     with load_balancer(name, etcd, tmp_path, timeout_s=20) as address:
-        run(story(address))
+        run(scenario(address))

@@ -1,4 +1,4 @@
-"""The demo's etcd comes and goes without a trace."""
+"""The demo's temporary etcd cleans up after itself."""
 
 from __future__ import annotations
 
@@ -13,8 +13,7 @@ pytestmark = pytest.mark.etcd
 
 
 @pytest.mark.usefixtures("etcd_binary")
-def test_server_and_folder_are_gone_afterwards() -> None:
-    """The server answers inside, and neither process nor folder is left behind."""
+def test_server_and_directory_are_removed_on_exit() -> None:
     with own_etcd() as server:
         assert server.is_running
         assert server.folder.is_dir()
@@ -24,8 +23,7 @@ def test_server_and_folder_are_gone_afterwards() -> None:
 
 
 @pytest.mark.usefixtures("etcd_binary")
-def test_they_are_gone_after_an_error_too() -> None:
-    """What goes wrong inside changes nothing about that."""
+def test_server_and_directory_are_removed_on_interrupt() -> None:
     with pytest.raises(KeyboardInterrupt), own_etcd() as server:
         raise KeyboardInterrupt
 
@@ -33,8 +31,9 @@ def test_they_are_gone_after_an_error_too() -> None:
     assert not server.folder.exists()
 
 
-def test_without_an_etcd_no_folder_is_left(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Where there is no server to start, the error says so and leaves nothing behind."""
+def test_missing_etcd_binary_leaves_no_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("TMPDIR", str(tmp_path))
     monkeypatch.setattr("tempfile.tempdir", None)
     monkeypatch.setenv("LOCKDOCTOR_ETCD", str(tmp_path / "no-etcd"))

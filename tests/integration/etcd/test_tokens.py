@@ -1,4 +1,4 @@
-"""Tokens that were given: from etcd itself, or signed where etcd cannot sign."""
+"""Authentication with a supplied JWT, issued by etcd or signed externally."""
 
 from __future__ import annotations
 
@@ -29,18 +29,18 @@ from tests.support.eventually import run
 
 pytestmark = pytest.mark.etcd
 
-MAY = b"/may/"
+ALLOWED_PREFIX = b"/may/"
 SECRETS = {"root": "root-secret", "reader": "reader-secret"}
-FEW_S, LONG_S = 3, 600
+SHORT_S, LONG_S = 3, 600
 
 
 class Signer:
-    """A key pair in files, and the tokens that it signs."""
+    """An RSA key pair on disk that signs tokens."""
 
-    def __init__(self, folder: Path, name: str) -> None:
-        """Make a pair."""
+    def __init__(self, directory: Path, name: str) -> None:
+        """Generate the key pair."""
         self._key = rsa.generate_private_key(public_exponent=65537, key_size=2048)
-        self.private, self.public = folder / f"{name}.key", folder / f"{name}.pub"
+        self.private, self.public = directory / f"{name}.key", directory / f"{name}.pub"
         self.private.write_bytes(
             self._key.private_bytes(
                 serialization.Encoding.PEM,
@@ -55,23 +55,23 @@ class Signer:
         )
 
     def token(self, user: str, revision: int, life_s: float = LONG_S) -> str:
-        """Sign what etcd would sign. Source: server/auth/jwt.go in etcd."""
+        """Sign the claims that etcd would. Source: server/auth/jwt.go in etcd."""
         claims = {"username": user, "revision": revision, "exp": int(time.time() + life_s)}
         body = ".".join(
-            _coded(json.dumps(part)) for part in ({"alg": "RS256", "typ": "JWT"}, claims)
+            _base64url(json.dumps(part)) for part in ({"alg": "RS256", "typ": "JWT"}, claims)
         )
         signature = self._key.sign(body.encode(), padding.PKCS1v15(), hashes.SHA256())
-        return f"{body}.{_coded(signature)}"
+        return f"{body}.{_base64url(signature)}"
 
 
-def _coded(part: str | bytes) -> str:
+def _base64url(part: str | bytes) -> str:
     raw = part.encode() if isinstance(part, str) else part
     return base64.urlsafe_b64encode(raw).rstrip(b"=").decode()
 
 
 @pytest.fixture(scope="module")
 def signer(tmp_path_factory: pytest.TempPathFactory) -> Signer:
-    """Whoever signs the tokens of the cluster."""
+    """The key pair that the cluster trusts."""
     return Signer(tmp_path_factory.mktemp("keys"), "cluster")
 
 
@@ -79,11 +79,13 @@ def signer(tmp_path_factory: pytest.TempPathFactory) -> Signer:
 def signing(
     etcd_binary: Path, signer: Signer, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[EtcdServer]:
-    """A server that signs its tokens itself; they live for a few seconds."""
-    way = f"jwt,pub-key={signer.public},priv-key={signer.private},sign-method=RS256,ttl={FEW_S}s"
-    folder = tmp_path_factory.mktemp("signing")
-    with EtcdServer(folder, binary=etcd_binary, flags=["--auth-token", way]) as server:
-        run(_appoint(server))
+    """A server that issues its own JWTs, valid for a few seconds."""
+    token_option = (
+        f"jwt,pub-key={signer.public},priv-key={signer.private},sign-method=RS256,ttl={SHORT_S}s"
+    )
+    directory = tmp_path_factory.mktemp("signing")
+    with EtcdServer(directory, binary=etcd_binary, flags=["--auth-token", token_option]) as server:
+        run(_enable_auth(server))
         yield server
 
 
@@ -91,19 +93,19 @@ def signing(
 def verifying(
     etcd_binary: Path, signer: Signer, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[EtcdServer]:
-    """A server that has the public key alone."""
-    way = f"jwt,pub-key={signer.public},sign-method=RS256"
-    folder = tmp_path_factory.mktemp("verifying")
-    with EtcdServer(folder, binary=etcd_binary, flags=["--auth-token", way]) as server:
-        run(_appoint(server))
+    """A server that has only the public key and cannot issue tokens."""
+    token_option = f"jwt,pub-key={signer.public},sign-method=RS256"
+    directory = tmp_path_factory.mktemp("verifying")
+    with EtcdServer(directory, binary=etcd_binary, flags=["--auth-token", token_option]) as server:
+        run(_enable_auth(server))
         yield server
 
 
-async def _appoint(server: EtcdServer) -> None:
+async def _enable_auth(server: EtcdServer) -> None:
     async with writing(server.address) as writer:
-        await writer.put(MAY + b"see", lease_id=await writer.grant(LONG_S))
+        await writer.put(ALLOWED_PREFIX + b"see", lease_id=await writer.grant(LONG_S))
         await writer.allow("root", SECRETS["root"], None)
-        await writer.allow("reader", SECRETS["reader"], MAY)
+        await writer.allow("reader", SECRETS["reader"], ALLOWED_PREFIX)
         await writer.demand_users()
 
 
@@ -120,76 +122,72 @@ def _revision(token: str) -> int:
 
 @pytest.fixture(scope="module")
 def revision(signing: EtcdServer) -> int:
-    """The auth revision of both servers: the same users were made in each."""
+    """The auth revision, which is equal on both servers because they have the same users."""
     return _revision(run(_issued(signing, "root")))
 
 
-async def sees(server: EtcdServer, **settings: Any) -> None:
+async def assert_can_read(server: EtcdServer, **settings: Any) -> None:
     async with connected(server.endpoint, **settings) as cluster:
-        (key,) = (await cluster.keys(MAY)).keys
+        (key,) = (await cluster.keys(ALLOWED_PREFIX)).keys
         ids = [key.lease_id] * 50
         samples = [r async for r in cluster.read_leases(ids, with_keys=True)]
         assert sum(isinstance(sample, LeaseSample) for sample in samples) == 50
         assert cluster.notes == []
 
 
-def test_a_token_of_etcds_own(signing: EtcdServer, tmp_path: Path) -> None:
-    """It serves gRPC and the faster reader; the end of its line does not belong to it."""
+def test_etcd_issued_token_works_with_any_line_ending(signing: EtcdServer, tmp_path: Path) -> None:
     file = tmp_path / "token"
     for end in ("", "\n", "\r\n"):
         file.write_text(run(_issued(signing, "reader")) + end, newline="")
-        run(sees(signing, token=GivenToken(file=file)))
-    run(sees(signing, token=GivenToken(token=run(_issued(signing, "reader")))))
+        run(assert_can_read(signing, token=GivenToken(file=file)))
+    run(assert_can_read(signing, token=GivenToken(token=run(_issued(signing, "reader")))))
 
 
-def test_a_token_that_etcd_could_not_have_signed(
+def test_verify_only_cluster_accepts_a_signed_token_but_no_password(
     verifying: EtcdServer, signer: Signer, revision: int, tmp_path: Path
 ) -> None:
-    """A cluster with the public key alone has no other way in."""
     file = tmp_path / "token"
     file.write_text(signer.token("reader", revision))
-    run(sees(verifying, token=GivenToken(file=file)))
+    run(assert_can_read(verifying, token=GivenToken(file=file)))
 
     with pytest.raises(AccessDeniedError, match="cannot issue a token") as caught:
-        run(sees(verifying, user="reader", password=SECRETS["reader"]))
+        run(assert_can_read(verifying, user="reader", password=SECRETS["reader"]))
     assert SECRETS["reader"] not in str(caught.value)
 
 
 @pytest.mark.slow
-def test_a_token_that_is_replaced_in_its_file(
+def test_expired_token_is_reloaded_from_its_file(
     verifying: EtcdServer, signer: Signer, revision: int, tmp_path: Path
 ) -> None:
-    """When one has expired, the next is read: for a call, many look-ups, and a write."""
     file = tmp_path / "token"
 
     async def expire_and_replace() -> None:
-        await asyncio.sleep(FEW_S + 1)  # the server's time, which nobody can fake
-        file.write_text(signer.token("root", revision, FEW_S))
+        await asyncio.sleep(SHORT_S + 1)  # the server's clock cannot be faked
+        file.write_text(signer.token("root", revision, SHORT_S))
 
-    async def story() -> None:
-        file.write_text(signer.token("root", revision, FEW_S))
+    async def scenario() -> None:
+        file.write_text(signer.token("root", revision, SHORT_S))
         async with connected(verifying.endpoint, token=GivenToken(file=file)) as cluster:
             await expire_and_replace()
-            assert len((await cluster.keys(MAY)).keys) == 1
+            assert len((await cluster.keys(ALLOWED_PREFIX)).keys) == 1
             await expire_and_replace()
             ids = map(LeaseId, range(1, 50))
-            found = [each async for each in cluster.read_leases(ids, with_keys=True)]
-            assert sum(isinstance(each, LeaseNotFound) for each in found) == 49
+            samples = [sample async for sample in cluster.read_leases(ids, with_keys=True)]
+            assert sum(isinstance(sample, LeaseNotFound) for sample in samples) == 49
             key_writer = EtcdWriter(cluster.connection, SystemClock())
             lease_id = await key_writer.grant(60)
             await expire_and_replace()
             assert (await key_writer.revoke(lease_id)).effect is WriteOutcome.DONE
 
-    run(story())
+    run(scenario())
 
 
-def test_a_token_that_is_refused(
+def test_rejected_token_error_names_its_source_and_hides_the_token(
     verifying: EtcdServer, signer: Signer, revision: int, tmp_path: Path
 ) -> None:
-    """Its file is named, and the token is not shown: expired, of another signer, too old."""
     stranger = Signer(tmp_path, "stranger")
     refused = {
-        "expired": signer.token("reader", revision, -FEW_S),
+        "expired": signer.token("reader", revision, -SHORT_S),
         "stranger": stranger.token("reader", revision),
         "old": signer.token("reader", revision - 1),
     }
@@ -197,41 +195,40 @@ def test_a_token_that_is_refused(
         file = tmp_path / name
         file.write_text(token)
         with pytest.raises(AccessDeniedError, match="Write a new token to the file") as caught:
-            run(sees(verifying, token=GivenToken(file=file)))
+            run(assert_can_read(verifying, token=GivenToken(file=file)))
         assert str(file) in str(caught.value)
         assert token not in str(caught.value)
 
     with pytest.raises(AccessDeniedError, match="the token in ETCDCTL_AUTH_JWT_TOKEN"):
-        run(sees(verifying, token=GivenToken(token=refused["expired"])))
+        run(assert_can_read(verifying, token=GivenToken(token=refused["expired"])))
 
 
-def test_a_token_of_a_user_who_may_not(
+def test_valid_token_without_permission_is_a_permission_error(
     verifying: EtcdServer, signer: Signer, revision: int
 ) -> None:
-    """The role is to blame, not the token."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         token = GivenToken(token=signer.token("reader", revision))
         async with connected(verifying.endpoint, token=token) as cluster:
             with pytest.raises(AccessDeniedError, match="permi"):
                 await cluster.keys(b"/other/")
 
-    run(story())
+    run(scenario())
 
 
-def test_a_token_where_none_is_needed(etcd: EtcdServer, prefix: bytes) -> None:
-    """Fine, as for etcdctl."""
+def test_token_is_ignored_when_auth_is_disabled(etcd: EtcdServer, prefix: bytes) -> None:
 
-    async def story() -> None:
+    async def scenario() -> None:
         async with connected(etcd.endpoint, token=GivenToken(token="any")) as cluster:
             assert (await cluster.keys(prefix)).keys == ()
 
-    run(story())
+    run(scenario())
 
 
 @pytest.mark.parametrize("content", [None, b"", b"\n", b"two words", b"tok\xc3\xa9n", b"\xff"])
-def test_files_without_a_token(content: bytes | None, tmp_path: Path) -> None:
-    """They are named, and what they hold is not shown."""
+def test_invalid_token_file_is_named_without_showing_its_content(
+    content: bytes | None, tmp_path: Path
+) -> None:
     file = tmp_path / "token"
     if content is not None:
         file.write_bytes(content)
@@ -242,7 +239,7 @@ def test_files_without_a_token(content: bytes | None, tmp_path: Path) -> None:
     assert "two words" not in str(caught.value)
 
 
-def test_a_scan_with_a_token(
+def test_scan_takes_a_token_from_the_flag_or_variable_and_never_prints_it(
     verifying: EtcdServer,
     signer: Signer,
     revision: int,
@@ -250,7 +247,7 @@ def test_a_scan_with_a_token(
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """By the option, and by etcdctl's variable, which beats a user beside it; never shown."""
+    """ETCDCTL_AUTH_JWT_TOKEN takes precedence over ETCDCTL_USER."""
     monkeypatch.chdir(tmp_path)
     token = signer.token("reader", revision)
     file = tmp_path / "token"

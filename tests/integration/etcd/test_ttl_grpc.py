@@ -1,4 +1,4 @@
-"""Many look-ups: how fast, and what becomes of those that fail."""
+"""Bulk lease lookups over grpcio: rate limit, concurrency and failures."""
 
 from __future__ import annotations
 
@@ -25,10 +25,10 @@ from tests.support.fakes.cluster import FakeClock
 
 
 class ScriptedConnection(Connection):
-    """Answers each look-up by what the lease's number says."""
+    """A connection whose response depends on the lease ID."""
 
     def __init__(self, clock: FakeClock, errors: dict[int, ClusterError]) -> None:
-        """Fail for some leases; key 0 stands for look-ups with keys."""
+        """Set the error for each lease ID; the error at key 0 applies to all lookups with keys."""
         self.most_outstanding = 0
         self.outstanding: list[int] = []
         self.answers_in_s = 0.01
@@ -39,7 +39,7 @@ class ScriptedConnection(Connection):
     async def call(
         self, method: Method, request: Any, what: str, keys: KeyRange | None = None
     ) -> Response:
-        """Answer after a while."""
+        """Respond after a delay."""
         del method, keys
         asked_at = self._fake_clock.now()
         self._outstanding += 1
@@ -55,47 +55,44 @@ class ScriptedConnection(Connection):
 
 
 def read(errors: dict[int, ClusterError], ids: range, rate: float = 1e9) -> list[Any]:
-    """Look leases up on a scripted connection."""
+    """Look up leases on a scripted connection."""
 
-    async def story() -> list[Any]:
+    async def scenario() -> list[Any]:
         clock = FakeClock()
         reader = LeaseReader(ScriptedConnection(clock, errors), clock, rate, is_fast=False)
         return [answer async for answer in reader.read(map(LeaseId, ids), with_keys=True)]
 
-    return run(story())
+    return run(scenario())
 
 
-def test_the_pace_is_kept() -> None:
-    """A thousand turns at a hundred a second take ten seconds, after the first ten."""
+def test_rate_limiter_holds_its_rate_after_the_initial_burst() -> None:
     clock = FakeClock(0.0)
 
-    async def story() -> None:
+    async def scenario() -> None:
         rate_limiter = RateLimiter(clock, 100)
         for _ in range(1010):
             await rate_limiter.acquire()
 
-    run(story())
+    run(scenario())
     assert clock.now() == pytest.approx(10, abs=0.05)
 
 
-def test_a_pause_earns_no_burst() -> None:
-    """Who was idle for an hour does not ask an hour's worth at once."""
+def test_idle_time_does_not_increase_the_burst() -> None:
     clock = FakeClock(0.0)
 
-    async def story() -> None:
+    async def scenario() -> None:
         rate_limiter = RateLimiter(clock, 100)
         await clock.sleep(3600)
         for _ in range(100):
             await rate_limiter.acquire()
 
-    run(story())
+    run(scenario())
     assert clock.now() == pytest.approx(3600.9, abs=0.05)
 
 
-def test_few_are_on_their_way_at_once() -> None:
-    """Twenty thousand leases do not make twenty thousand tasks, or open requests."""
+def test_requests_in_flight_and_tasks_are_bounded() -> None:
 
-    async def story() -> ScriptedConnection:
+    async def scenario() -> ScriptedConnection:
         clock = FakeClock()
         connection = ScriptedConnection(clock, {})
         reader = LeaseReader(connection, clock, 1e9, is_fast=False)
@@ -105,13 +102,12 @@ def test_few_are_on_their_way_at_once() -> None:
         assert tasks < OUTSTANDING + 10
         return connection
 
-    assert run(story()).most_outstanding == OUTSTANDING
+    assert run(scenario()).most_outstanding == OUTSTANDING
 
 
-def test_fewer_are_on_their_way_when_answers_become_slow() -> None:
-    """And as many as before when they are fast again."""
+def test_concurrency_drops_while_responses_are_slow_and_recovers() -> None:
 
-    async def story() -> ScriptedConnection:
+    async def scenario() -> ScriptedConnection:
         clock = FakeClock()
         connection = ScriptedConnection(clock, {})
         reader = LeaseReader(connection, clock, 1e9, is_fast=False)
@@ -122,22 +118,20 @@ def test_fewer_are_on_their_way_when_answers_become_slow() -> None:
         assert answered == 1999
         return connection
 
-    outstanding = run(story()).outstanding
+    outstanding = run(scenario()).outstanding
     assert max(outstanding[300:500]) == OUTSTANDING
     assert max(outstanding[640:690]) <= 4
     assert max(outstanding[1500:]) == OUTSTANDING
 
 
-def test_denied_keys_are_done_without() -> None:
-    """The lease is read all the same, and its keys are unknown."""
+def test_lease_is_sampled_without_keys_when_keys_are_denied() -> None:
     answers = read({0: AccessDeniedError("no")}, range(1, 5))
 
     assert len(answers) == 4
     assert all(isinstance(a, LeaseSample) and a.attached_keys is None for a in answers)
 
 
-def test_one_that_cannot_be_read_is_a_value() -> None:
-    """Denied, out of time or broken: the others are read."""
+def test_failed_lookup_yields_a_failed_sample_and_the_rest_continue() -> None:
     errors: dict[int, ClusterError] = {
         1: AccessDeniedError("no"),
         2: ClusterTimeoutError("slow"),
@@ -150,28 +144,27 @@ def test_one_that_cannot_be_read_is_a_value() -> None:
     assert len(answers) == 9
 
 
-def test_a_cluster_that_is_away_is_an_error() -> None:
-    """Not a value for each of its leases."""
+def test_unreachable_cluster_fails_the_whole_read() -> None:
     with pytest.raises(ClusterUnreachableError):
         read({500: ClusterUnreachableError("gone")}, range(1, 1000))
 
 
-def test_many_time_outs_in_a_row_are_the_clusters() -> None:
-    """One is a lease's, many are not."""
+def test_many_consecutive_timeouts_fail_the_whole_read() -> None:
     slow: dict[int, ClusterError] = {n: ClusterTimeoutError("slow") for n in range(1, 1000)}
     with pytest.raises(ClusterTimeoutError):
         read(slow, range(1, 1000))
 
-    compact_samples = {n: slow[n] for n in range(1, MAX_TIMEOUTS)}
-    assert len(read(compact_samples, range(1, 1000))) == 999
+    few_timeouts = {n: slow[n] for n in range(1, MAX_TIMEOUTS)}
+    assert len(read(few_timeouts, range(1, 1000))) == 999
 
 
 @pytest.mark.etcd
 @pytest.mark.parametrize("is_pipelined", [True, False])
-def test_the_moments_of_a_reading_frame_its_truth(etcd: EtcdServer, *, is_pipelined: bool) -> None:
-    """The deadline that a reading proves contains the one that the grant proves."""
+def test_sample_timestamps_bound_the_true_lease_deadline(
+    etcd: EtcdServer, *, is_pipelined: bool
+) -> None:
 
-    async def story() -> None:
+    async def scenario() -> None:
         async with (
             connected(etcd.endpoint, is_pipelined=is_pipelined, max_rate=1e9) as cluster,
             writing(etcd.address) as writer,
@@ -185,4 +178,4 @@ def test_the_moments_of_a_reading_frame_its_truth(etcd: EtcdServer, *, is_pipeli
                 latest = sample.answered_at + sample.remaining_ttl_s + 1
                 assert latest >= clock_started.answered_at + 30
 
-    run(story())
+    run(scenario())

@@ -1,4 +1,4 @@
-"""A watch goes on through what breaks it."""
+"""Watches across restarts, failovers, compaction and cancellation."""
 
 from __future__ import annotations
 
@@ -28,12 +28,12 @@ pytestmark = pytest.mark.etcd
 async def watching(
     cluster: EtcdCluster, prefix: bytes, revision: int
 ) -> AsyncIterator[list[WatchEvent]]:
-    """Collect what a watch tells; its own error comes out at the end."""
+    """Collect watch events for the duration of the block."""
     events: list[WatchEvent] = []
 
     async def collect() -> None:
         async for event in cluster.watch(prefix, revision):
-            events.append(event)  # noqa: PERF401  # the list is looked at meanwhile
+            events.append(event)  # noqa: PERF401  # the test reads the list concurrently
 
     task = asyncio.ensure_future(collect())
     try:
@@ -52,12 +52,11 @@ async def exhaust(events: AsyncIterator[WatchEvent]) -> None:
         pass
 
 
-def test_a_restart_of_the_server_loses_nothing(
+def test_watch_loses_no_events_across_a_restart(
     etcd_binary: Path, tmp_path: Path, prefix: bytes
 ) -> None:
-    """What was written before and after comes once, in order, without a gap."""
 
-    async def story(server: EtcdServer) -> None:
+    async def scenario(server: EtcdServer) -> None:
         async with connected(server.endpoint, command_timeout_s=90) as cluster:
             async with watching(cluster, prefix, 1) as events:
                 async with writing(server.address) as writer:
@@ -72,16 +71,15 @@ def test_a_restart_of_the_server_loses_nothing(
             assert not any(isinstance(event, WatchGap) for event in events)
 
     with EtcdServer(tmp_path, binary=etcd_binary) as server:
-        run(story(server))
+        run(scenario(server))
 
 
 @pytest.mark.parametrize("how", ["kill", "freeze"])
-def test_another_member_takes_over(
+def test_watch_fails_over_when_its_member_dies_or_freezes(
     etcd_binary: Path, tmp_path: Path, prefix: bytes, how: str
 ) -> None:
-    """The member watched on dies, or keeps its connections and says nothing."""
 
-    async def story(servers: EtcdServers) -> None:
+    async def scenario(servers: EtcdServers) -> None:
         async with connected(*servers.endpoints, dial_timeout_s=0.5) as cluster:
             watched = (await cluster.status()).endpoint
             lost = next(member for member in servers.members if member.endpoint == watched)
@@ -97,22 +95,21 @@ def test_another_member_takes_over(
             assert written(events) == [prefix + b"1", prefix + b"2"]
 
     with EtcdServers(tmp_path, binary=etcd_binary) as servers:
-        run(story(servers))
+        run(scenario(servers))
 
 
-def test_compaction_during_a_break_is_told(
+def test_compaction_while_disconnected_reports_one_gap(
     etcd_binary: Path, tmp_path: Path, prefix: bytes
 ) -> None:
-    """What was forgotten meanwhile cannot be known, what comes after can; one gap is told."""
 
-    async def story(server: EtcdServer) -> None:
+    async def scenario(server: EtcdServer) -> None:
         async with connected(server.endpoint, command_timeout_s=90) as cluster:
             async with watching(cluster, prefix, 1) as events:
                 async with writing(server.address) as writer:
                     await writer.put(prefix + b"1")
                 await eventually(lambda: len(written(events)) == 1, within_s=10)
                 await asyncio.to_thread(server.stop)
-                # Written where the watch cannot see it: on another port, with the same data.
+                # Write where the watch cannot see it: the same data directory, on another port.
                 elsewhere = EtcdServer(server.folder, binary=server.binary)
                 await asyncio.to_thread(elsewhere.start)
                 async with writing(elsewhere.address) as writer:
@@ -128,13 +125,13 @@ def test_compaction_during_a_break_is_told(
             assert sum(isinstance(event, WatchGap) for event in events) == 1
 
     with EtcdServer(tmp_path, binary=etcd_binary) as server:
-        run(story(server), within_s=110)
+        run(scenario(server), within_s=110)
 
 
-def test_compaction_up_to_what_is_needed_is_a_gap(etcd: EtcdServer, prefix: bytes) -> None:
-    """An older etcd drops a deletion at that very revision; the watch goes on after one gap."""
+def test_compaction_at_the_start_revision_reports_a_gap(etcd: EtcdServer, prefix: bytes) -> None:
+    """Older etcd releases drop a deletion at exactly the compacted revision."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         async with connected(etcd.endpoint) as cluster, writing(etcd.address) as writer:
             await writer.put(prefix + b"0")
             await writer.delete(prefix + b"0")
@@ -149,15 +146,14 @@ def test_compaction_up_to_what_is_needed_is_a_gap(etcd: EtcdServer, prefix: byte
         assert written(events) == [prefix + b"2"]
         assert sum(isinstance(event, WatchGap) for event in events) == 1
 
-    run(story())
+    run(scenario())
 
 
-def test_a_server_that_stays_away_ends_the_watch(
+def test_watch_fails_when_the_server_stays_down(
     etcd_binary: Path, tmp_path: Path, prefix: bytes
 ) -> None:
-    """After the command time-out it is said so."""
 
-    async def story(server: EtcdServer) -> None:
+    async def scenario(server: EtcdServer) -> None:
         async with connected(server.endpoint, command_timeout_s=1.0) as cluster:
             events = cluster.watch(prefix, 1)
             assert isinstance(await events.__anext__(), WatchProgress)
@@ -166,19 +162,19 @@ def test_a_server_that_stays_away_ends_the_watch(
                 await exhaust(events)
 
     with EtcdServer(tmp_path, binary=etcd_binary) as server:
-        run(story(server), within_s=20)
+        run(scenario(server), within_s=20)
 
 
 class EndsWhileWritten:
-    """A call of grpc.aio to which the first few requests can be written, and no more."""
+    """A grpc.aio call whose writes fail after the first few."""
 
     def __init__(self, call: Any, requests: int) -> None:
-        """Pass everything on to a real one."""
+        """Wrap a real call, and allow `requests` writes."""
         self._call = call
         self._left = requests
 
     async def write(self, request: Any) -> None:
-        """Fail as grpc.aio does where the call ends at this very moment."""
+        """Fail as grpc.aio does when the call ends during a write."""
         self._left -= 1
         if self._left < 0:
             raise grpc.aio.AioRpcError(
@@ -190,19 +186,18 @@ class EndsWhileWritten:
         await self._call.write(request)
 
     def __getattr__(self, name: str) -> Any:
-        """Read, cancel."""
+        """Delegate everything else to the real call."""
         return getattr(self._call, name)
 
 
-def test_a_call_that_ends_while_it_is_written_to(etcd: EtcdServer, prefix: bytes) -> None:
-    """The watch goes on in another one."""
+def test_watch_resumes_when_its_stream_ends_during_a_write(etcd: EtcdServer, prefix: bytes) -> None:
 
-    async def story() -> None:
+    async def scenario() -> None:
         async with connected(etcd.endpoint) as cluster, writing(etcd.address) as writer:
             revision = (await cluster.status()).revision
             stub = cluster.connection._member.watch
             begin, calls = stub.Watch, iter([0])
-            stub.Watch = lambda **words: EndsWhileWritten(begin(**words), next(calls, 1_000))
+            stub.Watch = lambda **options: EndsWhileWritten(begin(**options), next(calls, 1_000))
             async with watching(cluster, prefix, revision) as events:
                 await writer.put(prefix + b"1")
                 await eventually(lambda: len(written(events)) == 1, within_s=10)
@@ -213,13 +208,15 @@ def test_a_call_that_ends_while_it_is_written_to(etcd: EtcdServer, prefix: bytes
         assert written(events) == [prefix + b"1", prefix + b"2"]
         assert not any(isinstance(event, WatchGap) for event in events)
 
-    run(story())
+    run(scenario())
 
 
-def test_a_grpc_proxy_passes_on_what_a_watch_needs(etcd: EtcdServer, prefix: bytes) -> None:
-    """It takes no requests for the progress: the first ones panic, later ones log an error."""
+def test_watch_through_the_grpc_proxy_sends_no_progress_requests(
+    etcd: EtcdServer, prefix: bytes
+) -> None:
+    """Early proxy releases panic on a progress request, and later ones log an error."""
 
-    async def story(address: str) -> None:
+    async def scenario(address: str) -> None:
         async with connected(address) as cluster, writing(etcd.address) as writer:
             revision = await writer.put(prefix[:-1] + b"0")
             async with watching(cluster, prefix, revision + 1) as events:
@@ -231,22 +228,21 @@ def test_a_grpc_proxy_passes_on_what_a_watch_needs(etcd: EtcdServer, prefix: byt
             assert first.revision >= revision
 
     with GrpcProxy(etcd) as proxy:
-        run(story(proxy.address))
+        run(scenario(proxy.address))
         assert proxy.is_running
     assert "not supported request" not in proxy.log.read_text()
 
 
-def test_closing_a_watch_makes_no_noise(
+def test_closing_or_canceling_a_watch_logs_nothing(
     etcd: EtcdServer, prefix: bytes, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    """Nothing on stderr, no complaint of asyncio, whether it was closed or its task cancelled."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         complaints: list[object] = []
 
-        def note_complaint(_: asyncio.AbstractEventLoop, said: dict[str, Any]) -> None:
-            if str(said.get("exception")) != "Event loop is closed":  # an earlier test's
-                complaints.append(said)
+        def note_complaint(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+            if str(context.get("exception")) != "Event loop is closed":  # an earlier test's
+                complaints.append(context)
 
         asyncio.get_running_loop().set_exception_handler(note_complaint)
         async with connected(etcd.endpoint) as cluster:
@@ -256,19 +252,18 @@ def test_closing_a_watch_makes_no_noise(
             await events.aclose()  # type: ignore[attr-defined]  # it is a generator
             async with watching(cluster, prefix, revision):
                 await asyncio.sleep(0)
-            async with watching(cluster, prefix, revision) as told:
-                await eventually(lambda: bool(told), within_s=10)
+            async with watching(cluster, prefix, revision) as received:
+                await eventually(lambda: bool(received), within_s=10)
         gc.collect()
         assert complaints == []
 
-    run(story())
+    run(scenario())
     assert capfd.readouterr().err == ""
 
 
-def test_a_watch_ends_whenever_it_is_cancelled(etcd: EtcdServer, prefix: bytes) -> None:
-    """From its first step to its first answer, at no moment is the cancellation lost."""
+def test_cancellation_is_never_lost_during_watch_setup(etcd: EtcdServer, prefix: bytes) -> None:
 
-    async def story() -> None:
+    async def scenario() -> None:
         async with connected(etcd.endpoint) as cluster:
             revision = (await cluster.status()).revision
             for steps in range(200):
@@ -279,7 +274,7 @@ def test_a_watch_ends_whenever_it_is_cancelled(etcd: EtcdServer, prefix: bytes) 
                 ended, _ = await asyncio.wait({task}, timeout=5)
                 assert ended, f"after {steps // 4} steps"
 
-    run(story())
+    run(scenario())
 
 
 class Lagging:
@@ -311,14 +306,14 @@ class Lagging:
     [({}, 600, True), ({"revision": 10**7}, 0, False), ({"member_id": 1}, 0, True)],
     ids=["briefly late", "large backlog", "another member is polled"],
 )
-def test_a_poll_that_overtakes_events_does_not_skip_them(
+def test_progress_poll_that_overtakes_events_does_not_skip_them(
     etcd, prefix, monkeypatch, created, confirm_s, reports_progress
 ):
     monkeypatch.setattr(watch, "PROGRESS_INTERVAL_S", 0.02)
     monkeypatch.setattr(watch, "SETTLE_S", 0.01)
     monkeypatch.setattr(watch, "CONFIRM_S", confirm_s)
 
-    async def story():
+    async def scenario():
         async with connected(etcd.endpoint) as cluster, writing(etcd.address) as writer:
             names = [prefix + b"%d" % number for number in range(4)]
             revisions = [await writer.put(name) for name in names]
@@ -335,4 +330,4 @@ def test_a_poll_that_overtakes_events_does_not_skip_them(
                 await eventually(lambda: names[-1] in written(events), within_s=20)
         assert written(events) == names
 
-    run(story())
+    run(scenario())

@@ -1,4 +1,4 @@
-"""What every KeyWriter does: the fake one of the tests and a real one alike."""
+"""Contract tests for KeyWriter, run against both the fake writer and a real etcd."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ from tests.support.fakes.cluster import FakeClock, FakeCluster
 from tests.support.fakes.key_writer import FakeKeyWriter
 
 
-class Theatre:
-    """A key writer, its cluster, and what other clients do there."""
+class Backend:
+    """A key writer, its cluster, and a way to write as another client."""
 
     def __init__(
         self,
@@ -31,246 +31,251 @@ class Theatre:
         cluster: Cluster,
         put: Callable[[bytes, bytes, LeaseId], Coroutine[Any, Any, object]],
     ) -> None:
-        """Take them over."""
+        """Store the collaborators."""
         self.key_writer = key_writer
         self.cluster = cluster
         self.put = put
 
     async def hold(self, key: bytes, lease_id: LeaseId = NO_LEASE, value: bytes = b"") -> LockKey:
-        """Let somebody write a key, and read it."""
+        """Write a key as another client, and return it."""
         await self.put(key, value, lease_id)
-        found = await self.key_writer.key(key)
-        assert found is not None
-        return found
+        lock_key = await self.key_writer.key(key)
+        assert lock_key is not None
+        return lock_key
 
     async def keys_on(self, lease_id: LeaseId) -> tuple[bytes, ...] | None:
-        """Every key on a lease; None where it is gone."""
+        """Return the keys attached to a lease, or None if the lease is gone."""
         (sample,) = [r async for r in self.cluster.read_leases([lease_id], with_keys=True)]
         return sample.attached_keys if isinstance(sample, LeaseSample) else None
 
 
-Story = Callable[[Theatre], Coroutine[Any, Any, None]]
-Tell = Callable[[Story], None]
+Scenario = Callable[[Backend], Coroutine[Any, Any, None]]
+ScenarioRunner = Callable[[Scenario], None]
 
 
 @pytest.fixture(params=["fake", pytest.param("etcd", marks=pytest.mark.etcd)])
-def tell(request: pytest.FixtureRequest) -> Tell:
-    """Run a story on each of the clusters."""
+def run_scenario(request: pytest.FixtureRequest) -> ScenarioRunner:
+    """Run a scenario against each backend."""
 
     @asynccontextmanager
-    async def fake() -> AsyncIterator[Theatre]:
+    async def fake() -> AsyncIterator[Backend]:
         clock = FakeClock()
         cluster = FakeCluster(clock)
 
         async def put(key: bytes, value: bytes, lease_id: LeaseId) -> None:
             cluster.put(key, value, lease_id)
 
-        yield Theatre(FakeKeyWriter(cluster, clock), cluster, put)
+        yield Backend(FakeKeyWriter(cluster, clock), cluster, put)
 
     @asynccontextmanager
-    async def real() -> AsyncIterator[Theatre]:
+    async def real() -> AsyncIterator[Backend]:
         server: EtcdServer = request.getfixturevalue("etcd")
         async with connected(server.endpoint) as cluster, writing(server.address) as writer:
             key_writer = EtcdWriter(cluster.connection, SystemClock())
-            yield Theatre(key_writer, cluster, writer.put)
+            yield Backend(key_writer, cluster, writer.put)
 
-    async def tell_in(story: Story) -> None:
-        async with (fake if request.param == "fake" else real)() as theatre:
-            await story(theatre)
+    async def run_on_backend(scenario: Scenario) -> None:
+        async with (fake if request.param == "fake" else real)() as backend:
+            await scenario(backend)
 
-    return lambda story: run(tell_in(story))
-
-
-def test_a_key_is_read_with_all_that_guards_it(tell: Tell, prefix: bytes) -> None:
-    """Revisions, lease and the whole value; None where there is no such key."""
-
-    async def story(theatre: Theatre) -> None:
-        lease_id = await theatre.key_writer.grant(60)
-        found = await theatre.hold(prefix + b"a", lease_id, b"value")
-
-        assert (found.value, found.value_size, found.lease_id) == (b"value", 5, lease_id)
-        assert found.create_revision == found.mod_revision > 1
-        assert await theatre.key_writer.key(prefix) is None
-
-    tell(story)
+    return lambda scenario: run(run_on_backend(scenario))
 
 
-def test_a_hold_that_is_unchanged_is_deleted(tell: Tell, prefix: bytes) -> None:
-    """Only that: its lease lives on, and so do the other keys on it."""
+def test_key_is_read_with_revisions_lease_and_value(
+    run_scenario: ScenarioRunner, prefix: bytes
+) -> None:
 
-    async def story(theatre: Theatre) -> None:
-        lease_id = await theatre.key_writer.grant(60)
-        hold = await theatre.hold(prefix + b"a", lease_id)
-        await theatre.hold(prefix + b"ab", lease_id)
+    async def scenario(backend: Backend) -> None:
+        lease_id = await backend.key_writer.grant(60)
+        lock_key = await backend.hold(prefix + b"a", lease_id, b"value")
 
-        written = await theatre.key_writer.delete([hold])
+        assert (lock_key.value, lock_key.value_size, lock_key.lease_id) == (b"value", 5, lease_id)
+        assert lock_key.create_revision == lock_key.mod_revision > 1
+        assert await backend.key_writer.key(prefix) is None
+
+    run_scenario(scenario)
+
+
+def test_delete_removes_the_key_but_not_its_lease_or_other_keys(
+    run_scenario: ScenarioRunner, prefix: bytes
+) -> None:
+
+    async def scenario(backend: Backend) -> None:
+        lease_id = await backend.key_writer.grant(60)
+        hold = await backend.hold(prefix + b"a", lease_id)
+        await backend.hold(prefix + b"ab", lease_id)
+
+        written = await backend.key_writer.delete([hold])
 
         assert written.effect is WriteOutcome.DONE
         assert written.asked_at <= written.answered_at
-        assert await theatre.keys_on(lease_id) == (prefix + b"ab",)
+        assert await backend.keys_on(lease_id) == (prefix + b"ab",)
 
-    tell(story)
+    run_scenario(scenario)
 
 
-def test_a_hold_that_was_taken_anew_stays(tell: Tell, prefix: bytes) -> None:
+def test_reacquired_key_is_not_deleted_or_moved(
+    run_scenario: ScenarioRunner, prefix: bytes
+) -> None:
     """A session that unlocks and locks again writes the same key on the same lease."""
 
-    async def story(theatre: Theatre) -> None:
-        lease_id = await theatre.key_writer.grant(60)
-        old = await theatre.hold(prefix, lease_id)
-        await theatre.key_writer.delete([old])
-        new = await theatre.hold(prefix, lease_id)
+    async def scenario(backend: Backend) -> None:
+        lease_id = await backend.key_writer.grant(60)
+        old = await backend.hold(prefix, lease_id)
+        await backend.key_writer.delete([old])
+        new = await backend.hold(prefix, lease_id)
 
-        assert (await theatre.key_writer.delete([old])).effect is WriteOutcome.UNMET
-        assert (await theatre.key_writer.move([old], NO_LEASE)).effect is WriteOutcome.UNMET
-        assert await theatre.key_writer.key(prefix) == new
+        assert (await backend.key_writer.delete([old])).effect is WriteOutcome.UNMET
+        assert (await backend.key_writer.move([old], NO_LEASE)).effect is WriteOutcome.UNMET
+        assert await backend.key_writer.key(prefix) == new
 
-    tell(story)
+    run_scenario(scenario)
 
 
-def test_a_hold_that_was_written_again_stays(tell: Tell, prefix: bytes) -> None:
-    """A leader that proclaims something has given a sign of life."""
+def test_modified_key_is_not_deleted_or_moved(run_scenario: ScenarioRunner, prefix: bytes) -> None:
+    """A leader that proclaims a new value is still alive."""
 
-    async def story(theatre: Theatre) -> None:
-        lease_id = await theatre.key_writer.grant(60)
-        old = await theatre.hold(prefix, lease_id, b"1")
-        new = await theatre.hold(prefix, lease_id, b"2")
+    async def scenario(backend: Backend) -> None:
+        lease_id = await backend.key_writer.grant(60)
+        old = await backend.hold(prefix, lease_id, b"1")
+        new = await backend.hold(prefix, lease_id, b"2")
 
         assert new.create_revision == old.create_revision
-        assert (await theatre.key_writer.delete([old])).effect is WriteOutcome.UNMET
-        assert (await theatre.key_writer.move([old], NO_LEASE)).effect is WriteOutcome.UNMET
-        assert await theatre.key_writer.key(prefix) == new
+        assert (await backend.key_writer.delete([old])).effect is WriteOutcome.UNMET
+        assert (await backend.key_writer.move([old], NO_LEASE)).effect is WriteOutcome.UNMET
+        assert await backend.key_writer.key(prefix) == new
 
-    tell(story)
-
-
-def test_a_key_that_is_gone_is_no_error(tell: Tell, prefix: bytes) -> None:
-    """Somebody else was faster: the guard says so."""
-
-    async def story(theatre: Theatre) -> None:
-        hold = await theatre.hold(prefix)
-        assert (await theatre.key_writer.delete([hold])).effect is WriteOutcome.DONE
-
-        assert (await theatre.key_writer.delete([hold])).effect is WriteOutcome.UNMET
-        assert (await theatre.key_writer.move([hold], NO_LEASE)).effect is WriteOutcome.UNMET
-
-    tell(story)
+    run_scenario(scenario)
 
 
-def test_all_holds_or_none(tell: Tell, prefix: bytes) -> None:
-    """One that has changed protects those beside it."""
+def test_write_to_a_missing_key_is_unmet(run_scenario: ScenarioRunner, prefix: bytes) -> None:
 
-    async def story(theatre: Theatre) -> None:
-        kept = await theatre.hold(prefix + b"a")
-        changed = await theatre.hold(prefix + b"b")
-        await theatre.hold(prefix + b"b")
+    async def scenario(backend: Backend) -> None:
+        hold = await backend.hold(prefix)
+        assert (await backend.key_writer.delete([hold])).effect is WriteOutcome.DONE
 
-        assert (await theatre.key_writer.delete([kept, changed])).effect is WriteOutcome.UNMET
-        assert await theatre.key_writer.key(kept.key) == kept
+        assert (await backend.key_writer.delete([hold])).effect is WriteOutcome.UNMET
+        assert (await backend.key_writer.move([hold], NO_LEASE)).effect is WriteOutcome.UNMET
 
-    tell(story)
+    run_scenario(scenario)
 
 
-def test_as_many_keys_as_one_write_takes(tell: Tell, prefix: bytes) -> None:
-    """So many are within etcd's limit; more are refused before anything is sent."""
+def test_delete_of_several_keys_is_atomic(run_scenario: ScenarioRunner, prefix: bytes) -> None:
 
-    async def story(theatre: Theatre) -> None:
+    async def scenario(backend: Backend) -> None:
+        kept = await backend.hold(prefix + b"a")
+        changed = await backend.hold(prefix + b"b")
+        await backend.hold(prefix + b"b")
+
+        assert (await backend.key_writer.delete([kept, changed])).effect is WriteOutcome.UNMET
+        assert await backend.key_writer.key(kept.key) == kept
+
+    run_scenario(scenario)
+
+
+def test_write_accepts_keys_up_to_the_limit_and_rejects_more(
+    run_scenario: ScenarioRunner, prefix: bytes
+) -> None:
+
+    async def scenario(backend: Backend) -> None:
         names = [b"%s%d" % (prefix, n) for n in range(MAX_KEYS_PER_WRITE + 1)]
-        holds = [await theatre.hold(name) for name in names]
+        holds = [await backend.hold(name) for name in names]
 
         with pytest.raises(ValueError, match="in one write"):
-            await theatre.key_writer.delete(holds)
-        assert (await theatre.key_writer.move(holds[1:], NO_LEASE)).effect is WriteOutcome.DONE
-        assert (await theatre.key_writer.delete(holds[:1])).effect is WriteOutcome.DONE
+            await backend.key_writer.delete(holds)
+        assert (await backend.key_writer.move(holds[1:], NO_LEASE)).effect is WriteOutcome.DONE
+        assert (await backend.key_writer.delete(holds[:1])).effect is WriteOutcome.DONE
 
-    tell(story)
+    run_scenario(scenario)
 
 
-def test_a_hold_in_quarantine_keeps_its_place_and_comes_back(tell: Tell, prefix: bytes) -> None:
-    """Value and create revision stay; the old lease loses the key, and gets it back."""
+def test_move_to_another_lease_and_back_keeps_value_and_create_revision(
+    run_scenario: ScenarioRunner, prefix: bytes
+) -> None:
 
-    async def story(theatre: Theatre) -> None:
-        old, ours = await theatre.key_writer.grant(60), await theatre.key_writer.grant(30)
-        hold = await theatre.hold(prefix, old, b"value")
+    async def scenario(backend: Backend) -> None:
+        old, quarantine = await backend.key_writer.grant(60), await backend.key_writer.grant(30)
+        hold = await backend.hold(prefix, old, b"value")
 
-        assert (await theatre.key_writer.move([hold], ours)).effect is WriteOutcome.DONE
-        moved = await theatre.key_writer.key(prefix)
+        assert (await backend.key_writer.move([hold], quarantine)).effect is WriteOutcome.DONE
+        moved = await backend.key_writer.key(prefix)
         assert moved is not None
         assert replace(moved, mod_revision=0, version=0) == replace(
-            hold, mod_revision=0, version=0, lease_id=ours
+            hold, mod_revision=0, version=0, lease_id=quarantine
         )
-        assert (await theatre.keys_on(old), await theatre.keys_on(ours)) == ((), (prefix,))
+        assert (await backend.keys_on(old), await backend.keys_on(quarantine)) == ((), (prefix,))
 
-        assert (await theatre.key_writer.move([moved], old)).effect is WriteOutcome.DONE
-        assert (await theatre.keys_on(old), await theatre.keys_on(ours)) == ((prefix,), ())
+        assert (await backend.key_writer.move([moved], old)).effect is WriteOutcome.DONE
+        assert (await backend.keys_on(old), await backend.keys_on(quarantine)) == ((prefix,), ())
 
-    tell(story)
+    run_scenario(scenario)
 
 
-def test_a_key_can_be_moved_off_its_lease(tell: Tell, prefix: bytes) -> None:
-    """Without a lease it stays for ever, as one that had none must come back."""
+def test_move_can_detach_a_key_from_its_lease(run_scenario: ScenarioRunner, prefix: bytes) -> None:
 
-    async def story(theatre: Theatre) -> None:
-        lease_id = await theatre.key_writer.grant(60)
-        hold = await theatre.hold(prefix, lease_id, b"value")
+    async def scenario(backend: Backend) -> None:
+        lease_id = await backend.key_writer.grant(60)
+        hold = await backend.hold(prefix, lease_id, b"value")
 
-        assert (await theatre.key_writer.move([hold], NO_LEASE)).effect is WriteOutcome.DONE
+        assert (await backend.key_writer.move([hold], NO_LEASE)).effect is WriteOutcome.DONE
 
-        moved = await theatre.key_writer.key(prefix)
+        moved = await backend.key_writer.key(prefix)
         assert moved is not None
         assert (moved.lease_id, moved.value) == (NO_LEASE, b"value")
 
-    tell(story)
+    run_scenario(scenario)
 
 
-def test_no_key_goes_onto_a_lease_that_has_ended(tell: Tell, prefix: bytes) -> None:
-    """Nothing is written, and the reason is told."""
+def test_write_to_a_revoked_lease_changes_nothing(
+    run_scenario: ScenarioRunner, prefix: bytes
+) -> None:
 
-    async def story(theatre: Theatre) -> None:
-        hold = await theatre.hold(prefix)
-        ended = await theatre.key_writer.grant(60)
-        await theatre.key_writer.revoke(ended)
+    async def scenario(backend: Backend) -> None:
+        hold = await backend.hold(prefix)
+        ended = await backend.key_writer.grant(60)
+        await backend.key_writer.revoke(ended)
 
-        assert (await theatre.key_writer.move([hold], ended)).effect is WriteOutcome.NO_LEASE
+        assert (await backend.key_writer.move([hold], ended)).effect is WriteOutcome.NO_LEASE
         missing = replace(hold, key=prefix + b"missing")
-        assert (await theatre.key_writer.create([missing], ended)).effect is WriteOutcome.NO_LEASE
-        assert await theatre.key_writer.key(prefix) == hold
-        assert await theatre.key_writer.key(missing.key) is None
+        assert (await backend.key_writer.create([missing], ended)).effect is WriteOutcome.NO_LEASE
+        assert await backend.key_writer.key(prefix) == hold
+        assert await backend.key_writer.key(missing.key) is None
 
-    tell(story)
+    run_scenario(scenario)
 
 
-def test_keys_are_put_back_only_where_there_is_none(tell: Tell, prefix: bytes) -> None:
-    """Whoever has taken the lock meanwhile keeps it."""
+def test_create_succeeds_only_if_the_key_is_absent(
+    run_scenario: ScenarioRunner, prefix: bytes
+) -> None:
+    """A client that acquired the lock in the meantime keeps it."""
 
-    async def story(theatre: Theatre) -> None:
-        lease_id = await theatre.key_writer.grant(60)
-        hold = await theatre.hold(prefix, lease_id, b"value")
-        assert (await theatre.key_writer.create([hold], NO_LEASE)).effect is WriteOutcome.UNMET
-        await theatre.key_writer.delete([hold])
+    async def scenario(backend: Backend) -> None:
+        lease_id = await backend.key_writer.grant(60)
+        hold = await backend.hold(prefix, lease_id, b"value")
+        assert (await backend.key_writer.create([hold], NO_LEASE)).effect is WriteOutcome.UNMET
+        await backend.key_writer.delete([hold])
 
-        assert (await theatre.key_writer.create([hold], lease_id)).effect is WriteOutcome.DONE
+        assert (await backend.key_writer.create([hold], lease_id)).effect is WriteOutcome.DONE
 
-        back = await theatre.key_writer.key(prefix)
+        back = await backend.key_writer.key(prefix)
         assert back is not None
         assert (back.value, back.lease_id) == (b"value", lease_id)
         assert back.create_revision > hold.create_revision
 
-    tell(story)
+    run_scenario(scenario)
 
 
-def test_a_revoked_lease_takes_its_keys_along(tell: Tell, prefix: bytes) -> None:
-    """Every key, whatever it is; and a second time there is nothing to revoke."""
+def test_revoke_deletes_all_attached_keys(run_scenario: ScenarioRunner, prefix: bytes) -> None:
 
-    async def story(theatre: Theatre) -> None:
-        lease_id = await theatre.key_writer.grant(60)
-        await theatre.hold(prefix + b"a", lease_id)
-        await theatre.hold(prefix + b"b", lease_id)
+    async def scenario(backend: Backend) -> None:
+        lease_id = await backend.key_writer.grant(60)
+        await backend.hold(prefix + b"a", lease_id)
+        await backend.hold(prefix + b"b", lease_id)
 
-        assert (await theatre.key_writer.revoke(lease_id)).effect is WriteOutcome.DONE
-        assert (await theatre.key_writer.revoke(lease_id)).effect is WriteOutcome.NO_LEASE
-        assert (await theatre.cluster.keys(prefix)).keys == ()
-        (sample,) = [r async for r in theatre.cluster.read_leases([lease_id], with_keys=True)]
+        assert (await backend.key_writer.revoke(lease_id)).effect is WriteOutcome.DONE
+        assert (await backend.key_writer.revoke(lease_id)).effect is WriteOutcome.NO_LEASE
+        assert (await backend.cluster.keys(prefix)).keys == ()
+        (sample,) = [r async for r in backend.cluster.read_leases([lease_id], with_keys=True)]
         assert isinstance(sample, LeaseNotFound)
 
-    tell(story)
+    run_scenario(scenario)

@@ -1,4 +1,4 @@
-"""Writes to an etcd that does not answer: never repeated, and never taken for done or undone."""
+"""Writes that get no response are reported as unclear and are never retried."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ KEY = b"/frozen"
 
 WRITE = b"KV/Txn"
 WRITES = {"delete": WRITE, "move": WRITE, "grant": b"Lease/LeaseGrant"}
-"""How each write begins on the wire."""
+"""The gRPC method path of each write."""
 
 
 @pytest.fixture
-def own(etcd_binary: Path, tmp_path: Path) -> Iterator[EtcdServer]:
-    """A server that may be frozen and killed."""
+def dedicated_etcd(etcd_binary: Path, tmp_path: Path) -> Iterator[EtcdServer]:
+    """A dedicated server that the test may freeze or kill."""
     with EtcdServer(tmp_path, binary=etcd_binary) as server:
         yield server
 
@@ -41,37 +41,39 @@ async def _hold(server: EtcdServer, cluster: EtcdCluster) -> tuple[EtcdWriter, L
     key_writer = EtcdWriter(cluster.connection, SystemClock())
     async with writing(server.address) as writer:
         await writer.put(KEY)
-    found = await key_writer.key(KEY)
-    assert found is not None
-    return key_writer, found
+    lock_key = await key_writer.key(KEY)
+    assert lock_key is not None
+    return key_writer, lock_key
 
 
-def test_a_frozen_server_leaves_it_open(own: EtcdServer) -> None:
-    """No answer in time is no answer: only a look afterwards tells what became of it."""
+def test_write_to_a_frozen_server_has_an_unclear_outcome(dedicated_etcd: EtcdServer) -> None:
 
-    async def story(relay: Relay) -> None:
+    async def scenario(relay: Relay) -> None:
         async with connected(relay.address, command_timeout_s=1.0) as cluster:
-            key_writer, hold = await _hold(own, cluster)
-            relay.on_request = lambda request: own.freeze() if WRITE in request else None
+            key_writer, hold = await _hold(dedicated_etcd, cluster)
+            relay.on_request = lambda request: dedicated_etcd.freeze() if WRITE in request else None
             written = await key_writer.delete([hold])
-            own.thaw()
+            dedicated_etcd.thaw()
 
             assert written.effect is WriteOutcome.UNCLEAR
             assert "delete '/frozen'" in written.why
             assert await key_writer.key(KEY) in {None, hold}
 
-    with Relay(own.address) as relay:
-        run(story(relay))
+    with Relay(dedicated_etcd.address) as relay:
+        run(scenario(relay))
 
 
 @pytest.mark.parametrize("write", WRITES)
-def test_a_server_that_dies_leaves_it_open(own: EtcdServer, write: str) -> None:
-    """A connection that breaks tells nothing; a lease that was asked for is no lease of ours."""
+def test_write_to_a_dying_server_has_an_unclear_outcome(
+    dedicated_etcd: EtcdServer, write: str
+) -> None:
 
-    async def story(relay: Relay, write: str) -> None:
+    async def scenario(relay: Relay, write: str) -> None:
         async with connected(relay.address, command_timeout_s=1.0) as cluster:
-            key_writer, hold = await _hold(own, cluster)
-            relay.on_request = lambda request: own.kill() if WRITES[write] in request else None
+            key_writer, hold = await _hold(dedicated_etcd, cluster)
+            relay.on_request = lambda request: (
+                dedicated_etcd.kill() if WRITES[write] in request else None
+            )
             match write:
                 case "delete":
                     assert (await key_writer.delete([hold])).effect is WriteOutcome.UNCLEAR
@@ -81,15 +83,17 @@ def test_a_server_that_dies_leaves_it_open(own: EtcdServer, write: str) -> None:
                     with pytest.raises(WriteOutcomeUnknownError, match="grant a lease"):
                         await key_writer.grant(60)
 
-    with Relay(own.address) as relay:
-        run(story(relay, write))
+    with Relay(dedicated_etcd.address) as relay:
+        run(scenario(relay, write))
 
 
-def test_a_proxy_has_only_the_text_of_an_error(own: EtcdServer, tmp_path: Path) -> None:
-    """A denied write is read again at once; a missing lease is missing through a proxy, too."""
+def test_errors_through_the_grpc_proxy_are_classified_by_their_text(
+    dedicated_etcd: EtcdServer, tmp_path: Path
+) -> None:
+    """The proxy preserves only the error text, not the status code."""
 
-    async def story(address: str) -> None:
-        async with writing(own.address) as writer:
+    async def scenario(address: str) -> None:
+        async with writing(dedicated_etcd.address) as writer:
             hold_lease = await writer.grant(60)
             await writer.put(KEY, lease_id=hold_lease)
             await writer.allow("root", "root", None)
@@ -109,18 +113,18 @@ def test_a_proxy_has_only_the_text_of_an_error(own: EtcdServer, tmp_path: Path) 
             assert (await key_writer.revoke(LeaseId(77))).effect is WriteOutcome.NO_LEASE
             assert await key_writer.key(KEY) == hold
 
-    with grpc_proxy(own, tmp_path) as address:
-        run(story(address))
+    with grpc_proxy(dedicated_etcd, tmp_path) as address:
+        run(scenario(address))
 
 
-def test_a_server_that_cannot_be_read_is_not_written_to(own: EtcdServer) -> None:
-    """A read comes right before each write; where it fails, the write is certainly not done."""
+def test_write_fails_outright_when_the_preceding_read_fails(dedicated_etcd: EtcdServer) -> None:
+    """Nothing was sent, so the outcome is not unclear."""
 
-    async def story() -> None:
-        async with connected(own.endpoint, command_timeout_s=1.0) as cluster:
-            key_writer, hold = await _hold(own, cluster)
-            own.kill()
+    async def scenario() -> None:
+        async with connected(dedicated_etcd.endpoint, command_timeout_s=1.0) as cluster:
+            key_writer, hold = await _hold(dedicated_etcd, cluster)
+            dedicated_etcd.kill()
             with pytest.raises(ClusterUnreachableError):
                 await key_writer.delete([hold])
 
-    run(story())
+    run(scenario())

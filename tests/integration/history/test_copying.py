@@ -1,4 +1,4 @@
-"""A history moves from a file to PostgreSQL and back, and nothing of it changes."""
+"""Copying a history between SQLite and PostgreSQL."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from tests.support.postgres_server import PostgresServer
 
 @pytest.fixture
 def old(tmp_path: Path) -> Path:
-    """A file with a few runs that have rows in most tables."""
+    """A SQLite history with three runs and rows in most tables."""
     path = tmp_path / "old.sqlite3"
     for at in (NOON, NOON + 300, NOON + 600):
         run = a_run(
@@ -48,10 +48,9 @@ def exported(place: HistoryPlace) -> list[dict[str, object]]:
         return list(history.export())
 
 
-def test_a_copy_there_and_back_is_the_same(
+def test_round_trip_through_postgres_preserves_the_history(
     old: Path, postgres: PostgresServer, tmp_path: Path
 ) -> None:
-    """Runs continue each copy as they would have continued the first one."""
     shared, back = postgres.new_database(), tmp_path / "back.sqlite3"
 
     there = copy_history(old, shared)
@@ -62,14 +61,13 @@ def test_a_copy_there_and_back_is_the_same(
     assert exported(old) == exported(shared) == exported(back)
     for place in (old, shared, back):
         stored(place, a_run(NOON + 900))
-        past = recalled(place, NOON + 1200)
-        assert (past.runs, [finding.runs for finding in past.findings]) == (4, [])
+        prior_runs = recalled(place, NOON + 1200)
+        assert (prior_runs.runs, [finding.runs for finding in prior_runs.findings]) == (4, [])
 
 
-def test_an_interrupted_copy_is_continued(
+def test_interrupted_copy_resumes(
     old: Path, history_place: HistoryPlace, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The tables that are complete stay."""
     insert = copying._insert
 
     def interrupted(table: str, columns: list[str]) -> str:
@@ -86,10 +84,7 @@ def test_an_interrupted_copy_is_continued(
     assert exported(history_place) == exported(old)
 
 
-def test_a_history_with_runs_of_its_own_is_not_overwritten(
-    old: Path, history_place: HistoryPlace
-) -> None:
-    """Nothing is added to it, either."""
+def test_copy_refuses_a_destination_with_other_runs(old: Path, history_place: HistoryPlace) -> None:
     stored(history_place, a_run(cluster_id=1))
     before = exported(history_place)
 

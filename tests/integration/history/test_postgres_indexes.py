@@ -1,4 +1,4 @@
-"""What a check asks of a history of weeks is answered by indexes, however much is stored."""
+"""The queries of a check use indexes on a large PostgreSQL history."""
 
 from __future__ import annotations
 
@@ -28,8 +28,8 @@ def a_check(at: float) -> RunRecord:
     )
 
 
-def test_no_large_table_is_read_as_a_whole(postgres: PostgresServer) -> None:
-    """PostgreSQL itself logs the plan of each query of a run that reads, stores and prunes."""
+def test_check_does_no_sequential_scan_of_a_large_table(postgres: PostgresServer) -> None:
+    """The plans come from auto_explain, for a run that loads, records and prunes."""
     place = postgres.new_history()
     name = place.whole.rpartition("/")[2]
     with open_history(place, a_clock()) as history:
@@ -44,11 +44,11 @@ def test_no_large_table_is_read_as_a_whole(postgres: PostgresServer) -> None:
     before = len(postgres.log())
 
     with open_history(place, a_clock(NOON + 300)) as history:
-        past = ask(history, HOLDS, lease_ids=tuple(map(LeaseId, LOCKS)))
+        prior_runs = ask(history, HOLDS, lease_ids=tuple(map(LeaseId, LOCKS)))
         history.record(a_check(NOON + 300))
         history.prune()
 
     plans = postgres.log()[before:]
-    assert past.runs > 500
+    assert prior_runs.runs > 500
     assert "hold_pkey" in plans
     assert not re.findall(r"Seq Scan on (?:run|hold|stretch|mark|listed_lease)\b.*", plans)

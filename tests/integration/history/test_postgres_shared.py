@@ -1,4 +1,4 @@
-"""One history in PostgreSQL for many machines: runs at once, roles, a server that ends or hangs."""
+"""A PostgreSQL history shared by many hosts: concurrency, roles, outages and addresses."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ from tests.support.pgbouncer import pooled
 from tests.support.postgres_server import PASSWORD, PostgresServer
 
 OLD_DEFAULTS = ("standard_conforming_strings = off", "extra_float_digits = 0")
-"""Of databases that have been upgraded for many years."""
+"""Settings found in databases that have been upgraded over many years."""
 
 
 @pytest.fixture
@@ -47,8 +47,8 @@ def database(place: DatabaseAddress) -> str:
     return place.whole.rpartition("/")[2]
 
 
-def test_runs_of_two_machines_at_one_instant_are_one_story(place: DatabaseAddress) -> None:
-    """The one that is stored later read the cluster earlier, and is no restored snapshot."""
+def test_concurrent_runs_of_two_hosts_share_one_lineage(place: DatabaseAddress) -> None:
+    """The run stored last read an older revision, which must not look like a snapshot restore."""
     stored(place, a_run(NOON - 300), a_clock(NOON - 300, boot_id="c"))
     with (
         open_history(place, a_clock(NOON, boot_id="a")) as one,
@@ -61,15 +61,15 @@ def test_runs_of_two_machines_at_one_instant_are_one_story(place: DatabaseAddres
     assert recalled(place, a_clock(NOON + 300, boot_id="c"), revision=130).runs == 3
 
 
-def test_a_snapshot_restored_between_two_machines_is_another_story(place: DatabaseAddress) -> None:
-    """What was stored before a run began proves the order, whatever the clocks show."""
+def test_restore_between_runs_of_two_hosts_starts_a_new_lineage(place: DatabaseAddress) -> None:
+    """A run that was stored before another began is older, whatever the clocks say."""
     stored(place, a_run(marks=(a_mark(NOON, 120),)), a_clock(boot_id="a"))
 
     assert recalled(place, a_clock(NOON, boot_id="b"), revision=110).runs == 0
 
 
-def test_a_pooler_finds_nothing_of_an_earlier_transaction(place: DatabaseAddress) -> None:
-    """Neither prepared statements nor settings, also after a failure."""
+def test_no_session_state_outlives_a_transaction(place: DatabaseAddress) -> None:
+    """Behind a pooler, prepared statements and settings would leak to other clients."""
     with open_history(place, a_clock()) as history:
         history.record(a_run())
         with pytest.raises(ZeroDivisionError):
@@ -81,8 +81,8 @@ def test_a_pooler_finds_nothing_of_an_earlier_transaction(place: DatabaseAddress
 
 
 @pytest.mark.parametrize("way", ["directly", "pgbouncer"])
-def test_many_machines_begin_a_history_at_once(postgres: PostgresServer, way: str) -> None:
-    """One makes the layout, whatever the database does by default; texts stay texts."""
+def test_concurrent_first_runs_create_the_schema_once(postgres: PostgresServer, way: str) -> None:
+    """This must work with any database defaults and encoding."""
     place = postgres.new_database("template0 ENCODING 'SQL_ASCII' LOCALE 'C'")
     name = database(place)
     for default in ("default_transaction_isolation = serializable", *OLD_DEFAULTS):
@@ -95,16 +95,15 @@ def test_many_machines_begin_a_history_at_once(postgres: PostgresServer, way: st
     with nullcontext(place) if way == "directly" else pooled(postgres, name) as place:
         with ThreadPoolExecutor(6) as machines:
             list(machines.map(run_on, "abcdef"))
-        past = recalled(place, NOON + 300)
+        prior_runs = recalled(place, NOON + 300)
         with open_reader(place, a_clock(NOON + 300)) as reader:
             commands = [run.command for run in reader.runs()]
 
-    assert (past.runs, list(past.holds)) == (6, [HOLD])
+    assert (prior_runs.runs, list(prior_runs.holds)) == (6, [HOLD])
     assert commands == ["check"] * 6
 
 
-def test_an_encoding_that_lacks_a_character_is_named(postgres: PostgresServer) -> None:
-    """It holds all other names."""
+def test_text_outside_the_database_encoding_is_an_error(postgres: PostgresServer) -> None:
     place = postgres.new_database("template0 ENCODING 'LATIN1' LOCALE 'C'")
 
     stored(place, a_run(endpoint="münchen"))
@@ -112,10 +111,9 @@ def test_an_encoding_that_lacks_a_character_is_named(postgres: PostgresServer) -
         stored(place, a_run(endpoint="東京"))
 
 
-def test_a_run_waits_for_another_one_on_its_cluster_alone(
+def test_run_is_blocked_only_by_a_run_on_the_same_cluster(
     postgres: PostgresServer, place: DatabaseAddress
 ) -> None:
-    """Not for ever, and never for one on another cluster."""
     with open_history(place, a_clock(), wait_s=1) as run:
         with postgres.connection(database(place)) as slow, slow.transaction():
             slow.execute(for_postgres(names("postgres.sql")["lock"]), {"what": id_text(CLUSTER)})
@@ -127,10 +125,9 @@ def test_a_run_waits_for_another_one_on_its_cluster_alone(
     assert recalled(place, NOON + 60).runs == 1
 
 
-def test_a_role_that_may_only_read_lists_the_runs(
+def test_read_only_role_can_read_but_not_write(
     postgres: PostgresServer, place: DatabaseAddress
 ) -> None:
-    """It reads what is there, and creates nothing where nothing is."""
     stored(place, a_run())
     name = database(place)
     postgres.ask(f"CREATE ROLE reader_{name} LOGIN PASSWORD 'r'")
@@ -150,8 +147,7 @@ def test_a_role_that_may_only_read_lists_the_runs(
         stored(DatabaseAddress(reader + name), a_run())
 
 
-def test_a_newer_layout_is_not_touched(postgres: PostgresServer, place: DatabaseAddress) -> None:
-    """As with a file."""
+def test_newer_schema_is_refused(postgres: PostgresServer, place: DatabaseAddress) -> None:
     postgres.ask("INSERT INTO lockdoctor.layout VALUES (999)", database(place))
 
     for use in (open_history, open_reader):
@@ -159,10 +155,9 @@ def test_a_newer_layout_is_not_touched(postgres: PostgresServer, place: Database
             use(place, a_clock())
 
 
-def test_an_older_layout_is_migrated_by_a_run(
+def test_older_schema_is_migrated_by_a_run_but_not_a_reader(
     postgres: PostgresServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """One that only reads says who does so."""
     place = postgres.new_database()
     with monkeypatch.context() as earlier:
         earlier.setattr(queries, "STEPS", queries.STEPS[:-1])
@@ -174,29 +169,28 @@ def test_an_older_layout_is_migrated_by_a_run(
     open_reader(place, a_clock()).close()
 
 
-def test_old_runs_are_deleted_a_cluster_at_a_time(
+def test_prune_deletes_old_runs_one_cluster_at_a_time(
     postgres: PostgresServer, place: DatabaseAddress
 ) -> None:
-    """By the server's clock, the oldest first; also those on a cluster that is no more."""
+    """Age is measured by the server's clock, and clusters that no longer exist are included."""
     for cluster_id in (1, 2, 2):
         stored(place, a_run(cluster_id=cluster_id, holds=[a_sight()]))
     postgres.ask("UPDATE lockdoctor.run SET stored_at = 0 WHERE id < 3", database(place))
     left = "SELECT array_agg(id ORDER BY id) FROM lockdoctor."
 
-    found = []
+    remaining_ids = []
     for _ in range(3):
         with open_history(place, a_clock()) as history:
             history.prune()
-        found.append(postgres.ask(f"{left}run", database(place))[0][0])
+        remaining_ids.append(postgres.ask(f"{left}run", database(place))[0][0])
 
-    assert found == [[2, 3], [3], [3]]
+    assert remaining_ids == [[2, 3], [3], [3]]
     assert postgres.ask(f"{left}lineage", database(place)) == [([2],)]
 
 
-def test_a_server_that_restarts_within_a_run_loses_nothing(
+def test_run_is_stored_once_across_a_server_restart(
     postgres: PostgresServer, place: DatabaseAddress, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The run is stored on a new connection, once, as soon as the server answers again."""
     monkeypatch.setattr("lockdoctor.history.postgres_store.RESTART_S", 100.0)  # it may be busy
     stored(place, a_run())
     with open_history(place, a_clock(NOON + 60)) as history:
@@ -210,10 +204,9 @@ def test_a_server_that_restarts_within_a_run_loses_nothing(
     assert recalled(place, NOON + 300).runs == 2
 
 
-def test_a_server_that_hangs_ends_no_check(
+def test_hung_server_times_out(
     postgres: PostgresServer, place: DatabaseAddress, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The connection is given up, whatever the network does."""
     with open_history(DatabaseAddress(f"{place.whole}?connect_timeout=2"), a_clock()) as history:
         monkeypatch.setattr("lockdoctor.history.database.postgres.ANSWER_S", 1.0)
         monkeypatch.setattr("lockdoctor.history.postgres_store.RESTART_S", 0.0)
@@ -225,8 +218,8 @@ def test_a_server_that_hangs_ends_no_check(
             postgres.signal(signal.SIGCONT)
 
 
-def test_a_silent_server_is_asked_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each attempt would delay all clusters that one process checks."""
+def test_silent_server_is_tried_only_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each attempt would delay every cluster that the process checks."""
     monkeypatch.setattr("lockdoctor.history.postgres_store.SILENT_S", 0.0)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         address = f"postgresql://127.0.0.1:{silent.getsockname()[1]}/x?connect_timeout=2"
@@ -251,8 +244,7 @@ def test_a_silent_server_is_asked_once(monkeypatch: pytest.MonkeyPatch) -> None:
         ("service = 'my locks' password='ge\\'&host=heim'", "postgresql://?service=my%20locks"),
     ],
 )
-def test_the_password_is_never_shown(given: str, shown: str) -> None:
-    """What is left reaches the same database for those who have the password elsewhere."""
+def test_address_is_shown_without_its_password(given: str, shown: str) -> None:
     place = history_place(given)
 
     assert (str(place), repr(place)) == (shown, shown)
@@ -267,24 +259,24 @@ def test_the_password_is_never_shown(given: str, shown: str) -> None:
         "postgresql:x",
     ],
 )
-def test_an_address_that_can_be_read_in_two_ways_is_refused(given: str) -> None:
-    """Libpq would take a part of the password for the host, and print it."""
+def test_ambiguous_address_is_refused(given: str) -> None:
+    """Otherwise libpq would take part of the password for the host and print it."""
     with pytest.raises(ConfigError) as refused:
         history_place(given)
 
     assert "heim" not in str(refused.value)
 
 
-def test_without_the_driver_one_line_says_what_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Before etcd is asked anything."""
+def test_missing_driver_error_names_psycopg(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("lockdoctor.history.database.paths.find_spec", lambda _: None)
 
     with pytest.raises(ConfigError, match="needs psycopg"):
         named_place(None, {"LOCKDOCTOR_HISTORY": "postgresql://db/ops"})
 
 
-def test_the_host_that_writes_is_found(postgres: PostgresServer, place: DatabaseAddress) -> None:
-    """After a failover, the first one of the address is a standby. It can still be read."""
+def test_multi_host_address_writes_to_the_primary_and_reads_from_a_standby(
+    postgres: PostgresServer, place: DatabaseAddress
+) -> None:
     with postgres.standby() as port:
         both = place.whole.replace("127.0.0.1:", f"127.0.0.1:{port},127.0.0.1:")
         stored(DatabaseAddress(both), a_run())
@@ -295,10 +287,7 @@ def test_the_host_that_writes_is_found(postgres: PostgresServer, place: Database
     assert tuple(hosts) == (True,)
 
 
-def test_settings_of_libpq_reach_the_database(
-    postgres: PostgresServer, place: DatabaseAddress
-) -> None:
-    """As psql takes them."""
+def test_libpq_keyword_string_connects(postgres: PostgresServer, place: DatabaseAddress) -> None:
     password = PASSWORD.replace("'", "\\'")
     where = f"host=127.0.0.1 port={postgres.port} dbname={database(place)}"
 
@@ -308,13 +297,14 @@ def test_settings_of_libpq_reach_the_database(
 
 
 @pytest.mark.parametrize("given", ["x:postgresql", "./host=db", "runs/dbname=x", "a=b", "host=a b"])
-def test_anything_else_is_a_file(given: str) -> None:
-    """Also one whose name has a colon, or is like a setting."""
+def test_other_values_are_file_paths(given: str) -> None:
     assert history_place(given) == Path(given)
 
 
-def test_a_file_stays_in_use(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Earlier releases made it where a database was meant."""
+def test_existing_file_named_like_a_keyword_string_stays_a_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Earlier releases created such a file when a database was meant."""
     monkeypatch.chdir(tmp_path)
     Path("host=db dbname=ops").touch()
 

@@ -1,4 +1,4 @@
-"""A history in PostgreSQL over TLS, as people set it up."""
+"""A PostgreSQL history over TLS in common deployments."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tests.support.programs import installed
 def authority(
     postgres: PostgresServer, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Authority]:
-    """The signer of the server's certificate."""
+    """The CA that signed the server's certificate."""
     authority = Authority(tmp_path_factory.mktemp("tls"), "ca")
     postgres.use_tls(authority.sign("db"))
     yield authority
@@ -32,10 +32,10 @@ def authority(
     postgres.ask("SELECT pg_reload_conf()")
 
 
-def test_the_certificates_of_the_system_are_found(
+def test_sslrootcert_system_finds_the_system_ca_bundle(
     postgres: PostgresServer, authority: Authority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Also by the driver's wheel, which brings an OpenSSL of its own."""
+    """The psycopg wheel bundles its own OpenSSL, which has different default paths."""
     monkeypatch.setenv("SSL_CERT_FILE", "")
     monkeypatch.delenv("SSL_CERT_FILE")
     monkeypatch.setattr("lockdoctor.etcd.connection.endpoints.SYSTEM_ROOTS", [str(authority.cert)])
@@ -53,8 +53,9 @@ class _NoPaths:
 
 @pytest.mark.usefixtures("authority")
 @pytest.mark.parametrize("unit_of", ["lockdoctor", "people"])
-def test_a_sandbox_of_systemd_lets_it_connect(postgres: PostgresServer, unit_of: str) -> None:
-    """With the password from .pgpass, while the folders of all people are hidden."""
+def test_connects_with_pgpass_when_systemd_hides_home_directories(
+    postgres: PostgresServer, unit_of: str
+) -> None:
     name = "lockdoctor-check.service"
     service = dict(unit(name)["Service"])
     environment = re.findall(r"^Environment=(.*)$", text(name), re.MULTILINE)
@@ -81,7 +82,7 @@ def test_a_sandbox_of_systemd_lets_it_connect(postgres: PostgresServer, unit_of:
     if subprocess.run([unshare, "--mount", "true"], check=False, capture_output=True).returncode:
         pytest.skip("this user may not hide folders")
 
-    done = subprocess.run(
+    result = subprocess.run(
         [unshare, "--mount", "sh", "-e", "-c", script],
         capture_output=True,
         text=True,
@@ -90,5 +91,5 @@ def test_a_sandbox_of_systemd_lets_it_connect(postgres: PostgresServer, unit_of:
         cwd=Path(__file__).parent,
     )
 
-    assert done.stderr == ""
-    assert done.returncode == 0
+    assert result.stderr == ""
+    assert result.returncode == 0

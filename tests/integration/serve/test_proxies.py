@@ -1,4 +1,4 @@
-"""The pages behind real proxies, configured by the files of the docs."""
+"""The web UI behind real reverse proxies, using the documented configuration files."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ PLACES = pytest.mark.parametrize("place", [HOST, BELOW_A_PATH], ids=["host", "pa
 
 @pytest.fixture(scope="module")
 def site() -> Iterator[RunningSite]:
-    """A server that is started as the files say."""
+    """A server started with the documented public URLs."""
     with RunningSite(
         public_urls=[f"https://{host}{path}" for host, path in (HOST, BELOW_A_PATH)]
     ) as site:
@@ -36,35 +36,37 @@ def site() -> Iterator[RunningSite]:
 def proxy(
     request: pytest.FixtureRequest, site: RunningSite, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Proxy]:
-    """Each proxy, with its file of the docs."""
-    folder = tmp_path_factory.mktemp("proxy")
-    with running(request.param, site.url.removeprefix("http://"), folder) as started:
+    """Each proxy, running with its documented configuration."""
+    directory = tmp_path_factory.mktemp("proxy")
+    with running(request.param, site.url.removeprefix("http://"), directory) as started:
         yield started
 
 
 def follow(proxy: Proxy, host: str, start: str) -> None:
-    """Read the first page with its style, then the page of the first lock."""
+    """Fetch the index, its stylesheet and the first lock's page."""
     first = proxy.get(host, start)
     style = re.search(r'href="([^"]+\.css)"', first.text)
     link = re.search(r'href="(locks/[^"]+)"', first.text)
     assert first.status == 200
     assert style is not None
     assert link is not None
-    of_lock = proxy.get(host, urljoin(start, unescape(link[1])))
+    lock_page = proxy.get(host, urljoin(start, unescape(link[1])))
 
     assert proxy.get(host, urljoin(start, style[1])).status == 200
-    assert "<h1>/my-lock/" in of_lock.text
+    assert "<h1>/my-lock/" in lock_page.text
 
 
 @PLACES
-def test_links_lead_on(proxy: Proxy, place: tuple[str, str]) -> None:
-    """To the style and to a lock, whose name has slashes."""
+def test_stylesheet_and_lock_links_work_behind_the_proxy(
+    proxy: Proxy, place: tuple[str, str]
+) -> None:
     follow(proxy, *place)
 
 
 @PLACES
-def test_events_arrive_at_once(proxy: Proxy, place: tuple[str, str], site: RunningSite) -> None:
-    """No proxy collects them."""
+def test_proxy_does_not_buffer_events(
+    proxy: Proxy, place: tuple[str, str], site: RunningSite
+) -> None:
     host, start = place
     connection = proxy.connect(host)
     connection.request("GET", f"{start}api/v1/events", headers={"Accept": "text/event-stream"})
@@ -80,8 +82,8 @@ def test_events_arrive_at_once(proxy: Proxy, place: tuple[str, str], site: Runni
     assert time.monotonic() - asked_at < 10
 
 
-def test_a_path_without_its_slash(proxy: Proxy) -> None:
-    """It leads to the page, whose links need the slash."""
+def test_path_without_a_trailing_slash_redirects(proxy: Proxy) -> None:
+    """The page's relative links need the slash."""
     host, start = BELOW_A_PATH
     answer = proxy.get(host, start.rstrip("/"))
 
@@ -89,8 +91,8 @@ def test_a_path_without_its_slash(proxy: Proxy) -> None:
     assert urljoin(f"https://{host}{start[:-1]}", answer.location).endswith(start)
 
 
-def test_a_proxy_that_changes_the_path(site: RunningSite, tmp_path: Path) -> None:
-    """With a path behind its address, nginx removes its own, and joins the slashes of names."""
+def test_links_work_when_nginx_rewrites_the_path(site: RunningSite, tmp_path: Path) -> None:
+    """With a URI in proxy_pass, nginx strips its location and merges slashes in lock names."""
     server = site.url.removeprefix("http://")
     change = "proxy_pass http://127.0.0.1:9817;", "proxy_pass http://127.0.0.1:9817/;"
     with running("nginx.conf", server, tmp_path, lambda text: text.replace(*change)) as proxy:
@@ -98,8 +100,7 @@ def test_a_proxy_that_changes_the_path(site: RunningSite, tmp_path: Path) -> Non
         follow(proxy, *BELOW_A_PATH)
 
 
-def test_an_unknown_name_is_told_how_to_be_known() -> None:
-    """The server listens on this machine only: the answer has the flag for the proxy's name."""
+def test_unknown_host_gets_403_with_the_public_url_flag() -> None:
     with RunningSite() as site:
         site.show(a_report())
         refused = site.get("/", Host="Locks.example.org:8443")

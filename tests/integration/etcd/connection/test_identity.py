@@ -64,7 +64,7 @@ def test_cluster_mismatch_is_permanent() -> None:
 
 
 def test_grpc_proxy_responses_without_a_cluster_id_are_accepted() -> None:
-    """etcd's gRPC proxy omits the cluster ID from member lists and watch-created responses."""
+    """The gRPC proxy omits the cluster ID from member lists and watch-created responses."""
     identity = ClusterIdentity()
     for nameless in (rpc.MemberListResponse(), rpc.WatchResponse(created=True)):
         identity.require_answer(nameless, "proxy:2379")
@@ -85,7 +85,7 @@ def test_grpc_proxy_responses_without_a_cluster_id_are_accepted() -> None:
     ],
 )
 def test_response_with_a_missing_or_foreign_cluster_id_is_rejected(answer: Any) -> None:
-    """etcd always sets the cluster ID on responses that carry keys or leases."""
+    """Real responses that carry keys or leases always include the cluster ID."""
     identity = ClusterIdentity()
     identity.require(OURS, "a:2379")
 
@@ -173,9 +173,7 @@ def test_swapped_cluster_fails_this_call_and_all_later_ones(
 def test_cluster_swap_seen_only_by_the_pipelined_reader_aborts_the_run(
     pair: tuple[EtcdServer, EtcdServer],
 ) -> None:
-    """
-    The pipelined reader has its own connection, which may reach a different server than gRPC's.
-    """
+    """The pipelined reader has its own connection, which may reach another server."""
     ours, theirs = pair
 
     async def scenario(relay: Relay) -> None:

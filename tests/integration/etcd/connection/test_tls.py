@@ -345,7 +345,7 @@ def test_mutual_tls_connects_with_a_client_certificate(
 def test_missing_client_certificate_is_reported(
     mutual_server: EtcdServer, authority: Authority
 ) -> None:
-    """etcdctl reports only a timeout in this case."""
+    """In this case etcdctl reports only a timeout."""
     message = run(connect_error(mutual_server.endpoint, cacert=authority.cert))
 
     assert "it requires a client certificate: pass --cert and --key" in message
