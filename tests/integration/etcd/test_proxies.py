@@ -48,14 +48,14 @@ def test_reads_of_unchanged_keys_are_not_cached_by_the_grpc_proxy(etcd, proxy, p
     """A cached request, repeated as serializable, would be answered with an old header."""
     requests = []
 
-    async def note(request, _response):
+    async def record(request, _response):
         requests.append(request)
 
     async def scenario():
         async with connected(proxy.address) as cluster, writing(etcd.address) as writer:
             names = await fill(writer, prefix, 700, b"v" * 500)
             await cluster.status()
-            after_each_range(cluster, note)
+            after_each_range(cluster, record)
             snapshot = await cluster.keys(prefix, Policy().may_matter)
             assert [key.key for key in snapshot.keys] == names
             assert await cluster.count_keys(prefix) == len(names)

@@ -1,4 +1,4 @@
-"""The alert rules, and what becomes of them on a page of metrics."""
+"""Loads the Prometheus alert rules and evaluates simple ones against metrics."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ COMPARISON = re.compile(r"(\w+)(?:\{(.*)\})? (>|==) (\d+)")
 
 @dataclass(frozen=True)
 class Sample:
-    """One line of a page."""
+    """One sample in the Prometheus text format."""
 
     name: str
     labels: dict[str, str]
@@ -26,7 +26,7 @@ class Sample:
 
 
 def samples(page: str) -> list[Sample]:
-    """Read a page as Prometheus does."""
+    """Parse metrics in the Prometheus text format."""
     return [
         Sample(sample.name, dict(sample.labels), sample.value)
         for family in text_string_to_metric_families(page)
@@ -35,24 +35,24 @@ def samples(page: str) -> list[Sample]:
 
 
 def rules() -> list[dict[str, Any]]:
-    """Give every rule of the file."""
+    """Return all alert rules."""
     (group,) = yaml.safe_load(RULES.read_text(encoding="utf-8"))["groups"]
-    found: list[dict[str, Any]] = group["rules"]
-    return found
+    alert_rules: list[dict[str, Any]] = group["rules"]
+    return alert_rules
 
 
-def fires(expression: str, found: list[Sample]) -> bool:
-    """Tell whether a comparison, or one of several, holds for any sample."""
-    return any(_holds(part, found) for part in expression.split(" or "))
+def fires(expression: str, metrics: list[Sample]) -> bool:
+    """Return whether any `or`-joined comparison holds for any sample."""
+    return any(_holds(part, metrics) for part in expression.split(" or "))
 
 
-def _holds(comparison: str, found: list[Sample]) -> bool:
-    whole = COMPARISON.fullmatch(comparison)
-    assert whole, comparison
-    metric, matchers, how, limit = whole.groups()
+def _holds(comparison: str, metrics: list[Sample]) -> bool:
+    match = COMPARISON.fullmatch(comparison)
+    assert match, comparison
+    metric, matchers, operator, limit = match.groups()
     wanted = {label: value for label, _, value in MATCHER.findall(matchers or "")}
     return any(
-        sample.value > float(limit) if how == ">" else sample.value == float(limit)
-        for sample in found
+        sample.value > float(limit) if operator == ">" else sample.value == float(limit)
+        for sample in metrics
         if sample.name == metric and wanted.items() <= sample.labels.items()
     )

@@ -1,4 +1,4 @@
-"""Writes docs/cli.md, the reference of the command line, from the pages of `lockdoctor man`."""
+"""Generates docs/cli.md from the pages of `lockdoctor man`."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 from lockdoctor.manual.man import Page
 
 URL = re.compile(r"\S*https?://[\w.:-]*\w")
-BEGINNING = """\
+INTRO = """\
 # Command line
 
 Every command and option, in the words of `lockdoctor help`. `lockdoctor man`, with a command, shows
@@ -18,12 +18,12 @@ writes this page.
 
 
 def markdown(pages: Iterable[Page]) -> str:
-    """Return the whole page."""
+    """Return the content of docs/cli.md."""
     program, *others = pages
     topics = [page for page in others if page.is_topic]
     commands = [page for page in others if not page.is_topic]
     parts = [
-        BEGINNING,
+        INTRO,
         _table(
             ("command", "does"),
             ((f"[{_name(p)}](#{'-'.join(p.words)})", p.summary) for p in commands),
@@ -52,7 +52,7 @@ def _section(page: Page, topics: Iterable[Page]) -> Iterator[str]:
 
 
 def _options(page: Page, topics: Iterable[Page]) -> Iterator[str]:
-    """Give a table for each heading, or a link where a topic has the same options."""
+    """Yield a table per option group, or a link to the topic that lists the same options."""
     for heading, records in page.options.items():
         topic = next((t for t in topics if set(records) <= set(t.options.get(heading, ()))), None)
         if topic is None:

@@ -1,4 +1,4 @@
-"""What stands in the pages of the documentation: commands, links, headings."""
+"""Extracts commands, links and headings from the Markdown documentation."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ FENCED = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 SPAN = re.compile(r"`([^`]+)`")
 LINK = re.compile(r"\]\(([^)\s]+)\)")
 HEADING = re.compile(r"^#+ (.+)$", re.MULTILINE)
-BETWEEN_COMMANDS = set("();<>|&")
+SHELL_OPERATORS = set("();<>|&")
 
 
 @dataclass(frozen=True)
 class Page:
-    """One page, its code blocks apart from its prose."""
+    """A Markdown page."""
 
     path: Path
 
@@ -32,25 +32,25 @@ class Page:
         return FENCED.sub("", self.path.read_text(encoding="utf-8"))
 
     def blocks(self, language: str) -> list[str]:
-        """Give the code blocks that are marked with a language."""
-        found = FENCED.findall(self.path.read_text(encoding="utf-8"))
-        return [block for marked, block in found if marked == language]
+        """Return the code blocks in the given language."""
+        fenced = FENCED.findall(self.path.read_text(encoding="utf-8"))
+        return [block for marked, block in fenced if marked == language]
 
     def commands(self) -> list[list[str]]:
-        """Give what stands behind `lockdoctor` on each command line of the page."""
+        """Return the arguments of each `lockdoctor` command, inline or in a code block."""
         spans = [" ".join(span.split()) for span in SPAN.findall(self.prose)]
         lines = [span for span in spans if span.startswith("lockdoctor ")]
         return [words for line in lines for words in arguments(line)] + self.examples()
 
     def examples(self) -> list[list[str]]:
-        """Give the same for the code blocks alone."""
+        """Return the arguments of each `lockdoctor` command in a code block."""
         typed = [line[2:] for line in _lines(self.blocks("console")) if line.startswith("$ ")]
         return [words for line in typed + _lines(self.blocks("sh")) for words in arguments(line)]
 
     def links(self) -> list[str]:
-        """Give the links that lead to a file of ours, or to a heading."""
-        found = LINK.findall(SPAN.sub("", self.prose))
-        return [link for link in found if not link.startswith(("http://", "https://"))]
+        """Return the relative links."""
+        targets = LINK.findall(SPAN.sub("", self.prose))
+        return [link for link in targets if not link.startswith(("http://", "https://"))]
 
     def anchors(self) -> set[str]:
         """Return the link targets: headings, and explicit HTML anchors."""
@@ -59,24 +59,24 @@ class Page:
 
 
 def arguments(line: str) -> Iterator[list[str]]:
-    """Give the words behind `lockdoctor` for each time that a line of shell runs it."""
+    """Yield the arguments of each `lockdoctor` invocation in a shell line."""
     lexer = shlex.shlex(line, posix=True, punctuation_chars=True)
     lexer.whitespace_split = True
     command: list[str] = []
     for word in (*lexer, ";"):
-        if not set(word) <= BETWEEN_COMMANDS:
+        if not set(word) <= SHELL_OPERATORS:
             command.append(word)
             continue
-        yield from _of_lockdoctor(command)
+        yield from _lockdoctor_arguments(command)
         command = []
 
 
 def anchor(heading: str) -> str:
-    """Name a heading as GitHub's links do: lower case, no punctuation, hyphens for blanks."""
+    """Return GitHub's anchor for a heading: lowercase, no punctuation, hyphens for spaces."""
     return re.sub(r"[^\w\- ]", "", heading.strip().lower()).replace(" ", "-")
 
 
-def _of_lockdoctor(command: list[str]) -> Iterator[list[str]]:
+def _lockdoctor_arguments(command: list[str]) -> Iterator[list[str]]:
     words = [PurePath(word).name for word in command if "=" not in word or word.startswith("-")]
     if words and words[0] in {"lockdoctor", "sudo"}:
         program = len(command) - 1 - [PurePath(w).name for w in command][::-1].index("lockdoctor")

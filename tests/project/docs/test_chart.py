@@ -1,4 +1,4 @@
-"""The Helm chart and the image file under deploy/."""
+"""The Helm chart and the Containerfile under deploy/."""
 
 from __future__ import annotations
 
@@ -24,27 +24,28 @@ CASES = sorted((CHART / "ci").glob("*.yaml"))
 HELM = os.environ.get("HELM") or shutil.which("helm")
 
 
-def rendered(*words: str) -> dict[str, Any]:
+def rendered(*args: str) -> dict[str, Any]:
     """Render the chart, and return its objects by kind."""
     if not HELM:
         pytest.skip("no helm in PATH; `make chart` builds it")
-    command = [HELM, "template", "lockdoctor", str(CHART), *words]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
-    assert done.returncode == 0, done.stderr
-    return {each["kind"]: each for each in yaml.safe_load_all(done.stdout) if each}
+    command = [HELM, "template", "lockdoctor", str(CHART), *args]
+    result = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    assert result.returncode == 0, result.stderr
+    return {
+        manifest["kind"]: manifest for manifest in yaml.safe_load_all(result.stdout) if manifest
+    }
 
 
 @pytest.mark.parametrize("file", [CHART / "values.yaml", *CASES], ids=lambda file: file.stem)
-def test_the_schema_accepts_the_values(file: Path) -> None:
-    """Those of the chart, and each example."""
+def test_values_file_matches_the_schema(file: Path) -> None:
     schema = json.loads((CHART / "values.schema.json").read_text())
 
     Draft7Validator.check_schema(schema)
     Draft7Validator(schema).validate(yaml.safe_load(file.read_text()))
 
 
-def test_the_schema_has_every_value() -> None:
-    """And no other one, but for what Helm and parent charts add."""
+def test_schema_lists_exactly_the_chart_values() -> None:
+    """Helm and parent charts add `global` and `enabled`."""
     schema = json.loads((CHART / "values.schema.json").read_text())["properties"]
     values = yaml.safe_load((CHART / "values.yaml").read_text())
 
@@ -54,23 +55,20 @@ def test_the_schema_has_every_value() -> None:
             assert schema[name]["properties"].keys() == value.keys()
 
 
-def test_the_rules_are_those_of_the_docs() -> None:
-    """One file, so that they cannot differ."""
+def test_chart_rules_link_to_the_documented_rules() -> None:
     rules = CHART / "files" / "prometheus-rules.yaml"
 
     assert rules.resolve() == (OPERATING / "prometheus-rules.yaml").resolve()
 
 
-def test_the_chart_installs_this_version() -> None:
-    """The image has the tag of the chart's appVersion, and its README builds that image."""
+def test_chart_and_readme_use_the_package_version() -> None:
     chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
 
     assert (chart["version"], chart["appVersion"]) == (__version__, __version__)
     assert f"/lockdoctor:{__version__} ." in (CHART / "README.md").read_text()
 
 
-def test_the_image_installs_extras_that_exist() -> None:
-    """And copies files that exist."""
+def test_containerfile_references_existing_extras_and_files() -> None:
     text = (ROOT / "deploy" / "Containerfile").read_text()
     (extras,) = re.findall(r"'\.\[(.*)\]'", text)
     project = (ROOT / "pyproject.toml").read_text()
@@ -81,14 +79,13 @@ def test_the_image_installs_extras_that_exist() -> None:
 
 
 @pytest.mark.parametrize("file", CASES, ids=lambda file: file.stem)
-def test_kubernetes_takes_the_chart(file: Path) -> None:
-    """Every field is known, and the commands are lockdoctor's."""
+def test_rendered_chart_is_valid_and_its_command_parses(file: Path) -> None:
     schema = json.loads(Path(__file__).with_name("kubernetes.schema.json").read_text())
-    found = rendered("--values", str(file))
+    manifests = rendered("--values", str(file))
 
-    for kind in found.keys() & schema["$defs"].keys():
-        Draft202012Validator({"$ref": f"#/$defs/{kind}", **schema}).validate(found[kind])
-    work = found.get("Deployment") or found["CronJob"]["spec"]["jobTemplate"]
+    for kind in manifests.keys() & schema["$defs"].keys():
+        Draft202012Validator({"$ref": f"#/$defs/{kind}", **schema}).validate(manifests[kind])
+    work = manifests.get("Deployment") or manifests["CronJob"]["spec"]["jobTemplate"]
     (container,) = work["spec"]["template"]["spec"]["containers"]
     assert callable(main._parse(container["args"]))
 
@@ -105,29 +102,27 @@ def test_kubernetes_takes_the_chart(file: Path) -> None:
         ),
     ],
 )
-def test_probes_fit_the_web_file(values: list[str], probe: dict[str, Any]) -> None:
-    """A probe over HTTP of a server with TLS would restart the pod for ever."""
+def test_liveness_probe_matches_the_web_config(values: list[str], probe: dict[str, Any]) -> None:
+    """An HTTP probe against a TLS server would restart the pod forever."""
     serves = ["--set", "check.enabled=false", "--set", "serve.enabled=true"]
     spec = rendered(*serves, *values)["Deployment"]["spec"]["template"]["spec"]
 
     assert spec["containers"][0]["livenessProbe"] == {**probe, "timeoutSeconds": 5}
 
 
-def test_rules_keep_their_templates() -> None:
-    """Prometheus fills them in, not Helm."""
-    found = rendered("--values", str(CHART / "ci" / "serve-values.yaml"))
+def test_helm_leaves_prometheus_templates_unexpanded() -> None:
+    manifests = rendered("--values", str(CHART / "ci" / "serve-values.yaml"))
     written = yaml.safe_load((OPERATING / "prometheus-rules.yaml").read_text())["groups"]
 
-    groups = found["PrometheusRule"]["spec"]["groups"]
+    groups = manifests["PrometheusRule"]["spec"]["groups"]
     renamed = json.dumps(written).replace(
         "example.org/lockdoctor/docs", "wiki.example.org/lockdoctor"
     )
     assert groups == json.loads(renamed)
 
 
-def test_helm_finds_no_fault() -> None:
-    """By its own linter."""
+def test_helm_lint_passes() -> None:
     rendered()
     command = [str(HELM), "lint", "--strict", str(CHART)]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
-    assert done.returncode == 0, done.stdout
+    result = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    assert result.returncode == 0, result.stdout

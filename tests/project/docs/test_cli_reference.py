@@ -1,4 +1,4 @@
-"""docs/cli.md says what the help says; `pytest FILE --update` writes it."""
+"""Checks docs/cli.md against the help text. Regenerate it with `pytest FILE --update`."""
 
 from __future__ import annotations
 
@@ -12,8 +12,7 @@ from tests.support.paths import ROOT
 REFERENCE = ROOT / "docs" / "cli.md"
 
 
-def test_the_reference_is_current(pytestconfig: pytest.Config) -> None:
-    """It has each command and option as the program has them."""
+def test_cli_reference_is_up_to_date(pytestconfig: pytest.Config) -> None:
     page = markdown(all_pages(program().make_context("lockdoctor", [], resilient_parsing=True)))
     if pytestconfig.getoption("update"):
         REFERENCE.write_text(page, encoding="utf-8")

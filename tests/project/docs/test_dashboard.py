@@ -1,4 +1,4 @@
-"""The dashboard's queries and the alert rules, in a real Prometheus that reads `serve`."""
+"""The dashboard queries and alert rules, in a real Prometheus that scrapes `serve`."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from tests.support.serve.site import RunningSite
 
 START_S = 60.0
 
-OF_CHECKS = {"Check duration"}
+CHECK_ONLY_PANELS = {"Check duration"}
 """Panels on metrics that only `check --textfile` writes."""
 
 
@@ -37,15 +37,15 @@ class Prometheus:
         self._address = address
 
     def get(self, path: str, **query: str) -> Any:
-        """Return the data of an answer of its API."""
+        """Return the `data` field of an API response."""
         url = f"http://{self._address}/api/v1/{path}?{urllib.parse.urlencode(query)}"
         with urllib.request.urlopen(url, timeout=20) as answer:  # our own server
             return json.load(answer)["data"]
 
     def values(self, expression: str) -> list[float]:
-        """Return the values of an expression now, for all instances, clusters and prefixes."""
+        """Evaluate an expression with every dashboard variable set to match all."""
         every = re.sub(r"\$\w+", ".*", expression)
-        return [float(each["value"][1]) for each in self.get("query", query=every)["result"]]
+        return [float(series["value"][1]) for series in self.get("query", query=every)["result"]]
 
 
 @pytest.fixture(scope="module")
@@ -59,24 +59,27 @@ def site() -> Iterator[RunningSite]:
 
 @pytest.fixture(scope="module")
 def prometheus(site: RunningSite, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Prometheus]:
-    """It has read the server at least twice, so that counters have a rate."""
+    """A Prometheus that has scraped the server twice, so that counters have a rate."""
     program = shutil.which("prometheus")
     if program is None:
         missing = "no prometheus in PATH; on Debian: apt-get install prometheus"
         (pytest.fail if os.environ.get("CI") else pytest.skip)(missing)
-    folder = tmp_path_factory.mktemp("prometheus")
+    directory = tmp_path_factory.mktemp("prometheus")
     target = site.url.removeprefix("http://")
-    (folder / "prometheus.yml").write_text(
+    (directory / "prometheus.yml").write_text(
         f"global: {{scrape_interval: 1s, evaluation_interval: 1s}}\nrule_files: [{RULES}]\n"
         f"scrape_configs: [{{job_name: lockdoctor, static_configs: [{{targets: ['{target}']}}]}}]\n"
     )
     with socket.create_server(("127.0.0.1", 0)) as free:
         address = f"127.0.0.1:{free.getsockname()[1]}"
-    words = ["--config.file=prometheus.yml", "--storage.tsdb.path=data"]
-    log = folder / "log"
+    flags = ["--config.file=prometheus.yml", "--storage.tsdb.path=data"]
+    log = directory / "log"
     with log.open("w") as out:
         process = subprocess.Popen(
-            [program, *words, f"--web.listen-address={address}"], cwd=folder, stdout=out, stderr=out
+            [program, *flags, f"--web.listen-address={address}"],
+            cwd=directory,
+            stdout=out,
+            stderr=out,
         )
     try:
         started = Prometheus(address)
@@ -93,30 +96,28 @@ def _wait(prometheus: Prometheus, process: subprocess.Popen[bytes], log: Path) -
         try:
             if prometheus.values("count_over_time(lockdoctor_up[1m]) >= 2"):
                 return
-        except OSError:  # it does not listen yet, or still reads its files
+        except OSError:  # not listening yet, or still starting
             pass
         time.sleep(0.2)
     pytest.fail(log.read_text())
 
 
 @pytest.mark.parametrize("panel", dashboard()["panels"], ids=lambda panel: str(panel["title"]))
-def test_a_panel_has_values(panel: dict[str, Any], prometheus: Prometheus) -> None:
-    """Each query is valid, and finds what the server writes."""
-    found = [prometheus.values(target["expr"]) for target in panel["targets"]]
+def test_panel_queries_return_data(panel: dict[str, Any], prometheus: Prometheus) -> None:
+    results = [prometheus.values(target["expr"]) for target in panel["targets"]]
 
-    assert any(found) or panel["title"] in OF_CHECKS, panel["targets"]
+    assert any(results) or panel["title"] in CHECK_ONLY_PANELS, panel["targets"]
 
 
-def test_the_status_is_the_worst_by_its_meaning(prometheus: Prometheus) -> None:
-    """A cluster that cannot be read hides no CRITICAL of another: 3 is UNKNOWN, 2 CRITICAL."""
-    (panel,) = (each for each in dashboard()["panels"] if each["title"] == "Status")
+def test_status_panel_ranks_critical_above_unknown(prometheus: Prometheus) -> None:
+    """UNKNOWN (3) on one cluster must not hide CRITICAL (2) on another."""
+    (panel,) = (candidate for candidate in dashboard()["panels"] if candidate["title"] == "Status")
 
     assert sorted(prometheus.values("lockdoctor_status")) == [0, 2, 3]
     assert prometheus.values(panel["targets"][0]["expr"]) == [2]
 
 
-def test_the_rules_are_evaluated(prometheus: Prometheus) -> None:
-    """Without an error, and the CRITICAL one fires."""
+def test_rules_evaluate_and_the_critical_alert_fires(prometheus: Prometheus) -> None:
     (group,) = prometheus.get("rules")["groups"]
     states = {rule["name"]: rule["state"] for rule in group["rules"]}
 

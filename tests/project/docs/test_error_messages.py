@@ -1,4 +1,4 @@
-"""What a program says when it fails: each error is a sentence, and says what to do."""
+"""Every error message is a full sentence and says what to do."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.support.paths import ROOT
 PACKAGE = ROOT / "lockdoctor"
 
 ENDS = (".", "?", "`", ">")
-"""The ends of an error: of a sentence, a command to copy, or another error's text (`>`)."""
+"""Valid endings: a sentence, a command to copy, or an interpolated value (`>`)."""
 
 FRAGMENTS = {
     "ValueError": "the caller adds the flag or line, and the period",
@@ -32,7 +32,7 @@ FRAGMENTS = {
     "ConnectionResetError": "a reason, quoted in a note",
     "TimeoutError": "a reason, quoted in a note",
 }
-"""Errors whose text is a part of a sentence, each with the reason."""
+"""Errors whose text is a sentence fragment, each with the reason."""
 
 FIXABLE = {
     "ConfigError",
@@ -49,7 +49,7 @@ FIXABLE = {
 """Errors that the reader can fix without changing etcd."""
 
 ADVICE = re.compile(r"[.?] [A-Z<`]|^--[\w-]+ (needs|cannot be combined with) ")
-"""A second sentence after what failed and why, or a rule about flags, which is its own advice."""
+"""Matches a second sentence, or a flag rule that is its own advice."""
 
 NO_ADVICE = {
     ("check/runner.py", "<> <>: <>."): "the reason says which values are valid",
@@ -60,11 +60,11 @@ NO_ADVICE = {
     ("runtime/terminal.py", "Cannot write"): "the system's reason says it",
     ("safe_files.py", "Cannot write"): "the system's reason says it",
 }
-"""Places (module, part of the text) where an error ends with its reason, and why."""
+"""Errors that need no advice, by (module, text fragment), each with the reason."""
 
 
 class Message(NamedTuple):
-    """An error that is raised with a text."""
+    """An error constructed with a message."""
 
     module: str
     line: int
@@ -73,7 +73,7 @@ class Message(NamedTuple):
 
 
 def text_of(node: ast.expr) -> str:
-    """Return a text, with <> for each part that is not literal."""
+    """Return the expression's text, with <> for each non-literal part."""
     if isinstance(node, ast.Constant):
         return node.value if isinstance(node.value, str) else ""
     if isinstance(node, ast.JoinedStr):
@@ -84,7 +84,7 @@ def text_of(node: ast.expr) -> str:
 
 
 def errors() -> Iterator[Message]:
-    """Give every error that is raised with a sentence."""
+    """Yield every error in the package whose message has more than one word."""
     for path in sorted(PACKAGE.rglob("*.py")):
         for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
             if not isinstance(node, ast.Call) or not node.args:
@@ -97,18 +97,20 @@ def errors() -> Iterator[Message]:
                 yield Message(str(path.relative_to(PACKAGE)), node.lineno, name, text)
 
 
-def test_an_error_is_a_sentence() -> None:
-    """It ends with a period, a question or a command; what is quoted elsewhere does not."""
+def test_errors_end_as_a_sentence_or_a_command() -> None:
     assert [
-        each for each in errors() if not each.text.endswith(ENDS) and each.error not in FRAGMENTS
+        error
+        for error in errors()
+        if not error.text.endswith(ENDS) and error.error not in FRAGMENTS
     ] == []
 
 
-def test_an_error_says_what_to_do() -> None:
-    """What a person can fix is followed by a sentence with the command, flag or file to use."""
-    silent = [each for each in errors() if each.error in FIXABLE and not ADVICE.search(each.text)]
+def test_fixable_errors_include_advice() -> None:
+    without_advice = [
+        error for error in errors() if error.error in FIXABLE and not ADVICE.search(error.text)
+    ]
 
     def is_allowed(message: Message) -> bool:
         return any(message.module == at and part in message.text for at, part in NO_ADVICE)
 
-    assert [each for each in silent if not is_allowed(each)] == []
+    assert [error for error in without_advice if not is_allowed(error)] == []

@@ -1,4 +1,4 @@
-"""docs/evidence.md says what the JSON schema says; `pytest FILE --update` writes it."""
+"""Checks docs/evidence.md against the JSON schema. Regenerate it with `pytest FILE --update`."""
 
 from __future__ import annotations
 
@@ -23,24 +23,23 @@ sentence of the report. This page is made from `lockdoctor schema scan`.
 def markdown() -> Iterator[str]:
     """Yield the page: a section for each kind, with a table of its fields."""
     yield HEAD
-    for each in json.loads(schema_text("report"))["$defs"]["evidence"]["oneOf"]:
-        kind = each["properties"]["kind"]["const"]
-        yield f"\n### `{kind}`\n\n{each['description']}\n"
-        if rows := list(_rows(each["properties"])):
+    for variant in json.loads(schema_text("report"))["$defs"]["evidence"]["oneOf"]:
+        kind = variant["properties"]["kind"]["const"]
+        yield f"\n### `{kind}`\n\n{variant['description']}\n"
+        if rows := list(_rows(variant["properties"])):
             yield "\n| field | meaning |\n| --- | --- |\n"
             yield from rows
 
 
-def _rows(fields: dict[str, Any], of: str = "") -> Iterator[str]:
-    """Yield a row for each field with a text of its own, and those of its parts."""
+def _rows(fields: dict[str, Any], path: str = "") -> Iterator[str]:
+    """Yield a row for each described field, including nested ones."""
     for name, field in fields.items():
         if "description" in field:
-            yield f"| `{of}{name}` | {field['description']} |\n"
-        yield from _rows(field.get("items", {}).get("properties", {}), f"{of}{name}[].")
+            yield f"| `{path}{name}` | {field['description']} |\n"
+        yield from _rows(field.get("items", {}).get("properties", {}), f"{path}{name}[].")
 
 
-def test_the_reference_is_current(pytestconfig: pytest.Config) -> None:
-    """It has each kind and field as the schema has them."""
+def test_evidence_reference_is_up_to_date(pytestconfig: pytest.Config) -> None:
     page = "".join(markdown())
     if pytestconfig.getoption("update"):
         REFERENCE.write_text(page, encoding="utf-8")

@@ -1,4 +1,4 @@
-"""Every example of the documentation that can run here does run, on a lock that is leaked."""
+"""Runs every runnable example in the documentation against a leaked lock."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.support.postgres_server import PostgresServer
 
 COMMANDS = sorted({" ".join(words): words for p in PAGES for words in Page(p).examples()}.items())
 
-ELSEWHERE = {
+SKIPPED = {
     "demo": "test_demo.py runs it",
     "guard": "runs the tests of another project; test_guard.py runs it",
     "serve": "runs until it is ended; tests/unit/serve runs it",
@@ -37,22 +37,22 @@ ELSEWHERE = {
     "/var/lib": "needs the folders of a server",
     "/etc": "as above; test_schedulers.py reads the file",
 }
-"""Parts of the commands that do not run here, each with its reason."""
+"""Fragments of the commands that are skipped here, each with the reason."""
 
 DATABASE = ("postgresql://", "$LOCKDOCTOR_HISTORY")
-"""How the words begin that name a database."""
+"""Prefixes of arguments that name a database."""
 
 ENTRY = "5f0c1a2b3c4d"
 LEASE = "32698f1c0a1b2c3d"
-"""What the examples call an entry of the journal, and the lease of the leaked lock."""
+"""The journal entry ID and lease ID that the examples use as placeholders."""
 
 
 def examples(*, with_database: bool) -> list[Any]:
-    """The commands that can run here, by whether they name a database."""
+    """Return the runnable commands that do, or do not, name a database."""
     return [
         pytest.param(words, id=line)
         for line, words in COMMANDS
-        if not any(part in line for part in ELSEWHERE)
+        if not any(part in line for part in SKIPPED)
         if any(part in line for part in DATABASE) is with_database
     ]
 
@@ -62,7 +62,7 @@ def lease(
     etcd_binary: Path,  # noqa: ARG001  # skips the test without one
     tmp_path_factory: pytest.TempPathFactory,
 ) -> Iterator[str]:
-    """Leak a lock, store a run and an entry, and return the lease of the lock."""
+    """Leak a lock, record a run and a journal entry, and yield `address state_dir lease`."""
     state = tmp_path_factory.mktemp("state")
     with (
         own_etcd() as server,
@@ -86,23 +86,19 @@ def lease(
 @pytest.mark.etcd
 @pytest.mark.slow
 @pytest.mark.parametrize("words", examples(with_database=False))
-def test_the_example_runs(
+def test_documented_command_runs(
     words: list[str], lease: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """
-    It is done, or has findings.
-
-    What would watch gets one reading, which is too little to judge the lock: that is 3 for a scan.
-    """
-    address, state, found = lease.split()
+    """Sampling is cut to a single read, which cannot classify the lock, so scan may exit 3."""
+    address, state, lease_id = lease.split()
     monkeypatch.setenv("XDG_STATE_HOME", state)
     monkeypatch.setenv("ETCDCTL_ENDPOINTS", address)
     monkeypatch.chdir(tmp_path)
     Path("main.go").write_text("package main\n")
     watches = words[0] in {"scan", "show", "revoke"} and "--explain-kind" not in words
-    given = [found if word == LEASE else word for word in words]
+    args = [lease_id if word == LEASE else word for word in words]
 
-    status = main([*given, *(("--window", "0") if watches else ())])
+    status = main([*args, *(("--window", "0") if watches else ())])
 
     assert status in ({0, 1, 3} if words[0] == "scan" else {0, 1})
 
@@ -110,24 +106,22 @@ def test_the_example_runs(
 @pytest.mark.etcd
 @pytest.mark.slow
 @pytest.mark.parametrize("words", examples(with_database=True))
-def test_the_example_with_a_database_runs(
+def test_documented_database_command_runs(
     words: list[str], lease: str, postgres: PostgresServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """With a database of our own in place of the one that it names."""
     address, state, _ = lease.split()
     monkeypatch.setenv("ETCDCTL_ENDPOINTS", address)
     database = postgres.new_database().whole
     copy = ["history", "copy", f"{state}/lockdoctor/history.sqlite3", database]
     if words[:2] == copy[:2]:
         assert [Path(words[2]).name, words[3].startswith(DATABASE)] == ["history.sqlite3", True]
-        given = copy
+        args = copy
     else:
         main(copy)
-        given = [database if word.startswith(DATABASE) else word for word in words]
+        args = [database if word.startswith(DATABASE) else word for word in words]
 
-    assert main(given) in {0, 1}
+    assert main(args) in {0, 1}
 
 
-def test_every_exception_is_needed() -> None:
-    """Each part is in a command; else its entry is deleted."""
-    assert [part for part in ELSEWHERE if not any(part in line for line, _ in COMMANDS)] == []
+def test_every_skip_entry_matches_a_command() -> None:
+    assert [part for part in SKIPPED if not any(part in line for line, _ in COMMANDS)] == []

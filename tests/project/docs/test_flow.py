@@ -51,7 +51,7 @@ def pprof_address(pid: int) -> str:
 @pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="--local needs /proc")
 @pytest.mark.usefixtures("etcd_binary")
-def test_the_tutorial_leads_from_the_leak_to_the_fix(
+def test_tutorial_finds_the_leak_and_confirms_the_fix(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     scan, locate, revoke, confirm, check = TUTORIAL.examples()
@@ -84,7 +84,7 @@ def test_the_tutorial_leads_from_the_leak_to_the_fix(
             assert main(check) == 0
 
 
-def test_the_tutorial_shows_the_whole_fix() -> None:
+def test_tutorial_diff_matches_the_example_programs() -> None:
     leaky, fixed = (
         (EXAMPLES / version / "main.go").read_text().partition("package main")[2].splitlines()
         for version in ("leaky", "fixed")

@@ -1,4 +1,4 @@
-"""The hook for pre-commit and the action: what they run is accepted, and finds a leak."""
+"""The pre-commit hook and the GitHub action for `lockdoctor lint`."""
 
 from __future__ import annotations
 
@@ -15,18 +15,16 @@ from tests.support.paths import ROOT
 from tests.unit.lint.test_sessions import HEAD, function
 
 
-def test_the_hook_runs_the_command_on_sources() -> None:
-    """With the extra that it needs, and not on tests."""
+def test_pre_commit_hook_parses_and_excludes_test_files() -> None:
     (hook,) = yaml.safe_load((ROOT / ".pre-commit-hooks.yaml").read_text())
 
     assert hook["additional_dependencies"] == [".[lint]"]
     assert callable(main._parse([*hook["entry"].split()[1:], "a.go"]))
-    named = ["a_test.go", "test_a.py", "x/test_a.py", "a.go", "latest_a.py"]
-    assert [name for name in named if not re.search(hook["exclude"], name)] == named[3:]
+    file_names = ["a_test.go", "test_a.py", "x/test_a.py", "a.go", "latest_a.py"]
+    assert [name for name in file_names if not re.search(hook["exclude"], name)] == file_names[3:]
 
 
-def test_the_action_annotates_a_leak(tmp_path: Path) -> None:
-    """Its second step, run as the forge does it, with an option and two paths."""
+def test_action_annotates_a_leak(tmp_path: Path) -> None:
     (tmp_path / "leak.go").write_text(HEAD + function("\treturn nil"))
     program = tmp_path / "lockdoctor" / "bin" / "lockdoctor"
     program.parent.mkdir(parents=True)
@@ -34,16 +32,20 @@ def test_the_action_annotates_a_leak(tmp_path: Path) -> None:
     program.chmod(0o755)
     action = yaml.safe_load((ROOT / ".github/actions/lint/action.yml").read_text())
     _, step = action["runs"]["steps"]
-    given = {"RUNNER_TEMP": str(tmp_path), "OPTIONS": "--notes", "PATHS": "leak.go lockdoctor/.."}
-    done = subprocess.run(
+    variables = {
+        "RUNNER_TEMP": str(tmp_path),
+        "OPTIONS": "--notes",
+        "PATHS": "leak.go lockdoctor/..",
+    }
+    result = subprocess.run(
         ["bash", "-e", "-c", step["run"]],
         cwd=tmp_path,
-        env=os.environ | given | {"PYTHONPATH": str(ROOT)},
+        env=os.environ | variables | {"PYTHONPATH": str(ROOT)},
         capture_output=True,
         text=True,
         check=False,
     )
 
-    assert (done.returncode, done.stderr) == (1, "")
-    assert done.stdout.startswith("::error file=leak.go,line=14,")
+    assert (result.returncode, result.stderr) == (1, "")
+    assert result.stdout.startswith("::error file=leak.go,line=14,")
     assert step["env"].keys() == {"OPTIONS", "PATHS"}

@@ -1,4 +1,4 @@
-"""The alert rules and the dashboard: they ask only for what lockdoctor writes."""
+"""The alert rules and the dashboard query only metrics that lockdoctor exports."""
 
 from __future__ import annotations
 
@@ -27,10 +27,10 @@ from tests.support.factories.reports import a_lock_report, a_report, a_session
 from tests.support.paths import ROOT
 
 DASHBOARD = OPERATING / "grafana-dashboard.json"
-OF_THE_SCRAPE = frozenset({"instance", "job"})
+SCRAPE_LABELS = frozenset({"instance", "job"})
 """Labels that Prometheus adds."""
 
-LANGUAGE = frozenset(
+PROMQL_KEYWORDS = frozenset(
     {
         "absent",
         "and",
@@ -45,7 +45,7 @@ LANGUAGE = frozenset(
         "histogram_quantile",
     }
 )
-"""Words of PromQL that the expressions use."""
+"""PromQL keywords and functions that the expressions use."""
 
 SELECTOR = re.compile(r"([a-zA-Z_:][\w:]*)?\{([^}]*)\}")
 LABEL_VALUES = re.compile(r"^label_values\((\w+), (\w+)\)$")
@@ -59,26 +59,26 @@ def page(checked: AnyCheckResult) -> list[Sample]:
 
 
 def served() -> list[Sample]:
-    """Return the page of lockdoctor serve, after an event of each kind."""
-    exporter, picture = Exporter(10), a_picture(a_report(a_lock_report()), *every_event())
-    exporter.counters.count("production", ScanHealth(), picture)
-    return samples(exporter.page({"production": picture}, has_reloaded=True).decode())
+    """Return the metrics of `lockdoctor serve` after one event of each kind."""
+    exporter, live_state = Exporter(10), a_picture(a_report(a_lock_report()), *every_event())
+    exporter.counters.count("production", ScanHealth(), live_state)
+    return samples(exporter.page({"production": live_state}, has_reloaded=True).decode())
 
 
 LEAK = page(a_checkup(a_leak(), a_healthy_lock(), sessions=(a_session(),)))
-WELL = page(a_checkup(a_healthy_lock(), sessions=(a_session(),)))
-WRITTEN = [*LEAK, *served()]
-LABELS = {sample.name: sample.labels.keys() | OF_THE_SCRAPE for sample in WRITTEN}
+HEALTHY = page(a_checkup(a_healthy_lock(), sessions=(a_session(),)))
+EXPORTED = [*LEAK, *served()]
+LABELS = {sample.name: sample.labels.keys() | SCRAPE_LABELS for sample in EXPORTED}
 VALUES = {
-    (sample.name, label): {o.labels.get(label) for o in WRITTEN if o.name == sample.name}
-    for sample in WRITTEN
+    (sample.name, label): {o.labels.get(label) for o in EXPORTED if o.name == sample.name}
+    for sample in EXPORTED
     for label in sample.labels
 }
 
 
 def dashboard() -> dict[str, Any]:
-    found: dict[str, Any] = json.loads(DASHBOARD.read_text(encoding="utf-8"))
-    return found
+    document: dict[str, Any] = json.loads(DASHBOARD.read_text(encoding="utf-8"))
+    return document
 
 
 def expressions() -> Iterator[str]:
@@ -92,7 +92,7 @@ def expressions() -> Iterator[str]:
 
 
 def unknown(expression: str) -> list[str]:
-    """Name what an expression asks for that no check writes."""
+    """List the metrics, labels and values in an expression that lockdoctor does not export."""
     problems = []
     for metric, matchers in SELECTOR.findall(expression):
         for label, how, value in MATCHER.findall(matchers):
@@ -101,7 +101,7 @@ def unknown(expression: str) -> list[str]:
             elif how == "=" and value not in VALUES[metric, label]:
                 problems.append(f"{metric} has no {label} {value}")
     bare = re.sub(r"\bby \([^)]*\)|\[\d+m\]", "", SELECTOR.sub(r"\1", expression))
-    metrics = set(WORD.findall(bare)) - LANGUAGE
+    metrics = set(WORD.findall(bare)) - PROMQL_KEYWORDS
     problems += [f"no metric {metric}" for metric in sorted(metrics - LABELS.keys())]
     for names in re.findall(r"\bby \(([^)]*)\)", expression):
         known = set().union(*(LABELS[metric] for metric in metrics & LABELS.keys()))
@@ -110,8 +110,7 @@ def unknown(expression: str) -> list[str]:
 
 
 @pytest.mark.parametrize("expression", sorted({*expressions()}))
-def test_every_expression_asks_for_what_a_check_writes(expression: str) -> None:
-    """Metrics, labels and the values of labels, as they stand on a page of today."""
+def test_expression_uses_only_exported_metrics_and_labels(expression: str) -> None:
     assert unknown(expression) == []
 
 
@@ -124,14 +123,12 @@ def test_every_expression_asks_for_what_a_check_writes(expression: str) -> None:
         ("sum by (lease) (lockdoctor_locks)", "no label lease"),
     ],
 )
-def test_what_is_renamed_is_noticed(expression: str, problem: str) -> None:
-    """The check above would fail."""
+def test_unknown_metric_label_or_value_is_detected(expression: str, problem: str) -> None:
     assert unknown(expression) == [problem]
 
 
 @pytest.mark.parametrize("rule", rules(), ids=lambda rule: str(rule["alert"]))
-def test_a_rule_has_the_fields_of_an_alert(rule: dict[str, Any]) -> None:
-    """Those of Prometheus, with a summary, a severity, and labels that its metric has."""
+def test_rule_has_valid_fields_and_known_labels(rule: dict[str, Any]) -> None:
     assert rule.keys() <= {"alert", "expr", "for", "labels", "annotations"}
     assert re.fullmatch(r"[A-Z]\w+", rule["alert"])
     assert re.fullmatch(r"\d+[smh]", rule.get("for", "0s"))
@@ -143,8 +140,7 @@ def test_a_rule_has_the_fields_of_an_alert(rule: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize("rule", rules(), ids=lambda rule: str(rule["alert"]))
-def test_the_runbook_of_a_rule_is_there(rule: dict[str, Any]) -> None:
-    """For each verdict that the rule can be about."""
+def test_runbook_anchor_exists_for_every_verdict(rule: dict[str, Any]) -> None:
     address, _, heading = rule["annotations"]["runbook_url"].partition("#")
     anchors = Page(ROOT / address.removeprefix("https://example.org/lockdoctor/")).anchors()
     findings = [kind.value for kind in VerdictKind if kind not in HARMLESS]
@@ -157,39 +153,36 @@ def test_the_runbook_of_a_rule_is_there(rule: dict[str, Any]) -> None:
     ("alert", "found", "fired"),
     [
         ("EtcdLockFindingCritical", LEAK, True),
-        ("EtcdLockFindingCritical", WELL, False),
-        ("EtcdLockFindingWarning", WELL, False),
+        ("EtcdLockFindingCritical", HEALTHY, False),
+        ("EtcdLockFindingWarning", HEALTHY, False),
         ("EtcdLockCheckUnknown", page(FAILED), True),
         ("EtcdLockCheckUnknown", LEAK, False),
-        ("EtcdLockCheckUnknown", WELL, False),
-        ("EtcdLockCheckSlow", WELL, False),
+        ("EtcdLockCheckUnknown", HEALTHY, False),
+        ("EtcdLockCheckSlow", HEALTHY, False),
     ],
 )
-def test_a_rule_fires_where_it_should(alert: str, found: list[Sample], fired: bool) -> None:  # noqa: FBT001  # a case
-    """On the page of a leak, of a healthy lock, of a check that failed."""
+def test_rule_fires_only_on_matching_metrics(alert: str, found: list[Sample], fired: bool) -> None:  # noqa: FBT001  # a case
     (expression,) = (rule["expr"] for rule in rules() if rule["alert"] == alert)
 
     assert fires(expression, found) is fired
 
 
 def test_promtool_accepts_the_rules() -> None:
-    """Prometheus itself, where it is to be had."""
     promtool = shutil.which("promtool")
     if promtool is None:
         missing = "no promtool in PATH; on Debian: apt-get install prometheus"
         (pytest.fail if os.environ.get("CI") else pytest.skip)(missing)
-    done = subprocess.run(
+    result = subprocess.run(
         [promtool, "check", "rules", str(RULES)],
         capture_output=True,
         text=True,
         timeout=60,
         check=False,
     )
-    assert done.returncode == 0, done.stdout + done.stderr
+    assert result.returncode == 0, result.stdout + result.stderr
 
 
-def test_the_dashboard_is_laid_out() -> None:
-    """Panels have numbers of their own, fit the 24 columns, and do not lie upon each other."""
+def test_dashboard_panels_are_unique_and_do_not_overlap() -> None:
     panels = dashboard()["panels"]
     taken = [
         (column, row)
@@ -205,19 +198,19 @@ def test_the_dashboard_is_laid_out() -> None:
     assert {panel["type"] for panel in panels} <= {"stat", "table", "timeseries"}
 
 
-def test_the_dashboard_uses_the_variables_that_it_has() -> None:
-    """The data source is the reader's choice, as are instances and prefixes."""
-    found = dashboard()
-    variables = {variable["name"] for variable in found["templating"]["list"]}
-    used = set(re.findall(r"\$\{?(\w+)", json.dumps(found))) - {"__all"}
-    places = itertools.chain(found["panels"], *(panel["targets"] for panel in found["panels"]))
+def test_dashboard_uses_exactly_the_variables_it_defines() -> None:
+    document = dashboard()
+    variables = {variable["name"] for variable in document["templating"]["list"]}
+    used = set(re.findall(r"\$\{?(\w+)", json.dumps(document))) - {"__all"}
+    places = itertools.chain(
+        document["panels"], *(panel["targets"] for panel in document["panels"])
+    )
 
     assert used == variables
     assert {place["datasource"]["uid"] for place in places} == {"${datasource}"}
 
 
-def test_a_legend_names_labels_that_are_left() -> None:
-    """After `sum by` only the named ones are."""
+def test_legends_use_only_labels_kept_by_aggregation() -> None:
     for panel in dashboard()["panels"]:
         for target in panel["targets"]:
             used = set(re.findall(r"\{\{(\w+)\}\}", target["legendFormat"]))

@@ -1,4 +1,4 @@
-"""README.md and docs/*.md: every command is accepted, every link leads somewhere."""
+"""Commands in README.md and docs/*.md parse, and links resolve."""
 
 from __future__ import annotations
 
@@ -24,17 +24,15 @@ LINKS = [
 
 
 @pytest.mark.parametrize("words", COMMANDS)
-def test_every_command_line_is_accepted(
+def test_documented_command_parses(
     words: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The parser knows the command and all the options that the documentation gives it."""
     monkeypatch.setenv("HOME", str(tmp_path))  # --install-completion writes there at once
     main._parse(words)
 
 
 @pytest.mark.parametrize(("page", "link"), LINKS)
-def test_every_link_leads_to_a_file_and_a_heading(page: Path, link: str) -> None:
-    """A relative link names a file that is there, and a heading that it has."""
+def test_relative_link_resolves_to_a_file_and_heading(page: Path, link: str) -> None:
     name, _, heading = link.partition("#")
     target = (page.parent / name).resolve() if name else page
 
@@ -44,22 +42,20 @@ def test_every_link_leads_to_a_file_and_a_heading(page: Path, link: str) -> None
 
 
 @pytest.mark.parametrize("kind", VerdictKind, ids=lambda kind: str(kind.value))
-def test_every_verdict_is_described(kind: VerdictKind) -> None:
-    """docs/verdicts.md has a section for each verdict, which says what it means."""
+def test_every_verdict_has_a_section_in_the_docs(kind: VerdictKind) -> None:
     _, _, section = (ROOT / "docs" / "verdicts.md").read_text().partition(f"\n## {kind.value}\n")
 
     assert section.lstrip().startswith("**Meaning.**")
 
 
-def test_alert_rules_of_earlier_releases_find_each_verdict() -> None:
-    """They link to a heading of docs/operating.md, named as the verdict."""
+def test_operating_page_keeps_an_anchor_for_each_verdict() -> None:
+    """Alert rules from earlier releases link to these anchors."""
     anchors = Page(ROOT / "docs" / "operating.md").anchors()
 
     assert {kind.value for kind in VerdictKind} <= anchors
 
 
-def test_the_commands_of_a_line_are_found() -> None:
-    """Pipes, comments, assignments, quotes and other programs are told from what is ours."""
+def test_arguments_extracts_only_lockdoctor_invocations() -> None:
     line = (
         "A=1 lockdoctor scan --prefix '/a b/' | jq . && sudo -u lockdoctor /x/lockdoctor demo  # x"
     )
@@ -68,6 +64,5 @@ def test_the_commands_of_a_line_are_found() -> None:
     assert list(arguments("useradd --system lockdoctor")) == []
 
 
-def test_headings_are_named_as_github_names_them() -> None:
-    """Punctuation goes, blanks become hyphens."""
+def test_anchor_matches_github_heading_slugs() -> None:
     assert anchor("What to rely on: `--format json`") == "what-to-rely-on---format-json"

@@ -1,4 +1,4 @@
-"""The files that run `lockdoctor check`: each line of them is one that its reader accepts."""
+"""The example files that schedule `lockdoctor check`: cron, systemd, Kubernetes, Nagios, Icinga."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ HISTORY = "/var/lib/lockdoctor/history.sqlite3"
 
 
 def accepted(words: list[str]) -> dict[str, Any]:
-    """Parse what stands behind `lockdoctor`, and give the options that were given."""
+    """Parse the arguments of a `check` command and return its options."""
     parsed = main._parse(words)
     assert words[0] == "check"
     groups = getattr(parsed, "keywords", {})
@@ -38,14 +38,13 @@ def accepted(words: list[str]) -> dict[str, Any]:
     return {name: value for group in groups.values() for name, value in vars(group).items()}
 
 
-def test_a_flag_that_is_not_there_is_noticed() -> None:
-    """What the tests below rest on: a file with a flag of yesterday does not pass."""
+def test_unknown_flag_is_rejected() -> None:
+    """The other tests rely on this to catch obsolete flags."""
     with pytest.raises(Exception, match="No such option"):
         accepted(["check", "--silent"])
 
 
-def test_cron() -> None:
-    """Variables first, then one line: when, who, and a command that mails only what is wrong."""
+def test_cron_entry_runs_a_quiet_check_every_five_minutes() -> None:
     *variables, line = statements("lockdoctor.cron")
     environ = dict(variable.split("=", 1) for variable in variables)
 
@@ -57,8 +56,7 @@ def test_cron() -> None:
     assert environ["LOCKDOCTOR_CONFIG"] == "/etc/lockdoctor/lockdoctor.toml"
 
 
-def test_systemd_runs_what_is_there() -> None:
-    """The command of the unit and of the drop-in, and the folder of the history."""
+def test_systemd_service_has_a_valid_command_paths_and_timeout() -> None:
     service = unit("lockdoctor-check.service")["Service"]
     drop_in = unit("lockdoctor-check.service.d/textfile.conf")["Service"]
     for command in (service["ExecStart"], drop_in["ExecStart"]):
@@ -74,8 +72,7 @@ def test_systemd_runs_what_is_there() -> None:
         assert float(limit) > options["timeout_s"] + MAX_WATCH_S + 60, "or --treat is cut off"
 
 
-def test_systemd_accepts_the_units(tmp_path: Path) -> None:
-    """Without a word of complaint; and it would complain of what it does not know."""
+def test_systemd_analyze_accepts_the_units(tmp_path: Path) -> None:
     installed("systemd-analyze", "systemd")
     program = tmp_path / "lockdoctor"
     program.write_text("#!/bin/sh\n")
@@ -87,26 +84,25 @@ def test_systemd_accepts_the_units(tmp_path: Path) -> None:
         (tmp_path / name).write_text(text(name).replace(PROGRAM, str(program)))
     instances = [tmp_path / name.replace("@", "@staging") for name in templates]
 
-    assert complaints(*(tmp_path / name for name in names), *instances) == ""
+    assert systemd_warnings(*(tmp_path / name for name in names), *instances) == ""
     drop_in = tmp_path / "lockdoctor-check.service.d" / "textfile.conf"
     drop_in.write_text(drop_in.read_text().replace("ReadWritePaths", "ReadWritePath"))
-    assert "ReadWritePath" in complaints(tmp_path / names[0])
+    assert "ReadWritePath" in systemd_warnings(tmp_path / names[0])
 
 
-def complaints(*units: Path) -> str:
-    """What systemd says of units of ours; of the machine's own it may say more."""
-    done = subprocess.run(
+def systemd_warnings(*units: Path) -> str:
+    """Return the warnings of `systemd-analyze verify` that concern our units."""
+    result = subprocess.run(
         ["systemd-analyze", "verify", "--man=no", *units],
         capture_output=True,
         text=True,
         timeout=60,
         check=False,
     )
-    return "".join(line for line in done.stderr.splitlines(True) if "lockdoctor" in line)
+    return "".join(line for line in result.stderr.splitlines(True) if "lockdoctor" in line)
 
 
-def test_systemd_runs_a_check_for_each_cluster() -> None:
-    """The instance is the cluster; its metrics are a file of their own."""
+def test_template_unit_checks_the_cluster_named_by_its_instance() -> None:
     service = unit("lockdoctor@.service")["Service"]
     program, *words = shlex.split(service["ExecStart"].replace("%i", "staging"))
     options = accepted(words)
@@ -126,8 +122,7 @@ def test_systemd_runs_a_check_for_each_cluster() -> None:
 
 
 @pytest.mark.parametrize("name", ["lockdoctor-check.timer", "lockdoctor@.timer"])
-def test_the_timer_starts_the_service(name: str) -> None:
-    """By its name, every five minutes."""
+def test_timer_starts_its_service_every_five_minutes(name: str) -> None:
     timer = unit(name)
 
     assert "Unit" not in timer["Timer"], "the service of the same name"
@@ -140,22 +135,20 @@ def objects() -> list[dict[str, Any]]:
 
 
 def kinds() -> dict[str, Any]:
-    """Give one object of each kind; of the ConfigMaps the one with the configuration."""
-    return {each["kind"]: each for each in reversed(objects())}
+    """Return the first object of each kind, which for ConfigMap is the configuration."""
+    return {manifest["kind"]: manifest for manifest in reversed(objects())}
 
 
-def test_kubernetes_would_take_every_field() -> None:
-    """Each object has the fields of its kind and no others, of the right types."""
+def test_cronjob_manifests_match_the_kubernetes_schema() -> None:
     schema = json.loads(Path(__file__).with_name("kubernetes.schema.json").read_text())
     Draft202012Validator.check_schema(schema)
-    for each in objects():
-        Draft202012Validator({"$ref": f"#/$defs/{each['kind']}", **schema}).validate(each)
+    for manifest in objects():
+        Draft202012Validator({"$ref": f"#/$defs/{manifest['kind']}", **schema}).validate(manifest)
 
 
-def test_the_job_finds_what_it_mounts() -> None:
-    """Volumes, their sources, the files that the configuration names, and the history."""
-    found = kinds()
-    pod = found["CronJob"]["spec"]["jobTemplate"]["spec"]["template"]["spec"]
+def test_cronjob_mounts_match_its_volumes_and_paths() -> None:
+    by_kind = kinds()
+    pod = by_kind["CronJob"]["spec"]["jobTemplate"]["spec"]["template"]["spec"]
     (container,) = pod["containers"]
     mounts = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
     volumes = {volume["name"]: volume for volume in pod["volumes"]}
@@ -164,33 +157,39 @@ def test_the_job_finds_what_it_mounts() -> None:
 
     assert container["command"] == ["lockdoctor"]
     assert mounts.keys() == volumes.keys()
-    maps = {each["metadata"]["name"]: each for each in objects() if each["kind"] == "ConfigMap"}
+    maps = {
+        manifest["metadata"]["name"]: manifest
+        for manifest in objects()
+        if manifest["kind"] == "ConfigMap"
+    }
     assert {v["configMap"]["name"] for v in pod["volumes"] if "configMap" in v} == maps.keys()
-    assert volumes["etcd-password"]["secret"]["secretName"] == found["Secret"]["metadata"]["name"]
-    claim = found["PersistentVolumeClaim"]["metadata"]["name"]
+    assert volumes["etcd-password"]["secret"]["secretName"] == by_kind["Secret"]["metadata"]["name"]
+    claim = by_kind["PersistentVolumeClaim"]["metadata"]["name"]
     assert volumes["history"]["persistentVolumeClaim"]["claimName"] == claim
     assert mounts["history"] == str(Path(state) / "lockdoctor")
     assert options["config"].parent == Path(mounts["config"])
-    assert options["config"].name in found["ConfigMap"]["data"]
+    assert options["config"].name in by_kind["ConfigMap"]["data"]
 
 
-def test_the_configuration_of_the_job_is_one(tmp_path: Path) -> None:
-    """It is read, and its files lie where the job mounts them."""
-    found = kinds()
+def test_cronjob_config_parses_and_points_to_mounted_files(tmp_path: Path) -> None:
+    by_kind = kinds()
     file = tmp_path / "lockdoctor.toml"
-    file.write_text(found["ConfigMap"]["data"]["lockdoctor.toml"])
+    file.write_text(by_kind["ConfigMap"]["data"]["lockdoctor.toml"])
     connection = read_config(file).connection
 
     authority = Path(connection["cacert"])
     assert authority.parent == Path("/etc/etcd-tls")
-    assert any(authority.name in each["data"] for each in objects() if each["kind"] == "ConfigMap")
+    assert any(
+        authority.name in manifest["data"]
+        for manifest in objects()
+        if manifest["kind"] == "ConfigMap"
+    )
     password = Path(connection["password_file"])
     assert password.parent == Path("/etc/etcd-password")
-    assert password.name in found["Secret"]["stringData"]
+    assert password.name in by_kind["Secret"]["stringData"]
 
 
-def test_nagios() -> None:
-    """The command line, with what Nagios puts into it, and a service that runs it."""
+def test_nagios_command_parses_after_macro_expansion() -> None:
     written = text("nagios-command.cfg")
     (line,) = re.findall(r"^\s*command_line\s+(.*)$", written, re.MULTILINE)
     (name,) = re.findall(r"^\s*command_name\s+(\S+)$", written, re.MULTILINE)
@@ -209,8 +208,7 @@ def test_nagios() -> None:
     assert written.count("define ") == written.count("\n}") == 2
 
 
-def test_icinga() -> None:
-    """Every argument is a flag, and every macro one that is set or can be left out."""
+def test_icinga_command_uses_valid_flags_and_macros() -> None:
     written = re.sub(r"//.*", "", text("icinga2-command.conf"))
     (command,) = re.findall(r"^  command = \[(.*)\]$", written, re.MULTILINE)
     program, *first = re.findall(r'"([^"]+)"', command)
@@ -229,8 +227,7 @@ def test_icinga() -> None:
     assert written.count("{") == written.count("}")
 
 
-def test_the_whole_configuration_is_read_and_has_every_key() -> None:
-    """Each key that may stand in a table of the file stands there, if only in a comment."""
+def test_example_config_parses_and_mentions_every_key() -> None:
     file = OPERATING / "lockdoctor.toml"
     read = read_config(file)
 
@@ -243,17 +240,16 @@ def test_the_whole_configuration_is_read_and_has_every_key() -> None:
 
 
 @pytest.mark.parametrize("words", [["scan"], ["scan", "--format", OutputFormat.JSON.value]])
-def test_a_job_carries_its_options(words: list[str]) -> None:
-    """What accepted() reads them from."""
+def test_parsed_job_exposes_its_flags(words: list[str]) -> None:
+    """The accepted() helper depends on this."""
     parsed: Job = main._parse(words)
 
     assert "flags" in getattr(parsed, "keywords", {})
 
 
-def test_every_ready_file_is_on_the_page() -> None:
-    """A file that docs/operating.md does not name is one that nobody finds."""
+def test_operating_page_links_every_example_file() -> None:
     page = (ROOT / "docs/operating.md").read_text()
     files = [path for path in (ROOT / "docs/operating").rglob("*") if path.is_file()]
 
     assert files
-    assert [each for each in files if f"({each.relative_to(ROOT / 'docs')})" not in page] == []
+    assert [file for file in files if f"({file.relative_to(ROOT / 'docs')})" not in page] == []

@@ -1,4 +1,4 @@
-"""The files that run `lockdoctor serve`, and that read its metrics."""
+"""The example files that run `lockdoctor serve` and scrape its metrics."""
 
 from __future__ import annotations
 
@@ -21,22 +21,22 @@ from tests.project.docs.operating import PROGRAM, text, unit
 from tests.project.docs.pages import OPERATING
 
 MAX_EXPOSURE = 2.0
-"""Of 10, by `systemd-analyze security`."""
+"""The highest acceptable `systemd-analyze security` score, out of 10."""
 
 
 def flags(words: list[str]) -> ServeFlags:
-    """Parse what stands behind `lockdoctor`."""
+    """Parse the arguments of a `serve` command."""
     assert words[0] == "serve"
-    found: ServeFlags = getattr(main._parse(words), "keywords", {})["flags"]
-    return found
+    serve_flags: ServeFlags = getattr(main._parse(words), "keywords", {})["flags"]
+    return serve_flags
 
 
 def deployment() -> dict[str, Any]:
-    return {each["kind"]: each for each in yaml.safe_load_all(text("deployment.yaml"))}
+    return {manifest["kind"]: manifest for manifest in yaml.safe_load_all(text("deployment.yaml"))}
 
 
 def run(program: str, *words: str | Path) -> subprocess.CompletedProcess[str]:
-    """Run a program that may be missing: then the test is skipped, in CI it fails."""
+    """Run a program. If it is missing, skip the test, or fail it in CI."""
     if not shutil.which(program):
         (pytest.fail if os.environ.get("CI") else pytest.skip)(f"no {program} in PATH")
     return subprocess.run(
@@ -44,8 +44,7 @@ def run(program: str, *words: str | Path) -> subprocess.CompletedProcess[str]:
     )
 
 
-def test_systemd() -> None:
-    """The unit runs a command that there is, with the history and the address of the docs."""
+def test_systemd_unit_runs_serve_on_the_documented_address() -> None:
     service = unit("lockdoctor-serve.service")["Service"]
     program, *words = shlex.split(service["ExecStart"])
 
@@ -55,44 +54,40 @@ def test_systemd() -> None:
     assert service["ProtectHome"] == unit("lockdoctor-check.service")["Service"]["ProtectHome"]
 
 
-def test_the_unit_is_hardened() -> None:
-    """By systemd's own measure."""
+def test_systemd_unit_has_a_low_exposure_score() -> None:
     file = OPERATING / "lockdoctor-serve.service"
-    done = run("systemd-analyze", "security", "--offline=true", "--no-pager", file)
+    result = run("systemd-analyze", "security", "--offline=true", "--no-pager", file)
 
-    (exposure,) = re.findall(r"Overall exposure level for \S+: ([\d.]+)", done.stdout)
+    (exposure,) = re.findall(r"Overall exposure level for \S+: ([\d.]+)", result.stdout)
     assert float(exposure) <= MAX_EXPOSURE
 
 
-def test_prometheus_takes_the_scrape_configuration() -> None:
-    """And it asks the address on which serve listens."""
+def test_scrape_config_is_valid_and_targets_the_default_address() -> None:
     file = OPERATING / "prometheus-scrape.yaml"
     (job,) = yaml.safe_load(file.read_text())["scrape_configs"]
     assert job["static_configs"] == [{"targets": [flags(["serve"]).listen]}]
 
-    done = run("promtool", "check", "config", file)
-    assert done.returncode == 0, done.stdout + done.stderr
+    result = run("promtool", "check", "config", file)
+    assert result.returncode == 0, result.stdout + result.stderr
 
 
-def test_kubernetes_takes_the_deployment() -> None:
-    """Every field is known, and the ports and labels are the same everywhere."""
+def test_deployment_is_valid_with_consistent_ports_and_labels() -> None:
     schema = json.loads(Path(__file__).with_name("kubernetes.schema.json").read_text())
-    found = deployment()
-    for kind, each in found.items():
-        Draft202012Validator({"$ref": f"#/$defs/{kind}", **schema}).validate(each)
+    manifests = deployment()
+    for kind, manifest in manifests.items():
+        Draft202012Validator({"$ref": f"#/$defs/{kind}", **schema}).validate(manifest)
 
-    spec = found["Deployment"]["spec"]
+    spec = manifests["Deployment"]["spec"]
     (container,) = spec["template"]["spec"]["containers"]
     port = flags(container["args"]).listen.removeprefix("0.0.0.0:")
-    assert [str(each["containerPort"]) for each in container["ports"]] == [port]
-    assert [str(each["port"]) for each in found["Service"]["spec"]["ports"]] == [port]
+    assert [str(port_spec["containerPort"]) for port_spec in container["ports"]] == [port]
+    assert [str(port_spec["port"]) for port_spec in manifests["Service"]["spec"]["ports"]] == [port]
     labels = spec["template"]["metadata"]["labels"]
-    assert labels == spec["selector"]["matchLabels"] == found["Service"]["spec"]["selector"]
+    assert labels == spec["selector"]["matchLabels"] == manifests["Service"]["spec"]["selector"]
 
 
-def test_the_deployment_mounts_what_the_job_does() -> None:
-    """The same volumes, user and configuration."""
-    jobs = {each["kind"]: each for each in yaml.safe_load_all(text("cronjob.yaml"))}
+def test_deployment_shares_volumes_and_config_with_the_cronjob() -> None:
+    jobs = {manifest["kind"]: manifest for manifest in yaml.safe_load_all(text("cronjob.yaml"))}
     pod = deployment()["Deployment"]["spec"]["template"]["spec"]
     other = jobs["CronJob"]["spec"]["jobTemplate"]["spec"]["template"]["spec"]
 

@@ -1,4 +1,4 @@
-"""The pages as a whole: the index, and the README in two languages."""
+"""The docs index is complete, and the English and Chinese READMEs match."""
 
 from __future__ import annotations
 
@@ -14,16 +14,14 @@ CHINESE = Page(ROOT / "docs" / "README.zh-CN.md")
 COMMENT = re.compile(r"\s+# .*")
 
 
-def test_the_index_has_every_page() -> None:
-    """A page that docs/README.md does not name is found by no reader."""
+def test_index_links_every_page() -> None:
     index = Page(ROOT / "docs" / "README.md").links()
     pages = {page.name for page in (ROOT / "docs").glob("*.md")}
 
     assert pages - {"README.md"} <= set(index)
 
 
-def test_both_readmes_have_the_same_headings() -> None:
-    """The same number, at the same levels, in the same order."""
+def test_both_readmes_have_the_same_heading_levels() -> None:
 
     def levels(page: Page) -> list[str]:
         return re.findall(r"^#+(?= )", page.prose, re.MULTILINE)
@@ -42,7 +40,6 @@ def test_both_readmes_have_the_same_commands(language: str) -> None:
 
 
 def test_both_readmes_link_to_the_same_pages() -> None:
-    """In the same order, but for the link to each other and to pictures."""
 
     def targets(page: Page) -> list[str]:
         paths = [(page.path.parent / link).resolve() for link in page.links()]

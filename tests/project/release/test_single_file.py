@@ -1,4 +1,4 @@
-"""The start of the single file, with a small program in the place of lockdoctor."""
+"""The bootstrap of the single-file build, tested with a stub in place of lockdoctor."""
 
 from __future__ import annotations
 
@@ -27,34 +27,31 @@ def packed(tmp_path: Path, suffix: str = EXTENSION_SUFFIXES[0]) -> Path:
 
 
 def start(file: Path, **environ: str) -> str:
-    """Return what it prints, started with these variables alone."""
+    """Run the file with only these environment variables, and return its stderr."""
     command = [sys.executable, "-S", str(file), "scan"]  # without the lockdoctor of this checkout
-    done = subprocess.run(command, env=environ, capture_output=True, text=True, check=False)
-    assert (done.stdout, done.returncode) == ("", 1), done.stderr
-    return done.stderr.strip()
+    result = subprocess.run(command, env=environ, capture_output=True, text=True, check=False)
+    assert (result.stdout, result.returncode) == ("", 1), result.stderr
+    return result.stderr.strip()
 
 
-def test_the_first_start_unpacks_and_the_next_one_uses_it(tmp_path: Path) -> None:
-    """One folder in the cache, with the libraries for this Python alone."""
+def test_first_start_unpacks_to_the_cache_and_the_next_reuses_it(tmp_path: Path) -> None:
     file = packed(tmp_path)
 
     first = start(file, XDG_CACHE_HOME=str(tmp_path / "cache"))
-    (folder,) = (tmp_path / "cache" / "lockdoctor").iterdir()
-    (folder / "mark").touch()
+    (directory,) = (tmp_path / "cache" / "lockdoctor").iterdir()
+    (directory / "mark").touch()
 
-    assert first == f"{folder}/lockdoctor/__main__.py ['scan']"
+    assert first == f"{directory}/lockdoctor/__main__.py ['scan']"
     assert start(file, XDG_CACHE_HOME=str(tmp_path / "cache")) == first
-    assert (folder / "mark").exists()
-    assert [each.suffixes[0] for each in folder.glob("compiled*")] == [
+    assert (directory / "mark").exists()
+    assert [library.suffixes[0] for library in directory.glob("compiled*")] == [
         f".{EXTENSION_SUFFIXES[0].split('.')[1]}"
     ]
 
 
 @pytest.mark.parametrize("variable", ["HOME", "XDG_CACHE_HOME"])
-def test_without_a_cache_it_runs_from_a_folder_that_it_deletes(
-    tmp_path: Path, variable: str
-) -> None:
-    """As in a container whose user has no home."""
+def test_without_a_cache_it_runs_from_a_temporary_directory(tmp_path: Path, variable: str) -> None:
+    """This happens in a container whose user has no home directory."""
     file = packed(tmp_path)
     (tmp_path / "temporary").mkdir()
 
@@ -64,8 +61,7 @@ def test_without_a_cache_it_runs_from_a_folder_that_it_deletes(
     assert not list((tmp_path / "temporary").iterdir())
 
 
-def test_a_python_that_it_does_not_serve_gets_one_sentence(tmp_path: Path) -> None:
-    """Such as one for musl, or a newer one."""
+def test_unsupported_python_gets_a_one_line_error(tmp_path: Path) -> None:
     file = packed(tmp_path, suffix=".cpython-399-x86_64-linux-musl.so")
 
     assert start(file, HOME=str(tmp_path)) == (

@@ -1,4 +1,4 @@
-"""The files of every release: this version reads them, and continues its history."""
+"""This version reads the history and journal files of every earlier release."""
 
 from __future__ import annotations
 
@@ -17,23 +17,22 @@ FILES = Path(__file__).parent / "files"
 RELEASED = re.findall(r"^## (\S+) - \d", (ROOT / "CHANGELOG.md").read_text("utf-8"), re.MULTILINE)
 
 
-def printed(capsys: pytest.CaptureFixture[str], *words: str) -> str:
+def printed(capsys: pytest.CaptureFixture[str], *args: str) -> str:
     """Run a command that succeeds, and return what it prints."""
-    assert main(words) == 0
+    assert main(args) == 0
     return capsys.readouterr().out
 
 
-def test_each_release_has_its_files() -> None:
+def test_every_release_has_fixture_files() -> None:
     """`release/keep_files.sh` writes them before a release."""
     assert RELEASED
     assert sorted(RELEASED) == sorted(path.name for path in FILES.iterdir())
 
 
 @pytest.mark.parametrize("release", RELEASED)
-def test_the_history_of_a_release_is_read_and_continued(
+def test_history_of_each_release_is_read_and_migrated(
     release: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """A reader has every run; the next run brings the file to the layout of today."""
     path = Path(shutil.copy(FILES / release / "history.sqlite3", tmp_path))
     document = json.loads(printed(capsys, "history", "runs", "--history", str(path), "-o", "json"))
     commands = [run["command"] for run in document["runs"]]
@@ -46,10 +45,9 @@ def test_the_history_of_a_release_is_read_and_continued(
 
 
 @pytest.mark.parametrize("release", RELEASED)
-def test_the_journal_of_a_release_is_read(release: str, capsys: pytest.CaptureFixture[str]) -> None:
-    """A quarantine and its undo."""
+def test_journal_of_each_release_is_read(release: str, capsys: pytest.CaptureFixture[str]) -> None:
     path = str(FILES / release / "journal.jsonl")
     document = json.loads(printed(capsys, "journal", "list", "--journal", path, "-o", "json"))
 
-    assert [each["action"] for each in document["entries"]] == ["undo", "quarantine"]
-    assert {each["result"] for each in document["entries"]} == {"done"}
+    assert [entry["action"] for entry in document["entries"]] == ["undo", "quarantine"]
+    assert {entry["result"] for entry in document["entries"]} == {"done"}

@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from lockdoctor.cli.main import COMMANDS
 from lockdoctor.etcd.local_server import reserve_port
-from tests.project.test_packaging import EXTRAS
+from tests.project.pyproject import EXTRAS
 from tests.support.etcd.servers import EtcdServer
 from tests.support.lock_clients import eventually
 from tests.support.paths import ROOT
@@ -62,7 +62,7 @@ CASES = [
 """Nothing listens on {port} but `serve` itself."""
 
 ELSEWHERE = {"demo"}
-"""`make try-dist` runs the demo with only its own extra."""
+"""Commands tested elsewhere: `make try-dist` runs the demo with only its own extra."""
 
 
 def install(uv: str, wheel: Path, extra: str | None, directory: Path) -> Path:

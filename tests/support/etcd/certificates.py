@@ -1,4 +1,4 @@
-"""Throw-away certificates for the TLS tests."""
+"""Throwaway certificates for the TLS tests."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 DAY = dt.timedelta(days=1)
 
-_SIGNS = x509.KeyUsage(
+_CA_KEY_USAGE = x509.KeyUsage(
     digital_signature=False,
     content_commitment=False,
     key_encipherment=False,
@@ -37,17 +37,17 @@ class Pair:
 
 
 class Authority:
-    """Signs certificates; its own is in `cert`."""
+    """A certificate authority whose own certificate is at `cert`."""
 
     def __init__(self, folder: Path, name: str) -> None:
-        """Make an authority, with its file in the folder."""
+        """Create a CA and write its certificate to the directory."""
         self._folder = folder
         self._key = ec.generate_private_key(ec.SECP256R1())
         self._name = _name(name)
         certificate = (
             _builder(self._name, self._name, self._key)
             .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
-            .add_extension(_SIGNS, critical=True)  # Python 3.13 and later demand it
+            .add_extension(_CA_KEY_USAGE, critical=True)  # Python 3.13 and later demand it
             .add_extension(
                 x509.SubjectKeyIdentifier.from_public_key(self._key.public_key()), critical=False
             )
@@ -65,12 +65,12 @@ class Authority:
         days: tuple[int, int] = (-1, 1),
     ) -> Pair:
         """
-        Make a certificate for a server, or for a client.
+        Issue a certificate that is valid for both servers and clients.
 
         Args:
-            address: Of the server; None names none.
-            hosts: More names of the server.
-            days: From when on, and until when it is valid, counted from now.
+            address: The IP address in the subject alternative names, if any.
+            hosts: The DNS names in the subject alternative names.
+            days: The start and end of validity, in days from now.
         """
         key = ec.generate_private_key(ec.SECP256R1())
         usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
@@ -114,7 +114,7 @@ def _builder(
 
 
 def self_signed(folder: Path, name: str) -> Pair:
-    """Make a certificate that is its own authority, for no address at all."""
+    """Create a self-signed certificate without subject alternative names."""
     key = ec.generate_private_key(ec.SECP256R1())
     certificate = _builder(_name(name), _name(name), key).sign(key, hashes.SHA256())
     return _write(folder, name, certificate, key)

@@ -1,4 +1,4 @@
-"""Connections to test servers, closed again whatever happens."""
+"""Context managers for connections to test servers, and readers for their metrics."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.support.etcd.writer import Writer
 async def connected(
     *endpoints: str, max_rate: float = MAX_RATE, is_pipelined: bool = True, **settings: Any
 ) -> AsyncIterator[EtcdCluster]:
-    """Connect a cluster."""
+    """Connect to a cluster, and close the connection afterward."""
     cluster = await connect(
         ConnectionSettings(endpoints=endpoints, **settings),
         SystemClock(),
@@ -47,18 +47,18 @@ async def opened(connection: Connection) -> AsyncIterator[Connection]:
 
 @asynccontextmanager
 async def writing(address: str, token: str | None = None) -> AsyncIterator[Writer]:
-    """Write to a server that speaks plain HTTP."""
+    """Yield a Writer for a plaintext server."""
     async with grpc.aio.insecure_channel(address) as channel:
         yield Writer(channel, (("token", token),) if token else ())
 
 
 def watchers(etcd: EtcdServer) -> float:
-    """How many watches the server serves now."""
+    """Return the server's current number of watchers."""
     return _metric(etcd, rb"etcd_debugging_mvcc_watcher_total")
 
 
 def lookups(etcd: EtcdServer) -> float:
-    """How many look-ups of leases the server has begun to answer."""
+    """Return the number of LeaseTimeToLive calls that the server has started."""
     return _metric(etcd, rb"grpc_server_started_total.*LeaseTimeToLive.*")
 
 

@@ -1,4 +1,4 @@
-"""A DNS server on a loopback port, which knows a few SRV records."""
+"""A loopback DNS server that serves SRV records."""
 
 from __future__ import annotations
 
@@ -14,18 +14,18 @@ import dns.resolver
 import dns.rrset
 
 Records = Mapping[str, Sequence[str]]
-"""Names without their final dot, and records as a zone file has them."""
+"""SRV records in zone file syntax, by name without the trailing dot."""
 
 
 @contextmanager
 def dns_server(records: Records) -> Iterator[list[str]]:
-    """Answer as the system's own server, and list what was asked for."""
-    asked: list[str] = []
+    """Serve the records as the default resolver, and yield the list of queried names."""
+    queries: list[str] = []
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as server:
         server.bind(("127.0.0.1", 0))
         server.settimeout(0.1)
-        is_over = threading.Event()
-        thread = threading.Thread(target=_serve, args=(server, records, asked, is_over))
+        stopped = threading.Event()
+        thread = threading.Thread(target=_serve, args=(server, records, queries, stopped))
         thread.start()
         before = dns.resolver.default_resolver
         resolver = dns.resolver.Resolver(configure=False)
@@ -33,17 +33,17 @@ def dns_server(records: Records) -> Iterator[list[str]]:
         resolver.nameservers = [host]
         dns.resolver.default_resolver = resolver
         try:
-            yield asked
+            yield queries
         finally:
             dns.resolver.default_resolver = before
-            is_over.set()
+            stopped.set()
             thread.join()
 
 
 def _serve(
-    server: socket.socket, records: Records, asked: list[str], is_over: threading.Event
+    server: socket.socket, records: Records, queries: list[str], stopped: threading.Event
 ) -> None:
-    while not is_over.is_set():
+    while not stopped.is_set():
         try:
             wire, client = server.recvfrom(4096)
         except TimeoutError:
@@ -51,11 +51,11 @@ def _serve(
         query = dns.message.from_wire(wire)
         question = query.question[0]
         name = question.name.to_text(omit_final_dot=True)
-        asked.append(name)
+        queries.append(name)
         answer = dns.message.make_response(query)
         if name in records:
-            found = dns.rrset.from_text_list(question.name, 60, "IN", "SRV", records[name])
-            answer.answer.append(found)
+            rrset = dns.rrset.from_text_list(question.name, 60, "IN", "SRV", records[name])
+            answer.answer.append(rrset)
         else:
             answer.set_rcode(dns.rcode.NXDOMAIN)
         server.sendto(answer.to_wire(), client)

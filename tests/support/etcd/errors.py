@@ -1,7 +1,7 @@
 """
-Every error of etcd that a client can meet, and what it proves of a write.
+The errors that an etcd client can receive, grouped by what they imply for a write.
 
-Source: api/v3rpc/rpctypes/error.go of etcd 3.4.0 to 3.7.1, and where the server gives each error.
+Source: api/v3rpc/rpctypes/error.go of etcd 3.4.0 to 3.7.1, and the places that return each error.
 """
 
 from __future__ import annotations
@@ -32,14 +32,14 @@ NOT_APPLIED = (
     (StatusCode.UNAVAILABLE, "rpc not supported for learner"),
     (StatusCode.DATA_LOSS, "corrupt cluster"),
 )
-"""A member gives them to a write only before it applies it."""
+"""Errors that a member returns only before it applies a write."""
 
 NOT_APPLIED_WITHOUT_STATUS = (
     "etcdserver: too many requests",
     "raft proposal dropped",
     "auth: revision in header is old",
 )
-"""The same, but the member itself sends them with the status UNKNOWN."""
+"""Errors returned before a write is applied, which the member sends with status UNKNOWN."""
 
 NOT_SENT = (
     "grpc: received message larger than max (2097160 vs. 2097152)",
@@ -49,7 +49,7 @@ NOT_SENT = (
 """The request was too large for gRPC."""
 
 FULL = (StatusCode.RESOURCE_EXHAUSTED, "mvcc: database space exceeded")
-"""Given before a write, or after it."""
+"""Returned either before or after a write is applied."""
 
 LEASE_NOT_FOUND = (StatusCode.NOT_FOUND, "requested lease not found")
 
@@ -79,7 +79,7 @@ UNSETTLED = (
     (StatusCode.INTERNAL, ""),
     (StatusCode.CANCELLED, ""),
 )
-"""The write was done or not, or is still on its way to the other members."""
+"""Errors after which the write may have been applied, or may still be."""
 
 OF_OTHER_REQUESTS = (
     (StatusCode.INVALID_ARGUMENT, "invalid sort option"),
@@ -91,4 +91,4 @@ OF_OTHER_REQUESTS = (
     (StatusCode.NOT_FOUND, "member not found"),
     (StatusCode.FAILED_PRECONDITION, "an error of a later release"),
 )
-"""No write that lockdoctor sends gets them, as far as is known."""
+"""Errors that no write by lockdoctor is known to receive."""

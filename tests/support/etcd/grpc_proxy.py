@@ -1,4 +1,4 @@
-"""etcd's own gRPC proxy before a server."""
+"""Runs etcd's gRPC proxy in front of a test server."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ READY_TIMEOUT_S = 20.0
 
 @contextmanager
 def grpc_proxy(etcd: EtcdServer, folder: Path) -> Iterator[str]:
-    """Start a proxy of the server's release, and give its address."""
+    """Start a proxy from the server's binary, and yield its address."""
     address = f"127.0.0.1:{reserve_port()}"
     listens = ("--listen-addr", address, "--advertise-client-url", address)
     command = [str(etcd.binary), "grpc-proxy", "start", "--endpoints", etcd.address, *listens]

@@ -1,8 +1,7 @@
 """
-A member that shows its status and its members to root alone, before a real etcd.
+A proxy in front of a real etcd that restricts Status and MemberList to root.
 
-It stands for etcd 3.4.42 to 3.4.45, which are not to be had as Go modules: what they deny is
-denied, everything else is answered by the server behind.
+It stands in for etcd 3.4.42 to 3.4.45, which are not available as Go modules.
 """
 
 from __future__ import annotations
@@ -22,29 +21,29 @@ STREAMS = frozenset({"/etcdserverpb.Watch/Watch", "/etcdserverpb.Lease/LeaseKeep
 
 
 class GuardedMember(grpc.GenericRpcHandler):  # type: ignore[misc]  # grpc has no types
-    """Passes each call on as bytes, but those that only root may make."""
+    """Forwards calls as raw bytes, and denies root-only calls to other users."""
 
-    def __init__(self, behind: grpc.aio.Channel, only_for_root: frozenset[str]) -> None:
-        """Ask another server."""
+    def __init__(self, upstream: grpc.aio.Channel, only_for_root: frozenset[str]) -> None:
+        """Forward to the given channel."""
         self.denied: list[str] = []
         """The calls that were denied."""
-        self._behind = behind
+        self._upstream = upstream
         self._only_for_root = only_for_root
-        self._tokens_of_root: set[str] = set()
+        self._root_tokens: set[str] = set()
 
     def service(self, handler_call_details: Any) -> Any:
-        """Choose how to answer a call."""
+        """Return the handler for a call."""
         method: str = handler_call_details.method
         if method in STREAMS:
             return grpc.stream_stream_rpc_method_handler(self._stream(method))
         return grpc.unary_unary_rpc_method_handler(self._call(method))
 
     def _call(self, method: str) -> Any:
-        ask = self._behind.unary_unary(method)
+        ask = self._upstream.unary_unary(method)
 
         async def answer(request: bytes, context: Any) -> bytes:
             sent = _metadata(context)
-            if method in self._only_for_root and sent.get("token") not in self._tokens_of_root:
+            if method in self._only_for_root and sent.get("token") not in self._root_tokens:
                 self.denied.append(method)
                 code, text = _DENIED if sent.get("token") else _NO_USER
                 await context.abort(code, f"etcdserver: {text}")
@@ -60,10 +59,10 @@ class GuardedMember(grpc.GenericRpcHandler):  # type: ignore[misc]  # grpc has n
 
     def _note_root(self, request: bytes, reply: bytes) -> None:
         if rpc.AuthenticateRequest.FromString(request).name == "root":
-            self._tokens_of_root.add(rpc.AuthenticateResponse.FromString(reply).token)
+            self._root_tokens.add(rpc.AuthenticateResponse.FromString(reply).token)
 
     def _stream(self, method: str) -> Any:
-        ask = self._behind.stream_stream(method)
+        ask = self._upstream.stream_stream(method)
 
         async def answer(requests: AsyncIterator[bytes], context: Any) -> AsyncIterator[bytes]:
             call = ask(requests, metadata=tuple(_metadata(context).items()))
@@ -84,9 +83,9 @@ _NO_USER = (grpc.StatusCode.INVALID_ARGUMENT, "user name is empty")
 async def guarded_member(
     address: str, only_for_root: frozenset[str] = ONLY_FOR_ROOT
 ) -> AsyncIterator[tuple[str, GuardedMember]]:
-    """Serve before the server at an address; gives the endpoint."""
-    async with grpc.aio.insecure_channel(address) as behind:
-        member = GuardedMember(behind, only_for_root)
+    """Serve in front of the given address, and yield the endpoint and the handler."""
+    async with grpc.aio.insecure_channel(address) as upstream:
+        member = GuardedMember(upstream, only_for_root)
         server = grpc.aio.server()
         server.add_generic_rpc_handlers((member,))
         port = server.add_insecure_port("127.0.0.1:0")
@@ -98,7 +97,7 @@ async def guarded_member(
 
 
 def _metadata(context: Any) -> dict[str, str]:
-    """What the client sent besides the request; gRPC's own headers are not passed on."""
+    """Return the request metadata to forward, without gRPC's own headers."""
     return {
         name: value
         for name, value in context.invocation_metadata()

@@ -1,4 +1,4 @@
-"""The server's side of HTTP/2, as bytes in and bytes out: for tests that need an odd server."""
+"""A sans-I/O HTTP/2 server for tests that need full control over the responses."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ RAFT_TERM = 7
 
 @dataclass
 class Request:
-    """One request, as it comes in."""
+    """A request, possibly still incomplete."""
 
     stream: int
     headers: dict[str, str]
@@ -30,45 +30,45 @@ class Request:
 
 @dataclass
 class Peer:
-    """What the other side has said, and the words to answer it."""
+    """The server's end of a connection: records client frames and builds responses."""
 
     settings: dict[int, int] = field(default_factory=dict)
     resets: list[int] = field(default_factory=list)
-    """Streams that the client gave up."""
+    """Streams that the client reset."""
     allowed: dict[int, int] = field(default_factory=dict)
-    """By how many bytes the client has opened each window."""
+    """The total of the client's window updates, by stream."""
     pongs: list[bytes] = field(default_factory=list)
     pings: list[bytes] = field(default_factory=list)
     is_acknowledged: bool = False
-    """Whether the client has taken our settings."""
+    """Whether the client has acknowledged our settings."""
 
     def __post_init__(self) -> None:
-        """Await the preface."""
+        """Expect the connection preface."""
         self._preface = h2.PREFACE
         self._frames = FrameReader()
         self._decoder = hpack.Decoder()
         self._encoder = hpack.Encoder()
         self.requests: dict[int, Request] = {}
-        """By stream; some are not whole yet."""
+        """Requests by stream, including incomplete ones."""
 
     def receive(self, data: bytes) -> list[Request]:
-        """Take in what the client sent; give the requests that are whole now."""
+        """Consume bytes from the client, and return the requests that are now complete."""
         expected, self._preface = self._preface[: len(data)], self._preface[len(data) :]
         assert data.startswith(expected)
         self._frames.feed(data[len(expected) :])
-        whole = []
-        while (found := self._frames.next()) is not None:
-            request = self._take(*found)
+        complete = []
+        while (next_frame := self._frames.next()) is not None:
+            request = self._take(*next_frame)
             if request is not None and request.is_whole:
-                whole.append(request)
-        return whole
+                complete.append(request)
+        return complete
 
     def headers(self, fields: Iterable[tuple[str, str]]) -> bytes:
-        """Code headers, without a memory if the client wants none."""
+        """Encode headers, within the client's header table size."""
         return self._encoder.encode(list(fields))
 
     def answer(self, stream: int, message: bytes) -> bytes:
-        """Answer with one message, as etcd does."""
+        """Return a successful response with one message."""
         return (
             frame(h2.HEADERS, h2.END_HEADERS, stream, self.headers(HEADERS))
             + data_frames(stream, message)
@@ -76,7 +76,7 @@ class Peer:
         )
 
     def refuse(self, stream: int, status: int, text: str) -> bytes:
-        """Answer with nothing but a status."""
+        """Return a trailers-only error response."""
         fields = (*HEADERS, ("grpc-status", str(status)), ("grpc-message", text))
         flags = h2.END_HEADERS | h2.END_STREAM
         return frame(h2.HEADERS, flags, stream, self.headers(fields))
@@ -108,25 +108,25 @@ class Peer:
 
 
 def greeting(settings: dict[int, int] | None = None) -> bytes:
-    """Write what a server says first."""
+    """Return the server's preface: its settings and a settings ACK."""
     return settings_frame(settings or {}) + frame(h2.SETTINGS, h2.ACK, 0)
 
 
 def data_frames(stream: int, message: bytes, size: int = h2.MAX_PAYLOAD) -> bytes:
-    """Write a message with its prefix, in frames of a size."""
+    """Return a length-prefixed message, split into DATA frames of the given size."""
     body = PREFIX.pack(0, len(message)) + message
     parts = [body[start : start + size] for start in range(0, len(body), size)]
     return b"".join(frame(h2.DATA, 0, stream, part) for part in parts)
 
 
 def ttl_of(lease_id: int) -> tuple[int, int]:
-    """Say which TTLs, remaining and granted, our servers give to a lease."""
+    """Return the remaining and granted TTL that the mock servers report for a lease."""
     granted = 10 + lease_id % 1000
     return lease_id % granted, granted
 
 
 def ttl_answer(lease_id: int, keys: Iterable[bytes] = ()) -> bytes:
-    """Write the message with these TTLs."""
+    """Return a serialized LeaseTimeToLive response with the TTLs from ttl_of()."""
     remaining, granted = ttl_of(lease_id)
     answer = rpc.LeaseTimeToLiveResponse(
         ID=lease_id, TTL=remaining, grantedTTL=granted, keys=list(keys)
@@ -137,6 +137,6 @@ def ttl_answer(lease_id: int, keys: Iterable[bytes] = ()) -> bytes:
 
 
 def asked_for(request: Request) -> tuple[int, bool]:
-    """Read which lease a request is about, and whether its keys are wanted."""
+    """Return the request's lease ID, and whether it asks for the attached keys."""
     message = rpc.LeaseTimeToLiveRequest.FromString(request.message[PREFIX.size :])
     return message.ID, message.keys

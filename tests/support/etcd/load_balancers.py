@@ -1,4 +1,4 @@
-"""nginx and HAProxy in front of an etcd server, with a short timeout for silent streams."""
+"""Runs nginx or HAProxy in front of an etcd server, with a short idle stream timeout."""
 
 import socket
 import subprocess

@@ -1,4 +1,4 @@
-"""A member that serves gRPC's own client well, and lockdoctor's faster reader as a script says."""
+"""A mock member that serves grpcio normally and the pipelined reader from a script."""
 
 from __future__ import annotations
 
@@ -20,39 +20,39 @@ from tests.support.etcd.http2_server import (
 )
 
 Script: TypeAlias = Callable[["Session", Sequence[Request]], None]
-"""Answers requests that came together on a connection of the faster reader, maybe none."""
+"""Handles a batch of requests from the pipelined reader. The batch may be empty."""
 
 
 class Session(asyncio.Protocol):
-    """One connection."""
+    """One client connection."""
 
     def __init__(self, member: OddMember) -> None:
-        """Wait to see who it is."""
+        """Start without knowing which client has connected."""
         self.peer = Peer()
         self.member = member
         self.number = 0
-        """Of the connections of the faster reader, which this one is."""
+        """The index of this connection among those of the pipelined reader."""
         self.asked = 0
-        """Requests so far."""
+        """The number of requests received so far."""
         self.waiting: list[Request] = []
-        """For the script to remember."""
+        """Scratch space for the script."""
         self._is_greeted = False
         self._is_fast = False
         self.lost: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._transport: asyncio.Transport | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Begin."""
+        """Register the connection with the member."""
         self._transport = cast("asyncio.Transport", transport)
         self.member.connections.append(self)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """End."""
+        """Resolve `lost`."""
         del exc
         self.lost.set_result(None)
 
     def data_received(self, data: bytes) -> None:
-        """Serve."""
+        """Handle pings and requests."""
         requests = self.peer.receive(data)
         self.asked += len(requests)
         if not self._is_greeted:
@@ -69,21 +69,21 @@ class Session(asyncio.Protocol):
                     self.write(self.peer.answer(request.stream, self.member.reply(request)))
 
     def write(self, data: bytes) -> None:
-        """Say something."""
+        """Send bytes to the client."""
         if self._transport is not None:
             self._transport.write(data)
 
     def close(self) -> None:
-        """Hang up, after what has been said."""
+        """Close the connection after flushing it."""
         if self._transport is not None:
             self._transport.close()
 
     def answer(self, request: Request, keys: Sequence[bytes] = ()) -> None:
-        """Answer as etcd does."""
+        """Send a normal response."""
         self.write(self.peer.answer(request.stream, ttl_answer(asked_for(request)[0], keys)))
 
     def _greet(self) -> None:
-        """Ours is the client that wants no header table."""
+        """Send the preface. The pipelined reader is recognized by its header table size of 0."""
         self._is_greeted = True
         self._is_fast = self.peer.settings.get(h2.HEADER_TABLE_SIZE) == 0
         if self._is_fast:
@@ -93,33 +93,33 @@ class Session(asyncio.Protocol):
 
 
 class OddMember:
-    """The server."""
+    """The mock member, with a record of what its clients requested."""
 
     def __init__(self, script: Script, hello: bytes | None = None) -> None:
         """
-        Prepare it.
+        Set the script.
 
         Args:
-            hello: What to greet the faster reader with.
+            hello: The preface to send to the pipelined reader.
         """
         self.script = script
         self.greeting = greeting() if hello is None else hello
         self.connections: list[Session] = []
-        """All of them, those of gRPC's own client too."""
+        """All connections, including grpcio's."""
         self.sessions = 0
-        """Connections of the faster reader so far."""
+        """The number of connections from the pipelined reader."""
         self.asked: list[tuple[int, bool]] = []
-        """Which leases the faster reader asked for, and whether with keys."""
+        """The pipelined reader's requests, as (lease ID, with keys)."""
         self.asked_by_rpc: list[int] = []
         self.tokens = 0
-        """Tokens given so far: token-1, token-2 ..."""
+        """The number of tokens issued, named token-1, token-2 and so on."""
 
     def refuse(self, session: Session, request: Request) -> bool:  # noqa: ARG002  # for others
-        """Refuse a request of gRPC's own client, or do not."""
+        """Let a subclass fail a grpcio request; return whether it did."""
         return False
 
     def reply(self, request: Request) -> bytes:
-        """Answer gRPC's own client."""
+        """Return the response to a grpcio request."""
         if request.headers[":path"].endswith("/Status"):
             status = rpc.StatusResponse(version="3.5.0", leader=1, raftTerm=RAFT_TERM)
             status.header.member_id = 1
@@ -138,7 +138,7 @@ class OddMember:
 
 @asynccontextmanager
 async def serving(member: OddMember) -> AsyncIterator[str]:
-    """Serve, and give the address."""
+    """Serve on a free port and yield the address."""
     loop = asyncio.get_running_loop()
     server = await loop.create_server(lambda: Session(member), "127.0.0.1", 0)
     try:

@@ -1,4 +1,4 @@
-"""A TCP relay before an etcd: what passes may be watched, held back, or led to another server."""
+"""A TCP relay in front of etcd that can inspect, delay or redirect traffic."""
 
 from __future__ import annotations
 
@@ -14,24 +14,25 @@ JOIN_TIMEOUT_S = 5.0
 
 Hook = Callable[[bytes], object]
 """
-Is shown what passes before it is passed on. It may wait, which holds back what follows, too; an
-OSError that it raises breaks the connection.
+Called with each chunk before it is forwarded.
+
+Blocking in the hook delays the stream, and raising OSError breaks the connection.
 """
 
 
 @final
 class Relay:
-    """Passes connections on to an upstream, which may be another one from some moment on."""
+    """Forwards connections to an upstream that can be changed at any time."""
 
     def __init__(self, upstream: str) -> None:
         """
-        Prepare to relay to an address, given as host:port.
+        Listen on a free port, for an upstream given as host:port.
 
-        gRPC's client writes the path of a method in plain bytes when it first calls it on a
-        connection, so that b"KV/Txn" in a request shows a write.
+        A gRPC client sends a method's path uncompressed on its first use in a connection, so
+        b"KV/Txn" in a request identifies a write.
         """
         self.upstream = upstream
-        """Where new connections lead."""
+        """The address that new connections are forwarded to."""
         self.on_request: Hook = lambda _: None
         self.on_answer: Hook = lambda _: None
         self._listener = socket.create_server(("127.0.0.1", 0))
@@ -41,12 +42,12 @@ class Relay:
 
     @property
     def address(self) -> str:
-        """Where to connect."""
+        """The host:port that clients connect to."""
         host, port = self._listener.getsockname()
         return f"{host}:{port}"
 
     def swap(self, upstream: str) -> None:
-        """Break all connections; new ones lead to another server."""
+        """Break all connections, and forward new ones to another server."""
         self.upstream = upstream
         self.cut()
 
@@ -54,12 +55,12 @@ class Relay:
         """Break all connections."""
         with self._lock:
             broken, self._sockets = self._sockets, []
-        for each in broken:
+        for sock in broken:
             with contextlib.suppress(OSError):
-                each.shutdown(socket.SHUT_RDWR)
+                sock.shutdown(socket.SHUT_RDWR)
 
     def __enter__(self) -> Relay:
-        """Begin to relay."""
+        """Start accepting connections."""
         self._start(self._accept)
         return self
 
@@ -69,7 +70,7 @@ class Relay:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        """End it, and wait for that."""
+        """Close all connections and join the threads."""
         with contextlib.suppress(OSError):
             self._listener.shutdown(socket.SHUT_RDWR)
         self._listener.close()
@@ -116,6 +117,6 @@ class Relay:
             while chunk := source.recv(CHUNK_BYTES):
                 hook(chunk)
                 sink.sendall(chunk)
-        for each in (source, sink):
+        for sock in (source, sink):
             with contextlib.suppress(OSError):
-                each.shutdown(socket.SHUT_RDWR)
+                sock.shutdown(socket.SHUT_RDWR)

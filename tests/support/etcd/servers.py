@@ -1,4 +1,4 @@
-"""etcd servers for tests: with TLS, frozen, restarted, and clusters of several members."""
+"""Test etcd servers that support TLS, freezing, restarts and multi-member clusters."""
 
 from __future__ import annotations
 
@@ -38,10 +38,10 @@ class ServerTls:
 
 @final
 class EtcdServer(etcd_server.EtcdServer):
-    """The demo's server, with what tests do to one."""
+    """The demo's server, extended with TLS and fault injection."""
 
     waits_for_disk = True
-    """Whether each write waits for the disk, as benchmarks need it."""
+    """Whether writes are fsynced, as benchmarks require."""
 
     def __init__(
         self,
@@ -53,14 +53,14 @@ class EtcdServer(etcd_server.EtcdServer):
         flags: Sequence[str] = (),
     ) -> None:
         """
-        Choose binary and ports; start() starts the process.
+        Choose the binary and ports; start() starts the process.
 
         Args:
-            folder: As for the demo's.
-            binary: As for the demo's.
+            folder: The directory for the server's data and log.
+            binary: The etcd executable; None searches for one.
             name: The member's name in its cluster.
             tls: The TLS files for clients; None means plain HTTP.
-            flags: Further flags of etcd, which override the defaults.
+            flags: Extra etcd flags, which override the defaults.
         """
         super().__init__(folder, binary)
         self.name = name
@@ -118,7 +118,7 @@ class EtcdServer(etcd_server.EtcdServer):
         """Freeze the process; its sockets stay open without answering."""
         process = self._running()
         process.send_signal(signal.SIGSTOP)
-        os.waitpid(process.pid, os.WUNTRACED)  # a thread of it can run on for a moment
+        os.waitpid(process.pid, os.WUNTRACED)  # its threads can keep running briefly
 
     def thaw(self) -> None:
         """Resume a frozen process."""
@@ -197,7 +197,7 @@ class EtcdServers:
 
 @final
 class GrpcProxy:
-    """The gRPC proxy of a server's own release, between the server and its clients."""
+    """The gRPC proxy from a server's binary, running in front of that server."""
 
     def __init__(self, server: EtcdServer) -> None:
         """Choose a port; the context starts the process."""
@@ -212,7 +212,7 @@ class GrpcProxy:
         return self._process is not None and self._process.poll() is None
 
     def __enter__(self) -> GrpcProxy:
-        """Start it, and wait until it listens."""
+        """Start the proxy, and wait until it listens."""
         own = ["--listen-addr", self.address, "--advertise-client-url", self.address]
         command = [str(self._server.binary), "grpc-proxy", "start", *own]
         with self.log.open("wb") as log:
@@ -226,7 +226,7 @@ class GrpcProxy:
         return self
 
     def __exit__(self, *_: object) -> None:
-        """End it hard."""
+        """Kill the proxy."""
         assert self._process is not None
         self._process.kill()
         self._process.wait()

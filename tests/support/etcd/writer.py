@@ -1,4 +1,4 @@
-"""A hand that writes to an etcd server, for tests: lockdoctor itself only reads."""
+"""A minimal etcd client that tests use to set up keys, leases and users."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ class Writer:
     def __init__(
         self, channel: grpc.aio.Channel, metadata: tuple[tuple[str, str], ...] = ()
     ) -> None:
-        """Write over an open channel, as whoever the metadata says."""
+        """Use an open channel, and send the metadata with every call."""
         self._metadata = metadata
         self.kv = stubs.KVStub(channel)
         self.lease = stubs.LeaseStub(channel)
@@ -28,7 +28,7 @@ class Writer:
         return LeaseId((await self.lease.LeaseGrant(request, metadata=self._metadata)).ID)
 
     async def put(self, key: bytes, value: bytes = b"", lease_id: int = 0) -> int:
-        """Write a key, and say at which revision."""
+        """Write a key, and return the revision."""
         request = rpc.PutRequest(key=key, value=value, lease=lease_id)
         answer = await self.kv.Put(request, metadata=self._metadata, wait_for_ready=True)
         return int(answer.header.revision)
@@ -43,7 +43,7 @@ class Writer:
         await self.kv.DeleteRange(rpc.DeleteRangeRequest(key=key), metadata=self._metadata)
 
     async def revoke(self, lease_id: LeaseId) -> None:
-        """End a lease."""
+        """Revoke a lease."""
         await self.lease.LeaseRevoke(rpc.LeaseRevokeRequest(ID=lease_id), metadata=self._metadata)
 
     async def keep_alive(self, lease_id: LeaseId) -> None:
@@ -54,7 +54,7 @@ class Writer:
         call.cancel()
 
     async def compact(self) -> None:
-        """Forget the history up to now."""
+        """Compact up to the current revision."""
         status = await self.kv.Range(rpc.RangeRequest(key=b"any"), metadata=self._metadata)
         request = rpc.CompactionRequest(revision=status.header.revision)
         await self.kv.Compact(request, metadata=self._metadata)
@@ -62,7 +62,7 @@ class Writer:
     async def allow(
         self, user: str, password: str, prefix: bytes | None, *, may: str = "READ"
     ) -> None:
-        """Make a user, who may read one prefix, or READWRITE; None makes it root."""
+        """Create a user with `may` access to a prefix, or a root user if it is None."""
         role = "root" if prefix is None else user
         await self.auth.RoleAdd(rpc.AuthRoleAddRequest(name=role), metadata=self._metadata)
         if prefix is not None:
@@ -80,5 +80,5 @@ class Writer:
         )
 
     async def demand_users(self) -> None:
-        """Turn authentication on."""
+        """Enable authentication."""
         await self.auth.AuthEnable(rpc.AuthEnableRequest(), metadata=self._metadata)

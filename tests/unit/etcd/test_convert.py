@@ -1,4 +1,4 @@
-"""etcd's messages as our values."""
+"""Converting between etcd messages and lockdoctor values."""
 
 from __future__ import annotations
 
@@ -10,8 +10,7 @@ from lockdoctor.locks.leases import LeaseId, LeaseNotFound, LeaseSample, Sample
 
 
 @given(prefix=st.binary(min_size=1, max_size=8), key=st.binary(max_size=12))
-def test_a_range_holds_exactly_the_keys_of_its_prefix(prefix: bytes, key: bytes) -> None:
-    """Whatever the bytes."""
+def test_range_contains_exactly_the_keys_with_its_prefix(prefix: bytes, key: bytes) -> None:
     start, end = range_of(prefix)
 
     inside = start <= key and (key < end or end == EVERYTHING)
@@ -19,8 +18,7 @@ def test_a_range_holds_exactly_the_keys_of_its_prefix(prefix: bytes, key: bytes)
     assert inside == key.startswith(prefix)
 
 
-def test_the_range_of_everything() -> None:
-    """From the smallest key there is, without an end."""
+def test_empty_prefix_gives_the_full_key_range() -> None:
     assert range_of(b"") == (b"\x00", b"\x00")
 
 
@@ -29,8 +27,8 @@ def answered(remaining_ttl_s: int, granted_ttl_s: int) -> Sample:
     return sample(answer, LeaseId(7), 1.0, 2.0, with_keys=True)
 
 
-def test_only_minus_one_of_nothing_is_gone() -> None:
-    """A lease that etcd is late in expiring has a negative TTL too, and exists."""
+def test_negative_ttl_means_not_found_only_without_a_granted_ttl() -> None:
+    """A lease that etcd is late to expire also has a negative TTL, but still exists."""
     assert isinstance(answered(-1, 0), LeaseNotFound)
     overdue = answered(-1, 8)
     assert isinstance(overdue, LeaseSample)

@@ -1,4 +1,4 @@
-"""etcd3's messages on today's protobuf."""
+"""Loading etcd3's message definitions on a current protobuf runtime."""
 
 from __future__ import annotations
 
@@ -13,8 +13,7 @@ from google.protobuf.internal import api_implementation
 from lockdoctor.etcd.protos import kv, rpc, stubs
 
 
-def test_messages_survive_the_wire() -> None:
-    """What is written is what is read, nested messages and raw bytes included."""
+def test_messages_round_trip() -> None:
     sent = rpc.RangeResponse(
         header=rpc.ResponseHeader(revision=7), kvs=[kv.KeyValue(key=b"\xff\x00", lease=-1)]
     )
@@ -24,59 +23,59 @@ def test_messages_survive_the_wire() -> None:
     assert (got.header.revision, got.kvs[0].key, got.kvs[0].lease) == (7, b"\xff\x00", -1)
 
 
-def test_the_fast_runtime_is_used() -> None:
-    """Not protobuf's pure-Python one, which is many times slower."""
+def test_native_protobuf_runtime_is_used() -> None:
+    """The pure-Python runtime is many times slower."""
     assert api_implementation.Type() != "python"
 
 
 class Recorder:
-    """A channel that remembers which calls are made on it."""
+    """A channel that records the methods that a stub registers."""
 
     def __init__(self) -> None:
-        """Nothing yet."""
-        self.made: dict[str, Made] = {}
+        """Start with no methods."""
+        self.methods: dict[str, MethodInfo] = {}
 
     def __getattr__(self, kind: str) -> Callable[..., str]:
-        """Make a call of one kind."""
+        """Return the factory for one kind of call, such as unary_unary."""
 
         def make(path: str, response_deserializer: Any, **_: Any) -> str:
-            self.made[path] = Made(kind, response_deserializer.__self__.DESCRIPTOR.full_name)
+            self.methods[path] = MethodInfo(
+                kind, response_deserializer.__self__.DESCRIPTOR.full_name
+            )
             return path
 
         return make
 
 
-class Made(NamedTuple):
-    """A call of a service."""
+class MethodInfo(NamedTuple):
+    """A method's streaming kind and response type."""
 
     kind: str
     answer: str
 
 
-def test_the_stubs_make_the_calls_of_those_that_were_generated() -> None:
-    """Each call of each service: its path, what streams, and what it answers with."""
+def test_stubs_match_the_generated_ones() -> None:
     generated = importlib.import_module("etcd3.etcdrpc.rpc_pb2_grpc")
     names = [name for name in vars(generated) if name.endswith("Stub")]
     assert {"KVStub", "LeaseStub", "WatchStub", "AuthStub", "MaintenanceStub"} <= set(names)
     for name in names:
         ours, theirs = Recorder(), Recorder()
         stub, other = getattr(stubs, name)(ours), getattr(generated, name)(theirs)
-        assert ours.made == theirs.made
+        assert ours.methods == theirs.methods
         assert vars(stub) == vars(other)
 
 
-def test_etcd3s_client_is_not_loaded() -> None:
-    """It takes a tenth of the start of a check, and nothing of it is used there."""
+def test_importing_protos_does_not_import_etcd3() -> None:
+    """The import would add a tenth to the startup time of a check."""
     code = "import lockdoctor.etcd.protos, sys; assert 'etcd3' not in sys.modules"
     subprocess.run([sys.executable, "-c", code], check=True)
 
 
-def test_etcd3_itself_works_afterwards() -> None:
-    """The library's own client can be imported after the module, in a fresh interpreter."""
+def test_etcd3_can_be_imported_after_protos() -> None:
     code = "import lockdoctor.etcd.protos, etcd3; etcd3.client"
 
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-W", "ignore", "-c", code], capture_output=True, text=True, check=False
     )
 
-    assert done.returncode == 0, done.stderr
+    assert result.returncode == 0, result.stderr

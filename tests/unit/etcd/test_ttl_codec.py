@@ -1,4 +1,4 @@
-"""Every result of a look-up is what protobuf makes of its bytes."""
+"""The lease response decoder agrees with protobuf on every input."""
 
 from __future__ import annotations
 
@@ -15,17 +15,17 @@ from lockdoctor.etcd.ttl_batch import decode_results, request
 from lockdoctor.locks.leases import LeaseId, Sample
 
 ATTEMPT: Any = None
-"""Nothing here is tried again."""
+"""A placeholder, because nothing is retried here."""
 
 ASKED_AT, AT = 1.0, 2.0
 
 
 def any_cluster(_message: Any, _attempt: Attempt) -> None:
-    """Answers of whatever cluster are welcome."""
+    """Accept a response from any cluster."""
 
 
 IDS = (1, 127, 128, 16_384, 0x694D_0000_0000_0001, 2**63 - 1, -1)
-"""Coded in one byte to ten of them."""
+"""Lease IDs whose varints take from one to ten bytes."""
 
 headers = st.builds(
     rpc.ResponseHeader, member_id=st.sampled_from([1, 2**62]), raft_term=st.sampled_from([0, 7])
@@ -40,7 +40,7 @@ usual = st.builds(
 oddities = st.sampled_from(
     [b"", b"\x10\x01", b"\x18\x09", b"\x20\x00", b"\x2a\x01k", b"\x0a\x02\x20\x09", b"\x98\x06\x01"]
 )
-"""More fields after the others: an ID, TTLs, a key, a header, one that nobody knows."""
+"""Extra fields to add to a response: an ID, TTLs, a key, a header, an unknown field."""
 odd = st.one_of(st.tuples(usual, oddities).map(b"".join), st.tuples(oddities, usual).map(b"".join))
 broken = st.one_of(
     st.binary(max_size=40),
@@ -57,7 +57,7 @@ def answered(lease_id: int, body: bytes, *, with_keys: bool = False, status: int
 
 
 def decoded(call: UnaryCall) -> Sample | None:
-    """What protobuf alone makes of it."""
+    """Decode the response with protobuf alone, as the reference."""
     lease_id, with_keys, _ = call.context
     try:
         message = rpc.LeaseTimeToLiveResponse.FromString(call.body)
@@ -76,10 +76,9 @@ def decoded(call: UnaryCall) -> Sample | None:
         max_size=30,
     )
 )
-def test_a_reading_is_what_protobuf_decodes(
+def test_decoded_samples_match_protobuf(
     conversation: list[tuple[bytes, int | None, bool]],
 ) -> None:
-    """Whatever was answered before, and whatever a server makes up."""
     calls = [
         answered(other_id or id_in(body) or 1, body, with_keys=with_keys)
         for body, other_id, with_keys in conversation
@@ -88,20 +87,22 @@ def test_a_reading_is_what_protobuf_decodes(
 
     expected = {call: decoded(call) for call in calls}
     assert samples == [sample for sample in expected.values() if sample is not None]
-    assert [each.call for each in failed] == [call for call in calls if expected[call] is None]
-    assert all(each.trouble is not None for each in failed)
+    assert [failure.call for failure in failed] == [
+        call for call in calls if expected[call] is None
+    ]
+    assert all(failure.trouble is not None for failure in failed)
 
 
 def id_in(body: bytes) -> int:
-    """The lease that an answer is about."""
+    """Return the lease ID in a response, or 1 if it does not parse."""
     try:
         return int(rpc.LeaseTimeToLiveResponse.FromString(body).ID)
     except DecodeError:
         return 1
 
 
-def etcds(lease_id: int, remaining_ttl_s: int = 55, granted_ttl_s: int = 60) -> bytes:
-    """What etcd answers."""
+def etcd_response(lease_id: int, remaining_ttl_s: int = 55, granted_ttl_s: int = 60) -> bytes:
+    """Return a response as etcd would serialize it."""
     header = rpc.ResponseHeader(cluster_id=2**63 + 5, member_id=2**62, revision=9, raft_term=4)
     serialized: bytes = rpc.LeaseTimeToLiveResponse(
         header=header, ID=lease_id, TTL=remaining_ttl_s, grantedTTL=granted_ttl_s
@@ -109,39 +110,38 @@ def etcds(lease_id: int, remaining_ttl_s: int = 55, granted_ttl_s: int = 60) -> 
     return serialized
 
 
-def test_an_answer_that_names_two_leases_is_about_the_last() -> None:
-    """Of a field that occurs twice, the last value counts."""
-    twice = [etcds(1) + b"\x10\x01", etcds(127) + b"\x10\x01"]
+def test_last_of_two_lease_id_fields_wins() -> None:
+    twice = [etcd_response(1) + b"\x10\x01", etcd_response(127) + b"\x10\x01"]
     samples, failed = decode_results(map(answered, (1, 127), twice), AT, any_cluster)
 
     assert [sample.lease_id for sample in samples] == [1]
-    assert [each.call.context[0] for each in failed] == [127]
+    assert [failure.call.context[0] for failure in failed] == [127]
 
 
-def test_an_answer_about_another_lease_is_none() -> None:
-    """Though all else in it was said before."""
-    right, wrong = answered(7, etcds(7)), answered(7, etcds(8))
+def test_response_for_another_lease_is_a_failure() -> None:
+    right, wrong = answered(7, etcd_response(7)), answered(7, etcd_response(8))
     samples, failed = decode_results([right, wrong], AT, any_cluster)
-    assert (len(samples), [each.call for each in failed]) == (1, [wrong])
+    assert (len(samples), [failure.call for failure in failed]) == (1, [wrong])
 
 
-def test_only_who_asks_for_keys_is_told_of_none() -> None:
-    """However odd the answer: keys that were not asked for are unknown."""
-    without = answered(1, etcds(1))
+def test_attached_keys_are_none_unless_requested() -> None:
+    without = answered(1, etcd_response(1))
     body = without.body.replace(b"\x10\x01", b"\x10\x01\x10\x01")
     samples, _ = decode_results([without, answered(1, body, with_keys=True)], AT, any_cluster)
     assert [getattr(sample, "attached_keys", "gone") for sample in samples] == [None, ()]
 
 
-def test_a_failed_look_up_brings_no_reading() -> None:
-    """Though a part of an answer may have come, the same as another one."""
-    whole, failed = answered(7, etcds(7)), answered(7, etcds(7), status=DEADLINE_EXCEEDED)
+def test_failed_call_yields_no_sample_despite_its_body() -> None:
+    whole, failed = (
+        answered(7, etcd_response(7)),
+        answered(7, etcd_response(7), status=DEADLINE_EXCEEDED),
+    )
     samples, lookups = decode_results([whole, failed], AT, any_cluster)
     assert (len(samples), lookups) == (1, [(failed, None)])
 
 
-def test_the_cluster_of_every_answer_is_compared() -> None:
-    """An answer of another cluster can differ in its header alone."""
+def test_cluster_id_is_checked_on_every_response() -> None:
+    """A response from another cluster may differ only in its header."""
     bodies = [
         rpc.LeaseTimeToLiveResponse(
             header=rpc.ResponseHeader(cluster_id=cluster_id, member_id=1, raft_term=7),

@@ -1,4 +1,4 @@
-"""Which releases have which bugs."""
+"""Parsing etcd versions, and the known lease bugs of each release."""
 
 from __future__ import annotations
 
@@ -19,15 +19,11 @@ from lockdoctor.etcd.versions import LEASE_BUGS, Version, bugs_in, guards_leases
         ("3.5." + "9" * 40, None),
     ],
 )
-def test_versions_are_read_as_etcd_tells_them(
-    text: str, version: tuple[int, int, int] | None
-) -> None:
-    """What is no version is none, however long."""
+def test_version_is_parsed_or_none(text: str, version: tuple[int, int, int] | None) -> None:
     assert parse_version(text) == version
 
 
-def test_a_bug_ends_with_the_release_that_mends_it() -> None:
-    """The release before has it, that one and later ones do not."""
+def test_bug_is_absent_from_the_release_that_fixes_it() -> None:
     for bug in LEASE_BUGS:
         for (major, minor), patch in bug.fixed_in.items():
             if patch is None:
@@ -37,8 +33,7 @@ def test_a_bug_ends_with_the_release_that_mends_it() -> None:
             assert not bug.is_in(Version(major, minor, patch))
 
 
-def test_current_releases_have_none() -> None:
-    """Nothing is said of a release that is all right; every line before has something."""
+def test_current_releases_have_no_known_bugs_but_old_ones_do() -> None:
     assert bugs_in(Version(3, 6, 16)) == ()
     assert bugs_in(Version(3, 7, 0)) == ()
     assert len(bugs_in(Version(3, 5, 1))) == 5
@@ -56,6 +51,7 @@ def test_current_releases_have_none() -> None:
         (Version(3, 3, 27), False),
     ],
 )
-def test_when_leases_came_to_be_guarded(version: Version, guards: bool) -> None:  # noqa: FBT001
-    """In each line from one patch release on; in newer lines always, in older ones never."""
+def test_lease_permission_checks_start_at_a_patch_release_per_line(
+    version: Version, *, guards: bool
+) -> None:
     assert guards_leases(version) is guards

@@ -1,4 +1,4 @@
-"""The clock of the system, and the one of the tests."""
+"""The system clock and the fake clock."""
 
 from __future__ import annotations
 
@@ -11,13 +11,11 @@ from lockdoctor.runtime.clock import BOOT_ID, SystemClock
 from tests.support.fakes.cluster import FakeClock
 
 
-def test_the_clock_tells_the_time_of_day() -> None:
-    """The steady clock counts from the Unix epoch, as the wall clock does."""
+def test_system_clock_counts_from_the_unix_epoch() -> None:
     assert abs(SystemClock().now() - time.time()) < 5
 
 
-def test_the_clock_goes_forward() -> None:
-    """No moment is before an earlier one."""
+def test_system_clock_is_monotonic() -> None:
     clock = SystemClock()
 
     moments = [clock.now() for _ in range(1000)]
@@ -25,36 +23,33 @@ def test_the_clock_goes_forward() -> None:
     assert moments == sorted(moments)
 
 
-def test_sleep_takes_its_time() -> None:
-    """The clock has moved on by what was slept; a negative time is none."""
+def test_sleep_advances_the_clock_and_accepts_a_negative_duration() -> None:
 
-    async def story() -> float:
+    async def scenario() -> float:
         clock = SystemClock()
         before = clock.now()
         await clock.sleep(-1)
         await clock.sleep(0.05)
         return clock.now() - before
 
-    assert asyncio.run(story()) >= 0.049
+    assert asyncio.run(scenario()) >= 0.049
 
 
-def test_the_fake_clock_wakes_sleepers_in_order() -> None:
-    """An hour passes at once, and everyone wakes at the moment they asked for."""
+def test_fake_clock_wakes_sleepers_in_order() -> None:
     clock, woken = FakeClock(1000.0), []
 
     async def sleeper(seconds: float) -> None:
         await clock.sleep(seconds)
         woken.append(clock.now())
 
-    async def story() -> None:
+    async def scenario() -> None:
         await asyncio.gather(sleeper(3600), sleeper(1), sleeper(60))
 
-    asyncio.run(story())
+    asyncio.run(scenario())
     assert woken == [1001.0, 1060.0, 4600.0]
 
 
-def test_the_fake_clock_waits_for_those_at_work() -> None:
-    """Time stands still while a task has something to do."""
+def test_fake_clock_stands_still_while_a_task_is_runnable() -> None:
     clock = FakeClock(0.0)
 
     async def worker() -> float:
@@ -62,31 +57,29 @@ def test_the_fake_clock_waits_for_those_at_work() -> None:
             await asyncio.sleep(0)
         return clock.now()
 
-    async def story() -> float:
+    async def scenario() -> float:
         sleeping = asyncio.ensure_future(clock.sleep(5))
         finished_at = await worker()
         await sleeping
         return finished_at
 
-    assert asyncio.run(story()) == 0.0
+    assert asyncio.run(scenario()) == 0.0
 
 
-def test_the_fake_clock_forgets_who_gave_up() -> None:
-    """A cancelled sleep does not move the clock."""
+def test_canceled_sleep_does_not_advance_the_fake_clock() -> None:
     clock = FakeClock(0.0)
 
-    async def story() -> None:
+    async def scenario() -> None:
         long = asyncio.ensure_future(clock.sleep(100))
         await asyncio.sleep(0)
         long.cancel()
         await clock.sleep(1)
 
-    asyncio.run(story())
+    asyncio.run(scenario())
     assert clock.now() == 1.0
 
 
-def test_a_mark_ties_the_time_to_the_boot() -> None:
-    """Two marks lie equally far apart on both clocks, and name the same boot."""
+def test_clock_anchors_share_an_offset_and_boot_id() -> None:
     clock = SystemClock()
 
     first, second = clock.mark(), clock.mark()
@@ -96,8 +89,7 @@ def test_a_mark_ties_the_time_to_the_boot() -> None:
     assert first.boot_id == second.boot_id
 
 
-def test_the_boot_is_named_where_linux_names_it() -> None:
-    """Runs of one boot can be told from those of another."""
+def test_boot_id_is_read_from_linux() -> None:
     if not BOOT_ID.exists():
         pytest.skip(f"this system has no {BOOT_ID}")
 

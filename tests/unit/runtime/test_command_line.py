@@ -1,4 +1,4 @@
-"""The command line in a page for others holds no secret."""
+"""The command line shown in reports contains no secrets."""
 
 from __future__ import annotations
 
@@ -22,6 +22,5 @@ from lockdoctor.config.connection import command_line
         (["/a\udcff\n"], r"$'/a\377\012'"),
     ],
 )
-def test_a_secret_is_dots(words: list[str], shown: str) -> None:
-    """Passwords, and what a URL has beside its address."""
+def test_passwords_and_url_secrets_are_redacted(words: list[str], shown: str) -> None:
     assert command_line(words) == f"lockdoctor {shown}"

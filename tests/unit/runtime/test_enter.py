@@ -1,4 +1,4 @@
-"""Enter ends the watch, on a terminal that the program has for itself."""
+"""Pressing Enter ends sampling early when the process owns its terminal."""
 
 from __future__ import annotations
 
@@ -35,8 +35,7 @@ def _echoes(terminal: int) -> bool:
     return bool(termios.tcgetattr(terminal)[3] & termios.ECHO)
 
 
-def test_enter_ends_the_watch() -> None:
-    """The run goes on to its report; the terminal shows again what is typed."""
+def test_enter_ends_sampling_and_restores_echo() -> None:
     ours, theirs = pty.openpty()
     os.write(ours, b"\n")  # typed too early: it must not count
     # A new session gets the terminal that its first process opens.
@@ -58,8 +57,7 @@ def test_enter_ends_the_watch() -> None:
     os.close(theirs)
 
 
-def test_a_file_has_no_keys() -> None:
-    """Nothing is read from a pipe or a file, nor from a terminal of another program."""
+def test_enter_is_disabled_for_a_file_or_another_terminal() -> None:
     ours, theirs = pty.openpty()
 
     async def watch(answers: TextIO) -> bool:
@@ -67,5 +65,5 @@ def test_a_file_has_no_keys() -> None:
             return can_end
 
     with Path(os.devnull).open() as file, os.fdopen(theirs) as foreign:
-        assert [asyncio.run(watch(each)) for each in (file, foreign)] == [False, False]
+        assert [asyncio.run(watch(stream)) for stream in (file, foreign)] == [False, False]
     os.close(ours)

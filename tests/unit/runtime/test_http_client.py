@@ -1,4 +1,4 @@
-"""One GET: in time, of a limited size, with no password in sight, and every failure in words."""
+"""The bounded HTTP client: deadlines, size limits, redacted passwords and error messages."""
 
 from __future__ import annotations
 
@@ -25,32 +25,30 @@ from tests.support.processes.mutations import mutated
 SECRET = "s3cret"
 
 
-def got(text: str, *, timeout_s: float = 5.0, max_bytes: int = 1 << 20) -> bytes:
-    """Get what is at a URL."""
+def fetch(text: str, *, timeout_s: float = 5.0, max_bytes: int = 1 << 20) -> bytes:
+    """Return the body at a URL."""
     address = parse_address(text, "--pprof")
     until = time.monotonic() + timeout_s
     return run(get(address, None, until=until, max_bytes=max_bytes))
 
 
-def test_body() -> None:
-    """What is there comes back, with a length or in chunks."""
+def test_body_is_read_with_content_length_or_chunked() -> None:
     chunked = raw(
         b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n2\r\nde\r\n0\r\n\r\n"
     )
     with serving(page=http(b"hello"), chunks=chunked) as server:
-        assert got(server.url) == b"hello"
-        assert got(f"{server.url}/chunks") == b"abcde"
+        assert fetch(server.url) == b"hello"
+        assert fetch(f"{server.url}/chunks") == b"abcde"
 
 
-def test_user_and_password_go_to_the_server_and_nowhere_else() -> None:
-    """They are sent as the HTTP that they are, and stand in nothing that may be shown."""
+def test_credentials_are_sent_as_basic_auth_and_never_shown() -> None:
     address = parse_address(f"http://bob:{SECRET}%21@orders-7f:6060/a?token={SECRET}", "--pprof")
 
     assert address.shown == "http://orders-7f:6060/a"
     assert SECRET not in repr(address)
     assert address.url == f"http://orders-7f:6060/a?token={SECRET}"
     with serving(page=http(b"")) as server:
-        got(f"http://bob:{SECRET}%21@127.0.0.1:{server.port}")
+        fetch(f"http://bob:{SECRET}%21@127.0.0.1:{server.port}")
         sent = base64.b64encode(f"bob:{SECRET}!".encode()).decode()
         assert f"Authorization: Basic {sent}" in server.headers[0]
 
@@ -63,8 +61,7 @@ def test_user_and_password_go_to_the_server_and_nowhere_else() -> None:
         ("HTTP://Orders", "http://orders"),
     ],
 )
-def test_addresses(text: str, shown: str) -> None:
-    """A bare host and port are of http; brackets stay."""
+def test_address_is_normalized_and_defaults_to_http(text: str, shown: str) -> None:
     assert parse_address(text, "--pprof").shown == shown
 
 
@@ -83,8 +80,7 @@ def test_addresses(text: str, shown: str) -> None:
         f"http://bob:{SECRET}@x\r\nHost: y",
     ],
 )
-def test_what_is_no_address(text: str) -> None:
-    """It is refused, and repeated only where no password can be in it."""
+def test_invalid_url_is_rejected_without_echoing_its_password(text: str) -> None:
     with pytest.raises(ConfigError, match=r"--pprof .*is not a URL") as refused:
         parse_address(text, "--pprof")
     assert SECRET not in str(refused.value)
@@ -99,8 +95,8 @@ def test_what_is_no_address(text: str) -> None:
         f"bob:1/{SECRET}@x",
     ],
 )
-def test_a_password_that_looks_like_a_path(text: str) -> None:
-    """Half of it would be asked for, and shown: how to write it is told instead."""
+def test_password_with_unescaped_url_characters_is_rejected(text: str) -> None:
+    """Otherwise part of the password would be requested and shown as the path."""
     with pytest.raises(
         ConfigError, match="--pprof contains a password with special characters"
     ) as refused:
@@ -109,35 +105,35 @@ def test_a_password_that_looks_like_a_path(text: str) -> None:
 
 
 def silence(server: Serving, _: socket.socket) -> None:
-    """Say nothing."""
+    """Never respond."""
     server.is_over.wait(30)
 
 
 def drip(server: Serving, connection: socket.socket) -> None:
-    """Send a byte of the body now and then, and never come to an end."""
+    """Send an endless body, one byte at a time."""
     connection.sendall(b"HTTP/1.1 200 OK\r\n\r\n")
-    again_and_again(server, connection, b"x")
+    send_repeatedly(server, connection, b"x")
 
 
 def drip_a_header(server: Serving, connection: socket.socket) -> None:
-    """Send a byte of a header now and then, and never come to the body."""
+    """Send an endless header, one byte at a time."""
     connection.sendall(b"HTTP/1.1 200 OK\r\nServer: ")
-    again_and_again(server, connection, b"x")
+    send_repeatedly(server, connection, b"x")
 
 
 def drip_chunks(server: Serving, connection: socket.socket) -> None:
-    """Send the size of a chunk with more and more zeros before it."""
+    """Send a chunk size with endless leading zeros."""
     connection.sendall(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n")
-    again_and_again(server, connection, b"0")
+    send_repeatedly(server, connection, b"0")
 
 
 def say_go_on(server: Serving, connection: socket.socket) -> None:
-    """Announce again and again that an answer comes; Python 3.14.8 reads 100 announcements."""
-    again_and_again(server, connection, b"HTTP/1.1 100 Continue\r\n\r\n")
+    """Send endless 100 Continue responses; Python 3.14.8 reads up to 100 of them."""
+    send_repeatedly(server, connection, b"HTTP/1.1 100 Continue\r\n\r\n")
 
 
-def again_and_again(server: Serving, connection: socket.socket, piece: bytes) -> None:
-    """Send the same until the other side has had enough."""
+def send_repeatedly(server: Serving, connection: socket.socket, piece: bytes) -> None:
+    """Send the piece repeatedly until the client disconnects."""
     try:
         while not server.is_over.wait(0.02):
             connection.sendall(piece)
@@ -146,25 +142,26 @@ def again_and_again(server: Serving, connection: socket.socket, piece: bytes) ->
 
 
 @pytest.mark.parametrize("slow", [silence, drip, drip_a_header, drip_chunks, say_go_on])
-def test_slow_answers(slow: Callable[[Serving, socket.socket], None]) -> None:
-    """A server that says nothing, or next to nothing, costs no more than the time-out."""
+def test_silent_or_dripping_server_times_out(
+    slow: Callable[[Serving, socket.socket], None],
+) -> None:
     servers: list[Serving] = []
     with serving(page=lambda connection: slow(servers[0], connection)) as server:
         servers.append(server)
         started = time.monotonic()
         with pytest.raises(ProcessReadError, match="timed out"):
-            got(server.url, timeout_s=0.3, max_bytes=1 << 40)
+            fetch(server.url, timeout_s=0.3, max_bytes=1 << 40)
         assert time.monotonic() - started < 5
         if slow is not silence:
             assert server.left.wait(10), "the connection is read on after the time-out"
 
 
 CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
-GO_ON = b"HTTP/1.1 100 Continue\r\nX: " + b"x" * 60_000 + b"\r\n\r\n"
+CONTINUE = b"HTTP/1.1 100 Continue\r\nX: " + b"x" * 60_000 + b"\r\n\r\n"
 
 
 def reset(connection: socket.socket) -> None:
-    """Begin to answer, and reset the connection."""
+    """Start a response, then reset the connection."""
     connection.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nx")
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
 
@@ -174,7 +171,7 @@ def reset(connection: socket.socket) -> None:
     [
         (http(b"x" * 2_000_000), "larger than 1 MiB"),
         (raw(b"HTTP/1.1 200 OK\r\n\r\n" + b"x" * 2_000_000), "larger than 1 MiB"),
-        (raw(GO_ON * 50), "larger than 1 MiB"),
+        (raw(CONTINUE * 50), "larger than 1 MiB"),
         (raw(CHUNKED + b"200000\r\n" + b"x" * 2_000_000), "larger than 1 MiB"),
         (raw(CHUNKED + b"-5\r\n" + b"x" * 50), "truncated|is not HTTP"),
         (raw(CHUNKED + b"z\r\n"), "truncated|is not HTTP"),
@@ -198,25 +195,22 @@ def reset(connection: socket.socket) -> None:
         (raw(b"HTTP/1.1 200 OK\r\nA: " + b"b" * 100_000), "is not HTTP"),
     ],
 )
-def test_bad_answers(reply: Reply, why: str) -> None:
-    """Each is told in a few words, without the URL and without a traceback."""
+def test_bad_response_gives_a_short_error_without_the_password(reply: Reply, why: str) -> None:
     with serving(page=reply) as server:
         with pytest.raises(ProcessReadError, match=why) as failed:
-            got(f"http://bob:{SECRET}@127.0.0.1:{server.port}")
+            fetch(f"http://bob:{SECRET}@127.0.0.1:{server.port}")
         assert SECRET not in str(failed.value)
         assert len(server.asked) == 1
 
 
-def test_nobody_there() -> None:
-    """A closed port is called one."""
+def test_closed_port_is_reported_as_connection_refused() -> None:
     with serving() as server:
         pass
     with pytest.raises(ProcessReadError, match="connection refused"):
-        got(server.url)
+        fetch(server.url)
 
 
-def test_plain_http_behind_https() -> None:
-    """A server that speaks no TLS is one with which TLS fails."""
+def test_https_to_a_plaintext_server_is_a_tls_error() -> None:
     with serving(page=http(b"hello")) as server:
         address = Address(server.url.replace("http", "https"), "shown")
         context = ssl.create_default_context()
@@ -238,14 +232,12 @@ def test_plain_http_behind_https() -> None:
     )
 )
 @examples(60)
-def test_any_answer_ends_in_a_body_or_a_refusal(answer: bytes) -> None:
-    """Whatever bytes come back, they are a body, or a failure in words, and soon."""
+def test_arbitrary_response_raises_only_process_read_error(answer: bytes) -> None:
     with serving(page=raw(answer)) as server, contextlib.suppress(ProcessReadError):
-        got(server.url)
+        fetch(server.url)
 
 
-def test_bytes_that_are_no_tls() -> None:
-    """A server whose TLS makes no sense is one with which TLS fails."""
+def test_malformed_tls_record_is_a_tls_error() -> None:
     with serving(page=raw(b"\x16\x03\x03\xff\xff" + b"x" * 100_000)) as server:
         address = parse_address(server.url.replace("http", "https"), "--pprof")
         context = ssl.create_default_context()
@@ -254,8 +246,9 @@ def test_bytes_that_are_no_tls() -> None:
 
 
 @pytest.mark.parametrize("scheme", ["http", "https"])
-def test_no_proxy_is_asked(scheme: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A process is asked directly, whatever proxies the environment names; it gets the password."""
+def test_proxy_environment_variables_are_ignored(
+    scheme: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     with serving(page=http(b"from the proxy")) as trap, serving(page=http(b"direct")) as server:
         for name in ("http_proxy", "https_proxy", "all_proxy"):
             monkeypatch.setenv(name, trap.url)
@@ -263,38 +256,35 @@ def test_no_proxy_is_asked(scheme: str, monkeypatch: pytest.MonkeyPatch) -> None
         monkeypatch.setenv("no_proxy", "")
         url = f"{scheme}://bob:{SECRET}@127.0.0.1:{server.port}"
         if scheme == "http":
-            assert got(url) == b"direct"
+            assert fetch(url) == b"direct"
             assert "Authorization: Basic" in server.headers[0]
         else:
             with pytest.raises(ProcessReadError, match="TLS failed"):
-                got(url)
+                fetch(url)
         assert (len(server.asked), trap.asked) == (1, [])
 
 
 @pytest.mark.parametrize("code", ["301 Moved", "302 Found", "303 See Other", "307 T", "308 P"])
-def test_a_redirect_carries_nothing_elsewhere(code: str) -> None:
-    """Neither the request nor its password goes to another host."""
+def test_redirects_are_not_followed(code: str) -> None:
     with serving(page=http(b"elsewhere")) as other:
         reply = http(b"", code, Location=f"http://bob:{SECRET}@127.0.0.1:{other.port}/")
         with serving(page=reply) as server:
             with pytest.raises(ProcessReadError, match="redirects") as failed:
-                got(f"http://bob:{SECRET}@127.0.0.1:{server.port}")
+                fetch(f"http://bob:{SECRET}@127.0.0.1:{server.port}")
             assert SECRET not in str(failed.value)
         assert other.asked == []
 
 
-def test_beyond_ascii() -> None:
-    """A path and a password in any letters are sent as UTF-8; a host that is no name is told."""
+def test_non_ascii_credentials_and_path_are_encoded_and_bad_host_is_reported() -> None:
     with serving_paths({"/%C3%BC%FF": http(b"found")}) as server:
-        assert got(f"http://b\u00f6b:\udcff@127.0.0.1:{server.port}/\u00fc\udcff") == b"found"
+        assert fetch(f"http://b\u00f6b:\udcff@127.0.0.1:{server.port}/\u00fc\udcff") == b"found"
         sent = base64.b64encode("böb:".encode() + b"\xff").decode()
         assert f"Authorization: Basic {sent}" in server.headers[0]
     with pytest.raises(ProcessReadError, match="the name cannot be resolved"):
-        got(f"http://{'a' * 64}.b/")
+        fetch(f"http://{'a' * 64}.b/")
 
 
-def test_page_of_text_files_only_over_http(tmp_path: Path) -> None:
-    """No local file can be had by a URL."""
+def test_file_url_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "secret").write_text(SECRET)
     with pytest.raises(ConfigError):
         parse_address((tmp_path / "secret").as_uri(), "--metrics")

@@ -1,4 +1,4 @@
-"""Runs that end early."""
+"""Stopping a run on a timeout or a signal."""
 
 from __future__ import annotations
 
@@ -16,18 +16,17 @@ from lockdoctor.runtime.signals import NUMBERS, Signals, interrupt_at_once, run_
 LONG_S = 60.0
 
 
-async def until_asked(stop: StopRequest) -> str:
+async def until_stopped(stop: StopRequest) -> str:
     await stop.wait_requested()
     return f"partial: {stop.reason}"
 
 
-async def for_ever(_stop: StopRequest) -> str:
+async def hang(_stop: StopRequest) -> str:
     await asyncio.Event().wait()
     return "never"
 
 
-def test_a_run_that_ends_by_itself_is_left_alone() -> None:
-    """A run within its time brings its result."""
+def test_run_within_the_timeout_returns_its_result() -> None:
 
     async def work() -> str:
         return "whole"
@@ -35,8 +34,7 @@ def test_a_run_that_ends_by_itself_is_left_alone() -> None:
     assert asyncio.run(run_with_timeout(work(), StopRequest(), LONG_S)) == "whole"
 
 
-def test_errors_of_the_run_pass() -> None:
-    """What the run raises is raised."""
+def test_error_of_the_run_propagates() -> None:
 
     async def work() -> str:
         raise ClusterUnreachableError("nobody there")
@@ -45,38 +43,34 @@ def test_errors_of_the_run_pass() -> None:
         asyncio.run(run_with_timeout(work(), StopRequest(), LONG_S))
 
 
-def test_a_run_out_of_time_is_asked_to_end() -> None:
-    """When the time is over, the run ends with what it has, and knows why."""
+def test_timeout_requests_a_stop_and_returns_the_partial_result() -> None:
     stop = StopRequest()
 
-    result = asyncio.run(run_with_timeout(until_asked(stop), stop, 0.05))
+    result = asyncio.run(run_with_timeout(until_stopped(stop), stop, 0.05))
 
     assert result == ("partial: stopped by `--timeout 0.05s` while connecting to etcd")
 
 
-def test_a_run_that_does_not_end_is_cut_off() -> None:
-    """A run that hangs is cut off after the grace, saying why it had to end."""
+def test_hung_run_is_canceled_after_the_grace_period() -> None:
     stop = StopRequest()
 
     with pytest.raises(ClusterTimeoutError, match=r"stopped by `--timeout 0.05s`"):
-        asyncio.run(run_with_timeout(for_ever(stop), stop, 0.05))
+        asyncio.run(run_with_timeout(hang(stop), stop, 0.05))
 
 
-def test_a_run_that_is_cut_off_can_sum_up() -> None:
-    """What it has seen until then is not lost."""
+def test_run_canceled_by_the_timeout_can_still_return_a_result() -> None:
     stop = StopRequest()
 
     async def work() -> str:
         try:
-            return await for_ever(stop)
+            return await hang(stop)
         except asyncio.CancelledError:
             return "what was seen"
 
     assert asyncio.run(run_with_timeout(work(), stop, 0.05)) == "what was seen"
 
 
-def test_a_run_that_cannot_be_cut_off_is_left() -> None:
-    """Not even a run that ignores being cut off is waited for."""
+def test_run_that_ignores_cancellation_is_abandoned() -> None:
     stop = StopRequest()
 
     async def work() -> str:
@@ -91,13 +85,12 @@ def test_a_run_that_cannot_be_cut_off_is_left() -> None:
         asyncio.run(run_with_timeout(work(), stop, 0.05))
 
 
-def test_whoever_asks_the_grace_holds() -> None:
-    """A run that was asked to end for another reason is cut off as well if it hangs."""
+def test_hung_run_reports_the_earlier_stop_reason() -> None:
     stop = StopRequest()
     stop.request("Ctrl-C")
 
     with pytest.raises(ClusterTimeoutError, match=r"Ctrl-C"):
-        asyncio.run(run_with_timeout(for_ever(stop), stop, 0.5))
+        asyncio.run(run_with_timeout(hang(stop), stop, 0.5))
 
 
 NAMES = {signal.SIGINT: "Ctrl-C", signal.SIGTERM: "SIGTERM", signal.SIGHUP: "SIGHUP"}
@@ -105,7 +98,7 @@ NAMES = {signal.SIGINT: "Ctrl-C", signal.SIGTERM: "SIGTERM", signal.SIGHUP: "SIG
 
 @pytest.fixture(autouse=True)
 def _handlers() -> Iterator[None]:
-    """Leave the signals of whoever runs the tests as they were."""
+    """Restore the signal handlers after each test."""
     before = {number: signal.getsignal(number) for number in NUMBERS}
     yield
     for number, handler in before.items():
@@ -113,22 +106,20 @@ def _handlers() -> Iterator[None]:
 
 
 @pytest.mark.parametrize("number", NUMBERS)
-def test_the_first_signal_asks(number: signal.Signals) -> None:
-    """The first signal ends the run with what it has."""
+def test_first_signal_requests_a_stop(number: signal.Signals) -> None:
     stop = StopRequest()
     signals = Signals(stop)
 
     async def work() -> str:
         os.kill(os.getpid(), number)
-        return await until_asked(stop)
+        return await until_stopped(stop)
 
     assert signals.run(work()) == f"partial: {NAMES[number]}"
     assert signals.received
 
 
 @pytest.mark.parametrize("number", NUMBERS)
-def test_a_signal_after_the_work_ends_at_once_and_cleans_up(number: signal.Signals) -> None:
-    """Between two runs every signal does what Ctrl-C does."""
+def test_signal_after_the_run_raises_keyboard_interrupt(number: signal.Signals) -> None:
 
     async def work() -> None:
         return
@@ -139,14 +130,13 @@ def test_a_signal_after_the_work_ends_at_once_and_cleans_up(number: signal.Signa
 
 
 @pytest.mark.parametrize("number", NUMBERS)
-def test_a_signal_while_the_loop_is_closed_loses_no_result(number: signal.Signals) -> None:
-    """The work is done, and only its loop is not: it is told that one came, and that is all."""
+def test_signal_during_loop_shutdown_keeps_the_result(number: signal.Signals) -> None:
     signals = Signals(StopRequest())
 
     async def straggler() -> None:
         try:
             await asyncio.Event().wait()
-        finally:  # the loop, which is closed, cancels it
+        finally:  # loop shutdown cancels this task
             signal.raise_signal(number)
 
     async def work() -> tuple[str, asyncio.Task[None]]:
@@ -159,22 +149,21 @@ def test_a_signal_while_the_loop_is_closed_loses_no_result(number: signal.Signal
     assert (result, signals.received) == ("whole", True)
 
 
-def test_the_second_signal_cuts_off() -> None:
-    """Who waits for something that does not come has no result."""
+def test_second_signal_cancels_the_run() -> None:
     stop = StopRequest()
 
     async def work() -> str:
         os.kill(os.getpid(), signal.SIGTERM)
         await stop.wait_requested()
         os.kill(os.getpid(), signal.SIGHUP)
-        return await for_ever(stop)
+        return await hang(stop)
 
     with pytest.raises(KeyboardInterrupt):
         Signals(stop).run(work())
 
 
-def test_what_is_cut_off_may_sum_up() -> None:
-    """A treatment whose write is on its way tells so."""
+def test_run_canceled_by_a_signal_can_still_return_a_result() -> None:
+    """A remediation needs this to report a write that is in flight."""
     stop = StopRequest()
 
     async def work() -> str:
@@ -182,26 +171,25 @@ def test_what_is_cut_off_may_sum_up() -> None:
         await stop.wait_requested()
         os.kill(os.getpid(), signal.SIGINT)
         try:
-            return await for_ever(stop)
+            return await hang(stop)
         except asyncio.CancelledError:
             return "not known"
 
     assert Signals(stop).run(work()) == "not known"
 
 
-def test_work_that_cannot_be_asked_is_cut_off_by_the_first() -> None:
-    """It only reads."""
+def test_first_signal_cancels_a_run_without_a_stop_request() -> None:
 
     async def work() -> str:
         os.kill(os.getpid(), signal.SIGHUP)
-        return await for_ever(StopRequest())
+        return await hang(StopRequest())
 
     with pytest.raises(KeyboardInterrupt):
         Signals().run(work())
 
 
-def test_nohup_is_heeded() -> None:
-    """Whoever had SIGHUP ignored keeps it so: in a run, after it, and outside of all."""
+def test_ignored_sighup_stays_ignored() -> None:
+    """This is how nohup works."""
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
     interrupt_at_once()
     stop = StopRequest()

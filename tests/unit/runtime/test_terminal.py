@@ -1,12 +1,11 @@
-"""Messages on a terminal: a line for each sentence, and a command that can be copied."""
+"""Wrapping messages for a terminal."""
 
 from __future__ import annotations
 
 from lockdoctor.runtime.terminal import in_lines
 
 
-def test_a_command_at_the_end_has_its_own_line() -> None:
-    """It is whole, without quotes around it, however narrow the terminal is."""
+def test_trailing_command_gets_its_own_unquoted_line() -> None:
     message = "No key /a exists. Did you mean /b? For earlier runs: `lockdoctor history show /a`"
 
     assert list(in_lines(message, 30)) == [
@@ -17,8 +16,7 @@ def test_a_command_at_the_end_has_its_own_line() -> None:
     ]
 
 
-def test_long_sentences_are_broken_between_words() -> None:
-    """No word is cut, and a command in a sentence stays there."""
+def test_long_sentences_wrap_between_words() -> None:
     message = "See `lockdoctor scan --help`. Or set ETCDCTL_INSECURE_SKIP_TLS_VERIFY at once."
 
     assert list(in_lines(message, 30)) == [

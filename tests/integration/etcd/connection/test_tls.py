@@ -33,21 +33,21 @@ pytestmark = pytest.mark.etcd
 
 
 @pytest.fixture(scope="module")
-def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The directory that holds the certificates."""
     return tmp_path_factory.mktemp("tls")
 
 
 @pytest.fixture(scope="module")
-def authority(folder: Path) -> Authority:
+def authority(directory: Path) -> Authority:
     """The trusted CA."""
-    return Authority(folder, "authority")
+    return Authority(directory, "authority")
 
 
 @pytest.fixture(scope="module")
-def stranger(folder: Path) -> Authority:
+def stranger(directory: Path) -> Authority:
     """An untrusted CA."""
-    return Authority(folder, "stranger")
+    return Authority(directory, "stranger")
 
 
 @pytest.fixture(scope="module")
@@ -57,20 +57,20 @@ def client(authority: Authority) -> Pair:
 
 
 @pytest.fixture(scope="module")
-def tls_server(etcd_binary: Path, authority: Authority, folder: Path) -> Iterator[EtcdServer]:
+def tls_server(etcd_binary: Path, authority: Authority, directory: Path) -> Iterator[EtcdServer]:
     """A TLS server that does not require client certificates."""
     pair = authority.sign("server")
     tls = ServerTls(cert=pair.cert, key=pair.key)
-    with EtcdServer(folder / "tls", binary=etcd_binary, tls=tls) as server:
+    with EtcdServer(directory / "tls", binary=etcd_binary, tls=tls) as server:
         yield server
 
 
 @pytest.fixture(scope="module")
-def mutual_server(etcd_binary: Path, authority: Authority, folder: Path) -> Iterator[EtcdServer]:
+def mutual_server(etcd_binary: Path, authority: Authority, directory: Path) -> Iterator[EtcdServer]:
     """A TLS server that requires a client certificate."""
     pair = authority.sign("mutual")
     tls = ServerTls(cert=pair.cert, key=pair.key, client_ca=authority.cert)
-    with EtcdServer(folder / "mutual", binary=etcd_binary, tls=tls) as server:
+    with EtcdServer(directory / "mutual", binary=etcd_binary, tls=tls) as server:
         yield server
 
 
@@ -138,29 +138,33 @@ def test_private_ca_without_cacert_is_reported_as_untrusted(tls_server: EtcdServ
 
 
 @pytest.fixture(scope="module")
-def elsewhere_server(etcd_binary: Path, authority: Authority, folder: Path) -> Iterator[EtcdServer]:
+def elsewhere_server(
+    etcd_binary: Path, authority: Authority, directory: Path
+) -> Iterator[EtcdServer]:
     """A server whose certificate does not cover 127.0.0.1."""
     pair = authority.sign("elsewhere", address="10.1.2.3", hosts=["localhost", "etcd-1.example"])
     tls = ServerTls(cert=pair.cert, key=pair.key)
-    with EtcdServer(folder / "elsewhere", binary=etcd_binary, tls=tls) as server:
+    with EtcdServer(directory / "elsewhere", binary=etcd_binary, tls=tls) as server:
         yield server
 
 
 @pytest.fixture(scope="module")
-def expired_server(etcd_binary: Path, authority: Authority, folder: Path) -> Iterator[EtcdServer]:
+def expired_server(
+    etcd_binary: Path, authority: Authority, directory: Path
+) -> Iterator[EtcdServer]:
     """A server whose certificate has expired."""
     pair = authority.sign("expired", days=(-3, -1))
     tls = ServerTls(cert=pair.cert, key=pair.key)
-    with EtcdServer(folder / "expired", binary=etcd_binary, tls=tls) as server:
+    with EtcdServer(directory / "expired", binary=etcd_binary, tls=tls) as server:
         yield server
 
 
 @pytest.fixture(scope="module")
-def lone_server(etcd_binary: Path, folder: Path) -> Iterator[EtcdServer]:
+def lone_server(etcd_binary: Path, directory: Path) -> Iterator[EtcdServer]:
     """A server with a self-signed certificate that has no subject alternative name."""
-    pair = self_signed(folder, "lone")
+    pair = self_signed(directory, "lone")
     tls = ServerTls(cert=pair.cert, key=pair.key)
-    with EtcdServer(folder / "lone", binary=etcd_binary, tls=tls) as server:
+    with EtcdServer(directory / "lone", binary=etcd_binary, tls=tls) as server:
         yield server
 
 
@@ -279,10 +283,10 @@ def test_skip_verify_relay_socket_is_private_and_removed(lone_server: EtcdServer
 
     async def scenario() -> Path:
         relay = Relay(endpoint, TlsFiles(is_verified=False))
-        folder = Path(relay.target.removeprefix("unix:")).parent
-        assert os.stat(folder).st_mode & 0o077 == 0  # noqa: PTH116  # not while others wait
+        directory = Path(relay.target.removeprefix("unix:")).parent
+        assert os.stat(directory).st_mode & 0o077 == 0  # noqa: PTH116  # not while others wait
         await relay.close()
-        return folder
+        return directory
 
     assert not run(scenario()).exists()
 
@@ -308,9 +312,9 @@ def test_relay_closed_during_an_incoming_connection_leaks_no_socket(turns: int) 
 def test_unusable_tmpdir_for_the_relay_is_a_config_error(
     lone_server: EtcdServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    folder = tmp_path / ("long" * 30)
-    folder.mkdir()
-    for place in (folder, Path("/dev/null")):
+    directory = tmp_path / ("long" * 30)
+    directory.mkdir()
+    for place in (directory, Path("/dev/null")):
         monkeypatch.setattr("tempfile.tempdir", str(place))
         with pytest.raises(ConfigError, match="Set TMPDIR to another directory"):
             run(connects(lone_server.endpoint, insecure_skip_tls_verify=True))

@@ -1,4 +1,4 @@
-"""Endpoints as etcdctl takes them."""
+"""Parsing endpoints in the forms that etcdctl accepts."""
 
 from __future__ import annotations
 
@@ -24,21 +24,18 @@ from lockdoctor.etcd.connection.endpoints import parse_endpoint
         ("10.0.0.1:2379/health", "dns:///10.0.0.1:2379", False),
     ],
 )
-def test_every_form_of_an_endpoint(text: str, target: str, uses_tls: bool) -> None:  # noqa: FBT001  # a parameter of the test
-    """URLs, bare names, IPv6; the port is etcd's where none is given."""
+def test_endpoint_forms_parse_to_target_and_tls(text: str, target: str, uses_tls: bool) -> None:  # noqa: FBT001  # a parameter of the test
     endpoint = parse_endpoint(text, bare_uses_tls=False)
 
     assert (endpoint.target, endpoint.uses_tls, endpoint.text) == (target, uses_tls, text)
 
 
-def test_tls_files_make_a_bare_endpoint_speak_tls() -> None:
-    """As in etcdctl; a scheme stays what it says."""
+def test_tls_default_applies_only_without_a_scheme() -> None:
     assert parse_endpoint("a:1", bare_uses_tls=True).uses_tls
     assert not parse_endpoint("http://a:1", bare_uses_tls=True).uses_tls
 
 
-def test_a_url_with_another_scheme_for_advice() -> None:
-    """The advice can be copied."""
+def test_with_scheme_builds_a_url() -> None:
     assert parse_endpoint("[::1]:1", bare_uses_tls=False).with_scheme("https") == "https://[::1]:1"
 
 
@@ -56,24 +53,22 @@ def test_a_url_with_another_scheme_for_advice() -> None:
         ("::1:2379", "[::1]:2379"),
     ],
 )
-def test_what_is_no_endpoint(text: str, advice: str) -> None:
-    """The message quotes what was given, and has what is probably meant."""
+def test_invalid_endpoint_error_suggests_a_fix(text: str, advice: str) -> None:
     with pytest.raises(ConfigError) as refused:
         parse_endpoint(text, bare_uses_tls=False)
 
     assert str(refused.value) == f"{text!r} is not a valid endpoint. Write {advice}."
 
 
-def test_a_port_that_was_not_written() -> None:
-    """A message about it names the port that was used."""
+def test_default_port_is_shown_when_omitted() -> None:
     shown = [parse_endpoint(text, bare_uses_tls=False).shown for text in ("a", "a:2379", "a:1")]
 
     assert shown == ["a, port 2379", "a:2379", "a:1"]
 
 
 @pytest.mark.parametrize("text", ["http://ops:secret@a:1", "ops:secret@a:1", "x://ops:secret@[::1"])
-def test_a_password_in_an_endpoint_is_refused_and_not_repeated(text: str) -> None:
-    """It would stand in each report; etcdctl ignores it there."""
+def test_endpoint_with_a_password_is_rejected_without_echoing_it(text: str) -> None:
+    """The password would appear in every report, and etcdctl ignores it there anyway."""
     with pytest.raises(ConfigError, match="must not contain a user or password") as refused:
         parse_endpoint(text, bare_uses_tls=False)
     assert "secret" not in str(refused.value)

@@ -1,4 +1,4 @@
-"""What etcd says, in our own errors."""
+"""Translating gRPC errors from etcd into lockdoctor errors."""
 
 from __future__ import annotations
 
@@ -67,10 +67,9 @@ def failure(code: grpc.StatusCode, text: str = "") -> grpc.aio.AioRpcError:
         (CODES.INTERNAL, "", ClusterError, "internal"),
     ],
 )
-def test_each_failure_becomes_one_of_ours(
+def test_grpc_error_maps_to_a_one_line_cluster_error(
     code: grpc.StatusCode, text: str, kind: type[ClusterError], says: str
 ) -> None:
-    """One sentence of the right kind, with the place and what was tried."""
     error = translate(failure(code, text), "read the keys", "a:2379")
 
     assert type(error) is kind
@@ -78,69 +77,65 @@ def test_each_failure_becomes_one_of_ours(
     assert "\n" not in str(error)
 
 
-def proof(code: grpc.StatusCode, text: str) -> WriteOutcome | type[ClusterError]:
-    """What an error proves of a write: how to find its outcome, or that it was not done."""
+def classify_write_error(code: grpc.StatusCode, text: str) -> WriteOutcome | type[ClusterError]:
+    """Return the outcome of a write that got this error, or the error type if it is definite."""
     error = translate_write(failure(code, text), "revoke the lease", "a:2379")
     assert "revoke the lease" in str(error)
     return error.effect if isinstance(error, WriteOutcomeUnknownError) else type(error)
 
 
 @pytest.mark.parametrize(("code", "text"), NOT_APPLIED)
-def test_a_refusal_is_certain_only_from_etcd_itself(code: grpc.StatusCode, text: str) -> None:
-    """A proxy has only the text, and might have sent the write before: one reading shows it."""
-    assert isinstance(proof(code, ETCD + text), type)
-    assert proof(CODES.UNKNOWN, ETCD + text) is WriteOutcome.ERROR
+def test_rejection_is_definite_only_with_its_grpc_status(code: grpc.StatusCode, text: str) -> None:
+    """A proxy keeps only the text and may have sent the write earlier, so it must be verified."""
+    assert isinstance(classify_write_error(code, ETCD + text), type)
+    assert classify_write_error(CODES.UNKNOWN, ETCD + text) is WriteOutcome.ERROR
 
 
 @pytest.mark.parametrize("text", NOT_APPLIED_WITHOUT_STATUS)
-def test_a_refusal_without_a_status_is_read_again(text: str) -> None:
-    """It looks the same through a proxy."""
-    assert proof(CODES.UNKNOWN, text) is WriteOutcome.ERROR
+def test_rejection_without_a_status_needs_verification(text: str) -> None:
+    """It is indistinguishable from an error passed through a proxy."""
+    assert classify_write_error(CODES.UNKNOWN, text) is WriteOutcome.ERROR
 
 
 @pytest.mark.parametrize("text", NOT_SENT)
-def test_a_write_that_is_too_large_is_not_done(text: str) -> None:
-    """One of the two ends refuses it unread."""
-    assert proof(CODES.RESOURCE_EXHAUSTED, text) is ClusterError
+def test_oversized_write_is_a_definite_failure(text: str) -> None:
+    assert classify_write_error(CODES.RESOURCE_EXHAUSTED, text) is ClusterError
 
 
 @pytest.mark.parametrize("code", [FULL[0], CODES.UNKNOWN])
-def test_a_full_etcd_might_have_done_it(code: grpc.StatusCode) -> None:
-    """It notices its size before a write, or after it."""
-    assert proof(code, ETCD + FULL[1]) is WriteOutcome.FULL
+def test_no_space_error_has_its_own_outcome(code: grpc.StatusCode) -> None:
+    """The server may detect the quota before or after applying the write."""
+    assert classify_write_error(code, ETCD + FULL[1]) is WriteOutcome.FULL
 
 
 @pytest.mark.parametrize("code", [LEASE_NOT_FOUND[0], CODES.UNKNOWN])
-def test_a_missing_lease_is_no_failure(code: grpc.StatusCode) -> None:
-    """It needs no further reading: there is no such lease."""
-    assert proof(code, ETCD + LEASE_NOT_FOUND[1]) is LeaseNotFoundError
+def test_lease_not_found_is_definite_with_any_status(code: grpc.StatusCode) -> None:
+    assert classify_write_error(code, ETCD + LEASE_NOT_FOUND[1]) is LeaseNotFoundError
 
 
 @pytest.mark.parametrize(("code", "text"), UNSETTLED)
-def test_what_might_still_be_done_stays_open(code: grpc.StatusCode, text: str) -> None:
-    """With its own status or a proxy's."""
-    assert proof(code, text) is WriteOutcome.UNCLEAR
+def test_timeout_or_lost_connection_has_an_unclear_outcome(
+    code: grpc.StatusCode, text: str
+) -> None:
+    assert classify_write_error(code, text) is WriteOutcome.UNCLEAR
     if text:
-        assert proof(CODES.UNKNOWN, text) is WriteOutcome.UNCLEAR
+        assert classify_write_error(CODES.UNKNOWN, text) is WriteOutcome.UNCLEAR
 
 
 @pytest.mark.parametrize(("code", "text"), OF_OTHER_REQUESTS)
-def test_an_unforeseen_error_proves_nothing(code: grpc.StatusCode, text: str) -> None:
-    """Neither that a write was done nor that it was not."""
-    assert proof(code, ETCD + text) is WriteOutcome.ERROR
-    assert proof(CODES.UNKNOWN, ETCD + text) is WriteOutcome.UNCLEAR
+def test_unexpected_error_is_never_a_definite_failure(code: grpc.StatusCode, text: str) -> None:
+    assert classify_write_error(code, ETCD + text) is WriteOutcome.ERROR
+    assert classify_write_error(CODES.UNKNOWN, ETCD + text) is WriteOutcome.UNCLEAR
 
 
-def test_what_a_new_token_mends() -> None:
-    """An expired token and one of before a change of roles; not a missing user."""
+def test_invalid_or_stale_token_needs_a_refresh_but_missing_user_does_not() -> None:
     assert needs_token(failure(CODES.UNAUTHENTICATED, "etcdserver: invalid auth token"))
     assert needs_token(failure(CODES.INVALID_ARGUMENT, "etcdserver: revision of auth store is old"))
     assert not needs_token(failure(CODES.INVALID_ARGUMENT, "etcdserver: user name is empty"))
     assert needs_user(failure(CODES.INVALID_ARGUMENT, "etcdserver: user name is empty"))
 
 
-def test_what_another_member_may_answer_better() -> None:
-    """A lost leader, an election, a learner; not a refusal."""
+def test_leader_change_and_learner_errors_are_transient() -> None:
     assert is_transient(failure(CODES.UNAVAILABLE, "etcdserver: leader changed"))
     assert is_transient(failure(CODES.UNKNOWN, "not a primary lessor"))
     assert is_transient(
@@ -149,8 +144,8 @@ def test_what_another_member_may_answer_better() -> None:
     assert not is_transient(failure(CODES.PERMISSION_DENIED, "etcdserver: permission denied"))
 
 
-def test_a_stream_that_breaks_while_it_is_written_to() -> None:
-    """A watch is opened again, though gRPC for Python calls this break an internal error."""
+def test_stream_broken_during_a_write_is_transient() -> None:
+    """The grpcio library reports this break as INTERNAL."""
     assert is_transient(failure(CODES.INTERNAL, "Internal error from Core"))
     assert not is_transient(failure(CODES.INTERNAL, "Exception deserializing response!"))
 
@@ -193,20 +188,17 @@ def test_a_stream_that_breaks_while_it_is_written_to() -> None:
         ),
     ],
 )
-def test_the_permission_that_is_wanted(
+def test_permission_error_names_the_user_keys_and_grant_command(
     user: str | None, keys: bytes, sentence: str, *, is_prefix: bool
 ) -> None:
-    """The user, the keys and the command that grants it, where a command line can carry them."""
     assert str(may_not_read(user, keys, is_prefix=is_prefix)) == sentence
 
 
-def test_foreign_text_stays_on_one_short_line() -> None:
-    """A server cannot paint our terminal, nor fill it."""
+def test_server_text_is_sanitized_to_one_short_line() -> None:
     assert one_line("etcdserver: a\n\x1b[31mb\t c\u2028") == "a [31mb c"
     assert len(one_line("x" * 10_000)) == MAX_FOREIGN_TEXT
 
 
-def test_keys_can_be_quoted() -> None:
-    """Text as it is, everything else escaped."""
+def test_printable_escapes_only_unprintable_bytes() -> None:
     assert printable("/löcks/a b".encode()) == "'/löcks/a b'"
     assert printable(b"\xff\x1b[31m\n") == r"'\xff\x1b[31m\n'"

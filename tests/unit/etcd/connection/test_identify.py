@@ -1,4 +1,4 @@
-"""Who a member is, as far as it says: the status, or the header of another answer."""
+"""Identifying a member from its Status response, or from any response header."""
 
 from __future__ import annotations
 
@@ -13,41 +13,39 @@ HEADER = {"cluster_id": 0xC1, "member_id": 7, "raft_term": 3, "revision": 9}
 
 
 def a_status(*errors: str, learner: bool = False, **fields: object) -> Message:
-    """Make a status; errors and learners are newer than etcd3's messages."""
+    """Build a Status response. The errors and isLearner fields postdate etcd3's protos."""
     status: Message = rpc.StatusResponse(header=HEADER, version="3.5.1", raftTerm=4, **fields)
-    newer = b"".join(b"\x42" + bytes([len(each)]) + each.encode() for each in errors)
+    newer = b"".join(b"\x42" + bytes([len(error)]) + error.encode() for error in errors)
     status.MergeFromString(newer + (b"\x50\x01" if learner else b""))
     return status
 
 
-def test_a_status_tells_everything() -> None:
-    """Its own raft term is newer than the header's."""
-    found = Identity(a_status(leader=7))
+def test_identity_from_status_has_leader_version_and_alarms() -> None:
+    """The raft term of the status is newer than that of its header."""
+    identity = Identity(a_status(leader=7))
 
-    assert found.shows_status
-    assert (found.cluster_id, found.member_id, found.leader_id) == (0xC1, 7, 7)
-    assert (found.raft_term, found.version, found.alarms) == (4, "3.5.1", ())
-    assert found.can_serve
-    assert found.rank > Identity(a_status(leader=8)).rank
+    assert identity.shows_status
+    assert (identity.cluster_id, identity.member_id, identity.leader_id) == (0xC1, 7, 7)
+    assert (identity.raft_term, identity.version, identity.alarms) == (4, "3.5.1", ())
+    assert identity.can_serve
+    assert identity.rank > Identity(a_status(leader=8)).rank
 
 
-def test_another_answer_tells_what_its_header_does() -> None:
-    """Whether it leads is not known, so that a leader of the same term goes first."""
-    found = Identity(rpc.LeaseTimeToLiveResponse(header=HEADER | {"raft_term": 4}, TTL=-1))
+def test_identity_from_a_header_ranks_below_a_known_leader() -> None:
+    identity = Identity(rpc.LeaseTimeToLiveResponse(header=HEADER | {"raft_term": 4}, TTL=-1))
 
-    assert not found.shows_status
-    assert (found.cluster_id, found.member_id, found.leader_id) == (0xC1, 7, None)
-    assert (found.raft_term, found.version, found.alarms) == (4, "", None)
-    assert found.can_serve
-    assert found.rank < Identity(a_status(leader=7)).rank
+    assert not identity.shows_status
+    assert (identity.cluster_id, identity.member_id, identity.leader_id) == (0xC1, 7, None)
+    assert (identity.raft_term, identity.version, identity.alarms) == (4, "", None)
+    assert identity.can_serve
+    assert identity.rank < Identity(a_status(leader=7)).rank
 
 
 @pytest.mark.parametrize(
     "status",
     [a_status(leader=0), a_status("etcdserver: no leader"), a_status(leader=8, learner=True)],
 )
-def test_who_serves_no_reads(status: Message) -> None:
-    """A member without a leader, and a learner."""
+def test_leaderless_member_or_learner_cannot_serve(status: Message) -> None:
     assert not Identity(status).can_serve
 
 
@@ -65,6 +63,7 @@ def test_who_serves_no_reads(status: Message) -> None:
         (["\x1b[31malarm", "alarm"], []),
     ],
 )
-def test_alarms_in_a_status(errors: list[str], alarms: list[ClusterAlarm]) -> None:
-    """As the text of each release has them, the worst first."""
+def test_alarms_are_parsed_from_status_errors_worst_first(
+    errors: list[str], alarms: list[ClusterAlarm]
+) -> None:
     assert Identity(a_status(*errors, leader=7)).alarms == tuple(alarms)

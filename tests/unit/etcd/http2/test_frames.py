@@ -1,4 +1,4 @@
-"""Frames out of a stream of bytes, and back."""
+"""Encoding and decoding HTTP/2 frames."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ FRAMES = st.tuples(
 
 
 def cut(data: bytes, sizes: list[int]) -> list[bytes]:
-    """Cut bytes into chunks of these sizes, and what is left."""
+    """Split the data into chunks of these sizes, plus the remainder."""
     chunks = []
     for size in sizes:
         chunks.append(data[:size])
@@ -26,37 +26,34 @@ def cut(data: bytes, sizes: list[int]) -> list[bytes]:
 
 
 def read(reader: FrameReader, chunk: bytes) -> list[Frame]:
-    """Read all frames that are whole after a chunk."""
+    """Feed a chunk, and return the frames that are now complete."""
     reader.feed(chunk)
     return list(iter(reader.next, None))
 
 
 @given(st.lists(FRAMES, max_size=8), st.lists(st.integers(0, 30), max_size=20))
-def test_frames_come_out_as_they_went_in(frames: list[Frame], sizes: list[int]) -> None:
-    """However the bytes are cut into chunks."""
-    stream = b"".join(frame(*each) for each in frames)
+def test_frames_round_trip_with_any_chunking(frames: list[Frame], sizes: list[int]) -> None:
+    stream = b"".join(frame(*fields) for fields in frames)
     reader = FrameReader()
 
-    found = [each for chunk in cut(stream, sizes) for each in read(reader, chunk)]
+    decoded = [fields for chunk in cut(stream, sizes) for fields in read(reader, chunk)]
 
-    assert found == frames
+    assert decoded == frames
 
 
-def test_a_reserved_bit_is_no_part_of_the_stream() -> None:
-    """RFC 9113, 4.1: it is to be ignored."""
+def test_reserved_bit_of_the_stream_id_is_ignored() -> None:
+    """See RFC 9113, section 4.1."""
     reader = FrameReader()
     assert read(reader, frame(h2.PING, 0, 5 | 1 << 31, b"")) == [(h2.PING, 0, 5, b"")]
 
 
-def test_a_frame_that_is_longer_than_allowed() -> None:
-    """It is refused before its bytes are waited for."""
+def test_oversized_frame_is_rejected_from_its_header() -> None:
     with pytest.raises(ProtocolError, match="a frame of 16385 bytes"):
         read(FrameReader(), frame(h2.DATA, 0, 1, b"x" * 16385)[:9])
 
 
 @given(st.binary(max_size=20), st.integers(0, 255), st.binary(max_size=20))
-def test_padding_is_taken_off(content: bytes, padding: int, priority: bytes) -> None:
-    """And the priority of headers, wherever both stand."""
+def test_padding_and_priority_are_stripped(content: bytes, padding: int, priority: bytes) -> None:
     padded = bytes([padding]) + content + b"\0" * padding
     assert h2.content_of(h2.DATA, h2.PADDED, padded) == content
     prioritised = bytes([padding]) + priority[:5].ljust(5, b"p") + content + b"\0" * padding
@@ -65,8 +62,7 @@ def test_padding_is_taken_off(content: bytes, padding: int, priority: bytes) -> 
 
 
 @pytest.mark.parametrize("payload", [b"", b"\x01", b"\x05abcd"])
-def test_padding_that_is_longer_than_its_frame(payload: bytes) -> None:
-    """It cannot be meant so."""
+def test_padding_longer_than_the_frame_is_rejected(payload: bytes) -> None:
     with pytest.raises(ProtocolError):
         h2.content_of(h2.HEADERS, h2.PADDED | h2.PRIORITIZED, payload)
 
@@ -80,8 +76,7 @@ def test_padding_that_is_longer_than_its_frame(payload: bytes) -> None:
         h2.SETTING.pack(h2.MAX_FRAME_SIZE, 1 << 24),
     ],
 )
-def test_settings_that_may_not_be(payload: bytes) -> None:
-    """Broken off, or out of range."""
+def test_truncated_or_out_of_range_settings_are_rejected(payload: bytes) -> None:
     with pytest.raises(ProtocolError):
         h2.settings_of(payload)
 
@@ -96,11 +91,10 @@ def test_settings_that_may_not_be(payload: bytes) -> None:
     ],
 )
 @given(payload=st.binary(max_size=60))
-def test_any_bytes_are_read_or_refused(
+def test_arbitrary_payload_raises_only_protocol_error(
     read_content: Callable[[bytes], object], payload: bytes
 ) -> None:
-    """Nothing else is raised by what reads the content of frames."""
     try:
         read_content(payload)
     except ProtocolError as refused:
-        assert str(refused)  # noqa: PT017  # refused or read
+        assert str(refused)  # noqa: PT017  # parsing it is also valid

@@ -1,4 +1,4 @@
-"""Header blocks: short ones of requests, and what those of answers mean."""
+"""HPACK encoding of request headers and decoding of response headers."""
 
 from __future__ import annotations
 
@@ -24,16 +24,15 @@ BLOCKS = st.lists(
     ),
     max_size=12,
 )
-"""Blocks, before some of which the server makes its table larger or smaller."""
+"""Header blocks, each optionally preceded by a table size change."""
 
 
 def decoded(server: hpack.Decoder, block: bytes) -> tuple[tuple[str, str], ...]:
-    """What a server makes of a block."""
+    """Decode a block as a server would."""
     return tuple((str(name), str(value)) for name, value in server.decode(block))
 
 
-def test_the_second_request_needs_a_byte_for_each_field() -> None:
-    """All later ones are the same bytes, and mean the same."""
+def test_repeated_headers_take_one_byte_per_field() -> None:
     headers, server = HeaderEncoder(), hpack.Decoder()
 
     blocks = [headers.block(FIELDS) for _ in range(5)]
@@ -43,8 +42,7 @@ def test_the_second_request_needs_a_byte_for_each_field() -> None:
     assert len(set(blocks[1:])) == 1
 
 
-def test_a_new_token_comes_through() -> None:
-    """Where headers change and change back, each block means what was to be said."""
+def test_changed_token_is_encoded_correctly() -> None:
     headers, server = HeaderEncoder(), hpack.Decoder()
     other = (*FIELDS[:-1], ("token", "other.18"))
 
@@ -53,8 +51,7 @@ def test_a_new_token_comes_through() -> None:
 
 
 @pytest.mark.parametrize("size", [0, 40, 200])
-def test_a_server_that_remembers_less(size: int) -> None:
-    """The table shrinks before the next block, and what does not fit is spelled out."""
+def test_encoder_respects_a_smaller_header_table(size: int) -> None:
     headers, server = HeaderEncoder(), hpack.Decoder()
     server.decode(headers.block(FIELDS))
     headers.limit_table(size)
@@ -64,8 +61,7 @@ def test_a_server_that_remembers_less(size: int) -> None:
         assert decoded(server, headers.block(FIELDS)) == FIELDS
 
 
-def test_a_token_longer_than_the_table() -> None:
-    """A large JWT is sent every time."""
+def test_token_larger_than_the_table_is_encoded_correctly() -> None:
     headers, server = HeaderEncoder(), hpack.Decoder()
     fields = (*FIELDS[:-1], ("token", "j" * 5000))
     for _ in range(3):
@@ -73,10 +69,9 @@ def test_a_token_longer_than_the_table() -> None:
 
 
 @given(BLOCKS)
-def test_blocks_mean_what_they_say_whether_remembered_or_not(
+def test_decoder_agrees_with_hpack_for_any_table_size(
     blocks: list[tuple[int | None, list[tuple[str, str]]]],
 ) -> None:
-    """A server may use its table as it likes, or not at all: each block means the same to hpack."""
     server, plain, ours = hpack.Encoder(), hpack.Decoder(), HeaderDecoder()
     for size, fields in [(0, []), *blocks]:
         if size is not None:
@@ -90,26 +85,23 @@ def test_blocks_mean_what_they_say_whether_remembered_or_not(
             assert head.block is None or plain.header_table_size == 0
 
 
-def test_a_message_is_percent_decoded() -> None:
-    """As gRPC writes what is not printable ASCII; what makes no sense is kept."""
+def test_grpc_message_is_percent_decoded() -> None:
     block = hpack.Encoder().encode([("grpc-status", "7"), ("grpc-message", "n%C3%B6 %zz%ff")])
     head = HeaderDecoder().head(block)
     assert (head.grpc_status, head.grpc_message) == (7, "nö %zz�")
 
 
 @pytest.mark.parametrize("status", ["", "x", "-1", "1234", "٣"])
-def test_a_status_that_is_no_number(status: str) -> None:
-    """It is not taken for one."""
+def test_invalid_grpc_status_is_rejected(status: str) -> None:
     with pytest.raises(ProtocolError):
         HeaderDecoder().head(hpack.Encoder().encode([("grpc-status", status)]))
 
 
 @given(st.lists(st.binary(max_size=40), max_size=6))
-def test_any_bytes_are_decoded_or_refused(blocks: list[bytes]) -> None:
-    """Nothing else is raised."""
+def test_arbitrary_block_raises_only_protocol_error(blocks: list[bytes]) -> None:
     headers = HeaderDecoder()
     try:
         for block in blocks:
             headers.head(block)
     except ProtocolError as refused:
-        assert str(refused)  # noqa: PT017  # refused or decoded
+        assert str(refused)  # noqa: PT017  # decoding it is also valid
