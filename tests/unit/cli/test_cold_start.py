@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 import pytest
 
 from lockdoctor import __version__
-from lockdoctor.cli.main import COMMANDS, MODULES, load
+from lockdoctor.cli.main import COMMANDS, load
 
 ETCD = {"grpc", "google.protobuf", "etcd3", "lockdoctor.etcd.protos"}
 """Modules that talk to etcd."""
@@ -76,14 +76,14 @@ def test_help_and_version_import_nothing_heavy() -> None:
 
     modules = loaded(["--version"], ["--help"], *([*words, "--help"] for words in commands))
 
-    assert MODULES["scan"] in modules
+    assert "lockdoctor.cli.scan" in modules
     assert not HEAVY & modules
 
 
 def test_top_level_help_imports_no_command() -> None:
     modules = loaded([], ["--help"], ["--version"], ["--bad"], ["scn"], ["--debug", "--version"])
 
-    assert not set(MODULES.values()) & modules
+    assert not {f"lockdoctor.cli.{name}" for name in COMMANDS} & modules
 
 
 def test_usage_error_imports_no_etcd_client() -> None:
