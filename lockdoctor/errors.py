@@ -62,7 +62,7 @@ class WrongClusterError(LockdoctorError):
     """
 
     @classmethod
-    def between(
+    def for_mismatch(
         cls, endpoint: str, actual_id: int, expected_id: int, owner: str, detail: str = ""
     ) -> WrongClusterError:
         """
@@ -80,7 +80,7 @@ class WrongClusterError(LockdoctorError):
         return cls(" ".join(filter(None, (mismatch, detail, advice))))
 
     @classmethod
-    def replaced(cls) -> WrongClusterError:
+    def for_replaced_data(cls) -> WrongClusterError:
         """Build the error for a cluster whose data was replaced mid-run, as by a restore."""
         return cls(
             "etcd's data was replaced during the run, probably by a restore: its revisions do not"
@@ -88,7 +88,7 @@ class WrongClusterError(LockdoctorError):
         )
 
 
-NO_ANSWER = (ClusterError, WrongClusterError)
+NO_RESPONSE_ERRORS = (ClusterError, WrongClusterError)
 """The errors after which a step has no usable response. Completed steps are still reported."""
 
 
@@ -188,7 +188,7 @@ class OutputError(LockdoctorError):
     """A report could not be written."""
 
 
-def install_extra(extra: str) -> str:
+def format_install_hint(extra: str) -> str:
     """Return instructions for installing an extra with the tool that installed lockdoctor."""
     environment = Path(sys.prefix)
     command = "pipx install --force"

@@ -20,10 +20,10 @@ import humanize
 from lockdoctor.locks.leases import NO_LEASE, LeaseId, hex_id
 from lockdoctor.locks.locks import Lock
 
-IN_JSON = "--format json has them all"
+JSON_HINT = "--format json has them all"
 """A hint after a truncated list, for output where only JSON has the full list."""
 
-WITH_ALL = "--all lists them"
+ALL_FLAG_HINT = "--all lists them"
 """A hint after a truncated list, for commands that accept --all."""
 
 _NAMED_ESCAPES = {"\n": r"\n", "\r": r"\r", "\t": r"\t"}
@@ -78,7 +78,7 @@ def safe(text: str) -> str:
     return text if _is_printable_ascii(text) else "".join(map(_escape_char, text))
 
 
-def shortened(text: str, width: int) -> str:
+def shorten_middle(text: str, width: int) -> str:
     """Replace the middle of a text with an ellipsis if it is longer than `width` characters."""
     if len(text) <= width:
         return text
@@ -86,19 +86,19 @@ def shortened(text: str, width: int) -> str:
     return f"{text[: width - 1 - tail]}…{text[-tail:]}"
 
 
-def brief(raw: bytes) -> str:
+def brief_name(raw: bytes) -> str:
     """Escape bytes with `printable`, and shorten them to fit in a sentence (60 characters)."""
-    return shortened(printable(raw), BRIEF_WIDTH)
+    return shorten_middle(printable(raw), BRIEF_WIDTH)
 
 
-def name(raw: bytes, width: int = NAME_WIDTH) -> str:
+def display_name(raw: bytes, width: int = NAME_WIDTH) -> str:
     """Escape and shorten the name of a lock or key for display."""
-    return shortened(printable(raw), width) if raw else "(empty name)"
+    return shorten_middle(printable(raw), width) if raw else "(empty name)"
 
 
 def lock_title(lock: Lock, width: int = NAME_WIDTH) -> str:
     """Return a lock's display name, falling back to its first key if the name is empty."""
-    return name(lock.name or (lock.keys[0].key if lock.keys else b""), width)
+    return display_name(lock.name or (lock.keys[0].key if lock.keys else b""), width)
 
 
 def lease_name(lease_id: LeaseId) -> str:
@@ -114,7 +114,7 @@ def duration(seconds: float, rounding: Callable[[float], int] = round) -> str:
     return _format_go_duration(rounded_s)
 
 
-def coarse(seconds: float, rounding: Callable[[float], int] = round) -> float:
+def round_duration(seconds: float, rounding: Callable[[float], int] = round) -> float:
     """Round a duration to 0.1s if it is under 10s, and to whole seconds otherwise."""
     steps_per_s = 10 if seconds < _PRECISION[0][0] else 1
     return rounding(round(seconds * steps_per_s, 5)) / steps_per_s
@@ -125,7 +125,7 @@ def at_least(seconds: float) -> str:
     return duration(max(0.0, seconds), math.floor)
 
 
-def plus(seconds: float) -> str:
+def lower_bound(seconds: float) -> str:
     """Format a lower bound, rounded down and marked with a plus sign: 41s+, 6m25s+."""
     return f"{at_least(math.floor(seconds) if seconds >= 1 else seconds)}+"
 
@@ -145,30 +145,30 @@ def local_times() -> Iterator[None]:
         _ZONE.reset(token)
 
 
-def zone() -> str:
+def zone_label() -> str:
     """Return the label of the zone in which times are shown: UTC, or an offset such as +01:00."""
     offset = _to_datetime(0).strftime("%z")
     return f"{offset[:3]}:{offset[3:5]}" if offset.strip("+-0") else "UTC"
 
 
-def moment(at: float) -> str:
+def format_datetime(at: float) -> str:
     """Format a POSIX timestamp with its date and zone: 2026-11-24 14:05 UTC."""
-    return f"{date(at)} {zone()}"
+    return f"{format_minute(at)} {zone_label()}"
 
 
-def date(at: float) -> str:
+def format_minute(at: float) -> str:
     """Format a POSIX timestamp to the minute, without the zone: 2026-01-01 12:05."""
     return f"{_to_datetime(at):%Y-%m-%d %H:%M}"
 
 
-def date_to_the_second(at: float) -> str:
+def format_timestamp(at: float) -> str:
     """Format a POSIX timestamp to the second, without the zone: 2026-01-01 12:05:09."""
     return f"{_to_datetime(at):%Y-%m-%d %H:%M:%S}"
 
 
-def time(at: float) -> str:
+def format_time(at: float) -> str:
     """Format a POSIX timestamp as a time of day with its zone: 14:05:09 UTC."""
-    return f"{clock_time(at)} {zone()}"
+    return f"{clock_time(at)} {zone_label()}"
 
 
 def clock_time(at: float) -> str:
@@ -176,7 +176,7 @@ def clock_time(at: float) -> str:
     return f"{_to_datetime(at):%H:%M:%S}"
 
 
-def by(at: float, now: float) -> str:
+def format_past_time(at: float, now: float) -> str:
     """
     Format the time by which something had happened, rounding up.
 
@@ -184,13 +184,13 @@ def by(at: float, now: float) -> str:
     with its date unless it is from today.
     """
     if now - at < MAX_AGE_WITH_SECONDS_S:
-        return time(math.ceil(at))
+        return format_time(math.ceil(at))
     at = math.ceil(at / 60) * 60
     is_today = _to_datetime(at).date() == _to_datetime(now).date()
-    return f"{_to_datetime(at):%H:%M} {zone()}" if is_today else moment(at)
+    return f"{_to_datetime(at):%H:%M} {zone_label()}" if is_today else format_datetime(at)
 
 
-def between(after_at: float, by_at: float, now: float) -> str:
+def format_time_range(after_at: float, by_at: float, now: float) -> str:
     """
     Format the interval in which something happened: between 10:20:00 and 10:25:01 UTC.
 
@@ -199,24 +199,24 @@ def between(after_at: float, by_at: float, now: float) -> str:
 
     def format_bound(at: float, reference_at: float) -> str:
         is_same_day = _to_datetime(at).date() == _to_datetime(reference_at).date()
-        return clock_time(at) if is_same_day else date_to_the_second(at)
+        return clock_time(at) if is_same_day else format_timestamp(at)
 
     if by_at - after_at < 1:
-        return f"at {format_bound(by_at, now)} {zone()}"
+        return f"at {format_bound(by_at, now)} {zone_label()}"
     start, end = format_bound(after_at, now), format_bound(math.ceil(by_at), after_at)
-    return f"between {start} and {end} {zone()}"
+    return f"between {start} and {end} {zone_label()}"
 
 
 def _to_datetime(at: float) -> datetime:
     return datetime.fromtimestamp(at, _ZONE.get())
 
 
-def size(number: int) -> str:
+def format_bytes(number: int) -> str:
     """Format a size in bytes: 4.1 kB, 200.0 MB."""
     return humanize.naturalsize(number).replace("Byte", "byte")
 
 
-def took(seconds: float) -> str:
+def format_latency(seconds: float) -> str:
     """Format a duration that may be under a second, such as a request's latency: 4ms, 1.7s."""
     return f"{seconds * 1000:.0f}ms" if seconds < 1 else duration(seconds)
 

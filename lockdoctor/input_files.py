@@ -132,7 +132,7 @@ def open_input(file: FileName, kind: InputKind) -> io.BufferedReader:
 
 
 @contextlib.contextmanager
-def streamed(
+def open_stream(
     opened: io.BufferedReader, file: FileName, kind: InputKind
 ) -> Iterator[io.BufferedReader]:
     """
@@ -154,7 +154,7 @@ def read_lines(opened: io.BufferedReader, file: FileName, kind: InputKind) -> It
     Raises:
         InputError: A read failed.
     """
-    with streamed(opened, file, kind) as stream:
+    with open_stream(opened, file, kind) as stream:
         text = io.TextIOWrapper(stream, _detect_encoding(stream.peek(2)), kind.errors)
         try:
             while line := text.readline(kind.max_bytes):

@@ -9,15 +9,14 @@ import sys
 import tempfile
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
-from typing import TextIO, TypeAlias
-from urllib.parse import quote, urlencode
+from typing import TextIO
 
 from msgspec import Struct
 
-from lockdoctor.errors import ConfigError, FileRefusedError, OutputError
+from lockdoctor.errors import FileRefusedError, OutputError
 
 
-def state_folder(environ: Mapping[str, str]) -> Path:
+def state_directory(environ: Mapping[str, str]) -> Path:
     """
     Return lockdoctor's directory under $XDG_STATE_HOME, by default ~/.local/state/lockdoctor.
 
@@ -29,7 +28,7 @@ def state_folder(environ: Mapping[str, str]) -> Path:
     return state / "lockdoctor"
 
 
-def expanded(path: str | os.PathLike[str]) -> Path:
+def expand_home(path: str | os.PathLike[str]) -> Path:
     """
     Expand a leading ~ to the home directory.
 
@@ -40,7 +39,7 @@ def expanded(path: str | os.PathLike[str]) -> Path:
     return Path(os.path.expanduser(path))  # noqa: PTH111
 
 
-def make_state_folder(path: Path) -> tuple[Path, ...]:
+def make_state_directory(path: Path) -> tuple[Path, ...]:
     """
     Create the state directory and its parents, if `path` is a file directly inside it.
 
@@ -50,7 +49,7 @@ def make_state_folder(path: Path) -> tuple[Path, ...]:
         The directories that were created, outermost first.
     """
     parent = Path(os.path.realpath(path)).parent
-    if parent != Path(os.path.realpath(state_folder(os.environ))):
+    if parent != Path(os.path.realpath(state_directory(os.environ))):
         return ()
     created = tuple(reversed(list(_missing_directories(parent))))
     for directory in created:
@@ -63,90 +62,6 @@ def _missing_directories(directory: Path) -> Iterator[Path]:
     while not directory.exists():
         yield directory
         directory = directory.parent
-
-
-_POSTGRES_URL = re.compile(
-    r"postgres(?:ql)?://(?:(?P<user>[^:/?#@]*)(?::[^/?#@]*)?@)?(?P<where>[^?#@]*)"
-    r"(?:\?(?P<settings>[^#@]*))?"
-)
-_PUBLIC_PARAMETERS = frozenset(
-    {"service", "host", "port", "dbname", "user", "sslmode", "sslrootcert"}
-)
-
-
-class DatabaseAddress:
-    """
-    The libpq connection URL of a history in PostgreSQL.
-
-    str() and repr() omit the password and any parameter that could hold a secret.
-    """
-
-    def __init__(self, url: str) -> None:
-        """
-        Parse a URL, which may include a password.
-
-        Raises:
-            ConfigError: The URL is invalid, or has unescaped characters that could make part of the
-                password look like the host.
-        """
-        match = _POSTGRES_URL.fullmatch(url)
-        if not match:
-            raise ConfigError(
-                "The history URL is invalid. Write postgresql://USER@HOST/DATABASE."
-                " In a password, write %40 for @, %2F for / and %3F for ?."
-            )
-        self.whole = url
-        user = f"{match['user']}@" if match["user"] else ""
-        settings = (match["settings"] or "").split("&")
-        shown = "&".join(
-            setting for setting in settings if setting.partition("=")[0] in _PUBLIC_PARAMETERS
-        )
-        self._shown = f"postgresql://{user}{match['where']}{'?' if shown else ''}{shown}"
-
-    def __str__(self) -> str:
-        """Return the URL without secrets, for output and suggested commands."""
-        return self._shown
-
-    __repr__ = __str__
-
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, DatabaseAddress) and other.whole == self.whole
-
-    def __hash__(self) -> int:
-        return hash(self.whole)
-
-
-HistoryPlace: TypeAlias = "Path | DatabaseAddress"
-
-
-_URL_SCHEME = re.compile(r"postgres(?:ql)?(?::|\+\w+:(?=//))")
-"""The scheme of a libpq URL, or of a SQLAlchemy URL, which also names a driver."""
-
-_SETTING = re.compile(r"\s*(\w+)\s*=\s*('(?:\\.|[^'\\])*'|(?:\\.|[^\s'\\])*)(?=\s|$)", re.DOTALL)
-"""One keyword=value pair. Source: "Keyword/Value Connection Strings" in libpq's manual."""
-
-
-def history_place(text: str) -> HistoryPlace:
-    """
-    Parse a history setting into a file path or a PostgreSQL address.
-
-    PostgreSQL is recognized by a URL, or by libpq keywords (`host=db.example.org dbname=ops`)
-    unless a file with that name exists.
-    """
-    if scheme := _URL_SCHEME.match(text):
-        return DatabaseAddress(f"postgresql:{text[scheme.end() :]}")
-    settings = _SETTING.findall(text)
-    is_database = {"host", "hostaddr", "dbname", "service"} & {name for name, _ in settings}
-    if not is_database or _SETTING.sub("", text).strip() or Path(text).exists():
-        return expanded(text)
-    pairs = [(name, _unquote(value)) for name, value in settings]
-    return DatabaseAddress(f"postgresql://?{urlencode(pairs, quote_via=quote, safe='/:,')}")
-
-
-def _unquote(value: str) -> str:
-    """Remove libpq's single quotes and backslash escapes from a value."""
-    inner = value[1:-1] if value.startswith("'") else value
-    return re.sub(r"\\(.)", r"\1", inner, flags=re.DOTALL)
 
 
 _FILE_TYPE_NAMES = {
@@ -165,9 +80,9 @@ class FileKind(Struct, frozen=True, kw_only=True):
     """The flag that sets the file's path, for error messages."""
     is_ours: Callable[[Path, bytes], bool]
     """Recognizes a non-empty file as this kind, from its resolved path and its first bytes."""
-    reads: int = 4096
+    header_bytes: int = 4096
     """How many bytes to read from the start of the file for `is_ours`."""
-    in_the_way: Callable[[Path], Path | None] = lambda _: None
+    find_conflict: Callable[[Path], Path | None] = lambda _: None
     """
     Returns another program's file that a write would also change, or None.
 
@@ -186,14 +101,14 @@ def require_writable(path: Path, kind: FileKind, environ: Mapping[str, str] = os
         FileRefusedError: The file must not be written. It was not changed.
         OSError: The check itself failed, for example because the file is unreadable.
     """
-    target = require_own(path, kind)
+    target = require_own_file(path, kind)
     directory = target.parent
-    if not directory.is_dir() and directory != Path(os.path.realpath(state_folder(environ))):
+    if not directory.is_dir() and directory != Path(os.path.realpath(state_directory(environ))):
         raise FileRefusedError(
             f"Cannot write {path}: No such file or directory: {directory}. Create this directory,"
             f" or use another file with {kind.option}."
         )
-    conflict = None if target.exists() and target.stat().st_size else kind.in_the_way(target)
+    conflict = None if target.exists() and target.stat().st_size else kind.find_conflict(target)
     if conflict is not None:
         raise FileRefusedError(
             f"Cannot write {path}: That would change {conflict}, which is not lockdoctor's."
@@ -202,7 +117,7 @@ def require_writable(path: Path, kind: FileKind, environ: Mapping[str, str] = os
     return target
 
 
-def require_own(path: Path, kind: FileKind) -> Path:
+def require_own_file(path: Path, kind: FileKind) -> Path:
     """
     Check that a file is missing, empty or lockdoctor's own, and return its resolved path.
 
@@ -212,7 +127,7 @@ def require_own(path: Path, kind: FileKind) -> Path:
         FileRefusedError: It is another program's file, or not a regular file. It was not changed.
         OSError: The file cannot be read.
     """
-    target = behind_links(path)
+    target = resolve_links(path)
     try:
         _require_regular(path, kind, target.stat().st_mode)
         descriptor = os.open(target, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
@@ -237,19 +152,21 @@ def require_own_content(path: Path, kind: FileKind, descriptor: int) -> None:
     """
     status = os.fstat(descriptor)
     _require_regular(path, kind, status.st_mode)
-    if status.st_size and not kind.is_ours(behind_links(path), os.pread(descriptor, kind.reads, 0)):
+    if status.st_size and not kind.is_ours(
+        resolve_links(path), os.pread(descriptor, kind.header_bytes, 0)
+    ):
         raise FileRefusedError(
             f"{path} is not a lockdoctor {kind.name}. It was not changed."
             f" Use another file with {kind.option}."
         )
 
 
-def behind_links(path: Path) -> Path:
+def resolve_links(path: Path) -> Path:
     """Resolve all symlinks in a path, including dangling ones."""
     return Path(os.path.realpath(path))  # Path.resolve differs before Python 3.13
 
 
-def may_write_in(directory: Path) -> bool:
+def can_write_in(directory: Path) -> bool:
     """Return whether files can be created in a directory."""
     has_effective = os.access in os.supports_effective_ids
     return os.access(directory, os.W_OK | os.X_OK, effective_ids=has_effective)
@@ -293,7 +210,7 @@ def _kind_from_pattern(name: str, option: str, pattern: re.Pattern[bytes]) -> Fi
 
 PLAN = _kind_from_pattern("plan", "--plan", _PLAN)
 TEXTFILE = FileKind(
-    name="textfile", option="--textfile", is_ours=_is_textfile, reads=_MAX_TEXTFILE_BYTES
+    name="textfile", option="--textfile", is_ours=_is_textfile, header_bytes=_MAX_TEXTFILE_BYTES
 )
 STATUS = _kind_from_pattern("status line", "--output", re.compile(b"LOCKDOCTOR "))
 DOCUMENT = _kind_from_pattern("JSON document", "--output", _JSON)
@@ -307,7 +224,7 @@ BASELINE = _kind_from_pattern(
 )
 
 
-MODE = 0o644
+DEFAULT_FILE_MODE = 0o644
 """World-readable, because node_exporter and web servers run as other users than `check`."""
 
 _STANDARD_STREAMS = {Path("/dev/stdout"): 1, Path("/dev/stderr"): 2}
@@ -315,7 +232,7 @@ _MAX_LINKS = 40
 """How many symlinks Linux follows in one path. Source: path_resolution(7)."""
 
 
-def require_place(path: Path, kind: FileKind) -> None:
+def check_output_path(path: Path, kind: FileKind) -> None:
     """
     Check that an output file can be written, so that a bad path fails before the scan starts.
 
@@ -327,7 +244,7 @@ def require_place(path: Path, kind: FileKind) -> None:
         return
     try:
         directory = require_writable(path, kind).parent
-        if not may_write_in(directory):
+        if not can_write_in(directory):
             raise OutputError(
                 f"Cannot write {path}: permission denied in {directory}. Use another directory."
             )
@@ -336,7 +253,7 @@ def require_place(path: Path, kind: FileKind) -> None:
 
 
 def write_file(
-    path: Path, kind: FileKind, render: Callable[[TextIO], object], mode: int = MODE
+    path: Path, kind: FileKind, render: Callable[[TextIO], object], mode: int = DEFAULT_FILE_MODE
 ) -> None:
     """
     Write a file atomically, by writing a temporary file and renaming it.
@@ -370,10 +287,10 @@ def _find_direct_target(path: Path) -> int | str | None:
     Direct targets are /dev/null, standard output, standard error, and inherited pipes such as a
     shell's `>(command)`. If standard output is redirected to a file, that file keeps its content.
     """
-    descriptor_directories = {Path("/dev/fd"), behind_links(Path("/proc/self/fd"))}
+    descriptor_directories = {Path("/dev/fd"), resolve_links(Path("/proc/self/fd"))}
     # Follow symlinks one at a time: resolving them all would go past /dev/stdout to its target.
     for _ in range(_MAX_LINKS):
-        path = behind_links(path.parent) / path.name
+        path = resolve_links(path.parent) / path.name
         if path == Path(os.devnull):
             return os.devnull
         descriptor = _STANDARD_STREAMS.get(path)

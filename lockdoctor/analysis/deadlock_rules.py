@@ -21,7 +21,7 @@ from lockdoctor.evidence.queue import (
     NoSingleBreak,
     WaitCycle,
 )
-from lockdoctor.inference.lookup_schedule import is_overdue
+from lockdoctor.inference.sample_schedule import is_overdue
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import LockId, LockKey
 from lockdoctor.model.verdict import Advice, Confidence, Severity, Verdict, VerdictKind
@@ -50,10 +50,10 @@ def analyze_waits(
     """
     analyzer = _WaitAnalyzer([report for report in reports if report.age is not None], in_place_s)
     deadlocks: dict[LockId, list[_Deadlock]] = {}
-    for deadlock in analyzer.deadlocks():
+    for deadlock in analyzer.find_deadlocks():
         for lock in deadlock.locks:
             deadlocks.setdefault(lock, []).append(deadlock)
-    tree, awaited_locks = analyzer.graph.tree(), analyzer.graph.behind()
+    tree, awaited_locks = analyzer.graph.build_blocking_tree(), analyzer.graph.map_awaited_locks()
     roots = {row.lock for row in tree if not row.level}
 
     def adjust(report: LockReport) -> LockReport:
@@ -61,10 +61,14 @@ def analyze_waits(
         if report.age is None or report.verdict.kind is VerdictKind.LOST_LOCK:
             return report  # nobody holds it, or the verdict is about a previous holder
         if lock_id in deadlocks:
-            return _with_deadlocks(report, deadlocks[lock_id])
+            return _add_deadlocks(report, deadlocks[lock_id])
         if lock_id in awaited_locks:
             return _adjust_blocked(report, awaited_locks[lock_id])
-        return _adjust_root(report, analyzer.blocks([lock_id])) if lock_id in roots else report
+        return (
+            _adjust_root(report, analyzer.describe_blocked([lock_id]))
+            if lock_id in roots
+            else report
+        )
 
     return [adjust(report) for report in reports], tree
 
@@ -89,11 +93,11 @@ class _WaitAnalyzer:
         self.in_place_s = in_place_s
         self.graph = WaitGraph((report.lock for report in held), self.count_keys)
 
-    def deadlocks(self) -> Iterator[_Deadlock]:
+    def find_deadlocks(self) -> Iterator[_Deadlock]:
         """Yield every deadlock that will not resolve itself by an expiry."""
-        for cycle in self.graph.cycles():
+        for cycle in self.graph.find_cycles():
             if not any(map(self._is_expiring, cycle.edges)):
-                locks = self.graph.locks_of(cycle)
+                locks = self.graph.find_involved_locks(cycle)
                 keys = (key for lock in locks for key in self.reports[lock].lock.keys)
                 cycle_keys = frozenset(key.key for key in keys if key.lease_id in cycle.sessions)
                 yield _Deadlock(
@@ -110,19 +114,20 @@ class _WaitAnalyzer:
         keys = {key.key: key.lease_id for report in self.held for key in report.lock.keys}
         return Counter(keys.values())
 
-    def blocks(self, locks: Collection[LockId]) -> list[Evidence]:
+    def describe_blocked(self, locks: Collection[LockId]) -> list[Evidence]:
         """Return the evidence of what some locks block in total; empty if it was not counted."""
-        blocked = self.graph.blocked_by(locks)
-        return [Blocks(waiters=blocked.waiters, locks=blocked.behind)] if blocked else []
+        blocked = self.graph.count_blocked(locks)
+        return [Blocks(waiters=blocked.waiters, locks=blocked.locks)] if blocked else []
 
     def _build_verdict(self, cycle: Cycle, locks: frozenset[LockId]) -> Verdict:
         """Build the verdict on a cycle: a deadlock, or a self-deadlock if it has one session."""
         first = cycle.edges[0].lock
         in_place_s = min(map(self._measure_edge_age_s, cycle.edges))
         # Proof needs a cycle that persisted over time, with every session waiting for a holder.
-        is_proven = in_place_s > 0 and cycle.is_of_holders
+        is_proven = in_place_s > 0 and cycle.is_between_holders
         edges = tuple(
-            CycleEdge(edge.waiter, edge.lock.name, edge.on, edge.on_holder) for edge in cycle.edges
+            CycleEdge(edge.waiter, edge.lock.name, edge.waits_for, edge.is_waiting_for_holder)
+            for edge in cycle.edges
         )
         cycle_evidence = WaitCycle(ring=edges, sessions=len(cycle.sessions), stood_s=in_place_s)
         kind, remedy = VerdictKind.DEADLOCK, Advice.END_NAMED_SESSION
@@ -141,7 +146,11 @@ class _WaitAnalyzer:
             leases=tuple(
                 dict.fromkeys(lease for edge in edges for lease in (edge.behind, edge.waiter))
             ),
-            evidence=(cycle_evidence, self._describe_breaker(cycle.breaker), *self.blocks(locks)),
+            evidence=(
+                cycle_evidence,
+                self._describe_breaker(cycle.breaker),
+                *self.describe_blocked(locks),
+            ),
             remedy=remedy,
         )
 
@@ -149,20 +158,22 @@ class _WaitAnalyzer:
         """Return the evidence of which session to revoke, or that no single one is enough."""
         if breaker is None:
             return NoSingleBreak()
-        return CheapestBreak(breaker, self.count_keys(breaker), self.graph.waiters_behind(breaker))
+        return CheapestBreak(
+            breaker, self.count_keys(breaker), self.graph.count_waiters_behind(breaker)
+        )
 
     def _measure_edge_age_s(self, edge: WaitEdge) -> float:
         """Return how long both sessions of an edge have been in their roles, at least."""
-        keys = (key for key in edge.lock.keys if key.lease_id in {edge.waiter, edge.on})
+        keys = (key for key in edge.lock.keys if key.lease_id in {edge.waiter, edge.waits_for})
         return min(self.in_place_s(self.reports[edge.lock.id], key) for key in keys)
 
     def _is_expiring(self, edge: WaitEdge) -> bool:
         """Return whether either lease of an edge is gone or expiring, which breaks the cycle."""
-        traces = (self.traces.get(lease) for lease in (edge.waiter, edge.on))
+        traces = (self.traces.get(lease) for lease in (edge.waiter, edge.waits_for))
         return any(trace is not None and (trace.is_gone or is_overdue(trace)) for trace in traces)
 
 
-def _with_deadlocks(report: LockReport, deadlocks: Sequence[_Deadlock]) -> LockReport:
+def _add_deadlocks(report: LockReport, deadlocks: Sequence[_Deadlock]) -> LockReport:
     """
     Put the deadlock verdicts first in a report, and drop the verdicts that they explain.
 
@@ -210,7 +221,7 @@ KEY_VERDICTS = frozenset(
 """The verdicts that are about a key itself, and so are the same in every queue that it blocks."""
 
 
-def with_shared_verdicts(reports: Sequence[LockReport]) -> list[LockReport]:
+def unify_foreign_holder_verdicts(reports: Sequence[LockReport]) -> list[LockReport]:
     """
     Give all the queues that one foreign key blocks the same verdict, so that it is listed once.
 

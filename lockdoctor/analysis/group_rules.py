@@ -10,14 +10,14 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from lockdoctor.analysis.findings import LockReport, all_locks
+from lockdoctor.analysis.findings import LockReport, expand_locks
+from lockdoctor.analysis.renewal_evidence import is_renewed
 from lockdoctor.analysis.scan_data import ScanData
-from lockdoctor.analysis.session_rules import is_renewed
 from lockdoctor.evidence import Evidence
 from lockdoctor.evidence.groups import LocksPileUp, RegisteredRepeatedly
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import Hold, Kind, LockId, LockKey, Recipe
-from lockdoctor.model.prior_runs import family_of
+from lockdoctor.model.hold_lengths import family_of
 from lockdoctor.model.verdict import Advice, Confidence, Severity, Verdict, VerdictKind
 
 MIN_ARRIVALS = 5
@@ -51,7 +51,7 @@ class _UnclearedLock(NamedTuple):
     is_kept_alive: bool
 
 
-def lock_pile_ups(
+def detect_lock_pile_ups(
     reports: Sequence[LockReport], data: ScanData
 ) -> tuple[list[Verdict], list[LockReport]]:
     """
@@ -94,18 +94,18 @@ def _find_uncleared_locks(
 ) -> Iterator[_UnclearedLock]:
     """Yield the held locks that have no configured limit and are suspected or undetermined."""
     now = data.ended_at
-    read_at = {prefix.prefix: prefix.end.asked_at for prefix in data.prefixes}
+    read_at = {prefix.prefix: prefix.latest.asked_at for prefix in data.prefixes}
     for report in reports:
         if report.lock.kind is not Kind.LOCK or report.max_hold_s is not None or not report.age:
             continue
         kinds = _NOT_CLEARED.intersection(verdict.kind for verdict in report.verdicts)
         since_at = read_at.get(report.prefix, now) - report.held_s
-        for lock in all_locks([report]) if kinds else ():
+        for lock in expand_locks([report]) if kinds else ():
             if lock.holder and not lock.foreign_holder:
                 yield _UnclearedLock(
                     since_at, lock.id, lock.holder, VerdictKind.SUSPECTED_LEAK in kinds
                 )
-    for key, cached in data.cached.kept if data.cached else ():
+    for key, cached in data.cached.skipped if data.cached else ():
         if cached.kind is Kind.LOCK and cached.verdict is VerdictKind.SUSPECTED_LEAK:
             lock_id = LockId(key.key.rpartition(b"/")[0], Recipe.GO_MUTEX)
             yield _UnclearedLock(cached.held_since, lock_id, key, is_kept_alive=True)
@@ -147,7 +147,9 @@ def _downgrade_if_piled_up(report: LockReport, piled_up: set[Hold]) -> LockRepor
     return replace(report, verdicts=tuple(sorted(verdicts, key=lambda verdict: -verdict.severity)))
 
 
-def duplicate_registrations(reports: Iterable[LockReport], data: ScanData) -> Iterator[Verdict]:
+def detect_duplicate_registrations(
+    reports: Iterable[LockReport], data: ScanData
+) -> Iterator[Verdict]:
     """
     Yield a verdict for each address that is registered repeatedly in one directory.
 
@@ -155,7 +157,7 @@ def duplicate_registrations(reports: Iterable[LockReport], data: ScanData) -> It
     renews those.
     """
     keys_by_value: dict[tuple[bytes, bytes], dict[LeaseId, LockKey]] = defaultdict(dict)
-    for lock in all_locks(report for report in reports if report.lock.kind is Kind.REGISTRATION):
+    for lock in expand_locks(report for report in reports if report.lock.kind is Kind.REGISTRATION):
         for key in lock.contenders:
             keys_by_value[key.key[: key.key.rfind(b"/") + 1], key.value][key.lease_id] = key
     for (directory, value), keys in keys_by_value.items():

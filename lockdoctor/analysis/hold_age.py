@@ -12,43 +12,43 @@ from lockdoctor.inference.holds import (
     HoldTimes,
     WriteRate,
     hold_age_bounds,
-    stood_at_least_s,
+    min_key_age_s,
     was_seen_waiting,
 )
 from lockdoctor.inference.queue_activity import (
-    Beginning,
+    HoldStart,
     QueueActivityIndex,
 )
 from lockdoctor.locks.locks import Hold, Lock, LockId, LockKey
-from lockdoctor.locks.recipes.pattern import may_be_lost_lease
+from lockdoctor.locks.recipes.pattern import looks_like_lease_id
 
-NEW_FOR_S = 300.0
+MAX_NEW_HOLD_AGE_S = 300.0
 """
 How long a hold that began during the run counts as new. A new hold can show that the lock changes
 hands; after this time, its age decides.
 """
 
 
-class SeenHolds:
+class HoldAgeCalculator:
     """Derives the ages of holds under one prefix from its snapshots, its watch and earlier runs."""
 
     def __init__(self, data: ScanData, prefix: PrefixData, activity: QueueActivityIndex) -> None:
         self.data = data
         self.prefix = prefix
         self.activity = activity
-        self.first, self.last = data.locks[prefix.prefix]
+        self.first_locks, self.last_locks = data.locks[prefix.prefix]
         self._first_by_id: dict[LockId, Lock] = {}
-        if self.last is not self.first:
-            self._first_by_id = {lock.id: lock for lock in self.first}
+        if self.last_locks is not self.first_locks:
+            self._first_by_id = {lock.id: lock for lock in self.first_locks}
 
     @cached_property
     def _first_keys_by_hold(self) -> dict[Hold, LockKey]:
         """The keys of the first snapshot, by hold."""
         return {key.hold: key for key in self.prefix.first.keys}
 
-    def held_before(self, lock: Lock) -> LockKey | None:
+    def find_holder_at_start(self, lock: Lock) -> LockKey | None:
         """Return the holder's key as it was in the first snapshot; None if it did not hold then."""
-        if self.last is self.first:
+        if self.last_locks is self.first_locks:
             return lock.holder
         first_lock = self._first_by_id.get(lock.id)
         if first_lock is None or first_lock.holder is None or lock.holder is None:
@@ -56,7 +56,7 @@ class SeenHolds:
         owners = (first_lock.holder, *first_lock.sharers)
         return next((key for key in owners if key.hold == lock.holder.hold), None)
 
-    def is_written_again(self, lock: Lock) -> bool:
+    def was_rewritten(self, lock: Lock) -> bool:
         """Return whether the holder's key was rewritten since an earlier run first saw it."""
         key, prior_runs = lock.holder, self.data.prior_runs
         if key is None or key.version == 1:
@@ -67,15 +67,15 @@ class SeenHolds:
         # Look for a time after that sighting at which the key's last write was still to come.
         return any(
             prior.answered_at >= prior_hold.first_answered_at and prior.revision < key.mod_revision
-            for prior in prior_runs.marks
+            for prior in prior_runs.revision_times
         )
 
     def is_new(self, lock: Lock) -> bool:
         """Return whether the hold began during the run, less than NEW_FOR_S ago."""
-        if self.held_before(lock) is not None:
+        if self.find_holder_at_start(lock) is not None:
             return False
         began = self._find_beginning(lock.holder, lock) if lock.holder else None
-        return began is None or self.prefix.end.asked_at - began.seen_at < NEW_FOR_S
+        return began is None or self.prefix.latest.asked_at - began.seen_at < MAX_NEW_HOLD_AGE_S
 
     def existed_at(self, key: LockKey, at: float) -> bool:
         """Return whether a key is known to have existed at a given time, on its current lease."""
@@ -87,63 +87,65 @@ class SeenHolds:
             prior_hold is not None and prior_hold.first_answered_at <= at
         )
 
-    def age(self, lock: Lock) -> HoldAge | None:
+    def compute_age(self, lock: Lock) -> HoldAge | None:
         """Return the bounds and estimates for the age of a lock's hold; None without a holder."""
         if lock.holder is None:
             return None
-        held_throughout = self.held_before(lock) is not None
+        held_throughout = self.find_holder_at_start(lock) is not None
         times = self._collect_times(lock.holder, lock, held_throughout=held_throughout)
         prior_runs = self.data.prior_runs
         at_least_s, at_most_s = hold_age_bounds(times, prior_runs)
         if was_seen_waiting(lock.holder.hold, prior_runs):
             # The key is older than the hold, so estimates from its creation would be too high.
-            return HoldAge(at_least_s=at_least_s, at_most_s=at_most_s, stood_at_least_s=at_least_s)
-        written_at = self.data.policy.recipes.of(lock.recipe).written_at(lock.holder)
+            return HoldAge(
+                at_least_s=at_least_s, at_most_s=at_most_s, key_age_at_least_s=at_least_s
+            )
+        written_at = self.data.policy.recipes.definition_of(lock.recipe).written_at(lock.holder)
         key_age_s = (
-            stood_at_least_s(times, prior_runs)
+            min_key_age_s(times, prior_runs)
             if held_throughout
-            else self.seen_s(lock.holder, lock)
+            else self.measure_key_age_s(lock.holder, lock)
         )
         return HoldAge(
             at_least_s=at_least_s,
             at_most_s=at_most_s,
-            stood_at_least_s=key_age_s,
-            about_s=self.write_rate.age_s(lock.holder.create_revision),
+            key_age_at_least_s=key_age_s,
+            estimated_s=self.write_rate.age_s(lock.holder.create_revision),
             claimed_s=self.data.ended_at - written_at if written_at is not None else None,
         )
 
-    def seen_s(self, key: LockKey, lock: Lock) -> float:
+    def measure_key_age_s(self, key: LockKey, lock: Lock) -> float:
         """Return how long a key has existed, at least; 0 if it is new and the watch missed it."""
-        if self.last is not self.first and key.hold not in self._first_keys_by_hold:
-            created_at = self.activity.of(lock).came_at.get(key.hold)
-            return 0.0 if created_at is None else max(0.0, self.prefix.end.asked_at - created_at)
+        if self.last_locks is not self.first_locks and key.hold not in self._first_keys_by_hold:
+            created_at = self.activity.for_lock(lock).joined_at.get(key.hold)
+            return 0.0 if created_at is None else max(0.0, self.prefix.latest.asked_at - created_at)
         times = self._collect_times(key, lock, held_throughout=True)
-        return stood_at_least_s(times, self.data.prior_runs)
+        return min_key_age_s(times, self.data.prior_runs)
 
-    def in_place_s(self, key: LockKey, lock: Lock) -> float:
+    def measure_time_in_role_s(self, key: LockKey, lock: Lock) -> float:
         """
         Return how long a key has been in its role, at least: as the holder, or in the queue.
 
         This is 0 if it got there during the run and the watch missed that.
         """
-        if key is lock.holder and self.held_before(lock) is None:
+        if key is lock.holder and self.find_holder_at_start(lock) is None:
             began = self._find_beginning(key, lock)
-            return max(0.0, self.prefix.end.asked_at - began.seen_at) if began else 0.0
-        return self.seen_s(key, lock)
+            return max(0.0, self.prefix.latest.asked_at - began.seen_at) if began else 0.0
+        return self.measure_key_age_s(key, lock)
 
     @cached_property
     def write_rate(self) -> WriteRate:
         """The cluster's write rate between the first snapshot and the last."""
-        first, last = self.prefix.first, self.prefix.end
+        first, last = self.prefix.first, self.prefix.latest
         return WriteRate(
-            now=last.revision,
-            written=last.revision - first.revision,
+            end_revision=last.revision,
+            revision_count=last.revision - first.revision,
             over_s=last.answered_at - first.answered_at,
         )
 
     def _collect_times(self, key: LockKey, lock: Lock, *, held_throughout: bool) -> HoldTimes:
         """Collect this run's observations of a hold, from which its age is bounded."""
-        first, last = self.prefix.first, self.prefix.end
+        first, last = self.prefix.first, self.prefix.latest
         began = self._find_beginning(key, lock)
         return HoldTimes(
             hold=key.hold,
@@ -162,14 +164,14 @@ class SeenHolds:
         """Return whether the first snapshot had the key, but as part of another lock."""
         return lock.id not in self._first_by_id and key.hold in self._first_keys_by_hold
 
-    def _find_beginning(self, key: LockKey, lock: Lock) -> Beginning | None:
+    def _find_beginning(self, key: LockKey, lock: Lock) -> HoldStart | None:
         """Return when and at which revision the hold began, if the watch saw that."""
-        began = self.activity.of(lock).began
+        began = self.activity.for_lock(lock).began
         return began.get(key.hold) if began else None
 
     def _find_last_time_before(self, revision: int) -> float:
         """Return the last time at which the cluster is known not to have reached a revision."""
-        snapshots = self.data.marks
+        snapshots = self.data.revision_snapshots
         index = bisect_left(snapshots, revision, key=lambda snapshot: snapshot.revision)
         return snapshots[index - 1].asked_at if index else -math.inf
 
@@ -179,6 +181,6 @@ class SeenHolds:
 
         A key that ends in a lease ID may have, whatever its recipe: the keys ahead of it are gone.
         """
-        if self.data.policy.recipes.of(lock.recipe).can_wait:
+        if self.data.policy.recipes.definition_of(lock.recipe).has_queue:
             return True
-        return may_be_lost_lease(key.key.rpartition(b"/")[2], "hex")
+        return looks_like_lease_id(key.key.rpartition(b"/")[2], "hex")

@@ -11,30 +11,21 @@ from msgspec.structs import replace
 
 from lockdoctor.analysis.report import Report
 from lockdoctor.evidence.cluster_changes import (
-    TOGETHER_S,
+    SIMULTANEOUS_WITHIN_S,
     ClusterChange,
     Disruption,
     DisruptionKind,
     LeaderEnded,
 )
 from lockdoctor.evidence.queue import EndOfHold
-from lockdoctor.inference.holds import end_of_hold
-from lockdoctor.inference.queue_activity import (
-    EndedHold,
-    KeyDeleted,
-    KeyMove,
-    KeyPut,
-    Move,
-    Queues,
-    WatchEvent,
-    WatchGap,
-    moves,
-)
+from lockdoctor.inference.hold_end import classify_hold_end
+from lockdoctor.inference.queue_activity import EndedHold, KeyMove, Move, Queues, apply_event
 from lockdoctor.inference.renewals import RenewalTrace
+from lockdoctor.inference.watch_events import KeyDeleted, KeyPut, WatchEvent, WatchGap
 from lockdoctor.locks.leases import NO_LEASE, LeaseId
-from lockdoctor.locks.locks import CONTENDED_FOR, Hold, Lock, LockId
+from lockdoctor.locks.locks import CONTENDED_KINDS, Hold, Lock, LockId
 from lockdoctor.locks.policy import Policy
-from lockdoctor.locks.recipes.grouping import released_lock
+from lockdoctor.locks.recipes.grouping import build_released_lock
 from lockdoctor.model.prior_runs import PriorHold
 
 
@@ -69,7 +60,7 @@ class EventKind(enum.Enum):
     LEADER_ENDED = "leader-ended"
     """The leader of an election was replaced, or is gone."""
     REGISTRATIONS_ENDED = "registrations-ended"
-    ETCD_BREAK = "etcd-break"
+    ETCD_DISRUPTION = "etcd-break"
     """etcd was unreachable, or its revision went backward."""
     GAP = "gap"
     """The watch missed events, so everything was read again."""
@@ -124,7 +115,7 @@ class LiveState(Struct, frozen=True, kw_only=True):
     health: ScanHealth
 
 
-SETTLE_S = 2.0
+MAX_END_SAMPLE_WAIT_S = 2.0
 """How long an event waits for the lease sample that shows how a hold ended."""
 
 _KIND_BY_MOVE = {
@@ -144,7 +135,7 @@ _KIND_BY_END = {
 }
 
 
-class LockEvents:
+class LockEventTranslator:
     """Translates the watch events of one prefix into LockEvents, preserving their order."""
 
     def __init__(self, locks: Sequence[Lock], since: float, policy: Policy) -> None:
@@ -155,12 +146,12 @@ class LockEvents:
         self._has_gap = False
         self._pending: deque[tuple[KeyPut | KeyDeleted, KeyMove]] = deque()
 
-    def new(
+    def translate(
         self,
         watch_events: Sequence[WatchEvent],
         traces: Mapping[LeaseId, RenewalTrace],
-        past: Mapping[Hold, PriorHold],
-        settled_at: float,
+        prior_holds: Mapping[Hold, PriorHold],
+        flush_until: float,
     ) -> Iterator[LockEvent]:
         """
         Yield the lock events that no earlier call has yielded.
@@ -177,25 +168,25 @@ class LockEvents:
         for event in watch_events[self._consumed_count :]:
             self._has_gap |= isinstance(event, WatchGap)  # after a gap, the queues are unreliable
             if isinstance(event, KeyPut | KeyDeleted) and not self._has_gap:
-                self._pending += ((event, move) for move in moves(self._queues, event))
+                self._pending += ((event, move) for move in apply_event(self._queues, event))
         self._consumed_count = len(watch_events)
         while self._pending:
             event, move = self._pending[0]
             kind = _KIND_BY_MOVE.get(move.move) or self._classify_end(event, move, traces)
-            if kind is EventKind.ENDED and event.seen_at > settled_at:
+            if kind is EventKind.ENDED and event.seen_at > flush_until:
                 return
             self._pending.popleft()
-            lock = released_lock(move.queue, self._policy)
-            if lock.kind in CONTENDED_FOR:
-                yield _build_event(event, move, kind, lock.id, past.get(move.key.hold))
+            lock = build_released_lock(move.queue, self._policy)
+            if lock.kind in CONTENDED_KINDS:
+                yield _build_event(event, move, kind, lock.id, prior_holds.get(move.key.hold))
 
     def _classify_end(
         self, event: KeyPut | KeyDeleted, move: KeyMove, traces: Mapping[LeaseId, RenewalTrace]
     ) -> EventKind:
         """Return how a hold ended: released, revoked, expired, or just ENDED if that is unknown."""
-        with_others = event.revision in self._queues.mixed
+        with_others = event.revision in self._queues.multi_lease_revisions
         ended = EndedHold(move.key, event.seen_at, with_others=with_others)
-        return _KIND_BY_END[end_of_hold(ended, traces.get(move.key.lease_id))]
+        return _KIND_BY_END[classify_hold_end(ended, traces.get(move.key.lease_id))]
 
 
 def _build_event(
@@ -221,14 +212,14 @@ def _build_event(
     )
 
 
-class ChangeEvents:
+class ChangeEventEmitter:
     """Emits one event for each cluster change that happens during a continuous scan."""
 
     def __init__(self, since_at: float) -> None:
         self._since_at = since_at
         self._emitted: set[bytes] = set()
 
-    def of(self, report: Report) -> Iterator[LockEvent]:
+    def emit_new(self, report: Report) -> Iterator[LockEvent]:
         """Yield an event for each change in a report that is new, and whose outcome is known."""
         self._emitted &= {change.identity for change in report.changes}
         for change in report.changes:
@@ -248,4 +239,4 @@ def _is_complete(change: ClusterChange, now: float) -> bool:
     if isinstance(change, Disruption):
         return change.kind is not DisruptionKind.NEW_TERM  # LEADER_CHANGED covers that
     has_next = isinstance(change, LeaderEnded) and change.next is not None
-    return has_next or now - change.by_at > TOGETHER_S
+    return has_next or now - change.by_at > SIMULTANEOUS_WITHIN_S

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from lockdoctor.analysis.findings import LockReport, all_locks
-from lockdoctor.analysis.history_record import RecurringFindings
+from lockdoctor.analysis.findings import LockReport, expand_locks
+from lockdoctor.analysis.recurring import RecurringFindings
 from lockdoctor.analysis.scan_data import ScanData
-from lockdoctor.inference.lookup_schedule import is_overdue
+from lockdoctor.inference.sample_schedule import is_overdue
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import LockId
 from lockdoctor.model.prior_runs import PriorFinding
 from lockdoctor.model.verdict import Verdict
 
 
-def resolved_findings(
+def find_resolved_findings(
     recurring: RecurringFindings,
     reports: Sequence[LockReport],
     other_verdicts: Sequence[Verdict],
@@ -36,10 +36,10 @@ def resolved_findings(
         for report in reports
         if report.has_finding or (has_waited and report.is_undetermined)
     )
-    still_open: set[LockId | None] = {lock.id for lock in all_locks(open_reports)}
+    still_open: set[LockId | None] = {lock.id for lock in expand_locks(open_reports)}
     if any(verdict.is_finding for verdict in other_verdicts):
         still_open.add(None)
-    return recurring.gone(still_open, _HasEndedPredicate(data))
+    return recurring.select_resolved(still_open, _HasEndedPredicate(data))
 
 
 class _HasEndedPredicate:
@@ -48,7 +48,7 @@ class _HasEndedPredicate:
     def __init__(self, data: ScanData) -> None:
         self._data = data
         wanted = {finding.hold for finding in data.prior_runs.findings}
-        keys = (key for prefix in data.prefixes for key in prefix.end.keys)
+        keys = (key for prefix in data.prefixes for key in prefix.latest.keys)
         self._holds = {key.hold for key in keys if key.hold in wanted}
         self._listed = frozenset(data.sessions.listed)
 
@@ -56,7 +56,7 @@ class _HasEndedPredicate:
         """Return whether a finding has ended. False if the data to tell was not stored or read."""
         if finding.hold is not None:
             return finding.hold not in self._holds
-        if not (self._data.sessions.is_counted and finding.leases):
+        if not (self._data.sessions.was_listed and finding.leases):
             return False
         return all(map(self._is_dead, self._listed.intersection(finding.leases)))
 

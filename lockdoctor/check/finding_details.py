@@ -11,13 +11,18 @@ from lockdoctor.evidence.queue import GaveUp, GaveUpEarlier, NoHandOver, WaitCyc
 from lockdoctor.locks.leases import hex_id
 from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.output.config_snippets import never_suspect_snippet
-from lockdoctor.output.messages.findings import LEAKS, cycle_lines, finding_context, finding_text
-from lockdoctor.output.messages.steps import Step, finding_steps, is_open_question
+from lockdoctor.output.messages.findings import (
+    LOCK_LEAKS,
+    cycle_lines,
+    finding_context,
+    finding_text,
+)
+from lockdoctor.output.messages.steps import Step, finding_steps, is_ambiguous_leak
 
 MAX_STEP_CHARS = 1000
 """Longer next steps are omitted: if truncated by monitoring, a command could change meaning."""
 
-_KINDS_WITH_OWN_DESCRIPTION = LEAKS | {VerdictKind.DEADLOCK, VerdictKind.BLOCKED_QUEUE}
+_KINDS_WITH_OWN_DESCRIPTION = LOCK_LEAKS | {VerdictKind.DEADLOCK, VerdictKind.BLOCKED_QUEUE}
 """Verdicts whose description is written for them, instead of quoting their first evidence."""
 _SUMMARIZED_EVIDENCE = (Held, NoHandOver, Waiters, GaveUp, GaveUpEarlier, WaitCycle)
 """The evidence types that the description of a leak, deadlock or blocked queue already states."""
@@ -57,7 +62,7 @@ def step_texts(finding: Finding, report: Report) -> Iterator[str]:
     A command always ends its line, so that it can be pasted. Config lines follow, indented.
     """
     steps, lock = finding_steps(finding, report), finding.lock
-    if lock and is_open_question(finding) and not lock.is_blocking:
+    if lock and is_ambiguous_leak(finding) and not lock.is_blocking:
         label = "Or, to warn only when it blocks others"
         steps.append(Step(label, snippet=never_suspect_snippet(lock.lock)))
     for step in steps:

@@ -67,7 +67,7 @@ class Ping:
             url=urlunsplit(self._url._replace(path=f"{self._url.path.rstrip('/')}/{suffix}")),
             until=time.monotonic() + self._timeout_s,
             data=text.encode(),
-            by_proxy=True,
+            use_proxy=True,
         )
         try:
             request.send()

@@ -13,37 +13,37 @@ from lockdoctor.analysis.findings import Finding, LockReport
 from lockdoctor.analysis.report import Report
 from lockdoctor.check.health import (
     AnyCheckResult,
-    Checked,
+    CheckOutcome,
     CheckResult,
     ClusterChecks,
     FailedCheck,
     Health,
 )
-from lockdoctor.check.metrics import IN_SECONDS, ExceededLimit
+from lockdoctor.check.metrics import DURATION_METRICS, ExceededLimit
 from lockdoctor.evidence.cluster_changes import (
     ClusterChange,
     Disruption,
     DisruptionKind,
     LeaderEnded,
 )
-from lockdoctor.evidence.coverage import CoverageGap, numbered_part, reason_text
+from lockdoctor.evidence.coverage import CoverageGap, format_counted_part, reason_text
 from lockdoctor.evidence.holds import WarnsAfter
 from lockdoctor.formatting import (
     BRIEF_WIDTH,
-    brief,
+    brief_name,
     count,
     duration,
     lock_title,
-    plus,
+    lower_bound,
     safe,
-    shortened,
+    shorten_middle,
 )
 from lockdoctor.locks.locks import Lock
 from lockdoctor.model.prior_runs import LOSS_REPORTED_FOR_S
 from lockdoctor.model.verdict import Confidence, VerdictKind
 from lockdoctor.output.messages.remedies import alarm_text
 from lockdoctor.output.messages.run_notes import empty_prefix_text, similar_prefix_text
-from lockdoctor.output.rows import count_kinds, kinds_text
+from lockdoctor.output.rows import count_kinds, format_kind_counts
 from lockdoctor.output.status import verdict_status
 
 MAX_WIDTH = 1000
@@ -74,17 +74,17 @@ class _Suspect(NamedTuple):
     """The hold time at which it becomes a WARNING; infinite if it never will."""
 
 
-def status_line(check: Checked) -> str:
+def status_line(check: CheckOutcome) -> str:
     """Return the status line without its perfdata."""
     return f"LOCKDOCTOR {check.health.name} - {_summarize(check)}"
 
 
 def cluster_line(name: str, check: AnyCheckResult) -> str:
     """Return one cluster's line in the output of --all-clusters: name, status and summary."""
-    return f"{without_bars(safe(name))}: {check.health.name} - {_summarize(check)}"
+    return f"{escape_pipes(safe(name))}: {check.health.name} - {_summarize(check)}"
 
 
-def without_bars(text: str) -> str:
+def escape_pipes(text: str) -> str:
     r"""
     Escape `|`, which starts the perfdata on any line of a plugin's output.
 
@@ -111,15 +111,19 @@ def finding_summary(finding: Finding, report: Report) -> str:
     return f"{title} {status}: held {_format_hold_time(lock.held_s)}{limit}, {_format_queue(lock)}"
 
 
-def exceeded_text(exceeded: ExceededLimit) -> str:
+def format_exceeded_limit(exceeded: ExceededLimit) -> str:
     """Describe a metric that violates its -w or -c threshold."""
-    value = duration(exceeded.value) if exceeded.metric in IN_SECONDS else f"{exceeded.value:,.0f}"
+    value = (
+        duration(exceeded.value)
+        if exceeded.metric in DURATION_METRICS
+        else f"{exceeded.value:,.0f}"
+    )
     return f"{exceeded.metric} is {value} (limit {exceeded.limit.text})"
 
 
 def gap_text(gap: CoverageGap) -> str:
     """Describe what was not scanned, and why."""
-    return f"{numbered_part(gap)} ({reason_text(gap.why).rstrip('.')})"
+    return f"{format_counted_part(gap)} ({reason_text(gap.why).rstrip('.')})"
 
 
 def recent_changes(report: Report) -> list[ClusterChange]:
@@ -129,15 +133,15 @@ def recent_changes(report: Report) -> list[ClusterChange]:
     ]
 
 
-def _summarize(check: Checked) -> str:
+def _summarize(check: CheckOutcome) -> str:
     """Return the text that follows the status, shortened and escaped for a plugin's output."""
     if isinstance(check, FailedCheck):
-        summary = safe(check.why)
+        summary = safe(check.reason)
     elif isinstance(check, ClusterChecks):
         summary = "; ".join(_multi_cluster_parts(check))
     else:
         summary = "; ".join(_cluster_parts(check))
-    return without_bars(shortened(summary, MAX_WIDTH))
+    return escape_pipes(shorten_middle(summary, MAX_WIDTH))
 
 
 def _multi_cluster_parts(checks: ClusterChecks) -> Iterator[str]:
@@ -163,17 +167,17 @@ def _cluster_parts(result: CheckResult) -> Iterator[str]:
     yield from map(alarm_text, report.cluster.alarms or ())
     yield from _restore_parts(report)
     yield from _finding_parts(result)
-    yield from map(exceeded_text, result.alarms)
+    yield from map(format_exceeded_limit, result.exceeded_limits)
     if report.interrupted is not None:
         yield f"incomplete: {safe(report.interrupted)}"
     yield from (f"could not scan {gap_text(failure)}" for failure in result.failures)
     yield from map(safe, result.problems)
-    if result.unattended:
-        from lockdoctor.remediation.messages import unattended_summary  # noqa: PLC0415  # only with --treat
+    if result.remediation:
+        from lockdoctor.remediation.messages import summarize_unattended  # noqa: PLC0415  # only with --treat
 
-        yield from unattended_summary(result.unattended)
+        yield from summarize_unattended(result.remediation)
     yield from map(similar_prefix_text, report.similar_prefixes)
-    if not result.alarming and (report.lock_number or not report.similar_prefixes):
+    if not result.effective_findings and (report.lock_count or not report.similar_prefixes):
         yield from _overview_parts(result)
     if report.accepted:
         yield count(len(report.accepted), "accepted finding")
@@ -187,14 +191,16 @@ def _restore_parts(report: Report) -> Iterator[str]:
             yield replace(change, effects=0).sentence().rstrip(".")
             ended = (later for later in changes[index:] if isinstance(later, LeaderEnded))
             gone = [later.before for later in ended if later.next is None]
-            yield from (f"{brief(leader.lock_name)} is gone" for leader in gone[:MAX_NAMES])
+            yield from (f"{brief_name(leader.lock_name)} is gone" for leader in gone[:MAX_NAMES])
 
 
 def _finding_parts(result: CheckResult) -> Iterator[str]:
     """Yield the finding that decides the status, then a count of the others."""
-    if not result.alarming:
+    if not result.effective_findings:
         return
-    worst, *others = sorted(result.alarming, key=lambda finding: -finding.verdict.severity)
+    worst, *others = sorted(
+        result.effective_findings, key=lambda finding: -finding.verdict.severity
+    )
     yield finding_summary(worst, result.report)
     if counts := Counter(verdict_status(finding.verdict) for finding in others):
         yield "also " + ", ".join(f"{number:,} {status}" for status, number in counts.items())
@@ -203,7 +209,7 @@ def _finding_parts(result: CheckResult) -> Iterator[str]:
 def _overview_parts(result: CheckResult) -> Iterator[str]:
     """Yield the summary for a check with no finding: the most urgent suspect, or else totals."""
     report, metrics = result.report, result.metrics
-    counts = f"{kinds_text(count_kinds(report))}, {count(metrics.waiters, 'waiter')}"
+    counts = f"{format_kind_counts(count_kinds(report))}, {count(metrics.waiters, 'waiter')}"
     # The suspect closest to its warning comes first; among equals, the one held longest.
     suspects = sorted(
         _find_suspects(report),
@@ -217,19 +223,19 @@ def _overview_parts(result: CheckResult) -> Iterator[str]:
             yield f"warns at {duration(first.warns_at_s)}"
         if more:
             yield count(more, "more suspect")
-    elif not report.lock_number:
+    elif not report.lock_count:
         yield ": ".join(["0 locks", *map(empty_prefix_text, report.empty_prefixes[:1])])
     elif metrics.oldest_hold_s >= 1:
         yield f"{counts}, longest held {_format_hold_time(metrics.oldest_hold_s)}"
     else:
         yield counts
-    if keys := sum(group.keys for group in report.unknown_groups):
+    if keys := sum(group.key_count for group in report.unknown_groups):
         yield f"skipped {count(keys, 'unrecognized key')}"
     if report.findings:
         yield count(len(report.findings), "unconfirmed finding")
     if report.past_runs is None:
         yield "no history, so hold times are not tracked"
-    elif result.is_first and not report.interrupted:
+    elif result.is_first_run and not report.interrupted:
         yield "first run, hold times count from now"
 
 
@@ -240,11 +246,11 @@ def _find_suspects(report: Report) -> Iterator[_Suspect]:
         if verdict.kind is VerdictKind.SUSPECTED_LEAK and not verdict.severity:
             ages_s = (fact.after_s for fact in verdict.evidence if isinstance(fact, WarnsAfter))
             warns_at_s = next(ages_s, math.inf)
-            yield _Suspect(lock.lock, lock.number, lock.held_s, _format_queue(lock), warns_at_s)
+            yield _Suspect(lock.lock, lock.lock_count, lock.held_s, _format_queue(lock), warns_at_s)
     for cached in report.cached:
         if cached.verdict is VerdictKind.SUSPECTED_LEAK:
             yield _Suspect(
-                cached.oldest, cached.number, cached.oldest_s, "no waiters", cached.warns_at_s
+                cached.oldest, cached.lock_count, cached.oldest_s, "no waiters", cached.warns_at_s
             )
 
 
@@ -258,9 +264,9 @@ def _format_queue(lock: LockReport) -> str:
     """Describe a lock's queue, such as "5 waiters, 37+ gave up"."""
     waiters = len(lock.lock.waiters)
     text = count(waiters, "waiter") if waiters else "no waiters"
-    return f"{text}, {lock.gave_up:,}+ gave up" if lock.gave_up else text
+    return f"{text}, {lock.gave_up_count:,}+ gave up" if lock.gave_up_count else text
 
 
 def _format_hold_time(held_s: float) -> str:
     """Format a hold time as a lower bound, such as "41s+", in whole minutes if it is long."""
-    return plus(held_s // 60 * 60 if held_s >= WHOLE_MINUTES_FROM_S else held_s)
+    return lower_bound(held_s // 60 * 60 if held_s >= WHOLE_MINUTES_FROM_S else held_s)

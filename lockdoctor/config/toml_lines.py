@@ -28,7 +28,7 @@ _LEXEME = re.compile(
 """Strings and comments, which may contain anything, and the punctuation outside them."""
 
 
-def line_of(text: str, path: TomlPath) -> int:
+def find_line(text: str, path: TomlPath) -> int:
     """
     Return the line, counted from 1, of the statement that defines a path in valid TOML.
 

@@ -142,7 +142,7 @@ etcd's gRPC proxy caches the response for 0, but not for -1 (Add in grpcproxy/ca
 """
 
 
-def lock_key(key_value: Any, max_value_bytes: int | None = MAX_VALUE_BYTES) -> LockKey:
+def to_lock_key(key_value: Any, max_value_bytes: int | None = MAX_VALUE_BYTES) -> LockKey:
     """Convert a KeyValue message, truncating its value unless `max_value_bytes` is None."""
     return LockKey(
         key=key_value.key,
@@ -155,7 +155,7 @@ def lock_key(key_value: Any, max_value_bytes: int | None = MAX_VALUE_BYTES) -> L
     )
 
 
-def sample(
+def to_sample(
     response: Any, lease_id: LeaseId, asked_at: float, answered_at: float, *, with_keys: bool
 ) -> Sample:
     """
@@ -184,7 +184,7 @@ def sample(
     )
 
 
-def range_of(prefix: bytes) -> tuple[bytes, bytes]:
+def prefix_range(prefix: bytes) -> tuple[bytes, bytes]:
     """
     Return the (key, range_end) pair that selects every key under a prefix.
 

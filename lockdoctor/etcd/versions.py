@@ -8,7 +8,7 @@ from typing import NamedTuple, TypeAlias
 
 from msgspec import Struct
 
-Line: TypeAlias = tuple[int, int]
+ReleaseLine: TypeAlias = tuple[int, int]
 """A release line as (major, minor), such as (3, 5)."""
 
 
@@ -20,16 +20,16 @@ class Version(NamedTuple):
     patch: int
 
     @property
-    def line(self) -> Line:
+    def line(self) -> ReleaseLine:
         """Return the release line, (major, minor)."""
         return self.major, self.minor
 
 
-TESTED_LINES: tuple[Line, ...] = ((3, 4), (3, 5), (3, 6), (3, 7))
+TESTED_LINES: tuple[ReleaseLine, ...] = ((3, 4), (3, 5), (3, 6), (3, 7))
 """The release lines that `make test-matrix` covers, oldest first."""
 
 
-def line_names() -> list[str]:
+def tested_line_names() -> list[str]:
     """Return the tested release lines as text, such as `3.4`."""
     return [f"{major}.{minor}" for major, minor in TESTED_LINES]
 
@@ -37,7 +37,7 @@ def line_names() -> list[str]:
 class LeaseBug(Struct, frozen=True, kw_only=True):
     """A lease-related bug in some etcd releases."""
 
-    fixed_in: Mapping[Line, int | None]
+    fixed_in: Mapping[ReleaseLine, int | None]
     """
     The first fixed patch release of each affected line, or None if the line was never fixed.
 
@@ -46,7 +46,7 @@ class LeaseBug(Struct, frozen=True, kw_only=True):
     source: str
     """The etcd issue. `selfcheck/render` describes the bug's effect."""
 
-    def is_in(self, version: Version) -> bool:
+    def affects(self, version: Version) -> bool:
         """Return whether a release has the bug."""
         if version.line not in self.fixed_in:
             return False
@@ -81,17 +81,17 @@ def parse_version(text: str) -> Version | None:
     return Version(*map(int, match.groups())) if match else None
 
 
-def bugs_in(version: Version) -> tuple[LeaseBug, ...]:
+def find_lease_bugs(version: Version) -> tuple[LeaseBug, ...]:
     """Return the known lease bugs that affect a release."""
-    return tuple(bug for bug in LEASE_BUGS if bug.is_in(version))
+    return tuple(bug for bug in LEASE_BUGS if bug.affects(version))
 
 
-def deletes_when_full(version: Version) -> bool:
+def can_delete_when_full(version: Version) -> bool:
     """Return whether a release accepts a delete-only transaction when its database is full."""
     return version.patch >= _DELETES_WHEN_FULL_SINCE.get(version.line, 0)
 
 
-def guards_leases(version: Version) -> bool:
+def restricts_lease_list(version: Version) -> bool:
     """Return whether a release lets a user list leases only if it may read every leased key."""
     first_patch = _LEASE_LIST_RESTRICTED_SINCE.get(version.line)
     if first_patch is None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from lockdoctor.evidence import Evidence
-from lockdoctor.formatting import brief, duration, safe
+from lockdoctor.formatting import brief_name, duration, safe
 
 
 class LocksPileUp(Evidence, frozen=True, tag="locks-pile-up"):
@@ -19,12 +19,13 @@ class LocksPileUp(Evidence, frozen=True, tag="locks-pile-up"):
 
     def sentence(self) -> str:
         return (
-            f"Held locks named {brief(self.pattern)} grew from {self.before:,} to {self.count:,} in"
+            f"Held locks named {brief_name(self.pattern)} grew from"
+            f" {self.before:,} to {self.count:,} in"
             f" {duration(self.over_s)}, and no release was seen."
         )
 
     def clause(self) -> str:
-        return f"{brief(self.pattern)} grew from {self.before:,} to {self.count:,} held locks"
+        return f"{brief_name(self.pattern)} grew from {self.before:,} to {self.count:,} held locks"
 
 
 class RegisteredRepeatedly(Evidence, frozen=True, tag="registered-repeatedly"):
@@ -36,7 +37,7 @@ class RegisteredRepeatedly(Evidence, frozen=True, tag="registered-repeatedly"):
     count: int
 
     def sentence(self) -> str:
-        return f"{self.clause()} under {brief(self.prefix)}, and each lease is kept alive."
+        return f"{self.clause()} under {brief_name(self.prefix)}, and each lease is kept alive."
 
     def clause(self) -> str:
         return f"{safe(self.address)} is registered {self.count:,} times"

@@ -18,7 +18,7 @@ class Frame(NamedTuple):
     """The name as Go prints it: main.request, github.com/acme/jobs.(*Queue).Take."""
     place: str
     """The file name and line; empty if the dump has neither."""
-    folder: str = ""
+    directory: str = ""
     """The file's directory at build time; kept only for the creators of sessions."""
 
     @property
@@ -55,7 +55,7 @@ class SessionOpener(NamedTuple):
     """The goroutine that created the session of one lease."""
 
     process: str
-    number: int
+    goroutine_id: int
     """The goroutine's ID, which Go never reuses."""
     has_ended: bool
     frames: tuple[Frame, ...]
@@ -103,7 +103,7 @@ class GoroutineCounts(Struct, frozen=True, kw_only=True):
     no times.
     """
     callers: tuple[CallSite, ...]
-    words: frozenset[LeaseId]
+    argument_values: frozenset[LeaseId]
     """
     The argument values that the dump shows: the IDs of the leases kept alive, mixed with pointers.
     A value that matches a lease in etcd is no coincidence.
@@ -126,7 +126,7 @@ class GoroutineCounts(Struct, frozen=True, kw_only=True):
         return self.is_whole and 0 < self.keepalives == self.named_keepalives
 
     @property
-    def beyond_sessions(self) -> int:
+    def keepalives_without_session(self) -> int:
         """A lower bound on the number of leases that are kept alive without a session."""
         return max(0, self.keepalives - self.sessions)
 

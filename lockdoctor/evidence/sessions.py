@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from lockdoctor.evidence import Evidence
-from lockdoctor.formatting import brief, count, duration
+from lockdoctor.formatting import brief_name, count, duration
 
 
 class SessionLeak(Evidence, frozen=True, tag="session-leak"):
@@ -24,19 +24,22 @@ class SessionLeak(Evidence, frozen=True, tag="session-leak"):
         if self.rate_per_s:
             text = (
                 f"Keyless leases grew from {self.before:,} to {self.count:,} in"
-                f" {duration(self.over_s)} ({growth_rate(self.rate_per_s)})."
+                f" {duration(self.over_s)} ({format_growth_rate(self.rate_per_s)})."
             )
         if not self.locks:
             return text
-        return f"{text} Waiters that gave up on {', '.join(map(brief, self.locks))} left some open."
+        return (
+            f"{text} Waiters that gave up on {', '.join(map(brief_name, self.locks))}"
+            " left some open."
+        )
 
     def clause(self) -> str:
         if not self.rate_per_s:
             return f"{count(self.count, 'keyless lease')} kept alive"
-        return f"{count(self.count, 'keyless lease')} ({growth_rate(self.rate_per_s)})"
+        return f"{count(self.count, 'keyless lease')} ({format_growth_rate(self.rate_per_s)})"
 
 
-def growth_rate(per_s: float) -> str:
+def format_growth_rate(per_s: float) -> str:
     """Format a rate in the smallest unit that gives about 1 or more: +1.4/s, +12/min, +3/h."""
     rates = ((per_s, "s"), (per_s * 60, "min"), (per_s * 3600, "h"))
     rate, unit = next((pair for pair in rates if round(pair[0], 1) >= 1), rates[-1])

@@ -7,7 +7,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 
 from lockdoctor.formatting import printable
-from lockdoctor.guard.leftovers import KnownLeftover, Leftover, LeftoverKind
+from lockdoctor.guard.leftovers import BaselineEntry, Leftover, LeftoverKind
 
 WILDCARD = "*"
 
@@ -21,7 +21,7 @@ _COUNT = re.compile(r"[1-9][0-9]{0,17}")
 _Pattern = tuple[LeftoverKind, str]
 
 
-def parse_baseline(text: str) -> tuple[KnownLeftover, ...]:
+def parse_baseline(text: str) -> tuple[BaselineEntry, ...]:
     """
     Parse a baseline file, skipping blank lines and comments.
 
@@ -32,30 +32,30 @@ def parse_baseline(text: str) -> tuple[KnownLeftover, ...]:
     return tuple(_parse_line(line, number) for number, line in lines if line[:1] not in {"", "#"})
 
 
-def _parse_line(line: str, line_number: int) -> KnownLeftover:
+def _parse_line(line: str, line_number: int) -> BaselineEntry:
     count, kind, name = (*line.split(maxsplit=2), "", "")[:3]
     if not _COUNT.fullmatch(count) or kind not in _KINDS:
         raise ValueError(f"line {line_number} is not COUNT KIND NAME (KIND: {', '.join(_KINDS)})")
-    return KnownLeftover(count=int(count), kind=_KINDS[kind], name=name)
+    return BaselineEntry(count=int(count), kind=_KINDS[kind], name=name)
 
 
-def baseline_for(leftovers: Iterable[Leftover]) -> tuple[KnownLeftover, ...]:
+def build_baseline(leftovers: Iterable[Leftover]) -> tuple[BaselineEntry, ...]:
     """Return the baseline that accepts exactly these leftovers."""
     counts = Counter((leftover.kind, _escaped_name(leftover)) for leftover in leftovers)
     return tuple(
-        KnownLeftover(count=count, kind=kind, name=name)
+        BaselineEntry(count=count, kind=kind, name=name)
         for (kind, name), count in sorted(counts.items(), key=lambda item: item[0][1])
     )
 
 
-def format_baseline(entries: Iterable[KnownLeftover]) -> str:
+def format_baseline(entries: Iterable[BaselineEntry]) -> str:
     """Return the text of a baseline file."""
     return "".join(f"{line}\n" for line in (*_HEADER, *(entry.line for entry in entries)))
 
 
 def apply_baseline(
-    leftovers: Iterable[Leftover], entries: Sequence[KnownLeftover]
-) -> tuple[list[Leftover], tuple[KnownLeftover, ...]]:
+    leftovers: Iterable[Leftover], entries: Sequence[BaselineEntry]
+) -> tuple[list[Leftover], tuple[BaselineEntry, ...]]:
     """
     Return the leftovers that no entry accepts, and the entries that match no leftover.
 

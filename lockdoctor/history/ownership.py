@@ -12,19 +12,21 @@ from lockdoctor.evidence.cluster_changes import (
     Disruption,
     DisruptionKind,
     OwnershipPeriod,
-    after_restore,
+    apply_restore,
 )
-from lockdoctor.history.clocks import ClockTranslator, RunWriter
-from lockdoctor.history.database.queries import Connection, id_text, sql
-from lockdoctor.history.leases import NOT_YET_S
+from lockdoctor.history.clocks import ClockTranslator
+from lockdoctor.history.database.columns import encode_id
+from lockdoctor.history.database.queries import Connection, sql
+from lockdoctor.history.leases import MAX_FUTURE_S
+from lockdoctor.history.run_writer import RunWriter
 from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, HistoryQuery, PriorRuns
 from lockdoctor.model.run_record import RunRecord
 
-LAST_BYTES = b"\xff" * 32
+KEY_RANGE_END = b"\xff" * 32
 """Appended to a prefix, this gives the inclusive upper bound of a key range in SQL."""
 
 
-def with_ownerships(
+def add_ownerships(
     prior_runs: PriorRuns,
     connection: Connection,
     timeline: ClockTranslator,
@@ -37,7 +39,7 @@ def with_ownerships(
     If the raft term rose or the cluster was restored since the last run, that is added as a new
     disruption. After a restore, the periods of the previous lineage carry over.
     """
-    cluster = {"cluster_id": id_text(query.cluster_id)}
+    cluster = {"cluster_id": encode_id(query.cluster_id)}
     last_run = connection.execute(sql("last_run_of_cluster"), cluster).fetchone()
     if last_run is None or not query.prefixes:
         return prior_runs
@@ -46,11 +48,11 @@ def with_ownerships(
         return prior_runs
     # After a restore, load the periods of all keys, so that the new lineage inherits them.
     prefixes = (b"",) if prior_runs is NO_PRIOR_RUNS else query.prefixes
-    ownerships, disruptions = stored_ownerships(
+    ownerships, disruptions = load_ownerships(
         connection, last_run["lineage_id"], now - REPORTED_FOR_S, prefixes
     )
     # Timestamps in the future come from a clock that was ahead, and prove no duration.
-    trusted_until = now + NOT_YET_S
+    trusted_until = now + MAX_FUTURE_S
     ownerships = tuple(
         replace(period, last_at=min(period.first_at, now))
         if period.last_at > trusted_until
@@ -67,7 +69,7 @@ def with_ownerships(
         sql("last_marks"), {"lineage_id": last_run["lineage_id"]}
     ).fetchall()
     seen_at = (
-        timeline.at(row["last_clock_id"], row["last_asked_at"]) for row in revision_times[:1]
+        timeline.translate(row["last_clock_id"], row["last_asked_at"]) for row in revision_times[:1]
     )
     # Use etcd's last response rather than the run's end, which can be after the disruption.
     after_at = min([now, *seen_at])
@@ -79,11 +81,11 @@ def with_ownerships(
             from_revision=last_run["revision"],
             to_revision=query.revision,
         )
-        ownerships = after_restore(ownerships, disruption, query.keys)
+        ownerships = apply_restore(ownerships, disruption, query.keys)
     return replace(prior_runs, ownerships=ownerships, disruptions=(*disruptions, disruption))
 
 
-def stored_ownerships(
+def load_ownerships(
     connection: Connection,
     lineage_id: int,
     since_at: float = 0.0,
@@ -91,7 +93,7 @@ def stored_ownerships(
 ) -> tuple[tuple[OwnershipPeriod, ...], tuple[Disruption, ...]]:
     """Return a lineage's ownership periods and disruptions that had not ended by `since_at`."""
     params = {"lineage_id": lineage_id, "since_at": since_at}
-    key_range = {"first_key": min(prefixes), "last_key": max(prefixes) + LAST_BYTES}
+    key_range = {"first_key": min(prefixes), "last_key": max(prefixes) + KEY_RANGE_END}
     ownerships = connection.execute(sql("tenures"), {**params, **key_range}).fetchall()
     disruptions = connection.execute(sql("etcd_breaks"), params).fetchall()
     return (

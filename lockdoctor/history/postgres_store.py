@@ -4,80 +4,23 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Collection
-from contextlib import AbstractContextManager, closing
+from contextlib import AbstractContextManager
 from typing import TypeVar
 
 from lockdoctor.errors import HistoryError
 from lockdoctor.history import load_prior_runs as loading
 from lockdoctor.history import save_run
+from lockdoctor.history.database.columns import encode_id
 from lockdoctor.history.database.postgres import PostgresConnection, connect
-from lockdoctor.history.database.queries import id_text, sql
-from lockdoctor.history.retention import KEEP_S, OLD_RUNS, Pruned
+from lockdoctor.history.database.queries import sql
+from lockdoctor.history.postgres_retention import delete_expired_runs
+from lockdoctor.history.retention import DEFAULT_KEEP_S
 from lockdoctor.history.verdict_cache import load_cached_verdicts
+from lockdoctor.history_location import DatabaseAddress
+from lockdoctor.model.cached_verdicts import StoredCache
+from lockdoctor.model.notifications import UpdateNotifications
 from lockdoctor.model.prior_runs import ClockAnchor, HistoryQuery, PriorRuns
-from lockdoctor.model.run_record import FreedHold, RunRecord, StoredCache, UpdateNotifications
-from lockdoctor.safe_files import DatabaseAddress
-
-
-def prune_all(address: DatabaseAddress, keep_s: float) -> Pruned:
-    """Delete every run older than `keep_s`. PostgreSQL keeps the space for reuse."""
-    deleted = 0
-    with closing(connect(address)) as connection:
-        bytes_before = _used_bytes(connection)
-        batch_count = OLD_RUNS
-        while batch_count:
-            with connection.transaction():
-                batch_count = delete_expired_runs(connection, keep_s, wait=True)
-            deleted += batch_count
-        with connection.transaction():
-            remaining = int(connection.execute(sql("count_runs")).fetchone()[0])
-        return Pruned(
-            forgotten=deleted,
-            left=remaining,
-            bytes_before=bytes_before,
-            bytes_after=_used_bytes(connection),
-        )
-
-
-def _used_bytes(connection: PostgresConnection) -> int:
-    with connection.transaction():
-        return int(connection.ask("used_bytes").fetchone()[0])
-
-
-def delete_expired_runs(
-    connection: PostgresConnection, keep_s: float, *, wait: bool = False
-) -> int:
-    """
-    Delete a batch of expired runs from the cluster that has the oldest run.
-
-    Every check calls this, whichever cluster it scans, so the runs of a cluster that no longer
-    exists get deleted too. Call it inside a transaction.
-
-    Args:
-        keep_s: How long to keep a run after it was stored, by the server's clock.
-        wait: Whether to wait if a run on that cluster is being stored right now.
-
-    Returns:
-        How many runs were deleted; 0 if none has expired, or the cluster is busy and `wait` is
-            false.
-    """
-    oldest_run = connection.ask("first_run", keep_s=keep_s).fetchone()
-    if oldest_run is None or not oldest_run["is_old"]:
-        return 0
-    cluster = {"cluster_id": oldest_run["cluster_id"]}
-    if wait:
-        connection.ask("lock", what=oldest_run["cluster_id"])
-    elif not connection.ask("try_lock", what=oldest_run["cluster_id"]).fetchone()["is_free"]:
-        return 0
-    expired = connection.ask("old_runs", **cluster, keep_s=keep_s, runs=OLD_RUNS).fetchall()
-    params = {**cluster, "run_id": expired[-1]["id"] if expired else 0}
-    # Deleting a run cascades to its rows, so first move those of locks with a cached verdict.
-    connection.ask("keep_readings_of_settled", **params)
-    connection.ask("keep_holds_of_settled", **params)
-    connection.ask("forget_runs_of_cluster", **params)
-    connection.ask("forget_empty_lineages", **cluster)
-    return len(expired)
-
+from lockdoctor.model.run_record import ForceReleasedHold, RunRecord
 
 RESTART_S = 10.0
 """How long to keep reconnecting when the server drops the connection, as in a restart."""
@@ -112,7 +55,7 @@ class PostgresHistory(AbstractContextManager["PostgresHistory"]):
         self._anchor = clock_anchor
         self._wait_s = wait_s
         self._connection = _connect_with_backoff(address)
-        self._last_runs = self._do(_load_last_runs)
+        self._last_runs = self._run_with_retry(_load_last_runs)
 
     def __exit__(self, *_: object) -> None:
         self.close()
@@ -127,11 +70,11 @@ class PostgresHistory(AbstractContextManager["PostgresHistory"]):
             _make_temporary_tables(connection)
             return loading.load_prior_runs(connection, self._anchor, query, self._last_runs)
 
-        return self._do(load, "ISOLATION LEVEL REPEATABLE READ")
+        return self._run_with_retry(load, "ISOLATION LEVEL REPEATABLE READ")
 
     def load_cached_verdicts(self, query: HistoryQuery) -> StoredCache:
         """Return the cached verdicts for these keys, and the leases in use under other prefixes."""
-        return self._do(
+        return self._run_with_retry(
             lambda connection: load_cached_verdicts(connection, self._anchor, query),
             "ISOLATION LEVEL REPEATABLE READ",
         )
@@ -140,36 +83,36 @@ class PostgresHistory(AbstractContextManager["PostgresHistory"]):
         """Store a run in one transaction."""
 
         def store(connection: PostgresConnection) -> None:
-            connection.ask("lock", what=id_text(run.cluster_id))
+            connection.run_sql("lock", what=encode_id(run.cluster_id))
             _make_temporary_tables(connection)
-            save_run.record(connection, self._anchor, run, self._last_runs)
+            save_run.store_run(connection, self._anchor, run, self._last_runs)
 
-        self._do(store)
-        self._last_runs = self._do(_load_last_runs)
+        self._run_with_retry(store)
+        self._last_runs = self._run_with_retry(_load_last_runs)
 
-    def note_freed(self, cluster_id: int, freed: Collection[FreedHold]) -> None:
+    def note_freed(self, cluster_id: int, freed: Collection[ForceReleasedHold]) -> None:
         """Store which holds lockdoctor force-released, so that they never count as normal."""
 
         def note(connection: PostgresConnection) -> None:
-            connection.ask("lock", what=id_text(cluster_id))
-            save_run.note_freed(connection, self._anchor.wall_at, cluster_id, freed)
+            connection.run_sql("lock", what=encode_id(cluster_id))
+            save_run.store_force_released(connection, self._anchor.wall_at, cluster_id, freed)
 
-        self._do(note)
+        self._run_with_retry(note)
 
     def update_notifications(self, scope: str, update: UpdateNotifications) -> None:
         """Replace one scope's notifications with what `update` returns, in one transaction."""
 
         def replace(connection: PostgresConnection) -> None:
-            connection.ask("lock", what=f"notice {scope}")
+            connection.run_sql("lock", what=f"notice {scope}")
             save_run.replace_notifications(connection, scope, update)
 
-        self._do(replace)
+        self._run_with_retry(replace)
 
-    def prune(self, *, keep_s: float = KEEP_S) -> None:
+    def prune(self, *, keep_s: float = DEFAULT_KEEP_S) -> None:
         """Delete one batch of the runs that are older than `keep_s` by the server's clock."""
-        self._do(lambda connection: delete_expired_runs(connection, keep_s))
+        self._run_with_retry(lambda connection: delete_expired_runs(connection, keep_s))
 
-    def _do(self, operation: Callable[[PostgresConnection], T], mode: str = "") -> T:
+    def _run_with_retry(self, operation: Callable[[PostgresConnection], T], mode: str = "") -> T:
         """Run `operation` in a transaction. If the connection breaks, reconnect and retry once."""
         try:
             with self._connection.transaction(mode, wait_s=self._wait_s):
@@ -210,7 +153,7 @@ def _connect_with_backoff(address: DatabaseAddress) -> PostgresConnection:
 
 def _load_last_runs(connection: PostgresConnection) -> dict[int, int]:
     """Return the ID of each lineage's latest run, or 0 if it has none."""
-    rows = connection.ask("last_runs").fetchall()
+    rows = connection.run_sql("last_runs").fetchall()
     return {row["id"]: row["run_id"] or 0 for row in rows}
 
 

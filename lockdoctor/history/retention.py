@@ -9,24 +9,24 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from lockdoctor.history.clocks import step_s
+from lockdoctor.history.clocks import time_between_runs_s
 from lockdoctor.history.database import paths
 from lockdoctor.history.database.queries import sql
 from lockdoctor.history.database.sqlite import (
     connect,
-    require_stored,
+    require_existing_history,
     transaction,
     translating_errors,
 )
 from lockdoctor.model.prior_runs import ClockAnchor
 
-KEEP_S = timedelta(days=30).total_seconds()
+DEFAULT_KEEP_S = timedelta(days=30).total_seconds()
 """How long runs are kept by default."""
 
-MAX_BYTES = 200_000_000
+DEFAULT_MAX_BYTES = 200_000_000
 """The default size limit of the file."""
 
-OLD_RUNS = 200
+MAX_EXPIRED_RUNS_PER_CALL = 200
 """The most expired runs that one call deletes, so that other runs never wait long."""
 
 MAX_SIZE_ROUNDS = 20
@@ -42,20 +42,20 @@ MAX_VACUUM_PAGES = 1000
 """The most database pages that one call returns to the file system."""
 
 
-class Pruned(Struct, frozen=True, kw_only=True):
+class PruneResult(Struct, frozen=True, kw_only=True):
     """The outcome of `history prune`."""
 
-    forgotten: int
+    deleted_runs: int
     """How many runs were deleted."""
-    left: int
+    remaining_runs: int
     """How many runs remain."""
     bytes_before: int
     bytes_after: int
 
 
-def prune_whole(
+def prune_file(
     path: Path, clock_anchor: ClockAnchor, *, keep_s: float, max_bytes: int, wait_s: float
-) -> Pruned:
+) -> PruneResult:
     """
     Delete every run beyond the limits, however long it takes, and shrink the file.
 
@@ -65,31 +65,33 @@ def prune_whole(
         max_bytes: The size limit of the file. The latest run is kept even if it exceeds it.
         wait_s: How long to wait for another run's write lock.
     """
-    require_stored(path)
-    bytes_before = paths.size(path) or 0
+    require_existing_history(path)
+    bytes_before = paths.file_size(path) or 0
     with closing(connect(path, wait_s)) as connection, translating_errors(path):
         runs_before = remaining = _count_runs(connection)
         while True:
             with transaction(connection):
-                forget(connection, clock_anchor, keep_s, max_bytes)
+                delete_old_runs(connection, clock_anchor, keep_s, max_bytes)
             remaining, previously_remaining = _count_runs(connection), remaining
             if remaining == previously_remaining:
                 break
         connection.executescript("PRAGMA incremental_vacuum; PRAGMA wal_checkpoint(TRUNCATE)")
-    bytes_after = paths.size(path) or 0
-    return Pruned(
-        forgotten=runs_before - remaining,
-        left=remaining,
+    bytes_after = paths.file_size(path) or 0
+    return PruneResult(
+        deleted_runs=runs_before - remaining,
+        remaining_runs=remaining,
         bytes_before=bytes_before,
         bytes_after=bytes_after,
     )
 
 
-def forget(
+def delete_old_runs(
     connection: sqlite3.Connection, anchor: ClockAnchor, keep_s: float, max_bytes: int
 ) -> None:
     """Delete a bounded number of runs by age, then by size, in the caller's transaction."""
-    _delete_oldest_runs(connection, _newest_expired_run(connection, anchor, keep_s), OLD_RUNS)
+    _delete_oldest_runs(
+        connection, _newest_expired_run(connection, anchor, keep_s), MAX_EXPIRED_RUNS_PER_CALL
+    )
     latest_run_id = connection.execute(sql("last_run")).fetchone()[0] or 0
     for _ in range(MAX_SIZE_ROUNDS):
         if used_bytes(connection) <= max_bytes:
@@ -122,14 +124,14 @@ def _newest_expired_run(connection: sqlite3.Connection, anchor: ClockAnchor, kee
     later = (anchor.boot_id, anchor.steady_at, anchor.wall_at)
     for row in connection.execute(sql("ends_of_runs")):
         run_end = (row["boot_id"], row["steady_at"], row["ended_at"])
-        age_s += step_s(run_end, later)
+        age_s += time_between_runs_s(run_end, later)
         if age_s > keep_s:
             return int(row["id"])
         later = run_end
     return 0
 
 
-def give_back(connection: sqlite3.Connection) -> None:
+def reclaim_space(connection: sqlite3.Connection) -> None:
     """Return free pages to the file system. Call it outside a transaction."""
     if _pragma(connection, "freelist_count") > SPARE_PAGES:
         # execute() would step the pragma only once, which frees a single page.

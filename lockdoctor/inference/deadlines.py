@@ -11,13 +11,17 @@ which truncates the remaining time toward zero. Verified on 3.4.23 and 3.5.1.
 from __future__ import annotations
 
 import math
-from bisect import bisect_left
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from itertools import takewhile
 
 from msgspec import Struct
 
-from lockdoctor.locks.leases import FOREVER_S, LeadershipProbe, LeaseNotFound, LeaseSample, Sample
+from lockdoctor.locks.leases import (
+    FOREVER_TTL_S,
+    LeaseNotFound,
+    LeaseSample,
+    Sample,
+)
 
 CLOCK_DRIFT = 200e-6
 """
@@ -34,12 +38,12 @@ class Interval(Struct, frozen=True, gc=False):
     earliest: float
     latest: float
 
-    def before(self, seconds: float) -> Interval:
+    def shifted_back(self, seconds: float) -> Interval:
         """Return this interval shifted earlier by `seconds`."""
         return Interval(self.earliest - seconds, self.latest - seconds)
 
 
-def deadline(sample: LeaseSample) -> Interval:
+def infer_deadline(sample: LeaseSample) -> Interval:
     """
     Return the interval in which the lease will expire unless it is renewed.
 
@@ -51,17 +55,17 @@ def deadline(sample: LeaseSample) -> Interval:
     return Interval(sample.asked_at + min_s, sample.answered_at + max_s)
 
 
-def last_refresh(sample: LeaseSample) -> Interval:
+def infer_last_refresh(sample: LeaseSample) -> Interval:
     """Return when the lease was last granted or renewed, assuming no leader change reset it."""
-    return deadline(sample).before(sample.granted_ttl_s)
+    return infer_deadline(sample).shifted_back(sample.granted_ttl_s)
 
 
 def is_usable(sample: LeaseSample) -> bool:
     """Return whether a sample has a real TTL. A deposed leader reports a TTL of "forever"."""
-    return sample.remaining_ttl_s < FOREVER_S
+    return sample.remaining_ttl_s < FOREVER_TTL_S
 
 
-def fewest_renewals(from_deadline: Interval, to_deadline: Interval, granted_ttl_s: int) -> int:
+def count_min_renewals(from_deadline: Interval, to_deadline: Interval, granted_ttl_s: int) -> int:
     """
     Return the minimum number of renewals that can move a deadline between two intervals.
 
@@ -75,135 +79,6 @@ def fewest_renewals(from_deadline: Interval, to_deadline: Interval, granted_ttl_
     if gained_s <= 0:
         return 0
     return max(1, math.ceil(gained_s / granted_ttl_s))
-
-
-TERM_CONFIRM_DELAY_S = 1.0
-"""
-A response confirms a sample's raft term only if it was requested at least this much later.
-
-A member can return a TTL that a new leader has already reset while its header still carries the old
-term, until it has applied the new leader's first entry. Seen on 3.4.23 and 3.5.1.
-"""
-
-
-PROMOTION_VISIBLE_S = 5.0
-"""
-How long after a leader's promotion a sample can still reveal it (see `shows_promotion`).
-
-It covers the election timeout and etcd's spreading of expiries. This is only a second check; the
-raft term is the first.
-"""
-
-
-class Leadership(Struct, frozen=True):
-    """
-    The raft terms and leaders that a run saw, used to tell renewals from leader changes.
-
-    A new etcd leader resets the TTL of every lease, which looks like a renewal.
-    """
-
-    last_asked_under: dict[int, float]
-    """For each raft term, when the last request was sent whose response still carried it."""
-    marks: tuple[float, ...]
-    """The response times of the samples that reveal a new leader by their TTL alone, sorted."""
-    leaders_under: dict[int, set[int]]
-    """The leader IDs reported for each raft term. Two of them mean that a header's term lagged."""
-    confirmed: bool = False
-    """Treat every term as confirmed. Used for scheduling, before the confirmation can arrive."""
-
-    @classmethod
-    def of(cls, samples: Iterable[Sample], probes: Iterable[LeadershipProbe] = ()) -> Leadership:
-        """Build the leadership from a run's samples and its other responses with a raft term."""
-        seen = SeenLeadership()
-        for sample in samples:
-            seen.add(sample)
-        return seen.with_probes(probes)
-
-    def joined(self, other: Leadership) -> Leadership:
-        """Return the leadership that combines the observations of this one and another."""
-        last_asked, leaders = dict(self.last_asked_under), dict(self.leaders_under)
-        for term, asked_at in other.last_asked_under.items():
-            last_asked[term] = max(asked_at, last_asked.get(term, -math.inf))
-        for term, leader_ids in other.leaders_under.items():
-            leaders[term] = leader_ids | leaders.get(term, set())
-        return Leadership(last_asked, tuple(sorted({*self.marks, *other.marks})), leaders)
-
-    def is_steady(self, earlier: LeaseSample, later: LeaseSample) -> bool:
-        """
-        Return whether the same leader led from before the earlier sample until after the later.
-
-        Only then is an increase in the remaining TTL the work of a client.
-        """
-        return earlier.raft_term == later.raft_term and (
-            self.confirmed or self._is_confirmed(earlier, later)
-        )
-
-    @property
-    def confirmed_until(self) -> float:
-        """
-        The time up to which every TTL increase is known to be a renewal.
-
-        After any sign of a leader change it is minus infinity, and each lease needs its own check.
-        """
-        max_leaders_per_term = max(map(len, self.leaders_under.values()), default=1)
-        if len(self.last_asked_under) != 1 or self.marks or max_leaders_per_term > 1:
-            return -math.inf
-        return max(self.last_asked_under.values()) - TERM_CONFIRM_DELAY_S
-
-    def rose_after(self, raft_term: int) -> bool:
-        """Return whether any response showed a higher term, or a second leader in this term."""
-        highest = max(self.last_asked_under, default=raft_term)
-        return highest > raft_term or len(self.leaders_under.get(raft_term, ())) > 1
-
-    def _is_confirmed(self, earlier: LeaseSample, later: LeaseSample) -> bool:
-        """Return whether a later response confirms the term, and nothing shows a new leader."""
-        return (
-            self.last_asked_under.get(later.raft_term, -math.inf)
-            >= later.answered_at + TERM_CONFIRM_DELAY_S
-            and not self._has_promotion_between(earlier.asked_at, later.answered_at)
-            and len(self.leaders_under.get(later.raft_term, ())) <= 1
-        )
-
-    def _has_promotion_between(self, since: float, until: float) -> bool:
-        """Return whether a sample reveals a promotion that may fall between two times."""
-        index = bisect_left(self.marks, since)
-        return index < len(self.marks) and self.marks[index] <= until + PROMOTION_VISIBLE_S
-
-
-class SeenLeadership:
-    """Accumulates raft terms sample by sample, so that building a Leadership stays cheap."""
-
-    def __init__(self) -> None:
-        self._last_asked: dict[int, float] = {}
-        self._promotion_times: set[float] = set()
-
-    def add(self, sample: Sample) -> None:
-        """Record a sample's raft term, and whether its TTL reveals a new leader."""
-        term = sample.raft_term
-        self._last_asked[term] = max(sample.asked_at, self._last_asked.get(term, -math.inf))
-        if isinstance(sample, LeaseSample) and shows_promotion(sample):
-            self._promotion_times.add(sample.answered_at)
-
-    def with_probes(self, probes: Iterable[LeadershipProbe]) -> Leadership:
-        """Return the leadership from the samples so far, plus other responses with a raft term."""
-        last_asked = dict(self._last_asked)
-        leaders: dict[int, set[int]] = {}
-        for probe in probes:
-            term = probe.raft_term
-            last_asked[term] = max(probe.asked_at, last_asked.get(term, -math.inf))
-            if probe.leader_id:
-                leaders.setdefault(term, set()).add(probe.leader_id)
-        return Leadership(last_asked, tuple(sorted(self._promotion_times)), leaders)
-
-
-def shows_promotion(sample: LeaseSample) -> bool:
-    """
-    Return whether only a newly elected leader can have caused this sample's TTL.
-
-    After a grant or a renewal, a sample shows at most the granted TTL - 1, because the time is
-    rounded down. A new leader adds the election timeout to every lease.
-    """
-    return sample.remaining_ttl_s >= sample.granted_ttl_s
 
 
 CONFIRM_AFTER_S = 5.0
@@ -223,7 +98,7 @@ def expired_for_s(samples: Sequence[Sample]) -> float | None:
     Returns:
         None unless two samples at least CONFIRM_AFTER_S apart show that.
     """
-    if _confirmed_since(samples, is_late) is None:
+    if _confirmed_since(samples, is_expired_unrevoked) is None:
         return None
     last = samples[-1]
     return float(-last.remaining_ttl_s) if isinstance(last, LeaseSample) else None
@@ -239,7 +114,7 @@ def gone_since(samples: Sequence[Sample]) -> float | None:
     return _confirmed_since(samples, _is_gone)
 
 
-def is_late(sample: Sample) -> bool:
+def is_expired_unrevoked(sample: Sample) -> bool:
     """Return whether a sample shows a lease that has expired, but that etcd has not revoked."""
     return isinstance(sample, LeaseSample) and is_usable(sample) and sample.remaining_ttl_s < 0
 

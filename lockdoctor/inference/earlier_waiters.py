@@ -22,7 +22,7 @@ REVISIONS_PER_ATTEMPT = 2
 """An attempt that gave up took two revisions: one wrote its key, and one deleted it."""
 
 
-def holders_to_search(
+def choose_holders(
     holders: Iterable[LockKey], present: Iterable[LockKey], revision: int
 ) -> list[LockKey]:
     """
@@ -47,7 +47,7 @@ def holders_to_search(
     )
 
 
-def revisions_to_read(
+def choose_revisions(
     create_revision: int, recent_revision: int, now_revision: int, max_reads: int
 ) -> list[int]:
     """
@@ -68,7 +68,7 @@ def revisions_to_read(
     return sorted(chosen, reverse=True)
 
 
-def queued_behind(holder: LockKey, queue: Sequence[LockKey]) -> Iterator[LockKey]:
+def find_waiters_behind(holder: LockKey, queue: Sequence[LockKey]) -> Iterator[LockKey]:
     """Yield the waiters in an old state of the queue, if the holder already held the lock then."""
     if queue and queue[0].hold == holder.hold:
         name = holder.key.rpartition(b"/")[0]

@@ -15,7 +15,12 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Generator, Iterator, Sequence
 from itertools import pairwise
 
-from lockdoctor.evidence.holds import MIN_ALIKE, MIN_WRITES, EarlierHold, EarlierHolds
+from lockdoctor.evidence.holds import (
+    MIN_COMPARABLE_HOLDS,
+    MIN_MEANINGFUL_REVISIONS,
+    EarlierHold,
+    EarlierHolds,
+)
 from lockdoctor.locks.locks import Hold
 from lockdoctor.model.prior_runs import RevisionTime
 
@@ -45,8 +50,8 @@ class PreviousHoldsSearch:
             now: The revision at which the run last saw the holder.
         """
         self.holder = holder
-        self.now = now
-        self.since = first_seen
+        self.latest_revision = now
+        self.held_since_revision = first_seen
         """The earliest revision at which the current holder was seen holding the lock."""
         self._not_before = holder.create_revision - 1
         """The latest revision at which the current holder is known not to have held the lock."""
@@ -56,12 +61,12 @@ class PreviousHoldsSearch:
         self._spans: dict[Hold, tuple[int, int]] = {}
         """For each previous holder, the first and the last revision at which it was seen."""
 
-    def see_held(self, now: int) -> None:
+    def note_still_held(self, now: int) -> None:
         """Record a later revision at which the current holder still holds the lock."""
-        if self.now != self.since:
-            self._first_key_at.pop(self.now, None)
-        self.now = max(self.now, now)
-        self._first_key_at[self.now] = self.holder
+        if self.latest_revision != self.held_since_revision:
+            self._first_key_at.pop(self.latest_revision, None)
+        self.latest_revision = max(self.latest_revision, now)
+        self._first_key_at[self.latest_revision] = self.holder
 
     def revisions(self, timed_revisions: Sequence[int] = ()) -> Iterator[int]:
         """
@@ -97,7 +102,7 @@ class PreviousHoldsSearch:
         """Record the first key in the queue at a revision; None if the queue was empty."""
         self._first_key_at[revision] = first
         if first == self.holder:
-            self.since = min(self.since, revision)
+            self.held_since_revision = min(self.held_since_revision, revision)
             return
         self._not_before = max(self._not_before, revision)
         if first and first.key.rpartition(b"/")[0] == self._name:
@@ -105,9 +110,9 @@ class PreviousHoldsSearch:
             self._spans[first] = min(begin, revision), max(end, revision)
 
     @property
-    def at_least(self) -> int:
+    def min_hold_revisions(self) -> int:
         """A lower bound on the current hold's length, in revisions."""
-        return self.now - self.since
+        return self.latest_revision - self.held_since_revision
 
     def result(self, revision_times: Sequence[RevisionTime]) -> EarlierHolds | None:
         """
@@ -116,7 +121,9 @@ class PreviousHoldsSearch:
         Args:
             revision_times: The revisions whose times are known.
         """
-        reads = sorted(revision for revision in self._first_key_at if revision <= self.since)
+        reads = sorted(
+            revision for revision in self._first_key_at if revision <= self.held_since_revision
+        )
         if len(reads) < 2:  # noqa: PLR2004 - the hold itself, and one before
             return None
         # A hold that no read saw must fit between two neighboring reads.
@@ -129,17 +136,19 @@ class PreviousHoldsSearch:
                 self._measure_hold(holder, reads, revision_times) for holder in self._latest_holders
             ),
             longest_at_most=max(end - begin for begin, end in bounds),
-            this_at_least=self.at_least,
-            writes=self.since - reads[0],
+            this_at_least=self.min_hold_revisions,
+            writes=self.held_since_revision - reads[0],
             longest_at_most_s=_finite_or_none(
                 max(_at_most_s(revision_times, *pair) for pair in bounds)
             ),
-            this_at_least_s=_at_least_s(revision_times, self.since, self.now),
+            this_at_least_s=_at_least_s(
+                revision_times, self.held_since_revision, self.latest_revision
+            ),
             since_at=min(
                 (
                     timed.answered_at
                     for timed in revision_times
-                    if reads[0] <= timed.revision < self.since
+                    if reads[0] <= timed.revision < self.held_since_revision
                 ),
                 default=None,
             ),
@@ -179,17 +188,20 @@ class PreviousHoldsSearch:
         Older holds do not count: among many, some will always have coincided with a burst of
         writes.
         """
-        at_most = self.now - self._not_before
+        at_most = self.latest_revision - self._not_before
         spans = map(self._spans.__getitem__, self._latest_holders)
         return sum(last - first >= at_most for first, last in spans)
 
     def _find_beginning(self) -> Iterator[int]:
         """Yield revisions that bisect for the current hold's start, to within a quarter."""
         low = self.holder.create_revision
-        if low < self.since:
+        if low < self.held_since_revision:
             yield low
-        while self.since - low > max(1, self.at_least // 4) and low in self._first_key_at:
-            middle = (low + self.since) // 2
+        while (
+            self.held_since_revision - low > max(1, self.min_hold_revisions // 4)
+            and low in self._first_key_at
+        ):
+            middle = (low + self.held_since_revision) // 2
             yield middle
             if self._first_key_at.get(middle) != self.holder:
                 low = middle
@@ -201,21 +213,30 @@ class PreviousHoldsSearch:
         Args:
             reach: How far back to start, as a multiple of the current hold's length.
         """
-        low = max(1, self.since - reach * max(self.at_least, MIN_WRITES))
+        low = max(
+            1,
+            self.held_since_revision
+            - reach * max(self.min_hold_revisions, MIN_MEANINGFUL_REVISIONS),
+        )
         if timed_revisions and timed_revisions[0] <= low:
             # Go back a little further, to a revision whose time is known.
             low = timed_revisions[bisect_right(timed_revisions, low) - 1]
-        while low < self.since - 1 and low not in self._first_key_at:
+        while low < self.held_since_revision - 1 and low not in self._first_key_at:
             yield low
             if low not in self._first_key_at:  # it has been compacted
-                low = (low + self.since) // 2
+                low = (low + self.held_since_revision) // 2
         return low
 
     def _is_enough(self, longest_gap: int) -> bool:
         """Return whether the reads so far are dense enough to compare the holds."""
-        if longest_gap * 2 <= self.at_least and self._comparable_count >= MIN_ALIKE:
+        if (
+            longest_gap * 2 <= self.min_hold_revisions
+            and self._comparable_count >= MIN_COMPARABLE_HOLDS
+        ):
             return True
-        if longest_gap * MIN_HOLD_TO_GAP_RATIO > max(self.at_least, MIN_WRITES):
+        if longest_gap * MIN_HOLD_TO_GAP_RATIO > max(
+            self.min_hold_revisions, MIN_MEANINGFUL_REVISIONS
+        ):
             return False
         return len(self._spans) >= LATEST_HOLD_COUNT
 

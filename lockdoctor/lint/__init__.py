@@ -6,7 +6,7 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from lockdoctor.errors import ConfigError, install_extra
+from lockdoctor.errors import ConfigError, format_install_hint
 
 if TYPE_CHECKING:
     from lockdoctor.lint.findings import LintReport
@@ -23,9 +23,10 @@ def lint_paths(paths: Collection[Path], *, notes: bool = False) -> LintReport:
         ConfigError: A path cannot be read, or tree-sitter is not installed.
     """
     try:
-        from lockdoctor.lint.engine import lint_sources, read_sources  # noqa: PLC0415  # an extra
+        from lockdoctor.lint.engine import lint_sources  # noqa: PLC0415  # an extra
+        from lockdoctor.lint.source_files import read_sources  # noqa: PLC0415  # an extra
     except ImportError as error:
         raise ConfigError(
-            f"Linting needs the `lint` extra ({error}). {install_extra('lint')}"
+            f"Linting needs the `lint` extra ({error}). {format_install_hint('lint')}"
         ) from error
     return lint_sources(read_sources(paths), notes=notes)

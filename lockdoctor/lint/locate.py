@@ -7,9 +7,9 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
 
-from lockdoctor.lint.findings import Finding, Rule, Why
+from lockdoctor.lint.findings import Cause, Finding, Rule
 
-OF_SESSIONS = frozenset(
+SESSION_LEAK_RULES = frozenset(
     {
         Rule.SESSION_NOT_CLOSED,
         Rule.REPEATED_SESSION,
@@ -23,14 +23,14 @@ _UNCLOSED_SESSION_RULES = frozenset({Rule.SESSION_NOT_CLOSED, Rule.REPEATED_SESS
 _CALL_ASSIGNMENT = re.compile(r"(\s*)(\w+)(?:, *\w+)? *:?= *[^=]*\)\s*(?://.*)?$")
 
 
-class Addition(NamedTuple):
+class SuggestedLine(NamedTuple):
     """A line of code to insert that fixes a finding."""
 
     after_line: int
     text: str
 
 
-def finding_of(function: str, path: str, findings: Iterable[Finding]) -> Finding | None:
+def match_finding(function: str, path: str, findings: Iterable[Finding]) -> Finding | None:
     """
     Return the finding in the function that a stack frame names, or None.
 
@@ -53,7 +53,7 @@ def finding_of(function: str, path: str, findings: Iterable[Finding]) -> Finding
     )
 
 
-def addition(finding: Finding, lines: list[str]) -> Addition | None:
+def suggest_missing_line(finding: Finding, lines: list[str]) -> SuggestedLine | None:
     """
     Return the `defer session.Close()` line that fixes a finding, or None if one line cannot.
 
@@ -62,7 +62,7 @@ def addition(finding: Finding, lines: list[str]) -> Addition | None:
     """
     call_line = finding.place.line
     assignment = _CALL_ASSIGNMENT.match(lines[call_line - 1]) if call_line <= len(lines) else None
-    is_about_returns = finding.why in {Why.RETURNS, Why.REQUEST}
+    is_about_returns = finding.cause in {Cause.RETURNS, Cause.REQUEST}
     if not (
         is_about_returns
         and finding.rule in _UNCLOSED_SESSION_RULES
@@ -81,8 +81,8 @@ def addition(finding: Finding, lines: list[str]) -> Addition | None:
             ),
             call_line,
         )
-        return Addition(end, f"defer {session}.Close()")
-    return Addition(call_line, f"defer {session}.Close()")
+        return SuggestedLine(end, f"defer {session}.Close()")
+    return SuggestedLine(call_line, f"defer {session}.Close()")
 
 
 def _common_suffix_length(one: str, other: str) -> int:

@@ -11,7 +11,7 @@ from typing import cast
 
 from msgspec import Struct
 
-from lockdoctor.lint.findings import Finding, Place, Related, Role, Rule, Severity, Why
+from lockdoctor.lint.findings import Cause, Finding, Place, Related, Role, Rule, Severity
 
 USES_ETCD = re.compile(rb"^\s*(?:import|from)\s+etcd3(?:gw)?\b", re.MULTILINE)
 _CLIENT = re.compile(r"etcd3(gw)?\b")
@@ -48,7 +48,7 @@ class _Scope(Struct, frozen=True):
         call: ast.Call,
         rule: Rule,
         severity: Severity,
-        why: Why,
+        why: Cause,
         exits: Sequence[ast.stmt] = (),
     ) -> Finding:
         """Build a finding at a call, with up to three leaking `exits` as related locations."""
@@ -60,7 +60,7 @@ class _Scope(Struct, frozen=True):
             rule=rule,
             severity=severity,
             place=Place(self.path, call.lineno, column),
-            why=why,
+            cause=why,
             call=name,
             function=self.function,
             source=line.decode(errors="replace"),
@@ -95,7 +95,7 @@ def _check_with_blocks(
             for call in (item.context_expr for item in node.items):
                 if isinstance(call, ast.Call) and call in constructors:
                     rule, severity = Rule.IGNORED_LOCK_ERROR, Severity.NOTE
-                    yield scope.finding(call, rule, severity, Why.ENTERED)
+                    yield scope.finding(call, rule, severity, Cause.ENTERED)
 
 
 def _walk_body(function: _Function) -> Iterator[ast.AST]:
@@ -143,14 +143,16 @@ class _LockTracker:
         is_checked = any(method == "is_acquired" for method, _ in calls)
         for call in acquired:
             if call in statements and not is_checked and "timeout=None" not in ast.unparse(call):
-                yield self.scope.finding(call, Rule.IGNORED_LOCK_ERROR, Severity.ERROR, Why.RESULT)
+                yield self.scope.finding(
+                    call, Rule.IGNORED_LOCK_ERROR, Severity.ERROR, Cause.RESULT
+                )
         if self._escapes():
             return
         if self._walk_statements(self.function.body, held=False, guarded=False):
             self.leaks.append(self.function.body[-1])
         if self.leaks and self.acquire_call is not None:
             severity = Severity.WARNING  # these clients send no keepalives, so the lease expires
-            rule, why = Rule.LOCK_NOT_RELEASED, Why.EXPIRES
+            rule, why = Rule.LOCK_NOT_RELEASED, Cause.EXPIRES
             yield self.scope.finding(self.acquire_call, rule, severity, why, self.leaks)
 
     def _method_calls(self, inside: ast.AST | None = None) -> Iterator[tuple[str, ast.Call]]:

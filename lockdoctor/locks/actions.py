@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import enum
-from collections.abc import Iterable
-from typing import NamedTuple
 
 from msgspec import Struct
 
@@ -56,7 +54,7 @@ class WriteOutcome(enum.Enum):
     """No usable response. The write may have been applied, or may still be applied later."""
 
     @property
-    def must_be_read(self) -> bool:
+    def needs_verification(self) -> bool:
         """Return whether only reading the keys back can show if the write was applied."""
         return self in {WriteOutcome.ERROR, WriteOutcome.FULL, WriteOutcome.UNCLEAR}
 
@@ -64,38 +62,8 @@ class WriteOutcome(enum.Enum):
 class WriteResult(Struct, frozen=True, kw_only=True):
     """The outcome of one write, with the times at which it started and finished."""
 
-    effect: WriteOutcome
+    outcome: WriteOutcome
     asked_at: float
     answered_at: float
-    why: str = ""
+    error_message: str = ""
     """The error message from etcd or the connection, if the outcome must be verified by a read."""
-
-
-NOSPACE = "NOSPACE"
-"""The alarm for a database at its quota: etcd rejects every write that would grow it."""
-
-CORRUPT = "CORRUPT"
-"""The alarm for members that disagree about the data: etcd rejects every write."""
-
-KNOWN_ALARMS = (CORRUPT, NOSPACE)
-"""etcd's alarms, most severe first. Source: AlarmType in etcd's api/etcdserverpb/rpc.proto."""
-
-
-class ClusterAlarm(NamedTuple):
-    """An active etcd alarm, and the member that raised it."""
-
-    name: str
-    """NOSPACE, CORRUPT, or the name of an alarm that a newer etcd has added."""
-    member_id: int
-    """0 if etcd's response does not name the member."""
-
-
-def is_raised(name: str, alarms: Iterable[ClusterAlarm] | None) -> bool:
-    """Return whether the named alarm is active; False if the alarms could not be read (None)."""
-    return any(alarm.name == name for alarm in alarms or ())
-
-
-def worst_first(alarms: Iterable[ClusterAlarm]) -> tuple[ClusterAlarm, ...]:
-    """Return the distinct alarms, sorted: CORRUPT, NOSPACE, then others by name and member."""
-    ranks = {name: rank for rank, name in enumerate(KNOWN_ALARMS)}
-    return tuple(sorted(set(alarms), key=lambda alarm: (ranks.get(alarm.name, len(ranks)), *alarm)))

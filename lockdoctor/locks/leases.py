@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import enum
 import re
-from collections.abc import Collection, Iterator
 from typing import NamedTuple, NewType, TypeAlias
 
 from msgspec import Struct
@@ -14,7 +13,7 @@ LeaseId = NewType("LeaseId", int)
 NO_LEASE = LeaseId(0)
 """The value of a key's lease field in etcd when the key has no lease."""
 
-FOREVER_S = 9_223_372_036
+FOREVER_TTL_S = 9_223_372_036
 """
 The remaining TTL that a non-leader reports for any lease: MaxInt64 nanoseconds, in seconds.
 
@@ -52,7 +51,7 @@ class LeaseNotFound(Struct, frozen=True, kw_only=True):
     raft_term: int
 
 
-class NoSample(enum.Enum):
+class NoSampleReason(enum.Enum):
     """Why a lease has no usable sample, in the cases that have no error message of their own."""
 
     DENIED = "denied"
@@ -72,7 +71,7 @@ class FailedSample(Struct, frozen=True, kw_only=True):
 
     lease_id: LeaseId
     asked_at: float
-    reason: NoSample | str
+    reason: NoSampleReason | str
     """A known reason, or an error message, which may quote the server."""
 
 
@@ -102,7 +101,7 @@ def parse_lease_id(text: str) -> LeaseId:
     return LeaseId(number)
 
 
-def lease_id_of(word: str) -> LeaseId | None:
+def try_parse_lease_id(word: str) -> LeaseId | None:
     """
     Parse an argument that may or may not be a lease ID; return None if it is not one.
 
@@ -123,87 +122,3 @@ class LeadershipProbe(NamedTuple):
     raft_term: int
     leader_id: int | None = None
     """None if the response does not name the leader; 0 if the cluster has no leader."""
-
-
-HEX_DIGITS = "0123456789abcdef"
-WHOLE = len(hex_id(LeaseId(1)))
-"""The number of digits in a lease ID as etcdctl prints it."""
-
-_HEX = re.compile("[0-9a-f]+")
-
-MIN_DIGITS = 4
-"""The fewest digits that are treated as a partial lease ID."""
-
-MAX_LEADING_ZEROS = 3
-"""The most leading zeros that an ID is assumed to have. Only 1 member in 4,096 issues more."""
-
-COUNTER_DIGITS = 5
-"""
-The number of trailing digits in which the lease IDs issued by one member differ.
-
-etcd issues IDs from a counter, so an ID that differs only in these digits is another lease, not a
-typo. Source: etcd's pkg/idutil/id.go.
-"""
-
-
-def might_be_lease(word: str) -> bool:
-    """Return whether a word could be a mistyped lease ID. Most lock names cannot."""
-    return (
-        re.fullmatch(rf"(0x)?[0-9a-z]{{{MIN_DIGITS},{WHOLE + 4}}}", word.strip().lower())
-        is not None
-    )
-
-
-def is_whole(word: str, *, are_listed: bool) -> bool:
-    """
-    Return whether a word is long enough to be a complete lease ID, rather than part of one.
-
-    If no lease has a complete ID, the lease has expired or was revoked.
-
-    Args:
-        are_listed: Whether all live leases were listed and none resembles the word. A slightly
-            shorter word then counts too, because Go clients omit leading zeros.
-    """
-    digits = len(word.strip().lower().removeprefix("0x"))
-    return digits >= (WHOLE - MAX_LEADING_ZEROS if are_listed else WHOLE)
-
-
-def similar_leases(word: str, live_leases: Collection[LeaseId]) -> tuple[LeaseId, ...]:
-    """
-    Return the live leases that the user may have meant by a mistyped ID, sorted.
-
-    The word may have one extra, missing or wrong digit, or two adjacent digits swapped. It may also
-    be the start or end of an ID, or a short decimal ID.
-    """
-    if not might_be_lease(word):
-        return ()
-    text = word.strip().lower().removeprefix("0x")
-    candidates = {
-        int(correction, 16) for correction in _typo_corrections(text) if _HEX.fullmatch(correction)
-    }
-    if text.isdecimal():
-        candidates.add(int(text))
-    matches = {lease for lease in live_leases if lease in candidates}
-    if len(text) < WHOLE:
-        matches |= {lease for lease in live_leases if _starts_or_ends_with(lease, text)}
-    return tuple(sorted(matches))
-
-
-def _starts_or_ends_with(lease: LeaseId, text: str) -> bool:
-    """Return whether a lease ID, padded or not, starts or ends with the text."""
-    padded = hex_id(lease)
-    return padded.startswith(text) or padded.endswith(text) or f"{lease:x}".startswith(text)
-
-
-def _typo_corrections(text: str) -> Iterator[str]:
-    """Yield the strings that result from undoing one typo in the text."""
-    # Replacing or swapping one of the counter digits would find a different lease, not the intended
-    # one. That does not apply to text with a non-hex character, which must be a typo.
-    counter_start = len(text) - (COUNTER_DIGITS if _HEX.fullmatch(text) else 0)
-    for index in range(len(text) + 1):
-        before, after = text[:index], text[index:]
-        yield before + after[1:]  # remove an extra digit
-        yield from (before + digit + after for digit in HEX_DIGITS)  # insert a missing one
-        if index < counter_start:
-            yield from (before + digit + after[1:] for digit in HEX_DIGITS)  # replace a wrong one
-            yield before + after[1::-1] + after[2:]  # swap two neighbors

@@ -131,12 +131,12 @@ class KnownKind(NamedTuple):
     basis: Basis
 
     @property
-    def may_be_planned(self) -> bool:
+    def is_remediable(self) -> bool:
         """Return whether `revoke` and --treat may act on a confirmed leak without an override."""
         return self.kind is Kind.LOCK and self.basis.is_certain
 
 
-CONTENDED_FOR = (Kind.LOCK, Kind.ELECTION)
+CONTENDED_KINDS = (Kind.LOCK, Kind.ELECTION)
 """The kinds that clients compete for, where a key that never expires blocks everyone."""
 
 
@@ -189,9 +189,9 @@ class KeySnapshot(Struct, frozen=True, kw_only=True):
     revision: int
     raft_term: int
     keys: tuple[LockKey, ...]
-    left_out: int = 0
+    dropped_count: int = 0
     """The number of keys that were read but dropped from `keys`, because they need no analysis."""
-    plain: Mapping[bytes, int] = {}
+    plain_counts: Mapping[bytes, int] = {}
     """How many of the dropped keys are plain data, by top-level directory."""
 
 
@@ -290,18 +290,18 @@ class Lock(Struct, frozen=True, kw_only=True, gc=False):
         """Return whether one of the lock's keys could be application data, judging by its kind."""
         kind = self.kind_of(key).kind
         return kind in {Kind.UNKNOWN, Kind.DATA} or (
-            self._is_foreign(key) and kind not in CONTENDED_FOR
+            self._is_foreign(key) and kind not in CONTENDED_KINDS
         )
 
     def _is_foreign(self, key: LockKey) -> bool:
         return self.foreign_holder and key is self.holder
 
 
-WHOLE_CLUSTER = frozenset({b"", b"/"})
+WHOLE_CLUSTER_PREFIXES = frozenset({b"", b"/"})
 """The prefixes that users pass to scan a whole cluster."""
 
 
-def outermost(prefixes: Iterable[bytes]) -> tuple[bytes, ...]:
+def outermost_prefixes(prefixes: Iterable[bytes]) -> tuple[bytes, ...]:
     """Return the prefixes in their original order, without duplicates or nested prefixes."""
     candidates = list(prefixes)
 

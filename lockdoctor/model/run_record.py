@@ -2,70 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from typing import NamedTuple, TypeAlias
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import NamedTuple
 
 from msgspec import Struct
 
 from lockdoctor.evidence.cluster_changes import Disruption, OwnershipPeriod
 from lockdoctor.evidence.processes import OpenerPlace
 from lockdoctor.locks.leases import LeadershipProbe, LeaseId, Sample
-from lockdoctor.locks.locks import Hold, Kind, LockId, LockKey
-from lockdoctor.locks.policy import PageSample
-from lockdoctor.model.prior_runs import PriorHold, RevisionTime, WholeHolds
+from lockdoctor.locks.locks import Hold, LockId
+from lockdoctor.locks.progress_page import PageSample
+from lockdoctor.model.cached_verdicts import CacheUpdate
+from lockdoctor.model.hold_lengths import CompleteHolds
+from lockdoctor.model.prior_runs import PriorHold, RevisionTime
 from lockdoctor.model.verdict import Severity, VerdictKind
-
-
-class CachedVerdict(NamedTuple):
-    """
-    A lock's verdict from an earlier check, which cannot change before a known time.
-
-    Until then, checks do not sample the lease. The key shows that the lease still exists, and a
-    lease that outlives its last known expiry must have been renewed.
-    """
-
-    kind: Kind
-    verdict: VerdictKind
-    held_since: float
-    """The hold is proven to have begun by this time."""
-    not_before: float
-    """The hold did not begin before this time; minus infinity if that is unknown."""
-    until: float
-    """The verdict cannot change before this time; infinity if age does not matter."""
-    ends_by: float
-    """The lease expires by this time, unless a client renews it or a new etcd leader resets it."""
-    raft_term: int
-
-
-CachedLock = tuple[LockKey, CachedVerdict]
-
-
-class StoredCache(Struct, frozen=True, kw_only=True):
-    """The verdict cache, as earlier checks with the same limits left it."""
-
-    turn: int = 0
-    """The number of checks that have updated the cache."""
-    locks: Sequence[CachedLock] = ()
-    """The cached locks whose key has not been written since."""
-    gone: Sequence[bytes] = ()
-    """The keys of the cached locks that were rewritten or deleted since."""
-    in_use: frozenset[LeaseId] = frozenset()
-    """The cluster's leases that had keys outside the prefixes when last sampled."""
-    lost: Sequence[bytes] = ()
-    """The names of the locks that an earlier run saw lost."""
-
-
-class CacheUpdate(Struct, frozen=True, kw_only=True):
-    """The changes that one check makes to the verdict cache."""
-
-    turn: int
-    """The `turn` of the cache when it was read, to detect an update by a concurrent check."""
-    kept: Sequence[CachedLock] = ()
-    """The locks that the check skipped, and that stay cached."""
-    dropped: Sequence[bytes] = ()
-    """The keys of the locks whose cache entries are no longer valid."""
-    added: Mapping[bytes, CachedLock] = {}
-    """The analyzed locks that can be cached now, by their holder's key."""
 
 
 class HoldSeen(PriorHold, frozen=True, kw_only=True):
@@ -87,7 +37,7 @@ class HoldEnd(NamedTuple):
     """False if the lease expired or lockdoctor force-released the lock; None if unknown."""
 
 
-class FreedHold(NamedTuple):
+class ForceReleasedHold(NamedTuple):
     """A hold that lockdoctor force-released, or may have."""
 
     hold: Hold
@@ -138,7 +88,7 @@ class RunRecord(Struct, frozen=True, kw_only=True):
     """Trends compare runs over the same prefixes only."""
     raft_term: int
     """The last term that the run saw."""
-    marks: tuple[RevisionTime, ...]
+    revision_times: tuple[RevisionTime, ...]
     """The revision of each key snapshot; never empty."""
     severity: Severity
     endpoint: str = ""
@@ -149,17 +99,17 @@ class RunRecord(Struct, frozen=True, kw_only=True):
     Every key that was read, once each. If a later run misses a key that must still exist, it treats
     the cluster as a different one.
     """
-    whole_holds: Mapping[LockId, WholeHolds] = {}
+    complete_holds: Mapping[LockId, CompleteHolds] = {}
     """For each lock, the holds that both began and ended during the run."""
     ends: Sequence[HoldEnd] = ()
     """The holds that began before the run and ended during it."""
-    kept_out: Mapping[Hold, float] = {}
+    blocking_since: Mapping[Hold, float] = {}
     """For each hold that has blocked waiters, when it first did."""
     samples: Mapping[LeaseId, Sequence[Sample]] = {}
     """Each lease's samples, in the order in which they were requested."""
     ownerships: Sequence[OwnershipPeriod] = ()
     disruptions: Sequence[Disruption] = ()
-    pages: Iterable[PageSample] = ()
+    progress_pages: Iterable[PageSample] = ()
     openers: Mapping[str, Sequence[OpenerPlace]] = {}
     """By process name: where its sessions were created, if its profile shows that."""
     findings: Sequence[FindingSeen] = ()
@@ -169,32 +119,3 @@ class RunRecord(Struct, frozen=True, kw_only=True):
     """None if the run did not list the leases."""
     cached: CacheUpdate | None = None
     """None if the run did not use the verdict cache."""
-
-
-class StoredNotification(Struct, frozen=True, kw_only=True):
-    """
-    A finding that is being reported to a destination, stored so that it is not sent twice.
-
-    All times are Unix timestamps.
-    """
-
-    subject: str
-    """A digest of what the finding is about."""
-    lock_name: bytes | None
-    """None for a finding that is not about one lock."""
-    text: str
-    """A short description of the finding, for the notification that it is resolved."""
-    severity: int
-    """The last severity that was sent, or is about to be."""
-    since_at: float
-    """When a run first had the finding."""
-    sent_at: float | None
-    """When the last notification about it was sent; None before the first."""
-    claimed_until: float
-    """Until this time, only the run that stored this row may send it; 0 if it is unclaimed."""
-
-
-UpdateNotifications: TypeAlias = Callable[
-    [tuple[StoredNotification, ...]], Iterable[StoredNotification]
-]
-"""Takes the stored notifications of one destination and cluster, and returns their replacement."""

@@ -2,21 +2,17 @@
 
 from __future__ import annotations
 
-import contextlib
 import difflib
 import enum
-import io
-import sys
 from collections.abc import Callable, Iterable
-from dataclasses import MISSING, dataclass, field
-from pathlib import Path
-from typing import Any, ClassVar, NamedTuple, TypeAlias, TypeVar
+from dataclasses import MISSING, field
+from typing import Any, TypeVar
 
 import typer
 
 from lockdoctor.locks.durations import parse_duration
 
-CONNECTION = "Connection"
+CONNECTION_HEADING = "Connection"
 """The help heading of the connection options."""
 
 _Choice = TypeVar("_Choice", bound=enum.Enum)
@@ -68,10 +64,10 @@ def choices(*members: enum.Enum) -> dict[str, Any]:
     Do not annotate the field with the enum: typer before 0.29 would convert the value a second
     time.
     """
-    return {"parser": one_of(*members), "autocompletion": words(*members)}
+    return {"parser": enum_parser(*members), "autocompletion": enum_completer(*members)}
 
 
-def words(*members: enum.Enum) -> Callable[[str], list[str]]:
+def enum_completer(*members: enum.Enum) -> Callable[[str], list[str]]:
     """Return a shell completion callback for the values of these enum members."""
     values = [str(member.value) for member in members]
 
@@ -98,7 +94,7 @@ def time_limit(raw: str | float) -> float:
     return seconds
 
 
-def count(raw: str | int) -> int:
+def positive_int(raw: str | int) -> int:
     """Parse a positive integer, with the same error message in every typer version."""
     try:
         number = int(raw)
@@ -109,7 +105,7 @@ def count(raw: str | int) -> int:
     return number
 
 
-def parse_switch(text: str) -> bool:
+def parse_bool(text: str) -> bool:
     """
     Parse a boolean the way etcdctl does, with Go's strconv.ParseBool.
 
@@ -123,15 +119,15 @@ def parse_switch(text: str) -> bool:
     raise ValueError(f"{text!r} is not true or false")
 
 
-def switch(raw: str) -> bool:
+def bool_option(raw: str) -> bool:
     """Parse the value of a boolean option, such as --insecure-transport=false."""
     try:
-        return parse_switch(raw)
+        return parse_bool(raw)
     except ValueError as error:
         raise typer.BadParameter(str(error)) from error
 
 
-def one_of(*members: _Choice) -> Callable[[str], _Choice]:
+def enum_parser(*members: _Choice) -> Callable[[str], _Choice]:
     """Return a parser that accepts the values of these enum members, in any letter case."""
     by_value = {member.value: member for member in members}
 
@@ -144,102 +140,8 @@ def one_of(*members: _Choice) -> Callable[[str], _Choice]:
     return choice
 
 
-RUN = "This run"
+RUN_HEADING = "This run"
 """The help heading of the options for sampling, output and history."""
-
-
-class OutputFormat(str, enum.Enum):
-    """The output formats of most commands. Only commands that print a list offer CSV."""
-
-    TABLE = "table"
-    JSON = "json"
-    CSV = "csv"
-
-
-@dataclass(frozen=True, kw_only=True)
-class FormatFlags:
-    """The --format option: table or JSON."""
-
-    heading: ClassVar[str] = RUN
-    format: str = option(
-        "-o --format table|json",
-        "Output format (default: table).",
-        OutputFormat.TABLE,
-        **choices(OutputFormat.TABLE, OutputFormat.JSON),
-    )
-
-
-@dataclass(frozen=True, kw_only=True)
-class ListFormatFlags(FormatFlags):
-    """The --format option of commands that print a list: table, JSON or CSV."""
-
-    format: str = option(
-        "-o --format FORMAT",
-        "table, json or csv (default: table).",
-        OutputFormat.TABLE,
-        **choices(*OutputFormat),
-    )
-
-
-ClusterNames: TypeAlias = Callable[[Path | None], list[str]]
-"""Returns the cluster names in a config file, or in the default file if given None."""
-
-
-_REGISTRATION = "compdef _lockdoctor_completion lockdoctor"
-"""The line in typer's zsh completion script that fails if compinit has not run yet."""
-
-_DEFERRED_REGISTRATION = f"""\
-if (( $+functions[compdef] )); then
-  {_REGISTRATION}
-else
-  _lockdoctor_later() {{
-    precmd_functions=(${{precmd_functions:#_lockdoctor_later}})
-    (( $+functions[compdef] )) || {{ autoload -Uz compinit && compinit -i }}
-    {_REGISTRATION}
-  }}
-  precmd_functions+=(_lockdoctor_later)
-fi"""
-"""
-Replaces that line. Before compinit, it defers registration to the first prompt, because a later
-compinit in .zshrc would drop it.
-"""
-
-
-class CommandName(NamedTuple):
-    """A completion candidate, with the same fields as click's CompletionItem."""
-
-    value: str
-    help: None = None
-    type: str = "plain"
-
-
-def cluster_names(ctx: typer.Context, incomplete: str) -> list[str]:
-    """Complete --cluster. cli/main passes the function that reads the names as `ctx.obj`."""
-    read: ClusterNames | None = ctx.find_root().obj
-    names = [] if read is None else read(ctx.params.get("config"))
-    return [name for name in names if name.startswith(incomplete)]
-
-
-def without_help(items: list[Any]) -> list[Any]:
-    """Strip the help from completion items, because typer loads rich to show it in zsh and fish."""
-    for item in items:
-        item.help = None
-    return items
-
-
-def in_any_zshrc(show: Callable[..., Any]) -> Callable[..., Any]:
-    """Wrap the callback of --show-completion, so that its script works anywhere in .zshrc."""
-
-    def callback(*values: Any) -> Any:
-        script = io.StringIO()
-        try:
-            with contextlib.redirect_stdout(script):
-                return show(*values)
-        finally:  # the callback exits by raising
-            if text := script.getvalue():  # empty without --show-completion
-                sys.stdout.write(text.replace(_REGISTRATION, _DEFERRED_REGISTRATION))
-
-    return callback
 
 
 COMMAND_SYNONYMS = {

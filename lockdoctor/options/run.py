@@ -6,31 +6,30 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, ClassVar
 
-from lockdoctor.options.cluster import (
-    SOURCES,
+from lockdoctor.history_location import parse_history_location
+from lockdoctor.options.cluster import ConnectionFlags, LimitFlags, PositionalPrefixFlags
+from lockdoctor.options.formats import FormatFlags, ListFormatFlags
+from lockdoctor.options.parsers import RUN_HEADING, duration, option, positive_int
+from lockdoctor.options.sources import (
+    SOURCES_HEADING,
     AddressFlags,
     CodeFlags,
-    ConnectionFlags,
-    LimitFlags,
     MetricsFlags,
     PidFlags,
-    PositionalPrefixFlags,
     ProcessFlags,
 )
-from lockdoctor.options.parsers import RUN, FormatFlags, ListFormatFlags, count, duration, option
-from lockdoctor.safe_files import history_place
 
 DEFAULT_WINDOW_S = 60.0
 
 SOURCES_BRIEF = {
-    SOURCES: "--local, --pid PID, --pprof [NAME=]URL, --pprof-file, --source, --pcap,"
+    SOURCES_HEADING: "--local, --pid PID, --pprof [NAME=]URL, --pprof-file, --source, --pcap,"
     " --etcd-log, --metrics, --no-metrics; see `lockdoctor help processes`"
 }
 """The one-line summary of the process flags in the help of scan and show."""
 
 
 @dataclass(frozen=True, kw_only=True)
-class WatchFlags(FormatFlags):
+class SamplingFlags(FormatFlags):
     """How long to sample leases, and whether to show progress meanwhile."""
 
     window: float | None = option(
@@ -45,7 +44,7 @@ class WatchFlags(FormatFlags):
 
 
 @dataclass(frozen=True, kw_only=True)
-class RunFlags(WatchFlags):
+class RunFlags(SamplingFlags):
     """The sampling window, and a timeout for the whole run."""
 
     timeout_s: float | None = option(
@@ -57,7 +56,7 @@ class RunFlags(WatchFlags):
 class TableFlags:
     """Which rows the table lists."""
 
-    heading: ClassVar[str] = RUN
+    heading: ClassVar[str] = RUN_HEADING
     shows_all: bool = option("--all", "List every lock and finding, without folding.", False)
     leases: bool = option("--leases", "List leases, keyless ones included.", False)
 
@@ -66,7 +65,7 @@ class TableFlags:
 class DetailFlags:
     """How much evidence a report shows, and its HTML copy."""
 
-    heading: ClassVar[str] = RUN
+    heading: ClassVar[str] = RUN_HEADING
     details: bool = option("--details", "Add the evidence and the TTL samples.", False)
     html: Path | None = option("--html FILE", "Also write the report as an HTML page.")
 
@@ -75,9 +74,12 @@ class DetailFlags:
 class LookupFlags:
     """Which leases to sample, and how fast."""
 
-    heading: ClassVar[str] = RUN
+    heading: ClassVar[str] = RUN_HEADING
     max_rate: int = option(
-        "--max-rate N", "Maximum lease requests per second (default 5000).", 5000, parser=count
+        "--max-rate N",
+        "Maximum lease requests per second (default 5000).",
+        5000,
+        parser=positive_int,
     )
     no_sessions: bool = option("--no-sessions", "Skip keyless leases (leaked sessions).", False)
 
@@ -86,25 +88,25 @@ class LookupFlags:
 class HistoryFlags:
     """The history file, and whether to use it."""
 
-    heading: ClassVar[str] = RUN
+    heading: ClassVar[str] = RUN_HEADING
     history: Any = option(
         "--history FILE",
         "History of earlier runs. [LOCKDOCTOR_HISTORY]",
-        parser=history_place,
+        parser=parse_history_location,
     )
     no_history: bool = option("--no-history", "Do not read or write the history.", False)
 
 
 @dataclass(frozen=True, kw_only=True)
-class StoredFlags:
+class HistorySourceFlags:
     """The --history option of commands that work on the history itself."""
 
-    heading: ClassVar[str] = RUN
+    heading: ClassVar[str] = RUN_HEADING
     history: Any = option(
         "--history FILE",
         "History: a file, or postgresql://... (default lockdoctor/history.sqlite3 in the XDG state"
         " directory, ~/.local/state). [LOCKDOCTOR_HISTORY]",
-        parser=history_place,
+        parser=parse_history_location,
     )
 
 
@@ -112,7 +114,7 @@ class StoredFlags:
 class JournalFlags:
     """The journal of writes to etcd."""
 
-    heading: ClassVar[str] = RUN
+    heading: ClassVar[str] = RUN_HEADING
     journal: Path | None = option(
         "--journal FILE", "Journal of writes to etcd. [LOCKDOCTOR_JOURNAL]"
     )

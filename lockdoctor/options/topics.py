@@ -11,14 +11,10 @@ from typing import Any
 
 import typer
 
-from lockdoctor.options.cluster import (
-    PROCESSES_HELP,
-    ConnectionFlags,
-    LimitFlags,
-    ProcessFlags,
-)
+from lockdoctor.options.cluster import ConnectionFlags, LimitFlags
 from lockdoctor.options.run import HistoryFlags, JournalFlags, LookupFlags, RunFlags
-from lockdoctor.options.typer_adapter import click_command
+from lockdoctor.options.sources import PROCESSES_HELP, ProcessFlags
+from lockdoctor.options.typer_adapter import build_click_command
 
 
 def connection(connection: ConnectionFlags) -> int:  # noqa: ARG001  # only for the help
@@ -53,7 +49,7 @@ TOPICS: dict[str, Callable[..., int]] = {
     topic.__name__: topic for topic in (connection, limits, run, processes)
 }
 
-DETAILS = {
+TOPIC_EPILOGS = {
     "limits": """\b
 --max-ttl: after its holder crashes, a lock stays held for up to its TTL.
 --kind: elections and registrations are held as long as their process runs.
@@ -76,14 +72,16 @@ lockdoctor/journal.jsonl in the same directory.
 """The text that follows the options in each topic's help."""
 
 
-def topic_command(name: str) -> Any:
+def build_topic_command(name: str) -> Any:
     """Return a help topic as a click command whose help lists every option in full."""
-    command = click_command(name, TOPICS[name], add_help_option=False, epilog=DETAILS.get(name))
+    command = build_click_command(
+        name, TOPICS[name], add_help_option=False, epilog=TOPIC_EPILOGS.get(name)
+    )
     command.brief = {}
     return command
 
 
-def complete_page(ctx: typer.Context, incomplete: str) -> list[str]:
+def complete_command_or_topic(ctx: typer.Context, incomplete: str) -> list[str]:
     """Complete the name of a command or help topic, for `help` and `man`."""
     program: Any = ctx.find_root()
     names = (*program.command.list_commands(program), *TOPICS)

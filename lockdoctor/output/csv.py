@@ -19,7 +19,7 @@ from lockdoctor.analysis.findings import LockReport
 from lockdoctor.analysis.report import Report
 from lockdoctor.formatting import printable
 from lockdoctor.model.verdict import Verdict
-from lockdoctor.output.json_values import lease, rounded
+from lockdoctor.output.json_values import lease_id_json, round_to_ms
 
 _FORMULA_START = re.compile("(?:^|(?<=[;,|\"']))[=+@\\-\uff0b\uff0d\uff1d\uff20]")
 """
@@ -93,7 +93,7 @@ def _verdict_cells(verdict: Verdict) -> dict[str, Any]:
         "severity": verdict.severity.name.lower(),
         "confidence": verdict.confidence,
         "accepted": verdict.accepted is not None,
-        "lease": [lease(lease_id) for lease_id in verdict.leases],
+        "lease": [lease_id_json(lease_id) for lease_id in verdict.leases],
     }
 
 
@@ -106,11 +106,11 @@ def _lock_cells(report: LockReport) -> dict[str, Any]:
         "recipe": lock.recipe.value,
         "kind": lock.kind,
         "key": holder.key if holder else None,
-        "lease": lease(holder.lease_id) if holder else None,
+        "lease": lease_id_json(holder.lease_id) if holder else None,
         "granted_ttl_s": trace.granted_ttl_s if trace else None,
         "renewals": trace.renewals if trace else None,
-        "held_at_least_s": rounded(age.at_least_s if age else None),
-        "held_at_most_s": rounded(age.at_most_s if age else None),
+        "held_at_least_s": round_to_ms(age.at_least_s if age else None),
+        "held_at_most_s": round_to_ms(age.at_most_s if age else None),
         "waiters": len(lock.waiters),
         "gave_up": activity.gave_up if activity.watched_s else None,
     }

@@ -8,7 +8,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from lockdoctor.analysis.live_events import EventKind, LockEvent
-from lockdoctor.formatting import BRIEF_WIDTH, lease_name, name, plus
+from lockdoctor.formatting import BRIEF_WIDTH, display_name, lease_name, lower_bound
 
 _CLUSTER_TEXTS = {
     EventKind.LEADER_CHANGED: "etcd elected a new leader, which may have reset every TTL",
@@ -72,7 +72,7 @@ def event_text(event: LockEvent, width: int = BRIEF_WIDTH) -> str:
     if event.change is not None or event.kind in _CLUSTER_TEXTS:
         return _summarize_event(event, width)
     seconds = event.held_s if event.waited_s is None else event.waited_s
-    after = "" if seconds is None else f" after {plus(seconds)}"
+    after = "" if seconds is None else f" after {lower_bound(seconds)}"
     return f"{_summarize_event(event, width)}{after}, {lease_name(event.lease_id)}"
 
 
@@ -82,7 +82,7 @@ def _summarize_event(event: LockEvent, width: int) -> str:
         return event.change.sentence().rstrip(".")
     if event.kind in _CLUSTER_TEXTS:
         return _CLUSTER_TEXTS[event.kind]
-    subject = name(event.lock.name if event.lock else event.key, width)
+    subject = display_name(event.lock.name if event.lock else event.key, width)
     return f"{subject}: {_LOCK_TEXTS[event.kind]}"
 
 

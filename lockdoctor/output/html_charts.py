@@ -11,10 +11,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
-from lockdoctor.formatting import clock_time, count, duration, time
+from lockdoctor.formatting import clock_time, count, duration, format_time
 from lockdoctor.inference.renewals import RenewalTrace
 from lockdoctor.output.html_builder import Markup, tag
-from lockdoctor.output.ttl_history import MAX_STEP_S, TtlHistory, TtlSample, ttl_history
+from lockdoctor.output.ttl_history import MAX_SAMPLE_GAP_S, TtlHistory, TtlSample, ttl_history
 
 WIDTH, HEIGHT = 1000, 100
 """The size of the SVG viewBox. The stylesheet stretches it to the displayed size."""
@@ -51,7 +51,7 @@ def ttl_lines(history: TtlHistory) -> list[list[Point]]:
         previous = lines[-1][-1]
         reset_at = max(previous.at, first.at - max(0, history.granted_s - first.ttl_s))
         top = Point(reset_at, first.ttl_s + first.at - reset_at)
-        if first.at - previous.at <= MAX_STEP_S:
+        if first.at - previous.at <= MAX_SAMPLE_GAP_S:
             lines[-1] += [Point(reset_at, previous.ttl_s - (reset_at - previous.at)), top, end]
         else:
             lines.append([top, end])
@@ -94,7 +94,7 @@ def ttl_chart(trace: RenewalTrace | None, since: float) -> Markup | None:
         return None
     plot, caption = _Plot(history), _caption(history)
     y_labels = (duration(history.granted_s), duration(plot.floor_s))
-    x_labels = (clock_time(plot.since), time(plot.until))
+    x_labels = (clock_time(plot.since), format_time(plot.until))
     return tag(
         "figure",
         tag("div", *(tag("span", label) for label in y_labels), class_="y-axis"),

@@ -14,10 +14,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from lockdoctor import formatting
-from lockdoctor.analysis.findings import LockReport, in_order, place
+from lockdoctor.analysis.findings import LockReport, expand_in_order, rank_lock
 from lockdoctor.locks.leases import LeaseId, hex_id
 from lockdoctor.locks.locks import Kind, Lock
-from lockdoctor.locks.recipes.values import NoteKind, names_process, owner_notes
+from lockdoctor.locks.recipes.owner_notes import NoteKind, extract_owner_notes
+from lockdoctor.locks.recipes.process_names import identifies_process
 from lockdoctor.output.status import (
     Tone,
     kind_status,
@@ -38,7 +39,7 @@ MAX_ROWS = 12
 MIN_HELD_S = 0.1
 """A lower bound on a hold or a wait that is shorter than this is not worth showing."""
 
-NONE = "-"
+EMPTY_CELL = "-"
 """The text of a cell that has no value."""
 
 _KIND_NOUNS = {
@@ -59,7 +60,7 @@ _MAX_STEMS = 50
 """The most name patterns that a group of equivalent locks is split into; the rest share one."""
 
 
-class Row(Struct, frozen=True, kw_only=True):
+class LockRow(Struct, frozen=True, kw_only=True):
     """One row of the lock table: a lock, or several similar locks folded together."""
 
     name: str
@@ -86,7 +87,7 @@ class Row(Struct, frozen=True, kw_only=True):
     @property
     def lease_text(self) -> str:
         """The LEASE cell: the ID as etcdctl prints it."""
-        return NONE if self.lease_id is None else hex_id(self.lease_id)
+        return EMPTY_CELL if self.lease_id is None else hex_id(self.lease_id)
 
     @property
     def ttl_text(self) -> str:
@@ -102,16 +103,16 @@ class Row(Struct, frozen=True, kw_only=True):
     def held_text(self) -> str:
         """The HELD cell: 41s+ for a lower bound, or 0.2s if the run saw the hold begin."""
         if self.held_s is None:
-            return NONE
+            return EMPTY_CELL
         if self.is_held_exact:
             return formatting.duration(self.held_s)
-        return formatting.plus(self.held_s) if self.is_held_bound else NONE
+        return formatting.lower_bound(self.held_s) if self.is_held_bound else EMPTY_CELL
 
 
 def ttl_text(history: TtlHistory | None) -> str:
     """Format the remaining and the granted TTL: 58/60s."""
     if history is None:
-        return NONE
+        return EMPTY_CELL
     remaining_s, granted_s = history.samples[-1].ttl_s, history.granted_s
     if granted_s < 1000:  # noqa: PLR2004 - three digits stay readable
         return f"{remaining_s}/{granted_s}s"
@@ -123,14 +124,14 @@ def lock_row(
     lock: LockReport,
     since: float = -math.inf,
     openers: Mapping[LeaseId, SessionOpener] | None = None,
-) -> Row:
+) -> LockRow:
     """Return the row of one lock, with its TTL samples from the POSIX time `since` on."""
     key = None if lock.is_released else lock.lock.holder
     lease_id = key.lease_id if key and key.has_lease else None
     trace = None if lease_id is None else lock.traces.get(lease_id)
     opener = openers.get(lease_id) if openers and lease_id else None
     age = lock.age if key else None
-    return Row(
+    return LockRow(
         name=formatting.lock_title(lock.lock),
         status=lock_status(lock),
         tone=lock_tone(lock),
@@ -141,13 +142,13 @@ def lock_row(
         is_held_exact=bool(key and key.hold in lock.activity.began),
         waiters=len(lock.lock.waiters),
         releases=lock.activity.releases,
-        holder=formatting.safe(opener.process) if opener else holder_name(lock.lock),
+        holder=formatting.safe(opener.process) if opener else read_holder_name(lock.lock),
         is_accepted=lock.verdict.accepted is not None and not lock.has_finding,
         report=lock,
     )
 
 
-def holder_name(lock: Lock, *, is_requested: bool = False) -> str:
+def read_holder_name(lock: Lock, *, is_requested: bool = False) -> str:
     """
     Return the name that the holder wrote into its key's value, or "" if there is none.
 
@@ -157,16 +158,16 @@ def holder_name(lock: Lock, *, is_requested: bool = False) -> str:
     """
     if lock.holder is None or lock.may_be_data(lock.holder):
         return ""
-    notes = owner_notes(lock.holder)
+    notes = extract_owner_notes(lock.holder)
     fields = {note.field: note.value for note in notes if note.what is NoteKind.FIELD}
     names = [fields[field] for field in _NAME_FIELDS if field in fields]
     # Never show the free-form value of a lock: it may be the holder's secret token.
-    if lock.kind is not Kind.LOCK and (is_requested or names_process(lock.holder.value)):
+    if lock.kind is not Kind.LOCK and (is_requested or identifies_process(lock.holder.value)):
         names += [note.value for note in notes if note.what is NoteKind.TEXT]
     return formatting.safe(str(names[0])) if names else ""
 
 
-def report_rows(report: Report, max_rows: int | None = MAX_ROWS) -> list[Row]:
+def report_rows(report: Report, max_rows: int | None = MAX_ROWS) -> list[LockRow]:
     """Return the rows of a report's lock table, with this run's TTL samples. See `lock_rows`."""
     return lock_rows(report.recognized_groups, max_rows, report.started_at, report.openers)
 
@@ -176,17 +177,20 @@ def lock_rows(
     max_rows: int | None = MAX_ROWS,
     since: float = -math.inf,
     openers: Mapping[LeaseId, SessionOpener] | None = None,
-) -> list[Row]:
+) -> list[LockRow]:
     """
     Return one row per lock, folding similar locks if there are more than max_rows.
 
     Locks must be sorted worst first, as in a report. Every lock is counted in exactly one row.
     Locks with different statuses never share a row, even if that takes more than max_rows.
     """
-    if max_rows is None or sum(lock.number for lock in locks) <= max_rows:
-        return [lock_row(report.of(lock), since, openers) for lock, report in in_order(locks)]
+    if max_rows is None or sum(lock.lock_count for lock in locks) <= max_rows:
+        return [
+            lock_row(report.for_lock(lock), since, openers)
+            for lock, report in expand_in_order(locks)
+        ]
     return [
-        lock_row(fold.first_report.of(fold.first), since, openers)
+        lock_row(fold.first_report.for_lock(fold.first), since, openers)
         if fold.count == 1
         else fold.row()
         for fold in _fold_locks(locks, max_rows)
@@ -219,10 +223,10 @@ class _Fold:
         self.waiters += other.waiters
         self.releases += other.releases
 
-    def row(self) -> Row:
+    def row(self) -> LockRow:
         report = self.first_report
-        stem = formatting.name(self.stem) if self.stem else ""
-        return Row(
+        stem = formatting.display_name(self.stem) if self.stem else ""
+        return LockRow(
             name=f"{stem}* ({self.count:,})",
             status=lock_status(report),
             tone=lock_tone(report),
@@ -260,13 +264,13 @@ def _fold_group(locks: list[LockReport], max_rows: int, *, is_finding: bool) -> 
 
     Findings and locks with waiters get their own rows first. The rest are folded by name pattern.
     """
-    if is_finding and any(lock.alike for lock in locks):
-        locks = sorted(_split_off_first_locks(locks, max_rows), key=place)
+    if is_finding and any(lock.equivalents for lock in locks):
+        locks = sorted(_split_off_first_locks(locks, max_rows), key=rank_lock)
     notable = [lock for lock in locks if is_finding or lock.lock.waiters]
-    if len(notable) < len(locks) or sum(lock.number for lock in locks) > max_rows:
+    if len(notable) < len(locks) or sum(lock.lock_count for lock in locks) > max_rows:
         # Leave at least half of the rows for the folded locks.
         notable = sorted(notable, key=lambda lock: -len(lock.lock.waiters))[: max_rows // 2]
-    single_ids = {id(lock) for lock in notable if not lock.alike}
+    single_ids = {id(lock) for lock in notable if not lock.equivalents}
     singles = [
         _Fold.of(lock.lock.name, lock.lock, lock, 1) for lock in notable if id(lock) in single_ids
     ]
@@ -288,9 +292,11 @@ def _fold_group(locks: list[LockReport], max_rows: int, *, is_finding: bool) -> 
 def _split_off_first_locks(reports: list[LockReport], count: int) -> Iterator[LockReport]:
     """Split the first locks off each group of equivalent locks, so that they can get rows."""
     for report in reports:
-        yield from map(report.of, (report.lock, *report.alike[:count]))
-        if rest := report.alike[count:]:
-            yield replace(report.of(rest[0]), alike=rest[1:], write_rate=report.write_rate)
+        yield from map(report.for_lock, (report.lock, *report.equivalents[:count]))
+        if rest := report.equivalents[count:]:
+            yield replace(
+                report.for_lock(rest[0]), equivalents=rest[1:], write_rate=report.write_rate
+            )
 
 
 def _split_by_stem(report: LockReport) -> Iterator[_Fold]:
@@ -301,7 +307,7 @@ def _split_by_stem(report: LockReport) -> Iterator[_Fold]:
     every lock.
     """
     yield _Fold.of(_name_stem(report.lock.name), report.lock, report, 1)
-    locks, start = report.alike, 0
+    locks, start = report.equivalents, 0
     for _ in range(_MAX_STEMS):
         if start == len(locks):
             return
@@ -331,9 +337,9 @@ def count_kinds(report: Report) -> Counter[Kind]:
     """Count locks, elections and registrations separately, cached verdicts included."""
     counts: Counter[Kind] = Counter()
     for lock in report.recognized_groups:
-        counts[lock.lock.kind] += lock.number
+        counts[lock.lock.kind] += lock.lock_count
     for cached in report.cached:
-        counts[cached.kind] += cached.number
+        counts[cached.kind] += cached.lock_count
     return counts
 
 
@@ -341,13 +347,13 @@ def count_statuses(report: Report) -> Counter[str]:
     """Count the locks of each status, worst first, cached verdicts included."""
     counts: Counter[str] = Counter()
     for lock in report.recognized_groups:
-        counts[lock_status(lock)] += lock.number
+        counts[lock_status(lock)] += lock.lock_count
     for cached in report.cached:
-        counts[kind_status(cached.verdict, cached.kind)] += cached.number
+        counts[kind_status(cached.verdict, cached.kind)] += cached.lock_count
     return counts
 
 
-def kinds_text(counts: Mapping[Kind, int]) -> str:
+def format_kind_counts(counts: Mapping[Kind, int]) -> str:
     """Format counts by kind: 190 locks, 10 elections."""
     parts = (
         formatting.count(counts[kind], _KIND_NOUNS[kind])
@@ -385,7 +391,7 @@ def lease_rows(report: Report) -> list[LeaseRow]:
                 rows[key.lease_id] = LeaseRow(
                     key.lease_id,
                     "holder" if is_holder else "waiter",
-                    lock_status(lock) if is_holder else NONE,
+                    lock_status(lock) if is_holder else EMPTY_CELL,
                     lock_tone(lock) if is_holder else Tone.NEUTRAL,
                     ttl_history(lock.traces.get(key.lease_id), report.started_at),
                     formatting.lock_title(lock.lock),
@@ -402,5 +408,5 @@ def lease_rows(report: Report) -> list[LeaseRow]:
         if not trace.is_gone and trace.lease_id not in rows:
             ttl = ttl_history(trace, report.started_at)
             word, tone = verdict_status(verdict), verdict_tone(verdict)
-            rows[trace.lease_id] = LeaseRow(trace.lease_id, "keyless", word, tone, ttl, NONE)
+            rows[trace.lease_id] = LeaseRow(trace.lease_id, "keyless", word, tone, ttl, EMPTY_CELL)
     return list(rows.values())

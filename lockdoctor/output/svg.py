@@ -14,7 +14,7 @@ _FONT_FACE = re.compile(r"@font-face\s*\{[^}]*\}\s*")
 _FONT_FAMILY = re.compile(r"font-family:[^;\"']*;")
 
 
-def svg(parts: Iterable[RenderableType]) -> str:
+def render_svg(parts: Iterable[RenderableType]) -> str:
     """Render the parts as an SVG image of a terminal window, without loading any web font."""
     console = Console(
         record=True, width=WIDTH, file=io.StringIO(), markup=False, highlight=False, emoji=False

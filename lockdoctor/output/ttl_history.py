@@ -21,7 +21,7 @@ GAP = "·"
 
 SPARKLINE_WIDTH = 10
 
-MAX_STEP_S = 2.5
+MAX_SAMPLE_GAP_S = 2.5
 """Samples at most this far apart count as continuous."""
 
 _MEAN_TRUNCATION_S = 0.5
@@ -68,7 +68,7 @@ class TtlHistory(Struct, frozen=True, kw_only=True):
             return extrapolated_s
         # `at` precedes that keepalive. Extrapolate forward instead, if the samples are close.
         before = self.samples[index - 1]
-        if index and after.at - before.at <= MAX_STEP_S:
+        if index and after.at - before.at <= MAX_SAMPLE_GAP_S:
             return before.ttl_s + _MEAN_TRUNCATION_S - (at - before.at)
         return None
 
@@ -103,7 +103,8 @@ def ttl_history(trace: RenewalTrace | None, since: float = -math.inf) -> TtlHist
         samples=tuple(TtlSample(item.answered_at, item.remaining_ttl_s) for item in samples),
         resets=sum(increase.renewals for increase in increases),
         reset_times=tuple(
-            (max(increase.last.earliest, increase.asked_at) + increase.last.latest) / 2
+            (max(increase.last_renewal.earliest, increase.asked_at) + increase.last_renewal.latest)
+            / 2
             for increase in increases
         ),
         interval_s=_measure_keepalive_interval(trace, samples),
@@ -129,13 +130,18 @@ def _measure_keepalive_interval(trace: RenewalTrace, samples: list[LeaseSample])
         step_s = after.asked_at - before.asked_at
         has_fallen = before.granted_ttl_s - before.remaining_ttl_s >= max(2, round(2 * step_s))
         has_risen = after.remaining_ttl_s > before.remaining_ttl_s
-        if before.asked_at in increase_starts and step_s <= MAX_STEP_S and has_fallen and has_risen:
+        if (
+            before.asked_at in increase_starts
+            and step_s <= MAX_SAMPLE_GAP_S
+            and has_fallen
+            and has_risen
+        ):
             # The expiry moved by this much, which is the time between the two keepalives.
             intervals.append(step_s + after.remaining_ttl_s - before.remaining_ttl_s)
     if not intervals:
         return None
     mean_s = sum(intervals) / len(intervals)
-    is_regular = max(intervals) - min(intervals) <= max(MAX_STEP_S, mean_s / 4)
+    is_regular = max(intervals) - min(intervals) <= max(MAX_SAMPLE_GAP_S, mean_s / 4)
     return float(round(mean_s)) if is_regular else None
 
 

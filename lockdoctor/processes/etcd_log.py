@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator
 
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.processes.evidence import MAX_CLIENTS, LeaseClient
-from lockdoctor.processes.log_lines import unwrapped
+from lockdoctor.processes.log_lines import unwrap_log_lines
 
 _REMOTE = re.compile(r'\bremote"? ?[:=] ?"?([^\s",\[\]]{1,100}|\[[^\s"\]]{1,100}\]:\d{1,5})')
 _CONTENT = re.compile(r'request content"? ?[:=] ?')
@@ -45,7 +45,7 @@ class EtcdLog:
 
     def add(self, lines: Iterable[str]) -> None:
         """Parse log lines, and count the requests that wrote a key with a lease."""
-        for line in unwrapped(lines):
+        for line in unwrap_log_lines(lines):
             self._has_lines = True
             content = _CONTENT.search(line) if "request content" in line else None
             remote = content and _REMOTE.search(line, 0, content.start())
@@ -59,13 +59,13 @@ class EtcdLog:
                 if len(self._writes) < MAX_CLIENTS:
                     self._writes[lease_id, remote[1]] += 1
 
-    def clients(self) -> Iterator[LeaseClient]:
+    def list_clients(self) -> Iterator[LeaseClient]:
         """Yield one LeaseClient for each lease and address seen so far."""
         # Iterate over a copy, because the reader thread may still be adding entries.
         for (lease_id, address), count in dict.copy(self._writes).items():
             yield LeaseClient(LeaseId(lease_id), address, count, None, wrote=True)
 
-    def problem(self) -> str | None:
+    def describe_problem(self) -> str | None:
         """Return why no client was found and what to do about it, or None if one was."""
         if self._writes:
             return None

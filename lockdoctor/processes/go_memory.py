@@ -94,12 +94,12 @@ class ProcessMemory:
         with (self._directory / "maps").open("rb") as maps:
             regions = [(int(m[1], 16), int(m[2], 16)) for m in map(_HEAP.match, maps) if m]
         for start, end in regions:
-            for first, last in self._resident(start, end):
+            for first, last in self._resident_ranges(start, end):
                 for address in range(first, last, CHUNK_BYTES):
                     yield address, self.read(address, min(CHUNK_BYTES, last - address))
         self.read(0, 1)  # a process that exited has no resident pages, which is not "no leases"
 
-    def _resident(self, start: int, end: int) -> Iterator[tuple[int, int]]:
+    def _resident_ranges(self, start: int, end: int) -> Iterator[tuple[int, int]]:
         """
         Yield the parts of an address range that are in RAM, according to /proc/PID/pagemap.
 

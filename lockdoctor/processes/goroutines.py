@@ -67,15 +67,15 @@ class Stack(Struct, frozen=True, kw_only=True):
     """How many goroutines have this stack."""
     number: int | None = None
     """The goroutine's ID, or None if the dump's format has no IDs."""
-    started_by: int | None = None
+    parent_number: int | None = None
     """The ID of the parent goroutine."""
-    origin: tuple[Frame, ...] = ()
+    parent_frames: tuple[Frame, ...] = ()
     """The parent's stack when it started this goroutine. Needs GODEBUG=tracebackancestors=1."""
     state: str = ""
     """The wait reason, as Go prints it: `select`, `chan receive`."""
     blocked_s: int | None = None
     """The minimum time blocked (Go prints whole minutes), or None if the format omits it."""
-    words: frozenset[int] = frozenset()
+    keepalive_arguments: frozenset[int] = frozenset()
     """
     The raw arguments of a keepalive call, which are the lease ID and some pointers.
 
@@ -84,17 +84,17 @@ class Stack(Struct, frozen=True, kw_only=True):
     """
 
     @property
-    def names_a_lease(self) -> bool:
+    def has_lease_id(self) -> bool:
         """Whether one of the keepalive call's arguments is large enough to be a lease ID."""
-        return any(word >= MIN_LEASE_ID for word in self.words)
+        return any(word >= MIN_LEASE_ID for word in self.keepalive_arguments)
 
 
-def keeps_a_lease_alive(function: str) -> bool:
+def is_keepalive_function(function: str) -> bool:
     """Return whether a Go function is the one that clientv3 runs for each kept-alive lease."""
     return _classify_function(function) == "keep-alive"
 
 
-def count_goroutines(stacks: Iterable[Stack], *, is_whole: bool = True) -> GoroutineCounts:
+def count_goroutines(stacks: Iterable[Stack], *, is_complete: bool = True) -> GoroutineCounts:
     """
     Count the goroutines that belong to sessions, keepalives and lock waiters.
 
@@ -122,18 +122,18 @@ def count_goroutines(stacks: Iterable[Stack], *, is_whole: bool = True) -> Gorou
             stacks_by_number[stack.number] = stack
         if role in _CALL_BY_WAITER_ROLE and caller is not None:
             callers[_CALL_BY_WAITER_ROLE[role], caller] += stack.count
-        if role == "session" and stack.started_by is not None:
-            sessions_by_opener[stack.started_by] += stack.count
-            origins[stack.started_by] = stack.origin
-        words |= stack.words
+        if role == "session" and stack.parent_number is not None:
+            sessions_by_opener[stack.parent_number] += stack.count
+            origins[stack.parent_number] = stack.parent_frames
+        words |= stack.keepalive_arguments
         if role == "keep-alive":
-            counts["named"] += stack.count * stack.names_a_lease
+            counts["named"] += stack.count * stack.has_lease_id
             if stack.blocked_s is not None:
                 oldest_keepalive_s = max(oldest_keepalive_s or 0, stack.blocked_s)
-            if stack.started_by is not None:
+            if stack.parent_number is not None:
                 opened_by |= {
-                    _to_lease_id(word): stack.started_by
-                    for word in stack.words
+                    _to_lease_id(word): stack.parent_number
+                    for word in stack.keepalive_arguments
                     if word >= MIN_LEASE_ID
                 }
     session_openers = {
@@ -142,7 +142,7 @@ def count_goroutines(stacks: Iterable[Stack], *, is_whole: bool = True) -> Gorou
     }
     for opener in session_openers.values():
         if opener.frames and not opener.has_ended:
-            callers["NewSession", opener.frames[0]._replace(folder="")] += opener.sessions
+            callers["NewSession", opener.frames[0]._replace(directory="")] += opener.sessions
     return GoroutineCounts(
         goroutines=counts["all"],
         sessions=counts["session"],
@@ -153,13 +153,13 @@ def count_goroutines(stacks: Iterable[Stack], *, is_whole: bool = True) -> Gorou
         candidates=counts["candidate"],
         oldest_keepalive_s=oldest_keepalive_s,
         callers=_top_call_sites(callers),
-        words=frozenset(map(_to_lease_id, words)),
-        is_whole=is_whole,
-        openers=session_openers if is_whole else {},
+        argument_values=frozenset(map(_to_lease_id, words)),
+        is_whole=is_complete,
+        openers=session_openers if is_complete else {},
         opened_by={
             lease: number
             for lease, number in opened_by.items()
-            if is_whole and number in session_openers
+            if is_complete and number in session_openers
         },
     )
 
@@ -227,7 +227,7 @@ def _application_frames(frames: tuple[Frame, ...]) -> tuple[Frame, ...]:
 def _find_caller(frames: tuple[Frame, ...]) -> Frame | None:
     """Return the innermost frame in the application's own code, without its directory."""
     caller = next((frame for frame in frames if _classify_function(frame.function) is None), None)
-    return caller._replace(folder="") if caller else None
+    return caller._replace(directory="") if caller else None
 
 
 def _top_call_sites(callers: Counter[tuple[str, Frame]]) -> tuple[CallSite, ...]:

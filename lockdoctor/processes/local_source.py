@@ -21,8 +21,8 @@ from lockdoctor.evidence.process_data import LocalProcess
 from lockdoctor.formatting import count, duration
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.processes import procfs
-from lockdoctor.processes.correlate import ProcessData
 from lockdoctor.processes.go_memory import ProcessMemory, find_kept_alive
+from lockdoctor.processes.source_types import ProcessData
 from lockdoctor.runtime.thread import run_in_thread
 
 PROCESS_TIMEOUT_S = 20.0
@@ -70,7 +70,9 @@ class LocalProcesses:
         work = partial(self._search, leases, endpoints, until)
         try:
             # The grace period is for a read that hangs, as on a process stuck in the kernel.
-            results = await run_in_thread(work, until=until + 5, late="the search did not finish")
+            results = await run_in_thread(
+                work, until=until + 5, timeout_message="the search did not finish"
+            )
         except ProcessReadError as error:
             results = [
                 _coverage_gap(SourcePart(self.name), f"{error}. Name one process with --pid")
@@ -93,13 +95,18 @@ class LocalProcesses:
         has_found_leases = any(
             isinstance(result, LocalProcess) and result.leases for result in results
         )
-        if self._discover and (connected.unowned or not has_found_leases) and connected.hidden:
-            hidden = count(connected.hidden, "process", "processes")
+        if (
+            self._discover
+            and (connected.unowned_count or not has_found_leases)
+            and connected.hidden_count
+        ):
+            hidden = count(connected.hidden_count, "process", "processes")
             why = f"no permission to inspect {hidden}. {NO_PERMISSION}"
             results.append(_coverage_gap(SourcePart(self.name), why))
-        elif self._discover and connected.unowned and not has_found_leases:
+        elif self._discover and connected.unowned_count and not has_found_leases:
             why = (
-                f"cannot see the process behind {count(connected.unowned, 'connection')} to etcd."
+                "cannot see the process behind"
+                f" {count(connected.unowned_count, 'connection')} to etcd."
                 " Run lockdoctor as root, in the host's PID namespace"
             )
             results.append(_coverage_gap(SourcePart(self.name), why))
@@ -186,7 +193,7 @@ def _resolve_host(host: str, port: int) -> list[procfs.Socket]:
         host = "127.0.0.1"
     results = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     ips = (ipaddress.ip_address(str(result[4][0]).partition("%")[0]) for result in results)
-    return [procfs.Socket(procfs.normalized(ip), port) for ip in ips]
+    return [procfs.Socket(procfs.normalize_ip(ip), port) for ip in ips]
 
 
 def _is_supported() -> bool:

@@ -23,7 +23,7 @@ def split_lines(text: str) -> Iterator[str]:
     return (match[0] for match in _LINE.finditer(text))
 
 
-def unwrapped(lines: Iterable[str]) -> Iterator[str]:
+def unwrap_log_lines(lines: Iterable[str]) -> Iterator[str]:
     """
     Yield the lines without JSON envelopes or colors, and with split lines joined.
 

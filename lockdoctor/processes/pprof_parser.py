@@ -20,8 +20,8 @@ from lockdoctor.errors import ProcessReadError
 from lockdoctor.evidence.process_data import Frame, GoroutineCounts
 from lockdoctor.input_files import GOROUTINE_DUMP, decode, format_size
 from lockdoctor.processes import pprof_protobuf
-from lockdoctor.processes.goroutines import Stack, count_goroutines, keeps_a_lease_alive
-from lockdoctor.processes.log_lines import split_lines, unwrapped
+from lockdoctor.processes.goroutines import Stack, count_goroutines, is_keepalive_function
+from lockdoctor.processes.log_lines import split_lines, unwrap_log_lines
 
 MAX_BYTES = GOROUTINE_DUMP.max_bytes
 """Go itself truncates a debug=2 dump at this size."""
@@ -64,7 +64,7 @@ _STACK_COUNT = re.compile(r"(?<![\w.])(\d{1,9}) +@(?: |$)")
 _SHARED_FRAME = re.compile(r"#\s+0x[0-9a-f]+\s+(\S+)\s+(\S.*)")
 
 
-def counts_of(raw: bytes) -> GoroutineCounts:
+def parse_dump(raw: bytes) -> GoroutineCounts:
     """
     Parse a goroutine dump in any format, and count its etcd sessions, keepalives and waiters.
 
@@ -82,7 +82,7 @@ def counts_of(raw: bytes) -> GoroutineCounts:
         return _count_listed(_read_lines(text), is_truncated=is_truncated)
     head = text[:200].lstrip()
     if data[:1] in pprof_protobuf.FIRST_BYTES and head and not _WEB_PAGE.match(head):
-        return count_goroutines(pprof_protobuf.stacks(data))
+        return count_goroutines(pprof_protobuf.parse_stacks(data))
     raise ProcessReadError(f"not a goroutine dump: {_explain_not_a_dump(head)}")
 
 
@@ -125,7 +125,7 @@ def _explain_not_a_dump(head: str) -> str:
 
 def _read_lines(text: str) -> Iterator[str]:
     """Yield a dump's lines without log envelopes, within the limits on their number and length."""
-    for number, line in enumerate(unwrapped(split_lines(text))):
+    for number, line in enumerate(unwrap_log_lines(split_lines(text))):
         if number >= MAX_LINES:
             raise ProcessReadError("it has over two million lines. Cut it down to the dump")
         yield line[:MAX_LINE_CHARS].rstrip()
@@ -175,7 +175,7 @@ def _count_listed(lines: Iterable[str], *, is_truncated: bool) -> GoroutineCount
         )
     counts = count_goroutines(
         (goroutine.stack for goroutine in dump.goroutines),
-        is_whole=not is_truncated and not dump.has_gaps,
+        is_complete=not is_truncated and not dump.has_gaps,
     )
     if dump.has_gaps and not counts.sessions and not counts.keepalives:
         raise _damaged_error()  # "no sessions" would clear a process that may have thousands
@@ -262,7 +262,7 @@ class _Goroutine:
             if not call[-1:].strip() or not _ARGUMENTS.fullmatch(arguments):
                 return False
             self._function = _strip_log_prefix(call)
-            if not self._ancestors and keeps_a_lease_alive(self._function):
+            if not self._ancestors and is_keepalive_function(self._function):
                 words = islice(_WORD.finditer(arguments), MAX_WORDS)
                 self._words |= {int(word[1], 16) for word in words}
         elif "[originating from goroutine " in line:  # GODEBUG=tracebackancestors
@@ -289,10 +289,10 @@ class _Goroutine:
             frames=tuple(self.frames),
             number=self.number,
             state=self.state,
-            started_by=self._started_by,
-            origin=tuple(self._origin),
+            parent_number=self._started_by,
+            parent_frames=tuple(self._origin),
             blocked_s=self._blocked_s,
-            words=frozenset(self._words),
+            keepalive_arguments=frozenset(self._words),
         )
 
 

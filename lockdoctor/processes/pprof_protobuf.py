@@ -73,7 +73,7 @@ def _build_profile_class() -> Any:
 _Profile = _build_profile_class()
 
 
-def stacks(data: bytes) -> Iterator[Stack]:
+def parse_stacks(data: bytes) -> Iterator[Stack]:
     """
     Yield the stacks in an uncompressed binary goroutine profile.
 

@@ -42,17 +42,19 @@ class TcpRow(NamedTuple):
     inode: int
 
 
-class Connected(NamedTuple):
+class ConnectedProcesses(NamedTuple):
     """The processes that are connected to a set of endpoints, and what could not be inspected."""
 
     pids: tuple[int, ...]
-    hidden: int
+    hidden_count: int
     """The number of processes whose open files this user may not list."""
-    unowned: int
+    unowned_count: int
     """The number of connections to the endpoints that belong to no visible process."""
 
 
-def find_connected(endpoints: Collection[Socket], pids: Collection[int] | None = None) -> Connected:
+def find_connected(
+    endpoints: Collection[Socket], pids: Collection[int] | None = None
+) -> ConnectedProcesses:
     """
     Find the processes, in any network namespace, with a connection to one of the endpoints.
 
@@ -84,7 +86,7 @@ def find_connected(endpoints: Collection[Socket], pids: Collection[int] | None =
             hidden += 1
         except OSError:
             continue  # it exited
-    return Connected(tuple(connected), hidden, len(inodes[own_namespace] - owned))
+    return ConnectedProcesses(tuple(connected), hidden, len(inodes[own_namespace] - owned))
 
 
 def with_aliases(endpoints: Collection[Socket], rows: Collection[TcpRow]) -> set[Socket]:
@@ -112,7 +114,7 @@ def parse_tcp_row(line: str) -> TcpRow:
     return TcpRow(_parse_socket(fields[1]), _parse_socket(fields[2]), fields[3], int(fields[9]))
 
 
-def normalized(ip: IpAddress) -> IpAddress:
+def normalize_ip(ip: IpAddress) -> IpAddress:
     """Return an IPv4-mapped address, which Java's sockets use, as plain IPv4."""
     return (ip.ipv4_mapped or ip) if isinstance(ip, ipaddress.IPv6Address) else ip
 
@@ -215,7 +217,7 @@ def _parse_socket(text: str) -> Socket:
 @lru_cache(maxsize=4096)
 def _parse_ip(digits: str) -> IpAddress:
     words = (int(digits[offset : offset + 8], 16) for offset in range(0, len(digits), 8))
-    return normalized(
+    return normalize_ip(
         ipaddress.ip_address(b"".join(word.to_bytes(4, sys.byteorder) for word in words))
     )
 

@@ -13,14 +13,14 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from lockdoctor.analysis.notes import NO_USER_FLAGS, UserFlags
+from lockdoctor.analysis.user_flags import NO_USER_FLAGS, UserFlags
 from lockdoctor.locks.durations import format_duration
-from lockdoctor.options.cluster import from_hex, prefixes
+from lockdoctor.options.cluster import decode_hex_flag, select_prefixes
 from lockdoctor.output.messages.suggested_commands import (
     Flags,
     FlagValue,
     Target,
-    command,
+    build_command,
     revoke_command,
     scan_command,
 )
@@ -28,7 +28,7 @@ from lockdoctor.remediation.plan import refusals
 from lockdoctor.remediation.plan.model import LeftAlone, Refusal, RevokePlan
 from lockdoctor.remediation.revoke_options import RevokeFlags
 
-MAX_NAMED = 10
+MAX_NAMED_KEYS = 10
 """The maximum number of keys that one suggested command names."""
 
 _DEFAULTS = RevokeFlags()
@@ -69,13 +69,13 @@ _NO_OTHER_TARGETS: Flags = {"--lock-key": None, "--sessions": None, "--whole-pre
 """Flag changes that drop every other way of selecting targets; None removes a flag."""
 
 
-class Commands(Struct, frozen=True):
+class RevokeSuggestions(Struct, frozen=True):
     """Builds the follow-up commands that one run of `revoke` suggests."""
 
     flags: RevokeFlags = _DEFAULTS
-    given: UserFlags = NO_USER_FLAGS
+    user_flags: UserFlags = NO_USER_FLAGS
 
-    def allowing(self, refusal: Refusal) -> str | None:
+    def override_refusal(self, refusal: Refusal) -> str | None:
         """Return a command that overrides a refusal for just that target; None if none is safe."""
         changes: dict[str, FlagValue] = {}
         # Naming the target drops --whole-prefix, which had the effect of --force.
@@ -97,39 +97,39 @@ class Commands(Struct, frozen=True):
         keys = [refusal.key, *refusal.more_keys]
         return self._build_revoke({**_NO_OTHER_TARGETS, "--lock-key": keys, **changes}, count=1)
 
-    def including(self, left_alone: Sequence[LeftAlone]) -> Iterator[str]:
+    def include_left_alone(self, left_alone: Sequence[LeftAlone]) -> Iterator[str]:
         """Yield commands that select the locks that this run left alone, by status or by key."""
         by_status = [lock.status for lock in left_alone if not lock.needs_name]
         if by_status:
             yield self._build_revoke({"--verdict": sorted(set(by_status))}, count=len(by_status))
-        if keys := [lock.key for lock in left_alone if lock.needs_name][:MAX_NAMED]:
+        if keys := [lock.key for lock in left_alone if lock.needs_name][:MAX_NAMED_KEYS]:
             yield self._build_revoke({"--lock-key": keys, "--verdict": None}, count=len(keys))
 
-    def beyond_max(self, total: int) -> str:
+    def raise_max(self, total: int) -> str:
         """Return this command with a --max that covers every selected target."""
         return self._build_revoke(
             {"--max": total}, [os.fsencode(argument) for argument in self.flags.target]
         )
 
-    def all_idle_sessions(self, total: int) -> str:
+    def include_idle_sessions(self, total: int) -> str:
         """Return a command that selects every kept-alive keyless lease, and no lock."""
         return self._build_revoke(
             {**_NO_OTHER_TARGETS, "--sessions": True, "--force": True}, count=total
         )
 
-    def under_prefix(self, prefix: bytes) -> str:
+    def select_prefix(self, prefix: bytes) -> str:
         """Return this command with --prefix, for a prefix that the user named as a lock."""
         flags = {**self._flags_to_repeat(), **_NO_OTHER_TARGETS, "--force": None}
-        return revoke_command(self.given, (), flags, prefixes=[prefix])
+        return revoke_command(self.user_flags, (), flags, prefixes=[prefix])
 
-    def from_plan(self, path: Path) -> str:
+    def execute_saved_plan(self, path: Path) -> str:
         """Return the command that executes a saved plan."""
         flags = {"--from-plan": os.fsencode(path), **self._pick_flags(_EXECUTION_FLAGS)}
-        return command("revoke", self.given, (), flags)
+        return build_command("revoke", self.user_flags, (), flags)
 
     def undo(self, entry_id: str) -> str:
         """Return the command that undoes a quarantine."""
-        return command("revoke", self.given, (), {"--undo": entry_id})
+        return build_command("revoke", self.user_flags, (), {"--undo": entry_id})
 
     def scan(self, plan: RevokePlan) -> str:
         """Return a `scan` command that shows the state of a plan's locks."""
@@ -139,7 +139,7 @@ class Commands(Struct, frozen=True):
             for prefix in plan.prefixes
         ]
         return scan_command(
-            scanned, self.given.without("--journal"), self._pick_flags(_HISTORY_FLAGS)
+            scanned, self.user_flags.without("--journal"), self._pick_flags(_HISTORY_FLAGS)
         )
 
     def _build_revoke(
@@ -154,8 +154,8 @@ class Commands(Struct, frozen=True):
         flags = {**self._flags_to_repeat(), **changes}
         if count > self.flags.most:
             flags["--max"] = count
-        scanned = prefixes(self.flags, ()) if self.flags.are_given else ()
-        return revoke_command(self.given, targets, flags, prefixes=scanned)
+        scanned = select_prefixes(self.flags, ()) if self.flags.selects_keys else ()
+        return revoke_command(self.user_flags, targets, flags, prefixes=scanned)
 
     def _pick_flags(self, names: Sequence[str]) -> Flags:
         """Return those of the named flags that the user set to a value other than the default."""
@@ -163,7 +163,7 @@ class Commands(Struct, frozen=True):
 
     def _flags_to_repeat(self) -> dict[str, FlagValue]:
         """Return the flags to repeat in a suggestion: those that differ from their defaults."""
-        repeated: dict[str, FlagValue] = {"--lock-key": lock_keys(self.flags)}
+        repeated: dict[str, FlagValue] = {"--lock-key": parse_lock_keys(self.flags)}
         for field, flag in _FLAG_NAMES.items():
             value = getattr(self.flags, field)
             if value != getattr(_DEFAULTS, field):
@@ -171,9 +171,9 @@ class Commands(Struct, frozen=True):
         return repeated
 
 
-def lock_keys(flags: RevokeFlags) -> list[bytes]:
+def parse_lock_keys(flags: RevokeFlags) -> list[bytes]:
     """Return the keys named with --lock-key and --lock-key-hex, as bytes."""
-    in_hex = (from_hex("--lock-key-hex", text) for text in flags.lock_key_hex)
+    in_hex = (decode_hex_flag("--lock-key-hex", text) for text in flags.lock_key_hex)
     return [*map(os.fsencode, flags.lock_key), *in_hex]
 
 

@@ -9,12 +9,12 @@ from typing import NamedTuple, TextIO
 
 from msgspec.structs import replace
 
-from lockdoctor.formatting import count, lease_name, name, printable
+from lockdoctor.formatting import count, display_name, lease_name, printable
 from lockdoctor.locks.leases import hex_id
 from lockdoctor.locks.locks import LockKey
 from lockdoctor.output.terminal.table import MIN_NAME_WIDTH
 from lockdoctor.remediation.messages import target_status
-from lockdoctor.remediation.plan.messages import subject
+from lockdoctor.remediation.plan.messages import format_target_name
 from lockdoctor.remediation.plan.model import RevokePlan, Target
 from lockdoctor.runtime.terminal import drop_typed_input, wait_for_input
 
@@ -31,7 +31,7 @@ class Question(NamedTuple):
     answer: str
 
 
-def may_ask() -> bool:
+def can_prompt() -> bool:
     """Return whether stdin and stderr are terminals, so that a user can answer a prompt."""
     return sys.stdin.isatty() and sys.stderr.isatty()
 
@@ -95,7 +95,7 @@ def ask(question: Question, answers: TextIO, prompts: TextIO) -> bool:
         return True
     if not line.endswith("\n"):  # Ctrl-D leaves the cursor on the prompt's line
         prompts.write("\n")
-    shown = name(typed.encode(errors="surrogateescape"))
+    shown = display_name(typed.encode(errors="surrogateescape"))
     prompts.write(f"Skipped: expected {question.answer}, not {shown}.\n" if typed else "Skipped.\n")
     return False
 
@@ -126,7 +126,7 @@ def _build_question(targets: Sequence[Target], position: str) -> Question:
         heading = f"{position}{verb} {count(len(targets), noun)} ({statuses})?"
         return Question(f"{heading}\nType {len(targets)} to confirm: ", str(len(targets)))
     lease = f", {lease_name(first.lease_id)}" if first.approved_holds else ""
-    heading = f"{position}{verb} {subject(first)} ({target_status(first)}{lease})?\n"
+    heading = f"{position}{verb} {format_target_name(first)} ({target_status(first)}{lease})?\n"
     lock = _typable_name(first.approved_holds[0].lock.name) if first.approved_holds else ""
     if lock:
         # A sole question needs no heading if the plan's table shows the name in full.

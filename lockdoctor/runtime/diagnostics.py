@@ -10,10 +10,10 @@ import sys
 
 from lockdoctor import __version__
 
-CALLS = "lockdoctor.etcd"
+ETCD_LOGGER = "lockdoctor.etcd"
 """The name of the logger for etcd requests."""
 
-SAMPLER = "lockdoctor.sampler"
+SAMPLER_LOGGER = "lockdoctor.sampler"
 """The name of the logger for the sampler's decisions, such as why it is still waiting."""
 
 
@@ -26,7 +26,7 @@ class _StderrHandler(logging.Handler):
             print(self.format(record), file=sys.stderr, flush=True)  # noqa: T201  # log output
 
 
-def log_on_stderr(*info_loggers: str) -> None:
+def log_to_stderr(*info_loggers: str) -> None:
     """Log warnings and errors to standard error, plus INFO messages from the named loggers."""
     logging.basicConfig(format="lockdoctor: %(message)s", handlers=[_StderrHandler()])
     for name in info_loggers:
@@ -41,14 +41,14 @@ def start_logging(*, failures: bool, calls: bool) -> None:
         failures: Log at debug level, which includes the tracebacks of non-fatal errors.
         calls: Log every etcd request and the sampler's decisions.
     """
-    log_on_stderr()
-    logging.getLogger(CALLS).setLevel(logging.INFO if calls else logging.WARNING)
-    logging.getLogger(SAMPLER).setLevel(logging.DEBUG if calls else logging.WARNING)
+    log_to_stderr()
+    logging.getLogger(ETCD_LOGGER).setLevel(logging.INFO if calls else logging.WARNING)
+    logging.getLogger(SAMPLER_LOGGER).setLevel(logging.DEBUG if calls else logging.WARNING)
     if failures:
         logging.getLogger("lockdoctor").setLevel(logging.DEBUG)
 
 
-def versions() -> dict[str, str]:
+def installed_versions() -> dict[str, str]:
     """Return the versions of lockdoctor, Python and the installed dependencies, by name."""
     from importlib.metadata import PackageNotFoundError, requires, version  # noqa: PLC0415  # slow
 

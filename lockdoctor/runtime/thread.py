@@ -14,7 +14,7 @@ from lockdoctor.errors import ProcessReadError
 T = TypeVar("T")
 
 
-async def run_in_thread(work: Callable[[], T], *, until: float, late: str = "") -> T:
+async def run_in_thread(work: Callable[[], T], *, until: float, timeout_message: str = "") -> T:
     """
     Run `work` in a daemon thread and return its result, or re-raise its exception.
 
@@ -52,4 +52,6 @@ async def run_in_thread(work: Callable[[], T], *, until: float, late: str = "") 
     try:
         return await asyncio.wait_for(outcome, until - time.monotonic())
     except (TimeoutError, asyncio.TimeoutError):
-        raise ProcessReadError(f"{late} in time" if late else "timed out") from None
+        raise ProcessReadError(
+            f"{timeout_message} in time" if timeout_message else "timed out"
+        ) from None

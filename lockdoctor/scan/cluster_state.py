@@ -18,7 +18,7 @@ class ClusterState:
     """The most recent status."""
 
     def __init__(self, cluster: Cluster) -> None:
-        self.marks: list[KeySnapshot] = []
+        self.checkpoints: list[KeySnapshot] = []
         """Reads of the current revision, without keys, made while the watch runs."""
         self.members: frozenset[int] = frozenset()
         self._cluster = cluster
@@ -38,18 +38,20 @@ class ClusterState:
         """Record the raft term in which a snapshot of keys was read."""
         self._probes.append(_to_probe(keys))
 
-    async def mark(self, prefix: bytes) -> KeySnapshot:
+    async def read_checkpoint(self, prefix: bytes) -> KeySnapshot:
         """Read and record the current revision, using a prefix that this user may read."""
-        self.marks.append(await self._cluster.mark(prefix))
-        return self.marks[-1]
+        self.checkpoints.append(await self._cluster.read_revision(prefix))
+        return self.checkpoints[-1]
 
     @property
     def probes(self) -> tuple[LeadershipProbe, ...]:
         """The responses that show a raft term, with only the last checkpoint of each term."""
-        last_by_term = {checkpoint.raft_term: _to_probe(checkpoint) for checkpoint in self.marks}
+        last_by_term = {
+            checkpoint.raft_term: _to_probe(checkpoint) for checkpoint in self.checkpoints
+        }
         return (*self._probes, *last_by_term.values())
 
-    def data(self) -> ClusterInfo:
+    def build_info(self) -> ClusterInfo:
         """Return the summary of the cluster for the report."""
         status, terms = self.status, {probe.raft_term for probe in self.probes}
         return ClusterInfo(

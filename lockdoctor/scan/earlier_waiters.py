@@ -7,7 +7,11 @@ from collections.abc import Iterator, Sequence
 
 from lockdoctor.analysis.outlier_rules import BLOCKING_WARNS_AFTER_S
 from lockdoctor.errors import ClusterError
-from lockdoctor.inference.earlier_waiters import holders_to_search, queued_behind, revisions_to_read
+from lockdoctor.inference.earlier_waiters import (
+    choose_holders,
+    choose_revisions,
+    find_waiters_behind,
+)
 from lockdoctor.interfaces import Clock, Cluster
 from lockdoctor.locks.locks import Hold, Kind, LockKey, Recipe
 from lockdoctor.locks.policy import Policy
@@ -43,7 +47,7 @@ async def read_earlier_waiters(
     present = [key for reader in prefixes for key in reader.first.keys]
     # Each prefix is read at its own revision. Up to the oldest of them, no watch sees the waiters.
     now_revision = min(reader.first.revision for reader in prefixes)
-    holders = holders_to_search(_find_suspect_holders(prefixes, policy), present, now_revision)
+    holders = choose_holders(_find_suspect_holders(prefixes, policy), present, now_revision)
     if not holders:
         return {}
     # The search favors the revisions that were written since this time.
@@ -61,11 +65,11 @@ async def read_earlier_waiters(
             ):
                 continue
             read_budget = MAX_READS // len(holders)
-            for revision in revisions_to_read(
+            for revision in choose_revisions(
                 holder.create_revision, recent_revision, now_revision, read_budget
             ):
-                snapshot = await cluster.oldest_key(queue_prefix, revision, MAX_KEYS_PER_READ)
-                for key in queued_behind(holder, snapshot.keys if snapshot else ()):
+                snapshot = await cluster.oldest_keys(queue_prefix, revision, MAX_KEYS_PER_READ)
+                for key in find_waiters_behind(holder, snapshot.keys if snapshot else ()):
                     if key.hold not in present_holds:
                         gave_up.setdefault(holder.hold, {})[key.hold] = key
                 # None means compacted. Revisions come newest first, so the rest are compacted too.

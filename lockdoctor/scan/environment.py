@@ -6,8 +6,8 @@ from collections.abc import Sequence
 
 from msgspec import Struct, field
 
-from lockdoctor.interfaces import Clock, Cluster, History, Progress, ReadPage, StopRequest
-from lockdoctor.processes.correlate import ProcessSource
+from lockdoctor.interfaces import Clock, Cluster, History, Progress, ReadProgressPage, StopRequest
+from lockdoctor.processes.source_types import ProcessSource
 
 
 class ScanEnvironment(Struct, frozen=True):
@@ -22,5 +22,5 @@ class ScanEnvironment(Struct, frozen=True):
     """Supplies earlier runs and stores this one. If it fails, the report says so."""
     sources: Sequence[ProcessSource] = ()
     """Profiles, metrics and captures, read at both ends of the window. They never fail a scan."""
-    read_page: ReadPage | None = None
+    read_page: ReadProgressPage | None = None
     """Fetches the URL in a lock's `progress` setting."""

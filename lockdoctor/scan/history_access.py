@@ -8,18 +8,20 @@ from datetime import datetime, timezone
 
 from msgspec.structs import replace
 
-from lockdoctor.analysis.accepted_findings import accept
-from lockdoctor.analysis.history_record import run_record
+from lockdoctor.analysis.accepted_findings import apply_acceptances
+from lockdoctor.analysis.carry_over import advance_prior_runs, backdate_holds, merge_prior_runs
+from lockdoctor.analysis.history_record import build_run_record
 from lockdoctor.analysis.notes import HistoryNotPruned
 from lockdoctor.analysis.report import Report
-from lockdoctor.analysis.scan_data import ScanData, merge_prior_runs, prior_runs_after, with_earlier
+from lockdoctor.analysis.scan_data import ScanData
 from lockdoctor.errors import HistoryError
 from lockdoctor.evidence.coverage import CoverageGap, Part
 from lockdoctor.interfaces import History, MemberStatus
 from lockdoctor.locks.leases import LeaseId, Sample
 from lockdoctor.locks.locks import Hold, KeySnapshot, LockKey
+from lockdoctor.model.cached_verdicts import StoredCache
 from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, HistoryQuery, PriorHold, PriorRuns
-from lockdoctor.model.run_record import RunRecord, StoredCache
+from lockdoctor.model.run_record import RunRecord
 from lockdoctor.scan.request import ScanRequest
 
 
@@ -41,7 +43,7 @@ class RunHistory:
             carried_over: What the previous intervals of a continuous scan saw. The history may not
                 have stored it.
         """
-        self.past = carried_over
+        self.prior_runs = carried_over
         """What earlier runs saw, without their samples; None if it has not been loaded."""
         self._history = history
         self._request = request
@@ -76,16 +78,18 @@ class RunHistory:
         keys = [key for snapshot in snapshots for key in snapshot.keys]
         wanted = {key.lease_id for key in keys if key.has_lease}.union(lease_ids)
         query = replace(
-            self._build_query(status, snapshots, keys), lease_ids=tuple(wanted), others=others
+            self._build_query(status, snapshots, keys),
+            lease_ids=tuple(wanted),
+            other_lease_ids=others,
         )
-        carried_over = self.past or NO_PRIOR_RUNS
+        carried_over = self.prior_runs or NO_PRIOR_RUNS
         self._carried_holds = carried_over.holds
         try:
             stored = self._history.load_prior_runs(query)
         except HistoryError as error:
             self._note_failure(Part.HISTORY, error)
             return {}
-        self.past = merge_prior_runs(replace(stored, samples={}), carried_over)
+        self.prior_runs = merge_prior_runs(replace(stored, samples={}), carried_over)
         return stored.samples
 
     def load_cached_verdicts(
@@ -116,14 +120,16 @@ class RunHistory:
 
     def prior_runs_after(self, data: ScanData, report: Report) -> PriorRuns:
         """Return what the next interval of a continuous scan needs to know about this one."""
-        return prior_runs_after(self._build_record(data, report), self.past or NO_PRIOR_RUNS)
+        return advance_prior_runs(
+            self._build_record(data, report), self.prior_runs or NO_PRIOR_RUNS
+        )
 
     def record(self, data: ScanData, report: Report) -> Report:
         """Store the run and prune the history. Return the report with any history errors added."""
         if self._history is None:
             return report
         notes: list[HistoryNotPruned] = []
-        if self.past is not None and self._request.prefixes:  # else no keys were read
+        if self.prior_runs is not None and self._request.prefixes:  # else no keys were read
             try:
                 self._history.record(self._build_record(data, report))
             except HistoryError as error:
@@ -140,10 +146,10 @@ class RunHistory:
         """Build the record to store, with accepted findings applied."""
         request = self._request
         today = datetime.fromtimestamp(report.started_at, timezone.utc).date()
-        report = accept(report, request.acceptances, today)
-        record = run_record(data, report, request.mode.value, request.judged_by)
-        record = replace(record, endpoint=request.cluster or record.endpoint)
-        return with_earlier(record, self._carried_holds)
+        report = apply_acceptances(report, request.acceptances, today)
+        record = build_run_record(data, report, request.mode.value, request.judged_by)
+        record = replace(record, endpoint=request.cluster_name or record.endpoint)
+        return backdate_holds(record, self._carried_holds)
 
     def _report_failures(self, report: Report) -> Iterator[CoverageGap]:
         """

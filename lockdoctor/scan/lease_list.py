@@ -24,7 +24,7 @@ class LeaseLists:
         """
         For each lease that TimeToLive cannot find: when the last list containing it was requested.
         """
-        self.gone: dict[LeaseId, float] = {}
+        self.first_missing_at: dict[LeaseId, float] = {}
         """When TimeToLive first failed to find each lease."""
         self.is_awaited = False
         """
@@ -37,7 +37,7 @@ class LeaseLists:
         """When to read the list again."""
         self.interval_s = 1.0
 
-    def deny(self, reason: str) -> None:
+    def note_denied(self, reason: str) -> None:
         """Record why the leases cannot be listed, and stop trying."""
         self.denied = reason
         self.next_at = float("inf")
@@ -61,9 +61,9 @@ class LeaseLists:
     def note_gone(self, lease_id: LeaseId, at: float) -> float:
         """Record that TimeToLive did not find a lease, and return when that first happened."""
         self.is_awaited = self.is_awaited or lease_id in self.at_start
-        return self.gone.setdefault(lease_id, at)
+        return self.first_missing_at.setdefault(lease_id, at)
 
-    def found_again(self, listed: LeaseList) -> Mapping[LeaseId, float]:
+    def find_still_listed(self, listed: LeaseList) -> Mapping[LeaseId, float]:
         """
         Record which missing leases a list still contains.
 
@@ -73,27 +73,27 @@ class LeaseLists:
         """
         self.is_awaited = False
         # A list requested before the lease went missing may rightly contain it.
-        missing = {lease for lease, at in self.gone.items() if at < listed.asked_at}
+        missing = {lease for lease, at in self.first_missing_at.items() if at < listed.asked_at}
         ghosts = missing & listed.lease_ids
         new = ghosts - self.still_listed.keys()
         self.still_listed.update(dict.fromkeys(ghosts, listed.asked_at))
-        return {lease_id: self.gone[lease_id] for lease_id in new}
+        return {lease_id: self.first_missing_at[lease_id] for lease_id in new}
 
-    def ended(self, listed: LeaseList) -> Collection[LeaseId]:
+    def pop_unlisted(self, listed: LeaseList) -> Collection[LeaseId]:
         """Forget and return the missing leases that have now left the list too."""
         ended = self.still_listed.keys() - listed.lease_ids
         for lease_id in ended:
             del self.still_listed[lease_id]
         return ended
 
-    def data(
+    def build_data(
         self, keyless: set[LeaseId], in_use: Iterable[LeaseId], requested: Iterable[LeaseId]
     ) -> SessionData:
         """Return what the lists show. Requested leases count as listed at the start."""
         return SessionData(
             first_listed_at=self.first_listed_at,
             at_start=(self.at_start & keyless).union(requested),
-            is_counted=self.has_first_list,
+            was_listed=self.has_first_list,
             listed=tuple(self.at_start),
             keyless=frozenset(keyless),
             still_listed=self.still_listed,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
-from lockdoctor.inference.deadlines import deadline, is_usable
+from lockdoctor.inference.deadlines import infer_deadline, is_usable
 from lockdoctor.locks.leases import LeaseId, LeaseSample, Sample
 from lockdoctor.locks.locks import Kind, Lock, LockId
 from lockdoctor.scan.prefix_reader import PrefixReader
@@ -32,7 +32,7 @@ class NextHolders:
         self._successor_counts: Counter[LockId] = Counter()
         self._lock_by_lease: dict[LeaseId, tuple[PrefixReader, LockId]] = {}
 
-    def after(
+    def find_after_expiry(
         self,
         lease_id: LeaseId,
         samples: Sequence[Sample],
@@ -63,7 +63,7 @@ class NextHolders:
         if is_over_budget or self._successor_counts[lock_id] >= MAX_HOLDERS:
             return
         self._successor_counts[lock_id] += 1
-        for lock in reader.data(now).last_locks or ():
+        for lock in reader.build_data(now).last_locks or ():
             if lock.id == lock_id and lock.holder and lock.holder.has_lease:
                 self._lock_by_lease[lock.holder.lease_id] = reader, lock_id
                 yield lock
@@ -72,4 +72,4 @@ class NextHolders:
 def _may_have_expired(samples: Sequence[Sample], now: float) -> bool:
     """Return whether a lease's last known deadline has passed, or it ended before any sample."""
     usable = [sample for sample in samples if isinstance(sample, LeaseSample) and is_usable(sample)]
-    return not usable or deadline(usable[-1]).earliest - EXPIRY_SLACK_S <= now
+    return not usable or infer_deadline(usable[-1]).earliest - EXPIRY_SLACK_S <= now

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from lockdoctor.inference.lookup_schedule import compact_samples, keep_alive_period_s, last_keyless
+from lockdoctor.inference.sample_schedule import keep_alive_period_s
+from lockdoctor.inference.sample_spans import compact_samples, trailing_keyless_samples
 from lockdoctor.locks.leases import LeaseSample, Sample
 
 OVERDUE_PROOF_DELAY_S = 2.5
@@ -40,7 +41,7 @@ class Resampling(Struct, frozen=True):
 
     def compact(self, samples: tuple[Sample, ...]) -> tuple[Sample, ...]:
         """Thin out older samples, since every interim report replays all that are kept."""
-        keyless = last_keyless(samples)
+        keyless = trailing_keyless_samples(samples)
         if len(keyless) > RECENT_KEYLESS_SAMPLES:
             with_key = samples[: -len(keyless)]
             return (

@@ -8,12 +8,12 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from lockdoctor.inference.lookup_schedule import ASSUME_STEADY_LEADER, next_sample_at
 from lockdoctor.inference.renewals import TraceBuilder
+from lockdoctor.inference.sample_schedule import ASSUME_STEADY_LEADER, next_sample_at
 from lockdoctor.locks.leases import Sample
 
 
-class Role(enum.Enum):
+class LeaseRole(enum.Enum):
     """Why a lease is being sampled."""
 
     LOCK = "lock"
@@ -27,8 +27,8 @@ class Role(enum.Enum):
 class TrackedLease(Struct, gc=False):
     """What the sampler still wants to know about one lease."""
 
-    role: Role
-    needed: int
+    role: LeaseRole
+    needed_renewals: int
     """How many proven renewals decide it; 0 if a single sample is enough."""
     counts_from: float = -math.inf
     """Renewals before this time are ignored, for example those from while a holder was waiting."""
@@ -41,7 +41,7 @@ class TrackedLease(Struct, gc=False):
         """Ignore renewals before `at`. The cutoff never moves back."""
         self.counts_from, self._builder = max(at, self.counts_from), None
 
-    def counted(self, samples: Sequence[Sample]) -> Sequence[Sample]:
+    def counted_samples(self, samples: Sequence[Sample]) -> Sequence[Sample]:
         """Return the samples since `counts_from`, or all of them if there is none that recent."""
         if samples[0].asked_at >= self.counts_from:
             return samples
@@ -54,9 +54,9 @@ class TrackedLease(Struct, gc=False):
 
     def next_sample_at(self, samples: Sequence[Sample]) -> float | None:
         """Return when another sample could decide the lease; None if it is already decided."""
-        counted = self.counted(samples)
+        counted = self.counted_samples(samples)
         builder = self._builder or TraceBuilder(ASSUME_STEADY_LEADER, counted)
-        at = next_sample_at(counted, self.needed, builder)
+        at = next_sample_at(counted, self.needed_renewals, builder)
         # If all samples predate `counts_from`, they are used only to pick the next time. The
         # builder that counted them must not be kept.
         is_reusable = at is not None and counted[0].asked_at >= self.counts_from

@@ -118,7 +118,7 @@ def _run(number: int, runs: int, at: float, status: MemberStatus, now: KeySnapsh
         cluster_id=status.cluster_id,
         prefixes=(PREFIX,),
         raft_term=status.raft_term,
-        marks=(RevisionTime(asked_at=at, answered_at=at + 0.01, revision=revision),),
+        revision_times=(RevisionTime(asked_at=at, answered_at=at + 0.01, revision=revision),),
         severity=Severity.OK,
         probes=(LeadershipProbe(at + 0.9, status.raft_term, status.leader_id),),
         holds=seen,

@@ -20,7 +20,7 @@ from typing import NamedTuple
 from rich.console import Console
 from rich.table import Table
 
-from lockdoctor.demo.scenarios import LockClient, Session
+from lockdoctor.demo.clients import LockClient, Session
 from tests.benchmarks.figures import Spread
 from tests.benchmarks.scans import EXAMINED, PREFIX, TIMEOUT
 from tests.benchmarks.usage import BenchError, RunSpread, Usage, measured

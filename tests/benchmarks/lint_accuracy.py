@@ -21,7 +21,7 @@ from tree_sitter import Node
 
 from lockdoctor.lint import lint_paths
 from lockdoctor.lint.findings import Finding
-from lockdoctor.lint.go.control_flow import parse_go
+from lockdoctor.lint.go.syntax import parse_go
 
 CORPUS = Path(__file__).with_name("lint_corpus")
 PARTS = ("tune", "held", "later")

@@ -10,7 +10,7 @@ import tempfile
 from contextlib import closing
 from pathlib import Path
 
-from lockdoctor.demo.scenarios import LockClient, Mutex
+from lockdoctor.demo.clients import LockClient, Mutex
 from tests.benchmarks.scans import LOCKDOCTOR, PREFIX
 from tests.support.etcd.servers import EtcdServer
 from tests.support.terminal import InFront
@@ -32,7 +32,7 @@ def main() -> None:
         closing(LockClient(server.address)) as client,
     ):
         for number in range(given.locks):
-            Mutex(client.session(TTL_S), b"%s%d" % (PREFIX, number)).queue_up()
+            Mutex(client.open_session(TTL_S), b"%s%d" % (PREFIX, number)).enqueue()
         command = [LOCKDOCTOR, "watch", PREFIX.decode(), "--endpoints", server.address]
         with InFront([*command, "--history", f"{name}/history"], columns=120, rows=40) as screen:
             screen.wait_for(f"{given.locks:,} locks below")

@@ -19,7 +19,7 @@ from pathlib import Path
 from rich.console import Console
 from rich.table import Table
 
-from lockdoctor.etcd.client import MAX_RATE
+from lockdoctor.etcd.client import MAX_LOOKUPS_PER_S
 from tests.benchmarks.contenders import Leases
 from tests.benchmarks.figures import Spread
 from tests.benchmarks.lookups import granted, machine, say
@@ -164,7 +164,7 @@ def commands(leases: Leases, seconds: float) -> tuple[dict[str, list[str]], list
     ours = [sys.executable, CLIENTS, "look-ups", leases.address, str(leases.path), f"{seconds}"]
     found = {
         NO_LOOKUPS: [],
-        "lockdoctor": [*ours, f"{MAX_RATE}"],
+        "lockdoctor": [*ours, f"{MAX_LOOKUPS_PER_S}"],
         "lockdoctor_unpaced": [*ours, f"{math.inf}"],
     }
     try:

@@ -11,7 +11,7 @@ from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
-from lockdoctor.demo.scenarios import LockClient, Mutex
+from lockdoctor.demo.clients import LockClient, Mutex
 from tests.benchmarks.usage import Usage, measured
 from tests.support.etcd.servers import EtcdServer
 
@@ -52,7 +52,7 @@ def decided() -> dict[str, Decided]:
         closing(LockClient(server.address)) as client,
     ):
         for number in range(KEPT):
-            Mutex(client.session(KEPT_TTL_S), b"%s%d" % (PREFIX, number)).queue_up()
+            Mutex(client.open_session(KEPT_TTL_S), b"%s%d" % (PREFIX, number)).enqueue()
         check = ["check", "--max-hold", "1s", "--format", "json"]
         check += ["--history", str(Path(folder) / "history")]
         _run(server, check)

@@ -111,10 +111,10 @@ def plan(leases: int) -> Planned:
     cpu_s = time.process_time() - began
     return Planned(
         leases=leases,
-        looks_per_lease=sampler.lookups / leases,
+        looks_per_lease=sampler.lookup_count / leases,
         simulated_s=clock.at - began_at,
         cpu_s=cpu_s,
-        cpu_us_per_look=cpu_s / sampler.lookups * MEGA,
+        cpu_us_per_look=cpu_s / sampler.lookup_count * MEGA,
         planned_mb=planned_mb,
         peak_mb=peak_mb(),
     )

@@ -12,7 +12,7 @@ import time
 from contextlib import closing
 from pathlib import Path
 
-from lockdoctor.demo.scenarios import LockClient, Mutex
+from lockdoctor.demo.clients import LockClient, Mutex
 from tests.benchmarks.live import TTL_S, cpu_s
 from tests.benchmarks.scans import LOCKDOCTOR, PREFIX
 from tests.support.etcd.servers import EtcdServer
@@ -31,7 +31,7 @@ def main() -> None:
         closing(LockClient(server.address)) as client,
     ):
         for number in range(given.locks):
-            Mutex(client.session(TTL_S), b"%s%d" % (PREFIX, number)).queue_up()
+            Mutex(client.open_session(TTL_S), b"%s%d" % (PREFIX, number)).enqueue()
         words = ["--endpoints", server.address, "--history", f"{name}/history"]
         serving = subprocess.Popen(
             [LOCKDOCTOR, "serve", PREFIX.decode(), "--listen=127.0.0.1:0", *words],

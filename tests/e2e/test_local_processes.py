@@ -18,7 +18,7 @@ import pytest
 
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.processes.go_memory import ProcessMemory, find_kept_alive
-from lockdoctor.processes.pprof_parser import counts_of
+from lockdoctor.processes.pprof_parser import parse_dump
 from tests.support.commands.scan import PROGRAM, Scanned, run_here, scan
 from tests.support.etcd.certificates import Authority
 from tests.support.etcd.servers import EtcdServer, EtcdServers, ServerTls
@@ -328,7 +328,7 @@ def test_sigquit_traceback_is_parsed_as_a_profile(program, server):
             eventually(is_parked, within_s=30)
         finally:
             process.send_signal(signal.SIGQUIT)
-        counts = counts_of(process.communicate()[1])
+        counts = parse_dump(process.communicate()[1])
 
     assert (counts.sessions, counts.keepalives, counts.is_whole) == (1, 1, True)
     opener = counts.openers[counts.opened_by[LeaseId(int(ready["lease"], 16))]]

@@ -14,8 +14,9 @@ import pytest
 from lockdoctor.cli.main import main
 from lockdoctor.errors import ConfigError
 from lockdoctor.etcd.connection.settings import ConnectionSettings
-from lockdoctor.options.cluster import ProcessFlags
-from lockdoctor.processes.sources import WANTED, process_sources
+from lockdoctor.options.sources import ProcessFlags
+from lockdoctor.processes.metrics import WANTED_METRICS
+from lockdoctor.processes.sources import create_process_sources
 from tests.e2e.test_scan import put
 from tests.support.etcd.servers import EtcdServer
 from tests.support.fakes.cluster import FakeClock
@@ -39,7 +40,9 @@ def _isolate_config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 def count_sources(**flags: Any) -> int:
     """Return the number of process sources that these flags create."""
     return len(
-        process_sources(ProcessFlags(**flags), ConnectionSettings(), FakeClock(), watches=True)
+        create_process_sources(
+            ProcessFlags(**flags), ConnectionSettings(), FakeClock(), has_window=True
+        )
     )
 
 
@@ -47,7 +50,10 @@ def test_each_flag_adds_its_sources_and_metrics_are_the_default() -> None:
     assert count_sources() == 1
     assert count_sources(no_metrics=True) == 0
     assert count_sources(pprof=["a:1", "b:1"], pprof_file=[PROFILE]) == 3
-    assert process_sources(ProcessFlags(), ConnectionSettings(), FakeClock(), watches=False) == ()
+    assert (
+        create_process_sources(ProcessFlags(), ConnectionSettings(), FakeClock(), has_window=False)
+        == ()
+    )
 
 
 @pytest.mark.parametrize(
@@ -108,7 +114,7 @@ def test_unreadable_sources_are_coverage_gaps_and_not_errors(
 
 ABSURD = b"".join(
     b'%s{n="%d"} %s\n' % (name.encode(), n, value)
-    for name in WANTED
+    for name in WANTED_METRICS
     for n, value in enumerate((b"1e308", b"1e308", b"NaN", b"-1e308", b"9" * 400))
 )
 
@@ -193,12 +199,12 @@ def test_source_crash_shows_a_traceback_only_with_debug(
 BROKEN = """
 import sys
 from lockdoctor.cli.main import main
-from lockdoctor.processes import sources
+from lockdoctor.processes import metrics
 
 async def poll(self, *, is_last):
     1 / 0
 
-sources.MemberMetrics.poll = poll
+metrics.MemberMetrics.poll = poll
 endpoint, prefix, *flags = sys.argv[1:]
 sys.exit(main(["scan", "--endpoints", endpoint, "--prefix", prefix, "--window=1s", *flags]))
 """

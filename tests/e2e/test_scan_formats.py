@@ -14,7 +14,8 @@ from pathlib import Path
 import pytest
 from jsonschema import Draft202012Validator, FormatChecker
 
-from lockdoctor.demo.scenarios import LockClient, Mutex, running
+from lockdoctor.demo.clients import LockClient, Mutex
+from lockdoctor.demo.scenarios import run_workloads
 from lockdoctor.output.schemas import schema_text
 from tests.support.commands.scan import scan
 from tests.support.etcd.servers import EtcdServer
@@ -25,11 +26,11 @@ pytestmark = [pytest.mark.etcd, pytest.mark.slow]
 def test_real_scan_produces_valid_json_csv_and_html(
     etcd: EtcdServer, prefix: bytes, tmp_path: Path
 ) -> None:
-    with running(etcd.address, prefix), closing(LockClient(etcd.address)) as client:
-        crashed = client.session(12)
-        Mutex(crashed, prefix + b"backup").queue_up()
+    with run_workloads(etcd.address, prefix), closing(LockClient(etcd.address)) as client:
+        crashed = client.open_session(12)
+        Mutex(crashed, prefix + b"backup").enqueue()
         crashed.orphan()
-        client.session(12)  # it stays without a key
+        client.open_session(12)  # it stays without a key
         client.etcd.put(prefix + b"stuck", b"")  # no lease and no value: a lock under --kind lock
         scanned = scan(etcd.endpoint, prefix)
         args = ("--kind", "lock", "--window", "0", "--no-history", "-o", "csv", "--html", "x.html")

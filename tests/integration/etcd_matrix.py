@@ -180,8 +180,8 @@ def _numbers(row: tuple[str, str]) -> list[int]:
 
 
 def _installed() -> Iterator[Path]:
-    yield from server._in_path()
-    packaged = server._in_package()
+    yield from server._find_in_path()
+    packaged = server._find_in_package()
     if packaged is not None:
         yield packaged
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.errors import install_extra
+from lockdoctor.errors import format_install_hint
 from lockdoctor.locks.recipes.registry import BUILT_IN_FILES
 from tests.project.pyproject import EXTRAS, PROJECT
 from tests.support.paths import ROOT
@@ -99,7 +99,7 @@ def test_install_hint_matches_how_lockdoctor_was_installed(
     monkeypatch.setattr(sys, "prefix", str(tmp_path))
     monkeypatch.setattr(sys, "base_prefix", base or str(tmp_path))
 
-    assert f"run `{command} '.[serve]'`" in install_extra("serve")
+    assert f"run `{command} '.[serve]'`" in format_install_hint("serve")
 
 
 def _name(requirement: str) -> str:

@@ -55,11 +55,15 @@ CHECK = ScanRequest(
     policy=Policy(is_alerting=True),
     window_s=0.0,
     mode=ScanMode.CHECK,
-    sessions=True,
+    scans_sessions=True,
     uses_verdict_cache=True,
 )
 SERVE = ScanRequest(
-    prefixes=CHECK.prefixes, policy=CHECK.policy, window_s=0.0, mode=ScanMode.SERVE, sessions=True
+    prefixes=CHECK.prefixes,
+    policy=CHECK.policy,
+    window_s=0.0,
+    mode=ScanMode.SERVE,
+    scans_sessions=True,
 )
 
 
@@ -380,7 +384,7 @@ class _Replay:
     async def _serve(self, since: float, until: float) -> None:
         await self._advance(since)
         stop = StopRequest()
-        self._cluster.at(START + until, stop.end_watch)
+        self._cluster.at(START + until, stop.end_sampling)
         async for _ in scan_continuously(
             self._cluster, self._clock, SERVE, stop, self._open_history
         ):

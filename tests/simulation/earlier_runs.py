@@ -14,17 +14,17 @@ from msgspec.structs import replace
 from lockdoctor.history.hold_statistics import MAX_USUAL_S
 from lockdoctor.interfaces import Clock, History
 from lockdoctor.locks.locks import Hold, LockId, Recipe
+from lockdoctor.model.cached_verdicts import StoredCache
+from lockdoctor.model.hold_lengths import HoldRecord, HoldRecords, family_of
+from lockdoctor.model.notifications import UpdateNotifications
 from lockdoctor.model.prior_runs import (
     HistoryQuery,
-    HoldRecord,
-    HoldRecords,
     PriorHold,
     PriorRuns,
     RevisionTime,
-    family_of,
-    joined_hold,
+    merge_sightings,
 )
-from lockdoctor.model.run_record import RunRecord, StoredCache, UpdateNotifications
+from lockdoctor.model.run_record import RunRecord
 from tests.simulation.clients.aged import Aged
 from tests.simulation.companies import Use
 from tests.simulation.truth import START, Truth
@@ -84,7 +84,11 @@ class EarlierRuns:
         if self._truth.rebuilt_at:  # even a later rebuild: that only withholds history
             return past
         records = {lock: past.records[lock] for lock in past.records}
-        holds, kept_out, marks = dict(past.holds), dict(past.kept_out), list(past.marks)
+        holds, kept_out, marks = (
+            dict(past.holds),
+            dict(past.blocking_since),
+            list(past.revision_times),
+        )
         standing = {key.hold for key in query.keys}
         for name, aged in self._truth.aged.items():
             lock = LockId(name, Recipe.GO_MUTEX)
@@ -96,7 +100,7 @@ class EarlierRuns:
                     since_at=record.since_at + self._shift_s,
                     last_ended_at=record.last_ended_at + self._shift_s,
                 )
-                records[family] = record.plus(records[family]) if family in records else record
+                records[family] = record.merge(records[family]) if family in records else record
             hold = self._current_hold(name, aged)
             if hold not in standing:
                 continue
@@ -106,7 +110,7 @@ class EarlierRuns:
                 last_asked_at=START - 1.0 + self._shift_s,
                 held_first_answered_at=seen_at,
             )
-            holds[hold] = joined_hold(holds[hold], before) if hold in holds else before
+            holds[hold] = merge_sightings(holds[hold], before) if hold in holds else before
             if aged.wanted_at < START:
                 wanted_at = max(aged.wanted_at, aged.since) + self._shift_s
                 kept_out[hold] = min(wanted_at, kept_out.get(hold, wanted_at))
@@ -115,8 +119,8 @@ class EarlierRuns:
             past,
             records=HoldRecords(records),
             holds=holds,
-            kept_out=kept_out,
-            marks=tuple(sorted(marks, key=lambda mark: (mark.revision, mark.answered_at))),
+            blocking_since=kept_out,
+            revision_times=tuple(sorted(marks, key=lambda mark: (mark.revision, mark.answered_at))),
         )
 
     def _current_hold(self, name: bytes, aged: Aged) -> Hold | None:

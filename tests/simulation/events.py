@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from lockdoctor.analysis.live_events import EventKind, LockEvent
 from lockdoctor.analysis.report import Report
 from lockdoctor.errors import ClusterUnreachableError
-from lockdoctor.inference.queue_activity import WatchEvent
+from lockdoctor.inference.watch_events import WatchEvent
 from lockdoctor.interfaces import StopRequest
 from lockdoctor.locks.locks import KeySnapshot
 from lockdoctor.locks.recipes.plain_keys import MayMatter
@@ -50,7 +50,7 @@ class WatchedCluster(PlayedCluster):
         self.polled_at, self.polled_revision = self._clock.now(), self._revision
         return super()._events(prefix, from_revision)
 
-    async def mark(self, prefix: bytes) -> KeySnapshot:
+    async def read_revision(self, prefix: bytes) -> KeySnapshot:
         """Record the time of the keys in the report that follows. Fail after a rebuild."""
         if self.rebuilds != self.watched_since:
             raise ClusterUnreachableError("etcd does not answer")
@@ -80,7 +80,7 @@ def check_continuous_scan(world: World) -> Tally:
         cluster = WatchedCluster(clock, played.truth)
         await clock.sleep(START - clock.now())
         deny(played, cluster)
-        cluster.at(START + WATCHED_S, stop.end_watch)
+        cluster.at(START + WATCHED_S, stop.end_sampling)
         last: Report | None = None
         async for live_state in scan_continuously(cluster, clock, request, stop):
             for event in live_state.events:

@@ -206,7 +206,7 @@ def claims(played: Played, run: Run) -> Iterator[tuple[Sentence, Claim]]:
         yield type(note), Claim(played, run, note)
     for change in report.changes:
         yield "changed", Claim(played, run, change)
-    for finding in report.gone:
+    for finding in report.resolved:
         yield "ended", Claim(played, run, finding)
 
 

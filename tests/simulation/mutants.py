@@ -12,8 +12,9 @@ from msgspec.structs import replace
 from lockdoctor.analysis import hold_age, lock_rules
 from lockdoctor.analysis.lock_context import LockContext
 from lockdoctor.inference import holds, renewals
-from lockdoctor.inference.deadlines import Leadership, fewest_renewals
+from lockdoctor.inference.deadlines import count_min_renewals
 from lockdoctor.inference.holds import hold_age_bounds
+from lockdoctor.inference.leadership import Leadership
 from lockdoctor.locks.leases import LeaseSample
 from lockdoctor.locks.locks import Basis, Kind, Lock
 from lockdoctor.locks.policy import Policy, Thresholds
@@ -39,9 +40,9 @@ class Mutant(NamedTuple):
 
 def _flipped_comparison(patch: pytest.MonkeyPatch) -> None:
     def one_more(*args: Any) -> int:
-        return fewest_renewals(*args) + 1
+        return count_min_renewals(*args) + 1
 
-    patch.setattr(renewals, "fewest_renewals", one_more)
+    patch.setattr(renewals, "count_min_renewals", one_more)
 
 
 def _no_term_check(patch: pytest.MonkeyPatch) -> None:
@@ -67,7 +68,7 @@ def _age_without_rounding(patch: pytest.MonkeyPatch) -> None:
 
 def _key_age_as_hold_age(patch: pytest.MonkeyPatch) -> None:
     def from_the_key(seen: Any, past: Any) -> tuple[float, float | None]:
-        at_least = holds.stood_at_least_s(seen, past)
+        at_least = holds.min_key_age_s(seen, past)
         return at_least, None
 
     patch.setattr(hold_age, "hold_age_bounds", from_the_key)
@@ -95,9 +96,9 @@ def _cleared_without_reason(patch: pytest.MonkeyPatch) -> None:
 
     def healthy(context: LockContext, *_: object) -> Verdict:
         kind, confidence = VerdictKind.HEALTHY, Confidence.POSSIBLE
-        return context.verdict(kind, Severity.OK, [], Advice.NOTHING, confidence=confidence)
+        return context.build_verdict(kind, Severity.OK, [], Advice.NOTHING, confidence=confidence)
 
-    patch.setattr(lock_rules, "_leak", healthy)
+    patch.setattr(lock_rules, "_build_leak_verdict", healthy)
 
 
 MUTANTS = (

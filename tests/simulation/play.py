@@ -16,18 +16,18 @@ from msgspec.structs import replace
 from lockdoctor.analysis.report import Report
 from lockdoctor.errors import ClusterUnreachableError, WrongClusterError
 from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.inference.queue_activity import WatchEvent
+from lockdoctor.inference.watch_events import WatchEvent
 from lockdoctor.interfaces import LeaseList, MemberStatus, StopRequest
 from lockdoctor.locks.actions import Action
 from lockdoctor.locks.leases import FailedSample, LeaseId, Sample
 from lockdoctor.locks.locks import KeySnapshot, Kind, LockKey
 from lockdoctor.locks.policy import Limits, Policy, RemediationRule, Rule
 from lockdoctor.locks.recipes.plain_keys import MayMatter
-from lockdoctor.locks.recipes.registry import built_in
+from lockdoctor.locks.recipes.registry import load_built_in_recipes
 from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.remediation.context import RemediationContext
-from lockdoctor.remediation.executor import plan_revocation
 from lockdoctor.remediation.plan.model import Selection, Target
+from lockdoctor.remediation.planner import plan_revocation
 from lockdoctor.remediation.unattended import remediate_unattended
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanMode, ScanRequest
@@ -210,13 +210,13 @@ class ShiftedCluster:
         """Count keys."""
         return await self._cluster.count_keys(prefix, outside=outside)
 
-    async def mark(self, prefix: bytes) -> KeySnapshot:
+    async def read_revision(self, prefix: bytes) -> KeySnapshot:
         """Read the revision."""
-        return self._shifted(await self._cluster.mark(prefix))
+        return self._shifted(await self._cluster.read_revision(prefix))
 
-    async def oldest_key(self, prefix: bytes, revision: int, limit: int = 1) -> KeySnapshot | None:
+    async def oldest_keys(self, prefix: bytes, revision: int, limit: int = 1) -> KeySnapshot | None:
         """Read the oldest keys at a revision."""
-        snapshot = await self._cluster.oldest_key(prefix, revision, limit)
+        snapshot = await self._cluster.oldest_keys(prefix, revision, limit)
         return snapshot and self._shifted(snapshot)
 
     async def leases(self) -> LeaseList:
@@ -282,7 +282,7 @@ def policy_of(world: World, look: Look) -> Policy:
     if world.kinds_stated:
         for client in world.clients:
             client_limits = Limits(kind=_kind(client))
-            rules.append(Rule(_configured_prefix(client), client_limits, rules[0].treatment))
+            rules.append(Rule(_configured_prefix(client), client_limits, rules[0].remediation))
     return Policy(rules=tuple(rules), overrides=overrides, is_alerting=not look.window_s)
 
 
@@ -294,7 +294,7 @@ def request_of(world: World, look: Look) -> ScanRequest:
         window_s=look.window_s,
         mode=ScanMode.SCAN if look.window_s else ScanMode.CHECK,
         uses_verdict_cache=not (look.window_s or world.examines_all),
-        sessions=look.sessions,
+        scans_sessions=look.sessions,
     )
 
 
@@ -368,16 +368,16 @@ async def _remediate(
         key_writer=key_writer,
         journal=FakeJournal(),
         clock=ShiftedClock(clock, by_s) if by_s else clock,
-        outcome_text=result_name,
-        who=NOBODY,
-        recipes=built_in(),
+        format_outcome=result_name,
+        actor=NOBODY,
+        recipes=load_built_in_recipes(),
     )
     for selection in (Selection(), Selection(sessions=True)):  # the holds, then the sessions
         plan = await plan_revocation(context, run.report, selection)
         played.targets += [(run, target) for target in plan.targets]
     if treats:
         done = await remediate_unattended(context, run.report, run.policy, StopRequest())
-        played.targets += [(run, result.target) for result in done.treated]
+        played.targets += [(run, result.target) for result in done.results]
         played.treated += [(clock.now(), key) for _, key in key_writer.touched]
 
 

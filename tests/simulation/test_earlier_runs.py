@@ -16,7 +16,8 @@ from lockdoctor.history.sqlite_store import SqliteHistory, open_history
 from lockdoctor.interfaces import StopRequest
 from lockdoctor.locks.locks import LockId, Recipe
 from lockdoctor.locks.policy import Policy
-from lockdoctor.model.prior_runs import ClockAnchor, HoldRecord
+from lockdoctor.model.hold_lengths import HoldRecord
+from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.scan.continuous_scan import scan_continuously
 from lockdoctor.scan.request import ScanMode, ScanRequest
 from tests.simulation.companies import Use, Work
@@ -61,7 +62,7 @@ async def record_from_serve(history_path: Path, holds: list[Use]) -> HoldRecord:
     cluster.put(b"/l/config", b"x")
     for use in holds:
         cluster.at(use.start, partial(hold, cluster, use))
-    cluster.at(START + PLAYED_S, stop.end_watch)
+    cluster.at(START + PLAYED_S, stop.end_sampling)
 
     @contextlib.contextmanager
     def open_store() -> Iterator[SqliteHistory]:
@@ -72,7 +73,7 @@ async def record_from_serve(history_path: Path, holds: list[Use]) -> HoldRecord:
             yield history
 
     request = ScanRequest(
-        prefixes=(b"/l/",), policy=Policy(), window_s=0.0, sessions=True, mode=ScanMode.SERVE
+        prefixes=(b"/l/",), policy=Policy(), window_s=0.0, scans_sessions=True, mode=ScanMode.SERVE
     )
     async for _ in scan_continuously(cluster, clock, request, stop, open_store):
         pass

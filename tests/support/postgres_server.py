@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, final
 
 from lockdoctor.etcd.local_server import reserve_port
 from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.safe_files import DatabaseAddress
+from lockdoctor.history_location import DatabaseAddress
 from tests.support.etcd.certificates import Pair
 from tests.support.factories.history import a_clock
 
@@ -159,7 +159,7 @@ class PostgresServer:
         if self._template is None:
             address = self.new_database()
             open_history(address, a_clock()).close()
-            self._template = address.whole.rpartition("/")[2]
+            self._template = address.full_url.rpartition("/")[2]
         return self.new_database(self._template)
 
     def address(self, database: str, user: str = "ops", settings: str = "") -> DatabaseAddress:
@@ -172,7 +172,7 @@ class PostgresServer:
         """Connect as the database owner."""
         import psycopg  # noqa: PLC0415  # an extra
 
-        return psycopg.connect(self.address(database).whole, autocommit=True)
+        return psycopg.connect(self.address(database).full_url, autocommit=True)
 
     def ask(self, query: str, database: str = "postgres") -> list[tuple[Any, ...]]:
         """Run a query as the owner."""

@@ -20,7 +20,7 @@ from lockdoctor.formatting import (
     lock_title,
     printable,
     safe,
-    shortened,
+    shorten_middle,
     times,
 )
 from lockdoctor.locks.durations import parse_duration
@@ -122,7 +122,12 @@ def test_lower_bounds_round_down_and_upper_bounds_up() -> None:
 
 
 def test_a_lower_bound_is_rounded_down_and_marked() -> None:
-    assert list(map(values.plus, (0.27, 1.9, 41.9, 385.5))) == ["0.2s+", "1s+", "41s+", "6m25s+"]
+    assert list(map(values.lower_bound, (0.27, 1.9, 41.9, 385.5))) == [
+        "0.2s+",
+        "1s+",
+        "41s+",
+        "6m25s+",
+    ]
 
 
 @given(st.integers(0, 3600))
@@ -140,8 +145,8 @@ def test_counts_are_pluralized_and_grouped() -> None:
 
 
 def test_long_names_are_shortened_in_the_middle() -> None:
-    assert shortened("abcdefghij", 10) == "abcdefghij"
-    assert shortened("abcdefghijk", 10) == "abcde…hijk"
+    assert shorten_middle("abcdefghij", 10) == "abcdefghij"
+    assert shorten_middle("abcdefghijk", 10) == "abcde…hijk"
 
 
 def test_lock_with_empty_name_is_titled_by_its_key() -> None:
@@ -156,9 +161,14 @@ def test_local_times_include_their_utc_offset(monkeypatch: pytest.MonkeyPatch) -
     time.tzset()
     try:
         with values.local_times():
-            local = (values.moment(at), values.time(at), values.by(at - 900, at), values.zone())
+            local = (
+                values.format_datetime(at),
+                values.format_time(at),
+                values.format_past_time(at - 900, at),
+                values.zone_label(),
+            )
         assert local == ("2023-11-15 03:43 +05:30", "03:43:20 +05:30", "03:29 +05:30", "+05:30")
-        assert values.moment(at) == "2023-11-14 22:13 UTC"
+        assert values.format_datetime(at) == "2023-11-14 22:13 UTC"
     finally:
         monkeypatch.undo()
         time.tzset()

@@ -23,10 +23,10 @@ from lockdoctor.input_files import (
     InputKind,
     format_size,
     open_input,
+    open_stream,
     read_bytes,
     read_lines,
     read_text,
-    streamed,
 )
 from tests.support.paths import ROOT
 
@@ -143,7 +143,7 @@ def test_truncated_gzip_is_reported_while_streaming(file):
     with (
         pytest.raises(InputError, match="truncated"),
         open_input(file, CAPTURE) as opened,
-        streamed(opened, file, CAPTURE) as stream,
+        open_stream(opened, file, CAPTURE) as stream,
     ):
         stream.read(200)
 

@@ -20,10 +20,10 @@ from lockdoctor.check.nagios import write_nagios
 from lockdoctor.check.prometheus import write_prometheus
 from lockdoctor.cli.main import main
 from lockdoctor.history.database.queries import APPLICATION_ID
-from lockdoctor.output.html import Origin, write_html_report
-from lockdoctor.output.svg import svg
+from lockdoctor.output.html import PageOrigin, write_html_report
+from lockdoctor.output.svg import render_svg
 from lockdoctor.remediation.journal_file import FileJournal
-from lockdoctor.remediation.messages import write_plan_file
+from lockdoctor.remediation.json_output import write_plan_file
 from lockdoctor.remediation.plan.model import RevokePlan
 from tests.support.effort import pairs
 from tests.support.factories.history import a_run, recalled, stored
@@ -243,13 +243,13 @@ def a_plan(path: Path) -> None:
 
 def a_page(path: Path) -> None:
     with path.open("w") as out:
-        write_html_report(a_report(), Origin(command="lockdoctor scan"), out)
+        write_html_report(a_report(), PageOrigin(command="lockdoctor scan"), out)
 
 
 def a_failed_check(write: Callable[[AnyCheckResult, TextIO], None]) -> Callable[[Path], None]:
     def make(path: Path) -> None:
         with path.open("w") as out:
-            write(FailedCheck(at=NOON, took_s=0.1, why="x"), out)
+            write(FailedCheck(at=NOON, took_s=0.1, reason="x"), out)
 
     return make
 
@@ -262,7 +262,7 @@ OWN_FILES: dict[str, Callable[[Path], object]] = {
     "--output nagios": a_failed_check(write_nagios),
     "--output json": a_failed_check(write_check_json),
     "--html": a_page,
-    "--svg": lambda path: path.write_text(svg([])),
+    "--svg": lambda path: path.write_text(render_svg([])),
 }
 EQUIVALENT_OPTIONS = {"--output table": "--output nagios", "--output prometheus": "--textfile"}
 
@@ -406,7 +406,7 @@ def test_symlinks_to_own_files_are_followed_and_kept(directory: Path) -> None:
     for link in (links / "--history", links / "dangling"):
         stored(link, a_run(NOON + 300))
     journal = FileJournal(links / "--journal")
-    with journal.alone():
+    with journal.lock_exclusively():
         journal.write(an_intent("next"))
 
     assert all(child.is_symlink() for child in links.iterdir())

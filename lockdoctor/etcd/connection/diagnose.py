@@ -15,9 +15,10 @@ import ssl
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from lockdoctor.etcd.connection.endpoints import Endpoint, TlsFiles
+from lockdoctor.etcd.connection.call_log import logged_call
+from lockdoctor.etcd.connection.endpoints import Endpoint
 from lockdoctor.etcd.connection.errors import one_line
-from lockdoctor.etcd.connection.member import logged_call
+from lockdoctor.etcd.connection.tls import TlsSettings
 
 ONLY_HTTP = "this etcd port serves only HTTP, not gRPC: use an address from --listen-client-urls"
 """With --listen-client-http-urls, etcd serves HTTP and gRPC on different ports."""
@@ -41,7 +42,7 @@ MAX_NAMES = 8
 """The most names from a certificate to list in a message."""
 
 
-async def uses_no_tls(endpoint: Endpoint, timeout_s: float) -> bool:
+async def accepts_plaintext(endpoint: Endpoint, timeout_s: float) -> bool:
     """Return whether an endpoint accepts plaintext HTTP/2, and so gRPC without TLS."""
     try:
         return await asyncio.wait_for(_serves_http2(endpoint), timeout_s)
@@ -49,7 +50,9 @@ async def uses_no_tls(endpoint: Endpoint, timeout_s: float) -> bool:
         return False
 
 
-async def explain(endpoint: Endpoint, tls: TlsFiles, timeout_s: float, fallback: str) -> str:
+async def diagnose_endpoint(
+    endpoint: Endpoint, tls: TlsSettings, timeout_s: float, fallback: str
+) -> str:
     """
     Probe an endpoint, and return a short description of what is wrong with it.
 
@@ -69,7 +72,7 @@ async def explain(endpoint: Endpoint, tls: TlsFiles, timeout_s: float, fallback:
         return one_line(error.strerror or str(error))
 
 
-async def _explain(endpoint: Endpoint, tls: TlsFiles, fallback: str) -> str:
+async def _explain(endpoint: Endpoint, tls: TlsSettings, fallback: str) -> str:
     if endpoint.uses_tls:
         return await _explain_tls(endpoint, tls, fallback)
     response = await _probe_without_tls(endpoint)
@@ -83,9 +86,11 @@ async def _explain(endpoint: Endpoint, tls: TlsFiles, fallback: str) -> str:
     return "the server is not etcd: check the port"
 
 
-async def _explain_tls(endpoint: Endpoint, tls: TlsFiles, fallback: str) -> str:
+async def _explain_tls(endpoint: Endpoint, tls: TlsSettings, fallback: str) -> str:
     try:
-        response = (await probe(endpoint, tls.context(), tls.name_of(endpoint.host))).answer
+        response = (
+            await probe(endpoint, tls.create_context(), tls.expected_name(endpoint.host))
+        ).response
     except ssl.SSLCertVerificationError as error:
         return await _explain_certificate(endpoint, tls, error)
     except (ssl.SSLError, ConnectionResetError) as error:
@@ -94,7 +99,7 @@ async def _explain_tls(endpoint: Endpoint, tls: TlsFiles, fallback: str) -> str:
 
 
 async def _explain_certificate(
-    endpoint: Endpoint, tls: TlsFiles, error: ssl.SSLCertVerificationError
+    endpoint: Endpoint, tls: TlsSettings, error: ssl.SSLCertVerificationError
 ) -> str:
     """Explain why a member's certificate failed verification, and how to fix it."""
     code = error.verify_code
@@ -112,9 +117,9 @@ async def _explain_certificate(
     return f"{problem}: {one_line(str(tls.cacert))} is not the CA that signed it, check --cacert"
 
 
-async def _explain_name_mismatch(endpoint: Endpoint, tls: TlsFiles) -> str:
+async def _explain_name_mismatch(endpoint: Endpoint, tls: TlsSettings) -> str:
     """Explain a hostname mismatch, listing the names that the certificate is valid for."""
-    problem = f"its certificate is not for {one_line(tls.name_of(endpoint.host))}"
+    problem = f"its certificate is not for {one_line(tls.expected_name(endpoint.host))}"
     try:
         names = await _read_certificate_names(endpoint, tls)
     except OSError:  # the server requires a client certificate before it shows its own
@@ -127,19 +132,19 @@ async def _explain_name_mismatch(endpoint: Endpoint, tls: TlsFiles) -> str:
     return f"{problem}: use a name from the certificate: {listed}"
 
 
-async def _read_certificate_names(endpoint: Endpoint, tls: TlsFiles) -> list[str]:
+async def _read_certificate_names(endpoint: Endpoint, tls: TlsSettings) -> list[str]:
     """Return the subject alternative names of a certificate that is valid but for its name."""
-    context = tls.context()
+    context = tls.create_context()
     context.check_hostname = False
     _, writer = await asyncio.open_connection(
-        endpoint.host, endpoint.port, ssl=context, server_hostname=tls.name_of(endpoint.host)
+        endpoint.host, endpoint.port, ssl=context, server_hostname=tls.expected_name(endpoint.host)
     )
     certificate = writer.get_extra_info("peercert") or {}
     writer.transport.abort()
     return [one_line(name) for _, name in certificate.get("subjectAltName", ())]
 
 
-async def _explain_alert(endpoint: Endpoint, tls: TlsFiles, reason: str) -> str:
+async def _explain_alert(endpoint: Endpoint, tls: TlsSettings, reason: str) -> str:
     """Explain a failed handshake: a rejected client certificate, or a server without TLS."""
     if any(part in reason for part in CLIENT_CERTIFICATE_ALERTS):
         if tls.cert is not None:
@@ -168,14 +173,14 @@ async def _probe_without_tls(endpoint: Endpoint) -> bytes:
     A TLS server may close or reset the connection instead, which gives an empty response.
     """
     with contextlib.suppress(ConnectionResetError, BrokenPipeError):
-        return (await probe(endpoint, None)).answer
+        return (await probe(endpoint, None)).response
     return b""
 
 
 class ProbeResponse(NamedTuple):
     """The result of requesting /version over a plain socket."""
 
-    answer: bytes
+    response: bytes
     """The start of the response, including its headers. Empty if there was none."""
     certificate: Mapping[str, Any] | None
     """The server's certificate, if it was verified, in the format of SSLSocket.getpeercert."""

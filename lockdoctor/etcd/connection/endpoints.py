@@ -2,18 +2,13 @@
 
 from __future__ import annotations
 
-import os
 import re
-import ssl
-from typing import TypeAlias
 from urllib.parse import urlsplit
 
 from msgspec import Struct
-from msgspec.structs import replace
 
-from lockdoctor.errors import ClusterUnreachableError, ConfigError, install_extra
+from lockdoctor.errors import ClusterUnreachableError, ConfigError, format_install_hint
 from lockdoctor.etcd.connection.errors import one_line
-from lockdoctor.input_files import CERTIFICATE, PRIVATE_KEY, read_bytes, read_text
 
 DEFAULT_PORT = 2379
 MAX_PORT = 65535
@@ -52,7 +47,7 @@ class Endpoint(Struct, frozen=True):
         return f"{host}:{self.port}"
 
     @property
-    def shown(self) -> str:
+    def display_name(self) -> str:
         """Return the endpoint as the user wrote it, adding the default port if that was omitted."""
         has_port = self.text.rstrip("/").endswith(f":{self.port}") or self.port != DEFAULT_PORT
         return self.text if has_port else f"{self.text}, port {self.port}"
@@ -107,7 +102,7 @@ def _suggest_endpoint(text: str) -> str:
     return suggestion.with_scheme(scheme) if scheme in SCHEMES else suggestion.address
 
 
-def discover(domain: str, name: str = "") -> tuple[str, ...]:
+def discover_endpoints(domain: str, name: str = "") -> tuple[str, ...]:
     """
     Look up a domain's SRV records, and return their endpoints as URLs, TLS ones first.
 
@@ -125,7 +120,7 @@ def discover(domain: str, name: str = "") -> tuple[str, ...]:
     except ImportError as error:
         raise ConfigError(
             "Cannot read SRV records for --discovery-srv or ETCDCTL_DISCOVERY_SRV: dnspython is"
-            f" not installed. {install_extra('srv')}"
+            f" not installed. {format_install_hint('srv')}"
         ) from error
     suffix = f"-{name}" if name else ""
     endpoints: list[str] = []
@@ -150,120 +145,3 @@ def discover(domain: str, name: str = "") -> tuple[str, ...]:
             " --discovery-srv-name."
         )
     return tuple(endpoints)
-
-
-PathName: TypeAlias = str | os.PathLike[str]
-
-SYSTEM_ROOTS = (
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/pki/tls/cacert.pem",
-    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-)
-"""
-Where Linux distributions keep their CA bundle. By default, gRPC would use its own list.
-
-Source: Go's crypto/x509/root_linux.go, so that lockdoctor trusts what etcdctl trusts.
-"""
-
-
-def system_roots() -> str | None:
-    """Return the path of the system's CA bundle, or None if there is none."""
-    default = ssl.get_default_verify_paths().cafile
-    return next(
-        (path for path in (default, *SYSTEM_ROOTS) if path and os.access(path, os.R_OK)), None
-    )
-
-
-class TlsFiles(Struct, frozen=True, kw_only=True):
-    """The TLS settings: which CAs to trust, the client certificate, and how to verify servers."""
-
-    cacert: PathName | None = None
-    """The CA bundle. None uses the system's."""
-    cert: PathName | None = None
-    key: PathName | None = None
-    server_name: str | None = None
-    """The name that the server's certificate must have. None uses the endpoint's host."""
-    is_verified: bool = True
-    """False accepts any certificate, as etcdctl does with --insecure-skip-tls-verify."""
-    is_demanded: bool = False
-    """Whether an endpoint without a scheme uses TLS, even without a TLS file."""
-
-    @property
-    def is_given(self) -> bool:
-        """
-        Return whether an endpoint without a scheme uses TLS.
-
-        Source: newTLSConfig in etcd's client/v3/config.go, 3.6.
-        """
-        files = self.cacert or self.cert or self.key
-        return bool(files or self.server_name or self.is_demanded or not self.is_verified)
-
-    @property
-    def is_only_implied(self) -> bool:
-        """Return whether TLS is on only because --insecure-skip-tls-verify implies it."""
-        return self.is_given and not replace(self, is_verified=True).is_given
-
-    def name_of(self, host: str) -> str:
-        """Return the name that this host's certificate must have."""
-        return self.server_name or host
-
-    def roots(self) -> bytes | None:
-        """Read the CA bundle. Return None if none is configured and the system has none."""
-        if self.cacert is not None:
-            return _read_pem(self.cacert)
-        bundle = system_roots()
-        return _read_pem(bundle) if bundle else None
-
-    def client_pair(self) -> tuple[bytes, bytes] | tuple[None, None]:
-        """
-        Read the client certificate and its key. Return (None, None) if neither is configured.
-
-        Raises:
-            ConfigError: Only one of them is configured, or one cannot be read.
-        """
-        if self.cert is None and self.key is None:
-            return None, None
-        if self.cert is None or self.key is None:
-            raise ConfigError("A client certificate needs its key. Pass both --cert and --key.")
-        return read_bytes(self.cert, CERTIFICATE), read_bytes(self.key, PRIVATE_KEY)
-
-    def context(self) -> ssl.SSLContext:
-        """Build an `ssl.SSLContext` from these settings. Raises ConfigError for a bad file."""
-        context = ssl.create_default_context()
-        # Python 3.13 has stricter checks for certificates than gRPC and Go.
-        context.verify_flags &= ~getattr(ssl, "VERIFY_X509_STRICT", 0)
-        roots = self.roots()
-        if roots is not None:
-            self._load_roots(context, roots)
-        if self.client_pair() != (None, None):
-            self._load_client_certificate(context)
-        if not self.is_verified:
-            context.check_hostname = False
-            context.verify_mode = ssl.CERT_NONE
-        return context
-
-    def _load_roots(self, context: ssl.SSLContext, roots: bytes) -> None:
-        try:
-            context.load_verify_locations(cadata=roots.decode("ascii"))
-        except (ssl.SSLError, ValueError) as error:
-            raise ConfigError(
-                f"The CA certificate {self.cacert} contains no PEM certificates. Check --cacert."
-            ) from error
-
-    def _load_client_certificate(self, context: ssl.SSLContext) -> None:
-        try:
-            # Without a password callback, OpenSSL would prompt for an encrypted key's password.
-            context.load_cert_chain(str(self.cert), str(self.key), password=lambda: b"")
-        except ssl.SSLError as error:
-            raise ConfigError(
-                f"{self.cert} and {self.key} are not a PEM certificate and its unencrypted "
-                "key. Check --cert and --key."
-            ) from error
-
-
-def _read_pem(file: PathName) -> bytes:
-    """Read a CA bundle as ASCII. Python's ssl refuses anything else, even in a comment."""
-    return read_text(file, CERTIFICATE).encode("ascii", errors="ignore")

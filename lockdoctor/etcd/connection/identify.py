@@ -20,21 +20,22 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 from msgspec import Struct
 
 from lockdoctor.errors import AccessDeniedError, ClusterError, ClusterUnreachableError
-from lockdoctor.etcd.connection.diagnose import ONLY_HTTP, explain
+from lockdoctor.etcd.connection.auth import request_metadata
+from lockdoctor.etcd.connection.diagnose import ONLY_HTTP, diagnose_endpoint
 from lockdoctor.etcd.connection.errors import (
-    access_denied,
-    is_http,
-    is_of_learner,
+    is_from_learner,
+    is_no_leader,
     is_permission_denied,
+    is_plain_http,
     is_timeout,
-    is_without_leader,
-    is_without_leases,
+    lacks_lease_api,
     one_line,
+    translate_auth_error,
 )
 from lockdoctor.etcd.connection.member import Member
-from lockdoctor.etcd.connection.settings import ConnectionSettings, metadata_of
+from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.etcd.protos import rpc
-from lockdoctor.locks.actions import ClusterAlarm, worst_first
+from lockdoctor.locks.alarms import ClusterAlarm, sort_alarms
 from lockdoctor.locks.leases import NO_LEASE
 
 ERRORS_FIELD = 8
@@ -55,7 +56,7 @@ class Identity(Struct, frozen=True):
     """A StatusResponse, or another response if this user may not read the status."""
 
     @property
-    def shows_status(self) -> bool:
+    def has_status(self) -> bool:
         """Return whether this user may read the status."""
         return isinstance(self.message, rpc.StatusResponse)
 
@@ -70,7 +71,7 @@ class Identity(Struct, frozen=True):
     @property
     def leader_id(self) -> int | None:
         """Return the leader's ID; 0 without a leader, None if the status is hidden."""
-        return int(self.message.leader) if self.shows_status else None
+        return int(self.message.leader) if self.has_status else None
 
     @property
     def raft_term(self) -> int:
@@ -79,12 +80,12 @@ class Identity(Struct, frozen=True):
 
         If the status is hidden, this is the term of the last entry that the member applied.
         """
-        return int(self.message.raftTerm if self.shows_status else self.message.header.raft_term)
+        return int(self.message.raftTerm if self.has_status else self.message.header.raft_term)
 
     @property
     def version(self) -> str:
         """Return the version of etcd; empty if the status is hidden."""
-        return str(self.message.version) if self.shows_status else ""
+        return str(self.message.version) if self.has_status else ""
 
     @property
     def bytes_in_use(self) -> int:
@@ -99,16 +100,16 @@ class Identity(Struct, frozen=True):
     @property
     def alarms(self) -> tuple[ClusterAlarm, ...] | None:
         """Return the alarms of the cluster; None if the status is hidden."""
-        if not self.shows_status:
+        if not self.has_status:
             return None
         alarms = _ALARM.findall(b"\n".join(self._unknown_fields(ERRORS_FIELD)))
-        return worst_first(ClusterAlarm(name.decode(), int(member or 0)) for member, name in alarms)
+        return sort_alarms(ClusterAlarm(name.decode(), int(member or 0)) for member, name in alarms)
 
     @property
     def can_serve(self) -> bool:
         """Return whether the member has a leader and is not a learner, and so can serve reads."""
         # If the status is hidden, the fallback lookup succeeded, which already proves both.
-        return not self.shows_status or (self.leader_id != 0 and not self.is_learner)
+        return not self.has_status or (self.leader_id != 0 and not self.is_learner)
 
     @property
     def rank(self) -> tuple[int, bool]:
@@ -122,7 +123,7 @@ class Identity(Struct, frozen=True):
 
     def _unknown_fields(self, number: int) -> Iterator[Any]:
         """Yield the values of a status field that is newer than etcd3's message definitions."""
-        if self.shows_status:
+        if self.has_status:
             fields = UnknownFieldSet(self.message)
             yield from (field.data for field in fields if field.field_number == number)
 
@@ -142,11 +143,11 @@ class UnreachableMember(NamedTuple):
     error: Any
 
     @property
-    def denied(self) -> AccessDeniedError | None:
+    def auth_error(self) -> AccessDeniedError | None:
         """Return the error to show if the failure was about authentication, or else None."""
         if isinstance(self.error, AccessDeniedError):
             return self.error
-        return access_denied(self.error.details() or "", "read its status")
+        return translate_auth_error(self.error.details() or "", "read its status")
 
 
 def identity_call(member: Member) -> Callable[..., Awaitable[Any]]:
@@ -160,7 +161,7 @@ def identity_call(member: Member) -> Callable[..., Awaitable[Any]]:
     async def read_identity(
         _request: object, *, timeout: float, metadata: Sequence[tuple[str, str]]
     ) -> Any:
-        if member.shows_status:
+        if member.allows_status:
             try:
                 return await member.maintenance.Status(
                     rpc.StatusRequest(), timeout=timeout, metadata=metadata
@@ -168,7 +169,7 @@ def identity_call(member: Member) -> Callable[..., Awaitable[Any]]:
             except grpc.aio.AioRpcError as error:
                 if not is_permission_denied(error):
                     raise
-                member.shows_status = False
+                member.allows_status = False
         request = rpc.LeaseTimeToLiveRequest(ID=NO_LEASE)
         return await member.lease.LeaseTimeToLive(request, timeout=timeout, metadata=metadata)
 
@@ -182,11 +183,13 @@ async def no_member_error(
 ) -> ClusterError:
     """Build the error for when no endpoint is usable, with the reason for each one."""
     for reply in replies:
-        if isinstance(reply, UnreachableMember) and reply.denied is not None:
-            return reply.denied
+        if isinstance(reply, UnreachableMember) and reply.auth_error is not None:
+            return reply.auth_error
     reasons = await asyncio.gather(*(_explain_unusable(reply, token) for reply in replies))
     pairs = zip(replies, reasons, strict=True)
-    details = "; ".join(f"{reply.member.endpoint.shown}: {reason}" for reply, reason in pairs)
+    details = "; ".join(
+        f"{reply.member.endpoint.display_name}: {reason}" for reply, reason in pairs
+    )
     if NO_LEADER in reasons:
         return ClusterUnreachableError(
             f"The etcd cluster has no quorum: {details}. Restart the members that are down, or"
@@ -205,7 +208,7 @@ async def status_or_reason(
 ) -> StatusReply | str:
     """Return a member's status, or the reason why it could not be read."""
     if isinstance(reply, UnreachableMember):
-        return str(reply.denied) if reply.denied else await _explain_unusable(reply, token)
+        return str(reply.auth_error) if reply.auth_error else await _explain_unusable(reply, token)
     # Every etcd cluster has an ID, so a server without one may not be etcd.
     not_etcd = None if reply.cluster_id else await _explain_not_etcd(reply, token)
     return not_etcd or reply
@@ -218,35 +221,35 @@ async def _explain_unusable(reply: StatusReply | UnreachableMember, token: str |
         return not_etcd
     if isinstance(reply, StatusReply):
         return "it is a learner, which serves no reads" if reply.leader_id else NO_LEADER
-    if is_without_leader(reply.error):
+    if is_no_leader(reply.error):
         return NO_LEADER
-    if is_of_learner(reply.error):
+    if is_from_learner(reply.error):
         return "it is a learner, which serves no reads"
     member = reply.member
-    if is_http(reply.error):
+    if is_plain_http(reply.error):
         fallback = ONLY_HTTP
     elif is_timeout(reply.error):
         fallback = f"no answer within {member.dial_timeout_s:g}s"
     else:
         details = one_line(reply.error.details() or "")
         fallback = f"this is etcd, but not its client port ({details}): check the port"
-    return await explain(member.endpoint, member.tls, member.dial_timeout_s, fallback)
+    return await diagnose_endpoint(member.endpoint, member.tls, member.dial_timeout_s, fallback)
 
 
 async def _explain_not_etcd(
     reply: StatusReply | UnreachableMember, token: str | None
 ) -> str | None:
     """Probe for the lease API. Return why the server is not etcd, or None if it might be."""
-    if isinstance(reply, UnreachableMember) and not is_without_leases(reply.error):
+    if isinstance(reply, UnreachableMember) and not lacks_lease_api(reply.error):
         return None
     try:
         await reply.member.lease.LeaseLeases(
             rpc.LeaseLeasesRequest(),
             timeout=reply.member.dial_timeout_s,
-            metadata=metadata_of(token),
+            metadata=request_metadata(token),
         )
     except grpc.aio.AioRpcError as error:
-        if is_without_leases(error):
+        if lacks_lease_api(error):
             details = one_line(error.details() or "")
             return f"this is not etcd (it answers {details!r} to LeaseLeases): it has no lease API"
     return None

@@ -6,44 +6,15 @@ import enum
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from functools import cache
 
-import tree_sitter_go
 from msgspec import Struct
 from msgspec.structs import replace
-from tree_sitter import Language, Node, Parser
+from tree_sitter import Node
+
+from lockdoctor.lint.go.syntax import node_text
 
 
-@cache
-def _go_parser() -> Parser:
-    return Parser(Language(tree_sitter_go.language()))
-
-
-def parse_go(source: bytes) -> Node:
-    """Parse Go source and return the root node. Invalid or unknown syntax becomes ERROR nodes."""
-    return _go_parser().parse(source).root_node
-
-
-def text(node: Node | None) -> str:
-    """Return a syntax node's source text, or an empty string for None."""
-    return "" if node is None or node.text is None else node.text.decode(errors="replace")
-
-
-def part(node: Node | None, *fields: str) -> Node | None:
-    """Follow a chain of tree-sitter field names from a node. Return None if any is missing."""
-    for name in fields:
-        node = None if node is None else node.child_by_field_name(name)
-    return node
-
-
-def items(node: Node | None) -> list[Node]:
-    """Return a syntax node's named children without comments, or an empty list for None."""
-    return (
-        [] if node is None else [child for child in node.named_children if child.type != "comment"]
-    )
-
-
-class Ends(enum.Enum):
+class ExitKind(enum.Enum):
     """How a step leaves its function."""
 
     RETURN = enum.auto()
@@ -55,7 +26,7 @@ class Ends(enum.Enum):
     """`select {}` blocks forever."""
 
 
-class Test(Struct, frozen=True):
+class Branch(Struct, frozen=True):
     """The condition on an edge of the control-flow graph: `condition` evaluates to `truth`."""
 
     condition: Node
@@ -70,8 +41,8 @@ class Step:
 
     node: Node | None = None
     """The syntax node. None for a join or branch point, and for the end of the function."""
-    ends: Ends | None = None
-    next: list[tuple[Step, Test | None]] = field(default_factory=list)
+    exit_kind: ExitKind | None = None
+    successors: list[tuple[Step, Branch | None]] = field(default_factory=list)
     """The steps that can follow, each with the condition for taking that edge, if any."""
 
 
@@ -89,9 +60,9 @@ class _JumpTargets(Struct, frozen=True):
     gotos: dict[str, Step] = {}
 
 
-def paths(body: Node) -> Step:
+def build_flow_graph(body: Node) -> Step:
     """Build the control-flow graph of a function body, and return its entry step."""
-    end = Step(ends=Ends.RETURN)
+    end = Step(exit_kind=ExitKind.RETURN)
     return _build_block(body, end, _JumpTargets(end))
 
 
@@ -115,19 +86,21 @@ def _build_statement(node: Node, after: Step, jumps: _JumpTargets) -> Step:
     if (build := _BUILDERS.get(node.type)) is not None:
         return build(node, after, jumps)
     if node.type == "return_statement":
-        return Step(node, Ends.RETURN)
+        return Step(node, ExitKind.RETURN)
     if ends := _call_exit_kind(node):
         return Step(node, ends)
-    return Step(node, next=[(after, None)])
+    return Step(node, successors=[(after, None)])
 
 
 def _build_simple(node: Node | None, after: Step) -> Step:
     """Return a step that runs `node` and continues at `after`; just `after` if there is no node."""
-    return after if node is None else Step(node, next=[(after, None)])
+    return after if node is None else Step(node, successors=[(after, None)])
 
 
 def _build_branch(condition: Node, yes: Step, no: Step) -> Step:
-    return Step(condition, next=[(yes, Test(condition)), (no, Test(condition, truth=False))])
+    return Step(
+        condition, successors=[(yes, Branch(condition)), (no, Branch(condition, truth=False))]
+    )
 
 
 def _build_if(node: Node, after: Step, jumps: _JumpTargets) -> Step:
@@ -152,7 +125,7 @@ def _build_for(node: Node, after: Step, jumps: _JumpTargets) -> Step:
         condition = clause.child_by_field_name("condition")
         next_iteration = _build_simple(clause.child_by_field_name("update"), head)
         start = _build_simple(clause.child_by_field_name("initializer"), head)
-        is_counted = re.match(r"\w+ := 0; \w+ < [1-9]", text(clause))
+        is_counted = re.match(r"\w+ := 0; \w+ < [1-9]", node_text(clause))
     inner = replace(jumps, break_to=after, continue_to=next_iteration, label="")
     if jumps.label:
         inner.labels[jumps.label] = (after, next_iteration)
@@ -160,13 +133,13 @@ def _build_for(node: Node, after: Step, jumps: _JumpTargets) -> Step:
     if is_counted and clause is not None:  # `i := 0; i < N` with a literal N runs at least once
         start = _build_simple(clause.child_by_field_name("initializer"), entry)
     if condition is None:  # `for {}` has no exit edge
-        head.next = [(entry, None)]
+        head.successors = [(entry, None)]
     elif condition.type == "range_clause":
         head.node = condition
-        head.next = [(entry, None), (after, None)]
+        head.successors = [(entry, None), (after, None)]
     else:
         head.node = condition
-        head.next = _build_branch(condition, entry, after).next
+        head.successors = _build_branch(condition, entry, after).successors
     return start
 
 
@@ -185,7 +158,7 @@ def _build_switch(node: Node, after: Step, jumps: _JumpTargets) -> Step:
     for case, entry in reversed(pairs):
         expressions = case.child_by_field_name("value")
         if case.type == "type_case":
-            chain = Step(next=[(entry, None), (chain, None)])
+            chain = Step(successors=[(entry, None), (chain, None)])
         elif expressions is not None:
             for expression in reversed(expressions.named_children):
                 chain = _build_case(value, expression, entry, chain)
@@ -197,7 +170,10 @@ def _build_case(value: Node | None, expression: Node, entry: Step, otherwise: St
     if value is None:
         return _build_branch(expression, entry, otherwise)
     return Step(
-        next=[(entry, Test(value, value=expression)), (otherwise, Test(value, False, expression))]
+        successors=[
+            (entry, Branch(value, value=expression)),
+            (otherwise, Branch(value, False, expression)),
+        ]
     )
 
 
@@ -208,10 +184,10 @@ def _build_select(node: Node, after: Step, jumps: _JumpTargets) -> Step:
     for case in node.named_children:
         if case.type in ("communication_case", "default_case"):
             entry = _build_block(_case_body(case), after, inner)
-            head.next.append(
+            head.successors.append(
                 (_build_simple(case.child_by_field_name("communication"), entry), None)
             )
-    return head if head.next else Step(node, Ends.PARK)
+    return head if head.successors else Step(node, ExitKind.PARK)
 
 
 def _enter_breakable(after: Step, jumps: _JumpTargets) -> _JumpTargets:
@@ -226,17 +202,19 @@ def _case_body(case: Node) -> Node | None:
 
 
 def _build_labeled(node: Node, after: Step, jumps: _JumpTargets) -> Step:
-    name = text(node.child_by_field_name("label"))
+    name = node_text(node.child_by_field_name("label"))
     here = jumps.gotos.setdefault(name, Step())
     inner = [child for child in node.named_children if child.type not in ("label_name", "comment")]
     entry = _build_statement(inner[0], after, replace(jumps, label=name)) if inner else after
-    here.next = [(entry, None)]
+    here.successors = [(entry, None)]
     return here
 
 
 def _resolve_jump(node: Node, after: Step, jumps: _JumpTargets) -> Step:
     """Return the step that a `break`, `continue`, `fallthrough` or `goto` leads to."""
-    label = next((text(child) for child in node.named_children if child.type == "label_name"), "")
+    label = next(
+        (node_text(child) for child in node.named_children if child.type == "label_name"), ""
+    )
     kind = node.type.partition("_")[0]
     if kind == "goto":
         return jumps.gotos.setdefault(label, Step())
@@ -267,19 +245,21 @@ _TESTING_METHOD = re.compile(r"(?:.*\.)?(?:t|b|tb|f|T\(\))\.\w+")
 """A method of testing.T and its relatives. Its Fatal runs deferred calls, as a panic does."""
 
 
-def _call_exit_kind(node: Node) -> Ends | None:
+def _call_exit_kind(node: Node) -> ExitKind | None:
     """Return how a statement leaves the function if it is a call that never returns, else None."""
     call = node.named_children[0] if node.type == "expression_statement" else None
     if call is None or call.type != "call_expression":
         return None
-    name = text(call.child_by_field_name("function"))
+    name = node_text(call.child_by_field_name("function"))
     match = _NO_RETURN_CALL.fullmatch(name)
     if not match:
         return None
-    return Ends.EXIT if match["exit"] and not _TESTING_METHOD.fullmatch(name) else Ends.PANIC
+    return (
+        ExitKind.EXIT if match["exit"] and not _TESTING_METHOD.fullmatch(name) else ExitKind.PANIC
+    )
 
 
-def steps(first: Step) -> Sequence[Step]:
+def reachable_steps(first: Step) -> Sequence[Step]:
     """Return every step that is reachable from `first`, including itself."""
     visited: dict[int, Step] = {}
     todo = [first]
@@ -287,5 +267,5 @@ def steps(first: Step) -> Sequence[Step]:
         step = todo.pop()
         if id(step) not in visited:
             visited[id(step)] = step
-            todo += [after for after, _ in step.next]
+            todo += [after for after, _ in step.successors]
     return list(visited.values())

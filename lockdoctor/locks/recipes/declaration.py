@@ -5,44 +5,34 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any, NoReturn
 
-from lockdoctor.locks.locks import CONTENDED_FOR, Basis, Kind, Recipe, Renewal
-from lockdoctor.locks.recipes.lock_recipe import (
-    HolderRule,
-    InProduct,
-    LockRecipe,
-    Template,
-    TemplateError,
-    parse_template,
-)
-from lockdoctor.locks.recipes.pattern import (
-    LEASE,
-    LOCK,
+from lockdoctor.locks.locks import CONTENDED_KINDS, Basis, Kind, Recipe, Renewal
+from lockdoctor.locks.recipes.conditions import (
     Beside,
     Condition,
     HasLease,
     JsonFields,
     JsonLease,
-    KeyPattern,
     OwnLease,
-    PatternError,
     ValueBegins,
     ValueForm,
     ValueIs,
-    parse_pattern,
 )
+from lockdoctor.locks.recipes.lock_recipe import HolderRule, LockRecipe
+from lockdoctor.locks.recipes.pattern import LEASE, LOCK, KeyPattern, PatternError, parse_pattern
+from lockdoctor.locks.recipes.product import ProductInfo, Template, TemplateError, parse_template
 
-OWN_FIELDS = (
+MATCHING_FIELDS = (
     *("name", "match", "kind", "holder", "waiters"),
     *("lease", "value", "value_begins", "json_fields", "json_lease", "renewed"),
 )
 """The keys of a user-defined [[recipe]] that determine how etcd keys are classified."""
 
-DESCRIBING_FIELDS = ("source", "product", "role", "instance", "owner", "loss", "leader")
+PRODUCT_FIELDS = ("source", "product", "role", "instance", "owner", "loss", "leader")
 """The keys of a [[recipe]] that describe its product, for the cluster map."""
 
 _BUILT_IN_FIELDS = (
-    *OWN_FIELDS,
-    *DESCRIBING_FIELDS,
+    *MATCHING_FIELDS,
+    *PRODUCT_FIELDS,
     *("recipe", "likely", "several_uses", "beside"),
     *("paused", "loss_if_paused", "leader_command", "records_leader"),
 )
@@ -74,7 +64,7 @@ class DeclarationError(ValueError):
         self.key = key
 
 
-def own_recipe(table: Mapping[str, Any], taken: Iterable[str]) -> LockRecipe:
+def parse_user_recipe(table: Mapping[str, Any], taken: Iterable[str]) -> LockRecipe:
     """
     Parse a user-defined recipe from lockdoctor.toml.
 
@@ -92,7 +82,7 @@ def own_recipe(table: Mapping[str, Any], taken: Iterable[str]) -> LockRecipe:
     return _build_recipe(table, name, kind, Basis.OWN_RECIPE, _USER_HOLDER_RULES)
 
 
-def built_in_recipe(table: Mapping[str, Any]) -> LockRecipe:
+def parse_built_in_recipe(table: Mapping[str, Any]) -> LockRecipe:
     """Parse a recipe from products.toml or clients.toml."""
     unknown = sorted(set(table) - set(_BUILT_IN_FIELDS))
     if unknown:
@@ -129,7 +119,7 @@ def _build_recipe(
         source=_read_string(table, "source") if "source" in table else "",
         has_several_uses=bool(table.get("several_uses")),
         records_leader=bool(table.get("records_leader")),
-        in_product=_read_product(table, pattern, kind),
+        product_info=_read_product(table, pattern, kind),
     )
 
 
@@ -190,7 +180,7 @@ def _read_renewal(table: Mapping[str, Any]) -> Renewal:
     return by_value[raw]
 
 
-def _read_product(table: Mapping[str, Any], pattern: KeyPattern, kind: Kind) -> InProduct | None:
+def _read_product(table: Mapping[str, Any], pattern: KeyPattern, kind: Kind) -> ProductInfo | None:
     """Parse a recipe's product description, if any. The role defaults to a noun for the kind."""
     texts = {key: _read_string(table, key) for key in ("product", "role", "loss") if key in table}
     templates = {
@@ -202,7 +192,7 @@ def _read_product(table: Mapping[str, Any], pattern: KeyPattern, kind: Kind) -> 
             if key in table:
                 _reject(key, "has no effect without product. Add product, or remove it")
         return None
-    return InProduct(
+    return ProductInfo(
         product=texts["product"],
         role=texts.get("role", _DEFAULT_ROLES[kind]),
         loss=texts.get("loss", ""),
@@ -248,7 +238,7 @@ def _read_holder_rule(
         if not isinstance(raw, str) or raw not in by_value:
             _reject("holder", f"must be one of {', '.join(by_value)}")
         holder = by_value[raw]
-    elif has_queue and kind in CONTENDED_FOR:
+    elif has_queue and kind in CONTENDED_KINDS:
         holder = HolderRule.LOWEST_CREATE_REVISION
     if holder is not HolderRule.ONLY_KEY:
         _require_queue(pattern, holder, has_queue=has_queue)

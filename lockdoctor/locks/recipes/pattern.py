@@ -2,25 +2,13 @@
 
 from __future__ import annotations
 
-import enum
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from functools import cached_property, lru_cache
-from typing import TypeAlias
 
 from msgspec import Struct
 
 from lockdoctor.locks.leases import LeaseId
-from lockdoctor.locks.locks import LockKey
-from lockdoctor.locks.recipes.values import (
-    UUID_BYTES,
-    json_members,
-    json_object,
-    names_process,
-    uuid1_written_at,
-    uuid_in,
-    uuid_in_base64,
-)
 
 LOCK = "lock"
 """The placeholder with which the lock's name ends."""
@@ -125,12 +113,12 @@ class KeyPattern(Struct, frozen=True, dict=True):
         )
         return re.compile(regex.encode(), re.DOTALL)
 
-    def folder(self, key: bytes) -> bytes | None:
+    def directory_of(self, key: bytes) -> bytes | None:
         """Return the key up to the end of the first placeholder after {root}, if it matches."""
         match = self.split(key)
         return key[: match.end(self._directory_placeholder)] if match else None
 
-    def beginning(self, directory: bytes) -> bytes:
+    def prefix_in(self, directory: bytes) -> bytes:
         """Return the prefix that this pattern's keys have in one directory."""
         names = [part if isinstance(part, str) else part.name for part in self.parts]
         after = self.parts[names.index(self._directory_placeholder) + 1 :]
@@ -141,7 +129,7 @@ class KeyPattern(Struct, frozen=True, dict=True):
         return next((name for name in self.names if name != ROOT), ROOT)
 
     @cached_property
-    def literal(self) -> bytes:
+    def longest_literal(self) -> bytes:
         """Return the longest literal text in the pattern, for ruling keys out quickly."""
         texts = (part.encode() for part in self.parts if isinstance(part, str))
         return max(texts, key=len, default=b"")
@@ -172,12 +160,12 @@ def parse_pattern(text: str) -> KeyPattern:
     return KeyPattern(text, parts)
 
 
-def lease_text(lease_id: LeaseId, form: str) -> bytes:
+def format_lease_in_key(lease_id: LeaseId, form: str) -> bytes:
     """Format a lease ID as it appears in keys: in decimal, or in hex without padding."""
     return b"%x" % lease_id if form == "hex" else b"%d" % lease_id
 
 
-def may_be_lost_lease(text: bytes, form: str) -> bool:
+def looks_like_lease_id(text: bytes, form: str) -> bool:
     """Return whether part of a key looks like the ID of a lease that the key used to have."""
     return _LOST_LEASE[form].fullmatch(text) is not None
 
@@ -254,123 +242,3 @@ def _require_unambiguous(parts: tuple[str | Placeholder, ...]) -> None:
             )
         else:
             previous_name = part.name
-
-
-class ValueForm(enum.Enum):
-    """A format that a recipe can require of a key's whole value."""
-
-    EMPTY = "empty"
-    NOT_EMPTY = "not-empty"
-    UUID = "uuid"
-    """A UUID of any version, as 16 bytes or as canonical text."""
-    UUID1_BYTES = "uuid1-bytes"
-    """A time-based UUID as 16 bytes, like Python's uuid1().bytes."""
-    UUID1_TEXT = "uuid1-text"
-    """A time-based UUID as text."""
-    UUID_BASE64 = "uuid-base64"
-    """The 16 bytes of a UUID of any version, in Base64."""
-    PROCESS = "process"
-    """Identifies one process: a UUID, an address with a port, or a host with a PID."""
-    JSON = "json"
-    """One JSON object."""
-    NUMBER = "number"
-    """Decimal digits."""
-
-
-class OwnLease(Struct, frozen=True):
-    """Requires `{lease}` to be the key's own lease ID, or to look like one if it has no lease."""
-
-    form: str
-
-    def holds(self, key: LockKey, match: re.Match[bytes]) -> bool:
-        if key.has_lease:
-            return match[LEASE] == lease_text(key.lease_id, self.form)
-        return may_be_lost_lease(match[LEASE], self.form)
-
-
-class HasLease(Struct, frozen=True):
-    """Requires the key to have a lease, or to have none."""
-
-    wanted: bool
-
-    def holds(self, key: LockKey, _: re.Match[bytes]) -> bool:
-        return key.has_lease is self.wanted
-
-
-class ValueIs(Struct, frozen=True):
-    """Requires the whole value to be in a certain format."""
-
-    form: ValueForm
-
-    def holds(self, key: LockKey, _: re.Match[bytes]) -> bool:
-        """Return whether the key meets the condition. A truncated value is only ever NOT_EMPTY."""
-        if self.form is ValueForm.NOT_EMPTY:
-            return key.value_size > 0
-        return key.value_size == len(key.value) and _FORM_CHECKS[self.form](key.value)
-
-
-class ValueBegins(Struct, frozen=True):
-    """Requires the value to start with one of several strings."""
-
-    texts: tuple[str, ...]
-
-    def holds(self, key: LockKey, _: re.Match[bytes]) -> bool:
-        return key.value.startswith(tuple(text.encode() for text in self.texts))
-
-
-class JsonFields(Struct, frozen=True):
-    """Requires the value to be a JSON object that has all of these fields."""
-
-    names: tuple[str, ...]
-
-    def holds(self, key: LockKey, _: re.Match[bytes]) -> bool:
-        # A substring search rules out most values without parsing them.
-        if not all(name.encode() in key.value for name in self.names):
-            return False
-        return set(self.names) <= json_members(key).keys()
-
-
-class JsonLease(Struct, frozen=True):
-    """Requires the value to be a JSON object with the key's own lease ID in the named field."""
-
-    name: str
-
-    def holds(self, key: LockKey, _: re.Match[bytes]) -> bool:
-        if not key.has_lease or self.name.encode() not in key.value:
-            return False
-        return json_members(key).get(self.name) == key.lease_id
-
-
-class Beside(Struct, frozen=True):
-    """
-    Requires a neighboring key that matches one of the named recipes.
-
-    Neighbors have the same prefix, up to the end of the first placeholder after `{root}`. This
-    involves more than one key, so `grouping` checks it.
-    """
-
-    names: tuple[str, ...]
-
-
-Condition: TypeAlias = OwnLease | HasLease | ValueIs | ValueBegins | JsonFields | JsonLease
-
-
-_DIGITS = re.compile(rb"[0-9]+")
-
-
-def _is_uuid1_text(value: bytes) -> bool:
-    parsed = uuid_in(value) if len(value) != UUID_BYTES else None
-    return parsed is not None and parsed.version == 1
-
-
-_FORM_CHECKS: Mapping[ValueForm, Callable[[bytes], bool]] = {
-    ValueForm.EMPTY: lambda value: not value,
-    ValueForm.UUID: lambda value: uuid_in(value) is not None,
-    ValueForm.UUID1_BYTES: lambda value: uuid1_written_at(value) is not None,
-    ValueForm.UUID1_TEXT: _is_uuid1_text,
-    ValueForm.UUID_BASE64: lambda value: uuid_in_base64(value) is not None,
-    ValueForm.PROCESS: names_process,
-    ValueForm.JSON: lambda value: json_object(value) is not None,
-    ValueForm.NUMBER: lambda value: _DIGITS.fullmatch(value) is not None,
-}
-"""The check for each value format. NOT_EMPTY is absent, because it needs only the size."""

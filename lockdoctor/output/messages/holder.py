@@ -11,7 +11,7 @@ from lockdoctor.analysis.report import Report
 from lockdoctor.evidence.coverage import CoverageGap, ProcessPart, SourcePart, reason_text
 from lockdoctor.evidence.process_data import LocalProcess, ProcessReport
 from lockdoctor.evidence.processes import (
-    MAX_CALL,
+    MAX_CALL_LENGTH,
     KeptAliveFrom,
     LeakingCode,
     OpenerEnded,
@@ -19,7 +19,7 @@ from lockdoctor.evidence.processes import (
     ProcessSessions,
     WrittenFrom,
 )
-from lockdoctor.formatting import BRIEF_WIDTH, count, duration, lock_title, safe, shortened
+from lockdoctor.formatting import BRIEF_WIDTH, count, duration, lock_title, safe, shorten_middle
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import Lock
 from lockdoctor.model.verdict import VerdictKind
@@ -87,17 +87,17 @@ def holder_lines(report: Report) -> list[HolderLine]:
         lines += _address_lines(report)
     lines += _not_found_lines(report, is_any_named=bool(lines))
     lines += _code_lines(report, holders[0][0].program if holders else "the process")
-    return lines + [HolderLine(NOT_READ, problem) for problem in source_problems(report)]
+    return lines + [HolderLine(NOT_READ, problem) for problem in describe_source_gaps(report)]
 
 
-def holder_name(report: Report, lease_id: LeaseId) -> str | None:
+def name_lease_holder(report: Report, lease_id: LeaseId) -> str | None:
     """Name the process that keeps a lease alive, as in "orders (pid 4711)"; None if unknown."""
     return next(
         (client.name for client in _merge_clients(report) if lease_id in client.leases), None
     )
 
 
-def names_holder(report: Report) -> bool:
+def is_holder_known(report: Report) -> bool:
     """Return whether the report already identifies a holder, by process or by address."""
     return bool(
         _rank_holders(report)
@@ -106,7 +106,7 @@ def names_holder(report: Report) -> bool:
     )
 
 
-def names_code(report: Report) -> bool:
+def is_code_known(report: Report) -> bool:
     """Return whether the report already identifies the line of code that leaks."""
     return bool(_collect_evidence(report, LeakingCode))
 
@@ -116,7 +116,7 @@ def is_source_gap(gap: CoverageGap) -> bool:
     return isinstance(gap.what, ProcessPart | SourcePart)
 
 
-def source_problems(report: Report) -> list[str]:
+def describe_source_gaps(report: Report) -> list[str]:
     """Return a line, with advice, for each process, capture or log that could not be read."""
     return [
         f"{safe(gap.what.name)}: {reason_text(gap.why).rstrip('.')}."
@@ -129,12 +129,12 @@ def _merge_clients(report: Report) -> Iterator[_Client]:
     """Yield each inspected process once, merging a dump and a local process that share a lease."""
     dumps = list(report.processes)
     for local in report.local_processes or ():
-        dump = next((dump for dump in dumps if dump.counts.words & local.leases), None)
+        dump = next((dump for dump in dumps if dump.counts.argument_values & local.leases), None)
         if dump:
             dumps.remove(dump)
         yield _Client(local, dump, local.leases)
     for dump in dumps:
-        yield _Client(None, dump, dump.counts.words)
+        yield _Client(None, dump, dump.counts.argument_values)
 
 
 def _rank_holders(report: Report) -> list[tuple[_Client, str]]:
@@ -208,7 +208,7 @@ def _describe_holdings(
     may_hide = client.local is None and 0 < kept_count < keyless_total
     clauses = []
     if held:
-        first_lock = "the lock" if report.lock_number == 1 else lock_title(held[0], BRIEF_WIDTH)
+        first_lock = "the lock" if report.lock_count == 1 else lock_title(held[0], BRIEF_WIDTH)
         others = f" and {count(len(held) - 1, 'other lock')}" if held[1:] else ""
         clauses.append(f"{holds} {first_lock}{others}")
     if kept_count:
@@ -312,7 +312,7 @@ def _not_found_lines(report: Report, *, is_any_named: bool) -> Iterator[HolderLi
         has_dump = any(client.local is None for client in searched)
         hint = _DUMP_CAVEAT if has_dump else "It may be on another host, or not use Go's KeepAlive."
         yield HolderLine(HOLDER, f"{outcome} in {where}. {hint}")
-    elif not candidates and not is_any_named and not source_problems(report):
+    elif not candidates and not is_any_named and not describe_source_gaps(report):
         yield HolderLine(HOLDER, "no process on this host is connected to the cluster.")
     if candidates:
         names = ", ".join(map(_describe_client, candidates[:MAX_LISTED]))
@@ -370,8 +370,8 @@ def _collect_evidence(report: Report, kind: type[T]) -> list[T]:
 
 def _format_location(function: str, place: str) -> str:
     """Format a code location as "file:line in package.Function", without the import path."""
-    return shortened(safe(f"{place} in {function.rpartition('/')[2]}"), MAX_CALL)
+    return shorten_middle(safe(f"{place} in {function.rpartition('/')[2]}"), MAX_CALL_LENGTH)
 
 
 def _shorten_name(name: str) -> str:
-    return shortened(safe(name), BRIEF_WIDTH)
+    return shorten_middle(safe(name), BRIEF_WIDTH)

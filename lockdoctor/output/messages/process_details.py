@@ -5,8 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from lockdoctor.evidence.process_data import CallSite, CounterChanges, OpenerSite, ProcessReport
-from lockdoctor.evidence.processes import MAX_CALL, ended_leases
-from lockdoctor.formatting import at_least, count, duration, safe, shortened, times, took
+from lockdoctor.evidence.processes import MAX_CALL_LENGTH, format_ended_leases
+from lockdoctor.formatting import (
+    at_least,
+    count,
+    duration,
+    format_latency,
+    safe,
+    shorten_middle,
+    times,
+)
 
 
 def process_lines(process: ProcessReport) -> Iterator[str]:
@@ -20,11 +28,11 @@ def process_lines(process: ProcessReport) -> Iterator[str]:
         yield f"{name}: {_describe_opener(site)}"
 
 
-def server_line(server: CounterChanges) -> str:
+def describe_counters(server: CounterChanges) -> str:
     """Describe how etcd's own counters changed during the scan; "" if none was read."""
     changes = [
         count(server.granted, "lease") + " granted" if server.granted is not None else "",
-        ended_leases(server.revoked, server.expired) if server.revoked is not None else "",
+        format_ended_leases(server.revoked, server.expired) if server.revoked is not None else "",
         count(server.renewed, "keepalive") if server.renewed is not None else "",
     ]
     parts = []
@@ -47,8 +55,11 @@ def _summary_clauses(process: ProcessReport) -> Iterator[str]:
     yield f"{qualifier}{count(counts.sessions, 'open session')}{waiting}"
     if process.sessions_before is not None and process.sessions_before != counts.sessions:
         yield f"{count(process.sessions_before, 'session')} {duration(process.watched_s)} earlier"
-    if counts.beyond_sessions:
-        yield f"at least {count(counts.beyond_sessions, 'lease')} kept alive without a session"
+    if counts.keepalives_without_session:
+        yield (
+            f"at least {count(counts.keepalives_without_session, 'lease')}"
+            " kept alive without a session"
+        )
     yield count(counts.clients, "client")
     if counts.oldest_keepalive_s:
         yield f"the oldest keepalive has run for at least {at_least(counts.oldest_keepalive_s)}"
@@ -65,7 +76,7 @@ def _summary_clauses(process: ProcessReport) -> Iterator[str]:
         yield "from a saved dump"
     elif process.profiles:
         dumps = count(process.profiles, "dump")
-        yield f"paused for at most {took(process.paused_at_most_s)} by {dumps}"
+        yield f"paused for at most {format_latency(process.paused_at_most_s)} by {dumps}"
 
 
 def _describe_opener(site: OpenerSite) -> str:
@@ -74,7 +85,7 @@ def _describe_opener(site: OpenerSite) -> str:
     if site.frame is None:
         text += " that appear in no dump"
     else:
-        text += f" seen in {shortened(safe(site.frame.text), MAX_CALL)}"
+        text += f" seen in {shorten_middle(safe(site.frame.text), MAX_CALL_LENGTH)}"
     if site.added:
         text += f", {site.added:,} of them during the scan"
     return f"{text}; {site.ended:,} outlived their goroutine" if site.ended else text
@@ -82,7 +93,7 @@ def _describe_opener(site: OpenerSite) -> str:
 
 def _describe_caller(caller: CallSite) -> str:
     """Describe the goroutines that share one call site of the etcd client."""
-    location = shortened(safe(caller.frame.text), MAX_CALL)
+    location = shorten_middle(safe(caller.frame.text), MAX_CALL_LENGTH)
     if caller.call == "NewSession":
         return f"{count(caller.goroutines, 'session')} created by goroutines now in {location}"
     return f"{count(caller.goroutines, 'goroutine')} in {caller.call}, called from {location}"

@@ -11,15 +11,15 @@ from rich.segment import Segment
 from rich.style import Style
 from rich.text import Text
 
-from lockdoctor.output.messages.findings import Message
 from lockdoctor.output.messages.steps import Step
+from lockdoctor.output.messages.summary import Message
 from lockdoctor.output.terminal.table import GUTTER, TONE_STYLES
 
 INDENT = "  "
 MIN_TEXT_WIDTH = 20
 
 
-class Labeled(Struct, frozen=True):
+class LabeledText(Struct, frozen=True):
     """A label, followed by text that wraps with a hanging indent."""
 
     label: str
@@ -45,10 +45,10 @@ def message_parts(messages: Iterable[Message]) -> Iterator[RenderableType]:
         yield Text("")
     width = max((len(message.label) for message in messages), default=0) + GUTTER
     for message in messages:
-        yield Labeled(message.label.ljust(width), message.text, TONE_STYLES[message.tone])
+        yield LabeledText(message.label.ljust(width), message.text, TONE_STYLES[message.tone])
 
 
-class Steps(Struct, frozen=True):
+class StepList(Struct, frozen=True):
     """A renderable list of next steps. Commands are never wrapped, so that they can be pasted."""
 
     steps: Sequence[Step]
@@ -66,7 +66,7 @@ class Steps(Struct, frozen=True):
             label = f"{INDENT}{step.label}:"
             if step.text and (not is_stacked or text_width >= 2 * MIN_TEXT_WIDTH):
                 padded = f"{label} " if is_stacked else label.ljust(label_width)
-                yield from Labeled(padded, step.text).__rich_console__(console, options)
+                yield from LabeledText(padded, step.text).__rich_console__(console, options)
             elif step.command and not is_stacked:
                 yield Segment(f"{label.ljust(label_width)}{step.command}")
                 if step.note:
@@ -82,8 +82,8 @@ class Steps(Struct, frozen=True):
 def _render_stacked(step: Step, console: Console, options: ConsoleOptions) -> Iterator[Segment]:
     """Render a step with its label on one line, and its content indented under it."""
     label = f"{step.label} ({step.note}):" if step.note else f"{step.label}:"
-    yield from Labeled(INDENT, label).__rich_console__(console, options)
+    yield from LabeledText(INDENT, label).__rich_console__(console, options)
     if step.text:
-        yield from Labeled(INDENT * 2, step.text).__rich_console__(console, options)
+        yield from LabeledText(INDENT * 2, step.text).__rich_console__(console, options)
     for line in filter(None, (step.command, *step.snippet)):
         yield Segment(f"{INDENT * 2}{line}\n")

@@ -8,12 +8,12 @@ from rich.console import RenderableType
 from rich.text import Text
 
 from lockdoctor.analysis.report import Report
-from lockdoctor.formatting import WITH_ALL, and_more
+from lockdoctor.formatting import ALL_FLAG_HINT, and_more
 from lockdoctor.output.messages.cluster_map import (
     CHANGES_TITLE,
+    EMPTY_CELL,
     LEADER_CAVEAT,
     MAX_INSTANCES,
-    NONE,
     change_lines,
     instance_rows,
 )
@@ -38,12 +38,12 @@ def render_map(report: Report, *, shows_all: bool = False) -> Iterator[Renderabl
             Column("NAME", [row.name for row in shown]),
             Column("STATUS", [row.status for row in shown], styles=styles),
             *([Column("LEADER", leaders)] if has_leaders else []),
-            *([Column("HELD", held, is_numeric=True)] if set(held) != {NONE} else []),
+            *([Column("HELD", held, is_numeric=True)] if set(held) != {EMPTY_CELL} else []),
             Column("KEYS", [row.keys for row in shown]),
         ]
     )
     if omitted := len(rows) - len(shown):
-        yield Text(and_more(omitted, "more row", WITH_ALL))
+        yield Text(and_more(omitted, "more row", ALL_FLAG_HINT))
     if has_leaders and report.findings:  # otherwise the OK line says so
         yield Text(LEADER_CAVEAT, style="dim")
 

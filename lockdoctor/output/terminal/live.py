@@ -11,7 +11,7 @@ from lockdoctor.analysis.notes import EmptyPrefix, SimilarPrefix
 from lockdoctor.analysis.report import Report
 from lockdoctor.output.messages.run_notes import note_text
 from lockdoctor.output.rows import MAX_ROWS, report_rows
-from lockdoctor.output.terminal.layout import draw
+from lockdoctor.output.terminal.layout import render_lines
 from lockdoctor.output.terminal.table import lock_table
 
 RESERVED_LINES = 4
@@ -28,5 +28,5 @@ def live_view(report: Report, terminal: TextIO, *, width: int, height: int, colo
         for note in report.notes
         if isinstance(note, SimilarPrefix | EmptyPrefix)
     ]
-    lines = draw(parts, width=width, color=color, encoding=terminal.encoding)
+    lines = render_lines(parts, width=width, color=color, encoding=terminal.encoding)
     return "\n".join(lines[: max_rows + 1])

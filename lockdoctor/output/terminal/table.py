@@ -14,9 +14,9 @@ from rich.text import Text
 
 from lockdoctor.locks.leases import hex_id
 from lockdoctor.locks.locks import Kind
-from lockdoctor.output.rows import NONE, LeaseRow, Row, ttl_text
+from lockdoctor.output.rows import EMPTY_CELL, LeaseRow, LockRow, ttl_text
 from lockdoctor.output.status import Tone
-from lockdoctor.output.terminal.layout import encodable
+from lockdoctor.output.terminal.layout import make_encodable
 from lockdoctor.output.ttl_history import sparkline
 
 TONE_STYLES = {
@@ -58,7 +58,7 @@ class PlainTable(Struct, frozen=True):
     """A rich renderable with one line per row. To fit the width, one column is shortened."""
 
     columns: Sequence[Column]
-    elastic: int = 0
+    elided_column: int = 0
     """The index of the column whose cells are shortened if the table is too wide."""
 
     def lines(self, width: int, encoding: str = "utf-8") -> list[Text]:
@@ -74,17 +74,17 @@ class PlainTable(Struct, frozen=True):
             else:
                 yield Segment("".join(text for text, _ in line) + "\n")
 
-    def _fitted(self, width: int, encoding: str) -> list[Column]:  # noqa: ARG002 - LockTable uses it
+    def _fit_columns(self, width: int, encoding: str) -> list[Column]:  # noqa: ARG002 - LockTable uses it
         """Return the columns to render. Subclasses may drop or narrow some to fit `width`."""
         return [_encode_column(column, encoding) for column in self.columns]
 
     def _layout_rows(self, width: int, encoding: str) -> Iterator[list[tuple[str, str]]]:
         """Yield the header and then each row, as padded (text, style) pairs."""
-        columns = self._fitted(width, encoding)
-        elastic = columns[self.elastic]
+        columns = self._fit_columns(width, encoding)
+        elastic = columns[self.elided_column]
         max_width = width - _total_width(columns) + elastic.width
         max_width = max(max_width, min(MIN_NAME_WIDTH, width // 3), len(elastic.title))
-        columns[self.elastic] = elastic._replace(
+        columns[self.elided_column] = elastic._replace(
             cells=[elide(cell, max_width) for cell in elastic.cells]
         )
         widths = [column.width for column in columns]
@@ -105,10 +105,10 @@ class PlainTable(Struct, frozen=True):
 class LockTable(PlainTable, frozen=True):
     """The lock table, which narrows or drops columns to fit the width. Built by `lock_table`."""
 
-    rows: Sequence[Row] = ()
+    rows: Sequence[LockRow] = ()
 
-    def _fitted(self, width: int, encoding: str) -> list[Column]:
-        columns = {column.title: column for column in super()._fitted(width, encoding)}
+    def _fit_columns(self, width: int, encoding: str) -> list[Column]:
+        columns = {column.title: column for column in super()._fit_columns(width, encoding)}
         if width < MIN_WIDTH_FOR_KIND and all(row.kind is Kind.LOCK for row in self.rows):
             columns.pop("KIND", None)
         # First narrow or drop the least useful columns, to keep the lock names whole.
@@ -129,7 +129,7 @@ class LockTable(PlainTable, frozen=True):
 
 
 def lock_table(
-    rows: Sequence[Row], *, without: Collection[str] = (), extra: Sequence[Column] = ()
+    rows: Sequence[LockRow], *, without: Collection[str] = (), extra: Sequence[Column] = ()
 ) -> LockTable:
     """
     Return the table of locks. Optional columns that are empty in every row are left out.
@@ -151,7 +151,9 @@ def lock_table(
         Column("HELD", [row.held_text for row in rows], is_numeric=True),
         _count_column("WAITERS", [row.waiters for row in rows]),
         Column("KIND", [row.kind.value for row in rows]),
-        *_unless_empty(Column("HOLDER", [elide(row.holder, HOLDER_WIDTH) or NONE for row in rows])),
+        *_unless_empty(
+            Column("HOLDER", [elide(row.holder, HOLDER_WIDTH) or EMPTY_CELL for row in rows])
+        ),
     ]
     shown = [column for column in columns if column.title not in without]
     return LockTable([*shown, *extra], rows=rows)
@@ -167,18 +169,18 @@ def lease_table(rows: Sequence[LeaseRow]) -> PlainTable:
         *_unless_empty(history_column(rows)),
         Column("LOCK", [row.lock for row in rows]),
     ]
-    return PlainTable(columns, elastic=-1)
+    return PlainTable(columns, elided_column=-1)
 
 
-def status_column(rows: Sequence[Row]) -> Column:
+def status_column(rows: Sequence[LockRow]) -> Column:
     """Return the colored STATUS column, with accepted findings marked as such."""
     words = [f"{row.status} (accepted)" if row.is_accepted else row.status for row in rows]
     return Column("STATUS", words, styles=[TONE_STYLES[row.tone] for row in rows])
 
 
-def history_column(rows: Sequence[Row | LeaseRow]) -> Column:
+def history_column(rows: Sequence[LockRow | LeaseRow]) -> Column:
     lines = (sparkline(row.ttl) for row in rows)
-    return Column("TTL HISTORY", [line if len(line) >= MIN_BARS else NONE for line in lines])
+    return Column("TTL HISTORY", [line if len(line) >= MIN_BARS else EMPTY_CELL for line in lines])
 
 
 def elide(text: str, width: int) -> str:
@@ -209,18 +211,18 @@ def _encode_column(column: Column, encoding: str) -> Column:
     """Escape what the stream cannot encode before measuring, so that the columns stay aligned."""
     if encoding.startswith("utf"):
         return column
-    return column._replace(cells=[encodable(cell, encoding) for cell in column.cells])
+    return column._replace(cells=[make_encodable(cell, encoding) for cell in column.cells])
 
 
 def _count_column(title: str, counts: Sequence[int | None]) -> Column:
     return Column(
-        title, [NONE if count is None else f"{count:,}" for count in counts], is_numeric=True
+        title, [EMPTY_CELL if count is None else f"{count:,}" for count in counts], is_numeric=True
     )
 
 
 def _unless_empty(column: Column) -> list[Column]:
     """Return the column in a list, or an empty list if all of its cells are "-" or "0"."""
-    return [column] if any(cell not in {NONE, "0"} for cell in column.cells) else []
+    return [column] if any(cell not in {EMPTY_CELL, "0"} for cell in column.cells) else []
 
 
 def _narrow_column(column: Column) -> Column | None:
@@ -229,7 +231,8 @@ def _narrow_column(column: Column) -> Column | None:
         return Column("HISTORY", [cell[-SHORT_SPARKLINE:] for cell in column.cells])
     if column.title == "LEASE":
         cells = [
-            cell if cell == NONE else f"…{cell[-SHORT_LEASE_DIGITS:]}" for cell in column.cells
+            cell if cell == EMPTY_CELL else f"…{cell[-SHORT_LEASE_DIGITS:]}"
+            for cell in column.cells
         ]
         return column._replace(cells=cells)
     return None

@@ -122,7 +122,7 @@ class Entry(Struct, frozen=True):
         return self.outcome.result if self.outcome else Result.UNKNOWN
 
     @property
-    def perhaps_deleted(self) -> tuple[LockKey, ...]:
+    def possibly_deleted_keys(self) -> tuple[LockKey, ...]:
         """Return the keys that this action deleted or may have deleted, for `journal restore`."""
         if self.intent.action in {Action.UNDO, Action.RESTORE}:
             return ()
@@ -133,7 +133,7 @@ class Entry(Struct, frozen=True):
         return self.intent.keys if may_have_deleted else ()
 
 
-def entries(lines: Iterable[Line], limit: int | None = None) -> tuple[Entry, ...]:
+def join_entries(lines: Iterable[Line], limit: int | None = None) -> tuple[Entry, ...]:
     """
     Pair intents with their outcomes, and return the last `limit` entries in intent order.
 
@@ -151,17 +151,17 @@ def entries(lines: Iterable[Line], limit: int | None = None) -> tuple[Entry, ...
     return tuple(joined.values())
 
 
-def cut(line: Line) -> Line:
+def truncate_line(line: Line) -> Line:
     """Return a journal line with its key values truncated to the journal's size limits."""
-    return replace(line, keys=kept(line.keys)) if isinstance(line, Intent) else line
+    return replace(line, keys=truncate_values(line.keys)) if isinstance(line, Intent) else line
 
 
-def is_cut(key: LockKey) -> bool:
+def is_value_truncated(key: LockKey) -> bool:
     """Return whether only part of a key's value was stored, so that it cannot be restored."""
     return len(key.value) < key.value_size
 
 
-def kept(keys: Iterable[LockKey]) -> tuple[LockKey, ...]:
+def truncate_values(keys: Iterable[LockKey]) -> tuple[LockKey, ...]:
     """Truncate the values of keys to MAX_VALUE_BYTES each, and to MAX_ENTRY_BYTES in total."""
     remaining_bytes, truncated = MAX_ENTRY_BYTES, []
     for key in keys:

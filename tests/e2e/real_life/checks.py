@@ -23,7 +23,7 @@ READ_ONLY_RPCS = {
 FORBIDDEN_OUTPUT = (
     "Traceback",
     "Internal error",
-    str(WrongClusterError.replaced()).partition(":")[0],
+    str(WrongClusterError.for_replaced_data()).partition(":")[0],
     "belongs to etcd cluster",
 )
 

@@ -20,15 +20,15 @@ from lockdoctor.interfaces import KeyWriter, StopRequest
 from lockdoctor.locks.actions import Action, WriteResult
 from lockdoctor.locks.leases import LeaseId, LeaseSample
 from lockdoctor.locks.locks import LockId, LockKey, Recipe
-from lockdoctor.locks.recipes.registry import built_in
+from lockdoctor.locks.recipes.registry import load_built_in_recipes
 from lockdoctor.model.verdict import Confidence, VerdictKind
 from lockdoctor.remediation.context import RemediationContext
 from lockdoctor.remediation.executor import ExecutionOptions, execute_plan
 from lockdoctor.remediation.journal_file import FileJournal
-from lockdoctor.remediation.messages import outcome
+from lockdoctor.remediation.messages import describe_action_result
 from lockdoctor.remediation.plan.journal_entry import Actor
 from lockdoctor.remediation.plan.model import ApprovedHold, RevokePlan, Target
-from lockdoctor.remediation.plan.serialization import read_plan
+from lockdoctor.remediation.plan.serialization import parse_plan
 from lockdoctor.runtime.clock import SystemClock
 from tests.support.etcd.connections import connected
 
@@ -95,10 +95,10 @@ async def context_at(
             key_writer=key_writer,
             journal=FileJournal(journal),
             clock=clock,
-            outcome_text=outcome,
-            who=Actor(user="ops", host="bastion", pid=os.getpid()),
-            recipes=built_in(),
-            look_up_s=look_up_s,
+            format_outcome=describe_action_result,
+            actor=Actor(user="ops", host="bastion", pid=os.getpid()),
+            recipes=load_built_in_recipes(),
+            read_back_timeout_s=look_up_s,
         )
         yield context, key_writer
 
@@ -148,5 +148,5 @@ async def end_at(step: str, moment: str, plan: RevokePlan, journal: Path, endpoi
 
 if __name__ == "__main__":
     _, kill_step, kill_moment, file, journal_path, etcd_endpoint = sys.argv
-    saved = read_plan(Path(file).read_text(encoding="utf-8"))
+    saved = parse_plan(Path(file).read_text(encoding="utf-8"))
     asyncio.run(end_at(kill_step, kill_moment, saved, Path(journal_path), etcd_endpoint))

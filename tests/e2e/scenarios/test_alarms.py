@@ -11,7 +11,7 @@ import grpc.aio
 import pytest
 
 from lockdoctor.etcd.protos import rpc, stubs
-from lockdoctor.etcd.versions import Version, deletes_when_full, parse_version
+from lockdoctor.etcd.versions import Version, can_delete_when_full, parse_version
 from tests.support.commands.revoke import Operator
 from tests.support.commands.scan import run_here
 from tests.support.etcd.connections import connected, writing
@@ -156,7 +156,7 @@ def test_release_and_revoke_under_nospace_alarm(
     assert key is not None
     result = Operator(tmp_path, full.endpoint).revoke(*_revoke_args(key, how))
     (target,) = result.targets
-    might_refuse = not deletes_when_full(run(_version(full)))
+    might_refuse = not can_delete_when_full(run(_version(full)))
 
     assert result.document["plan"]["might_refuse_deletes"] is might_refuse
     if how == "release" and might_refuse:

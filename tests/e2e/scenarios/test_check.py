@@ -201,7 +201,7 @@ def test_full_disk_is_unknown_and_history_survives(
 def test_wall_clock_step_neither_ages_a_hold_nor_hides_a_leak(
     checker: Checker, go: GoClient, step_s: float, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    if SystemClock().mark().boot_id is None:
+    if SystemClock().read_anchor().boot_id is None:
         pytest.skip("this system does not name its boots")
     stepped_time = vars(time) | {"time": lambda: time.time() + step_s}
     with go.start("leak", checker.prefix + b"orders", ttl=2) as leak:

@@ -99,14 +99,14 @@ def test_snapshot_restore_starts_a_new_baseline(
     hold_without_renewal(private_etcd.address, prefix, ttl_s=4)  # so that the revision goes back
     second = checker.here(SHORT_MAX_HOLD)
     private_etcd.stop()
-    (private_etcd.folder / "data").rename(private_etcd.folder / "lost")
+    (private_etcd.directory / "data").rename(private_etcd.directory / "lost")
     member = [
         f"--name={private_etcd.name}",
         f"--initial-cluster={private_etcd.name}={private_etcd.peer_url}",
     ]
     member += [
         f"--initial-advertise-peer-urls={private_etcd.peer_url}",
-        f"--data-dir={private_etcd.folder / 'data'}",
+        f"--data-dir={private_etcd.directory / 'data'}",
     ]
     restore = [*tool, "restore", str(snapshot), *member]
     subprocess.run(restore, check=True, capture_output=True, timeout=30)

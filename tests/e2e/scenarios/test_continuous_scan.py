@@ -23,7 +23,7 @@ from tests.support.eventually import eventually, run
 pytestmark = pytest.mark.etcd
 
 TIMEOUT_S = 60.0
-REQUEST = ScanRequest(prefixes=(b"/l/",), policy=Policy(), window_s=0.0, sessions=True)
+REQUEST = ScanRequest(prefixes=(b"/l/",), policy=Policy(), window_s=0.0, scans_sessions=True)
 
 
 @asynccontextmanager
@@ -40,7 +40,7 @@ async def scanning(cluster: EtcdCluster) -> AsyncIterator[list[LiveState]]:
     try:
         yield live_states
     finally:
-        stop.end_watch()
+        stop.end_sampling()
         await asyncio.wait_for(task, TIMEOUT_S)
 
 

@@ -87,7 +87,7 @@ def test_twenty_scans_of_fifty_busy_workers_have_no_findings(
 
 async def _five_scans(endpoint: str, prefix: bytes) -> list[Report]:
     """Run five scans concurrently, each on its own connection."""
-    request = ScanRequest(prefixes=(prefix,), policy=Policy(), window_s=3.0, sessions=True)
+    request = ScanRequest(prefixes=(prefix,), policy=Policy(), window_s=3.0, scans_sessions=True)
 
     async def one() -> Report:
         async with connected(endpoint) as cluster:

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 from lockdoctor.cli.main import main
-from lockdoctor.demo.scenarios import LockClient, Mutex
+from lockdoctor.demo.clients import LockClient, Mutex
 from tests.support.commands.check import Checked, Checker
 from tests.support.commands.revoke import Operator
 from tests.support.commands.scan import Scanned, scan
@@ -53,7 +53,7 @@ def operator(etcd: EtcdServer, tmp_path: Path) -> Operator:
 
 def put(lock_client: LockClient, key: bytes, value: bytes = b"", ttl_s: int = 0) -> int:
     """Write a key and return its lease ID. With a TTL, the lease is kept alive."""
-    lease_id = lock_client.session(ttl_s).lease_id if ttl_s else 0
+    lease_id = lock_client.open_session(ttl_s).lease_id if ttl_s else 0
     lock_client.etcd.put(key, value, lease=lease_id or None)
     return lease_id
 
@@ -130,7 +130,7 @@ def test_treat_without_max_hold_warns_that_it_has_no_limit(
 def test_single_key_registrations_are_undetermined_and_not_revoked(
     client: LockClient, etcd: EtcdServer, prefix: bytes, operator: Operator
 ) -> None:
-    workers = client.session(TTL_S).lease_id
+    workers = client.open_session(TTL_S).lease_id
     for number in range(12):
         client.etcd.put(prefix + b"workers/w%d" % number, b"", lease=workers)
     put(client, prefix + b"agents/alive/10.0.0.0", ttl_s=TTL_S)
@@ -154,11 +154,11 @@ def test_election_leader_without_lease_is_eternal_lock(
     client: LockClient, etcd: EtcdServer, prefix: bytes
 ) -> None:
     name = prefix + b"leader"
-    leader = Mutex(client.session(TTL_S), name, b"node-a")
-    leader.queue_up()
+    leader = Mutex(client.open_session(TTL_S), name, b"node-a")
+    leader.enqueue()
     client.etcd.put(leader.key, b"node-a")
     for candidate in (b"node-b", b"node-c"):
-        Mutex(client.session(TTL_S), name, candidate).queue_up()
+        Mutex(client.open_session(TTL_S), name, candidate).enqueue()
 
     result = scan(etcd.endpoint, prefix, "--window=0")
 
@@ -171,7 +171,7 @@ def test_node_election_leader_without_lease_is_eternal_lock(
     """The Node.js client writes the lease ID in decimal."""
     election = prefix + b"election/cron/"
     put(client, election + b"123", b"host-1")
-    second = client.session(TTL_S).lease_id
+    second = client.open_session(TTL_S).lease_id
     client.etcd.put(election + b"%d" % second, b"host-2", lease=second)
 
     _assert_eternal_lock(scan(etcd.endpoint, prefix, "--window=0"), election + b"123", waiters=1)
@@ -184,7 +184,7 @@ def test_vitess_holder_without_lease_is_eternal_lock(
     keyspace = prefix + b"keyspaces/main/"
     put(client, keyspace + b"Keyspace", b"\x0a\x04main")
     put(client, keyspace + b"locks/123", b"{}")
-    waiter = client.session(TTL_S).lease_id
+    waiter = client.open_session(TTL_S).lease_id
     client.etcd.put(keyspace + b"locks/%d" % waiter, b"{}", lease=waiter)
 
     result = scan(etcd.endpoint, prefix, LIMIT)

@@ -15,8 +15,8 @@ import pytest
 from jsonschema import Draft202012Validator, FormatChecker
 
 from lockdoctor.cli.main import main
+from lockdoctor.history_location import HistoryLocation
 from lockdoctor.output.schemas import schema_text
-from lockdoctor.safe_files import HistoryPlace
 from tests.support.commands.check import Checker, finished
 from tests.support.etcd.servers import EtcdServer
 from tests.support.etcd.writer import Writer
@@ -45,7 +45,7 @@ def checker(etcd: EtcdServer, prefix: bytes, tmp_path: Path) -> Checker:
 
 @pytest.fixture
 def checker_anywhere(
-    checker: Checker, history_place: HistoryPlace, monkeypatch: pytest.MonkeyPatch
+    checker: Checker, history_place: HistoryLocation, monkeypatch: pytest.MonkeyPatch
 ) -> Checker:
     """A checker whose history is in SQLite or in PostgreSQL, by parameter."""
     monkeypatch.setenv("PGPASSWORD", PASSWORD)

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.demo.scenarios import LockClient, Mutex
+from lockdoctor.demo.clients import LockClient, Mutex
 from tests.project.docs.alerts import fires, rules, samples
 from tests.project.docs.operating import PROGRAM, cron_command, unit
 from tests.support.etcd.servers import EtcdServer
@@ -74,8 +74,8 @@ def test_leak_triggers_cron_mail_and_alert_until_it_resolves(
     systemd = drop_in["ExecStart"].replace(directory, str(machine.directory))
     client = LockClient(etcd.address)
     try:
-        Mutex(client.session(TTL_S), prefix + b"orders").queue_up()
-        Mutex(client.session(TTL_S), prefix + b"orders").queue_up()
+        Mutex(client.open_session(TTL_S), prefix + b"orders").enqueue()
+        Mutex(client.open_session(TTL_S), prefix + b"orders").enqueue()
         baseline = machine.run(cron_command())
         assert (baseline.returncode, baseline.stdout, baseline.stderr) == (0, "", "")
 

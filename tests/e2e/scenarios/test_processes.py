@@ -17,7 +17,7 @@ from lockdoctor.evidence.process_data import GoroutineCounts
 from lockdoctor.lint import lint_paths
 from lockdoctor.lint.findings import Rule
 from lockdoctor.locks.leases import LeaseId
-from lockdoctor.processes.pprof_parser import counts_of
+from lockdoctor.processes.pprof_parser import parse_dump
 from tests.support.commands.scan import Scanned, run_here, scan
 from tests.support.etcd.servers import EtcdServer
 from tests.support.go_programs import SOURCES, build
@@ -57,7 +57,7 @@ def count_events(locker: Locker, event: str) -> int:
 def counts(pprof_address: str, query: str) -> GoroutineCounts:
     url = f"http://{pprof_address}/debug/pprof/goroutine{query}"
     with urllib.request.urlopen(url, timeout=30) as response:  # our own client
-        return counts_of(response.read())
+        return parse_dump(response.read())
 
 
 def evidence(result: Scanned, verdict: str, kind: str) -> list[dict[str, Any]]:
@@ -170,7 +170,7 @@ def test_all_goroutine_profile_formats_give_the_same_counts(
             assert (profile.sessions, profile.keepalives, profile.clients) == (40, 40, 1)
             assert (profile.lock_waiters, profile.candidates, profile.is_whole) == (39, 0, True)
         leases = {LeaseId(int(event["lease"], 16)) for event in queue.wait_for("session", 40)}
-        assert leases <= detailed.words
+        assert leases <= detailed.argument_values
         (caller,) = [caller for caller in detailed.callers if caller.call == "Lock"]
         assert (caller.goroutines, caller.frame) == (39, aggregated.callers[0].frame)
         assert aggregated.callers == protobuf.callers
@@ -183,5 +183,5 @@ def test_raw_keepalive_is_not_a_session_but_its_lease_is_in_the_profile(
         (put,) = rogue.wait_for("put")
         profile = counts(address(rogue), "?debug=2")
 
-        assert (profile.sessions, profile.beyond_sessions, profile.clients) == (0, 1, 1)
-        assert LeaseId(int(put["lease"], 16)) in profile.words
+        assert (profile.sessions, profile.keepalives_without_session, profile.clients) == (0, 1, 1)
+        assert LeaseId(int(put["lease"], 16)) in profile.argument_values

@@ -17,7 +17,7 @@ from lockdoctor.locks.actions import Action, Result
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.remediation.executor import ExecutionOptions, execute_plan
 from lockdoctor.remediation.journal_file import FileJournal
-from lockdoctor.remediation.messages import write_plan_file
+from lockdoctor.remediation.json_output import write_plan_file
 from lockdoctor.remediation.plan.model import RevokePlan
 from lockdoctor.safe_files import PLAN, write_file
 from tests.e2e.scenarios.scripted_remediation import context_at, plan_for
@@ -113,13 +113,13 @@ def test_client_that_races_the_remediation_wins_and_keeps_its_keys(
                 key_writer.before = run_race
             (treated,) = (
                 await execute_plan(context, plan, ExecutionOptions(), StopRequest())
-            ).treated
+            ).results
 
             assert treated.result in {Result.REFUSED, Result.ALREADY_GONE}
             assert await keys_under(etcd, prefix) == keys_after_race[0]
             entries = FileJournal(journal).entries()
             assert len(entries) == (0 if moment == "after the plan" else 1)
-            assert all(entry.perhaps_deleted == () for entry in entries)
+            assert all(entry.possibly_deleted_keys == () for entry in entries)
 
     run(scenario())
 
@@ -144,7 +144,7 @@ def test_key_recreated_between_delete_and_revoke_survives(
             key_writer.after = relock
             (treated,) = (
                 await execute_plan(context, plan, ExecutionOptions(), StopRequest())
-            ).treated
+            ).results
 
             assert treated.result is Result.PARTLY
             assert lock.key(lock.holder) in await keys_under(etcd, prefix)
@@ -207,7 +207,7 @@ def test_sigkill_at_any_step_journals_unknown_or_nothing(
     else:
         (entry,) = entries
         assert (entry.outcome, entry.result) == (None, Result.UNKNOWN)
-        assert [key.key for key in entry.perhaps_deleted] == [hold.key]
+        assert [key.key for key in entry.possibly_deleted_keys] == [hold.key]
         assert entry.intent.keys[0].create_revision == hold.create_revision
 
 
@@ -246,7 +246,7 @@ def test_leader_lost_during_a_write_is_resolved_from_other_members(
             relay.on_request = lose
             (treated,) = (
                 await execute_plan(context, plan, ExecutionOptions(), StopRequest())
-            ).treated
+            ).results
 
             held = await context.key_writer.key(lock.key(lock.holder))
             (entry,) = FileJournal(journal).entries()

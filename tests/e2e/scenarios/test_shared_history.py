@@ -57,7 +57,7 @@ def test_leak_first_seen_on_one_host_is_proven_on_another(
     assert during_outage.status == 3
     assert "could not scan history of earlier runs" in during_outage.line
     assert not list(tmp_path.iterdir())
-    with open_reader(history, SystemClock().mark()) as reader:
+    with open_reader(history, SystemClock().read_anchor()) as reader:
         runs = [run for run in reader.runs() if run.prefixes == (prefix,)]
     assert 3 <= len(runs) <= 5
     assert len({run.lineage for run in runs}) == 1

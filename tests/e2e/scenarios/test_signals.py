@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.remediation.prompt import NOTHING_CHANGED
-from lockdoctor.runtime.signals import NUMBERS
+from lockdoctor.runtime.signals import STOP_SIGNALS
 from tests.support.commands.revoke import Operator, Run, finish
 from tests.support.commands.scan import PROGRAM
 from tests.support.etcd.connections import connected, watchers, writing
@@ -37,7 +37,7 @@ each_signal = pytest.mark.parametrize(
     "number",
     [
         pytest.param(number, id=number.name, marks=[pytest.mark.slow] * (number != signal.SIGINT))
-        for number in NUMBERS
+        for number in STOP_SIGNALS
     ],
 )
 """Used on one step with a terminal and one without: all signals share one shutdown path."""

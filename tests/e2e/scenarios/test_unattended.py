@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.demo.scenarios import LockClient, Mutex
+from lockdoctor.demo.clients import LockClient, Mutex
 from lockdoctor.locks.actions import Action, Result
 from lockdoctor.remediation.journal_file import FileJournal
 from tests.e2e.scenarios.test_kinds import put
@@ -47,10 +47,10 @@ def test_proven_leak_is_released_up_to_the_daily_limit(
     checker: Checker, client: LockClient, tmp_path: Path
 ) -> None:
     """The exit status describes the state before the remediation."""
-    leaked, waiting = client.session(TTL_S), client.session(TTL_S)
-    Mutex(leaked, checker.prefix + b"orders").queue_up()
+    leaked, waiting = client.open_session(TTL_S), client.open_session(TTL_S)
+    Mutex(leaked, checker.prefix + b"orders").enqueue()
     waiter = Mutex(waiting, checker.prefix + b"orders")
-    waiter.queue_up()
+    waiter.enqueue()
     args = flags(tmp_path, checker.prefix)
     journal = FileJournal(tmp_path / "journal.jsonl")
 

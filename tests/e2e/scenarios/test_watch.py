@@ -12,7 +12,7 @@ import pytest
 from jsonschema import Draft202012Validator
 
 from lockdoctor.output.schemas import schema_text
-from lockdoctor.watch.tui import ENTER, LEAVE
+from lockdoctor.watch.terminal import ENTER_FULL_SCREEN, LEAVE_FULL_SCREEN
 from tests.support.commands.scan import PROGRAM
 from tests.support.etcd.servers import EtcdServer
 from tests.support.lock_clients import GoClient
@@ -48,7 +48,7 @@ def test_blocking_lock_is_shown_and_its_revoke_command_is_printed_on_quit(
             screen.type(b"r")
             screen.wait_for("Esc hides it")
             screen.type(b"q")
-            screen.wait_for(LEAVE)
+            screen.wait_for(LEAVE_FULL_SCREEN)
             screen.wait_for(f"lockdoctor revoke {name.decode()} ")
 
             assert screen.ended() == 0
@@ -77,10 +77,10 @@ def test_terminal_is_restored_on_every_kind_of_exit(
     end: Callable[[InFront], None], status: int, etcd: EtcdServer, prefix: bytes
 ) -> None:
     with InFront(command(etcd, prefix, "--no-history")) as screen:
-        screen.wait_for(ENTER)
+        screen.wait_for(ENTER_FULL_SCREEN)
         screen.wait_for("No lock is held")
         end(screen)
-        screen.wait_for(LEAVE)
+        screen.wait_for(LEAVE_FULL_SCREEN)
 
         assert screen.ended() == status
 
@@ -92,11 +92,11 @@ def test_ctrl_z_restores_the_terminal_and_resume_redraws_at_the_new_size(
     with InFront(command(etcd, prefix, "--no-history")) as screen:
         screen.wait_for("No lock is held")
         screen.type(b"\x1a")
-        screen.wait_for(LEAVE)
+        screen.wait_for(LEAVE_FULL_SCREEN)
         os.waitpid(screen.process.pid, os.WUNTRACED)  # until it has stopped
         screen.resize(30, 10)
         screen.process.send_signal(signal.SIGCONT)
-        screen.wait_for(ENTER)
+        screen.wait_for(ENTER_FULL_SCREEN)
         screen.wait_for("too small")
         screen.resize(100, 30)
         screen.wait_for("No lock is held")

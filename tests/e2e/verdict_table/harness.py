@@ -48,7 +48,7 @@ class Bench:
             yield server.endpoint
         finally:
             server.kill()
-            shutil.rmtree(server.folder)
+            shutil.rmtree(server.directory)
 
     @contextlib.contextmanager
     def program(self, program: str, endpoint: str, name: str) -> Iterator[Callable[[], None]]:

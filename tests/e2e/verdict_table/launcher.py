@@ -26,7 +26,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from lockdoctor.cli import main
-from lockdoctor.locks.recipes.registry import built_in
+from lockdoctor.locks.recipes.registry import load_built_in_recipes
 
 COMMANDS = ("scan", "show", "check", "revoke")
 PRELOADED = (
@@ -130,11 +130,14 @@ def _warm_up() -> None:
     """Do the startup work once for all commands: imports, parsers and recipes."""
     for module in PRELOADED:
         importlib.import_module(module)
-    main.load, main.program = functools.cache(main.load), functools.cache(main.program)
-    main.program()
+    main.load_command, main.build_root_command = (
+        functools.cache(main.load_command),
+        functools.cache(main.build_root_command),
+    )
+    main.build_root_command()
     for command in COMMANDS:
-        main.load(command)
-    recipes = built_in()
+        main.load_command(command)
+    recipes = load_built_in_recipes()
     for name, attribute in vars(type(recipes)).items():
         if isinstance(attribute, functools.cached_property):
             getattr(recipes, name)

@@ -10,14 +10,21 @@ from typing import Any
 from msgspec.structs import replace
 
 from lockdoctor.analysis.findings import LockReport
-from lockdoctor.check.health import Checked, CheckResult, ClusterChecks
+from lockdoctor.check.health import CheckOutcome, CheckResult, ClusterChecks
 from lockdoctor.check.nagios import write_nagios
-from lockdoctor.check.notify_messages import a_test, body, current_notifications, title
-from lockdoctor.check.notify_state import Change, ChangeKind, CurrentNotifications, plan, settle
+from lockdoctor.check.notify_findings import collect_notifications, make_test_change
+from lockdoctor.check.notify_messages import format_body, format_title
+from lockdoctor.check.notify_state import (
+    Change,
+    ChangeKind,
+    CurrentNotifications,
+    plan_changes,
+    release_claims,
+)
 from lockdoctor.check.prometheus import write_prometheus
 from lockdoctor.evidence.coverage import CoverageGap, Part
 from lockdoctor.evidence.holds import KeptOut
-from lockdoctor.locks.actions import ClusterAlarm
+from lockdoctor.locks.alarms import ClusterAlarm
 from lockdoctor.model.verdict import Confidence, VerdictKind
 from tests.support.factories.checks import (
     FAILED,
@@ -35,12 +42,12 @@ from tests.support.factories.report_examples import a_later_run, an_accepted_lea
 from tests.support.factories.reports import NOON, a_lock, a_lock_report, a_verdict
 
 
-def _unproven_first_run() -> Checked:
+def _unproven_first_run() -> CheckOutcome:
     verdict = a_verdict(VerdictKind.ETERNAL_LOCK, confidence=Confidence.POSSIBLE)
     return a_checkup(a_lock_report(None, verdict), past_runs=0)
 
 
-def _with_coverage_gap() -> Checked:
+def _with_coverage_gap() -> CheckOutcome:
     failed = CoverageGap(
         what=Part.LEASES, count=3, why="etcd did not answer in time.", is_failure=True
     )
@@ -49,13 +56,13 @@ def _with_coverage_gap() -> Checked:
     )
 
 
-def _alarm() -> Checked:
+def _alarm() -> CheckOutcome:
     checkup = a_checkup(a_leak())
     cluster = replace(checkup.report.cluster, alarms=(ClusterAlarm("NOSPACE", 0xA1),))
     return replace(checkup, report=replace(checkup.report, cluster=cluster))
 
 
-CHECKS: dict[str, Callable[[], Checked]] = {
+CHECKS: dict[str, Callable[[], CheckOutcome]] = {
     "leak": lambda: a_checkup(a_leak(), a_healthy_lock(), limits=LIMITS),
     "suspect_young": lambda: a_checkup(a_suspect()),
     "suspect_old": lambda: a_checkup(a_suspect(held_s=3700.0, warns=True)),
@@ -71,17 +78,17 @@ CHECKS: dict[str, Callable[[], Checked]] = {
         a_healthy_lock(), interrupted="stopped by `--timeout 30s` while reading the leases"
     ),
     "failed": lambda: FAILED,
-    "gone": lambda: a_checkup(gone=a_later_run().gone, notes=("A new one was begun.",)),
+    "gone": lambda: a_checkup(gone=a_later_run().resolved, notes=("A new one was begun.",)),
     "accepted": lambda: a_checkup(an_accepted_leak()),
     "alarm": _alarm,
     "clusters": some_clusters,
     "clusters_ok": lambda: ClusterChecks(by_name={"ams1": a_checkup(a_healthy_lock())}, took_s=1),
-    "treated": lambda: replace(a_checkup(a_leak()), unattended=UNATTENDED[1]),
-    "not_treated": lambda: replace(a_checkup(a_leak()), unattended=UNATTENDED[2]),
+    "treated": lambda: replace(a_checkup(a_leak()), remediation=UNATTENDED[1]),
+    "not_treated": lambda: replace(a_checkup(a_leak()), remediation=UNATTENDED[2]),
 }
 
 
-def nagios(checked: Callable[[], Checked]) -> str:
+def nagios(checked: Callable[[], CheckOutcome]) -> str:
     out = io.StringIO()
     write_nagios(checked(), out)
     return out.getvalue()
@@ -90,7 +97,7 @@ def nagios(checked: Callable[[], Checked]) -> str:
 def prometheus_help() -> str:
     """Return the HELP line of each metric. Other tests assert the values."""
     out = io.StringIO()
-    write_prometheus(replace(a_checkup(a_leak()), unattended=UNATTENDED[1]), out, {})
+    write_prometheus(replace(a_checkup(a_leak()), remediation=UNATTENDED[1]), out, {})
     lines = out.getvalue().splitlines(keepends=True)
     return "".join(line for line in lines if line.startswith("# HELP"))
 
@@ -98,7 +105,7 @@ def prometheus_help() -> str:
 def message(reported: Callable[[], list[Change]]) -> str:
     """Return the title and the body of a notification."""
     changes = reported()
-    return f"{title('ams1', changes)}\n\n{body(changes, 'https://wiki.example.org/locks')}\n"
+    return f"{format_title('ams1', changes)}\n\n{format_body(changes, 'https://wiki.example.org/locks')}\n"
 
 
 def _reported(*locks: LockReport, **fields: Any) -> list[Change]:
@@ -106,7 +113,7 @@ def _reported(*locks: LockReport, **fields: Any) -> list[Change]:
 
 
 def _changes(checked: CheckResult) -> list[Change]:
-    return plan([], current_notifications(checked, with_unknown=True), **_times(NOON))[0]
+    return plan_changes([], collect_notifications(checked, with_unknown=True), **_times(NOON))[0]
 
 
 def _many() -> list[Change]:
@@ -117,15 +124,15 @@ def _many() -> list[Change]:
 def _resolved() -> list[Change]:
     """Return the changes of the next check, which finds nothing."""
     reported, until = _many(), NOON + 60
-    rows = plan(
+    rows = plan_changes(
         [],
         CurrentNotifications(notifications=tuple(c.notification for c in reported)),
         **_times(until),
     )[1]
-    stored = settle(rows, reported, until=until, sent_at=NOON)
-    return plan(stored, CurrentNotifications(notifications=(), prefixes=(b"/",)), **_times(until))[
-        0
-    ]
+    stored = release_claims(rows, reported, until=until, sent_at=NOON)
+    return plan_changes(
+        stored, CurrentNotifications(notifications=(), prefixes=(b"/",)), **_times(until)
+    )[0]
 
 
 def _reminder() -> list[Change]:
@@ -155,9 +162,9 @@ MESSAGES: dict[str, Callable[[], list[Change]]] = {
     "question": _blocking_and_eternal,
     "gone": _resolved,
     "reminder": _reminder,
-    "treated": lambda: _changes(replace(a_checkup(a_leak()), unattended=UNATTENDED[1])),
+    "treated": lambda: _changes(replace(a_checkup(a_leak()), remediation=UNATTENDED[1])),
     "unknown": lambda: _reported(a_healthy_lock(), interrupted="stopped by `--timeout 30s`"),
-    "test": lambda: [a_test(NOON)],
+    "test": lambda: [make_test_change(NOON)],
 }
 
 

@@ -14,7 +14,7 @@ from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import LockId, Recipe
 from lockdoctor.locks.policy import Limits, Policy, Rule
 from lockdoctor.model.prior_runs import ClockAnchor
-from lockdoctor.model.run_record import FreedHold
+from lockdoctor.model.run_record import ForceReleasedHold
 from lockdoctor.output.terminal.show import show_parts
 from lockdoctor.output.terminal.summary import View, list_parts, scan_parts
 from lockdoctor.scan.bootstrap import run_request
@@ -142,7 +142,7 @@ def scanned(
             prefixes=(prefix,),
             policy=policy or Policy(),
             window_s=60.0,
-            sessions=True,
+            scans_sessions=True,
             mode=ScanMode.SCAN,
         )
         for moment in (NOW - 400.0, NOW) if policy or is_freed else (NOW,):
@@ -152,7 +152,7 @@ def scanned(
                 report = await scan(request, ScanEnvironment(cluster, clock, history=history))
             if is_freed and moment < NOW:
                 holder = next(lock.lock.holder for lock in report.all_locks if lock.lock.holder)
-                freed = FreedHold(holder.hold, LockId(ORDERS, Recipe.GO_MUTEX))
+                freed = ForceReleasedHold(holder.hold, LockId(ORDERS, Recipe.GO_MUTEX))
                 cluster.revoke(holder.lease_id)
                 with open_history(directory / "history", anchor) as history:
                     history.note_freed(cluster.cluster_id, [freed])
@@ -244,9 +244,9 @@ def sampled(
         cluster.new_ids = itertools.count(FIRST_LEASE_ID, 3)
         set_up(cluster)
         common = {"policy": policy, "window_s": window_s, "mode": ScanMode(command)}
-        request = ScanRequest(prefixes=(target,), sessions=True, **common)
+        request = ScanRequest(prefixes=(target,), scans_sessions=True, **common)
         if command == "show":
-            request = NamedRequest(subjects=(Subject(name=target),), whole_queue=True, **common)
+            request = NamedRequest(subjects=(Subject(name=target),), samples_waiters=True, **common)
         for number in range(runs):
             await clock.sleep(NOW + 200.0 * number - clock.now())
             anchor = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())

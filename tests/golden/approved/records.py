@@ -7,15 +7,16 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from lockdoctor.history.render import MAX_RUNS, runs_parts, stored_parts
-from lockdoctor.locks.actions import Action, ClusterAlarm, Result
+from lockdoctor.history.render import MAX_RUNS, render_runs, render_stored
+from lockdoctor.locks.actions import Action, Result
+from lockdoctor.locks.alarms import ClusterAlarm
 from lockdoctor.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.model.history_rows import Stored, StoredRun
 from lockdoctor.model.verdict import Severity
-from lockdoctor.remediation.journal_query import MAX_KEYS, entry_parts, list_parts
+from lockdoctor.remediation.journal_query import MAX_KEYS, render_entry, render_entry_list
 from lockdoctor.remediation.plan.journal_entry import Entry, Reason
 from lockdoctor.selfcheck.render import selfcheck_parts
-from lockdoctor.selfcheck.rules import MemberFacts, Permission, SelfCheckFacts, Step, analyze
+from lockdoctor.selfcheck.rules import MemberInfo, SelfCheckData, Step, StepResult, analyze
 from tests.support.factories.output import page
 from tests.support.factories.reports import NOON, a_key, an_intent, an_outcome
 from tests.support.factories.stored import (
@@ -31,11 +32,11 @@ from tests.support.factories.stored import (
 
 
 def runs(*stored: StoredRun) -> str:
-    return page(runs_parts(stored, NOON + 24 * HOUR))
+    return page(render_runs(stored, NOON + 24 * HOUR))
 
 
 def stored_lock(stored: Stored) -> str:
-    return page(stored_parts(NAME, stored, NOON + 4 * HOUR))
+    return page(render_stored(NAME, stored, NOON + 4 * HOUR))
 
 
 def _long_history() -> Stored:
@@ -47,11 +48,11 @@ def _long_history() -> Stored:
 
 
 def journal(entries: Iterable[Entry], total: int, *notes: str) -> str:
-    return page(list_parts(tuple(entries), total, notes))
+    return page(render_entry_list(tuple(entries), total, notes))
 
 
 def entry(shown: Entry) -> str:
-    return page(entry_parts(shown, []))
+    return page(render_entry(shown, []))
 
 
 KEYS = (a_key(), a_key(b"/app/config", value=b"v", lease_id=NO_LEASE))
@@ -79,22 +80,22 @@ LISTED = (
     *(Entry(an_intent(result.value), an_outcome(result.value, result)) for result in Result),
 )
 
-MEMBER = MemberFacts(
+MEMBER = MemberInfo(
     endpoint="10.0.0.5:2379",
     cluster_id=1,
     member_id=7,
     leader_id=7,
     raft_term=2,
     version="3.6.16",
-    answered_in_s=0.002,
+    response_time_s=0.002,
 )
-READ = Permission(what=Step.READ_KEYS, prefix=b"/my-lock/")
-DENIED = Permission(what=Step.READ_KEYS, prefix=b"/my-lock/", refusal="not permitted")
-OPTIONAL = Permission(what=Step.LIST_LEASES, refusal="may not", is_optional=True)
+READ = StepResult(subject=Step.READ_KEYS, prefix=b"/my-lock/")
+DENIED = StepResult(subject=Step.READ_KEYS, prefix=b"/my-lock/", failure="not permitted")
+OPTIONAL = StepResult(subject=Step.LIST_LEASES, failure="may not", is_optional=True)
 
 
-def selfcheck(*permissions: Permission, alarms: tuple[ClusterAlarm, ...] = ()) -> str:
-    facts = SelfCheckFacts(now=NOON, members=(MEMBER,), permissions=permissions, alarms=alarms)
+def selfcheck(*permissions: StepResult, alarms: tuple[ClusterAlarm, ...] = ()) -> str:
+    facts = SelfCheckData(now=NOON, members=(MEMBER,), steps=permissions, alarms=alarms)
     return page(selfcheck_parts(analyze(facts), (b"/my-lock/",)))
 
 

@@ -10,12 +10,13 @@ from typing import Any
 from msgspec.structs import replace
 from rich.console import RenderableType
 
-from lockdoctor.locks.actions import Action, ClusterAlarm, Result
+from lockdoctor.locks.actions import Action, Result
+from lockdoctor.locks.alarms import ClusterAlarm
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import Recipe
 from lockdoctor.model.verdict import Confidence, VerdictKind
 from lockdoctor.remediation import restore
-from lockdoctor.remediation.commands import Commands
+from lockdoctor.remediation.commands import RevokeSuggestions
 from lockdoctor.remediation.plan.journal_entry import Entry, EntryId
 from lockdoctor.remediation.plan.model import (
     ActionResult,
@@ -30,7 +31,11 @@ from lockdoctor.remediation.plan.model import (
 )
 from lockdoctor.remediation.plan.refusals import KeyGone, NoSuchLease
 from lockdoctor.remediation.prompt import confirm_plan
-from lockdoctor.remediation.render import plan_parts, undone_parts, verification_parts
+from lockdoctor.remediation.render import (
+    render_revoke_plan,
+    render_undo_result,
+    render_verification,
+)
 from lockdoctor.remediation.revoke_options import RevokeFlags
 from tests.support.factories.output import page
 from tests.support.factories.plans import (
@@ -59,7 +64,9 @@ def treatment(parts: Parts, width: int = 80) -> str:
 
 
 def _plan(plan: Callable[[], Any], **flags: Any) -> Parts:
-    return lambda: plan_parts(plan(), Commands(RevokeFlags(prefix=["/my-lock/"], **flags)))
+    return lambda: render_revoke_plan(
+        plan(), RevokeSuggestions(RevokeFlags(prefix=["/my-lock/"], **flags))
+    )
 
 
 def _suspect(name=b"/my-lock/", lease=0x0AA7A2AF21901807, status="blocking", waiters=5, **fields):
@@ -89,7 +96,7 @@ class _EchoingInput(io.StringIO):
 
 def _dialog(plan: RevokePlan, typed: str, width: int):
     screen = io.StringIO()
-    screen.write(page(plan_parts(plan), width))
+    screen.write(page(render_revoke_plan(plan), width))
     return confirm_plan(plan, _EchoingInput(typed, screen), screen), screen
 
 
@@ -104,8 +111,8 @@ def revoke_screen(width: int) -> str:
         **lock, key=queue.holder, was_waiting=True, renewals=1, held_s=30.0, waiters=5, gave_up=29
     )
     result = a_treated(target=plan.targets[0], queues=(queue,))
-    report = RemediationReport(plan=plan, treated=(result,), watched_s=30.0, relapses=(relapse,))
-    screen.write(page(report_parts(report, Commands(RevokeFlags(verify_s=30.0))), width))
+    report = RemediationReport(plan=plan, results=(result,), watched_s=30.0, relapses=(relapse,))
+    screen.write(page(report_parts(report, RevokeSuggestions(RevokeFlags(verify_s=30.0))), width))
     return screen.getvalue()
 
 
@@ -120,7 +127,7 @@ def offers_screen(width: int) -> str:
     typed = "/my-lock/orders\n/my-lock/billing\n\ny\n\n"
     plan, screen = _dialog(a_plan(offered=offered), typed, width)
     results = tuple(a_treated(target=target) for target in plan.targets)
-    screen.write(page(report_parts(RemediationReport(plan=plan, treated=results)), width))
+    screen.write(page(report_parts(RemediationReport(plan=plan, results=results)), width))
     return screen.getvalue()
 
 
@@ -137,7 +144,7 @@ def _verified(**fields: Any) -> Parts:
     waiter, stranger = everything_treated().relapses
     report = RemediationReport(
         plan=a_plan(),
-        treated=(),
+        results=(),
         watched_s=30.0,
         relapses=(waiter, stranger, replace(waiter, waiters=2), replace(waiter, gave_up=29)),
         verified=(
@@ -148,11 +155,11 @@ def _verified(**fields: Any) -> Parts:
         ),
         **fields,
     )
-    return lambda: verification_parts(report)
+    return lambda: render_verification(report)
 
 
 def _undone(*args: Any, **fields: Any) -> Parts:
-    return lambda: undone_parts(an_undone(*args, **fields))
+    return lambda: render_undo_result(an_undone(*args, **fields))
 
 
 TREATMENTS: dict[str, Parts] = {
@@ -190,7 +197,7 @@ TREATMENTS: dict[str, Parts] = {
         lambda: a_plan(alarms=(ClusterAlarm("NOSPACE", 0xA1),), might_refuse_deletes=True)
     ),
     "treated_everything": lambda: report_parts(everything_treated()),
-    "treated": lambda: report_parts(RemediationReport(plan=a_plan(), treated=(a_treated(),))),
+    "treated": lambda: report_parts(RemediationReport(plan=a_plan(), results=(a_treated(),))),
     "undone": _undone(),
     "undone_gone": _undone(Result.REFUSED, changed=(KeyGone(b"/k"),)),
     "undone_partly": _undone(Result.PARTLY, failure="no"),
@@ -201,7 +208,7 @@ TREATMENTS: dict[str, Parts] = {
 def restore_plan(*, will_act: bool = False, **fields: Any) -> str:
     entry = Entry(an_intent(keys=(CONFIG, a_key())), an_outcome())
     values = {"entry": entry, "keys": (CONFIG,), "left": (), "ttl_s": None, **fields}
-    return page(restore.plan_parts(RestorePlan(**values), will_act=will_act))
+    return page(restore.render_restore_plan(RestorePlan(**values), will_act=will_act))
 
 
 def restored(result: Result = Result.DONE, **fields: Any) -> str:
@@ -219,7 +226,7 @@ def restored(result: Result = Result.DONE, **fields: Any) -> str:
     values["target"] = RestorePlan(
         entry=Entry(an_intent(), an_outcome()), keys=keys, left=(), ttl_s=None
     )
-    return page(restore.restored_parts(ActionResult(**values)))
+    return page(restore.render_restore_result(ActionResult(**values)))
 
 
 PAGES: dict[str, Callable[[], str]] = {

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from lockdoctor.analysis.report import Report
 from lockdoctor.check.render import write_check
-from lockdoctor.locks.actions import ClusterAlarm
+from lockdoctor.locks.alarms import ClusterAlarm
 from lockdoctor.locks.locks import Kind, Recipe
 from lockdoctor.manual.explain import explanation_parts, summary_parts
 from lockdoctor.output.terminal.show import show_parts
@@ -71,7 +71,7 @@ def show(report: Callable[[], Report]) -> str:
 def check() -> str:
     out = io.StringIO()
     for unattended in UNATTENDED:
-        checked = replace(a_checkup(a_healthy_lock()), unattended=unattended)
+        checked = replace(a_checkup(a_healthy_lock()), remediation=unattended)
         write_check(checked, out, width=80, color=False)
         out.write("-" * 80 + "\n")
     write_check(FAILED, out, width=80, color=False)

@@ -7,20 +7,25 @@ from collections.abc import Callable, Iterable, Iterator
 from lockdoctor.analysis.findings import Finding
 from lockdoctor.locks.locks import LockId
 from lockdoctor.model.verdict import Advice, WatchLonger
-from lockdoctor.output.messages.findings import outcome_text
-from lockdoctor.output.messages.process_details import process_lines, server_line
-from lockdoctor.output.messages.remedies import RELEASES, remedy_text
-from lockdoctor.output.messages.suggested_commands import role_commands, steps
+from lockdoctor.output.messages.finding_commands import suggest_commands
+from lockdoctor.output.messages.process_details import describe_counters, process_lines
+from lockdoctor.output.messages.remedies import RELEASE_ADVICE, remedy_text
+from lockdoctor.output.messages.suggested_commands import role_commands
+from lockdoctor.output.messages.summary import summarize_outcome
 from lockdoctor.output.status import STATUS_KINDS
 from lockdoctor.remediation.messages import (
-    old_client,
-    outcome,
-    queue_after,
-    reacquired,
-    unattended_details,
-    unattended_summary,
+    describe_action_result,
+    describe_client_impact,
+    describe_new_holder,
+    describe_reacquired_lock,
+    describe_unattended,
+    summarize_unattended,
 )
-from lockdoctor.remediation.plan.messages import NOT_REMEDIATED, NOT_RESTORED, refusal_text
+from lockdoctor.remediation.plan.messages import (
+    REMEDIATION_SKIP_MESSAGES,
+    RESTORE_SKIP_MESSAGES,
+    format_refusal_reason,
+)
 from tests.support.factories import commands
 from tests.support.factories.evidence import EVIDENCE
 from tests.support.factories.headlines import HEADLINES
@@ -45,31 +50,36 @@ def statuses() -> Iterator[str]:
 def suggested(findings: Iterable[tuple[str, Finding]]) -> Iterator[str]:
     for title, finding in findings:
         yield title
-        for step in steps(finding):
+        for step in suggest_commands(finding):
             yield f"  {step.purpose}"
             yield from (f"    {line}" for line in step.lines)
 
 
 def treated() -> Iterator[str]:
     for result in OUTCOMES:
-        yield f"{type(result.target).__name__} {result.result.value}: {outcome(result)}"
+        yield (
+            f"{type(result.target).__name__} {result.result.value}:"
+            f" {describe_action_result(result)}"
+        )
     report = everything_treated()
-    yield from (f"QueueState: {queue_after(q)}" for result in report.treated for q in result.queues)
-    yield from (f"Reacquired: {reacquired(relapse)}" for relapse in report.relapses)
+    yield from (
+        f"QueueState: {describe_new_holder(q)}" for result in report.results for q in result.queues
+    )
+    yield from (f"Reacquired: {describe_reacquired_lock(relapse)}" for relapse in report.relapses)
     for target in everything_planned().targets:
-        yield f"after {target.action.value}: {old_client(target)}"
+        yield f"after {target.action.value}: {describe_client_impact(target)}"
 
 
 def unattended() -> Iterator[str]:
     for run in UNATTENDED:
-        yield "; ".join(unattended_summary(run)) or "(no summary)"
-        yield from (f"  {line}" for line in unattended_details(run))
+        yield "; ".join(summarize_unattended(run)) or "(no summary)"
+        yield from (f"  {line}" for line in describe_unattended(run))
 
 
 def remedies() -> Iterator[str]:
     for advice in Advice:
         yield f"{advice.name}: {remedy_text(advice)}"
-    for recipe in RELEASES:
+    for recipe in RELEASE_ADVICE:
         lock = LockId(b"/my-lock/orders", recipe)
         yield f"{recipe.value}: {remedy_text(Advice.FREE_AND_FIX, lock)}"
     yield f"WatchLonger: {remedy_text(WatchLonger(602))}"
@@ -84,7 +94,7 @@ def processes() -> Iterator[str]:
         oldest_keepalive_s=None,
         callers=(),
         is_whole=False,
-        words=frozenset(),
+        argument_values=frozenset(),
     )
     hidden = goroutine_counts(named_keepalives=5_000)
     yield from process_lines(a_process())
@@ -98,8 +108,10 @@ def processes() -> Iterator[str]:
         )
     )
     yield next(process_lines(a_process(counts=hidden, keyless_kept=None)))
-    yield server_line(a_server())
-    yield server_line(a_server(a_member(renewed=None, expired=None, leader_changes=1, revoked=4)))
+    yield describe_counters(a_server())
+    yield describe_counters(
+        a_server(a_member(renewed=None, expired=None, leader_changes=1, revoked=4))
+    )
     restarted = a_member(
         was_restarted=True,
         granted=None,
@@ -108,7 +120,7 @@ def processes() -> Iterator[str]:
         renewed=None,
         keepalive_streams=1,
     )
-    yield server_line(a_server(restarted))
+    yield describe_counters(a_server(restarted))
 
 
 def _page(lines: Callable[[], Iterable[str]]) -> Callable[[], str]:
@@ -118,15 +130,16 @@ def _page(lines: Callable[[], Iterable[str]]) -> Callable[[], str]:
 PAGES = {
     "sentences/evidence": _page(evidence),
     "sentences/headlines": _page(
-        lambda: (f"{title}: {outcome_text(report)}" for title, report in HEADLINES.items())
+        lambda: (f"{title}: {summarize_outcome(report)}" for title, report in HEADLINES.items())
     ),
     "sentences/statuses": _page(statuses),
     "sentences/refusals": _page(
-        lambda: (f"{type(reason).__name__}: {refusal_text(reason)}" for reason in REASONS)
+        lambda: (f"{type(reason).__name__}: {format_refusal_reason(reason)}" for reason in REASONS)
     ),
     "sentences/skipped": _page(
         lambda: (
-            f"{why.name}: {text}" for why, text in [*NOT_REMEDIATED.items(), *NOT_RESTORED.items()]
+            f"{why.name}: {text}"
+            for why, text in [*REMEDIATION_SKIP_MESSAGES.items(), *RESTORE_SKIP_MESSAGES.items()]
         )
     ),
     "sentences/outcomes": _page(treated),

@@ -65,7 +65,7 @@ def machine(directory: Path, clock: FakeClock, cluster: FakeCluster) -> Iterator
         _pin_environment(patch)
         time.tzset()
         _act_as(patch, SystemClock, clock)
-        patch.setattr(SystemClock, "mark", lambda _: a_clock(clock.now()))
+        patch.setattr(SystemClock, "read_anchor", lambda _: a_clock(clock.now()))
         patch.setattr(thread, "threading", SimpleNamespace(Thread=_InlineThread))
         patch.setattr(socket, "create_connection", _no_etcd)
         connection = connection_to(cluster, clock)

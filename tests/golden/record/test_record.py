@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.cli.main import COMMANDS, load
+from lockdoctor.cli.main import COMMANDS, load_command
 from tests.golden.record import help_commands, read_commands, write_commands
 from tests.golden.record.cluster import a_cluster
 from tests.golden.record.machine import machine
@@ -50,7 +50,7 @@ def test_every_command_is_recorded_and_every_recording_has_a_story() -> None:
         " ".join(["$ lockdoctor", name, *command])
         for name in COMMANDS
         for command in (
-            [subcommand] for subcommand in getattr(load(name), "commands", None) or [""]
+            [subcommand] for subcommand in getattr(load_command(name), "commands", None) or [""]
         )
     )
 

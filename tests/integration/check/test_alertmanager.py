@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.check.notify import destination
+from lockdoctor.check.notify_destinations import parse_destination
 from lockdoctor.check.notify_state import ChangeKind
 from lockdoctor.etcd.local_server import reserve_port
 from lockdoctor.runtime.clock import SystemClock
@@ -45,7 +45,7 @@ def alerts(host: str) -> Any:
 
 
 def test_alertmanager_gets_one_alert_per_finding_and_resolves_them(alertmanager: str) -> None:
-    to, at = destination(f"alertmanager+http://{alertmanager}"), SystemClock().now()
+    to, at = parse_destination(f"alertmanager+http://{alertmanager}"), SystemClock().now()
     changes = [replace(change, since_at=at - 60) for change in a_message().changes]
     message = replace(a_message(), at=at, changes=changes)
 

@@ -8,7 +8,7 @@ from contextlib import closing
 
 import pytest
 
-from lockdoctor.demo.scenarios import LockClient, Mutex, Session
+from lockdoctor.demo.clients import LockClient, Mutex, Session
 from tests.support.etcd.servers import EtcdServer
 from tests.support.lock_clients import eventually
 
@@ -28,7 +28,7 @@ def remaining_s(client: LockClient, session: Session) -> int:
 
 
 def test_open_session_is_kept_alive_past_its_ttl(client: LockClient) -> None:
-    session = client.session(2)
+    session = client.open_session(2)
     renewed = []
 
     def has_been_renewed_often() -> bool:
@@ -41,7 +41,7 @@ def test_open_session_is_kept_alive_past_its_ttl(client: LockClient) -> None:
 
 
 def test_closing_a_session_revokes_its_lease(client: LockClient) -> None:
-    session = client.session(60)
+    session = client.open_session(60)
 
     session.close()
 
@@ -49,7 +49,7 @@ def test_closing_a_session_revokes_its_lease(client: LockClient) -> None:
 
 
 def test_orphaned_session_expires(client: LockClient) -> None:
-    session = client.session(2)
+    session = client.open_session(2)
 
     session.orphan()
 
@@ -57,7 +57,7 @@ def test_orphaned_session_expires(client: LockClient) -> None:
 
 
 def test_client_drops_a_session_whose_lease_was_revoked(client: LockClient) -> None:
-    session = client.session(2)
+    session = client.open_session(2)
 
     client.etcd.revoke_lease(session.lease_id)
 
@@ -66,19 +66,19 @@ def test_client_drops_a_session_whose_lease_was_revoked(client: LockClient) -> N
 
 def test_mutex_key_matches_the_go_client_layout(client: LockClient, prefix: bytes) -> None:
     """The key is the name, a slash and the unpadded lease ID, with an empty value."""
-    session = client.session(60)
+    session = client.open_session(60)
     mutex = Mutex(session, prefix + b"lock")
 
-    mutex.queue_up()
+    mutex.enqueue()
 
     value, key = client.etcd.get(prefix + b"lock/%x" % session.lease_id)
     assert (value, key.lease_id) == (b"", session.lease_id)
 
 
 def test_election_key_holds_the_candidate_as_its_value(client: LockClient, prefix: bytes) -> None:
-    mutex = Mutex(client.session(60), prefix + b"leader", b"node-a")
+    mutex = Mutex(client.open_session(60), prefix + b"leader", b"node-a")
 
-    mutex.queue_up()
+    mutex.enqueue()
 
     assert client.etcd.get(mutex.key)[0] == b"node-a"
 
@@ -86,22 +86,22 @@ def test_election_key_holds_the_candidate_as_its_value(client: LockClient, prefi
 def test_oldest_key_holds_the_lock_regardless_of_lease_age(
     client: LockClient, prefix: bytes
 ) -> None:
-    older_lease, younger_lease = client.session(60), client.session(60)
+    older_lease, younger_lease = client.open_session(60), client.open_session(60)
     first = Mutex(younger_lease, prefix + b"lock")
     second = Mutex(older_lease, prefix + b"lock")
 
-    first.queue_up()
-    second.queue_up()
+    first.enqueue()
+    second.enqueue()
 
     assert (first.is_held(), second.is_held()) == (True, False)
 
 
 def test_queueing_twice_does_not_rewrite_the_key(client: LockClient, prefix: bytes) -> None:
-    mutex = Mutex(client.session(60), prefix + b"lock")
-    mutex.queue_up()
+    mutex = Mutex(client.open_session(60), prefix + b"lock")
+    mutex.enqueue()
     before = client.etcd.get(mutex.key)[1].mod_revision
 
-    mutex.queue_up()
+    mutex.enqueue()
 
     assert client.etcd.get(mutex.key)[1].mod_revision == before
 
@@ -109,8 +109,8 @@ def test_queueing_twice_does_not_rewrite_the_key(client: LockClient, prefix: byt
 def test_lock_timeout_deletes_the_key_and_keeps_the_session(
     client: LockClient, prefix: bytes
 ) -> None:
-    Mutex(client.session(60), prefix + b"lock").lock()
-    session = client.session(60)
+    Mutex(client.open_session(60), prefix + b"lock").lock()
+    session = client.open_session(60)
     late = Mutex(session, prefix + b"lock")
 
     assert not late.lock(timeout_s=0.3)
@@ -119,11 +119,11 @@ def test_lock_timeout_deletes_the_key_and_keeps_the_session(
 
 
 def test_waiter_acquires_the_lock_after_unlock(client: LockClient, prefix: bytes) -> None:
-    first = Mutex(client.session(60), prefix + b"lock")
-    second = Mutex(client.session(60), prefix + b"lock")
+    first = Mutex(client.open_session(60), prefix + b"lock")
+    second = Mutex(client.open_session(60), prefix + b"lock")
     first.lock()
     has_locked = threading.Event()
-    second.queue_up()
+    second.enqueue()
     client.run(lambda: has_locked.set() if second.lock() else None)
 
     first.unlock()
@@ -133,8 +133,8 @@ def test_waiter_acquires_the_lock_after_unlock(client: LockClient, prefix: bytes
 
 def test_closing_a_client_cancels_its_waiters(etcd: EtcdServer, prefix: bytes) -> None:
     client = LockClient(etcd.address)
-    Mutex(client.session(60), prefix + b"lock").lock()
-    waiter = Mutex(client.session(60), prefix + b"lock")
+    Mutex(client.open_session(60), prefix + b"lock").lock()
+    waiter = Mutex(client.open_session(60), prefix + b"lock")
     has_ended = threading.Event()
     client.run(lambda: has_ended.set() if not waiter.lock() else None)
 

@@ -9,13 +9,13 @@ from typing import NamedTuple
 
 import pytest
 
+from lockdoctor.demo.clients import LockClient
 from lockdoctor.demo.scenarios import (
-    HEALTHY,
-    LockClient,
-    Service,
-    elect,
-    running,
-    work_in_turns,
+    HEALTHY_WORKLOADS,
+    LeakyService,
+    run_workloads,
+    start_election,
+    start_worker,
 )
 from tests.support.etcd.servers import EtcdServer
 from tests.support.lock_clients import eventually
@@ -39,9 +39,9 @@ def client(etcd: EtcdServer) -> Iterator[LockClient]:
 
 
 @pytest.fixture
-def service(etcd: EtcdServer, prefix: bytes) -> Iterator[Service]:
+def service(etcd: EtcdServer, prefix: bytes) -> Iterator[LeakyService]:
     """The demo service before its first request."""
-    with closing(Service(etcd.address, prefix)) as demo_service:
+    with closing(LeakyService(etcd.address, prefix)) as demo_service:
         yield demo_service
 
 
@@ -62,7 +62,7 @@ def revision(client: LockClient) -> int:
 
 
 def test_first_request_leaks_the_lock_and_later_ones_leak_sessions(
-    client: LockClient, service: Service, prefix: bytes
+    client: LockClient, service: LeakyService, prefix: bytes
 ) -> None:
     service.leak_lock()
     [holder] = queue(client, prefix)
@@ -82,7 +82,7 @@ def test_first_request_leaks_the_lock_and_later_ones_leak_sessions(
 
 
 def test_fixed_service_revokes_the_leaked_lease_and_releases_the_lock(
-    client: LockClient, service: Service, prefix: bytes
+    client: LockClient, service: LeakyService, prefix: bytes
 ) -> None:
     service.leak_lock()
     [leaked] = queue(client, prefix)
@@ -97,7 +97,7 @@ def test_fixed_service_revokes_the_leaked_lease_and_releases_the_lock(
 def test_healthy_worker_reacquires_the_lock_with_one_session(
     client: LockClient, prefix: bytes
 ) -> None:
-    work_in_turns(client, prefix + b"invoices")
+    start_worker(client, prefix + b"invoices")
     create_revisions = set()
 
     def has_held_twice() -> bool:
@@ -112,7 +112,7 @@ def test_healthy_worker_reacquires_the_lock_with_one_session(
 
 
 def test_election_has_a_leader_and_a_candidate_in_order(client: LockClient, prefix: bytes) -> None:
-    elect(client, prefix + b"leader")
+    start_election(client, prefix + b"leader")
 
     assert [key.value for key in queue(client, prefix)] == [b"node-a", b"node-b"]
     assert {key.lease_id for key in queue(client, prefix)} == renewed_leases(client)
@@ -121,6 +121,6 @@ def test_election_has_a_leader_and_a_candidate_in_order(client: LockClient, pref
 def test_running_demo_has_keys_for_the_stuck_and_the_healthy_locks(
     etcd: EtcdServer, client: LockClient, prefix: bytes
 ) -> None:
-    with running(etcd.address, prefix):
-        for name in (b"/", *HEALTHY):
+    with run_workloads(etcd.address, prefix):
+        for name in (b"/", *HEALTHY_WORKLOADS):
             eventually(partial(queue, client, prefix + name), within_s=20)

@@ -13,7 +13,7 @@ from lockdoctor.errors import AccessDeniedError
 from lockdoctor.etcd.local_server import LOOPBACK, reserve_port
 from lockdoctor.etcd.protos import rpc
 from lockdoctor.etcd.writer import EtcdWriter
-from lockdoctor.inference.queue_activity import KeyPut
+from lockdoctor.inference.watch_events import KeyPut
 from lockdoctor.locks.actions import WriteOutcome
 from lockdoctor.locks.leases import FailedSample, LeaseId, LeaseSample
 from lockdoctor.runtime.clock import SystemClock
@@ -262,7 +262,7 @@ def test_expired_token_is_refreshed_for_a_write(auth_server: EtcdServer) -> None
             key_writer = EtcdWriter(cluster.connection, SystemClock())
             lease_id = await key_writer.grant(60)
             await asyncio.sleep(TOKEN_TTL_S + 2)  # the server's clock cannot be faked
-            assert (await key_writer.revoke(lease_id)).effect is WriteOutcome.DONE
+            assert (await key_writer.revoke(lease_id)).outcome is WriteOutcome.DONE
 
     run(scenario())
 

@@ -17,8 +17,8 @@ import pytest
 
 from lockdoctor.cli.main import main
 from lockdoctor.errors import AccessDeniedError
+from lockdoctor.etcd.connection.call_log import LOG, logged_channel
 from lockdoctor.etcd.connection.endpoints import Endpoint, parse_endpoint
-from lockdoctor.etcd.connection.member import LOG, logged_channel
 from lockdoctor.etcd.protos import rpc
 from lockdoctor.locks.leases import LeaseId
 from tests.support.etcd.connections import connected, writing

@@ -14,7 +14,7 @@ import pytest
 
 from lockdoctor.etcd.client import connect
 from lockdoctor.etcd.connection.settings import ConnectionSettings
-from lockdoctor.inference.queue_activity import (
+from lockdoctor.inference.watch_events import (
     KeyDeleted,
     KeyPut,
     WatchEvent,

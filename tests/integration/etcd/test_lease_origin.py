@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from lockdoctor.inference.sessions import LeaseOrigin, origin
+from lockdoctor.inference.lease_origin import LeaseOrigin, decode_lease_origin
 from tests.support.etcd.connections import connected, writing
 from tests.support.etcd.servers import EtcdServer
 from tests.support.eventually import run
@@ -22,7 +22,7 @@ def test_lease_id_encodes_its_member_and_a_lower_bound_on_the_grant_time(etcd: E
             granted_at = time.time()
             members, status = await cluster.members(), await cluster.status()
             await writer.revoke(lease)
-            return status.member_id, origin(lease, members, granted_at), granted_at
+            return status.member_id, decode_lease_origin(lease, members, granted_at), granted_at
 
     member_id, lease_origin, granted_at = run(scenario())
 

@@ -12,9 +12,10 @@ import grpc
 import grpc.aio
 import pytest
 
-from lockdoctor.etcd.connection.endpoints import TlsFiles, parse_endpoint
+from lockdoctor.etcd.connection.endpoints import parse_endpoint
 from lockdoctor.etcd.connection.member import KeepAlive, Member
 from lockdoctor.etcd.connection.settings import ConnectionSettings
+from lockdoctor.etcd.connection.tls import TlsSettings
 from lockdoctor.etcd.protos import rpc
 from tests.support.etcd.certificates import Authority, self_signed
 from tests.support.etcd.servers import EtcdServer, ServerTls
@@ -77,7 +78,7 @@ def test_keepalive_pings_detect_a_frozen_member(
     async def scenario(server: EtcdServer) -> tuple[grpc.StatusCode, float]:
         loop = asyncio.get_running_loop()
         endpoint = parse_endpoint(server.endpoint, bare_uses_tls=False)
-        member = Member(endpoint, TlsFiles(is_verified=not skips), 2.0, KeepAlive(0.5, 1.0))
+        member = Member(endpoint, TlsSettings(is_verified=not skips), 2.0, KeepAlive(0.5, 1.0))
         try:
             await member.kv.Range(rpc.RangeRequest(key=b"a"), timeout=10)
             server.freeze()

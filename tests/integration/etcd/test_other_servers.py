@@ -19,7 +19,7 @@ from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.etcd.protos import rpc
 from lockdoctor.interfaces import StopRequest
 from lockdoctor.runtime.clock import SystemClock
-from lockdoctor.selfcheck.runner import inspect
+from lockdoctor.selfcheck.probes import inspect_cluster
 from tests.support.etcd.connections import connected
 from tests.support.eventually import run
 from tests.support.paths import ROOT
@@ -108,8 +108,8 @@ def test_selfcheck_reports_that_kine_has_no_lease_api() -> None:
     async def scenario() -> str | None:
         async with answering(KINE) as address:
             settings = ConnectionSettings(endpoints=(address,), command_timeout_s=2)
-            facts = await inspect(settings, SystemClock(), [b"/"], StopRequest())
-            return facts.members[0].refusal
+            facts = await inspect_cluster(settings, SystemClock(), [b"/"], StopRequest())
+            return facts.members[0].error
 
     assert "it has no lease API" in (run(scenario()) or "")
 

@@ -12,9 +12,9 @@ from lockdoctor.evidence.holds import EarlierHolds, PastUnread
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import LockId, Recipe
 from lockdoctor.locks.policy import Policy
-from lockdoctor.locks.recipes.grouping import locks
+from lockdoctor.locks.recipes.grouping import group_into_locks
 from lockdoctor.runtime.clock import SystemClock
-from lockdoctor.scan.previous_holds import EarlierHoldsReader
+from lockdoctor.scan.previous_holds import PreviousHoldsReader
 from tests.support.etcd.connections import connected, writing
 from tests.support.etcd.servers import EtcdServer
 from tests.support.etcd.writer import Writer
@@ -101,12 +101,12 @@ def test_reported_bounds_hold_for_every_previous_hold(
 def test_oldest_key_read_returns_one_key_despite_thousands_of_waiters(
     etcd: EtcdServer, prefix: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("lockdoctor.scan.previous_holds.MAX_S", 60.0)
-    monkeypatch.setattr("lockdoctor.scan.previous_holds.MAX_READ_S", 60.0)
+    monkeypatch.setattr("lockdoctor.scan.previous_holds.MAX_SEARCH_S", 60.0)
+    monkeypatch.setattr("lockdoctor.scan.previous_holds.MAX_EXTRA_READ_S", 60.0)
 
     async def oldest() -> int:
         async with connected(etcd.endpoint) as cluster:
-            read = await cluster.oldest_key(prefix, queue.revision)
+            read = await cluster.oldest_keys(prefix, queue.revision)
             return len(read.keys) if read else 0
 
     evidence, queue = run(simulate_and_read(etcd, prefix, 1, waiters=3000))
@@ -133,9 +133,9 @@ async def simulate_and_read(
             first=first,
             last=await cluster.keys(prefix),
             events=(),
-            first_locks=locks(first.keys, prefix, Policy()),
+            first_locks=group_into_locks(first.keys, prefix, Policy()),
         )
-        evidence_by_lock = await EarlierHoldsReader(cluster, SystemClock()).read([prefix_data], [])
+        evidence_by_lock = await PreviousHoldsReader(cluster, SystemClock()).read([prefix_data], [])
     evidence = evidence_by_lock[LockId(name, Recipe.GO_MUTEX)]
     assert isinstance(evidence, EarlierHolds | PastUnread)
     return evidence, queue

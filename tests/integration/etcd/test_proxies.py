@@ -6,8 +6,8 @@ import random
 import pytest
 
 from lockdoctor.etcd import watch
-from lockdoctor.etcd.protos import range_of, rpc
-from lockdoctor.inference.queue_activity import KeyPut, WatchGap
+from lockdoctor.etcd.protos import prefix_range, rpc
+from lockdoctor.inference.watch_events import KeyPut, WatchGap
 from lockdoctor.locks.policy import Policy
 from tests.support.etcd.connections import connected, writing
 from tests.support.etcd.load_balancers import BALANCERS, load_balancer
@@ -59,7 +59,7 @@ def test_reads_of_unchanged_keys_are_not_cached_by_the_grpc_proxy(etcd, proxy, p
             snapshot = await cluster.keys(prefix, Policy().may_matter)
             assert [key.key for key in snapshot.keys] == names
             assert await cluster.count_keys(prefix) == len(names)
-            await cluster.mark(prefix)
+            await cluster.read_revision(prefix)
             revision = await writer.put(prefix[:-1] + b"0")
         assert len(requests) > 4
         async with writing(proxy.address) as client:
@@ -89,12 +89,12 @@ def test_keys_that_change_between_pages_are_read_at_the_first_revision(etcd, pro
                 for name in rng.sample(names, 3):
                     await writer.delete(name)
                 first = rng.randrange(len(names))
-                end = range_of(prefix)[1] if seed % 2 else prefix + b"%05d" % (first + 150)
+                end = prefix_range(prefix)[1] if seed % 2 else prefix + b"%05d" % (first + 150)
                 await writer.kv.DeleteRange(rpc.DeleteRangeRequest(key=names[first], range_end=end))
 
             after_each_range(cluster, change_keys)
             snapshot = await cluster.keys(prefix)
-            start, end = range_of(prefix)
+            start, end = prefix_range(prefix)
             direct = await writer.kv.Range(
                 rpc.RangeRequest(key=start, range_end=end, revision=snapshot.revision)
             )
@@ -115,7 +115,7 @@ def test_oldest_key_read_bypasses_the_proxy_cache(etcd, proxy, prefix):
             revision = await writer.put(prefix + b"a")
             for _ in range(2):
                 newest = await writer.put(prefix[:-1] + b"0")
-                snapshot = await cluster.oldest_key(prefix, revision, limit=2)
+                snapshot = await cluster.oldest_keys(prefix, revision, limit=2)
                 assert [key.key for key in snapshot.keys] == [prefix + b"b", prefix + b"a"]
                 assert snapshot.revision >= newest
 

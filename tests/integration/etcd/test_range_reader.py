@@ -13,13 +13,13 @@ from lockdoctor.etcd.protos import LATEST
 from lockdoctor.etcd.range_reader import (
     BYTES_PER_PAGE,
     MAX_KEYS_PER_PAGE,
-    bare_limit,
-    next_page,
+    keys_only_includes_leases,
+    keys_only_page_limit,
+    next_page_limit,
     read_keys,
-    shows_bare_leases,
 )
 from lockdoctor.locks.policy import Policy
-from lockdoctor.locks.recipes.plain_keys import MAX_PLAIN
+from lockdoctor.locks.recipes.plain_keys import MAX_PLAIN_KEYS
 from lockdoctor.runtime.clock import SystemClock
 from tests.support.etcd.connections import connected, opened, writing
 from tests.support.etcd.servers import EtcdServer
@@ -111,17 +111,17 @@ def test_large_values_are_read_in_small_pages(etcd: EtcdServer, prefix: bytes) -
 
 
 def test_page_size_grows_up_to_the_key_and_byte_limits() -> None:
-    assert next_page(64, 100.0) == 512
-    assert next_page(4096, 30.0) == MAX_KEYS_PER_PAGE
-    assert next_page(4096, 1024.0) == 1024
-    assert next_page(64, 10.0 * BYTES_PER_PAGE) == 1
+    assert next_page_limit(64, 100.0) == 512
+    assert next_page_limit(4096, 30.0) == MAX_KEYS_PER_PAGE
+    assert next_page_limit(4096, 1024.0) == 1024
+    assert next_page_limit(64, 10.0 * BYTES_PER_PAGE) == 1
 
 
 def test_keys_only_pages_are_small_when_values_may_be_large() -> None:
     """The server loads values even for a keys-only page, so pages average at most 64 MiB."""
-    assert bare_limit(keys=300_000, bytes_in_use=120_000_000) > MAX_KEYS_PER_PAGE
-    assert bare_limit(keys=2_000, bytes_in_use=2_000 << 20) == 64
-    assert bare_limit(keys=1, bytes_in_use=1 << 40) == 1
+    assert keys_only_page_limit(key_count=300_000, bytes_in_use=120_000_000) > MAX_KEYS_PER_PAGE
+    assert keys_only_page_limit(key_count=2_000, bytes_in_use=2_000 << 20) == 64
+    assert keys_only_page_limit(key_count=1, bytes_in_use=1 << 40) == 1
 
 
 @pytest.mark.etcd
@@ -142,12 +142,16 @@ def test_values_are_read_for_lock_keys_but_not_plain_keys(etcd: EtcdServer, pref
                 snapshot = await read_keys(connection, prefix, Policy().may_matter, members)
                 whole = await read_keys(connection, prefix, Policy().may_matter)
 
-        assert {key.key: key.value for key in snapshot.keys[MAX_PLAIN:]} == {
+        assert {key.key: key.value for key in snapshot.keys[MAX_PLAIN_KEYS:]} == {
             leader: b"me",
             prefix + b"app/2500/leader": b"you",
         }
         assert snapshot.keys == whole.keys
-        assert sum(snapshot.plain.values()) == sum(whole.plain.values()) == 3000 - MAX_PLAIN
+        assert (
+            sum(snapshot.plain_counts.values())
+            == sum(whole.plain_counts.values())
+            == 3000 - MAX_PLAIN_KEYS
+        )
 
     run(scenario())
 
@@ -155,7 +159,7 @@ def test_values_are_read_for_lock_keys_but_not_plain_keys(etcd: EtcdServer, pref
 def test_keys_only_reads_include_leases_before_3_7() -> None:
     """From etcd 3.7, a keys-only read omits the lease ID."""
     assert [
-        shows_bare_leases(version) for version in ("3.4.23", "3.6.14", "3.7.1", "4.0.0", "")
+        keys_only_includes_leases(version) for version in ("3.4.23", "3.6.14", "3.7.1", "4.0.0", "")
     ] == [
         *(True, True),
         *(False, False, False),

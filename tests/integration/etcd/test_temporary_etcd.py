@@ -7,16 +7,16 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.errors import DemoError
-from lockdoctor.etcd.local_server import own_etcd
+from lockdoctor.etcd.local_server import temporary_etcd
 
 pytestmark = pytest.mark.etcd
 
 
 @pytest.mark.usefixtures("etcd_binary")
 def test_server_and_directory_are_removed_on_exit() -> None:
-    with own_etcd() as server:
+    with temporary_etcd() as server:
         assert server.is_running
-        assert server.folder.is_dir()
+        assert server.directory.is_dir()
 
     assert not server.is_running
     assert not server.folder.exists()
@@ -24,11 +24,11 @@ def test_server_and_directory_are_removed_on_exit() -> None:
 
 @pytest.mark.usefixtures("etcd_binary")
 def test_server_and_directory_are_removed_on_interrupt() -> None:
-    with pytest.raises(KeyboardInterrupt), own_etcd() as server:
+    with pytest.raises(KeyboardInterrupt), temporary_etcd() as server:
         raise KeyboardInterrupt
 
     assert not server.is_running
-    assert not server.folder.exists()
+    assert not server.directory.exists()
 
 
 def test_missing_etcd_binary_leaves_no_directory(
@@ -38,7 +38,7 @@ def test_missing_etcd_binary_leaves_no_directory(
     monkeypatch.setattr("tempfile.tempdir", None)
     monkeypatch.setenv("LOCKDOCTOR_ETCD", str(tmp_path / "no-etcd"))
 
-    with pytest.raises(DemoError, match="LOCKDOCTOR_ETCD"), own_etcd():
+    with pytest.raises(DemoError, match="LOCKDOCTOR_ETCD"), temporary_etcd():
         pass
 
     assert list(tmp_path.iterdir()) == []

@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.asymmetric import padding, rsa
 
 from lockdoctor.cli.main import main
 from lockdoctor.errors import AccessDeniedError, ConfigError
-from lockdoctor.etcd.connection.settings import GivenToken
+from lockdoctor.etcd.connection.auth import SuppliedToken
 from lockdoctor.etcd.protos import rpc
 from lockdoctor.etcd.writer import EtcdWriter
 from lockdoctor.locks.actions import WriteOutcome
@@ -139,8 +139,8 @@ def test_etcd_issued_token_works_with_any_line_ending(signing: EtcdServer, tmp_p
     file = tmp_path / "token"
     for end in ("", "\n", "\r\n"):
         file.write_text(run(_issued(signing, "reader")) + end, newline="")
-        run(assert_can_read(signing, token=GivenToken(file=file)))
-    run(assert_can_read(signing, token=GivenToken(token=run(_issued(signing, "reader")))))
+        run(assert_can_read(signing, token=SuppliedToken(file=file)))
+    run(assert_can_read(signing, token=SuppliedToken(token=run(_issued(signing, "reader")))))
 
 
 def test_verify_only_cluster_accepts_a_signed_token_but_no_password(
@@ -148,7 +148,7 @@ def test_verify_only_cluster_accepts_a_signed_token_but_no_password(
 ) -> None:
     file = tmp_path / "token"
     file.write_text(signer.token("reader", revision))
-    run(assert_can_read(verifying, token=GivenToken(file=file)))
+    run(assert_can_read(verifying, token=SuppliedToken(file=file)))
 
     with pytest.raises(AccessDeniedError, match="cannot issue a token") as caught:
         run(assert_can_read(verifying, user="reader", password=SECRETS["reader"]))
@@ -167,7 +167,7 @@ def test_expired_token_is_reloaded_from_its_file(
 
     async def scenario() -> None:
         file.write_text(signer.token("root", revision, SHORT_S))
-        async with connected(verifying.endpoint, token=GivenToken(file=file)) as cluster:
+        async with connected(verifying.endpoint, token=SuppliedToken(file=file)) as cluster:
             await expire_and_replace()
             assert len((await cluster.keys(ALLOWED_PREFIX)).keys) == 1
             await expire_and_replace()
@@ -177,7 +177,7 @@ def test_expired_token_is_reloaded_from_its_file(
             key_writer = EtcdWriter(cluster.connection, SystemClock())
             lease_id = await key_writer.grant(60)
             await expire_and_replace()
-            assert (await key_writer.revoke(lease_id)).effect is WriteOutcome.DONE
+            assert (await key_writer.revoke(lease_id)).outcome is WriteOutcome.DONE
 
     run(scenario())
 
@@ -195,12 +195,12 @@ def test_rejected_token_error_names_its_source_and_hides_the_token(
         file = tmp_path / name
         file.write_text(token)
         with pytest.raises(AccessDeniedError, match="Write a new token to the file") as caught:
-            run(assert_can_read(verifying, token=GivenToken(file=file)))
+            run(assert_can_read(verifying, token=SuppliedToken(file=file)))
         assert str(file) in str(caught.value)
         assert token not in str(caught.value)
 
     with pytest.raises(AccessDeniedError, match="the token in ETCDCTL_AUTH_JWT_TOKEN"):
-        run(assert_can_read(verifying, token=GivenToken(token=refused["expired"])))
+        run(assert_can_read(verifying, token=SuppliedToken(token=refused["expired"])))
 
 
 def test_valid_token_without_permission_is_a_permission_error(
@@ -208,7 +208,7 @@ def test_valid_token_without_permission_is_a_permission_error(
 ) -> None:
 
     async def scenario() -> None:
-        token = GivenToken(token=signer.token("reader", revision))
+        token = SuppliedToken(token=signer.token("reader", revision))
         async with connected(verifying.endpoint, token=token) as cluster:
             with pytest.raises(AccessDeniedError, match="permi"):
                 await cluster.keys(b"/other/")
@@ -219,7 +219,7 @@ def test_valid_token_without_permission_is_a_permission_error(
 def test_token_is_ignored_when_auth_is_disabled(etcd: EtcdServer, prefix: bytes) -> None:
 
     async def scenario() -> None:
-        async with connected(etcd.endpoint, token=GivenToken(token="any")) as cluster:
+        async with connected(etcd.endpoint, token=SuppliedToken(token="any")) as cluster:
             assert (await cluster.keys(prefix)).keys == ()
 
     run(scenario())
@@ -233,7 +233,7 @@ def test_invalid_token_file_is_named_without_showing_its_content(
     if content is not None:
         file.write_bytes(content)
     with pytest.raises(ConfigError, match="token file") as caught:
-        GivenToken(file=file).read()
+        SuppliedToken(file=file).read()
 
     assert str(file) in str(caught.value)
     assert "two words" not in str(caught.value)

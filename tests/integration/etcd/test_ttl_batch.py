@@ -15,9 +15,10 @@ from lockdoctor.etcd.client import EtcdCluster, connect
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.etcd.http2 import frames as h2
 from lockdoctor.etcd.http2.frames import frame
-from lockdoctor.etcd.http2.transport import MAX_MISSES
-from lockdoctor.etcd.ttl_grpc import INITIAL_OPEN, MAX_TIMEOUTS
-from lockdoctor.locks.leases import FailedSample, LeaseId, LeaseSample, NoSample
+from lockdoctor.etcd.http2.pool import MAX_FAILED_CONNECTIONS
+from lockdoctor.etcd.throttle import INITIAL_IN_FLIGHT
+from lockdoctor.etcd.ttl_grpc import MAX_TIMEOUTS
+from lockdoctor.locks.leases import FailedSample, LeaseId, LeaseSample, NoSampleReason
 from lockdoctor.runtime.clock import SystemClock
 from tests.support.etcd.http2_server import (
     RAFT_TERM,
@@ -156,7 +157,7 @@ def in_small_bits(session: Session, requests: Sequence[Request]) -> None:
     """Open each stream's window a few bytes at a time until its request is complete."""
     answer_all(session, requests)
     begun = [request.stream for request in session.peer.requests.values() if not request.is_whole]
-    session.write(b"".join(h2.window_update(stream, 3) for stream in begun))
+    session.write(b"".join(h2.window_update_frame(stream, 3) for stream in begun))
 
 
 @pytest.mark.parametrize(
@@ -188,7 +189,7 @@ def test_goaway_retries_only_the_unprocessed_requests() -> None:
             answer_all(session, requests)
         elif session.asked == len(requests):
             last = requests[len(requests) // 2].stream
-            session.write(frame(h2.GOAWAY, 0, 0, h2.NUMBER.pack(last) + b"\0\0\0\0"))
+            session.write(frame(h2.GOAWAY, 0, 0, h2.UINT32.pack(last) + b"\0\0\0\0"))
             answer_all(session, [request for request in requests if request.stream <= last])
 
     member = OddMember(script)
@@ -205,7 +206,7 @@ def test_reset_streams_are_retried_through_grpc() -> None:
     def script(session: Session, requests: Sequence[Request]) -> None:
         for request in requests:
             if asked_for(request)[0] % 10 == 3:
-                session.write(h2.reset(request.stream, 7))
+                session.write(h2.reset_frame(request.stream, 7))
             else:
                 session.answer(request)
 
@@ -240,7 +241,7 @@ def test_broken_connection_neither_loses_nor_duplicates_samples(spoken: int) -> 
     assert result.notes == []
     assert member.sessions == 2
     answered = sum(end <= spoken for end in ends)
-    assert set(member.asked_by_rpc) >= set(IDS[answered:INITIAL_OPEN])
+    assert set(member.asked_by_rpc) >= set(IDS[answered:INITIAL_IN_FLIGHT])
     assert set(member.asked_by_rpc).isdisjoint(IDS[:answered])
 
 
@@ -255,8 +256,8 @@ def test_repeatedly_broken_connections_fall_back_to_grpc_with_a_note() -> None:
 
     result.assert_complete()
     (note,) = result.notes
-    assert f"accepted {MAX_MISSES} connections without a response" in note
-    assert member.sessions == MAX_MISSES
+    assert f"accepted {MAX_FAILED_CONNECTIONS} connections without a response" in note
+    assert member.sessions == MAX_FAILED_CONNECTIONS
 
 
 def test_silent_member_raises_a_cluster_timeout() -> None:
@@ -285,7 +286,7 @@ def test_few_unanswered_requests_time_out_and_are_reset() -> None:
     failed = {sample.lease_id for sample in result.answers if isinstance(sample, FailedSample)}
     assert failed == lost
     assert {sample.reason for sample in result.answers if isinstance(sample, FailedSample)} == {
-        NoSample.TIMED_OUT
+        NoSampleReason.TIMED_OUT
     }
     assert len(result.answers) == len(IDS)
     assert sum(len(session.peer.resets) for session in sessions) == len(lost)
@@ -447,7 +448,7 @@ def test_exhausted_stream_ids_open_a_new_connection() -> None:
             cluster = await connect(settings, SystemClock(), math.inf)
             first = [a async for a in cluster.read_leases([LeaseId(IDS[0])], with_keys=False)]
             (pipe,) = cluster._leases._dependencies.pool._connections
-            pipe._calls._writer.next_stream = h2.MAX_NUMBER - 8
+            pipe._calls._writer.next_stream = h2.MAX_INT31 - 8
             rest = [a async for a in cluster.read_leases(map(LeaseId, IDS[1:]), with_keys=False)]
             await cluster.close()
             return ReadResult(cluster, first + rest)

@@ -15,9 +15,10 @@ from lockdoctor.errors import (
 )
 from lockdoctor.etcd.connection.connection import Connection, KeyRange, Method, Response
 from lockdoctor.etcd.protos import rpc
+from lockdoctor.etcd.throttle import RateLimiter
 from lockdoctor.etcd.ttl_batch import LeaseReader
-from lockdoctor.etcd.ttl_grpc import MAX_TIMEOUTS, OUTSTANDING, RateLimiter
-from lockdoctor.locks.leases import FailedSample, LeaseId, LeaseSample, NoSample
+from lockdoctor.etcd.ttl_grpc import MAX_GRPC_IN_FLIGHT, MAX_TIMEOUTS
+from lockdoctor.locks.leases import FailedSample, LeaseId, LeaseSample, NoSampleReason
 from tests.support.etcd.connections import connected, writing
 from tests.support.etcd.servers import EtcdServer
 from tests.support.eventually import run
@@ -99,10 +100,10 @@ def test_requests_in_flight_and_tasks_are_bounded() -> None:
         tasks = 0
         async for _ in reader.read(map(LeaseId, range(1, 2000)), with_keys=False):
             tasks = max(tasks, len(asyncio.all_tasks()))
-        assert tasks < OUTSTANDING + 10
+        assert tasks < MAX_GRPC_IN_FLIGHT + 10
         return connection
 
-    assert run(scenario()).most_outstanding == OUTSTANDING
+    assert run(scenario()).most_outstanding == MAX_GRPC_IN_FLIGHT
 
 
 def test_concurrency_drops_while_responses_are_slow_and_recovers() -> None:
@@ -119,9 +120,9 @@ def test_concurrency_drops_while_responses_are_slow_and_recovers() -> None:
         return connection
 
     outstanding = run(scenario()).outstanding
-    assert max(outstanding[300:500]) == OUTSTANDING
+    assert max(outstanding[300:500]) == MAX_GRPC_IN_FLIGHT
     assert max(outstanding[640:690]) <= 4
-    assert max(outstanding[1500:]) == OUTSTANDING
+    assert max(outstanding[1500:]) == MAX_GRPC_IN_FLIGHT
 
 
 def test_lease_is_sampled_without_keys_when_keys_are_denied() -> None:
@@ -140,7 +141,7 @@ def test_failed_lookup_yields_a_failed_sample_and_the_rest_continue() -> None:
     answers = {answer.lease_id: answer for answer in read(errors, range(1, 10))}
 
     failed = {n: a.reason for n, a in answers.items() if isinstance(a, FailedSample)}
-    assert failed == {1: NoSample.DENIED, 2: NoSample.TIMED_OUT, 3: "odd thing"}
+    assert failed == {1: NoSampleReason.DENIED, 2: NoSampleReason.TIMED_OUT, 3: "odd thing"}
     assert len(answers) == 9
 
 

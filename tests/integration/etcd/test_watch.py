@@ -16,7 +16,7 @@ import pytest
 from lockdoctor.errors import ClusterUnreachableError
 from lockdoctor.etcd import watch
 from lockdoctor.etcd.client import EtcdCluster
-from lockdoctor.inference.queue_activity import KeyPut, WatchEvent, WatchGap, WatchProgress
+from lockdoctor.inference.watch_events import KeyPut, WatchEvent, WatchGap, WatchProgress
 from tests.support.etcd.connections import connected, writing
 from tests.support.etcd.servers import EtcdServer, EtcdServers, GrpcProxy
 from tests.support.eventually import eventually, run
@@ -110,7 +110,7 @@ def test_compaction_while_disconnected_reports_one_gap(
                 await eventually(lambda: len(written(events)) == 1, within_s=10)
                 await asyncio.to_thread(server.stop)
                 # Write where the watch cannot see it: the same data directory, on another port.
-                elsewhere = EtcdServer(server.folder, binary=server.binary)
+                elsewhere = EtcdServer(server.directory, binary=server.binary)
                 await asyncio.to_thread(elsewhere.start)
                 async with writing(elsewhere.address) as writer:
                     for _ in range(3):

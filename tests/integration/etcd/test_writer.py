@@ -107,7 +107,7 @@ def test_delete_removes_the_key_but_not_its_lease_or_other_keys(
 
         written = await backend.key_writer.delete([hold])
 
-        assert written.effect is WriteOutcome.DONE
+        assert written.outcome is WriteOutcome.DONE
         assert written.asked_at <= written.answered_at
         assert await backend.keys_on(lease_id) == (prefix + b"ab",)
 
@@ -125,8 +125,8 @@ def test_reacquired_key_is_not_deleted_or_moved(
         await backend.key_writer.delete([old])
         new = await backend.hold(prefix, lease_id)
 
-        assert (await backend.key_writer.delete([old])).effect is WriteOutcome.UNMET
-        assert (await backend.key_writer.move([old], NO_LEASE)).effect is WriteOutcome.UNMET
+        assert (await backend.key_writer.delete([old])).outcome is WriteOutcome.UNMET
+        assert (await backend.key_writer.move([old], NO_LEASE)).outcome is WriteOutcome.UNMET
         assert await backend.key_writer.key(prefix) == new
 
     run_scenario(scenario)
@@ -141,8 +141,8 @@ def test_modified_key_is_not_deleted_or_moved(run_scenario: ScenarioRunner, pref
         new = await backend.hold(prefix, lease_id, b"2")
 
         assert new.create_revision == old.create_revision
-        assert (await backend.key_writer.delete([old])).effect is WriteOutcome.UNMET
-        assert (await backend.key_writer.move([old], NO_LEASE)).effect is WriteOutcome.UNMET
+        assert (await backend.key_writer.delete([old])).outcome is WriteOutcome.UNMET
+        assert (await backend.key_writer.move([old], NO_LEASE)).outcome is WriteOutcome.UNMET
         assert await backend.key_writer.key(prefix) == new
 
     run_scenario(scenario)
@@ -152,10 +152,10 @@ def test_write_to_a_missing_key_is_unmet(run_scenario: ScenarioRunner, prefix: b
 
     async def scenario(backend: Backend) -> None:
         hold = await backend.hold(prefix)
-        assert (await backend.key_writer.delete([hold])).effect is WriteOutcome.DONE
+        assert (await backend.key_writer.delete([hold])).outcome is WriteOutcome.DONE
 
-        assert (await backend.key_writer.delete([hold])).effect is WriteOutcome.UNMET
-        assert (await backend.key_writer.move([hold], NO_LEASE)).effect is WriteOutcome.UNMET
+        assert (await backend.key_writer.delete([hold])).outcome is WriteOutcome.UNMET
+        assert (await backend.key_writer.move([hold], NO_LEASE)).outcome is WriteOutcome.UNMET
 
     run_scenario(scenario)
 
@@ -167,7 +167,7 @@ def test_delete_of_several_keys_is_atomic(run_scenario: ScenarioRunner, prefix: 
         changed = await backend.hold(prefix + b"b")
         await backend.hold(prefix + b"b")
 
-        assert (await backend.key_writer.delete([kept, changed])).effect is WriteOutcome.UNMET
+        assert (await backend.key_writer.delete([kept, changed])).outcome is WriteOutcome.UNMET
         assert await backend.key_writer.key(kept.key) == kept
 
     run_scenario(scenario)
@@ -183,8 +183,8 @@ def test_write_accepts_keys_up_to_the_limit_and_rejects_more(
 
         with pytest.raises(ValueError, match="in one write"):
             await backend.key_writer.delete(holds)
-        assert (await backend.key_writer.move(holds[1:], NO_LEASE)).effect is WriteOutcome.DONE
-        assert (await backend.key_writer.delete(holds[:1])).effect is WriteOutcome.DONE
+        assert (await backend.key_writer.move(holds[1:], NO_LEASE)).outcome is WriteOutcome.DONE
+        assert (await backend.key_writer.delete(holds[:1])).outcome is WriteOutcome.DONE
 
     run_scenario(scenario)
 
@@ -197,7 +197,7 @@ def test_move_to_another_lease_and_back_keeps_value_and_create_revision(
         old, quarantine = await backend.key_writer.grant(60), await backend.key_writer.grant(30)
         hold = await backend.hold(prefix, old, b"value")
 
-        assert (await backend.key_writer.move([hold], quarantine)).effect is WriteOutcome.DONE
+        assert (await backend.key_writer.move([hold], quarantine)).outcome is WriteOutcome.DONE
         moved = await backend.key_writer.key(prefix)
         assert moved is not None
         assert replace(moved, mod_revision=0, version=0) == replace(
@@ -205,7 +205,7 @@ def test_move_to_another_lease_and_back_keeps_value_and_create_revision(
         )
         assert (await backend.keys_on(old), await backend.keys_on(quarantine)) == ((), (prefix,))
 
-        assert (await backend.key_writer.move([moved], old)).effect is WriteOutcome.DONE
+        assert (await backend.key_writer.move([moved], old)).outcome is WriteOutcome.DONE
         assert (await backend.keys_on(old), await backend.keys_on(quarantine)) == ((prefix,), ())
 
     run_scenario(scenario)
@@ -217,7 +217,7 @@ def test_move_can_detach_a_key_from_its_lease(run_scenario: ScenarioRunner, pref
         lease_id = await backend.key_writer.grant(60)
         hold = await backend.hold(prefix, lease_id, b"value")
 
-        assert (await backend.key_writer.move([hold], NO_LEASE)).effect is WriteOutcome.DONE
+        assert (await backend.key_writer.move([hold], NO_LEASE)).outcome is WriteOutcome.DONE
 
         moved = await backend.key_writer.key(prefix)
         assert moved is not None
@@ -235,9 +235,9 @@ def test_write_to_a_revoked_lease_changes_nothing(
         ended = await backend.key_writer.grant(60)
         await backend.key_writer.revoke(ended)
 
-        assert (await backend.key_writer.move([hold], ended)).effect is WriteOutcome.NO_LEASE
+        assert (await backend.key_writer.move([hold], ended)).outcome is WriteOutcome.NO_LEASE
         missing = replace(hold, key=prefix + b"missing")
-        assert (await backend.key_writer.create([missing], ended)).effect is WriteOutcome.NO_LEASE
+        assert (await backend.key_writer.create([missing], ended)).outcome is WriteOutcome.NO_LEASE
         assert await backend.key_writer.key(prefix) == hold
         assert await backend.key_writer.key(missing.key) is None
 
@@ -252,10 +252,10 @@ def test_create_succeeds_only_if_the_key_is_absent(
     async def scenario(backend: Backend) -> None:
         lease_id = await backend.key_writer.grant(60)
         hold = await backend.hold(prefix, lease_id, b"value")
-        assert (await backend.key_writer.create([hold], NO_LEASE)).effect is WriteOutcome.UNMET
+        assert (await backend.key_writer.create([hold], NO_LEASE)).outcome is WriteOutcome.UNMET
         await backend.key_writer.delete([hold])
 
-        assert (await backend.key_writer.create([hold], lease_id)).effect is WriteOutcome.DONE
+        assert (await backend.key_writer.create([hold], lease_id)).outcome is WriteOutcome.DONE
 
         back = await backend.key_writer.key(prefix)
         assert back is not None
@@ -272,8 +272,8 @@ def test_revoke_deletes_all_attached_keys(run_scenario: ScenarioRunner, prefix: 
         await backend.hold(prefix + b"a", lease_id)
         await backend.hold(prefix + b"b", lease_id)
 
-        assert (await backend.key_writer.revoke(lease_id)).effect is WriteOutcome.DONE
-        assert (await backend.key_writer.revoke(lease_id)).effect is WriteOutcome.NO_LEASE
+        assert (await backend.key_writer.revoke(lease_id)).outcome is WriteOutcome.DONE
+        assert (await backend.key_writer.revoke(lease_id)).outcome is WriteOutcome.NO_LEASE
         assert (await backend.cluster.keys(prefix)).keys == ()
         (sample,) = [r async for r in backend.cluster.read_leases([lease_id], with_keys=True)]
         assert isinstance(sample, LeaseNotFound)

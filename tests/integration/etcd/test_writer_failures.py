@@ -55,8 +55,8 @@ def test_write_to_a_frozen_server_has_an_unclear_outcome(dedicated_etcd: EtcdSer
             written = await key_writer.delete([hold])
             dedicated_etcd.thaw()
 
-            assert written.effect is WriteOutcome.UNCLEAR
-            assert "delete '/frozen'" in written.why
+            assert written.outcome is WriteOutcome.UNCLEAR
+            assert "delete '/frozen'" in written.error_message
             assert await key_writer.key(KEY) in {None, hold}
 
     with Relay(dedicated_etcd.address) as relay:
@@ -76,9 +76,9 @@ def test_write_to_a_dying_server_has_an_unclear_outcome(
             )
             match write:
                 case "delete":
-                    assert (await key_writer.delete([hold])).effect is WriteOutcome.UNCLEAR
+                    assert (await key_writer.delete([hold])).outcome is WriteOutcome.UNCLEAR
                 case "move":
-                    assert (await key_writer.move([hold], NO_LEASE)).effect is WriteOutcome.UNCLEAR
+                    assert (await key_writer.move([hold], NO_LEASE)).outcome is WriteOutcome.UNCLEAR
                 case _:
                     with pytest.raises(WriteOutcomeUnknownError, match="grant a lease"):
                         await key_writer.grant(60)
@@ -108,9 +108,9 @@ def test_errors_through_the_grpc_proxy_are_classified_by_their_text(
                 await key_writer.move([hold], NO_LEASE),
                 await key_writer.revoke(hold_lease),
             ):
-                assert written.effect is WriteOutcome.ERROR
-                assert "is not allowed" in written.why
-            assert (await key_writer.revoke(LeaseId(77))).effect is WriteOutcome.NO_LEASE
+                assert written.outcome is WriteOutcome.ERROR
+                assert "is not allowed" in written.error_message
+            assert (await key_writer.revoke(LeaseId(77))).outcome is WriteOutcome.NO_LEASE
             assert await key_writer.key(KEY) == hold
 
     with grpc_proxy(dedicated_etcd, tmp_path) as address:

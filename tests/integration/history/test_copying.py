@@ -8,12 +8,12 @@ import pytest
 
 from lockdoctor.errors import HistoryError
 from lockdoctor.history import runner as copying
+from lockdoctor.history.copying import copy_history
 from lockdoctor.history.reader import open_reader
-from lockdoctor.history.runner import copy_history
+from lockdoctor.history_location import HistoryLocation
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.model.run_record import FindingSeen, ListedLeases
 from lockdoctor.model.verdict import VerdictKind
-from lockdoctor.safe_files import HistoryPlace
 from tests.support.factories.history import (
     ORDERS,
     a_clock,
@@ -43,7 +43,7 @@ def old(tmp_path: Path) -> Path:
     return path
 
 
-def exported(place: HistoryPlace) -> list[dict[str, object]]:
+def exported(place: HistoryLocation) -> list[dict[str, object]]:
     with open_reader(place, a_clock(NOON + 900)) as history:
         return list(history.export())
 
@@ -66,7 +66,7 @@ def test_round_trip_through_postgres_preserves_the_history(
 
 
 def test_interrupted_copy_resumes(
-    old: Path, history_place: HistoryPlace, monkeypatch: pytest.MonkeyPatch
+    old: Path, history_place: HistoryLocation, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     insert = copying._insert
 
@@ -84,7 +84,9 @@ def test_interrupted_copy_resumes(
     assert exported(history_place) == exported(old)
 
 
-def test_copy_refuses_a_destination_with_other_runs(old: Path, history_place: HistoryPlace) -> None:
+def test_copy_refuses_a_destination_with_other_runs(
+    old: Path, history_place: HistoryLocation
+) -> None:
     stored(history_place, a_run(cluster_id=1))
     before = exported(history_place)
 

@@ -31,7 +31,7 @@ def a_check(at: float) -> RunRecord:
 def test_check_does_no_sequential_scan_of_a_large_table(postgres: PostgresServer) -> None:
     """The plans come from auto_explain, for a run that loads, records and prunes."""
     place = postgres.new_history()
-    name = place.whole.rpartition("/")[2]
+    name = place.full_url.rpartition("/")[2]
     with open_history(place, a_clock()) as history:
         history.record(a_check(NOON))
     fill = MONTH.read_text().replace(":clusters", "20").replace(":days", "2")

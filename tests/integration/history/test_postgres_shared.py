@@ -13,12 +13,13 @@ import pytest
 
 from lockdoctor.errors import ConfigError, HistoryBusyError, HistoryError, HistoryTooNewError
 from lockdoctor.history.database import queries
-from lockdoctor.history.database.paths import named_place
-from lockdoctor.history.database.postgres import for_postgres
-from lockdoctor.history.database.queries import id_text, names
+from lockdoctor.history.database.columns import encode_id
+from lockdoctor.history.database.dialect import translate_for_postgres
+from lockdoctor.history.database.paths import resolve_place
+from lockdoctor.history.database.queries import load_queries
 from lockdoctor.history.reader import open_reader
 from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.safe_files import DatabaseAddress, history_place
+from lockdoctor.history_location import DatabaseAddress, parse_history_location
 from tests.support.factories.history import (
     CLUSTER,
     HOLD,
@@ -44,7 +45,7 @@ def place(postgres: PostgresServer) -> DatabaseAddress:
 
 
 def database(place: DatabaseAddress) -> str:
-    return place.whole.rpartition("/")[2]
+    return place.full_url.rpartition("/")[2]
 
 
 def test_concurrent_runs_of_two_hosts_share_one_lineage(place: DatabaseAddress) -> None:
@@ -54,16 +55,16 @@ def test_concurrent_runs_of_two_hosts_share_one_lineage(place: DatabaseAddress) 
         open_history(place, a_clock(NOON, boot_id="a")) as one,
         open_history(place, a_clock(NOON + 3, boot_id="b")) as other,
     ):
-        other.record(a_run(NOON + 3, marks=(a_mark(NOON + 3, 120),)))
+        other.record(a_run(NOON + 3, revision_times=(a_mark(NOON + 3, 120),)))
         assert list(ask(one, revision=110).holds) == [HOLD]
-        one.record(a_run(NOON, marks=(a_mark(NOON, 110),)))
+        one.record(a_run(NOON, revision_times=(a_mark(NOON, 110),)))
 
     assert recalled(place, a_clock(NOON + 300, boot_id="c"), revision=130).runs == 3
 
 
 def test_restore_between_runs_of_two_hosts_starts_a_new_lineage(place: DatabaseAddress) -> None:
     """A run that was stored before another began is older, whatever the clocks say."""
-    stored(place, a_run(marks=(a_mark(NOON, 120),)), a_clock(boot_id="a"))
+    stored(place, a_run(revision_times=(a_mark(NOON, 120),)), a_clock(boot_id="a"))
 
     assert recalled(place, a_clock(NOON, boot_id="b"), revision=110).runs == 0
 
@@ -116,7 +117,10 @@ def test_run_is_blocked_only_by_a_run_on_the_same_cluster(
 ) -> None:
     with open_history(place, a_clock(), wait_s=1) as run:
         with postgres.connection(database(place)) as slow, slow.transaction():
-            slow.execute(for_postgres(names("postgres.sql")["lock"]), {"what": id_text(CLUSTER)})
+            slow.execute(
+                translate_for_postgres(load_queries("postgres.sql")["lock"]),
+                {"what": encode_id(CLUSTER)},
+            )
             run.record(a_run(cluster_id=1))
             with pytest.raises(HistoryBusyError, match="in use by another run on this cluster"):
                 run.record(a_run())
@@ -140,7 +144,7 @@ def test_read_only_role_can_read_but_not_write(
 
     with open_reader(DatabaseAddress(reader + name), a_clock(NOON + 60)) as history:
         assert [run.command for run in history.runs()] == ["check"]
-        assert len(history.about(HOLD.key).holds) == 1
+        assert len(history.find_records(HOLD.key).holds) == 1
     with pytest.raises(HistoryError, match="is empty"):
         open_reader(DatabaseAddress(reader + "postgres"), a_clock())
     with pytest.raises(HistoryError, match="permission denied"):
@@ -207,7 +211,7 @@ def test_run_is_stored_once_across_a_server_restart(
 def test_hung_server_times_out(
     postgres: PostgresServer, place: DatabaseAddress, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with open_history(DatabaseAddress(f"{place.whole}?connect_timeout=2"), a_clock()) as history:
+    with open_history(DatabaseAddress(f"{place.full_url}?connect_timeout=2"), a_clock()) as history:
         monkeypatch.setattr("lockdoctor.history.database.postgres.ANSWER_S", 1.0)
         monkeypatch.setattr("lockdoctor.history.postgres_store.RESTART_S", 0.0)
         postgres.signal(signal.SIGSTOP)
@@ -245,7 +249,7 @@ def test_silent_server_is_tried_only_once(monkeypatch: pytest.MonkeyPatch) -> No
     ],
 )
 def test_address_is_shown_without_its_password(given: str, shown: str) -> None:
-    place = history_place(given)
+    place = parse_history_location(given)
 
     assert (str(place), repr(place)) == (shown, shown)
 
@@ -262,7 +266,7 @@ def test_address_is_shown_without_its_password(given: str, shown: str) -> None:
 def test_ambiguous_address_is_refused(given: str) -> None:
     """Otherwise libpq would take part of the password for the host and print it."""
     with pytest.raises(ConfigError) as refused:
-        history_place(given)
+        parse_history_location(given)
 
     assert "heim" not in str(refused.value)
 
@@ -271,14 +275,14 @@ def test_missing_driver_error_names_psycopg(monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setattr("lockdoctor.history.database.paths.find_spec", lambda _: None)
 
     with pytest.raises(ConfigError, match="needs psycopg"):
-        named_place(None, {"LOCKDOCTOR_HISTORY": "postgresql://db/ops"})
+        resolve_place(None, {"LOCKDOCTOR_HISTORY": "postgresql://db/ops"})
 
 
 def test_multi_host_address_writes_to_the_primary_and_reads_from_a_standby(
     postgres: PostgresServer, place: DatabaseAddress
 ) -> None:
     with postgres.standby() as port:
-        both = place.whole.replace("127.0.0.1:", f"127.0.0.1:{port},127.0.0.1:")
+        both = place.full_url.replace("127.0.0.1:", f"127.0.0.1:{port},127.0.0.1:")
         stored(DatabaseAddress(both), a_run())
         with open_reader(DatabaseAddress(both), a_clock(NOON + 60)) as reader:
             hosts = reader._connection.execute("SELECT pg_is_in_recovery()").fetchone()
@@ -291,14 +295,14 @@ def test_libpq_keyword_string_connects(postgres: PostgresServer, place: Database
     password = PASSWORD.replace("'", "\\'")
     where = f"host=127.0.0.1 port={postgres.port} dbname={database(place)}"
 
-    stored(history_place(f"{where} user=ops password='{password}'"), a_run())
+    stored(parse_history_location(f"{where} user=ops password='{password}'"), a_run())
 
     assert recalled(place, NOON + 300).runs == 1
 
 
 @pytest.mark.parametrize("given", ["x:postgresql", "./host=db", "runs/dbname=x", "a=b", "host=a b"])
 def test_other_values_are_file_paths(given: str) -> None:
-    assert history_place(given) == Path(given)
+    assert parse_history_location(given) == Path(given)
 
 
 def test_existing_file_named_like_a_keyword_string_stays_a_file(
@@ -308,4 +312,4 @@ def test_existing_file_named_like_a_keyword_string_stays_a_file(
     monkeypatch.chdir(tmp_path)
     Path("host=db dbname=ops").touch()
 
-    assert history_place("host=db dbname=ops") == Path("host=db dbname=ops")
+    assert parse_history_location("host=db dbname=ops") == Path("host=db dbname=ops")

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.safe_files import DatabaseAddress
+from lockdoctor.history_location import DatabaseAddress
 from tests.project.docs.operating import text, unit
 from tests.support.etcd.certificates import Authority
 from tests.support.factories.history import a_run, recalled, stored
@@ -38,9 +38,9 @@ def test_sslrootcert_system_finds_the_system_ca_bundle(
     """The psycopg wheel bundles its own OpenSSL, which has different default paths."""
     monkeypatch.setenv("SSL_CERT_FILE", "")
     monkeypatch.delenv("SSL_CERT_FILE")
-    monkeypatch.setattr("lockdoctor.etcd.connection.endpoints.SYSTEM_ROOTS", [str(authority.cert)])
+    monkeypatch.setattr("lockdoctor.etcd.connection.tls.SYSTEM_ROOTS", [str(authority.cert)])
     monkeypatch.setattr("ssl.get_default_verify_paths", lambda: _NoPaths)
-    address = f"{postgres.new_database().whole}?sslrootcert=system"
+    address = f"{postgres.new_database().full_url}?sslrootcert=system"
 
     stored(DatabaseAddress(address), a_run())
 
@@ -64,7 +64,7 @@ def test_connects_with_pgpass_when_systemd_hides_home_directories(
         environment = ["PGPASSFILE=/var/lib/lockdoctor/.pgpass"]
     mode = {"yes": "000", "tmpfs": "755"}[service["ProtectHome"]]
     place = postgres.new_history()
-    database = place.whole.rpartition("/")[2]
+    database = place.full_url.rpartition("/")[2]
     server = f"127.0.0.1:{postgres.port}"
     secret = f"{server}:{database}:ops:{PASSWORD.replace(':', chr(92) + ':')}"
     command = [sys.executable, "-m", "lockdoctor", "history", "runs"]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 
-from lockdoctor.manual.man import Page
+from lockdoctor.manual.man_pages import ManPage
 
 URL = re.compile(r"\S*https?://[\w.:-]*\w")
 INTRO = """\
@@ -17,7 +17,7 @@ writes this page.
 """
 
 
-def markdown(pages: Iterable[Page]) -> str:
+def markdown(pages: Iterable[ManPage]) -> str:
     """Return the content of docs/cli.md."""
     program, *others = pages
     topics = [page for page in others if page.is_topic]
@@ -36,7 +36,7 @@ def markdown(pages: Iterable[Page]) -> str:
     return "\n".join(parts)
 
 
-def _section(page: Page, topics: Iterable[Page]) -> Iterator[str]:
+def _section(page: ManPage, topics: Iterable[ManPage]) -> Iterator[str]:
     yield f"{'###' if page.is_topic else '##'} {_name(page)}\n"
     for text in page.description:
         yield f"{text}\n"
@@ -51,7 +51,7 @@ def _section(page: Page, topics: Iterable[Page]) -> Iterator[str]:
         yield f"Exit status: {page.status}\n"
 
 
-def _options(page: Page, topics: Iterable[Page]) -> Iterator[str]:
+def _options(page: ManPage, topics: Iterable[ManPage]) -> Iterator[str]:
     """Yield a table per option group, or a link to the topic that lists the same options."""
     for heading, records in page.options.items():
         topic = next((t for t in topics if set(records) <= set(t.options.get(heading, ()))), None)
@@ -69,7 +69,7 @@ def _table(heads: tuple[str, str], rows: Iterable[tuple[str, str]]) -> str:
     return "".join(f"| {left} | {right} |\n" for left, right in lines)
 
 
-def _name(page: Page) -> str:
+def _name(page: ManPage) -> str:
     return " ".join(page.words)
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from lockdoctor.cli.main import program
-from lockdoctor.manual.man import all_pages
+from lockdoctor.cli.main import build_root_command
+from lockdoctor.manual.man_pages import build_man_pages
 from tests.project.docs.cli_reference import markdown
 from tests.support.paths import ROOT
 
@@ -13,7 +13,9 @@ REFERENCE = ROOT / "docs" / "cli.md"
 
 
 def test_cli_reference_is_up_to_date(pytestconfig: pytest.Config) -> None:
-    page = markdown(all_pages(program().make_context("lockdoctor", [], resilient_parsing=True)))
+    page = markdown(
+        build_man_pages(build_root_command().make_context("lockdoctor", [], resilient_parsing=True))
+    )
     if pytestconfig.getoption("update"):
         REFERENCE.write_text(page, encoding="utf-8")
 

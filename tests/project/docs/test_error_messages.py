@@ -55,7 +55,7 @@ NO_ADVICE = {
     ("check/runner.py", "<> <>: <>."): "the reason says which values are valid",
     ("config/connection.py", "<>: <>."): "as above",
     ("config/toml_reader.py", "<>: <><>"): "as above",
-    ("guard/runner.py", "Cannot run"): "the system's reason says it",
+    ("guard/child_process.py", "Cannot run"): "the system's reason says it",
     ("remediation/restore.py", "Nothing to restore"): "there is nothing to do",
     ("runtime/terminal.py", "Cannot write"): "the system's reason says it",
     ("safe_files.py", "Cannot write"): "the system's reason says it",

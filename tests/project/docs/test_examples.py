@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from lockdoctor.cli.main import main
-from lockdoctor.demo.scenarios import running
-from lockdoctor.etcd.local_server import own_etcd
+from lockdoctor.demo.scenarios import run_workloads
+from lockdoctor.etcd.local_server import temporary_etcd
 from lockdoctor.remediation.journal_file import FileJournal
 from tests.project.docs.pages import PAGES, Page
 from tests.support.factories.reports import an_intent, an_outcome
@@ -65,9 +65,9 @@ def lease(
     """Leak a lock, record a run and a journal entry, and yield `address state_dir lease`."""
     state = tmp_path_factory.mktemp("state")
     with (
-        own_etcd() as server,
-        running(server.address, b"/my-lock/orders", healthy={}),
-        running(server.address, b"/my-lock/", healthy={}),
+        temporary_etcd() as server,
+        run_workloads(server.address, b"/my-lock/orders", healthy={}),
+        run_workloads(server.address, b"/my-lock/", healthy={}),
         pytest.MonkeyPatch.context() as variables,
     ):
         variables.setenv("XDG_STATE_HOME", str(state))
@@ -111,7 +111,7 @@ def test_documented_database_command_runs(
 ) -> None:
     address, state, _ = lease.split()
     monkeypatch.setenv("ETCDCTL_ENDPOINTS", address)
-    database = postgres.new_database().whole
+    database = postgres.new_database().full_url
     copy = ["history", "copy", f"{state}/lockdoctor/history.sqlite3", database]
     if words[:2] == copy[:2]:
         assert [Path(words[2]).name, words[3].startswith(DATABASE)] == ["history.sqlite3", True]

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.cli.main import main
-from lockdoctor.etcd.local_server import own_etcd
+from lockdoctor.etcd.local_server import temporary_etcd
 from tests.project.docs.pages import Page
 from tests.support.go_programs import NoGoError, build
 from tests.support.paths import ROOT
@@ -59,7 +59,7 @@ def test_tutorial_finds_the_leak_and_confirms_the_fix(
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     monkeypatch.chdir(EXAMPLES)
 
-    with own_etcd() as server:
+    with temporary_etcd() as server:
         monkeypatch.setenv("ETCDCTL_ENDPOINTS", server.address)
         with service("leaky", until="deadline exceeded") as leaky:
             assert main([*scan, "-o", "json"]) == 1

@@ -17,7 +17,7 @@ import pytest
 from lockdoctor.analysis.live_events import ScanHealth
 from lockdoctor.check.health import AnyCheckResult
 from lockdoctor.check.prometheus import write_prometheus
-from lockdoctor.model.verdict import HARMLESS, VerdictKind
+from lockdoctor.model.verdict import HARMLESS_VERDICTS, VerdictKind
 from lockdoctor.serve.metrics import Exporter
 from tests.project.docs.alerts import MATCHER, RULES, Sample, fires, rules, samples
 from tests.project.docs.pages import OPERATING, Page
@@ -61,8 +61,8 @@ def page(checked: AnyCheckResult) -> list[Sample]:
 def served() -> list[Sample]:
     """Return the metrics of `lockdoctor serve` after one event of each kind."""
     exporter, live_state = Exporter(10), a_picture(a_report(a_lock_report()), *every_event())
-    exporter.counters.count("production", ScanHealth(), live_state)
-    return samples(exporter.page({"production": live_state}, has_reloaded=True).decode())
+    exporter.counters.record("production", ScanHealth(), live_state)
+    return samples(exporter.render({"production": live_state}, last_reload_succeeded=True).decode())
 
 
 LEAK = page(a_checkup(a_leak(), a_healthy_lock(), sessions=(a_session(),)))
@@ -143,7 +143,7 @@ def test_rule_has_valid_fields_and_known_labels(rule: dict[str, Any]) -> None:
 def test_runbook_anchor_exists_for_every_verdict(rule: dict[str, Any]) -> None:
     address, _, heading = rule["annotations"]["runbook_url"].partition("#")
     anchors = Page(ROOT / address.removeprefix("https://example.org/lockdoctor/")).anchors()
-    findings = [kind.value for kind in VerdictKind if kind not in HARMLESS]
+    findings = [kind.value for kind in VerdictKind if kind not in HARMLESS_VERDICTS]
 
     for verdict in findings:
         assert heading.replace("{{ $labels.verdict }}", verdict) in anchors

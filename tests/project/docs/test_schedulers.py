@@ -17,10 +17,10 @@ from jsonschema import Draft202012Validator
 from lockdoctor.cli import main
 from lockdoctor.config import file as config
 from lockdoctor.config.file import read_config
-from lockdoctor.locks.recipes.declaration import DESCRIBING_FIELDS, OWN_FIELDS
-from lockdoctor.options.parsers import OutputFormat
+from lockdoctor.locks.recipes.declaration import MATCHING_FIELDS, PRODUCT_FIELDS
+from lockdoctor.options.formats import OutputFormat
 from lockdoctor.options.typer_adapter import Job
-from lockdoctor.remediation.plan.unattended import MAX_WATCH_S
+from lockdoctor.remediation.plan.unattended import MAX_KEEPALIVE_WAIT_S
 from tests.project.docs.operating import PROGRAM, cron_command, statements, text, unit
 from tests.project.docs.pages import OPERATING, arguments
 from tests.support.paths import ROOT
@@ -69,7 +69,9 @@ def test_systemd_service_has_a_valid_command_paths_and_timeout() -> None:
     assert "ExecStart=\n" in text("lockdoctor-check.service.d/textfile.conf"), "or both would run"
     job = kinds()["CronJob"]["spec"]["jobTemplate"]["spec"]
     for limit in (service["TimeoutStartSec"], job["activeDeadlineSeconds"]):
-        assert float(limit) > options["timeout_s"] + MAX_WATCH_S + 60, "or --treat is cut off"
+        assert float(limit) > options["timeout_s"] + MAX_KEEPALIVE_WAIT_S + 60, (
+            "or --treat is cut off"
+        )
 
 
 def test_systemd_analyze_accepts_the_units(tmp_path: Path) -> None:
@@ -232,7 +234,7 @@ def test_example_config_parses_and_mentions_every_key() -> None:
     read = read_config(file)
 
     keys = {*config._CONNECTION, *config._PREFIX, *config._ACCEPT, *config._NOTIFY}
-    keys |= {"history", *OWN_FIELDS, *DESCRIBING_FIELDS}
+    keys |= {"history", *MATCHING_FIELDS, *PRODUCT_FIELDS}
     written = set(re.findall(r"^(?:# )?(\w+) =", file.read_text(), re.MULTILINE))
     assert written >= keys
     assert read.cluster("staging")["endpoints"] == ("http://10.0.0.5:2379",)

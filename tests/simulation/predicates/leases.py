@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from lockdoctor.evidence import renewals
-from lockdoctor.locks.leases import NoSample
+from lockdoctor.locks.leases import NoSampleReason
 from tests.simulation.predicates.registry import NEAR_S, Claim, holds
 from tests.simulation.truth import End
 
@@ -21,7 +21,7 @@ def _renewed(claim: Claim) -> bool | None:
         return True
     first, last = (
         claim.run.true(t)
-        for t in (trace.increases[0].last.earliest, trace.increases[-1].last.latest)
+        for t in (trace.increases[0].last_renewal.earliest, trace.increases[-1].last_renewal.latest)
     )
     between = lease.renewed_between(first - NEAR_S, last + NEAR_S)
     mean = (between[-1] - between[0]) / (len(between) - 1) if len(between) > 1 else float("inf")
@@ -101,7 +101,7 @@ def _unobservable(claim: Claim) -> bool | None:
 
 @holds(renewals.ReadFailed)
 def _read_failed(claim: Claim) -> bool | None:
-    if claim.said.reason is NoSample.NOT_FOLLOWED:
+    if claim.said.reason is NoSampleReason.NOT_FOLLOWED:
         return claim.key is not None and claim.key.leases[-1][0] >= claim.run.started_at
     return claim.lease_id in claim.played.denied_leases
 

@@ -393,7 +393,7 @@ def _empty_prefix(claim: Claim) -> bool | None:
     )
 
 
-@holds(notes.KindKept)
+@holds(notes.KindNotApplied)
 def _kind_kept(claim: Claim) -> bool | None:
     """Check that the configured kind does not apply: the key has a known kind or is data."""
     note, truth = claim.said, claim.truth

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from lockdoctor.evidence import holds as held
 from lockdoctor.evidence import renewals
-from lockdoctor.evidence.holds import WhyUnread
+from lockdoctor.evidence.holds import UnreadReason
 from tests.simulation.predicates.reasons import SIMILAR, longest_released_s
 from tests.simulation.predicates.registry import NEAR_S, Claim, holds
 from tests.simulation.truth import End, KeyLife
@@ -90,7 +90,7 @@ def _are_as_long(reported: Iterable[float], actual: Iterable[float]) -> bool:
 @holds(held.PastUnread)
 def _past_unread(claim: Claim) -> bool | None:
     """Check for a compaction, the only thing that hides previous holds in a world."""
-    if claim.said.why is not WhyUnread.COMPACTED:
+    if claim.said.why is not UnreadReason.COMPACTED:
         return False
     return any(act.name == "compact" and act.at <= claim.at for act in claim.truth.acts)
 

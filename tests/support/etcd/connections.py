@@ -10,7 +10,7 @@ from typing import Any
 
 import grpc.aio
 
-from lockdoctor.etcd.client import MAX_RATE, EtcdCluster, connect
+from lockdoctor.etcd.client import MAX_LOOKUPS_PER_S, EtcdCluster, connect
 from lockdoctor.etcd.connection.connection import Connection
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.runtime.clock import SystemClock
@@ -20,7 +20,7 @@ from tests.support.etcd.writer import Writer
 
 @asynccontextmanager
 async def connected(
-    *endpoints: str, max_rate: float = MAX_RATE, is_pipelined: bool = True, **settings: Any
+    *endpoints: str, max_rate: float = MAX_LOOKUPS_PER_S, is_pipelined: bool = True, **settings: Any
 ) -> AsyncIterator[EtcdCluster]:
     """Connect to a cluster, and close the connection afterward."""
     cluster = await connect(

@@ -9,7 +9,7 @@ import hpack
 
 from lockdoctor.etcd.http2 import frames as h2
 from lockdoctor.etcd.http2.frames import FrameReader, frame, settings_frame
-from lockdoctor.etcd.http2.stream import PREFIX
+from lockdoctor.etcd.http2.stream import MESSAGE_PREFIX
 from lockdoctor.etcd.protos import rpc
 
 HEADERS = ((":status", "200"), ("content-type", "application/grpc"))
@@ -83,7 +83,7 @@ class Peer:
 
     def _take(self, kind: int, flags: int, stream: int, payload: bytes) -> Request | None:
         if kind == h2.SETTINGS and not flags & h2.ACK:
-            self._set(dict(h2.settings_of(payload)))
+            self._set(dict(h2.parse_settings(payload)))
         elif kind == h2.SETTINGS:
             self.is_acknowledged = True
         elif kind == h2.HEADERS:
@@ -97,7 +97,7 @@ class Peer:
         elif kind == h2.RST_STREAM:
             self.resets.append(stream)
         elif kind == h2.WINDOW_UPDATE:
-            self.allowed[stream] = self.allowed.get(stream, 0) + h2.number_of(payload)
+            self.allowed[stream] = self.allowed.get(stream, 0) + h2.parse_uint32(payload)
         elif kind == h2.PING:
             (self.pongs if flags & h2.ACK else self.pings).append(payload)
         return None
@@ -114,7 +114,7 @@ def greeting(settings: dict[int, int] | None = None) -> bytes:
 
 def data_frames(stream: int, message: bytes, size: int = h2.MAX_PAYLOAD) -> bytes:
     """Return a length-prefixed message, split into DATA frames of the given size."""
-    body = PREFIX.pack(0, len(message)) + message
+    body = MESSAGE_PREFIX.pack(0, len(message)) + message
     parts = [body[start : start + size] for start in range(0, len(body), size)]
     return b"".join(frame(h2.DATA, 0, stream, part) for part in parts)
 
@@ -138,5 +138,5 @@ def ttl_answer(lease_id: int, keys: Iterable[bytes] = ()) -> bytes:
 
 def asked_for(request: Request) -> tuple[int, bool]:
     """Return the request's lease ID, and whether it asks for the attached keys."""
-    message = rpc.LeaseTimeToLiveRequest.FromString(request.message[PREFIX.size :])
+    message = rpc.LeaseTimeToLiveRequest.FromString(request.message[MESSAGE_PREFIX.size :])
     return message.ID, message.keys

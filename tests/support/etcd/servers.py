@@ -202,7 +202,7 @@ class GrpcProxy:
     def __init__(self, server: EtcdServer) -> None:
         """Choose a port; the context starts the process."""
         self.address = f"{etcd_server.LOOPBACK}:{etcd_server.reserve_port()}"
-        self.log = server.folder / "proxy.log"
+        self.log = server.directory / "proxy.log"
         self._server = server
         self._process: subprocess.Popen[bytes] | None = None
 

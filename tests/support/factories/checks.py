@@ -8,7 +8,8 @@ from msgspec.structs import replace
 
 from lockdoctor.analysis.findings import LockReport
 from lockdoctor.check.health import CheckResult, ClusterChecks, FailedCheck
-from lockdoctor.check.metrics import MetricLimits, parse_range
+from lockdoctor.check.metrics import MetricLimits
+from lockdoctor.check.ranges import parse_range
 from lockdoctor.evidence.groups import LocksPileUp, RegisteredRepeatedly
 from lockdoctor.evidence.holds import Held, KeptOut, SeenInEarlierRuns, WarnsAfter
 from lockdoctor.evidence.queue import GaveUpEarlier, NoHandOver, Waiters
@@ -18,7 +19,7 @@ from lockdoctor.inference.queue_activity import QueueActivity
 from lockdoctor.model.verdict import Advice, Confidence, Severity, Verdict, VerdictKind
 from tests.support.factories.reports import NOON, a_lock, a_lock_report, a_report, a_verdict
 
-FAILED = FailedCheck(at=NOON, took_s=2.0, why="Cannot reach etcd at 127.0.0.1:1: nobody listens")
+FAILED = FailedCheck(at=NOON, took_s=2.0, reason="Cannot reach etcd at 127.0.0.1:1: nobody listens")
 LIMITS = MetricLimits(
     warning={"waiters": parse_range("3"), "oldest_hold": parse_range("~:3600")},
     critical={"waiters": parse_range("20")},
@@ -78,7 +79,7 @@ def a_suspect(name=b"/my-lock/", *, held_s=970.0, warns=False, waiters=0, gave_u
         )
     age, activity = HoldAge(at_least_s=held_s), QueueActivity(watched_s=0.0)
     report = a_lock_report(lock, *verdicts, age=age, activity=activity)
-    return replace(report, gave_up_earlier=gave_up, kept_out_s=held_s if blocks else 0.0)
+    return replace(report, gave_up_earlier=gave_up, blocking_for_s=held_s if blocks else 0.0)
 
 
 def a_pile_up(pattern=b"/my-lock/job-*"):

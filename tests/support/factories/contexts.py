@@ -7,10 +7,10 @@ from typing import Any
 from msgspec.structs import replace
 
 from lockdoctor.analysis.lock_context import HoldContext, LeaseContext, LockContext, QueueContext
-from lockdoctor.inference.deadlines import TERM_CONFIRM_DELAY_S, Leadership
 from lockdoctor.inference.holds import HoldAge
+from lockdoctor.inference.leadership import TERM_CONFIRM_DELAY_S, Leadership
 from lockdoctor.inference.queue_activity import QueueActivity
-from lockdoctor.inference.renewals import RenewalTrace, trace
+from lockdoctor.inference.renewals import RenewalTrace, build_trace
 from lockdoctor.locks.leases import LeadershipProbe
 from lockdoctor.locks.locks import Kind, Lock, Recipe
 from lockdoctor.locks.policy import Thresholds
@@ -27,7 +27,7 @@ def seen(life: SimulatedLease, *moments: float) -> RenewalTrace:
     """Return the renewal trace for samples at these times, with the raft term confirmed."""
     samples = [life.read(at, asked_s=0.01, answered_s=0.01) for at in moments]
     probe = LeadershipProbe(moments[-1] + 2 * TERM_CONFIRM_DELAY_S, samples[-1].raft_term)
-    return trace(LEASE, samples, Leadership.of(samples, [probe]))
+    return build_trace(LEASE, samples, Leadership.from_samples(samples, [probe]))
 
 
 KEPT = seen(kept_alive(60, phase_s=1.0, until=100.0), 0.0, 22.0, 43.0)

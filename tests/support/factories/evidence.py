@@ -21,8 +21,8 @@ from lockdoctor.evidence.holds import (
     ProgressStopped,
     ReleasedAfter,
     SeenInEarlierRuns,
+    UnreadReason,
     WarnsAfter,
-    WhyUnread,
     WithinLimit,
 )
 from lockdoctor.evidence.keys import (
@@ -154,7 +154,7 @@ EVIDENCE: tuple[Evidence, ...] = (
     EarlierHolds(5, 0, (EarlierHold(3, 0.0, 103, None),), 103, 1201, 376, None, 7.2, None),
     EarlierHolds(5, 0, (EarlierHold(0, 0.0, 5, 15.5),), 5, 1, 28, 15.5, 44.0, 1_790_000_000.0),
     EarlierHolds(3, 3, (EarlierHold(156, 0.0, 173, None),), 173, 111, 525, None, 6.5, None),
-    PastUnread(WhyUnread.COMPACTED),
+    PastUnread(UnreadReason.COMPACTED),
     Unobservable(602.4, 900, 12.5, 289.9),
     ReadFailed("permission\x1b denied"),
     NoLeader(2, "PostgreSQL has no primary."),

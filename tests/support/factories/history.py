@@ -6,13 +6,13 @@ from collections.abc import Iterable
 from typing import Any
 
 from lockdoctor.history.sqlite_store import open_history
+from lockdoctor.history_location import HistoryLocation
 from lockdoctor.interfaces import History
 from lockdoctor.locks.leases import LeadershipProbe, LeaseId, Sample
 from lockdoctor.locks.locks import Hold, LockId, LockKey, Recipe
 from lockdoctor.model.prior_runs import ClockAnchor, HistoryQuery, PriorRuns, RevisionTime
 from lockdoctor.model.run_record import HoldSeen, RunRecord
 from lockdoctor.model.verdict import Severity
-from lockdoctor.safe_files import HistoryPlace
 from tests.support.factories.reports import HOLDER, NOON
 
 CLUSTER = 0xCDF818194E3A8C32
@@ -65,7 +65,7 @@ def a_run(at: float = NOON, **fields: Any) -> RunRecord:
             "cluster_id": CLUSTER,
             "prefixes": (PREFIX,),
             "raft_term": 2,
-            "marks": (a_mark(at),),
+            "revision_times": (a_mark(at),),
             "severity": Severity.OK,
             "probes": (LeadershipProbe(at + 0.9, 2, 7),),
             "holds": (a_sight(at),),
@@ -81,13 +81,13 @@ def by_lease(*samples: Sample) -> dict[LeaseId, list[Sample]]:
     return leases
 
 
-def stored(path: HistoryPlace, run: RunRecord, clock: ClockAnchor | None = None) -> None:
+def stored(path: HistoryLocation, run: RunRecord, clock: ClockAnchor | None = None) -> None:
     """Record a run through its own connection, as a separate process would."""
     with open_history(path, clock or a_clock(run.started_at)) as history:
         history.record(run)
 
 
-def recalled(path: HistoryPlace, clock: ClockAnchor | float, **asked: Any) -> PriorRuns:
+def recalled(path: HistoryLocation, clock: ClockAnchor | float, **asked: Any) -> PriorRuns:
     """Return the prior runs that a run starting at `clock` would load."""
     anchor = clock if isinstance(clock, ClockAnchor) else a_clock(clock)
     with open_history(path, anchor) as history:

@@ -34,7 +34,7 @@ _THEN: dict[str, Any] = {"after_at": NOON, "by_at": NOON, "now_at": NOON}
 CHANGES = {
     EventKind.LEADER_ENDED: LeaderEnded(before=_PG2, next=replace(_PG2, owner="pg3"), **_THEN),
     EventKind.REGISTRATIONS_ENDED: RegistrationsEnded(ended=(_PG2,), left=2, new=0, **_THEN),
-    EventKind.ETCD_BREAK: Disruption(kind=DisruptionKind.OUTAGE, **_THEN),
+    EventKind.ETCD_DISRUPTION: Disruption(kind=DisruptionKind.OUTAGE, **_THEN),
 }
 ENDS = {EventKind.RELEASED, EventKind.REVOKED, EventKind.EXPIRED, EventKind.ENDED}
 

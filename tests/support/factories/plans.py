@@ -11,7 +11,7 @@ from lockdoctor.locks.actions import Action, Result
 from lockdoctor.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.locks.locks import LockId, Recipe
 from lockdoctor.model.verdict import Confidence, VerdictKind
-from lockdoctor.remediation.commands import Commands
+from lockdoctor.remediation.commands import RevokeSuggestions
 from lockdoctor.remediation.plan.journal_entry import Entry, EntryId
 from lockdoctor.remediation.plan.model import (
     ActionResult,
@@ -30,7 +30,11 @@ from lockdoctor.remediation.plan.refusals import (
     NotJudged,
     OutsideKeys,
 )
-from lockdoctor.remediation.render import result_parts, summary_parts, verification_parts
+from lockdoctor.remediation.render import (
+    render_revoke_summary,
+    render_target_result,
+    render_verification,
+)
 from tests.support.factories.report_examples import HOSTILE
 from tests.support.factories.reports import HOLDER, NOON, a_key, an_intent
 
@@ -203,19 +207,19 @@ def everything_treated() -> RemediationReport:
         ),
     )
     return RemediationReport(
-        plan=plan, treated=treated, stopped="timed out", watched_s=30.0, relapses=relapses
+        plan=plan, results=treated, stopped="timed out", watched_s=30.0, relapses=relapses
     )
 
 
-def report_parts(report: RemediationReport, commands: Commands | None = None):
+def report_parts(report: RemediationReport, commands: RevokeSuggestions | None = None):
     """Everything that `revoke` prints after its plan, in order."""
-    commands = commands or Commands()
-    for result in report.treated:
-        yield from result_parts(result, report.plan, commands)
-    yield from summary_parts(report, commands)
+    commands = commands or RevokeSuggestions()
+    for result in report.results:
+        yield from render_target_result(result, report.plan, commands)
+    yield from render_revoke_summary(report, commands)
     if report.watched_s is not None:
         yield f"\nVerifying for {report.watched_s:g}s..."
-        yield from verification_parts(replace(report, stopped=None))
+        yield from render_verification(replace(report, stopped=None))
 
 
 def an_undone(

@@ -27,7 +27,7 @@ from lockdoctor.evidence.processes import (
     WrittenFrom,
 )
 from lockdoctor.locks.leases import LeaseId
-from lockdoctor.processes.evidence import of_all
+from lockdoctor.processes.counters import combine_member_changes
 
 
 def live_sessions(**fields: Any) -> ProcessSessions:
@@ -100,7 +100,7 @@ def goroutine_counts(**fields: Any) -> GoroutineCounts:
             "candidates": 0,
             "oldest_keepalive_s": 10_800,
             "callers": (CallSite("Lock", frame, 11), CallSite("NewSession", frame, 11)),
-            "words": frozenset({LeaseId(0x694D71DDACFDA227)}),
+            "argument_values": frozenset({LeaseId(0x694D71DDACFDA227)}),
             "is_whole": True,
             **fields,
         }
@@ -145,4 +145,4 @@ def a_member(**fields: Any) -> MemberCounterChanges:
 
 def a_server(*members: MemberCounterChanges) -> CounterChanges:
     """Combine the members' counter changes, by default those of one leader."""
-    return of_all(members or (a_member(),))
+    return combine_member_changes(members or (a_member(),))

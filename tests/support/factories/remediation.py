@@ -7,19 +7,19 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from lockdoctor.analysis.notes import UserFlags
+from lockdoctor.analysis.user_flags import UserFlags
 from lockdoctor.cli import main
-from lockdoctor.config.connection import limit_words
 from lockdoctor.config.file import Config
+from lockdoctor.config.user_flags import format_limit_flags
 from lockdoctor.interfaces import StopRequest
 from lockdoctor.locks.actions import Action
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import LockKey
 from lockdoctor.locks.policy import Limits, Policy
-from lockdoctor.locks.recipes.registry import built_in
-from lockdoctor.remediation.commands import Commands
+from lockdoctor.locks.recipes.registry import load_built_in_recipes
+from lockdoctor.remediation.commands import RevokeSuggestions
 from lockdoctor.remediation.context import RemediationContext
-from lockdoctor.remediation.executor import ExecutionOptions, execute_plan, plan_revocation
+from lockdoctor.remediation.executor import ExecutionOptions, execute_plan
 from lockdoctor.remediation.plan.journal_entry import Actor, Entry, EntryId
 from lockdoctor.remediation.plan.model import (
     ActionResult,
@@ -30,8 +30,15 @@ from lockdoctor.remediation.plan.model import (
     Selection,
     Target,
 )
-from lockdoctor.remediation.revoke import is_interactive, request_of, selection_of, validate_flags
-from lockdoctor.remediation.verify_undo import undo, verify
+from lockdoctor.remediation.planner import plan_revocation
+from lockdoctor.remediation.revoke import (
+    build_revoke_scan_request,
+    build_selection,
+    is_interactive,
+    validate_flags,
+)
+from lockdoctor.remediation.undo import undo_quarantine
+from lockdoctor.remediation.verify import verify_released_locks
 from lockdoctor.scan.bootstrap import run_request
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
@@ -71,9 +78,9 @@ class Room:
             key_writer=self.key_writer,
             journal=self.journal,
             clock=self.clock,
-            outcome_text=result_name,
-            who=NOBODY,
-            recipes=built_in(),
+            format_outcome=result_name,
+            actor=NOBODY,
+            recipes=load_built_in_recipes(),
         )
 
     def session(self, ttl_s: int = TTL_S) -> LeaseId:
@@ -114,21 +121,21 @@ class Room:
             prefixes=prefixes,
             policy=Policy(overrides=Limits(max_hold_s=MAX_HOLD_S)),
             window_s=window_s,
-            sessions=wanted.sessions or bool(wanted.leases),
-            all_sessions=True,
+            scans_sessions=wanted.sessions or bool(wanted.leases),
+            decides_all_sessions=True,
         )
         report = await scan(request, ScanEnvironment(self.cluster, self.clock))
         return await plan_revocation(self.context, report, wanted)
 
-    async def command(self, *words: str) -> tuple[RevokePlan, Commands]:
+    async def command(self, *words: str) -> tuple[RevokePlan, RevokeSuggestions]:
         """Parse `lockdoctor revoke WORDS`, scan as it does, and return its plan and suggestions."""
         flags = flags_of("revoke", *words)["flags"]
-        selection = selection_of(flags, asks=is_interactive(flags))
+        selection = build_selection(flags, asks=is_interactive(flags))
         validate_flags(selection, flags)
-        request = request_of(flags, selection, Config())
+        request = build_revoke_scan_request(flags, selection, Config())
         report = await run_request(request, ScanEnvironment(self.cluster, self.clock))
         plan = await plan_revocation(self.context, report, selection)
-        return plan, Commands(flags, UserFlags(limits=limit_words(flags)))
+        return plan, RevokeSuggestions(flags, UserFlags(limits=format_limit_flags(flags)))
 
     async def treat(
         self,
@@ -147,11 +154,11 @@ class Room:
 
     async def verify(self, treatment: RemediationReport, seconds: float) -> RemediationReport:
         """Run --verify."""
-        return await verify(self.context, treatment, seconds, self.stop)
+        return await verify_released_locks(self.context, treatment, seconds, self.stop)
 
     async def undo(self, entry_id: EntryId) -> ActionResult[Entry]:
         """Undo a quarantine."""
-        return await undo(self.context, entry_id, self.stop)
+        return await undo_quarantine(self.context, entry_id, self.stop)
 
 
 Story = Callable[[Room], Coroutine[Any, Any, None]]
@@ -169,7 +176,7 @@ def tell(story: Story) -> None:
 
 def only(treatment: RemediationReport) -> ActionResult[Target]:
     """Return the result of a report's only target."""
-    (treated,) = treatment.treated
+    (treated,) = treatment.results
     return treated
 
 

@@ -104,7 +104,7 @@ KEYS = (a_key(), a_key(KEY))
 RESTORE = RestorePlan(entry=Entry(an_intent(keys=KEYS), None), keys=KEYS, left=(), ttl_s=None)
 
 OUTCOMES: tuple[ActionResult[AnyTarget], ...] = (
-    *everything_treated().treated,
+    *everything_treated().results,
     *(an_undone(result) for result in Result),
     an_undone(lease_id=NO_LEASE),
     ActionResult(
@@ -126,7 +126,7 @@ OUTCOMES: tuple[ActionResult[AnyTarget], ...] = (
 UNATTENDED: tuple[UnattendedResult, ...] = (
     UnattendedResult(),
     UnattendedResult(
-        treated=(a_treated(target=a_target(Action.RELEASE)), a_treated(unrecorded="no room")),
+        results=(a_treated(target=a_target(Action.RELEASE)), a_treated(unrecorded="no room")),
         refused=(a_refusal(),),
         skipped=tuple(
             SkippedLock(Finding(report.verdict, report), why)

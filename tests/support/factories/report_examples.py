@@ -98,7 +98,7 @@ def a_leak(name: bytes = b"/my-lock/orders", waiters: int = 4) -> LockReport:
     return a_lock_report(
         lock,
         verdict,
-        age=HoldAge(at_least_s=45.2, about_s=12_000.0),
+        age=HoldAge(at_least_s=45.2, estimated_s=12_000.0),
         activity=QueueActivity(watched_s=45.2, gave_up=2),
     )
 
@@ -139,7 +139,7 @@ def a_healthy_lock(name: bytes = b"/my-lock/fine", lease_id: int = 0x77) -> Lock
     return a_lock_report(
         lock,
         a_verdict(VerdictKind.HEALTHY, lock=lock, evidence=(HandedOver(3, 45.2),)),
-        age=HoldAge(at_least_s=0.0, at_most_s=45.2, about_s=0.5),
+        age=HoldAge(at_least_s=0.0, at_most_s=45.2, estimated_s=0.5),
         activity=QueueActivity(watched_s=45.2, releases=3, hand_overs=3, arrivals=3),
     )
 
@@ -261,7 +261,7 @@ def a_deadlock(first: bytes = b"/my-lock/a", second: bytes = b"/my-lock/b") -> R
                 behind=behind,
                 session=lock.holder.lease_id if lock.holder else None,
                 waiters=1,
-                blocks=blocks,
+                total_waiters=blocks,
             )
             for lock, (level, behind, blocks) in zip(locks, rows, strict=True)
         ),
@@ -298,7 +298,7 @@ def a_later_run() -> Report:
         an_accepted_leak(),
         a_healthy_lock(),
         past_runs=12,
-        gone=(
+        resolved=(
             PriorFinding(
                 kind=VerdictKind.LEAKED_LOCK,
                 lock=LockId(b"/my-lock/[red]mail[/red]", Recipe.GO_MUTEX),

@@ -13,8 +13,8 @@ from lockdoctor.evidence.keys import Keyless
 from lockdoctor.evidence.queue import NoHandOver, Waiters
 from lockdoctor.evidence.renewals import Renewed
 from lockdoctor.inference import renewals
-from lockdoctor.inference.deadlines import Leadership
 from lockdoctor.inference.holds import HoldAge
+from lockdoctor.inference.leadership import Leadership
 from lockdoctor.inference.queue_activity import QueueActivity
 from lockdoctor.inference.renewals import RenewalTrace
 from lockdoctor.locks.actions import Action, Result
@@ -111,8 +111,8 @@ def a_trace(
         )
         for at, left in points
     ]
-    leadership = Leadership({}, (), {}, confirmed=True)
-    return renewals.trace(LeaseId(lease_id), list(samples or built), leadership)
+    leadership = Leadership({}, (), {}, assumes_confirmed=True)
+    return renewals.build_trace(LeaseId(lease_id), list(samples or built), leadership)
 
 
 def a_verdict(

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from lockdoctor.analysis.report import ClusterInfo
 from lockdoctor.analysis.scan_data import PrefixData, ScanData, SessionData
-from lockdoctor.inference.deadlines import Leadership
-from lockdoctor.inference.queue_activity import WatchEvent
+from lockdoctor.inference.leadership import Leadership
+from lockdoctor.inference.watch_events import WatchEvent
 from lockdoctor.locks.leases import LeadershipProbe, Sample
 from lockdoctor.locks.locks import KeySnapshot, LockKey
 from lockdoctor.locks.policy import Policy
-from lockdoctor.locks.recipes.grouping import locks
+from lockdoctor.locks.recipes.grouping import group_into_locks
 from lockdoctor.model.prior_runs import NO_PRIOR_RUNS
 from tests.support.factories.reports import a_key
 from tests.support.simulated_lease import LEASE, kept_alive
@@ -38,7 +38,7 @@ def scan_data_of(
         first=a_snapshot(*first),
         last=later,
         events=events,
-        first_locks=locks(first, b"/l/", policy),
+        first_locks=group_into_locks(first, b"/l/", policy),
     )
     return ScanData(
         started_at=0.0,
@@ -50,11 +50,11 @@ def scan_data_of(
         cluster=ClusterInfo(
             cluster_id=1, version="3.5.1", endpoint="e", raft_term=2, revision=1, leader_changes=0
         ),
-        past=NO_PRIOR_RUNS,
+        loaded_prior_runs=NO_PRIOR_RUNS,
         prefixes=(prefix,),
         samples={LEASE: READINGS},
         unread={},
-        leadership=Leadership.of(READINGS, [LeadershipProbe(44.5, 2, 7)]),
+        leadership=Leadership.from_samples(READINGS, [LeadershipProbe(44.5, 2, 7)]),
         sessions=SessionData(),
         coverage_gaps=(),
     )

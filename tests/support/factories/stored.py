@@ -6,15 +6,8 @@ from typing import Any
 
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import Hold
-from lockdoctor.model.history_rows import (
-    DAYS,
-    FleetCluster,
-    Stored,
-    StoredFinding,
-    StoredHold,
-    StoredLease,
-    StoredRun,
-)
+from lockdoctor.model.fleet import TREND_DAYS, FleetCluster
+from lockdoctor.model.history_rows import Stored, StoredFinding, StoredHold, StoredLease, StoredRun
 from lockdoctor.model.verdict import Severity
 from tests.support.factories.reports import HOLDER, NOON
 
@@ -137,7 +130,7 @@ def a_cluster(**fields: Any) -> FleetCluster:
             "severity": Severity.CRITICAL,
             "checked_at": NOON + 3 * HOUR,
             "findings": (a_stored_finding(),),
-            "trend": (*[None] * (DAYS - 1), 1),
+            "trend": (*[None] * (TREND_DAYS - 1), 1),
             **fields,
         }
     )

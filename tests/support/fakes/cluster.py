@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from lockdoctor.errors import AccessDeniedError, ClusterError, JournalError, WrongClusterError
-from lockdoctor.inference.queue_activity import (
+from lockdoctor.inference.watch_events import (
     KeyDeleted,
     KeyPut,
     WatchEvent,
@@ -22,19 +22,25 @@ from lockdoctor.inference.queue_activity import (
     WatchProgress,
 )
 from lockdoctor.interfaces import LeaseList, MemberStatus
-from lockdoctor.locks.actions import ClusterAlarm
+from lockdoctor.locks.alarms import ClusterAlarm
 from lockdoctor.locks.leases import (
     NO_LEASE,
     FailedSample,
     LeaseId,
     LeaseNotFound,
     LeaseSample,
-    NoSample,
+    NoSampleReason,
     Sample,
 )
 from lockdoctor.locks.locks import KeySnapshot, LockKey
-from lockdoctor.locks.recipes.plain_keys import MayMatter, PlainKeys
-from lockdoctor.remediation.plan.journal_entry import Entry, EntryId, Line, cut, entries
+from lockdoctor.locks.recipes.plain_keys import MayMatter, PlainKeyFilter
+from lockdoctor.remediation.plan.journal_entry import (
+    Entry,
+    EntryId,
+    Line,
+    join_entries,
+    truncate_line,
+)
 
 START = 1_790_000_000.0
 IDLE_TURNS = 25
@@ -129,10 +135,10 @@ def _numbers(key: LockKey) -> tuple[bytes, int, int, int, int]:
 
 def sifted(keys: Iterable[LockKey], may_matter: MayMatter) -> tuple[list[LockKey], Counter[bytes]]:
     """Drop most plain keys; return the remaining keys, sorted, and counts of the dropped ones."""
-    plain = PlainKeys(may_matter)
-    sent = plain.sift(SentKey(*_numbers(key), key) for key in keys)
-    kept = [*(sent_key.whole for sent_key in sent), *plain.blocking()]
-    return sorted(kept, key=lambda key: key.key), plain.left_out
+    plain = PlainKeyFilter(may_matter)
+    sent = plain.filter_page(SentKey(*_numbers(key), key) for key in keys)
+    kept = [*(sent_key.whole for sent_key in sent), *plain.take_blocking_keys()]
+    return sorted(kept, key=lambda key: key.key), plain.dropped_counts
 
 
 class FakeCluster:
@@ -219,8 +225,8 @@ class FakeCluster:
             revision=self._revision,
             raft_term=self._shown_term,
             keys=tuple(keys),
-            left_out=left_out.total(),
-            plain=left_out,
+            dropped_count=left_out.total(),
+            plain_counts=left_out,
         )
 
     async def count_keys(self, prefix: bytes, *, outside: bool = False) -> int:
@@ -229,7 +235,7 @@ class FakeCluster:
         self._refuse_denied(b"" if outside else prefix)
         return sum(name.startswith(prefix) != outside for name in self._keys)
 
-    async def mark(self, prefix: bytes) -> KeySnapshot:
+    async def read_revision(self, prefix: bytes) -> KeySnapshot:
         """Return the current revision without any keys."""
         asked_at, answered_at = await self._answer()
         self._refuse_denied(prefix)
@@ -241,7 +247,7 @@ class FakeCluster:
             keys=(),
         )
 
-    async def oldest_key(self, prefix: bytes, revision: int, limit: int = 1) -> KeySnapshot | None:
+    async def oldest_keys(self, prefix: bytes, revision: int, limit: int = 1) -> KeySnapshot | None:
         """Return the oldest keys at a past revision, or None if it was compacted."""
         asked_at, answered_at = await self._answer()
         self._refuse_denied(prefix)
@@ -472,7 +478,7 @@ class FakeCluster:
         self, lease_id: LeaseId, asked_at: float, answered_at: float, *, with_keys: bool
     ) -> Sample | FailedSample:
         if lease_id in self.denied_leases:
-            return FailedSample(lease_id=lease_id, asked_at=asked_at, reason=NoSample.DENIED)
+            return FailedSample(lease_id=lease_id, asked_at=asked_at, reason=NoSampleReason.DENIED)
         lease = self._leases.get(lease_id)
         if lease is None:
             return LeaseNotFound(
@@ -562,11 +568,11 @@ class FakeJournal:
         """Append a line."""
         if len(self.lines) >= self.room:
             raise JournalError("the journal cannot be written (No space left on device)")
-        self.lines.append(cut(line))
+        self.lines.append(truncate_line(line))
 
     def entries(self) -> tuple[Entry, ...]:
         """Return all entries."""
-        return entries(self.lines)
+        return join_entries(self.lines)
 
     def find(self, entry_id: EntryId) -> Entry | None:
         """Return the entry with this ID, if any."""

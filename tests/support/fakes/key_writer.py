@@ -116,18 +116,18 @@ class FakeKeyWriter:
         self.before(step)
         self._refuse(step)
         answered = WriteResult(
-            effect=WriteOutcome.UNCLEAR, asked_at=asked_at, answered_at=self._clock.now()
+            outcome=WriteOutcome.UNCLEAR, asked_at=asked_at, answered_at=self._clock.now()
         )
         if step in self.late:
             self._cluster.at(self._clock.now() + self.late[step], lambda: self._act(step, act))
-            return replace(answered, why="timed out")
-        answered = replace(answered, effect=self.answer)
+            return replace(answered, error_message="timed out")
+        answered = replace(answered, outcome=self.answer)
         if step in self.swallowed:
-            return replace(answered, why="timed out")
+            return replace(answered, error_message="timed out")
         effect = self._act(step, act)
         if step in self.lost:
-            return replace(answered, why="timed out")
-        return replace(answered, effect=effect)
+            return replace(answered, error_message="timed out")
+        return replace(answered, outcome=effect)
 
     def _act(self, step: str, act: Act) -> WriteOutcome:
         before = dict(self._cluster._keys)

@@ -8,7 +8,7 @@ import tempfile
 from pathlib import Path
 from typing import NamedTuple
 
-from lockdoctor.verdict_docs import RULES, explanations
+from lockdoctor.verdict_docs import LINT_DOC_PATHS, load_explanations
 from tests.project.docs.pages import FENCED
 from tests.support.go_programs import SOURCES, build
 
@@ -45,10 +45,10 @@ IMPORTS = frozenset({"context", "errors", "fmt", "time", *PACKAGES})
 def examples() -> list[Example]:
     """Return the bad and the good Go example of each rule."""
     parsed = []
-    for section in explanations(RULES):
+    for section in load_explanations(LINT_DOC_PATHS):
         blocks = [code for language, code in FENCED.findall(section.text) if language == "go"]
         bad, good = blocks
-        parsed += [Example(section.verdict, True, bad), Example(section.verdict, False, good)]
+        parsed += [Example(section.heading, True, bad), Example(section.heading, False, good)]
     return parsed
 
 

@@ -13,11 +13,13 @@ from typing import NamedTuple, final
 from lockdoctor.analysis.live_events import LiveState, LockEvent, ScanHealth
 from lockdoctor.analysis.report import Report
 from lockdoctor.interfaces import StopRequest
-from lockdoctor.model.history_rows import FleetCluster, Stored
+from lockdoctor.model.fleet import FleetCluster
+from lockdoctor.model.history_rows import Stored
 from lockdoctor.runtime.clock import SystemClock
-from lockdoctor.serve.monitors import Audience, Reloader, Setup, Source
+from lockdoctor.serve.monitors import ClusterSource, ViewerTracker
 from lockdoctor.serve.public_url import parse_public_url
-from lockdoctor.serve.runner import listen, serve
+from lockdoctor.serve.reload import Reloader, ServerSetup
+from lockdoctor.serve.server import listen, serve
 from lockdoctor.serve.web_config import WebConfig, read_web_config
 from tests.support.factories.reports import NOON
 
@@ -51,7 +53,7 @@ class RunningSite:
             name: asyncio.Queue() for name in clusters
         }
         self._stop = StopRequest()
-        self.audience = Audience()
+        self.audience = ViewerTracker()
         self.stored: Stored | None = None
         """What the history returns for every lock."""
         self.stored_fleet: Sequence[FleetCluster] | None = None
@@ -117,14 +119,14 @@ class RunningSite:
 
         def load():
             web = read_web_config(self._web_file) if self._web_file else self._web
-            return Setup(sources=sources, web=web, web_file=self._web_file)
+            return ServerSetup(sources=sources, web=web, web_file=self._web_file)
 
         self._reloader = Reloader(load(), load)
         serving = serve(self._reloader, self._listener, SystemClock(), self._stop, urls=self._urls)
         self._loop.run_until_complete(serving)
         self._loop.close()
 
-    def _source_for(self, cluster: str) -> Source:
+    def _source_for(self, cluster: str) -> ClusterSource:
         async def publish_states(stop: StopRequest) -> AsyncIterator[LiveState]:
             stopped = asyncio.ensure_future(stop.wait_requested())
             while not stopped.done():
@@ -136,10 +138,10 @@ class RunningSite:
                     received.set()
                 next_state.cancel()
 
-        return Source(
+        return ClusterSource(
             settings=None,
             live_states=publish_states,
-            audience=self.audience,
+            viewers=self.audience,
             load_prior_runs=lambda _: self.stored,
             load_fleet=lambda: self.stored_fleet,
         )

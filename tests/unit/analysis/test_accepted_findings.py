@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis.accepted_findings import Acceptance, accept
+from lockdoctor.analysis.accepted_findings import Acceptance, apply_acceptances
 from lockdoctor.analysis.findings import LockReport
 from lockdoctor.analysis.notes import AcceptanceWithoutEffect
 from lockdoctor.analysis.report import Report
@@ -46,7 +46,7 @@ def a_lock_with(*kinds: VerdictKind, name: bytes = b"/my-lock/orders") -> LockRe
 
 
 def apply_acceptance(acceptance: Acceptance, *locks: LockReport, today: date = LAST_DAY) -> Report:
-    return accept(a_report(*locks, past_runs=3), [acceptance], today)
+    return apply_acceptances(a_report(*locks, past_runs=3), [acceptance], today)
 
 
 def is_accepted(acceptance: Acceptance, kind: VerdictKind, name: bytes) -> bool:
@@ -158,14 +158,16 @@ def test_accepted_session_leak_does_not_cover_a_pile_up(
     kind: VerdictKind, reported: VerdictKind, *, fits: bool
 ) -> None:
     verdict: Verdict = replace(SESSION_VERDICT, kind=reported)
-    report = accept(a_report(session_verdicts=(verdict,)), [a_session_acceptance(kind)], LAST_DAY)
+    report = apply_acceptances(
+        a_report(session_verdicts=(verdict,)), [a_session_acceptance(kind)], LAST_DAY
+    )
 
     assert (report.findings == ()) is fits
 
 
 def test_overlapping_acceptances_report_the_later_date_without_a_note() -> None:
     sooner = an_acceptance(prefix=b"/my-lock/", until=date(2026, 2, 1), reason="sooner")
-    report = accept(
+    report = apply_acceptances(
         a_report(a_lock_with(VerdictKind.LEAKED_LOCK), past_runs=1),
         [sooner, an_acceptance()],
         date(2026, 1, 1),
@@ -206,7 +208,7 @@ def test_unmatched_acceptance_gets_a_note() -> None:
 def test_inconclusive_run_adds_no_unmatched_acceptance_note(fields: dict[str, Any]) -> None:
     report = a_report(**{"past_runs": 3, **fields})
 
-    assert accept(report, [an_acceptance()], LAST_DAY).notes == ()
+    assert apply_acceptances(report, [an_acceptance()], LAST_DAY).notes == ()
 
 
 def test_session_acceptance_gets_no_note_when_leases_were_not_listed() -> None:
@@ -215,8 +217,8 @@ def test_session_acceptance_gets_no_note_when_leases_were_not_listed() -> None:
         a_report(past_runs=3, coverage_gaps=(LEASES_NOT_LISTED,)),
     )
 
-    assert accept(unlisted, [a_session_acceptance()], LAST_DAY).notes == ()
-    assert len(accept(listed, [a_session_acceptance()], LAST_DAY).notes) == 1
+    assert apply_acceptances(unlisted, [a_session_acceptance()], LAST_DAY).notes == ()
+    assert len(apply_acceptances(listed, [a_session_acceptance()], LAST_DAY).notes) == 1
 
 
 def test_report_is_unchanged_without_acceptances() -> None:
@@ -225,4 +227,4 @@ def test_report_is_unchanged_without_acceptances() -> None:
         a_lock_report(a_lock(b"/z", recipe=Recipe.PYTHON_ETCD3)),
     )
 
-    assert accept(report, [], LAST_DAY) is report
+    assert apply_acceptances(report, [], LAST_DAY) is report

@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis.analyze import _with_loss, analyze
-from lockdoctor.analysis.history_record import run_record
+from lockdoctor.analysis.analyze import _add_prior_loss, analyze
+from lockdoctor.analysis.history_record import build_run_record
 from lockdoctor.analysis.scan_data import ScanData, SessionData
 from lockdoctor.evidence.coverage import CoverageGapReason, Part
 from lockdoctor.evidence.keys import ByDesign, Rewritten
 from lockdoctor.evidence.queue import HandedOver, LossSeenBefore
-from lockdoctor.inference.deadlines import Leadership
-from lockdoctor.inference.queue_activity import (
+from lockdoctor.inference.leadership import Leadership
+from lockdoctor.inference.watch_events import (
     KeyDeleted,
     KeyPut,
     WatchEvent,
@@ -22,8 +22,8 @@ from lockdoctor.inference.queue_activity import (
 from lockdoctor.locks.leases import NO_LEASE, LeadershipProbe, LeaseId, LeaseSample
 from lockdoctor.locks.locks import Kind, LockId, LockKey, Recipe
 from lockdoctor.locks.policy import Limits, Policy, Rule
+from lockdoctor.model.cached_verdicts import CachedVerdict, CacheUpdate
 from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, PriorHold, PriorLoss
-from lockdoctor.model.run_record import CachedVerdict, CacheUpdate
 from lockdoctor.model.verdict import Advice, Confidence, Severity, Verdict, VerdictKind
 from tests.support.factories.reports import a_key, a_lock_report, a_verdict
 from tests.support.factories.scans import HOLDER, READINGS, scan_data_of
@@ -228,7 +228,7 @@ def test_suspected_leak_whose_holder_waits_is_ok_when_alerting() -> None:
     verdicts = {}
     for suspects in (True, False):
         data = scan_data_of(keys, policy=Policy(is_alerting=not suspects))
-        report = analyze(replace(data, past=prior_runs))
+        report = analyze(replace(data, loaded_prior_runs=prior_runs))
         (lock,) = (
             lock_report for lock_report in report.all_locks if lock_report.lock.name == b"/l/q"
         )
@@ -255,7 +255,7 @@ def test_ttl_increase_across_a_leader_change_is_not_a_renewal() -> None:
     data = replace(
         scan_data_of([HOLDER]),
         samples={LEASE: late},
-        leadership=Leadership.of(late, [LeadershipProbe(44.5, 3, 8)]),
+        leadership=Leadership.from_samples(late, [LeadershipProbe(44.5, 3, 8)]),
     )
     report = analyze(data)
 
@@ -295,7 +295,7 @@ def test_run_record_merges_both_key_reads_into_one_row_per_hold() -> None:
 
     times = {
         row.hold: (row.first_answered_at, row.last_asked_at, row.held_first_answered_at)
-        for row in run_record(data, analyze(data), "scan", "limits").holds
+        for row in build_run_record(data, analyze(data), "scan", "limits").holds
     }
 
     assert times == {
@@ -311,7 +311,7 @@ def losses(data: ScanData, *names: bytes) -> dict[bytes, tuple[VerdictKind, ...]
         PriorLoss(lock=LockId(name, Recipe.GO_MUTEX), key=name + b"/1", run_at=-100.0)
         for name in names
     )
-    data = replace(data, past=replace(NO_PRIOR_RUNS, losses=prior_losses))
+    data = replace(data, loaded_prior_runs=replace(NO_PRIOR_RUNS, losses=prior_losses))
     reports = analyze(data).all_locks
     assert all((report.prefix, report.traces) == (b"/l/", data.traces) for report in reports)
     return {
@@ -338,7 +338,7 @@ def test_prior_loss_is_likely_and_yields_to_a_loss_in_this_run() -> None:
     """It is never proven, because what happened since that run is unknown."""
     loss = PriorLoss(lock=LockId(b"/l/q", Recipe.GO_MUTEX), key=b"/l/q/1", run_at=-100.0)
     report = a_lock_report(None, a_verdict(VerdictKind.HEALTHY))
-    verdict = _with_loss(report, loss, 45.0).verdict
+    verdict = _add_prior_loss(report, loss, 45.0).verdict
 
     assert verdict == Verdict(
         kind=VerdictKind.LOST_LOCK,
@@ -351,7 +351,7 @@ def test_prior_loss_is_likely_and_yields_to_a_loss_in_this_run() -> None:
         remedy=Advice.STOP_OLD_HOLDER,
     )
     seen = a_lock_report(None, a_verdict(VerdictKind.LOST_LOCK))
-    assert _with_loss(seen, loss, 45.0) is seen
+    assert _add_prior_loss(seen, loss, 45.0) is seen
 
 
 def test_cached_verdicts_are_summarized_by_prefix() -> None:
@@ -360,22 +360,22 @@ def test_cached_verdicts_are_summarized_by_prefix() -> None:
         verdict=VerdictKind.UNDETERMINED,
         held_since=-55.0,
         not_before=-75.0,
-        until=900.0,
-        ends_by=10.0,
+        valid_until=900.0,
+        expires_by=10.0,
         raft_term=2,
     )
     cached = [(a_key(lock=name, lease_id=9), state) for name in (b"/l/a", b"/l/b", b"/m/c")]
     sessions = SessionData(listed=(LEASE, LeaseId(9)))
     data = replace(
-        scan_data_of([HOLDER]), cached=CacheUpdate(turn=1, kept=cached), sessions=sessions
+        scan_data_of([HOLDER]), cached=CacheUpdate(turn=1, skipped=cached), sessions=sessions
     )
     report = analyze(data)
 
     (summary,) = report.cached
-    assert (summary.prefix, summary.number, summary.oldest.name) == (b"/l/", 2, b"/l/a")
+    assert (summary.prefix, summary.lock_count, summary.oldest.name) == (b"/l/", 2, b"/l/a")
     assert (summary.oldest_s, summary.longest_s) == (100.0, 120.0)
     assert summary.verdict is VerdictKind.HEALTHY  # its lease was renewed, under the same term
-    assert report.leases == 2
+    assert report.lease_count == 2
     unlisted = analyze(scan_data_of([HOLDER]))
-    assert (unlisted.cached, unlisted.leases) == ((), 0)
-    assert analyze(replace(data, sessions=SessionData(is_counted=False))).leases is None
+    assert (unlisted.cached, unlisted.lease_count) == ((), 0)
+    assert analyze(replace(data, sessions=SessionData(was_listed=False))).lease_count is None

@@ -24,13 +24,13 @@ from lockdoctor.evidence.keys import (
     SessionsIdle,
 )
 from lockdoctor.evidence.process_data import SessionOpener
-from lockdoctor.inference.lookup_schedule import needed_window_s
-from lockdoctor.inference.queue_activity import KeyDeleted, KeyPut, WatchEvent
-from lockdoctor.inference.sessions import CYCLE_MS, LeaseOrigin
+from lockdoctor.inference.lease_origin import CYCLE_MS, LeaseOrigin
+from lockdoctor.inference.sample_schedule import needed_window_s
+from lockdoctor.inference.watch_events import KeyDeleted, KeyPut, WatchEvent
 from lockdoctor.locks.leases import LeaseId, LeaseNotFound, LeaseSample, Sample
 from lockdoctor.locks.locks import LockId, Recipe
 from lockdoctor.locks.policy import Limits, Policy
-from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, Listing, PriorFinding
+from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, LeaseListDiff, PriorFinding
 from lockdoctor.model.verdict import Severity, VerdictKind, WatchLonger
 from tests.support.factories.reports import a_key, a_lock, a_lock_report, a_verdict, an_observation
 from tests.support.factories.scans import HOLDER, READINGS, scan_data_of
@@ -89,11 +89,11 @@ def test_report_carries_the_run_metadata() -> None:
     data = replace(
         scan_data_of([HOLDER]), started_at=3.0, interrupted="Ctrl-C", lookups=7, window_s=61.0
     )
-    report = analyze(replace(data, past=replace(NO_PRIOR_RUNS, runs=4)))
+    report = analyze(replace(data, loaded_prior_runs=replace(NO_PRIOR_RUNS, runs=4)))
 
     assert (report.started_at, report.watched_s, report.window_s) == (3.0, 42.0, 61.0)
     assert (report.lookups, report.interrupted) == (7, "Ctrl-C")
-    assert (report.past_runs, analyze(replace(data, past=None)).past_runs) == (4, None)
+    assert (report.past_runs, analyze(replace(data, loaded_prior_runs=None)).past_runs) == (4, None)
     assert report.prefixes == (b"/l/",)
 
 
@@ -163,13 +163,13 @@ def test_idle_time_counts_from_the_first_keyless_sample() -> None:
     assert idle_for(data) == [pytest.approx(43.0 - 0.01 - 0.11)]
     in_use = with_sessions(idle(lease, keys=(b"/x",)))
     assert idle_for(in_use, Policy(overrides=Limits(max_idle_session_s=0.5))) == []
-    assert idle_for(replace(data, past=replace(NO_PRIOR_RUNS, keyless_since=since))) == [
-        pytest.approx(142.99)
-    ]
+    assert idle_for(
+        replace(data, loaded_prior_runs=replace(NO_PRIOR_RUNS, keyless_since=since))
+    ) == [pytest.approx(142.99)]
     others = {LeaseId(6): -100.0}
-    assert idle_for(replace(data, past=replace(NO_PRIOR_RUNS, keyless_since=others))) == [
-        pytest.approx(42.88)
-    ]
+    assert idle_for(
+        replace(data, loaded_prior_runs=replace(NO_PRIOR_RUNS, keyless_since=others))
+    ) == [pytest.approx(42.88)]
     assert idle_for(replace(data, started_at=44.0)) == []  # only earlier runs read it
 
 
@@ -179,7 +179,9 @@ def test_leaked_session_evidence_includes_origin_and_prior_runs() -> None:
         kind=VerdictKind.LEAKED_SESSION, lock=None, leases=(lease,), since_at=-55.0, runs=2
     )
     data = with_sessions(idle(lease), idle(LeaseId(6), keys=(b"/x",)))
-    data = replace(data, policy=IDLE_LIMIT, past=replace(NO_PRIOR_RUNS, findings=(before,)))
+    data = replace(
+        data, policy=IDLE_LIMIT, loaded_prior_runs=replace(NO_PRIOR_RUNS, findings=(before,))
+    )
     (verdict,) = analyze(data).session_verdicts
 
     assert verdict.leases == (lease,)
@@ -261,7 +263,7 @@ def test_three_sessions_whose_creating_goroutines_exited_are_leaked() -> None:
 def test_session_growth_across_prior_runs_is_a_leak() -> None:
     leases = [LeaseId(n) for n in (1, 2, 3)]
     listings = tuple(
-        Listing(at=-300.0 * back, new=new, ended=0, is_comparable=True)
+        LeaseListDiff(at=-300.0 * back, new=new, ended=0, is_comparable=True)
         for back, new in (
             (3, frozenset[LeaseId]()),
             (2, frozenset(leases[:1])),
@@ -270,16 +272,18 @@ def test_session_growth_across_prior_runs_is_a_leak() -> None:
         )
     )
     data, prior_runs = with_sessions(*map(idle, leases)), replace(NO_PRIOR_RUNS, listings=listings)
-    (verdict,) = analyze(replace(data, past=prior_runs)).session_verdicts
+    (verdict,) = analyze(replace(data, loaded_prior_runs=prior_runs)).session_verdicts
 
     assert verdict.leases == tuple(leases)
     assert analyze(data).session_verdicts == ()
 
     sampled_once = with_sessions(*(idle(lease, keys=None, then=None) for lease in leases))
-    sampled_once = replace(sampled_once, started_at=40.0, past=prior_runs)
+    sampled_once = replace(sampled_once, started_at=40.0, loaded_prior_runs=prior_runs)
     known = replace(prior_runs, keyless_since=dict.fromkeys(leases, -100.0))
     assert analyze(sampled_once).session_verdicts == ()  # they may be about to close
-    assert analyze(replace(sampled_once, past=known)).session_verdicts[0].leases == tuple(leases)
+    assert analyze(replace(sampled_once, loaded_prior_runs=known)).session_verdicts[
+        0
+    ].leases == tuple(leases)
 
 
 def test_session_sampled_between_unlock_and_close_is_not_growth() -> None:
@@ -298,7 +302,7 @@ def test_session_sampled_between_unlock_and_close_is_not_growth() -> None:
 def ended(finding: PriorFinding, data: ScanData) -> bool:
     """Return whether a finding of the previous run is resolved in this one."""
     prior_runs = replace(NO_PRIOR_RUNS, findings=(finding,))
-    return analyze(replace(data, past=prior_runs)).gone == (finding,)
+    return analyze(replace(data, loaded_prior_runs=prior_runs)).resolved == (finding,)
 
 
 def test_lock_finding_resolves_when_its_hold_is_gone() -> None:
@@ -330,7 +334,7 @@ def test_session_finding_resolves_when_all_its_leases_are_gone() -> None:
     assert not ended(finding, with_sessions(idle(LeaseId(5))))
     assert ended(finding, with_sessions((LeaseId(5), [*idle(LeaseId(5))[1], gone])))
     assert not ended(finding, with_sessions(listed=(LeaseId(6),)))
-    assert not ended(finding, with_sessions(is_counted=False))
+    assert not ended(finding, with_sessions(was_listed=False))
     assert not ended(replace(finding, leases=()), scan_data_of([HOLDER]))
 
 

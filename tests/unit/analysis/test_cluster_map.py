@@ -21,9 +21,10 @@ from lockdoctor.analysis.report import Report
 from lockdoctor.cli.main import main
 from lockdoctor.errors import ClusterError
 from lockdoctor.evidence.cluster_changes import Disruption, LeaderEnded
-from lockdoctor.formatting import time
+from lockdoctor.formatting import format_time
 from lockdoctor.history.reader import open_reader
 from lockdoctor.history.sqlite_store import open_history
+from lockdoctor.history_location import HistoryLocation
 from lockdoctor.interfaces import StopRequest
 from lockdoctor.locks.leases import NO_LEASE
 from lockdoctor.locks.locks import KeySnapshot
@@ -31,8 +32,7 @@ from lockdoctor.locks.policy import Policy
 from lockdoctor.locks.recipes.plain_keys import MayMatter
 from lockdoctor.output.events import event_text
 from lockdoctor.output.schemas import schema_text
-from lockdoctor.safe_files import HistoryPlace
-from lockdoctor.scan.continuous_scan import RUN_S, scan_continuously
+from lockdoctor.scan.continuous_scan import RUN_DURATION_S, scan_continuously
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan
@@ -308,17 +308,19 @@ def test_oldest_hold_metric_excludes_leaders_and_registrations(shell: Shell) -> 
 
 
 def watch_changes(
-    etcd: Etcd, for_s: float, place: HistoryPlace | None, prefixes: Sequence[bytes] = (b"",)
+    etcd: Etcd, for_s: float, place: HistoryLocation | None, prefixes: Sequence[bytes] = (b"",)
 ) -> list[str]:
     """Run a continuous scan for `for_s` and return the text of its change events."""
-    request = ScanRequest(prefixes=tuple(prefixes), policy=Policy(), window_s=0, sessions=False)
+    request = ScanRequest(
+        prefixes=tuple(prefixes), policy=Policy(), window_s=0, scans_sessions=False
+    )
 
     def opened() -> Any:
         return open_history(place, a_clock(etcd.clock.now() + 0.01)) if place else nullcontext()
 
     async def collect_changes() -> list[str]:
         stop = StopRequest()
-        etcd.at(etcd.clock.now() + for_s, stop.end_watch)
+        etcd.at(etcd.clock.now() + for_s, stop.end_sampling)
         live_states = scan_continuously(etcd, etcd.clock, request, stop, opened)
         return [event_text(e) async for state in live_states for e in state.events if e.change]
 
@@ -326,7 +328,7 @@ def watch_changes(
         return run(collect_changes())
 
 
-def test_watch_reports_and_stores_each_leader_change_once(history_place: HistoryPlace) -> None:
+def test_watch_reports_and_stores_each_leader_change_once(history_place: HistoryLocation) -> None:
     """This includes the changes in a run that a restore cut short."""
     etcd = Etcd()
     for after_s, member in ((10, b"pg1"), (30, b"pg2"), (50, b"pg1")):
@@ -337,9 +339,8 @@ def test_watch_reports_and_stores_each_leader_change_once(history_place: History
     with open_reader(history_place, a_clock(etcd.clock.now())) as reader:
         (stored,) = reader.changes(etcd.clock.now()).values()
 
-    assert (
-        messages[0]
-        == f"{LEADER.decode()}: pg2 lost the leadership at {time(START + 910)}; pg1 took over"
+    assert messages[0] == (
+        f"{LEADER.decode()}: pg2 lost the leadership at {format_time(START + 910)}; pg1 took over"
     )
     assert [message.endswith("took over") for message in messages] == [
         True,
@@ -373,7 +374,10 @@ def test_writes_between_two_prefix_reads_are_not_a_restore(tmp_path: Path) -> No
             self.put(b"/elsewhere")
             return await super().keys(prefix, may_matter)
 
-    assert watch_changes(Busy(), RUN_S + 20, tmp_path / "history", (b"/service/", b"v1/")) == []
+    assert (
+        watch_changes(Busy(), RUN_DURATION_S + 20, tmp_path / "history", (b"/service/", b"v1/"))
+        == []
+    )
 
 
 @examples(15)
@@ -391,7 +395,7 @@ def test_leader_changes_have_the_true_owner_and_time_bounds(
 
     async def scanned(window_s: int) -> Report:
         request = ScanRequest(
-            prefixes=(b"/service/",), policy=Policy(), window_s=window_s, sessions=False
+            prefixes=(b"/service/",), policy=Policy(), window_s=window_s, scans_sessions=False
         )
         with open_history(Path(directory) / "history", a_clock(etcd.clock.now())) as history:
             return await scan(request, ScanEnvironment(etcd, etcd.clock, history=history))

@@ -9,25 +9,28 @@ from collections.abc import Iterable
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis.context_builder import needed_renewals
-from lockdoctor.analysis.hold_age import NEW_FOR_S
-from lockdoctor.analysis.lock_context import Dangling, LockContext, WatchedEnd
-from lockdoctor.analysis.prefix import PrefixView
+from lockdoctor.analysis.context_builder import count_needed_renewals
+from lockdoctor.analysis.hold_age import MAX_NEW_HOLD_AGE_S
+from lockdoctor.analysis.lock_context import DanglingKey, LockContext, ObservedHoldEnd
+from lockdoctor.analysis.prefix import PrefixAnalyzer
 from lockdoctor.analysis.scan_data import ProgressSample, ScanData
 from lockdoctor.evidence.process_data import SessionOpener
 from lockdoctor.evidence.processes import OpenerEnded
 from lockdoctor.evidence.queue import EndOfHold
 from lockdoctor.inference.deadlines import CONFIRM_AFTER_S
 from lockdoctor.inference.holds import HoldAge
-from lockdoctor.inference.lookup_schedule import needed_window_s
-from lockdoctor.inference.queue_activity import EndedHold, KeyDeleted, KeyPut, WatchEvent
-from lockdoctor.locks.leases import LeaseId, LeaseNotFound, LeaseSample, NoSample, Sample
+from lockdoctor.inference.queue_activity import EndedHold
+from lockdoctor.inference.sample_schedule import needed_window_s
+from lockdoctor.inference.watch_events import KeyDeleted, KeyPut, WatchEvent
+from lockdoctor.locks.leases import LeaseId, LeaseNotFound, LeaseSample, NoSampleReason, Sample
 from lockdoctor.locks.locks import Kind, Lock, LockId, LockKey, Recipe, Renewal
-from lockdoctor.locks.policy import Limits, PageSample, Policy, Rule, Thresholds
-from lockdoctor.locks.recipes.declaration import own_recipe
-from lockdoctor.locks.recipes.registry import built_in
+from lockdoctor.locks.policy import Limits, Policy, Rule, Thresholds
+from lockdoctor.locks.progress_page import PageSample
+from lockdoctor.locks.recipes.declaration import parse_user_recipe
+from lockdoctor.locks.recipes.registry import load_built_in_recipes
 from lockdoctor.locks.recipes.values import uuid1_written_at
-from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, PriorHold, RevisionTime, UsualHold
+from lockdoctor.model.hold_lengths import UsualHold
+from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, PriorHold, RevisionTime
 from tests.support.factories.reports import a_key, a_lock, a_lock_report
 from tests.support.factories.scans import HOLDER, a_snapshot, scan_data_of
 from tests.support.simulated_lease import LEASE
@@ -37,8 +40,8 @@ REVISIONS_PER_S = 900 / 45.0
 """The write rate in `scan_data_of`."""
 
 
-def view_of(data: ScanData) -> PrefixView:
-    return PrefixView(data, data.prefixes[0])
+def view_of(data: ScanData) -> PrefixAnalyzer:
+    return PrefixAnalyzer(data, data.prefixes[0])
 
 
 def context_of(
@@ -46,7 +49,7 @@ def context_of(
 ) -> LockContext:
     """Return the context of `lock`, by default the first lock at the end of the scan."""
     view = view_of(data)
-    return view.contexts.context(lock or view.last[0], is_released=is_released)
+    return view.context_builder.build(lock or view.last_locks[0], is_released=is_released)
 
 
 def samples(
@@ -96,8 +99,8 @@ def test_only_a_lock_without_max_hold_needs_two_renewals(
     kind: Kind, limits: Thresholds, needed: int
 ) -> None:
     """When the age or the kind decides the verdict, one renewal shows that the client is alive."""
-    assert needed_renewals(a_lock(kind=kind), limits) == needed
-    assert needed_renewals(a_lock(kind=kind, renewal=Renewal.RARE), limits) == 0
+    assert count_needed_renewals(a_lock(kind=kind), limits) == needed
+    assert count_needed_renewals(a_lock(kind=kind, renewal=Renewal.RARE), limits) == 0
 
 
 def test_context_of_an_unchanged_contended_lock_has_age_wait_and_renewals() -> None:
@@ -108,8 +111,8 @@ def test_context_of_an_unchanged_contended_lock_has_age_wait_and_renewals() -> N
     assert (context.lease.trace.lease_id, context.hold.renewals) == (LEASE, 2)
     assert context.hold.age == HoldAge(
         at_least_s=45.0,
-        stood_at_least_s=45.0,
-        about_s=990 / REVISIONS_PER_S,
+        key_age_at_least_s=45.0,
+        estimated_s=990 / REVISIONS_PER_S,
     )
     assert context.queue.waited_s == (45.0,)
     assert (
@@ -161,7 +164,7 @@ def test_renewals_before_a_hold_was_seen_do_not_count_for_it() -> None:
     assert context.hold.age == HoldAge(
         at_least_s=0.0,
         at_most_s=45.0,
-        about_s=990 / REVISIONS_PER_S,
+        estimated_s=990 / REVISIONS_PER_S,
     )
 
 
@@ -176,12 +179,12 @@ def test_hold_seen_starting_has_an_exact_age(lasts_s: float) -> None:
     ]
     prefix = data.prefixes[0]
     prefix = replace(prefix, first=replace(prefix.first, asked_at=-900.0))
-    context = context_of(replace(data, prefixes=(prefix,), marks=marks))
+    context = context_of(replace(data, prefixes=(prefix,), revision_snapshots=marks))
 
     assert context.hold.age is not None
     assert context.hold.age.at_least_s == pytest.approx(lasts_s)
     assert context.hold.age.at_most_s == pytest.approx(lasts_s + 1.0)
-    assert context.hold.is_new is (lasts_s < NEW_FOR_S)
+    assert context.hold.is_new is (lasts_s < MAX_NEW_HOLD_AGE_S)
 
 
 def test_released_lock_has_no_age_and_no_dangling_key() -> None:
@@ -190,7 +193,7 @@ def test_released_lock_has_no_age_and_no_dangling_key() -> None:
     (prefix,) = data.prefixes
     later = replace(prefix, first=replace(prefix.first, asked_at=3.0, answered_at=4.0))
     data = replace(data, prefixes=(later,))
-    context = context_of(data, view_of(data).first[0], is_released=True)
+    context = context_of(data, view_of(data).first_locks[0], is_released=True)
 
     assert (context.hold.age, context.hold.renewals) == (None, 0)
     assert (context.hold.dangling, context.hold.is_released, context.hold.is_new) == (
@@ -211,8 +214,8 @@ def test_age_estimate_uses_the_response_times_of_both_key_reads() -> None:
 
     age = context_of(data).hold.age
     assert age is not None
-    assert age.about_s == 990 / REVISIONS_PER_S
-    assert (age.at_least_s, age.stood_at_least_s) == (40.0, 40.0)
+    assert age.estimated_s == 990 / REVISIONS_PER_S
+    assert (age.at_least_s, age.key_age_at_least_s) == (40.0, 40.0)
 
 
 def test_hold_age_excludes_time_the_key_was_seen_waiting() -> None:
@@ -220,15 +223,15 @@ def test_hold_age_excludes_time_the_key_was_seen_waiting() -> None:
     prior_runs = replace(NO_PRIOR_RUNS, holds={HOLDER.hold: held})
     value = uuid.uuid1().bytes
     holder = a_key(HOLDER.key, lease_id=LEASE, create_revision=10, value=value)
-    data = replace(scan_data_of([holder]), past=prior_runs)
+    data = replace(scan_data_of([holder]), loaded_prior_runs=prior_runs)
     waited = replace(held, held_first_answered_at=None)
-    only_waited = replace(data, past=replace(prior_runs, holds={HOLDER.hold: waited}))
+    only_waited = replace(data, loaded_prior_runs=replace(prior_runs, holds={HOLDER.hold: waited}))
 
     assert context_of(data).hold.age == HoldAge(
-        at_least_s=85.0, at_most_s=None, stood_at_least_s=85.0
+        at_least_s=85.0, at_most_s=None, key_age_at_least_s=85.0
     )
     assert context_of(only_waited).hold.age == HoldAge(
-        at_least_s=45.0, at_most_s=50.0, stood_at_least_s=45.0
+        at_least_s=45.0, at_most_s=50.0, key_age_at_least_s=45.0
     )
 
 
@@ -238,34 +241,45 @@ def test_revision_times_of_prior_runs_bound_the_hold_age() -> None:
         RevisionTime(asked_at=-200.0, answered_at=-199.0, revision=10),
     )
     age = context_of(
-        replace(scan_data_of([HOLDER]), past=replace(NO_PRIOR_RUNS, marks=revision_times))
+        replace(
+            scan_data_of([HOLDER]),
+            loaded_prior_runs=replace(NO_PRIOR_RUNS, revision_times=revision_times),
+        )
     ).hold.age
 
     assert age is not None
-    assert (age.at_least_s, age.at_most_s, age.stood_at_least_s) == (45.0, 345.0, 244.0)
+    assert (age.at_least_s, age.at_most_s, age.key_age_at_least_s) == (45.0, 345.0, 244.0)
 
 
 def test_key_age_is_hold_age_only_for_a_recipe_without_a_queue() -> None:
     revision_times = (RevisionTime(asked_at=-200.0, answered_at=-199.0, revision=10),)
-    prior_runs = replace(NO_PRIOR_RUNS, marks=revision_times)
+    prior_runs = replace(NO_PRIOR_RUNS, revision_times=revision_times)
     key = a_key(b"/l/job", lease_id=LEASE, create_revision=10)
     alone = context_of(
-        replace(of_own_recipe(key, match="/l/{lock}", holder="only-key"), past=prior_runs)
+        replace(
+            of_own_recipe(key, match="/l/{lock}", holder="only-key"), loaded_prior_runs=prior_runs
+        )
     )
     key = a_key(b"/l/job/%x" % LEASE, lease_id=LEASE, create_revision=10)
-    queue = context_of(replace(of_own_recipe(key, match="/l/{lock}/{lease:hex}"), past=prior_runs))
+    queue = context_of(
+        replace(of_own_recipe(key, match="/l/{lock}/{lease:hex}"), loaded_prior_runs=prior_runs)
+    )
 
     assert {alone.lock.recipe.value, queue.lock.recipe.value} == {"jobs"}
     assert alone.hold.age is not None
     assert queue.hold.age is not None
-    assert (alone.hold.age.at_least_s, alone.hold.age.stood_at_least_s) == (244.0, 244.0)
-    assert (queue.hold.age.at_least_s, queue.hold.age.stood_at_least_s) == (45.0, 244.0)
+    assert (alone.hold.age.at_least_s, alone.hold.age.key_age_at_least_s) == (244.0, 244.0)
+    assert (queue.hold.age.at_least_s, queue.hold.age.key_age_at_least_s) == (45.0, 244.0)
 
 
 def of_own_recipe(key: LockKey, **table: str) -> ScanData:
     """Return scan data with `key` and a custom recipe that matches it."""
-    recipe = own_recipe({"name": "jobs", "kind": "lock", **table}, built_in().names)
-    return scan_data_of([key], policy=Policy(recipes=built_in().with_own((recipe,))))
+    recipe = parse_user_recipe(
+        {"name": "jobs", "kind": "lock", **table}, load_built_in_recipes().names
+    )
+    return scan_data_of(
+        [key], policy=Policy(recipes=load_built_in_recipes().with_user_recipes((recipe,)))
+    )
 
 
 def test_custom_recipe_reads_the_claimed_age_from_the_key_name() -> None:
@@ -301,14 +315,14 @@ def test_key_is_dangling_once_its_lease_is_confirmed_gone(
     gone = samples(LEASE, (gone_at, None), (gone_at + CONFIRM_AFTER_S, None))
     context = context_of(with_samples(scan_data_of([HOLDER]), gone))
 
-    assert context.hold.dangling == (None if for_s is None else Dangling(HOLDER, for_s))
+    assert context.hold.dangling == (None if for_s is None else DanglingKey(HOLDER, for_s))
 
 
 def test_waiter_key_can_dangle_while_the_holder_does_not() -> None:
     gone = samples(77, (5.0, None), (30.0, None))
     context = context_of(with_samples(scan_data_of([HOLDER, WAITER]), gone))
 
-    assert context.hold.dangling == Dangling(WAITER, 40.0)
+    assert context.hold.dangling == DanglingKey(WAITER, 40.0)
 
 
 def test_key_attached_after_its_lease_was_gone_is_not_dangling() -> None:
@@ -333,14 +347,14 @@ def test_lease_gone_in_a_prior_run_counts_only_if_the_key_was_seen_by_then(
     prior_runs = replace(NO_PRIOR_RUNS, holds={HOLDER.hold: held})
 
     assert context_of(data).hold.dangling is None
-    dangling = context_of(replace(data, past=prior_runs)).hold.dangling
-    assert dangling == (Dangling(HOLDER, 75.0) if dangles else None)
+    dangling = context_of(replace(data, loaded_prior_runs=prior_runs)).hold.dangling
+    assert dangling == (DanglingKey(HOLDER, 75.0) if dangles else None)
 
 
 def test_key_read_at_the_instant_its_lease_was_gone_is_dangling() -> None:
     gone = samples(LEASE, (0.0, None), (10.0, None))
 
-    assert context_of(with_samples(scan_data_of([HOLDER]), gone)).hold.dangling == Dangling(
+    assert context_of(with_samples(scan_data_of([HOLDER]), gone)).hold.dangling == DanglingKey(
         HOLDER, 45.0
     )
 
@@ -379,8 +393,8 @@ def test_unclosed_sessions_count_only_for_the_lock_they_waited_on() -> None:
     view = view_of(data)
 
     assert {
-        lock.name: view.contexts.context(lock, is_released=False).queue.unclosed
-        for lock in view.last
+        lock.name: view.context_builder.build(lock, is_released=False).queue.unclosed
+        for lock in view.last_locks
     } == {
         b"/l/q": 0,
         b"/l/r": 1,
@@ -407,9 +421,9 @@ def test_gave_up_elsewhere_needs_the_holders_session_and_another_lock(
     else:
         data = scan_data_of([HOLDER, other], None, joined, left)
     view = view_of(data)
-    (held,) = (candidate for candidate in view.last if candidate.name == b"/l/q")
+    (held,) = (candidate for candidate in view.last_locks if candidate.name == b"/l/q")
 
-    assert view.contexts.context(held, is_released=False).queue.gave_up_elsewhere is elsewhere
+    assert view.context_builder.build(held, is_released=False).queue.gave_up_elsewhere is elsewhere
 
 
 def entry(lease: int, version: int, *, create_revision: int = 10) -> LockKey:
@@ -453,30 +467,38 @@ def test_lock_known_only_from_events_has_an_empty_context() -> None:
 def test_time_in_queue_position_restarts_when_a_waiter_is_promoted() -> None:
     data = moved_up()
     view = view_of(data)
-    report = a_lock_report(view.last[0])
+    report = a_lock_report(view.last_locks[0])
     still = view_of(scan_data_of([HOLDER, WAITER]))
-    unmoved = a_lock_report(still.last[0])
+    unmoved = a_lock_report(still.last_locks[0])
     joined = view_of(scan_data_of([HOLDER], [HOLDER, WAITER]))
-    late = a_lock_report(joined.last[0])
+    late = a_lock_report(joined.last_locks[0])
 
-    assert view.last[0].holder == WAITER
-    assert view.contexts.holds.in_place_s(WAITER, report.lock) == 25.0
+    assert view.last_locks[0].holder == WAITER
+    assert view.context_builder.hold_ages.measure_time_in_role_s(WAITER, report.lock) == 25.0
     for key in (HOLDER, WAITER):
         (own,) = (queued for queued in unmoved.lock.keys if queued == key)
-        assert still.contexts.holds.in_place_s(own, unmoved.lock) == 45.0
-    assert joined.contexts.holds.in_place_s(late.lock.waiters[0], late.lock) == 0.0
+        assert still.context_builder.hold_ages.measure_time_in_role_s(own, unmoved.lock) == 45.0
+    assert (
+        joined.context_builder.hold_ages.measure_time_in_role_s(late.lock.waiters[0], late.lock)
+        == 0.0
+    )
     for events in ((), (KeyPut(seen_at=45.5, key=HOLDER),)):
         new = view_of(scan_data_of([], [HOLDER], *events))
-        assert new.contexts.holds.in_place_s(new.last[0].keys[0], new.last[0]) == 0.0
+        assert (
+            new.context_builder.hold_ages.measure_time_in_role_s(
+                new.last_locks[0].keys[0], new.last_locks[0]
+            )
+            == 0.0
+        )
 
 
 def test_lock_without_a_holder_is_new_unless_released() -> None:
     data = scan_data_of([HOLDER])
     view = view_of(data)
-    headless = replace(view.last[0], holder=None)
+    headless = replace(view.last_locks[0], holder=None)
 
-    assert not view.contexts.context(headless, is_released=True).hold.is_new
-    assert view.contexts.context(headless, is_released=False).hold.is_new
+    assert not view.context_builder.build(headless, is_released=True).hold.is_new
+    assert view.context_builder.build(headless, is_released=False).hold.is_new
 
 
 def test_trace_ignores_samples_of_other_leases() -> None:
@@ -487,15 +509,25 @@ def test_trace_ignores_samples_of_other_leases() -> None:
 
 def test_context_has_the_progress_source_configured_for_its_lock() -> None:
     page = PageSample(
-        url="http://p/", page="p", content="c", error_status=None, asked_at=40.0, answered_at=41.0
+        url="http://p/",
+        url_digest="p",
+        content_digest="c",
+        error_status=None,
+        asked_at=40.0,
+        answered_at=41.0,
     )
-    prior_runs = replace(NO_PRIOR_RUNS, pages={("p", "c"): -100.0})
+    prior_runs = replace(NO_PRIOR_RUNS, progress_unchanged_since={("p", "c"): -100.0})
     results = []
     for limits in (Limits(progress=b"/jobs/"), Limits(progress_url="http://p/"), Limits()):
         data = scan_data_of([HOLDER], policy=Policy(rules=(Rule(b"/l/q", limits),)))
         progress = {b"/jobs/": ProgressSample(40.0, 100)}
         context = context_of(
-            replace(data, past=prior_runs, progress=progress, pages={"http://p/": page})
+            replace(
+                data,
+                loaded_prior_runs=prior_runs,
+                progress=progress,
+                progress_pages={"http://p/": page},
+            )
         )
         results.append((context.progress.page, context.progress.stalled_s))
 
@@ -508,10 +540,10 @@ def test_context_has_usual_holds_opener_and_interruption() -> None:
     )
     data = replace(
         scan_data_of([HOLDER]),
-        past=replace(NO_PRIOR_RUNS, usual={LockId(b"/l/q", Recipe.GO_MUTEX): usual}),
+        loaded_prior_runs=replace(NO_PRIOR_RUNS, usual={LockId(b"/l/q", Recipe.GO_MUTEX): usual}),
         openers={LEASE: SessionOpener("p", 7, True, ())},
         interrupted="Ctrl-C",
-        unread={LEASE: NoSample.KEYS_HIDDEN},
+        unread={LEASE: NoSampleReason.KEYS_HIDDEN},
     )
     context = context_of(data)
 
@@ -531,7 +563,7 @@ def test_deletion_with_a_surviving_lease_is_recorded_as_a_release() -> None:
     context = context_of(data)
 
     ended = EndedHold(HOLDER, 20.0, with_others=False)
-    assert context.queue.ended == (WatchedEnd(ended, EndOfHold.DELETED, data.traces[LEASE]),)
+    assert context.queue.ended == (ObservedHoldEnd(ended, EndOfHold.DELETED, data.traces[LEASE]),)
 
 
 @pytest.mark.parametrize(
@@ -589,11 +621,13 @@ def test_blocking_time_counts_from_the_first_waiter_in_any_run(
     prior_runs = replace(
         NO_PRIOR_RUNS,
         holds={HOLDER.hold: prior_hold},
-        kept_out={} if since_at is None else {HOLDER.hold: since_at},
+        blocking_since={} if since_at is None else {HOLDER.hold: since_at},
     )
 
     assert (
-        context_of(replace(scan_data_of([HOLDER], None, *events), past=prior_runs)).queue.kept_out_s
+        context_of(
+            replace(scan_data_of([HOLDER], None, *events), loaded_prior_runs=prior_runs)
+        ).queue.blocking_for_s
         == kept_out_s
     )
 
@@ -606,7 +640,9 @@ def test_waiter_blocked_by_a_previous_hold_adds_no_blocking_time() -> None:
         KeyPut(seen_at=20.0, key=ATTEMPT),
     ]
 
-    assert context_of(scan_data_of([HOLDER, WAITER], [ATTEMPT], *events)).queue.kept_out_s == 0.0
+    assert (
+        context_of(scan_data_of([HOLDER, WAITER], [ATTEMPT], *events)).queue.blocking_for_s == 0.0
+    )
 
 
 def test_foreign_holder_uses_its_own_hold_limits_and_the_queues_max_wait() -> None:
@@ -640,7 +676,9 @@ def test_key_age_is_not_hold_age_if_the_name_ends_in_a_lease_id() -> None:
     ages = []
     for name in (b"/l/x/694d9f1a2b3c4d5e", b"/l/x/job"):
         data = scan_data_of([a_key(name, lease_id=LEASE, value=b"1")])
-        age = context_of(replace(data, past=replace(NO_PRIOR_RUNS, marks=revision_times))).hold.age
+        age = context_of(
+            replace(data, loaded_prior_runs=replace(NO_PRIOR_RUNS, revision_times=revision_times))
+        ).hold.age
         assert age is not None
         ages.append(age.at_least_s)
 
@@ -661,7 +699,7 @@ def test_ttl_that_is_long_by_design_is_limited_only_if_configured(
 ) -> None:
     """Only the product's authors could follow the advice to shorten it."""
     data = scan_data_of([HOLDER], policy=policy)
-    lock = view_of(data).last[0]
+    lock = view_of(data).last_locks[0]
 
     assert context_of(data, replace(lock, renewal=Renewal.RARE)).thresholds.max_ttl_s == limit_s
     assert context_of(data, lock).thresholds.max_ttl_s == min(limit_s, Thresholds().max_ttl_s)

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from lockdoctor.analysis.analyze import analyze
-from lockdoctor.analysis.deadlock_rules import _Deadlock, _with_deadlocks, analyze_waits
+from lockdoctor.analysis.deadlock_rules import _add_deadlocks, _Deadlock, analyze_waits
 from lockdoctor.analysis.findings import LockReport
 from lockdoctor.analysis.report import ClusterInfo, Report
 from lockdoctor.analysis.scan_data import PrefixData, ScanData, SessionData
@@ -19,11 +19,11 @@ from lockdoctor.evidence.queue import (
     NoSingleBreak,
     WaitCycle,
 )
-from lockdoctor.inference.deadlines import Leadership
+from lockdoctor.inference.leadership import Leadership
 from lockdoctor.locks.leases import LeadershipProbe, LeaseId, Sample
 from lockdoctor.locks.locks import KeySnapshot, Lock, LockKey
 from lockdoctor.locks.policy import Limits, Policy
-from lockdoctor.locks.recipes.grouping import locks
+from lockdoctor.locks.recipes.grouping import group_into_locks
 from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, PriorHold, PriorRuns
 from lockdoctor.model.verdict import Advice, Confidence, Severity, VerdictKind
 from tests.support.factories.reports import a_lock, a_lock_report, a_verdict, an_observation
@@ -82,7 +82,7 @@ def a_run(
             cluster=ClusterInfo(
                 cluster_id=1, version="3", endpoint="e", raft_term=2, revision=9, leader_changes=0
             ),
-            past=past,
+            loaded_prior_runs=past,
             prefixes=tuple(
                 PrefixData(
                     prefix=prefix,
@@ -95,7 +95,7 @@ def a_run(
             ),
             samples=samples,
             unread={},
-            leadership=Leadership.of(everything, [LeadershipProbe(44.5, 2, 7)]),
+            leadership=Leadership.from_samples(everything, [LeadershipProbe(44.5, 2, 7)]),
             sessions=SessionData(),
             coverage_gaps=(),
         )
@@ -103,7 +103,7 @@ def a_run(
 
 
 def _first_locks(prefix: bytes, keys: list[LockKey], policy: Policy) -> list[Lock]:
-    return locks(_snapshot(prefix, keys, 0.0).keys, prefix, policy)
+    return group_into_locks(_snapshot(prefix, keys, 0.0).keys, prefix, policy)
 
 
 def _snapshot(prefix: bytes, keys: list[LockKey], at: float) -> KeySnapshot:
@@ -137,7 +137,7 @@ def test_deadlock_is_reported_once_for_both_locks() -> None:
         Blocks(waiters=3, locks=0),
     )
     assert [lock.verdict.kind for lock in report.all_locks] == [VerdictKind.DEADLOCK] * 2
-    assert finding.blocks == 3
+    assert finding.blocked_waiters == 3
 
 
 def test_deadlock_seen_in_one_key_read_is_likely() -> None:
@@ -183,7 +183,7 @@ def test_leak_ahead_of_a_cycle_is_reported_with_a_likely_deadlock() -> None:
 def test_chain_of_waits_is_attributed_to_its_root_lock() -> None:
     report = a_run(a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 3), a_queue(b"/l/c", 3, 4, 5))
 
-    assert [(row.level, row.lock.name, row.blocks) for row in report.blocking] == [
+    assert [(row.level, row.lock.name, row.total_waiters) for row in report.blocking] == [
         (0, b"/l/a", 4),
         (1, b"/l/b", None),
         (2, b"/l/c", None),
@@ -283,7 +283,7 @@ def test_proven_deadlock_replaces_the_leak_despite_a_second_likely_one() -> None
         for confidence in (Confidence.PROVEN, Confidence.LIKELY)
     )
 
-    kinds = [verdict.kind for verdict in _with_deadlocks(report, [proven, likely]).verdicts]
+    kinds = [verdict.kind for verdict in _add_deadlocks(report, [proven, likely]).verdicts]
     assert kinds == [VerdictKind.DEADLOCK, VerdictKind.DEADLOCK, VerdictKind.LONG_TTL]
 
 

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.analysis.diagnose import diagnose
-from lockdoctor.analysis.lock_context import Dangling, LockContext, WatchedEnd
+from lockdoctor.analysis.lock_context import DanglingKey, LockContext, ObservedHoldEnd
 from lockdoctor.evidence import Evidence
 from lockdoctor.evidence.holds import Held
 from lockdoctor.evidence.keys import NoLease, OtherKeys, QueueCut, UnknownRecipe
@@ -29,10 +29,10 @@ from lockdoctor.evidence.renewals import (
     Renewed,
     Unobservable,
 )
-from lockdoctor.inference.deadlines import Leadership
 from lockdoctor.inference.holds import HoldAge
+from lockdoctor.inference.leadership import Leadership
 from lockdoctor.inference.queue_activity import EndedHold, QueueActivity
-from lockdoctor.inference.renewals import RenewalTrace, trace
+from lockdoctor.inference.renewals import RenewalTrace, build_trace
 from lockdoctor.locks.leases import NO_LEASE, LeaseNotFound, Sample
 from lockdoctor.locks.locks import Kind, Lock, LockKey, Recipe
 from lockdoctor.locks.policy import Thresholds
@@ -73,7 +73,7 @@ def kinds(context: LockContext) -> list[VerdictKind]:
 def test_alerting_run_leaves_a_hold_within_max_hold_undetermined() -> None:
     patient = Thresholds(max_hold_s=300.0, is_alerting=True)
     context = a_case(
-        CONTENDED, thresholds=patient, age=HoldAge(at_least_s=299.0, stood_at_least_s=900.0)
+        CONTENDED, thresholds=patient, age=HoldAge(at_least_s=299.0, key_age_at_least_s=900.0)
     )
 
     assert kinds(context) == [VerdictKind.UNDETERMINED]
@@ -122,7 +122,7 @@ def test_hold_of_any_age_is_not_leaked_without_a_configured_limit(
     at_least_s: float,
     suspects: bool,  # noqa: FBT001
 ) -> None:
-    age = HoldAge(at_least_s=at_least_s, at_most_s=at_least_s + 10.0, stood_at_least_s=at_least_s)
+    age = HoldAge(at_least_s=at_least_s, at_most_s=at_least_s + 10.0, key_age_at_least_s=at_least_s)
     for lock in (MUTEX, CONTENDED):
         verdicts = diagnose(a_case(lock, age=age, thresholds=Thresholds(is_alerting=not suspects)))
 
@@ -208,7 +208,7 @@ def test_newly_acquired_lock_without_renewals_is_undetermined() -> None:
     assert Held(at_least_s=0.0, at_most_s=43.0) in verdict.evidence
     limited = acquired._replace(thresholds=Thresholds(max_hold_s=20.0))
     assert state(limited).kind is VerdictKind.UNDETERMINED
-    elected = changed(limited, trace=replace(SEEN_ONCE, unconfirmed=1, term_rose=True))
+    elected = changed(limited, trace=replace(SEEN_ONCE, unconfirmed=1, term_changed=True))
     assert state(elected).kind is VerdictKind.UNDETERMINED
 
 
@@ -229,10 +229,10 @@ def test_lock_whose_lease_expired_is_expiring_not_released() -> None:
 
 def test_key_that_outlives_its_lease_is_undetermined_not_expiring() -> None:
     gone = LeaseNotFound(lease_id=LEASE, asked_at=12.0, answered_at=12.0, raft_term=2)
-    lease_trace = trace(
+    lease_trace = build_trace(
         LEASE,
         [SimulatedLease(10, 0.0).read(1.0, asked_s=0.0, answered_s=0.0), gone],
-        Leadership.of([]),
+        Leadership.from_samples([]),
     )
 
     assert kinds(a_case(trace=lease_trace)) == [VerdictKind.UNDETERMINED]
@@ -451,7 +451,7 @@ def test_overdue_lease_is_critical_with_waiters() -> None:
 
 
 def test_dangling_holder_key_with_waiters_is_critical() -> None:
-    verdict = state(a_case(CONTENDED, dangling=Dangling(HOLDER, 7.0)))
+    verdict = state(a_case(CONTENDED, dangling=DanglingKey(HOLDER, 7.0)))
 
     assert (verdict.kind, verdict.severity) == (VerdictKind.DANGLING, Severity.CRITICAL)
     assert verdict.key == HOLDER.key
@@ -460,7 +460,7 @@ def test_dangling_holder_key_with_waiters_is_critical() -> None:
 
 def test_dangling_waiter_key_is_reported_beside_the_holders_verdict() -> None:
     old, limits = HoldAge(at_least_s=300.0), Thresholds(max_hold_s=300.0)
-    context = a_case(CONTENDED, age=old, thresholds=limits, dangling=Dangling(WAITER, 7.0))
+    context = a_case(CONTENDED, age=old, thresholds=limits, dangling=DanglingKey(WAITER, 7.0))
     verdicts = diagnose(context)
 
     assert [(v.kind, v.severity) for v in verdicts] == [
@@ -536,7 +536,7 @@ def test_unclosed_attempts_add_possible_abandoned_key_evidence(
 
 
 def test_ttl_increases_across_a_leader_change_are_undetermined() -> None:
-    verdict = state(a_case(trace=replace(SEEN_ONCE, unconfirmed=2, term_rose=True)))
+    verdict = state(a_case(trace=replace(SEEN_ONCE, unconfirmed=2, term_changed=True)))
 
     assert verdict.kind is VerdictKind.UNDETERMINED
     assert verdict.evidence[0] == LeaderChanged(discarded=2)
@@ -556,7 +556,7 @@ def test_short_window_is_undetermined_and_suggests_a_longer_one() -> None:
 def test_lost_lock_does_not_hide_findings_on_the_current_holder() -> None:
     limits = Thresholds(progress=b"/jobs/", max_stall_s=1.0, critical_hold_s=43.0)
     ended = EndedHold(HOLDER, 17.0, with_others=False)
-    lost = WatchedEnd(ended, EndOfHold.EXPIRED, a_trace(lease_id=LEASE))
+    lost = ObservedHoldEnd(ended, EndOfHold.EXPIRED, a_trace(lease_id=LEASE))
     leaked = a_case(ended=(lost,), thresholds=Thresholds(max_hold_s=43.0))
     election = replace(MUTEX, kind=Kind.ELECTION)
 

@@ -7,14 +7,14 @@ from collections.abc import Sequence
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis.history_record import BRIEF_S, EndedHolds, ended_holds
-from lockdoctor.inference.deadlines import Leadership
-from lockdoctor.inference.queue_activity import GapReason, KeyDeleted, KeyPut, WatchEvent, WatchGap
+from lockdoctor.analysis.hold_ends import MAX_BRIEF_HOLD_S, EndedHolds, collect_ended_holds
+from lockdoctor.inference.leadership import Leadership
+from lockdoctor.inference.watch_events import GapReason, KeyDeleted, KeyPut, WatchEvent, WatchGap
 from lockdoctor.locks.leases import NO_LEASE, LeaseId, LeaseNotFound, LeaseSample, Sample
 from lockdoctor.locks.locks import Kind, LockKey, Recipe
 from lockdoctor.locks.policy import Limits, Policy, Rule
 from lockdoctor.locks.recipes.grouping import QueueId
-from lockdoctor.model.prior_runs import WholeHolds
+from lockdoctor.model.hold_lengths import CompleteHolds
 from lockdoctor.model.run_record import HoldEnd
 from tests.support.factories.reports import a_key
 from tests.support.factories.scans import scan_data_of
@@ -56,7 +56,9 @@ def ended(
     """Return the ended holds, given the initial keys, watch events and samples of lease 1."""
     data = scan_data_of(initial, initial, *events)
     by_lease = {LeaseId(1): samples} if samples else {}
-    return ended_holds(replace(data, samples=by_lease, leadership=Leadership.of(samples, ())))
+    return collect_ended_holds(
+        replace(data, samples=by_lease, leadership=Leadership.from_samples(samples, ()))
+    )
 
 
 def test_only_holds_that_begin_and_end_in_the_run_are_measured() -> None:
@@ -70,10 +72,10 @@ def test_only_holds_that_begin_and_end_in_the_run_are_measured() -> None:
         joined(4, 40.0),  # still held
     )
 
-    assert holds.whole == {QUEUE: WholeHolds(2, 5.0, 20.0, 901, 902)}
-    assert holds.whole[QUEUE].bounds.shortest_at_least_s == 4.0
-    assert holds.whole[QUEUE].bounds.longest_at_most_s == 21.0
-    assert holds.others == [HoldEnd(contender(1).hold, 10.0, None)]
+    assert holds.complete == {QUEUE: CompleteHolds(2, 5.0, 20.0, 901, 902)}
+    assert holds.complete[QUEUE].bounds.shortest_at_least_s == 4.0
+    assert holds.complete[QUEUE].bounds.longest_at_most_s == 21.0
+    assert holds.begun_earlier == [HoldEnd(contender(1).hold, 10.0, None)]
 
 
 def test_waiter_that_gives_up_is_not_a_hold() -> None:
@@ -101,26 +103,28 @@ def test_lease_samples_tell_a_release_from_an_expiry(
     samples: list[Sample],
     is_released: bool | None,  # noqa: FBT001
 ) -> None:
-    whole = ended([], joined(1, 5.0), left(1, 14.9), samples=samples).whole.get(QUEUE)
+    whole = ended([], joined(1, 5.0), left(1, 14.9), samples=samples).complete.get(QUEUE)
     before = ended([contender(1)], left(1, 14.9), samples=samples)
 
     assert before == ({}, [HoldEnd(contender(1).hold, 14.9, is_released)])
     assert (whole.released if whole else None) == {None: 0, True: 1, False: None}[is_released]
 
 
-@pytest.mark.parametrize(("lasted_s", "released"), [(BRIEF_S, 1), (BRIEF_S + 0.01, 0)])
+@pytest.mark.parametrize(
+    ("lasted_s", "released"), [(MAX_BRIEF_HOLD_S, 1), (MAX_BRIEF_HOLD_S + 0.01, 0)]
+)
 def test_brief_hold_counts_as_released_without_samples(lasted_s: float, released: int) -> None:
     """The client has just written the key, so the lease cannot have expired."""
     holds = ended([], joined(1, 5.0), left(1, 5.0 + lasted_s))
 
-    assert holds.whole[QUEUE].released == released
+    assert holds.complete[QUEUE].released == released
 
 
 def test_brief_hold_after_a_long_wait_does_not_count_as_released() -> None:
     """The client may have died while it waited."""
     holds = ended([contender(1)], joined(2, 5.0), left(1, 30.0), left(2, 30.5, 901))
 
-    assert holds.whole[QUEUE].released == 0
+    assert holds.complete[QUEUE].released == 0
 
 
 def test_hold_counts_as_released_if_its_lease_is_reused() -> None:
@@ -131,7 +135,7 @@ def test_hold_counts_as_released_if_its_lease_is_reused() -> None:
         left(1, 30.0, 902),
     ]
 
-    assert ended([], *jobs).whole == {QUEUE: WholeHolds(2, 10.0, 14.0, 900, 902, 1, 10.0)}
+    assert ended([], *jobs).complete == {QUEUE: CompleteHolds(2, 10.0, 14.0, 900, 902, 1, 10.0)}
 
 
 def test_deleted_key_without_a_lease_counts_as_released() -> None:
@@ -139,7 +143,7 @@ def test_deleted_key_without_a_lease_counts_as_released() -> None:
     policy = Policy(rules=(Rule(b"/l/", Limits(kind=Kind.LOCK)),))
     data = scan_data_of([], [], KeyPut(seen_at=5.0, key=key), left(1, 30.0), policy=policy)
 
-    assert [whole.released for whole in ended_holds(data).whole.values()] == [1]
+    assert [whole.released for whole in collect_ended_holds(data).complete.values()] == [1]
 
 
 def test_ended_registrations_are_not_holds() -> None:
@@ -147,4 +151,4 @@ def test_ended_registrations_are_not_holds() -> None:
     policy = Policy(rules=(Rule(b"/l/", Limits(kind=Kind.REGISTRATION)),))
     data = scan_data_of([contender(1)], [], left(1, 30.0), policy=policy)
 
-    assert ended_holds(data) == ({}, [])
+    assert collect_ended_holds(data) == ({}, [])

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from lockdoctor.analysis.analyze import analyze
 from lockdoctor.analysis.report import Report
 from lockdoctor.analysis.scan_data import ScanData
-from lockdoctor.analysis.verdict_cache import newly_cached
+from lockdoctor.analysis.verdict_cache import select_cacheable_locks
 from lockdoctor.check.health import CheckResult
 from lockdoctor.check.metrics import MetricLimits
 from lockdoctor.check.nagios import write_nagios
@@ -185,7 +185,7 @@ async def play(kind: str, random: Random, history: Path) -> None:
     )
     await clock.sleep(1)
     if kind == "watch":
-        cluster.at(START + 80, stop.end_watch)
+        cluster.at(START + 80, stop.end_sampling)
         with patch("lockdoctor.scan.collector.REPORT_INTERVAL_S", 15):
             async for _ in scan_continuously(cluster, clock, request, stop):
                 pass
@@ -223,13 +223,13 @@ def test_grouping_equivalent_locks_does_not_change_the_report(
 
     def compared(data: ScanData) -> Report:
         report = analyze(data)
-        with patch("lockdoctor.analysis.prefix.NAMED", 10**6):
+        with patch("lockdoctor.analysis.prefix.MAX_ANALYZED_PER_GROUP", 10**6):
             one_by_one = analyze(data)
         assert report.all_locks == one_by_one.lock_groups
         assert output_lines(report) == output_lines(one_by_one)
         assert (
-            newly_cached(data, report.lock_groups).keys()
-            == newly_cached(data, report.all_locks).keys()
+            select_cacheable_locks(data, report.lock_groups).keys()
+            == select_cacheable_locks(data, report.all_locks).keys()
         )
         counted.append(len(report.all_locks) - len(report.lock_groups))
         return report
@@ -253,5 +253,5 @@ def test_output_for_300_equivalent_locks_analyzes_only_three(tmp_path: Path) -> 
     (report,) = looks(tmp_path, begin, every_s=1.5)
 
     assert any("300 locks" in line for line in output_lines(report))
-    assert [group.number for group in report.lock_groups] == [1, 1, 298]
+    assert [group.lock_count for group in report.lock_groups] == [1, 1, 298]
     assert "locks" not in vars(report)

@@ -7,17 +7,18 @@ from datetime import date
 from msgspec.structs import replace
 
 from lockdoctor.analysis.analyze import analyze
-from lockdoctor.analysis.history_record import run_record
+from lockdoctor.analysis.history_record import build_run_record
 from lockdoctor.analysis.scan_data import ScanData, SessionData
 from lockdoctor.evidence.process_data import Frame, OpenerSite
 from lockdoctor.evidence.processes import OpenerPlace
-from lockdoctor.inference.queue_activity import KeyDeleted, KeyPut, WatchEvent
+from lockdoctor.inference.watch_events import KeyDeleted, KeyPut, WatchEvent
 from lockdoctor.locks.leases import LeadershipProbe, LeaseId, LeaseSample
 from lockdoctor.locks.locks import Kind, LockId, Recipe
-from lockdoctor.locks.policy import Limits, PageSample, Policy, Rule
-from lockdoctor.locks.recipes.grouping import locks
+from lockdoctor.locks.policy import Limits, Policy, Rule
+from lockdoctor.locks.progress_page import PageSample
+from lockdoctor.locks.recipes.grouping import group_into_locks
+from lockdoctor.model.cached_verdicts import CacheUpdate
 from lockdoctor.model.prior_runs import RevisionTime
-from lockdoctor.model.run_record import CacheUpdate
 from lockdoctor.model.verdict import Accepted, Severity, VerdictKind
 from tests.support.factories.processes import a_process
 from tests.support.factories.reports import a_key, a_lock_report
@@ -49,13 +50,13 @@ def data(**changes: object) -> ScanData:
 def test_record_has_run_metadata_revision_times_and_samples() -> None:
     scan_data = data()
 
-    record = run_record(scan_data, analyze(scan_data), "scan", "limits")
+    record = build_run_record(scan_data, analyze(scan_data), "scan", "limits")
 
     assert (record.command, record.judged_by) == ("scan", "limits")
     assert (record.started_at, record.ended_at) == (0.0, 45.0)
     assert (record.cluster_id, record.raft_term, record.prefixes) == (1, 2, (b"/l/",))
     assert record.probes == scan_data.probes
-    assert record.marks == tuple(
+    assert record.revision_times == tuple(
         RevisionTime(asked_at=at, answered_at=at, revision=revision)
         for at, revision in ((0.0, 100), (45.0, 1000))
     )
@@ -66,7 +67,7 @@ def test_record_has_run_metadata_revision_times_and_samples() -> None:
 def test_record_has_the_severity_and_findings() -> None:
     scan_data = replace(scan_data_of([HOLDER, WAITER]), samples={LEASE: READINGS})
 
-    record = run_record(scan_data, analyze(scan_data), "scan", "limits")
+    record = build_run_record(scan_data, analyze(scan_data), "scan", "limits")
 
     assert record.severity is Severity.WARNING
     (finding,) = record.findings
@@ -88,7 +89,7 @@ def test_record_has_the_call_sites_that_leaked_sessions() -> None:
     )
     scan_data = data()
 
-    record = run_record(
+    record = build_run_record(
         scan_data, replace(analyze(scan_data), processes=processes), "scan", "limits"
     )
 
@@ -101,9 +102,11 @@ def test_single_key_read_records_one_revision_time() -> None:
     for last in (None, prefix.first):
         scan_data = data(prefixes=(replace(prefix, last=last),))
 
-        record = run_record(scan_data, analyze(scan_data), "scan", "limits")
+        record = build_run_record(scan_data, analyze(scan_data), "scan", "limits")
 
-        assert [revision_time.revision for revision_time in record.marks] == [a_snapshot().revision]
+        assert [revision_time.revision for revision_time in record.revision_times] == [
+            a_snapshot().revision
+        ]
         (hold,) = record.holds
         assert (hold.hold, hold.last_asked_at, hold.held_first_answered_at) == (
             HOLDER.hold,
@@ -114,10 +117,10 @@ def test_single_key_read_records_one_revision_time() -> None:
 
 def test_sessions_are_recorded_only_if_leases_were_listed() -> None:
     scan_data = data()
-    uncounted = data(sessions=SessionData(is_counted=False))
+    uncounted = data(sessions=SessionData(was_listed=False))
 
-    record = run_record(scan_data, analyze(scan_data), "scan", "limits")
-    unknown = run_record(uncounted, analyze(uncounted), "scan", "limits")
+    record = build_run_record(scan_data, analyze(scan_data), "scan", "limits")
+    unknown = build_run_record(uncounted, analyze(uncounted), "scan", "limits")
 
     assert record.listed is not None
     assert (record.sessions, record.listed.sessions) == (1, (IDLE,))
@@ -134,11 +137,11 @@ def test_record_has_each_key_with_its_lease_and_lock_across_prefixes() -> None:
         prefix=b"/m/",
         first=a_snapshot(elsewhere),
         last=a_snapshot(elsewhere, at=45.0),
-        first_locks=locks([elsewhere], b"/m/", Policy()),
+        first_locks=group_into_locks([elsewhere], b"/m/", Policy()),
     )
     scan_data = data(prefixes=(replace(prefix, last=None), other))
 
-    record = run_record(scan_data, analyze(scan_data), "scan", "limits")
+    record = build_run_record(scan_data, analyze(scan_data), "scan", "limits")
 
     assert [(row.hold, row.lease_id, row.lock) for row in record.holds] == [
         (HOLDER.hold, LEASE, LockId(b"/l/q", Recipe.GO_MUTEX)),
@@ -151,7 +154,7 @@ def test_foreign_key_that_blocks_a_queue_is_recorded_once() -> None:
     outside = a_key(b"/l/q/config", lease_id=5, create_revision=1)
     scan_data = scan_data_of([outside, HOLDER])
 
-    record = run_record(scan_data, analyze(scan_data), "scan", "limits")
+    record = build_run_record(scan_data, analyze(scan_data), "scan", "limits")
 
     assert sorted(row.hold for row in record.holds) == [HOLDER.hold, outside.hold]
 
@@ -164,7 +167,7 @@ def test_hold_is_recorded_from_the_first_key_read_in_which_it_held() -> None:
         ([HOLDER, waiter], [HOLDER, waiter], None),
     ):
         scan_data = scan_data_of(first, last)
-        record = run_record(scan_data, analyze(scan_data), "scan", "limits")
+        record = build_run_record(scan_data, analyze(scan_data), "scan", "limits")
         row = {seen.hold: seen for seen in record.holds}[last[-1].hold]
 
         assert (row.first_answered_at, row.held_first_answered_at) == (0.0, since)
@@ -176,7 +179,7 @@ def test_samples_from_before_the_run_are_not_recorded_again() -> None:
     samples = {**data().samples, LEASE: [replace(first, asked_at=-1.0), *READINGS]}
     scan_data = data(started_at=first.asked_at, samples=samples)
 
-    record = run_record(scan_data, analyze(scan_data), "scan", "limits")
+    record = build_run_record(scan_data, analyze(scan_data), "scan", "limits")
 
     assert list(record.samples[LEASE]) == READINGS
 
@@ -188,7 +191,9 @@ def test_hold_seen_starting_is_recorded_from_its_watch_event() -> None:
     queued = a_key(lock=b"/l/q", lease_id=79, create_revision=600)
     puts = [KeyPut(seen_at=30.0, key=acquired), KeyPut(seen_at=35.0, key=queued)]
     scan_data = scan_data_of([HOLDER, waiter], [waiter, acquired, queued], left, *puts)
-    rows = {row.hold: row for row in run_record(scan_data, analyze(scan_data), "scan", "x").holds}
+    rows = {
+        row.hold: row for row in build_run_record(scan_data, analyze(scan_data), "scan", "x").holds
+    }
 
     assert {
         hold: (row.first_answered_at, row.held_first_answered_at, row.mod_revision)
@@ -210,7 +215,7 @@ def test_complete_holds_are_recorded_for_locks_but_not_elections() -> None:
     policy = Policy(rules=(Rule(b"/l/leader", Limits(kind=Kind.ELECTION)),))
     scan_data = scan_data_of([], [], *events, policy=policy)
     report = analyze(scan_data)
-    whole_holds = run_record(scan_data, report, "scan", "limits").whole_holds
+    whole_holds = build_run_record(scan_data, report, "scan", "limits").complete_holds
 
     assert {lock.name: whole.longest_s for lock, whole in whole_holds.items()} == {b"/l/q": 3.0}
 
@@ -222,7 +227,7 @@ def test_record_has_the_time_since_which_a_hold_blocks_waiters() -> None:
     once = replace(watched.prefixes[0], last=watched.prefixes[0].first)
     checked = replace(watched, prefixes=(once,))
     blocking_since = [
-        run_record(scan_data, analyze(scan_data), "x", "x").kept_out
+        build_run_record(scan_data, analyze(scan_data), "x", "x").blocking_since
         for scan_data in (watched, checked)
     ]
 
@@ -231,18 +236,23 @@ def test_record_has_the_time_since_which_a_hold_blocks_waiters() -> None:
 
 def test_check_record_has_endpoint_pages_leases_in_use_and_cached_verdicts() -> None:
     page = PageSample(
-        url="u", page="p", content="c", error_status=None, asked_at=1.0, answered_at=2.0
+        url="u",
+        url_digest="p",
+        content_digest="c",
+        error_status=None,
+        asked_at=1.0,
+        answered_at=2.0,
     )
     sessions = replace(data().sessions, in_use=frozenset({IDLE}))
     scan_data = data(
-        pages={"u": page},
+        progress_pages={"u": page},
         sessions=sessions,
         policy=Policy(is_alerting=True),
         cached=CacheUpdate(turn=3, dropped=(b"/l/x",)),
     )
-    record = run_record(scan_data, analyze(scan_data), "check", "limits")
+    record = build_run_record(scan_data, analyze(scan_data), "check", "limits")
 
-    assert (record.endpoint, list(record.pages)) == ("e", [page])
+    assert (record.endpoint, list(record.progress_pages)) == ("e", [page])
     assert record.listed is not None
     assert (record.listed.in_use, record.listed.not_in_use) == ((IDLE,), (LEASE,))
     assert record.cached is not None
@@ -257,6 +267,8 @@ def test_accepted_finding_is_recorded_as_accepted() -> None:
     accepted = a_lock_report(
         lock.lock, replace(lock.verdict, accepted=Accepted(date(2027, 1, 1), "why"))
     )
-    record = run_record(scan_data, replace(report, lock_groups=(lock, accepted)), "scan", "limits")
+    record = build_run_record(
+        scan_data, replace(report, lock_groups=(lock, accepted)), "scan", "limits"
+    )
 
     assert [finding.is_accepted for finding in record.findings] == [False, True]

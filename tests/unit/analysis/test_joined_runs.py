@@ -8,21 +8,20 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from lockdoctor.analysis.analyze import analyze
-from lockdoctor.analysis.history_record import run_record
-from lockdoctor.analysis.scan_data import (
-    ScanData,
-    SessionData,
-    for_next_run,
-    joined,
+from lockdoctor.analysis.carry_over import (
+    advance_prior_runs,
+    compact_for_next_interval,
+    merge_intervals,
     merge_prior_runs,
-    prior_runs_after,
 )
-from lockdoctor.inference.deadlines import Leadership
-from lockdoctor.inference.lookup_schedule import compact_samples
-from lockdoctor.inference.queue_activity import KeyDeleted, KeyPut, WatchEvent
+from lockdoctor.analysis.history_record import build_run_record
+from lockdoctor.analysis.scan_data import ScanData, SessionData
+from lockdoctor.inference.leadership import Leadership
+from lockdoctor.inference.sample_spans import compact_samples
+from lockdoctor.inference.watch_events import KeyDeleted, KeyPut, WatchEvent
 from lockdoctor.locks.leases import LeadershipProbe, LeaseId, LeaseSample
 from lockdoctor.locks.policy import Policy
-from lockdoctor.locks.recipes.grouping import locks
+from lockdoctor.locks.recipes.grouping import group_into_locks
 from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, PriorHold
 from tests.support.factories.reports import a_key
 from tests.support.factories.scans import HOLDER, READINGS, a_snapshot, scan_data_of
@@ -44,8 +43,10 @@ def test_run_split_at_any_point_joins_back_to_the_whole(events: int, sample_coun
     probes = LeadershipProbe(20.0, 1, 5), LeadershipProbe(44.5, 2, 7)
     marks = [a_snapshot(at=at) for at in (10.0, 40.0)]
     whole = scan_data_of(KEYS[0], KEYS[-1], *EVENTS)
-    whole = replace(whole, probes=probes, marks=(*marks,), unread={LeaseId(77): "denied"})
-    whole = replace(whole, leadership=Leadership.of(READINGS, probes))
+    whole = replace(
+        whole, probes=probes, revision_snapshots=(*marks,), unread={LeaseId(77): "denied"}
+    )
+    whole = replace(whole, leadership=Leadership.from_samples(READINGS, probes))
     whole = replace(whole, samples={LEASE: READINGS, LeaseId(6): READINGS[:1]})
     (prefix,) = whole.prefixes
     middle = a_snapshot(*KEYS[events], at=30.0)
@@ -53,26 +54,26 @@ def test_run_split_at_any_point_joins_back_to_the_whole(events: int, sample_coun
         whole,
         ended_at=30.0,
         probes=probes[:1],
-        marks=(marks[0],),
+        revision_snapshots=(marks[0],),
         prefixes=(replace(prefix, last=middle, events=EVENTS[:events]),),
         samples={LEASE: READINGS[:sample_count], LeaseId(6): READINGS[:1]},
         unread={LeaseId(77): "timed out", LEASE: "timed out"},
-        leadership=Leadership.of(READINGS[:sample_count], probes[:1]),
+        leadership=Leadership.from_samples(READINGS[:sample_count], probes[:1]),
     )
-    grouped = locks(middle.keys, b"/l/", Policy())
+    grouped = group_into_locks(middle.keys, b"/l/", Policy())
     second = replace(
         whole,
         started_at=30.0,
         probes=probes[1:],
-        marks=(marks[1],),
+        revision_snapshots=(marks[1],),
         samples={LEASE: READINGS},
         prefixes=(replace(prefix, first=middle, first_locks=grouped, events=EVENTS[events:]),),
-        leadership=Leadership.of(READINGS[sample_count:], probes[1:]),
+        leadership=Leadership.from_samples(READINGS[sample_count:], probes[1:]),
     )
 
-    assert joined(first, second) == whole
+    assert merge_intervals(first, second) == whole
     denied = replace(first, unread={LeaseId(5): "denied"})
-    assert joined(denied, second).unread == {5: "denied", 77: "denied"}
+    assert merge_intervals(denied, second).unread == {5: "denied", 77: "denied"}
 
 
 def leases(*ids: int) -> frozenset[LeaseId]:
@@ -96,7 +97,7 @@ def test_joined_sessions_take_their_state_from_the_second_run() -> None:
         in_use=leases(taken),
     )
     data = scan_data_of([HOLDER])
-    sessions = joined(
+    sessions = merge_intervals(
         replace(data, sessions=first), replace(data, started_at=45.0, sessions=second)
     ).sessions
 
@@ -119,15 +120,15 @@ def test_next_run_gets_compacted_samples_of_existing_leases() -> None:
     sessions = SessionData(listed=(idle,), keyless=leases(idle, gone))
     probes = (LeadershipProbe(44.5, 2, 7),)
     now = replace(data, sessions=sessions, probes=probes)
-    carried = for_next_run(replace(data, samples=older), now)
+    carried = compact_for_next_interval(replace(data, samples=older), now)
 
     assert carried.samples == {
         LEASE: compact_samples(READINGS),
         WAITER.lease_id: before,
         idle: before,
     }
-    assert carried.leadership == Leadership.of([*before, *READINGS], probes)
-    assert for_next_run(None, now).samples == {LEASE: compact_samples(READINGS)}
+    assert carried.leadership == Leadership.from_samples([*before, *READINGS], probes)
+    assert compact_for_next_interval(None, now).samples == {LEASE: compact_samples(READINGS)}
 
 
 def carried_over(data: ScanData, known: PriorHold | None) -> PriorHold:
@@ -136,7 +137,7 @@ def carried_over(data: ScanData, known: PriorHold | None) -> PriorHold:
     prior_runs = replace(
         NO_PRIOR_RUNS, runs=4, holds={**other, **({HOLDER.hold: known} if known else {})}
     )
-    after = prior_runs_after(run_record(data, analyze(data), "scan", "limits"), prior_runs)
+    after = advance_prior_runs(build_run_record(data, analyze(data), "scan", "limits"), prior_runs)
     assert (after.runs, list(after.holds)) == (5, [HOLDER.hold])
     return after.holds[HOLDER.hold]
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from lockdoctor.analysis.notes import KindKept, kept_kinds
+from lockdoctor.analysis.notes import KindNotApplied, find_unapplied_kinds
 from lockdoctor.locks.locks import Basis, Kind, Lock, Recipe
 from lockdoctor.locks.policy import Policy
 from tests.support.factories.reports import a_key
@@ -18,13 +18,13 @@ POLICY = Policy(overrides={"kind": Kind.LOCK})
 
 
 def test_recognized_kind_overrides_the_configured_kind_with_a_note() -> None:
-    kept = KindKept(Kind.LOCK, Kind.ELECTION, keys=1, example=LEADER.name)
+    kept = KindNotApplied(Kind.LOCK, Kind.ELECTION, key_count=1, example=LEADER.name)
 
-    assert list(kept_kinds([LEADER], POLICY)) == [kept]
+    assert list(find_unapplied_kinds([LEADER], POLICY)) == [kept]
 
 
 def test_lock_without_keys_gets_no_kind_note() -> None:
     """A lost lock stays in check reports for an hour after its key is gone."""
     gone = Lock(name=LEADER.name, recipe=LEADER.recipe, kind=LEADER.kind, holder=None)
 
-    assert list(kept_kinds([gone], POLICY)) == []
+    assert list(find_unapplied_kinds([gone], POLICY)) == []

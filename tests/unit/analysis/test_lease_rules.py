@@ -9,9 +9,13 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.analysis.diagnose import diagnose
-from lockdoctor.analysis.lease_rules import analyze_expiry, lost_lock, reset_by_elections
-from lockdoctor.analysis.lock_context import Dangling, LockContext, WatchedEnd
-from lockdoctor.analysis.session_rules import renewed
+from lockdoctor.analysis.lease_rules import (
+    analyze_expiry,
+    detect_lost_lock,
+    detect_reset_by_elections,
+)
+from lockdoctor.analysis.lock_context import DanglingKey, LockContext, ObservedHoldEnd
+from lockdoctor.analysis.renewal_evidence import describe_renewals
 from lockdoctor.evidence.holds import Held
 from lockdoctor.evidence.keys import OtherKeys
 from lockdoctor.evidence.queue import EndOfHold, HoldExpired, Waiters
@@ -24,11 +28,12 @@ from lockdoctor.evidence.renewals import (
     ResetByLeaders,
     SlowByDesign,
 )
-from lockdoctor.inference.deadlines import CONFIRM_AFTER_S, Leadership
+from lockdoctor.inference.deadlines import CONFIRM_AFTER_S
 from lockdoctor.inference.holds import HoldAge
-from lockdoctor.inference.lookup_schedule import LATE_SHARE
+from lockdoctor.inference.leadership import Leadership
 from lockdoctor.inference.queue_activity import EndedHold
-from lockdoctor.inference.renewals import RenewalTrace, trace
+from lockdoctor.inference.renewals import RenewalTrace, build_trace
+from lockdoctor.inference.sample_schedule import LATE_RENEWAL_FRACTION
 from lockdoctor.locks.leases import LeaseId, LeaseNotFound, Sample
 from lockdoctor.locks.locks import Kind, Renewal
 from lockdoctor.locks.policy import Thresholds
@@ -52,7 +57,7 @@ def gone(lease: int, *times: float) -> RenewalTrace:
         LeaseNotFound(lease_id=LeaseId(lease), asked_at=at, answered_at=at, raft_term=2)
         for at in times
     ]
-    return trace(LeaseId(lease), samples, Leadership.of([]))
+    return build_trace(LeaseId(lease), samples, Leadership.from_samples([]))
 
 
 def late(lease: int, *left: tuple[float, int]) -> RenewalTrace:
@@ -103,7 +108,7 @@ def test_listed_leases_that_lookups_cannot_find_are_one_ghost_finding() -> None:
 
 
 def test_dangling_key_advises_comparing_members() -> None:
-    context = a_case(CONTENDED, dangling=Dangling(HOLDER, 7.0), waited_s=(9.0,))
+    context = a_case(CONTENDED, dangling=DanglingKey(HOLDER, 7.0), waited_s=(9.0,))
     verdict = of_kind(context, VerdictKind.DANGLING)
 
     assert verdict.remedy is Advice.COMPARE_MEMBERS
@@ -131,10 +136,10 @@ def test_late_renewal_reports_the_ttl_that_was_left() -> None:
     lease_trace = seen(life, 1.0, 25.9, 40.0)
     verdict = of_kind(a_case(trace=lease_trace), VerdictKind.LATE_RENEWAL)
 
-    late_by = lease_trace.late_by()
+    late_by = lease_trace.lowest_ttl_before_renewal_s()
     assert late_by is not None
     assert verdict.remedy is Advice.RENEW_EARLIER
-    assert verdict.evidence == (LateRenewal(late_by, 30), renewed(lease_trace))
+    assert verdict.evidence == (LateRenewal(late_by, 30), describe_renewals(lease_trace))
 
 
 @pytest.mark.parametrize(("over_s", "is_late"), [(-0.1, True), (0.0, True), (0.1, False)])
@@ -142,7 +147,10 @@ def test_renewal_with_at_most_a_sixth_of_the_ttl_left_is_late(over_s: float, is_
     life = SimulatedLease(30, 0.0, renewals=[26.0, 45.0])
     lease_trace = seen(life, 1.0, 25.9, 40.0)
     lease_trace = replace(
-        lease_trace, increases=(replace(lease_trace.increases[0], left_s=30 * LATE_SHARE + over_s),)
+        lease_trace,
+        increases=(
+            replace(lease_trace.increases[0], remaining_s=30 * LATE_RENEWAL_FRACTION + over_s),
+        ),
     )
 
     kinds = [verdict.kind for verdict in diagnose(a_case(trace=lease_trace))]
@@ -165,7 +173,7 @@ def test_lock_of_a_recipe_that_never_renews_is_expiring() -> None:
     assert (verdict.kind, verdict.severity) == (VerdictKind.EXPIRING, Severity.OK)
     assert verdict.remedy is Advice.NOTHING_TO_DO_EXPIRES
     assert trace.last is not None
-    assert SlowByDesign(3600, trace.last.answered_at + trace.left_s) in verdict.evidence
+    assert SlowByDesign(3600, trace.last.answered_at + trace.remaining_s) in verdict.evidence
 
 
 @pytest.mark.parametrize(
@@ -215,7 +223,7 @@ def under_terms(*seen_left: tuple[float, int, int], took_s: float = 0.0) -> Rene
         )
         for at, left, term in seen_left
     ]
-    return trace(LEASE, samples, Leadership.of(samples))
+    return build_trace(LEASE, samples, Leadership.from_samples(samples))
 
 
 def reset(**changes: Any) -> LockContext:
@@ -271,10 +279,10 @@ def test_reset_by_elections_is_likely_if_a_renewal_was_overdue(
         {"trace": under_terms((0.0, 29, 2), (31.0, -2, 2))},
         {"trace": under_terms((0.0, 5, 2), (10.0, 28, 2), (12.0, 26, 2), (43.0, 29, 3))},
         {
-            "trace": trace(
+            "trace": build_trace(
                 LEASE,
                 [*reset().lease.trace.samples, *gone(LEASE, 70.0).samples],  # type: ignore[union-attr]
-                Leadership.of([]),
+                Leadership.from_samples([]),
             )
         },
     ],
@@ -295,7 +303,7 @@ def test_reset_by_elections_is_likely_if_a_renewal_was_overdue(
 def test_reset_by_elections_needs_an_unrenewed_hold_past_its_limit(
     changes: dict[str, Any],
 ) -> None:
-    assert reset_by_elections(reset(**changes)) is None
+    assert detect_reset_by_elections(reset(**changes)) is None
 
 
 def stopped(at: float, left_s: int) -> RenewalTrace:
@@ -310,9 +318,11 @@ def stopped(at: float, left_s: int) -> RenewalTrace:
 BEFORE = a_key(lock=b"/l/q", lease_id=5, create_revision=1)
 
 
-def expired(lease_trace: RenewalTrace | None, how: EndOfHold = EndOfHold.EXPIRED) -> WatchedEnd:
+def expired(
+    lease_trace: RenewalTrace | None, how: EndOfHold = EndOfHold.EXPIRED
+) -> ObservedHoldEnd:
     """Return the end of the previous hold, seen at 17s."""
-    return WatchedEnd(EndedHold(BEFORE, 17.0, with_others=False), how, lease_trace)
+    return ObservedHoldEnd(EndedHold(BEFORE, 17.0, with_others=False), how, lease_trace)
 
 
 @pytest.mark.parametrize(
@@ -324,7 +334,7 @@ def test_lock_is_lost_if_its_renewed_lease_expired(
 ) -> None:
     """It is proven if a sample showed a negative TTL. Only the latest loss is reported."""
     lease_trace = stopped(at, left_s)
-    earlier = WatchedEnd(
+    earlier = ObservedHoldEnd(
         EndedHold(WAITER, 16.5, with_others=False), EndOfHold.EXPIRED, stopped(14.0, 0)
     )
     context = a_case(CONTENDED, ended=(earlier, expired(lease_trace)), waited_s=(9.0,))
@@ -339,7 +349,7 @@ def test_lock_is_lost_if_its_renewed_lease_expired(
             granted_s=10,
             is_certain=left_s < 0,
         ),
-        renewed(lease_trace),
+        describe_renewals(lease_trace),
         Waiters(1, longest_at_least_s=9.0),
     )
 
@@ -355,8 +365,8 @@ def test_lock_is_lost_if_its_renewed_lease_expired(
     ids=["no lock", "revoked", "not read", "never renewed"],
 )
 def test_lock_is_not_lost_without_both_a_renewal_and_an_expiry(
-    kind: Kind, ended: WatchedEnd
+    kind: Kind, ended: ObservedHoldEnd
 ) -> None:
     context = a_case(replace(MUTEX, kind=kind), ended=(ended,))
 
-    assert lost_lock(context, diagnose(a_case())[0]) is None
+    assert detect_lost_lock(context, diagnose(a_case())[0]) is None

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from lockdoctor.analysis.diagnose import diagnose
 from lockdoctor.analysis.lock_context import LockContext
-from lockdoctor.analysis.lock_rules import same_candidate, stalled_holder
-from lockdoctor.analysis.session_rules import not_renewed, renewed
+from lockdoctor.analysis.lock_rules import detect_duplicate_candidate, detect_stalled_holder
+from lockdoctor.analysis.renewal_evidence import describe_missing_renewal, describe_renewals
 from lockdoctor.evidence import Evidence
 from lockdoctor.evidence.holds import (
     ClaimedAge,
@@ -24,13 +24,14 @@ from lockdoctor.evidence.holds import (
 from lockdoctor.evidence.keys import ByDesign, NoLease, Rewritten
 from lockdoctor.evidence.queue import GaveUp, HandedOver, NoHandOver, SameCandidate, Waiters
 from lockdoctor.evidence.renewals import LeaseEnded, ReadFailed, TermUnconfirmed
-from lockdoctor.inference.deadlines import Leadership
 from lockdoctor.inference.holds import HoldAge
+from lockdoctor.inference.leadership import Leadership
 from lockdoctor.inference.queue_activity import QueueActivity
-from lockdoctor.inference.renewals import trace
-from lockdoctor.locks.leases import NO_LEASE, LeaseNotFound, NoSample
+from lockdoctor.inference.renewals import build_trace
+from lockdoctor.locks.leases import NO_LEASE, LeaseNotFound, NoSampleReason
 from lockdoctor.locks.locks import Basis, Kind, Recipe
-from lockdoctor.locks.policy import PageSample, Thresholds
+from lockdoctor.locks.policy import Thresholds
+from lockdoctor.locks.progress_page import PageSample
 from lockdoctor.model.verdict import (
     Advice,
     Confidence,
@@ -53,7 +54,7 @@ from tests.support.factories.contexts import (
 from tests.support.factories.reports import a_key
 from tests.support.simulated_lease import LEASE, SimulatedLease
 
-RENEWED = renewed(KEPT)
+RENEWED = describe_renewals(KEPT)
 """Evidence of two renewals in 44s."""
 HELD = Held(at_least_s=43.0, at_most_s=None)
 
@@ -75,7 +76,7 @@ def test_renewal_evidence_has_count_duration_and_maximum_period() -> None:
 
 
 def test_leaked_lock_evidence_lists_age_renewals_and_queue() -> None:
-    activity = QueueActivity(watched_s=43.0, gave_up=2, gave_up_patiently=1)
+    activity = QueueActivity(watched_s=43.0, gave_up=2, gave_up_after_waiting=1)
     age = HoldAge(at_least_s=43.0, at_most_s=50.0, claimed_s=44.0)
     limits = Thresholds(max_hold_s=43.0)
     context = a_case(CONTENDED, age=age, thresholds=limits, activity=activity, waited_s=(7.0, 9.0))
@@ -150,7 +151,7 @@ def test_unrenewed_lock_is_likely_expiring() -> None:
     assert (verdict.kind, verdict.confidence) == (VerdictKind.EXPIRING, Confidence.LIKELY)
     assert verdict.remedy is Advice.NOTHING_TO_DO_UNLESS_RENEWED
     assert verdict.evidence == (
-        not_renewed(LEFT_ALONE, 60),
+        describe_missing_renewal(LEFT_ALONE, 60),
         Waiters(1, longest_at_least_s=43.0),
     )
 
@@ -164,16 +165,16 @@ def test_lock_freed_by_lease_expiry_is_proven_expiring() -> None:
     assert (verdict.kind, verdict.confidence) == (VerdictKind.EXPIRING, Confidence.PROVEN)
     assert verdict.remedy is Advice.NOTHING_TO_DO_LOCK_FREED
     assert verdict.evidence == (
-        not_renewed(ran_out, 10),
+        describe_missing_renewal(ran_out, 10),
         LeaseEnded(),
-        renewed(ran_out),
+        describe_renewals(ran_out),
         TermUnconfirmed(discarded=1),
     )
 
 
 def test_lease_that_was_never_found_is_undetermined_not_expiring() -> None:
     gone = LeaseNotFound(lease_id=LEASE, asked_at=12.0, answered_at=12.0, raft_term=2)
-    never = trace(LEASE, [gone], Leadership.of([]))
+    never = build_trace(LEASE, [gone], Leadership.from_samples([]))
 
     assert state(a_case(trace=never)).kind is VerdictKind.UNDETERMINED
     assert state(a_case(trace=LEFT_ALONE, is_new_hold=True)).kind is VerdictKind.EXPIRING
@@ -226,9 +227,9 @@ def test_undetermined_verdict_says_what_is_missing() -> None:
     likely = replace(MUTEX, kind=Kind.REGISTRATION, basis=Basis.LIKELY, holder=bare)
     registered = a_case(likely, trace=None)
     gone = LeaseNotFound(lease_id=LEASE, asked_at=12.0, answered_at=12.0, raft_term=2)
-    lost = trace(LEASE, [gone], Leadership.of([]))
+    lost = build_trace(LEASE, [gone], Leadership.from_samples([]))
 
-    assert unread.evidence[0] == ReadFailed(reason=NoSample.NOT_FOLLOWED)
+    assert unread.evidence[0] == ReadFailed(reason=NoSampleReason.NOT_FOLLOWED)
     assert state(registered).evidence[0] == NoLease(in_lock_shape=True)
     assert state(registered).remedy is Advice.FIND_SERVICE
     assert state(a_case(trace=lost)).evidence[0] == LeaseEnded()
@@ -282,8 +283,8 @@ STALLS = Thresholds(progress=b"/jobs/", max_stall_s=40.0)
 def a_page(error_status: int | None = None) -> PageSample:
     return PageSample(
         url="http://p/jobs",
-        page="p",
-        content="c",
+        url_digest="p",
+        content_digest="c",
         error_status=error_status,
         asked_at=8.0,
         answered_at=9.0,
@@ -349,7 +350,7 @@ def test_stalled_holder_is_critical_at_critical_hold(
 def test_stall_needs_a_renewed_holder_idle_for_max_stall(changes: dict[str, Any]) -> None:
     stalled = {"lock": ELECTION, "thresholds": STALLS, "stalled_s": 99.0}
 
-    assert stalled_holder(a_case(**{**stalled, **changes}), state(a_case())) is None
+    assert detect_stalled_holder(a_case(**{**stalled, **changes}), state(a_case())) is None
 
 
 @pytest.mark.parametrize(
@@ -406,4 +407,4 @@ def test_same_candidate_needs_complete_values_and_a_renewed_leader() -> None:
         a_case(replace(lock, holder=truncated, waiters=(replace(waiter, value_size=9),))),
         a_case(replace(lock, waiters=(replace(waiter, value_size=9),))),
     ):
-        assert same_candidate(context, state(a_case())) is None
+        assert detect_duplicate_candidate(context, state(a_case())) is None

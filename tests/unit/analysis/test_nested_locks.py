@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis.deadlock_rules import with_shared_verdicts
+from lockdoctor.analysis.deadlock_rules import unify_foreign_holder_verdicts
 from lockdoctor.analysis.report import Report
 from lockdoctor.locks.policy import Limits, Policy, Rule
 from lockdoctor.model.verdict import Severity, VerdictKind
@@ -50,5 +50,5 @@ def test_shared_verdict_comes_from_the_longest_queue() -> None:
         other = a_verdict(VerdictKind.BLOCKED_QUEUE, lock=lock)
         reports.append(a_lock_report(lock, a_verdict(lock=lock), other))
 
-    for after, before in zip(with_shared_verdicts(reports), reports, strict=True):
+    for after, before in zip(unify_foreign_holder_verdicts(reports), reports, strict=True):
         assert after.verdicts == (reports[1].verdict, before.verdicts[1])

@@ -4,7 +4,12 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from lockdoctor.analysis.session_rules import MAX_PLACES, Watch, analyze_sessions, ended_openers
+from lockdoctor.analysis.session_rules import (
+    MAX_PLACES,
+    ScanWindow,
+    analyze_sessions,
+    summarize_exited_creators,
+)
 from lockdoctor.evidence.keys import AbandonedSessions
 from lockdoctor.evidence.process_data import Frame, SessionOpener
 from lockdoctor.evidence.processes import OpenerEnded, OpenerPlace
@@ -24,7 +29,7 @@ def verdicts_for(openers: dict[int, SessionOpener], *, gave_up: int = 0) -> tupl
     """Analyze eight old keyless sessions, the first `gave_up` of which gave up on a lock."""
     contexts = [a_session(lease, gave_up=lease <= gave_up) for lease in range(1, 9)]
     by_lease = {LeaseId(lease): creator for lease, creator in openers.items()}
-    return tuple(analyze_sessions(contexts, Thresholds(), Watch(0.0, 40.0), openers=by_lease))
+    return tuple(analyze_sessions(contexts, Thresholds(), ScanWindow(0.0, 40.0), openers=by_lease))
 
 
 def test_sessions_of_three_exited_goroutines_are_a_likely_leak() -> None:
@@ -50,9 +55,11 @@ def test_old_sessions_that_had_a_key_in_this_run_are_not_leaked() -> None:
     """A service that keeps one session per lock also creates them in request handlers."""
     contexts = [replace(a_session(lease), was_keyless=False) for lease in range(1, 9)]
     openers = {LeaseId(lease): opener(lease) for lease in range(1, 9)}
-    assert not list(analyze_sessions(contexts, Thresholds(), Watch(0.0, 40.0), openers=openers))
+    assert not list(
+        analyze_sessions(contexts, Thresholds(), ScanWindow(0.0, 40.0), openers=openers)
+    )
     new = [replace(context, is_new=True) for context in contexts]
-    assert list(analyze_sessions(new, Thresholds(), Watch(0.0, 40.0), openers=openers))
+    assert list(analyze_sessions(new, Thresholds(), ScanWindow(0.0, 40.0), openers=openers))
 
 
 def test_exited_goroutines_add_evidence_to_an_existing_leak() -> None:
@@ -69,7 +76,7 @@ def test_evidence_is_per_process_with_the_most_frequent_call_site_first() -> Non
     other = Frame("main.retry", "retry.go:9")
     openers = {LeaseId(n): opener(n, other if n == 1 else REQUEST) for n in range(1, 5)}
     openers[LeaseId(9)] = opener(9)._replace(process="q")
-    first, second = ended_openers(openers, openers)
+    first, second = summarize_exited_creators(openers, openers)
 
     assert [(place.function, place.sessions) for place in first.openers] == [
         ("main.request", 3),
@@ -80,6 +87,6 @@ def test_evidence_is_per_process_with_the_most_frequent_call_site_first() -> Non
 
 def test_evidence_lists_at_most_max_places_call_sites() -> None:
     openers = {LeaseId(n): opener(n, Frame("main.f", f"f.go:{n}")) for n in range(MAX_PLACES + 2)}
-    (evidence,) = ended_openers(openers, openers)
+    (evidence,) = summarize_exited_creators(openers, openers)
 
     assert (evidence.sessions, len(evidence.openers)) == (MAX_PLACES + 2, MAX_PLACES)

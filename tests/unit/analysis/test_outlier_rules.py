@@ -10,8 +10,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from lockdoctor.analysis.diagnose import diagnose
-from lockdoctor.analysis.lock_context import LockContext, WatchedEnd
-from lockdoctor.analysis.outlier_rules import blocked_too_long, far_beyond_history, moves_by_expiry
+from lockdoctor.analysis.lock_context import LockContext, ObservedHoldEnd
+from lockdoctor.analysis.outlier_rules import (
+    detect_expiry_driven_queue,
+    detect_history_outlier,
+    detect_long_blocking,
+)
 from lockdoctor.evidence.holds import (
     EarlierHold,
     EarlierHolds,
@@ -26,7 +30,7 @@ from lockdoctor.evidence.queue import EndOfHold
 from lockdoctor.inference.holds import HoldAge
 from lockdoctor.inference.queue_activity import EndedHold, QueueActivity
 from lockdoctor.locks.policy import Thresholds
-from lockdoctor.model.prior_runs import HoldRecord
+from lockdoctor.model.hold_lengths import HoldRecord
 from lockdoctor.model.verdict import Confidence, Severity, Verdict, VerdictKind
 from tests.support.factories.contexts import KEPT, LEFT_ALONE, a_context, changed
 from tests.support.factories.reports import a_key, a_lock, a_trace
@@ -97,7 +101,7 @@ def test_possible_leak_with_a_waiter_warns_in_scan_but_not_in_check() -> None:
 def test_leak_is_likely_only_far_beyond_the_locks_history(
     context: LockContext, *, is_leak: bool
 ) -> None:
-    assert bool(far_beyond_history(context)) is is_leak
+    assert bool(detect_history_outlier(context)) is is_leak
     likely = (VerdictKind.SUSPECTED_LEAK, Severity.WARNING, Confidence.LIKELY)
     assert (state(context) == likely) is is_leak
 
@@ -105,20 +109,20 @@ def test_leak_is_likely_only_far_beyond_the_locks_history(
 def test_evidence_has_the_deciding_numbers() -> None:
     leak = with_history(12 * HOUR, released=23, longest_s=90.0)
 
-    assert far_beyond_history(leak) == FarBeyondPast(released=23, longest_s=90.0)
-    assert blocked_too_long(a_case(9 * HOUR, kept_out_s=4 * HOUR)) == KeptOut(4 * HOUR)
+    assert detect_history_outlier(leak) == FarBeyondPast(released=23, longest_s=90.0)
+    assert detect_long_blocking(a_case(9 * HOUR, blocking_for_s=4 * HOUR)) == KeptOut(4 * HOUR)
 
 
-def an_end(how: EndOfHold = EndOfHold.EXPIRED, *, was_renewed: bool = False) -> WatchedEnd:
+def an_end(how: EndOfHold = EndOfHold.EXPIRED, *, was_renewed: bool = False) -> ObservedHoldEnd:
     """Return a hold that ended during the run, with the trace of its lease."""
     seen_at = 55.5 if how is EndOfHold.EXPIRED else 53.0  # the lease runs out at 55 s
     ended = EndedHold(a_key(lease_id=LEASE), seen_at, with_others=False)
-    return WatchedEnd(ended, how, KEPT if was_renewed else LEFT_ALONE)
+    return ObservedHoldEnd(ended, how, KEPT if was_renewed else LEFT_ALONE)
 
 
-def unsampled(lived_s: float) -> WatchedEnd:
+def unsampled(lived_s: float) -> ObservedHoldEnd:
     """Return a hold that ended before its lease was sampled."""
-    return WatchedEnd(an_end().ended._replace(lived_s=lived_s), EndOfHold.UNKNOWN, None)
+    return ObservedHoldEnd(an_end().ended._replace(lived_s=lived_s), EndOfHold.UNKNOWN, None)
 
 
 @pytest.mark.parametrize(
@@ -138,10 +142,10 @@ def unsampled(lived_s: float) -> WatchedEnd:
     ],
 )
 def test_queue_moves_by_expiry_only_if_no_holder_was_alive(
-    ended: list[WatchedEnd], waiters: int, *, is_dead: bool
+    ended: list[ObservedHoldEnd], waiters: int, *, is_dead: bool
 ) -> None:
     context = a_case(lock=a_lock(waiters=waiters), ended=tuple(ended))
-    evidence = moves_by_expiry(context)
+    evidence = detect_expiry_driven_queue(context)
 
     sampled = [end for end in ended if end.trace]
     expected = MovesByExpiry(holds=len(sampled) - 1, watched_s=43.0)  # the first began before
@@ -160,8 +164,8 @@ def test_likely_leak_stays_likely_as_it_ages(
     now = with_history(held_s, max(history_s, held_s), longest_s=longest_s)
     later = with_history(held_s + longer_s, max(history_s, held_s) + longer_s, longest_s=longest_s)
 
-    if far_beyond_history(now):
-        assert far_beyond_history(later)
+    if detect_history_outlier(now):
+        assert detect_history_outlier(later)
 
 
 LEAKED = with_history(12 * HOUR)
@@ -196,7 +200,7 @@ def test_max_hold_handover_and_renewals_take_precedence_over_history(
 
 
 def test_blocked_queue_downgrades_the_suspected_leak_to_ok() -> None:
-    verdicts = diagnose(a_case(9 * HOUR, lock=CONTENDED, kept_out_s=3 * HOUR))
+    verdicts = diagnose(a_case(9 * HOUR, lock=CONTENDED, blocking_for_s=3 * HOUR))
 
     assert [(verdict.kind, verdict.severity) for verdict in verdicts] == [
         (VerdictKind.BLOCKED_QUEUE, Severity.WARNING),
@@ -237,19 +241,24 @@ def test_suspect_after_off_silences_only_locks_without_waiters():
     off = a_case(9 * DAY, thresholds=Thresholds(is_alerting=True, suspect_after_s=math.inf))
 
     assert state(off) == QUIET_SUSPECT
-    assert state(changed(off, kept_out_s=10 * MINUTE))[0] is VerdictKind.BLOCKED_QUEUE
+    assert state(changed(off, blocking_for_s=10 * MINUTE))[0] is VerdictKind.BLOCKED_QUEUE
 
 
 @pytest.mark.parametrize("thresholds", [CHECK, Thresholds()], ids=["check", "scan"])
 @pytest.mark.parametrize(
     ("context", "is_blocked"),
     [
-        (a_case(20 * MINUTE, kept_out_s=10 * MINUTE, lock=CONTENDED), True),
-        (a_case(20 * MINUTE, kept_out_s=10 * MINUTE), True),  # no waiter is queued right now
-        (a_case(20 * MINUTE, kept_out_s=10 * MINUTE - 1, lock=CONTENDED), False),
-        (changed(with_history(30 * MINUTE, released_after_s=10 * MINUTE), kept_out_s=HOUR), True),
+        (a_case(20 * MINUTE, blocking_for_s=10 * MINUTE, lock=CONTENDED), True),
+        (a_case(20 * MINUTE, blocking_for_s=10 * MINUTE), True),  # no waiter is queued right now
+        (a_case(20 * MINUTE, blocking_for_s=10 * MINUTE - 1, lock=CONTENDED), False),
         (
-            changed(with_history(30 * MINUTE, released_after_s=10 * MINUTE + 1), kept_out_s=HOUR),
+            changed(with_history(30 * MINUTE, released_after_s=10 * MINUTE), blocking_for_s=HOUR),
+            True,
+        ),
+        (
+            changed(
+                with_history(30 * MINUTE, released_after_s=10 * MINUTE + 1), blocking_for_s=HOUR
+            ),
             False,
         ),
         (a_case(9 * HOUR), False),
@@ -262,7 +271,9 @@ def test_ten_minutes_of_blocking_is_a_blocked_queue(context, is_blocked, thresho
 
 
 def test_blocking_lock_within_max_hold_is_not_a_finding():
-    context = a_case(HOUR, lock=CONTENDED, kept_out_s=HOUR, thresholds=Thresholds(max_hold_s=DAY))
+    context = a_case(
+        HOUR, lock=CONTENDED, blocking_for_s=HOUR, thresholds=Thresholds(max_hold_s=DAY)
+    )
 
     assert not any(verdict.is_finding for verdict in diagnose(context))
 

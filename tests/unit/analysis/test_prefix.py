@@ -5,15 +5,15 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis.prefix import PrefixView
+from lockdoctor.analysis.prefix import PrefixAnalyzer
 from lockdoctor.analysis.scan_data import ScanData
 from lockdoctor.evidence.coverage import CoverageGap, CoverageGapReason, Part
-from lockdoctor.inference.queue_activity import GapReason, KeyDeleted, KeyPut, WatchGap
+from lockdoctor.inference.watch_events import GapReason, KeyDeleted, KeyPut, WatchGap
 from lockdoctor.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.locks.locks import Kind
 from lockdoctor.locks.policy import Limits, Policy, Rule
-from lockdoctor.locks.recipes.declaration import own_recipe
-from lockdoctor.locks.recipes.registry import built_in
+from lockdoctor.locks.recipes.declaration import parse_user_recipe
+from lockdoctor.locks.recipes.registry import load_built_in_recipes
 from lockdoctor.model.verdict import VerdictKind
 from tests.support.factories.reports import a_key
 from tests.support.factories.scans import HOLDER, scan_data_of
@@ -22,12 +22,12 @@ from tests.support.simulated_lease import LEASE
 WAITER = a_key(lock=b"/l/q", lease_id=77, create_revision=30)
 
 
-def view_of(data: ScanData) -> PrefixView:
-    return PrefixView(data, data.prefixes[0])
+def view_of(data: ScanData) -> PrefixAnalyzer:
+    return PrefixAnalyzer(data, data.prefixes[0])
 
 
 def coverage_gaps(data: ScanData) -> list[CoverageGap]:
-    return list(view_of(data).coverage_gaps())
+    return list(view_of(data).list_coverage_gaps())
 
 
 def test_fully_read_prefix_has_no_coverage_gaps() -> None:
@@ -86,7 +86,7 @@ def test_lock_acquired_during_the_scan_is_reported_once() -> None:
         scan_data_of([], [HOLDER], joined),
         scan_data_of([], [again.key], joined, left, again),
     ):
-        assert [report.lock.name for report in view_of(data).reports()] == [b"/l/q"]
+        assert [report.lock.name for report in view_of(data).analyze_locks()] == [b"/l/q"]
 
 
 def test_patroni_leader_is_not_released_when_only_its_members_vanish() -> None:
@@ -94,7 +94,7 @@ def test_patroni_leader_is_not_released_when_only_its_members_vanish() -> None:
     leader = a_key(b"/l/pg/leader", value=b"node-a", lease_id=LEASE)
     member = b'{"conn_url": "postgres://b", "api_url": "http://b"}'
     member_key = a_key(b"/l/pg/members/node-b", value=member, lease_id=77, create_revision=11)
-    reports = list(view_of(scan_data_of([leader, member_key], [leader])).reports())
+    reports = list(view_of(scan_data_of([leader, member_key], [leader])).analyze_locks())
 
     assert [(report.lock.name, report.is_released) for report in reports] == [
         (leader.key, False),
@@ -104,28 +104,31 @@ def test_patroni_leader_is_not_released_when_only_its_members_vanish() -> None:
 
 def test_report_has_wait_times_and_only_a_configured_max_hold() -> None:
     policy = Policy(overrides=Limits(max_hold_s=7.0))
-    (limited,) = view_of(scan_data_of([HOLDER, WAITER], policy=policy)).reports()
-    (unlimited,) = view_of(scan_data_of([HOLDER])).reports()
+    (limited,) = view_of(scan_data_of([HOLDER, WAITER], policy=policy)).analyze_locks()
+    (unlimited,) = view_of(scan_data_of([HOLDER])).analyze_locks()
 
     assert (limited.waited_s, limited.max_hold_s) == ((45.0,), 7.0)
     assert (unlimited.waited_s, unlimited.max_hold_s) == ((), None)
 
 
 def test_handovers_are_counted_for_a_custom_recipe() -> None:
-    recipe = own_recipe(
-        {"name": "jobs", "kind": "lock", "match": "/l/{lock}/{attempt}"}, built_in().names
+    recipe = parse_user_recipe(
+        {"name": "jobs", "kind": "lock", "match": "/l/{lock}/{attempt}"},
+        load_built_in_recipes().names,
     )
     first = a_key(b"/l/job/a", lease_id=LEASE, create_revision=10)
     second = a_key(b"/l/job/b", lease_id=LeaseId(5), create_revision=20)
     deleted = KeyDeleted(seen_at=20.0, key=first.key, revision=400)
-    policy = Policy(recipes=built_in().with_own((recipe,)))
-    (report,) = view_of(scan_data_of([first, second], [second], deleted, policy=policy)).reports()
+    policy = Policy(recipes=load_built_in_recipes().with_user_recipes((recipe,)))
+    (report,) = view_of(
+        scan_data_of([first, second], [second], deleted, policy=policy)
+    ).analyze_locks()
 
     assert report.lock.name == b"/l/job"
     assert (report.activity.hand_overs, report.activity.releases) == (1, 1)
 
     joined = KeyPut(seen_at=5.0, key=first)
-    (passing,) = view_of(scan_data_of([], [], joined, deleted, policy=policy)).reports()
+    (passing,) = view_of(scan_data_of([], [], joined, deleted, policy=policy)).analyze_locks()
     assert (passing.lock.name, passing.lock.recipe.value) == (b"/l/job", "jobs")
     assert passing.activity.releases == 1
 
@@ -139,7 +142,7 @@ def test_attempt_behind_an_older_nested_key_is_not_a_released_lock() -> None:
         names.append(
             [
                 report.lock.name
-                for report in view_of(scan_data_of([key], None, joined, left)).reports()
+                for report in view_of(scan_data_of([key], None, joined, left)).analyze_locks()
             ]
         )
 
@@ -150,13 +153,15 @@ def test_skipped_plain_keys_are_added_to_the_data_count() -> None:
     data = scan_data_of([a_key(b"/l/%d" % n, value=b"x", lease_id=NO_LEASE) for n in range(11)])
     prefix = data.prefixes[0]
     assert prefix.last is not None
-    data = replace(data, prefixes=(replace(prefix, last=replace(prefix.last, plain={b"/": 100})),))
+    data = replace(
+        data, prefixes=(replace(prefix, last=replace(prefix.last, plain_counts={b"/": 100})),)
+    )
 
     assert [gap.count for gap in coverage_gaps(data)] == [111]
 
 
 def test_lock_acquired_and_released_during_the_scan_is_healthy() -> None:
     events = KeyPut(seen_at=5.0, key=HOLDER), KeyDeleted(seen_at=8.0, key=HOLDER.key, revision=300)
-    (report,) = view_of(scan_data_of([], [], *events)).reports()
+    (report,) = view_of(scan_data_of([], [], *events)).analyze_locks()
 
     assert (report.verdict.kind, report.is_released) == (VerdictKind.HEALTHY, True)

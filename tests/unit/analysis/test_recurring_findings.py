@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from lockdoctor.analysis.history_record import RecurringFindings, finding_seen
+from lockdoctor.analysis.recurring import RecurringFindings, identify_finding
 from lockdoctor.evidence import Evidence
 from lockdoctor.evidence.holds import SeenInEarlierRuns
 from lockdoctor.locks.leases import LeaseId
@@ -41,7 +41,7 @@ def a_leak_of(*leases: int) -> Verdict:
 def evidence(*before: PriorFinding) -> tuple[Evidence, ...]:
     """Return the evidence of a leaked lock, given the previous run's findings."""
     report = a_lock_report(None, a_verdict(VerdictKind.LEAKED_LOCK))
-    return recurring_from(*before).with_durations(report).verdict.evidence
+    return recurring_from(*before).add_durations(report).verdict.evidence
 
 
 def test_repeated_finding_reports_its_run_count_and_duration() -> None:
@@ -57,10 +57,10 @@ def test_finding_with_another_verdict_or_hold_is_new() -> None:
 
 
 def test_session_leak_recurs_while_it_shares_a_lease_with_the_prior_one() -> None:
-    verdict = recurring_from(a_prior_session_leak(1, 2, 3)).with_duration(a_leak_of(3, 4))
+    verdict = recurring_from(a_prior_session_leak(1, 2, 3)).add_duration(a_leak_of(3, 4))
 
     assert SeenInEarlierRuns(runs=3, for_s=600.0, since_at=400.0) in verdict.evidence
-    assert recurring_from(a_prior_session_leak(1, 2)).with_duration(a_leak_of(3, 4)) == a_leak_of(
+    assert recurring_from(a_prior_session_leak(1, 2)).add_duration(a_leak_of(3, 4)) == a_leak_of(
         3, 4
     )
 
@@ -69,10 +69,10 @@ def test_finding_is_identified_by_its_hold_or_its_leases() -> None:
     lock = a_lock(waiters=2)
     waits = a_verdict(VerdictKind.BLOCKED_QUEUE, lock=lock, key=lock.waiters[0].key)
 
-    assert finding_seen(waits, a_lock_report(lock, waits)) == FindingSeen(
+    assert identify_finding(waits, a_lock_report(lock, waits)) == FindingSeen(
         VerdictKind.BLOCKED_QUEUE, ORDERS, hold=lock.waiters[0].hold
     )
-    assert finding_seen(a_leak_of(7), None) == FindingSeen(
+    assert identify_finding(a_leak_of(7), None) == FindingSeen(
         VerdictKind.LEAKED_SESSION, None, leases=(LeaseId(7),)
     )
 
@@ -81,9 +81,9 @@ def test_finding_resolves_only_if_it_ended_and_its_lock_has_no_finding() -> None
     worse = a_lock_report(None, a_verdict(VerdictKind.LEAKED_LOCK))
     recurring = recurring_from(a_prior_finding(VerdictKind.SUSPECTED_LEAK), a_prior_session_leak(1))
 
-    assert recurring.gone((), lambda _: True) == recurring.past.findings
-    assert recurring.gone((), lambda _: False) == ()
-    assert recurring.gone({worse.lock.id}, lambda _: True) == (a_prior_session_leak(1),)
+    assert recurring.select_resolved((), lambda _: True) == recurring.prior_runs.findings
+    assert recurring.select_resolved((), lambda _: False) == ()
+    assert recurring.select_resolved({worse.lock.id}, lambda _: True) == (a_prior_session_leak(1),)
 
 
 def test_duration_is_added_only_to_findings_and_is_never_negative() -> None:
@@ -92,7 +92,7 @@ def test_duration_is_added_only_to_findings_and_is_never_negative() -> None:
     before = replace(a_prior_finding(VerdictKind.HEALTHY), since_at=400.0)
     later = replace(a_prior_finding(), since_at=1000.5)
 
-    assert recurring_from(before).with_duration(healthy, a_lock_report(None, healthy)) == healthy
+    assert recurring_from(before).add_duration(healthy, a_lock_report(None, healthy)) == healthy
     assert SeenInEarlierRuns(runs=3, for_s=0.0, since_at=1000.5) in evidence(later)
 
 
@@ -100,6 +100,6 @@ def test_findings_resolve_independently() -> None:
     healthy = a_lock_report(None, a_verdict(VerdictKind.HEALTHY))
     recurring = recurring_from(a_prior_finding(), a_prior_session_leak(1))
 
-    assert recurring.gone([healthy], lambda finding: finding.lock is None) == (
+    assert recurring.select_resolved([healthy], lambda finding: finding.lock is None) == (
         a_prior_session_leak(1),
     )

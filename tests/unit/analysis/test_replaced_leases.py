@@ -5,8 +5,8 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lockdoctor.analysis.session_rules import replaced_at
-from lockdoctor.inference.queue_activity import KeyDeleted, KeyPut, WatchEvent
+from lockdoctor.analysis.session_rules import find_replaced_leases
+from lockdoctor.inference.watch_events import KeyDeleted, KeyPut, WatchEvent
 from lockdoctor.locks.leases import NO_LEASE, LeaseId
 from tests.support.factories.reports import a_key
 
@@ -38,4 +38,6 @@ def test_lease_is_replaced_when_its_last_key_moves_to_another_lease(
         if before and lease and before not in keys.values():
             expected[LeaseId(before)] = at
 
-    assert replaced_at([a_key(k, lease_id=v) for k, v in first.items()], events) == expected
+    assert (
+        find_replaced_leases([a_key(k, lease_id=v) for k, v in first.items()], events) == expected
+    )

@@ -59,14 +59,14 @@ def test_finding_blocks_the_waiters_behind_its_key() -> None:
     for key, blocked in blocked_by_key.items():
         report = a_lock_report(lock, a_verdict(lock=lock, key=key))
 
-        assert a_report(report).located_findings[0].blocks == blocked
+        assert a_report(report).located_findings[0].blocked_waiters == blocked
 
 
 def test_blocked_queue_counts_all_waiters_including_the_first() -> None:
     lock = a_lock(waiters=3)
     report = a_lock_report(lock, a_verdict(KIND.BLOCKED_QUEUE, lock=lock, key=lock.waiters[0].key))
 
-    assert a_report(report).located_findings[0].blocks == 3
+    assert a_report(report).located_findings[0].blocked_waiters == 3
 
 
 def test_undetermined_lock_is_listed_even_with_another_finding() -> None:
@@ -83,5 +83,5 @@ def test_locks_are_listed_by_prefix_and_sessions_counted_by_verdict() -> None:
     there = a_lock_report(a_lock(b"/b/x", holder=a_key(b"/b/x/1")), prefix=b"/b/")
     report = a_report(here, there, sessions=(a_session(1), a_session(2, KIND.EXPIRING)))
 
-    assert report.locks_of(b"/b/") == (there,)
+    assert report.get_locks_under(b"/b/") == (there,)
     assert report.session_counts == {KIND.IDLE_SESSION: 1, KIND.EXPIRING: 1}

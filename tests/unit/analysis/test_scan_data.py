@@ -9,12 +9,17 @@ from msgspec.structs import replace
 
 from lockdoctor.analysis.scan_data import ProgressSample
 from lockdoctor.locks.leases import LeaseId
-from lockdoctor.locks.policy import PageSample
+from lockdoctor.locks.progress_page import PageSample
 from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, RevisionTime
 from tests.support.factories.scans import HOLDER, scan_data_of
 
 PAGE = PageSample(
-    url="http://p/jobs", page="p", content="c", error_status=None, asked_at=40.0, answered_at=41.0
+    url="http://p/jobs",
+    url_digest="p",
+    content_digest="c",
+    error_status=None,
+    asked_at=40.0,
+    answered_at=41.0,
 )
 
 
@@ -22,8 +27,8 @@ PAGE = PageSample(
     ("page", "stalled_s"),
     [
         (PAGE, 140.0),
-        (replace(PAGE, content="new"), 0.0),
-        (replace(PAGE, page="other"), 0.0),
+        (replace(PAGE, content_digest="new"), 0.0),
+        (replace(PAGE, url_digest="other"), 0.0),
         (replace(PAGE, asked_at=-200.0), 0.0),
         (replace(PAGE, error_status=503), math.inf),
     ],
@@ -32,9 +37,12 @@ def test_progress_url_is_stalled_since_its_content_was_first_seen(
     page: PageSample, stalled_s: float
 ) -> None:
     """An HTTP error means that the endpoint itself reports a stall."""
-    data = replace(scan_data_of([HOLDER]), past=replace(NO_PRIOR_RUNS, pages={("p", "c"): -100.0}))
+    data = replace(
+        scan_data_of([HOLDER]),
+        loaded_prior_runs=replace(NO_PRIOR_RUNS, progress_unchanged_since={("p", "c"): -100.0}),
+    )
 
-    assert data.page_stalled_s(page) == stalled_s
+    assert data.measure_page_stall_s(page) == stalled_s
 
 
 @pytest.mark.parametrize(
@@ -46,7 +54,7 @@ def test_progress_keys_are_stalled_since_their_last_revision_was_first_seen(
     revision_times = (RevisionTime(asked_at=-201.0, answered_at=-200.0, revision=50),)
     data = replace(
         scan_data_of([HOLDER]),
-        past=replace(NO_PRIOR_RUNS, marks=revision_times),
+        loaded_prior_runs=replace(NO_PRIOR_RUNS, revision_times=revision_times),
         progress={b"/jobs/": ProgressSample(40.0, revision)},
     )
 
@@ -54,4 +62,4 @@ def test_progress_keys_are_stalled_since_their_last_revision_was_first_seen(
 
 
 def test_unread_lease_has_no_samples() -> None:
-    assert scan_data_of([HOLDER]).present(LeaseId(5)) == []
+    assert scan_data_of([HOLDER]).get_own_samples(LeaseId(5)) == []

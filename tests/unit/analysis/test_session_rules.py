@@ -10,11 +10,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from lockdoctor.analysis.renewal_evidence import describe_missing_renewal
 from lockdoctor.analysis.session_rules import (
+    ScanWindow,
     SessionContext,
-    Watch,
     analyze_sessions,
-    not_renewed,
     report_session,
 )
 from lockdoctor.evidence import Evidence
@@ -26,12 +26,13 @@ from lockdoctor.evidence.renewals import (
     TermUnconfirmed,
     Unobservable,
 )
-from lockdoctor.inference.deadlines import TERM_CONFIRM_DELAY_S, Leadership
-from lockdoctor.inference.renewals import RenewalTrace, trace
-from lockdoctor.inference.sessions import MIN_RUNS, LeaseOrigin
+from lockdoctor.inference.leadership import TERM_CONFIRM_DELAY_S, Leadership
+from lockdoctor.inference.lease_origin import LeaseOrigin
+from lockdoctor.inference.renewals import RenewalTrace, build_trace
+from lockdoctor.inference.sessions import MIN_RUNS
 from lockdoctor.locks.leases import LeadershipProbe, LeaseId, LeaseNotFound, LeaseSample, Sample
 from lockdoctor.locks.policy import Thresholds
-from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, Listing, PriorRuns
+from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, LeaseListDiff, PriorRuns
 from lockdoctor.model.verdict import (
     Advice,
     Confidence,
@@ -64,7 +65,7 @@ def a_trace(lease: int, *remaining: int | None) -> RenewalTrace:
         for at, left in zip((0.0, 10.0, 20.0), remaining, strict=False)
     ]
     probe = LeadershipProbe(20.0 + TERM_CONFIRM_DELAY_S, 2)
-    return trace(LeaseId(lease), samples, Leadership.of(samples, [probe]))
+    return build_trace(LeaseId(lease), samples, Leadership.from_samples(samples, [probe]))
 
 
 def a_session(
@@ -90,14 +91,14 @@ def verdicts_for(
     past: PriorRuns = NO_PRIOR_RUNS,
 ) -> tuple[Verdict, ...]:
     """Analyze the sessions after a 40s run."""
-    return tuple(analyze_sessions(contexts, thresholds, Watch(0.0, 40.0), past))
+    return tuple(analyze_sessions(contexts, thresholds, ScanWindow(0.0, 40.0), past))
 
 
 def listed(*added: tuple[range, int]) -> PriorRuns:
     """Return runs five minutes apart, ending now, from (new leases, number ended) pairs."""
     return PriorRuns(
         listings=tuple(
-            Listing(
+            LeaseListDiff(
                 at=300.0 * number,
                 new=frozenset(map(LeaseId, new)),
                 ended=ended,
@@ -231,9 +232,9 @@ def test_session_that_expires_after_renewals_counts_as_closed() -> None:
     new = [a_session(n, listed_at=n * 10.0) for n in (1, 2, 3)]
     gone = LeaseNotFound(lease_id=LeaseId(10), asked_at=50.0, answered_at=50.0, raft_term=2)
     samples = [*a_trace(10, 8, 27).samples, gone]
-    expired = trace(LeaseId(10), samples, Leadership({}, (), {}, confirmed=True))
+    expired = build_trace(LeaseId(10), samples, Leadership({}, (), {}, assumes_confirmed=True))
 
-    assert (expired.renewals, expired.ended_early) == (1, False)
+    assert (expired.renewals, expired.was_revoked) == (1, False)
     assert verdicts_for([*new, replace(a_session(10), trace=expired)]) == ()
 
 
@@ -281,7 +282,7 @@ def test_session_verdict_has_confidence_remedy_and_evidence() -> None:
     assert summary(20, 10, 0) == (
         likely,
         Advice.NOTHING_TO_DO_EXPIRES,
-        (not_renewed(expiring, 30),),
+        (describe_missing_renewal(expiring, 30),),
     )
     assert summary(29) == (
         Confidence.UNDETERMINED,
@@ -301,7 +302,7 @@ def test_unconfirmed_ttl_increases_appear_in_session_evidence() -> None:
     assert (len(idle.evidence), idle.evidence[-1]) == (3, TermUnconfirmed(discarded=1))
     assert idle.undetermined_reason is None
     after_election = report_session(
-        replace(a_session(1), trace=replace(unconfirmed, term_rose=True))
+        replace(a_session(1), trace=replace(unconfirmed, term_changed=True))
     ).verdict
     assert after_election.evidence[-1] == LeaderChanged(discarded=2)
     never = replace(a_trace(1, None), samples=())
@@ -483,13 +484,15 @@ def verdicts_per_run(
 ) -> Iterator[tuple[Verdict, ...]]:
     """Yield the verdicts of runs five minutes apart. `idle` returns a run's keyless leases."""
     listings = tuple(
-        Listing(at=300.0 * run, new=frozenset(map(LeaseId, leases)), ended=0, is_comparable=True)
+        LeaseListDiff(
+            at=300.0 * run, new=frozenset(map(LeaseId, leases)), ended=0, is_comparable=True
+        )
         for run, leases in enumerate(new)
     )
     sessions = [a_session(lease) for lease in range(max(lease_range.stop for lease_range in new))]
     for run in range(len(new)):
         contexts = [sessions[lease] for lease in idle(run)]
-        watch = Watch(300.0 * run, 0.0)
+        watch = ScanWindow(300.0 * run, 0.0)
         prior_runs = PriorRuns(listings=listings[: run + 1])
         yield tuple(analyze_sessions(contexts, NO_LIMITS, watch, prior_runs))
 

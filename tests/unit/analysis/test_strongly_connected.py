@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lockdoctor.analysis.blocking_tree import strongly_connected
+from lockdoctor.analysis.strong_components import find_strong_components
 from tests.support.analysis.graphs import mutually_reachable
 
 nodes = st.integers(0, 7)
@@ -27,7 +27,7 @@ def by_start(edges: Iterable[tuple[int, int]]) -> dict[int, list[int]]:
 def test_components_match_brute_force_in_reverse_topological_order(
     edges: set[tuple[int, int]],
 ) -> None:
-    components = strongly_connected(by_start(edges))
+    components = find_strong_components(by_start(edges))
 
     expected = mutually_reachable(edges)
     assert len(components) == len(expected)
@@ -41,4 +41,6 @@ def test_components_match_brute_force_in_reverse_topological_order(
 def test_long_cycle_is_one_component_without_recursion(length: int) -> None:
     edges = {n: [(n + 1) % length] for n in range(length)}
 
-    assert [sorted(component) for component in strongly_connected(edges)] == [list(range(length))]
+    assert [sorted(component) for component in find_strong_components(edges)] == [
+        list(range(length))
+    ]

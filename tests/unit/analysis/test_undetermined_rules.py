@@ -10,10 +10,10 @@ from lockdoctor.analysis.lock_context import LockContext
 from lockdoctor.evidence import Evidence
 from lockdoctor.evidence.keys import Rewritten
 from lockdoctor.evidence.renewals import ReadFailed
-from lockdoctor.inference.deadlines import Leadership
 from lockdoctor.inference.holds import HoldAge
-from lockdoctor.inference.renewals import trace
-from lockdoctor.locks.leases import NO_LEASE, LeaseNotFound, NoSample
+from lockdoctor.inference.leadership import Leadership
+from lockdoctor.inference.renewals import build_trace
+from lockdoctor.locks.leases import NO_LEASE, LeaseNotFound, NoSampleReason
 from lockdoctor.locks.locks import Basis, Kind
 from lockdoctor.locks.policy import Thresholds
 from lockdoctor.model.verdict import Advice, Remedy, UndeterminedReason, VerdictKind, WatchLonger
@@ -26,7 +26,7 @@ WITHOUT_LEASE = replace(
 )
 BLOCKED = replace(CONTENDED, foreign_holder=True, foreign_kind=Kind.REGISTRATION)
 NO_TTL = an_observation(remaining_ttl_s=9_223_372_036)
-STEADY = Leadership.of([])
+STEADY = Leadership.from_samples([])
 CHECK = Thresholds(is_alerting=True)
 GONE = LeaseNotFound(lease_id=LEASE, asked_at=12.0, answered_at=12.0, raft_term=2)
 
@@ -38,11 +38,11 @@ CASES: dict[UndeterminedReason, tuple[LockContext, Remedy]] = {
     ),
     UndeterminedReason.NO_LEASE: (a_case(WITHOUT_LEASE, trace=None), Advice.FIND_SERVICE),
     UndeterminedReason.READ_DENIED: (
-        a_case(trace=None, unread=NoSample.DENIED),
+        a_case(trace=None, unread=NoSampleReason.DENIED),
         Advice.ALLOW_READING,
     ),
     UndeterminedReason.READ_TIMED_OUT: (
-        a_case(trace=None, unread=NoSample.TIMED_OUT),
+        a_case(trace=None, unread=NoSampleReason.TIMED_OUT),
         Advice.SCAN_AGAIN,
     ),
     UndeterminedReason.READ_FAILED: (
@@ -51,9 +51,12 @@ CASES: dict[UndeterminedReason, tuple[LockContext, Remedy]] = {
     ),
     UndeterminedReason.RUN_ENDED: (a_case(trace=None, was_cut_short=True), Advice.LET_RUN_END),
     UndeterminedReason.NOT_FOLLOWED: (a_case(trace=None), Advice.SCAN_AGAIN),
-    UndeterminedReason.NO_TTL: (a_case(trace=trace(LEASE, [NO_TTL], STEADY)), Advice.SCAN_AGAIN),
+    UndeterminedReason.NO_TTL: (
+        a_case(trace=build_trace(LEASE, [NO_TTL], STEADY)),
+        Advice.SCAN_AGAIN,
+    ),
     UndeterminedReason.LEASE_GONE: (
-        a_case(trace=trace(LEASE, [GONE], STEADY)),
+        a_case(trace=build_trace(LEASE, [GONE], STEADY)),
         Advice.SCAN_AGAIN_KEY_ENDS,
     ),
     UndeterminedReason.BLOCKED_BY_OTHER_KIND: (
@@ -70,7 +73,7 @@ CASES: dict[UndeterminedReason, tuple[LockContext, Remedy]] = {
     ),
     UndeterminedReason.FEW_RENEWALS: (a_case(trace=KEPT_ONCE, renewals_of_hold=1), WatchLonger(44)),
     UndeterminedReason.NEW_LEADER: (
-        a_case(trace=replace(SEEN_ONCE, unconfirmed=2, term_rose=True)),
+        a_case(trace=replace(SEEN_ONCE, unconfirmed=2, term_changed=True)),
         Advice.SCAN_AGAIN_STEADY_LEADER,
     ),
     UndeterminedReason.TERM_UNCONFIRMED: (
@@ -95,8 +98,8 @@ def test_each_undetermined_reason_has_a_context_and_a_remedy(reason: Undetermine
     ("context", "evidence"),
     [
         (CASES[UndeterminedReason.READ_FAILED][0], ReadFailed("etcdserver: too many requests")),
-        (CASES[UndeterminedReason.RUN_ENDED][0], ReadFailed(NoSample.RUN_ENDED)),
-        (CASES[UndeterminedReason.NO_TTL][0], ReadFailed(NoSample.NO_TTL)),
+        (CASES[UndeterminedReason.RUN_ENDED][0], ReadFailed(NoSampleReason.RUN_ENDED)),
+        (CASES[UndeterminedReason.NO_TTL][0], ReadFailed(NoSampleReason.NO_TTL)),
     ],
 )
 def test_unread_lease_reports_why_the_read_failed(context: LockContext, evidence: Evidence) -> None:

@@ -6,7 +6,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from lockdoctor.analysis.findings import LockReport, UnknownGroup, unknown_groups
+from lockdoctor.analysis.findings import LockReport
+from lockdoctor.analysis.unknown_keys import UnknownGroup, group_unknown_keys
 from lockdoctor.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.locks.locks import Kind, Lock, LockKey, Recipe
 from lockdoctor.model.verdict import Severity, VerdictKind
@@ -38,7 +39,7 @@ def test_keys_are_grouped_by_shared_lease_or_else_by_directory() -> None:
         unknown(b"/data/expired", 8, Severity.WARNING),
     ]
 
-    assert unknown_groups(locks) == (
+    assert group_unknown_keys(locks) == (
         UnknownGroup(LeaseId(7), b"/data/", 3, b"/data/0"),
         UnknownGroup(None, b"/workers/", 2, b"/workers/w0"),
         UnknownGroup(None, b"/conf/", 1, b"/conf/a"),
@@ -48,13 +49,13 @@ def test_keys_are_grouped_by_shared_lease_or_else_by_directory() -> None:
 
 @given(st.dictionaries(st.binary(min_size=1, max_size=4), st.integers(0, 4), max_size=12))
 def test_every_key_is_in_exactly_one_group(leases: dict[bytes, int]) -> None:
-    groups = unknown_groups([unknown(key, lease) for key, lease in leases.items()])
+    groups = group_unknown_keys([unknown(key, lease) for key, lease in leases.items()])
 
-    assert sum(group.keys for group in groups) == len(leases)
+    assert sum(group.key_count for group in groups) == len(leases)
     assert len(
-        {(group.lease_id, group.folder if group.lease_id is None else b"") for group in groups}
+        {(group.lease_id, group.directory if group.lease_id is None else b"") for group in groups}
     ) == len(groups)
     for group in groups:
-        assert group.sample.startswith(group.folder)
+        assert group.first_key.startswith(group.directory)
         if group.lease_id is not None:
-            assert group.keys == sum(lease == group.lease_id for lease in leases.values()) > 1
+            assert group.key_count == sum(lease == group.lease_id for lease in leases.values()) > 1

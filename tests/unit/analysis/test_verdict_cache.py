@@ -15,21 +15,22 @@ from lockdoctor.analysis.analyze import analyze
 from lockdoctor.analysis.scan_data import ScanData
 from lockdoctor.analysis.verdict_cache import (
     REFRESH_RUNS,
-    SAMPLE,
-    left_out,
-    newly_cached,
-    outlived,
-    sample,
-    summary,
+    SPOT_CHECK_COUNT,
+    has_outlived_expiry,
+    pick_spot_checks,
+    select_cacheable_locks,
+    select_skippable_locks,
+    summarize_cached_locks,
 )
-from lockdoctor.inference.deadlines import CONFIRM_AFTER_S, deadline
-from lockdoctor.inference.lookup_schedule import next_sample_at
-from lockdoctor.inference.queue_activity import KeyPut
-from lockdoctor.locks.leases import FOREVER_S, LeaseId, LeaseNotFound, LeaseSample
+from lockdoctor.inference.deadlines import CONFIRM_AFTER_S, infer_deadline
+from lockdoctor.inference.sample_schedule import next_sample_at
+from lockdoctor.inference.watch_events import KeyPut
+from lockdoctor.locks.leases import FOREVER_TTL_S, LeaseId, LeaseNotFound, LeaseSample
 from lockdoctor.locks.locks import Kind, LockId, LockKey, Recipe
 from lockdoctor.locks.policy import Limits, Policy, Rule
-from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, HoldRecord, PriorHold
-from lockdoctor.model.run_record import CachedLock, CachedVerdict, StoredCache
+from lockdoctor.model.cached_verdicts import CachedLock, CachedVerdict, StoredCache
+from lockdoctor.model.hold_lengths import HoldRecord
+from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, PriorHold
 from lockdoctor.model.verdict import VerdictKind
 from tests.support.factories.reports import an_observation
 from tests.support.factories.scans import HOLDER, READINGS, scan_data_of
@@ -42,8 +43,8 @@ STATE = CachedVerdict(
     verdict=VerdictKind.HEALTHY,
     held_since=0.0,
     not_before=-math.inf,
-    until=900.0,
-    ends_by=60.0,
+    valid_until=900.0,
+    expires_by=60.0,
     raft_term=2,
 )
 
@@ -66,7 +67,7 @@ def skipped(locks: list[CachedLock], *others: LockKey, **given: object) -> list[
     """Return the names of the cached locks that a check skips."""
     stored = StoredCache(locks=locks, turn=given.pop("turn", 0), lost=given.pop("lost", ()))  # type: ignore[arg-type]
     keys = sorted([*(key for key, _ in locks), *others], key=lambda key: key.key)
-    left = left_out(stored, keys, None, Policy(), given.pop("now", 300.0))  # type: ignore[arg-type]
+    left = select_skippable_locks(stored, keys, None, Policy(), given.pop("now", 300.0))  # type: ignore[arg-type]
     return [key.key.rpartition(b"/")[0] for key, _ in left]
 
 
@@ -89,7 +90,7 @@ def test_cached_lock_is_scanned_if_it_has_a_related_key_or_was_lost() -> None:
 def test_cached_lock_is_scanned_if_its_lease_is_not_listed() -> None:
     stored = StoredCache(locks=[ORDERS])
     for listed, left in ((None, [ORDERS]), ({LeaseId(LEASE)}, [ORDERS]), ({LeaseId(5)}, [])):
-        assert left_out(stored, [ORDERS[0]], listed, Policy(), 300.0) == left
+        assert select_skippable_locks(stored, [ORDERS[0]], listed, Policy(), 300.0) == left
 
 
 def test_refreshes_are_spread_evenly_over_refresh_runs() -> None:
@@ -104,10 +105,12 @@ def test_refreshes_are_spread_evenly_over_refresh_runs() -> None:
 def test_spot_check_samples_only_leases_that_must_have_been_renewed() -> None:
     locks = [(a_key(b"/l/%d" % number, LEASE + number), STATE) for number in range(50)]
 
-    assert sample(locks, 2, 60.0 + CONFIRM_AFTER_S, seeded(1)) == []
-    assert sample(locks, 3, 300.0, seeded(1)) == []
-    assert len(set(sample(locks, 2, 300.0, seeded(1)))) == SAMPLE
-    assert sample(locks, 2, 300.0, seeded(1)) != sample(locks, 2, 300.0, seeded(2))
+    assert pick_spot_checks(locks, 2, 60.0 + CONFIRM_AFTER_S, seeded(1)) == []
+    assert pick_spot_checks(locks, 3, 300.0, seeded(1)) == []
+    assert len(set(pick_spot_checks(locks, 2, 300.0, seeded(1)))) == SPOT_CHECK_COUNT
+    assert pick_spot_checks(locks, 2, 300.0, seeded(1)) != pick_spot_checks(
+        locks, 2, 300.0, seeded(2)
+    )
 
 
 @given(
@@ -129,8 +132,8 @@ def test_outliving_the_deadline_in_one_term_implies_a_renewal(
     now = looked_up_at + later_s
     again = lease.read(now, asked_s=0.01, answered_s=0.01)
     if isinstance(seen, LeaseSample) and isinstance(again, LeaseSample):
-        state = STATE._replace(ends_by=deadline(seen).latest, raft_term=seen.raft_term)
-        if outlived(state, again.raft_term, now):
+        state = STATE._replace(expires_by=infer_deadline(seen).latest, raft_term=seen.raft_term)
+        if has_outlived_expiry(state, again.raft_term, now):
             assert lease.renewals_between(looked_up_at, now)
 
 
@@ -139,7 +142,7 @@ CHECK = Policy(is_alerting=True)
 
 def cached_by(data: ScanData) -> dict[bytes, CachedVerdict]:
     """Return the verdicts that a check caches, by lock name."""
-    cached = newly_cached(data, analyze(data).all_locks)
+    cached = select_cacheable_locks(data, analyze(data).all_locks)
     return {key.rpartition(b"/")[0]: state for key, (_, state) in cached.items()}
 
 
@@ -151,7 +154,7 @@ def check_of(*keys: LockKey, held_since: float | None = None, **changes: object)
     held = PriorHold(
         first_answered_at=held_since, last_asked_at=0.0, held_first_answered_at=held_since
     )
-    return replace(data, past=replace(data.prior_runs, holds={keys[0].hold: held}))
+    return replace(data, loaded_prior_runs=replace(data.prior_runs, holds={keys[0].hold: held}))
 
 
 SLOW = an_observation(at=0.1, lease_id=SCANNED, granted_ttl_s=9000, remaining_ttl_s=8999)
@@ -173,7 +176,9 @@ RECORDS = {LockId(b"/l/q", Recipe.GO_MUTEX): RECORD}
         ),
         (check_of(HOLDER, held_since=-255.0), VerdictKind.SUSPECTED_LEAK, -255.0, 3600.0 - 255.0),
         (
-            check_of(HOLDER, held_since=-255.0, past=replace(NO_PRIOR_RUNS, records=RECORDS)),
+            check_of(
+                HOLDER, held_since=-255.0, loaded_prior_runs=replace(NO_PRIOR_RUNS, records=RECORDS)
+            ),
             VerdictKind.SUSPECTED_LEAK,
             -255.0,
             3600.0 - 255.0,
@@ -198,8 +203,8 @@ def test_verdict_is_cached_until_age_or_a_renewal_could_change_it(
             verdict=verdict,
             held_since=since,
             not_before=-math.inf,
-            until=until,
-            ends_by=math.ceil(deadline(last).latest),
+            valid_until=until,
+            expires_by=math.ceil(infer_deadline(last).latest),
             raft_term=2,
         )
     }
@@ -212,7 +217,7 @@ def test_new_hold_is_cached_until_its_maximum_age_reaches_the_limit(limit_s: flo
     (state,) = cached_by(scan_data_of([], [HOLDER], acquired, policy=limits)).values()
 
     assert (state.verdict, state.held_since, state.not_before) == (VerdictKind.HEALTHY, 20.0, 0.0)
-    assert state.until == limit_s
+    assert state.valid_until == limit_s
 
 
 def a_new_hold(**changes: Any) -> ScanData:
@@ -239,9 +244,11 @@ GONE = LeaseNotFound(lease_id=SCANNED, asked_at=44.0, answered_at=44.0, raft_ter
         check_of(HOLDER, policy=Policy(is_alerting=True, overrides=Limits(max_ttl_s=59.0))),
         check_of(HOLDER, policy=Policy(is_alerting=True, overrides=Limits(max_stall_s=9.0))),
         check_of(HOLDER, policy=Policy(is_alerting=True, overrides=Limits(kind=Kind.UNKNOWN))),
-        check_of(HOLDER, held_since=-5e4, past=replace(NO_PRIOR_RUNS, records=RECORDS)),
+        check_of(
+            HOLDER, held_since=-5e4, loaded_prior_runs=replace(NO_PRIOR_RUNS, records=RECORDS)
+        ),
         a_new_hold(attached_keys=(HOLDER.key, b"/x")),
-        a_new_hold(remaining_ttl_s=FOREVER_S),
+        a_new_hold(remaining_ttl_s=FOREVER_TTL_S),
         replace(a_new_hold(), samples={SCANNED: [*READINGS, GONE]}),
         check_of(a_key(b"/l/q/in", 5, 1), HOLDER),
     ],
@@ -281,12 +288,12 @@ def test_cached_locks_are_summarized_by_kind_and_verdict() -> None:
             (
                 group.kind,
                 group.verdict,
-                group.number,
+                group.lock_count,
                 group.oldest.name,
                 group.oldest_s,
                 group.longest_s,
             )
-            for group in summary(b"/l/", locks, Policy(), term, 300.0)
+            for group in summarize_cached_locks(b"/l/", locks, Policy(), term, 300.0)
         ]
 
     lock = (Kind.LOCK, VerdictKind.HEALTHY, 3, b"/l/2", 210.0, 280.0)

@@ -37,11 +37,11 @@ def a_queue(name: bytes, leases: Sequence[int], kind: Kind = Kind.LOCK) -> Lock:
 
 
 def cycles(queues: Queues) -> list[Cycle]:
-    return WaitGraph(mutexes(queues)).cycles()
+    return WaitGraph(mutexes(queues)).find_cycles()
 
 
 def edges(cycle: Cycle) -> list[tuple[int, str, int]]:
-    return [(wait.waiter, wait.lock.name.decode(), wait.on) for wait in cycle.edges]
+    return [(wait.waiter, wait.lock.name.decode(), wait.waits_for) for wait in cycle.edges]
 
 
 def test_two_sessions_with_opposite_lock_order_form_a_cycle() -> None:
@@ -49,7 +49,7 @@ def test_two_sessions_with_opposite_lock_order_form_a_cycle() -> None:
 
     assert edges(cycle) == [(2, "a", 1), (1, "b", 2)]
     assert cycle.sessions == {1, 2}
-    assert cycle.is_of_holders
+    assert cycle.is_between_holders
 
 
 def test_three_sessions_form_a_cycle() -> None:
@@ -68,7 +68,7 @@ def test_cycle_among_waiters_survives_removing_a_holder() -> None:
     (cycle,) = cycles(queues)
 
     assert cycle.sessions == {1, 2}
-    assert not cycle.is_of_holders
+    assert not cycle.is_between_holders
     assert cycle.breaker in {1, 2}
     assert [c.sessions for c in cycles(_without(queues, 9))] == [{1, 2}]
     assert cycles(_without(queues, cycle.breaker)) == []
@@ -89,7 +89,7 @@ def test_session_behind_its_own_key_is_a_cycle() -> None:
         name=b"/a", recipe=Recipe.GO_MUTEX, kind=Kind.LOCK, holder=inner, waiters=(outer,),
         foreign_holder=True,
     )  # fmt: skip
-    (cycle,) = WaitGraph([lock]).cycles()
+    (cycle,) = WaitGraph([lock]).find_cycles()
 
     assert edges(cycle) == [(7, "/a", 7)]
 
@@ -98,20 +98,20 @@ def test_keys_without_a_lease_do_not_form_a_cycle() -> None:
     first = a_queue(b"a", [NO_LEASE, 1])
     second = a_queue(b"b", [1, NO_LEASE])
 
-    assert WaitGraph([first, second]).cycles() == []
+    assert WaitGraph([first, second]).find_cycles() == []
 
 
 def test_election_does_not_form_a_cycle() -> None:
     """A candidate campaigns in the background, so waiting does not block its work."""
     work, election = a_queue(b"a", [1, 2]), a_queue(b"b", [2, 1], Kind.ELECTION)
 
-    assert WaitGraph([work, election]).cycles() == []
+    assert WaitGraph([work, election]).find_cycles() == []
 
 
 def test_read_write_lock_does_not_form_a_cycle() -> None:
     shared = replace(a_queue(b"b", [2, 1]), recipe=Recipe.RW_MUTEX)
 
-    assert WaitGraph([a_queue(b"a", [1, 2]), shared]).cycles() == []
+    assert WaitGraph([a_queue(b"a", [1, 2]), shared]).find_cycles() == []
 
 
 def test_disjoint_cycles_are_reported_separately_in_lock_order() -> None:
@@ -142,7 +142,7 @@ def test_breaker_has_fewest_keys_then_fewest_waiters_then_lowest_lease() -> None
     assert cycles(more_waiters)[0].breaker == 2
     assert cycles({"a": [1, 2], "b": [2, 1]})[0].breaker == 1
     keys = {LeaseId(1): 50, LeaseId(2): 3}
-    (cycle,) = WaitGraph(mutexes({"a": [1, 2], "b": [2, 1]}), keys.__getitem__).cycles()
+    (cycle,) = WaitGraph(mutexes({"a": [1, 2], "b": [2, 1]}), keys.__getitem__).find_cycles()
     assert cycle.breaker == 2
 
 
@@ -183,7 +183,7 @@ def test_cycles_do_not_depend_on_lock_order(queues: Queues) -> None:
 @given(some_queues())
 @examples(200)
 def test_tree_lists_each_lock_once_under_a_lock_its_holder_waits_for(queues: Queues) -> None:
-    rows = WaitGraph(mutexes(queues)).tree()
+    rows = WaitGraph(mutexes(queues)).build_blocking_tree()
     names = [row.lock.name for row in rows]
     behind = {
         name: {n for n, other in queues.items() if n != name and leases[0] in other[1:]}
@@ -204,7 +204,7 @@ def test_tree_lists_each_lock_once_under_a_lock_its_holder_waits_for(queues: Que
             assert names.index(row.behind.name) < names.index(row.lock.name)
         else:
             subtree = _all_behind(name, behind)
-            assert row.blocks == sum(len(queues[n]) - 1 for n in subtree)
+            assert row.total_waiters == sum(len(queues[n]) - 1 for n in subtree)
             assert not behind[name] or name in _all_behind_strictly(name, behind)
 
 
@@ -213,9 +213,9 @@ def test_tree_roots_are_sorted_by_blocked_waiters() -> None:
         mutexes({
             "a": [1, 2], "b": [2, 9], "x": [5, 6, 3], "y": [6, 7], "z": [7, 8], "alone": [4, 10],
         })
-    ).tree()  # fmt: skip
+    ).build_blocking_tree()  # fmt: skip
 
-    assert [(row.level, row.lock.name, row.blocks) for row in rows] == [
+    assert [(row.level, row.lock.name, row.total_waiters) for row in rows] == [
         (0, b"x", 4),
         (1, b"y", None),
         (2, b"z", None),
@@ -225,9 +225,9 @@ def test_tree_roots_are_sorted_by_blocked_waiters() -> None:
 
 
 def test_locks_blocked_by_a_cycle_are_nested_under_it() -> None:
-    rows = WaitGraph(mutexes({"p": [1, 2], "q": [2, 1, 3], "c": [3, 4]})).tree()
+    rows = WaitGraph(mutexes({"p": [1, 2], "q": [2, 1, 3], "c": [3, 4]})).build_blocking_tree()
 
-    assert [(row.level, row.lock.name, row.blocks) for row in rows] == [
+    assert [(row.level, row.lock.name, row.total_waiters) for row in rows] == [
         (0, b"p", 4),
         (1, b"q", None),
         (2, b"c", None),
@@ -240,19 +240,19 @@ def test_cycle_with_100_000_waiters_is_found_in_seconds() -> None:
     locks = mutexes({"a": [1, *leases, 2], "b": [2, 1]})
     started = time.process_time()
     graph = WaitGraph(locks)
-    (cycle,) = graph.cycles()
-    tree = graph.tree()
+    (cycle,) = graph.find_cycles()
+    tree = graph.build_blocking_tree()
 
     assert cycle.sessions == {1, 2}
     assert cycle.breaker == 2
-    assert [row.blocks for row in tree] == [100_002, None]
+    assert [row.total_waiters for row in tree] == [100_002, None]
     assert time.process_time() - started < 20  # 1-2s on an idle machine
 
 
 def test_long_queue_needs_under_2_kb_per_waiter() -> None:
     locks = mutexes({"a": [1, *range(10, 10_010), 2], "b": [2, 1]})
     tracemalloc.start()
-    WaitGraph(locks).cycles()
+    WaitGraph(locks).find_cycles()
     _, peak = tracemalloc.get_traced_memory()
     tracemalloc.stop()
 
@@ -268,9 +268,9 @@ def _without(queues: Queues, lease: int | None) -> Queues:
 def _check_edges(cycle: Cycle, queues: Queues) -> None:
     for wait, after in zip(cycle.edges, (*cycle.edges[1:], cycle.edges[0]), strict=True):
         queue = queues[wait.lock.name.decode()]
-        assert queue.index(wait.on) < queue.index(wait.waiter)
-        assert wait.on == after.waiter
-        assert {wait.on, wait.waiter} <= cycle.sessions
+        assert queue.index(wait.waits_for) < queue.index(wait.waiter)
+        assert wait.waits_for == after.waiter
+        assert {wait.waits_for, wait.waiter} <= cycle.sessions
 
 
 def _check_breaker(cycle: Cycle, queues: Queues, component: set[int]) -> None:

@@ -11,15 +11,15 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.check import runner as check_run
-from lockdoctor.check.metrics import NAMES
+from lockdoctor.check.metrics import METRIC_NAMES
 from lockdoctor.check.options import CheckFlags, StatusFlags
-from lockdoctor.check.runner import limits_of
+from lockdoctor.check.runner import parse_metric_limits
 from lockdoctor.cli.main import main
 from lockdoctor.config.file import Config
 from lockdoctor.errors import ConfigError
 from lockdoctor.locks.policy import Rule
 from lockdoctor.scan.request import ScanMode
-from lockdoctor.scan.runner import scan_request
+from lockdoctor.scan.runner import build_scan_request
 from tests.support.paths import ROOT
 
 OPTIONS = (
@@ -60,7 +60,7 @@ def test_help_lists_options_and_metrics_within_80_columns(
 
     text = capsys.readouterr().out
     assert {*re.findall(r"--[a-z-]+", text)} >= {*OPTIONS}
-    assert set(re.findall(r"\w+", text)) >= {*NAMES}
+    assert set(re.findall(r"\w+", text)) >= {*METRIC_NAMES}
     assert max(map(len, text.splitlines())) <= 80
 
 
@@ -179,7 +179,9 @@ def test_password_and_ping_url_are_never_printed() -> None:
 
 
 def test_warning_and_critical_ranges_are_parsed_per_metric() -> None:
-    limits = limits_of(StatusFlags(warning=["waiters=5", "locks=1:"], critical=["waiters=@9:10"]))
+    limits = parse_metric_limits(
+        StatusFlags(warning=["waiters=5", "locks=1:"], critical=["waiters=@9:10"])
+    )
 
     assert {name: limit.text for name, limit in limits.warning.items()} == {
         "waiters": "5",
@@ -190,14 +192,14 @@ def test_warning_and_critical_ranges_are_parsed_per_metric() -> None:
 
 def test_second_range_for_same_metric_is_rejected() -> None:
     with pytest.raises(ConfigError, match="is a second range for waiters"):
-        limits_of(StatusFlags(warning=["waiters=5", "waiters=6"]))
+        parse_metric_limits(StatusFlags(warning=["waiters=5", "waiters=6"]))
 
 
 def test_request_samples_configured_prefixes_once_without_default_limit() -> None:
     config = Config(rules=(Rule(b"/jobs/", {"max_hold_s": 60.0}), Rule(b"/x/", {})))
-    request = scan_request(CheckFlags(), config, ScanMode.CHECK)
+    request = build_scan_request(CheckFlags(), config, ScanMode.CHECK)
 
-    assert (request.mode, request.window_s, request.sessions) == (ScanMode.CHECK, 0.0, True)
+    assert (request.mode, request.window_s, request.scans_sessions) == (ScanMode.CHECK, 0.0, True)
     assert request.prefixes == (b"/jobs/", b"/x/")
     assert request.policy.thresholds_for(b"/jobs/a").max_hold_s == 60.0
     assert request.policy.thresholds_for(b"/x/a").configured_limit_s is None

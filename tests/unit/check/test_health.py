@@ -11,7 +11,8 @@ from msgspec.structs import replace
 
 from lockdoctor.analysis.findings import LockReport
 from lockdoctor.check.health import CheckResult, FailedCheck, Health
-from lockdoctor.check.metrics import MetricLimits, parse_range
+from lockdoctor.check.metrics import MetricLimits
+from lockdoctor.check.ranges import parse_range
 from lockdoctor.evidence.coverage import CoverageGap, Part
 from lockdoctor.model.verdict import Confidence, Severity, VerdictKind
 from tests.support.factories.reports import NOON, a_lock_report, a_report, a_verdict
@@ -88,7 +89,7 @@ def test_first_run_unknown_does_not_affect_later_runs() -> None:
 
 
 def test_failed_check_is_unknown() -> None:
-    assert FailedCheck(at=NOON, took_s=2.0, why="etcd is down").health is Health.UNKNOWN
+    assert FailedCheck(at=NOON, took_s=2.0, reason="etcd is down").health is Health.UNKNOWN
 
 
 @given(

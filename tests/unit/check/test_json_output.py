@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 from jsonschema import Draft202012Validator, FormatChecker
 
-from lockdoctor.check.health import Checked, FailedCheck
+from lockdoctor.check.health import CheckOutcome, FailedCheck
 from lockdoctor.check.json_output import write_check_json
-from lockdoctor.check.metrics import NAMES
+from lockdoctor.check.metrics import METRIC_NAMES
 from lockdoctor.check.nagios import status_line
 from lockdoctor.check.render import write_check
 from lockdoctor.output.schemas import schema_text
@@ -29,7 +29,7 @@ SCHEMA = json.loads(schema_text("report"))
 FIRST = a_checkup(a_healthy_lock(), past_runs=0, problems=("Cannot write a.prom: x",))
 
 
-def document(checked: Checked, schema: Any = SCHEMA) -> Any:
+def document(checked: CheckOutcome, schema: Any = SCHEMA) -> Any:
     """Render a check as JSON and validate it against the schema."""
     out = io.StringIO()
     write_check_json(checked, out)
@@ -42,7 +42,7 @@ def validate(instance: Any, schema: Any = SCHEMA) -> None:
     Draft202012Validator(schema, format_checker=FormatChecker()).validate(instance)
 
 
-def table(checked: Checked) -> str:
+def table(checked: CheckOutcome) -> str:
     out = io.StringIO()
     write_check(checked, out, width=100, color=False)
     return out.getvalue()
@@ -54,7 +54,7 @@ def test_json_contains_report_and_check_result() -> None:
     check = output["check"]
     assert (check["status"], check["is_first"], check["problems"]) == ("critical", False, [])
     assert check["summary"] == status_line(a_checkup(a_leak(), limits=LIMITS))
-    assert tuple(check["metrics"]) == NAMES
+    assert tuple(check["metrics"]) == METRIC_NAMES
     assert check["alarms"] == [
         {"metric": "waiters", "severity": "warning", "value": 4, "range": "3"},
         {"metric": "oldest_hold", "severity": "warning", "value": 12_000, "range": "~:3600"},
@@ -75,12 +75,12 @@ def test_failed_check_json_contains_only_status_and_reason() -> None:
         "schema_version": 1,
         "check": {
             "status": "unknown",
-            "summary": f"LOCKDOCTOR UNKNOWN - {FAILED.why}",
+            "summary": f"LOCKDOCTOR UNKNOWN - {FAILED.reason}",
             "took_s": 2.0,
             "is_first": None,
             "metrics": None,
             "alarms": [],
-            "problems": [FAILED.why],
+            "problems": [FAILED.reason],
             "treatment": None,
         },
     }
@@ -103,9 +103,9 @@ def test_table_shows_status_line_before_report() -> None:
     assert "lockdoctor revoke /my-lock/orders" in lines[-1]
 
 
-@pytest.mark.parametrize("why", [FAILED.why, "two\nlines\x1b[31m"])
+@pytest.mark.parametrize("why", [FAILED.reason, "two\nlines\x1b[31m"])
 def test_failed_check_table_is_one_printable_line(why: str) -> None:
-    (line,) = table(FailedCheck(at=NOON, took_s=2.0, why=why)).splitlines()
+    (line,) = table(FailedCheck(at=NOON, took_s=2.0, reason=why)).splitlines()
 
     assert line.startswith("LOCKDOCTOR UNKNOWN - ")
     assert line.isprintable()

@@ -8,7 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.analysis.report import Report
-from lockdoctor.check.metrics import IN_SECONDS, NAMES, MetricLimits, metrics, parse_range
+from lockdoctor.check.metrics import DURATION_METRICS, METRIC_NAMES, MetricLimits, compute_metrics
+from lockdoctor.check.ranges import parse_range
 from lockdoctor.evidence.coverage import CoverageGap, Part
 from lockdoctor.inference.holds import HoldAge
 from lockdoctor.locks.locks import Kind
@@ -27,7 +28,7 @@ LEADER = a_lock_report(
     LEADER_LOCK, a_verdict(VerdictKind.HEALTHY, lock=LEADER_LOCK), age=HoldAge(at_least_s=9e6)
 )
 REPORT = a_report(
-    LEAK, ETERNAL, LEADER, sessions=(a_session(1), a_session(2)), past_runs=1, leases=7
+    LEAK, ETERNAL, LEADER, sessions=(a_session(1), a_session(2)), past_runs=1, lease_count=7
 )
 
 
@@ -39,7 +40,7 @@ def limits(*, warning: dict[str, str] | None = None, **critical: str) -> MetricL
 
 
 def test_metrics_count_report_and_exclude_elections_from_oldest_hold() -> None:
-    counts = metrics(REPORT, took_s=1.5)
+    counts = compute_metrics(REPORT, took_s=1.5)
 
     assert counts.by_name == {
         "locks": 3,
@@ -66,18 +67,18 @@ def test_keys_of_unknown_kind_are_not_counted() -> None:
         )
         for lock in (guess, blocked)
     )
-    counts = metrics(a_report(*reports), took_s=1.5)
+    counts = compute_metrics(a_report(*reports), took_s=1.5)
 
     assert (counts.locks, counts.held, counts.waiters, counts.oldest_hold_s) == (1, 1, 1, 0.0)
 
 
 def test_metric_names_match_names_accepted_in_ranges() -> None:
-    assert tuple(metrics(REPORT, 0.0).by_name) == NAMES
-    assert set(NAMES) > IN_SECONDS
+    assert tuple(compute_metrics(REPORT, 0.0).by_name) == METRIC_NAMES
+    assert set(METRIC_NAMES) > DURATION_METRICS
 
 
 def test_empty_prefix_has_zero_counts_and_zero_oldest_hold() -> None:
-    counts = metrics(a_report(past_runs=3), took_s=0.1)
+    counts = compute_metrics(a_report(past_runs=3), took_s=0.1)
 
     assert (counts.locks, counts.held, counts.waiters, counts.oldest_hold_s) == (0, 0, 0, 0.0)
 
@@ -89,7 +90,7 @@ def test_accepted_leak_is_counted_separately() -> None:
         LEAK, verdicts=tuple(replace(verdict, accepted=acceptance) for verdict in LEAK.verdicts)
     )
 
-    counts = metrics(a_report(accepted_leak, ETERNAL, past_runs=1), took_s=1.5)
+    counts = compute_metrics(a_report(accepted_leak, ETERNAL, past_runs=1), took_s=1.5)
 
     assert (counts.leaked, counts.findings, counts.accepted) == (0, 1, 1)
     assert (counts.oldest_hold_s, counts.waiters) == (90.0, 3)
@@ -111,27 +112,29 @@ def test_accepted_leak_is_counted_separately() -> None:
     ],
 )
 def test_sessions_are_unknown_without_lease_list_or_prior_run(report: Report) -> None:
-    assert metrics(report, took_s=0.1).sessions is None
+    assert compute_metrics(report, took_s=0.1).sessions is None
 
 
 def test_no_alarms_without_limits() -> None:
-    assert MetricLimits(warning={}, critical={}).alarms(metrics(REPORT, 1.5)) == ()
+    assert MetricLimits(warning={}, critical={}).find_exceeded(compute_metrics(REPORT, 1.5)) == ()
 
 
 def test_metric_alarms_once_at_worst_severity_and_critical_sorts_first() -> None:
     both = limits(warning={"locks": "2", "waiters": "2"}, waiters="2")
 
-    alarms = [(alarm.metric, alarm.severity) for alarm in both.alarms(metrics(REPORT, 1.5))]
+    alarms = [
+        (alarm.metric, alarm.severity) for alarm in both.find_exceeded(compute_metrics(REPORT, 1.5))
+    ]
 
     assert alarms == [("waiters", Severity.CRITICAL), ("locks", Severity.WARNING)]
 
 
 @pytest.mark.parametrize(("limit", "alarms"), [("3", False), ("2", True), ("2.9", True)])
 def test_value_at_upper_bound_does_not_alarm(limit: str, *, alarms: bool) -> None:
-    assert bool(limits(waiters=limit).alarms(metrics(REPORT, 1.5))) is alarms
+    assert bool(limits(waiters=limit).find_exceeded(compute_metrics(REPORT, 1.5))) is alarms
 
 
 def test_unknown_metric_does_not_alarm() -> None:
-    unknown = metrics(a_report(window_s=0.0, past_runs=0), took_s=0.1)
+    unknown = compute_metrics(a_report(window_s=0.0, past_runs=0), took_s=0.1)
 
-    assert limits(sessions="5:").alarms(unknown) == ()
+    assert limits(sessions="5:").find_exceeded(unknown) == ()

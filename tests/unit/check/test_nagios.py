@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from lockdoctor.check.health import Checked, ClusterChecks, FailedCheck
+from lockdoctor.check.health import CheckOutcome, ClusterChecks, FailedCheck
 from lockdoctor.check.nagios import status_line, write_nagios
 from lockdoctor.evidence.coverage import CoverageGap, Part
 from lockdoctor.model.verdict import Confidence, VerdictKind
@@ -21,7 +21,7 @@ PERFDATA = re.compile(
 """Matches space-separated entries of the form label=value[UOM];warn;crit;min."""
 
 
-def render(checked: Checked) -> list[str]:
+def render(checked: CheckOutcome) -> list[str]:
     out = io.StringIO()
     write_nagios(checked, out)
     return out.getvalue().splitlines()
@@ -112,7 +112,7 @@ def test_lock_name_cannot_inject_lines_perfdata_or_escapes(name: bytes) -> None:
 
 @pytest.mark.parametrize("hostile", ["a | b=1\nLOCKDOCTOR OK - \x1b[31m", "x" * 10_000])
 def test_error_text_is_escaped_and_truncated_before_perfdata(hostile: str) -> None:
-    (line,) = render(FailedCheck(at=NOON, took_s=0.5, why=hostile))
+    (line,) = render(FailedCheck(at=NOON, took_s=0.5, reason=hostile))
 
     assert line.isprintable()
     assert line.count("|") == 1
@@ -137,5 +137,5 @@ def test_error_shared_by_clusters_appears_once_in_status_line() -> None:
 
     first, *others = render(ClusterChecks(by_name=by_name, took_s=2.0))
 
-    assert f"; c0, c1, c2 and 9 more: {FAILED.why} | " in first
+    assert f"; c0, c1, c2 and 9 more: {FAILED.reason} | " in first
     assert [line.partition(":")[0] for line in others] == list(by_name)

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from lockdoctor.check.health import Health
 from lockdoctor.check.notify_state import (
-    GROWTH,
+    REANNOUNCE_GROWTH_FACTOR,
     CurrentNotifications,
     Notification,
     plan_by_incident,
-    settle,
+    release_claims,
     subject_of,
 )
-from lockdoctor.model.run_record import StoredNotification
+from lockdoctor.model.notifications import StoredNotification
 from lockdoctor.model.verdict import VerdictKind
 
 HOUR = 3600.0
@@ -40,7 +40,7 @@ class Recipient:
         changes, rows = plan_by_incident(
             self.stored, current, at=at, repeat_s=4 * HOUR, until=until
         )
-        self.stored = settle(rows, changes, until=until, sent_at=at)
+        self.stored = release_claims(rows, changes, until=until, sent_at=at)
         return [change.kind.value for change in changes]
 
 
@@ -52,7 +52,7 @@ def test_similar_leaks_notify_once_and_again_at_tenfold_growth() -> None:
         if (kinds := recipient.check(number * MINUTE, *orders(*range(number))))
     }
 
-    assert notified == {1: ["new"], GROWTH: ["new"] * 9}
+    assert notified == {1: ["new"], REANNOUNCE_GROWTH_FACTOR: ["new"] * 9}
 
 
 def test_unrelated_or_more_severe_lock_notifies_immediately() -> None:

@@ -15,9 +15,9 @@ import requests
 
 from lockdoctor.check.chat_text import defuse
 from lockdoctor.check.health import CheckResult
-from lockdoctor.check.notify import destination
-from lockdoctor.check.notify_messages import current_notifications
-from lockdoctor.check.notify_state import Change, Message, plan
+from lockdoctor.check.notify_destinations import parse_destination
+from lockdoctor.check.notify_findings import collect_notifications
+from lockdoctor.check.notify_state import Change, Message, plan_changes
 from tests.support.factories.checks import a_checkup, a_leak
 from tests.support.factories.reports import NOON, a_lock, a_lock_report, a_verdict
 from tests.support.http_sink import Sink, http_sink
@@ -38,8 +38,8 @@ SERVICES = {
 
 def changes_of(checked: CheckResult) -> list[Change]:
     """Return the changes that a check sends when nothing was sent before."""
-    current = current_notifications(checked, with_unknown=False)
-    return plan([], current, at=NOON, repeat_s=3600, until=NOON)[0]
+    current = collect_notifications(checked, with_unknown=False)
+    return plan_changes([], current, at=NOON, repeat_s=3600, until=NOON)[0]
 
 
 def a_message() -> Message:
@@ -85,7 +85,7 @@ def displayed_text(document: Any) -> str:
 def test_chat_message_leads_with_worst_finding_and_fits_service_limit(
     internet: Sink, url: str
 ) -> None:
-    destination(url).send(a_message(), 0)
+    parse_destination(url).send(a_message(), 0)
 
     ((_, document),) = internet.posts
     text = displayed_text(document)
@@ -101,7 +101,7 @@ def test_chat_message_leads_with_worst_finding_and_fits_service_limit(
 
 
 def test_sms_names_worst_lock_within_160_characters(internet: Sink) -> None:
-    destination("d7sms://token@15551234567").send(a_message(), 0)
+    parse_destination("d7sms://token@15551234567").send(a_message(), 0)
 
     ((_, document),) = internet.posts
     (text,) = (message["content"] for message in document["messages"])
@@ -113,7 +113,7 @@ def test_sms_names_worst_lock_within_160_characters(internet: Sink) -> None:
 def test_email_preserves_line_breaks_and_angle_brackets() -> None:
     with smtp_sink() as (port, mails):
         url = f"mailto://127.0.0.1:{port}?smtp=127.0.0.1&from=a@b.invalid&to=c@d.invalid&mode=insecure"
-        destination(url).send(a_message(), 0)
+        parse_destination(url).send(a_message(), 0)
 
     (mail,) = mails
     assert mail["subject"].startswith("CRITICAL prod_eu: /my-lock/orders leaked")
@@ -142,7 +142,7 @@ def hostile_message():
     "url", [*SERVICES, "rocket://web/token@chat.invalid", "gchat://w/k/t", ZULIP]
 )
 def test_lock_name_cannot_inject_mention_or_link_into_chat(internet, url):
-    destination(url).send(hostile_message(), 0)
+    parse_destination(url).send(hostile_message(), 0)
 
     text = "\n".join(displayed_text(document) for document in internet.take())
     assert "channel" in text
@@ -152,7 +152,7 @@ def test_lock_name_cannot_inject_mention_or_link_into_chat(internet, url):
 @pytest.mark.parametrize("scheme", ["webhook", "alertmanager"])
 def test_webhook_text_is_escaped_but_lock_field_is_exact(scheme):
     with http_sink() as sink:
-        destination(f"{scheme}+{sink.url}").send(hostile_message(), time.monotonic() + 60)
+        parse_destination(f"{scheme}+{sink.url}").send(hostile_message(), time.monotonic() + 60)
 
     (document,) = sink.take()
     if scheme == "webhook":
@@ -166,7 +166,7 @@ def test_webhook_text_is_escaped_but_lock_field_is_exact(scheme):
 
 
 def test_markdown_chat_gets_single_code_block(internet):
-    destination("mmost://chat.invalid/token").send(hostile_message(), 0)
+    parse_destination("mmost://chat.invalid/token").send(hostile_message(), 0)
 
     (document,) = internet.take()
     heading, _, link = document["text"].split("```")

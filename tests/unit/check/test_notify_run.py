@@ -10,20 +10,21 @@ import time
 from pathlib import Path
 
 from lockdoctor.check.health import ClusterChecks
-from lockdoctor.check.notify import Notifier, destination
+from lockdoctor.check.notify import Notifier
+from lockdoctor.check.notify_destinations import parse_destination
 from tests.support.factories.checks import a_checkup, a_healthy_lock, a_leak, some_clusters
 from tests.support.http_sink import Sink, http_sink
 
 
 def notifier(sink: Sink, history: Path) -> Notifier:
     return Notifier(
-        destinations=[destination(f"webhook+{sink.url}/SECRET")],
+        destinations=[parse_destination(f"webhook+{sink.url}/SECRET")],
         history=history,
         cluster="ams1",
         with_unknown=False,
         repeat_s=60.0,
         page_url=None,
-        until=time.monotonic() + 10,
+        deadline=time.monotonic() + 10,
     )
 
 

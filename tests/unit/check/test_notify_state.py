@@ -9,11 +9,11 @@ from lockdoctor.check.notify_state import (
     ChangeKind,
     CurrentNotifications,
     Notification,
-    plan,
-    settle,
+    plan_changes,
+    release_claims,
     subject_of,
 )
-from lockdoctor.model.run_record import StoredNotification
+from lockdoctor.model.notifications import StoredNotification
 from lockdoctor.model.verdict import VerdictKind
 
 LOCK = b"/my-lock/orders"
@@ -39,9 +39,11 @@ class NotificationLog:
         """Simulate a run with these findings and return the kinds of changes it sends."""
         current = CurrentNotifications(notifications=notifications, prefixes=(prefix,))
         until = at + 30
-        changes, self.stored = plan(self.stored, current, at=at, repeat_s=4 * HOUR, until=until)
+        changes, self.stored = plan_changes(
+            self.stored, current, at=at, repeat_s=4 * HOUR, until=until
+        )
         sent_at = None if fails else at
-        self.stored = settle(self.stored, changes, until=until, sent_at=sent_at)
+        self.stored = release_claims(self.stored, changes, until=until, sent_at=sent_at)
         return [change.kind.value for change in changes]
 
 
@@ -93,13 +95,13 @@ def test_finding_is_resolved_only_by_run_covering_its_prefix() -> None:
 def test_concurrent_runs_notify_once() -> None:
     """The first run claims the notification. Another takes over once the claim expires."""
     current = CurrentNotifications(notifications=(LEAKED,), prefixes=(b"/",))
-    changes, stored = plan([], current, at=0, repeat_s=HOUR, until=30)
-    others, stored = plan(stored, current, at=1, repeat_s=HOUR, until=31)
-    later, stored = plan(stored, current, at=30, repeat_s=HOUR, until=60)
+    changes, stored = plan_changes([], current, at=0, repeat_s=HOUR, until=30)
+    others, stored = plan_changes(stored, current, at=1, repeat_s=HOUR, until=31)
+    later, stored = plan_changes(stored, current, at=30, repeat_s=HOUR, until=60)
 
     assert [len(changes), len(others), len(later)] == [1, 0, 1]
-    assert settle(stored, changes, until=30, sent_at=31) == stored
-    (row,) = settle(stored, later, until=60, sent_at=31)
+    assert release_claims(stored, changes, until=30, sent_at=31) == stored
+    (row,) = release_claims(stored, later, until=60, sent_at=31)
     assert (row.sent_at, row.claimed_until) == (31, 0)
 
 

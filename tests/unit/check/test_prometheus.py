@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from prometheus_client.parser import text_string_to_metric_families
 
 from lockdoctor.analysis.report import Report
-from lockdoctor.check.health import Checked
+from lockdoctor.check.health import CheckOutcome
 from lockdoctor.check.prometheus import write_prometheus
 from lockdoctor.formatting import printable
 from lockdoctor.model.verdict import VerdictKind
@@ -27,7 +27,7 @@ from tests.support.factories.reports import (
 Samples = dict[tuple[str, tuple[tuple[str, str], ...]], float]
 
 
-def samples(checked: Checked) -> Samples:
+def samples(checked: CheckOutcome) -> Samples:
     out = io.StringIO()
     write_prometheus(checked, out, {})
     return {

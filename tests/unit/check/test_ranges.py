@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lockdoctor.check.metrics import in_seconds, parse_range
+from lockdoctor.check.ranges import convert_range_to_seconds, parse_range
 
 NUMBERS = st.integers(-1000, 1000) | st.decimals(-1000, 1000, places=2)
 
@@ -34,8 +34,8 @@ def test_each_range_form_alarms_as_in_plugin_guidelines(
 ) -> None:
     parsed = parse_range(text)
 
-    assert [value for value in alarming if not parsed.alarms(value)] == []
-    assert [value for value in fine if parsed.alarms(value)] == []
+    assert [value for value in alarming if not parsed.should_alert(value)] == []
+    assert [value for value in fine if parsed.should_alert(value)] == []
     assert parsed.text == text
 
 
@@ -60,14 +60,14 @@ def test_reversed_bounds_are_rejected() -> None:
 def test_at_sign_inverts_range(one: float, other: float, value: float) -> None:
     text = f"{min(one, other)}:{max(one, other)}"
 
-    assert parse_range(text).alarms(float(value)) is not parse_range(f"@{text}").alarms(
+    assert parse_range(text).should_alert(float(value)) is not parse_range(f"@{text}").should_alert(
         float(value)
     )
 
 
 @given(st.integers(0, 1000), st.floats(allow_nan=False, allow_infinity=False))
 def test_omitted_lower_bound_is_zero(end: int, value: float) -> None:
-    answers = {parse_range(text).alarms(value) for text in (f"{end}", f"0:{end}", f":{end}")}
+    answers = {parse_range(text).should_alert(value) for text in (f"{end}", f"0:{end}", f":{end}")}
 
     assert answers == {not 0 <= value <= end}
 
@@ -96,9 +96,9 @@ def test_any_text_yields_ordered_range_or_one_line_error(text: str) -> None:
     ],
 )
 def test_durations_are_converted_to_seconds(text: str, seconds: str) -> None:
-    assert in_seconds(text) == seconds
+    assert convert_range_to_seconds(text) == seconds
 
 
 def test_invalid_duration_is_quoted_in_error() -> None:
     with pytest.raises(ValueError, match="'5x' is not a duration"):
-        in_seconds("5x:10m")
+        convert_range_to_seconds("5x:10m")

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from lockdoctor.check.health import AnyCheckResult
 from lockdoctor.check.options import CheckFormat, ReportFlags
-from lockdoctor.check.reporter import guessed_reporter, reporter_of
+from lockdoctor.check.reporter import build_reporter, guess_reporter
 from lockdoctor.errors import ConfigError
 from tests.support.factories.checks import FAILED, a_checkup, a_healthy_lock, a_leak
 
@@ -21,7 +21,7 @@ CRITICAL = a_checkup(a_leak())
 
 
 def report(checked: AnyCheckResult, *, by_signal: bool = False, **flags: Any) -> int:
-    return reporter_of(ReportFlags(**flags)).report(checked, by_signal=by_signal)
+    return build_reporter(ReportFlags(**flags)).report(checked, by_signal=by_signal)
 
 
 @pytest.mark.parametrize(("checked", "status"), [(OK, 0), (CRITICAL, 2), (FAILED, 3)])
@@ -38,7 +38,7 @@ def test_exit_code_matches_status_line(
 def test_cluster_and_custom_labels_are_on_every_metric(tmp_path: Path) -> None:
     """Otherwise the textfiles of two clusters would collide."""
     for name in ("production", "staging"):
-        reporter = reporter_of(ReportFlags(textfile=tmp_path / name, label=["dc=ams1"]))
+        reporter = build_reporter(ReportFlags(textfile=tmp_path / name, label=["dc=ams1"]))
         replace(reporter, cluster=name).report(CRITICAL)
     textfiles = {name: (tmp_path / name).read_text() for name in ("production", "staging")}
     samples = {
@@ -53,9 +53,9 @@ def test_cluster_and_custom_labels_are_on_every_metric(tmp_path: Path) -> None:
 def test_labels_and_cluster_are_recovered_from_invalid_command_line() -> None:
     args = ["check", "--cluster", "lab", "--label", "dc=ams1", "--no-such-flag"]
 
-    assert dict(guessed_reporter(args).labels) == {"dc": "ams1"}
-    assert guessed_reporter(args).cluster == "lab"
-    assert dict(guessed_reporter([*args, "--label=cluster=x", "--label=bad"]).labels) == {
+    assert dict(guess_reporter(args).labels) == {"dc": "ams1"}
+    assert guess_reporter(args).cluster == "lab"
+    assert dict(guess_reporter([*args, "--label=cluster=x", "--label=bad"]).labels) == {
         "dc": "ams1",
         "cluster": "x",
     }
@@ -72,7 +72,7 @@ def test_labels_and_cluster_are_recovered_from_invalid_command_line() -> None:
 )
 def test_invalid_or_reserved_label_is_rejected(label: str, why: str) -> None:
     with pytest.raises(ConfigError, match=why):
-        reporter_of(ReportFlags(label=[label]))
+        build_reporter(ReportFlags(label=[label]))
 
 
 def test_signal_exits_130_and_still_prints_result(capsys: pytest.CaptureFixture[str]) -> None:
@@ -159,7 +159,7 @@ def test_failed_ping_warns_unless_quiet_and_keeps_exit_code(
 @pytest.mark.parametrize("output", ["json", "json=", "xml=/x", "=/x", "/x"])
 def test_invalid_output_flag_error_lists_formats(output: str) -> None:
     with pytest.raises(ConfigError, match="FORMAT=FILE, with one of nagios, json, prometheus"):
-        reporter_of(ReportFlags(output=[output]))
+        build_reporter(ReportFlags(output=[output]))
 
 
 def test_ping_url_is_hidden_in_repr_and_errors() -> None:
@@ -167,7 +167,7 @@ def test_ping_url_is_hidden_in_repr_and_errors() -> None:
 
     assert "secret" not in repr(flags)
     with pytest.raises(ConfigError) as raised:
-        reporter_of(flags)
+        build_reporter(flags)
     assert "secret" not in str(raised.value)
 
 
@@ -176,8 +176,8 @@ def test_outputs_are_recovered_from_invalid_command_line() -> None:
         "check --prefx /a --textfile=/x=y.prom --format json --output nagios=/z --output bad"
         " --ping-url ftp://x --quiet --timeout"
     )
-    guessed = guessed_reporter(line.split())
-    expected = reporter_of(
+    guessed = guess_reporter(line.split())
+    expected = build_reporter(
         ReportFlags(format=CheckFormat.JSON, output=["nagios=/z"], textfile=Path("/x=y.prom"))
     )
 
@@ -186,5 +186,5 @@ def test_outputs_are_recovered_from_invalid_command_line() -> None:
 
 
 def test_invalid_format_falls_back_to_nagios() -> None:
-    assert guessed_reporter(["check", "--format", "xml"]).form == "nagios"
-    assert guessed_reporter(["check", "--format"]).form == "nagios"
+    assert guess_reporter(["check", "--format", "xml"]).stdout_format == "nagios"
+    assert guess_reporter(["check", "--format"]).stdout_format == "nagios"

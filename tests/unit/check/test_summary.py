@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from lockdoctor.analysis.findings import CachedLocks
 from lockdoctor.check.health import Health
 from lockdoctor.check.nagios import write_nagios
-from lockdoctor.check.notify_messages import current_notifications
-from lockdoctor.check.notify_state import ChangeKind, plan, settle
+from lockdoctor.check.notify_findings import collect_notifications
+from lockdoctor.check.notify_state import ChangeKind, plan_changes, release_claims
 from lockdoctor.check.prometheus import write_prometheus
 from lockdoctor.check.summary import status_line
 from lockdoctor.locks.leases import hex_id
@@ -64,7 +64,7 @@ def test_cached_and_sampled_suspect_have_same_status_line():
         prefix=b"/my-lock/",
         kind=Kind.LOCK,
         verdict=VerdictKind.SUSPECTED_LEAK,
-        number=1,
+        lock_count=1,
         oldest=a_lock(b"/my-lock/"),
         oldest_s=970.0,
         longest_s=float("inf"),
@@ -119,11 +119,11 @@ def test_each_group_is_notified_once_and_resolved_only_by_its_own_prefix(prefix)
 
     def changes(stored, prefixes, *verdicts):
         checked = a_checkup(group_verdicts=verdicts, prefixes=prefixes)
-        current = current_notifications(checked, with_unknown=False)
-        return plan(stored, current, at=NOON, repeat_s=3600, until=NOON)
+        current = collect_notifications(checked, with_unknown=False)
+        return plan_changes(stored, current, at=NOON, repeat_s=3600, until=NOON)
 
     new, rows = changes([], (prefix,), *groups)
-    sent = settle(rows, new, until=NOON, sent_at=NOON)
+    sent = release_claims(rows, new, until=NOON, sent_at=NOON)
 
     assert [change.kind for change in new] == [ChangeKind.NEW] * len(groups)
     assert changes(sent, (prefix,), *groups)[0] == []

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 import pytest
 
 from lockdoctor import __version__
-from lockdoctor.cli.main import COMMANDS, load
+from lockdoctor.cli.main import COMMANDS, load_command
 
 ETCD = {"grpc", "google.protobuf", "etcd3", "lockdoctor.etcd.protos"}
 """Modules that talk to etcd."""
@@ -67,7 +67,7 @@ def paths() -> Iterator[tuple[str, ...]]:
     """Yield every command and subcommand."""
     for name in COMMANDS:
         yield (name,)
-        yield from ((name, inner) for inner in getattr(load(name), "commands", {}))
+        yield from ((name, inner) for inner in getattr(load_command(name), "commands", {}))
 
 
 def test_help_and_version_import_nothing_heavy() -> None:

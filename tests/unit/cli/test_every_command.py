@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.cli.main import COMMANDS, load, main
-from lockdoctor.output.schemas import OF_COMMANDS, schema_names
+from lockdoctor.cli.main import COMMANDS, load_command, main
+from lockdoctor.output.schemas import SCHEMA_BY_COMMAND, schema_names
 from lockdoctor.remediation.journal_file import FileJournal
-from lockdoctor.runtime.terminal import ExitStatus
+from lockdoctor.runtime.exit_status import ExitStatus
 from tests.support.factories.history import a_run, stored
 from tests.support.factories.reports import an_intent
 from tests.support.paths import ROOT
@@ -23,7 +23,7 @@ UNREACHABLE = "--endpoints 127.0.0.1:1"
 ALL_COMMANDS = [
     f"{name} {subcommand}".strip()
     for name in COMMANDS
-    for subcommand in getattr(load(name), "commands", None) or [""]
+    for subcommand in getattr(load_command(name), "commands", None) or [""]
 ]
 """Every runnable command, prefixed with its group."""
 
@@ -119,11 +119,11 @@ def test_exit_statuses_in_help_are_listed_in_readme(
 @pytest.mark.parametrize("command", ALL_COMMANDS)
 def test_commands_with_format_option_have_a_schema(command: str) -> None:
     group, _, name = command.partition(" ")
-    loaded = load(group)
+    loaded = load_command(group)
     params = (loaded.commands[name] if name else loaded).params
     options = [param.opts for param in params if "--format" in param.opts]
 
     assert options == ([] if command in WITHOUT_JSON else [["-o", "--format"]])
     if options:
         schema = command.replace(" ", "-")
-        assert OF_COMMANDS.get(schema, schema) in schema_names()
+        assert SCHEMA_BY_COMMAND.get(schema, schema) in schema_names()

@@ -17,13 +17,13 @@ import pytest
 from rich.text import Text
 
 from lockdoctor import __version__
-from lockdoctor.cli.main import COMMANDS, load, main
+from lockdoctor.cli.main import COMMANDS, load_command, main
 from lockdoctor.etcd.connection.identify import no_member_error
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.model.verdict import VerdictKind
-from lockdoctor.options.parsers import CONNECTION
+from lockdoctor.options.parsers import CONNECTION_HEADING
 from lockdoctor.options.topics import TOPICS
-from lockdoctor.output.terminal.layout import write
+from lockdoctor.output.terminal.layout import write_renderables
 from tests.support.factories.history import a_run, stored
 from tests.support.paths import ROOT
 
@@ -98,7 +98,7 @@ def every_help() -> Iterator[list[str]]:
     yield []
     for name in COMMANDS:
         yield [name]
-        yield from ([name, inner] for inner in getattr(load(name), "commands", {}))
+        yield from ([name, inner] for inner in getattr(load_command(name), "commands", {}))
     yield from ([topic] for topic in TOPICS)
 
 
@@ -120,7 +120,11 @@ def test_help_lists_every_option_except_connection_options(
     assert main([command, "--help"]) == 0
     text = capsys.readouterr().out
 
-    panels = [p for p in load(command).params if getattr(p, "rich_help_panel", None) != CONNECTION]
+    panels = [
+        p
+        for p in load_command(command).params
+        if getattr(p, "rich_help_panel", None) != CONNECTION_HEADING
+    ]
     options = {opt for param in panels for opt in param.opts if opt.startswith("--")}
     assert options <= named(text)
 
@@ -422,7 +426,7 @@ def test_version_command_lists_library_versions(
     ids=" ".join,
 )
 def test_prefixes_are_accepted_as_arguments_or_flags(argv: tuple[str, ...]) -> None:
-    parsed = load(argv[0]).make_context(argv[0], list(argv[1:]))
+    parsed = load_command(argv[0]).make_context(argv[0], list(argv[1:]))
 
     assert [*parsed.params["positional"], *parsed.params["prefix"]] == ["/a", "/b"]
 
@@ -438,7 +442,7 @@ def test_prefixes_are_accepted_as_arguments_or_flags(argv: tuple[str, ...]) -> N
     ids=" ".join,
 )
 def test_short_flags_set_quiet_and_format(argv: tuple[str, ...]) -> None:
-    parsed = load(argv[0]).make_context(argv[0], list(argv[1:]))
+    parsed = load_command(argv[0]).make_context(argv[0], list(argv[1:]))
 
     assert parsed.params["quiet"] is True
     assert parsed.params["format"] == "json"
@@ -478,7 +482,7 @@ def test_closed_stdin_and_stderr_are_tolerated() -> None:
 def test_box_drawing_falls_back_to_ascii(encoding: str, tmp_path: Path) -> None:
     page = tmp_path / "page"
     with page.open("w", encoding=encoding) as out:
-        write([Text("─" * 10 + " │ █…")], out, width=40, color=False)
+        write_renderables([Text("─" * 10 + " │ █…")], out, width=40, color=False)
 
     assert page.read_text(encoding) == "-" * 10 + " | #~\n"
 

@@ -8,20 +8,21 @@ import pytest
 
 from lockdoctor.config.connection import (
     ConnectionValues,
-    connection_settings,
-    from_environment,
-    from_flags,
-    from_old_variables,
+    build_connection_settings,
+    find_unknown_variables,
+    read_v2_variables,
+    settings_from_environment,
+    settings_from_flags,
     split_endpoints,
-    unknown_variables,
 )
 from lockdoctor.errors import ConfigError
-from lockdoctor.etcd.connection.settings import ConnectionSettings, GivenToken
+from lockdoctor.etcd.connection.auth import SuppliedToken
+from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.options.cluster import ConnectionFlags
 
 
 def settings(*sources: ConnectionValues, typed: str | None = None) -> ConnectionSettings:
-    return connection_settings(sources, None if typed is None else lambda _prompt: str(typed))
+    return build_connection_settings(sources, None if typed is None else lambda _prompt: str(typed))
 
 
 def test_defaults_match_etcdctl() -> None:
@@ -36,8 +37,8 @@ def test_defaults_match_etcdctl() -> None:
 
 def test_flag_overrides_environment_overrides_file_per_value() -> None:
     merged = settings(
-        from_flags(ConnectionFlags(endpoints="flag:1", dial_timeout_s=1.0)),
-        from_environment(
+        settings_from_flags(ConnectionFlags(endpoints="flag:1", dial_timeout_s=1.0)),
+        settings_from_environment(
             {
                 "ETCDCTL_ENDPOINTS": "env:1,env:2",
                 "ETCDCTL_CACERT": "env.pem",
@@ -59,7 +60,7 @@ def test_flag_overrides_environment_overrides_file_per_value() -> None:
 
 
 def test_all_supported_environment_variables_are_read() -> None:
-    assert from_environment(
+    assert settings_from_environment(
         {
             "ETCDCTL_ENDPOINTS": "a:1, b:2,",
             "ETCDCTL_CACERT": "ca",
@@ -97,19 +98,21 @@ def test_all_supported_environment_variables_are_read() -> None:
         "keepalive_timeout_s": 3,
         "auth_token_file": "token",
     }
-    assert from_environment({"ETCDCTL_AUTH_JWT_TOKEN": "hunter2"}) == {"auth_jwt_token": "hunter2"}
-    assert from_environment({"ETCDCTL_PASSWORD": "hunter2"}) == {"password": "hunter2"}
+    assert settings_from_environment({"ETCDCTL_AUTH_JWT_TOKEN": "hunter2"}) == {
+        "auth_jwt_token": "hunter2"
+    }
+    assert settings_from_environment({"ETCDCTL_PASSWORD": "hunter2"}) == {"password": "hunter2"}
 
 
 def test_empty_variable_is_treated_as_unset() -> None:
     """This matches etcdctl."""
-    assert from_environment({"ETCDCTL_ENDPOINTS": "", "ETCDCTL_USER": ""}) == {}
+    assert settings_from_environment({"ETCDCTL_ENDPOINTS": "", "ETCDCTL_USER": ""}) == {}
 
 
 def test_empty_user_flag_overrides_environment() -> None:
     merged = settings(
-        from_flags(ConnectionFlags(user="")),
-        from_environment({"ETCDCTL_USER": "ops:hunter2"}),
+        settings_from_flags(ConnectionFlags(user="")),
+        settings_from_environment({"ETCDCTL_USER": "ops:hunter2"}),
     )
 
     assert merged.user is None
@@ -117,13 +120,13 @@ def test_empty_user_flag_overrides_environment() -> None:
 
 def test_invalid_duration_error_names_variable() -> None:
     with pytest.raises(ConfigError, match=r"^ETCDCTL_DIAL_TIMEOUT: '5' has no unit"):
-        from_environment({"ETCDCTL_DIAL_TIMEOUT": "5"})
+        settings_from_environment({"ETCDCTL_DIAL_TIMEOUT": "5"})
 
 
 @pytest.mark.parametrize("flags", [ConnectionFlags(endpoints=""), ConnectionFlags(endpoints=", ,")])
 def test_empty_endpoint_list_is_rejected(flags: ConnectionFlags) -> None:
     with pytest.raises(ConfigError, match=r"^The list of endpoints is empty"):
-        from_flags(flags)
+        settings_from_flags(flags)
 
 
 def test_endpoints_are_split_at_commas_semicolons_and_whitespace() -> None:
@@ -133,29 +136,30 @@ def test_endpoints_are_split_at_commas_semicolons_and_whitespace() -> None:
 
 
 def test_user_and_password_are_split_at_first_colon() -> None:
-    merged = settings(from_flags(ConnectionFlags(user="ops:a:b")))
+    merged = settings(settings_from_flags(ConnectionFlags(user="ops:a:b")))
 
     assert (merged.user, merged.password) == ("ops", "a:b")
 
 
 def test_user_keeps_colon_if_password_is_separate() -> None:
     """This matches etcdctl."""
-    merged = settings(from_flags(ConnectionFlags(user="ops:a", password="b")))
+    merged = settings(settings_from_flags(ConnectionFlags(user="ops:a", password="b")))
 
     assert (merged.user, merged.password) == ("ops:a", "b")
 
 
 def test_user_flag_combines_with_password_variable() -> None:
     merged = settings(
-        from_flags(ConnectionFlags(user="ops")), from_environment({"ETCDCTL_PASSWORD": "x"})
+        settings_from_flags(ConnectionFlags(user="ops")),
+        settings_from_environment({"ETCDCTL_PASSWORD": "x"}),
     )
 
     assert (merged.user, merged.password) == ("ops", "x")
 
 
 def test_password_of_another_user_is_not_used() -> None:
-    flags = from_flags(ConnectionFlags(user="ops"))
-    environ = from_environment({"ETCDCTL_USER": "root:hunter2"})
+    flags = settings_from_flags(ConnectionFlags(user="ops"))
+    environ = settings_from_environment({"ETCDCTL_USER": "root:hunter2"})
 
     assert settings(flags, environ, typed="mine").password == "mine"
     with pytest.raises(ConfigError, match=r"^No password for the user 'ops'"):
@@ -166,8 +170,8 @@ def test_first_line_of_password_file_overrides_password_variable(tmp_path: Path)
     file = tmp_path / "pw"
     file.write_bytes(b"s\xc3\xa9cret \r\nsecond line\n")
     merged = settings(
-        from_flags(ConnectionFlags(user="ops", password_file=str(file))),
-        from_environment({"ETCDCTL_PASSWORD": "x"}),
+        settings_from_flags(ConnectionFlags(user="ops", password_file=str(file))),
+        settings_from_environment({"ETCDCTL_PASSWORD": "x"}),
     )
 
     assert merged.password == "sécret "
@@ -175,8 +179,8 @@ def test_first_line_of_password_file_overrides_password_variable(tmp_path: Path)
 
 def test_password_flag_overrides_password_file_variable() -> None:
     merged = settings(
-        from_flags(ConnectionFlags(user="ops:x")),
-        from_environment({"LOCKDOCTOR_PASSWORD_FILE": "nowhere"}),
+        settings_from_flags(ConnectionFlags(user="ops:x")),
+        settings_from_environment({"LOCKDOCTOR_PASSWORD_FILE": "nowhere"}),
     )
 
     assert merged.password == "x"
@@ -184,7 +188,7 @@ def test_password_flag_overrides_password_file_variable() -> None:
 
 def test_password_and_password_file_in_one_source_are_rejected() -> None:
     with pytest.raises(ConfigError, match=r"^Both a password and"):
-        from_flags(ConnectionFlags(user="ops", password="x", password_file="y"))
+        settings_from_flags(ConnectionFlags(user="ops", password="x", password_file="y"))
 
 
 def test_missing_password_is_prompted_for() -> None:
@@ -194,7 +198,7 @@ def test_missing_password_is_prompted_for() -> None:
         prompts.append(prompt)
         return "typed"
 
-    merged = connection_settings([from_flags(ConnectionFlags(user="ops"))], ask)
+    merged = build_connection_settings([settings_from_flags(ConnectionFlags(user="ops"))], ask)
 
     assert merged.password == "typed"
     assert prompts == ["Password for etcd user ops: "]
@@ -215,7 +219,7 @@ def test_invalid_password_file_error_names_file_and_hides_content(
     if content is not None:
         file.write_bytes(content)
     with pytest.raises(ConfigError, match=complaint) as raised:
-        settings(from_flags(ConnectionFlags(user="ops", password_file=str(file))))
+        settings(settings_from_flags(ConnectionFlags(user="ops", password_file=str(file))))
 
     assert str(file) in str(raised.value)
     assert "hunter2" not in str(raised.value)
@@ -224,13 +228,13 @@ def test_invalid_password_file_error_names_file_and_hides_content(
 @pytest.mark.parametrize("flags", [ConnectionFlags(cert="c"), ConnectionFlags(key="k")])
 def test_cert_without_key_or_key_without_cert_is_rejected(flags: ConnectionFlags) -> None:
     with pytest.raises(ConfigError, match=r"^A client certificate needs its key"):
-        settings(from_flags(flags))
+        settings(settings_from_flags(flags))
 
 
 def test_boolean_flags_override_environment_even_when_false() -> None:
     merged = settings(
         {"insecure_skip_tls_verify": False, "insecure_transport": True},
-        from_environment(
+        settings_from_environment(
             {"ETCDCTL_INSECURE_SKIP_TLS_VERIFY": "1", "ETCDCTL_INSECURE_TRANSPORT": "false"}
         ),
     )
@@ -252,32 +256,39 @@ def test_endpoint_without_scheme_uses_tls_if_any_tls_option_is_set(
     given: ConnectionValues, *, bare_is_tls: bool
 ) -> None:
     """This matches etcdctl."""
-    assert settings(given).tls.is_given is bare_is_tls
+    assert settings(given).tls.is_enabled is bare_is_tls
 
 
 def test_token_overrides_user_unless_user_has_higher_precedence() -> None:
-    token = from_environment({"ETCDCTL_AUTH_JWT_TOKEN": "t", "ETCDCTL_USER": "ops:hunter2"})
-    user = from_flags(ConnectionFlags(user="ops:x"))
-    file = from_flags(ConnectionFlags(auth_token_file="f"))
+    token = settings_from_environment(
+        {"ETCDCTL_AUTH_JWT_TOKEN": "t", "ETCDCTL_USER": "ops:hunter2"}
+    )
+    user = settings_from_flags(ConnectionFlags(user="ops:x"))
+    file = settings_from_flags(ConnectionFlags(auth_token_file="f"))
 
-    assert (settings(token).token, settings(token).user) == (GivenToken(token="t"), None)
+    assert (settings(token).token, settings(token).user) == (SuppliedToken(token="t"), None)
     assert (settings(user, token).token, settings(user, token).user) == (None, "ops")
-    assert (settings(file, user).token, settings(file, user).user) == (GivenToken(file="f"), None)
-    assert settings(file, token).token == GivenToken(file="f")
+    assert (settings(file, user).token, settings(file, user).user) == (
+        SuppliedToken(file="f"),
+        None,
+    )
+    assert settings(file, token).token == SuppliedToken(file="f")
 
 
 def test_empty_flag_clears_token_but_not_user() -> None:
-    token = from_environment({"ETCDCTL_AUTH_JWT_TOKEN": "t"})
-    user = from_flags(ConnectionFlags(user="ops:x"))
+    token = settings_from_environment({"ETCDCTL_AUTH_JWT_TOKEN": "t"})
+    user = settings_from_flags(ConnectionFlags(user="ops:x"))
 
-    assert settings(from_flags(ConnectionFlags(auth_token_file="")), token).token is None
-    assert settings(from_flags(ConnectionFlags(user="")), token).token is None
-    assert settings(from_flags(ConnectionFlags(auth_token_file="")), user).user == "ops"
+    assert settings(settings_from_flags(ConnectionFlags(auth_token_file="")), token).token is None
+    assert settings(settings_from_flags(ConnectionFlags(user="")), token).token is None
+    assert settings(settings_from_flags(ConnectionFlags(auth_token_file="")), user).user == "ops"
 
 
 def test_token_and_token_file_in_one_source_are_rejected() -> None:
     with pytest.raises(ConfigError, match=r"^Both a token and"):
-        from_environment({"ETCDCTL_AUTH_JWT_TOKEN": "t", "LOCKDOCTOR_AUTH_TOKEN_FILE": "f"})
+        settings_from_environment(
+            {"ETCDCTL_AUTH_JWT_TOKEN": "t", "LOCKDOCTOR_AUTH_TOKEN_FILE": "f"}
+        )
 
 
 def test_v2_variables_warn_and_only_endpoint_is_used_as_fallback() -> None:
@@ -285,17 +296,17 @@ def test_v2_variables_warn_and_only_endpoint_is_used_as_fallback() -> None:
     no_effect = "ETCDCTL_CA_FILE is for etcd's v2 API, and has no effect. Set ETCDCTL_CACERT"
     old = "ETCDCTL_ENDPOINT is for etcd's v2 API. Set ETCDCTL_ENDPOINTS instead."
 
-    assert from_old_variables(environ, []) == (
+    assert read_v2_variables(environ, []) == (
         {"endpoints": ("a:1",)},
         (f"{no_effect} instead.", old),
     )
-    assert from_old_variables(environ, [{"endpoints": ("b:1",)}, {"cacert": "x"}]) == ({}, ())
-    assert unknown_variables(environ) == ()
+    assert read_v2_variables(environ, [{"endpoints": ("b:1",)}, {"cacert": "x"}]) == ({}, ())
+    assert find_unknown_variables(environ) == ()
 
 
 def test_etcdctl_api_2_only_warns() -> None:
     """Old shell profiles still set it."""
-    assert from_old_variables({"ETCDCTL_API": "2"}, []) == (
+    assert read_v2_variables({"ETCDCTL_API": "2"}, []) == (
         {},
         ("ETCDCTL_API=2 has no effect: lockdoctor reads etcd's v3 API.",),
     )
@@ -311,8 +322,8 @@ def test_irrelevant_etcdctl_variables_do_not_warn() -> None:
         "ETCDCTL_EMPTY": "",
     }
 
-    assert unknown_variables(environ | other_variables) == ()
-    assert from_old_variables(environ | other_variables, []) == ({}, ())
+    assert find_unknown_variables(environ | other_variables) == ()
+    assert read_v2_variables(environ | other_variables, []) == ({}, ())
 
 
 @pytest.mark.parametrize(
@@ -320,5 +331,5 @@ def test_irrelevant_etcdctl_variables_do_not_warn() -> None:
 )
 def test_secrets_are_hidden_in_repr(flags: ConnectionFlags) -> None:
     assert "hunter2" not in repr(flags)
-    assert "hunter2" not in repr(settings(from_flags(flags)))
+    assert "hunter2" not in repr(settings(settings_from_flags(flags)))
     assert "hunter2" not in repr(settings({"auth_jwt_token": "hunter2"}))

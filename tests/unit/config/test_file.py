@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.analysis.accepted_findings import Acceptance
-from lockdoctor.config.connection import connection_settings, from_environment
+from lockdoctor.config.connection import build_connection_settings, settings_from_environment
 from lockdoctor.config.file import find_config, read_config
 from lockdoctor.errors import ConfigError
 from lockdoctor.locks.actions import Action
 from lockdoctor.locks.locks import Kind
 from lockdoctor.locks.policy import RemediationRule, Rule
-from lockdoctor.locks.recipes.registry import built_in
+from lockdoctor.locks.recipes.registry import load_built_in_recipes
 from lockdoctor.model.verdict import VerdictKind
 
 FULL_CONFIG = """\
@@ -388,10 +388,10 @@ def test_remediation_rule_is_opt_in_and_has_defaults(tmp_path: Path) -> None:
     (other,) = read_config(a_file(tmp_path, '[[prefix]]\nprefix = "/jobs/"\n')).rules
 
     assert rule == Rule(b"/jobs/", {}, RemediationRule(how=Action.RELEASE, min_held_s=1800.0))
-    assert busy.treatment == RemediationRule(
+    assert busy.remediation == RemediationRule(
         how=Action.RELEASE, min_held_s=1800.0, min_runs=2, max_per_run=4, max_per_day=9
     )
-    assert other.treatment is None
+    assert other.remediation is None
 
 
 @pytest.mark.parametrize(
@@ -432,7 +432,7 @@ def test_bom_and_line_endings_do_not_affect_config_or_password_file(
     file, secret = tmp_path / "lockdoctor.toml", tmp_path / "pw"
     file.write_bytes(FULL_CONFIG.replace("\n", end).encode(encoding))
     secret.write_bytes(f"p\u00e4ss{end}".encode(encoding))
-    settings = connection_settings([{"user": "ops", "password_file": str(secret)}], None)
+    settings = build_connection_settings([{"user": "ops", "password_file": str(secret)}], None)
 
     assert read_config(file) == read_config(a_file(tmp_path, FULL_CONFIG))
     assert settings.password == "p\u00e4ss"
@@ -494,7 +494,9 @@ def test_tilde_is_expanded_in_paths(tmp_path: Path, monkeypatch: pytest.MonkeyPa
 
     assert read_config(file).history == Path("/home/ops/locks.sqlite3")
     assert read_config(file).connection == {"cacert": "/home/ops/ca.pem"}
-    assert from_environment({"ETCDCTL_CACERT": "~/ca.pem"}) == {"cacert": "/home/ops/ca.pem"}
+    assert settings_from_environment({"ETCDCTL_CACERT": "~/ca.pem"}) == {
+        "cacert": "/home/ops/ca.pem"
+    }
     assert find_config(Path("~/locks.toml"), {}) == Path("/home/ops/locks.toml")
 
 
@@ -573,7 +575,7 @@ def test_custom_recipes_precede_built_in_ones_in_file_order(tmp_path: Path) -> N
 
     assert [recipe.name for recipe in config.recipes] == ["jobs", "more"]
     assert [recipe.name for recipe in config.registry.in_order[:2]] == ["jobs", "more"]
-    assert read_config(None).registry is built_in()
+    assert read_config(None).registry is load_built_in_recipes()
 
 
 @pytest.mark.parametrize(

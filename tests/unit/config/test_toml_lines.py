@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from lockdoctor.config.toml_lines import line_of, tomllib
+from lockdoctor.config.toml_lines import find_line, tomllib
 
 TEXT = '''\
 # a comment with max_hold = "1s" in it
@@ -54,7 +54,7 @@ user = "d"
 def test_line_is_found_despite_comments_and_multiline_values(
     path: tuple[str | int, ...], line: int
 ) -> None:
-    assert line_of(TEXT, path) == line
+    assert find_line(TEXT, path) == line
 
 
 @pytest.mark.parametrize(
@@ -70,11 +70,11 @@ def test_line_is_found_despite_comments_and_multiline_values(
 def test_line_is_found_for_dotted_inline_and_quoted_keys(
     path: tuple[str | int, ...], line: int
 ) -> None:
-    assert line_of(NESTED, path) == line
+    assert find_line(NESTED, path) == line
 
 
 def test_line_is_found_without_trailing_newline() -> None:
-    assert line_of("a = 1\nb = 2", ("b",)) == 2
+    assert find_line("a = 1\nb = 2", ("b",)) == 2
 
 
 VALUES = (
@@ -104,4 +104,4 @@ def test_line_is_found_for_every_statement_in_random_document(seed):
                 expected[(*table, name)] = line
 
     assert tomllib.loads(text)
-    assert {path: line_of(text, path) for path in expected} == expected
+    assert {path: find_line(text, path) for path in expected} == expected

@@ -5,22 +5,24 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from lockdoctor.analysis.notes import NO_USER_FLAGS, UserFlags
+from lockdoctor.analysis.user_flags import NO_USER_FLAGS, UserFlags
 from lockdoctor.cli import main
 from lockdoctor.config.connection import (
-    connection_settings,
-    from_environment,
-    from_flags,
-    user_flags_of,
+    build_connection_settings,
+    settings_from_environment,
+    settings_from_flags,
 )
+from lockdoctor.config.user_flags import build_user_flags
 from lockdoctor.options.cluster import ConnectionFlags
 from lockdoctor.options.run import ScanFlags
 
 
 def repeated_flags(environ: dict[str, str] | None = None, **flags: Any) -> UserFlags:
     connection, environ = ConnectionFlags(**flags), environ or {}
-    settings = connection_settings([from_flags(connection), from_environment(environ)], None)
-    return user_flags_of(connection, settings, environ)
+    settings = build_connection_settings(
+        [settings_from_flags(connection), settings_from_environment(environ)], None
+    )
+    return build_user_flags(connection, settings, environ)
 
 
 def test_no_flags_are_repeated_if_only_environment_is_set() -> None:
@@ -33,7 +35,7 @@ def test_commands_for_others_spell_out_environment_settings() -> None:
     """A command pasted into a ticket must not depend on the reader's environment."""
     repeated = repeated_flags(
         {"ETCDCTL_ENDPOINTS": "a:1", "ETCDCTL_USER": "ops:secret"}
-    ).for_others()
+    ).for_other_machine()
 
     assert repeated.lockdoctor == repeated.etcdctl == ("--endpoints", "a:1", "--user", "ops")
 
@@ -72,8 +74,8 @@ def test_repeated_booleans_and_durations_parse_again() -> None:
 
 def test_named_cluster_is_expanded_for_etcdctl() -> None:
     flags = ScanFlags(config=Path("x.toml"), cluster="lab", history=Path("h.sqlite3"))
-    settings = connection_settings([{"endpoints": ("lab:1",), "cacert": "lab.pem"}], None)
-    repeated = user_flags_of(flags, settings, {})
+    settings = build_connection_settings([{"endpoints": ("lab:1",), "cacert": "lab.pem"}], None)
+    repeated = build_user_flags(flags, settings, {})
 
     assert repeated.lockdoctor == (
         "--config",

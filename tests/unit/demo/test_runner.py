@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from lockdoctor.runtime.signals import Interruptions
+from lockdoctor.runtime.signals import DeferredSignals
 
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
@@ -27,7 +27,7 @@ def _noop_handler(*_: object) -> None:
 
 @pytest.mark.parametrize("number", SIGNALS)
 def test_signal_is_recorded_without_raising(number: signal.Signals) -> None:
-    with Interruptions() as interruptions:
+    with DeferredSignals() as interruptions:
         assert not interruptions.received
 
         signal.raise_signal(number)
@@ -37,7 +37,7 @@ def test_signal_is_recorded_without_raising(number: signal.Signals) -> None:
 
 def test_install_reclaims_a_replaced_handler() -> None:
     """The scan that the demo runs installs its own handlers."""
-    with Interruptions() as interruptions:
+    with DeferredSignals() as interruptions:
         signal.signal(signal.SIGTERM, _noop_handler)
 
         interruptions.install()
@@ -47,7 +47,7 @@ def test_install_reclaims_a_replaced_handler() -> None:
 
 
 def test_previous_handlers_are_restored_on_exit() -> None:
-    with Interruptions():
+    with DeferredSignals():
         pass
 
     assert [signal.getsignal(number) for number in SIGNALS] == [_noop_handler] * 3
@@ -57,7 +57,7 @@ def test_ignored_sighup_stays_ignored() -> None:
     """This is the case under nohup."""
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
 
-    with Interruptions() as interruptions:
+    with DeferredSignals() as interruptions:
         signal.raise_signal(signal.SIGHUP)
 
         assert not interruptions.received

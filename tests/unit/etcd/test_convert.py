@@ -5,13 +5,13 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lockdoctor.etcd.protos import EVERYTHING, range_of, rpc, sample
+from lockdoctor.etcd.protos import EVERYTHING, prefix_range, rpc, to_sample
 from lockdoctor.locks.leases import LeaseId, LeaseNotFound, LeaseSample, Sample
 
 
 @given(prefix=st.binary(min_size=1, max_size=8), key=st.binary(max_size=12))
 def test_range_contains_exactly_the_keys_with_its_prefix(prefix: bytes, key: bytes) -> None:
-    start, end = range_of(prefix)
+    start, end = prefix_range(prefix)
 
     inside = start <= key and (key < end or end == EVERYTHING)
 
@@ -19,12 +19,12 @@ def test_range_contains_exactly_the_keys_with_its_prefix(prefix: bytes, key: byt
 
 
 def test_empty_prefix_gives_the_full_key_range() -> None:
-    assert range_of(b"") == (b"\x00", b"\x00")
+    assert prefix_range(b"") == (b"\x00", b"\x00")
 
 
 def answered(remaining_ttl_s: int, granted_ttl_s: int) -> Sample:
     answer = rpc.LeaseTimeToLiveResponse(TTL=remaining_ttl_s, grantedTTL=granted_ttl_s)
-    return sample(answer, LeaseId(7), 1.0, 2.0, with_keys=True)
+    return to_sample(answer, LeaseId(7), 1.0, 2.0, with_keys=True)
 
 
 def test_negative_ttl_means_not_found_only_without_a_granted_ttl() -> None:

@@ -9,15 +9,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lockdoctor.etcd.ttl_grpc import (
+from lockdoctor.etcd.throttle import (
+    BEST_LATENCY_ROUNDS,
     BURST_S,
-    INITIAL_OPEN,
-    LATE_S,
-    MAX_OPEN,
-    MIN_OPEN,
-    ROUNDS_KEPT,
-    SLOWER_S,
-    STEP,
+    INITIAL_IN_FLIGHT,
+    MAX_CATCH_UP_S,
+    MAX_IN_FLIGHT,
+    MIN_IN_FLIGHT,
+    SLOW_MARGIN_S,
+    WINDOW_STEP,
     ConcurrencyLimit,
     RateLimiter,
 )
@@ -31,7 +31,7 @@ ANSWERS = st.lists(st.tuples(st.integers(1, 400), MOMENTS_S, st.booleans()), max
 def answer(window: ConcurrencyLimit, took_s: float, rounds: int = 1) -> int:
     """Complete full windows of requests at this latency, and return the new limit."""
     for _ in range(rounds):
-        window.answered(window.size, took_s, was_full=True)
+        window.record_responses(window.size, took_s, was_full=True)
     return window.size
 
 
@@ -39,8 +39,8 @@ def answer(window: ConcurrencyLimit, took_s: float, rounds: int = 1) -> int:
 def test_limit_stays_within_bounds(answers: list[tuple[int, float, bool]]) -> None:
     window = ConcurrencyLimit()
     for count, took_s, was_full in answers:
-        window.answered(count, took_s, was_full=was_full)
-        assert MIN_OPEN <= window.size <= MAX_OPEN
+        window.record_responses(count, took_s, was_full=was_full)
+        assert MIN_IN_FLIGHT <= window.size <= MAX_IN_FLIGHT
 
 
 @given(MOMENTS_S, st.integers(1, 300))
@@ -48,7 +48,8 @@ def test_steady_latency_doubles_the_limit_each_round(took_s: float, rounds: int)
     window = ConcurrencyLimit()
     sizes = [answer(window, took_s) for _ in range(rounds)]
     assert sizes == [
-        min(MAX_OPEN, INITIAL_OPEN * 2 ** (round_index + 1)) for round_index in range(rounds)
+        min(MAX_IN_FLIGHT, INITIAL_IN_FLIGHT * 2 ** (round_index + 1))
+        for round_index in range(rounds)
     ]
 
 
@@ -56,10 +57,11 @@ def test_steady_latency_doubles_the_limit_each_round(took_s: float, rounds: int)
 def test_limit_grows_linearly_after_a_slowdown(took_s: float, good_rounds: int) -> None:
     window = ConcurrencyLimit()
     answer(window, took_s, 10)
-    closed = answer(window, max(took_s * 2, took_s + SLOWER_S) * 1.01, 10)
+    closed = answer(window, max(took_s * 2, took_s + SLOW_MARGIN_S) * 1.01, 10)
     sizes = [answer(window, took_s) for _ in range(good_rounds)]
     assert sizes == [
-        min(MAX_OPEN, closed + STEP * (round_index + 1)) for round_index in range(good_rounds)
+        min(MAX_IN_FLIGHT, closed + WINDOW_STEP * (round_index + 1))
+        for round_index in range(good_rounds)
     ]
 
 
@@ -67,33 +69,33 @@ def test_limit_grows_linearly_after_a_slowdown(took_s: float, good_rounds: int) 
 def test_high_latency_halves_the_limit_until_it_recovers(took_s: float, good_rounds: int) -> None:
     window = ConcurrencyLimit()
     opened = answer(window, took_s, good_rounds)
-    slow_s = max(took_s * 2, took_s + SLOWER_S) * 1.01
-    assert answer(window, slow_s) == max(MIN_OPEN, opened // 2)
+    slow_s = max(took_s * 2, took_s + SLOW_MARGIN_S) * 1.01
+    assert answer(window, slow_s) == max(MIN_IN_FLIGHT, opened // 2)
     answer(window, took_s)
-    assert answer(window, slow_s, 10) == MIN_OPEN
-    assert answer(window, took_s, 40) == MAX_OPEN
+    assert answer(window, slow_s, 10) == MIN_IN_FLIGHT
+    assert answer(window, took_s, 40) == MAX_IN_FLIGHT
 
 
-@given(MOMENTS_S, st.floats(0, SLOWER_S * 0.99))
+@given(MOMENTS_S, st.floats(0, SLOW_MARGIN_S * 0.99))
 def test_small_latency_increase_does_not_shrink_the_limit(took_s: float, more_s: float) -> None:
     window = ConcurrencyLimit()
     answer(window, took_s)
-    assert answer(window, took_s + more_s, 20) >= INITIAL_OPEN
+    assert answer(window, took_s + more_s, 20) >= INITIAL_IN_FLIGHT
 
 
 def test_unused_limit_does_not_grow() -> None:
     """If the rate limiter allows fewer requests, the member's capacity is unknown."""
     window = ConcurrencyLimit()
     for _ in range(100):
-        window.answered(INITIAL_OPEN, 0.001, was_full=False)
-    assert window.size == INITIAL_OPEN
+        window.record_responses(INITIAL_IN_FLIGHT, 0.001, was_full=False)
+    assert window.size == INITIAL_IN_FLIGHT
 
 
 def test_limit_recovers_after_a_lasting_latency_increase() -> None:
     window = ConcurrencyLimit()
     answer(window, 0.001, 50)
-    assert answer(window, 0.1, 10) == MIN_OPEN
-    assert answer(window, 0.1, 3 * ROUNDS_KEPT) == MAX_OPEN
+    assert answer(window, 0.1, 10) == MIN_IN_FLIGHT
+    assert answer(window, 0.1, 3 * BEST_LATENCY_ROUNDS) == MAX_IN_FLIGHT
 
 
 def simulate_lookups(
@@ -115,12 +117,12 @@ def simulate_lookups(
             free_at = max(now, free_at) + 1 / (per_s if now < busy_from_s else busy_per_s)
             heapq.heappush(in_flight, (free_at, now))
         now, asked_at = heapq.heappop(in_flight)
-        window.answered(1, now - asked_at, was_full=True)
+        window.record_responses(1, now - asked_at, was_full=True)
         sizes.append(window.size)
     return sizes
 
 
-@pytest.mark.parametrize(("per_s", "most"), [(60_000, MAX_OPEN), (20_000, 128), (5_000, 64)])
+@pytest.mark.parametrize(("per_s", "most"), [(60_000, MAX_IN_FLIGHT), (20_000, 128), (5_000, 64)])
 def test_limit_settles_near_the_member_capacity(per_s: float, most: int) -> None:
     sizes = simulate_lookups(per_s, busy_from_s=2, busy_per_s=per_s, until_s=2)[2000:]
     assert most / 2 < max(sizes) <= most
@@ -129,7 +131,7 @@ def test_limit_settles_near_the_member_capacity(per_s: float, most: int) -> None
 
 def test_limit_drops_when_the_member_becomes_busy() -> None:
     sizes = simulate_lookups(per_s=60_000, busy_from_s=0.5, busy_per_s=600, until_s=2)
-    assert sum(size == MAX_OPEN for size in sizes) > 20_000
+    assert sum(size == MAX_IN_FLIGHT for size in sizes) > 20_000
     assert max(sizes[-200:]) <= 30
 
 
@@ -147,7 +149,7 @@ def test_bursts_stay_within_the_rate(per_s: float, most: int) -> None:
             assert due == 0 or due >= min(most, burst)
             rate_limiter.consume(due)
             sent += due
-            assert sent <= (clock.now() + LATE_S + BURST_S) * per_s * 1.000_001 + 1
+            assert sent <= (clock.now() + MAX_CATCH_UP_S + BURST_S) * per_s * 1.000_001 + 1
             await clock.sleep(rate_limiter.wait_s() or BURST_S / 3)
         return sent
 
@@ -164,13 +166,13 @@ def test_late_timer_does_not_lower_the_rate(late_s: float) -> None:
     async def scenario() -> int:
         sent = 0
         while clock.now() < 1:
-            due = rate_limiter.available(MAX_OPEN)
+            due = rate_limiter.available(MAX_IN_FLIGHT)
             rate_limiter.consume(due)
             sent += due
             await clock.sleep(rate_limiter.wait_s() + late_s)
         return sent
 
-    assert run(scenario()) == pytest.approx(5000 * (1 + LATE_S), abs=30 + 5000 * late_s)
+    assert run(scenario()) == pytest.approx(5000 * (1 + MAX_CATCH_UP_S), abs=30 + 5000 * late_s)
 
 
 def test_idle_time_does_not_increase_the_burst() -> None:
@@ -185,7 +187,7 @@ def test_idle_time_does_not_increase_the_burst() -> None:
             rate_limiter.consume(due)
         return sent
 
-    assert run(scenario()) == pytest.approx(5000 * LATE_S, abs=11)
+    assert run(scenario()) == pytest.approx(5000 * MAX_CATCH_UP_S, abs=11)
 
 
 def test_infinite_rate_never_waits() -> None:
@@ -200,7 +202,7 @@ def test_acquire_and_consume_share_one_budget(per_s: float) -> None:
     rate_limiter = RateLimiter(clock, per_s)
 
     async def scenario() -> None:
-        rate_limiter.consume(math.floor(LATE_S * per_s))
+        rate_limiter.consume(math.floor(MAX_CATCH_UP_S * per_s))
         for _ in range(100):
             await rate_limiter.acquire()
             rate_limiter.consume(1)

@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 
 from lockdoctor.etcd.connection.connection import Attempt
 from lockdoctor.etcd.http2.stream import DEADLINE_EXCEEDED, OK, UnaryCall
-from lockdoctor.etcd.protos import rpc, sample
-from lockdoctor.etcd.ttl_batch import decode_results, request
+from lockdoctor.etcd.protos import rpc, to_sample
+from lockdoctor.etcd.ttl_batch import decode_results, encode_request
 from lockdoctor.locks.leases import LeaseId, Sample
 
 ATTEMPT: Any = None
@@ -51,7 +51,7 @@ broken = st.one_of(
 def answered(lease_id: int, body: bytes, *, with_keys: bool = False, status: int = OK) -> UnaryCall:
     asked = LeaseId(lease_id)
     attempt: Attempt = ATTEMPT
-    call = UnaryCall(request(asked, with_keys=with_keys), (asked, with_keys, attempt))
+    call = UnaryCall(encode_request(asked, with_keys=with_keys), (asked, with_keys, attempt))
     call.asked_at, call.status, call.body = ASKED_AT, status, body
     return call
 
@@ -65,7 +65,7 @@ def decoded(call: UnaryCall) -> Sample | None:
         return None
     if lease_id != message.ID:
         return None
-    return sample(message, lease_id, ASKED_AT, AT, with_keys=with_keys)
+    return to_sample(message, lease_id, ASKED_AT, AT, with_keys=with_keys)
 
 
 @given(
@@ -90,7 +90,7 @@ def test_decoded_samples_match_protobuf(
     assert [failure.call for failure in failed] == [
         call for call in calls if expected[call] is None
     ]
-    assert all(failure.trouble is not None for failure in failed)
+    assert all(failure.protocol_error is not None for failure in failed)
 
 
 def id_in(body: bytes) -> int:

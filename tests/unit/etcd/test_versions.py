@@ -4,7 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from lockdoctor.etcd.versions import LEASE_BUGS, Version, bugs_in, guards_leases, parse_version
+from lockdoctor.etcd.versions import (
+    LEASE_BUGS,
+    Version,
+    find_lease_bugs,
+    parse_version,
+    restricts_lease_list,
+)
 
 
 @pytest.mark.parametrize(
@@ -27,17 +33,17 @@ def test_bug_is_absent_from_the_release_that_fixes_it() -> None:
     for bug in LEASE_BUGS:
         for (major, minor), patch in bug.fixed_in.items():
             if patch is None:
-                assert bug.is_in(Version(major, minor, 999))
+                assert bug.affects(Version(major, minor, 999))
                 continue
-            assert bug.is_in(Version(major, minor, patch - 1))
-            assert not bug.is_in(Version(major, minor, patch))
+            assert bug.affects(Version(major, minor, patch - 1))
+            assert not bug.affects(Version(major, minor, patch))
 
 
 def test_current_releases_have_no_known_bugs_but_old_ones_do() -> None:
-    assert bugs_in(Version(3, 6, 16)) == ()
-    assert bugs_in(Version(3, 7, 0)) == ()
-    assert len(bugs_in(Version(3, 5, 1))) == 5
-    assert [bug.source for bug in bugs_in(Version(3, 4, 99))] == ["etcd issue 12291"]
+    assert find_lease_bugs(Version(3, 6, 16)) == ()
+    assert find_lease_bugs(Version(3, 7, 0)) == ()
+    assert len(find_lease_bugs(Version(3, 5, 1))) == 5
+    assert [bug.source for bug in find_lease_bugs(Version(3, 4, 99))] == ["etcd issue 12291"]
 
 
 @pytest.mark.parametrize(
@@ -54,4 +60,4 @@ def test_current_releases_have_no_known_bugs_but_old_ones_do() -> None:
 def test_lease_permission_checks_start_at_a_patch_release_per_line(
     version: Version, *, guards: bool
 ) -> None:
-    assert guards_leases(version) is guards
+    assert restricts_lease_list(version) is guards

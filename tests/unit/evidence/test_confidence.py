@@ -13,12 +13,12 @@ from lockdoctor.model.verdict import Confidence
 def test_confidence_is_capped_only_when_the_kind_is_likely(
     basis: Basis, confidence: Confidence
 ) -> None:
-    capped = confidence.capped(KnownKind(Kind.LOCK, basis))
+    capped = confidence.cap_by_kind(KnownKind(Kind.LOCK, basis))
     order = list(Confidence)
 
     assert order.index(capped) >= order.index(confidence)
     if basis is Basis.LIKELY:
         assert capped is not Confidence.PROVEN
-        assert not KnownKind(Kind.LOCK, basis).may_be_planned
+        assert not KnownKind(Kind.LOCK, basis).is_remediable
     else:
         assert capped is confidence

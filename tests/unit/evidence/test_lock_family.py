@@ -10,7 +10,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from lockdoctor.locks.locks import LockId, Recipe
-from lockdoctor.model import prior_runs as past
+from lockdoctor.model import hold_lengths
 
 WORDS = st.text("ghijklmnopqrstuvwxyzGHIJKLMNOPQRSTUVWXYZ_-./:", min_size=1).map(str.encode)
 """Text without hexadecimal digits."""
@@ -23,7 +23,7 @@ IDS = st.one_of(
 
 
 def family_of(name: bytes) -> bytes:
-    return past.family_of(LockId(name, Recipe.GO_MUTEX)).name
+    return hold_lengths.family_of(LockId(name, Recipe.GO_MUTEX)).name
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lockdoctor.guard.baseline import apply_baseline, baseline_for, format_baseline, parse_baseline
+from lockdoctor.guard.baseline import (
+    apply_baseline,
+    build_baseline,
+    format_baseline,
+    parse_baseline,
+)
 from lockdoctor.guard.leftovers import Leftover, LeftoverKind
 from tests.support.effort import examples
 
@@ -29,14 +34,14 @@ def lock(name):
 @given(st.lists(NAMES, max_size=4), NAMES)
 def test_written_baseline_accepts_only_its_own_leftovers(names, other):
     leftovers = [*map(lock, names), SESSION]
-    entries = parse_baseline(format_baseline(baseline_for(leftovers)))
+    entries = parse_baseline(format_baseline(build_baseline(leftovers)))
 
     assert apply_baseline(leftovers, entries) == ([], ())
     assert apply_baseline([lock(other)], entries)[0] == ([] if other in names else [lock(other)])
 
 
 def test_star_in_name_is_not_written_as_wildcard():
-    entries = parse_baseline(format_baseline(baseline_for([lock(b"/g/*")])))
+    entries = parse_baseline(format_baseline(build_baseline([lock(b"/g/*")])))
 
     assert apply_baseline([lock(b"/g/new")], entries)[0] == [lock(b"/g/new")]
     assert apply_baseline([lock(b"/g/*")], parse_baseline("1 lock /g/*")) == ([], ())

@@ -32,7 +32,9 @@ def run_guard(
         clock = FakeClock()
         cluster = FakeCluster(clock)
         before(cluster)
-        request = GuardRequest(prefixes=(b"/a/",), policy=Policy(), window_s=60, is_alone=is_alone)
+        request = GuardRequest(
+            prefixes=(b"/a/",), policy=Policy(), window_s=60, is_exclusive=is_alone
+        )
         snapshot = await take_snapshot(cluster, request)
         command(cluster)
         return await find_leftovers(cluster, clock, request, snapshot, NullProgress())
@@ -57,7 +59,7 @@ def test_clean_command_has_no_leftovers_and_no_wait() -> None:
 
     report = run_guard(clean)
 
-    assert (report.leftovers, report.has_written, report.unattributed) == ((), True, 0)
+    assert (report.leftovers, report.has_written, report.unattributed_count) == ((), True, 0)
     assert report.watched_s < 1
 
 
@@ -108,7 +110,7 @@ def test_keyless_session_is_leftover_only_when_alone(*, is_alone: bool) -> None:
     """On a shared etcd it could belong to another client."""
     report = run_guard(lambda c: c.session(TTL_S), is_alone=is_alone)
 
-    assert (len(report.leftovers), report.unattributed) == ((1, 0) if is_alone else (0, 1))
+    assert (len(report.leftovers), report.unattributed_count) == ((1, 0) if is_alone else (0, 1))
 
 
 def test_lease_revoked_shortly_after_exit_is_not_leftover() -> None:
@@ -164,5 +166,5 @@ def test_unrelated_leases_are_looked_up_about_once() -> None:
         for _ in range(1000):
             cluster.grant(600)
 
-    assert run_guard(command).unattributed == 1000
+    assert run_guard(command).unattributed_count == 1000
     assert clusters[0].lookups < 1100

@@ -11,13 +11,14 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.history.reader import open_reader
-from lockdoctor.history.retention import KEEP_S
+from lockdoctor.history.retention import DEFAULT_KEEP_S
 from lockdoctor.history.sqlite_store import open_history
+from lockdoctor.history_location import HistoryLocation
 from lockdoctor.locks.locks import Hold, Kind
+from lockdoctor.model.cached_verdicts import CachedVerdict, CacheUpdate
 from lockdoctor.model.prior_runs import HistoryQuery
-from lockdoctor.model.run_record import CachedVerdict, CacheUpdate, RunRecord
+from lockdoctor.model.run_record import RunRecord
 from lockdoctor.model.verdict import VerdictKind
-from lockdoctor.safe_files import HistoryPlace
 from tests.support.factories.history import CLUSTER, PREFIX, a_clock, a_key, a_mark, a_run, a_sight
 from tests.support.factories.reports import NOON
 
@@ -38,19 +39,19 @@ def checks(rng: Random) -> Iterator[tuple[RunRecord, bool]]:
         }
         run = a_run(
             at,
-            marks=(a_mark(at, revision),),
+            revision_times=(a_mark(at, revision),),
             holds=[a_sight(at, hold) for hold in sorted(holds)],
             judged_by=rng.choice(["check", "check", "other"]),
         )
         yield run, rng.random() < 0.8
 
 
-def store(place: HistoryPlace, run: RunRecord, examined: Collection[bytes]) -> None:
+def store(place: HistoryLocation, run: RunRecord, examined: Collection[bytes]) -> None:
     """Store a check that skips cached locks, except `examined`, and caches the other verdicts."""
     keys = tuple(a_key(seen.hold) for seen in run.holds)
     query = HistoryQuery(
         cluster_id=CLUSTER,
-        revision=run.marks[0].revision,
+        revision=run.revision_times[0].revision,
         raft_term=2,
         prefixes=(PREFIX,),
         judged_by=run.judged_by,
@@ -64,8 +65,8 @@ def store(place: HistoryPlace, run: RunRecord, examined: Collection[bytes]) -> N
         stored = [key.key for key, _ in cache.locks]
         cached = CacheUpdate(
             turn=cache.turn,
-            kept=kept,
-            dropped=(*cache.gone, *(key for key in stored if key not in skipped)),
+            skipped=kept,
+            dropped=(*cache.stale_keys, *(key for key in stored if key not in skipped)),
             added={key.key: (key, state) for key in keys if key.key not in skipped},
         )
         seen = [sight for sight in run.holds if sight.hold.key not in skipped]
@@ -75,7 +76,7 @@ def store(place: HistoryPlace, run: RunRecord, examined: Collection[bytes]) -> N
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_cached_and_full_runs_store_the_same_holds(
-    history_place: HistoryPlace, tmp_path: Path, seed: int
+    history_place: HistoryLocation, tmp_path: Path, seed: int
 ) -> None:
     rng, uncached = Random(seed), tmp_path / "whole"  # noqa: S311 - no secret
     for run, uses_cache in checks(rng):
@@ -90,7 +91,10 @@ def test_cached_and_full_runs_store_the_same_holds(
 
     now = a_clock(NOON + DAY_S)
     with open_reader(uncached, now) as one, open_reader(history_place, now) as other:
-        expected, actual = one.about(b"/my-lock/orders"), other.about(b"/my-lock/orders")
+        expected, actual = (
+            one.find_records(b"/my-lock/orders"),
+            other.find_records(b"/my-lock/orders"),
+        )
 
     assert len(expected.holds) > RUNS / 2
     assert actual.holds == expected.holds
@@ -100,15 +104,15 @@ def test_cached_and_full_runs_store_the_same_holds(
 
 def test_cached_hold_keeps_its_age_after_first_run_is_pruned(tmp_path: Path) -> None:
     place = tmp_path / "history"
-    days = int(KEEP_S / DAY_S) + 5
+    days = int(DEFAULT_KEEP_S / DAY_S) + 5
     for day in range(days):
         at = NOON + day * DAY_S
-        store(place, a_run(at, marks=(a_mark(at, 100 + day),)), ())
+        store(place, a_run(at, revision_times=(a_mark(at, 100 + day),)), ())
         with open_history(place, a_clock(at + 2)) as history:
             history.prune()
 
     with open_reader(place, a_clock(NOON + days * DAY_S)) as reader:
-        (hold,) = reader.about(b"/my-lock/orders").holds
+        (hold,) = reader.find_records(b"/my-lock/orders").holds
         runs = reader.runs()
 
     assert len(runs) < days

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from lockdoctor.history.clocks import SKEW_S
+from lockdoctor.history.clocks import MAX_SKEW_S
 from lockdoctor.history.sqlite_store import open_history
+from lockdoctor.history_location import HistoryLocation
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import Hold
 from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.model.run_record import ListedLeases
-from lockdoctor.safe_files import HistoryPlace
 from tests.support.factories.history import (
     HOLD,
     a_clock,
@@ -28,17 +28,17 @@ HOUR = 3600.0
 
 
 @pytest.fixture
-def path(history_place: HistoryPlace) -> HistoryPlace:
+def path(history_place: HistoryLocation) -> HistoryLocation:
     return history_place
 
 
-def first_seen(path: HistoryPlace, clock: ClockAnchor) -> float:
+def first_seen(path: HistoryLocation, clock: ClockAnchor) -> float:
     """Return how long ago the hold was first seen, according to a run with this clock."""
     return clock.wall_at - recalled(path, clock).holds[HOLD].first_answered_at
 
 
 @pytest.mark.parametrize("stepped_s", [-HOUR, HOUR, 0.25])
-def test_wall_clock_step_does_not_change_hold_age(path: HistoryPlace, stepped_s: float) -> None:
+def test_wall_clock_step_does_not_change_hold_age(path: HistoryLocation, stepped_s: float) -> None:
     stored(path, a_run(holds=[a_sight()]))
 
     later = a_clock(NOON + 300 + stepped_s, stepped_s=stepped_s)
@@ -46,7 +46,7 @@ def test_wall_clock_step_does_not_change_hold_age(path: HistoryPlace, stepped_s:
     assert first_seen(path, later) == pytest.approx(299.99, abs=1e-3)
 
 
-def test_samples_are_converted_to_current_wall_clock(path: HistoryPlace) -> None:
+def test_samples_are_converted_to_current_wall_clock(path: HistoryLocation) -> None:
     stored(path, a_run(samples=by_lease(an_observation(took_s=0.5))))
 
     (sample,) = recalled(path, a_clock(NOON + 300 + HOUR, stepped_s=HOUR)).samples[HOLDER]
@@ -55,7 +55,7 @@ def test_samples_are_converted_to_current_wall_clock(path: HistoryPlace) -> None
     assert sample.answered_at == pytest.approx(NOON + HOUR + 0.5)
 
 
-def test_clock_steps_between_runs_keep_sample_order(path: HistoryPlace) -> None:
+def test_clock_steps_between_runs_keep_sample_order(path: HistoryLocation) -> None:
     for number, stepped_s in enumerate((0.0, -HOUR, HOUR)):
         at = NOON + 300 * number + stepped_s
         run = a_run(at, samples=by_lease(an_observation(at=at, raft_term=number)), raft_term=number)
@@ -69,36 +69,36 @@ def test_clock_steps_between_runs_keep_sample_order(path: HistoryPlace) -> None:
 
 @pytest.mark.parametrize("boot_id", ["another boot", None])
 def test_hold_from_another_boot_is_shortened_by_clock_skew(
-    path: HistoryPlace, boot_id: str | None
+    path: HistoryLocation, boot_id: str | None
 ) -> None:
     """Only wall clocks compare across boots, and their skew must not prove an age."""
     stored(path, a_run(holds=[a_sight(NOON), a_sight(NOON + 100)], ended_at=NOON + 101))
 
     seen = recalled(path, a_clock(NOON + 300, boot_id=boot_id)).holds[HOLD]
 
-    assert seen.first_answered_at == pytest.approx(NOON + 0.01 + SKEW_S)
-    assert seen.last_asked_at == pytest.approx(NOON + 100 - SKEW_S)
+    assert seen.first_answered_at == pytest.approx(NOON + 0.01 + MAX_SKEW_S)
+    assert seen.last_asked_at == pytest.approx(NOON + 100 - MAX_SKEW_S)
 
 
-def test_unknown_boot_id_falls_back_to_wall_clock(path: HistoryPlace) -> None:
+def test_unknown_boot_id_falls_back_to_wall_clock(path: HistoryLocation) -> None:
     nameless = a_clock(NOON, boot_id=None)
     stored(path, a_run(holds=[a_sight()]), nameless)
 
     later = ClockAnchor(wall_at=NOON + 300, boot_id=None, steady_at=1.0)
 
-    assert first_seen(path, later) == pytest.approx(299.99 - SKEW_S)
+    assert first_seen(path, later) == pytest.approx(299.99 - MAX_SKEW_S)
 
 
-def test_sample_from_another_boot_is_widened_by_clock_skew(path: HistoryPlace) -> None:
+def test_sample_from_another_boot_is_widened_by_clock_skew(path: HistoryLocation) -> None:
     """Both ends move, so that skew can fake neither a renewal nor an age."""
     stored(path, a_run(samples=by_lease(an_observation())))
 
     (sample,) = recalled(path, a_clock(NOON + 300, boot_id="b")).samples[HOLDER]
 
-    assert (sample.asked_at, sample.answered_at) == (NOON - SKEW_S, NOON + SKEW_S)
+    assert (sample.asked_at, sample.answered_at) == (NOON - MAX_SKEW_S, NOON + MAX_SKEW_S)
 
 
-def test_widened_timestamps_are_capped_at_now(path: HistoryPlace) -> None:
+def test_widened_timestamps_are_capped_at_now(path: HistoryLocation) -> None:
     stored(path, a_run(samples=by_lease(an_observation()), holds=[a_sight()]))
 
     prior = recalled(path, a_clock(NOON + 2, boot_id="b"))
@@ -107,7 +107,7 @@ def test_widened_timestamps_are_capped_at_now(path: HistoryPlace) -> None:
     assert prior.holds[HOLD].first_answered_at == NOON + 2
 
 
-def test_future_run_from_another_boot_is_ignored(path: HistoryPlace) -> None:
+def test_future_run_from_another_boot_is_ignored(path: HistoryLocation) -> None:
     """A clock set back across a reboot must not invent an age or a renewal."""
     at = NOON + HOUR
     run = a_run(
@@ -115,7 +115,7 @@ def test_future_run_from_another_boot_is_ignored(path: HistoryPlace) -> None:
         holds=[a_sight(at)],
         samples=by_lease(an_observation(at=at, attached_keys=())),
         listed=ListedLeases(lease_ids=(HOLDER,), sessions=()),
-        marks=(a_mark(at, 5),),
+        revision_times=(a_mark(at, 5),),
     )
     stored(path, run)
 
@@ -123,11 +123,11 @@ def test_future_run_from_another_boot_is_ignored(path: HistoryPlace) -> None:
 
     assert prior.runs == 0
     assert (prior.holds, prior.samples, prior.keyless_since) == ({}, {}, {})
-    assert (prior.marks, prior.probes) == ((), ())
+    assert (prior.revision_times, prior.probes) == ((), ())
     assert [listing.new for listing in prior.listings] == [frozenset()]
 
 
-def test_future_run_does_not_hide_earlier_evidence(path: HistoryPlace) -> None:
+def test_future_run_does_not_hide_earlier_evidence(path: HistoryLocation) -> None:
     stored(path, a_run(holds=[a_sight()], samples=by_lease(an_observation())))
     at = NOON + HOUR
     wrong = a_run(at, holds=[a_sight(at)], samples=by_lease(an_observation(at=at)))
@@ -136,11 +136,11 @@ def test_future_run_does_not_hide_earlier_evidence(path: HistoryPlace) -> None:
     prior = recalled(path, a_clock(NOON + 600, boot_id="c"))
 
     seen = prior.holds[HOLD]
-    assert (seen.first_answered_at, seen.last_asked_at) == (NOON + 0.01 + SKEW_S, NOON + 600)
-    assert [sample.asked_at for sample in prior.samples[HOLDER]] == [NOON - SKEW_S]
+    assert (seen.first_answered_at, seen.last_asked_at) == (NOON + 0.01 + MAX_SKEW_S, NOON + 600)
+    assert [sample.asked_at for sample in prior.samples[HOLDER]] == [NOON - MAX_SKEW_S]
 
 
-def test_future_run_does_not_hide_later_evidence(path: HistoryPlace) -> None:
+def test_future_run_does_not_hide_later_evidence(path: HistoryLocation) -> None:
     at = NOON + 1000 * HOUR
     stored(path, a_run(at, samples=by_lease(an_observation(at=at)), holds=[a_sight(at)]))
     right = a_run(samples=by_lease(an_observation()), holds=[a_sight()])
@@ -150,12 +150,12 @@ def test_future_run_does_not_hide_later_evidence(path: HistoryPlace) -> None:
 
     assert prior.runs == 1
     assert [sample.asked_at for sample in prior.samples[HOLDER]] == [NOON]
-    assert prior.holds[HOLD].first_answered_at == NOON + 1.0 + SKEW_S  # stored before that run
+    assert prior.holds[HOLD].first_answered_at == NOON + 1.0 + MAX_SKEW_S  # stored before that run
 
 
 @pytest.mark.parametrize("behind_s", [61.0, 240 * HOUR])
 def test_clock_set_back_loses_no_runs_and_inflates_no_age(
-    path: HistoryPlace, behind_s: float
+    path: HistoryLocation, behind_s: float
 ) -> None:
     """
     Twenty daily runs, then a reboot with a slow clock, then a correct clock.
@@ -180,15 +180,15 @@ def test_clock_set_back_loses_no_runs_and_inflates_no_age(
     assert meanwhile.runs == sum(NOON + n * 24 * HOUR + 1 <= wrong + 300 for n in range(20)) + 1
     assert meanwhile.holds[late].first_answered_at <= wrong + 300
     assert prior.runs == 21
-    assert prior.holds[HOLD].first_answered_at == NOON + 0.01 + SKEW_S
-    assert prior.holds[late].first_answered_at == NOON + 15 * 24 * HOUR + 0.01 + SKEW_S
+    assert prior.holds[HOLD].first_answered_at == NOON + 0.01 + MAX_SKEW_S
+    assert prior.holds[late].first_answered_at == NOON + 15 * 24 * HOUR + 0.01 + MAX_SKEW_S
     assert prior.holds[new].first_answered_at >= last
     asked = [sample.asked_at for sample in prior.samples[HOLDER]]
     days = [NOON, NOON + 24 * HOUR, last - 24 * HOUR, last]
-    assert asked == [day - SKEW_S for day in days]
+    assert asked == [day - MAX_SKEW_S for day in days]
 
 
-def test_vm_snapshot_rollback_ignores_later_runs(path: HistoryPlace) -> None:
+def test_vm_snapshot_rollback_ignores_later_runs(path: HistoryLocation) -> None:
     """The boot ID stays the same, but the monotonic clock goes back."""
     listed = ListedLeases(lease_ids=(HOLDER,), sessions=())
     stored(path, a_run(NOON + HOUR, holds=[a_sight(NOON + HOUR)], listed=listed))
@@ -201,7 +201,7 @@ def test_vm_snapshot_rollback_ignores_later_runs(path: HistoryPlace) -> None:
     assert prior.listings[-1].new == frozenset()
 
 
-def test_jitter_within_one_boot_stores_one_clock_row(path: HistoryPlace) -> None:
+def test_jitter_within_one_boot_stores_one_clock_row(path: HistoryLocation) -> None:
     for number in range(20):
         at = NOON + 300 * number
         jitter = ClockAnchor(
@@ -212,12 +212,14 @@ def test_jitter_within_one_boot_stores_one_clock_row(path: HistoryPlace) -> None
         stored(path, a_run(at), jitter)
 
     with open_history(path, a_clock()) as history:
-        count = history._do(lambda c: c.execute("SELECT count(*) FROM clock").fetchone()[0])
+        count = history._run_with_retry(
+            lambda c: c.execute("SELECT count(*) FROM clock").fetchone()[0]
+        )
 
     assert count == 1
 
 
-def test_run_reads_back_its_own_sample_exactly(path: HistoryPlace) -> None:
+def test_run_reads_back_its_own_sample_exactly(path: HistoryLocation) -> None:
     with open_history(path, a_clock(NOON + 10)) as history:
         history.record(a_run(samples=by_lease(an_observation(took_s=0.123))))
         (sample,) = ask(history).samples[HOLDER]

@@ -43,7 +43,7 @@ def path(tmp_path: Path) -> Path:
     """A history with a leak and a hostile lock name, seen ten days and ten minutes ago."""
     path = tmp_path / "state" / "lockdoctor" / "history.sqlite3"
     now = time.time()
-    with open_history(path, SystemClock().mark()) as history:
+    with open_history(path, SystemClock().read_anchor()) as history:
         for at in (now - 10 * DAY, now - 600):
             history.record(
                 a_run(

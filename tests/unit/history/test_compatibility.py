@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.cli.main import main
-from lockdoctor.history.database.queries import STEPS, version
+from lockdoctor.history.database.queries import STEPS, schema_version
 from lockdoctor.history.reader import open_reader
 from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.inference.deadlines import Leadership
-from lockdoctor.inference.renewals import trace
+from lockdoctor.inference.leadership import Leadership
+from lockdoctor.inference.renewals import build_trace
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import Hold, LockId, Recipe
 from lockdoctor.model.prior_runs import ClockAnchor, PriorRuns
@@ -54,18 +54,18 @@ def recalled(path: Path, after_s: float) -> PriorRuns:
     return prior
 
 
-def schema_version(path: Path) -> int:
+def version_of_file(path: Path) -> int:
     with contextlib.closing(sqlite3.connect(path)) as connection:
-        return version(connection)
+        return schema_version(connection)
 
 
 def test_read_only_old_schema_is_readable_and_unchanged(path: Path) -> None:
-    assert schema_version(path) == 1 < len(STEPS)
+    assert version_of_file(path) == 1 < len(STEPS)
     path.chmod(0o400)
 
     with open_reader(path, clock(60)) as history:
         runs = [(run.number, run.command) for run in history.runs()]
-        holds = history.about(LOCK.name).holds
+        holds = history.find_records(LOCK.name).holds
         lines = list(history.export())
 
     assert runs == [(4, "revoke"), (3, "check"), (2, "scan"), (1, "scan")]
@@ -77,7 +77,7 @@ def test_read_only_old_schema_is_readable_and_unchanged(path: Path) -> None:
 def test_migration_keeps_every_run(path: Path) -> None:
     recalled(path, 60)
 
-    assert schema_version(path) == len(STEPS)
+    assert version_of_file(path) == len(STEPS)
     with open_reader(path, clock(60)) as history:
         runs = history.runs()
     assert [(run.number, run.command, run.severity, run.findings) for run in runs] == [
@@ -98,7 +98,7 @@ def test_migration_keeps_hold_age_and_renewals(path: Path) -> None:
     assert hold.held_first_answered_at == hold.first_answered_at
     assert LAST_RUN_ENDED_AT - 25 < hold.last_asked_at < LAST_RUN_ENDED_AT
     samples = prior.samples[LEASE]
-    assert trace(LEASE, samples, Leadership.of(samples, prior.probes)).renewals >= 2
+    assert build_trace(LEASE, samples, Leadership.from_samples(samples, prior.probes)).renewals >= 2
 
 
 def test_migrated_history_accepts_new_runs(path: Path) -> None:
@@ -107,7 +107,7 @@ def test_migrated_history_accepts_new_runs(path: Path) -> None:
     run = a_run(
         at,
         cluster_id=CLUSTER_ID,
-        marks=(a_mark(at, 3),),
+        revision_times=(a_mark(at, 3),),
         holds=(a_sight(at, HOLD, lock=LOCK, lease_id=LEASE),),
         findings=[leak],
         severity=Severity.CRITICAL,

@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from lockdoctor.history.location import resolve_scan_history
 from lockdoctor.history.reader import open_reader
-from lockdoctor.history.sqlite_store import history_path, open_history
+from lockdoctor.history.sqlite_store import open_history
 from lockdoctor.options.run import HistoryFlags
 from tests.support.factories.history import HOLD, a_clock, a_run, recalled
 from tests.support.factories.reports import NOON
@@ -67,7 +68,7 @@ def test_second_open_in_same_process_keeps_wal_in_use(again: str, tmp_path: Path
         elif again == "write":
             open_history(path, a_clock()).close()
         else:
-            history_path(HistoryFlags(history=path, no_history=False), {})
+            resolve_scan_history(HistoryFlags(history=path, no_history=False), {})
         subprocess.run([sys.executable, "-c", f"from pathlib import Path; {other}"], check=True)
 
         assert Path(f"{path}-wal").exists()

@@ -10,12 +10,12 @@ from msgspec.structs import replace
 
 from lockdoctor.evidence.processes import OpenerPlace
 from lockdoctor.fleet.render import fleet_parts
+from lockdoctor.history.json_output import write_fleet
 from lockdoctor.history.reader import open_reader
-from lockdoctor.history.render import write_fleet
-from lockdoctor.model.history_rows import DAYS, FleetCluster, shared_locks, shared_openers
+from lockdoctor.history_location import HistoryLocation
+from lockdoctor.model.fleet import TREND_DAYS, FleetCluster, find_shared_locks, find_shared_openers
 from lockdoctor.model.run_record import FindingSeen
 from lockdoctor.model.verdict import Severity, VerdictKind
-from lockdoctor.safe_files import HistoryPlace
 from tests.support.factories.history import ORDERS, a_clock, a_mark, a_run, stored
 from tests.support.factories.reports import NOON
 from tests.unit.output.test_json_schemas import validate
@@ -24,7 +24,7 @@ DAY = 86_400.0
 LEAK = FindingSeen(VerdictKind.LEAKED_LOCK, ORDERS)
 
 
-def check(place: HistoryPlace, cluster_id: int, ago_s: float, **fields: Any) -> None:
+def check(place: HistoryLocation, cluster_id: int, ago_s: float, **fields: Any) -> None:
     at = NOON - ago_s
     endpoint = f"etcd-{cluster_id}:2379"
     stored(place, a_run(at, cluster_id=cluster_id, endpoint=endpoint, **fields))
@@ -34,12 +34,12 @@ def leaks(*findings: FindingSeen) -> dict[str, Any]:
     return {"findings": findings or (LEAK,), "severity": Severity.CRITICAL}
 
 
-def fleet(place: HistoryPlace) -> tuple[FleetCluster, ...]:
+def fleet(place: HistoryLocation) -> tuple[FleetCluster, ...]:
     with open_reader(place, a_clock(NOON)) as history:
         return history.fleet()
 
 
-def test_clusters_are_listed_worst_first_with_age_and_trend(history_place: HistoryPlace) -> None:
+def test_clusters_are_listed_worst_first_with_age_and_trend(history_place: HistoryLocation) -> None:
     check(history_place, 1, 60)
     check(history_place, 2, 3 * DAY + 60, **leaks())
     check(history_place, 2, 60, **leaks())
@@ -51,11 +51,11 @@ def test_clusters_are_listed_worst_first_with_age_and_trend(history_place: Histo
         ("etcd-1:2379", Severity.OK),
     ]
     assert [round(NOON - finding.since_at) for finding in bad.findings] == [3 * DAY + 60]
-    assert (good.trend, len(good.trend)) == ((*[None] * (DAYS - 1), 0), DAYS)
+    assert (good.trend, len(good.trend)) == ((*[None] * (TREND_DAYS - 1), 0), TREND_DAYS)
     assert bad.trend[-4:] == (1, None, None, 1)
 
 
-def test_only_latest_checks_count(history_place: HistoryPlace) -> None:
+def test_only_latest_checks_count(history_place: HistoryLocation) -> None:
     """Manual scans, old limits, runs before a restore and abandoned prefixes are ignored."""
     other = FindingSeen(VerdictKind.ETERNAL_LOCK, ORDERS)
     check(history_place, 1, 3 * DAY, prefixes=(b"/old/",), **leaks())
@@ -72,7 +72,7 @@ def test_only_latest_checks_count(history_place: HistoryPlace) -> None:
     assert (first.severity, second.severity, second.findings) == (Severity.WARNING, 0, ())
 
 
-def test_accepted_finding_is_hidden_but_keeps_its_age(history_place: HistoryPlace) -> None:
+def test_accepted_finding_is_hidden_but_keeps_its_age(history_place: HistoryLocation) -> None:
     check(history_place, 1, 900, **leaks())
     check(history_place, 1, 600, findings=(LEAK._replace(is_accepted=True),))
     (accepted,) = fleet(history_place)
@@ -85,7 +85,7 @@ def test_accepted_finding_is_hidden_but_keeps_its_age(history_place: HistoryPlac
     ]
 
 
-def test_function_leaking_in_several_processes_is_reported(history_place: HistoryPlace) -> None:
+def test_function_leaking_in_several_processes_is_reported(history_place: HistoryLocation) -> None:
     """Each process's latest profile counts, and line numbers are ignored."""
     take = OpenerPlace("acme/locks.(*Pool).Take", "pool.go:40", 12)
     own = OpenerPlace("main.run", "main.go:9", 3)
@@ -95,9 +95,9 @@ def test_function_leaking_in_several_processes_is_reported(history_place: Histor
     other_line = replace(take, place="pool.go:41")
     check(history_place, 2, 500, command="scan", openers={"jobs": [other_line]})
 
-    openers = shared_openers(fleet(history_place))
+    openers = find_shared_openers(fleet(history_place))
     check(history_place, 1, 300, command="scan", openers={"old": []})
-    later = shared_openers(fleet(history_place))
+    later = find_shared_openers(fleet(history_place))
 
     assert openers.keys() == later.keys() == {(take.function, "pool.go")}
     (places,), (later_places,) = openers.values(), later.values()
@@ -113,7 +113,7 @@ def test_function_leaking_in_several_processes_is_reported(history_place: Histor
 
 @pytest.mark.parametrize("clusters", [1, 3])
 def test_lock_leaking_in_several_clusters_is_reported(
-    history_place: HistoryPlace, clusters: int
+    history_place: HistoryLocation, clusters: int
 ) -> None:
     for number in range(clusters):
         check(history_place, number + 1, 60, **leaks())
@@ -122,6 +122,6 @@ def test_lock_leaking_in_several_clusters_is_reported(
     out = io.StringIO()
     write_fleet(listed, out)
 
-    shared = {name: len(sharing) for name, sharing in shared_locks(listed).items()}
+    shared = {name: len(sharing) for name, sharing in find_shared_locks(listed).items()}
     assert shared == ({ORDERS.name: 3} if clusters > 1 else {})
     assert len(validate("fleet", out.getvalue())["clusters"]) == clusters

@@ -7,7 +7,7 @@ import json
 from collections.abc import Iterator
 from typing import Any
 
-from lockdoctor.history.render import write_lines, write_runs
+from lockdoctor.history.json_output import write_json_lines, write_runs
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.model.verdict import Severity
 from tests.support.factories.reports import NOON
@@ -16,7 +16,7 @@ from tests.support.factories.stored import a_stored_run
 
 def lines(*records: dict[str, Any]) -> list[dict[str, Any]]:
     out = io.StringIO()
-    write_lines(records, out)
+    write_json_lines(records, out)
     return [json.loads(line) for line in out.getvalue().splitlines()]
 
 
@@ -88,6 +88,6 @@ def test_export_streams_records() -> None:
         assert out.getvalue() == '{"record": "run"}\n'
         yield {"record": "hold"}
 
-    write_lines(records(), out)
+    write_json_lines(records(), out)
 
     assert out.getvalue().count("\n") == 2

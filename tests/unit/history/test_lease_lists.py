@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.history.leases import MAX_LISTINGS
+from lockdoctor.history.lease_lists import MAX_LISTINGS
 from lockdoctor.history.sqlite_store import open_history
+from lockdoctor.history_location import HistoryLocation
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.model.prior_runs import PriorRuns
 from lockdoctor.model.run_record import ListedLeases
-from lockdoctor.safe_files import HistoryPlace
 from tests.support.factories.history import a_clock, a_run, ask, by_lease, recalled, stored
 from tests.support.factories.reports import NOON, an_observation
 
@@ -20,7 +20,7 @@ EVERY_S = 300.0
 
 
 @pytest.fixture
-def path(history_place: HistoryPlace) -> HistoryPlace:
+def path(history_place: HistoryLocation) -> HistoryLocation:
     return history_place
 
 
@@ -34,7 +34,7 @@ def added(prior: PriorRuns) -> list[tuple[set[int], int]]:
     return [(set(listing.new), listing.ended) for listing in prior.listings]
 
 
-def test_lease_is_new_only_in_first_listing(path: HistoryPlace) -> None:
+def test_lease_is_new_only_in_first_listing(path: HistoryLocation) -> None:
     for number, leases in enumerate([(1, 2), (1, 2, 3), (1, 2, 3), (2, 3, 4)]):
         stored(path, a_run(NOON + EVERY_S * number, listed=listed(*leases)))
 
@@ -47,7 +47,7 @@ def test_lease_is_new_only_in_first_listing(path: HistoryPlace) -> None:
     ]
 
 
-def test_ended_session_is_counted_by_first_run_that_misses_it(path: HistoryPlace) -> None:
+def test_ended_session_is_counted_by_first_run_that_misses_it(path: HistoryLocation) -> None:
     """Only leases seen kept alive and keyless count; others come and go with their locks."""
     stored(path, a_run(listed=listed(1, 2, 3, 4, sessions=[1, 2, 4])))
     stored(path, a_run(NOON + 300, listed=listed(1, 2, sessions=[1])))
@@ -56,7 +56,7 @@ def test_ended_session_is_counted_by_first_run_that_misses_it(path: HistoryPlace
     assert added(recalled(path, NOON + 600, lease_ids=())) == [(set(), 0), (set(), 1), (set(), 2)]
 
 
-def test_run_without_listing_ends_no_sessions(path: HistoryPlace) -> None:
+def test_run_without_listing_ends_no_sessions(path: HistoryLocation) -> None:
     stored(path, a_run())
     assert recalled(path, NOON + 60).listings == ()
 
@@ -66,7 +66,7 @@ def test_run_without_listing_ends_no_sessions(path: HistoryPlace) -> None:
     assert added(recalled(path, NOON + 900, lease_ids=(1,))) == [(set(), 0), (set(), 0)]
 
 
-def test_listing_with_other_prefixes_or_limits_is_not_comparable(path: HistoryPlace) -> None:
+def test_listing_with_other_prefixes_or_limits_is_not_comparable(path: HistoryLocation) -> None:
     stored(path, a_run(listed=listed(1)))
     stored(path, a_run(NOON + 60, prefixes=(b"/other/",), listed=listed(1)))
     stored(path, a_run(NOON + 120, judged_by="scan", listed=listed(1)))
@@ -76,7 +76,7 @@ def test_listing_with_other_prefixes_or_limits_is_not_comparable(path: HistoryPl
     assert [listing.is_comparable for listing in listings] == [True, False, False, True]
 
 
-def test_older_listing_stored_late_is_ignored(path: HistoryPlace) -> None:
+def test_older_listing_stored_late_is_ignored(path: HistoryLocation) -> None:
     """A slow scan must not make leases that a newer check listed look ended."""
     stored(path, a_run(listed=listed(1)))
     stored(path, a_run(NOON + 30, listed=listed(1, 2, sessions=[2])))
@@ -89,7 +89,7 @@ def test_older_listing_stored_late_is_ignored(path: HistoryPlace) -> None:
     ]
 
 
-def test_future_listing_is_merged_into_the_next(path: HistoryPlace) -> None:
+def test_future_listing_is_merged_into_the_next(path: HistoryLocation) -> None:
     stored(path, a_run(listed=listed(1, sessions=[1])))
     wrong = a_run(NOON + 86_400, listed=listed(2))
     stored(path, wrong, a_clock(NOON + 86_400, boot_id="b"))
@@ -99,7 +99,7 @@ def test_future_listing_is_merged_into_the_next(path: HistoryPlace) -> None:
     assert added(prior) == [(set(), 0), ({2, 3}, 1)]
 
 
-def test_restore_discards_earlier_listings(path: HistoryPlace) -> None:
+def test_restore_discards_earlier_listings(path: HistoryLocation) -> None:
     stored(path, a_run(listed=listed(1)))
 
     assert recalled(path, NOON + 300, revision=5, lease_ids=(1, 2)).listings == ()
@@ -119,7 +119,7 @@ def test_loaded_listings_are_capped(tmp_path: Path) -> None:
     assert all(len(listing.new) == 1 for listing in listings[1:-1])
 
 
-def test_lease_no_longer_seen_keyless_resets_keyless_since(path: HistoryPlace) -> None:
+def test_lease_no_longer_seen_keyless_resets_keyless_since(path: HistoryLocation) -> None:
     """Its key may be outside the scanned prefixes, where only the listing shows the lease."""
     sample = an_observation(lease_id=1, attached_keys=())
     stored(path, a_run(samples=by_lease(sample), listed=listed(1)))

@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from lockdoctor.history.reader import open_reader
+from lockdoctor.history_location import HistoryLocation
 from lockdoctor.locks.leases import LeaseId, LeaseNotFound
 from lockdoctor.locks.locks import Hold, LockId, Recipe
 from lockdoctor.model.history_rows import Stored, StoredFinding, StoredHold, StoredLease, StoredRun
 from lockdoctor.model.run_record import FindingSeen
 from lockdoctor.model.verdict import Severity, VerdictKind
-from lockdoctor.safe_files import HistoryPlace
 from tests.support.factories.history import (
     CLUSTER,
     HOLD,
@@ -28,7 +28,7 @@ OTHER = LockId(b"/my-lock/\xff", Recipe.SINGLE_KEY)
 
 
 @pytest.fixture
-def path(history_place: HistoryPlace) -> HistoryPlace:
+def path(history_place: HistoryLocation) -> HistoryLocation:
     """Two checks that found the same leak; the lease disappears during the second."""
     path = history_place
     leak = FindingSeen(VerdictKind.LEAKED_LOCK, ORDERS)
@@ -49,7 +49,7 @@ def path(history_place: HistoryPlace) -> HistoryPlace:
     return path
 
 
-def test_runs_are_listed_newest_first(path: HistoryPlace) -> None:
+def test_runs_are_listed_newest_first(path: HistoryLocation) -> None:
     with open_reader(path, a_clock(NOON + 600)) as history:
         second, first = history.runs()
 
@@ -71,9 +71,9 @@ def test_runs_are_listed_newest_first(path: HistoryPlace) -> None:
     assert (second.number, second.started_at, second.sessions) == (2, NOON + 300, None)
 
 
-def test_lock_lookup_returns_holds_and_findings(path: HistoryPlace) -> None:
+def test_lock_lookup_returns_holds_and_findings(path: HistoryLocation) -> None:
     with open_reader(path, a_clock(NOON + 600)) as history:
-        details = history.about(ORDERS.name)
+        details = history.find_records(ORDERS.name)
 
     assert details.holds == (
         StoredHold(
@@ -103,9 +103,9 @@ def test_lock_lookup_returns_holds_and_findings(path: HistoryPlace) -> None:
     )
 
 
-def test_lease_lookup_returns_compacted_samples_and_expiry(path: HistoryPlace) -> None:
+def test_lease_lookup_returns_compacted_samples_and_expiry(path: HistoryLocation) -> None:
     with open_reader(path, a_clock(NOON + 600)) as history:
-        details = history.about(b"32698f1c0a1b2c3d", HOLDER)
+        details = history.find_records(b"32698f1c0a1b2c3d", HOLDER)
 
     assert {hold.lock_name for hold in details.holds} == {ORDERS.name, OTHER.name}
     assert details.leases == (
@@ -134,28 +134,30 @@ def test_lease_lookup_returns_compacted_samples_and_expiry(path: HistoryPlace) -
     )
 
 
-def test_unknown_lock_or_lease_returns_nothing(path: HistoryPlace) -> None:
+def test_unknown_lock_or_lease_returns_nothing(path: HistoryLocation) -> None:
     with open_reader(path, a_clock()) as history:
-        assert history.about(b"/nobody") == Stored()
-        assert history.about(b"1", LeaseId(1)) == Stored()
+        assert history.find_records(b"/nobody") == Stored()
+        assert history.find_records(b"1", LeaseId(1)) == Stored()
 
 
 @pytest.mark.parametrize("name", [HOLD.key, b"32698f1c0a1b2c3d"])
-def test_key_or_lease_lookup_omits_findings_of_other_holds(path: HistoryPlace, name: bytes) -> None:
+def test_key_or_lease_lookup_omits_findings_of_other_holds(
+    path: HistoryLocation, name: bytes
+) -> None:
     later = a_sight(NOON + 900, Hold(b"/my-lock/orders/7", 99), lease_id=7)
     leak = FindingSeen(VerdictKind.BLOCKED_QUEUE, ORDERS)
     stored(path, a_run(NOON + 900, holds=[later], findings=[leak]))
 
     with open_reader(path, a_clock(NOON + 1000)) as history:
-        of_lock = history.about(ORDERS.name)
-        of_lease = history.about(name, HOLDER)
+        of_lock = history.find_records(ORDERS.name)
+        of_lease = history.find_records(name, HOLDER)
 
     assert [finding.verdict for finding in of_lock.findings] == ["leaked-lock", "blocked-queue"]
     assert [finding.verdict for finding in of_lease.findings] == ["leaked-lock"]
     assert {lease.lease_id for lease in of_lease.leases} == {HOLDER}
 
 
-def test_export_contains_only_plain_values(path: HistoryPlace) -> None:
+def test_export_contains_only_plain_values(path: HistoryLocation) -> None:
     with open_reader(path, a_clock(NOON + 600)) as history:
         records = list(history.export())
 
@@ -168,6 +170,6 @@ def test_export_contains_only_plain_values(path: HistoryPlace) -> None:
     assert records[-1]["lock_name"] is None
 
 
-def test_run_times_are_converted_to_current_wall_clock(path: HistoryPlace) -> None:
+def test_run_times_are_converted_to_current_wall_clock(path: HistoryLocation) -> None:
     with open_reader(path, a_clock(NOON + 3600, stepped_s=3000)) as history:
         assert [run.started_at for run in history.runs()] == [NOON + 3300, NOON + 3000]

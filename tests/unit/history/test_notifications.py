@@ -9,8 +9,8 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.model.run_record import StoredNotification
-from lockdoctor.safe_files import HistoryPlace
+from lockdoctor.history_location import HistoryLocation
+from lockdoctor.model.notifications import StoredNotification
 from tests.support.factories.history import a_clock
 from tests.support.factories.reports import NOON
 
@@ -26,15 +26,15 @@ LEAK = StoredNotification(
 
 
 @pytest.fixture
-def path(history_place: HistoryPlace) -> HistoryPlace:
+def path(history_place: HistoryLocation) -> HistoryLocation:
     return history_place
 
 
-def opened(path: HistoryPlace) -> Any:  # either store
+def opened(path: HistoryLocation) -> Any:  # either store
     return open_history(path, a_clock(NOON))
 
 
-def stored(path: HistoryPlace, scope: str = "chat ams1") -> tuple[StoredNotification, ...]:
+def stored(path: HistoryLocation, scope: str = "chat ams1") -> tuple[StoredNotification, ...]:
     loaded: list[StoredNotification] = []
 
     def capture(notifications: tuple[StoredNotification, ...]) -> tuple[StoredNotification, ...]:
@@ -46,7 +46,7 @@ def stored(path: HistoryPlace, scope: str = "chat ams1") -> tuple[StoredNotifica
     return tuple(loaded)
 
 
-def test_update_replaces_notifications_only_in_its_scope(path: HistoryPlace) -> None:
+def test_update_replaces_notifications_only_in_its_scope(path: HistoryLocation) -> None:
     sent = replace(LEAK, sent_at=NOON + 1, claimed_until=0.0, lock_name=None)
     with opened(path) as history:
         history.update_notifications("chat ams1", lambda _: [LEAK])
@@ -58,7 +58,7 @@ def test_update_replaces_notifications_only_in_its_scope(path: HistoryPlace) -> 
     assert stored(path, "mail ams1") == ()
 
 
-def test_failed_update_changes_nothing(path: HistoryPlace) -> None:
+def test_failed_update_changes_nothing(path: HistoryLocation) -> None:
     with opened(path) as history:
         history.update_notifications("chat ams1", lambda _: [LEAK])
         with pytest.raises(ZeroDivisionError):
@@ -67,7 +67,7 @@ def test_failed_update_changes_nothing(path: HistoryPlace) -> None:
     assert stored(path) == (LEAK,)
 
 
-def test_concurrent_updates_of_one_scope_are_serialized(path: HistoryPlace) -> None:
+def test_concurrent_updates_of_one_scope_are_serialized(path: HistoryLocation) -> None:
     opened(path).close()
     first: list[int] = []
 

@@ -13,9 +13,9 @@ import pytest
 
 from lockdoctor.errors import HistoryBusyError, HistoryError, HistoryTooNewError
 from lockdoctor.history.database.queries import APPLICATION_ID, STEPS
-from lockdoctor.history.database.sqlite import HistoryDamagedError, connect, connect_to_read
+from lockdoctor.history.database.sqlite import HistoryDamagedError, connect, connect_read_only
 from lockdoctor.history.reader import open_reader
-from lockdoctor.history.retention import KEEP_S, MAX_BYTES, Pruned, prune_whole
+from lockdoctor.history.retention import DEFAULT_KEEP_S, DEFAULT_MAX_BYTES, PruneResult, prune_file
 from lockdoctor.history.sqlite_store import open_history
 from tests.support.factories.history import a_clock, a_run, ask, by_lease, stored
 from tests.support.factories.reports import NOON, an_observation
@@ -37,9 +37,11 @@ def runs(path: Path, *, wait_s: float = 1.0) -> int:
         return len(reader.runs())
 
 
-def prune(path: Path, *, keep_s: float = KEEP_S, max_bytes: int = MAX_BYTES) -> Pruned:
+def prune(
+    path: Path, *, keep_s: float = DEFAULT_KEEP_S, max_bytes: int = DEFAULT_MAX_BYTES
+) -> PruneResult:
     clock = a_clock(NOON + 2 * DAY)
-    return prune_whole(path, clock, keep_s=keep_s, max_bytes=max_bytes, wait_s=0.1)
+    return prune_file(path, clock, keep_s=keep_s, max_bytes=max_bytes, wait_s=0.1)
 
 
 def set_pragma(path: Path, pragma: str) -> None:
@@ -256,8 +258,8 @@ def test_prune_deletes_all_old_runs_and_shrinks_file(path: Path) -> None:
 
     pruned = prune(path, keep_s=1.5 * DAY)
 
-    assert pruned == Pruned(
-        forgotten=450, left=1, bytes_before=before, bytes_after=path.stat().st_size
+    assert pruned == PruneResult(
+        deleted_runs=450, remaining_runs=1, bytes_before=before, bytes_after=path.stat().st_size
     )
     assert pruned.bytes_after < before
     assert runs(path) == 1
@@ -267,8 +269,8 @@ def test_prune_by_size_keeps_latest_run(path: Path) -> None:
     for number in range(3):
         stored(path, a_run(NOON + number))
 
-    assert prune(path, max_bytes=10**9).forgotten == 0
-    assert prune(path, max_bytes=0).left == 1
+    assert prune(path, max_bytes=10**9).deleted_runs == 0
+    assert prune(path, max_bytes=0).remaining_runs == 1
     assert runs(path) == 1
 
 
@@ -282,7 +284,7 @@ def test_truncation_at_any_offset_raises_history_error(path: Path) -> None:
 
     for cut in range(len(content) - 1, 0, -17):
         os.truncate(path, cut)
-        for open_file in (connect, connect_to_read):
+        for open_file in (connect, connect_read_only):
             with pytest.raises(HistoryError) as refused:
                 open_file(path, 1.0)
             assert isinstance(refused.value, HistoryDamagedError) == (cut >= MARKED_BYTES)
@@ -301,5 +303,5 @@ def test_bit_flip_raises_nothing_but_history_error(path: Path) -> None:
         path.write_bytes(changed)
         with contextlib.suppress(HistoryError), open_reader(path, a_clock(NOON + 600)) as reader:
             reader.runs()
-            reader.about(b"/my-lock/orders")
+            reader.find_records(b"/my-lock/orders")
             list(reader.export())

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.history.reader import open_reader
-from lockdoctor.history.retention import KEEP_S, used_bytes
+from lockdoctor.history.retention import DEFAULT_KEEP_S, used_bytes
 from lockdoctor.history.sqlite_store import open_history
 from lockdoctor.locks.locks import Hold
 from lockdoctor.model.run_record import RunRecord
@@ -56,9 +56,9 @@ def size(path: Path) -> int:
 
 def test_prune_deletes_old_runs_and_holds_only_they_saw(path: Path) -> None:
     stored(path, a_check(NOON, 3))
-    later = NOON + KEEP_S - 10
+    later = NOON + DEFAULT_KEEP_S - 10
     stored(path, a_check(later, 1))
-    now = NOON + KEEP_S + 10
+    now = NOON + DEFAULT_KEEP_S + 10
     with open_history(path, a_clock(now)) as history:
         history.prune()
         keys = [a_key(hold(n), lease_id=1 + n) for n in range(3)]
@@ -136,9 +136,9 @@ def test_size_limit_prunes_oldest_runs_and_keeps_latest(path: Path) -> None:
 
 
 def test_repeated_pruning_shrinks_file(path: Path) -> None:
-    with open_history(path, a_clock(NOON + 2 * KEEP_S)) as history:
+    with open_history(path, a_clock(NOON + 2 * DEFAULT_KEEP_S)) as history:
         history.record(a_check(NOON, 20_000))
-        history.record(a_run(NOON + 2 * KEEP_S))
+        history.record(a_run(NOON + 2 * DEFAULT_KEEP_S))
         large = used_bytes(history._connection)
         for _ in range(10):
             history.prune()
@@ -150,8 +150,8 @@ def test_repeated_pruning_shrinks_file(path: Path) -> None:
 def test_lineages_without_runs_are_pruned(path: Path) -> None:
     for number in range(3):
         stored(path, a_run(NOON + number, cluster_id=number))
-    with open_history(path, a_clock(NOON + 2 * KEEP_S)) as history:
-        history.record(a_run(NOON + 2 * KEEP_S, cluster_id=9))
+    with open_history(path, a_clock(NOON + 2 * DEFAULT_KEEP_S)) as history:
+        history.record(a_run(NOON + 2 * DEFAULT_KEEP_S, cluster_id=9))
         history.prune()
         count = history._connection.execute("SELECT count(*) FROM lineage").fetchone()[0]
 
@@ -161,7 +161,7 @@ def test_lineages_without_runs_are_pruned(path: Path) -> None:
 def checks(number: int, locks: int) -> Iterator[RunRecord]:
     for index in range(number):
         at = NOON + 300 * index
-        yield a_check(at, locks, marks=(a_mark(at, 100 + index),), sessions=3)
+        yield a_check(at, locks, revision_times=(a_mark(at, 100 + index),), sessions=3)
 
 
 @pytest.mark.slow

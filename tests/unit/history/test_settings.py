@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.errors import ConfigError
-from lockdoctor.history.sqlite_store import history_path
+from lockdoctor.history.location import resolve_scan_history
 from lockdoctor.options.run import HistoryFlags
 
 
@@ -15,9 +15,9 @@ def test_flag_overrides_environment_overrides_default() -> None:
     variable = {"LOCKDOCTOR_HISTORY": "of-variable", "XDG_STATE_HOME": "/state"}
     flag = HistoryFlags(history=Path("of-flag"))
 
-    assert history_path(flag, variable) == Path("of-flag")
-    assert history_path(HistoryFlags(), variable) == Path("of-variable")
-    assert history_path(HistoryFlags(), {"XDG_STATE_HOME": "/state"}) == Path(
+    assert resolve_scan_history(flag, variable) == Path("of-flag")
+    assert resolve_scan_history(HistoryFlags(), variable) == Path("of-variable")
+    assert resolve_scan_history(HistoryFlags(), {"XDG_STATE_HOME": "/state"}) == Path(
         "/state/lockdoctor/history.sqlite3"
     )
 
@@ -25,6 +25,6 @@ def test_flag_overrides_environment_overrides_default() -> None:
 def test_no_history_overrides_environment_and_conflicts_with_flag() -> None:
     variable = {"LOCKDOCTOR_HISTORY": "of-variable"}
 
-    assert history_path(HistoryFlags(no_history=True), variable) is None
+    assert resolve_scan_history(HistoryFlags(no_history=True), variable) is None
     with pytest.raises(ConfigError, match="exclude"):
-        history_path(HistoryFlags(history=Path("x"), no_history=True), variable)
+        resolve_scan_history(HistoryFlags(history=Path("x"), no_history=True), variable)

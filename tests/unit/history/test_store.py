@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from lockdoctor.history.save_run import SWEEP_RUNS
+from lockdoctor.history.save_run import SWEEP_AFTER_RUNS
 from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.inference.lookup_schedule import MAX_SPANS
-from lockdoctor.locks.leases import FOREVER_S, LeadershipProbe, LeaseId, LeaseNotFound, Sample
+from lockdoctor.history_location import HistoryLocation
+from lockdoctor.inference.sample_spans import MAX_SPANS
+from lockdoctor.locks.leases import FOREVER_TTL_S, LeadershipProbe, LeaseId, LeaseNotFound, Sample
 from lockdoctor.locks.locks import Hold, LockId, Recipe
 from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, PriorFinding, PriorHold, RevisionTime
 from lockdoctor.model.run_record import FindingSeen
 from lockdoctor.model.verdict import VerdictKind
-from lockdoctor.safe_files import HistoryPlace
 from tests.support.factories.history import (
     HOLD,
     ORDERS,
@@ -34,7 +34,7 @@ MINUTES = 60.0
 
 
 @pytest.fixture
-def path(history_place: HistoryPlace) -> HistoryPlace:
+def path(history_place: HistoryLocation) -> HistoryLocation:
     return history_place
 
 
@@ -42,17 +42,17 @@ def gone(at: float, lease_id: int = HOLDER) -> LeaseNotFound:
     return LeaseNotFound(lease_id=LeaseId(lease_id), asked_at=at, answered_at=at, raft_term=2)
 
 
-def test_empty_history_has_no_prior_runs(path: HistoryPlace) -> None:
+def test_empty_history_has_no_prior_runs(path: HistoryLocation) -> None:
     assert recalled(path, NOON) == NO_PRIOR_RUNS
 
 
-def test_other_cluster_has_no_prior_runs(path: HistoryPlace) -> None:
+def test_other_cluster_has_no_prior_runs(path: HistoryLocation) -> None:
     stored(path, a_run(holds=[a_sight()], samples=by_lease(an_observation())))
 
     assert recalled(path, NOON + 300, cluster_id=1) == NO_PRIOR_RUNS
 
 
-def test_hold_has_first_and_last_seen_times(path: HistoryPlace) -> None:
+def test_hold_has_first_and_last_seen_times(path: HistoryLocation) -> None:
     """First seen is the first response's time; last seen is the last request's time."""
     for at in (NOON, NOON + 300, NOON + 600):
         stored(path, a_run(at, holds=[a_sight(at)]))
@@ -68,7 +68,7 @@ def test_hold_has_first_and_last_seen_times(path: HistoryPlace) -> None:
     }
 
 
-def test_waiter_is_held_only_from_first_run_as_holder(path: HistoryPlace) -> None:
+def test_waiter_is_held_only_from_first_run_as_holder(path: HistoryLocation) -> None:
     stored(path, a_run(holds=[a_sight(is_holder=False)]))
     assert recalled(path, NOON + 100).holds[HOLD].held_first_answered_at is None
 
@@ -78,14 +78,14 @@ def test_waiter_is_held_only_from_first_run_as_holder(path: HistoryPlace) -> Non
     assert (seen.first_answered_at, seen.held_first_answered_at) == (NOON + 0.01, NOON + 300.01)
 
 
-def test_recreated_key_is_a_new_hold(path: HistoryPlace) -> None:
+def test_recreated_key_is_a_new_hold(path: HistoryLocation) -> None:
     """A session that unlocks and locks again reuses its key."""
     stored(path, a_run(holds=[a_sight()]))
 
     assert recalled(path, NOON + 300, holds=[Hold(HOLD.key, 90)]).holds == {}
 
 
-def test_binary_keys_and_lock_names_round_trip(path: HistoryPlace) -> None:
+def test_binary_keys_and_lock_names_round_trip(path: HistoryLocation) -> None:
     key = bytes(range(256))
     lock = LockId(b"\xff\x00'; DROP TABLE run; --", Recipe.GO_MUTEX)
     hold = Hold(key, 10)
@@ -102,7 +102,7 @@ def test_binary_keys_and_lock_names_round_trip(path: HistoryPlace) -> None:
     assert [finding.lock for finding in prior.findings] == [lock]
 
 
-def test_full_64_bit_ids_round_trip(path: HistoryPlace) -> None:
+def test_full_64_bit_ids_round_trip(path: HistoryLocation) -> None:
     """Cluster and member IDs are unsigned; lease IDs are signed."""
     top = 2**64 - 1
     run = a_run(
@@ -118,7 +118,7 @@ def test_full_64_bit_ids_round_trip(path: HistoryPlace) -> None:
     assert set(prior.samples) == {-(2**63), 2**63 - 1}
 
 
-def test_only_requested_holds_and_leases_are_loaded(path: HistoryPlace) -> None:
+def test_only_requested_holds_and_leases_are_loaded(path: HistoryLocation) -> None:
     other = Hold(b"/my-lock/other/1", 50)
     run = a_run(
         holds=[a_sight(), a_sight(hold=other)],
@@ -131,7 +131,7 @@ def test_only_requested_holds_and_leases_are_loaded(path: HistoryPlace) -> None:
     assert (list(prior.holds), list(prior.samples)) == ([HOLD], [HOLDER])
 
 
-def test_steady_samples_compact_to_first_two_and_last_two(path: HistoryPlace) -> None:
+def test_steady_samples_compact_to_first_two_and_last_two(path: HistoryLocation) -> None:
     samples = [an_observation(at=NOON + 300 * n, remaining_ttl_s=45) for n in range(50)]
     for sample in samples:
         stored(path, a_run(sample.asked_at, samples=by_lease(sample)))
@@ -141,7 +141,7 @@ def test_steady_samples_compact_to_first_two_and_last_two(path: HistoryPlace) ->
     assert kept == (*samples[:2], *samples[-2:])
 
 
-def test_sample_before_late_renewal_survives_compaction(path: HistoryPlace) -> None:
+def test_sample_before_late_renewal_survives_compaction(path: HistoryLocation) -> None:
     """Otherwise a client that renews a 60s lease every 40s would often seem to be expiring."""
     late = an_observation(at=NOON + 1530, remaining_ttl_s=25)
     in_time = [an_observation(at=NOON + 300 * n, remaining_ttl_s=45) for n in range(50)]
@@ -154,7 +154,7 @@ def test_sample_before_late_renewal_survives_compaction(path: HistoryPlace) -> N
     assert len(kept) == 6
 
 
-def test_samples_around_raft_term_change_are_kept(path: HistoryPlace) -> None:
+def test_samples_around_raft_term_change_are_kept(path: HistoryLocation) -> None:
     samples = [
         an_observation(at=NOON + 20 * number, raft_term=2 if number < 3 else 3)
         for number in range(6)
@@ -166,7 +166,7 @@ def test_samples_around_raft_term_change_are_kept(path: HistoryPlace) -> None:
     assert kept == tuple(samples)
 
 
-def test_sample_suggesting_leader_change_survives_compaction(path: HistoryPlace) -> None:
+def test_sample_suggesting_leader_change_survives_compaction(path: HistoryLocation) -> None:
     marked = an_observation(at=NOON + 300, remaining_ttl_s=60)
     around = [an_observation(at=NOON + at, remaining_ttl_s=45) for at in (0, 600)]
     for sample in (around[0], marked, around[1]):
@@ -175,8 +175,8 @@ def test_sample_suggesting_leader_change_survives_compaction(path: HistoryPlace)
     assert recalled(path, NOON + 900).samples[HOLDER] == (around[0], marked, around[1])
 
 
-def test_infinite_ttl_from_non_leader_is_not_stored(path: HistoryPlace) -> None:
-    forever = an_observation(at=NOON, remaining_ttl_s=FOREVER_S)
+def test_infinite_ttl_from_non_leader_is_not_stored(path: HistoryLocation) -> None:
+    forever = an_observation(at=NOON, remaining_ttl_s=FOREVER_TTL_S)
     stored(path, a_run(samples=by_lease(forever)))
 
     assert recalled(path, NOON + 300).samples == {}
@@ -184,7 +184,7 @@ def test_infinite_ttl_from_non_leader_is_not_stored(path: HistoryPlace) -> None:
 
 @pytest.mark.parametrize("ending", [gone(NOON + 10), an_observation(at=NOON, granted_ttl_s=30)])
 def test_samples_of_earlier_lease_with_same_id_are_dropped(
-    path: HistoryPlace, ending: Sample
+    path: HistoryLocation, ending: Sample
 ) -> None:
     stored(path, a_run(ended_at=NOON + 11, samples=by_lease(an_observation(), ending)))
     later = an_observation(at=NOON + 300)
@@ -193,13 +193,13 @@ def test_samples_of_earlier_lease_with_same_id_are_dropped(
     assert recalled(path, NOON + 600).samples == {HOLDER: (later,)}
 
 
-def test_ended_lease_has_no_samples(path: HistoryPlace) -> None:
+def test_ended_lease_has_no_samples(path: HistoryLocation) -> None:
     stored(path, a_run(ended_at=NOON + 11, samples=by_lease(an_observation(), gone(NOON + 10))))
 
     assert recalled(path, NOON + 300).samples == {}
 
 
-def test_keyless_since_is_start_of_latest_keyless_streak(path: HistoryPlace) -> None:
+def test_keyless_since_is_start_of_latest_keyless_streak(path: HistoryLocation) -> None:
     """A sample that did not request keys was of a lock's lease, so it ends the streak."""
     observations: list[tuple[float, tuple[bytes, ...] | None]] = [
         (NOON, ()),
@@ -217,21 +217,21 @@ def test_keyless_since_is_start_of_latest_keyless_streak(path: HistoryPlace) -> 
 
 
 @pytest.mark.parametrize("end", [gone(NOON + 300), an_observation(at=NOON, attached_keys=(b"k",))])
-def test_lease_with_keys_or_gone_is_not_keyless(path: HistoryPlace, end: Sample) -> None:
+def test_lease_with_keys_or_gone_is_not_keyless(path: HistoryLocation, end: Sample) -> None:
     stored(path, a_run(samples=by_lease(an_observation(attached_keys=()), end)))
 
     assert recalled(path, NOON + 600).keyless_since == {}
 
 
-def test_revision_times_bracketing_hold_creation_are_loaded(path: HistoryPlace) -> None:
+def test_revision_times_bracketing_hold_creation_are_loaded(path: HistoryLocation) -> None:
     for number, revision in enumerate((100, 200, 300, 400)):
         at = NOON + 300 * number
-        stored(path, a_run(at, marks=(a_mark(at, revision),)))
+        stored(path, a_run(at, revision_times=(a_mark(at, revision),)))
 
     def marks(*create_revisions: int) -> list[int]:
         holds = [Hold(b"k", revision) for revision in create_revisions]
         prior = recalled(path, NOON + 1200, revision=400, holds=holds, prefixes=(b"/other/",))
-        return [mark.revision for mark in prior.marks]
+        return [mark.revision for mark in prior.revision_times]
 
     assert marks(250) == [200, 300]
     assert marks(300) == [200, 300]
@@ -240,11 +240,11 @@ def test_revision_times_bracketing_hold_creation_are_loaded(path: HistoryPlace) 
     assert marks() == []
 
 
-def test_idle_cluster_keeps_first_and_last_revision_time(path: HistoryPlace) -> None:
+def test_idle_cluster_keeps_first_and_last_revision_time(path: HistoryLocation) -> None:
     for at in (NOON, NOON + 300, NOON + 600):
-        stored(path, a_run(at, marks=(a_mark(at, 100),)))
+        stored(path, a_run(at, revision_times=(a_mark(at, 100),)))
 
-    marks = recalled(path, NOON + 900, holds=[Hold(b"k", 101)]).marks
+    marks = recalled(path, NOON + 900, holds=[Hold(b"k", 101)]).revision_times
 
     assert marks == (
         RevisionTime(asked_at=NOON, answered_at=NOON + 0.01, revision=100),
@@ -252,7 +252,7 @@ def test_idle_cluster_keeps_first_and_last_revision_time(path: HistoryPlace) -> 
     )
 
 
-def test_runs_are_counted_per_prefix_set(path: HistoryPlace) -> None:
+def test_runs_are_counted_per_prefix_set(path: HistoryLocation) -> None:
     for at in (NOON, NOON + 300):
         stored(path, a_run(at, prefixes=(b"/b/", b"/a/")))
     stored(path, a_run(NOON + 600))
@@ -262,7 +262,7 @@ def test_runs_are_counted_per_prefix_set(path: HistoryPlace) -> None:
     assert prior.runs == 2
 
 
-def test_finding_counts_consecutive_runs(path: HistoryPlace) -> None:
+def test_finding_counts_consecutive_runs(path: HistoryLocation) -> None:
     for number, findings in enumerate(
         [[LEAK], [LEAK, SESSION_LEAK, LEAK], [SESSION_LEAK], [LEAK, SESSION_LEAK]]
     ):
@@ -283,7 +283,7 @@ def test_finding_counts_consecutive_runs(path: HistoryPlace) -> None:
     }
 
 
-def test_run_on_other_prefixes_does_not_break_finding_streak(path: HistoryPlace) -> None:
+def test_run_on_other_prefixes_does_not_break_finding_streak(path: HistoryLocation) -> None:
     stored(path, a_run(findings=[LEAK]))
     stored(path, a_run(NOON + 60, prefixes=(b"/other/",)))
     stored(path, a_run(NOON + 300, findings=[LEAK]))
@@ -292,17 +292,17 @@ def test_run_on_other_prefixes_does_not_break_finding_streak(path: HistoryPlace)
     assert recalled(path, NOON + 600, prefixes=(b"/other/",)).findings == ()
 
 
-def test_finding_of_unknown_kind_is_ignored(path: HistoryPlace) -> None:
+def test_finding_of_unknown_kind_is_ignored(path: HistoryLocation) -> None:
     """Another version of lockdoctor may have written it."""
     stored(path, a_run(findings=[LEAK, SESSION_LEAK]))
     with open_history(path, a_clock()) as history:
         change = "UPDATE finding SET kind = 'haunted' WHERE recipe IS NULL"
-        history._do(lambda connection: connection.execute(change))
+        history._run_with_retry(lambda connection: connection.execute(change))
 
     assert [finding.kind for finding in recalled(path, NOON + 300).findings] == [LEAK.kind]
 
 
-def test_run_with_other_limits_does_not_break_finding_streak(path: HistoryPlace) -> None:
+def test_run_with_other_limits_does_not_break_finding_streak(path: HistoryLocation) -> None:
     stored(path, a_run(findings=[LEAK]))
     stored(path, a_run(NOON + 60, judged_by="scan", findings=[]))
     stored(path, a_run(NOON + 120, judged_by="patient", findings=[LEAK]))
@@ -314,7 +314,7 @@ def test_run_with_other_limits_does_not_break_finding_streak(path: HistoryPlace)
     assert recalled(path, NOON + 600, judged_by="never").findings == ()
 
 
-def test_different_hold_or_leases_start_a_new_finding(path: HistoryPlace) -> None:
+def test_different_hold_or_leases_start_a_new_finding(path: HistoryLocation) -> None:
     again = Hold(HOLD.key, HOLD.create_revision + 1)
     for number, (hold, leases) in enumerate([(HOLD, (1, 2)), (HOLD, (2, 3)), (again, (4,))]):
         findings = [
@@ -331,7 +331,7 @@ def test_different_hold_or_leases_start_a_new_finding(path: HistoryPlace) -> Non
         ]
 
 
-def test_session_leaks_with_disjoint_leases_are_counted_separately(path: HistoryPlace) -> None:
+def test_session_leaks_with_disjoint_leases_are_counted_separately(path: HistoryLocation) -> None:
     for number in range(2):
         findings = [
             SESSION_LEAK._replace(leases=(LeaseId(1),)),
@@ -344,7 +344,7 @@ def test_session_leaks_with_disjoint_leases_are_counted_separately(path: History
     assert [(finding.leases, finding.runs) for finding in prior] == [((1,), 2), ((2,), 2)]
 
 
-def test_last_leadership_probe_of_each_term_is_loaded(path: HistoryPlace) -> None:
+def test_last_leadership_probe_of_each_term_is_loaded(path: HistoryLocation) -> None:
     """It confirms the samples of a term that has since ended."""
     probes = [(NOON, 2, 7), (NOON + 1, 2, None), (NOON + 5, 2, 7), (NOON + 9, 3, 8)]
     run = a_run(raft_term=3, probes=tuple(LeadershipProbe(*probe) for probe in probes))
@@ -357,7 +357,7 @@ def test_last_leadership_probe_of_each_term_is_loaded(path: HistoryPlace) -> Non
     }
 
 
-def test_overlapping_run_adds_only_later_samples(path: HistoryPlace) -> None:
+def test_overlapping_run_adds_only_later_samples(path: HistoryLocation) -> None:
     with open_history(path, a_clock(NOON)) as scan:
         stored(path, a_run(NOON + 30, samples=by_lease(an_observation(at=NOON + 30))))
         observations = [an_observation(at=NOON + at, raft_term=3) for at in (0, 20, 40, 60)]
@@ -368,31 +368,31 @@ def test_overlapping_run_adds_only_later_samples(path: HistoryPlace) -> None:
     assert moments == [NOON + 30, NOON + 40, NOON + 60]
 
 
-def test_queries_do_not_affect_later_queries(path: HistoryPlace) -> None:
+def test_queries_do_not_affect_later_queries(path: HistoryLocation) -> None:
     stored(path, a_run(holds=[a_sight()], samples=by_lease(an_observation())))
 
     with open_history(path, a_clock(NOON + 300)) as history:
         assert list(ask(history).holds) == [HOLD]
         prior = ask(history, holds=(), lease_ids=())
 
-    assert (prior.runs, prior.holds, prior.samples, prior.marks) == (1, {}, {}, ())
+    assert (prior.runs, prior.holds, prior.samples, prior.revision_times) == (1, {}, {}, ())
 
 
-def test_unseen_holds_and_leases_are_swept(path: HistoryPlace) -> None:
+def test_unseen_holds_and_leases_are_swept(path: HistoryLocation) -> None:
     passing = an_observation(lease_id=0x51)
     first = a_run(holds=[a_sight()], samples=by_lease(passing))
     stored(path, first)
     with open_history(path, a_clock()) as history:
-        for number in range(1, SWEEP_RUNS):
+        for number in range(1, SWEEP_AFTER_RUNS):
             history.record(a_run(NOON + number))
         assert ask(history, lease_ids=(0x51,)).samples == {0x51: (passing,)}
-        history.record(a_run(NOON + SWEEP_RUNS))
+        history.record(a_run(NOON + SWEEP_AFTER_RUNS))
         prior = ask(history, lease_ids=(0x51,))
 
     assert (prior.holds, prior.samples) == ({}, {})
 
 
-def test_frequent_leader_changes_keep_bounded_samples(path: HistoryPlace) -> None:
+def test_frequent_leader_changes_keep_bounded_samples(path: HistoryLocation) -> None:
     with open_history(path, a_clock(NOON + 9600)) as history:
         for term in range(2, 32):
             sample = an_observation(at=NOON + 300 * term, raft_term=term)
@@ -403,14 +403,14 @@ def test_frequent_leader_changes_keep_bounded_samples(path: HistoryPlace) -> Non
     assert [sample.raft_term for sample in samples] == list(range(32 - MAX_SPANS, 32))
 
 
-def test_prefix_with_comma_and_quote_round_trips(path: HistoryPlace) -> None:
+def test_prefix_with_comma_and_quote_round_trips(path: HistoryLocation) -> None:
     stored(path, a_run(prefixes=(b'/a,"/', PREFIX)))
 
     assert recalled(path, NOON + 300, prefixes=(PREFIX, b'/a,"/')).runs == 1
     assert recalled(path, NOON + 300, prefixes=(PREFIX,)).runs == 0
 
 
-def test_failed_store_is_rolled_back(path: HistoryPlace) -> None:
+def test_failed_store_is_rolled_back(path: HistoryLocation) -> None:
     stored(path, a_run())
     bad = [FindingSeen(VerdictKind.LEAKED_LOCK, LockId("no bytes", None))]  # type: ignore[arg-type]
 

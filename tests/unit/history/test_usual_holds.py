@@ -8,13 +8,13 @@ from typing import Any
 import pytest
 
 from lockdoctor.history.reader import open_reader
-from lockdoctor.history.retention import prune_whole
+from lockdoctor.history.retention import prune_file
+from lockdoctor.history_location import HistoryLocation
 from lockdoctor.locks.locks import Hold
 from lockdoctor.model.history_rows import StoredUsualHold
-from lockdoctor.model.prior_runs import MIN_HOLDS, UsualHold, WholeHolds
+from lockdoctor.model.hold_lengths import MIN_HOLDS, CompleteHolds, UsualHold
 from lockdoctor.model.run_record import FindingSeen, RunRecord
 from lockdoctor.model.verdict import VerdictKind
-from lockdoctor.safe_files import HistoryPlace
 from tests.support.factories.history import (
     ORDERS,
     a_clock,
@@ -27,11 +27,11 @@ from tests.support.factories.history import (
 from tests.support.factories.reports import NOON
 
 MINUTE_S = 60.0
-WATCHED = WholeHolds(MIN_HOLDS, 5.0, 20.0, 150, 160)
+WATCHED = CompleteHolds(MIN_HOLDS, 5.0, 20.0, 150, 160)
 
 
 @pytest.fixture
-def path(history_place: HistoryPlace) -> HistoryPlace:
+def path(history_place: HistoryLocation) -> HistoryLocation:
     """An empty history."""
     return history_place
 
@@ -46,23 +46,23 @@ def run_at(minute: int, *holds: int, waits: bool = False, **fields: Any) -> RunR
     at = NOON + minute * MINUTE_S
     return a_run(
         at,
-        marks=(a_mark(at, 100 + 10 * minute),),
+        revision_times=(a_mark(at, 100 + 10 * minute),),
         holds=[a_sight(at, hold(number), is_holder=not waits) for number in holds],
         **fields,
     )
 
 
-def usual(path: HistoryPlace) -> tuple[StoredUsualHold, ...]:
+def usual(path: HistoryLocation) -> tuple[StoredUsualHold, ...]:
     with open_reader(path, a_clock(NOON + 86_400)) as history:
-        return history.about(ORDERS.name).usual
+        return history.find_records(ORDERS.name).usual
 
 
-def loaded_usual_hold(path: HistoryPlace) -> UsualHold | None:
+def loaded_usual_hold(path: HistoryLocation) -> UsualHold | None:
     prior = recalled(path, NOON + 86_400, revision=10**6, holds=())
     return prior.usual.get(ORDERS)
 
 
-def test_runs_before_and_after_bound_hold_duration(path: HistoryPlace) -> None:
+def test_runs_before_and_after_bound_hold_duration(path: HistoryLocation) -> None:
     """Absent at minute 0, seen at 1 and 2, gone at 3: the hold lasted one to three minutes."""
     for run in (run_at(0), run_at(1, 0), run_at(2, 0), run_at(3)):
         stored(path, run)
@@ -74,14 +74,14 @@ def test_runs_before_and_after_bound_hold_duration(path: HistoryPlace) -> None:
     assert usual_hold.at_most_s == pytest.approx(3 * MINUTE_S, abs=1.1)
 
 
-def test_ongoing_hold_is_not_counted(path: HistoryPlace) -> None:
+def test_ongoing_hold_is_not_counted(path: HistoryLocation) -> None:
     for run in (run_at(0), run_at(1, 0), run_at(2, 0)):
         stored(path, run)
 
     assert usual(path) == ()
 
 
-def test_hold_with_unknown_start_is_not_counted(path: HistoryPlace) -> None:
+def test_hold_with_unknown_start_is_not_counted(path: HistoryLocation) -> None:
     """It still raises the upper bound: it lasted at least as long as it was seen."""
     for run in (run_at(1, 0), run_at(2, 0), run_at(3), run_at(3, 3), run_at(4)):
         stored(path, run)
@@ -93,21 +93,21 @@ def test_hold_with_unknown_start_is_not_counted(path: HistoryPlace) -> None:
     assert usual_hold.at_most_s >= MINUTE_S
 
 
-def test_hold_ending_in_long_gap_between_runs_is_not_counted(path: HistoryPlace) -> None:
+def test_hold_ending_in_long_gap_between_runs_is_not_counted(path: HistoryLocation) -> None:
     for run in (run_at(0), run_at(1, 0), run_at(600)):
         stored(path, run)
 
     assert usual(path) == ()
 
 
-def test_waiter_that_left_is_not_counted(path: HistoryPlace) -> None:
+def test_waiter_that_left_is_not_counted(path: HistoryLocation) -> None:
     for run in (run_at(0), run_at(1, 0, waits=True), run_at(2)):
         stored(path, run)
 
     assert usual(path) == ()
 
 
-def test_hold_with_finding_is_not_counted(path: HistoryPlace) -> None:
+def test_hold_with_finding_is_not_counted(path: HistoryLocation) -> None:
     """Otherwise one leak would mask the next."""
     finding = FindingSeen(VerdictKind.LEAKED_LOCK, ORDERS, hold(0))
     for run in (run_at(0), run_at(1, 0, findings=[finding]), run_at(2)):
@@ -116,21 +116,21 @@ def test_hold_with_finding_is_not_counted(path: HistoryPlace) -> None:
     assert usual(path) == ()
 
 
-def test_run_on_other_prefixes_does_not_end_hold(path: HistoryPlace) -> None:
+def test_run_on_other_prefixes_does_not_end_hold(path: HistoryLocation) -> None:
     for run in (run_at(0), run_at(1, 0), run_at(2, prefixes=(b"/other/",))):
         stored(path, run)
 
     assert usual(path) == ()
 
 
-def test_hold_counts_once_when_overlapping_run_is_stored_late(path: HistoryPlace) -> None:
+def test_hold_counts_once_when_overlapping_run_is_stored_late(path: HistoryLocation) -> None:
     for run in (run_at(0), run_at(1, 0), run_at(3), run_at(2, 0), run_at(4)):
         stored(path, run)
 
     assert [row.holds for row in usual(path)] == [1]
 
 
-def test_usual_hold_is_loaded_only_after_min_holds(path: HistoryPlace) -> None:
+def test_usual_hold_is_loaded_only_after_min_holds(path: HistoryLocation) -> None:
     stored(path, run_at(0))
     for number in range(MIN_HOLDS):
         assert loaded_usual_hold(path) is None
@@ -143,16 +143,16 @@ def test_usual_hold_is_loaded_only_after_min_holds(path: HistoryPlace) -> None:
     assert usual_hold.longest_s == pytest.approx(2 * MINUTE_S, abs=1.1)
 
 
-def test_watched_holds_are_counted(path: HistoryPlace) -> None:
-    stored(path, run_at(0, whole_holds={ORDERS: WATCHED}))
+def test_watched_holds_are_counted(path: HistoryLocation) -> None:
+    stored(path, run_at(0, complete_holds={ORDERS: WATCHED}))
 
     assert loaded_usual_hold(path) == WATCHED.bounds
 
 
-def test_overlapping_watches_count_holds_once(path: HistoryPlace) -> None:
-    later = WholeHolds(3, 1.0, 30.0, 161, 170)
+def test_overlapping_watches_count_holds_once(path: HistoryLocation) -> None:
+    later = CompleteHolds(3, 1.0, 30.0, 161, 170)
     for whole in (WATCHED, WATCHED, later):
-        stored(path, run_at(0, whole_holds={ORDERS: whole}))
+        stored(path, run_at(0, complete_holds={ORDERS: whole}))
 
     usual_hold = loaded_usual_hold(path)
     assert usual_hold is not None
@@ -161,15 +161,15 @@ def test_overlapping_watches_count_holds_once(path: HistoryPlace) -> None:
 
 def test_usual_hold_is_pruned_with_its_last_run(tmp_path: Path) -> None:
     path = tmp_path / "history.sqlite3"
-    stored(path, run_at(0, whole_holds={ORDERS: WATCHED}))
+    stored(path, run_at(0, complete_holds={ORDERS: WATCHED}))
     month = a_clock(NOON + 40 * 86_400)
-    prune_whole(path, month, keep_s=30 * 86_400, max_bytes=10**9, wait_s=1.0)
+    prune_file(path, month, keep_s=30 * 86_400, max_bytes=10**9, wait_s=1.0)
 
     assert usual(path) == ()
 
 
-def test_usual_hold_is_exported(path: HistoryPlace) -> None:
-    stored(path, run_at(0, whole_holds={ORDERS: WATCHED}))
+def test_usual_hold_is_exported(path: HistoryLocation) -> None:
+    stored(path, run_at(0, complete_holds={ORDERS: WATCHED}))
 
     with open_reader(path, a_clock(NOON + 60)) as history:
         records = [record for record in history.export() if record["record"] == "usual-hold"]

@@ -7,9 +7,9 @@ from hypothesis import strategies as st
 
 from lockdoctor.inference.earlier_waiters import (
     MAX_LOCKS,
-    holders_to_search,
-    queued_behind,
-    revisions_to_read,
+    choose_holders,
+    choose_revisions,
+    find_waiters_behind,
 )
 from tests.support.factories.reports import a_key
 
@@ -19,7 +19,7 @@ REVISIONS = st.integers(1, 10**9)
 @given(REVISIONS, REVISIONS, st.integers(0, 200) | REVISIONS, st.integers(1, 64))
 def test_revisions_lie_within_the_hold_and_the_budget(created, recent, span, reads):
     now = created + span
-    chosen = revisions_to_read(created, recent, now, reads)
+    chosen = choose_revisions(created, recent, now, reads)
 
     assert chosen == sorted(set(chosen), reverse=True)
     assert all(created < revision < now for revision in chosen)
@@ -29,19 +29,19 @@ def test_revisions_lie_within_the_hold_and_the_budget(created, recent, span, rea
 def test_half_of_the_reads_go_to_recent_revisions():
     now = 10**9
 
-    assert sum(revision >= now - 500 for revision in revisions_to_read(2, now - 500, now, 64)) >= 32
+    assert sum(revision >= now - 500 for revision in choose_revisions(2, now - 500, now, 64)) >= 32
 
 
 def test_holder_is_searched_only_if_two_revisions_are_unexplained():
     holder, other = a_key(create_revision=10), a_key(lock=b"/other", create_revision=11)
 
-    assert holders_to_search([holder], [holder, other], 12) == []
-    assert holders_to_search([holder], [holder, other], 13) == [holder]
+    assert choose_holders([holder], [holder, other], 12) == []
+    assert choose_holders([holder], [holder, other], 13) == [holder]
 
 
 def test_repeated_checks_reach_every_holder():
     holders = [a_key(lease_id=number, create_revision=number) for number in range(1, 50)]
-    rounds = [holders_to_search(holders, holders, revision) for revision in range(100, 160)]
+    rounds = [choose_holders(holders, holders, revision) for revision in range(100, 160)]
 
     assert {len(chosen) for chosen in rounds} == {MAX_LOCKS}
     assert {holder for chosen in rounds for holder in chosen} == set(holders)
@@ -53,5 +53,5 @@ def test_only_keys_of_the_same_lock_behind_the_holder_are_waiters():
     )
     nested = a_key(lock=b"/l/eu", lease_id=4, create_revision=4)
 
-    assert list(queued_behind(holder, [holder, waiter, nested])) == [waiter]
-    assert list(queued_behind(holder, [previous, holder, waiter])) == []
+    assert list(find_waiters_behind(holder, [holder, waiter, nested])) == [waiter]
+    assert list(find_waiters_behind(holder, [previous, holder, waiter])) == []

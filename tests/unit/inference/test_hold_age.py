@@ -13,7 +13,7 @@ from lockdoctor.inference.holds import (
     HoldTimes,
     WriteRate,
     hold_age_bounds,
-    stood_at_least_s,
+    min_key_age_s,
     was_seen_waiting,
 )
 from lockdoctor.locks.locks import Hold
@@ -66,7 +66,7 @@ def test_hold_seen_waiting_by_a_prior_run_is_younger_than_that_run() -> None:
     prior_runs = a_prior_hold(NOW - 3600, NOW - 300, None)
 
     assert hold_age_bounds(ONCE, prior_runs) == (0.0, 301.0)
-    assert stood_at_least_s(ONCE, prior_runs) == 3600.0
+    assert min_key_age_s(ONCE, prior_runs) == 3600.0
 
 
 def test_was_seen_waiting_stays_true_after_the_key_acquires_the_lock() -> None:
@@ -77,16 +77,20 @@ def test_was_seen_waiting_stays_true_after_the_key_acquires_the_lock() -> None:
 
 
 def test_revision_times_bound_the_age_of_a_key_no_run_has_seen() -> None:
-    prior_runs = PriorRuns(marks=(a_revision_time(NOW - 600, 50), a_revision_time(NOW - 300, 120)))
+    prior_runs = PriorRuns(
+        revision_times=(a_revision_time(NOW - 600, 50), a_revision_time(NOW - 300, 120))
+    )
     single = ONCE._replace(can_wait=False)
 
     assert hold_age_bounds(single, prior_runs) == (299.0, 601.0)
-    assert stood_at_least_s(ONCE, prior_runs) == 299.0
+    assert min_key_age_s(ONCE, prior_runs) == 299.0
 
 
 def test_revision_times_give_no_lower_bound_for_a_key_that_can_wait() -> None:
     """The key may be old while its hold is recent."""
-    prior_runs = PriorRuns(marks=(a_revision_time(NOW - 600, 50), a_revision_time(NOW - 300, 120)))
+    prior_runs = PriorRuns(
+        revision_times=(a_revision_time(NOW - 600, 50), a_revision_time(NOW - 300, 120))
+    )
 
     assert hold_age_bounds(ONCE, prior_runs) == (0.0, 601.0)
 
@@ -108,15 +112,17 @@ def test_true_age_is_always_within_the_bounds(
         RevisionTime(asked_at=at, answered_at=at + 0.5, revision=revision(at + 0.25))
         for at in sorted(runs)
     ]
-    at_least, at_most = hold_age_bounds(single, PriorRuns(marks=tuple(revision_times)))
+    at_least, at_most = hold_age_bounds(single, PriorRuns(revision_times=tuple(revision_times)))
 
     assert at_least <= NOW + 1 - created_at
     assert at_most is None or at_most >= NOW - created_at - 1 / per_s
 
 
 def test_age_estimate_needs_at_least_ten_writes() -> None:
-    assert WriteRate(now=1000, written=9, over_s=9.0).age_s(100) is None
-    assert WriteRate(now=1000, written=90, over_s=9.0).age_s(100) == pytest.approx(90.0)
+    assert WriteRate(end_revision=1000, revision_count=9, over_s=9.0).age_s(100) is None
+    assert WriteRate(end_revision=1000, revision_count=90, over_s=9.0).age_s(100) == pytest.approx(
+        90.0
+    )
 
 
 def test_only_a_uuid1_value_has_a_write_time() -> None:
@@ -132,7 +138,7 @@ def test_only_a_uuid1_value_has_a_write_time() -> None:
 def test_key_from_another_queue_is_bounded_only_by_revision_times() -> None:
     seen = TWICE._replace(held_throughout=False)
     moved = seen._replace(was_elsewhere=True)
-    prior_runs = PriorRuns(marks=(a_revision_time(NOW - 60, 50),))
+    prior_runs = PriorRuns(revision_times=(a_revision_time(NOW - 60, 50),))
 
     assert hold_age_bounds(seen, NO_PRIOR_RUNS) == (0.0, 44.0)
     assert hold_age_bounds(moved, NO_PRIOR_RUNS) == (0.0, None)

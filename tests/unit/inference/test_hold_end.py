@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from lockdoctor.evidence.queue import EndOfHold
-from lockdoctor.inference.deadlines import Leadership
-from lockdoctor.inference.holds import end_of_hold
+from lockdoctor.inference.hold_end import classify_hold_end
+from lockdoctor.inference.leadership import Leadership
 from lockdoctor.inference.queue_activity import EndedHold
-from lockdoctor.inference.renewals import trace
+from lockdoctor.inference.renewals import build_trace
 from lockdoctor.locks.leases import LeaseNotFound
 from tests.support.factories.contexts import HOLDER
 from tests.support.simulated_lease import LEASE, kept_alive
@@ -34,4 +34,7 @@ def test_hold_counts_as_revoked_only_if_key_and_lease_ended_together(
     samples = [alive, not_found(gone_at), not_found(gone_at + 8.0)]
 
     ended = EndedHold(HOLDER, deleted_at, with_others=False)
-    assert end_of_hold(ended, trace(LEASE, samples, Leadership.of(samples, []))) is how
+    assert (
+        classify_hold_end(ended, build_trace(LEASE, samples, Leadership.from_samples(samples, [])))
+        is how
+    )

@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 from lockdoctor.analysis.lease_rules import analyze_expiry
 from lockdoctor.evidence.renewals import Expired, ListedNotFound
 from lockdoctor.inference.deadlines import CONFIRM_AFTER_S, expired_for_s, gone_since
-from lockdoctor.inference.lookup_schedule import next_sample_at
 from lockdoctor.inference.renewals import RenewalTrace
+from lockdoctor.inference.sample_schedule import next_sample_at
 from lockdoctor.locks.leases import LeaseId, LeaseNotFound, Sample
 from lockdoctor.model.verdict import Confidence, Severity, VerdictKind
 from tests.support.factories.reports import NOON, a_trace, an_observation

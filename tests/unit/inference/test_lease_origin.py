@@ -7,15 +7,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from lockdoctor.evidence.keys import SessionsAlike
-from lockdoctor.inference.renewals import RenewalTrace
-from lockdoctor.inference.sessions import (
+from lockdoctor.inference.lease_origin import (
     CYCLE_MS,
     FIRST_ETCD_AT,
     LeaseOrigin,
+    decode_lease_origin,
     group_by_origin,
-    origin,
     period_at_most_s,
 )
+from lockdoctor.inference.renewals import RenewalTrace
 from lockdoctor.locks.leases import LeaseId
 from tests.support.factories.reports import NOON, a_trace
 
@@ -30,7 +30,7 @@ def an_id(started_at: float = NOON, grants: int = 0, bits: int = BITS) -> LeaseI
 
 
 def test_granting_member_is_identified_by_its_low_15_bits() -> None:
-    assert origin(an_id(), {MEMBER, 7}, NOON + 60) == LeaseOrigin(BITS, MEMBER, NOON)
+    assert decode_lease_origin(an_id(), {MEMBER, 7}, NOON + 60) == LeaseOrigin(BITS, MEMBER, NOON)
 
 
 @given(
@@ -43,7 +43,7 @@ def test_time_in_a_lease_id_is_a_lower_bound(
 ) -> None:
     """This holds while the member issues fewer than 256 IDs per millisecond."""
     granted_at = started_at + grants / 256_000 + later_s
-    decoded = origin(an_id(started_at, grants), {MEMBER}, granted_at)
+    decoded = decode_lease_origin(an_id(started_at, grants), {MEMBER}, granted_at)
 
     assert decoded is not None
     assert started_at - 0.001 <= decoded.not_before_at <= granted_at
@@ -55,19 +55,19 @@ def test_time_in_a_lease_id_is_a_lower_bound(
 )
 def test_id_from_no_current_member_has_no_origin(lease_id: int) -> None:
     """The client chose the ID, or the member has left the cluster."""
-    assert origin(LeaseId(lease_id), {MEMBER}, NOON + 60) is None
+    assert decode_lease_origin(LeaseId(lease_id), {MEMBER}, NOON + 60) is None
 
 
 def test_id_more_than_a_day_in_the_future_has_no_origin() -> None:
-    assert origin(an_id(NOON), {MEMBER}, NOON - 86_399) is not None
-    assert origin(an_id(NOON), {MEMBER}, NOON - 86_401) is None
+    assert decode_lease_origin(an_id(NOON), {MEMBER}, NOON - 86_399) is not None
+    assert decode_lease_origin(an_id(NOON), {MEMBER}, NOON - 86_401) is None
 
 
 def test_unknown_or_ambiguous_member_gives_only_the_member_bits() -> None:
     unknown = LeaseOrigin(BITS, None, NOON)
 
-    assert origin(an_id(), (), NOON) == unknown
-    assert origin(an_id(), {MEMBER, MEMBER & 0xFFFF}, NOON) == unknown
+    assert decode_lease_origin(an_id(), (), NOON) == unknown
+    assert decode_lease_origin(an_id(), {MEMBER, MEMBER & 0xFFFF}, NOON) == unknown
 
 
 def a_session(lease_id: int, granted_ttl_s: int = 60, every_s: float = 20.0) -> RenewalTrace:

@@ -5,13 +5,13 @@ from __future__ import annotations
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from lockdoctor.inference.lookup_schedule import (
+from lockdoctor.inference.renewals import build_trace
+from lockdoctor.inference.sample_schedule import (
     ASSUME_STEADY_LEADER,
     is_overdue,
     needed_window_s,
     next_sample_at,
 )
-from lockdoctor.inference.renewals import trace
 from lockdoctor.locks.leases import LeaseNotFound, LeaseSample, Sample
 from tests.support.effort import examples
 from tests.support.simulated_lease import LEASE, SimulatedLease, kept_alive
@@ -43,7 +43,7 @@ def test_go_keepalive_is_proven_within_the_needed_window(
     window = needed_window_s(first, needed)
     samples = track(life, needed, until=window, latency_s=latency_s)
 
-    assert trace(LEASE, samples, ASSUME_STEADY_LEADER).renewals >= needed
+    assert build_trace(LEASE, samples, ASSUME_STEADY_LEADER).renewals >= needed
     assert len(samples) <= needed + 1
 
 
@@ -55,7 +55,7 @@ def test_unrenewed_lease_is_seen_to_expire_within_five_samples(
     life = SimulatedLease(granted, -age * granted)
     samples = track(life, 2, until=granted * 2.0 + 10, latency_s=latency_s)
 
-    assert trace(LEASE, samples, ASSUME_STEADY_LEADER).renewals == 0
+    assert build_trace(LEASE, samples, ASSUME_STEADY_LEADER).renewals == 0
     assert isinstance(samples[-1], LeaseNotFound)
     assert len(samples) <= 5
 
@@ -71,10 +71,10 @@ def test_two_renewals_of_a_60s_lease_are_proven_within_44s() -> None:
 def test_renewal_just_before_expiry_is_detected_as_late() -> None:
     life = SimulatedLease(30, 0.0, renewals=[29.0, 58.0])
     samples = track(life, 1, until=60.0, latency_s=0.01)
-    lease_trace = trace(LEASE, samples, ASSUME_STEADY_LEADER)
+    lease_trace = build_trace(LEASE, samples, ASSUME_STEADY_LEADER)
 
     assert lease_trace.renewals == 1
-    assert (lease_trace.late_by() or 30) < 30 / 6
+    assert (lease_trace.lowest_ttl_before_renewal_s() or 30) < 30 / 6
 
 
 def test_lease_below_two_thirds_of_its_ttl_is_overdue() -> None:
@@ -82,13 +82,13 @@ def test_lease_below_two_thirds_of_its_ttl_is_overdue() -> None:
     in_time = [life.read(20.0, asked_s=0.0, answered_s=0.0)]
     late = [life.read(24.0, asked_s=0.0, answered_s=0.0)]
 
-    assert not is_overdue(trace(LEASE, in_time, ASSUME_STEADY_LEADER))
-    assert is_overdue(trace(LEASE, late, ASSUME_STEADY_LEADER))
+    assert not is_overdue(build_trace(LEASE, in_time, ASSUME_STEADY_LEADER))
+    assert is_overdue(build_trace(LEASE, late, ASSUME_STEADY_LEADER))
 
 
 def test_client_known_to_renew_late_is_not_overdue() -> None:
     life = SimulatedLease(30, 0.0, renewals=[29.0, 58.0, 87.0])
     samples = [life.read(at, asked_s=0.0, answered_s=0.0) for at in (5.0, 28.0, 30.0, 56.0)]
 
-    assert is_overdue(trace(LEASE, samples[:2], ASSUME_STEADY_LEADER))
-    assert not is_overdue(trace(LEASE, samples, ASSUME_STEADY_LEADER))
+    assert is_overdue(build_trace(LEASE, samples[:2], ASSUME_STEADY_LEADER))
+    assert not is_overdue(build_trace(LEASE, samples, ASSUME_STEADY_LEADER))

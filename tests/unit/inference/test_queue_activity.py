@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-from lockdoctor.inference.queue_activity import (
-    Beginning,
+from lockdoctor.inference.queue_activity import HoldStart, QueueActivity, replay_events
+from lockdoctor.inference.watch_events import (
     KeyDeleted,
     KeyPut,
-    QueueActivity,
     WatchEvent,
     WatchGap,
     WatchProgress,
-    replay,
 )
 from lockdoctor.locks.locks import LockKey, Recipe
 from lockdoctor.locks.policy import Policy
-from lockdoctor.locks.recipes.grouping import QueueId, locks
+from lockdoctor.locks.recipes.grouping import QueueId, group_into_locks
 from tests.support.factories.reports import a_key
 
 QUEUE = QueueId(b"/l/q", Recipe.GO_MUTEX)
@@ -34,8 +32,8 @@ def left(lease: int) -> KeyDeleted:
 
 
 def activity_of(keys: list[LockKey], *events: WatchEvent) -> QueueActivity:
-    replayed = replay(locks(keys, b"/l/", Policy()), events, 0.0)
-    return replayed.moved.get(QUEUE, replayed.still)
+    replayed = replay_events(group_into_locks(keys, b"/l/", Policy()), events, 0.0)
+    return replayed.active.get(QUEUE, replayed.idle)
 
 
 def test_queue_without_key_events_has_no_activity() -> None:
@@ -84,7 +82,7 @@ def test_events_after_a_watch_gap_are_not_counted() -> None:
 
 
 def test_lock_created_during_the_scan_is_counted() -> None:
-    activity = replay([], [joined(1), left(1)], 0.0).moved[QUEUE]
+    activity = replay_events([], [joined(1), left(1)], 0.0).active[QUEUE]
 
     assert (activity.arrivals, activity.releases) == (1, 1)
 
@@ -110,10 +108,10 @@ def test_readers_release_and_the_last_one_hands_over() -> None:
         return KeyDeleted(seen_at=2.0, key=key.key, revision=99)
 
     keys = [rw(b"read", 1), rw(b"read", 2), rw(b"write", 3), rw(b"read", 4)]
-    (lock,) = locks(keys, b"/", Policy())
+    (lock,) = group_into_locks(keys, b"/", Policy())
 
     def counted_rw(*left: LockKey) -> tuple[int, int, int]:
-        activity = replay([lock], list(map(gone, left)), 0.0).of(lock)
+        activity = replay_events([lock], list(map(gone, left)), 0.0).for_lock(lock)
         return activity.releases, activity.hand_overs, activity.gave_up
 
     assert counted_rw(keys[1]) == (1, 0, 0)
@@ -158,8 +156,8 @@ def test_hold_begins_at_its_put_or_at_the_previous_release() -> None:
         activity_of([contender(1), contender(2)], left(1)),
     )
 
-    assert acquired.began == {contender(1).hold: Beginning(1.0, contender(1).mod_revision)}
-    assert moved_up.began == {contender(2).hold: Beginning(2.0, 99)}
+    assert acquired.began == {contender(1).hold: HoldStart(1.0, contender(1).mod_revision)}
+    assert moved_up.began == {contender(2).hold: HoldStart(2.0, 99)}
 
 
 def test_hold_start_is_unknown_while_an_older_nested_key_may_block() -> None:

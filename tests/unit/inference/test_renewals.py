@@ -6,16 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lockdoctor.inference.deadlines import (
-    TERM_CONFIRM_DELAY_S,
-    Interval,
-    Leadership,
-    deadline,
-    last_refresh,
-    shows_promotion,
-)
-from lockdoctor.inference.renewals import RenewalTrace, trace
-from lockdoctor.locks.leases import FOREVER_S, LeadershipProbe, LeaseNotFound, LeaseSample
+from lockdoctor.inference.deadlines import Interval, infer_deadline, infer_last_refresh
+from lockdoctor.inference.leadership import TERM_CONFIRM_DELAY_S, Leadership, shows_promotion
+from lockdoctor.inference.renewals import RenewalTrace, build_trace
+from lockdoctor.locks.leases import FOREVER_TTL_S, LeadershipProbe, LeaseNotFound, LeaseSample
 from tests.support.effort import examples
 from tests.support.simulated_lease import LEASE, SimulatedLease
 
@@ -37,7 +31,7 @@ def traced(*samples: LeaseSample | LeaseNotFound, term_after: int | None = None)
     last = samples[-1]
     term = last.raft_term if term_after is None else term_after
     probe = LeadershipProbe(last.answered_at + TERM_CONFIRM_DELAY_S, term)
-    return trace(LEASE, samples, Leadership.of(samples, [probe]))
+    return build_trace(LEASE, samples, Leadership.from_samples(samples, [probe]))
 
 
 @pytest.mark.parametrize(
@@ -49,11 +43,11 @@ def test_deadline_interval_allows_for_rounding_and_latency(
 ) -> None:
     seen = sample(100.0, remaining, granted=10, took=0.5)
 
-    assert deadline(seen) == Interval(earliest, latest)
+    assert infer_deadline(seen) == Interval(earliest, latest)
 
 
 def test_last_refresh_is_one_ttl_before_the_deadline() -> None:
-    assert last_refresh(sample(100.0, 39)) == Interval(79.0, 80.0)
+    assert infer_last_refresh(sample(100.0, 39)) == Interval(79.0, 80.0)
 
 
 def test_each_ttl_increase_proves_a_renewal() -> None:
@@ -108,7 +102,7 @@ def test_ttl_increase_followed_by_a_new_term_is_unconfirmed() -> None:
 def test_ttl_increase_needs_a_later_response_to_confirm_its_term() -> None:
     samples = [sample(0, 10), sample(5, 58)]
 
-    assert trace(LEASE, samples, Leadership.of(samples)).renewals == 0
+    assert build_trace(LEASE, samples, Leadership.from_samples(samples)).renewals == 0
 
 
 def test_ttl_increase_with_two_leaders_in_one_term_is_not_a_renewal() -> None:
@@ -116,7 +110,7 @@ def test_ttl_increase_with_two_leaders_in_one_term_is_not_a_renewal() -> None:
     samples = [sample(0, 10), sample(5, 58)]
     probes = [LeadershipProbe(0, 2, 7), LeadershipProbe(9, 2, 8)]
 
-    assert trace(LEASE, samples, Leadership.of(samples, probes)).renewals == 0
+    assert build_trace(LEASE, samples, Leadership.from_samples(samples, probes)).renewals == 0
 
 
 def test_full_remaining_ttl_is_a_promotion_not_a_renewal() -> None:
@@ -136,7 +130,7 @@ def test_renewals_before_a_leader_change_still_count() -> None:
 
 def test_forever_ttl_sample_is_ignored() -> None:
     """A member that has lost leadership reports this sentinel."""
-    lease_trace = traced(sample(0, 30), sample(1, FOREVER_S), sample(2, 28))
+    lease_trace = traced(sample(0, 30), sample(1, FOREVER_TTL_S), sample(2, 28))
 
     assert lease_trace.renewals == 0
 
@@ -153,8 +147,8 @@ def test_lease_gone_before_its_deadline_ended_early() -> None:
     def gone(at: float) -> LeaseNotFound:
         return LeaseNotFound(lease_id=LEASE, asked_at=at, answered_at=at, raft_term=2)
 
-    assert traced(sample(0, 30), gone(20)).ended_early
-    assert not traced(sample(0, 30), gone(31)).ended_early
+    assert traced(sample(0, 30), gone(20)).was_revoked
+    assert not traced(sample(0, 30), gone(31)).was_revoked
 
 
 def test_renewal_period_has_a_tight_upper_bound() -> None:
@@ -179,7 +173,7 @@ def test_renewals_since_counts_only_those_proven_to_be_later() -> None:
 def test_late_by_is_the_ttl_left_before_a_renewal() -> None:
     lease_trace = traced(sample(0, 20), sample(18, 2), sample(25, 55))
 
-    assert lease_trace.late_by() == pytest.approx(3.0)
+    assert lease_trace.lowest_ttl_before_renewal_s() == pytest.approx(3.0)
 
 
 @pytest.mark.parametrize(("later", "at"), [(59.9, 59.9), (60.0, None), (600.0, None)])
@@ -249,7 +243,7 @@ def test_proven_renewals_never_exceed_actual_renewals(
     after = moments[-1] + answered_s + 2 * TERM_CONFIRM_DELAY_S
     last = life.read(after, asked_s=0.0, answered_s=0.0)
     probe = LeadershipProbe(after * (1 + drift), last.raft_term)
-    lease_trace = trace(LEASE, samples, Leadership.of(samples, [probe]))
+    lease_trace = build_trace(LEASE, samples, Leadership.from_samples(samples, [probe]))
 
     assert lease_trace.renewals <= life.renewals_between(moments[0], moments[-1])
 
@@ -301,7 +295,7 @@ def test_unrenewed_time_is_never_overstated_nor_time_left_understated(
     ends_at = steady.deadline_at(moments[-1])
     if ends_at is not None:
         assert lease_trace.unrenewed_for_s <= moments[-1] - (ends_at - steady.granted_ttl_s) + 0.01
-        assert lease_trace.left_s >= ends_at - moments[-1] - 0.01
+        assert lease_trace.remaining_s >= ends_at - moments[-1] - 0.01
 
 
 def test_imprecise_sample_does_not_move_a_renewal_later() -> None:
@@ -313,4 +307,4 @@ def test_imprecise_sample_does_not_move_a_renewal_later() -> None:
     assert [(increase.asked_at, increase.renewals) for increase in lease_trace.increases] == [
         (0.0, 1)
     ]
-    assert lease_trace.late_by() == 10.0
+    assert lease_trace.lowest_ttl_before_renewal_s() == 10.0

@@ -11,9 +11,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lockdoctor.inference.deadlines import CLOCK_DRIFT, Leadership
-from lockdoctor.inference.lookup_schedule import compress, is_overdue
-from lockdoctor.inference.renewals import RenewalTrace, trace
+from lockdoctor.inference.deadlines import CLOCK_DRIFT
+from lockdoctor.inference.leadership import Leadership
+from lockdoctor.inference.renewals import RenewalTrace, build_trace
+from lockdoctor.inference.sample_schedule import is_overdue
+from lockdoctor.inference.sample_spans import fold_into_spans
 from lockdoctor.locks.leases import LeadershipProbe, Sample
 from tests.support.factories.reports import NOON, an_observation
 from tests.support.simulated_lease import LEASE, SimulatedLease, kept_alive
@@ -27,7 +29,7 @@ ttls = st.integers(2, 300)
 
 
 def ends(samples: Sequence[Sample]) -> list[Sample]:
-    return [sample for span in compress(samples) for sample in span.ends]
+    return [sample for span in fold_into_spans(samples) for sample in span.kept_samples]
 
 
 def take_samples(lease: SimulatedLease, gaps_s: Sequence[float]) -> list[Sample]:
@@ -40,7 +42,7 @@ def proven(samples: Sequence[Sample], of: Sequence[Sample]) -> RenewalTrace:
     """Return the trace of `samples`, with the raft term confirmed after the last of `of`."""
     last = of[-1]
     probes = [LeadershipProbe(last.answered_at + 5, last.raft_term)]
-    return trace(LEASE, samples, Leadership.of(samples, probes))
+    return build_trace(LEASE, samples, Leadership.from_samples(samples, probes))
 
 
 @st.composite
@@ -115,7 +117,7 @@ def test_incremental_compression_equals_compressing_at_once(
 def test_compression_keeps_four_samples_and_the_total_count() -> None:
     samples = [an_observation(at=NOON + 20 * number) for number in range(7)]
 
-    assert [span.samples for span in compress(samples)] == [2, 5]
+    assert [span.samples for span in fold_into_spans(samples)] == [2, 5]
     assert ends(samples) == [*samples[:2], *samples[-2:]]
 
 

@@ -8,9 +8,10 @@ import subprocess
 
 import pytest
 
-from lockdoctor.lint.engine import Source, lint_sources
-from lockdoctor.lint.findings import OPTIONAL, Rule
-from lockdoctor.verdict_docs import RULES, explanations
+from lockdoctor.lint.engine import lint_sources
+from lockdoctor.lint.findings import OPTIONAL_RULES, Rule
+from lockdoctor.lint.source_files import Source
+from lockdoctor.verdict_docs import LINT_DOC_PATHS, load_explanations
 from tests.support.etcd.servers import EtcdServer
 from tests.support.go_programs import NoGoError
 from tests.support.lint.examples import Example, build_examples, examples
@@ -20,12 +21,14 @@ FUNCTIONS = [example for example in EXAMPLES if example.code.startswith("func ")
 
 
 def test_docs_have_a_section_per_rule_in_order() -> None:
-    assert [section.verdict for section in explanations(RULES)] == [rule.value for rule in Rule]
+    assert [section.heading for section in load_explanations(LINT_DOC_PATHS)] == [
+        rule.value for rule in Rule
+    ]
 
 
 @pytest.mark.parametrize("example", FUNCTIONS, ids=lambda example: str(example.name))
 def test_only_bad_example_triggers_its_rule(example: Example) -> None:
-    is_optional = example.rule in set(OPTIONAL)
+    is_optional = example.rule in set(OPTIONAL_RULES)
     report = lint_sources([Source("a.go", example.source.encode())], notes=is_optional)
 
     expected = {example.rule} if example.is_bad else set()

@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.lint.engine import Source, lint_sources
+from lockdoctor.lint.engine import lint_sources
+from lockdoctor.lint.source_files import Source
 from tests.support.go_programs import SOURCES
 
 FORMS = Path(__file__).with_name("forms")
@@ -26,7 +27,7 @@ def test_findings_match_want_comments(path: Path) -> None:
         for number, line in enumerate(lines, 1)
         for rule in "".join(re.findall(r"// want (.+)", line)).split()
     ]
-    helpers = Source("form/helpers.go", HELPERS.read_bytes(), is_judged=False)
+    helpers = Source("form/helpers.go", HELPERS.read_bytes(), is_reported=False)
     report = lint_sources([Source("form/form.go", path.read_bytes()), helpers])
 
     assert [(finding.place.line, finding.rule.value) for finding in report.findings] == wanted

@@ -5,7 +5,8 @@ import json
 import pytest
 
 from lockdoctor.input_files import SOURCE
-from lockdoctor.lint.engine import Source, lint_sources
+from lockdoctor.lint.engine import lint_sources
+from lockdoctor.lint.source_files import Source
 from tests.support.commands.scan import run_here
 from tests.unit.lint.test_sessions import HEAD, function
 

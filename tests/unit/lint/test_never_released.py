@@ -2,8 +2,8 @@
 
 import pytest
 
-from lockdoctor.lint.findings import Why
-from lockdoctor.lint.messages import message
+from lockdoctor.lint.findings import Cause
+from lockdoctor.lint.messages import format_message
 from tests.unit.lint.test_sessions import HEAD, lint
 
 REFERENCE_LEAK = """func main() {
@@ -45,15 +45,15 @@ def test_reference_leak_is_reported_with_the_singleton_caveat():
     (finding,) = unreleased(REFERENCE_LEAK.replace("MORE", ""))
 
     first_line = HEAD.count("\n") + 1
-    assert (finding.why, finding.severity.value) == (Why.PARKS, "warning")
+    assert (finding.cause, finding.severity.value) == (Cause.PARKS, "warning")
     assert (finding.place.line, finding.related[0].place.line) == (first_line + 4, first_line + 6)
-    assert all(word in message(finding) for word in ("Unlock", "Close", "singleton"))
+    assert all(word in format_message(finding) for word in ("Unlock", "Close", "singleton"))
 
 
 def test_parking_with_a_lock_on_a_shared_session_is_reported():
     code = REFERENCE_LEAK.replace("\tsession, _ := concurrency.NewSession(cli)\n", "")
 
-    assert [finding.why for finding in unreleased(code.replace("MORE", ""))] == [Why.PARKS]
+    assert [finding.cause for finding in unreleased(code.replace("MORE", ""))] == [Cause.PARKS]
 
 
 @pytest.mark.parametrize(
@@ -92,7 +92,7 @@ def test_parking_as_election_leader_is_not_reported():
 def test_lock_in_a_map_whose_entry_is_only_deleted_is_reported(code):
     (finding,) = unreleased(code)
 
-    assert finding.why is Why.DROPPED
+    assert finding.cause is Cause.DROPPED
     assert "delete(" in (HEAD + code).splitlines()[finding.related[0].place.line - 1]
 
 

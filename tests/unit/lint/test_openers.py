@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.lint.findings import Finding, Place, Rule, Severity, Why
-from lockdoctor.lint.locate import Addition, addition, finding_of
+from lockdoctor.lint.findings import Cause, Finding, Place, Rule, Severity
+from lockdoctor.lint.locate import SuggestedLine, match_finding, suggest_missing_line
 
 FINDING = Finding(
     rule=Rule.SESSION_NOT_CLOSED,
     severity=Severity.ERROR,
     place=Place("src/orders/api/orders.go", 2),
-    why=Why.RETURNS,
+    cause=Cause.RETURNS,
     call="concurrency.NewSession",
     function="handle",
 )
@@ -32,7 +32,7 @@ CODE = """func handle() error {
     ["main.handle", "github.com/acme/api.(*Server[...]).handle", "main.handle.func1", "m.handle"],
 )
 def test_methods_generics_and_closures_match_finding(function: str) -> None:
-    assert finding_of(function, "/build/api/orders.go", [FINDING]) is FINDING
+    assert match_finding(function, "/build/api/orders.go", [FINDING]) is FINDING
 
 
 @pytest.mark.parametrize(
@@ -40,18 +40,18 @@ def test_methods_generics_and_closures_match_finding(function: str) -> None:
     [("main.handler", "orders.go"), ("handle/main.run", "orders.go"), ("main.handle", "a.go")],
 )
 def test_similar_function_or_other_file_does_not_match(function: str, path: str) -> None:
-    assert finding_of(function, path, [FINDING]) is None
+    assert match_finding(function, path, [FINDING]) is None
 
 
 def test_longest_common_path_suffix_wins() -> None:
     other = replace(FINDING, place=Place("src/billing/api/orders.go", 9))
     path = "github.com/acme/billing/api/orders.go"
-    assert finding_of("main.handle", path, [FINDING, other]) is other
+    assert match_finding("main.handle", path, [FINDING, other]) is other
 
 
 def test_close_is_suggested_after_error_check_or_call() -> None:
-    assert addition(FINDING, CODE) == Addition(7, "defer session.Close()")
-    assert addition(FINDING, [CODE[0], CODE[1], "\tuse(session)"]) == Addition(
+    assert suggest_missing_line(FINDING, CODE) == SuggestedLine(7, "defer session.Close()")
+    assert suggest_missing_line(FINDING, [CODE[0], CODE[1], "\tuse(session)"]) == SuggestedLine(
         2, "defer session.Close()"
     )
 
@@ -59,7 +59,7 @@ def test_close_is_suggested_after_error_check_or_call() -> None:
 @pytest.mark.parametrize(
     ("finding", "line"),
     [
-        (replace(FINDING, why=Why.NEXT_TURN), CODE[1]),
+        (replace(FINDING, cause=Cause.NEXT_ITERATION), CODE[1]),
         (replace(FINDING, rule=Rule.LOCK_NOT_RELEASED), "\terr := mutex.Lock(ctx)"),
         (FINDING, "\t_, err := concurrency.NewSession(client)"),
         (FINDING, "\treturn concurrency.NewSession(client,"),
@@ -68,4 +68,4 @@ def test_close_is_suggested_after_error_check_or_call() -> None:
     ],
 )
 def test_no_suggestion_when_one_line_cannot_fix_it(finding: Finding, line: str) -> None:
-    assert addition(finding, [CODE[0], line, *CODE[2:]]) is None
+    assert suggest_missing_line(finding, [CODE[0], line, *CODE[2:]]) is None

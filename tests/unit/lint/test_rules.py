@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from lockdoctor.lint.engine import Source, lint_sources
+from lockdoctor.lint.engine import lint_sources
+from lockdoctor.lint.source_files import Source
 from tests.unit.lint.test_sessions import HEAD, OPEN, SIGNATURE, lint
 
 LOCKED = (
@@ -125,7 +126,7 @@ def test_canceled_unlock_is_not_reported_if_session_is_closed() -> None:
 )
 def test_lock_on_own_session_is_reported_with_its_reason(code: str, expected: str | None) -> None:
     findings = lint(code, HEAD.replace("package app", "package main"))
-    whys = {finding.why.value for finding in findings}
+    whys = {finding.cause.value for finding in findings}
 
     assert whys - {"found"} == ({expected} - {"found"} if expected else set())
     assert "found" in whys or expected != "found"
@@ -203,7 +204,7 @@ def test_ignore_comment_needs_rule_reason_and_finding(comment: str, expected: li
     behind = f"{SIGNATURE}{{\n{body}".replace("(c)", f"(c) {comment}", 1)
     for code in (above, behind):
         report = lint_sources([Source("app/a.go", (HEAD + code).encode())])
-        assert sorted(finding.why.value for finding in report.findings) == expected
+        assert sorted(finding.cause.value for finding in report.findings) == expected
         reason = comment.rpartition("] ")[2]
         assert [finding.reason for finding in report.ignored] == [reason] * (not expected)
 
@@ -267,5 +268,8 @@ def test_syntax_error_is_reported_and_rest_of_file_is_linted() -> None:
     go = f"{HEAD}func f() {{\n\tx = 1 2\n}}\n\n{SIGNATURE}{{\n{OPEN}\treturn nil\n}}\n"
     report = lint_sources([Source("a.go", go.encode()), Source("a.py", b"import etcd3\nx = = 1\n")])
 
-    assert [(place.file, place.line) for place in report.unread] == [("a.py", 2), ("a.go", 14)]
+    assert [(place.file, place.line) for place in report.syntax_errors] == [
+        ("a.py", 2),
+        ("a.go", 14),
+    ]
     assert len(report.findings) == 1

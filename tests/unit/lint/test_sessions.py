@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from lockdoctor.lint.engine import Source, lint_sources
+from lockdoctor.lint.engine import lint_sources
 from lockdoctor.lint.findings import Finding
+from lockdoctor.lint.source_files import Source
 
 HEAD = """package app
 
@@ -209,7 +210,7 @@ def test_path_leaving_session_open_is_reported_at_new_session(body: str) -> None
 def test_most_specific_rule_and_severity_are_reported(code: str, expected: str | None) -> None:
     head = HEAD.replace("package app", "package main")
     summaries = [
-        f"{finding.rule.value} {finding.severity.value} {finding.why.value}"
+        f"{finding.rule.value} {finding.severity.value} {finding.cause.value}"
         for finding in lint(code, head, notes=True)
         if finding.rule.value not in ("ignored-lock-error", "lost-lock-not-watched")
     ]
@@ -226,7 +227,7 @@ def test_session_from_helper_in_other_file_is_reported_at_caller() -> None:
     files = [Source("app/open.go", opens.encode()), Source("app/use.go", calls.encode())]
     report = lint_sources(files)
 
-    assert report.not_judged == 1, "the lease is handed on"
+    assert report.untracked_count == 1, "the lease is handed on"
     files[1] = Source("app/use.go", calls.replace("g(s.Lease())", "nil").encode())
     (finding,) = lint_sources(files).findings
     assert (finding.place.file, finding.place.line, finding.call) == ("app/use.go", 4, "open")

@@ -7,16 +7,17 @@ from msgspec.structs import replace
 
 from lockdoctor.analysis.report import Report
 from lockdoctor.check.health import Health
-from lockdoctor.locks.actions import CORRUPT, NOSPACE, Action, ClusterAlarm, is_raised, worst_first
-from lockdoctor.locks.recipes.registry import built_in
+from lockdoctor.locks.actions import Action
+from lockdoctor.locks.alarms import CORRUPT, NOSPACE, ClusterAlarm, has_alarm, sort_alarms
+from lockdoctor.locks.recipes.registry import load_built_in_recipes
 from lockdoctor.model.verdict import Severity
 from lockdoctor.output.messages.remedies import alarm_remedy, alarm_text
-from lockdoctor.remediation.plan.approval import FreshSamples, approve
+from lockdoctor.remediation.plan.approval import FreshSamples, approve_candidate
 from lockdoctor.remediation.plan.model import Refusal, Selection, Target
 from lockdoctor.remediation.plan.refusals import AlarmForbids
-from lockdoctor.remediation.plan.selection import select
-from lockdoctor.runtime.terminal import ExitStatus, scan_status
-from lockdoctor.selfcheck.rules import CheckLevel, SelfCheckFacts, analyze
+from lockdoctor.remediation.plan.selection import select_candidates
+from lockdoctor.runtime.exit_status import ExitStatus, scan_exit_status
+from lockdoctor.selfcheck.rules import CheckLevel, SelfCheckData, analyze
 from tests.support.factories.checks import a_checkup, a_healthy_lock
 from tests.support.factories.reports import HOLDER, NOON, a_lock_report, a_report, an_observation
 
@@ -31,10 +32,10 @@ def with_alarms(report: Report, *alarms: ClusterAlarm) -> Report:
 def test_alarms_are_deduplicated_and_sorted_worst_first() -> None:
     new = ClusterAlarm("NEW", 1)
 
-    assert worst_first([new, FULL, FULL, DAMAGED]) == (DAMAGED, FULL, new)
-    assert is_raised(NOSPACE, [FULL])
-    assert not is_raised(CORRUPT, [FULL])
-    assert not is_raised(NOSPACE, None)
+    assert sort_alarms([new, FULL, FULL, DAMAGED]) == (DAMAGED, FULL, new)
+    assert has_alarm(NOSPACE, [FULL])
+    assert not has_alarm(CORRUPT, [FULL])
+    assert not has_alarm(NOSPACE, None)
 
 
 def test_alarm_text_gives_member_and_effect() -> None:
@@ -61,8 +62,8 @@ def test_any_alarm_makes_check_critical(alarm: ClusterAlarm, past_runs: int | No
 def test_alarm_makes_scan_exit_with_findings() -> None:
     report = a_report()
 
-    assert scan_status(report, by_signal=False) is ExitStatus.NOTHING_FOUND
-    assert scan_status(with_alarms(report, FULL), by_signal=False) is ExitStatus.FINDINGS
+    assert scan_exit_status(report, by_signal=False) is ExitStatus.NOTHING_FOUND
+    assert scan_exit_status(with_alarms(report, FULL), by_signal=False) is ExitStatus.FINDINGS
 
 
 @pytest.mark.parametrize(
@@ -82,11 +83,13 @@ def test_action_forbidden_by_alarm_is_refused(
 ) -> None:
     """NOSPACE blocks the grant and put that a quarantine needs. CORRUPT blocks everything."""
     selection = Selection(action=action)
-    (candidate,) = select(a_report(a_lock_report()), selection).candidates
+    (candidate,) = select_candidates(a_report(a_lock_report()), selection).candidates
     keys = {contender.key.key: contender.key for contender in candidate.contenders}
     lease = an_observation(lease_id=HOLDER, attached_keys=tuple(keys))
     samples = FreshSamples(lease=lease, keys=keys, alarms=(alarm,))
-    planned = approve(candidate, samples, selection, (b"/my-lock/",), built_in())
+    planned = approve_candidate(
+        candidate, samples, selection, (b"/my-lock/",), load_built_in_recipes()
+    )
 
     if forbidden is None:
         assert isinstance(planned, Target)
@@ -96,7 +99,7 @@ def test_action_forbidden_by_alarm_is_refused(
 
 
 def test_alarm_is_first_selfcheck_problem() -> None:
-    result = analyze(SelfCheckFacts(now=NOON, members=(), alarms=(FULL,)))
+    result = analyze(SelfCheckData(now=NOON, members=(), alarms=(FULL,)))
 
     assert result.has_problem
-    assert (result.remarks[0].mark, result.remarks[0].fact) == (CheckLevel.PROBLEM, FULL)
+    assert (result.items[0].level, result.items[0].fact) == (CheckLevel.PROBLEM, FULL)

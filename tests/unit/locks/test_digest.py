@@ -7,9 +7,10 @@ from typing import Any, cast
 import pytest
 
 from lockdoctor.locks.locks import Kind
-from lockdoctor.locks.policy import Limits, Policy, Rule, digest
-from lockdoctor.locks.recipes.declaration import OWN_FIELDS, own_recipe
-from lockdoctor.locks.recipes.registry import built_in
+from lockdoctor.locks.policy import Limits, Policy, Rule
+from lockdoctor.locks.policy_digest import policy_digest
+from lockdoctor.locks.recipes.declaration import MATCHING_FIELDS, parse_user_recipe
+from lockdoctor.locks.recipes.registry import load_built_in_recipes
 
 EVERY_LIMIT = Limits(
     kind=Kind.LOCK,
@@ -36,7 +37,9 @@ AGENTS: dict[str, Any] = {
 
 
 def a_policy(*rules: Rule, own: tuple[dict[str, Any], ...] = (), **fields: Any) -> Policy:
-    registry = built_in().with_own(tuple(own_recipe(table, ()) for table in own))
+    registry = load_built_in_recipes().with_user_recipes(
+        tuple(parse_user_recipe(table, ()) for table in own)
+    )
     return Policy(rules=rules, recipes=registry, **fields)
 
 
@@ -62,7 +65,7 @@ STORED = {
 @pytest.mark.parametrize("stored", STORED)
 def test_digests_match_stored_values(stored: str) -> None:
     """Renaming classes or fields must not change a digest."""
-    assert digest(STORED[stored]) == stored
+    assert policy_digest(STORED[stored]) == stored
 
 
 def test_every_limit_except_progress_url_changes_digest() -> None:
@@ -71,7 +74,7 @@ def test_every_limit_except_progress_url_changes_digest() -> None:
     assert limits.keys() | {"progress_url"} == Limits.__annotations__.keys()
 
     single_limits = [cast("Limits", {name: value}) for name, value in limits.items()]
-    assert len({digest(a_policy(overrides=limits)) for limits in single_limits}) == len(
+    assert len({policy_digest(a_policy(overrides=limits)) for limits in single_limits}) == len(
         single_limits
     )
 
@@ -90,13 +93,13 @@ def test_every_recipe_field_except_waiters_changes_digest() -> None:
         "json_lease": "a",
         "renewed": "rarely",
     }
-    assert changes.keys() | {"waiters"} == set(OWN_FIELDS)
+    assert changes.keys() | {"waiters"} == set(MATCHING_FIELDS)
 
     recipes = [JOBS, *({**JOBS, name: value} for name, value in changes.items())]
-    assert len({digest(a_policy(own=(recipe,))) for recipe in recipes}) == len(recipes)
+    assert len({policy_digest(a_policy(own=(recipe,))) for recipe in recipes}) == len(recipes)
 
 
 def test_int_and_float_limits_have_same_digest() -> None:
     whole, exact = (a_policy(overrides=Limits(max_hold_s=limit)) for limit in (300, 300.0))
 
-    assert digest(whole) == digest(exact)
+    assert policy_digest(whole) == policy_digest(exact)

@@ -6,7 +6,12 @@ import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
-from lockdoctor.locks.leases import LeaseId, hex_id, is_whole, might_be_lease, similar_leases
+from lockdoctor.locks.lease_typos import (
+    find_similar_leases,
+    is_complete_lease_id,
+    might_be_lease_id,
+)
+from lockdoctor.locks.leases import LeaseId, hex_id
 
 HOLDER, WAITER, OTHER = map(LeaseId, (0x5258A2A73D3F071E, 0x5258A2A73D3F0722, 0x45A2A8CD736703))
 ALIVE = frozenset({HOLDER, WAITER, OTHER})
@@ -28,7 +33,7 @@ TYPOS = {
 
 @pytest.mark.parametrize("word", TYPOS)
 def test_typo_partial_or_decimal_id_suggests_lease(word: str) -> None:
-    assert similar_leases(word, ALIVE) == TYPOS[word]
+    assert find_similar_leases(word, ALIVE) == TYPOS[word]
 
 
 @pytest.mark.parametrize(
@@ -37,7 +42,7 @@ def test_typo_partial_or_decimal_id_suggests_lease(word: str) -> None:
 )
 def test_neighboring_id_or_unrelated_word_suggests_nothing(word: str) -> None:
     """An ID that differs only in its last digits belongs to another session."""
-    assert similar_leases(word, ALIVE) == ()
+    assert find_similar_leases(word, ALIVE) == ()
 
 
 @given(lease=st.integers(1 << 40, (1 << 63) - 1), ended=st.integers(1, 0xFFFFF))
@@ -47,21 +52,21 @@ def test_expired_lease_is_not_mistaken_for_typo(lease: int, ended: int) -> None:
     assume(gone != lease)
 
     for word in (hex_id(LeaseId(gone)), f"{gone:x}"):
-        assert similar_leases(word, {LeaseId(lease)}) == ()
+        assert find_similar_leases(word, {LeaseId(lease)}) == ()
 
 
 @given(lease=st.integers(1 << 60, (1 << 63) - 1), kept=st.integers(4, 15))
 def test_prefix_or_suffix_of_id_suggests_lease(lease: int, kept: int) -> None:
     word = hex_id(LeaseId(lease))
 
-    assert similar_leases(word[:kept], {LeaseId(lease)}) == (lease,)
-    assert similar_leases(word[-kept:], {LeaseId(lease)}) == (lease,)
+    assert find_similar_leases(word[:kept], {LeaseId(lease)}) == (lease,)
+    assert find_similar_leases(word[-kept:], {LeaseId(lease)}) == (lease,)
 
 
 def test_short_id_is_complete_only_if_leases_can_be_listed() -> None:
-    assert is_whole("5258a2a73d3f071e", are_listed=False)
-    assert not is_whole("45a2a8cd736703", are_listed=False)
-    assert is_whole("45a2a8cd736703", are_listed=True)
-    assert not is_whole("feed", are_listed=True)
-    assert might_be_lease(" 0x5258A2A73D3F071E\n")
-    assert not might_be_lease("/my-lock/orders")
+    assert is_complete_lease_id("5258a2a73d3f071e", are_listed=False)
+    assert not is_complete_lease_id("45a2a8cd736703", are_listed=False)
+    assert is_complete_lease_id("45a2a8cd736703", are_listed=True)
+    assert not is_complete_lease_id("feed", are_listed=True)
+    assert might_be_lease_id(" 0x5258A2A73D3F071E\n")
+    assert not might_be_lease_id("/my-lock/orders")

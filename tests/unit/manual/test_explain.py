@@ -15,7 +15,7 @@ from lockdoctor.cli.main import main
 from lockdoctor.manual.explain import SYNONYMS
 from lockdoctor.model.verdict import Confidence, Severity, VerdictKind
 from lockdoctor.output.status import STATUS_KINDS
-from lockdoctor.verdict_docs import PLACES, explanations
+from lockdoctor.verdict_docs import VERDICT_DOC_PATHS, load_explanations
 from tests.project.docs.pages import Page
 from tests.support.paths import ROOT
 
@@ -32,7 +32,7 @@ def test_every_verdict_is_explained_within_80_columns(
 
         assert out.startswith(f"{kind.value}\n\nMeaning.")
         assert max(map(len, out.splitlines())) <= 80
-    assert {explanation.verdict for explanation in explanations()} == {
+    assert {explanation.heading for explanation in load_explanations()} == {
         kind.value for kind in VerdictKind
     }
 
@@ -55,7 +55,7 @@ def test_no_argument_lists_all_verdicts_without_markdown(
     out = capsys.readouterr().out
 
     assert all(kind.value in out for kind in VerdictKind)
-    assert all(explanation.summary.endswith(".") for explanation in explanations())
+    assert all(explanation.summary.endswith(".") for explanation in load_explanations())
     assert "**" not in out
 
 
@@ -107,7 +107,7 @@ def test_severities_confidences_and_synonyms_are_explained(capsys):
 
 
 def test_packaged_doc_is_searched_before_checkout() -> None:
-    packaged, in_checkout = PLACES
+    packaged, in_checkout = VERDICT_DOC_PATHS
 
     assert packaged.parent.name == "lockdoctor"
     assert in_checkout == ROOT / "docs" / "verdicts.md"

@@ -9,14 +9,14 @@ from pathlib import Path
 
 import pytest
 
+from lockdoctor.cli.main import build_root_command as root
 from lockdoctor.cli.main import main
-from lockdoctor.cli.main import program as root
-from lockdoctor.manual.man import all_pages
+from lockdoctor.manual.man_pages import build_man_pages
 from tests.support import terminal
 
 PAGES = {
     page.name: page
-    for page in all_pages(root().make_context("lockdoctor", [], resilient_parsing=True))
+    for page in build_man_pages(root().make_context("lockdoctor", [], resilient_parsing=True))
 }
 
 

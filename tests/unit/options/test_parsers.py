@@ -10,7 +10,7 @@ import typer
 from lockdoctor.locks.locks import Kind
 from lockdoctor.locks.policy import Limits
 from lockdoctor.options.cluster import LimitFlags
-from lockdoctor.options.parsers import count, duration, one_of, switch
+from lockdoctor.options.parsers import bool_option, duration, enum_parser, positive_int
 
 
 def names(group: type) -> set[str]:
@@ -39,22 +39,22 @@ def test_duration_is_converted_to_seconds_and_needs_unit() -> None:
 
 @pytest.mark.parametrize("text", ["0", "-1", "1.5", "x", ""])
 def test_count_must_be_positive_integer(text: str) -> None:
-    assert count("1") == count(1) == 1
+    assert positive_int("1") == positive_int(1) == 1
     with pytest.raises(typer.BadParameter, match="is not a positive integer"):
-        count(text)
+        positive_int(text)
 
 
 @pytest.mark.parametrize("text", ["1", "t", "T", "true", "True", "TRUE"])
 def test_booleans_accept_same_forms_as_etcdctl(text: str) -> None:
     opposite = {"1": "0", "t": "f", "T": "F", "true": "false", "True": "False", "TRUE": "FALSE"}
-    assert switch(text) is True
-    assert switch(opposite[text]) is False
+    assert bool_option(text) is True
+    assert bool_option(opposite[text]) is False
     with pytest.raises(typer.BadParameter, match="'yes' is not true or false"):
-        switch("yes")
+        bool_option("yes")
 
 
 def test_choice_is_parsed_by_value_and_error_lists_choices() -> None:
-    read = one_of(Kind.LOCK, Kind.ELECTION)
+    read = enum_parser(Kind.LOCK, Kind.ELECTION)
 
     assert read("lock") is Kind.LOCK
     with pytest.raises(typer.BadParameter, match="'ignore' is not one of: lock, election"):

@@ -9,7 +9,7 @@ import pytest
 from lockdoctor.errors import ConfigError
 from lockdoctor.locks.locks import Kind
 from lockdoctor.locks.policy import Rule
-from lockdoctor.options.cluster import PrefixFlags, prefixes
+from lockdoctor.options.cluster import PrefixFlags, select_prefixes
 
 RULES = (Rule(b"/a/", {}), Rule(b"", {}), Rule(b"/i/", {"kind": Kind.IGNORE}), Rule(b"\xff", {}))
 
@@ -17,27 +17,27 @@ RULES = (Rule(b"/a/", {}), Rule(b"", {}), Rule(b"/i/", {"kind": Kind.IGNORE}), R
 def test_text_and_hex_prefixes_become_bytes_in_order() -> None:
     flags = PrefixFlags(prefix=["/é/", "/a"], prefix_hex=["FF00", "2f 62"])
 
-    assert prefixes(flags, ()) == ("/é/".encode(), b"/a", b"\xff\x00", b"/b")
+    assert select_prefixes(flags, ()) == ("/é/".encode(), b"/a", b"\xff\x00", b"/b")
 
 
 def test_non_utf8_argument_is_passed_unchanged() -> None:
-    assert prefixes(PrefixFlags(prefix=[os.fsdecode(b"/\xff")]), ()) == (b"/\xff",)
+    assert select_prefixes(PrefixFlags(prefix=[os.fsdecode(b"/\xff")]), ()) == (b"/\xff",)
 
 
 def test_nested_and_duplicate_prefixes_are_dropped() -> None:
-    assert prefixes(PrefixFlags(prefix=["/a/b", "/c", "/a", "/a"]), ()) == (b"/c", b"/a")
+    assert select_prefixes(PrefixFlags(prefix=["/a/b", "/c", "/a", "/a"]), ()) == (b"/c", b"/a")
 
 
 def test_all_keys_is_empty_prefix() -> None:
-    assert prefixes(PrefixFlags(all_keys=True), RULES) == (b"",)
+    assert select_prefixes(PrefixFlags(all_keys=True), RULES) == (b"",)
 
 
 def test_prefix_flag_replaces_configured_prefixes() -> None:
-    assert prefixes(PrefixFlags(prefix=["/x"]), RULES) == (b"/x",)
+    assert select_prefixes(PrefixFlags(prefix=["/x"]), RULES) == (b"/x",)
 
 
 def test_configured_prefixes_are_used_except_ignored_and_empty() -> None:
-    assert prefixes(PrefixFlags(), RULES) == (b"/a/", b"\xff")
+    assert select_prefixes(PrefixFlags(), RULES) == (b"/a/", b"\xff")
 
 
 @pytest.mark.parametrize(
@@ -69,6 +69,6 @@ def test_missing_empty_conflicting_or_invalid_prefix_is_rejected(
     flags: PrefixFlags, complaint: str
 ) -> None:
     with pytest.raises(ConfigError) as raised:
-        prefixes(flags, (Rule(b"", {}),))
+        select_prefixes(flags, (Rule(b"", {}),))
 
     assert str(raised.value).startswith(complaint)

@@ -13,7 +13,7 @@ import typer
 from lockdoctor.check.options import CheckFlags
 from lockdoctor.options.parsers import option
 from lockdoctor.options.run import ScanFlags
-from lockdoctor.options.typer_adapter import PanelledCommand, to_click_command
+from lockdoctor.options.typer_adapter import SectionedCommand, to_typer_callback
 from lockdoctor.remediation.revoke_options import RevokeFlags
 from lockdoctor.show.options import ShowFlags
 
@@ -45,7 +45,7 @@ def fill(fruit: Fruit, bowl: Bowl) -> int:
 
 def parse(*argv: str) -> Any:
     app = typer.Typer(add_completion=False, rich_markup_mode=None)
-    app.command("fill", cls=PanelledCommand)(to_click_command(fill))
+    app.command("fill", cls=SectionedCommand)(to_typer_callback(fill))
     return typer.main.get_command(app).main(list(argv), "bowl", standalone_mode=False)
 
 
@@ -67,7 +67,7 @@ def test_omitted_options_use_field_defaults() -> None:
 
 def test_help_groups_options_under_headings() -> None:
     command = typer.Typer(add_completion=False, rich_markup_mode=None)
-    command.command("fill", cls=PanelledCommand)(to_click_command(fill))
+    command.command("fill", cls=SectionedCommand)(to_typer_callback(fill))
     click_command = typer.main.get_command(command)
     text = click_command.get_help(click_command.make_context("bowl", [], resilient_parsing=True))
 

@@ -101,7 +101,7 @@ def test_history_and_journal_have_a_row_per_run_and_entry() -> None:
     [
         ("scan", report.COLUMNS),
         ("history runs", history.COLUMNS),
-        ("journal list", journal.COLUMNS),
+        ("journal list", journal.CSV_COLUMNS),
     ],
 )
 def test_columns_match_the_docs(command: str, columns: tuple[str, ...]) -> None:

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.analysis.report import Report
-from lockdoctor.output.html import Origin, write_html_report
+from lockdoctor.output.html import PageOrigin, write_html_report
 from lockdoctor.output.messages.steps import finding_steps
 from tests.support.browser import Browser
 from tests.support.factories.report_examples import (
@@ -36,7 +36,7 @@ COLORS = "getComputedStyle(document.body).backgroundColor"
 def write_page(directory: Path, report: Report, subject: bytes | None = None) -> Path:
     path = directory / "page.html"
     with path.open("w", encoding="utf-8") as out:
-        write_html_report(report, Origin(command=COMMAND, subject=subject), out)
+        write_html_report(report, PageOrigin(command=COMMAND, subject=subject), out)
     return path
 
 

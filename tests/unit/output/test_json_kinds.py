@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from lockdoctor.output.schemas import KINDS
+from lockdoctor.output.evidence_schemas import EVIDENCE_TYPES
 from tests.support.factories import remediation_examples
 from tests.support.factories.kinds import EVIDENCE_KINDS, REASON_KINDS
 
@@ -113,8 +113,8 @@ REASONS = {
 
 
 def test_evidence_kind_names_are_stable() -> None:
-    assert set(KINDS) == EVIDENCE_KINDS
-    assert {kind.json_name() for kind in KINDS} == EVIDENCE
+    assert set(EVIDENCE_TYPES) == EVIDENCE_KINDS
+    assert {kind.json_name() for kind in EVIDENCE_TYPES} == EVIDENCE
 
 
 def test_reason_kind_names_are_stable() -> None:

@@ -12,9 +12,9 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.locks.actions import Result
-from lockdoctor.remediation.messages import write_plan_file, write_remediation, write_undone
+from lockdoctor.remediation.json_output import write_plan_file, write_remediation, write_undo_result
 from lockdoctor.remediation.plan.model import RevokePlan
-from lockdoctor.remediation.plan.serialization import read_plan, reason_document
+from lockdoctor.remediation.plan.serialization import parse_plan, reason_to_json
 from tests.support.factories.plans import (
     a_plan,
     a_refusal,
@@ -45,7 +45,7 @@ def test_saved_plan_round_trips(plan: RevokePlan) -> None:
     text = saved(plan)
 
     assert text.isascii()
-    assert read_plan(text) == executable_part(plan)
+    assert parse_plan(text) == executable_part(plan)
 
 
 def test_saved_plan_has_value_sizes_but_no_values() -> None:
@@ -113,14 +113,14 @@ def test_corrupted_plan_is_rejected_with_a_specific_error(name: str) -> None:
     corrupt(document)
 
     with pytest.raises(ValueError, match=r".") as caught:
-        read_plan(json.dumps(document))
+        parse_plan(json.dumps(document))
     assert says in str(caught.value)
 
 
 @pytest.mark.parametrize("text", ["", "{", "[" * 100_000, "[]", "{}", '"plan"', "null"])
 def test_text_that_is_not_a_plan_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="it is"):
-        read_plan(text)
+        parse_plan(text)
 
 
 def test_remediation_json_has_the_plan_and_a_result_per_target() -> None:
@@ -154,14 +154,14 @@ def test_unexecuted_plan_has_null_treatment() -> None:
 
 def test_undo_json_has_the_entry_and_result() -> None:
     out = io.StringIO()
-    write_undone(an_undone(Result.ALREADY_GONE), out)
+    write_undo_result(an_undone(Result.ALREADY_GONE), out)
     document = json.loads(out.getvalue())
 
     assert (document["undone"], document["result"]) == ("5f0c1a2b3c4d", "already-gone")
 
 
 def test_refusal_reasons_have_structured_fields() -> None:
-    first, second = map(reason_document, a_refusal().reasons)
+    first, second = map(reason_to_json, a_refusal().reasons)
 
     assert (first["kind"], first["verdict"]) == ("not-judged", "suspected-leak")
     assert (second["kind"], second["keys"], second["first"]) == ("outside-keys", 2, "/services/a")

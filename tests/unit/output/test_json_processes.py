@@ -9,9 +9,9 @@ from jsonschema import Draft202012Validator
 
 from lockdoctor.evidence.process_data import CallSite, Frame, MemberCounterChanges
 from lockdoctor.output.json_report import write_document
-from lockdoctor.output.messages.process_details import server_line
+from lockdoctor.output.messages.process_details import describe_counters
 from lockdoctor.output.schemas import schema_text
-from lockdoctor.output.terminal.layout import write
+from lockdoctor.output.terminal.layout import write_renderables
 from lockdoctor.output.terminal.summary import View, scan_parts
 from tests.support.factories.processes import (
     a_member,
@@ -29,17 +29,17 @@ SCHEMA = json.loads(schema_text("report"))
 def test_details_show_server_metrics_and_escaped_callers() -> None:
     process = a_process(counts=goroutine_counts(callers=(CallSite("Lock", HOSTILE, 2),)))
     out = io.StringIO()
-    report = a_report(a_leak(), processes=(process,), server=a_server())
-    write(scan_parts(report, View(details=True)), out, width=200, color=False)
+    report = a_report(a_leak(), processes=(process,), server_counters=a_server())
+    write_renderables(scan_parts(report, View(details=True)), out, width=200, color=False)
 
-    assert server_line(a_server()) in out.getvalue()
+    assert describe_counters(a_server()) in out.getvalue()
     assert r"2 goroutines in Lock, called from main.\x1b[31m\nred (a\u202e.go:1)" in out.getvalue()
 
 
 def test_json_has_process_and_server_sections() -> None:
     process = a_process(counts=goroutine_counts(callers=(CallSite("Lock", HOSTILE, 2),)))
     out = io.StringIO()
-    write_document(a_report(processes=(process,), server=a_server()), out)
+    write_document(a_report(processes=(process,), server_counters=a_server()), out)
     document = json.loads(out.getvalue())
 
     Draft202012Validator(SCHEMA).validate(document)

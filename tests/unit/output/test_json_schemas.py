@@ -14,16 +14,16 @@ from hypothesis import strategies as st
 from jsonschema import Draft202012Validator, FormatChecker
 
 from lockdoctor.cli.main import main
-from lockdoctor.history.render import write_pruned, write_runs, write_stored
+from lockdoctor.history.json_output import write_pruned, write_runs, write_stored
 from lockdoctor.locks.actions import Result
 from lockdoctor.model.history_rows import Stored
 from lockdoctor.output.schemas import schema_names, schema_text
 from lockdoctor.remediation.journal_query import write_entries
-from lockdoctor.remediation.messages import (
+from lockdoctor.remediation.json_output import (
     write_plan_file,
     write_remediation,
     write_restore,
-    write_undone,
+    write_undo_result,
 )
 from lockdoctor.remediation.plan.journal_entry import Entry, Intent, Outcome
 from lockdoctor.remediation.plan.model import (
@@ -70,7 +70,7 @@ DOCUMENTS: dict[str, list[Callable[[TextIO], None]]] = {
         lambda out: write_remediation(everything_planned(), everything_treated(), out),
     ],
     "event": [partial(write_events, [event], as_json=True) for event in every_event()],
-    "undo": [lambda out: write_undone(an_undone(), out)],
+    "undo": [lambda out: write_undo_result(an_undone(), out)],
     "restore": [
         lambda out: write_restore(RESTORE, None, out),
         lambda out: write_restore(RESTORE, RESTORED, out),

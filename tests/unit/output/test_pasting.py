@@ -12,14 +12,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from lockdoctor.analysis.notes import NO_USER_FLAGS, UserFlags
+from lockdoctor.analysis.user_flags import NO_USER_FLAGS, UserFlags
 from lockdoctor.cli.main import main
 from lockdoctor.config.file import read_config
 from lockdoctor.errors import ConfigError
 from lockdoctor.locks.locks import Kind
 from lockdoctor.locks.policy import Policy
-from lockdoctor.locks.recipes.grouping import locks
-from lockdoctor.options.cluster import PrefixFlags, prefixes
+from lockdoctor.locks.recipes.grouping import group_into_locks
+from lockdoctor.options.cluster import PrefixFlags, select_prefixes
 from lockdoctor.output.config_snippets import (
     leader_snippet,
     max_hold_snippet,
@@ -27,7 +27,7 @@ from lockdoctor.output.config_snippets import (
 )
 from lockdoctor.output.messages.suggested_commands import (
     Placeholder,
-    command,
+    build_command,
     lock_prefix,
     release_command,
     scan_command,
@@ -74,7 +74,9 @@ def paste(shell, lines):
 @given(st.lists(WORDS, min_size=10, max_size=30))
 def test_shell_passes_the_exact_bytes(shell, words):
     lines = [
-        command("show", UserFlags(("--config", os.fsdecode(word))), [word], {"--prefix": word})
+        build_command(
+            "show", UserFlags(("--config", os.fsdecode(word))), [word], {"--prefix": word}
+        )
         for word in words
     ]
 
@@ -119,7 +121,7 @@ def hold(cluster, name):
     lease = cluster.session(15)
     key = a_key(b"%b/%x" % (name, lease), lease_id=lease)
     cluster.put(key.key, b"", lease)
-    (lock,) = locks([key], b"", Policy())
+    (lock,) = group_into_locks([key], b"", Policy())
     return lock
 
 
@@ -171,7 +173,7 @@ def test_a_snippet_changes_one_setting_of_one_lock(tmp_path_factory, name, suffi
         assert after.thresholds_for(name) == replace(before.thresholds_for(name), **change)
         for other in {name + suffix, name + b"/", name + b"/" + suffix, name[:-1]} - {name}:
             assert after.thresholds_for(other) == before.thresholds_for(other)
-        assert prefixes(PrefixFlags(), rules) == (b"other/",)
+        assert select_prefixes(PrefixFlags(), rules) == (b"other/",)
 
 
 def test_snippets_for_one_lock_can_be_pasted_together_and_twice(tmp_path):

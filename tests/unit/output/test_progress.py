@@ -8,7 +8,7 @@ import re
 import pytest
 
 from lockdoctor.interfaces import ScanProgress
-from lockdoctor.output.progress import progress
+from lockdoctor.output.progress import display_progress
 
 
 @pytest.fixture(autouse=True)
@@ -23,7 +23,7 @@ def _plain(text: str) -> str:
 
 def _drawn(*steps: tuple[float, float]) -> str:
     err = io.StringIO()
-    with progress(err, is_terminal=True, hint="[Enter] ends it") as bar:
+    with display_progress(err, is_terminal=True, hint="[Enter] ends it") as bar:
         for elapsed_s, total_s in steps:
             bar.update(ScanProgress(elapsed_s=elapsed_s, total_s=total_s))
     return err.getvalue()
@@ -56,7 +56,7 @@ def test_bar_never_moves_backward() -> None:
 
 def test_nothing_is_written_without_a_terminal() -> None:
     err = io.StringIO()
-    with progress(err, is_terminal=False) as bar:
+    with display_progress(err, is_terminal=False) as bar:
         bar.update(ScanProgress(elapsed_s=1.0, total_s=2.0))
 
     assert err.getvalue() == ""

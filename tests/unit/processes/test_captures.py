@@ -20,7 +20,7 @@ from hypothesis import given
 
 from lockdoctor.errors import ConfigError, ProcessReadError
 from lockdoctor.etcd.connection.settings import ConnectionSettings
-from lockdoctor.options.cluster import ProcessFlags
+from lockdoctor.options.sources import ProcessFlags
 from lockdoctor.processes import client_addresses as captures
 from lockdoctor.processes.client_addresses import (
     MAX_PERIOD_S,
@@ -28,10 +28,11 @@ from lockdoctor.processes.client_addresses import (
     Recording,
     recordings,
 )
-from lockdoctor.processes.correlate import ProcessData
 from lockdoctor.processes.evidence import LeaseClient
-from lockdoctor.processes.pcap import KeepAliveFinder, Packet, packets, segment_of
-from lockdoctor.processes.sources import process_sources
+from lockdoctor.processes.keepalive_finder import KeepAliveFinder, parse_segment
+from lockdoctor.processes.pcap import Packet, read_packets
+from lockdoctor.processes.source_types import ProcessData
+from lockdoctor.processes.sources import create_process_sources
 from lockdoctor.runtime.clock import SystemClock
 from tests.support.paths import CAPTURES
 from tests.support.processes.mutations import mutated
@@ -41,7 +42,7 @@ CLIENTS = {(int(client["lease"], 16), client["address"]) for client in TRUTH.val
 """The leases, and the addresses of the clients that keep them alive."""
 
 ETHERNET = (CAPTURES / "EN10MB.pcap").read_bytes()
-SENT = list(packets(io.BytesIO(ETHERNET).read))
+SENT = list(read_packets(io.BytesIO(ETHERNET).read))
 
 
 def keepalives_in(sent: list[Packet]) -> set[tuple[int, str]]:
@@ -56,7 +57,7 @@ def keepalives_in(sent: list[Packet]) -> set[tuple[int, str]]:
 
 def read(source: PacketCapture, raw: bytes) -> list[LeaseClient]:
     source.read(io.BytesIO(raw))
-    return list(source.clients())
+    return list(source.list_clients())
 
 
 @pytest.mark.parametrize("name", ["EN10MB", "LINUX_SLL", "LINUX_SLL2"])
@@ -67,8 +68,8 @@ def test_each_tcpdump_link_type_maps_leases_to_clients(name: str) -> None:
 
     assert {(client.lease_id, client.address) for client in clients} == CLIENTS
     assert all(client.times >= 4 for client in clients)
-    assert all(client.every_s and 0.9 < client.every_s < 1.6 for client in clients)
-    assert capture.problem() is None
+    assert all(client.interval_s and 0.9 < client.interval_s < 1.6 for client in clients)
+    assert capture.describe_problem() is None
 
 
 def ipv6(packet: Packet) -> Packet:
@@ -87,14 +88,14 @@ def vlan(packet: Packet) -> Packet:
 
 def loopback(packet: Packet) -> Packet:
     """Return the packet with a BSD loopback header."""
-    return packet._replace(link=0, data=b"\x02\0\0\0" + packet.data[14:])
+    return packet._replace(link_type=0, data=b"\x02\0\0\0" + packet.data[14:])
 
 
 def test_vlan_loopback_raw_ip_and_ipv6_are_decoded() -> None:
     assert keepalives_in(list(map(vlan, SENT))) == CLIENTS
     assert keepalives_in(list(map(loopback, SENT))) == CLIENTS
-    assert keepalives_in([p._replace(link=101, data=p.data[14:]) for p in SENT]) == CLIENTS
-    assert keepalives_in([p._replace(link=147) for p in SENT]) == set()
+    assert keepalives_in([p._replace(link_type=101, data=p.data[14:]) for p in SENT]) == CLIENTS
+    assert keepalives_in([p._replace(link_type=147) for p in SENT]) == set()
     assert keepalives_in(list(map(ipv6, SENT))) == {
         (lease, f"[::7]:{address.rpartition(':')[2]}") for lease, address in CLIENTS
     }
@@ -102,7 +103,7 @@ def test_vlan_loopback_raw_ip_and_ipv6_are_decoded() -> None:
 
 def in_two(packet: Packet, at: int) -> Iterator[Packet]:
     """Split the packet's TCP payload into two packets at offset `at`."""
-    segment = segment_of(packet)
+    segment = parse_segment(packet)
     assert segment is not None
     head, data = packet.data[: -len(segment.data)], segment.data
     later = head[:38] + struct.pack(">I", (segment.sequence + at) % (1 << 32)) + head[42:]
@@ -113,7 +114,7 @@ def in_two(packet: Packet, at: int) -> Iterator[Packet]:
 
 def test_split_or_duplicated_keepalive_is_found_once() -> None:
     packet = next(candidate for candidate in SENT if keepalives_in([candidate]))
-    segment = segment_of(packet)
+    segment = parse_segment(packet)
     assert segment is not None
     for at in range(1, len(segment.data)):
         finder = KeepAliveFinder()
@@ -129,19 +130,19 @@ def test_small_snap_length_is_reported() -> None:
         cut += struct.pack("<4I", int(packet.at), 0, 70, len(packet.data)) + packet.data[:70]
 
     assert read(capture, bytes(cut)) == []
-    assert "tcpdump -s 0" in (capture.problem() or "")
+    assert "tcpdump -s 0" in (capture.describe_problem() or "")
 
 
 def test_tls_traffic_is_reported_with_its_port() -> None:
     capture = PacketCapture()
-    hello = next(packet for packet in SENT if segment_of(packet))
-    segment = segment_of(hello)
+    hello = next(packet for packet in SENT if parse_segment(packet))
+    segment = parse_segment(hello)
     assert segment is not None
     data = hello.data[: -len(segment.data)] + b"\x16\x03\x01" + segment.data[3:]
     raw = ETHERNET[:24] + struct.pack("<4I", 0, 0, len(data), len(data)) + data
 
     assert read(capture, raw) == []
-    assert f"port {segment.receiver[1]} use TLS" in (capture.problem() or "")
+    assert f"port {segment.receiver[1]} use TLS" in (capture.describe_problem() or "")
 
 
 @pytest.mark.parametrize("order", ["<", ">"])
@@ -160,7 +161,7 @@ def test_pcapng_is_read_in_both_byte_orders(order: str) -> None:
         sizes = (0, at >> 32, at & 0xFFFFFFFF, len(packet.data), len(packet.data))
         raw += block(6, struct.pack(f"{order}5I", *sizes) + packet.data)
 
-    again = list(packets(io.BytesIO(raw).read))
+    again = list(read_packets(io.BytesIO(raw).read))
     assert [packet.data for packet in again] == [packet.data for packet in SENT]
     assert [packet.at for packet in again] == pytest.approx([packet.at for packet in SENT])
 
@@ -175,7 +176,7 @@ def test_pcapng_is_read_in_both_byte_orders(order: str) -> None:
 )
 def test_invalid_capture_is_refused(raw: bytes, why: str) -> None:
     with pytest.raises(ProcessReadError, match=why):
-        list(packets(io.BytesIO(raw).read))
+        list(read_packets(io.BytesIO(raw).read))
 
 
 @given(mutated([ETHERNET[:3_000], (CAPTURES / "LINUX_SLL2.pcap").read_bytes()[:3_000]]))
@@ -183,8 +184,8 @@ def test_mutated_capture_raises_nothing_but_read_error(raw: bytes) -> None:
     capture = PacketCapture()
     with contextlib.suppress(ProcessReadError):
         capture.read(io.BytesIO(raw))
-    for client in capture.clients():
-        assert client.every_s is None or 0 < client.every_s < MAX_PERIOD_S
+    for client in capture.list_clients():
+        assert client.interval_s is None or 0 < client.interval_s < MAX_PERIOD_S
 
 
 def polled(source: Recording) -> ProcessData:
@@ -232,7 +233,7 @@ def test_missing_file_and_second_stdin_are_config_errors() -> None:
         list(recordings([], ["/no/such/file"]))
     flags = ProcessFlags(pcap=["-"], pprof_file=[Path("-")])
     with pytest.raises(ConfigError, match="read only once"):
-        process_sources(flags, ConnectionSettings(), SystemClock(), watches=False)
+        create_process_sources(flags, ConnectionSettings(), SystemClock(), has_window=False)
 
 
 def test_program_exits_while_capture_pipe_is_open() -> None:

@@ -22,7 +22,8 @@ from lockdoctor.evidence.processes import (
 )
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.model.verdict import VerdictKind
-from lockdoctor.processes.correlate import ProcessData, ProcessSnapshot, add_process_evidence
+from lockdoctor.processes.correlate import add_process_evidence
+from lockdoctor.processes.source_types import ProcessData, ProcessSnapshot
 from tests.support.factories.processes import goroutine_counts
 from tests.support.factories.report_examples import a_healthy_lock, a_leak, leaked_sessions
 from tests.support.factories.reports import HOLDER, a_report, a_session
@@ -260,7 +261,7 @@ def test_counter_deltas_are_added_to_session_leak() -> None:
         0,
         45.0,
     )
-    assert report.server is not None
+    assert report.server_counters is not None
 
 
 def test_counters_too_close_or_across_restart_add_no_evidence() -> None:
@@ -270,8 +271,8 @@ def test_counters_too_close_or_across_restart_add_no_evidence() -> None:
         leaking(4), first, ProcessData(counters=(counters(55.0, started_at=9.0),))
     )
 
-    assert at_once.server is None
-    assert restarted.server is not None
+    assert at_once.server_counters is None
+    assert restarted.server_counters is not None
     assert added(at_once, ServerCounted) == added(restarted, ServerCounted) == []
 
 

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from lockdoctor.errors import ProcessReadError
-from lockdoctor.processes.pprof_parser import counts_of
+from lockdoctor.processes.pprof_parser import parse_dump
 from tests.support.paths import PROFILES
 
 LISTED = (PROFILES / "go1.26-etcd-3.6.debug2.txt").read_text()
@@ -63,7 +63,7 @@ FORMS = {
 
 
 def parse(dump):
-    return counts_of(dump if isinstance(dump, bytes) else dump.encode())
+    return parse_dump(dump if isinstance(dump, bytes) else dump.encode())
 
 
 @pytest.mark.parametrize("dump", [LISTED, GROUPED], ids=["debug=2", "debug=1"])

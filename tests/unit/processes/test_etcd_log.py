@@ -110,7 +110,7 @@ def test_text_in_a_key_is_not_taken_for_a_lease_or_an_address():
     log = EtcdLog()
     log.add([json.dumps({"remote": "[fd00::7]:4000", "request content": content})])
 
-    assert [(client.lease_id, client.address) for client in log.clients()] == [
+    assert [(client.lease_id, client.address) for client in log.list_clients()] == [
         (42, "[fd00::7]:4000")
     ]
 
@@ -120,7 +120,7 @@ def test_damaged_log_gives_clients_or_a_cause(raw):
     log = EtcdLog()
     log.add(raw.decode(errors="replace").splitlines())
 
-    assert bool(list(log.clients())) != bool(log.problem())
+    assert bool(list(log.list_clients())) != bool(log.describe_problem())
 
 
 @pytest.mark.etcd

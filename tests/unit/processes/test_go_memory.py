@@ -97,7 +97,7 @@ def test_reads_resident_pages_only_and_zeros_where_nothing_is_mapped():
     ):
         reserved[1 << 29 : (1 << 29) + 8] = struct.pack("<q", LEASE)
         address = ctypes.addressof(ctypes.c_char.from_buffer(reserved))
-        ranges = list(memory._resident(address, address + reserved_bytes))
+        ranges = list(memory._resident_ranges(address, address + reserved_bytes))
 
         assert sum(end - start for start, end in ranges) <= 2 << 20  # at most one huge page
         assert any(start <= address + (1 << 29) < end for start, end in ranges)

@@ -9,7 +9,7 @@ from lockdoctor.processes.goroutines import (
     MAX_CALLERS,
     Stack,
     count_goroutines,
-    keeps_a_lease_alive,
+    is_keepalive_function,
 )
 
 PACKAGES = (
@@ -87,7 +87,9 @@ def test_exited_creator_is_unnamed_and_age_is_oldest_keepalive() -> None:
     package = "go.etcd.io/etcd/client/v3"
     counts = count_goroutines(
         [
-            stack(f"{package}/concurrency.NewSession.func1", number=2, started_by=1, blocked_s=0),
+            stack(
+                f"{package}/concurrency.NewSession.func1", number=2, parent_number=1, blocked_s=0
+            ),
             stack(f"{package}.(*lessor).keepAliveCtxCloser", number=3, blocked_s=60),
             stack(f"{package}.(*lessor).keepAliveCtxCloser", number=4, blocked_s=7200),
             stack("main.other", number=5, blocked_s=99_999),
@@ -98,5 +100,5 @@ def test_exited_creator_is_unnamed_and_age_is_oldest_keepalive() -> None:
 
 
 def test_only_keepalive_ctx_closer_carries_a_lease_id() -> None:
-    assert keeps_a_lease_alive("go.etcd.io/etcd/client/v3.(*lessor).keepAliveCtxCloser")
-    assert not keeps_a_lease_alive("go.etcd.io/etcd/client/v3.(*lessor).keepAliveOnce")
+    assert is_keepalive_function("go.etcd.io/etcd/client/v3.(*lessor).keepAliveCtxCloser")
+    assert not is_keepalive_function("go.etcd.io/etcd/client/v3.(*lessor).keepAliveOnce")

@@ -9,8 +9,9 @@ from lockdoctor.evidence.coverage import CoverageGap, Part, ProcessPart
 from lockdoctor.evidence.process_data import LocalProcess
 from lockdoctor.evidence.processes import KeptAliveBy, KeptAliveFrom, LeakingCode, WrittenFrom
 from lockdoctor.model.verdict import Severity, VerdictKind
-from lockdoctor.output.messages.holder import holder_lines, holder_name, names_holder
-from lockdoctor.processes.correlate import ProcessData, add_local_evidence, live_leases
+from lockdoctor.output.messages.holder import holder_lines, is_holder_known, name_lease_holder
+from lockdoctor.processes.correlate import add_local_evidence, find_live_leases
+from lockdoctor.processes.source_types import ProcessData
 from tests.support.factories.processes import a_process, goroutine_counts
 from tests.support.factories.report_examples import a_leak
 from tests.support.factories.reports import a_report, a_session
@@ -39,7 +40,7 @@ def lines(report):
 
 
 def test_no_lines_without_a_process_source():
-    assert (lines(REPORT), names_holder(REPORT)) == ([], False)
+    assert (lines(REPORT), is_holder_known(REPORT)) == ([], False)
 
 
 def test_names_the_holder_but_not_a_waiter_or_a_process_with_an_idle_session():
@@ -51,8 +52,8 @@ def test_names_the_holder_but_not_a_waiter_or_a_process_with_an_idle_session():
     assert label == "Holder"
     assert text.startswith("orders (pid 3, user app, container 3f9ba2af2190) holds the lock")
     assert text.endswith("keeps 4 keyless leases alive.")
-    assert holder_name(report, waiting) == "orders (pid 1)"
-    assert {HELD, waiting, *KEYLESS} <= live_leases(report)
+    assert name_lease_holder(report, waiting) == "orders (pid 1)"
+    assert {HELD, waiting, *KEYLESS} <= find_live_leases(report)
     assert [fact.pid for fact in report.findings[0].evidence if isinstance(fact, KeptAliveBy)] == [
         3
     ]
@@ -69,7 +70,7 @@ def test_names_the_holder_of_locks_that_are_a_finding_only_as_a_group():
 
 
 def test_a_dump_and_a_process_that_share_a_lease_are_one_line():
-    counts = goroutine_counts(goroutines=294, words=frozenset({HELD}))
+    counts = goroutine_counts(goroutines=294, argument_values=frozenset({HELD}))
     dump = a_process(counts=counts, goroutines_before=218, watched_s=38.0)
 
     ((_, text),) = lines(with_local(process(4711, HELD), report=replace(REPORT, processes=(dump,))))
@@ -92,7 +93,7 @@ def test_candidates_are_never_the_holder():
 
     assert searched.startswith("not found in orders (pid 1)")
     assert (label, candidates.partition(",")[0]) == ("Candidates", "java (pid 2")
-    assert (names_holder(report), holder_name(report, HELD)) == (False, None)
+    assert (is_holder_known(report), name_lease_holder(report, HELD)) == (False, None)
 
 
 def test_no_connection_is_claimed_only_if_every_process_was_visible():

@@ -13,11 +13,17 @@ from hypothesis import strategies as st
 from lockdoctor.errors import ProcessReadError
 from lockdoctor.evidence.coverage import MetricsPart
 from lockdoctor.evidence.process_data import MemberCounters
-from lockdoctor.output.json_values import server_json
-from lockdoctor.output.messages.process_details import server_line
-from lockdoctor.processes.correlate import ProcessData
-from lockdoctor.processes.evidence import compare
-from lockdoctor.processes.sources import MAX_COUNTED, NAMES, WANTED, MemberMetrics, counters_of
+from lockdoctor.output.json_processes import server_json
+from lockdoctor.output.messages.process_details import describe_counters
+from lockdoctor.processes.counters import compare_counters
+from lockdoctor.processes.metrics import (
+    COUNTER_METRICS,
+    MAX_COUNTER_VALUE,
+    WANTED_METRICS,
+    MemberMetrics,
+    parse_member_metrics,
+)
+from lockdoctor.processes.source_types import ProcessData
 from lockdoctor.runtime.http_client import parse_address
 from tests.support.eventually import run
 from tests.support.fakes.cluster import FakeClock
@@ -50,7 +56,7 @@ MAX_CPU_S = 60.0
 
 
 def read(page: str) -> MemberCounters:
-    return counters_of(page.encode(), "a", 10.0)
+    return parse_member_metrics(page.encode(), "a", 10.0)
 
 
 def test_counters_are_parsed_and_open_streams_derived() -> None:
@@ -70,7 +76,7 @@ def test_counters_are_parsed_and_open_streams_derived() -> None:
 
 def test_series_with_different_labels_are_summed() -> None:
     """A proxy may aggregate the metrics of several shards."""
-    name = NAMES["granted"]
+    name = COUNTER_METRICS["granted"]
 
     assert (
         read(f'{name}{{shard="a"}} 3\n{name}{{shard="b,}}\\"",x=""}} 4 1700000000\n').granted == 7
@@ -78,7 +84,7 @@ def test_series_with_different_labels_are_summed() -> None:
 
 
 def test_malformed_lines_are_skipped() -> None:
-    name = NAMES["granted"]
+    name = COUNTER_METRICS["granted"]
     lines = ["}{", f"{name}{{", f"{name} x", f"{name} NaN", f"{name} -5", f"{name} +Inf"]
     lines += [f'{name}{{a="{"b" * 5_000}"}} 7', f"{name}_bucket 9", f"{name} 2", "\x00\xff"]
     counters = read("\n".join(lines))
@@ -103,7 +109,7 @@ REAL = (PROFILES / "etcd.metrics.txt").read_bytes()
 
 
 def test_recorded_etcd_page_is_parsed() -> None:
-    counters = counters_of(REAL, "a", 10.0)
+    counters = parse_member_metrics(REAL, "a", 10.0)
 
     assert (counters.granted, counters.revoked, counters.expired, counters.leader_changes) == (
         11,
@@ -118,7 +124,7 @@ def test_recorded_etcd_page_is_parsed() -> None:
 @pytest.mark.parametrize(
     "value", ["1e308", "1e300", "9" * 400, "NaN", "+Inf", "-Inf", "-1", "1e16"]
 )
-@pytest.mark.parametrize("name", sorted(WANTED))
+@pytest.mark.parametrize("name", sorted(WANTED_METRICS))
 def test_out_of_range_values_are_skipped(name: str, value: str) -> None:
     labels = LEASE if name.startswith("grpc_") else 'a="1"'
     samples = "".join(f'{name}{{{labels},n="{n}"}} {value}\n' for n in (1, 2))
@@ -136,7 +142,7 @@ def test_open_stream_count_is_never_negative() -> None:
 
 
 def test_duplicate_series_counts_once() -> None:
-    name = NAMES["granted"]
+    name = COUNTER_METRICS["granted"]
     twice = f'{name}{{a="1",b="2"}} 3\n{name}{{b="2",a="1"}} 3\n{name}{{a="2",b="2"}} 4\n'
     assert read(twice).granted == 7
     assert read(f"{name} 5\n{name} 5\n").granted == 5
@@ -151,12 +157,15 @@ def test_mutated_pages_compare_and_render_without_error(pages: list[bytes]) -> N
     samples = list[MemberCounters]()
     for at, page in enumerate(pages):
         with contextlib.suppress(ProcessReadError):
-            samples.append(counters_of(page, "a", 10.0 * at))
+            samples.append(parse_member_metrics(page, "a", 10.0 * at))
     for counters in samples:
-        assert all(0 <= (getattr(counters, name) or 0) <= MAX_COUNTED * 5_000 for name in NAMES)
-    server = compare(samples[:1], samples[1:])
+        assert all(
+            0 <= (getattr(counters, name) or 0) <= MAX_COUNTER_VALUE * 5_000
+            for name in COUNTER_METRICS
+        )
+    server = compare_counters(samples[:1], samples[1:])
     if server is not None:
-        server_line(server)
+        describe_counters(server)
         assert json.loads(json.dumps(server_json(server), allow_nan=False))
 
 
@@ -174,11 +183,11 @@ def test_mutated_pages_compare_and_render_without_error(pages: list[bytes]) -> N
 def test_hostile_pages_parse_within_cpu_limit(page: bytes) -> None:
     began = time.process_time()
     with contextlib.suppress(ProcessReadError):
-        counters_of(page, "a", 0.0)
+        parse_member_metrics(page, "a", 0.0)
     assert time.process_time() - began < MAX_CPU_S
 
 
-NAME = st.sampled_from(sorted(NAMES.values())).map(str.encode)
+NAME = st.sampled_from(sorted(COUNTER_METRICS.values())).map(str.encode)
 
 
 @given(
@@ -192,14 +201,14 @@ NAME = st.sampled_from(sorted(NAMES.values())).map(str.encode)
 )
 def test_arbitrary_bytes_give_nonnegative_counters_or_read_error(page: bytes) -> None:
     with contextlib.suppress(ProcessReadError):
-        counters = counters_of(page, "a", 0.0)
-        assert all((getattr(counters, name) or 0) >= 0 for name in NAMES)
+        counters = parse_member_metrics(page, "a", 0.0)
+        assert all((getattr(counters, name) or 0) >= 0 for name in COUNTER_METRICS)
 
 
 def poll_twice(url: str, *, are_named: bool) -> tuple[ProcessData, ProcessData]:
     """Poll a member at the start and the end of a scan."""
     source = MemberMetrics(
-        [parse_address(url, "--metrics")], None, FakeClock(), are_named=are_named
+        [parse_address(url, "--metrics")], None, FakeClock(), are_explicit=are_named
     )
 
     async def both() -> tuple[ProcessData, ProcessData]:

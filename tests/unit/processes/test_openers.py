@@ -8,8 +8,12 @@ import time
 import pytest
 
 from lockdoctor.evidence.process_data import Frame, GoroutineCounts, OpenerSite
-from lockdoctor.processes.evidence import Sightings, session_openers, sites
-from lockdoctor.processes.pprof_parser import counts_of
+from lockdoctor.processes.pprof_parser import parse_dump
+from lockdoctor.processes.session_openers import (
+    OpenerHistory,
+    match_openers_to_leases,
+    rank_opener_sites,
+)
 from tests.support.processes.recordings import Recording, recordings
 
 ALL = {recording.build: recording for recording in recordings()}
@@ -52,25 +56,27 @@ def running(number: int, *calls: str) -> str:
 
 
 def parsed(*goroutines: str) -> GoroutineCounts:
-    return counts_of("".join(goroutines).encode())
+    return parse_dump("".join(goroutines).encode())
 
 
 @pytest.mark.parametrize("build", NAMES_THE_LEASE)
 def test_each_lease_maps_to_the_goroutine_that_created_it(build: str) -> None:
     recording: Recording = ALL[build]
-    openers = dict(session_openers("p", counts_of(recording.raw), {}))
+    openers = dict(match_openers_to_leases("p", parse_dump(recording.raw), {}))
 
     assert set(openers) == recording.leases
     assert all(openers[lease].has_ended for lease in recording.requests)
-    assert len({openers[lease].number for lease in recording.requests}) == len(recording.requests)
+    assert len({openers[lease].goroutine_id for lease in recording.requests}) == len(
+        recording.requests
+    )
     assert not openers[recording.holder].has_ended
     assert [frame.function for frame in openers[recording.waiter].frames] == ["main.wait"]
-    assert openers[recording.waiter].frames[0].folder.startswith("lockdoctor.test/")
+    assert openers[recording.waiter].frames[0].directory.startswith("lockdoctor.test/")
 
 
 @pytest.mark.parametrize("build", ALL)
 def test_creators_need_go_1_21_and_lease_ids_go_1_22(build: str) -> None:
-    counts = counts_of(ALL[build].raw)
+    counts = parse_dump(ALL[build].raw)
 
     assert sum(opener.sessions for opener in counts.openers.values()) == (
         10 if build in NAMES_THE_OPENER else 0
@@ -81,7 +87,7 @@ def test_creators_need_go_1_21_and_lease_ids_go_1_22(build: str) -> None:
 def test_truncated_profile_reports_no_creators() -> None:
     """A creator that seems to have exited may be in the missing part."""
     raw = ALL[NAMES_THE_LEASE[-1]].raw
-    assert counts_of(raw[: len(raw) // 2]).openers == {}
+    assert parse_dump(raw[: len(raw) // 2]).openers == {}
 
 
 def test_exited_creator_keeps_frames_from_earlier_profile() -> None:
@@ -90,19 +96,19 @@ def test_exited_creator_keeps_frames_from_earlier_profile() -> None:
         running(8, f"{CLIENT}/concurrency.(*Mutex).Lock(0x1)", "main.Take[...](0x2)", "main.do()"),
     )
     after = parsed(session(10, 8, 7 << 56), session(20, 9, 8 << 56), running(30, "main.idle()"))
-    sightings = Sightings()
+    sightings = OpenerHistory()
     for counts in (before, after):
         sightings.add(counts, 0.25)
 
-    (first, second) = dict(session_openers("p", after, sightings.seen)).values()
+    (first, second) = dict(match_openers_to_leases("p", after, sightings.last_stacks)).values()
     place = Frame("main.Take[...]", "orders.go:82", "/src/orders")
     assert first.frames == (place, Frame("main.do", "orders.go:82", "/src/orders"))
     assert (first.has_ended, second.has_ended, second.frames) == (True, True, ())
-    assert sites(after, sightings) == (
+    assert rank_opener_sites(after, sightings) == (
         OpenerSite(frame=None, sessions=1, added=1, ended=1),
         OpenerSite(frame=place, sessions=1, added=0, ended=1),
     )
-    assert (sightings.profiles, sightings.paused_at_most_s) == (2, 0.5)
+    assert (sightings.dump_count, sightings.paused_at_most_s) == (2, 0.5)
 
 
 def test_tracebackancestors_locates_exited_creator() -> None:

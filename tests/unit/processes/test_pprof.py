@@ -12,15 +12,15 @@ import pytest
 from lockdoctor.errors import ConfigError
 from lockdoctor.evidence.coverage import ProcessPart
 from lockdoctor.processes import pprof_source as pprof
-from lockdoctor.processes.correlate import ProcessData
 from lockdoctor.processes.pprof_parser import MAX_BYTES
 from lockdoctor.processes.pprof_source import (
-    MAX_STOPPED,
-    PAGE,
+    GOROUTINE_PATH,
+    MAX_DEBUG2_GOROUTINES,
     PprofProcesses,
-    SavedProcesses,
+    SavedDumps,
     parse_target,
 )
+from lockdoctor.processes.source_types import ProcessData
 from tests.support.eventually import run
 from tests.support.fakes.cluster import FakeClock
 from tests.support.paths import PROFILES
@@ -28,7 +28,10 @@ from tests.support.processes.http_server import Serving, http, serving_paths
 
 GROUPED_DUMP = (PROFILES / "etcd-3.3-vendored.debug1.txt").read_bytes()
 FULL_DUMP = (PROFILES / "etcd-3.4.debug2.txt").read_bytes()
-PAGES = {f"{PAGE}?debug=1": http(GROUPED_DUMP), f"{PAGE}?debug=2": http(FULL_DUMP)}
+PAGES = {
+    f"{GOROUTINE_PATH}?debug=1": http(GROUPED_DUMP),
+    f"{GOROUTINE_PATH}?debug=2": http(FULL_DUMP),
+}
 
 
 def poll_urls(*urls: str, is_last: bool = True) -> ProcessData:
@@ -43,16 +46,18 @@ def test_full_dump_is_requested_only_if_process_has_sessions() -> None:
         (last,) = poll_urls(f"orders-7f={server.url}").processes
         assert (last.name, last.counts.sessions) == ("orders-7f", 1)
         assert (last.source, last.counts.oldest_keepalive_s) == (server.url, 186 * 60)
-        assert server.asked == [f"{PAGE}?debug=1", f"{PAGE}?debug=2"]
+        assert server.asked == [f"{GOROUTINE_PATH}?debug=1", f"{GOROUTINE_PATH}?debug=2"]
     idle = b"goroutine profile: total 1\n1 @ 0x1\n#\t0x1\tmain.main+0x1\tmain.go:1\n"
-    with serving_paths(PAGES | {f"{PAGE}?debug=1": http(idle)}) as server:
+    with serving_paths(PAGES | {f"{GOROUTINE_PATH}?debug=1": http(idle)}) as server:
         poll_urls(server.url)
-        assert server.asked == [f"{PAGE}?debug=1"]
+        assert server.asked == [f"{GOROUTINE_PATH}?debug=1"]
 
 
 def test_profiles_are_sampled_between_first_and_last_poll(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pprof, "BETWEEN_S", (0.05,))
-    pages = PAGES | {f"{PAGE}?debug=2": http((PROFILES / "etcd-3.5.debug2.txt").read_bytes())}
+    pages = PAGES | {
+        f"{GOROUTINE_PATH}?debug=2": http((PROFILES / "etcd-3.5.debug2.txt").read_bytes())
+    }
 
     async def watched(url: str) -> ProcessData:
         source = PprofProcesses([parse_target(url)], None, FakeClock())
@@ -62,16 +67,21 @@ def test_profiles_are_sampled_between_first_and_last_poll(monkeypatch: pytest.Mo
 
     with serving_paths(pages) as server:
         (process,) = run(watched(server.url)).processes
-        assert 4 <= process.sightings.profiles <= server.asked.count(f"{PAGE}?debug=2") <= 22
-        assert 0 < process.sightings.paused_at_most_s < 2
-        assert [frames[0].function for frames in process.sightings.seen.values()] == [
+        assert (
+            4
+            <= process.opener_history.dump_count
+            <= server.asked.count(f"{GOROUTINE_PATH}?debug=2")
+            <= 22
+        )
+        assert 0 < process.opener_history.paused_at_most_s < 2
+        assert [frames[0].function for frames in process.opener_history.last_stacks.values()] == [
             "main.(*Server).handle[...]"
         ]
 
 
 def test_grouped_counts_are_used_if_full_dump_fails() -> None:
     for second in (http(b"", "500 Internal Server Error"), http(FULL_DUMP[:300])):
-        with serving_paths(PAGES | {f"{PAGE}?debug=2": second}) as server:
+        with serving_paths(PAGES | {f"{GOROUTINE_PATH}?debug=2": second}) as server:
             (process,) = poll_urls(server.url).processes
             assert (process.counts.sessions, process.counts.is_whole) == (3, True)
 
@@ -84,9 +94,9 @@ def test_endless_dump_times_out_and_keeps_grouped_counts() -> None:
         while not servers[0].is_over.wait(0.02):
             connection.sendall(b"goroutine 1 [select]:\n")
 
-    with serving_paths(PAGES | {f"{PAGE}?debug=2": drip}) as server:
+    with serving_paths(PAGES | {f"{GOROUTINE_PATH}?debug=2": drip}) as server:
         servers.append(server)
-        both = [parse_target(server.url), parse_target(f"b={server.url}{PAGE}?debug=2")]
+        both = [parse_target(server.url), parse_target(f"b={server.url}{GOROUTINE_PATH}?debug=2")]
         source = PprofProcesses(both, None, FakeClock(), timeout_s=1.0)
         began = time.monotonic()
         data = run(source.poll(is_last=True))
@@ -101,17 +111,19 @@ def test_endless_dump_times_out_and_keeps_grouped_counts() -> None:
 
 
 def test_full_dump_is_skipped_above_goroutine_limit() -> None:
-    many = f"goroutine profile: total {MAX_STOPPED + 1}\n{MAX_STOPPED + 1} @ 0x1\n".encode()
+    many = (
+        f"goroutine profile: total {MAX_DEBUG2_GOROUTINES + 1}\n{MAX_DEBUG2_GOROUTINES + 1} @ 0x1\n"
+    ).encode()
     many += b"#\t0x1\tmain.work+0x1\t/src/main.go:1\n"
-    with serving_paths({f"{PAGE}?debug=1": http(many)}) as server:
+    with serving_paths({f"{GOROUTINE_PATH}?debug=1": http(many)}) as server:
         (process,) = poll_urls(server.url).processes
-        assert process.counts.goroutines == MAX_STOPPED + 1
-        assert server.asked == [f"{PAGE}?debug=1"]
+        assert process.counts.goroutines == MAX_DEBUG2_GOROUTINES + 1
+        assert server.asked == [f"{GOROUTINE_PATH}?debug=1"]
 
 
 def test_exact_url_is_requested_once_unchanged() -> None:
-    with serving_paths({f"/proxy{PAGE}?debug=2&x=1": http(FULL_DUMP)}) as server:
-        (process,) = poll_urls(f"{server.url}/proxy{PAGE}?debug=2&x=1").processes
+    with serving_paths({f"/proxy{GOROUTINE_PATH}?debug=2&x=1": http(FULL_DUMP)}) as server:
+        (process,) = poll_urls(f"{server.url}/proxy{GOROUTINE_PATH}?debug=2&x=1").processes
         assert (process.counts.sessions, process.name) == (1, f"127.0.0.1:{server.port}")
         assert len(server.asked) == 1
 
@@ -163,7 +175,7 @@ def test_invalid_target_is_refused_without_leaking_secret(text: str) -> None:
 def test_saved_profiles_are_read_on_last_poll(tmp_path: Path) -> None:
     page = tmp_path / "login.html"
     page.write_text("<html>")
-    source = SavedProcesses([PROFILES / "etcd-3.4.debug2.txt", page])
+    source = SavedDumps([PROFILES / "etcd-3.4.debug2.txt", page])
 
     assert run(source.poll(is_last=False)) == ProcessData()
     data = run(source.poll(is_last=True))
@@ -175,11 +187,11 @@ def test_saved_profiles_are_read_on_last_poll(tmp_path: Path) -> None:
 
 def test_missing_directory_or_oversized_dump_is_config_error(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"Cannot read the goroutine dump .*: no such file"):
-        SavedProcesses([tmp_path / "nothing"])
+        SavedDumps([tmp_path / "nothing"])
     with pytest.raises(ConfigError, match=r"Cannot read the goroutine dump .*: is a directory"):
-        SavedProcesses([tmp_path])
+        SavedDumps([tmp_path])
     big = tmp_path / "big"
     with big.open("wb") as file:
         file.truncate(MAX_BYTES + 1)
     with pytest.raises(ConfigError, match="limit of 64 MiB"):
-        SavedProcesses([big])
+        SavedDumps([big])

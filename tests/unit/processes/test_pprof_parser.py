@@ -16,16 +16,17 @@ from msgspec.structs import replace
 
 from lockdoctor.errors import ProcessReadError
 from lockdoctor.evidence.process_data import CallSite, Frame, GoroutineCounts
-from lockdoctor.output.json_values import process_json
+from lockdoctor.output.json_processes import process_json
 from lockdoctor.output.messages.process_details import process_lines
-from lockdoctor.processes.correlate import ProcessData, ProcessSnapshot, add_process_evidence
+from lockdoctor.processes.correlate import add_process_evidence
 from lockdoctor.processes.pprof_parser import MAX_BYTES as MAX_PROFILE_BYTES
 from lockdoctor.processes.pprof_parser import (
     MAX_GOROUTINES,
     MAX_LINES,
-    counts_of,
+    parse_dump,
 )
 from lockdoctor.processes.pprof_protobuf import MAX_PROTOBUF_BYTES
+from lockdoctor.processes.source_types import ProcessData, ProcessSnapshot
 from tests.support.factories.reports import a_report
 from tests.support.paths import PROFILES
 from tests.support.processes.mutations import mutated
@@ -96,49 +97,49 @@ def main_counts(counts: GoroutineCounts) -> tuple[int, ...]:
 
 
 def test_vendored_3_3_client_is_counted_with_callers() -> None:
-    counts = counts_of(saved("etcd-3.3-vendored.debug1.txt"))
+    counts = parse_dump(saved("etcd-3.3-vendored.debug1.txt"))
 
     assert main_counts(counts) == (11, 3, 4, 1, 2, 0)
-    assert (counts.beyond_sessions, counts.waiting, counts.is_whole) == (1, 2, True)
+    assert (counts.keepalives_without_session, counts.waiting, counts.is_whole) == (1, 2, True)
     assert counts.callers == (
         CallSite("Lock", Frame("github.com/acme/jobs/queue.(*Queue).Take", "take.go:48"), 2),
     )
-    assert (counts.oldest_keepalive_s, counts.words) == (None, frozenset())
+    assert (counts.oldest_keepalive_s, counts.argument_values) == (None, frozenset())
 
 
 def test_full_dump_of_3_4_client_gives_ages_and_lease_ids() -> None:
-    counts = counts_of(saved("etcd-3.4.debug2.txt"))
+    counts = parse_dump(saved("etcd-3.4.debug2.txt"))
 
     assert main_counts(counts) == (6, 1, 2, 1, 0, 1)
     assert counts.oldest_keepalive_s == 186 * 60
-    assert {0x694D71DDACFDA227, -7} <= counts.words
+    assert {0x694D71DDACFDA227, -7} <= counts.argument_values
     assert counts.callers == (
         CallSite("Campaign", Frame("orders/leader.(*Watcher).run", "leader.go:77"), 1),
     )
 
 
 def test_full_dump_of_3_5_client_names_live_session_creator() -> None:
-    counts = counts_of(saved("etcd-3.5.debug2.txt"))
+    counts = parse_dump(saved("etcd-3.5.debug2.txt"))
     caller = Frame("main.(*Server).handle[...]", "server.go:12")
 
     assert main_counts(counts) == (4, 1, 1, 0, 1, 0)
     assert counts.oldest_keepalive_s == 61 * 60
-    assert 0x7C10A2107D67AC08 in counts.words
+    assert 0x7C10A2107D67AC08 in counts.argument_values
     assert counts.callers == (CallSite("Lock", caller, 1), CallSite("NewSession", caller, 1))
 
 
 @pytest.mark.parametrize("packed", [True, False])
 def test_protobuf_is_read_packed_unpacked_and_gzipped(packed: bool) -> None:  # noqa: FBT001
     for raw in (a_protobuf(packed=packed), gzip.compress(a_protobuf(packed=packed))):
-        assert main_counts(counts_of(raw)) == (4, 3, 1, 0, 0, 0)
+        assert main_counts(parse_dump(raw)) == (4, 3, 1, 0, 0, 0)
 
 
 def test_truncated_text_is_marked_incomplete() -> None:
     grouped, full = saved("etcd-3.3-vendored.debug1.txt"), saved("etcd-3.4.debug2.txt")
 
-    assert not counts_of(grouped[: len(grouped) // 2]).is_whole
-    assert not counts_of(full[: len(full) // 2]).is_whole
-    assert counts_of(gzip.compress(grouped)).is_whole
+    assert not parse_dump(grouped[: len(grouped) // 2]).is_whole
+    assert not parse_dump(full[: len(full) // 2]).is_whole
+    assert parse_dump(gzip.compress(grouped)).is_whole
 
 
 @pytest.mark.parametrize(
@@ -162,7 +163,7 @@ def test_truncated_text_is_marked_incomplete() -> None:
 )
 def test_invalid_profile_is_refused_with_reason(raw: bytes, why: str) -> None:
     with pytest.raises(ProcessReadError, match=why):
-        counts_of(raw)
+        parse_dump(raw)
 
 
 def test_gzip_bomb_is_refused() -> None:
@@ -170,7 +171,7 @@ def test_gzip_bomb_is_refused() -> None:
     piece = bytes(1 << 20)
     bomb = b"".join(packing.compress(piece) for _ in range((MAX_PROFILE_BYTES >> 20) + 1))
     with pytest.raises(ProcessReadError, match="larger than 64 MiB when decompressed"):
-        counts_of(bomb + packing.flush())
+        parse_dump(bomb + packing.flush())
 
 
 @pytest.mark.slow
@@ -187,7 +188,7 @@ def test_protobuf_that_expands_to_millions_of_calls_is_refused() -> None:
         ]
     )
     with pytest.raises(ProcessReadError, match="five million calls"):
-        counts_of(hostile)
+        parse_dump(hostile)
 
 
 MANY_LINES = a_protobuf() + b"".join(
@@ -212,7 +213,7 @@ MANY_LINES = a_protobuf() + b"".join(
 )
 def test_oversized_profile_is_refused(raw: bytes, why: str) -> None:
     with pytest.raises(ProcessReadError, match=why):
-        counts_of(raw)
+        parse_dump(raw)
 
 
 KEPT = b"go.etcd.io/etcd/client/v3.(*lessor).keepAliveCtxCloser("
@@ -254,7 +255,7 @@ def test_hostile_profiles_parse_within_cpu_and_memory_limits(raw: bytes) -> None
     tracemalloc.start()
     try:
         with contextlib.suppress(ProcessReadError):
-            counts_of(raw)
+            parse_dump(raw)
         _, peak = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
@@ -285,7 +286,7 @@ SEEDS = [
 )
 def test_arbitrary_bytes_give_renderable_counts_or_read_error(raw: bytes) -> None:
     with contextlib.suppress(ProcessReadError):
-        counts = counts_of(raw)
+        counts = parse_dump(raw)
         assert min(main_counts(counts)) >= 0
         assert 0 <= counts.named_keepalives <= counts.keepalives
         snapshot = ProcessSnapshot(name="p", source="p", seen_at=55.0, counts=counts)

@@ -10,8 +10,9 @@ from lockdoctor.analysis.report import Report
 from lockdoctor.evidence.processes import KeptAliveBy, ProcessSessions, UnattributedSessions
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.output.messages.process_details import process_lines
-from lockdoctor.processes.correlate import ProcessData, ProcessSnapshot, add_process_evidence
-from lockdoctor.processes.pprof_parser import counts_of
+from lockdoctor.processes.correlate import add_process_evidence
+from lockdoctor.processes.pprof_parser import parse_dump
+from lockdoctor.processes.source_types import ProcessData, ProcessSnapshot
 from tests.support.factories.report_examples import a_healthy_lock, leaked_sessions
 from tests.support.factories.reports import a_report, a_session, a_verdict
 from tests.support.processes.recordings import Recording, recordings
@@ -31,7 +32,7 @@ OTHER_LEASES = tuple(LeaseId(0x7A00_0000_0000_0000 + n) for n in range(8))
 def snapshots(*raws: bytes) -> ProcessData:
     """Return a snapshot per profile, as polled at the end of a run."""
     seen = [
-        ProcessSnapshot(name=f"p{n}", source=f"p{n}", seen_at=55.0, counts=counts_of(raw))
+        ProcessSnapshot(name=f"p{n}", source=f"p{n}", seen_at=55.0, counts=parse_dump(raw))
         for n, raw in enumerate(raws)
     ]
     return ProcessData(processes=tuple(seen))
@@ -57,18 +58,18 @@ def test_every_go_version_has_a_recording() -> None:
 
 @pytest.mark.parametrize("recording", ALL, ids=lambda recording: recording.build)
 def test_counts_are_the_same_for_every_go_version(recording: Recording) -> None:
-    counts = counts_of(recording.raw)
+    counts = parse_dump(recording.raw)
 
     assert (counts.sessions, counts.keepalives, counts.clients) == (10, 11, 1)
-    assert (counts.lock_waiters, counts.beyond_sessions, counts.is_whole) == (1, 1, True)
+    assert (counts.lock_waiters, counts.keepalives_without_session, counts.is_whole) == (1, 1, True)
     assert counts.oldest_keepalive_s == 0  # "minutes" in a goroutine label is not an age
 
 
 @pytest.mark.parametrize("recording", HIDING, ids=lambda recording: recording.build)
 def test_hidden_ids_fall_back_to_comparing_counts(recording: Recording) -> None:
     """Go 1.17 to 1.21 print other values in place of the lease ID."""
-    counts = counts_of(recording.raw)
-    assert (counts.named_keepalives, counts.words & recording.leases) == (0, frozenset())
+    counts = parse_dump(recording.raw)
+    assert (counts.named_keepalives, counts.argument_values & recording.leases) == (0, frozenset())
 
     report = add_process_evidence(
         leaking(*recording.keyless), ProcessData(), snapshots(recording.raw)
@@ -93,8 +94,11 @@ def test_hidden_ids_leave_no_lease_unattributed(recording: Recording) -> None:
 
 @pytest.mark.parametrize("recording", SHOWING, ids=lambda recording: recording.build)
 def test_visible_ids_attribute_every_lease(recording: Recording) -> None:
-    counts = counts_of(recording.raw)
-    assert (counts.named_keepalives, counts.words & recording.leases) == (11, recording.leases)
+    counts = parse_dump(recording.raw)
+    assert (counts.named_keepalives, counts.argument_values & recording.leases) == (
+        11,
+        recording.leases,
+    )
 
     report = add_process_evidence(
         leaking(*recording.keyless, *OTHER_LEASES), ProcessData(), snapshots(recording.raw)
@@ -116,7 +120,7 @@ def test_visible_ids_attribute_every_lease(recording: Recording) -> None:
 def test_partly_hidden_ids_attribute_only_visible_leases(recording: Recording, hidden: int) -> None:
     shown = re.compile(rb"(keepAliveCtxCloser\(.*, 0x[0-9a-f]{14,16})(, )")
     raw = shown.sub(rb"\1?\2", recording.raw, count=hidden)
-    counts = counts_of(raw)
+    counts = parse_dump(raw)
     assert counts.named_keepalives == 11 - hidden
 
     report = add_process_evidence(
@@ -126,7 +130,7 @@ def test_partly_hidden_ids_attribute_only_visible_leases(recording: Recording, h
     (live,) = evidence_of(report, ProcessSessions)
     assert isinstance(live, ProcessSessions)
     assert live.kept is None
-    kept = len(counts.words & set(recording.keyless))
+    kept = len(counts.argument_values & set(recording.keyless))
     of = len(recording.keyless) + 8
     expected = [KeptAliveBy(process="p0", kept=kept, of=of, saved=False)] if kept else []
     assert evidence_of(report, KeptAliveBy) == expected

@@ -5,10 +5,11 @@ import time
 
 import pytest
 
-from lockdoctor.lint.engine import Source, lint_sources
+from lockdoctor.lint.engine import lint_sources
+from lockdoctor.lint.source_files import Source
 from lockdoctor.processes.client_addresses import PacketCapture
 from lockdoctor.processes.etcd_log import EtcdLog
-from lockdoctor.processes.pprof_parser import counts_of
+from lockdoctor.processes.pprof_parser import parse_dump
 from tests.unit.lint.test_sessions import HEAD
 from tests.unit.processes.test_captures import ETHERNET
 from tests.unit.processes.test_dump_forms import FORMS, GROUPED
@@ -52,9 +53,9 @@ def lint(name):
 KINDS = {
     "Go source": (lint("a.go"), lambda scale: HEAD + repeated(GO, 60 * scale)),
     "Python source": (lint("a.py"), lambda scale: "import etcd3\n" + repeated(PYTHON, 100 * scale)),
-    "dump": (counts_of, lambda scale: goroutines(500 * scale)),
-    "dump in a log": (counts_of, lambda scale: FORMS["Docker"](goroutines(300 * scale))),
-    "debug=1 dump": (counts_of, lambda scale: GROUPED + GROUPED.partition("\n")[2] * 60 * scale),
+    "dump": (parse_dump, lambda scale: goroutines(500 * scale)),
+    "dump in a log": (parse_dump, lambda scale: FORMS["Docker"](goroutines(300 * scale))),
+    "debug=1 dump": (parse_dump, lambda scale: GROUPED + GROUPED.partition("\n")[2] * 60 * scale),
     "etcd log": (
         lambda raw: EtcdLog().add(raw.decode().splitlines()),
         lambda scale: LOG * 100 * scale,

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from lockdoctor.evidence.process_data import CounterChanges, MemberCounters
-from lockdoctor.processes.evidence import COUNTERS, compare
+from lockdoctor.processes.counters import COUNTERS, compare_counters
 
 
 def counters(read_at: float, **fields: Any) -> MemberCounters:
@@ -30,7 +30,7 @@ def counters(read_at: float, **fields: Any) -> MemberCounters:
 
 
 def changes_between(before: dict[str, Any], after: dict[str, Any]) -> CounterChanges:
-    changes = compare([counters(10.0, **before)], [counters(55.0, **after)])
+    changes = compare_counters([counters(10.0, **before)], [counters(55.0, **after)])
     assert changes is not None
     return changes
 
@@ -75,7 +75,7 @@ def test_restarted_member_is_flagged_and_has_no_deltas(after: dict[str, Any]) ->
 def test_members_combine_by_max_delta_and_sum_of_streams() -> None:
     before = [counters(10.0), counters(10.2, member="b", is_leader=False, granted=98)]
     after = [counters(55.0, granted=112), counters(55.0, member="b", is_leader=False, granted=109)]
-    changes = compare(before, after)
+    changes = compare_counters(before, after)
 
     assert changes is not None
     assert (changes.granted, changes.renewed, changes.keepalive_streams) == (12, 0, 4)
@@ -93,5 +93,5 @@ def test_missing_counters_give_none() -> None:
 
 
 def test_member_without_both_samples_is_not_compared() -> None:
-    assert compare([], [counters(55.0)]) is None
-    assert compare([counters(10.0)], [counters(55.0, member="b")]) is None
+    assert compare_counters([], [counters(55.0)]) is None
+    assert compare_counters([counters(10.0)], [counters(55.0, member="b")]) is None

@@ -45,7 +45,7 @@ def test_revoking_leaked_holder_passes_the_lock_to_the_next_waiter() -> None:
         treatment = await fixture.treat(plan)
 
         treated = only(treatment)
-        assert treatment.is_fine
+        assert treatment.is_successful
         assert treated.result is Result.DONE
         assert fixture.key_writer.steps == ["delete", "revoke"]
         assert fixture.keys == {key_of(waiter), key_of(last)}
@@ -362,7 +362,7 @@ def test_session_leak_is_revoked_except_for_leases_with_keys() -> None:
         assert len(plan.targets) > 10
         assert in_use not in {target.lease_id for target in plan.targets}
         treatment = await fixture.treat(plan)
-        assert treatment.is_fine
+        assert treatment.is_successful
         assert in_use in fixture.leases
 
     tell(scenario)

@@ -6,8 +6,8 @@ import uuid
 
 import pytest
 
-from lockdoctor.remediation.messages import reacquired
-from lockdoctor.remediation.render import plan_parts
+from lockdoctor.remediation.messages import describe_reacquired_lock
+from lockdoctor.remediation.render import render_revoke_plan
 from tests.support.factories.output import page
 from tests.support.factories.remediation import Room, tell
 
@@ -26,7 +26,7 @@ def test_waiter_count_is_unknown_for_python_etcd3_lock(*, is_python: bool) -> No
             acquire(fixture)
         else:
             fixture.leak()
-        _, row, *_ = page(plan_parts(await fixture.plan())).splitlines()
+        _, row, *_ = page(render_revoke_plan(await fixture.plan())).splitlines()
 
         assert row.split()[4] == ("?" if is_python else "0")
 
@@ -41,6 +41,6 @@ def test_next_holder_is_reported_as_a_possible_waiter() -> None:
         fixture.cluster.at(fixture.clock.now() + 5, lambda: acquire(fixture))
         (relapse,) = await fixture.watch(treatment, 30.0)
 
-        assert "may be a waiter" in reacquired(relapse)
+        assert "may be a waiter" in describe_reacquired_lock(relapse)
 
     tell(scenario)

@@ -8,7 +8,7 @@ import socket
 
 import pytest
 
-from lockdoctor.remediation.journal_file import this_actor
+from lockdoctor.remediation.journal_file import identify_actor
 from lockdoctor.remediation.plan.journal_entry import Actor
 
 
@@ -16,12 +16,12 @@ def test_actor_comes_from_the_uid_and_names_the_sudo_user() -> None:
     name = pwd.getpwuid(os.getuid()).pw_name
     here = Actor(user=name, host=socket.gethostname(), pid=os.getpid())
 
-    assert this_actor({"USER": "somebody"}) == here
-    assert this_actor({"SUDO_USER": "ops"}).user == f"{name} (sudo by ops)"
+    assert identify_actor({"USER": "somebody"}) == here
+    assert identify_actor({"SUDO_USER": "ops"}).user == f"{name} (sudo by ops)"
 
 
 def test_user_without_passwd_entry_is_recorded_by_uid(monkeypatch: pytest.MonkeyPatch) -> None:
     """This is common in containers."""
     monkeypatch.setattr(os, "getuid", lambda: 4_000_000)
 
-    assert this_actor({}).user == "uid 4000000"
+    assert identify_actor({}).user == "uid 4000000"

@@ -8,36 +8,50 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lockdoctor.remediation.journal_file import BEGINNING, VERSION, UnreadableLine, decoded, encoded
-from lockdoctor.remediation.plan.journal_entry import MAX_VALUE_BYTES, Intent, Line, is_cut
+from lockdoctor.remediation.journal_codec import (
+    LINE_MARKER,
+    VERSION,
+    UnreadableLine,
+    decode_journal_line,
+    encode_journal_line,
+)
+from lockdoctor.remediation.plan.journal_entry import (
+    MAX_VALUE_BYTES,
+    Intent,
+    Line,
+    is_value_truncated,
+)
 from tests.support.factories.journal import LINES
 from tests.support.factories.reports import a_key, an_intent, an_outcome
 
 
 @given(LINES)
 def test_line_round_trips(line: Line) -> None:
-    assert decoded(encoded(line)) == line
+    assert decode_journal_line(encode_journal_line(line)) == line
 
 
 @given(LINES)
 def test_encoded_line_is_one_line_of_printable_ascii(line: Line) -> None:
-    raw = encoded(line)
+    raw = encode_journal_line(line)
 
-    assert raw.startswith(BEGINNING)
+    assert raw.startswith(LINE_MARKER)
     assert raw.endswith(b"}\n")
     assert all(0x20 <= byte < 0x7F for byte in raw[:-1])
 
 
 @given(LINES, st.data())
 def test_truncated_line_decodes_as_damaged(line: Line, data: st.DataObject) -> None:
-    whole = encoded(line).rstrip(b"\n")
+    whole = encode_journal_line(line).rstrip(b"\n")
 
-    assert decoded(whole[: data.draw(st.integers(0, len(whole) - 1))]) is UnreadableLine.DAMAGED
+    assert (
+        decode_journal_line(whole[: data.draw(st.integers(0, len(whole) - 1))])
+        is UnreadableLine.DAMAGED
+    )
 
 
 @given(st.binary(max_size=50) | st.from_regex(rb'\{"lockdoctor_journal":.*', fullmatch=True))
 def test_arbitrary_bytes_decode_as_damaged(raw: bytes) -> None:
-    assert decoded(raw) is UnreadableLine.DAMAGED
+    assert decode_journal_line(raw) is UnreadableLine.DAMAGED
 
 
 @pytest.mark.parametrize(
@@ -50,28 +64,30 @@ def test_arbitrary_bytes_decode_as_damaged(raw: bytes) -> None:
     ],
 )
 def test_line_from_a_newer_version_is_recognized(change: dict[str, object]) -> None:
-    content = json.loads(encoded(an_intent())) | change
+    content = json.loads(encode_journal_line(an_intent())) | change
 
-    assert decoded(json.dumps(content).encode()) is UnreadableLine.NEWER
+    assert decode_journal_line(json.dumps(content).encode()) is UnreadableLine.NEWER
 
 
 def test_unknown_fields_are_ignored() -> None:
-    content = json.loads(encoded(an_outcome())) | {"colour": "blue"}
+    content = json.loads(encode_journal_line(an_outcome())) | {"colour": "blue"}
 
-    assert decoded(json.dumps(content).encode()) == an_outcome()
+    assert decode_journal_line(json.dumps(content).encode()) == an_outcome()
 
 
-@pytest.mark.parametrize("field", json.loads(encoded(an_intent())))
+@pytest.mark.parametrize("field", json.loads(encode_journal_line(an_intent())))
 @pytest.mark.parametrize("wrong", [None, [], {}, -1.5, "x"])
 def test_field_of_wrong_type_does_not_raise(field: str, wrong: object) -> None:
-    content = json.loads(encoded(an_intent())) | {field: wrong}
+    content = json.loads(encode_journal_line(an_intent())) | {field: wrong}
 
-    assert isinstance(decoded(json.dumps(content).encode()), (Intent, UnreadableLine))
+    assert isinstance(decode_journal_line(json.dumps(content).encode()), (Intent, UnreadableLine))
 
 
 def test_long_value_is_truncated_and_marked() -> None:
-    line = decoded(encoded(an_intent(keys=(a_key(value=b"v" * (MAX_VALUE_BYTES + 1)),))))
+    line = decode_journal_line(
+        encode_journal_line(an_intent(keys=(a_key(value=b"v" * (MAX_VALUE_BYTES + 1)),)))
+    )
 
     assert isinstance(line, Intent)
     assert len(line.keys[0].value) == MAX_VALUE_BYTES
-    assert is_cut(line.keys[0])
+    assert is_value_truncated(line.keys[0])

@@ -11,7 +11,8 @@ import pytest
 from lockdoctor.cli.main import main
 from lockdoctor.locks.actions import Action, Result
 from lockdoctor.model.verdict import VerdictKind
-from lockdoctor.remediation.journal_file import FileJournal, encoded
+from lockdoctor.remediation.journal_codec import encode_journal_line
+from lockdoctor.remediation.journal_file import FileJournal
 from tests.support.factories.reports import an_intent, an_outcome
 from tests.support.paths import DATA
 
@@ -49,7 +50,7 @@ def test_reencoding_old_lines_preserves_every_field(path: Path) -> None:
 
     for line, text in zip(lines, path.read_text().splitlines(), strict=True):
         assert line is not None
-        earlier, today = json.loads(text), json.loads(encoded(line))
+        earlier, today = json.loads(text), json.loads(encode_journal_line(line))
         assert {name: today.get(name) for name in earlier} == earlier
 
 

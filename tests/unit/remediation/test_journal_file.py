@@ -17,8 +17,9 @@ from msgspec.structs import replace
 from lockdoctor.errors import FileRefusedError, JournalError
 from lockdoctor.locks.actions import Result
 from lockdoctor.remediation import journal_file as file
-from lockdoctor.remediation.journal_file import FileJournal, encoded, journal_path
-from lockdoctor.remediation.plan.journal_entry import MAX_VALUE_BYTES, Entry, Line, entries
+from lockdoctor.remediation.journal_codec import encode_journal_line
+from lockdoctor.remediation.journal_file import FileJournal, journal_path
+from lockdoctor.remediation.plan.journal_entry import MAX_VALUE_BYTES, Entry, Line, join_entries
 from tests.support.factories.journal import LINES
 from tests.support.factories.reports import a_key, an_intent, an_outcome
 
@@ -109,20 +110,22 @@ def test_truncated_journal_keeps_complete_lines_and_accepts_new_ones(
     tmp_path_factory: pytest.TempPathFactory, lines: list[Line], data: st.DataObject
 ) -> None:
     path = tmp_path_factory.mktemp("cut") / "journal.jsonl"
-    raws = [encoded(line) for line in lines]
+    raws = [encode_journal_line(line) for line in lines]
     whole = b"".join(raws)
     end = data.draw(st.integers(0, len(whole)))
     path.write_bytes(whole[:end])
     kept = [line for line, until in zip(lines, _ends(raws), strict=True) if end >= until - 1]
-    is_cut = whole[:end].rstrip(b"\n") != b"\n".join(encoded(line)[:-1] for line in kept)
+    is_cut = whole[:end].rstrip(b"\n") != b"\n".join(
+        encode_journal_line(line)[:-1] for line in kept
+    )
     journal = FileJournal(path)
 
     entries_read, notes = journal.entries(), list(journal.notes)
     journal.write(an_intent("next"))
 
-    assert entries_read == entries(kept)
+    assert entries_read == join_entries(kept)
     assert any(": damaged" in note for note in notes) == is_cut
-    assert journal.entries() == (*entries(kept), Entry(an_intent("next"), None))
+    assert journal.entries() == (*join_entries(kept), Entry(an_intent("next"), None))
     assert path.read_bytes().startswith(whole[:end])
 
 
@@ -149,7 +152,7 @@ def test_damaged_lines_are_skipped_and_reported_by_number(path: Path) -> None:
 def test_lines_from_a_newer_version_are_skipped_and_reported(path: Path) -> None:
     journal = a_journal(path, an_intent("e1"))
     with path.open("ab") as out:
-        out.write(encoded(an_outcome("e1")).replace(b'journal":1', b'journal":2'))
+        out.write(encode_journal_line(an_outcome("e1")).replace(b'journal":1', b'journal":2'))
     before = path.read_bytes()
 
     (entry,) = journal.entries()
@@ -236,22 +239,24 @@ def test_exclusive_mode_admits_one_process_and_allows_writes(path: Path) -> None
     """Two unattended runs must not both spend the same daily budget."""
     journal = FileJournal(path)
 
-    with journal.alone():
+    with journal.lock_exclusively():
         with pytest.raises(JournalError, match="Another lockdoctor is acting with the journal"):
-            FileJournal(path).alone().__enter__()
+            FileJournal(path).lock_exclusively().__enter__()
         journal.write(an_intent())
-    with FileJournal(path).alone():
+    with FileJournal(path).lock_exclusively():
         assert len(journal.entries()) == 1
 
 
 def test_listing_a_large_journal_keeps_only_the_last_entries_in_memory(path):
     key = a_key(value=bytes(100_000))
-    path.write_bytes(b"".join(encoded(an_intent(f"e{n}", keys=(key,))) for n in range(100)))
+    path.write_bytes(
+        b"".join(encode_journal_line(an_intent(f"e{n}", keys=(key,))) for n in range(100))
+    )
     journal = FileJournal(path)
 
     tracemalloc.start()
-    latest, total = journal.latest(2)
-    named = journal.named("e42")
+    latest, total = journal.read_latest(2)
+    named = journal.find_by_prefix("e42")
     _, peak_bytes = tracemalloc.get_traced_memory()
     tracemalloc.stop()
 
@@ -271,7 +276,7 @@ def test_a_line_over_the_size_limit_is_skipped(path, monkeypatch):
 
 def test_a_slow_reader_neither_blocks_a_writer_nor_sees_its_lines(path, monkeypatch):
     monkeypatch.setattr(file, "LOCK_PAUSE_S", 0.001)
-    lines = a_journal(path, an_intent("e1"), an_intent("e2"))._lines()
+    lines = a_journal(path, an_intent("e1"), an_intent("e2"))._decode_lines()
     next(lines)
 
     FileJournal(path).write(an_intent("e3"))

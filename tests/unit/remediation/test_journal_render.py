@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import pytest
 
 from lockdoctor.locks.actions import Result
-from lockdoctor.remediation.journal_query import entry_parts, list_parts
+from lockdoctor.remediation.journal_query import render_entry, render_entry_list
 from lockdoctor.remediation.plan.journal_entry import Entry, Reason
 from tests.support.factories.output import page
 from tests.support.factories.reports import a_key, an_intent, an_outcome
@@ -18,11 +18,11 @@ UNFINISHED = Entry(an_intent("bbbb"), None)
 
 
 def render_list(*shown: Entry, total: int | None = None, notes: Sequence[str] = ()) -> str:
-    return page(list_parts(shown, len(shown) if total is None else total, notes), 100)
+    return page(render_entry_list(shown, len(shown) if total is None else total, notes), 100)
 
 
-def render_entry(entry: Entry, width: int = 80) -> str:
-    return page(entry_parts(entry, []), width)
+def entry_text(entry: Entry, width: int = 80) -> str:
+    return page(render_entry(entry, []), width)
 
 
 def test_list_suggests_show_for_an_unknown_outcome() -> None:
@@ -43,7 +43,7 @@ def test_control_characters_and_invalid_bytes_are_escaped(width: int) -> None:
     )
     entry = Entry(intent, an_outcome(text, Result.DONE, detail=text))
 
-    for shown in (render_entry(entry, width), render_list(entry, notes=[text])):
+    for shown in (entry_text(entry, width), render_list(entry, notes=[text])):
         assert "\x1b" not in shown
         assert "\udcff" not in shown
         assert r"\x1b[31m" in shown or width < 80

@@ -5,14 +5,14 @@ from msgspec.structs import replace
 
 from lockdoctor.inference.holds import HoldAge
 from lockdoctor.locks.leases import hex_id
-from lockdoctor.model.prior_runs import HoldRecord
+from lockdoctor.model.hold_lengths import HoldRecord
 from lockdoctor.model.verdict import Confidence, VerdictKind
-from lockdoctor.remediation.plan.approval import FreshSamples, approve
+from lockdoctor.remediation.plan.approval import FreshSamples, approve_candidate
 from lockdoctor.remediation.plan.model import Refusal, Selection
 from lockdoctor.remediation.plan.refusals import GuardedByQueue, KindUnknown, NotJudged
-from lockdoctor.remediation.plan.selection import select
-from lockdoctor.remediation.plan.serialization import plan_document
-from lockdoctor.remediation.render import plan_parts
+from lockdoctor.remediation.plan.selection import select_candidates
+from lockdoctor.remediation.plan.serialization import plan_to_json
+from lockdoctor.remediation.render import render_revoke_plan
 from tests.support.factories.output import page
 from tests.support.factories.remediation import Room, key_of, tell
 from tests.support.factories.reports import (
@@ -88,8 +88,8 @@ def test_offer_is_neither_executed_nor_saved():
         before = fixture.keys
         plan, _ = await fixture.command("-p", "/l/")
 
-        assert (await fixture.treat(plan)).treated == ()
-        assert (plan_document(plan)["targets"], fixture.keys) == ([], before)
+        assert (await fixture.treat(plan)).results == ()
+        assert (plan_to_json(plan)["targets"], fixture.keys) == ([], before)
 
     tell(scenario)
 
@@ -124,9 +124,9 @@ def test_suspected_leak_does_not_select_what_earlier_releases_called_healthy(fie
     by_verdict = Selection(verdicts=frozenset({VerdictKind.SUSPECTED_LEAK}))
     by_status = Selection(statuses=frozenset({"suspect", "blocking"}))
 
-    assert bool(select(report, by_verdict).candidates) is is_selected
-    assert len(select(report, by_verdict).left_alone) == (not is_selected)
-    assert select(report, by_status).candidates
+    assert bool(select_candidates(report, by_verdict).candidates) is is_selected
+    assert len(select_candidates(report, by_verdict).left_alone) == (not is_selected)
+    assert select_candidates(report, by_status).candidates
 
 
 def test_offers_do_not_crowd_out_a_confirmed_leak():
@@ -157,7 +157,7 @@ def test_either_side_of_a_proven_deadlock_is_planned_by_name(name):
 
         (target,) = plan.targets
         assert (target.lease_id, target.verdict) == (leases[name], VerdictKind.DEADLOCK)
-        assert (await fixture.treat(plan)).is_fine
+        assert (await fixture.treat(plan)).is_successful
         assert len(fixture.keys) == 2
 
     tell(scenario)
@@ -192,16 +192,18 @@ def test_named_stuck_holder_is_planned_if_proven_and_otherwise_offered(kind, con
     lock = a_lock()
     report = a_report(a_lock_report(lock, a_verdict(kind, lock=lock, confidence=confidence)))
     selection = Selection(names=(lock.name,), offers=offers)
-    (candidate,) = select(report, selection).candidates
+    (candidate,) = select_candidates(report, selection).candidates
     fresh = FreshSamples(
         lease=an_observation(attached_keys=(lock.holder.key,)), keys={lock.holder.key: lock.holder}
     )
-    planned = approve(candidate, fresh, selection, (b"/my-lock/",), Room().context.recipes)
+    planned = approve_candidate(
+        candidate, fresh, selection, (b"/my-lock/",), Room().context.recipes
+    )
 
     is_proven = confidence is Confidence.PROVEN
     assert candidate.is_offer is (offers and not is_proven)
     assert isinstance(planned, Refusal) is not (is_proven or offers)
-    assert select(report, replace(selection, names=())).candidates == []
+    assert select_candidates(report, replace(selection, names=())).candidates == []
 
 
 def terraform(fixture, *, value=b"x", is_leased=False):
@@ -233,7 +235,7 @@ def test_name_selects_the_lock_holder_not_the_data_key_of_that_name(line, data):
 
         planned = (*plan.targets, *plan.offered)
         assert [key.key for target in planned for key in target.affected_keys] == [holder]
-        assert "lockdoctor revoke" not in page(plan_parts(plan, commands))
+        assert "lockdoctor revoke" not in page(render_revoke_plan(plan, commands))
 
     tell(scenario)
 
@@ -245,7 +247,7 @@ def test_refusal_of_a_lock_protected_key_suggests_no_override(flags):
         plan, commands = await fixture.command("--lock-key", "state", *flags.split())
 
         assert [refusal.reasons for refusal in plan.refused] == [(GuardedByQueue(b"state"),)]
-        assert "--" not in page(plan_parts(plan, commands))
+        assert "--" not in page(render_revoke_plan(plan, commands))
 
     tell(scenario)
 
@@ -267,7 +269,10 @@ def test_no_command_is_suggested_for_a_key_that_may_be_data(flags):
         plan, commands = await fixture.command("state", *flags)
 
         (refusal,) = plan.refused
-        assert (refusal.reasons, commands.allowing(refusal)) == ((KindUnknown(b"state"),), None)
+        assert (refusal.reasons, commands.override_refusal(refusal)) == (
+            (KindUnknown(b"state"),),
+            None,
+        )
 
     tell(scenario)
 

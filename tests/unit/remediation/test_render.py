@@ -8,9 +8,9 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.locks.actions import Action, Result
-from lockdoctor.remediation.messages import queue_after
+from lockdoctor.remediation.messages import describe_new_holder
 from lockdoctor.remediation.plan.refusals import KeyGone, LeaseGoneAlready
-from lockdoctor.remediation.render import plan_parts, undone_parts
+from lockdoctor.remediation.render import render_revoke_plan, render_undo_result
 from tests.support.factories.output import page
 from tests.support.factories.plans import (
     a_plan,
@@ -27,33 +27,38 @@ from tests.support.factories.reports import a_key
 
 @pytest.mark.parametrize("width", [60, 80, 160])
 def test_only_command_lines_exceed_the_terminal_width(width: int) -> None:
-    for parts in (plan_parts(everything_planned()), report_parts(everything_treated())):
+    for parts in (render_revoke_plan(everything_planned()), report_parts(everything_treated())):
         lines = page(parts, width).splitlines()
         assert all(len(line) <= width or "lockdoctor " in line for line in lines)
 
 
 def test_quarantine_plan_shows_when_the_key_is_deleted() -> None:
-    text = page(plan_parts(a_plan(a_target(Action.QUARANTINE))), 160)
+    text = page(render_revoke_plan(a_plan(a_target(Action.QUARANTINE))), 160)
 
     assert "1 key after 60s" in text
 
 
 def test_result_names_the_new_holders_lease() -> None:
-    (queue,) = everything_treated().treated[0].queues
+    (queue,) = everything_treated().results[0].queues
 
-    assert queue_after(queue) == "Lease 00000000000000a1 acquired the lock."
-    assert queue_after(replace(queue, holder=None), is_named=True) == "/my-lock/orders is free."
+    assert describe_new_holder(queue) == "Lease 00000000000000a1 acquired the lock."
+    assert (
+        describe_new_holder(replace(queue, holder=None), is_named=True)
+        == "/my-lock/orders is free."
+    )
 
 
 def test_plan_lists_a_key_that_its_row_does_not_imply() -> None:
     foreign = an_approved_hold(hold=a_key(b"/my-lock/orders/part/7"))
 
-    assert "/my-lock/orders/part/7" in page(plan_parts(a_plan(a_target(approved_holds=(foreign,)))))
-    assert "deletes:" not in page(plan_parts(a_plan()))
+    assert "/my-lock/orders/part/7" in page(
+        render_revoke_plan(a_plan(a_target(approved_holds=(foreign,))))
+    )
+    assert "deletes:" not in page(render_revoke_plan(a_plan()))
 
 
 def test_control_characters_and_markup_in_keys_are_not_interpreted() -> None:
-    text = page(plan_parts(hostile_plan()), 160)
+    text = page(render_revoke_plan(hostile_plan()), 160)
 
     assert "\x1b" not in text
     assert all(char.isprintable() for char in text.replace("\n", ""))
@@ -81,7 +86,7 @@ def test_escape_sequences_appear_only_with_color() -> None:
 def test_undo_output_shows_lock_and_result(
     result: Result, fields: dict[str, Any], says: str
 ) -> None:
-    text = page(undone_parts(an_undone(result, **fields)), 160)
+    text = page(render_undo_result(an_undone(result, **fields)), 160)
 
     assert text.startswith("/my-lock/orders: ")
     assert says in text

@@ -15,7 +15,7 @@ from lockdoctor.locks.leases import NO_LEASE
 from lockdoctor.locks.locks import LockKey
 from lockdoctor.remediation.plan.journal_entry import Entry
 from lockdoctor.remediation.plan.model import ActionResult, RestorePlan, RestoreSkipReason
-from lockdoctor.remediation.restore import plan_restore, restore
+from lockdoctor.remediation.restore import execute_restore, plan_restore
 from tests.support.factories.remediation import NOBODY, Room
 from tests.support.factories.reports import a_key, an_intent, an_outcome
 
@@ -40,7 +40,7 @@ class _Bench:
         return asyncio.run(plan_restore(self.context, entry, (), ttl_s))
 
     def restore(self, plan: RestorePlan) -> ActionResult[RestorePlan]:
-        return asyncio.run(restore(self.context, plan, self.stop))
+        return asyncio.run(execute_restore(self.context, plan, self.stop))
 
     def once(self, step: str, number: int, action: Callable[[], object]) -> None:
         """Run `action` just before the given occurrence of `step` reaches etcd."""

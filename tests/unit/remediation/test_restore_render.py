@@ -13,7 +13,7 @@ from lockdoctor.remediation.plan.model import (
     RestoreSkipReason,
     SkippedKey,
 )
-from lockdoctor.remediation.restore import plan_parts, restored_parts
+from lockdoctor.remediation.restore import render_restore_plan, render_restore_result
 from tests.support.factories.output import page
 from tests.support.factories.reports import a_key, an_intent, an_outcome
 
@@ -23,7 +23,7 @@ DONE = Entry(an_intent(keys=(CONFIG, a_key())), an_outcome())
 
 def render_plan(*, will_act: bool = False, width: int = 80, **fields: Any) -> str:
     plan_fields = {"entry": DONE, "keys": (CONFIG,), "left": (), "ttl_s": None, **fields}
-    return page(plan_parts(RestorePlan(**plan_fields), will_act=will_act), width)
+    return page(render_restore_plan(RestorePlan(**plan_fields), will_act=will_act), width)
 
 
 def test_long_key_list_is_truncated_with_a_count() -> None:
@@ -55,5 +55,5 @@ def test_control_characters_in_keys_and_errors_are_escaped() -> None:
         unrecorded="no \x1broom",
         took_s=0.1,
     )
-    for text in (render_plan(), page(restored_parts(failed))):
+    for text in (render_plan(), page(render_restore_result(failed))):
         assert all(line.isprintable() for line in text.splitlines())

@@ -19,9 +19,9 @@ from lockdoctor.locks.policy import Rule
 from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.output.status import STATUS_KINDS
 from lockdoctor.remediation.plan.model import Selection
-from lockdoctor.remediation.plan.serialization import plan_document
-from lockdoctor.remediation.revoke import request_of, selection_of, validate_flags
-from lockdoctor.remediation.revoke_options import SELECTABLE, RevokeFlags
+from lockdoctor.remediation.plan.serialization import plan_to_json
+from lockdoctor.remediation.revoke import build_revoke_scan_request, build_selection, validate_flags
+from lockdoctor.remediation.revoke_options import VERDICT_CHOICES, RevokeFlags
 from lockdoctor.scan.request import NamedRequest, ScanRequest, Subject
 from tests.support.factories.plans import a_plan
 
@@ -46,8 +46,8 @@ def test_flags_map_to_selection_fields() -> None:
         whole_prefix=True,
     )
 
-    assert selection_of(NO_PREFIX) == Selection()
-    assert selection_of(flags) == Selection(
+    assert build_selection(NO_PREFIX) == Selection()
+    assert build_selection(flags) == Selection(
         action=Action.QUARANTINE,
         leases=(LeaseId(0x32698F1C), LeaseId(7)),
         words=((LeaseId(0x32698F1C), b"32698f1c"), (LeaseId(7), b"0x7")),
@@ -65,7 +65,7 @@ def test_flags_map_to_selection_fields() -> None:
 
 
 def test_argument_that_is_not_a_lease_id_is_a_name() -> None:
-    chosen = selection_of(RevokeFlags(target=["/l/a", "7", "0"]))
+    chosen = build_selection(RevokeFlags(target=["/l/a", "7", "0"]))
 
     assert (chosen.leases, chosen.names) == ((LeaseId(7),), (b"/l/a", b"0"))
 
@@ -73,12 +73,12 @@ def test_argument_that_is_not_a_lease_id_is_a_name() -> None:
 def test_empty_name_is_rejected() -> None:
     """An unset shell variable expands to an empty name, which would match every key."""
     with pytest.raises(ConfigError, match="A name is empty"):
-        selection_of(RevokeFlags(target=[""]))
+        build_selection(RevokeFlags(target=[""]))
 
 
 def test_named_targets_need_no_prefix() -> None:
-    chosen = selection_of(RevokeFlags(target=["/l/a", "7"], lock_key=["/l/b/1"]))
-    request = request_of(NO_PREFIX, chosen, Config())
+    chosen = build_selection(RevokeFlags(target=["/l/a", "7"], lock_key=["/l/b/1"]))
+    request = build_revoke_scan_request(NO_PREFIX, chosen, Config())
 
     assert isinstance(request, NamedRequest)
     assert request.subjects == (
@@ -135,20 +135,20 @@ def test_scan_needs_a_prefix_unless_only_sessions_are_selected() -> None:
     config = Config()
 
     def scanned(targets: RevokeFlags, selection: Selection, file: Config = config) -> ScanRequest:
-        request = request_of(targets, selection, file)
+        request = build_revoke_scan_request(targets, selection, file)
         assert isinstance(request, ScanRequest)
         return request
 
     sessions = scanned(NO_PREFIX, Selection(sessions=True))
     rules = Config(rules=(Rule(b"/jobs/", {}),))
 
-    assert (sessions.prefixes, sessions.sessions, sessions.mode.value) == ((), True, "revoke")
+    assert (sessions.prefixes, sessions.scans_sessions, sessions.mode.value) == ((), True, "revoke")
     assert scanned(NO_PREFIX, Selection(), rules).prefixes == (b"/jobs/",)
-    assert not scanned(WITH_PREFIX, Selection()).sessions
+    assert not scanned(WITH_PREFIX, Selection()).scans_sessions
     with pytest.raises(ConfigError, match="No prefix given"):
-        request_of(NO_PREFIX, Selection(), config)
+        build_revoke_scan_request(NO_PREFIX, Selection(), config)
     with pytest.raises(ConfigError, match="No prefix given"):
-        request_of(NO_PREFIX, Selection(sessions=True, keys=(b"/a",)), config)
+        build_revoke_scan_request(NO_PREFIX, Selection(sessions=True, keys=(b"/a",)), config)
 
 
 @pytest.mark.parametrize(
@@ -191,9 +191,9 @@ def test_invalid_plan_file_exits_2_and_names_the_file(
     assert "plan.json" in sentence
 
 
-@pytest.mark.parametrize("word", SELECTABLE)
+@pytest.mark.parametrize("word", VERDICT_CHOICES)
 def test_every_verdict_value_is_known_and_selects_something(word):
-    selection = selection_of(RevokeFlags(verdict=[word]))
+    selection = build_selection(RevokeFlags(verdict=[word]))
 
     assert word in STATUS_KINDS or VerdictKind(word)
     assert len(selection.verdicts) + len(selection.statuses) == 1
@@ -201,7 +201,7 @@ def test_every_verdict_value_is_known_and_selects_something(word):
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_plan_with_crlf_bom_or_utf16_is_read(encoding, tmp_path, capsys):
-    text = json.dumps(plan_document(a_plan()), indent=2).replace("\n", "\r\n")
+    text = json.dumps(plan_to_json(a_plan()), indent=2).replace("\n", "\r\n")
     (tmp_path / "plan.json").write_bytes(text.encode(encoding))
 
     assert main(["revoke", "--from-plan", str(tmp_path / "plan.json"), "--dry-run"]) == 0
@@ -209,7 +209,7 @@ def test_plan_with_crlf_bom_or_utf16_is_read(encoding, tmp_path, capsys):
 
 
 def test_plan_from_an_earlier_release_is_read(tmp_path, capsys):
-    document = plan_document(a_plan())
+    document = plan_to_json(a_plan())
     (target,) = document["targets"]
     target["verdict"] = "suspected-leak"
     del target["process"], target["holds"][0]["status"], target["holds"][0]["max_hold_s"]

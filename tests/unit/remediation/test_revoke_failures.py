@@ -15,7 +15,7 @@ from lockdoctor.errors import (
     WrongClusterError,
 )
 from lockdoctor.locks.actions import Action, Result, WriteOutcome
-from lockdoctor.locks.leases import LeaseId, NoSample
+from lockdoctor.locks.leases import LeaseId, NoSampleReason
 from lockdoctor.remediation.executor import ExecutionOptions
 from lockdoctor.remediation.plan.journal_entry import Intent, Outcome
 from lockdoctor.remediation.plan.model import ActionResult, Selection, Target
@@ -51,7 +51,7 @@ def test_write_without_response_is_checked_by_reading(
             getattr(fixture.key_writer, fault).add(step)
         treatment = await fixture.treat(plan)
 
-        treated = treatment.treated[0]
+        treated = treatment.results[0]
         assert treated.was_looked_up
         assert fixture.key_writer.steps.count(step) <= 2
         (entry, *_) = fixture.journal.entries()
@@ -59,12 +59,12 @@ def test_write_without_response_is_checked_by_reading(
         if fault == "swallowed":
             assert treated.result is Result.UNKNOWN
             assert treated.failure == "timed out"
-            assert len(treatment.treated) == 1
+            assert len(treatment.results) == 1
             assert treatment.stopped == "timed out"
-            assert key_of(leaked) in {key.key for key in entry.perhaps_deleted}
+            assert key_of(leaked) in {key.key for key in entry.possibly_deleted_keys}
         else:
             assert treated.result is Result.DONE
-            assert len(treatment.treated) == 2
+            assert len(treatment.results) == 2
         if fault == "late":
             assert treated.took_s >= 3
 
@@ -92,7 +92,7 @@ def test_error_response_to_an_applied_write_counts_as_done(
         (entry,) = fixture.journal.entries()
         assert entry.result is Result.DONE
         if action is not Action.QUARANTINE:
-            assert [key.key for key in entry.perhaps_deleted] == [key_of(leaked)]
+            assert [key.key for key in entry.possibly_deleted_keys] == [key_of(leaked)]
 
     tell(scenario)
 
@@ -132,7 +132,7 @@ def test_full_etcd_that_rejects_the_delete_falls_back_to_revoke() -> None:
         assert fixture.leases == {waiter}
         assert fixture.keys == {key_of(waiter)}
         (entry,) = fixture.journal.entries()
-        assert [key.key for key in entry.perhaps_deleted] == [key_of(leaked)]
+        assert [key.key for key in entry.possibly_deleted_keys] == [key_of(leaked)]
 
     tell(scenario)
 
@@ -172,7 +172,7 @@ def test_release_on_full_etcd_fails_instead_of_revoking() -> None:
         fixture.key_writer.swallowed.add("delete")
         treated = only(await fixture.treat(plan))
 
-        assert (treated.result, treated.met_full_etcd) == (Result.FAILED, True)
+        assert (treated.result, treated.is_database_full) == (Result.FAILED, True)
         assert fixture.keys == {key_of(leaked)}
 
     tell(scenario)
@@ -188,12 +188,12 @@ def test_denied_write_stops_the_run_unless_continue_on_error() -> None:
 
         assert only(treatment).result is Result.FAILED
         assert treatment.stopped == "etcd does not permit it"
-        assert not treatment.is_fine
+        assert not treatment.is_successful
         assert {first, second} <= fixture.leases
         assert [entry.result for entry in fixture.journal.entries()] == [Result.FAILED]
 
         on = await fixture.treat(plan, ExecutionOptions(continue_on_error=True))
-        assert [result.result for result in on.treated] == [Result.FAILED] * 2
+        assert [result.result for result in on.results] == [Result.FAILED] * 2
         assert on.stopped is None
 
     tell(scenario)
@@ -210,7 +210,7 @@ def test_denied_revoke_after_delete_is_a_partial_result() -> None:
         assert (treated.result, treated.failure) == (Result.PARTLY, "no")
         assert (fixture.keys, leaked in fixture.leases) == (set(), True)
         (entry,) = fixture.journal.entries()
-        assert [key.key for key in entry.perhaps_deleted] == [key_of(leaked)]
+        assert [key.key for key in entry.possibly_deleted_keys] == [key_of(leaked)]
 
     tell(scenario)
 
@@ -227,7 +227,7 @@ def test_unreachable_cluster_stops_the_run_before_the_next_write() -> None:
 
         treatment = await fixture.treat(plan, on_result=lose)
 
-        assert [result.result for result in treatment.treated] == [Result.DONE, Result.FAILED]
+        assert [result.result for result in treatment.results] == [Result.DONE, Result.FAILED]
         assert treatment.stopped == "gone"
         assert len(fixture.journal.lines) == 2
         with pytest.raises(ClusterUnreachableError):
@@ -245,7 +245,7 @@ def test_unreadable_lease_fails_and_stops_the_run() -> None:
         treatment = await fixture.treat(plan)
 
         assert only(treatment).result is Result.FAILED
-        assert treatment.stopped == Failure(FailureKind.LEASE_NOT_READ, NoSample.DENIED)
+        assert treatment.stopped == Failure(FailureKind.LEASE_NOT_READ, NoSampleReason.DENIED)
         assert fixture.key_writer.steps == []
 
     tell(scenario)
@@ -403,9 +403,9 @@ def test_journal_that_fills_up_stops_the_run(
 
         assert isinstance(treatment.stopped, str)
         assert "No space left" in treatment.stopped
-        assert len(treatment.treated) == done
-        assert (treatment.treated[-1].unrecorded is None) is is_recorded
-        assert not treatment.is_fine
+        assert len(treatment.results) == done
+        assert (treatment.results[-1].unrecorded is None) is is_recorded
+        assert not treatment.is_successful
         assert set(leases) - fixture.leases == set(leases[:done])
 
     tell(scenario)
@@ -460,7 +460,7 @@ def test_targets_are_paced_and_reported_one_by_one() -> None:
         treatment = await fixture.treat(plan, ExecutionOptions(pause_s=2.0), note_result)
 
         assert fixture.clock.now() - began_at >= 18.0
-        assert tuple(reported) == treatment.treated
+        assert tuple(reported) == treatment.results
         assert len(reported) == 10
 
     tell(scenario)
@@ -480,8 +480,8 @@ def test_stop_request_finishes_the_current_target() -> None:
         fixture.key_writer.before = press
         treatment = await fixture.treat(plan)
 
-        assert [result.result for result in treatment.treated] == [Result.DONE]
-        assert (treatment.stopped, treatment.is_fine) == ("Ctrl-C", False)
+        assert [result.result for result in treatment.results] == [Result.DONE]
+        assert (treatment.stopped, treatment.is_successful) == ("Ctrl-C", False)
         assert len(fixture.keys) == 2
 
     tell(scenario)

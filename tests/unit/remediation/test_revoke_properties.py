@@ -133,7 +133,7 @@ MOVE = st.tuples(
     st.integers(0, SESSIONS - 1),
     st.integers(0, len(LOCKS) - 1),
 )
-ANSWER = st.sampled_from([outcome for outcome in WriteOutcome if outcome.must_be_read])
+ANSWER = st.sampled_from([outcome for outcome in WriteOutcome if outcome.needs_verification])
 FAULT = st.dictionaries(
     st.sampled_from(["delete", "move", "revoke"]),
     st.sampled_from(["lost", "swallowed", "late"]),
@@ -189,7 +189,7 @@ def test_only_planned_keys_are_touched(
         shown = {_identity(key) for target in plan.targets for key in target.affected_keys}
         holds = {_identity(key) for target in plan.targets for key in target.holds}
         journaled = {
-            key.hold for entry in fixture.journal.entries() for key in entry.perhaps_deleted
+            key.hold for entry in fixture.journal.entries() for key in entry.possibly_deleted_keys
         }
         for step, key in key_writer.touched:
             if step == "revoke" and _identity(key) not in shown:

@@ -142,7 +142,7 @@ def test_guarded_write_catches_a_race_after_the_recheck(race: Race, action: Acti
         assert (fixture.keys, fixture.leases) == after[0]
         (entry,) = fixture.journal.entries()
         assert entry.result is treated.result
-        assert entry.perhaps_deleted == ()
+        assert entry.possibly_deleted_keys == ()
 
     tell(scenario)
 
@@ -166,7 +166,7 @@ def test_session_that_relocks_after_the_delete_is_not_revoked() -> None:
         assert fixture.key_writer.steps == ["delete"]
         assert fixture.keys == {key_of(leaked)}
         (entry,) = fixture.journal.entries()
-        assert [key.key for key in entry.perhaps_deleted] == [key_of(leaked)]
+        assert [key.key for key in entry.possibly_deleted_keys] == [key_of(leaked)]
 
     tell(scenario)
 
@@ -216,7 +216,7 @@ def test_target_that_is_already_gone_succeeds_without_a_journal_entry(action: Ac
         treatment = await fixture.treat(plan)
 
         assert only(treatment).result is Result.ALREADY_GONE
-        assert treatment.is_fine
+        assert treatment.is_successful
         assert fixture.journal.lines == []
 
     tell(scenario)

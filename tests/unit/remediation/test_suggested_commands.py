@@ -10,17 +10,17 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis.notes import UserFlags
+from lockdoctor.analysis.user_flags import UserFlags
 from lockdoctor.locks.leases import LeaseId, hex_id
 from lockdoctor.locks.locks import Kind
 from lockdoctor.locks.policy import Limits, Policy
-from lockdoctor.options.cluster import ConnectionFlags, LimitFlags, prefixes
+from lockdoctor.options.cluster import ConnectionFlags, LimitFlags, select_prefixes
+from lockdoctor.output.messages.finding_commands import suggest_commands
 from lockdoctor.output.messages.steps import next_steps
-from lockdoctor.output.messages.suggested_commands import steps
-from lockdoctor.remediation.commands import Commands
-from lockdoctor.remediation.journal_query import entry_parts
+from lockdoctor.remediation.commands import RevokeSuggestions
+from lockdoctor.remediation.journal_query import render_entry
 from lockdoctor.remediation.plan.journal_entry import Entry
-from lockdoctor.remediation.render import plan_parts
+from lockdoctor.remediation.render import render_revoke_plan
 from lockdoctor.remediation.revoke_options import RevokeFlags
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
@@ -35,7 +35,7 @@ REQUEST = ScanRequest(
     prefixes=(PREFIX,),
     policy=Policy(overrides=Limits(max_hold_s=LIMIT_S)),
     window_s=60.0,
-    sessions=True,
+    scans_sessions=True,
 )
 UNLIMITED = replace(REQUEST, policy=Policy())
 
@@ -144,7 +144,7 @@ async def paste(fixture, line):
 
 
 def printed_commands(plan, commands):
-    lines = map(str.strip, page(plan_parts(plan, commands)).splitlines())
+    lines = map(str.strip, page(render_revoke_plan(plan, commands)).splitlines())
     return [line for line in lines if line.startswith("lockdoctor revoke")]
 
 
@@ -167,10 +167,12 @@ def test_commands_suggested_by_scan_plan_targets_and_delete_no_data(world, reque
             request_, ScanEnvironment(fixture.cluster, fixture.clock, stop=fixture.stop)
         )
         limits = () if request_ is UNLIMITED else ("--max-hold", "20s")
-        report = replace(report, given=UserFlags(limits=limits, prefixes=("/l/",)))
+        report = replace(report, user_flags=UserFlags(limits=limits, prefixes=("/l/",)))
         lines = {step.command for step in next_steps(report) if step.is_revoke}
         for finding in report.located_findings:
-            lines |= {line for step in steps(finding) if step.is_revoke for line in step.lines}
+            lines |= {
+                line for step in suggest_commands(finding) if step.is_revoke for line in step.lines
+            }
         for line in lines:
             plan = await paste(fixture, line)
 
@@ -194,7 +196,7 @@ def test_command_suggested_by_refusal_plans_exactly_the_refused_keys(world, mode
         leases = {key.lease_id for lock in report.all_locks for key in lock.lock.keys} - {0}
         plan, commands = await fixture.command("-p", "/l/", *mode, *map(hex_id, sorted(leases)))
         for refusal in plan.refused:
-            line = commands.allowing(refusal)
+            line = commands.override_refusal(refusal)
             assert (line is None) == (refusal.key in data_in(report)), refusal
             if line is not None:
                 again = await paste(fixture, line)
@@ -247,7 +249,7 @@ def test_hostile_names_select_exactly_the_intended_locks(seed):
         (line,) = printed_commands(refused, commands)
         assert deleted(await paste(fixture, line)) == {leader}
 
-        assert deleted(await paste(fixture, commands.under_prefix(prefix))) <= suspects
+        assert deleted(await paste(fixture, commands.select_prefix(prefix))) <= suspects
 
     tell(scenario)
 
@@ -258,16 +260,16 @@ def test_hostile_paths_and_keys_survive_shell_quoting(seed):
     raw = hostile(rng).replace(b"\0", b"0")
     path = Path(os.fsdecode(raw))
     user_flags = UserFlags(lockdoctor=("--journal", str(path)))
-    commands = Commands(RevokeFlags(verify_s=30.0, plan=path, how="release"), user_flags)
+    commands = RevokeSuggestions(RevokeFlags(verify_s=30.0, plan=path, how="release"), user_flags)
 
-    execute = flags_of(*pasted(commands.from_plan(path)))["flags"]
+    execute = flags_of(*pasted(commands.execute_saved_plan(path)))["flags"]
     assert execute == RevokeFlags(from_plan=path, journal=path, verify_s=30.0)
     assert flags_of(*pasted(commands.undo("5f")))["flags"] == RevokeFlags(undo="5f", journal=path)
     scanning = flags_of(*pasted(commands.scan(a_plan(prefixes=(raw + b"/",)))))["flags"]
-    assert prefixes(scanning, ()) == (raw + b"/",)
+    assert select_prefixes(scanning, ()) == (raw + b"/",)
 
     entry = Entry(an_intent("5f", keys=(a_key(), a_key(raw))), an_outcome("5f"))
-    restore = flags_of(*pasted(page(entry_parts(entry, (), user_flags)).splitlines()[-1]))
+    restore = flags_of(*pasted(page(render_entry(entry, (), user_flags)).splitlines()[-1]))
     assert list(map(os.fsencode, restore["flags"].only)) == [raw]
     assert (restore["entry"].entry, restore["journal"].journal) == ("5f", path)
 
@@ -289,7 +291,7 @@ def test_suggested_command_keeps_every_flag_except_yes(tmp_path):
         if getattr(flags, f.name) == getattr(RevokeFlags(), f.name)
     }
 
-    again = flags_of(*pasted(Commands(flags).beyond_max(3)))["flags"]
+    again = flags_of(*pasted(RevokeSuggestions(flags).raise_max(3)))["flags"]
 
     assert again == dataclasses.replace(flags, yes=False)
     # A new option must be added to the line above, so that it cannot be forgotten.

@@ -15,7 +15,7 @@ from lockdoctor.locks.policy import Limits, Policy, RemediationRule, Rule
 from lockdoctor.remediation.plan.journal_entry import Entry
 from lockdoctor.remediation.plan.refusals import Failure, FailureKind
 from lockdoctor.remediation.plan.unattended import (
-    MAX_WATCH_S,
+    MAX_KEEPALIVE_WAIT_S,
     RemediationSkipReason,
     UnattendedResult,
 )
@@ -52,7 +52,9 @@ def a_policy(**treatment: Any) -> Policy:
 
 async def a_report(fixture: Room) -> Report:
     """Scan for long enough to prove a leak, and return the report."""
-    request = ScanRequest(prefixes=(PREFIX,), policy=a_policy(), window_s=30.0, sessions=False)
+    request = ScanRequest(
+        prefixes=(PREFIX,), policy=a_policy(), window_s=30.0, scans_sessions=False
+    )
     return await scan(request, ScanEnvironment(fixture.cluster, fixture.clock))
 
 
@@ -76,8 +78,8 @@ def test_proven_leak_is_remediated_and_journaled_with_its_rule(how: Action) -> N
 
         done = await treated(fixture, a_policy(how=how))
 
-        assert [result.result for result in done.treated] == [Result.DONE]
-        assert (done.done, done.refused, done.skipped, done.failure) == (1, (), (), None)
+        assert [result.result for result in done.results] == [Result.DONE]
+        assert (done.action_count, done.refused, done.skipped, done.failure) == (1, (), (), None)
         assert entry(fixture).intent.treated_under == PREFIX
         assert entry(fixture).intent.action is how
         assert (key_of(leaked) in fixture.keys) == (how is Action.QUARANTINE)
@@ -123,7 +125,7 @@ def test_lock_reacquired_since_the_report_is_refused() -> None:
 
         done = await treated(fixture, report=report)
 
-        assert not done.treated
+        assert not done.results
         assert len(done.refused) == 1
         assert fixture.keys == {key_of(leaked)}
         assert fixture.journal.lines == []
@@ -139,7 +141,7 @@ def test_lease_with_keys_outside_the_prefix_is_refused() -> None:
 
         done = await treated(fixture, a_policy(how=Action.REVOKE))
 
-        assert not done.treated
+        assert not done.results
         assert len(done.refused) == 1
         assert fixture.keys == {key_of(leaked), b"/service/a"}
 
@@ -155,7 +157,7 @@ def test_per_run_and_per_day_limits_apply_across_runs() -> None:
 
         runs = [await treated(fixture, policy) for _ in range(3)]
 
-        assert [run.done for run in runs] == [2, 1, 0]
+        assert [run.action_count for run in runs] == [2, 1, 0]
         assert len(fixture.keys) == 2
         assert {skipped.why for skipped in runs[2].skipped} == {RemediationSkipReason.ENOUGH_TODAY}
 
@@ -172,7 +174,7 @@ def test_intent_without_outcome_counts_against_the_daily_limit() -> None:
         done = await treated(fixture, a_policy(max_per_day=1))
 
         assert [skipped.why for skipped in done.skipped] == [RemediationSkipReason.ENOUGH_TODAY]
-        assert not done.treated
+        assert not done.results
 
     tell(scenario)
 
@@ -186,7 +188,7 @@ def test_unwritable_journal_prevents_remediation() -> None:
         done = await treated(fixture)
 
         assert done.failure == "the journal cannot be written (No space left on device)"
-        assert not done.treated
+        assert not done.results
         assert fixture.keys == {key_of(leaked)}
 
     tell(scenario)
@@ -229,7 +231,7 @@ def test_lease_is_sampled_until_a_renewal_and_then_remediated() -> None:
 
         done = await treated(fixture, report=report)
 
-        assert done.done == 1
+        assert done.action_count == 1
         assert fixture.clock.now() - began_at < TTL_S / 3 + 4.0
         assert 2 < fixture.cluster.lookups - lookups < 10
 
@@ -246,7 +248,7 @@ def test_lease_that_is_no_longer_renewed_is_skipped() -> None:
         done = await treated(fixture, report=report)
 
         assert [skipped.why for skipped in done.skipped] == [RemediationSkipReason.RENEWAL_UNSEEN]
-        assert (done.treated, done.refused, done.failure) == ((), (), None)
+        assert (done.results, done.refused, done.failure) == ((), (), None)
         assert fixture.key_writer.steps == []
         assert fixture.journal.lines == []
 
@@ -266,7 +268,7 @@ def test_ttl_resets_by_leader_changes_do_not_count_as_renewals() -> None:
         done = await treated(fixture, report=report)
 
         assert [skipped.why for skipped in done.skipped] == [RemediationSkipReason.RENEWAL_UNSEEN]
-        assert MAX_WATCH_S <= fixture.clock.now() - began_at < MAX_WATCH_S + 3.0
+        assert MAX_KEEPALIVE_WAIT_S <= fixture.clock.now() - began_at < MAX_KEEPALIVE_WAIT_S + 3.0
         assert key_of(leaked) in fixture.keys
 
     tell(scenario)
@@ -279,7 +281,7 @@ def test_stop_request_during_sampling_writes_nothing() -> None:
         report = with_inferred_renewals(await a_report(fixture))
         fixture.stop.request("Ctrl-C")
 
-        assert (await treated(fixture, report=report)).done == 0
+        assert (await treated(fixture, report=report)).action_count == 0
         assert fixture.key_writer.steps == []
 
     tell(scenario)
@@ -293,9 +295,9 @@ def test_first_failure_stops_the_run() -> None:
 
         done = await treated(fixture, a_policy(max_per_run=2))
 
-        assert [result.result for result in done.treated] == [Result.FAILED]
+        assert [result.result for result in done.results] == [Result.FAILED]
         assert done.failure == "etcd does not permit it"
-        assert done.done == 0
+        assert done.action_count == 0
         assert fixture.keys == {key_of(first), key_of(second, MAIL)}
 
     tell(scenario)
@@ -313,9 +315,9 @@ def test_stop_request_finishes_the_current_target_and_skips_the_rest() -> None:
 
         done = await treated(fixture, a_policy(max_per_run=2), report)
 
-        assert done.done == 1
+        assert done.action_count == 1
         assert len(fixture.keys) == 1
         cut = replace(report, interrupted="Ctrl-C")
-        assert (await treated(fixture, report=cut)).done == 0
+        assert (await treated(fixture, report=cut)).action_count == 0
 
     tell(scenario)

@@ -137,7 +137,7 @@ def test_changed_keys_do_not_prevent_undoing_the_others() -> None:
             KeyGone(key_of(leaked, name(1))),
             KeyRewritten(key_of(leaked, name(2))),
         )
-        assert not undone.is_fine
+        assert not undone.is_successful
         assert moved(fixture, leaked) == 1
         (_, own) = fixture.journal.entries()
         assert (own.result, len(own.intent.keys)) == (Result.PARTLY, KEY_COUNT - 2)

@@ -23,7 +23,7 @@ def test_new_holder_with_keepalives_fails_verification() -> None:
         assert (relapse.lock, relapse.was_waiting) == (ORDERS, False)
         assert relapse.renewals >= 1
         assert 20 < relapse.held_s <= 25.5
-        assert not replace(treatment, relapses=(relapse,)).is_fine
+        assert not replace(treatment, relapses=(relapse,)).is_successful
 
     tell(scenario)
 
@@ -37,7 +37,7 @@ def test_former_waiter_holding_the_lock_is_reported_but_passes() -> None:
         (relapse,) = await fixture.watch(treatment, 30.0)
 
         assert (relapse.lease_id, relapse.was_waiting) == (waiter, True)
-        assert replace(treatment, relapses=(relapse,)).is_fine
+        assert replace(treatment, relapses=(relapse,)).is_successful
 
     tell(scenario)
 
@@ -90,7 +90,7 @@ def test_unreachable_cluster_stops_and_fails_verification() -> None:
 
         verified = await fixture.verify(treatment, 30.0)
 
-        assert (verified.relapses, verified.stopped, verified.is_fine) == ((), "gone", False)
+        assert (verified.relapses, verified.stopped, verified.is_successful) == ((), "gone", False)
 
     tell(scenario)
 
@@ -118,7 +118,7 @@ def test_next_holder_that_makes_waiters_give_up_fails_verification(ttl_s):
         (relapse,) = verified.relapses
         assert (relapse.lease_id, relapse.was_waiting, relapse.gave_up) == (waiter, True, 20)
         assert relapse.is_blocking
-        assert not verified.is_fine
+        assert not verified.is_successful
 
     tell(scenario)
 
@@ -131,7 +131,7 @@ def test_patient_waiters_fail_verification_only_beyond_the_hold_limit(seconds, i
         verified = await fixture.verify(await fixture.treat(await fixture.plan()), seconds)
 
         (relapse,) = verified.relapses
-        assert (relapse.waiters, relapse.gave_up, verified.is_fine) == (1, 0, is_fine)
+        assert (relapse.waiters, relapse.gave_up, verified.is_successful) == (1, 0, is_fine)
 
     tell(scenario)
 
@@ -149,7 +149,7 @@ def test_busy_lock_passes_even_if_its_last_holder_was_kept_alive():
         verified = await fixture.verify(treatment, 30.0)
 
         (lock,) = verified.verified
-        assert (lock.ended_holds, lock.is_usual_hold, verified.is_fine) == (3, True, True)
+        assert (lock.ended_holds, lock.is_usual_hold, verified.is_successful) == (3, True, True)
 
     tell(scenario)
 

@@ -82,7 +82,7 @@ def test_canceled_sleep_does_not_advance_the_fake_clock() -> None:
 def test_clock_anchors_share_an_offset_and_boot_id() -> None:
     clock = SystemClock()
 
-    first, second = clock.mark(), clock.mark()
+    first, second = clock.read_anchor(), clock.read_anchor()
 
     assert first.wall_at - first.steady_at == pytest.approx(second.wall_at - second.steady_at)
     assert abs(first.wall_at - clock.now()) < 5
@@ -93,4 +93,4 @@ def test_boot_id_is_read_from_linux() -> None:
     if not BOOT_ID.exists():
         pytest.skip(f"this system has no {BOOT_ID}")
 
-    assert SystemClock().mark().boot_id == BOOT_ID.read_text(encoding="ascii").strip()
+    assert SystemClock().read_anchor().boot_id == BOOT_ID.read_text(encoding="ascii").strip()

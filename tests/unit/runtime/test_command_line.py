@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from lockdoctor.config.connection import command_line
+from lockdoctor.config.user_flags import redact_command_line
 
 
 @pytest.mark.parametrize(
@@ -23,4 +23,4 @@ from lockdoctor.config.connection import command_line
     ],
 )
 def test_passwords_and_url_secrets_are_redacted(words: list[str], shown: str) -> None:
-    assert command_line(words) == f"lockdoctor {shown}"
+    assert redact_command_line(words) == f"lockdoctor {shown}"

@@ -12,19 +12,19 @@ from pathlib import Path
 from typing import TextIO
 
 from lockdoctor.interfaces import StopRequest
-from lockdoctor.runtime.terminal import enter_ends_watch
+from lockdoctor.runtime.terminal import stop_sampling_on_enter
 from tests.support.paths import ROOT
 
 PROGRAM = """
 import asyncio, sys
-from lockdoctor.runtime.terminal import enter_ends_watch
+from lockdoctor.runtime.terminal import stop_sampling_on_enter
 from lockdoctor.interfaces import StopRequest
 
 async def watch():
     stop = StopRequest()
-    with enter_ends_watch(stop, sys.stdin) as can_end:
+    with stop_sampling_on_enter(stop, sys.stdin) as can_end:
         print("watching", can_end, flush=True)
-        await asyncio.wait_for(stop.wait_watch_end(), 20)
+        await asyncio.wait_for(stop.wait_sampling_end(), 20)
     print("ended", stop.reason, flush=True)
 
 asyncio.run(watch())
@@ -61,7 +61,7 @@ def test_enter_is_disabled_for_a_file_or_another_terminal() -> None:
     ours, theirs = pty.openpty()
 
     async def watch(answers: TextIO) -> bool:
-        with enter_ends_watch(StopRequest(), answers) as can_end:
+        with stop_sampling_on_enter(StopRequest(), answers) as can_end:
             return can_end
 
     with Path(os.devnull).open() as file, os.fdopen(theirs) as foreign:

@@ -16,7 +16,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from lockdoctor.errors import ConfigError, ProcessReadError
-from lockdoctor.runtime.http_client import Address, get, parse_address
+from lockdoctor.runtime.http_client import Address, http_get, parse_address
 from tests.support.effort import examples
 from tests.support.eventually import run
 from tests.support.processes.http_server import Reply, Serving, http, raw, serving, serving_paths
@@ -29,7 +29,7 @@ def fetch(text: str, *, timeout_s: float = 5.0, max_bytes: int = 1 << 20) -> byt
     """Return the body at a URL."""
     address = parse_address(text, "--pprof")
     until = time.monotonic() + timeout_s
-    return run(get(address, None, until=until, max_bytes=max_bytes))
+    return run(http_get(address, None, until=until, max_bytes=max_bytes))
 
 
 def test_body_is_read_with_content_length_or_chunked() -> None:
@@ -44,7 +44,7 @@ def test_body_is_read_with_content_length_or_chunked() -> None:
 def test_credentials_are_sent_as_basic_auth_and_never_shown() -> None:
     address = parse_address(f"http://bob:{SECRET}%21@orders-7f:6060/a?token={SECRET}", "--pprof")
 
-    assert address.shown == "http://orders-7f:6060/a"
+    assert address.display_url == "http://orders-7f:6060/a"
     assert SECRET not in repr(address)
     assert address.url == f"http://orders-7f:6060/a?token={SECRET}"
     with serving(page=http(b"")) as server:
@@ -62,7 +62,7 @@ def test_credentials_are_sent_as_basic_auth_and_never_shown() -> None:
     ],
 )
 def test_address_is_normalized_and_defaults_to_http(text: str, shown: str) -> None:
-    assert parse_address(text, "--pprof").shown == shown
+    assert parse_address(text, "--pprof").display_url == shown
 
 
 @pytest.mark.parametrize(
@@ -215,7 +215,7 @@ def test_https_to_a_plaintext_server_is_a_tls_error() -> None:
         address = Address(server.url.replace("http", "https"), "shown")
         context = ssl.create_default_context()
         with pytest.raises(ProcessReadError, match="TLS failed"):
-            run(get(address, context, until=time.monotonic() + 5.0, max_bytes=100))
+            run(http_get(address, context, until=time.monotonic() + 5.0, max_bytes=100))
 
 
 @given(
@@ -242,7 +242,7 @@ def test_malformed_tls_record_is_a_tls_error() -> None:
         address = parse_address(server.url.replace("http", "https"), "--pprof")
         context = ssl.create_default_context()
         with pytest.raises(ProcessReadError, match="TLS failed"):
-            run(get(address, context, until=time.monotonic() + 5.0, max_bytes=100))
+            run(http_get(address, context, until=time.monotonic() + 5.0, max_bytes=100))
 
 
 @pytest.mark.parametrize("scheme", ["http", "https"])

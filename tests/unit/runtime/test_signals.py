@@ -11,7 +11,12 @@ import pytest
 
 from lockdoctor.errors import ClusterTimeoutError, ClusterUnreachableError
 from lockdoctor.interfaces import StopRequest
-from lockdoctor.runtime.signals import NUMBERS, Signals, interrupt_at_once, run_with_timeout
+from lockdoctor.runtime.signals import (
+    STOP_SIGNALS,
+    SignalAwareRunner,
+    raise_on_signals,
+    run_with_timeout,
+)
 
 LONG_S = 60.0
 
@@ -99,16 +104,16 @@ NAMES = {signal.SIGINT: "Ctrl-C", signal.SIGTERM: "SIGTERM", signal.SIGHUP: "SIG
 @pytest.fixture(autouse=True)
 def _handlers() -> Iterator[None]:
     """Restore the signal handlers after each test."""
-    before = {number: signal.getsignal(number) for number in NUMBERS}
+    before = {number: signal.getsignal(number) for number in STOP_SIGNALS}
     yield
     for number, handler in before.items():
         signal.signal(number, handler)
 
 
-@pytest.mark.parametrize("number", NUMBERS)
+@pytest.mark.parametrize("number", STOP_SIGNALS)
 def test_first_signal_requests_a_stop(number: signal.Signals) -> None:
     stop = StopRequest()
-    signals = Signals(stop)
+    signals = SignalAwareRunner(stop)
 
     async def work() -> str:
         os.kill(os.getpid(), number)
@@ -118,20 +123,20 @@ def test_first_signal_requests_a_stop(number: signal.Signals) -> None:
     assert signals.received
 
 
-@pytest.mark.parametrize("number", NUMBERS)
+@pytest.mark.parametrize("number", STOP_SIGNALS)
 def test_signal_after_the_run_raises_keyboard_interrupt(number: signal.Signals) -> None:
 
     async def work() -> None:
         return
 
-    Signals(StopRequest()).run(work())
+    SignalAwareRunner(StopRequest()).run(work())
     with pytest.raises(KeyboardInterrupt):
         signal.raise_signal(number)
 
 
-@pytest.mark.parametrize("number", NUMBERS)
+@pytest.mark.parametrize("number", STOP_SIGNALS)
 def test_signal_during_loop_shutdown_keeps_the_result(number: signal.Signals) -> None:
-    signals = Signals(StopRequest())
+    signals = SignalAwareRunner(StopRequest())
 
     async def straggler() -> None:
         try:
@@ -159,7 +164,7 @@ def test_second_signal_cancels_the_run() -> None:
         return await hang(stop)
 
     with pytest.raises(KeyboardInterrupt):
-        Signals(stop).run(work())
+        SignalAwareRunner(stop).run(work())
 
 
 def test_run_canceled_by_a_signal_can_still_return_a_result() -> None:
@@ -175,7 +180,7 @@ def test_run_canceled_by_a_signal_can_still_return_a_result() -> None:
         except asyncio.CancelledError:
             return "not known"
 
-    assert Signals(stop).run(work()) == "not known"
+    assert SignalAwareRunner(stop).run(work()) == "not known"
 
 
 def test_first_signal_cancels_a_run_without_a_stop_request() -> None:
@@ -185,13 +190,13 @@ def test_first_signal_cancels_a_run_without_a_stop_request() -> None:
         return await hang(StopRequest())
 
     with pytest.raises(KeyboardInterrupt):
-        Signals().run(work())
+        SignalAwareRunner().run(work())
 
 
 def test_ignored_sighup_stays_ignored() -> None:
     """This is how nohup works."""
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
-    interrupt_at_once()
+    raise_on_signals()
     stop = StopRequest()
 
     async def work() -> str:
@@ -199,7 +204,7 @@ def test_ignored_sighup_stays_ignored() -> None:
         await asyncio.sleep(0.05)
         return "whole"
 
-    assert Signals(stop).run(work()) == "whole"
+    assert SignalAwareRunner(stop).run(work()) == "whole"
     signal.raise_signal(signal.SIGHUP)
     assert signal.getsignal(signal.SIGHUP) is signal.SIG_IGN
     assert stop.reason is None

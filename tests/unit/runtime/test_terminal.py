@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from lockdoctor.runtime.terminal import in_lines
+from lockdoctor.runtime.terminal import wrap_message
 
 
 def test_trailing_command_gets_its_own_unquoted_line() -> None:
     message = "No key /a exists. Did you mean /b? For earlier runs: `lockdoctor history show /a`"
 
-    assert list(in_lines(message, 30)) == [
+    assert list(wrap_message(message, 30)) == [
         "No key /a exists.",
         "Did you mean /b?",
         "For earlier runs:",
@@ -19,7 +19,7 @@ def test_trailing_command_gets_its_own_unquoted_line() -> None:
 def test_long_sentences_wrap_between_words() -> None:
     message = "See `lockdoctor scan --help`. Or set ETCDCTL_INSECURE_SKIP_TLS_VERIFY at once."
 
-    assert list(in_lines(message, 30)) == [
+    assert list(wrap_message(message, 30)) == [
         "See `lockdoctor scan --help`.",
         "Or set",
         "ETCDCTL_INSECURE_SKIP_TLS_VERIFY",

@@ -13,9 +13,9 @@ from lockdoctor.errors import ConfigError
 from lockdoctor.locks.policy import Rule, Thresholds
 from lockdoctor.options.cluster import ConnectionFlags
 from lockdoctor.options.run import ScanFlags
-from lockdoctor.runtime.terminal import in_color
-from lockdoctor.scan.bootstrap import settings_of
-from lockdoctor.scan.runner import scan_request
+from lockdoctor.runtime.terminal import should_use_color
+from lockdoctor.scan.bootstrap import resolve_connection_settings
+from lockdoctor.scan.runner import build_scan_request
 
 PROD = ConnectionValues(endpoints=("prod:1",), cacert="prod.pem")
 FILE = Config(
@@ -28,7 +28,7 @@ ENVIRON = {"ETCDCTL_ENDPOINTS": "env:1", "ETCDCTL_DIAL_TIMEOUT": "3s"}
 
 
 def test_flag_overrides_environment_and_environment_overrides_file() -> None:
-    settings = settings_of(ConnectionFlags(dial_timeout_s=1.0), FILE, ENVIRON)
+    settings = resolve_connection_settings(ConnectionFlags(dial_timeout_s=1.0), FILE, ENVIRON)
 
     assert settings.endpoints == ("env:1",)
     assert settings.cacert == "file.pem"
@@ -36,7 +36,7 @@ def test_flag_overrides_environment_and_environment_overrides_file() -> None:
 
 
 def test_named_cluster_overrides_endpoints_from_environment() -> None:
-    settings = settings_of(ConnectionFlags(cluster="prod"), FILE, ENVIRON)
+    settings = resolve_connection_settings(ConnectionFlags(cluster="prod"), FILE, ENVIRON)
 
     assert settings.endpoints == ("prod:1",)
     assert settings.cacert == "prod.pem"
@@ -44,31 +44,33 @@ def test_named_cluster_overrides_endpoints_from_environment() -> None:
 
 
 def test_endpoints_flag_overrides_named_cluster() -> None:
-    settings = settings_of(ConnectionFlags(cluster="prod", endpoints="flag:1"), FILE, {})
+    settings = resolve_connection_settings(
+        ConnectionFlags(cluster="prod", endpoints="flag:1"), FILE, {}
+    )
 
     assert settings.endpoints == ("flag:1",)
 
 
 def test_missing_password_without_terminal_is_an_error() -> None:
     with pytest.raises(ConfigError, match="No password for the user 'ops'"):
-        settings_of(ConnectionFlags(user="ops"), Config(), {})
+        resolve_connection_settings(ConnectionFlags(user="ops"), Config(), {})
 
 
 def test_request_uses_config_file_where_no_flag_overrides_it() -> None:
-    request = scan_request(ScanFlags(max_hold_s=7.0), FILE, window_s=60.0)
+    request = build_scan_request(ScanFlags(max_hold_s=7.0), FILE, window_s=60.0)
 
     assert request.prefixes == (b"/jobs/",)
     assert request.window_s == 60
-    assert request.sessions
+    assert request.scans_sessions
     assert request.policy.thresholds_for(b"/jobs/a") == Thresholds(max_hold_s=7, max_wait_s=61)
 
 
 def test_request_is_built_from_flags_without_config_file() -> None:
-    request = scan_request(ScanFlags(prefix=["/a/"], no_sessions=True), Config())
+    request = build_scan_request(ScanFlags(prefix=["/a/"], no_sessions=True), Config())
 
     assert request.prefixes == (b"/a/",)
     assert request.window_s == 0
-    assert not request.sessions
+    assert not request.scans_sessions
 
 
 class Terminal(io.StringIO):
@@ -93,4 +95,4 @@ def test_color_requires_capable_terminal_without_no_color(
     environ: dict[str, str],
     color: bool,  # noqa: FBT001
 ) -> None:
-    assert in_color(out, environ) is color
+    assert should_use_color(out, environ) is color

@@ -20,7 +20,7 @@ from tests.support.eventually import run
 from tests.support.fakes.cluster import START, FakeClock, FakeCluster
 
 NAME = b"/l/busy"
-REQUEST = ScanRequest(prefixes=(b"/l/",), policy=Policy(), window_s=60.0, sessions=True)
+REQUEST = ScanRequest(prefixes=(b"/l/",), policy=Policy(), window_s=60.0, scans_sessions=True)
 LEAKS = {VerdictKind.LEAKED_LOCK, VerdictKind.SUSPECTED_LEAK}
 
 

@@ -15,7 +15,7 @@ from lockdoctor.evidence.coverage import Part
 from lockdoctor.history.sqlite_store import UnavailableHistory, open_history
 from lockdoctor.interfaces import History, StopRequest
 from lockdoctor.model.prior_runs import ClockAnchor
-from lockdoctor.scan.continuous_scan import RUN_S, scan_continuously
+from lockdoctor.scan.continuous_scan import RUN_DURATION_S, scan_continuously
 from tests.support.eventually import run
 from tests.support.fakes.cluster import START, FakeClock, FakeCluster
 from tests.unit.scan.test_continuous_scan import REQUEST, the_lock
@@ -49,7 +49,7 @@ def scan_with_locked_history(
 
         async def live_states(until: float) -> list[LiveState]:
             stop = StopRequest()
-            cluster.at(until, stop.end_watch)
+            cluster.at(until, stop.end_sampling)
             return [
                 state async for state in scan_continuously(cluster, clock, REQUEST, stop, opened)
             ]
@@ -71,7 +71,7 @@ def scan_with_locked_history(
 @pytest.mark.slow
 def test_locked_history_is_reported_and_hold_age_survives_restart(tmp_path: Path) -> None:
     live_states, unknown_s = scan_with_locked_history(
-        tmp_path / "history", 5.5 * RUN_S, (10.0, 3.5 * RUN_S)
+        tmp_path / "history", 5.5 * RUN_DURATION_S, (10.0, 3.5 * RUN_DURATION_S)
     )
     ages = [(state.at - START, the_lock(state).age) for state in live_states if state.report]
     failed = [

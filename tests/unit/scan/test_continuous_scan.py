@@ -21,7 +21,7 @@ from lockdoctor.locks.leases import LeaseId, LeaseSample
 from lockdoctor.locks.locks import Kind
 from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.model.verdict import VerdictKind
-from lockdoctor.scan.continuous_scan import RUN_S, scan_continuously
+from lockdoctor.scan.continuous_scan import RUN_DURATION_S, scan_continuously
 from lockdoctor.scan.request import ScanRequest
 from tests.support.eventually import run
 from tests.support.fakes.cluster import START, FakeClock, FakeCluster
@@ -31,7 +31,7 @@ REQUEST = ScanRequest(
     prefixes=(b"/l/",),
     policy=Policy(overrides=Limits(max_hold_s=100.0)),
     window_s=60.0,
-    sessions=True,
+    scans_sessions=True,
 )
 NAME = b"/l/orders"
 
@@ -60,7 +60,7 @@ def observed(
         cluster = FakeCluster(clock)
         setup(cluster)
         stop = StopRequest()
-        cluster.at(START + for_s, stop.end_watch)
+        cluster.at(START + for_s, stop.end_sampling)
         network = asyncio.ensure_future(go_away(clock, cluster))
         live_states = [
             live_state async for live_state in scan_continuously(cluster, clock, request, stop)
@@ -110,7 +110,7 @@ def test_hold_acquired_during_scan_has_exact_age_and_leaks_at_max_hold() -> None
 
 @pytest.mark.slow
 def test_hold_and_wait_times_span_multiple_runs() -> None:
-    over_s = 3.5 * RUN_S
+    over_s = 3.5 * RUN_DURATION_S
 
     def job(cluster: FakeCluster) -> None:
         first, second, third = (cluster.session(10) for _ in range(3))
@@ -171,11 +171,13 @@ def test_run_boundaries_preserve_events_and_verdicts() -> None:
     def churn(cluster: FakeCluster) -> None:
         leak(cluster, b"/l/leaked")
         session = cluster.session(60)
-        for at in range(5, int(2.5 * RUN_S), 10):
+        for at in range(5, int(2.5 * RUN_DURATION_S), 10):
             cluster.at(START + at, partial(lock, cluster, NAME, session))
             cluster.at(START + at + 4.0, partial(cluster.delete, NAME + b"/%x" % session))
 
-    live_states = observed(churn, 2.5 * RUN_S, request=replace(REQUEST, charted_holders=0))
+    live_states = observed(
+        churn, 2.5 * RUN_DURATION_S, request=replace(REQUEST, max_charted_holders=0)
+    )
     lock_events = events(live_states)
     verdict_kinds = [
         lock_report.verdict.kind
@@ -215,7 +217,7 @@ def test_session_closed_soon_after_unlock_is_not_reported_with_leaked_ones() -> 
 
     named = [
         set(verdict.leases)
-        for live_state in observed(both, 1.2 * RUN_S)
+        for live_state in observed(both, 1.2 * RUN_DURATION_S)
         if live_state.report
         for verdict in live_state.report.session_verdicts
     ]
@@ -238,7 +240,7 @@ def test_pooled_session_idle_time_counts_from_its_last_lock() -> None:
     limited = replace(REQUEST, policy=Policy(overrides=Limits(max_idle_session_s=100.0)))
     idle = [
         (live_state.at - START, evidence.longest_at_least_s)
-        for live_state in observed(pooled, 3.0 * RUN_S, request=limited)
+        for live_state in observed(pooled, 3.0 * RUN_DURATION_S, request=limited)
         if live_state.report
         for verdict in live_state.report.session_verdicts
         for evidence in verdict.evidence
@@ -259,9 +261,9 @@ def test_samples_per_session_stay_bounded_across_runs() -> None:
             session = cluster.session(3)
             cluster.at(START + 10.0, partial(cluster.delete, lock(cluster, NAME, session)))
         stop, before = StopRequest(), _count_live_samples()
-        cluster.at(START + 2.5 * RUN_S, stop.end_watch)
+        cluster.at(START + 2.5 * RUN_DURATION_S, stop.end_sampling)
         async for live_state in scan_continuously(cluster, clock, REQUEST, stop):
-            if live_state.at > START + 2.4 * RUN_S:
+            if live_state.at > START + 2.4 * RUN_DURATION_S:
                 return _count_live_samples() - before
         return 0
 
@@ -361,7 +363,7 @@ def test_registration_with_unusual_keepalive_pattern_stays_healthy(
     register: Callable[[FakeCluster], None],
 ) -> None:
     limits = Policy(overrides=Limits(kind=Kind.REGISTRATION))
-    live_states = observed(register, 2.5 * RUN_S, request=replace(REQUEST, policy=limits))
+    live_states = observed(register, 2.5 * RUN_DURATION_S, request=replace(REQUEST, policy=limits))
     later = [state for state in live_states if state.at > START + 30.0]
 
     assert {the_lock(state).verdict.kind for state in later} == {VerdictKind.HEALTHY}

@@ -25,7 +25,7 @@ from tests.support.effort import examples
 from tests.support.eventually import run
 from tests.support.fakes.cluster import START, FakeClock, FakeCluster
 
-REQUEST = ScanRequest(prefixes=(b"/l/",), policy=Policy(), window_s=60.0, sessions=True)
+REQUEST = ScanRequest(prefixes=(b"/l/",), policy=Policy(), window_s=60.0, scans_sessions=True)
 ANOMALIES = {VerdictKind.OVERDUE, VerdictKind.DANGLING, VerdictKind.GHOST_LEASE}
 
 
@@ -163,7 +163,7 @@ def test_churn_with_lagging_lease_list_reports_no_anomaly(
         cluster.at(ends_at, lambda: cluster.ghosts.add(lease))
         cluster.at(ends_at + lag_s, lambda: cluster.ghosts.discard(lease))
 
-    report = scanned(setup, replace(REQUEST, sessions=sessions))
+    report = scanned(setup, replace(REQUEST, scans_sessions=sessions))
 
     assert not {finding.kind for finding in report.findings} & ANOMALIES
     assert report.watched_s < 66.0

@@ -147,7 +147,7 @@ class Scanners:
             prefixes=(prefix,),
             policy=Policy(is_alerting=kind != "scan"),
             window_s=0.0,
-            sessions=True,
+            scans_sessions=True,
             mode=ScanMode(kind),
         )
         began_at = self.clock.now()
@@ -157,7 +157,7 @@ class Scanners:
             self.cluster.at(came_at, partial(self.cluster.request_lock, name))
         if kind == "serve":
             stop = StopRequest()
-            self.cluster.at(began_at + self.rng.uniform(1, 4) * RUN_S, stop.end_watch)
+            self.cluster.at(began_at + self.rng.uniform(1, 4) * RUN_S, stop.end_sampling)
             async for _ in scan_continuously(self.cluster, self.clock, request, stop, self.opened):
                 pass
         else:
@@ -207,7 +207,7 @@ def test_hold_statistics_never_claim_more_than_ground_truth(
     tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Counts are never too high, and the longest hold is never too short."""
-    monkeypatch.setattr("lockdoctor.scan.continuous_scan.RUN_S", RUN_S)
+    monkeypatch.setattr("lockdoctor.scan.continuous_scan.RUN_DURATION_S", RUN_S)
     cluster, scanners, prior = simulate(tmp_path / "history", seed)
     first_at, last_at = scanners.runs[0][0], scanners.runs[-1][0]
 
@@ -226,7 +226,7 @@ def test_hold_statistics_never_claim_more_than_ground_truth(
         assert record.hours <= len({ended.until // 3600 for ended in freed})
         assert record.longest_s > max([0.0, *(true_s(ended, first_at) for ended in seen)]) - SLACK_S
         assert record.released_after_s <= max([0.0, *(true_s(ended, first_at) for ended in freed)])
-    assert all(since_at >= cluster.wanted[hold] for hold, since_at in prior.kept_out.items())
+    assert all(since_at >= cluster.wanted[hold] for hold, since_at in prior.blocking_since.items())
 
 
 def true_s(hold: TrueHold, first_at: float) -> float:

@@ -6,10 +6,10 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from lockdoctor.inference.queue_activity import KeyPut, WatchEvent, WatchGap, WatchProgress
+from lockdoctor.inference.watch_events import KeyPut, WatchEvent, WatchGap, WatchProgress
 from lockdoctor.interfaces import StopRequest
 from lockdoctor.locks.policy import Policy
-from lockdoctor.scan.key_watcher import CATCH_UP_S, KeyEventCollector
+from lockdoctor.scan.key_watcher import CATCH_UP_TIMEOUT_S, KeyWatcher
 from tests.support.eventually import run
 from tests.support.fakes.cluster import FakeClock, FakeCluster
 
@@ -32,7 +32,7 @@ class LateCluster(FakeCluster):
             yield event
 
 
-@pytest.mark.parametrize(("late_s", "is_missed"), [(CATCH_UP_S / 2, False), (9.0, True)])
+@pytest.mark.parametrize(("late_s", "is_missed"), [(CATCH_UP_TIMEOUT_S / 2, False), (9.0, True)])
 def test_late_event_is_awaited_or_reported_as_gap(late_s: float, *, is_missed: bool) -> None:
     """Otherwise a report could show a new holder that never joined the queue."""
 
@@ -42,7 +42,7 @@ def test_late_event_is_awaited_or_reported_as_gap(late_s: float, *, is_missed: b
         cluster.late_s = late_s
         cluster.put(b"/l/a/1", lease_id=cluster.session(60))
         first = await cluster.keys(b"/l/")
-        watch = KeyEventCollector(
+        watch = KeyWatcher(
             cluster, b"/l/", first, Policy().may_matter, lambda _: None, StopRequest()
         )
         cluster.put(b"/l/a/2", lease_id=cluster.session(60))

@@ -23,7 +23,7 @@ from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
 from tests.support.fakes.cluster import FakeClock, FakeCluster
 
-SCAN = ScanRequest(prefixes=(b"/l/",), policy=Policy(), window_s=60.0, sessions=True)
+SCAN = ScanRequest(prefixes=(b"/l/",), policy=Policy(), window_s=60.0, scans_sessions=True)
 CHECK = replace(
     SCAN,
     policy=Policy(is_alerting=True),
@@ -117,7 +117,7 @@ def test_waiters_that_gave_up_before_the_scan_are_counted(scenario):
         scenario.later(2.0 * number, partial(scenario.time_out, 1.5))
     (lock,) = scenario.run(after_s=30.0).all_locks
 
-    assert (lock.gave_up, lock.is_blocking) == (5, True)
+    assert (lock.gave_up_count, lock.is_blocking) == (5, True)
 
 
 def test_waiters_that_gave_up_behind_the_previous_holder_are_not_counted(scenario):
@@ -126,7 +126,7 @@ def test_waiters_that_gave_up_behind_the_previous_holder_are_not_counted(scenari
     scenario.later(10.0, partial(scenario.cluster.revoke, previous.lease_id))
     (lock,) = scenario.run(after_s=30.0).all_locks
 
-    assert (lock.gave_up, lock.is_blocking) == (0, False)
+    assert (lock.gave_up_count, lock.is_blocking) == (0, False)
 
 
 def test_check_warns_about_waiters_that_come_and_go_between_checks(scenario):
@@ -221,7 +221,7 @@ def test_restart_of_the_leaking_service_is_a_recovery(scenario, restart_after_s)
     after = scenario.run(after_s=3.0)
 
     assert after.findings == ()
-    assert {finding.kind for finding in after.gone} == set(kinds(before))
+    assert {finding.kind for finding in after.resolved} == set(kinds(before))
     assert scenario.run(CHECK, after_s=10.0).findings == ()
 
 
@@ -232,7 +232,7 @@ def test_leak_that_returns_after_a_restart_is_not_resolved(scenario):
     scenario.lock(ttl_s=15)
     after = scenario.run()
 
-    assert (kinds(after), after.gone) == ([VerdictKind.SUSPECTED_LEAK], ())
+    assert (kinds(after), after.resolved) == ([VerdictKind.SUSPECTED_LEAK], ())
 
 
 def test_held_locks_with_unique_names_are_one_pile_up_finding(scenario):
@@ -302,7 +302,7 @@ def test_queue_of_leases_without_keepalives_is_blocked(scenario, after_s, whole_
         scenario.cluster.stop_renewing(scenario.lock(ttl_s=15).lease_id)
 
     scenario.every(1.0, attempt)
-    report = scenario.run(replace(SCAN, whole_queue=whole_queue), after_s=after_s)
+    report = scenario.run(replace(SCAN, samples_waiters=whole_queue), after_s=after_s)
 
     assert kinds(report) == [VerdictKind.BLOCKED_QUEUE]
 
@@ -360,10 +360,10 @@ def test_dead_waiters_of_the_restarted_process_are_not_lost_locks(scenario):
     scenario.lock(ttl_s=15)
     for number in range(3):
         scenario.later(1.0 + number, partial(scenario.lock, ttl_s=15))
-    scenario.run(replace(SCAN, whole_queue=True), after_s=5.0)
+    scenario.run(replace(SCAN, samples_waiters=True), after_s=5.0)
     scenario.kill()
 
-    assert scenario.run(replace(SCAN, whole_queue=True)).findings == ()
+    assert scenario.run(replace(SCAN, samples_waiters=True)).findings == ()
 
 
 def test_verbose_log_says_what_the_scan_waits_for(scenario, caplog):

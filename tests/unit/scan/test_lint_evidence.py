@@ -7,8 +7,8 @@ from msgspec.structs import replace
 from lockdoctor.evidence import Evidence
 from lockdoctor.evidence.process_data import Frame, SessionOpener
 from lockdoctor.evidence.processes import KeptAliveBy, LeakingCode
-from lockdoctor.lint.findings import Finding, LintReport, Place, Rule, Severity, Why
-from lockdoctor.scan.lint_evidence import with_code
+from lockdoctor.lint.findings import Cause, Finding, LintReport, Place, Rule, Severity
+from lockdoctor.scan.lint_evidence import add_lint_evidence
 from tests.support.factories.report_examples import a_healthy_lock, a_leak
 from tests.support.factories.reports import a_report
 
@@ -20,7 +20,7 @@ def a_finding(function: str, line: int, rule: Rule = Rule.SESSION_NOT_CLOSED) ->
         rule=rule,
         severity=Severity.ERROR,
         place=Place("gone/orders.go", line),
-        why=Why.RETURNS,
+        cause=Cause.RETURNS,
         call="concurrency.NewSession",
         function=function,
     )
@@ -43,7 +43,7 @@ def blamed_lines(
         a_healthy_lock(),
         openers=dict.fromkeys(verdict.leases, opener),
     )
-    leak, healthy = with_code(report, LintReport(findings=findings)).all_locks
+    leak, healthy = add_lint_evidence(report, LintReport(findings=findings)).all_locks
     assert healthy == a_healthy_lock()
     return [item.line for item in leak.verdict.evidence if isinstance(item, LeakingCode)]
 

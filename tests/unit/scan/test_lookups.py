@@ -25,7 +25,7 @@ from tests.support.eventually import run
 from tests.support.fakes.cluster import FakeClock, FakeCluster
 
 SCAN = ScanRequest(
-    prefixes=(b"/l/",), policy=Policy(), window_s=60.0, sessions=True, charted_holders=0
+    prefixes=(b"/l/",), policy=Policy(), window_s=60.0, scans_sessions=True, max_charted_holders=0
 )
 """A scan without the TTL history, which has its own request budget."""
 LIMITED = Policy(overrides=Limits(max_hold_s=300.0))
@@ -132,7 +132,7 @@ def test_session_lookups_always_request_keys() -> None:
         for number in range(MANY):  # of another application, outside the prefix
             cluster.put(b"/elsewhere/%d" % number, lease_id=cluster.session(60))
 
-    (only,) = counted(busy, replace(SCAN, all_sessions=True))
+    (only,) = counted(busy, replace(SCAN, decides_all_sessions=True))
 
     assert len(only.report.sessions) == 1
     assert only.lookups == only.with_keys == 2 + MANY
@@ -152,7 +152,7 @@ def test_waiter_that_leaves_during_lookup_is_looked_up_again() -> None:
         watch = asyncio.create_task(sampler.run(partial(asyncio.sleep, 0)))
         await clock.sleep(0.5)
         cluster.delete(waiter.key)
-        sampler.track_session(lease, has_left=True)
+        sampler.track_session(lease, just_lost_key=True)
         await watch
         return sampler
 
@@ -163,7 +163,7 @@ def test_waiter_that_leaves_during_lookup_is_looked_up_again() -> None:
 
 
 def test_ttl_history_costs_at_most_twenty_requests_a_second():
-    (charted,) = counted(many_locks, replace(SCAN, charted_holders=20))
+    (charted,) = counted(many_locks, replace(SCAN, max_charted_holders=20))
     samples = sorted(len(lock.holder_trace.samples) for lock in charted.report.all_locks)
 
     assert samples[: MANY - 20] == [3] * (MANY - 20)

@@ -81,7 +81,7 @@ def test_expiring_lease_takes_at_most_five_lookups(ends: Ends, *, sessions: bool
         take(cluster, b"orders")
         for _ in range(20):
             ends(cluster, rng)
-        await scan(replace(SCAN, sessions=sessions), ScanEnvironment(cluster, clock))
+        await scan(replace(SCAN, scans_sessions=sessions), ScanEnvironment(cluster, clock))
         return cluster.asked
 
     for seed in range(12):
@@ -110,6 +110,6 @@ def test_no_sessions_flag_skips_lookups_of_keyless_leases() -> None:
         for _ in range(AT_ONCE):
             idle(cluster, seeded_rng(1))
 
-    only: Counted = counted(setup, replace(SCAN, sessions=False))[0]
+    only: Counted = counted(setup, replace(SCAN, scans_sessions=False))[0]
 
     assert only.lookups == 3

@@ -28,7 +28,7 @@ def scanned(setup: Callable[[FakeCluster], None]) -> Report:
         setup(cluster)
         await clock.sleep(30.0)
         request = ScanRequest(
-            prefixes=(b"/l/", b"/services/"), policy=Policy(), window_s=60.0, sessions=True
+            prefixes=(b"/l/", b"/services/"), policy=Policy(), window_s=60.0, scans_sessions=True
         )
         return await scan(request, ScanEnvironment(cluster, clock))
 

@@ -158,7 +158,7 @@ def test_lost_lock_is_reported_for_an_hour_then_dropped_silently(tmp_path: Path)
         (seen,) = (item for item in lost(first)[0].evidence if isinstance(item, HoldExpired))
         assert recorded.run_at == pytest.approx(seen.seen_at, abs=0.01)
     assert lost(fourth) == []
-    assert [report.gone for report in (second, third, fourth)] == [(), (), ()]
+    assert [report.resolved for report in (second, third, fourth)] == [(), (), ()]
 
 
 def test_lost_lock_is_reported_after_its_last_key_is_gone(tmp_path: Path) -> None:

@@ -55,7 +55,7 @@ def snapshot(key: Callable[[int, int], bytes], keys: int = COUNT) -> tuple[Repor
     for number in range(keys):
         lease = cluster.session(600)
         cluster.put(key(number, lease), b"", lease)
-    request = ScanRequest(prefixes=(b"/large/",), policy=Policy(), window_s=0, sessions=True)
+    request = ScanRequest(prefixes=(b"/large/",), policy=Policy(), window_s=0, scans_sessions=True)
 
     async def measured() -> tuple[Report, int]:
         tracemalloc.start()

@@ -50,7 +50,7 @@ def test_mistyped_prefix_is_reported_immediately(prefixes: tuple[bytes, ...]) ->
     assert [hint.similar for hint in report.similar_prefixes] == [b"/l/"]
     assert report.watched_s < IMMEDIATE_S
     assert report.findings == ()
-    assert not report.lists_sessions
+    assert not report.has_session_list
 
 
 def test_mistyped_prefix_does_not_stop_scan_of_other_prefixes() -> None:
@@ -80,7 +80,7 @@ def test_continuous_scan_of_empty_prefix_sees_first_lock() -> None:
     assert [lock_report.lock.name for lock_report in last.report.all_locks] == [b"l/first"]
 
 
-@pytest.mark.parametrize("request_", [CHECK, replace(REQUEST, all_sessions=True)])
+@pytest.mark.parametrize("request_", [CHECK, replace(REQUEST, decides_all_sessions=True)])
 def test_check_and_all_sessions_sample_sessions_despite_mistyped_prefix(
     request_: ScanRequest,
 ) -> None:
@@ -88,7 +88,7 @@ def test_check_and_all_sessions_sample_sessions_despite_mistyped_prefix(
     report = scanned(beside_a_lock, replace(request_, prefixes=(b"l/",)))
 
     assert report.similar_prefixes
-    assert report.lists_sessions
+    assert report.has_session_list
     assert len(report.sessions) >= 60
 
 
@@ -196,7 +196,10 @@ def test_early_finish_has_same_findings_as_full_scan(
     limits = Limits() if max_hold_s == math.inf else Limits(max_hold_s=max_hold_s)
     request = replace(REQUEST, policy=Policy(overrides=limits))
     setting = mixed_cluster(ttls, crashed, pool, keys)
-    early, late = scanned(setting, request), scanned(setting, replace(request, all_sessions=True))
+    early, late = (
+        scanned(setting, request),
+        scanned(setting, replace(request, decides_all_sessions=True)),
+    )
 
     assert findings(early) == findings(late)
     assert early.watched_s <= late.watched_s + IMMEDIATE_S

@@ -12,13 +12,13 @@ from hypothesis import strategies as st
 
 from lockdoctor.analysis.scan_data import PrefixData
 from lockdoctor.evidence import Evidence
-from lockdoctor.evidence.holds import EarlierHolds, PastUnread, WhyUnread
+from lockdoctor.evidence.holds import EarlierHolds, PastUnread, UnreadReason
 from lockdoctor.locks.leases import NO_LEASE
 from lockdoctor.locks.locks import Hold, KeySnapshot
 from lockdoctor.locks.policy import Policy
-from lockdoctor.locks.recipes.grouping import locks
+from lockdoctor.locks.recipes.grouping import group_into_locks
 from lockdoctor.model.prior_runs import RevisionTime
-from lockdoctor.scan.previous_holds import MAX_READS, EarlierHoldsReader
+from lockdoctor.scan.previous_holds import MAX_READS, PreviousHoldsReader
 from tests.support.effort import examples
 from tests.support.fakes.cluster import FakeClock, FakeCluster
 
@@ -88,12 +88,12 @@ class World:
             first=first,
             last=last,
             events=(),
-            first_locks=locks(first.keys, b"/l/", Policy()),
+            first_locks=group_into_locks(first.keys, b"/l/", Policy()),
         )
         marks = [*self.marks, *map(_mark, (first, last))]
         if compacts_after_s is not None:
             self.cluster.at(self.clock.now() + compacts_after_s, self.cluster.compact)
-        evidence = await EarlierHoldsReader(self.cluster, self.clock).read([prefix], marks)
+        evidence = await PreviousHoldsReader(self.cluster, self.clock).read([prefix], marks)
         self.evidence = next((item for lock, item in evidence.items() if lock.name == NAME), None)
         return self.evidence if isinstance(self.evidence, EarlierHolds) else None, last.revision
 
@@ -193,7 +193,7 @@ def test_reported_bounds_are_true_for_any_random_history(seed: int) -> None:
 
 
 @pytest.mark.parametrize(
-    ("is_compacted", "said"), [(False, None), (True, PastUnread(WhyUnread.COMPACTED))]
+    ("is_compacted", "said"), [(False, None), (True, PastUnread(UnreadReason.COMPACTED))]
 )
 def test_previous_holds_are_unreadable_only_after_compaction(
     is_compacted: bool,  # noqa: FBT001 - a parameter of the test

@@ -15,7 +15,7 @@ from lockdoctor.evidence.process_data import MemberCounters
 from lockdoctor.evidence.processes import KeptAliveBy
 from lockdoctor.interfaces import StopRequest
 from lockdoctor.model.verdict import VerdictKind
-from lockdoctor.processes.correlate import ProcessData, ProcessSnapshot, ProcessSource
+from lockdoctor.processes.source_types import ProcessData, ProcessSnapshot, ProcessSource
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
@@ -59,7 +59,7 @@ class Scanned:
             name="p",
             source="p",
             seen_at=START,
-            counts=goroutine_counts(words=frozenset({self.lease})),
+            counts=goroutine_counts(argument_values=frozenset({self.lease})),
         )
         first = ProcessData(processes=(process,), counters=(counters,))
         last = ProcessData(
@@ -170,8 +170,8 @@ def test_source_is_polled_at_start_and_end_and_adds_evidence() -> None:
     assert (first_is_last, last_is_last) == (False, True)
     assert first_at < 1
     assert last_at >= scanned.report.watched_s
-    assert scanned.report.server is not None
-    assert scanned.report.server.granted == 5
+    assert scanned.report.server_counters is not None
+    assert scanned.report.server_counters.granted == 5
     (lock,) = scanned.report.all_locks
     assert lock.verdict.kind is VerdictKind.SUSPECTED_LEAK
     assert KeptAliveBy(process="p", kept=1, of=1, saved=False) in lock.verdict.evidence

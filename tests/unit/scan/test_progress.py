@@ -17,8 +17,8 @@ from lockdoctor.locks.locks import KeySnapshot
 from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.scan.environment import ScanEnvironment
-from lockdoctor.scan.lookup_queue import BATCH
 from lockdoctor.scan.request import ScanRequest
+from lockdoctor.scan.sample_queue import MAX_BATCH_SIZE
 from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
 from tests.support.fakes.cluster import POLL_S, START, TOGETHER, FakeClock, FakeCluster
@@ -58,7 +58,7 @@ def watched(
         setting(cluster)
         await clock.sleep(phase_s)
         if enter_at_s is not None:
-            cluster.at(START + phase_s + enter_at_s, stop.end_watch)
+            cluster.at(START + phase_s + enter_at_s, stop.end_sampling)
         return steps.updates, await scan(
             request, ScanEnvironment(cluster, clock, stop=stop, progress=steps)
         )
@@ -134,7 +134,7 @@ def test_outage_keeps_hold_time_seen_by_watch() -> None:
     assert Part.KEYS_AT_END in [gap.what for gap in report.coverage_gaps]
 
 
-OTHERS = 3 * BATCH
+OTHERS = 3 * MAX_BATCH_SIZE
 OTHERS_READ_S = OTHERS / TOGETHER / 10
 
 
@@ -149,7 +149,7 @@ def scanned_beside_others(enter_at_s: float | None = None) -> tuple[FirstReportL
         for number in range(OTHERS):
             cluster.put(b"/other/%d" % number, lease_id=cluster.grant(3600))
         if enter_at_s is not None:
-            cluster.at(START + enter_at_s, stop.end_watch)
+            cluster.at(START + enter_at_s, stop.end_sampling)
         return steps, await scan(
             REQUEST, ScanEnvironment(cluster, clock, stop=stop, progress=steps)
         )
@@ -163,7 +163,7 @@ def test_unrelated_leases_do_not_delay_first_report() -> None:
     assert steps.at is not None
     assert steps.at - START < OTHERS_READ_S / 2
     assert steps.updates[0].total_s > OTHERS_READ_S * 0.9
-    assert report.lists_sessions
+    assert report.has_session_list
 
 
 def test_scan_ended_before_all_leases_are_read_reports_gap() -> None:
@@ -171,16 +171,16 @@ def test_scan_ended_before_all_leases_are_read_reports_gap() -> None:
 
     assert report.watched_s < OTHERS_READ_S * 0.9
     assert report.interrupted is None
-    assert not report.lists_sessions
+    assert not report.has_session_list
     assert [gap.why for gap in report.coverage_gaps] == [CoverageGapReason.NOT_ALL_READ]
 
 
 class BusyCluster(FakeCluster):
     """A cluster whose watch delivers a later event before the revision read returns."""
 
-    async def mark(self, prefix: bytes) -> KeySnapshot:
+    async def read_revision(self, prefix: bytes) -> KeySnapshot:
         """Return a revision that is already stale."""
-        snapshot = await super().mark(prefix)
+        snapshot = await super().read_revision(prefix)
         self.put(b"/l/busy")
         await self._clock.sleep(2 * POLL_S)
         return snapshot

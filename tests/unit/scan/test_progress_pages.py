@@ -18,7 +18,7 @@ from lockdoctor.evidence.holds import PageFailed, PageUnchanged
 from lockdoctor.locks.policy import Limits, Policy, Rule
 from lockdoctor.model.verdict import Confidence, Severity, Verdict, VerdictKind
 from lockdoctor.output.json_report import write_document
-from lockdoctor.processes import sources
+from lockdoctor.processes import progress_page
 from tests.support.processes.http_server import Reply, http, raw, serving_paths
 from tests.unit.scan.test_with_history import ONE_LOOK, leak, looks, nothing
 
@@ -103,7 +103,7 @@ def never_ends(connection: socket.socket) -> None:
 @pytest.mark.parametrize(
     ("page", "why"),
     [
-        (http(b"x" * (sources.MAX_BYTES + 1)), "the response is larger than 1 MiB"),
+        (http(b"x" * (progress_page.MAX_PAGE_BYTES + 1)), "the response is larger than 1 MiB"),
         (never_ends, "timed out"),
         (http(b"", "302 Found", Location="/other"), "it redirects (HTTP 302)"),
         (http(b"", "401 Unauthorized"), "access denied: check the user and password (HTTP 401)"),
@@ -115,7 +115,7 @@ def never_ends(connection: socket.socket) -> None:
 def test_unreadable_progress_page_is_a_failure_and_not_a_stall(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, page: Reply, why: str
 ) -> None:
-    monkeypatch.setattr(sources, "PAGE_TIMEOUT_S", 0.5)
+    monkeypatch.setattr(progress_page, "PAGE_TIMEOUT_S", 0.5)
     last = checked(tmp_path, page)[-1]
 
     assert stalled(last) == []

@@ -20,7 +20,7 @@ REQUEST = ScanRequest(
     prefixes=(b"/l/",),
     policy=Policy(overrides=Limits(max_hold_s=LIMIT_S)),
     window_s=60.0,
-    sessions=True,
+    scans_sessions=True,
 )
 
 

@@ -7,15 +7,15 @@ from typing import Any
 
 import pytest
 
-from lockdoctor.analysis.notes import NO_USER_FLAGS
 from lockdoctor.analysis.report import Report
+from lockdoctor.analysis.user_flags import NO_USER_FLAGS
 from lockdoctor.errors import AccessDeniedError, NotFoundError
 from lockdoctor.locks.actions import Action
 from lockdoctor.locks.leases import LeaseId, hex_id
 from lockdoctor.locks.policy import Policy
-from lockdoctor.remediation.not_found import Known, not_found_text
+from lockdoctor.remediation.not_found import NameRecords, explain_not_found
 from lockdoctor.remediation.plan.model import Selection
-from lockdoctor.remediation.plan.selection import select
+from lockdoctor.remediation.plan.selection import select_candidates
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import NamedRequest, ScanMode, Subject
 from lockdoctor.scan.resolve_target import scan_named
@@ -65,7 +65,7 @@ def three_locks(cluster: FakeCluster) -> LeaseId:
 
 def selected_leases(report: Report, **fields: Any) -> list[LeaseId]:
     selection = Selection(action=Action.REVOKE, **fields)
-    return [candidate.lease_id for candidate in select(report, selection).candidates]
+    return [candidate.lease_id for candidate in select_candidates(report, selection).candidates]
 
 
 def test_lock_name_scans_only_its_queue_and_selects_holder() -> None:
@@ -113,7 +113,9 @@ def test_missing_trailing_slash_is_suggested() -> None:
     with pytest.raises(NotFoundError) as missing:
         scan_targets(lambda cluster: leak(cluster, b"/my-lock/", 12), b"/my-lock")
 
-    assert not_found_text(missing.value, Known(), NO_USER_FLAGS).endswith("Did you mean /my-lock/?")
+    assert explain_not_found(missing.value, NameRecords(), NO_USER_FLAGS).endswith(
+        "Did you mean /my-lock/?"
+    )
 
 
 def test_keyless_lease_is_scanned_alone() -> None:
@@ -137,25 +139,31 @@ def test_unknown_name_raises_with_hint_but_unknown_lease_does_not() -> None:
     with pytest.raises(NotFoundError) as missing:
         scan_targets(three_locks, b"/l/oders")
     assert (missing.value.name, missing.value.similar) == (b"/l/oders", b"/l/orders")
-    assert "Did you mean /l/orders?" in not_found_text(missing.value, Known(), NO_USER_FLAGS)
-    for_revoke = not_found_text(missing.value, Known(), NO_USER_FLAGS, acts=True)
+    assert "Did you mean /l/orders?" in explain_not_found(
+        missing.value, NameRecords(), NO_USER_FLAGS
+    )
+    for_revoke = explain_not_found(
+        missing.value, NameRecords(), NO_USER_FLAGS, is_revoke_target=True
+    )
     assert for_revoke.endswith("/l/oders. To find leaked locks: `lockdoctor scan /l/`")
-    was_lock = not_found_text(missing.value, Known(as_lock=True, in_history=True), NO_USER_FLAGS)
+    was_lock = explain_not_found(
+        missing.value, NameRecords(as_lock=True, in_history=True), NO_USER_FLAGS
+    )
     assert was_lock == "/l/oders is free: it has no holder and no waiters."
     with pytest.raises(NotFoundError) as missing:
         scan_targets(three_locks, b"/other/x")
     assert missing.value.similar is None
-    assert "Did you mean" not in not_found_text(missing.value, Known(), NO_USER_FLAGS)
+    assert "Did you mean" not in explain_not_found(missing.value, NameRecords(), NO_USER_FLAGS)
     with pytest.raises(NotFoundError) as missing:
         scan_targets(three_locks, b"")
-    assert not_found_text(missing.value, Known(), NO_USER_FLAGS) == (
+    assert explain_not_found(missing.value, NameRecords(), NO_USER_FLAGS) == (
         "The name is empty. Give a lock name, a key or a lease ID."
     )
     with pytest.raises(NotFoundError) as missing:
         scan_targets(three_locks, b"/l/")
-    assert not_found_text(missing.value, Known(), NO_USER_FLAGS, acts=True) == (
-        "/l/ is a prefix, not a lock. To scan it: `lockdoctor scan /l/`"
-    )
+    assert explain_not_found(
+        missing.value, NameRecords(), NO_USER_FLAGS, is_revoke_target=True
+    ) == ("/l/ is a prefix, not a lock. To scan it: `lockdoctor scan /l/`")
     report, _ = scan_targets(three_locks, leases=lambda _: (UNKNOWN_LEASE,))
 
     assert report.all_locks == ()
@@ -171,7 +179,9 @@ def test_truncated_lease_id_gets_suggestion() -> None:
         scan_targets(three_locks, leases=cut)
 
     assert missing.value.similar_leases
-    assert "Did you mean lease " in not_found_text(missing.value, Known(), NO_USER_FLAGS, acts=True)
+    assert "Did you mean lease " in explain_not_found(
+        missing.value, NameRecords(), NO_USER_FLAGS, is_revoke_target=True
+    )
 
 
 def test_denied_key_is_ignored_for_full_lease_id_but_not_for_short_word() -> None:
@@ -204,5 +214,5 @@ def test_prefix_is_rejected_with_hint_to_scan() -> None:
     with pytest.raises(NotFoundError) as missing:
         scan_targets(three_locks, b"/l")
 
-    text = not_found_text(missing.value, Known(), NO_USER_FLAGS)
+    text = explain_not_found(missing.value, NameRecords(), NO_USER_FLAGS)
     assert text == "/l is a prefix, not a lock. To scan it: `lockdoctor scan /l/`"

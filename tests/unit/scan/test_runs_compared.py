@@ -39,7 +39,7 @@ CHECK = ScanRequest(
     policy=limited(max_hold_s=100.0),
     window_s=0.0,
     mode=ScanMode.CHECK,
-    sessions=True,
+    scans_sessions=True,
 )
 LENIENT = replace(CHECK, policy=replace(limited(max_hold_s=86_400.0), is_alerting=True))
 SCAN = replace(CHECK, policy=Policy(), mode=ScanMode.SCAN, window_s=60.0)
@@ -101,7 +101,7 @@ def finding_kinds(report: Report) -> list[VerdictKind]:
 
 
 def gone(report: Report) -> list[VerdictKind]:
-    return [finding.kind for finding in report.gone]
+    return [finding.kind for finding in report.resolved]
 
 
 def streaks(report: Report) -> list[int]:
@@ -206,7 +206,7 @@ def test_session_leak_is_not_resolved_while_unscanned_or_partly_alive(tmp_path: 
             cluster.stop_renewing(lease_id)
 
     growing = [(opening(1), CHECK), *[(opening(2, opened), CHECK)] * 4]
-    blind = replace(CHECK, sessions=False)
+    blind = replace(CHECK, scans_sessions=False)
     *_, leaked, unscanned, fewer = runs(tmp_path, *growing, (nothing, blind), (crash, CHECK))
 
     assert leaked.session_verdicts[0].leases == tuple(opened[:6])

@@ -30,7 +30,7 @@ CHECK = ScanRequest(
     prefixes=(b"/l/",),
     policy=Policy(is_alerting=True),
     window_s=0.0,
-    sessions=True,
+    scans_sessions=True,
     mode=ScanMode.CHECK,
 )
 
@@ -88,11 +88,11 @@ def summarize(report: Report) -> dict[str, object]:
     findings = [(v.kind, v.lock, v.severity, v.confidence, v.leases) for v in report.findings]
     return {
         "findings": sorted(findings, key=repr),
-        "verdicts": {kind: number for kind, number in report.counts.items() if number},
+        "verdicts": {kind: number for kind, number in report.verdict_counts.items() if number},
         "health": result.health,
         "numbers": replace(result.metrics, lookups=0, oldest_hold_s=0.0),
         "oldest since": pytest.approx(report.ended_at - result.metrics.oldest_hold_s, abs=0.1),
-        "ended": sorted((gone.kind.value, gone.runs) for gone in report.gone),
+        "ended": sorted((gone.kind.value, gone.runs) for gone in report.resolved),
     }
 
 

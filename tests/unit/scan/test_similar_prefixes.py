@@ -9,17 +9,17 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis.notes import SimilarPrefix, similar_prefixes
+from lockdoctor.analysis.notes import SimilarPrefix, suggest_prefixes
 from lockdoctor.analysis.report import Report
 from lockdoctor.check.health import CheckResult, Health
 from lockdoctor.check.metrics import MetricLimits
 from lockdoctor.check.nagios import status_line, write_nagios
 from lockdoctor.formatting import printable
 from lockdoctor.model.verdict import VerdictKind
-from lockdoctor.output.messages.findings import outcome_text
 from lockdoctor.output.messages.steps import next_steps
-from lockdoctor.runtime.terminal import ExitStatus, scan_status, show_status
-from lockdoctor.watch.runner import begin_text
+from lockdoctor.output.messages.summary import summarize_outcome
+from lockdoctor.runtime.exit_status import ExitStatus, scan_exit_status, show_exit_status
+from lockdoctor.watch.runner import format_start_message
 from tests.support.factories.reports import a_lock_report, a_verdict
 from tests.support.fakes.cluster import START, FakeCluster
 from tests.unit.scan.test_single_scan import REQUEST, leak, scanned
@@ -65,23 +65,23 @@ def test_mistyped_prefix_gets_suggestion_and_unknown_status(prefix: bytes, simil
     report = scan_prefix(prefix)
 
     assert report.similar_prefixes == (SimilarPrefix(prefix=prefix, similar=similar, keys=2),)
-    assert outcome_text(report).startswith(
+    assert summarize_outcome(report).startswith(
         f"No key starts with '{printable(prefix)}'. Did you mean /my-lock/ (2 keys)?"
     )
-    assert scan_status(report, by_signal=False) is NOT_EXAMINED
+    assert scan_exit_status(report, by_signal=False) is NOT_EXAMINED
     assert checked(report).health is Health.UNKNOWN
     assert status_line(checked(report)) == (
         f"LOCKDOCTOR UNKNOWN - No key starts with '{printable(prefix)}'."
         " Did you mean /my-lock/ (2 keys)?"
     )
-    assert begin_text(report).endswith("(2 keys)?")
+    assert format_start_message(report).endswith("(2 keys)?")
 
 
 @pytest.mark.parametrize("prefix", [b"/nothing/", b"/my-lock-2/", b"/", b"\xff"])
 def test_empty_prefix_without_similar_one_is_ok(prefix: bytes) -> None:
     report = scan_prefix(prefix, lambda _: None) if prefix == b"/" else scan_prefix(prefix)
 
-    assert scan_status(report, by_signal=False) is FINE
+    assert scan_exit_status(report, by_signal=False) is FINE
     assert checked(report).health is Health.OK
     assert report.empty_prefixes == (prefix,)
     commands = [step.command for step in next_steps(report)]
@@ -106,26 +106,26 @@ def test_prefix_that_had_keys_in_prior_run_is_not_called_mistyped(tmp_path: Path
     (mistyped,) = looks(tmp_path, two_locks, request=replace(request, prefixes=(b"my-lock/",)))
 
     assert (empty.all_locks, empty.similar_prefixes) == ((), ())
-    assert outcome_text(empty) == "No locks."
-    assert scan_status(empty, by_signal=False) is FINE
-    assert scan_status(mistyped, by_signal=False) is NOT_EXAMINED
+    assert summarize_outcome(empty) == "No locks."
+    assert scan_exit_status(empty, by_signal=False) is FINE
+    assert scan_exit_status(mistyped, by_signal=False) is NOT_EXAMINED
 
 
 def test_unreadable_similar_prefix_gives_no_hint() -> None:
 
     def denied(cluster: FakeCluster) -> None:
         two_locks(cluster)
-        cluster.denied_prefixes |= set(similar_prefixes(b"my-lock"))
+        cluster.denied_prefixes |= set(suggest_prefixes(b"my-lock"))
 
-    assert scan_status(scan_prefix(b"my-lock", denied), by_signal=False) is FINE
+    assert scan_exit_status(scan_prefix(b"my-lock", denied), by_signal=False) is FINE
 
 
 def test_undetermined_locks_fail_scan_but_not_show_or_check() -> None:
     report = scanned(two_locks, replace(ONE_LOOK, prefixes=(b"/my-lock/",)))
 
-    assert outcome_text(report) == "2 locks: 2 unknown."
-    assert scan_status(report, by_signal=False) is NOT_EXAMINED
-    assert show_status(report, by_signal=False) is FINE
+    assert summarize_outcome(report) == "2 locks: 2 unknown."
+    assert scan_exit_status(report, by_signal=False) is NOT_EXAMINED
+    assert show_exit_status(report, by_signal=False) is FINE
     later = checked(replace(report, past_runs=1))
     assert status_line(later).startswith("LOCKDOCTOR OK - 2 locks")
 
@@ -142,7 +142,7 @@ def test_check_of_young_locks_shows_waiters_and_show_command() -> None:
     out = io.StringIO()
     write_nagios(checked(report), out)
 
-    assert (report.undetermined_number, report.lock_number) == (2, 3)
+    assert (report.undetermined_count, report.lock_count) == (2, 3)
     assert out.getvalue().startswith("LOCKDOCTOR OK - 3 locks")
     assert "1 waiter" in out.getvalue()
     assert "lockdoctor show /my-lock/a" in out.getvalue()

@@ -19,7 +19,7 @@ from lockdoctor.errors import (
 )
 from lockdoctor.evidence.coverage import Part
 from lockdoctor.interfaces import ScanProgress, StopRequest
-from lockdoctor.locks.leases import LeaseId, NoSample
+from lockdoctor.locks.leases import LeaseId, NoSampleReason
 from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.model.verdict import Confidence, Severity, VerdictKind, WatchLonger
 from lockdoctor.scan.environment import ScanEnvironment
@@ -29,7 +29,7 @@ from tests.support.effort import examples
 from tests.support.eventually import run
 from tests.support.fakes.cluster import START, FakeClock, FakeCluster
 
-REQUEST = ScanRequest(prefixes=(b"/l/",), policy=Policy(), window_s=60.0, sessions=True)
+REQUEST = ScanRequest(prefixes=(b"/l/",), policy=Policy(), window_s=60.0, scans_sessions=True)
 
 
 class Steps:
@@ -101,7 +101,7 @@ def test_leak_with_10s_ttl_is_suspected_within_12s() -> None:
 
 def test_scan_waits_for_max_hold_that_fits_in_window() -> None:
     """With --max-hold 30s, one renewal and 30s of sampling prove the leak."""
-    report = scanned(leak, replace(with_limit(30.0), charted_holders=0))
+    report = scanned(leak, replace(with_limit(30.0), max_charted_holders=0))
 
     assert kinds(report) == {b"/l/orders": VerdictKind.LEAKED_LOCK}
     assert report.lookups == 2
@@ -158,7 +158,7 @@ def test_each_waiter_is_sampled_once() -> None:
         for _ in range(20):
             leak(cluster, ttl_s=12)
 
-    report = scanned(queue, replace(REQUEST, charted_holders=0))
+    report = scanned(queue, replace(REQUEST, max_charted_holders=0))
 
     assert report.lookups == 3 + 20
 
@@ -254,7 +254,7 @@ def cluster_now(cluster: FakeCluster) -> float:
 
 
 def test_stable_pool_of_keyless_sessions_is_idle() -> None:
-    request = replace(REQUEST, all_sessions=True)
+    request = replace(REQUEST, decides_all_sessions=True)
     report = scanned(lambda cluster: [cluster.session(10) for _ in range(30)], request)
 
     assert report.findings == ()
@@ -264,7 +264,7 @@ def test_stable_pool_of_keyless_sessions_is_idle() -> None:
 def test_disabling_sessions_skips_keyless_leases_and_reports_gap() -> None:
     report = scanned(
         lambda cluster: (leak(cluster), cluster.session(60)),
-        replace(REQUEST, sessions=False, charted_holders=0),
+        replace(REQUEST, scans_sessions=False, max_charted_holders=0),
     )
 
     assert report.lookups == 3
@@ -292,7 +292,7 @@ def test_denied_lease_leaves_lock_undetermined_and_reports_gap() -> None:
 
     assert kinds(report) == {b"/l/orders": VerdictKind.UNDETERMINED}
     assert [(gap.what, gap.count, gap.why) for gap in report.coverage_gaps] == [
-        (Part.LEASES, 1, NoSample.DENIED)
+        (Part.LEASES, 1, NoSampleReason.DENIED)
     ]
 
 
@@ -380,7 +380,7 @@ def test_scan_succeeds_with_or_without_member_list(denied: bool) -> None:  # noq
         cluster.member_list_denied = denied
         cluster.session(10)
 
-    report = scanned(setup, replace(REQUEST, all_sessions=True))
+    report = scanned(setup, replace(REQUEST, decides_all_sessions=True))
 
     assert report.cluster.members == (frozenset() if denied else {1, 2, 3})
     assert [group.sessions for group in report.session_groups] == [1]

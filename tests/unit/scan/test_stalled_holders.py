@@ -15,7 +15,7 @@ from lockdoctor.evidence.holds import ProgressStopped
 from lockdoctor.locks.policy import Limits, Policy, Rule
 from lockdoctor.model.verdict import Confidence, Severity, Verdict, VerdictKind
 from lockdoctor.remediation.plan.model import Selection
-from lockdoctor.remediation.plan.selection import select
+from lockdoctor.remediation.plan.selection import select_candidates
 from tests.support.fakes.cluster import START, FakeCluster
 from tests.unit.scan.test_single_scan import REQUEST, leak, scanned
 from tests.unit.scan.test_with_history import ONE_LOOK, looks
@@ -61,7 +61,7 @@ def test_leader_without_progress_is_stalled(
     assert [other.kind for other in second.all_locks[0].verdicts] == [VerdictKind.STALLED_HOLDER]
     stopped = next(item for item in verdict.evidence if isinstance(item, ProgressStopped))
     assert 298.0 < stopped.for_s < 302.0
-    assert select(second, Selection()).candidates == []
+    assert select_candidates(second, Selection()).candidates == []
 
 
 def test_leader_with_recent_progress_is_not_stalled(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from lockdoctor.analysis import verdict_cache as cached
 from lockdoctor.analysis.report import Report
-from lockdoctor.check.metrics import metrics
+from lockdoctor.check.metrics import compute_metrics
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.model.verdict import VerdictKind
 from tests.simulation.clients.layouts import Layout
@@ -47,11 +47,11 @@ def test_cached_locks_are_counted_but_mostly_not_looked_up(tmp_path: Path) -> No
     )
 
     assert first.lookups == second.lookups == LOCKS
-    budget = cached.SAMPLE + LOCKS // cached.REFRESH_RUNS
+    budget = cached.SPOT_CHECK_COUNT + LOCKS // cached.REFRESH_RUNS
     assert third.lookups <= budget + 1
     assert fourth.lookups <= budget + 1
-    assert metrics(fourth, 0.0).locks == metrics(fourth, 0.0).held == LOCKS
-    assert metrics(fourth, 0.0).oldest_hold_s == pytest.approx(183, abs=3)
+    assert compute_metrics(fourth, 0.0).locks == compute_metrics(fourth, 0.0).held == LOCKS
+    assert compute_metrics(fourth, 0.0).oldest_hold_s == pytest.approx(183, abs=3)
 
 
 def test_cached_lock_is_looked_up_and_reported_once_past_max_hold(tmp_path: Path) -> None:
@@ -75,7 +75,7 @@ def test_new_waiter_triggers_lookup_of_cached_lock(tmp_path: Path) -> None:
     assert lock.lock.name == b"/l/007"
     assert lock.holder_trace is not None
     assert lock.holder_trace.renewals > 0
-    assert reports[-1].lookups <= cached.SAMPLE + LOCKS // cached.REFRESH_RUNS + 3
+    assert reports[-1].lookups <= cached.SPOT_CHECK_COUNT + LOCKS // cached.REFRESH_RUNS + 3
 
 
 def test_spot_check_that_finds_overdue_lease_bypasses_cache(tmp_path: Path) -> None:
@@ -89,7 +89,7 @@ def test_spot_check_that_finds_overdue_lease_bypasses_cache(tmp_path: Path) -> N
     steps = (take_locks, nothing, nothing, stop_all, nothing)
     reports = looks(tmp_path, *steps, every_s=61.0, request=CHECK)
 
-    assert reports[3].lookups == LOCKS + cached.SAMPLE
+    assert reports[3].lookups == LOCKS + cached.SPOT_CHECK_COUNT
     assert reports[-1].cached == ()
 
 
@@ -102,7 +102,7 @@ def test_cache_works_without_permission_to_list_leases(tmp_path: Path) -> None:
 
     *_, last = looks(tmp_path, take_unlisted, *[nothing] * 3, every_s=61.0, request=CHECK)
 
-    assert last.lookups <= cached.SAMPLE + LOCKS // cached.REFRESH_RUNS + 1
+    assert last.lookups <= cached.SPOT_CHECK_COUNT + LOCKS // cached.REFRESH_RUNS + 1
 
 
 def test_unrelated_leases_are_looked_up_only_in_first_check(tmp_path: Path) -> None:
@@ -142,7 +142,7 @@ def summarize(report: Report) -> tuple[Counter[object], int, int, int]:
     findings: Counter[object] = Counter(
         (finding.kind, finding.lock, finding.severity) for finding in report.findings
     )
-    numbers = metrics(report, 0.0)
+    numbers = compute_metrics(report, 0.0)
     return findings, numbers.locks, numbers.held, numbers.waiters
 
 
@@ -150,7 +150,7 @@ def summarize(report: Report) -> tuple[Counter[object], int, int, int]:
 @pytest.mark.parametrize("first", range(0, 40, 10))
 def test_cached_check_has_same_findings_as_uncached_in_simulated_worlds(first: int) -> None:
     for scenario in map(checks, range(first, first + 10)):
-        with mock.patch.object(cached, "SAMPLE", 1):  # so that it misses most leases
+        with mock.patch.object(cached, "SPOT_CHECK_COUNT", 1):  # so that it misses most leases
             with_cache, without_cache = (
                 play(scenario),
                 play(dataclasses.replace(scenario, examines_all=True)),

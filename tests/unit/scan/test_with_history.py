@@ -20,16 +20,16 @@ from lockdoctor.errors import WrongClusterError
 from lockdoctor.evidence.holds import SeenInEarlierRuns
 from lockdoctor.history.reader import open_reader
 from lockdoctor.history.sqlite_store import SqliteHistory, open_history
-from lockdoctor.inference.queue_activity import WatchEvent
+from lockdoctor.inference.watch_events import WatchEvent
 from lockdoctor.interfaces import MemberStatus
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.model.run_record import RunRecord
 from lockdoctor.model.verdict import Confidence, Severity, VerdictKind
-from lockdoctor.processes.sources import read_page
-from lockdoctor.remediation.plan.model import NAMEABLE, Selection
-from lockdoctor.remediation.plan.selection import select
+from lockdoctor.processes.progress_page import read_progress_page
+from lockdoctor.remediation.plan.model import SELECTABLE_VERDICTS, Selection
+from lockdoctor.remediation.plan.selection import select_candidates
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanMode, ScanRequest
 from lockdoctor.scan.single_scan import scan
@@ -41,7 +41,7 @@ UNLIMITED = ScanRequest(
     prefixes=(b"/l/",),
     policy=Policy(is_alerting=True),
     window_s=0.0,
-    sessions=True,
+    scans_sessions=True,
     mode=ScanMode.CHECK,
 )
 ONE_LOOK = replace(UNLIMITED, policy=Policy(overrides=Limits(max_hold_s=300.0), is_alerting=True))
@@ -65,7 +65,7 @@ def looks(
             await clock.sleep(every_s)
             anchor = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
             with open_history(directory / "history", anchor) as history:
-                pages = partial(read_page, clock=clock)
+                pages = partial(read_progress_page, clock=clock)
                 reports.append(
                     await scan(
                         request, ScanEnvironment(cluster, clock, history=history, read_page=pages)
@@ -116,7 +116,7 @@ def test_every_check_finds_leak_regardless_of_remaining_ttl(
     finding_kinds = [[finding.kind for finding in report.findings] for report in reports]
 
     assert finding_kinds == [[]] * 3 + [[VerdictKind.LEAKED_LOCK]] * 18
-    assert not any(report.gone for report in reports)
+    assert not any(report.resolved for report in reports)
 
 
 def test_second_scan_waits_for_one_keepalive_only(tmp_path: Path) -> None:
@@ -140,7 +140,7 @@ def test_long_hold_without_max_hold_is_not_a_finding(tmp_path: Path) -> None:
         Confidence.POSSIBLE,
         Severity.OK,
     )
-    assert select(second, Selection()).candidates == []
+    assert select_candidates(second, Selection()).candidates == []
 
 
 def a_hand_over() -> tuple[Callable[[FakeCluster], None], Callable[[FakeCluster], None]]:
@@ -172,7 +172,7 @@ def test_time_spent_waiting_does_not_count_toward_max_hold(tmp_path: Path) -> No
 
 def test_renewals_seen_while_waiting_do_not_shorten_scan_of_new_holder(tmp_path: Path) -> None:
     contend, hand_over = a_hand_over()
-    request = replace(ONE_LOOK, policy=Policy(), window_s=60.0, whole_queue=True)
+    request = replace(ONE_LOOK, policy=Policy(), window_s=60.0, samples_waiters=True)
     reports = looks(
         tmp_path, contend, nothing, hand_over, nothing, nothing, every_s=2.0, request=request
     )
@@ -195,7 +195,7 @@ def test_check_without_max_hold_warns_after_ten_minutes_of_blocking(tmp_path: Pa
 
     assert early.findings == ()
     assert (finding.kind, finding.severity) == (VerdictKind.BLOCKED_QUEUE, Severity.WARNING)
-    assert select(late, Selection()).candidates == []
+    assert select_candidates(late, Selection()).candidates == []
 
 
 def test_long_lived_registration_is_not_a_finding(tmp_path: Path) -> None:
@@ -213,8 +213,8 @@ def test_long_lived_registration_is_not_a_finding(tmp_path: Path) -> None:
     assert [report.findings for report in reports] == [()] * 3
     verdicts = {lock.verdict.kind for lock in reports[2].all_locks}
     assert verdicts == {VerdictKind.UNDETERMINED, VerdictKind.HEALTHY}
-    everything = Selection(verdicts=frozenset(NAMEABLE))
-    assert select(reports[2], everything).candidates == []
+    everything = Selection(verdicts=frozenset(SELECTABLE_VERDICTS))
+    assert select_candidates(reports[2], everything).candidates == []
 
 
 def test_repeated_finding_shows_how_many_runs_saw_it(tmp_path: Path) -> None:
@@ -235,7 +235,7 @@ def test_leak_is_reported_as_gone_after_its_lease_expires(tmp_path: Path) -> Non
     last = looks(tmp_path, leak, nothing, stop)[2]
 
     assert last.findings == ()
-    assert [finding.kind for finding in last.gone] == [VerdictKind.LEAKED_LOCK]
+    assert [finding.kind for finding in last.resolved] == [VerdictKind.LEAKED_LOCK]
 
 
 def test_leader_changes_between_checks_are_not_renewals(tmp_path: Path) -> None:

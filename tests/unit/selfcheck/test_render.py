@@ -11,8 +11,8 @@ from jsonschema import Draft202012Validator
 from lockdoctor.output.messages.suggested_commands import role_commands
 from lockdoctor.output.schemas import schema_text
 from lockdoctor.selfcheck.render import (
+    STEP_JSON_NAMES,
     STEP_NOTES,
-    STEPS,
     fact_text,
     selfcheck_parts,
     subject_text,
@@ -21,32 +21,32 @@ from lockdoctor.selfcheck.render import (
 from lockdoctor.selfcheck.rules import (
     ClusterDenied,
     LogIn,
-    MemberFacts,
+    MemberInfo,
     NotTried,
-    Permission,
     SelfCheck,
-    SelfCheckFacts,
+    SelfCheckData,
     Step,
     StepNote,
+    StepResult,
     analyze,
 )
 from tests.support.factories.output import page
 from tests.support.factories.reports import NOON
 
-MEMBER = MemberFacts(
+MEMBER = MemberInfo(
     endpoint="10.0.0.5:2379",
     cluster_id=1,
     member_id=7,
     leader_id=7,
     raft_term=2,
     version="3.6.16",
-    answered_in_s=0.002,
+    response_time_s=0.002,
 )
 EVIL = "no \x1b[31m[red]\n| leases"
 
 
-def a_check(*permissions: Permission, **fields: Any) -> SelfCheck:
-    return analyze(SelfCheckFacts(now=NOON, members=(MEMBER,), permissions=permissions, **fields))
+def a_check(*permissions: StepResult, **fields: Any) -> SelfCheck:
+    return analyze(SelfCheckData(now=NOON, members=(MEMBER,), steps=permissions, **fields))
 
 
 def table(result: SelfCheck, *prefixes: bytes) -> str:
@@ -54,10 +54,10 @@ def table(result: SelfCheck, *prefixes: bytes) -> str:
 
 
 def test_last_line_is_ok_failed_or_incomplete() -> None:
-    fine = Permission(what=Step.READ_KEYS, prefix=b"/my-lock/")
-    denied = Permission(what=Step.READ_KEYS, prefix=b"/my-lock/", refusal="not permitted")
+    fine = StepResult(subject=Step.READ_KEYS, prefix=b"/my-lock/")
+    denied = StepResult(subject=Step.READ_KEYS, prefix=b"/my-lock/", failure="not permitted")
 
-    skipped = Permission(what=Step.READ_KEYS, prefix=b"/my-lock/", note=NotTried("SIGINT"))
+    skipped = StepResult(subject=Step.READ_KEYS, prefix=b"/my-lock/", note=NotTried("SIGINT"))
 
     assert table(a_check(fine)).split()[:3] == ["CHECK", "STATUS", "DETAIL"]
     outcomes = [table(a_check(step)).splitlines()[-1] for step in (fine, denied, skipped)]
@@ -66,7 +66,7 @@ def test_last_line_is_ok_failed_or_incomplete() -> None:
 
 
 def test_server_text_is_escaped_in_table_and_json() -> None:
-    result = a_check(Permission(what=Step.LIST_LEASES, refusal=EVIL))
+    result = a_check(StepResult(subject=Step.LIST_LEASES, failure=EVIL))
     out = io.StringIO()
     write_json(result, (b"/l/",), out)
     schema = json.loads(schema_text("selfcheck"))
@@ -90,14 +90,14 @@ def test_empty_prefix_is_passed_to_etcdctl_as_empty_string() -> None:
 
 
 def test_every_step_and_reason_has_printable_message() -> None:
-    assert set(STEPS) == set(Step)
+    assert set(STEP_JSON_NAMES) == set(Step)
     assert set(STEP_NOTES) == set(StepNote)
-    steps: list[Step | LogIn] = [*STEPS, LogIn(EVIL)]
+    steps: list[Step | LogIn] = [*STEP_JSON_NAMES, LogIn(EVIL)]
     reasons: list[StepNote | ClusterDenied] = [*STEP_NOTES, ClusterDenied((EVIL,))]
     for step in steps:
         assert subject_text(step).isprintable()
     for why in reasons:
-        assert fact_text(Permission(what=Step.READ_KEYS, refusal=why)).isprintable()
-    ended = Permission(what=Step.READ_KEYS, note=NotTried(EVIL))
+        assert fact_text(StepResult(subject=Step.READ_KEYS, failure=why)).isprintable()
+    ended = StepResult(subject=Step.READ_KEYS, note=NotTried(EVIL))
     assert fact_text(ended).isprintable()
     assert "not tried: stopped by" in fact_text(ended)

@@ -8,23 +8,23 @@ import pytest
 
 from lockdoctor.selfcheck.render import fact_text
 from lockdoctor.selfcheck.rules import (
-    CERTIFICATE_SOON_S,
-    CLOCKS_APART_S,
+    CERTIFICATE_WARNING_S,
+    CLOCK_SKEW_WARNING_S,
     CheckLevel,
-    MemberFacts,
-    Permission,
-    SelfCheckFacts,
+    MemberInfo,
+    SelfCheckData,
     Step,
+    StepResult,
     analyze,
 )
 from tests.support.factories.reports import NOON
 
-READ = Permission(what=Step.READ_KEYS, prefix=b"/my-lock/")
+READ = StepResult(subject=Step.READ_KEYS, prefix=b"/my-lock/")
 
 
-def a_member(**fields: Any) -> MemberFacts:
+def a_member(**fields: Any) -> MemberInfo:
     """Build a healthy leader whose version has no known bugs."""
-    return MemberFacts(
+    return MemberInfo(
         **{
             "endpoint": "10.0.0.5:2379",
             "cluster_id": 1,
@@ -32,27 +32,27 @@ def a_member(**fields: Any) -> MemberFacts:
             "leader_id": 7,
             "raft_term": 2,
             "version": "3.6.16",
-            "answered_in_s": 0.002,
+            "response_time_s": 0.002,
             **fields,
         }
     )
 
 
-def remarks(*members: MemberFacts, **fields: Any) -> list[tuple[CheckLevel, str]]:
+def remarks(*members: MemberInfo, **fields: Any) -> list[tuple[CheckLevel, str]]:
     other_fields = {"permissions": (READ,), **fields}
-    result = analyze(SelfCheckFacts(now=NOON, members=members, **other_fields))
-    return [(remark.mark, fact_text(remark.fact)) for remark in result.remarks]
+    result = analyze(SelfCheckData(now=NOON, members=members, **other_fields))
+    return [(remark.level, fact_text(remark.fact)) for remark in result.items]
 
 
 def test_healthy_cluster_has_no_problems() -> None:
     assert remarks(a_member()) == [
-        (CheckLevel.FINE, "etcd 3.6.16, leader, term 2, 2ms"),
-        (CheckLevel.FINE, "allowed"),
+        (CheckLevel.OK, "etcd 3.6.16, leader, term 2, 2ms"),
+        (CheckLevel.OK, "allowed"),
     ]
 
 
 def test_unreachable_member_is_problem_with_reason() -> None:
-    result = remarks(a_member(), a_member(refusal="connection refused"))
+    result = remarks(a_member(), a_member(error="connection refused"))
 
     assert (CheckLevel.PROBLEM, "connection refused") in result
 
@@ -104,8 +104,8 @@ def test_old_or_unparsable_version_is_reported() -> None:
 @pytest.mark.parametrize(
     ("left_s", "mark"),
     [
-        (CERTIFICATE_SOON_S + 1, CheckLevel.FINE),
-        (CERTIFICATE_SOON_S, CheckLevel.NOTE),
+        (CERTIFICATE_WARNING_S + 1, CheckLevel.OK),
+        (CERTIFICATE_WARNING_S, CheckLevel.NOTE),
         (1.0, CheckLevel.NOTE),
         (0.0, CheckLevel.PROBLEM),
         (-1.0, CheckLevel.PROBLEM),
@@ -114,15 +114,15 @@ def test_old_or_unparsable_version_is_reported() -> None:
 def test_certificate_is_note_near_expiry_and_problem_once_expired(
     left_s: float, mark: CheckLevel
 ) -> None:
-    assert remarks(a_member(certificate_ends_at=NOON + left_s))[1][0] is mark
+    assert remarks(a_member(certificate_expires_at=NOON + left_s))[1][0] is mark
 
 
 @pytest.mark.parametrize(
     ("ahead_s", "said"),
     [
-        ((CLOCKS_APART_S, CLOCKS_APART_S + 1), "5s+ ahead of"),
+        ((CLOCK_SKEW_WARNING_S, CLOCK_SKEW_WARNING_S + 1), "5s+ ahead of"),
         ((-9.0, -8.0), "8s+ behind"),
-        ((CLOCKS_APART_S - 0.1, CLOCKS_APART_S + 1), None),
+        ((CLOCK_SKEW_WARNING_S - 0.1, CLOCK_SKEW_WARNING_S + 1), None),
         ((-5.5, -4.5), None),
         ((-0.5, 0.6), None),
     ],
@@ -136,18 +136,18 @@ def test_clock_skew_is_reported_only_if_lower_bound_reaches_limit(
 
 
 def test_denied_permission_is_problem_only_if_required() -> None:
-    optional = Permission(what=Step.LIST_LEASES, refusal="may not", is_optional=True)
-    needed = Permission(what=Step.READ_KEYS, prefix=b"", refusal="may not")
+    optional = StepResult(subject=Step.LIST_LEASES, failure="may not", is_optional=True)
+    needed = StepResult(subject=Step.READ_KEYS, prefix=b"", failure="may not")
 
-    result = analyze(SelfCheckFacts(now=NOON, members=(a_member(),), permissions=(optional,)))
+    result = analyze(SelfCheckData(now=NOON, members=(a_member(),), steps=(optional,)))
     assert not result.has_problem
-    result = analyze(SelfCheckFacts(now=NOON, members=(a_member(),), permissions=(needed,)))
+    result = analyze(SelfCheckData(now=NOON, members=(a_member(),), steps=(needed,)))
     assert result.has_problem
 
 
 def test_no_readable_member_is_blind() -> None:
     """This has a different exit status from an ordinary problem."""
-    result = analyze(SelfCheckFacts(now=NOON, members=(a_member(refusal="gone"),)))
+    result = analyze(SelfCheckData(now=NOON, members=(a_member(error="gone"),)))
 
-    assert result.is_blind
+    assert result.is_etcd_unreadable
     assert result.has_problem

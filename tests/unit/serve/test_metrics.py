@@ -16,7 +16,9 @@ FINDING = "lockdoctor_finding_held_seconds"
 
 
 def page(exporter: Exporter, report: Report) -> list[Sample]:
-    scraped = samples(exporter.page({"prod": a_picture(report)}, has_reloaded=True).decode())
+    scraped = samples(
+        exporter.render({"prod": a_picture(report)}, last_reload_succeeded=True).decode()
+    )
     names = Counter((sample.name, *sorted(sample.labels.items())) for sample in scraped)
     assert max(names.values()) == 1  # Prometheus refuses a page with the same series twice
     return scraped
@@ -32,8 +34,8 @@ def test_events_and_lookups_are_counted_across_monitor_restart() -> None:
     ended = an_event(EventKind.RELEASED)
     handed_over = an_event(EventKind.HANDED_OVER)
     before = a_picture(everything(), ended, handed_over, lookups=50)
-    exporter.counters.count("prod", ScanHealth(), before)
-    exporter.counters.count("prod", before.health, a_picture(everything(), ended, lookups=10))
+    exporter.counters.record("prod", ScanHealth(), before)
+    exporter.counters.record("prod", before.health, a_picture(everything(), ended, lookups=10))
 
     labels = {"cluster": "prod", "prefix": "/my-lock/"}
     scraped = page(exporter, everything())

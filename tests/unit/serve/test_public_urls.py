@@ -6,7 +6,7 @@ import pytest
 import typer
 
 from lockdoctor.cli import main
-from lockdoctor.serve.public_url import PublicUrl, parse_public_url, without_path
+from lockdoctor.serve.public_url import PublicUrl, parse_public_url, strip_public_path
 
 URLS = (PublicUrl("a.example"), PublicUrl("b.example", "/ops"), PublicUrl("b.example", "/ops/db"))
 
@@ -57,4 +57,4 @@ def test_path_that_collides_with_route_is_rejected() -> None:
 def test_longest_prefix_is_stripped_and_encoded_slashes_are_kept(
     path: str, raw: bytes, left: tuple[str, bytes] | None
 ) -> None:
-    assert without_path(path, raw, URLS) == left
+    assert strip_public_path(path, raw, URLS) == left

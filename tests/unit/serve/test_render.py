@@ -55,11 +55,11 @@ def test_only_html_requests_enable_per_second_sampling(site):
     site.show(everything())
     site.get("/metrics")
     site.get("/api/v1/report")
-    assert not site.audience.is_present()
+    assert not site.audience.has_viewers()
 
     site.get("/")
 
-    assert site.audience.is_present()
+    assert site.audience.has_viewers()
 
 
 def test_unknown_lock_is_not_found_in_ui_and_api(site: RunningSite) -> None:

@@ -11,8 +11,8 @@ from urllib.request import Request, urlopen
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.serve.monitors import END_S
-from lockdoctor.serve.runner import GRACE_S, listen
+from lockdoctor.serve.monitors import STOP_TIMEOUT_S
+from lockdoctor.serve.server import SHUTDOWN_GRACE_S, listen
 from tests.support.factories.report_examples import everything
 from tests.support.factories.reports import a_key, a_lock, a_lock_report, a_report
 from tests.support.serve.site import RunningSite
@@ -90,7 +90,7 @@ def test_hostile_names_cannot_inject_metrics_or_headers(site: RunningSite) -> No
 
 def test_shutdown_does_not_wait_for_connected_clients() -> None:
     """Monitors and in-flight responses get a concurrent grace period of under 2s."""
-    assert max(GRACE_S, END_S) < 2
+    assert max(SHUTDOWN_GRACE_S, STOP_TIMEOUT_S) < 2
     with RunningSite() as site, closing(HTTPConnection(site.url.removeprefix("http://"))) as idle:
         idle.request("GET", "/-/healthy")
         idle.getresponse().read()

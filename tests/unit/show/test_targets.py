@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from lockdoctor.analysis.notes import KeysLeftOut, NamedData
+from lockdoctor.analysis.notes import KeyIsData, KeysOmitted
 from lockdoctor.analysis.report import Report
 from lockdoctor.errors import AccessDeniedError, NotFoundError
 from lockdoctor.locks.leases import LeaseId
@@ -51,7 +51,7 @@ def shown(
             policy=Policy(),
             window_s=window_s,
             mode=ScanMode.SHOW,
-            whole_queue=True,
+            samples_waiters=True,
         )
         report = await scan_named(request, ScanEnvironment(world.cluster, clock))
         return world, report
@@ -182,7 +182,7 @@ def test_airlock_semaphore_is_shown_as_data_with_its_holders() -> None:
     _, report = shown(lambda _: (name, None), window_s=0, change=semaphore)
 
     assert report.all_locks == ()
-    assert report.notes == (NamedData(name, "airlock", b"node-a, node-b"),)
+    assert report.notes == (KeyIsData(name, "airlock", b"node-a, node-b"),)
 
 
 def test_lease_with_too_many_keys_is_truncated_with_note() -> None:
@@ -194,7 +194,7 @@ def test_lease_with_too_many_keys_is_truncated_with_note() -> None:
     _, report = shown(lambda world: (b"", world.idle), window_s=0, change=fills_it)
 
     assert len(report.all_locks) == MAX_QUEUES
-    assert KeysLeftOut(5) in report.notes
+    assert KeysOmitted(5) in report.notes
 
 
 @pytest.mark.parametrize("lease_id", [None, LeaseId(0xBEEF)])

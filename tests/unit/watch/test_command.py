@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.watch.tui import ENTER, LEAVE, Terminal
+from lockdoctor.watch.terminal import ENTER_FULL_SCREEN, LEAVE_FULL_SCREEN, Terminal
 
 
 def read_until(terminal: int, end: str) -> str:
@@ -26,11 +26,11 @@ def test_crash_restores_terminal() -> None:
     before = termios.tcgetattr(tty_fd)
     with Path(name).open() as typed, Path(name).open("w") as out:
         terminal = Terminal(typed, out)
-        with pytest.raises(ZeroDivisionError), terminal.taken():
+        with pytest.raises(ZeroDivisionError), terminal.full_screen():
             raise ZeroDivisionError
 
         assert termios.tcgetattr(tty_fd) == before
-    assert read_until(controller_fd, LEAVE).startswith(ENTER)
+    assert read_until(controller_fd, LEAVE_FULL_SCREEN).startswith(ENTER_FULL_SCREEN)
     os.close(controller_fd)
     os.close(tty_fd)
 
@@ -41,13 +41,13 @@ def test_only_changed_lines_are_redrawn_and_input_is_unbuffered() -> None:
     name = os.ttyname(tty_fd)
     with Path(name).open() as typed, Path(name).open("w") as out:
         terminal = Terminal(typed, out)
-        with terminal.taken():
+        with terminal.full_screen():
             terminal.show(["one", "two", "three"])
             read_until(controller_fd, "three")
             terminal.show(["one", "2", "three"])
 
             assert read_until(controller_fd, "K2") == "\x1b[2;1H\x1b[K2"
             os.write(controller_fd, b"\x1b[A")
-            assert terminal.typed() == b"\x1b[A"
+            assert terminal.read_input() == b"\x1b[A"
     os.close(controller_fd)
     os.close(tty_fd)

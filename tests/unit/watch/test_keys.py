@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from lockdoctor.watch.state import Key, keys
+from lockdoctor.watch.keyboard import Key, parse_keys
 
 
 @pytest.mark.parametrize(
@@ -23,4 +23,4 @@ from lockdoctor.watch.state import Key, keys
 def test_keys_are_decoded_and_unknown_sequences_ignored(
     typed: bytes, expected: list[Key | str]
 ) -> None:
-    assert list(keys(typed)) == expected
+    assert list(parse_keys(typed)) == expected

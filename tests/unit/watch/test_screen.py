@@ -9,9 +9,10 @@ from functools import reduce
 import pytest
 from rich.cells import cell_len
 
-from lockdoctor.analysis.notes import UserFlags
-from lockdoctor.watch.screen import MIN_SIZE, frame, shell_lines
-from lockdoctor.watch.state import Key, Size, Ui, step
+from lockdoctor.analysis.user_flags import UserFlags
+from lockdoctor.watch.keyboard import Key
+from lockdoctor.watch.screen import MIN_SIZE, render_frame, wrap_shell_command
+from lockdoctor.watch.state import Size, UiState, apply_event
 from tests.support.factories.live_states import a_picture, an_event, every_event
 from tests.support.factories.report_examples import HOSTILE, a_leak, everything
 from tests.support.factories.reports import NOON, a_report
@@ -26,7 +27,11 @@ def test_every_screen_fills_terminal_without_overflow(size: Size, pressed: tuple
     for number in (0, 1, 40):
         report = a_report(*(a_leak(b"/%d" % name, waiters=40) for name in range(number)))
         live_state = a_picture(report, *every_event(), error="etcd does not answer. " * 20)
-        lines = frame(reduce(step, pressed, step(Ui(size=size), live_state)), NOON, color=False)
+        lines = render_frame(
+            reduce(apply_event, pressed, apply_event(UiState(size=size), live_state)),
+            NOON,
+            color=False,
+        )
 
         assert len(lines) == size.rows
         assert max(map(cell_len, lines)) <= size.columns
@@ -36,8 +41,8 @@ def test_every_screen_fills_terminal_without_overflow(size: Size, pressed: tuple
 def test_hostile_name_is_escaped_in_every_view(name: bytes) -> None:
     live_state = a_picture(a_report(a_leak(name)), an_event(lock=name))
     for pressed in ((), (Key.OPEN,), (Key.REVOKE,)):
-        ui = reduce(step, pressed, step(Ui(size=Size(80, 24)), live_state))
-        lines = frame(ui, NOON, color=False)
+        ui = reduce(apply_event, pressed, apply_event(UiState(size=Size(80, 24)), live_state))
+        lines = render_frame(ui, NOON, color=False)
 
         assert all(line.isprintable() for line in lines)
         assert len(lines) == 24
@@ -45,7 +50,7 @@ def test_hostile_name_is_escaped_in_every_view(name: bytes) -> None:
 
 def test_wrapped_command_is_still_valid_shell() -> None:
     args = ["lockdoctor", "revoke", "--prefix", "/a b/'c'", "--endpoints", "x" * 30, "32698f1c"]
-    lines = shell_lines(shlex.join(args), 40)
+    lines = wrap_shell_command(shlex.join(args), 40)
 
     assert len(lines) > 2
     assert all(len(line) <= 40 for line in lines)
@@ -57,26 +62,26 @@ def test_wrapped_command_is_still_valid_shell() -> None:
 
 def test_long_list_draws_only_rows_near_selection() -> None:
     names = [b"/%04d" % number for number in range(1000)]
-    ui = step(Ui(size=Size(80, 24)), a_picture(a_report(*map(a_leak, names))))
-    text = "\n".join(frame(step(ui, Key.LAST), NOON, color=False))
+    ui = apply_event(UiState(size=Size(80, 24)), a_picture(a_report(*map(a_leak, names))))
+    text = "\n".join(render_frame(apply_event(ui, Key.LAST), NOON, color=False))
 
     assert "> /0999" in text
     assert "/0900" not in text
 
 
 def test_ascii_terminal_gets_only_ascii() -> None:
-    ui = step(Ui(size=Size(80, 24)), a_picture(everything()))
+    ui = apply_event(UiState(size=Size(80, 24)), a_picture(everything()))
     for pressed in (Key.DOWN, Key.OPEN):
-        ui = step(ui, pressed)
-        assert "\n".join(frame(ui, NOON, color=False, encoding="ascii")).isascii()
+        ui = apply_event(ui, pressed)
+        assert "\n".join(render_frame(ui, NOON, color=False, encoding="ascii")).isascii()
 
 
 def test_command_too_long_for_screen_is_not_shown() -> None:
     """A truncated command could be copied and run. The full one is printed on exit."""
     given = UserFlags(lockdoctor=("--endpoints", "https://10.0.0.1:2379," * 40))
-    ui = step(Ui(size=Size(80, 24)), a_picture(a_report(a_leak(), given=given)))
-    ui = step(ui, Key.REVOKE)
-    text = "\n".join(frame(ui, NOON, color=False))
+    ui = apply_event(UiState(size=Size(80, 24)), a_picture(a_report(a_leak(), user_flags=given)))
+    ui = apply_event(ui, Key.REVOKE)
+    text = "\n".join(render_frame(ui, NOON, color=False))
 
     assert ui.command
     assert "10.0.0.1" in ui.command.command

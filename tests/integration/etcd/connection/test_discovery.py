@@ -9,9 +9,13 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.cli.main import main
-from lockdoctor.config.connection import ConnectionValues, connection_settings, from_environment
-from lockdoctor.errors import ClusterUnreachableError, install_extra
-from lockdoctor.etcd.connection.endpoints import discover
+from lockdoctor.config.connection import (
+    ConnectionValues,
+    build_connection_settings,
+    settings_from_environment,
+)
+from lockdoctor.errors import ClusterUnreachableError, format_install_hint
+from lockdoctor.etcd.connection.endpoints import discover_endpoints
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from tests.support.etcd.certificates import Authority
 from tests.support.etcd.dns_server import dns_server
@@ -23,7 +27,7 @@ TLS, PLAIN = f"_etcd-client-ssl._tcp.{DOMAIN}", f"_etcd-client._tcp.{DOMAIN}"
 
 
 def settings(*sources: ConnectionValues) -> ConnectionSettings:
-    return connection_settings(sources, None)
+    return build_connection_settings(sources, None)
 
 
 def test_srv_records_are_ordered_by_tls_priority_and_weight() -> None:
@@ -32,7 +36,7 @@ def test_srv_records_are_ordered_by_tls_priority_and_weight() -> None:
         PLAIN: ["0 1 2380 d.example.", "0 9 2379 c.example."],
     }
     with dns_server(records) as queries:
-        assert discover(DOMAIN) == (
+        assert discover_endpoints(DOMAIN) == (
             "https://a.example:2379",
             "https://b.example:2379",
             "http://c.example:2379",
@@ -44,7 +48,9 @@ def test_srv_records_are_ordered_by_tls_priority_and_weight() -> None:
 @pytest.mark.parametrize("name", [TLS, PLAIN])
 def test_either_srv_service_alone_is_enough(name: str) -> None:
     with dns_server({name: ["0 0 2379 a.example."]}):
-        assert [endpoint.partition("://")[2] for endpoint in discover(DOMAIN)] == ["a.example:2379"]
+        assert [endpoint.partition("://")[2] for endpoint in discover_endpoints(DOMAIN)] == [
+            "a.example:2379"
+        ]
 
 
 def test_discovery_srv_name_is_appended_to_the_service() -> None:
@@ -71,7 +77,7 @@ def test_invalid_domain_gives_a_one_line_error(domain: str) -> None:
         dns_server({}),
         pytest.raises(ClusterUnreachableError, match=r"^No endpoints found") as caught,
     ):
-        discover(domain or "." * 3)
+        discover_endpoints(domain or "." * 3)
     assert "\n" not in str(caught.value)
 
 
@@ -79,10 +85,10 @@ def test_discovery_overrides_env_endpoints_but_not_flag_endpoints() -> None:
     """As in etcdctl, discovery wins over endpoints from the same source."""
     environ = {"ETCDCTL_DISCOVERY_SRV": DOMAIN, "ETCDCTL_ENDPOINTS": "env:1"}
     with dns_server({TLS: ["0 0 2379 a.example."]}) as queries:
-        assert settings(from_environment(environ)).endpoints == ("https://a.example:2379",)
+        assert settings(settings_from_environment(environ)).endpoints == ("https://a.example:2379",)
         queries.clear()
         flags: ConnectionValues = {"endpoints": ("flag:1",)}
-        assert settings(flags, from_environment(environ)).endpoints == ("flag:1",)
+        assert settings(flags, settings_from_environment(environ)).endpoints == ("flag:1",)
     assert queries == []
 
 
@@ -98,7 +104,7 @@ def test_secure_discovery_drops_plaintext_endpoints_and_pins_the_domain() -> Non
             {"discovery_srv": DOMAIN, "insecure_discovery": False, "endpoints": ("x:1",)}
         )
         assert explicit.endpoints == ("x:1",)
-        assert explicit.tls.is_given
+        assert explicit.tls.is_enabled
         with pytest.raises(ClusterUnreachableError, match="no TLS endpoint"):
             settings({"discovery_srv": DOMAIN, "insecure_discovery": False})
 
@@ -158,4 +164,4 @@ def test_missing_dnspython_names_the_variable_and_the_extra(tmp_path: Path) -> N
 
     assert result.returncode == 2
     assert "ETCDCTL_DISCOVERY_SRV: dnspython is not installed" in result.stderr
-    assert install_extra("srv") in result.stderr
+    assert format_install_hint("srv") in result.stderr

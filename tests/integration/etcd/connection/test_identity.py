@@ -11,7 +11,7 @@ import pytest
 
 from lockdoctor.errors import ClusterError, WrongClusterError
 from lockdoctor.etcd.client import EtcdCluster
-from lockdoctor.etcd.connection.settings import ClusterIdentity
+from lockdoctor.etcd.connection.cluster_guard import ClusterGuard
 from lockdoctor.etcd.protos import kv, rpc
 from lockdoctor.etcd.writer import EtcdWriter
 from lockdoctor.locks.actions import WriteOutcome
@@ -36,12 +36,12 @@ def header(cluster_id: int) -> Any:
 
 
 def test_first_response_pins_the_cluster_id() -> None:
-    identity = ClusterIdentity()
+    identity = ClusterGuard()
     for _ in range(2):
-        identity.require_answer(rpc.RangeResponse(header=header(OURS)), "a:2379")
+        identity.require_response(rpc.RangeResponse(header=header(OURS)), "a:2379")
 
     with pytest.raises(WrongClusterError) as raised:
-        identity.require_answer(rpc.RangeResponse(header=header(THEIRS)), "b:2379")
+        identity.require_response(rpc.RangeResponse(header=header(THEIRS)), "b:2379")
 
     assert str(raised.value) == (
         "b:2379 belongs to etcd cluster beef, but this run is for cluster cdf818194e3a8c32."
@@ -50,7 +50,7 @@ def test_first_response_pins_the_cluster_id() -> None:
 
 
 def test_cluster_mismatch_is_permanent() -> None:
-    identity = ClusterIdentity()
+    identity = ClusterGuard()
     identity.require(OURS, "a:2379")
     messages = set()
     for cluster_id in (THEIRS, OURS, 7):
@@ -65,13 +65,13 @@ def test_cluster_mismatch_is_permanent() -> None:
 
 def test_grpc_proxy_responses_without_a_cluster_id_are_accepted() -> None:
     """The gRPC proxy omits the cluster ID from member lists and watch-created responses."""
-    identity = ClusterIdentity()
+    identity = ClusterGuard()
     for nameless in (rpc.MemberListResponse(), rpc.WatchResponse(created=True)):
-        identity.require_answer(nameless, "proxy:2379")
+        identity.require_response(nameless, "proxy:2379")
         assert identity.cluster_id is None
     identity.require(OURS, "proxy:2379")
     for nameless in (rpc.MemberListResponse(), rpc.WatchResponse(created=True)):
-        identity.require_answer(nameless, "proxy:2379")
+        identity.require_response(nameless, "proxy:2379")
 
 
 @pytest.mark.parametrize(
@@ -86,11 +86,11 @@ def test_grpc_proxy_responses_without_a_cluster_id_are_accepted() -> None:
 )
 def test_response_with_a_missing_or_foreign_cluster_id_is_rejected(answer: Any) -> None:
     """Real responses that carry keys or leases always include the cluster ID."""
-    identity = ClusterIdentity()
+    identity = ClusterGuard()
     identity.require(OURS, "a:2379")
 
     with pytest.raises(WrongClusterError):
-        identity.require_answer(answer, "a:2379")
+        identity.require_response(answer, "a:2379")
 
 
 @pytest.fixture
@@ -245,7 +245,7 @@ def test_connections_of_one_run_share_the_cluster_id(pair: tuple[EtcdServer, Etc
     ours, theirs = pair
 
     async def scenario(relay: Relay) -> None:
-        identity = ClusterIdentity()
+        identity = ClusterGuard()
         async with connected(relay.address, identity=identity):
             relay.swap(theirs.address)
         with pytest.raises(WrongClusterError):
@@ -277,7 +277,7 @@ def test_reads_watches_and_writes_work_through_the_grpc_proxy(
                     assert await _watch(cluster)
             hold = await key_writer.key(KEY)
             assert hold is not None
-            assert (await key_writer.delete([hold])).effect is WriteOutcome.DONE
+            assert (await key_writer.delete([hold])).outcome is WriteOutcome.DONE
 
     with grpc_proxy(etcd, tmp_path) as address:
         run(scenario(address))
@@ -404,7 +404,7 @@ def test_lease_not_found_from_another_cluster_is_a_mismatch() -> None:
     async def scenario() -> None:
         member = LeaseNotFoundMember()
         async with _key_writer(member) as key_writer:
-            assert (await key_writer.revoke(LeaseId(7))).effect is WriteOutcome.NO_LEASE
+            assert (await key_writer.revoke(LeaseId(7))).outcome is WriteOutcome.NO_LEASE
             member.reads_after = THEIRS
             with pytest.raises(WrongClusterError):
                 await key_writer.revoke(LeaseId(7))

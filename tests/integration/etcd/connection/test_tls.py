@@ -15,14 +15,15 @@ import pytest
 
 from lockdoctor.errors import ClusterUnreachableError, ConfigError
 from lockdoctor.etcd.connection.diagnose import ONLY_HTTP
-from lockdoctor.etcd.connection.endpoints import TlsFiles, parse_endpoint
-from lockdoctor.etcd.connection.member import Relay
+from lockdoctor.etcd.connection.endpoints import parse_endpoint
 from lockdoctor.etcd.connection.settings import ConnectionSettings
+from lockdoctor.etcd.connection.tls import TlsSettings
+from lockdoctor.etcd.connection.tls_relay import TlsRelay
 from lockdoctor.etcd.local_server import reserve_port
 from lockdoctor.locks.leases import LeaseId, LeaseNotFound
-from lockdoctor.options.cluster import ProcessFlags
-from lockdoctor.processes.correlate import ProcessData
-from lockdoctor.processes.sources import process_sources
+from lockdoctor.options.sources import ProcessFlags
+from lockdoctor.processes.source_types import ProcessData
+from lockdoctor.processes.sources import create_process_sources
 from lockdoctor.runtime.clock import SystemClock
 from tests.support.etcd.certificates import Authority, Pair, self_signed
 from tests.support.etcd.connections import connected
@@ -180,7 +181,7 @@ def test_hostname_mismatch_lists_the_certificate_names(
 
 
 def test_certificate_without_a_san_is_reported(lone_server: EtcdServer) -> None:
-    pair = Path(lone_server.folder).parent / "lone.pem"
+    pair = Path(lone_server.directory).parent / "lone.pem"
     message = run(connect_error(lone_server.endpoint, cacert=pair))
 
     assert "its certificate is not for 127.0.0.1: it has no subject alternative name" in message
@@ -282,7 +283,7 @@ def test_skip_verify_relay_socket_is_private_and_removed(lone_server: EtcdServer
     endpoint = parse_endpoint(lone_server.endpoint, bare_uses_tls=True)
 
     async def scenario() -> Path:
-        relay = Relay(endpoint, TlsFiles(is_verified=False))
+        relay = TlsRelay(endpoint, TlsSettings(is_verified=False))
         directory = Path(relay.target.removeprefix("unix:")).parent
         assert os.stat(directory).st_mode & 0o077 == 0  # noqa: PTH116  # not while others wait
         await relay.close()
@@ -295,8 +296,8 @@ def test_skip_verify_relay_socket_is_private_and_removed(lone_server: EtcdServer
 def test_relay_closed_during_an_incoming_connection_leaks_no_socket(turns: int) -> None:
 
     async def scenario() -> None:
-        relay = Relay(
-            parse_endpoint("127.0.0.1:1", bare_uses_tls=True), TlsFiles(is_verified=False)
+        relay = TlsRelay(
+            parse_endpoint("127.0.0.1:1", bare_uses_tls=True), TlsSettings(is_verified=False)
         )
         await asyncio.sleep(0)
         with socket.socket(socket.AF_UNIX) as caller:
@@ -384,14 +385,14 @@ def test_unusable_tls_files_are_config_errors(
     garbage = tmp_path / "rubbish.pem"
     garbage.write_text("rubbish")
     cases = {
-        "Cannot read the certificate": TlsFiles(cacert=tmp_path / "missing.pem"),
-        "contains no PEM certificates": TlsFiles(cacert=garbage),
-        "are not a PEM certificate and its": TlsFiles(cert=client.cert, key=other.key),
-        "needs its key": TlsFiles(cert=client.cert),
+        "Cannot read the certificate": TlsSettings(cacert=tmp_path / "missing.pem"),
+        "contains no PEM certificates": TlsSettings(cacert=garbage),
+        "are not a PEM certificate and its": TlsSettings(cert=client.cert, key=other.key),
+        "needs its key": TlsSettings(cert=client.cert),
     }
     for expected, files in cases.items():
         with pytest.raises(ConfigError, match=expected):
-            files.context()
+            files.create_context()
 
 
 def test_missing_cacert_fails_before_connecting(tmp_path: Path) -> None:
@@ -408,10 +409,10 @@ def test_metrics_are_fetched_with_the_connection_tls_settings(
         cert=client.cert,
         key=client.key,
     )
-    (trusted,) = process_sources(ProcessFlags(), settings, SystemClock(), watches=True)
+    (trusted,) = create_process_sources(ProcessFlags(), settings, SystemClock(), has_window=True)
     (counters,) = run(trusted.poll(is_last=False)).counters
     assert (counters.member, counters.is_leader) == (f"{mutual_server.endpoint}/metrics", True)
 
     stranger = ConnectionSettings(endpoints=(mutual_server.endpoint,), cacert=authority.cert)
-    (unknown,) = process_sources(ProcessFlags(), stranger, SystemClock(), watches=True)
+    (unknown,) = create_process_sources(ProcessFlags(), stranger, SystemClock(), has_window=True)
     assert run(unknown.poll(is_last=False)) == ProcessData()

@@ -61,7 +61,9 @@ def test_invalid_endpoint_error_suggests_a_fix(text: str, advice: str) -> None:
 
 
 def test_default_port_is_shown_when_omitted() -> None:
-    shown = [parse_endpoint(text, bare_uses_tls=False).shown for text in ("a", "a:2379", "a:1")]
+    shown = [
+        parse_endpoint(text, bare_uses_tls=False).display_name for text in ("a", "a:2379", "a:1")
+    ]
 
     assert shown == ["a, port 2379", "a:2379", "a:1"]
 

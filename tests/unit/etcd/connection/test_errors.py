@@ -13,17 +13,17 @@ from lockdoctor.errors import (
     ClusterUnreachableError,
 )
 from lockdoctor.etcd.connection.errors import (
-    MAX_FOREIGN_TEXT,
+    MAX_QUOTED_CHARS,
     LeaseNotFoundError,
     WriteOutcomeUnknownError,
+    is_token_rejected,
     is_transient,
-    may_not_read,
-    needs_token,
-    needs_user,
+    needs_login,
     one_line,
-    printable,
-    translate,
-    translate_write,
+    quote_key,
+    read_denied_error,
+    translate_error,
+    translate_write_error,
 )
 from lockdoctor.locks.actions import WriteOutcome
 from tests.support.etcd.errors import (
@@ -70,7 +70,7 @@ def failure(code: grpc.StatusCode, text: str = "") -> grpc.aio.AioRpcError:
 def test_grpc_error_maps_to_a_one_line_cluster_error(
     code: grpc.StatusCode, text: str, kind: type[ClusterError], says: str
 ) -> None:
-    error = translate(failure(code, text), "read the keys", "a:2379")
+    error = translate_error(failure(code, text), "read the keys", "a:2379")
 
     assert type(error) is kind
     assert says in str(error)
@@ -79,9 +79,9 @@ def test_grpc_error_maps_to_a_one_line_cluster_error(
 
 def classify_write_error(code: grpc.StatusCode, text: str) -> WriteOutcome | type[ClusterError]:
     """Return the outcome of a write that got this error, or the error type if it is definite."""
-    error = translate_write(failure(code, text), "revoke the lease", "a:2379")
+    error = translate_write_error(failure(code, text), "revoke the lease", "a:2379")
     assert "revoke the lease" in str(error)
-    return error.effect if isinstance(error, WriteOutcomeUnknownError) else type(error)
+    return error.outcome if isinstance(error, WriteOutcomeUnknownError) else type(error)
 
 
 @pytest.mark.parametrize(("code", "text"), NOT_APPLIED)
@@ -129,10 +129,12 @@ def test_unexpected_error_is_never_a_definite_failure(code: grpc.StatusCode, tex
 
 
 def test_invalid_or_stale_token_needs_a_refresh_but_missing_user_does_not() -> None:
-    assert needs_token(failure(CODES.UNAUTHENTICATED, "etcdserver: invalid auth token"))
-    assert needs_token(failure(CODES.INVALID_ARGUMENT, "etcdserver: revision of auth store is old"))
-    assert not needs_token(failure(CODES.INVALID_ARGUMENT, "etcdserver: user name is empty"))
-    assert needs_user(failure(CODES.INVALID_ARGUMENT, "etcdserver: user name is empty"))
+    assert is_token_rejected(failure(CODES.UNAUTHENTICATED, "etcdserver: invalid auth token"))
+    assert is_token_rejected(
+        failure(CODES.INVALID_ARGUMENT, "etcdserver: revision of auth store is old")
+    )
+    assert not is_token_rejected(failure(CODES.INVALID_ARGUMENT, "etcdserver: user name is empty"))
+    assert needs_login(failure(CODES.INVALID_ARGUMENT, "etcdserver: user name is empty"))
 
 
 def test_leader_change_and_learner_errors_are_transient() -> None:
@@ -191,14 +193,14 @@ def test_stream_broken_during_a_write_is_transient() -> None:
 def test_permission_error_names_the_user_keys_and_grant_command(
     user: str | None, keys: bytes, sentence: str, *, is_prefix: bool
 ) -> None:
-    assert str(may_not_read(user, keys, is_prefix=is_prefix)) == sentence
+    assert str(read_denied_error(user, keys, is_prefix=is_prefix)) == sentence
 
 
 def test_server_text_is_sanitized_to_one_short_line() -> None:
     assert one_line("etcdserver: a\n\x1b[31mb\t c\u2028") == "a [31mb c"
-    assert len(one_line("x" * 10_000)) == MAX_FOREIGN_TEXT
+    assert len(one_line("x" * 10_000)) == MAX_QUOTED_CHARS
 
 
 def test_printable_escapes_only_unprintable_bytes() -> None:
-    assert printable("/löcks/a b".encode()) == "'/löcks/a b'"
-    assert printable(b"\xff\x1b[31m\n") == r"'\xff\x1b[31m\n'"
+    assert quote_key("/löcks/a b".encode()) == "'/löcks/a b'"
+    assert quote_key(b"\xff\x1b[31m\n") == r"'\xff\x1b[31m\n'"

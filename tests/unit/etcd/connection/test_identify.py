@@ -7,7 +7,7 @@ from google.protobuf.message import Message
 
 from lockdoctor.etcd.connection.identify import Identity
 from lockdoctor.etcd.protos import rpc
-from lockdoctor.locks.actions import ClusterAlarm
+from lockdoctor.locks.alarms import ClusterAlarm
 
 HEADER = {"cluster_id": 0xC1, "member_id": 7, "raft_term": 3, "revision": 9}
 
@@ -24,7 +24,7 @@ def test_identity_from_status_has_leader_version_and_alarms() -> None:
     """The raft term of the status is newer than that of its header."""
     identity = Identity(a_status(leader=7))
 
-    assert identity.shows_status
+    assert identity.has_status
     assert (identity.cluster_id, identity.member_id, identity.leader_id) == (0xC1, 7, 7)
     assert (identity.raft_term, identity.version, identity.alarms) == (4, "3.5.1", ())
     assert identity.can_serve
@@ -34,7 +34,7 @@ def test_identity_from_status_has_leader_version_and_alarms() -> None:
 def test_identity_from_a_header_ranks_below_a_known_leader() -> None:
     identity = Identity(rpc.LeaseTimeToLiveResponse(header=HEADER | {"raft_term": 4}, TTL=-1))
 
-    assert not identity.shows_status
+    assert not identity.has_status
     assert (identity.cluster_id, identity.member_id, identity.leader_id) == (0xC1, 7, None)
     assert (identity.raft_term, identity.version, identity.alarms) == (4, "", None)
     assert identity.can_serve

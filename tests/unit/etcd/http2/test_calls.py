@@ -133,7 +133,7 @@ def test_error_response_carries_status_and_message() -> None:
 def test_stream_reset_fails_only_that_call() -> None:
     loopback = Loopback()
     first, second = loopback.ask(b"1", b"3")
-    loopback.poll(h2.reset(1, 7) + loopback.peer.answer(3, b"x"))
+    loopback.poll(h2.reset_frame(1, 7) + loopback.peer.answer(3, b"x"))
     assert (first.status, first.message) == (UNAVAILABLE, "the stream was reset, code 7")
     assert replies([second]) == [(OK, b"x")]
 
@@ -143,7 +143,7 @@ def test_goaway_fails_only_unprocessed_calls() -> None:
     first, second = loopback.ask(b"1", b"3")
     loopback.poll(frame(h2.GOAWAY, 0, 0, h2.SETTING.pack(0, 1)[2:] + b"\0\0\0\0bye"))
 
-    assert (loopback.calls.room, loopback.calls.is_spent) == (0, True)
+    assert (loopback.calls.capacity, loopback.calls.is_exhausted) == (0, True)
     assert (first.status, second.status) == (OPEN, UNAVAILABLE)
     loopback.poll(loopback.peer.answer(1, b"x"))
     assert replies([first]) == [(OK, b"x")]
@@ -165,30 +165,30 @@ def test_pings_are_acknowledged_and_acks_are_not() -> None:
 
 def test_no_calls_are_allowed_before_the_server_settings() -> None:
     calls = Http2Client()
-    assert calls.room == 0
+    assert calls.capacity == 0
     calls.receive(greeting())
-    assert calls.room > 1000
+    assert calls.capacity > 1000
 
 
 def test_max_concurrent_streams_limits_open_calls() -> None:
     loopback = Loopback({h2.MAX_CONCURRENT_STREAMS: 2})
-    assert loopback.calls.room == 2
+    assert loopback.calls.capacity == 2
     loopback.ask(b"1", b"3")
-    assert loopback.calls.room == 0
+    assert loopback.calls.capacity == 0
     loopback.poll(loopback.peer.answer(3, b""))
-    assert loopback.calls.room == 1
+    assert loopback.calls.capacity == 1
     loopback.poll(h2.settings_frame({h2.MAX_CONCURRENT_STREAMS: 0}))
-    assert loopback.calls.room == 0
+    assert loopback.calls.capacity == 0
     assert loopback.peer.is_acknowledged
 
 
 def test_connection_is_spent_when_stream_ids_run_out() -> None:
     loopback = Loopback()
-    loopback.calls._writer.next_stream = h2.MAX_NUMBER - 4
-    assert loopback.calls.room == 3
+    loopback.calls._writer.next_stream = h2.MAX_INT31 - 4
+    assert loopback.calls.capacity == 3
     loopback.ask(b"1", b"2", b"3")
-    assert (loopback.requests[-1].stream, loopback.calls.room, loopback.calls.is_spent) == (
-        h2.MAX_NUMBER,
+    assert (loopback.requests[-1].stream, loopback.calls.capacity, loopback.calls.is_exhausted) == (
+        h2.MAX_INT31,
         0,
         True,
     )
@@ -201,7 +201,7 @@ def test_requests_are_split_to_fit_small_stream_windows(window: int) -> None:
     asked = loopback.ask(*messages)
     for _ in range(15):
         for call in asked:
-            loopback.poll(h2.window_update(call.stream, 1))
+            loopback.poll(h2.window_update_frame(call.stream, 1))
 
     assert sorted(request.message[5:] for request in loopback.requests) == messages
     loopback.poll(b"".join(loopback.peer.answer(call.stream, call.request) for call in asked))
@@ -212,7 +212,9 @@ def test_requests_wait_for_both_connection_and_stream_windows() -> None:
     loopback = Loopback({h2.INITIAL_WINDOW_SIZE: 10**6})
     loopback.ask(b"x" * 60_000, b"y" * 20_000, b"z")
     assert len(loopback.requests) == 2
-    loopback.poll(h2.settings_frame({h2.INITIAL_WINDOW_SIZE: 10}) + h2.window_update(0, 10**6))
+    loopback.poll(
+        h2.settings_frame({h2.INITIAL_WINDOW_SIZE: 10}) + h2.window_update_frame(0, 10**6)
+    )
     assert len(loopback.requests) == 2
     loopback.poll(h2.settings_frame({h2.INITIAL_WINDOW_SIZE: 30_000}))
     assert sorted(len(request.message) - 5 for request in loopback.requests) == [1, 20_000, 60_000]
@@ -222,7 +224,7 @@ def test_early_response_cancels_the_rest_of_the_request() -> None:
     loopback = Loopback({h2.INITIAL_WINDOW_SIZE: 3})
     (call,) = loopback.ask(b"long")
     loopback.poll(loopback.peer.refuse(1, 8, "too many"))
-    loopback.poll(h2.window_update(1, 100))
+    loopback.poll(h2.window_update_frame(1, 100))
     assert (call.status, loopback.requests, loopback.peer.resets) == (8, [], [1])
 
 
@@ -245,7 +247,9 @@ def test_canceled_call_is_reset_and_late_frames_are_ignored() -> None:
     first, second = loopback.ask(b"1", b"3")
     loopback.calls.cancel([first], DEADLINE_EXCEEDED, "late")
     loopback.flush()
-    loopback.poll(loopback.peer.answer(1, b"late") + h2.reset(1, 0) + h2.window_update(1, 5))
+    loopback.poll(
+        loopback.peer.answer(1, b"late") + h2.reset_frame(1, 0) + h2.window_update_frame(1, 5)
+    )
     loopback.poll(loopback.peer.answer(3, b"x"))
 
     assert (first.status, first.message, loopback.peer.resets) == (DEADLINE_EXCEEDED, "late", [1])
@@ -296,8 +300,8 @@ VIOLATIONS: dict[str, Callable[[Loopback], bytes]] = {
     "no HPACK": lambda _: frame(1, h2.END_HEADERS, 1, b"\xff\xff\xff"),
     "settings of a stream": lambda _: frame(h2.SETTINGS, 0, 1),
     "a short ping": lambda _: frame(h2.PING, 0, 0, b"123"),
-    "a window that opens by nothing": lambda _: h2.window_update(0, 0),
-    "a window beyond all": lambda _: h2.window_update(0, h2.MAX_NUMBER),
+    "a window that opens by nothing": lambda _: h2.window_update_frame(0, 0),
+    "a window beyond all": lambda _: h2.window_update_frame(0, h2.MAX_INT31),
     "a farewell of a stream": lambda _: frame(h2.GOAWAY, 0, 1, b"\0" * 8),
     "a short farewell": lambda _: frame(h2.GOAWAY, 0, 0, b"\0"),
     "a large frame": lambda _: frame(h2.DATA, 0, 1, b"x" * 16_385),
@@ -342,7 +346,7 @@ def conversation(seed: int) -> tuple[Loopback, list[UnaryCall], bytes]:
         if rng.random() < 0.2:
             server_frames.append(loopback.peer.refuse(call.stream, rng.randrange(1, 17), "no"))
         elif rng.random() < 0.2:
-            server_frames.append(h2.reset(call.stream, rng.randrange(14)))
+            server_frames.append(h2.reset_frame(call.stream, rng.randrange(14)))
         else:
             server_frames.append(
                 loopback.peer.answer(call.stream, call.request * rng.randrange(1, 90))
@@ -362,7 +366,7 @@ def test_chunk_boundaries_do_not_affect_responses(seed: int, sizes: list[int]) -
         data = data[size:]
     loopback.poll(data)
 
-    assert not loopback.calls.open
+    assert not loopback.calls.open_calls
     assert replies(asked) == replies(expected)
 
 

@@ -12,7 +12,7 @@ from lockdoctor.etcd.http2 import frames as h2
 from lockdoctor.etcd.http2.frames import Frame, FrameReader, ProtocolError, frame
 
 FRAMES = st.tuples(
-    st.integers(0, 255), st.integers(0, 255), st.integers(0, h2.MAX_NUMBER), st.binary(max_size=40)
+    st.integers(0, 255), st.integers(0, 255), st.integers(0, h2.MAX_INT31), st.binary(max_size=40)
 )
 
 
@@ -55,16 +55,16 @@ def test_oversized_frame_is_rejected_from_its_header() -> None:
 @given(st.binary(max_size=20), st.integers(0, 255), st.binary(max_size=20))
 def test_padding_and_priority_are_stripped(content: bytes, padding: int, priority: bytes) -> None:
     padded = bytes([padding]) + content + b"\0" * padding
-    assert h2.content_of(h2.DATA, h2.PADDED, padded) == content
+    assert h2.strip_padding(h2.DATA, h2.PADDED, padded) == content
     prioritised = bytes([padding]) + priority[:5].ljust(5, b"p") + content + b"\0" * padding
-    assert h2.content_of(h2.HEADERS, h2.PADDED | h2.PRIORITIZED, prioritised) == content
-    assert h2.content_of(h2.DATA, 0, content) == content
+    assert h2.strip_padding(h2.HEADERS, h2.PADDED | h2.PRIORITIZED, prioritised) == content
+    assert h2.strip_padding(h2.DATA, 0, content) == content
 
 
 @pytest.mark.parametrize("payload", [b"", b"\x01", b"\x05abcd"])
 def test_padding_longer_than_the_frame_is_rejected(payload: bytes) -> None:
     with pytest.raises(ProtocolError):
-        h2.content_of(h2.HEADERS, h2.PADDED | h2.PRIORITIZED, payload)
+        h2.strip_padding(h2.HEADERS, h2.PADDED | h2.PRIORITIZED, payload)
 
 
 @pytest.mark.parametrize(
@@ -78,16 +78,16 @@ def test_padding_longer_than_the_frame_is_rejected(payload: bytes) -> None:
 )
 def test_truncated_or_out_of_range_settings_are_rejected(payload: bytes) -> None:
     with pytest.raises(ProtocolError):
-        h2.settings_of(payload)
+        h2.parse_settings(payload)
 
 
 @pytest.mark.parametrize(
     "read_content",
     [
-        h2.settings_of,
-        h2.number_of,
-        lambda content: h2.content_of(h2.HEADERS, len(content) * 8, content),
-        lambda content: h2.content_of(h2.DATA, h2.PADDED, content),
+        h2.parse_settings,
+        h2.parse_uint32,
+        lambda content: h2.strip_padding(h2.HEADERS, len(content) * 8, content),
+        lambda content: h2.strip_padding(h2.DATA, h2.PADDED, content),
     ],
 )
 @given(payload=st.binary(max_size=60))

@@ -8,13 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.history.database.queries import (
-    APPLICATION_ID,
-    STEPS,
-    migrate,
-    prefixes_text,
-    version,
-)
+from lockdoctor.history.database.columns import encode_prefixes
+from lockdoctor.history.database.queries import APPLICATION_ID, STEPS, migrate, schema_version
 from lockdoctor.history.sqlite_store import open_history
 from lockdoctor.model.run_record import FindingSeen
 from lockdoctor.model.verdict import VerdictKind
@@ -51,7 +46,7 @@ def test_every_schema_version_migrates_to_current(tmp_path: Path, taken: int) ->
         contextlib.closing(sqlite3.connect(fresh)) as other,
     ):
         assert schema(one) == schema(other)
-        assert version(one) == version(other) == len(STEPS)
+        assert schema_version(one) == schema_version(other) == len(STEPS)
     assert recalled(old, NOON + 300).runs == 1
 
 
@@ -62,7 +57,7 @@ def test_failed_migration_keeps_previous_schema() -> None:
             migrate(connection, steps)
 
         assert [name for name, _ in schema(connection)] == ["one"]
-        assert version(connection) == 1
+        assert schema_version(connection) == 1
         assert not connection.in_transaction
 
 
@@ -71,7 +66,7 @@ def test_migrating_twice_is_a_no_op() -> None:
         migrate(connection)
         migrate(connection)
 
-        assert version(connection) == len(STEPS)
+        assert schema_version(connection) == len(STEPS)
 
 
 def test_new_database_sets_application_id_and_pragmas(tmp_path: Path) -> None:
@@ -97,7 +92,7 @@ def test_schema_1_findings_are_ignored_after_migration(tmp_path: Path) -> None:
         migrate(connection, STEPS[:1])
         connection.execute("INSERT INTO clock VALUES (1, ?, ?)", (BOOT, NOON - SINCE_BOOT_S))
         connection.execute("INSERT INTO lineage VALUES (1, ?)", (f"{CLUSTER:016x}",))
-        prefixes = prefixes_text((PREFIX,))
+        prefixes = encode_prefixes((PREFIX,))
         run = (1, 1, "check", prefixes, 1, NOON, NOON + 1, 5, 99, 2, 1, 1, 1, 4)
         connection.execute("INSERT INTO run VALUES (?,?,?,?,?,?,?,?,?,?,?,?,?,?)", run)
         finding = (1, 1, "leaked-lock", "mutex", ORDERS.name, 1, NOON, 7, 1)

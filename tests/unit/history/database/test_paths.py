@@ -17,7 +17,7 @@ import pytest
 
 from lockdoctor.errors import HistoryBusyError, HistoryError, HistoryTooNewError
 from lockdoctor.history.database.paths import default_path
-from lockdoctor.history.database.queries import STEPS, names
+from lockdoctor.history.database.queries import STEPS, load_queries
 from lockdoctor.history.database.sqlite import HistoryDamagedError
 from lockdoctor.history.reader import open_reader
 from lockdoctor.history.sqlite_store import SqliteHistory, open_history
@@ -78,7 +78,7 @@ def somebody_else() -> Iterator[Path]:
         if os.geteuid():
             yield Path(directory)
             return
-        names()  # Load the queries first: `nobody` may be unable to read the source tree.
+        load_queries()  # Load the queries first: `nobody` may be unable to read the source tree.
         os.chown(directory, NOBODY, -1)
         os.seteuid(NOBODY)
         try:

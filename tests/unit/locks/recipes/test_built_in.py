@@ -12,8 +12,8 @@ import pytest
 from lockdoctor.locks.leases import NO_LEASE
 from lockdoctor.locks.locks import Basis, Kind, KnownKind, LockKey, Recipe
 from lockdoctor.locks.policy import Policy
-from lockdoctor.locks.recipes.grouping import claim, locks, released_lock
-from lockdoctor.locks.recipes.registry import built_in
+from lockdoctor.locks.recipes.grouping import build_released_lock, group_into_locks, queue_of_key
+from lockdoctor.locks.recipes.registry import load_built_in_recipes
 from tests.support import paths
 from tests.support.factories.reports import HOLDER, a_key
 
@@ -213,15 +213,15 @@ EXAMPLES: dict[str, tuple[LockKey, KnownKind]] = {
 }
 
 
-@pytest.mark.parametrize("name", [recipe.name for recipe in built_in().in_order])
+@pytest.mark.parametrize("name", [recipe.name for recipe in load_built_in_recipes().in_order])
 def test_each_recipe_recognizes_its_example_key(name: str) -> None:
     """Recipes that depend on neighboring keys, such as Patroni's, are tested separately."""
-    if built_in().named(name).beside:
+    if load_built_in_recipes().by_name(name).beside:
         return
     example, known = EXAMPLES[name]
-    (lock,) = locks([example], b"", Policy())
+    (lock,) = group_into_locks([example], b"", Policy())
 
-    assert built_in().claim(example)[0].name == name
+    assert load_built_in_recipes().match_key(example)[0].name == name
     assert lock.known_kind == known
 
 
@@ -236,10 +236,10 @@ def test_registration_is_never_classified_as_lock_whatever_its_value(name: str) 
         return
     for value in (example.value, b"", str(uuid.uuid4()).encode(), b"{}"):
         changed = key(example.key.decode(), value, example.lease_id)
-        (lock,) = locks([changed], b"", Policy())
+        (lock,) = group_into_locks([changed], b"", Policy())
 
         assert lock.kind is not Kind.LOCK
-        assert not lock.known_kind.may_be_planned
+        assert not lock.known_kind.is_remediable
 
 
 UNLEASED_LEADERS = ("vault-lock-unleased", "tidb-owner-unleased", "pd-leader", "pulsar-leader")
@@ -248,7 +248,7 @@ UNLEASED_LEADERS = ("vault-lock-unleased", "tidb-owner-unleased", "pd-leader", "
 @pytest.mark.parametrize("name", UNLEASED_LEADERS)
 def test_leader_key_without_lease_is_election(name: str) -> None:
     """Such a key blocks all candidates until it is deleted."""
-    (lock,) = locks([EXAMPLES[name][0]], b"", Policy())
+    (lock,) = group_into_locks([EXAMPLES[name][0]], b"", Policy())
 
     assert lock.known_kind == ELECTION
     assert lock.holder is not None
@@ -259,7 +259,7 @@ def test_vault_standby_queues_behind_leader_without_lease() -> None:
     """The two keys match different recipes but share one queue."""
     leader, _ = EXAMPLES["vault-lock-unleased"]
     standby = a_key(lock=b"/vault/core/lock", lease_id=HOLDER, create_revision=99)
-    (lock,) = locks([leader, standby], b"/vault/", Policy())
+    (lock,) = group_into_locks([leader, standby], b"/vault/", Policy())
 
     assert lock.known_kind == ELECTION
     assert (lock.holder, lock.waiters) == (leader, (standby,))
@@ -301,27 +301,27 @@ NEAR_MISSES = {
 
 @pytest.mark.parametrize("example", NEAR_MISSES.values(), ids=NEAR_MISSES.keys())
 def test_near_miss_stays_unknown(example: LockKey) -> None:
-    (lock,) = locks([example], b"", Policy())
+    (lock,) = group_into_locks([example], b"", Policy())
 
     assert lock.known_kind == UNKNOWN
 
 
 def test_recipe_names_are_unique_and_have_examples() -> None:
     """`show --explain-kind` and `beside` refer to recipes by name."""
-    names = [recipe.name for recipe in built_in().in_order]
+    names = [recipe.name for recipe in load_built_in_recipes().in_order]
 
     assert len(set(names)) == len(names)
-    assert built_in().anchors <= set(names)
-    assert set(names) - set(EXAMPLES) == {r.name for r in built_in().with_neighbors}
+    assert load_built_in_recipes().anchor_names <= set(names)
+    assert set(names) - set(EXAMPLES) == {r.name for r in load_built_in_recipes().neighbor_recipes}
 
 
 def test_recipes_with_same_output_name_share_queue_rules() -> None:
     """The output name alone must be enough to find a queue again."""
-    for recipe in built_in().in_order:
-        rules = built_in().of(recipe.recipe)
+    for recipe in load_built_in_recipes().in_order:
+        rules = load_built_in_recipes().definition_of(recipe.recipe)
 
-        assert (recipe.holder, recipe.queue_ending) == (rules.holder, rules.queue_ending)
-    assert built_in().of(Recipe("gone")).queue_prefix(b"/x") == b"/x"
+        assert (recipe.holder, recipe.queue_suffix) == (rules.holder, rules.queue_suffix)
+    assert load_built_in_recipes().definition_of(Recipe("gone")).queue_prefix(b"/x") == b"/x"
 
 
 def key_from_row(row: dict[str, Any]) -> LockKey:
@@ -340,7 +340,9 @@ PRODUCT_KEYS = [
 def test_recorded_product_keys_keep_their_kind_despite_kind_flag(product: str) -> None:
     rows = [row for row in PRODUCT_KEYS if row["product"] == product]
     for policy in (Policy(), Policy(overrides={"kind": Kind.LOCK})):
-        by_name = {lock.name: lock for lock in locks(list(map(key_from_row, rows)), b"", policy)}
+        by_name = {
+            lock.name: lock for lock in group_into_locks(list(map(key_from_row, rows)), b"", policy)
+        }
 
         assert {name.decode(): lock.kind.value for name, lock in by_name.items()} == {
             row["key"]: row["kind"] for row in rows
@@ -352,9 +354,9 @@ def test_recorded_product_keys_keep_their_kind_despite_kind_flag(product: str) -
 def test_released_lock_keeps_its_kind(name: str) -> None:
     """Only the key name remains, and an ended registration must not turn into a lock."""
     last, _ = EXAMPLES[name]
-    (before,) = locks([last], b"", Policy())
+    (before,) = group_into_locks([last], b"", Policy())
 
-    assert released_lock(claim(last), Policy()).kind is before.kind
+    assert build_released_lock(queue_of_key(last), Policy()).kind is before.kind
 
 
 def test_data_key_next_to_valkeyrie_lock_is_data() -> None:
@@ -362,7 +364,7 @@ def test_data_key_next_to_valkeyrie_lock_is_data() -> None:
     mutex, _ = EXAMPLES["valkeyrie"]
     data = key("traefik/acme", b"{}")
     alone, beside = (
-        {lock.name: lock.kind for lock in locks(keys, b"", Policy())}
+        {lock.name: lock.kind for lock in group_into_locks(keys, b"", Policy())}
         for keys in ([data], [data, mutex])
     )
 

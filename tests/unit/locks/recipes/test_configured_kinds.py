@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from lockdoctor.locks.leases import NO_LEASE
 from lockdoctor.locks.locks import Basis, Kind, KnownKind, LockKey
 from lockdoctor.locks.policy import Policy, Rule
-from lockdoctor.locks.recipes.grouping import locks
+from lockdoctor.locks.recipes.grouping import group_into_locks
 from tests.support.factories.reports import a_key
 from tests.unit.locks.recipes.test_built_in import EXAMPLES
 
@@ -18,7 +18,7 @@ ROUTE = a_key(b"proxy/http/routers/shop/rule", lease_id=NO_LEASE, value=b"Host(`
 
 
 def kind_of(key: LockKey, policy: Policy) -> KnownKind:
-    (lock,) = locks([key], b"", policy)
+    (lock,) = group_into_locks([key], b"", policy)
     return lock.known_kind
 
 
@@ -63,11 +63,11 @@ def test_key_without_lease_can_be_configured_as_registration() -> None:
 
 def test_data_key_takes_configured_kind_only_by_exact_name() -> None:
     configured = KnownKind(Kind.LOCK, Basis.POLICY)
-    named = Policy(overrides={"kind": Kind.LOCK}, named=frozenset({ROUTE.key}))
+    named = Policy(overrides={"kind": Kind.LOCK}, named_keys=frozenset({ROUTE.key}))
     rule = Policy(rules=(Rule(ROUTE.key, {"kind": Kind.LOCK}),))
 
     assert [kind_of(ROUTE, policy) for policy in (named, rule)] == [configured, configured]
-    assert kind_of(ROUTE, Policy(named=frozenset({ROUTE.key}))).kind is Kind.UNKNOWN
+    assert kind_of(ROUTE, Policy(named_keys=frozenset({ROUTE.key}))).kind is Kind.UNKNOWN
     assert kind_of(replace(ROUTE, key=ROUTE.key + b"/x"), named).kind is Kind.UNKNOWN
 
 
@@ -94,7 +94,7 @@ def test_lock_can_be_configured_as_election() -> None:
 def test_kind_flag_turns_election_into_lock_only_if_named() -> None:
     """Go's elections use mutex keys with a value, and leaders hold them indefinitely."""
     leader = a_key(lock=b"/e/leader", lease_id=7, value=b"node-a")
-    named = [replace(FLAG, named=frozenset({name})) for name in (b"/e/leader", leader.key)]
+    named = [replace(FLAG, named_keys=frozenset({name})) for name in (b"/e/leader", leader.key)]
     prefix_and_flag = replace(PREFIX, overrides=FLAG.overrides)
 
     assert kind_of(leader, FLAG).kind is Kind.ELECTION

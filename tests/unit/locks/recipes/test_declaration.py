@@ -11,11 +11,11 @@ from hypothesis import strategies as st
 from lockdoctor.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.locks.locks import Basis, Kind, KnownKind, Lock, LockKey
 from lockdoctor.locks.policy import Policy, Rule
-from lockdoctor.locks.recipes.declaration import DeclarationError, own_recipe
-from lockdoctor.locks.recipes.grouping import locks
+from lockdoctor.locks.recipes.conditions import ValueForm
+from lockdoctor.locks.recipes.declaration import DeclarationError, parse_user_recipe
+from lockdoctor.locks.recipes.grouping import group_into_locks
 from lockdoctor.locks.recipes.lock_recipe import HolderRule
-from lockdoctor.locks.recipes.pattern import ValueForm
-from lockdoctor.locks.recipes.registry import built_in
+from lockdoctor.locks.recipes.registry import load_built_in_recipes
 from tests.support.factories.reports import a_key
 
 JOBS = {"name": "jobs", "match": "/jobs/{lock}/{lease:hex}", "kind": "lock"}
@@ -23,12 +23,12 @@ JOBS = {"name": "jobs", "match": "/jobs/{lock}/{lease:hex}", "kind": "lock"}
 
 def policy_with(*tables: dict[str, Any], **policy: Any) -> Policy:
     """Build a policy with these custom recipes."""
-    own = tuple(own_recipe(table, built_in().names) for table in tables)
-    return Policy(recipes=built_in().with_own(own), **policy)
+    own = tuple(parse_user_recipe(table, load_built_in_recipes().names) for table in tables)
+    return Policy(recipes=load_built_in_recipes().with_user_recipes(own), **policy)
 
 
 def only_lock(keys: list[LockKey], policy: Policy) -> Lock:
-    (lock,) = locks(keys, b"/", policy)
+    (lock,) = group_into_locks(keys, b"/", policy)
     return lock
 
 
@@ -127,7 +127,7 @@ def test_default_holder_rule_follows_from_pattern_and_kind() -> None:
     """A placeholder after {lock} implies a queue, except for registrations."""
 
     def holder(**fields: Any) -> HolderRule:
-        return own_recipe(JOBS | fields, ()).holder
+        return parse_user_recipe(JOBS | fields, ()).holder
 
     assert holder() is HolderRule.LOWEST_CREATE_REVISION
     assert holder(waiters=True) is HolderRule.LOWEST_CREATE_REVISION
@@ -222,7 +222,7 @@ def test_invalid_recipe_error_gives_key_and_fix(
 ) -> None:
     table = {name: value for name, value in (JOBS | fields).items() if value is not None}
     with pytest.raises(DeclarationError) as error:
-        own_recipe(table, built_in().names)
+        parse_user_recipe(table, load_built_in_recipes().names)
 
     assert (error.value.key, str(error.value)) == (key, reason)
 
@@ -254,7 +254,7 @@ def test_any_key_forms_one_lock(
             key=key, create_revision=1, mod_revision=1, version=1, lease_id=LeaseId(lease),
             value=value, value_size=len(value) + 1,
         )  # fmt: skip
-    (lock,) = locks([lock_key], b"", CUSTOM_POLICY)
+    (lock,) = group_into_locks([lock_key], b"", CUSTOM_POLICY)
 
     assert lock.keys == (lock_key,)
     assert key.startswith(lock.name)

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from lockdoctor.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.locks.locks import Basis, Kind, KnownKind, Lock, LockId, LockKey, Recipe
 from lockdoctor.locks.policy import Policy, Rule
-from lockdoctor.locks.recipes.grouping import BUILT_IN, claim, locks, queue_of
+from lockdoctor.locks.recipes.grouping import BUILT_IN, group_into_locks, queue_of, queue_of_key
 from lockdoctor.locks.recipes.plain_keys import is_plain
 from tests.support.factories.reports import HOLDER, a_key
 
@@ -21,7 +21,7 @@ PYTHON_VALUE = uuid.uuid1().bytes
 
 
 def only_lock(keys: list[LockKey], prefix: bytes = b"/") -> Lock:
-    (lock,) = locks(keys, prefix, Policy())
+    (lock,) = group_into_locks(keys, prefix, Policy())
     return lock
 
 
@@ -61,7 +61,7 @@ def test_older_nested_key_blocks_outer_mutex() -> None:
     """Go's Mutex waits for every older key under its name, including keys of nested locks."""
     nested = a_key(lock=b"/a/b", lease_id=5, create_revision=3)
     outer = a_key(lock=b"/a", lease_id=6, create_revision=9)
-    first, second = locks([nested, outer], b"/a", Policy())
+    first, second = group_into_locks([nested, outer], b"/a", Policy())
 
     assert first.name == b"/a"
     assert first.holder == nested
@@ -76,7 +76,7 @@ def test_older_nested_key_blocks_mutex_named_like_lease_id() -> None:
     reader = a_key(name + b"/read/1700000000000000001", create_revision=10)
     waiter = a_key(lock=name, lease_id=0x694D71DDACFDA222, create_revision=20)
     above = a_key(lock=b"jobs", lease_id=0x694D71DDACFDA221, create_revision=30)
-    by_id = {lock.id: lock for lock in locks([reader, waiter, above], b"", Policy())}
+    by_id = {lock.id: lock for lock in group_into_locks([reader, waiter, above], b"", Policy())}
     blocked = by_id[LockId(name, Recipe.GO_MUTEX)]
 
     assert (blocked.holder, blocked.foreign_holder, blocked.waiters) == (reader, True, (waiter,))
@@ -85,7 +85,7 @@ def test_older_nested_key_blocks_mutex_named_like_lease_id() -> None:
 def test_newer_nested_key_does_not_block() -> None:
     outer = a_key(lock=b"/a", lease_id=6, create_revision=1)
     nested = a_key(lock=b"/a/b", lease_id=5, create_revision=9)
-    first, _ = locks([outer, nested], b"/a", Policy())
+    first, _ = group_into_locks([outer, nested], b"/a", Policy())
 
     assert first.holder == outer
     assert not first.waiters
@@ -94,11 +94,14 @@ def test_newer_nested_key_does_not_block() -> None:
 def test_names_sharing_a_prefix_are_separate_locks() -> None:
     keys = [a_key(lock=b"/l/order", lease_id=7), a_key(lock=b"/l/orders", lease_id=8)]
 
-    assert [lock.name for lock in locks(keys, b"/l/", Policy())] == [b"/l/order", b"/l/orders"]
+    assert [lock.name for lock in group_into_locks(keys, b"/l/", Policy())] == [
+        b"/l/order",
+        b"/l/orders",
+    ]
 
 
 def test_one_lease_can_hold_several_locks() -> None:
-    grouped = locks(
+    grouped = group_into_locks(
         [a_key(lock=b"/l/a", lease_id=7), a_key(lock=b"/l/b", lease_id=7)], b"/l/", Policy()
     )
 
@@ -135,7 +138,7 @@ def test_key_rewritten_with_different_lease_stays_in_queue(created: int) -> None
 
 def test_negative_lease_id_matches_go_mutex() -> None:
     """Go formats a negative lease ID with a minus sign."""
-    assert claim(a_key(b"/l/q/-7", lease_id=LeaseId(-7))).recipe is Recipe.GO_MUTEX
+    assert queue_of_key(a_key(b"/l/q/-7", lease_id=LeaseId(-7))).recipe is Recipe.GO_MUTEX
 
 
 def test_python_etcd3_lock_is_recognized_by_uuid1_value() -> None:
@@ -157,8 +160,8 @@ def test_python_etcd3_lock_is_recognized_by_uuid1_value() -> None:
 def test_single_key_is_unknown_unless_kind_is_configured(value: bytes) -> None:
     """Locks and service registrations both use UUIDs or empty values."""
     key = a_key(b"/workers/x", value=value)
-    (guessed,) = locks([key], b"/", Policy())
-    (configured,) = locks([key], b"/", Policy(rules=(Rule(b"", {"kind": Kind.LOCK}),)))
+    (guessed,) = group_into_locks([key], b"/", Policy())
+    (configured,) = group_into_locks([key], b"/", Policy(rules=(Rule(b"", {"kind": Kind.LOCK}),)))
 
     assert (guessed.recipe, guessed.kind, guessed.kind_is_configured) == (
         Recipe.SINGLE_KEY,
@@ -199,13 +202,13 @@ def test_rw_lock_key_encodes_its_write_time() -> None:
     lock = only_lock([rw_key("read", 0)])
 
     assert lock.holder is not None
-    assert BUILT_IN.of(lock.recipe).written_at(lock.holder) == 1_763_942_400.0
+    assert BUILT_IN.definition_of(lock.recipe).written_at(lock.holder) == 1_763_942_400.0
 
 
 def test_double_barrier_key_is_not_lock() -> None:
     key = a_key(b"/barrier/waiters/1763942400000000000", value=b"")
 
-    assert claim(key).recipe is Recipe.LEASED_KEY
+    assert queue_of_key(key).recipe is Recipe.LEASED_KEY
 
 
 def decimal_key(directory: bytes, lease: int, value: bytes = b"{}", **fields: Any) -> LockKey:
@@ -243,7 +246,7 @@ def test_vitess_and_node_election_layouts_are_elections() -> None:
 
 
 def test_vitess_key_must_end_in_its_own_lease_id() -> None:
-    assert claim(a_key(b"/vt/locks/7", lease_id=8, value=b"{}")).recipe is Recipe.LEASED_KEY
+    assert queue_of_key(a_key(b"/vt/locks/7", lease_id=8, value=b"{}")).recipe is Recipe.LEASED_KEY
     assert only_lock([a_key(b"/vt/locks/7", lease_id=NO_LEASE)]).kind is Kind.UNKNOWN
 
 
@@ -289,7 +292,7 @@ def test_foreign_key_blocking_mutex_keeps_its_own_kind() -> None:
     for older, kind in kinds.items():
         lock = next(
             candidate
-            for candidate in locks([older, waiting], b"/", Policy())
+            for candidate in group_into_locks([older, waiting], b"/", Policy())
             if candidate.name == b"/svc"
         )
 
@@ -325,7 +328,7 @@ def a_patroni(*, leader_lease: int = 7) -> dict[bytes, LockKey]:
 def test_patroni_keys_are_classified_together(lease: int) -> None:
     by_name = {
         lock.name: lock
-        for lock in locks(list(a_patroni(leader_lease=lease).values()), b"/", Policy())
+        for lock in group_into_locks(list(a_patroni(leader_lease=lease).values()), b"/", Policy())
     }
     kinds = {name.removeprefix(b"/service/pg/"): lock.known_kind for name, lock in by_name.items()}
 
@@ -342,7 +345,9 @@ def test_patroni_leader_is_recognized_from_config_key_alone() -> None:
     keys = a_patroni(leader_lease=NO_LEASE)
     remaining = [keys[b"leader"], keys[b"config"]]
     leader = next(
-        lock for lock in locks(remaining, b"/", Policy()) if lock.name.endswith(b"leader")
+        lock
+        for lock in group_into_locks(remaining, b"/", Policy())
+        if lock.name.endswith(b"leader")
     )
 
     assert (leader.recipe, leader.kind) == (Recipe.PATRONI, Kind.ELECTION)
@@ -353,10 +358,12 @@ def test_patroni_leader_queue_matches_claim_of_its_key(lease: int) -> None:
     """`show` looks up the lock by its key, which alone does not identify Patroni."""
     keys = a_patroni(leader_lease=lease)
     leader = next(
-        lock for lock in locks(list(keys.values()), b"/", Policy()) if lock.recipe is Recipe.PATRONI
+        lock
+        for lock in group_into_locks(list(keys.values()), b"/", Policy())
+        if lock.recipe is Recipe.PATRONI
     )
 
-    assert queue_of(leader) == claim(keys[b"leader"])
+    assert queue_of(leader) == queue_of_key(keys[b"leader"])
 
 
 def test_leader_key_without_valid_patroni_neighbor_is_unknown() -> None:
@@ -369,7 +376,7 @@ def test_leader_key_without_valid_patroni_neighbor_is_unknown() -> None:
     ):
         lock = next(
             candidate
-            for candidate in locks([leader, *neighbors], b"/", Policy())
+            for candidate in group_into_locks([leader, *neighbors], b"/", Policy())
             if candidate.name.endswith(b"leader")
         )
 
@@ -377,13 +384,13 @@ def test_leader_key_without_valid_patroni_neighbor_is_unknown() -> None:
 
 
 def test_unrecognized_keys_fall_back_to_generic_recipes() -> None:
-    assert claim(a_key(b"/x", value=b"10.0.0.7:8080")).recipe is Recipe.LEASED_KEY
-    assert claim(a_key(b"/x", value=b"x", lease_id=NO_LEASE)).recipe is Recipe.UNLEASED_KEY
+    assert queue_of_key(a_key(b"/x", value=b"10.0.0.7:8080")).recipe is Recipe.LEASED_KEY
+    assert queue_of_key(a_key(b"/x", value=b"x", lease_id=NO_LEASE)).recipe is Recipe.UNLEASED_KEY
     assert only_lock([a_key(b"/x", value=b"10.0.0.7:8080")]).kind is Kind.UNKNOWN
 
 
 def test_configured_kind_overrides_layout() -> None:
-    (lock,) = locks(
+    (lock,) = group_into_locks(
         [a_key(lock=b"/l/q", lease_id=7)],
         b"/l/",
         Policy(rules=(Rule(b"/l/", {"kind": Kind.ELECTION}),)),
@@ -407,12 +414,12 @@ def test_configured_kind_overrides_layout() -> None:
     )
 )
 def test_every_key_belongs_to_exactly_one_queue(keys: list[LockKey]) -> None:
-    grouped = locks(keys, b"", Policy())
+    grouped = group_into_locks(keys, b"", Policy())
     queued = [
         key for lock in grouped for key in (lock.waiters if lock.foreign_holder else lock.keys)
     ]
 
     assert sorted(key.key for key in queued) == sorted(key.key for key in keys)
     for lock in grouped:
-        ages = [BUILT_IN.of(lock.recipe).order(key) for key in lock.keys]
+        ages = [BUILT_IN.definition_of(lock.recipe).queue_revision(key) for key in lock.keys]
         assert ages == sorted(ages)

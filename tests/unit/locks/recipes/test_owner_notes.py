@@ -10,14 +10,14 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from lockdoctor.locks.locks import LockKey
-from lockdoctor.locks.recipes.values import NoteKind, OwnerNote, owner_notes
+from lockdoctor.locks.recipes.owner_notes import NoteKind, OwnerNote, extract_owner_notes
 from tests.support.factories.reports import a_key
 
 LOCK_UUID = uuid.UUID("5a2b4c6e-1f2d-11ef-8a3b-0242ac120002")
 
 
 def notes_for(value: bytes) -> tuple[OwnerNote, ...]:
-    return owner_notes(a_key(b"/locks/orders", value=value))
+    return extract_owner_notes(a_key(b"/locks/orders", value=value))
 
 
 def test_uuid1_yields_timestamp_and_mac_address() -> None:
@@ -62,7 +62,7 @@ def test_only_short_printable_text_is_shown() -> None:
 def test_truncated_or_empty_value_yields_nothing() -> None:
     """Truncated JSON could end in the middle of a name."""
     assert notes_for(b"") == ()
-    assert owner_notes(_truncated_key(b'{"HostName": "vtctld-1"}')) == ()
+    assert extract_owner_notes(_truncated_key(b'{"HostName": "vtctld-1"}')) == ()
 
 
 @given(st.binary(max_size=64) | st.text(max_size=64).map(str.encode))

@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 from lockdoctor.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.locks.locks import Kind, Lock, LockKey, Recipe
 from lockdoctor.locks.policy import Limits, Policy, Rule
-from lockdoctor.locks.recipes.grouping import locks
-from lockdoctor.locks.recipes.plain_keys import MAX_PLAIN
+from lockdoctor.locks.recipes.grouping import group_into_locks
+from lockdoctor.locks.recipes.plain_keys import MAX_PLAIN_KEYS
 from tests.support.fakes.cluster import sifted
 
 LEASE = 0x32698F1C0A1B2C3D
@@ -52,8 +52,8 @@ def test_dropping_plain_keys_preserves_holders(
 
     kept, dropped = sifted(all_keys, Policy().may_matter)
 
-    assert go_mutex_summaries(locks(kept, b"", Policy())) == go_mutex_summaries(
-        locks(all_keys, b"", Policy())
+    assert go_mutex_summaries(group_into_locks(kept, b"", Policy())) == go_mutex_summaries(
+        group_into_locks(all_keys, b"", Policy())
     )
     assert len(kept) + dropped.total() == len(all_keys)
 
@@ -63,8 +63,8 @@ def test_only_first_plain_keys_are_kept() -> None:
 
     kept, dropped = sifted(all_keys, Policy().may_matter)
 
-    assert kept == all_keys[:MAX_PLAIN]
-    assert dropped.total() == 1000 - MAX_PLAIN
+    assert kept == all_keys[:MAX_PLAIN_KEYS]
+    assert dropped.total() == 1000 - MAX_PLAIN_KEYS
 
 
 def test_possible_lock_keys_are_kept_by_name_or_configured_kind() -> None:

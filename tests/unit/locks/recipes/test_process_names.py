@@ -7,7 +7,7 @@ import uuid
 
 import pytest
 
-from lockdoctor.locks.recipes.values import MAX_NAME, names_process
+from lockdoctor.locks.recipes.process_names import MAX_NAME_BYTES, identifies_process
 
 UUID = "0e4ff2cc-6d3c-4f2b-8d1c-0123456789ab"
 
@@ -35,7 +35,7 @@ UUID = "0e4ff2cc-6d3c-4f2b-8d1c-0123456789ab"
     ],
 )
 def test_unique_identifiers_name_a_process(value: str | bytes) -> None:
-    assert names_process(value if isinstance(value, bytes) else value.encode())
+    assert identifies_process(value if isinstance(value, bytes) else value.encode())
 
 
 @pytest.mark.parametrize(
@@ -50,7 +50,7 @@ def test_unique_identifiers_name_a_process(value: str | bytes) -> None:
         "v1:2",
         "a" * 16,
         "\x00\xff",
-        f"{'a' * MAX_NAME}:8080",
+        f"{'a' * MAX_NAME_BYTES}:8080",
         json.dumps({"model": "llama", "shard": 1}),
         json.dumps({"database": "10.0.0.7:5432"}),
         json.dumps({"host": "host-1"}),
@@ -60,4 +60,4 @@ def test_unique_identifiers_name_a_process(value: str | bytes) -> None:
 )
 def test_shared_names_do_not_name_a_process(value: str) -> None:
     """Many clients can write the same service, host or database name."""
-    assert not names_process(value.encode())
+    assert not identifies_process(value.encode())

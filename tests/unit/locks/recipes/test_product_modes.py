@@ -10,10 +10,11 @@ from msgspec.structs import replace
 from lockdoctor.etcd.protos import MAX_VALUE_BYTES
 from lockdoctor.locks.locks import Kind
 from lockdoctor.locks.policy import Policy, Rule
-from lockdoctor.locks.recipes.grouping import locks
+from lockdoctor.locks.recipes.grouping import group_into_locks
+from lockdoctor.locks.recipes.kubernetes import KubernetesLease, parse_kubernetes_lease
 from lockdoctor.locks.recipes.pattern import PatternError, parse_pattern
-from lockdoctor.locks.recipes.registry import built_in
-from lockdoctor.locks.recipes.values import KubernetesLease, json_members, kubernetes_lease
+from lockdoctor.locks.recipes.registry import load_built_in_recipes
+from lockdoctor.locks.recipes.values import parse_json_members
 from tests.support.effort import examples
 from tests.support.factories.products import a_kubernetes_lease
 from tests.support.factories.reports import a_key
@@ -23,7 +24,7 @@ ADDRESS = b"192.0.2.12:3031"
 
 
 def kinds(keys, policy=None):
-    return [lock.kind for lock in locks(keys, b"", policy or Policy())]
+    return [lock.kind for lock in group_into_locks(keys, b"", policy or Policy())]
 
 
 def truncated(name, value, size=MAX_VALUE_BYTES):
@@ -72,7 +73,7 @@ JSON_VALUES = st.recursive(
 def test_truncated_json_never_yields_wrong_member(members, indent):
     value = json.dumps(members, indent=indent, ensure_ascii=False).encode()
     for size in range(len(value)):
-        parsed = json_members(truncated(b"k", value, size))
+        parsed = parse_json_members(truncated(b"k", value, size))
 
         assert list(parsed) == list(members)[: len(parsed)]
         *whole, last = parsed or [None]
@@ -97,7 +98,8 @@ def test_unleased_go_zero_key_needs_address_and_rpc_name_or_live_neighbor(
     live = a_key(b"%b/%d" % (service, LEASES[0]), lease_id=LEASES[0], value=b"192.0.2.11:3031")
     stale = a_key(b"%b/%d" % (service, suffix), lease_id=0, value=value)
     by_name = {
-        lock.name: lock for lock in locks([stale] if is_alone else [live, stale], b"", Policy())
+        lock.name: lock
+        for lock in group_into_locks([stale] if is_alone else [live, stale], b"", Policy())
     }
 
     assert by_name[stale.key].kind is expected
@@ -120,7 +122,7 @@ def test_election_kind_for_mutex_does_not_affect_key_of_same_name(value):
     keys = [a_key(b"state", lease_id=0, value=value), a_key(lock=b"state")]
     policy = Policy(rules=(Rule(b"state", {"kind": Kind.ELECTION}, is_exact=True),))
 
-    assert {lock.holder.key: lock.kind for lock in locks(keys, b"", policy)} == {
+    assert {lock.holder.key: lock.kind for lock in group_into_locks(keys, b"", policy)} == {
         b"state": Kind.UNKNOWN,
         keys[1].key: Kind.ELECTION,
     }
@@ -137,8 +139,8 @@ def test_election_kind_for_mutex_does_not_affect_key_of_same_name(value):
 def test_citus_group_instance_includes_scope(directory, root, instance):
     member = a_key(directory + b"/members/pg1", value=b'{"conn_url":"x","api_url":"y"}')
     leader, candidate = map(
-        built_in().product_key,
-        locks([a_key(directory + b"/leader", value=b"pg1"), member], b"", Policy()),
+        load_built_in_recipes().product_key,
+        group_into_locks([a_key(directory + b"/leader", value=b"pg1"), member], b"", Policy()),
     )
 
     assert (leader.root, leader.instance) == (candidate.root, candidate.instance)
@@ -149,17 +151,17 @@ def test_citus_group_instance_includes_scope(directory, root, instance):
 def test_kubernetes_lease_yields_holder():
     value = a_kubernetes_lease(b"cp_1_0e4ff2cc-6d3c-4f2b-8d1c-0123456789ab", 1_790_000_000)
 
-    assert kubernetes_lease(value) == KubernetesLease(b"cp_1", 1_790_000_000, 15)
-    assert kubernetes_lease(a_kubernetes_lease(b"cp_1", 1)).holder == b"cp_1"
-    assert kubernetes_lease(a_kubernetes_lease(b"", 1)) is None
-    assert not any(kubernetes_lease(value[:size]) for size in range(len(value) - 4))
+    assert parse_kubernetes_lease(value) == KubernetesLease(b"cp_1", 1_790_000_000, 15)
+    assert parse_kubernetes_lease(a_kubernetes_lease(b"cp_1", 1)).holder == b"cp_1"
+    assert parse_kubernetes_lease(a_kubernetes_lease(b"", 1)) is None
+    assert not any(parse_kubernetes_lease(value[:size]) for size in range(len(value) - 4))
 
 
 @examples(100)
 @given(st.integers(0, 60), st.binary(max_size=12))
 def test_corrupt_kubernetes_lease_does_not_raise(position, noise):
     value = a_kubernetes_lease(b"cp-1", 1_790_000_000)
-    lease = kubernetes_lease(value[:position] + noise + value[position + 1 :])
+    lease = parse_kubernetes_lease(value[:position] + noise + value[position + 1 :])
 
     assert lease is None or lease.holder
 

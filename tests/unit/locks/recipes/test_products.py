@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from lockdoctor.locks.locks import Kind, Lock, LockKey
 from lockdoctor.locks.policy import Policy
-from lockdoctor.locks.recipes.grouping import claim, locks, released_lock
-from lockdoctor.locks.recipes.lock_recipe import TemplateError, parse_template
+from lockdoctor.locks.recipes.grouping import build_released_lock, group_into_locks, queue_of_key
 from lockdoctor.locks.recipes.pattern import parse_pattern
-from lockdoctor.locks.recipes.registry import built_in
+from lockdoctor.locks.recipes.product import TemplateError, parse_template
+from lockdoctor.locks.recipes.registry import load_built_in_recipes
 from tests.support.factories.reports import a_key
 
 MEMBER = json.dumps({"conn_url": "x", "api_url": "y"}).encode()
@@ -22,11 +22,11 @@ KEYS = [LEADER, a_key(b"/service/shop-db/members/pg1", value=MEMBER)]
 
 
 def locks_by_name(keys: list[LockKey], policy: Policy | None = None) -> dict[bytes, Lock]:
-    return {lock.name: lock for lock in locks(keys, b"", policy or Policy())}
+    return {lock.name: lock for lock in group_into_locks(keys, b"", policy or Policy())}
 
 
 def test_patroni_leader_is_named_by_value_and_member_by_key() -> None:
-    leader, member = map(built_in().product_key, locks_by_name(KEYS).values())
+    leader, member = map(load_built_in_recipes().product_key, locks_by_name(KEYS).values())
 
     assert leader is not None
     assert leader[:5] == ("Patroni", b"/service", b"shop-db", "leader", b"pg2")
@@ -37,15 +37,15 @@ def test_patroni_leader_is_named_by_value_and_member_by_key() -> None:
 
 def test_previous_leader_is_named_by_its_own_key_value() -> None:
     lock = locks_by_name(KEYS)[LEADER.key]
-    before = built_in().product_key(lock, replace(LEADER, value=b"pg7", value_size=3))
+    before = load_built_in_recipes().product_key(lock, replace(LEADER, value=b"pg7", value_size=3))
 
     assert before is not None
     assert before.owner == b"pg7"
 
 
 def test_ended_registration_keeps_product_and_owner_from_key_name() -> None:
-    gone = released_lock(claim(KEYS[1]), Policy())
-    part = built_in().product_key(gone)
+    gone = build_released_lock(queue_of_key(KEYS[1]), Policy())
+    part = load_built_in_recipes().product_key(gone)
 
     assert part is not None
     assert part[:5] == MEMBER_1
@@ -55,17 +55,17 @@ def test_different_configured_kind_removes_product() -> None:
     """The go-zero layout is ambiguous, so a configured kind can override it."""
     key = a_key(b"jobs/1234", lease_id=1234, value=b"10.0.0.7:80")
 
-    assert built_in().product_key(locks_by_name([key])[key.key]) is not None
+    assert load_built_in_recipes().product_key(locks_by_name([key])[key.key]) is not None
     configured = Policy(overrides={"kind": Kind.ELECTION})
     other = a_key(b"jobs/1234", lease_id=1234, value=b"worker")
     lock = locks_by_name([other], configured)[other.key]
-    assert built_in().product_key(lock) is None
+    assert load_built_in_recipes().product_key(lock) is None
 
 
 def test_go_mutex_has_no_product() -> None:
     (lock,) = locks_by_name([a_key(lock=b"jobs/mail")]).values()
 
-    assert built_in().product_key(lock) is None
+    assert load_built_in_recipes().product_key(lock) is None
 
 
 @pytest.mark.parametrize(

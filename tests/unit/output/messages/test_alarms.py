@@ -12,16 +12,16 @@ from lockdoctor.analysis.findings import LockReport
 from lockdoctor.analysis.report import Report
 from lockdoctor.check.health import CheckResult
 from lockdoctor.check.nagios import write_nagios
-from lockdoctor.locks.actions import ClusterAlarm
+from lockdoctor.locks.alarms import ClusterAlarm
 from lockdoctor.output.json_report import write_document
-from lockdoctor.output.messages.findings import report_messages
-from lockdoctor.output.terminal.layout import write
+from lockdoctor.output.messages.summary import report_messages
+from lockdoctor.output.terminal.layout import write_renderables
 from lockdoctor.output.terminal.show import show_parts
-from lockdoctor.remediation.messages import write_remediation
+from lockdoctor.remediation.json_output import write_remediation
 from lockdoctor.remediation.plan.refusals import AlarmForbids
-from lockdoctor.remediation.render import plan_parts
+from lockdoctor.remediation.render import render_revoke_plan
 from lockdoctor.selfcheck.render import selfcheck_parts
-from lockdoctor.selfcheck.rules import SelfCheckFacts, analyze
+from lockdoctor.selfcheck.rules import SelfCheckData, analyze
 from tests.support.factories.checks import a_checkup, a_healthy_lock, a_leak
 from tests.support.factories.output import page
 from tests.support.factories.plans import a_plan, a_refusal, a_target
@@ -56,7 +56,7 @@ def test_alarm_is_the_first_scan_message_and_suppresses_ok(locks: tuple[LockRepo
 def test_show_of_a_keyless_lease_starts_with_the_alarm() -> None:
     out = io.StringIO()
     report = with_alarms(a_report(sessions=(a_session(),), prefixes=()), FULL)
-    write(show_parts(report, 200), out, width=200, color=False)
+    write_renderables(show_parts(report, 200), out, width=200, color=False)
 
     assert out.getvalue().startswith(f"CRITICAL  {SENTENCE}. ")
 
@@ -100,7 +100,7 @@ def test_json_report_lists_alarms_or_null_if_unknown() -> None:
 
 
 def test_selfcheck_reports_the_alarm_as_a_cluster_problem() -> None:
-    report = analyze(SelfCheckFacts(now=NOON, members=(), alarms=(FULL,)))
+    report = analyze(SelfCheckData(now=NOON, members=(), alarms=(FULL,)))
     text = page(selfcheck_parts(report, ()), 200)
 
     assert text.splitlines()[1] == f"cluster  problem  {SENTENCE}"
@@ -109,7 +109,7 @@ def test_selfcheck_reports_the_alarm_as_a_cluster_problem() -> None:
 def test_plan_reports_the_alarm_in_text_and_json() -> None:
     refusal = a_refusal(reasons=(AlarmForbids("NOSPACE"),))
     plan = a_plan(a_target(), refused=(refusal,), alarms=(FULL,))
-    text, document = page(plan_parts(plan), 200), io.StringIO()
+    text, document = page(render_revoke_plan(plan), 200), io.StringIO()
     write_remediation(plan, None, document)
 
     first, second, *_ = text.splitlines()

@@ -5,8 +5,8 @@ from __future__ import annotations
 from datetime import date
 
 from lockdoctor.analysis.notes import AcceptanceWithoutEffect
-from lockdoctor.evidence.coverage import PARTS, REASONS, CoverageGapReason, Part
-from lockdoctor.locks.leases import NoSample
+from lockdoctor.evidence.coverage import PART_NAMES, REASON_TEXTS, CoverageGapReason, Part
+from lockdoctor.locks.leases import NoSampleReason
 from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.output.messages.run_notes import note_text
 
@@ -26,5 +26,5 @@ def test_unused_or_expired_acceptance_note_gives_location_and_date() -> None:
 
 
 def test_every_coverage_gap_part_and_reason_has_a_message() -> None:
-    assert set(PARTS) == set(Part)
-    assert set(REASONS) == {*CoverageGapReason, *NoSample}
+    assert set(PART_NAMES) == set(Part)
+    assert set(REASON_TEXTS) == {*CoverageGapReason, *NoSampleReason}

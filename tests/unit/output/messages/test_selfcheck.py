@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from lockdoctor.etcd.versions import LEASE_BUGS
-from lockdoctor.selfcheck.render import BUGS
+from lockdoctor.selfcheck.render import BUG_EFFECTS
 
 
 def test_known_lease_bugs_and_their_messages_match() -> None:
-    assert {bug.source for bug in LEASE_BUGS} == set(BUGS)
+    assert {bug.source for bug in LEASE_BUGS} == set(BUG_EFFECTS)

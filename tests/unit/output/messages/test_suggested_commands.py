@@ -8,15 +8,15 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.analysis.findings import Finding
-from lockdoctor.analysis.notes import NO_USER_FLAGS, UserFlags
+from lockdoctor.analysis.user_flags import NO_USER_FLAGS, UserFlags
 from lockdoctor.cli import main
 from lockdoctor.locks.locks import Basis, Kind, Recipe
 from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.output.messages.finding_commands import suggest_commands
 from lockdoctor.output.messages.suggested_commands import (
     DEFAULT_MAX_TARGETS,
-    complete,
+    add_connection_flags,
     revoke_command,
-    steps,
 )
 from lockdoctor.remediation.revoke_options import SelectionFlags
 from tests.support.factories.report_examples import a_deadlock, an_eternal_lock, leaked_sessions
@@ -26,7 +26,7 @@ INSPECT = "etcdctl lease timetolive --keys 32698f1c0a1b2c3d"
 
 
 def _lines(finding: Finding) -> list[str]:
-    return [line for step in steps(finding) for line in step.lines]
+    return [line for step in suggest_commands(finding) for line in step.lines]
 
 
 REVOKE = "lockdoctor revoke"
@@ -41,7 +41,7 @@ def test_leak_suggests_inspecting_then_revoking() -> None:
     assert _lines(a_finding(leak)) == [INSPECT, f"{REVOKE} {NAME}"]
     assert _lines(a_finding(limited))[1] == f"{REVOKE} {NAME} --max-hold 90s"
     assert _lines(a_finding(suspected))[1] == f"{REVOKE} {NAME}"
-    assert [step.is_revoke for step in steps(a_finding(leak))] == [False, True]
+    assert [step.is_revoke for step in suggest_commands(a_finding(leak))] == [False, True]
 
 
 def test_leaseless_key_is_selected_with_lock_key() -> None:
@@ -164,13 +164,17 @@ def test_revoke_command_raises_max_unless_the_user_set_it(count, flags, expected
 def test_command_is_completed_with_connection_flags(line: str, completed: str) -> None:
     user_flags = UserFlags(("--config", "my file"), ("--endpoints", "a:1,b:2"))
 
-    assert complete(line, user_flags) == completed
-    assert complete(line, NO_USER_FLAGS) == line
+    assert add_connection_flags(line, user_flags) == completed
+    assert add_connection_flags(line, NO_USER_FLAGS) == line
 
 
 def test_every_command_of_a_finding_gets_connection_flags() -> None:
     user_flags = UserFlags(("--cluster", "lab"), ("--endpoints", "a:1"))
-    lines = [line for step in steps(a_finding(a_lock_report()), user_flags) for line in step.lines]
+    lines = [
+        line
+        for step in suggest_commands(a_finding(a_lock_report()), user_flags)
+        for line in step.lines
+    ]
 
     assert lines == [
         f"ETCDCTL_ENDPOINTS=a:1 {INSPECT}",

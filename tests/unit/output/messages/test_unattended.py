@@ -19,7 +19,7 @@ from lockdoctor.check.nagios import write_nagios
 from lockdoctor.check.prometheus import write_prometheus
 from lockdoctor.check.render import write_check
 from lockdoctor.locks.actions import Action, Result
-from lockdoctor.remediation.messages import unattended_summary
+from lockdoctor.remediation.messages import summarize_unattended
 from lockdoctor.remediation.plan.unattended import (
     RemediationSkipReason,
     SkippedLock,
@@ -33,7 +33,7 @@ from tests.unit.output.test_json_report import SCHEMA
 
 MAIL = a_lock_report(a_lock(b"/my-lock/mail"))
 DONE = UnattendedResult(
-    treated=(a_treated(target=a_target(Action.RELEASE)),),
+    results=(a_treated(target=a_target(Action.RELEASE)),),
     refused=(a_refusal(),),
     skipped=(SkippedLock(Finding(MAIL.verdict, MAIL), RemediationSkipReason.HELD_TOO_BRIEFLY),),
 )
@@ -48,7 +48,7 @@ def render(
 
 
 def checkup(unattended: UnattendedResult | None) -> CheckResult:
-    return replace(a_checkup(a_leak()), unattended=unattended)
+    return replace(a_checkup(a_leak()), remediation=unattended)
 
 
 def document(unattended: UnattendedResult | None) -> Any:
@@ -72,7 +72,7 @@ def test_nagios_summary_and_perfdata_count_remediations(
     line, *_ = render(write_nagios, unattended).splitlines()
 
     assert f" treated={count};;;0 " in line
-    assert next(unattended_summary(unattended)) in line
+    assert next(summarize_unattended(unattended)) in line
 
 
 def test_table_mentions_remediation_only_with_treat() -> None:
@@ -117,7 +117,7 @@ def test_gauges_cover_every_result_and_are_absent_without_treat() -> None:
 def test_hostile_names_cannot_inject_perfdata_or_control_characters(raw: bytes) -> None:
     target = a_target(approved_holds=(an_approved_hold(raw),))
     result = UnattendedResult(
-        treated=(a_treated(Result.FAILED, target, failure="no \x1b|"),),
+        results=(a_treated(Result.FAILED, target, failure="no \x1b|"),),
         refused=(a_refusal(lock=raw),),
         failure="a\n|b",
     )

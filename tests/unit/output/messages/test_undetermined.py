@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from lockdoctor.analysis.findings import LockReport
 from lockdoctor.evidence.renewals import LongTtl, Unobservable
 from lockdoctor.model.verdict import Advice, Severity, UndeterminedReason, VerdictKind, WatchLonger
-from lockdoctor.output.messages.remedies import REASONS, undetermined_text
+from lockdoctor.output.messages.undetermined import REASON_TEXTS, describe_undetermined
 from tests.support.factories.reports import a_lock, a_lock_report, a_report, a_verdict
 
 
@@ -32,14 +32,14 @@ def undetermined(name: bytes, window_s: int = 1206) -> LockReport:
 
 
 def test_every_reason_has_a_message() -> None:
-    assert set(REASONS) == set(UndeterminedReason)
+    assert set(REASON_TEXTS) == set(UndeterminedReason)
 
 
 def test_reason_comes_from_the_undetermined_verdict_only() -> None:
     (group,) = a_report(undetermined(b"/a")).undetermined_groups
 
     assert group.reason is UndeterminedReason.NO_RENEWAL_SEEN
-    text = undetermined_text(group)
+    text = describe_undetermined(group)
     assert "TTL 1h" in text
     assert "limit" not in text
     assert text.endswith("Run a later check.")
@@ -49,7 +49,7 @@ def test_locks_with_one_reason_share_a_line_and_the_longest_window() -> None:
     report = a_report(*(undetermined(b"/l%d" % n, 10 + n) for n in range(5)))
     (group,) = report.undetermined_groups
 
-    text = undetermined_text(group)
+    text = describe_undetermined(group)
     assert text.startswith("/l0, /l1 and 3 more: ")
     assert "--window 14s" in text
 

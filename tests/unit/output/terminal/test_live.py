@@ -7,7 +7,7 @@ import io
 import pytest
 
 from lockdoctor.interfaces import ReportViewer, ScanProgress
-from lockdoctor.output.progress import progress
+from lockdoctor.output.progress import display_progress
 from lockdoctor.output.terminal.live import live_view
 from lockdoctor.output.terminal.summary import scan_parts
 from tests.support.factories.output import page
@@ -42,7 +42,7 @@ def test_preview_is_drawn_above_the_progress_bar_and_erased_with_it(
 ) -> None:
     monkeypatch.setenv("TERM", "xterm")
     err = io.StringIO()
-    with progress(
+    with display_progress(
         err, is_terminal=True, preview=lambda report: f"{len(report.all_locks)} so far"
     ) as bar:
         assert isinstance(bar, ReportViewer)

@@ -13,7 +13,7 @@ from lockdoctor.evidence.queue import CycleEdge, WaitCycle
 from lockdoctor.inference.holds import HoldAge
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.model.verdict import VerdictKind
-from lockdoctor.output.terminal.layout import write
+from lockdoctor.output.terminal.layout import write_renderables
 from lockdoctor.output.terminal.summary import View, scan_parts
 from tests.support.factories.report_examples import (
     HOSTILE,
@@ -36,7 +36,7 @@ from tests.support.factories.reports import (
 
 def render(report: Report, width: int = 160, *, color: bool = False) -> str:
     out = io.StringIO()
-    write(scan_parts(report, View(details=True)), out, width=width, color=color)
+    write_renderables(scan_parts(report, View(details=True)), out, width=width, color=color)
     return out.getvalue()
 
 
@@ -98,7 +98,7 @@ def test_ascii_stream_gets_escapes_for_other_characters() -> None:
     raw = io.BytesIO()
     out = io.TextIOWrapper(raw, encoding="ascii")
 
-    write(scan_parts(a_report(a_leak("/schön".encode()))), out, width=80, color=False)
+    write_renderables(scan_parts(a_report(a_leak("/schön".encode()))), out, width=80, color=False)
     out.flush()
 
     assert rb"/sch\xf6n" in raw.getvalue()

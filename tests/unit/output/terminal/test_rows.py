@@ -11,14 +11,20 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 from rich.cells import cell_len
 
-from lockdoctor.analysis.findings import LockReport, place
+from lockdoctor.analysis.findings import LockReport, rank_lock
 from lockdoctor.evidence.holds import KeptOut, WithinLimit
 from lockdoctor.evidence.queue import GaveUp, GaveUpEarlier, HandedOver, NoHandOver, Waiters
 from lockdoctor.locks.locks import Kind
 from lockdoctor.model.verdict import Severity, VerdictKind
-from lockdoctor.output.rows import count_kinds, holder_name, kinds_text, lock_rows, report_rows
+from lockdoctor.output.rows import (
+    count_kinds,
+    format_kind_counts,
+    lock_rows,
+    read_holder_name,
+    report_rows,
+)
 from lockdoctor.output.status import STATUS_KINDS, Tone, lock_status, verdict_status, verdict_tone
-from lockdoctor.output.terminal.layout import draw
+from lockdoctor.output.terminal.layout import render_lines
 from lockdoctor.output.terminal.table import lock_table
 from tests.support.factories.report_examples import HOSTILE, a_healthy_lock, a_leak, an_election
 from tests.support.factories.reports import (
@@ -65,18 +71,19 @@ def test_kinds_are_counted_separately():
     member = a_lock_report(a_lock(b"/svc/a", kind=Kind.REGISTRATION))
     report = a_report(a_leak(), an_election(), an_election(), member)
 
-    assert kinds_text(count_kinds(report)) == "1 lock, 2 elections, 1 registration"
+    assert format_kind_counts(count_kinds(report)) == "1 lock, 2 elections, 1 registration"
 
 
 def test_lock_value_is_hidden_but_leader_name_is_shown():
     key = a_key(value=b"s3cret")
 
-    assert not holder_name(a_lock(holder=key))
-    assert not holder_name(a_lock(holder=key), is_requested=True)
-    assert not holder_name(a_lock(holder=key, kind=Kind.ELECTION))
-    assert holder_name(a_lock(holder=key, kind=Kind.ELECTION), is_requested=True) == "s3cret"
+    assert not read_holder_name(a_lock(holder=key))
+    assert not read_holder_name(a_lock(holder=key), is_requested=True)
+    assert not read_holder_name(a_lock(holder=key, kind=Kind.ELECTION))
+    assert read_holder_name(a_lock(holder=key, kind=Kind.ELECTION), is_requested=True) == "s3cret"
     assert (
-        holder_name(a_lock(holder=a_key(value=b"api-1:8080"), kind=Kind.ELECTION)) == "api-1:8080"
+        read_holder_name(a_lock(holder=a_key(value=b"api-1:8080"), kind=Kind.ELECTION))
+        == "api-1:8080"
     )
 
 
@@ -84,7 +91,7 @@ def equivalent(names):
     """Return one report that stands for all these healthy locks, as the analysis groups them."""
     first, *others = sorted(names)
     alike = [a_lock(name) for name in others]
-    return replace(a_healthy_lock(first), alike=alike)
+    return replace(a_healthy_lock(first), equivalents=alike)
 
 
 _NAMES = st.builds(
@@ -98,7 +105,7 @@ _NAMES = st.builds(
     st.lists(_NAMES, unique=True, min_size=14, max_size=60), st.integers(0, 12), st.integers(2, 12)
 )
 def test_folding_loses_no_lock_and_mixes_no_statuses(names, leaks, max_rows):
-    locks = sorted([*map(a_leak, names[:leaks]), equivalent(names[leaks:])], key=place)
+    locks = sorted([*map(a_leak, names[:leaks]), equivalent(names[leaks:])], key=rank_lock)
     rows = lock_rows(locks, max_rows)
     counted = Counter()
     for row in rows:
@@ -119,7 +126,7 @@ def test_the_longest_queue_keeps_its_own_row():
 
 def test_equivalent_locks_are_folded_without_a_report_for_each(monkeypatch):
     names = [b"/%b-%d" % (stem, number) for stem in (b"job", b"shard") for number in range(500)]
-    monkeypatch.setattr(LockReport, "of", lambda *_: pytest.fail("a lock was materialized"))
+    monkeypatch.setattr(LockReport, "for_lock", lambda *_: pytest.fail("a lock was materialized"))
 
     assert [row.name for row in lock_rows([equivalent(names)])] == [
         "/job-* (500)",
@@ -128,7 +135,7 @@ def test_equivalent_locks_are_folded_without_a_report_for_each(monkeypatch):
 
 
 def table(report, width, encoding="utf-8"):
-    return draw(
+    return render_lines(
         [lock_table(report_rows(report, None))], width=width, color=False, encoding=encoding
     )
 

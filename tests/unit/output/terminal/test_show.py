@@ -13,9 +13,9 @@ from lockdoctor.analysis.report import Report
 from lockdoctor.evidence.renewals import Renewed
 from lockdoctor.inference.holds import HoldAge
 from lockdoctor.locks.locks import Kind, Recipe
-from lockdoctor.model.prior_runs import UsualHold
-from lockdoctor.output.svg import svg
-from lockdoctor.output.terminal.layout import write
+from lockdoctor.model.hold_lengths import UsualHold
+from lockdoctor.output.svg import render_svg
+from lockdoctor.output.terminal.layout import write_renderables
 from lockdoctor.output.terminal.show import show_parts
 from tests.golden.approved import incidents
 from tests.support.factories.report_examples import a_leak, an_election
@@ -35,7 +35,7 @@ EVIL = b"/my-lock/\x1b[31m[red]<script>&\"'\n|"
 
 def page(report: Report, width: int = 80, *, details: bool = True) -> str:
     out = io.StringIO()
-    write(show_parts(report, width, details=details), out, width=width, color=False)
+    write_renderables(show_parts(report, width, details=details), out, width=width, color=False)
     return out.getvalue()
 
 
@@ -136,7 +136,7 @@ def test_svg_is_well_formed_without_scripts_or_external_resources(evil: bytes) -
     lock = a_lock(evil, holder=a_key(evil + b"/%x" % HOLDER))
     report = a_report(a_lock_report(lock))
 
-    drawn = svg(show_parts(report, 110))
+    drawn = render_svg(show_parts(report, 110))
 
     assert "<script" not in drawn
     assert not re.search(r"(src|href)\s*=|@import|url\((?!#)", drawn)

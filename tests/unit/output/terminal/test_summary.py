@@ -9,7 +9,8 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.analysis.findings import LockReport
-from lockdoctor.analysis.notes import EmptyPrefix, SimilarPrefix, UserFlags
+from lockdoctor.analysis.notes import EmptyPrefix, SimilarPrefix
+from lockdoctor.analysis.user_flags import UserFlags
 from lockdoctor.cli import main
 from lockdoctor.evidence.coverage import CoverageGap, Part
 from lockdoctor.evidence.holds import EarlierHolds, KeptOut
@@ -17,8 +18,9 @@ from lockdoctor.evidence.processes import KeptAliveFrom, LeakingCode
 from lockdoctor.evidence.queue import GaveUp, HolderWaits
 from lockdoctor.inference.queue_activity import QueueActivity
 from lockdoctor.model.verdict import Severity, VerdictKind
-from lockdoctor.output.messages.findings import finding_text, outcome_text, report_messages
+from lockdoctor.output.messages.findings import finding_text
 from lockdoctor.output.messages.steps import MAX_STEPS, next_steps
+from lockdoctor.output.messages.summary import report_messages, summarize_outcome
 from lockdoctor.output.terminal.summary import View, list_parts, scan_parts
 from tests.golden.approved import incidents
 from tests.support.factories.headlines import HEADLINES
@@ -73,7 +75,7 @@ def test_typical_scan_fits_80x24_with_the_prompt(name):
 @pytest.mark.parametrize("width", [40, 80, 160])
 @pytest.mark.parametrize("name", REPORTS)
 def test_commands_are_never_wrapped(name, width):
-    report = replace(REPORTS[name], given=USER_FLAGS)
+    report = replace(REPORTS[name], user_flags=USER_FLAGS)
     lines = render(report, width)
 
     assert len(commands(report)) <= MAX_STEPS
@@ -83,7 +85,7 @@ def test_commands_are_never_wrapped(name, width):
 
 @pytest.mark.parametrize("name", [*HEADLINES, "everything"])
 def test_commands_parse_as_printed(name):
-    for command in commands(replace(REPORTS[name], given=USER_FLAGS)):
+    for command in commands(replace(REPORTS[name], user_flags=USER_FLAGS)):
         filled = re.sub(r"<longest[^>]*>", "5m", command)
         assert callable(main._parse(shlex.split(filled)[1:]))
 
@@ -95,8 +97,8 @@ def test_hostile_names_are_escaped_and_bounded_in_length(name):
 
         assert all(line.isprintable() for line in lines)
         assert len(lines) < 24
-        assert outcome_text(report).isprintable()
-        assert len(outcome_text(report)) < 300
+        assert summarize_outcome(report).isprintable()
+        assert len(summarize_outcome(report)) < 300
 
 
 def test_ok_needs_evidence_for_every_lock():
@@ -145,7 +147,7 @@ def test_counts_after_a_gap_in_the_watch_are_lower_bounds():
     (lock,) = suspect(GaveUp(3, 9.0)).lock_groups
     stuck = replace(lock, activity=replace(activity, releases=0))
 
-    assert "at least 3 waiters gave up" in outcome_text(a_report(stuck))
+    assert "at least 3 waiters gave up" in summarize_outcome(a_report(stuck))
     assert "at least 3 times" in render(a_report(replace(a_healthy_lock(), activity=activity)))[-1]
 
 
@@ -182,7 +184,7 @@ def test_long_blocked_queue_suggests_a_snippet_for_the_active_config_file():
     (lock,) = suspect().lock_groups
     blocked = a_verdict(VerdictKind.BLOCKED_QUEUE, lock=lock.lock, evidence=(KeptOut(900),))
     lock = replace(lock, verdicts=(blocked, replace(lock.verdict, severity=Severity.OK)))
-    *_, release, config = next_steps(a_report(lock, given=UserFlags(config="/etc/ld.toml")))
+    *_, release, config = next_steps(a_report(lock, user_flags=UserFlags(config="/etc/ld.toml")))
 
     assert release.is_revoke
     assert config.label.endswith("/etc/ld.toml")
@@ -194,7 +196,7 @@ def test_confirmed_leak_gets_no_snippet_to_silence_it():
 
 
 def test_suggested_scan_repeats_the_users_flags():
-    assert commands(a_report(an_undetermined_lock(), given=USER_FLAGS)) == [
+    assert commands(a_report(an_undetermined_lock(), user_flags=USER_FLAGS)) == [
         "lockdoctor scan /my-lock/ --max-hold 2m --window 602s --endpoints a:1"
     ]
 
@@ -230,7 +232,7 @@ def test_many_findings_fit_the_screen_unless_all_is_set():
 
 
 def test_several_leaks_are_released_by_one_command():
-    several = a_report(*[a_proven_leak()] * 12, given=USER_FLAGS)
+    several = a_report(*[a_proven_leak()] * 12, user_flags=USER_FLAGS)
 
     assert commands(several)[-1] == (
         "lockdoctor revoke --prefix /my-lock/ --max-hold 2m --max 12 --endpoints a:1"

@@ -13,13 +13,18 @@ from lockdoctor.evidence.queue import HolderWaits
 from lockdoctor.locks.actions import Action
 from lockdoctor.locks.leases import NO_LEASE, FailedSample, LeaseId, LeaseNotFound, Sample
 from lockdoctor.locks.locks import Basis, Kind, LockKey, Recipe
-from lockdoctor.locks.recipes.declaration import own_recipe
-from lockdoctor.locks.recipes.registry import RecipeRegistry, built_in
+from lockdoctor.locks.recipes.declaration import parse_user_recipe
+from lockdoctor.locks.recipes.registry import RecipeRegistry, load_built_in_recipes
 from lockdoctor.model.verdict import Accepted, Confidence, VerdictKind
-from lockdoctor.remediation.plan.approval import CurrentState, FreshSamples, approve, changes
+from lockdoctor.remediation.plan.approval import (
+    CurrentState,
+    FreshSamples,
+    approve_candidate,
+    find_target_changes,
+)
 from lockdoctor.remediation.plan.model import (
-    NAMEABLE,
-    STUCK,
+    SELECTABLE_VERDICTS,
+    STUCK_VERDICTS,
     ApprovedHold,
     Refusal,
     Selection,
@@ -38,7 +43,7 @@ from lockdoctor.remediation.plan.refusals import (
     RefusalReason,
     UnjudgedKeys,
 )
-from lockdoctor.remediation.plan.selection import Candidate, select
+from lockdoctor.remediation.plan.selection import Candidate, select_candidates
 from tests.support.factories.plans import a_plan, a_target
 from tests.support.factories.reports import (
     HOLDER,
@@ -56,7 +61,7 @@ ETERNAL = Selection(verdicts=frozenset({VerdictKind.ETERNAL_LOCK}))
 
 
 def the_candidate(*locks: LockReport, selection: Selection | None = None) -> Candidate:
-    (candidate,) = select(a_report(*locks), selection or Selection()).candidates
+    (candidate,) = select_candidates(a_report(*locks), selection or Selection()).candidates
     return candidate
 
 
@@ -78,7 +83,9 @@ def planned(
         lease=lease_sample if candidate.lease_id != NO_LEASE else None,
         keys={key.key: key for key in current_keys},
     )
-    return approve(candidate, samples, selection or Selection(), PREFIXES, registry or built_in())
+    return approve_candidate(
+        candidate, samples, selection or Selection(), PREFIXES, registry or load_built_in_recipes()
+    )
 
 
 def reasons(planned: Target | Refusal) -> tuple[RefusalReason, ...]:
@@ -111,14 +118,14 @@ def test_leaked_holder_is_planned_with_queue_and_evidence_but_no_value() -> None
 
 
 @pytest.mark.parametrize(
-    "kind", [kind for kind in VerdictKind if kind not in {VerdictKind.LEAKED_LOCK, *STUCK}]
+    "kind", [kind for kind in VerdictKind if kind not in {VerdictKind.LEAKED_LOCK, *STUCK_VERDICTS}]
 )
 def test_other_verdicts_are_not_selected_and_need_force_when_named(kind: VerdictKind) -> None:
     report = a_report(a_lock_report(a_lock(), a_verdict(kind)))
 
-    assert select(report, Selection()).candidates == []
+    assert select_candidates(report, Selection()).candidates == []
     for named in (Selection(leases=(HOLDER,)), Selection(keys=(a_key().key,))):
-        (candidate,) = select(report, named).candidates
+        (candidate,) = select_candidates(report, named).candidates
         (reason,) = reasons(planned(candidate, named))
         assert (type(reason), reason.verdict) == (NotJudged, kind)
         assert isinstance(planned(candidate, replace(named, even_if_healthy=True)), Target)
@@ -136,28 +143,30 @@ def test_leak_needs_proof_and_certain_kind_unless_selected_explicitly(
     lock = a_lock(kind=kind, basis=basis)
     report = a_report(a_lock_report(lock, a_verdict(lock=lock, confidence=confidence)))
     is_planned = basis in CERTAIN and confidence is Confidence.PROVEN
-    assert bool(select(report, Selection()).candidates) is is_planned
+    assert bool(select_candidates(report, Selection()).candidates) is is_planned
 
     for named in (Selection(keys=(a_key().key,)), Selection(leases=(HOLDER,))):
-        (candidate,) = select(report, named).candidates
+        (candidate,) = select_candidates(report, named).candidates
         assert isinstance(planned(candidate, named), Target) is (kind is Kind.LOCK)
 
     whole = Selection(whole_prefix=True)
-    (candidate,) = select(report, whole).candidates
+    (candidate,) = select_candidates(report, whole).candidates
     assert isinstance(planned(candidate, whole), Target) is (basis in CERTAIN)
 
 
-@pytest.mark.parametrize("kind", list(NAMEABLE))
+@pytest.mark.parametrize("kind", list(SELECTABLE_VERDICTS))
 @pytest.mark.parametrize("basis", list(Basis))
 def test_selection_by_verdict_requires_certain_kind(basis: Basis, kind: VerdictKind) -> None:
     lock = a_lock(kind=Kind.UNKNOWN if basis is Basis.UNKNOWN else Kind.LOCK, basis=basis)
     report = a_report(a_lock_report(lock, a_verdict(kind, lock=lock)))
     wanted = Selection(verdicts=frozenset({kind}))
-    plans = [planned(candidate, wanted) for candidate in select(report, wanted).candidates]
+    plans = [
+        planned(candidate, wanted) for candidate in select_candidates(report, wanted).candidates
+    ]
 
     assert any(isinstance(plan, Target) for plan in plans) is (basis in CERTAIN)
     if basis is Basis.LIKELY:
-        assert not select(report, Selection()).unnamed
+        assert not select_candidates(report, Selection()).left_alone_by_verdict
 
 
 @pytest.mark.parametrize("kind", [Kind.ELECTION, Kind.REGISTRATION, Kind.DATA])
@@ -165,7 +174,9 @@ def test_only_locks_are_selected_as_leaked(kind: Kind) -> None:
     """Other kinds of keys are held indefinitely by design."""
     lock = a_lock(kind=kind)
 
-    assert not select(a_report(a_lock_report(lock, a_verdict(lock=lock))), Selection()).candidates
+    assert not select_candidates(
+        a_report(a_lock_report(lock, a_verdict(lock=lock))), Selection()
+    ).candidates
 
 
 def test_locks_with_unselected_verdict_are_counted() -> None:
@@ -174,9 +185,13 @@ def test_locks_with_unselected_verdict_are_counted() -> None:
     healthy = a_lock_report(a_lock(b"/my-lock/b"), a_verdict(VerdictKind.HEALTHY))
     report = a_report(suspected, healthy)
 
-    assert select(report, Selection()).unnamed == {VerdictKind.SUSPECTED_LEAK: 1}
-    assert not select(report, Selection(verdicts=frozenset(NAMEABLE))).unnamed
-    assert not select(report, Selection(leases=(HOLDER,))).unnamed
+    assert select_candidates(report, Selection()).left_alone_by_verdict == {
+        VerdictKind.SUSPECTED_LEAK: 1
+    }
+    assert not select_candidates(
+        report, Selection(verdicts=frozenset(SELECTABLE_VERDICTS))
+    ).left_alone_by_verdict
+    assert not select_candidates(report, Selection(leases=(HOLDER,))).left_alone_by_verdict
 
 
 def test_verdict_on_leaseless_waiter_does_not_select_the_holder() -> None:
@@ -195,7 +210,9 @@ def test_verdict_on_leaseless_waiter_does_not_select_the_holder() -> None:
 def test_key_of_unknown_kind_is_refused_until_kind_is_configured(kind: VerdictKind) -> None:
     key = a_key(b"/my-lock/x")
     lock = a_lock(b"/my-lock/x", holder=key, recipe=Recipe.SINGLE_KEY, kind=Kind.UNKNOWN)
-    named = Selection(keys=(key.key,), verdicts=frozenset(NAMEABLE), even_if_healthy=True)
+    named = Selection(
+        keys=(key.key,), verdicts=frozenset(SELECTABLE_VERDICTS), even_if_healthy=True
+    )
     for selection in (named, replace(named, keys=(), whole_prefix=True)):
         guessed = the_candidate(
             a_lock_report(lock, a_verdict(kind, lock=lock)), selection=selection
@@ -239,9 +256,9 @@ def test_accepted_finding_is_not_selected_and_is_refused_when_named() -> None:
     accepted = replace(a_verdict(), accepted=Accepted(until=date(2026, 12, 31), reason="known"))
     report = a_report(a_lock_report(a_lock(), accepted))
     named = Selection(leases=(HOLDER,))
-    (candidate,) = select(report, named).candidates
+    (candidate,) = select_candidates(report, named).candidates
 
-    assert select(report, Selection()).candidates == []
+    assert select_candidates(report, Selection()).candidates == []
     assert reasons(planned(candidate, named)) == (AcceptedFinding("2026-12-31", "known"),)
 
 
@@ -267,9 +284,11 @@ def test_custom_recipe_allows_quarantine_only_if_ordered_by_create_revision() ->
     lock = a_lock(recipe=Recipe("own-queue"), kind=Kind.LOCK)
     candidate = the_candidate(a_lock_report(lock))
     for holder, is_planned in (("lowest-create-revision", True), ("lowest-mod-revision", False)):
-        recipe = own_recipe(table | {"holder": holder}, ())
+        recipe = parse_user_recipe(table | {"holder": holder}, ())
         quarantine = Selection(action=Action.QUARANTINE)
-        outcome = planned(candidate, quarantine, registry=built_in().with_own((recipe,)))
+        outcome = planned(
+            candidate, quarantine, registry=load_built_in_recipes().with_user_recipes((recipe,))
+        )
         assert isinstance(outcome, Target) is is_planned
 
 
@@ -302,7 +321,7 @@ def test_holder_is_ordered_before_its_waiters() -> None:
     lock = a_lock(waiters=2)
     waiters = [waiter.lease_id for waiter in lock.waiters]
     named = Selection(leases=(waiters[1], HOLDER, waiters[0]))
-    selected = select(a_report(a_lock_report(lock)), named)
+    selected = select_candidates(a_report(a_lock_report(lock)), named)
 
     assert [candidate.lease_id for candidate in selected.candidates] == [HOLDER, *waiters]
     forced = replace(named, even_if_healthy=True)
@@ -354,5 +373,5 @@ def test_unchanged_target_has_no_changes() -> None:
         locks=[lock],
     )
 
-    assert changes(target, a_plan(target), now) == ()
+    assert find_target_changes(target, a_plan(target), now) == ()
     assert not now.is_gone(target)

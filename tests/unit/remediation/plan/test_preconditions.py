@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from lockdoctor.locks.actions import Action
 from lockdoctor.locks.leases import FailedSample, LeaseId, LeaseNotFound
 from lockdoctor.locks.locks import Lock, LockKey, Recipe
-from lockdoctor.remediation.plan.approval import CurrentState, changes
+from lockdoctor.remediation.plan.approval import CurrentState, find_target_changes
 from lockdoctor.remediation.plan.model import Target
 from lockdoctor.remediation.plan.refusals import (
     Change,
@@ -69,7 +69,7 @@ def one_key(**fields: Any) -> dict[bytes, LockKey]:
     ],
 )
 def test_each_change_since_the_plan_is_detected(changed: dict[str, Any], expected: Change) -> None:
-    assert changes(a_target(), a_plan(), now(**changed)) == (expected,)
+    assert find_target_changes(a_target(), a_plan(), now(**changed)) == (expected,)
 
 
 @pytest.mark.parametrize(
@@ -96,23 +96,31 @@ def test_each_change_since_the_plan_is_detected(changed: dict[str, Any], expecte
 def test_differences_irrelevant_to_the_action_are_ignored(
     target: Target, changed: dict[str, Any]
 ) -> None:
-    assert changes(target, a_plan(), now(**changed)) == ()
+    assert find_target_changes(target, a_plan(), now(**changed)) == ()
 
 
 def test_revoke_requires_other_keys_on_the_lease_to_be_unchanged() -> None:
     target = a_target(others=(OTHER,))
     lease = an_observation(attached_keys=(KEY.key, OTHER.key))
 
-    assert changes(target, a_plan(), now(lease=lease)) == (KeyGone(OTHER.key),)
-    assert changes(target, a_plan(), now(lease=lease, keys={k.key: k for k in (KEY, OTHER)})) == ()
+    assert find_target_changes(target, a_plan(), now(lease=lease)) == (KeyGone(OTHER.key),)
+    assert (
+        find_target_changes(
+            target, a_plan(), now(lease=lease, keys={k.key: k for k in (KEY, OTHER)})
+        )
+        == ()
+    )
 
 
 def test_waiter_that_became_the_holder_is_a_change() -> None:
     target = a_target(approved_holds=(an_approved_hold(is_holder=False),))
 
-    assert changes(target, a_plan(), now()) == (HolderChanged(ORDERS, KEY.key),)
+    assert find_target_changes(target, a_plan(), now()) == (HolderChanged(ORDERS, KEY.key),)
     assert (
-        changes(target, a_plan(), now(locks=[replace(a_lock(holder=OTHER), waiters=(KEY,))])) == ()
+        find_target_changes(
+            target, a_plan(), now(locks=[replace(a_lock(holder=OTHER), waiters=(KEY,))])
+        )
+        == ()
     )
 
 
@@ -128,7 +136,7 @@ def test_single_key_lock_is_matched_even_if_its_recipe_changed(
     lock: Lock = a_lock(b"/my-lock/x", holder=a_key(holder), recipe=Recipe.SINGLE_KEY)
     state = now(lease=an_observation(attached_keys=(key.key,)), keys={key.key: key}, locks=[lock])
 
-    detected = changes(a_target(approved_holds=(hold,)), a_plan(), state)
+    detected = find_target_changes(a_target(approved_holds=(hold,)), a_plan(), state)
     assert detected == (() if is_same else (HolderChanged(b"/my-lock/x", None),))
 
 

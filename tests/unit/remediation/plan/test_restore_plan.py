@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from lockdoctor.locks.actions import Result
-from lockdoctor.remediation.plan.journal_entry import MAX_VALUE_BYTES, Entry, kept
-from lockdoctor.remediation.plan.model import RestoreSkipReason, SkippedKey, plan_restoration
+from lockdoctor.remediation.plan.journal_entry import MAX_VALUE_BYTES, Entry, truncate_values
+from lockdoctor.remediation.plan.model import RestoreSkipReason, SkippedKey, build_restore_plan
 from tests.support.factories.reports import a_key, an_intent, an_outcome
 
 ONE, OTHER = a_key(b"/one", value=b"1"), a_key(b"/other", value=b"2")
@@ -12,23 +12,23 @@ ENTRY = Entry(an_intent(keys=(ONE, OTHER)), an_outcome())
 
 
 def test_missing_keys_are_planned_and_existing_keys_skipped() -> None:
-    plan = plan_restoration(ENTRY, {b"/one"}, (), None)
+    plan = build_restore_plan(ENTRY, {b"/one"}, (), None)
 
     assert plan.keys == (OTHER,)
     assert plan.left == (SkippedKey(ONE, RestoreSkipReason.EXISTS),)
 
 
 def test_only_requested_keys_are_planned() -> None:
-    plan = plan_restoration(ENTRY, (), {b"/other"}, 60)
+    plan = build_restore_plan(ENTRY, (), {b"/other"}, 60)
 
     assert (plan.keys, plan.left, plan.ttl_s) == ((OTHER,), (), 60)
 
 
 def test_key_with_truncated_value_is_skipped() -> None:
     long = a_key(value=bytes(MAX_VALUE_BYTES + 1))
-    entry = Entry(an_intent(keys=kept([long])), an_outcome())
+    entry = Entry(an_intent(keys=truncate_values([long])), an_outcome())
 
-    plan = plan_restoration(entry, (), (), None)
+    plan = build_restore_plan(entry, (), (), None)
 
     assert not plan.keys
     assert plan.left == (SkippedKey(entry.intent.keys[0], RestoreSkipReason.CUT),)
@@ -39,5 +39,5 @@ def test_refused_entry_restores_nothing_but_unknown_outcome_restores_all() -> No
     refused = Entry(an_intent(), an_outcome(result=Result.REFUSED))
     unknown = Entry(an_intent(), None)
 
-    assert plan_restoration(refused, (), (), None).keys == ()
-    assert plan_restoration(unknown, (), (), None).keys == unknown.intent.keys
+    assert build_restore_plan(refused, (), (), None).keys == ()
+    assert build_restore_plan(unknown, (), (), None).keys == unknown.intent.keys

@@ -10,12 +10,13 @@ from msgspec.structs import replace
 
 from lockdoctor.analysis.report import Report
 from lockdoctor.inference.holds import HoldAge
-from lockdoctor.locks.actions import CORRUPT, NOSPACE, Action, ClusterAlarm
+from lockdoctor.locks.actions import Action
+from lockdoctor.locks.alarms import CORRUPT, NOSPACE, ClusterAlarm
 from lockdoctor.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.locks.locks import Kind, Lock, Recipe
-from lockdoctor.locks.recipes.registry import built_in
+from lockdoctor.locks.recipes.registry import load_built_in_recipes
 from lockdoctor.model.verdict import Accepted, Confidence, VerdictKind
-from lockdoctor.remediation.plan.approval import FreshSamples, approve
+from lockdoctor.remediation.plan.approval import FreshSamples, approve_candidate
 from lockdoctor.remediation.plan.model import Refusal, Selection, Target
 from lockdoctor.remediation.plan.refusals import (
     AlarmForbids,
@@ -29,7 +30,7 @@ from lockdoctor.remediation.plan.refusals import (
     TooYoung,
     UnjudgedKeys,
 )
-from lockdoctor.remediation.plan.selection import Candidate, select
+from lockdoctor.remediation.plan.selection import Candidate, select_candidates
 from tests.support.factories.reports import (
     HOLDER,
     a_key,
@@ -54,7 +55,7 @@ def two_leaks() -> Report:
 
 
 def test_oldest_holds_are_selected_first_and_the_excess_is_counted() -> None:
-    result = select(two_leaks(), Selection(most=1))
+    result = select_candidates(two_leaks(), Selection(most=1))
 
     assert [candidate.lease_id for candidate in result.candidates] == [1]
     assert (result.beyond_most, result.too_young, result.refused) == (1, 0, [])
@@ -65,8 +66,10 @@ def test_holds_under_min_held_are_counted_or_refused_if_named(
     min_held_s: float, selected: list[int]
 ) -> None:
     report = two_leaks()
-    result = select(report, Selection(min_held_s=min_held_s))
-    named = select(report, Selection(min_held_s=min_held_s, leases=(LeaseId(1), LeaseId(2))))
+    result = select_candidates(report, Selection(min_held_s=min_held_s))
+    named = select_candidates(
+        report, Selection(min_held_s=min_held_s, leases=(LeaseId(1), LeaseId(2)))
+    )
 
     assert [candidate.lease_id for candidate in result.candidates] == selected
     assert result.too_young == 2 - len(selected)
@@ -87,10 +90,10 @@ def test_holds_under_min_held_are_counted_or_refused_if_named(
 def test_name_selects_a_key_or_a_locks_holder_or_is_refused() -> None:
     report, waiter = a_report(a_lock_report(a_lock(waiters=1))), a_lock(waiters=1).waiters[0]
     for name, key in ((b"/my-lock/orders", a_key().key), (waiter.key, waiter.key)):
-        (candidate,) = select(report, Selection(names=(name,))).candidates
+        (candidate,) = select_candidates(report, Selection(names=(name,))).candidates
         assert [contender.key.key for contender in candidate.contenders] == [key]
     for unknown in (Selection(names=(b"/my-lock/x",)), Selection(keys=(b"/my-lock/x",))):
-        result = select(report, unknown)
+        result = select_candidates(report, unknown)
         (refusal,) = result.refused
         assert (refusal.lease_id, refusal.key) == (NO_LEASE, b"/my-lock/x")
         assert refusal.reasons == (NotFound(None),)
@@ -103,7 +106,7 @@ def test_keys_on_one_lease_are_one_target() -> None:
         name = b"/my-lock/%d" % number
         lock = a_lock(name, holder=a_key(lock=name, lease_id=lease, create_revision=number))
         reports.append(a_lock_report(lock, a_verdict(lock=lock)))
-    result = select(a_report(*reports), Selection())
+    result = select_candidates(a_report(*reports), Selection())
 
     assert [
         [contender.report.lock.name[-1:] for contender in c.contenders] for c in result.candidates
@@ -147,14 +150,14 @@ def some_sessions() -> Report:
     ],
 )
 def test_sessions_are_selected_only_on_request(selection: Selection, leases: list[int]) -> None:
-    result = select(some_sessions(), selection)
+    result = select_candidates(some_sessions(), selection)
 
     assert [candidate.lease_id for candidate in result.candidates] == leases
     assert result.refused == []
 
 
 def test_keyless_lease_cannot_be_released() -> None:
-    result = select(some_sessions(), Selection(sessions=True, action=Action.RELEASE))
+    result = select_candidates(some_sessions(), Selection(sessions=True, action=Action.RELEASE))
 
     assert result.candidates == []
     assert [(refusal.lease_id, refusal.reasons) for refusal in result.refused] == [
@@ -168,7 +171,7 @@ def test_session_is_revoked_only_if_leaked_and_still_keyless() -> None:
 
     def approved(lease: int, *keys: bytes, **flags: bool) -> Target | Refusal:
         selection = Selection(leases=(LeaseId(lease),), **flags)  # type: ignore[arg-type]
-        (candidate,) = select(some_sessions(), selection).candidates
+        (candidate,) = select_candidates(some_sessions(), selection).candidates
         sample = an_observation(lease_id=lease, attached_keys=keys)
         return planned(candidate, selection, lease=sample)
 
@@ -216,7 +219,9 @@ def test_alarm_refuses_actions_that_etcd_would_reject(alarm: str | None, action:
         keys={a_key().key: a_key()},
         alarms=(ClusterAlarm(alarm, 1),) if alarm else (),
     )
-    outcome = approve(candidate, samples, Selection(action=action), (b"/my-lock/",), built_in())
+    outcome = approve_candidate(
+        candidate, samples, Selection(action=action), (b"/my-lock/",), load_built_in_recipes()
+    )
 
     if alarm == CORRUPT or (alarm == NOSPACE and action is Action.QUARANTINE):
         assert reasons(outcome) == (AlarmForbids(alarm),)
@@ -239,12 +244,14 @@ def test_prefix_never_selects_leader_keys_of_known_products() -> None:
         a_lock_report(healthy, a_verdict(VerdictKind.HEALTHY, lock=healthy)),
         a_lock_report(),
     )
-    whole = select(report, Selection(whole_prefix=True))
+    whole = select_candidates(report, Selection(whole_prefix=True))
     named = Selection(keys=(stuck.name,), verdicts=frozenset({VerdictKind.ETERNAL_LOCK}))
 
-    by_verdict = select(report, replace(named, keys=()))
+    by_verdict = select_candidates(report, replace(named, keys=()))
     assert by_verdict.candidates == []
     assert [refusal.reasons for refusal in by_verdict.refused] == [(ProductKeys(1, stuck.name),)]
     assert [candidate.lease_id for candidate in whole.candidates] == [HOLDER]
     assert [refusal.reasons for refusal in whole.refused] == [(ProductKeys(2, stuck.name),)]
-    assert [candidate.lease_id for candidate in select(report, named).candidates] == [NO_LEASE]
+    assert [candidate.lease_id for candidate in select_candidates(report, named).candidates] == [
+        NO_LEASE
+    ]

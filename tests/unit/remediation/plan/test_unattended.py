@@ -16,17 +16,17 @@ from lockdoctor.locks.actions import Action, Result
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import Basis, Kind
 from lockdoctor.locks.policy import Limits, Policy, RemediationRule, Rule
-from lockdoctor.model.prior_runs import HoldRecord
+from lockdoctor.model.hold_lengths import HoldRecord
 from lockdoctor.model.verdict import Confidence, VerdictKind
 from lockdoctor.remediation.plan.journal_entry import Entry
 from lockdoctor.remediation.plan.unattended import (
     DAY_S,
-    HARMLESS,
-    MAX_WATCHED,
+    MAX_SAMPLED_LEASES,
+    NO_WRITE_RESULTS,
     RemediationChoice,
     RemediationSkipReason,
-    choose,
-    to_watch,
+    choose_locks_to_release,
+    pick_leases_to_sample,
 )
 from tests.support.factories.reports import (
     HOLDER,
@@ -82,7 +82,9 @@ def an_entry(at: float = NOON - 60, result: Result | None = Result.DONE, **field
 def choice(
     *leaks: LockReport, journal: tuple[Entry, ...] = (), **treatment: Any
 ) -> RemediationChoice:
-    return choose(a_report(*leaks), a_policy(a_remediation_rule(**treatment)), journal)
+    return choose_locks_to_release(
+        a_report(*leaks), a_policy(a_remediation_rule(**treatment)), journal
+    )
 
 
 def why(result: RemediationChoice) -> list[RemediationSkipReason]:
@@ -94,7 +96,7 @@ def test_leak_within_all_limits_is_chosen() -> None:
     (chosen,) = choice(a_leak()).chosen
 
     assert chosen.finding.verdict.lock == a_lock().id
-    assert (chosen.prefix, chosen.treatment) == (PREFIX, a_remediation_rule())
+    assert (chosen.prefix, chosen.rule) == (PREFIX, a_remediation_rule())
 
 
 def test_never_released_lock_is_skipped_unless_kind_is_configured() -> None:
@@ -105,15 +107,17 @@ def test_never_released_lock_is_skipped_unless_kind_is_configured() -> None:
 
     assert why(choice(never)) == [RemediationSkipReason.NEVER_RELEASED]
     assert len(choice(now).chosen) == 1
-    assert len(choose(a_report(never), configured, ()).chosen) == 1
+    assert len(choose_locks_to_release(a_report(never), configured, ()).chosen) == 1
 
 
 def test_leak_without_a_remediation_rule_is_ignored() -> None:
     strict = Rule(b"/my-lock/orders", {})
 
-    assert choose(a_report(a_leak()), Policy(), ()) == RemediationChoice((), ())
-    assert choose(a_report(a_leak()), a_policy(None), ()) == RemediationChoice((), ())
-    assert choose(
+    assert choose_locks_to_release(a_report(a_leak()), Policy(), ()) == RemediationChoice((), ())
+    assert choose_locks_to_release(a_report(a_leak()), a_policy(None), ()) == RemediationChoice(
+        (), ()
+    )
+    assert choose_locks_to_release(
         a_report(a_leak()), a_policy(a_remediation_rule(), strict), ()
     ) == RemediationChoice((), ())
 
@@ -163,7 +167,7 @@ def test_foreign_key_under_the_lock_is_skipped() -> None:
 def test_interrupted_run_chooses_nothing() -> None:
     report = a_report(a_leak(), interrupted="Ctrl-C")
 
-    assert why(choose(report, a_policy(a_remediation_rule()), ())) == [
+    assert why(choose_locks_to_release(report, a_policy(a_remediation_rule()), ())) == [
         RemediationSkipReason.RUN_CUT_SHORT
     ]
 
@@ -182,7 +186,7 @@ def test_longest_holds_are_chosen_up_to_max_per_run() -> None:
 def test_daily_budget_counts_entries_that_may_have_written(result: Result | None) -> None:
     decision = choice(a_leak(), journal=(an_entry(result=result),), max_per_day=1)
 
-    assert bool(decision.chosen) == (result in HARMLESS)
+    assert bool(decision.chosen) == (result in NO_WRITE_RESULTS)
 
 
 def test_daily_budget_is_per_day_prefix_and_cluster() -> None:
@@ -233,10 +237,10 @@ def test_leases_are_sampled_and_only_renewed_ones_are_chosen() -> None:
     ]
     report, policy = a_report(*leaks), a_policy(a_remediation_rule(max_per_run=1))
 
-    first = choose(report, policy, ())
-    assert to_watch(first) == (3, 2, 1)
+    first = choose_locks_to_release(report, policy, ())
+    assert pick_leases_to_sample(first) == (3, 2, 1)
 
-    again = choose(report, policy, (), renewed={LeaseId(1), LeaseId(2)})
+    again = choose_locks_to_release(report, policy, (), renewed={LeaseId(1), LeaseId(2)})
     (chosen,) = again.chosen
     assert chosen.finding.verdict.leases == (2,)
     assert [skipped.why for skipped in again.skipped] == [
@@ -252,7 +256,7 @@ def test_leases_that_would_not_be_remediated_are_not_sampled() -> None:
         choice(a_leak()),
     ]
 
-    assert [to_watch(result) for result in skipped] == [(), (), ()]
+    assert [pick_leases_to_sample(result) for result in skipped] == [(), (), ()]
 
 
 @pytest.mark.parametrize(("granted_ttl_s", "watched"), [(358, True), (359, False), (3600, False)])
@@ -264,16 +268,16 @@ def test_lease_with_long_ttl_is_not_sampled(
     samples = ((-4000.0, 100), (0.0, 100))
     result = choice(with_samples(a_leak(), *samples, granted_ttl_s=granted_ttl_s))
 
-    assert bool(to_watch(result)) is watched
+    assert bool(pick_leases_to_sample(result)) is watched
 
 
 def test_sampling_is_capped_to_the_longest_holds() -> None:
     leaks = [
         with_samples(a_leak(b"/my-lock/%d" % n, held_s=HELD_S + n, lease_id=n))
-        for n in range(1, MAX_WATCHED + 9)
+        for n in range(1, MAX_SAMPLED_LEASES + 9)
     ]
 
-    assert to_watch(choice(*leaks)) == tuple(range(MAX_WATCHED + 8, 8, -1))
+    assert pick_leases_to_sample(choice(*leaks)) == tuple(range(MAX_SAMPLED_LEASES + 8, 8, -1))
 
 
 @given(
@@ -295,7 +299,7 @@ def test_no_limit_is_ever_exceeded(
 
     result = choice(*reports, journal=journal, max_per_run=per_run, max_per_day=per_day)
 
-    today = [e for e in journal if e.intent.at > NOON - DAY_S and e.result not in HARMLESS]
+    today = [e for e in journal if e.intent.at > NOON - DAY_S and e.result not in NO_WRITE_RESULTS]
     assert len(result.chosen) <= min(per_run, max(0, per_day - len(today)))
     assert len(result.chosen) + len(result.skipped) == len(leaks)
     for chosen in result.chosen:

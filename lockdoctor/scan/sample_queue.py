@@ -6,7 +6,7 @@ import heapq
 
 from lockdoctor.locks.leases import LeaseId
 
-BATCH = 2_000
+MAX_BATCH_SIZE = 2_000
 """The maximum number of samples taken together, so that other leases are not delayed for long."""
 
 
@@ -29,7 +29,7 @@ class SampleQueue:
     def __contains__(self, lease_id: LeaseId) -> bool:
         return lease_id in self._due_at
 
-    def at(self, lease_id: LeaseId) -> float:
+    def due_at(self, lease_id: LeaseId) -> float:
         """Return when a lease's next sample is due; 0 if none is scheduled."""
         return self._due_at.get(lease_id, 0.0)
 
@@ -56,8 +56,8 @@ class SampleQueue:
     def take_due(self, until: float) -> list[LeaseId]:
         """Remove and return up to MAX_BATCH_SIZE leases that are due by `until`, earliest first."""
         due: list[LeaseId] = []
-        while len(due) < BATCH and self.next_at <= until:
-            at, room = self._heap[0], BATCH - len(due)
+        while len(due) < MAX_BATCH_SIZE and self.next_at <= until:
+            at, room = self._heap[0], MAX_BATCH_SIZE - len(due)
             leases = self._leases_by_time[at]
             for lease_id in leases[:room]:
                 if self._due_at.get(lease_id) == at:  # else it was rescheduled or dropped

@@ -9,32 +9,22 @@ then just after it.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Sequence
-from itertools import takewhile
-from typing import NamedTuple
-
-from msgspec import Struct
-from msgspec.structs import replace
+from collections.abc import Sequence
 
 from lockdoctor.inference.deadlines import (
     CONFIRM_AFTER_S,
     Interval,
-    Leadership,
-    deadline,
     expired_for_s,
-    fewest_renewals,
-    is_late,
-    is_usable,
-    last_refresh,
-    shows_promotion,
+    is_expired_unrevoked,
 )
-from lockdoctor.inference.renewals import RenewalTrace, TraceBuilder, trace
+from lockdoctor.inference.leadership import Leadership
+from lockdoctor.inference.renewals import RenewalTrace, TraceBuilder, build_trace
 from lockdoctor.locks.leases import LeaseNotFound, LeaseSample, Sample
 
 ROUND_TRIP_S = 0.25
 """The allowance for a slow response."""
 
-TOGETHER_S = 0.05
+BATCH_WINDOW_S = 0.05
 """
 Samples that are due within this time are sent together, so some are this much early. The schedule
 has more slack than that.
@@ -54,7 +44,7 @@ This long after a deadline, a remaining TTL of 0 can only mean that the lease wa
 etcd truncates the TTL toward zero, so it reports 0 until one second after the deadline.
 """
 
-LATE_SHARE = 1 / 6
+LATE_RENEWAL_FRACTION = 1 / 6
 """
 A renewal is late if less than this fraction of the TTL remains.
 
@@ -64,7 +54,7 @@ Clients that renew every TTL/3 have two thirds remaining. Here, half of the last
 USUAL_REVOKE_DELAY_S = 2
 """etcd rarely revokes an expired lease later than this."""
 
-ASSUME_STEADY_LEADER = Leadership({}, (), {}, confirmed=True)
+ASSUME_STEADY_LEADER = Leadership({}, (), {}, assumes_confirmed=True)
 """The leadership used for scheduling: a TTL increase counts before its raft term is confirmed."""
 
 
@@ -93,11 +83,11 @@ def overdue_after_s(granted_ttl_s: int, renewed_after_s: float = 0.0) -> float:
 def is_overdue(renewal_trace: RenewalTrace) -> bool:
     """Return whether a lease's renewal is overdue, given how late its client usually renews."""
     granted_s = renewal_trace.granted_ttl_s
-    if granted_s is None or not renewal_trace.shows_rhythm:
+    if granted_s is None or not renewal_trace.is_densely_sampled:
         return False
     if renewal_trace.unrenewed_for_s <= overdue_after_s(granted_s):
         return False
-    lowest_ttl_s = renewal_trace.late_by()
+    lowest_ttl_s = renewal_trace.lowest_ttl_before_renewal_s()
     renewed_after_s = 0.0 if lowest_ttl_s is None else granted_s - lowest_ttl_s
     return renewal_trace.unrenewed_for_s > overdue_after_s(granted_s, renewed_after_s)
 
@@ -120,7 +110,7 @@ def next_sample_at(
     last = samples[-1]
     if isinstance(last, LeaseNotFound):
         return None
-    if is_late(last):
+    if is_expired_unrevoked(last):
         return _next_sample_if_expired(samples, last)
     proven = builder or TraceBuilder(ASSUME_STEADY_LEADER, samples)
     return None if proven.renewals >= needed else _next_sample_if_live(proven.last_refresh, last)
@@ -148,17 +138,17 @@ def _next_sample_if_live(refreshed: Interval | None, last: LeaseSample) -> float
     granted_s = last.granted_ttl_s
     expires_at = refreshed.latest + granted_s
     renewal_visible_at = refreshed.latest + _renewal_proof_delay_s(granted_s)
-    nearly_expired_at = expires_at - granted_s * LATE_SHARE + ROUND_TRIP_S
+    nearly_expired_at = expires_at - granted_s * LATE_RENEWAL_FRACTION + ROUND_TRIP_S
     expired_at = expires_at + EXPIRY_PROOF_DELAY_S + ROUND_TRIP_S
     candidates = [renewal_visible_at, expired_at]
     if renewal_visible_at < nearly_expired_at < refreshed.earliest + granted_s:
         candidates.insert(1, nearly_expired_at)
     # A sample that was sent slightly early, in a batch, already covers the time it was due at.
-    covered_until = max(last.answered_at, last.asked_at + TOGETHER_S)
+    covered_until = max(last.answered_at, last.asked_at + BATCH_WINDOW_S)
     return next((at for at in candidates if at > covered_until), last.answered_at + 1.0)
 
 
-def decided_at(samples: Sequence[Sample], needed: int) -> float:
+def estimate_decided_at(samples: Sequence[Sample], needed: int) -> float:
     """
     Estimate when a lease will be decided, assuming that a Go client keeps it alive.
 
@@ -168,8 +158,8 @@ def decided_at(samples: Sequence[Sample], needed: int) -> float:
     sample_at = next_sample_at(samples, needed)
     if sample_at is None or isinstance(last, LeaseNotFound):
         return last.answered_at
-    renewal_trace = trace(last.lease_id, samples, ASSUME_STEADY_LEADER)
-    if renewal_trace.last_refresh is None or is_late(last):
+    renewal_trace = build_trace(last.lease_id, samples, ASSUME_STEADY_LEADER)
+    if renewal_trace.last_refresh is None or is_expired_unrevoked(last):
         return sample_at
     granted_s = last.granted_ttl_s
     if is_overdue(renewal_trace):
@@ -194,7 +184,7 @@ def needed_window_s(sample: LeaseSample, needed: int) -> float:
     return needed * (_renewal_proof_delay_s(sample.granted_ttl_s) + took_s) + ROUND_TRIP_S
 
 
-def shows_within_s(last: LeaseSample, renewed: Interval) -> float:
+def renewal_visible_within_s(last: LeaseSample, renewed: Interval) -> float:
     """
     Return how soon after the last sample a Go client's next renewal must be visible.
 
@@ -213,131 +203,3 @@ def _renewal_proof_delay_s(granted_ttl_s: int) -> float:
     period_s = keep_alive_period_s(granted_ttl_s)
     rounding_s = 1 if granted_ttl_s - period_s >= 1 else 2
     return period_s + rounding_s + ROUND_TRIP_S
-
-
-GONE_TTL_S = 0
-"""The granted TTL that etcd reports for a lease that does not exist."""
-
-MAX_SPANS = 16
-"""How many of a lease's most recent spans are kept: enough for about eight raft terms."""
-
-
-class SpanKey(NamedTuple):
-    """The properties that samples must share to be folded into one span."""
-
-    granted_ttl_s: int
-    """GONE_TTL_S if the lease was gone."""
-    raft_term: int
-    is_promoted: bool
-    """The sample reveals a new leader. It invalidates its neighbors, so it must not be dropped."""
-
-
-class SampleSpan(Struct, frozen=True):
-    """
-    Consecutive samples of one lease, of which only two are kept.
-
-    Within one raft term, the first two samples and the last two prove everything that all of them
-    prove, except the number of renewals. The last two are needed because a leader change can
-    invalidate the very last one. A sample that shows a late renewal is kept as well.
-
-    The kept samples never prove more renewals than happened. They can prove fewer than all samples
-    would, which changes a check's verdict only if a second of rounding decides it.
-    tests/unit/inference/test_sample_spans.py verifies that.
-    """
-
-    first: Sample
-    last: Sample
-    samples: int = 1
-    """How many samples were folded into it."""
-    is_opening: bool = True
-    """It is the first span with its key. Such a span keeps the first two samples, and no more."""
-    renewed_after_s: float = 0.0
-    """The longest gap after which the client renewed, according to the earlier spans."""
-
-    @property
-    def span_key(self) -> SpanKey:
-        """The properties that its samples share."""
-        return span_key(self.first)
-
-    @property
-    def ends(self) -> tuple[Sample, ...]:
-        """The samples that are kept."""
-        return (self.first,) if self.samples == 1 else (self.first, self.last)
-
-    def followed_by(self, sample: Sample) -> tuple[SampleSpan, ...]:
-        """Add the next sample. Return the updated span, or this span and a new one."""
-        if self.span_key != span_key(sample):
-            return self, SampleSpan(sample, sample)
-        if self.samples == 1:
-            return (replace(self, last=sample, samples=2),)
-        if self.is_opening or self._shows_late_renewal:
-            known_s = max(self.renewed_after_s, *map(unrenewed_s, self.ends))
-            return self, SampleSpan(sample, sample, is_opening=False, renewed_after_s=known_s)
-        # Slide forward: keep only the last two samples.
-        return (replace(self, first=self.last, last=sample, samples=self.samples + 1),)
-
-    @property
-    def _shows_late_renewal(self) -> bool:
-        """Whether a renewal followed the first sample later than is usual for this client."""
-        first, last = self.first, self.last
-        if not (isinstance(first, LeaseSample) and isinstance(last, LeaseSample)):
-            return False
-        granted_s = first.granted_ttl_s
-        at_most_s = first.answered_at - last_refresh(first).earliest
-        usual_s = overdue_after_s(granted_s, self.renewed_after_s)
-        if at_most_s <= min(usual_s, granted_s * (1 - LATE_SHARE)):
-            return False
-        return fewest_renewals(deadline(first), deadline(last), granted_s) > 0
-
-
-def unrenewed_s(sample: Sample) -> float:
-    """Return a lower bound on the time since the last renewal, from one sample."""
-    if isinstance(sample, LeaseSample):
-        return sample.asked_at - last_refresh(sample).latest
-    return 0.0
-
-
-def span_key(sample: Sample) -> SpanKey:
-    """Return the properties that a sample must share with others to be folded with them."""
-    if isinstance(sample, LeaseNotFound):
-        return SpanKey(GONE_TTL_S, sample.raft_term, is_promoted=False)
-    return SpanKey(sample.granted_ttl_s, sample.raft_term, shows_promotion(sample))
-
-
-def compress(samples: Iterable[Sample], previous: SampleSpan | None = None) -> list[SampleSpan]:
-    """
-    Fold one lease's samples, given in request order, into spans.
-
-    Args:
-        previous: The span before them, which they may extend. It is then the first one returned.
-    """
-    spans = [previous] if previous else []
-    for sample in samples:
-        if isinstance(sample, LeaseSample) and not is_usable(sample):
-            continue
-        if spans:
-            spans[-1:] = spans[-1].followed_by(sample)
-        else:
-            spans.append(SampleSpan(sample, sample))
-    return spans
-
-
-def compact_samples(samples: Sequence[Sample]) -> tuple[Sample, ...]:
-    """Drop the samples that prove nothing more. The first keyless one after a key is kept."""
-    keyless = last_keyless(samples)
-    with_key = samples[: len(samples) - len(keyless)]
-    spans = (*compress(with_key)[-MAX_SPANS:], *compress(keyless)[-MAX_SPANS:])
-    return tuple(sample for span in spans for sample in span.ends)
-
-
-def last_keyless(samples: Sequence[Sample]) -> tuple[Sample, ...]:
-    """
-    Return the trailing samples that found no keys on the lease.
-
-    A sample that did not ask for keys ends the sequence, because the lease then belonged to a lock.
-    """
-    return tuple(takewhile(_is_keyless, reversed(samples)))[::-1]
-
-
-def _is_keyless(sample: Sample) -> bool:
-    return isinstance(sample, LeaseSample) and sample.attached_keys == ()

@@ -1,0 +1,100 @@
+"""Match this run's findings with the previous run's, to tell how long they have persisted."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container
+from functools import cached_property
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from lockdoctor.analysis.findings import LockReport
+from lockdoctor.evidence.holds import KeptOut, SeenInEarlierRuns
+from lockdoctor.locks.locks import Hold, LockId
+from lockdoctor.model.prior_runs import (
+    PriorFinding,
+    PriorRuns,
+)
+from lockdoctor.model.run_record import (
+    FindingSeen,
+)
+from lockdoctor.model.verdict import Verdict, VerdictKind
+
+
+def identify_finding(verdict: Verdict, report: LockReport | None) -> FindingSeen:
+    """
+    Return the identity of a finding, by which a later run recognizes it.
+
+    Args:
+        report: The lock that the finding is about; None if it is not about one lock.
+    """
+    if report is None:
+        return FindingSeen(verdict.kind, None, leases=verdict.leases)
+    keys = (*report.lock.keys, *(ended.key for ended in report.activity.ended))
+    subject, holder = verdict.key, report.lock.holder
+    if holder and any(isinstance(evidence, KeptOut) for evidence in verdict.evidence):
+        subject = holder.key  # waiters come and go, but the finding stays the same
+    holds = (key.hold for key in keys if key.key == subject)
+    return FindingSeen(verdict.kind, verdict.lock, hold=next(holds, None))
+
+
+class RecurringFindings(Struct, frozen=True, dict=True):
+    """Compares this run's findings with those of the last run that used the same limits."""
+
+    prior_runs: PriorRuns
+    now: float
+
+    def add_durations(self, report: LockReport) -> LockReport:
+        """Add to each of a lock's findings how long it has persisted."""
+        if not report.has_finding:
+            return report
+        verdicts = tuple(self.add_duration(verdict, report) for verdict in report.verdicts)
+        return replace(report, verdicts=verdicts)
+
+    def add_duration(self, verdict: Verdict, report: LockReport | None = None) -> Verdict:
+        """Add how long a finding has persisted, if the previous run had it too."""
+        prior = self._find_prior(identify_finding(verdict, report)) if verdict.is_finding else None
+        if prior is None:
+            return verdict
+        duration = SeenInEarlierRuns(
+            runs=prior.runs + 1,
+            for_s=max(0.0, self.now - prior.since_at),
+            since_at=prior.since_at,
+        )
+        return verdict.with_evidence(duration)
+
+    def select_resolved(
+        self, still_open: Container[LockId | None], has_ended: Callable[[PriorFinding], bool]
+    ) -> tuple[PriorFinding, ...]:
+        """
+        Return the previous run's findings that are resolved.
+
+        Args:
+            still_open: Locks that have, or may have, a new problem. None stands for findings that
+                are not about one lock.
+            has_ended: Whether the finding's hold, or all of its leases, are gone. A different
+                verdict alone does not resolve a finding.
+        """
+        return tuple(
+            finding
+            for finding in self.prior_runs.findings
+            if finding.kind is not VerdictKind.LOST_LOCK  # its hold had already ended
+            if finding.lock not in still_open and has_ended(finding)
+        )
+
+    def _find_prior(self, finding: FindingSeen) -> PriorFinding | None:
+        """Return the previous run's finding on the same hold, or on any of the same leases."""
+        candidates = self._prior_by_identity.get((finding.kind, finding.lock, finding.hold), ())
+        if finding.lock is not None:
+            return next(iter(candidates), None)
+        leases = set(finding.leases)
+        return next((prior for prior in candidates if not leases.isdisjoint(prior.leases)), None)
+
+    @cached_property
+    def _prior_by_identity(
+        self,
+    ) -> dict[tuple[VerdictKind, LockId | None, Hold | None], list[PriorFinding]]:
+        index: dict[tuple[VerdictKind, LockId | None, Hold | None], list[PriorFinding]] = {}
+        for finding in self.prior_runs.findings:
+            index.setdefault((finding.kind, finding.lock, finding.hold), []).append(finding)
+        return index

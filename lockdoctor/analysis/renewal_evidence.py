@@ -1,0 +1,88 @@
+"""Turn a lease's renewal trace into evidence, for the lock rules and the session rules."""
+
+from __future__ import annotations
+
+import math
+from typing import NamedTuple
+
+from lockdoctor.evidence import Evidence
+from lockdoctor.evidence.renewals import (
+    LeaderChanged,
+    NotRenewed,
+    ReadFailed,
+    Renewed,
+    TermUnconfirmed,
+    Unobservable,
+)
+from lockdoctor.formatting import round_duration
+from lockdoctor.inference.renewals import RenewalTrace
+from lockdoctor.inference.sample_schedule import is_overdue, renewal_visible_within_s
+from lockdoctor.locks.leases import NoSampleReason
+from lockdoctor.model.verdict import (
+    Advice,
+    Remedy,
+    UndeterminedReason,
+    WatchLonger,
+)
+
+
+class UndeterminedCause(NamedTuple):
+    """Why a verdict is undetermined: the reason, the evidence for it, and what would settle it."""
+
+    reason: UndeterminedReason
+    evidence: tuple[Evidence, ...]
+    remedy: Remedy
+
+
+def explain_unproven_renewals(trace: RenewalTrace, needed_window_s: float) -> UndeterminedCause:
+    """Explain why too few keepalives are proven for a lease that was sampled and still exists."""
+    scan_longer = WatchLonger(math.ceil(needed_window_s))
+    last, refreshed = trace.last, trace.last_refresh
+    if last is None or refreshed is None:
+        return UndeterminedCause(
+            UndeterminedReason.NO_TTL, (ReadFailed(NoSampleReason.NO_TTL),), Advice.SCAN_AGAIN
+        )
+    change = explain_unconfirmed_increases(trace)
+    if isinstance(change, LeaderChanged):
+        return UndeterminedCause(
+            UndeterminedReason.NEW_LEADER, (change,), Advice.SCAN_AGAIN_STEADY_LEADER
+        )
+    if isinstance(change, TermUnconfirmed):
+        return UndeterminedCause(UndeterminedReason.TERM_UNCONFIRMED, (change,), Advice.LET_RUN_END)
+    if trace.renewals:
+        return UndeterminedCause(UndeterminedReason.FEW_RENEWALS, (), scan_longer)
+    not_due_yet = Unobservable(
+        needed_s=float(scan_longer.window_s),
+        granted_s=last.granted_ttl_s,
+        unrenewed_for_s=round_duration(trace.unrenewed_for_s, math.floor),
+        shows_within_s=round_duration(renewal_visible_within_s(last, refreshed), math.ceil),
+    )
+    return UndeterminedCause(UndeterminedReason.NO_RENEWAL_SEEN, (not_due_yet,), scan_longer)
+
+
+def explain_unconfirmed_increases(trace: RenewalTrace) -> LeaderChanged | TermUnconfirmed | None:
+    """Return why some TTL increases were not counted as keepalives; None if all of them were."""
+    if not trace.unconfirmed:
+        return None
+    return (LeaderChanged if trace.term_changed else TermUnconfirmed)(trace.unconfirmed)
+
+
+def is_renewed(trace: RenewalTrace) -> bool:
+    """Return whether a lease has a proven keepalive, and is neither gone nor overdue."""
+    return trace.renewals > 0 and not trace.is_gone and not is_overdue(trace)
+
+
+def describe_renewals(trace: RenewalTrace) -> Renewed:
+    """Return the evidence of a lease's proven keepalives: how many, and how often."""
+    every_s = trace.at_most_every_s
+    return Renewed(
+        trace.renewals,
+        round_duration(trace.watched_s, math.ceil),
+        every_s and round_duration(every_s, math.ceil),
+    )
+
+
+def describe_missing_renewal(trace: RenewalTrace, granted_s: int) -> NotRenewed:
+    """Return the evidence that a lease is running out: time since its last reset, and TTL left."""
+    ends_at = trace.last.answered_at + trace.remaining_s if trace.last else 0.0
+    return NotRenewed(trace.unrenewed_for_s, trace.remaining_s, granted_s, ends_at)

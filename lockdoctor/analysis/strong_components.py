@@ -1,0 +1,70 @@
+"""Find the strongly connected components of a directed graph, with Tarjan's algorithm."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterator, Mapping, Sequence
+from typing import Generic, TypeVar
+
+N = TypeVar("N", bound=Hashable)
+
+
+def find_strong_components(edges: Mapping[N, Sequence[N]]) -> list[list[N]]:
+    """
+    Return the strongly connected components of a directed graph, sinks first.
+
+    A single node counts as a component only if it has an edge to itself. The search is iterative,
+    so long paths do not hit the recursion limit.
+
+    Source: Tarjan, SIAM J. Comput. 1 (1972), 146.
+    """
+    return list(_Tarjan(edges).components())
+
+
+class _Tarjan(Generic[N]):
+    """One run of Tarjan's algorithm."""
+
+    def __init__(self, edges: Mapping[N, Sequence[N]]) -> None:
+        self.edges = edges
+        self.index: dict[N, int] = {}
+        self.low: dict[N, int] = {}
+        self.stack: list[N] = []
+        self.on_stack: set[N] = set()
+
+    def components(self) -> Iterator[list[N]]:
+        for root in self.edges:
+            if root not in self.index:
+                yield from self._search(root)
+
+    def _search(self, root: N) -> Iterator[list[N]]:
+        """Run a depth-first search from `root`, and yield each component as it is completed."""
+        path = [(root, self._enter(root))]
+        while path:
+            node, successors = path[-1]
+            successor = next(successors, None)
+            if successor is None:
+                path.pop()
+                if path:
+                    parent = path[-1][0]
+                    self.low[parent] = min(self.low[parent], self.low[node])
+                if self.low[node] == self.index[node]:
+                    yield from self._leave(node)
+            elif successor not in self.index:
+                path.append((successor, self._enter(successor)))
+            elif successor in self.on_stack:
+                self.low[node] = min(self.low[node], self.index[successor])
+
+    def _enter(self, node: N) -> Iterator[N]:
+        """Assign a node its index and push it on the stack. Return its successors."""
+        self.index[node] = self.low[node] = len(self.index)
+        self.stack.append(node)
+        self.on_stack.add(node)
+        return iter(self.edges.get(node, ()))
+
+    def _leave(self, node: N) -> Iterator[list[N]]:
+        """Pop the component whose root is `node`, and yield it if it contains a cycle."""
+        members: list[N] = []
+        while not members or members[-1] != node:
+            members.append(self.stack.pop())
+        self.on_stack.difference_update(members)
+        if len(members) > 1 or node in self.edges.get(node, ()):
+            yield members

@@ -1,0 +1,42 @@
+"""The user's flags that a suggested command must repeat."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+
+class UserFlags(Struct, frozen=True):
+    """What suggested commands need to reach the same cluster and files; never a secret."""
+
+    lockdoctor: tuple[str, ...] = ()
+    etcdctl: tuple[str, ...] = ()
+    limits: tuple[str, ...] = ()
+    """The limit flags from the command line, with their values."""
+    prefixes: tuple[str, ...] = ()
+    """The prefixes from the command line, shell-quoted; empty if they came from a file."""
+    portable: tuple[str, ...] = ()
+    """Flags for both programs that reach the cluster without this environment or config file."""
+    config: str = "lockdoctor.toml"
+    """The config file that snippets belong in. A new one could shadow the file in use."""
+
+    def with_config(self, file: Path | None) -> UserFlags:
+        """Return the flags with the config file in use, if there is one."""
+        return replace(self, config=str(file)) if file and file != Path("/dev/null") else self
+
+    def for_other_machine(self) -> UserFlags:
+        """Return the flags for someone who will run the command on another machine."""
+        return replace(self, lockdoctor=self.portable, etcdctl=self.portable)
+
+    def without(self, flag: str) -> UserFlags:
+        """Return the flags without `flag` and its value, for a command that does not accept it."""
+        arguments = self.lockdoctor
+        if flag not in arguments:
+            return self
+        index = arguments.index(flag)
+        return replace(self, lockdoctor=(*arguments[:index], *arguments[index + 2 :]))
+
+
+NO_USER_FLAGS = UserFlags()

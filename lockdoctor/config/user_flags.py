@@ -1,0 +1,124 @@
+"""Repeat the user's flags in suggested commands and reports, without secrets."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import fields
+from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
+
+from lockdoctor.analysis.user_flags import UserFlags
+from lockdoctor.config.connection import settings_from_environment
+from lockdoctor.locks.durations import format_duration
+from lockdoctor.options.cluster import ConnectionFlags, LimitFlags
+from lockdoctor.output.messages.suggested_commands import prefix_argument, quote_for_shell
+
+if TYPE_CHECKING:
+    from lockdoctor.etcd.connection.settings import ConnectionSettings
+
+
+_ETCDCTL_SETTINGS = (
+    *("endpoints", "cacert", "cert", "key", "user"),
+    *("insecure_skip_tls_verify", "insecure_transport"),
+)
+"""The settings that are passed on to a suggested etcdctl command."""
+
+
+def build_user_flags(
+    flags: ConnectionFlags,
+    settings: ConnectionSettings,
+    environ: Mapping[str, str],
+    file: str = "history",
+) -> UserFlags:
+    """
+    Return the flags that a suggested command needs to reach the same cluster and files.
+
+    Passwords are never included. Settings from the environment are left out, because the next
+    command inherits them, except in `elsewhere`, which is for another host. etcdctl does not read
+    lockdoctor.toml, so it gets the file's settings as flags.
+
+    Args:
+        file: The name of the file option to repeat: "history" or "journal".
+    """
+    flag_names = (field.name for field in fields(ConnectionFlags))
+    repeated = ((name, getattr(flags, name, None)) for name in (*flag_names, file))
+    defaults, from_env = type(settings)(), settings_from_environment(environ)
+    effective = {name: getattr(settings, name) for name in _ETCDCTL_SETTINGS}
+    non_default = {
+        name: value for name, value in effective.items() if value != getattr(defaults, name)
+    }
+    not_in_env = {name: value for name, value in non_default.items() if value != from_env.get(name)}
+    return UserFlags(
+        lockdoctor=tuple(_format_flags(repeated)),
+        etcdctl=tuple(_format_flags(not_in_env.items())),
+        portable=tuple(_format_flags(non_default.items())),
+    )
+
+
+def with_scan_flags(
+    user_flags: UserFlags, limits: LimitFlags, prefixes: Iterable[bytes]
+) -> UserFlags:
+    """Return `user_flags` plus the limits and prefixes that repeat the same scan."""
+    return replace(
+        user_flags,
+        limits=format_limit_flags(limits),
+        prefixes=tuple(map(prefix_argument, prefixes)),
+    )
+
+
+def format_limit_flags(limits: LimitFlags) -> tuple[str, ...]:
+    """Return the limit flags that the user passed, as command-line arguments."""
+    kind = {"kind": limits.kind and limits.kind.value}
+    return tuple(_format_flags({**limits.limits(), **kind}.items()))
+
+
+def _format_flags(values: Iterable[tuple[str, Any]]) -> Iterator[str]:
+    """Format settings as command-line arguments, leaving out passwords and unset values."""
+    for name, value in values:
+        flag = "--" + name.removesuffix("_s").replace("_", "-")
+        if name == "user" and value is not None:
+            yield from (flag, value.partition(":")[0])
+        elif name == "insecure_skip_tls_verify" and value:
+            yield flag
+        elif isinstance(value, bool):
+            yield f"{flag}={str(value).lower()}"
+        elif isinstance(value, float):
+            yield from (flag, format_duration(value))
+        elif isinstance(value, tuple):
+            yield from (flag, ",".join(value))
+        elif value is not None and name != "password":
+            yield from (flag, str(value))
+
+
+REDACTED = "..."
+
+_SECRET_FLAGS = frozenset({"--password", "--user"})
+
+_URL_SECRETS = re.compile(r"(?<=://).*@|(?<=\?).*")
+"""Matches the secrets in a URL: its user and password, and its query, which may hold a token."""
+
+
+def redact_command_line(argv: Sequence[str]) -> str:
+    """Return the shell command for the arguments `argv`, with secrets replaced by "..."."""
+    shown = ["lockdoctor"]
+    for previous, word in zip(("", *argv), argv, strict=False):
+        flag, equals, value = word.partition("=")
+        if previous in _SECRET_FLAGS:
+            text = _redact(previous, word)
+        elif equals and flag in _SECRET_FLAGS:
+            text = f"{flag}={_redact(flag, value)}"
+        else:
+            text = _URL_SECRETS.sub(REDACTED, word) if "://" in word else word
+        shown.append(quote_for_shell(os.fsencode(text)) or REDACTED)
+    return " ".join(shown)
+
+
+def _redact(flag: str, value: str) -> str:
+    """Redact the value of --password or --user. The latter is NAME or NAME:PASSWORD."""
+    name, colon, _ = value.partition(":")
+    if flag == "--user":
+        return f"{name}:{REDACTED}" if colon else name
+    return REDACTED

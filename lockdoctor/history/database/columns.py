@@ -1,0 +1,65 @@
+"""Encode values for the history's columns, and decode them."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Sequence
+
+from lockdoctor.history.database.queries import Row
+from lockdoctor.locks.leases import LeaseId
+from lockdoctor.locks.locks import LockId, Recipe
+from lockdoctor.model.hold_lengths import UsualHold
+from lockdoctor.model.verdict import VerdictKind
+
+_KINDS = {kind.value: kind for kind in VerdictKind}
+
+
+def encode_id(number: int) -> str:
+    """Encode a cluster or member ID as hex, because SQLite has no unsigned 64-bit integers."""
+    return f"{number:016x}"
+
+
+def decode_id(text: str) -> int:
+    """Decode a stored cluster or member ID."""
+    return int(text, 16)
+
+
+def encode_prefixes(prefixes: Sequence[bytes]) -> str:
+    """Encode prefixes as a JSON list of hex strings, ignoring their order and duplicates."""
+    return json.dumps(sorted({prefix.hex() for prefix in prefixes}))
+
+
+def decode_prefixes(text: str) -> tuple[bytes, ...]:
+    """Decode a stored list of prefixes."""
+    return tuple(bytes.fromhex(digits) for digits in json.loads(text))
+
+
+def encode_lease_ids(lease_ids: Iterable[LeaseId]) -> bytes:
+    """Pack lease IDs into a blob, as eight big-endian bytes each."""
+    return b"".join(lease_id.to_bytes(8, "big", signed=True) for lease_id in lease_ids)
+
+
+def decode_lease_ids(raw: bytes | None) -> tuple[LeaseId, ...]:
+    """Unpack a blob of lease IDs. Rows from an older schema have NULL, which gives no IDs."""
+    parts = (raw[offset : offset + 8] for offset in range(0, len(raw), 8)) if raw else ()
+    return tuple(LeaseId(int.from_bytes(part, "big", signed=True)) for part in parts)
+
+
+def decode_verdict_kind(text: str) -> VerdictKind | None:
+    """Return the verdict with this stored name, or None if this version does not know it."""
+    return _KINDS.get(text)
+
+
+def decode_lock_id(name: bytes, recipe: str) -> LockId:
+    """Return the ID of a stored lock, whose recipe may be unknown to this run."""
+    return LockId(name, Recipe(recipe))
+
+
+def decode_usual_hold(row: Row) -> UsualHold:
+    """Decode the duration bounds in a `decode_usual_hold` row."""
+    return UsualHold(
+        holds=row["holds"],
+        shortest_at_least_s=row["shortest_at_least_s"],
+        longest_at_least_s=row["longest_at_least_s"],
+        longest_at_most_s=row["longest_at_most_s"],
+    )

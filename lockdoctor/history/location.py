@@ -1,0 +1,51 @@
+"""Find the history that a command should use, from flags, environment and config file."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Mapping
+from pathlib import Path
+
+from lockdoctor.config.file import find_config, read_config
+from lockdoctor.errors import ConfigError
+from lockdoctor.history.database.paths import HISTORY, OPEN_LOCK, is_open, resolve_place
+from lockdoctor.history_location import HistoryLocation
+from lockdoctor.options.run import HistoryFlags
+from lockdoctor.safe_files import require_writable
+
+
+def resolve_history_place(
+    named: HistoryLocation | None, environ: Mapping[str, str], config: Path | None = None
+) -> HistoryLocation:
+    """
+    Return the history's file or database address.
+
+    The first of these wins: --history (`named`), LOCKDOCTOR_HISTORY, lockdoctor.toml, the XDG state
+    directory.
+    """
+    if named is None and not environ.get("LOCKDOCTOR_HISTORY"):
+        named = read_config(find_config(config, environ)).history
+    return resolve_place(named, environ)
+
+
+def resolve_scan_history(flags: HistoryFlags, environ: Mapping[str, str]) -> HistoryLocation | None:
+    """
+    Return the history that a scan should use, or None with --no-history.
+
+    A file that is ours but cannot be opened is not an error here, so that the scan still runs.
+
+    Raises:
+        ConfigError: Both --history and --no-history were given.
+        FileRefusedError: The file is not a lockdoctor history, or its directory is missing.
+    """
+    if flags.no_history:
+        if flags.history:
+            raise ConfigError("--history and --no-history exclude each other. Give one of them.")
+        return None
+    place = resolve_history_place(flags.history, environ, getattr(flags, "config", None))
+    if isinstance(place, Path):
+        with OPEN_LOCK, contextlib.suppress(OSError):
+            # The check opens and closes the file, which would drop SQLite's locks on it.
+            if not is_open(place):
+                require_writable(place, HISTORY, environ)
+    return place

@@ -1,0 +1,117 @@
+"""Calls that open a session, keepalive or lock, and the findings reported at them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from tree_sitter import Node
+
+from lockdoctor.lint.findings import Cause, Finding, Place, Related, Role, Rule, Severity, line_at
+from lockdoctor.lint.go.control_flow import Step
+from lockdoctor.lint.go.scopes import (
+    Function,
+    GoFile,
+)
+from lockdoctor.lint.go.syntax import get_field, list_children, node_text
+
+BACKGROUND_CONTEXTS = frozenset({"context.Background()", "context.TODO()"})
+"""Contexts that are never canceled."""
+
+
+@dataclass(frozen=True, eq=False)
+class OpeningCall:
+    """A call that opens a resource (a session, keepalive or lock), and the function it is in."""
+
+    call: Node
+    function: Function
+    index: int = 0
+    """The position of the resource among the call's results."""
+    source: OpeningCall | None = None
+    """If this calls a helper in the package: the etcd call that actually opens the resource."""
+
+    @property
+    def step(self) -> Step | None:
+        """The call's step in the control-flow graph, or None if it is unreachable."""
+        return self.function.find_step(self.call)
+
+    @property
+    def target(self) -> Node | None:
+        """The variable or field that the resource is assigned to, if any."""
+        value_list = self.call.parent
+        statement = value_list.parent if value_list is not None else None
+        if value_list is None or statement is None or value_list.type != "expression_list":
+            return None
+        if statement.type == "var_spec":
+            targets = statement.children_by_field_name("name")
+        else:
+            targets = list_children(get_field(statement, "left"))
+        index = (
+            self.index
+            if len(list_children(value_list)) == 1
+            else list_children(value_list).index(self.call)
+        )
+        return targets[index] if index < len(targets) else None
+
+    def related_exits(self, exits: Iterable[Node], role: Role = Role.LEAVES) -> tuple[Related, ...]:
+        """Return the first three of the exits that leak the resource, as related locations."""
+        nodes = sorted(exits, key=lambda node: node.start_byte)
+        others = [node for node in nodes if self.step is None or node != self.step.node]
+        return tuple(Related(node_position(self.function.file, node), role) for node in others[:3])
+
+    def make_finding(
+        self, rule: Rule, severity: Severity, why: Cause, related: tuple[Related, ...] = ()
+    ) -> Finding:
+        """Build a finding at this call. For a helper, the etcd call becomes a related location."""
+        if self.source is not None:
+            opened = node_position(self.source.function.file, self.source.call)
+            related = (*related, Related(opened, Role.OPENED))
+        return build_finding(self.function, self.call, rule, severity, why, related)
+
+
+def closing_brace(function: Function) -> Node:
+    """Return a function's closing brace, which stands for its implicit return."""
+    return (get_field(function.node, "body") or function.node).children[-1]
+
+
+def find_session_context(call: Node) -> str:
+    """
+    Return the context that a NewSession call gets through WithContext.
+
+    The result is empty if there is none, or if it can never be canceled.
+    """
+    match = re.search(r"WithContext\(\s*([\w.]+)", node_text(get_field(call, "arguments")))
+    return "" if match is None or f"{match[1]}()" in BACKGROUND_CONTEXTS else match[1]
+
+
+def node_position(file: GoFile, node: Node) -> Place:
+    """Return a syntax node's line and column. Columns count characters, not bytes."""
+    row, column = node.start_point
+    line = file.source[node.start_byte - column : node.start_byte]
+    return Place(file.path, row + 1, len(line.decode(errors="replace")) + 1)
+
+
+def build_finding(
+    function: Function,
+    call: Node,
+    rule: Rule,
+    severity: Severity,
+    why: Cause,
+    related: tuple[Related, ...] = (),
+) -> Finding:
+    """Build a finding at a call."""
+    source = function.file.source
+    start = call.start_byte - call.start_point[1]
+    name = node_text(get_field(call, "function"))
+    return Finding(
+        rule=rule,
+        severity=severity,
+        place=node_position(function.file, call),
+        cause=why,
+        call=" ".join(name.split()),
+        function=function.name,
+        source=line_at(source, start),
+        width=len(name.split("\n", 1)[0]),
+        related=related,
+    )

@@ -1,0 +1,110 @@
+"""Finds and reads the Go and Python files under the paths given to `lint`."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Collection, Iterator
+from pathlib import Path
+
+from msgspec import Struct
+
+from lockdoctor.errors import ConfigError, InputTooLargeError
+from lockdoctor.input_files import SOURCE, read_text
+
+SKIPPED_DIRECTORIES = frozenset({"vendor", "testdata", "node_modules", "third_party"})
+
+_SUFFIXES = (".go", ".py")
+
+_TEST_FILE = re.compile(r"_test\.(?:go|py)$|(?:^|/)test_[^/]*\.py$")
+
+_GENERATED = re.compile(rb"^// Code generated .* DO NOT EDIT\.\r?$", re.MULTILINE)
+
+
+class Source(Struct, frozen=True):
+    """A Go or Python source file and its content."""
+
+    path: str
+    text: bytes
+    is_reported: bool = True
+    """Whether to report findings in it. If not, it is read only as context for its package."""
+    skip_reason: str | None = None
+    """Why the file was not read, or None if it was."""
+
+
+def read_sources(paths: Collection[Path]) -> Iterator[Source]:
+    """
+    Yield the named files, and the Go and Python files under the named directories.
+
+    Directories of third-party code are skipped. Tests, generated files and the siblings of a named
+    file are yielded as context only (`is_reported` is False), unless they are named themselves.
+
+    Raises:
+        ConfigError: A path does not exist or cannot be read, or there are no source files.
+    """
+    directories = [path for path in paths if path.is_dir()]
+    named = dict.fromkeys(os.path.normpath(path) for path in paths if not path.is_dir())
+    for path in named:
+        if Path(path).exists() and not Path(path).is_file():
+            raise ConfigError(f"{path} is not a regular file. Pass a source file or a directory.")
+        source = read_text(path, SOURCE).encode()
+        if not path.endswith(_SUFFIXES):
+            raise ConfigError(
+                f"{path} is not a Go or Python file. Pass a .go or .py file, or a directory."
+            )
+        yield Source(path, source)
+    seen, source_count = set(named), len(named)
+    for path in (
+        path for directory in directories for path in _walk_sources(os.path.normpath(directory))
+    ):
+        if path not in seen:
+            seen.add(path)
+            source_count += 1
+            yield _read_source(path, is_judged=not _TEST_FILE.search(path))
+    for directory in {str(Path(path).parent) for path in named}:
+        for path in _list_directory(directory)[0]:
+            if path not in seen:
+                yield _read_source(path, is_judged=False)
+    if not source_count:
+        where = ", ".join(map(str, paths))
+        raise ConfigError(f"No Go or Python files in {where}. Check the path.")
+
+
+def _read_source(path: str, *, is_judged: bool) -> Source:
+    """Read a file that the user did not name. An oversized one is skipped instead of failing."""
+    try:
+        text = read_text(path, SOURCE).encode()
+    except InputTooLargeError as error:
+        return Source(path, b"", is_judged, skip_reason=error.reason)
+    is_generated = b"DO NOT EDIT" in text[:4096] and _GENERATED.search(text, 0, 4096)
+    return Source(path, text, is_judged and not is_generated)
+
+
+def _walk_sources(top: str) -> Iterator[str]:
+    """Yield the paths of the source files under a directory, without following symlinks."""
+    sources, subdirectories = _list_directory(top)
+    yield from sources
+    for subdirectory in subdirectories:
+        yield from _walk_sources(subdirectory)
+
+
+def _list_directory(directory: str) -> tuple[list[str], list[str]]:
+    """Return a directory's source files and the subdirectories to descend into, both sorted."""
+    prefix = "" if directory == "." else os.path.join(directory, "")  # noqa: PTH118  # Path is slow
+    sources, subdirectories = [], []
+    try:
+        with os.scandir(directory) as entries:
+            for entry in entries:
+                name = entry.name
+                if name.endswith(_SUFFIXES) and entry.is_file(follow_symlinks=False):
+                    sources.append(prefix + name)
+                elif (
+                    name[0] not in "._"
+                    and name not in SKIPPED_DIRECTORIES
+                    and entry.is_dir(follow_symlinks=False)
+                ):
+                    subdirectories.append(prefix + name)
+    except OSError as error:
+        message = f"Cannot read {error.filename}: {error.strerror}. Check its permissions."
+        raise ConfigError(message) from error
+    return sorted(sources), sorted(subdirectories)

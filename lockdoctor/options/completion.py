@@ -1,0 +1,71 @@
+"""Shell completion: cluster names, and our changes to typer's completion."""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, NamedTuple, TypeAlias
+
+import typer
+
+ClusterNames: TypeAlias = Callable[[Path | None], list[str]]
+"""Returns the cluster names in a config file, or in the default file if given None."""
+
+_REGISTRATION = "compdef _lockdoctor_completion lockdoctor"
+"""The line in typer's zsh completion script that fails if compinit has not run yet."""
+
+_DEFERRED_REGISTRATION = f"""\
+if (( $+functions[compdef] )); then
+  {_REGISTRATION}
+else
+  _lockdoctor_later() {{
+    precmd_functions=(${{precmd_functions:#_lockdoctor_later}})
+    (( $+functions[compdef] )) || {{ autoload -Uz compinit && compinit -i }}
+    {_REGISTRATION}
+  }}
+  precmd_functions+=(_lockdoctor_later)
+fi"""
+"""
+Replaces that line. Before compinit, it defers registration to the first prompt, because a later
+compinit in .zshrc would drop it.
+"""
+
+
+class CompletionItem(NamedTuple):
+    """A completion candidate, with the same fields as click's CompletionItem."""
+
+    value: str
+    help: None = None
+    type: str = "plain"
+
+
+def complete_cluster_name(ctx: typer.Context, incomplete: str) -> list[str]:
+    """Complete --cluster. cli/main passes the function that reads the names as `ctx.obj`."""
+    read: ClusterNames | None = ctx.find_root().obj
+    names = [] if read is None else read(ctx.params.get("config"))
+    return [name for name in names if name.startswith(incomplete)]
+
+
+def strip_completion_help(items: list[Any]) -> list[Any]:
+    """Strip the help from completion items, because typer loads rich to show it in zsh and fish."""
+    for item in items:
+        item.help = None
+    return items
+
+
+def patch_zsh_completion(show: Callable[..., Any]) -> Callable[..., Any]:
+    """Wrap the callback of --show-completion, so that its script works anywhere in .zshrc."""
+
+    def callback(*values: Any) -> Any:
+        script = io.StringIO()
+        try:
+            with contextlib.redirect_stdout(script):
+                return show(*values)
+        finally:  # the callback exits by raising
+            if text := script.getvalue():  # empty without --show-completion
+                sys.stdout.write(text.replace(_REGISTRATION, _DEFERRED_REGISTRATION))
+
+    return callback

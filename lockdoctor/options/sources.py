@@ -1,0 +1,125 @@
+"""The flags for sources other than etcd's API: processes, captures, logs and metrics."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+from typing import ClassVar
+
+from lockdoctor.options.parsers import (
+    option,
+    positive_int,
+)
+
+SOURCES_HEADING = "Finding the holder"
+
+
+@dataclass(frozen=True, kw_only=True)
+class PidFlags:
+    """Processes on this host whose memory is searched for the leases they keep alive."""
+
+    heading: ClassVar[str] = SOURCES_HEADING
+    local: bool = option(
+        "--local", "Search every process on this host that is connected to etcd.", False
+    )
+    pid: list[int] = option(
+        "--pid PID", "Search this process on this host; repeatable.", [], parser=positive_int
+    )
+
+
+@dataclass(frozen=True, kw_only=True)
+class AddressFlags:
+    """Captures and logs that contain the addresses of etcd's clients."""
+
+    heading: ClassVar[str] = SOURCES_HEADING
+    pcap: list[str] = option(
+        "--pcap FILE", "Packet capture of client traffic, or - for stdin; repeatable.", []
+    )
+    etcd_log: list[str] = option(
+        "--etcd-log FILE", "etcd debug log, or - for stdin; repeatable.", []
+    )
+
+
+@dataclass(frozen=True, kw_only=True)
+class CodeFlags:
+    """Goroutine dumps of etcd's clients, and their source code."""
+
+    heading: ClassVar[str] = SOURCES_HEADING
+    pprof: list[str] = option(
+        "--pprof [NAME=]URL", "pprof endpoint of a Go client; repeatable.", [], secret=True
+    )
+    pprof_file: list[Path] = option(
+        "--pprof-file FILE", "Saved goroutine dump, or - for stdin; repeatable.", []
+    )
+    source: Path | None = option("--source DIR", "The client's source code, to find the line.")
+
+
+@dataclass(frozen=True, kw_only=True)
+class MetricsFlags:
+    """Where to read etcd's Prometheus metrics, if at all."""
+
+    heading: ClassVar[str] = SOURCES_HEADING
+    metrics: list[str] = option(
+        "--metrics URL",
+        "Metrics URL of a member; repeatable (default: the endpoints).",
+        [],
+        secret=True,
+    )
+    no_metrics: bool = option("--no-metrics", "Do not read etcd's metrics.", False)
+
+
+@dataclass(frozen=True, kw_only=True)
+class ProcessFlags(PidFlags, CodeFlags, MetricsFlags, AddressFlags):
+    """Every source other than etcd's API."""
+
+    @property
+    def inspects_processes(self) -> bool:
+        """Whether a client process is inspected, which --source requires."""
+        return bool(self.local or self.pid or self.pprof or self.pprof_file)
+
+    def has_sources(self, *, is_sampling: bool) -> bool:
+        """Return whether there is a source to read. Sampling runs read metrics by default."""
+        files_and_urls = (self.pcap, self.etcd_log, self.metrics)
+        return (
+            self.inspects_processes or any(files_and_urls) or (is_sampling and not self.no_metrics)
+        )
+
+
+def sources_from_addresses(flags: AddressFlags) -> ProcessFlags:
+    """Return the sources of a command that accepts only --pcap and --etcd-log."""
+    return ProcessFlags(pcap=flags.pcap, etcd_log=flags.etcd_log, no_metrics=True)
+
+
+def sources_from_pids(flags: PidFlags) -> ProcessFlags:
+    """Return the sources of a command that accepts only --pid and --local."""
+    return ProcessFlags(pid=flags.pid, local=flags.local, no_metrics=True)
+
+
+NO_PROCESSES = ProcessFlags(no_metrics=True)
+
+PROCESSES_HELP = """\b
+etcd does not record which client holds a lease. Try these in order:
+
+\b
+1. On the client's host or node, as root (Go clients, Linux):
+     lockdoctor scan /my-lock/ --local --window 0
+   This reads the memory of the processes that are connected to etcd. It
+   never stops or changes them. Use --pid for a single process.
+
+\b
+2. From anywhere, if the service imports net/http/pprof:
+     lockdoctor scan /my-lock/ --pprof orders=http://orders:6060
+   Or use --pprof-file with a saved dump (goroutine?debug=2, or a log).
+
+\b
+3. For a client in any language, find its address. Without TLS:
+     ssh etcd-1 tcpdump -i any -U -w - 'tcp dst port 2379' |
+       lockdoctor scan /my-lock/ --pcap -
+   With TLS, use --etcd-log with a log written at --log-level debug.
+
+\b
+Add --source DIR to 1 or 2 to get the line that leaks, and its fix.
+scan and show accept all of these. revoke accepts --local and --pid, and
+check accepts --pcap and --etcd-log.
+"""
+"""The text of `lockdoctor help processes`."""

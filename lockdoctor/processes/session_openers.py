@@ -1,0 +1,84 @@
+"""Finds which goroutines created a process's sessions, and where in the code."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+
+from lockdoctor.evidence.process_data import (
+    Frame,
+    GoroutineCounts,
+    OpenerSite,
+    SessionOpener,
+)
+from lockdoctor.locks.leases import LeaseId
+
+MAX_SITES = 5
+"""The maximum number of call sites listed. Those that added the most sessions come first."""
+
+
+@dataclass(slots=True, kw_only=True)
+class OpenerHistory:
+    """The goroutines that created a process's sessions, across all its debug=2 dumps so far."""
+
+    first_dump: GoroutineCounts | None = None
+    """The first dump, which is the baseline for counting new sessions."""
+    last_stacks: dict[int, tuple[Frame, ...]] = field(default_factory=dict)
+    """The last known stack of each creator, by goroutine number, innermost call first."""
+    dump_count: int = 0
+    """The number of dumps."""
+    paused_at_most_s: float = 0.0
+    """An upper bound on the time for which these dumps paused the process."""
+
+    def add(self, counts: GoroutineCounts, took_s: float) -> None:
+        """Record a dump and how long it took to fetch."""
+        self.first_dump = self.first_dump or counts
+        self.dump_count += 1
+        self.paused_at_most_s += took_s
+        self.last_stacks |= {
+            number: opener.frames for number, opener in counts.openers.items() if opener.frames
+        }
+
+
+def match_openers_to_leases(
+    process: str, counts: GoroutineCounts, last_stacks: Mapping[int, tuple[Frame, ...]]
+) -> Iterator[tuple[LeaseId, SessionOpener]]:
+    """
+    Yield each lease ID in a dump with the goroutine that created its session.
+
+    Args:
+        last_stacks: Stacks from earlier dumps, for goroutines that have since exited.
+    """
+    for lease, number in counts.opened_by.items():
+        opener = counts.openers[number]
+        frames = opener.frames or last_stacks.get(number, ())
+        yield lease, SessionOpener(process, number, opener.has_ended, frames, opener.parked_in)
+
+
+def rank_opener_sites(counts: GoroutineCounts, sightings: OpenerHistory) -> tuple[OpenerSite, ...]:
+    """Group the live sessions by the call site that created them, and return the top MAX_SITES."""
+    first_openers = sightings.first_dump.openers if sightings.first_dump else {}
+    totals: dict[Frame | None, Counter[str]] = defaultdict(Counter)
+    for number, opener in counts.openers.items():
+        frames = opener.frames or sightings.last_stacks.get(number, ())
+        total = totals[frames[0] if frames else None]
+        total["sessions"] += opener.sessions
+        total["ended"] += opener.sessions * opener.has_ended
+        before = first_openers[number].sessions if number in first_openers else 0
+        total["added"] += max(0, opener.sessions - before)
+    call_sites = [
+        OpenerSite(
+            frame=frame,
+            sessions=total["sessions"],
+            added=total["added"] if sightings.dump_count > 1 else None,
+            ended=total["ended"],
+        )
+        for frame, total in totals.items()
+    ]
+    return tuple(sorted(call_sites, key=_site_rank)[:MAX_SITES])
+
+
+def _site_rank(site: OpenerSite) -> tuple[int, int, str]:
+    """Sort key: most new sessions first, then most sessions, then by location."""
+    return (-(site.added or 0), -site.sessions, site.frame.text if site.frame else "")

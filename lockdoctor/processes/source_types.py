@@ -1,0 +1,87 @@
+"""The protocols that process sources implement, and the data that they return."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from typing import Protocol, runtime_checkable
+
+from msgspec import Struct, field
+
+from lockdoctor.evidence.coverage import CoverageGap
+from lockdoctor.evidence.process_data import (
+    GoroutineCounts,
+    LocalProcess,
+    MemberCounters,
+)
+from lockdoctor.locks.leases import LeaseId
+from lockdoctor.processes.evidence import LeaseClient
+from lockdoctor.processes.session_openers import (
+    OpenerHistory,
+)
+
+
+class ProcessSnapshot(Struct, frozen=True, kw_only=True):
+    """The goroutine counts of one process at one moment."""
+
+    name: str
+    source: str
+    """The URL or file that the dump came from, without credentials."""
+    seen_at: float | None
+    """When the dump was taken, or None for a saved dump."""
+    counts: GoroutineCounts
+    opener_history: OpenerHistory = field(default_factory=OpenerHistory)
+    """The goroutines that created sessions, across all dumps of this process in the run."""
+
+
+class ProcessData(Struct, frozen=True, kw_only=True):
+    """What one or more ProcessSources returned, at the start or the end of a scan."""
+
+    processes: tuple[ProcessSnapshot, ...] = ()
+    """Goroutine dumps, from --pprof and --pprof-file."""
+    local: tuple[LocalProcess, ...] = ()
+    """Processes whose memory was searched, from --pid and --local."""
+    counters: tuple[MemberCounters, ...] = ()
+    clients: tuple[LeaseClient, ...] = ()
+    """The addresses that use each lease, from --pcap and --etcd-log."""
+    coverage_gaps: tuple[CoverageGap, ...] = ()
+
+    @classmethod
+    def merge(cls, sources: Iterable[ProcessData]) -> ProcessData:
+        """Merge the data from several sources."""
+        sources = list(sources)
+        return cls(
+            processes=tuple(process for source in sources for process in source.processes),
+            local=tuple(process for source in sources for process in source.local),
+            counters=tuple(counters for source in sources for counters in source.counters),
+            clients=tuple(client for source in sources for client in source.clients),
+            coverage_gaps=tuple(gap for source in sources for gap in source.coverage_gaps),
+        )
+
+
+class ProcessSource(Protocol):
+    """A source of evidence besides etcd's keys, such as goroutine dumps or etcd's metrics."""
+
+    @property
+    def name(self) -> str:
+        """The source's name, as shown in coverage gaps."""
+
+    async def poll(self, *, is_last: bool) -> ProcessData:
+        """
+        Read the source once. A failure is returned as a coverage gap, never raised.
+
+        Args:
+            is_last: Whether the scan is ending, which makes a more expensive read worthwhile.
+        """
+
+
+@runtime_checkable
+class LeaseSearch(Protocol):
+    """A source that runs after the scan, and searches processes for the leases that it found."""
+
+    async def search(self, leases: Collection[LeaseId], client_urls: Sequence[str]) -> ProcessData:
+        """
+        Search for the leases. An unreadable process is returned as a coverage gap, never raised.
+
+        Args:
+            client_urls: The URLs that the cluster's members advertise.
+        """

@@ -1,0 +1,252 @@
+"""Guarded, journaled writes to etcd, and reading back those whose outcome is unclear."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from functools import partial
+from typing import Generic, TypeVar
+
+from msgspec.structs import replace
+
+from lockdoctor.errors import NO_RESPONSE_ERRORS, ClusterError, JournalError, WrongClusterError
+from lockdoctor.interfaces import MAX_KEYS_PER_WRITE
+from lockdoctor.locks.actions import Result, WriteOutcome, WriteResult
+from lockdoctor.locks.leases import (
+    LeaseId,
+)
+from lockdoctor.locks.locks import LockKey
+from lockdoctor.remediation.context import RemediationContext, read_keys
+from lockdoctor.remediation.plan.approval import find_key_changes
+from lockdoctor.remediation.plan.journal_entry import Intent, Outcome
+from lockdoctor.remediation.plan.model import ActionResult, AnyTarget, Target
+from lockdoctor.remediation.plan.refusals import (
+    Change,
+    Failure,
+    FailureKind,
+    FailureReason,
+    LeaseGoneAlready,
+)
+
+READ_BACK_INTERVAL_S = 0.5
+
+_T = TypeVar("_T", bound=AnyTarget)
+
+Write = Callable[[Sequence[LockKey]], Awaitable[WriteResult]]
+"""Sends one guarded transaction for a batch of keys."""
+
+IsApplied = Callable[[LockKey, LockKey | None], "bool | None"]
+"""
+Tells whether a write was applied, given a key as planned and as it is now (None if deleted).
+
+Returns None if the key's client has changed it in the meantime, so that there is no telling.
+"""
+
+
+class GuardedWriter(Generic[_T]):
+    """
+    Performs and journals the writes of one action, tracking the keys written and time taken.
+
+    A write is guarded by the keys' revisions and lease, and is never sent twice. If its outcome is
+    unclear, the keys are read back instead.
+    """
+
+    def __init__(self, context: RemediationContext, target: _T) -> None:
+        self.context = context
+        self.target: _T = target
+        self.written_keys: list[bytes] = []
+        """The keys that are known to have been written or deleted."""
+        self._was_read_back = False
+        self._first_asked_at: float | None = None
+        self._last_answered_at = 0.0
+
+    def record_timing(self, write_result: WriteResult) -> WriteResult:
+        """Record when a write was sent and answered, and return its result unchanged."""
+        if self._first_asked_at is None:
+            self._first_asked_at = write_result.asked_at
+        self._last_answered_at = write_result.answered_at
+        return write_result
+
+    def build_result(
+        self,
+        result: Result,
+        changed: tuple[Change, ...] = (),
+        failure: FailureReason | None = None,
+    ) -> ActionResult[_T]:
+        """Build the action's result, with the timing of the writes so far."""
+        began_at = self._first_asked_at
+        took_s = 0.0 if began_at is None else max(0.0, self._last_answered_at - began_at)
+        return ActionResult(
+            target=self.target,
+            result=result,
+            changed=changed,
+            failure=failure,
+            was_looked_up=self._was_read_back,
+            took_s=took_s,
+        )
+
+    def partial_or(self, otherwise: Result) -> Result:
+        """Return PARTLY if any key has been written, and `otherwise` if none has."""
+        return Result.PARTLY if self.written_keys else otherwise
+
+    async def write_guarded(
+        self, write: Write, keys: Sequence[LockKey], is_applied: IsApplied
+    ) -> ActionResult[_T]:
+        """
+        Apply a guarded write to all keys in batches, and stop at the first batch that fails.
+
+        Args:
+            is_applied: Decides from a re-read key whether a write with an unclear outcome went
+                through.
+        """
+        for batch in _split_into_batches(keys):
+            try:
+                write_result = self.record_timing(await write(batch))
+            except (
+                NO_RESPONSE_ERRORS
+            ) as error:  # KeyWriter raises only if the write was certainly not applied
+                return self.build_result(self.partial_or(Result.FAILED), failure=str(error))
+            if write_result.outcome.needs_verification:
+                failure = await self.read_back(
+                    write_result, partial(self._is_batch_applied, batch, is_applied)
+                )
+                if failure:
+                    return failure
+            elif write_result.outcome is not WriteOutcome.DONE:
+                return await self._explain_unapplied_write(batch, is_last=batch[-1] is keys[-1])
+            self.written_keys += [key.key for key in batch]
+        return self.build_result(Result.DONE)
+
+    async def read_back(
+        self, write_result: WriteResult, is_applied: Callable[[], Awaitable[bool | None]]
+    ) -> ActionResult[_T] | None:
+        """
+        Read etcd to learn the outcome of a write that got an error or no response.
+
+        If there was no response, etcd may still apply the write later. So this polls until the
+        write shows up or the timeout expires, and the result is then UNKNOWN.
+
+        Args:
+            is_applied: Reads whether the write was applied; returns None if there is no telling.
+
+        Returns:
+            None if the write was applied, and otherwise the action's result.
+        """
+        clock = self.context.clock
+        self._was_read_back = True
+        give_up_at = clock.now() + self.context.read_back_timeout_s
+        while True:
+            try:
+                applied = await is_applied()
+                if applied:
+                    self._last_answered_at = clock.now()
+                    return None
+                # etcd responded with an error, so it will not apply the write later. One successful
+                # read is final.
+                if write_result.outcome is not WriteOutcome.UNCLEAR:
+                    if applied is None:
+                        break
+                    return self._build_rejected_result(write_result)
+            except ClusterError:  # possibly an election; retry until the timeout
+                pass
+            except WrongClusterError:  # no further response can be trusted
+                break
+            if clock.now() >= give_up_at:
+                break
+            await clock.sleep(READ_BACK_INTERVAL_S)
+        return self.build_result(Result.UNKNOWN, failure=write_result.error_message)
+
+    async def run_cancelable(self, step: Awaitable[ActionResult[_T]]) -> ActionResult[_T]:
+        """Await a step that writes; if a second signal cancels it, return an UNKNOWN result."""
+        try:
+            return await step
+        except asyncio.CancelledError:
+            return self.build_result(Result.UNKNOWN, failure=Failure(FailureKind.CUT_OFF))
+
+    async def run_journaled(
+        self, intent: Intent, act: Callable[[], Awaitable[ActionResult[_T]]]
+    ) -> ActionResult[_T]:
+        """
+        Write the intent to the journal, run the action, and write its outcome.
+
+        If the outcome cannot be written, the result's `unrecorded` says why.
+
+        Raises:
+            JournalError: The intent could not be written, so the action was not run.
+        """
+        context = self.context
+        context.journal.write(intent)
+        result = replace(await act(), entry_id=intent.entry_id)
+        is_partial = result.result is Result.PARTLY and isinstance(self.target, Target)
+        outcome = Outcome(
+            entry_id=intent.entry_id,
+            at=context.clock.now(),
+            result=result.result,
+            detail=context.format_outcome(result),
+            took_s=result.took_s,
+            deleted=tuple(self.written_keys) if is_partial else None,
+        )
+        try:
+            context.journal.write(outcome)
+        except JournalError as error:
+            return replace(result, unrecorded=str(error))
+        return result
+
+    def _build_rejected_result(self, write_result: WriteResult) -> ActionResult[_T]:
+        """Build the result of a write that etcd rejected with an error and did not apply."""
+        is_full = write_result.outcome is WriteOutcome.FULL
+        failure = (
+            Failure(FailureKind.FULL, write_result.error_message)
+            if is_full
+            else write_result.error_message
+        )
+        return self.build_result(self.partial_or(Result.FAILED), failure=failure)
+
+    async def _explain_unapplied_write(
+        self, batch: Sequence[LockKey], *, is_last: bool
+    ) -> ActionResult[_T]:
+        """Re-read a batch whose guard failed or whose lease is gone, and report what changed."""
+        try:
+            current = await read_keys(self.context.key_writer, (key.key for key in batch))
+        except NO_RESPONSE_ERRORS as error:
+            return self.build_result(self.partial_or(Result.REFUSED), failure=str(error))
+        if not current and not self.written_keys and is_last:
+            return self.build_result(Result.ALREADY_GONE)
+        # If no key changed, the guard held, and the write failed for lack of its lease.
+        changed = tuple(
+            change for key in batch for change in find_key_changes(key, current.get(key.key))
+        )
+        return self.build_result(self.partial_or(Result.REFUSED), changed or (LeaseGoneAlready(),))
+
+    async def _is_batch_applied(
+        self, batch: Sequence[LockKey], is_applied: IsApplied
+    ) -> bool | None:
+        """Re-read a batch; return whether its write was applied, or None if undecidable."""
+        current = await read_keys(self.context.key_writer, (key.key for key in batch))
+        answers = {is_applied(key, current.get(key.key)) for key in batch}
+        # A transaction changes all of its keys or none, so one unchanged key proves it did not run.
+        if False in answers:
+            return False
+        return None if None in answers else True
+
+
+def is_hold_gone(planned: LockKey, current: LockKey | None) -> bool:
+    """Return whether a planned key was deleted, even if it has since been created again."""
+    return current is None or current.create_revision != planned.create_revision
+
+
+def make_moved_check(lease_id: LeaseId) -> IsApplied:
+    """Return a check for whether a key has been moved to the given lease."""
+
+    def is_applied(planned: LockKey, current: LockKey | None) -> bool | None:
+        if current is not None and current.lease_id == lease_id:
+            return True
+        # If its client changed or deleted the key, the move may have been applied before that.
+        return None if [*find_key_changes(planned, current)] else False
+
+    return is_applied
+
+
+def _split_into_batches(keys: Sequence[LockKey]) -> Iterator[Sequence[LockKey]]:
+    for start in range(0, len(keys), MAX_KEYS_PER_WRITE):
+        yield keys[start : start + MAX_KEYS_PER_WRITE]

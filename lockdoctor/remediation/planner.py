@@ -1,0 +1,145 @@
+"""Build a `revoke` plan from a scan report and fresh reads of each candidate."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from lockdoctor.analysis.report import Report
+from lockdoctor.errors import (
+    AccessDeniedError,
+)
+from lockdoctor.etcd.versions import can_delete_when_full, parse_version
+from lockdoctor.evidence.coverage import CoverageGapReason
+from lockdoctor.interfaces import Cluster
+from lockdoctor.locks.actions import Action
+from lockdoctor.locks.alarms import NOSPACE, has_alarm
+from lockdoctor.locks.leases import (
+    NO_LEASE,
+    FailedSample,
+    LeaseId,
+    LeaseNotFound,
+    Sample,
+    hex_id,
+)
+from lockdoctor.locks.recipes.grouping import queue_of_key
+from lockdoctor.output.messages.holder import describe_source_gaps, is_source_gap, name_lease_holder
+from lockdoctor.remediation.context import (
+    RemediationContext,
+    read_keys,
+)
+from lockdoctor.remediation.plan.approval import (
+    FreshSamples,
+    approve_candidate,
+    list_attached_keys,
+)
+from lockdoctor.remediation.plan.model import (
+    Refusal,
+    RevokePlan,
+    Selection,
+    Target,
+)
+from lockdoctor.remediation.plan.refusals import (
+    KeysUnseen,
+)
+from lockdoctor.remediation.plan.selection import Candidate, select_candidates
+from lockdoctor.scan.resolve_target import reject_mistyped_lease
+
+
+async def plan_revocation(
+    context: RemediationContext, report: Report, selection: Selection
+) -> RevokePlan:
+    """
+    Build a plan from a scan report: select candidates, re-read them, and run the safety checks.
+
+    This only reads from etcd.
+
+    Raises:
+        NotFoundError: A named lease does not exist, and its ID looks mistyped or incomplete.
+    """
+    selected = select_candidates(report, selection)
+    leases = await _read_leases(context.cluster, selected.candidates)
+    alarms = report.cluster.alarms or ()
+    version = parse_version(report.cluster.version)
+    targets: list[Target] = []
+    offered: list[Target] = []
+    refused = list(selected.refused)
+    arguments = dict(selection.words)
+    for candidate in selected.candidates:
+        lease = leases.get(candidate.lease_id)
+        if isinstance(lease, LeaseNotFound) and not candidate.was_seen:
+            argument = arguments.get(candidate.lease_id, hex_id(candidate.lease_id).encode())
+            await reject_mistyped_lease(context.cluster, argument, is_lease=True)
+        try:
+            keys = await read_keys(
+                context.key_writer, _list_keys_to_read(candidate, lease, selection)
+            )
+        except AccessDeniedError as error:
+            refused.append(candidate.build_refusal(KeysUnseen(str(error))))
+            continue
+        guarded = await _find_guarded_keys(context, candidate)
+        fresh = FreshSamples(lease=lease, keys=keys, alarms=alarms, guarded=guarded)
+        planned = approve_candidate(candidate, fresh, selection, report.prefixes, context.recipes)
+        if isinstance(planned, Refusal):
+            refused.append(planned)
+        else:
+            target = replace(planned, process=name_lease_holder(report, planned.lease_id))
+            (offered if candidate.is_offer else targets).append(target)
+    return RevokePlan(
+        made_at=context.clock.now(),
+        cluster_id=report.cluster.cluster_id,
+        raft_term=report.cluster.raft_term,
+        prefixes=report.prefixes,
+        quarantine_s=selection.quarantine_s,
+        targets=tuple(targets),
+        offered=tuple(offered),
+        refused=tuple(refused),
+        too_young=selected.too_young,
+        beyond_most=selected.beyond_most,
+        left_alone=tuple(selected.left_alone),
+        idle_sessions=selected.idle_sessions,
+        undetermined=report.undetermined_count,
+        process_notes=tuple(describe_source_gaps(report)),
+        coverage_gaps=tuple(
+            gap
+            for gap in report.coverage_gaps
+            if gap.why is not CoverageGapReason.NOT_REQUESTED and not is_source_gap(gap)
+        ),
+        alarms=alarms,
+        empty_prefixes=report.empty_prefixes,
+        might_refuse_deletes=(
+            has_alarm(NOSPACE, alarms) and version is not None and not can_delete_when_full(version)
+        ),
+    )
+
+
+async def _find_guarded_keys(context: RemediationContext, candidate: Candidate) -> frozenset[bytes]:
+    """Return the candidate's keys that have a lock queue under their name, and so may be data."""
+    guarded = set()
+    for key in (queued.key.key for queued in candidate.contenders if queued.may_be_guarded_data):
+        # Ask etcd, since the report cannot tell: a scan of one key omits the locks next to it.
+        with contextlib.suppress(AccessDeniedError):
+            snapshot = await context.cluster.keys(key + b"/", context.recipes.may_match_unleased)
+            if any(queue_of_key(other, context.recipes).name == key for other in snapshot.keys):
+                guarded.add(key)
+    return frozenset(guarded)
+
+
+async def _read_leases(
+    cluster: Cluster, candidates: list[Candidate]
+) -> dict[LeaseId, Sample | FailedSample]:
+    lease_ids = {candidate.lease_id for candidate in candidates} - {NO_LEASE}
+    samples = cluster.read_leases(lease_ids, with_keys=True)
+    return {sample.lease_id: sample async for sample in samples}
+
+
+def _list_keys_to_read(
+    candidate: Candidate, lease: Sample | FailedSample | None, selection: Selection
+) -> Iterator[bytes]:
+    """Yield the keys to re-read for a candidate: its lock keys, and any that a revoke deletes."""
+    yield from {queued.key.key for queued in candidate.contenders}
+    attached = list_attached_keys(lease)
+    if selection.action is Action.REVOKE and len(attached) <= selection.most_keys:
+        yield from attached

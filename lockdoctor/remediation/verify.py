@@ -1,0 +1,181 @@
+"""`revoke --verify`: sample the released locks to see whether the leak comes back."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+
+from msgspec.structs import replace
+
+from lockdoctor.errors import (
+    ClusterError,
+    WrongClusterError,
+)
+from lockdoctor.inference.leadership import Leadership
+from lockdoctor.inference.renewals import build_trace
+from lockdoctor.interfaces import StopRequest
+from lockdoctor.locks.actions import Action
+from lockdoctor.locks.leases import FailedSample, LeadershipProbe, Sample
+from lockdoctor.locks.locks import Hold, LockKey
+from lockdoctor.remediation.context import (
+    RemediationContext,
+    read_queue,
+)
+from lockdoctor.remediation.plan.approval import find_lock
+from lockdoctor.remediation.plan.model import (
+    ActionResult,
+    ApprovedHold,
+    Reacquired,
+    RemediationReport,
+    Target,
+    VerifiedLock,
+)
+from lockdoctor.scan.sleep import sleep_unless_stopped
+
+VERIFY_INTERVAL_S = 0.5
+
+UNUSUAL_HOLD_FACTOR = 3
+"""A hold is unusual once it lasts this many times as long as any that ended during --verify."""
+
+
+@dataclass(slots=True)
+class _ReleasedLock:
+    """What --verify has observed of one released lock."""
+
+    approved_hold: ApprovedHold
+    first_queue: frozenset[Hold] | None = None
+    """The keys that were in the queue at the first sample; None before that sample."""
+    ended_holds: int = 0
+    longest_ended_s: float = 0.0
+    """An upper bound on the length of the longest hold that ended during --verify."""
+    holder: LockKey | None = None
+    # The remaining fields describe the current hold, and are reset when the holder changes.
+    first_seen_at: float = 0.0
+    last_seen_at: float = 0.0
+    waiters: frozenset[Hold] = frozenset()
+    gave_up: int = 0
+    samples: list[Sample] = field(default_factory=list)
+
+    @property
+    def held_s(self) -> float:
+        return max(0.0, self.last_seen_at - self.first_seen_at)
+
+    @property
+    def is_usual_hold(self) -> bool:
+        return self.held_s < UNUSUAL_HOLD_FACTOR * self.longest_ended_s
+
+
+def list_released_holds(results: Iterable[ActionResult[Target]]) -> list[ApprovedHold]:
+    """Return the holds whose removal released a lock. A quarantined key still holds its lock."""
+    return [
+        hold
+        for result in results
+        if result.is_successful and result.target.action is not Action.QUARANTINE
+        for hold in result.target.approved_holds
+        if hold.is_holder
+    ]
+
+
+async def verify_released_locks(
+    context: RemediationContext, report: RemediationReport, duration_s: float, stop: StopRequest
+) -> RemediationReport:
+    """
+    Sample the released locks for `duration_s`, and add what happened to them to the report.
+
+    If etcd fails in the meantime, the report has what was seen until then, and the reason.
+    """
+    locks = {
+        hold.lock: _ReleasedLock(hold) for hold in list_released_holds(report.results)
+    }.values()
+    probes: list[LeadershipProbe] = []
+    clock, stopped = context.clock, report.stopped
+    began_at = clock.now()
+    try:
+        while locks and not stop.reason:
+            for lock in locks:
+                await _sample_lock(context, lock, probes)
+            remaining_s = began_at + duration_s - clock.now()
+            if remaining_s <= 0:
+                break
+            await sleep_unless_stopped(clock, stop, min(VERIFY_INTERVAL_S, remaining_s))
+        # A TTL reset is a keepalive only if the raft term is confirmed unchanged afterwards.
+        status = await context.cluster.status()
+        probes.append(LeadershipProbe(status.asked_at, status.raft_term, status.leader_id))
+    except (ClusterError, WrongClusterError) as error:
+        stopped = str(error)
+    leadership = Leadership.from_samples(
+        [sample for lock in locks for sample in lock.samples], probes
+    )
+    sampled = (lock for lock in locks if lock.first_queue is not None)
+    outcomes = [_classify_lock(lock, leadership, duration_s) for lock in sampled]
+    return replace(
+        report,
+        stopped=stopped or stop.reason,
+        watched_s=clock.now() - began_at,
+        relapses=tuple(lock for lock in outcomes if isinstance(lock, Reacquired)),
+        verified=tuple(lock for lock in outcomes if isinstance(lock, VerifiedLock)),
+    )
+
+
+async def _sample_lock(
+    context: RemediationContext, freed: _ReleasedLock, probes: list[LeadershipProbe]
+) -> None:
+    """Read a released lock's queue and its holder's lease once, and update `freed` and `probes`."""
+    snapshot, locks = await read_queue(context, freed.approved_hold.lock)
+    probes.append(LeadershipProbe(snapshot.asked_at, snapshot.raft_term))
+    lock = find_lock(locks, freed.approved_hold)
+    holder = lock.holder if lock else None
+    queue = frozenset(key.hold for key in lock.keys) if lock else frozenset()
+    if freed.first_queue is None:
+        freed.first_queue = queue
+    if holder is not None and freed.holder is not None and holder.hold == freed.holder.hold:
+        # The holder is the same, so a waiter that has left never acquired the lock.
+        freed.gave_up += len(freed.waiters - queue)
+    else:
+        if freed.holder is not None:
+            freed.ended_holds += 1
+            # The hold may have begun up to one interval before it was first seen.
+            at_most_s = snapshot.answered_at - freed.first_seen_at + VERIFY_INTERVAL_S
+            freed.longest_ended_s = max(freed.longest_ended_s, at_most_s)
+        freed.first_seen_at, freed.gave_up, freed.samples = snapshot.answered_at, 0, []
+    # Count from the first response to the last request, so that held_s is a lower bound.
+    freed.holder, freed.last_seen_at = holder, snapshot.asked_at
+    freed.waiters = frozenset(key.hold for key in lock.waiters) if lock else frozenset()
+    if holder is not None and holder.has_lease:
+        async for sample in context.cluster.read_leases([holder.lease_id], with_keys=False):
+            if not isinstance(sample, FailedSample):
+                freed.samples.append(sample)
+
+
+def _classify_lock(
+    lock: _ReleasedLock, leadership: Leadership, duration_s: float
+) -> Reacquired | VerifiedLock:
+    """Decide from the samples whether a new holder has kept the lock, or the lock looks healthy."""
+    hold, holder = lock.approved_hold, lock.holder
+    if holder is not None and not lock.is_usual_hold:
+        renewals = 0
+        if lock.samples:
+            lease = build_trace(holder.lease_id, lock.samples, leadership)
+            renewals = 0 if lease.is_gone else lease.renewals
+        # A short --verify may end before the first keepalive. Waiters that give up on a hold that
+        # spans half of it are then evidence enough.
+        if renewals or (lock.gave_up and lock.held_s >= duration_s / 2):
+            return Reacquired(
+                lock=hold.lock.name,
+                recipe=hold.lock.recipe,
+                key=holder.key,
+                lease_id=holder.lease_id,
+                was_waiting=holder.hold in (lock.first_queue or ()),
+                renewals=renewals,
+                held_s=lock.held_s,
+                waiters=len(lock.waiters),
+                gave_up=lock.gave_up,
+                is_within_limit=hold.max_hold_s is not None and lock.held_s < hold.max_hold_s,
+            )
+    return VerifiedLock(
+        lock=hold.lock.name,
+        ended_holds=lock.ended_holds,
+        lease_id=holder.lease_id if holder else None,
+        held_s=lock.held_s,
+        is_usual_hold=lock.is_usual_hold,
+    )

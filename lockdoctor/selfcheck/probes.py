@@ -1,0 +1,246 @@
+"""Probe etcd for `selfcheck`: query each member, and try the steps of a scan."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import re
+import ssl
+from collections.abc import AsyncIterator, Iterator, Sequence
+from datetime import datetime, timezone
+from email.utils import parsedate_to_datetime
+from typing import NamedTuple
+
+from lockdoctor.errors import (
+    NO_RESPONSE_ERRORS,
+    AccessDeniedError,
+    ClusterError,
+    ConfigError,
+)
+from lockdoctor.etcd.client import EtcdCluster
+from lockdoctor.etcd.connection.connection import Connection, KeyRange
+from lockdoctor.etcd.connection.diagnose import probe
+from lockdoctor.etcd.connection.endpoints import Endpoint
+from lockdoctor.etcd.connection.errors import quote_key
+from lockdoctor.etcd.connection.identify import StatusReply
+from lockdoctor.etcd.connection.settings import ConnectionSettings
+from lockdoctor.etcd.connection.tls import TlsSettings
+from lockdoctor.etcd.protos import LATEST, prefix_range, rpc
+from lockdoctor.interfaces import Clock, StopRequest
+from lockdoctor.locks.alarms import ClusterAlarm
+from lockdoctor.locks.leases import NO_LEASE, LeaseId, LeaseSample
+from lockdoctor.selfcheck.rules import (
+    ClusterDenied,
+    LogIn,
+    MemberInfo,
+    NotTried,
+    SelfCheckData,
+    Step,
+    StepNote,
+    StepResult,
+)
+
+MAX_KEYS_SEARCHED = 64
+"""How many keys under a prefix are searched for one that has a lease."""
+
+MAX_LOOKUPS_PER_S = 100.0
+
+_DATE_HEADER = re.compile(rb"^date: *([^\r\n]{1,64})\r?$", re.IGNORECASE | re.MULTILINE)
+
+_VERSION_FIELD = re.compile(rb'"etcdserver": *"([0-9A-Za-z.+-]{1,64})"')
+
+
+async def inspect_cluster(
+    settings: ConnectionSettings, clock: Clock, prefixes: Sequence[bytes], stop: StopRequest
+) -> SelfCheckData:
+    """
+    Query each member, and try every step that a scan needs. Nothing is written to etcd.
+
+    After a stop request, the remaining steps are recorded as not tried.
+    """
+    connection = Connection(settings, clock)
+    try:
+        statuses = await connection.read_all_statuses()
+        members = await asyncio.gather(
+            *(_inspect_member(endpoint, status, settings, clock) for endpoint, status in statuses)
+        )
+        login = await _try_login(connection, settings)
+        permissions: tuple[StepResult, ...] = ()
+        alarms: tuple[ClusterAlarm, ...] | None = None
+        if login.failure is None:
+            cluster = EtcdCluster(connection, clock, MAX_LOOKUPS_PER_S, is_pipelined=False)
+            with contextlib.suppress(ClusterError):  # the steps below report what fails
+                alarms = (await cluster.status()).alarms
+            tried = [step async for step in _try_scan_steps(connection, cluster, prefixes, stop)]
+            permissions = (*tried, *_denied_cluster_info(cluster))
+        any_responded = any(member.error is None for member in members)
+        shows_login = settings.user is not None and any_responded
+        return SelfCheckData(
+            now=clock.now(),
+            members=tuple(members),
+            login=login if shows_login else None,
+            steps=permissions,
+            alarms=alarms,
+        )
+    finally:
+        await connection.close()
+
+
+async def _try_login(connection: Connection, settings: ConnectionSettings) -> StepResult:
+    """Open the connection, logging in if a user is configured, and return the outcome."""
+    subject = LogIn(settings.user or "")
+    try:
+        await connection.open()
+    except ConfigError:
+        raise
+    except NO_RESPONSE_ERRORS as error:
+        return StepResult(subject=subject, failure=str(error))
+    return StepResult(subject=subject)
+
+
+async def _inspect_member(
+    endpoint: Endpoint, status: StatusReply | str, settings: ConnectionSettings, clock: Clock
+) -> MemberInfo:
+    """Combine a member's status with what it reports over HTTP. A string status is its error."""
+    if isinstance(status, str):
+        return MemberInfo(endpoint=endpoint.text, error=status)
+    http_facts = await _fetch_http_facts(endpoint, settings.tls, clock, settings.dial_timeout_s)
+    return MemberInfo(
+        endpoint=endpoint.text,
+        cluster_id=status.cluster_id,
+        member_id=status.member_id,
+        leader_id=status.leader_id,
+        raft_term=status.raft_term,
+        version=status.version or (http_facts.version if http_facts else ""),
+        is_learner=status.is_learner,
+        response_time_s=status.answered_at - status.asked_at,
+        certificate_expires_at=http_facts.certificate_ends_at if http_facts else None,
+        clock_ahead_s=http_facts.clock_ahead_s if http_facts else None,
+    )
+
+
+class _HttpFacts(NamedTuple):
+    """What a member reveals over plain HTTP: its certificate, its clock and its version."""
+
+    certificate_ends_at: float | None
+    clock_ahead_s: tuple[float, float] | None
+    version: str
+    """Empty if the member reports no version."""
+
+
+async def _fetch_http_facts(
+    endpoint: Endpoint, tls: TlsSettings, clock: Clock, timeout_s: float
+) -> _HttpFacts | None:
+    """Request a member's version over HTTP/1.1. Return None if that fails, which is no problem."""
+    asked_at = clock.now()
+    try:
+        context = tls.create_context() if endpoint.uses_tls else None
+        probing = probe(endpoint, context, tls.expected_name(endpoint.host))
+        response = await asyncio.wait_for(probing, timeout_s)
+    except (OSError, TimeoutError, asyncio.TimeoutError):
+        return None
+    not_after = (response.certificate or {}).get("notAfter")
+    return _HttpFacts(
+        certificate_ends_at=ssl.cert_time_to_seconds(not_after) if not_after else None,
+        clock_ahead_s=clock_ahead_s(response.response, asked_at, clock.now()),
+        version=match[1].decode("ascii")
+        if (match := _VERSION_FIELD.search(response.response))
+        else "",
+    )
+
+
+def clock_ahead_s(
+    response: bytes, asked_at: float, answered_at: float
+) -> tuple[float, float] | None:
+    """
+    Return (lower, upper) bounds on how far a server's clock is ahead, from its Date header.
+
+    The header is rounded down to a whole second, and was written at some point between `asked_at`
+    and `answered_at`. Return None if it is missing or invalid.
+    """
+    match = _DATE_HEADER.search(response)
+    try:
+        date = parsedate_to_datetime(match[1].decode("ascii")) if match else None
+    except (ValueError, IndexError):
+        return None
+    if date is None:
+        return None
+    server_s = _as_utc(date).timestamp()
+    return server_s - answered_at, server_s + 1 - asked_at
+
+
+def _as_utc(date: datetime) -> datetime:
+    return date if date.tzinfo else date.replace(tzinfo=timezone.utc)
+
+
+async def _try_scan_steps(
+    connection: Connection, cluster: EtcdCluster, prefixes: Sequence[bytes], stop: StopRequest
+) -> AsyncIterator[StepResult]:
+    """Try each step of a scan, and yield its outcome."""
+    for prefix in prefixes:
+        if stop.reason:
+            yield StepResult(subject=Step.READ_KEYS, prefix=prefix, note=NotTried(stop.reason))
+            continue
+        try:
+            lease_id = await _find_any_lease(connection, prefix)
+        except ClusterError as error:
+            yield StepResult(subject=Step.READ_KEYS, prefix=prefix, failure=str(error))
+            continue
+        yield StepResult(subject=Step.READ_KEYS, prefix=prefix)
+        yield await _try_attached_keys(cluster, prefix, lease_id)
+    if stop.reason:
+        yield StepResult(subject=Step.LIST_LEASES, note=NotTried(stop.reason))
+        return
+    yield await _try_lease_list(cluster)
+    # The result is not needed. A denial is recorded in `cluster.denied`, and reported from there.
+    with contextlib.suppress(ClusterError):
+        await cluster.members()
+
+
+def _denied_cluster_info(cluster: EtcdCluster) -> Iterator[StepResult]:
+    """Yield a note that lists the cluster information that the user was denied, if any."""
+    if cluster.denied:
+        refusal = ClusterDenied(tuple(cluster.denied))
+        yield StepResult(subject=Step.READ_CLUSTER, failure=refusal, is_optional=True)
+
+
+async def _find_any_lease(connection: Connection, prefix: bytes) -> LeaseId:
+    """Return the lease of one of the first keys under a prefix; NO_LEASE if none has one."""
+    start, end = prefix_range(prefix)
+    request = rpc.RangeRequest(key=start, range_end=end, limit=MAX_KEYS_SEARCHED, revision=LATEST)
+    action = f"read the keys under {quote_key(prefix)}"
+    response = await connection.call(
+        lambda member: member.kv.Range, request, action, KeyRange(prefix)
+    )
+    return LeaseId(next((key.lease for key in response.message.kvs if key.lease), NO_LEASE))
+
+
+async def _try_attached_keys(cluster: EtcdCluster, prefix: bytes, lease_id: LeaseId) -> StepResult:
+    """Try to read the keys that are attached to a lease."""
+    step = Step.READ_KEYS_OF_LEASES
+    if lease_id == NO_LEASE:
+        return StepResult(subject=step, prefix=prefix, note=StepNote.NO_LEASE_TO_TRY)
+    try:
+        (lease_sample,) = [
+            sample async for sample in cluster.read_leases([lease_id], with_keys=True)
+        ]
+    except ClusterError as error:
+        return StepResult(subject=step, prefix=prefix, failure=str(error))
+    if not isinstance(lease_sample, LeaseSample):
+        return StepResult(subject=step, prefix=prefix, note=StepNote.LEASE_IS_GONE)
+    if lease_sample.attached_keys is None:
+        refusal = StepNote.KEYS_OF_LEASES_DENIED
+        return StepResult(subject=step, prefix=prefix, failure=refusal, is_optional=True)
+    return StepResult(subject=step, prefix=prefix)
+
+
+async def _try_lease_list(cluster: EtcdCluster) -> StepResult:
+    step = Step.LIST_LEASES
+    try:
+        await cluster.leases()
+    except AccessDeniedError:
+        refusal = StepNote.LEASE_LIST_DENIED
+        return StepResult(subject=step, failure=refusal, is_optional=True)
+    except ClusterError as error:
+        return StepResult(subject=step, failure=str(error))
+    return StepResult(subject=step)
