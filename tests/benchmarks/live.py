@@ -13,7 +13,7 @@ from pathlib import Path
 from lockdoctor.demo.clients import LockClient, Mutex
 from tests.benchmarks.scans import LOCKDOCTOR, PREFIX
 from tests.support.etcd.servers import EtcdServer
-from tests.support.terminal import InFront
+from tests.support.terminal import ForegroundProcess
 
 TTL_S = 60
 """Go's default. The client renews after a third of it."""
@@ -34,7 +34,9 @@ def main() -> None:
         for number in range(given.locks):
             Mutex(client.open_session(TTL_S), b"%s%d" % (PREFIX, number)).enqueue()
         command = [LOCKDOCTOR, "watch", PREFIX.decode(), "--endpoints", server.address]
-        with InFront([*command, "--history", f"{name}/history"], columns=120, rows=40) as screen:
+        with ForegroundProcess(
+            [*command, "--history", f"{name}/history"], columns=120, rows=40
+        ) as screen:
             screen.wait_for(f"{given.locks:,} locks below")
             screen.read_for(given.warm_up)
             before = cpu_s(screen.process.pid)

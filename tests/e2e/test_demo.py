@@ -16,7 +16,7 @@ import pytest
 
 from tests.support.lock_clients import eventually
 from tests.support.paths import ROOT
-from tests.support.terminal import InFront
+from tests.support.terminal import ForegroundProcess
 
 PROGRAM = (sys.executable, "-m", "lockdoctor")
 
@@ -235,7 +235,7 @@ def test_keep_leaves_etcd_running_until_ctrl_c(tmp_path: Path) -> None:
 def test_ctrl_c_on_a_terminal_prints_a_partial_report(tmp_path: Path) -> None:
     """The terminal sends SIGINT to both the demo and its scan subprocess."""
     variables = {"TMPDIR": str(tmp_path), "PYTHONPATH": str(ROOT), "XDG_STATE_HOME": str(tmp_path)}
-    with InFront([*PROGRAM, "demo"], environ=variables) as demo:
+    with ForegroundProcess([*PROGRAM, "demo"], environ=variables) as demo:
         demo.wait_for("WAITERS", within_s=120)
 
         demo.type(b"\x03")

@@ -19,11 +19,11 @@ import pytest
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.processes.go_memory import ProcessMemory, find_kept_alive
 from lockdoctor.processes.pprof_parser import parse_dump
-from tests.support.commands.scan import PROGRAM, Scanned, run_here, scan
+from tests.support.commands.scan import PROGRAM, Scanned, run_in_process, scan
 from tests.support.etcd.certificates import Authority
 from tests.support.etcd.servers import EtcdServer, EtcdServers, ServerTls
 from tests.support.go_programs import SOURCES, build
-from tests.support.lock_clients import Locker, eventually
+from tests.support.lock_clients import LockClientProcess, eventually
 from tests.support.processes import programs
 from tests.support.programs import installed
 
@@ -48,7 +48,7 @@ class Client:
     pid: int
     pprof: str
     lease: str
-    process: Locker
+    process: LockClientProcess
 
 
 @pytest.fixture
@@ -64,7 +64,7 @@ def start():
 
         def started(endpoint, role, binary=None, wrapper=()):
             command = [*wrapper, str(binary or programs.current()), endpoint, role, LOCK]
-            process = stack.enter_context(Locker(command, read=json.loads))
+            process = stack.enter_context(LockClientProcess(command, read=json.loads))
             (info,) = process.wait_for("started")
             return Client(
                 info["pid"], info["pprof"], process.wait_for("ready")[0]["lease"], process
@@ -85,7 +85,7 @@ def holder_pids(scanned):
 
 def screen(endpoint, *args):
     """Return the text output of a command, without its line wrapping."""
-    result = run_here([*args, "--endpoints", endpoint, "--no-history"])
+    result = run_in_process([*args, "--endpoints", endpoint, "--no-history"])
     return " ".join(result["stdout"].split())
 
 
@@ -259,7 +259,9 @@ def test_connected_python_process_is_only_a_candidate(server, start):
         f"import socket, time; s = socket.create_connection(('127.0.0.1', {server.client_port}));"
         """print('{"event": "ready"}', flush=True); time.sleep(600)"""
     )
-    with Locker([sys.executable, "-c", program, "--token=s3cret"], read=json.loads) as python:
+    with LockClientProcess(
+        [sys.executable, "-c", program, "--token=s3cret"], read=json.loads
+    ) as python:
         python.wait_for("ready")
         scanned = scan(server.endpoint, LOCK.encode(), NO_WINDOW, "--local")
 
@@ -343,7 +345,9 @@ def test_per_request_leak_is_traced_to_its_line_in_one_command(server):
             with contextlib.suppress(OSError):
                 urllib.request.urlopen(f"http://{address}/order", timeout=5).close()
 
-    with Locker([str(build("story")), server.endpoint, LOCK], read=json.loads) as service:
+    with LockClientProcess(
+        [str(build("story")), server.endpoint, LOCK], read=json.loads
+    ) as service:
         customer = threading.Thread(target=order, args=(service.wait_for("pprof")[0]["address"],))
         customer.start()
         try:

@@ -17,7 +17,7 @@ from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.options.sources import ProcessFlags
 from lockdoctor.processes.metrics import WANTED_METRICS
 from lockdoctor.processes.sources import create_process_sources
-from tests.e2e.test_scan import put
+from tests.support.etcd.put_key import put
 from tests.support.etcd.servers import EtcdServer
 from tests.support.fakes.cluster import FakeClock
 from tests.support.paths import PROFILES

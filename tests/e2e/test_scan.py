@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import re
 import signal
@@ -10,14 +9,13 @@ import subprocess
 import sys
 from pathlib import Path
 
-import grpc.aio
 import pytest
 
 from lockdoctor.cli.main import main
 from lockdoctor.errors import ClusterError
 from tests.support.etcd.connections import watchers
+from tests.support.etcd.put_key import put
 from tests.support.etcd.servers import EtcdServer
-from tests.support.etcd.writer import Writer
 from tests.support.lock_clients import eventually
 from tests.support.paths import ROOT
 
@@ -42,18 +40,6 @@ def _isolate_config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 def snapshot(etcd: EtcdServer, prefix: bytes) -> list[str]:
     """The arguments of a scan that takes one sample and exits."""
     return ["scan", "--endpoints", etcd.endpoint, "--prefix", prefix.decode(), "--window", "0"]
-
-
-def put(etcd: EtcdServer, key: bytes, ttl_s: int | None = None) -> None:
-    """Write a key, on a new lease if a TTL is given. A %x in the key becomes the lease ID."""
-
-    async def write() -> None:
-        async with grpc.aio.insecure_channel(etcd.address) as channel:
-            writer = Writer(channel)
-            lease_id = 0 if ttl_s is None else await writer.grant(ttl_s)
-            await writer.put(key % lease_id if b"%x" in key else key, lease_id=lease_id)
-
-    asyncio.run(write())
 
 
 def put_eternal_lock(etcd: EtcdServer, prefix: bytes) -> None:

@@ -36,7 +36,7 @@ from tests.simulation.clients.serving import (
     Spoiler,
     Writer,
 )
-from tests.simulation.world import FAULTS, Fault, Limits, Look, World
+from tests.simulation.world import FAULTS, Fault, Limits, RunSpec, World
 
 Options = dict[str, Sequence[Any]]
 
@@ -200,8 +200,8 @@ def _world_with_history(random: Random) -> World:
     locks = [_draw(random, LockWithPast, _HISTORY_OPTIONS) for _ in range(3)]
     locks = [replace(lock, number=random.randrange(10**9)) for lock in locks]
     others = [_draw(random, *random.choice(CLIENTS)) for _ in range(random.choice((0, 0, 1)))]
-    scan = Look(5.5, window_s=random.choice((0.0, 45.0)))
-    runs = scan, *(Look(at_s, sessions=scan.window_s > 0) for at_s in (70.5, 130.5, 190.5))
+    scan = RunSpec(5.5, window_s=random.choice((0.0, 45.0)))
+    runs = scan, *(RunSpec(at_s, sessions=scan.window_s > 0) for at_s in (70.5, 130.5, 190.5))
     faults = tuple(_draw_faults(random, 60.0, [5.5])) if random.choice(RARELY) else ()
     return World(_assign_prefixes([*locks, *others]), runs, faults=faults, treats=True)
 
@@ -221,7 +221,7 @@ def _draw(random: Random, make: Callable[..., Any], options: Options) -> Any:
 
 def _draw_runs(
     random: Random, busy_s: float, limit_count: int, clients: Sequence[Client]
-) -> tuple[Look, ...]:
+) -> tuple[RunSpec, ...]:
     """
     Draw runs on a half-second grid (or 1ms off it), then three in the quiet period.
 
@@ -235,10 +235,10 @@ def _draw_runs(
     if random.randint(0, 1):
         candidates = [client for client in clients if isinstance(client, EVENTFUL)] or clients
         runs.append((random.choice(candidates).from_s + random.choice((0.5, 5.5)), 45.0))
-    looks: list[Look] = []
+    looks: list[RunSpec] = []
     for at_s, window_s in sorted(runs):
         looks.append(
-            Look(
+            RunSpec(
                 at_s=_after(looks, at_s + random.choice((0.0, 0.001, -0.001))),
                 window_s=window_s,
                 limits=random.randrange(limit_count),
@@ -249,10 +249,15 @@ def _draw_runs(
         )
     quiet_s = random.choice((QUIET_S, QUIET_S + 133.7))
     first = _after(looks, busy_s + 1.0)
-    return (*looks, Look(first), Look(first + quiet_s / 2 + 0.25), Look(first + quiet_s + 0.5))
+    return (
+        *looks,
+        RunSpec(first),
+        RunSpec(first + quiet_s / 2 + 0.25),
+        RunSpec(first + quiet_s + 0.5),
+    )
 
 
-def _after(looks: list[Look], at_s: float) -> float:
+def _after(looks: list[RunSpec], at_s: float) -> float:
     """Return `at_s`, postponed if necessary until all earlier runs have ended."""
     return max([at_s, 0.0, *(look.at_s + look.window_s + 6.5 for look in looks)])
 

@@ -21,7 +21,7 @@ from tests.simulation.judge import Tally
 from tests.simulation.play import Played, PlayedCluster, Run, deny, request_of
 from tests.simulation.predicates.verdicts import has_happened
 from tests.simulation.truth import START, End, KeyLife, Truth
-from tests.simulation.world import PREFIX, Look, World
+from tests.simulation.world import PREFIX, RunSpec, World
 from tests.support.fakes import cluster as fakes
 from tests.support.fakes.cluster import FakeClock
 
@@ -71,7 +71,7 @@ class WatchedCluster(PlayedCluster):
 def check_continuous_scan(world: World) -> Tally:
     """Scan the start of a world continuously, and check every report and event."""
     played, tally = Played(world, world.lived()), Tally(watches=1)
-    look = Look(0.0, window_s=1.0)
+    look = RunSpec(0.0, window_s=1.0)
     # Use one prefix, so that all keys in a report are from the same moment.
     request = replace(request_of(world, look), prefixes=(PREFIX,))
 

@@ -38,9 +38,9 @@ from tests.simulation.clients.products import Readers
 from tests.simulation.clients.serving import Election, Registrations, Reregistering, Writer
 from tests.simulation.earlier_runs import EarlierRuns
 from tests.simulation.truth import START, Truth
-from tests.simulation.world import PREFIX, Look, World
+from tests.simulation.world import PREFIX, RunSpec, World
 from tests.simulation.world import Limits as Stated
-from tests.support.factories.remediation import NOBODY, result_name
+from tests.support.factories.remediation import OPERATOR, result_name
 from tests.support.fakes import cluster as fakes
 from tests.support.fakes.cluster import FakeClock, FakeCluster, FakeJournal
 from tests.support.fakes.key_writer import FakeKeyWriter
@@ -54,7 +54,7 @@ MEMORY = Path("/dev/shm")  # noqa: S108  # only the parent of a randomly named d
 class Run:
     """One run of lockdoctor and its report."""
 
-    look: Look
+    look: RunSpec
     limits: Stated
     """The limits configured for this run."""
     started_at: float
@@ -271,7 +271,7 @@ def _configured_prefix(client: Client) -> bytes:
     return client.lock if isinstance(client, Holder | LockWithPast) else client.prefix
 
 
-def policy_of(world: World, look: Look) -> Policy:
+def policy_of(world: World, look: RunSpec) -> Policy:
     """Return the policy that the operator configured for one run."""
     configured = {k: v for k, v in asdict(world.limits[look.limits]).items() if v is not None}
     overrides = Limits(**configured)  # type: ignore[typeddict-item]  # the same names
@@ -286,7 +286,7 @@ def policy_of(world: World, look: Look) -> Policy:
     return Policy(rules=tuple(rules), overrides=overrides, is_alerting=not look.window_s)
 
 
-def request_of(world: World, look: Look) -> ScanRequest:
+def request_of(world: World, look: RunSpec) -> ScanRequest:
     """Return the scan request for one run."""
     return ScanRequest(
         prefixes=world.prefixes,
@@ -369,7 +369,7 @@ async def _remediate(
         journal=FakeJournal(),
         clock=ShiftedClock(clock, by_s) if by_s else clock,
         format_outcome=result_name,
-        actor=NOBODY,
+        actor=OPERATOR,
         recipes=load_built_in_recipes(),
     )
     for selection in (Selection(), Selection(sessions=True)):  # the holds, then the sessions

@@ -27,7 +27,7 @@ from lockdoctor.cli.main import main as run
 from tests.integration.etcd_matrix import LINES, NotHereError, say, version_of
 from tests.support.etcd.servers import EtcdServer
 from tests.support.go_programs import BuildError, NoGoError, build
-from tests.support.lock_clients import GoClient, Locker, python_lock
+from tests.support.lock_clients import GoClient, LockClientProcess, python_lock
 
 import etcd3  # isort: skip
 
@@ -124,7 +124,7 @@ class World:
         self._start("wait", LEAKED)
         self.requests = self._start("requests", REQUESTED, rate=1, timeout="500ms", hold="100ms")
 
-    def _start(self, command: str, name: str = "", **flags: object) -> Locker:
+    def _start(self, command: str, name: str = "", **flags: object) -> LockClientProcess:
         return self._clients.enter_context(self._go.start(command, name, ttl=TTL_S, **flags))
 
     @contextlib.contextmanager

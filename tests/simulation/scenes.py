@@ -23,11 +23,11 @@ from tests.simulation.clients.serving import (
     Spoiler,
     Writer,
 )
-from tests.simulation.world import Fault, Limits, Look, World
+from tests.simulation.world import Fault, Limits, RunSpec, World
 
-CHECKS = (Look(40.5), Look(140.5), Look(260.5))
+CHECKS = (RunSpec(40.5), RunSpec(140.5), RunSpec(260.5))
 LIMITED = (Limits(max_hold_s=60.0),)
-SCAN = (Look(5.5, window_s=45.0), *CHECKS[1:])
+SCAN = (RunSpec(5.5, window_s=45.0), *CHECKS[1:])
 
 _LEADERS = tuple(Fault("leader", at_s) for at_s in range(17, 260, 11))
 
@@ -36,7 +36,9 @@ _MUTANT_WORLDS = (
     World((Leak(ttl_s=30), Crash(home=b"/l/1/", ttl_s=30, after_s=20.0)), CHECKS, faults=_LEADERS),
     World((Leak(ttl_s=30, renewed=0.97),), CHECKS),
     World(
-        (Job(job_s=100.0, waiters=2),), (Look(20.5), Look(50.5), Look(90.5), Look(103.7)), LIMITED
+        (Job(job_s=100.0, waiters=2),),
+        (RunSpec(20.5), RunSpec(50.5), RunSpec(90.5), RunSpec(103.7)),
+        LIMITED,
     ),
 )
 MUTANT_WORLDS = tuple(replace(world, examines_all=True) for world in _MUTANT_WORLDS)
@@ -59,7 +61,7 @@ SCENES: dict[str, World] = {
         treats=True,
     ),
     "a backup that takes seven minutes": World(
-        (Job(job_s=420.0, ttl_s=10),), (Look(10.5), Look(340.5), Look(400.5))
+        (Job(job_s=420.0, ttl_s=10),), (RunSpec(10.5), RunSpec(340.5), RunSpec(400.5))
     ),
     "a leader's key that lost its lease": World(
         (Election(candidates=3, drops_lease_after_s=30.0),), CHECKS
@@ -69,16 +71,16 @@ SCENES: dict[str, World] = {
     ),
     "requests that give up beside a pool": World(
         (Requests(every_s=1.0, count=12), Pool(home=b"/l/1/")),
-        (Look(5.5, window_s=12.0), *CHECKS[1:]),
+        (RunSpec(5.5, window_s=12.0), *CHECKS[1:]),
     ),
     "autoscaling": World((Pool(sessions=2, grows_every_s=40.0),), CHECKS),
     "a healthy pool beside other services": World(
         (Pool(lock_every_s=4.0), Job(home=b"/l/1/", job_s=19.0), Workers(home=b"/l/2/", count=3)),
-        tuple(Look(20.5 + 9 * number) for number in range(30)),
+        tuple(RunSpec(20.5 + 9 * number) for number in range(30)),
         (Limits(max_hold_s=20.0),),
     ),
     "a stopped holder whose lease runs out": World(
-        (Crash(after_s=5.0, waiters=1, resumes_after_s=60.0),), (Look(0.5, 45.0), *CHECKS[1:])
+        (Crash(after_s=5.0, waiters=1, resumes_after_s=60.0),), (RunSpec(0.5, 45.0), *CHECKS[1:])
     ),
     "elections that keep a dead client's lock": World(
         (Crash(ttl_s=30, after_s=3.0, waiters=1),),
@@ -92,7 +94,7 @@ SCENES: dict[str, World] = {
     "a lock's key on another lease": World((Spoiler(moves=True),), SCAN, LIMITED),
     "a waiter's key on another lease, alone afterwards": World(
         (Spoiler(is_waiter=True, moves=True),),
-        (Look(8.5, window_s=12.0), Look(70.5), *CHECKS[1:]),
+        (RunSpec(8.5, window_s=12.0), RunSpec(70.5), *CHECKS[1:]),
         LIMITED,
         (Fault("ghost", 33.0),),
         kinds_stated=True,
@@ -104,12 +106,12 @@ SCENES: dict[str, World] = {
     ),
     "a session behind its own key": World((Nested(is_one_session=True),), SCAN, LIMITED),
     "a lock above a held one, taken while a leader is elected": World(
-        (Nested(),), (Look(2.5, 45.0),), (Limits(max_hold_s=20.0),), (Fault("leader", 3.6),)
+        (Nested(),), (RunSpec(2.5, 45.0),), (Limits(max_hold_s=20.0),), (Fault("leader", 3.6),)
     ),
     "a client whose waiters poll": World((Leak(layout=Layout.PYTHON, waiters=2),), CHECKS, LIMITED),
     "runs with other limits": World(
         (Leak(waiters=1),),
-        (Look(10.5, 45.0), Look(90.5, limits=1), Look(140.5, 12.0, limits=1), *CHECKS[2:]),
+        (RunSpec(10.5, 45.0), RunSpec(90.5, limits=1), RunSpec(140.5, 12.0, limits=1), *CHECKS[2:]),
         (Limits(), Limits(max_hold_s=30.0)),
     ),
     "a key on ever new leases": World((Writer(what="fresh", every_s=2.0),), SCAN),
@@ -118,7 +120,7 @@ SCENES: dict[str, World] = {
             Writer(what="beat", every_s=0.5, times=400, ttl_s=60, renewed=1.0),
             Leak(home=b"/l/1/", ttl_s=60),
         ),
-        (Look(120.5, window_s=45.0),),
+        (RunSpec(120.5, window_s=45.0),),
     ),
     "a session of an hour": World((Leak(ttl_s=3600),), SCAN),
     "keys outside the lock on its lease": World((Leak(extra_keys=3),), CHECKS, LIMITED),
@@ -133,7 +135,9 @@ SCENES: dict[str, World] = {
         treats=True,
     ),
     "a clock ten days behind after a boot": World(
-        (Leak(),), (*CHECKS[:2], Look(200.5, clock_s=-864_000.0, boot=1), Look(260.5)), LIMITED
+        (Leak(),),
+        (*CHECKS[:2], RunSpec(200.5, clock_s=-864_000.0, boot=1), RunSpec(260.5)),
+        LIMITED,
     ),
     "two sessions that wait for each other": World((Deadlock(),), SCAN, LIMITED),
 }

@@ -22,7 +22,7 @@ from lockdoctor.scan.continuous_scan import scan_continuously
 from lockdoctor.scan.request import ScanMode, ScanRequest
 from tests.simulation.companies import Use, Work
 from tests.simulation.earlier_runs import RUN_S, record_of
-from tests.support.factories.history import ask
+from tests.support.factories.history import query_prior_runs
 from tests.support.fakes import cluster as fakes
 from tests.support.fakes.cluster import START, FakeClock, FakeCluster
 
@@ -78,7 +78,9 @@ async def record_from_serve(history_path: Path, holds: list[Use]) -> HoldRecord:
     async for _ in scan_continuously(cluster, clock, request, stop, open_store):
         pass
     with open_store() as history:
-        prior_runs = ask(history, [], cluster_id=cluster.cluster_id, revision=cluster.revision)
+        prior_runs = query_prior_runs(
+            history, [], cluster_id=cluster.cluster_id, revision=cluster.revision
+        )
         return prior_runs.records[LockId(NAME, Recipe.GO_MUTEX)]
 
 

@@ -80,7 +80,7 @@ class Limits:
 
 
 @dataclass(frozen=True)
-class Look:
+class RunSpec:
     """One run of lockdoctor."""
 
     at_s: float
@@ -100,7 +100,7 @@ class World:
     """The complete input of one simulation."""
 
     clients: tuple[Client, ...]
-    looks: tuple[Look, ...]
+    looks: tuple[RunSpec, ...]
     limits: tuple[Limits, ...] = (Limits(),)
     faults: tuple[Fault, ...] = ()
     kinds_stated: bool = False

@@ -38,7 +38,7 @@ def eventually(condition: Callable[[], T], *, within_s: float) -> T:
 
 
 @final
-class Locker:
+class LockClientProcess:
     """A lock client process that prints one line per event."""
 
     def __init__(
@@ -81,7 +81,7 @@ class Locker:
         """Kill the process, as in a crash."""
         self._end(signal.SIGKILL)
 
-    def __enter__(self) -> Locker:
+    def __enter__(self) -> LockClientProcess:
         """Return the client, which is already running."""
         return self
 
@@ -121,7 +121,7 @@ class GoClient:
         self._binary = binary
         self._endpoints = ",".join(endpoints)
 
-    def start(self, command: str, name: str | bytes = "", **flags: object) -> Locker:
+    def start(self, command: str, name: str | bytes = "", **flags: object) -> LockClientProcess:
         """
         Start a lockclient command (see its main.go).
 
@@ -134,20 +134,20 @@ class GoClient:
         for flag, value in flags.items():
             text = str(value).lower() if isinstance(value, bool) else str(value)
             args.append(f"--{flag.replace('_', '-')}={text}")
-        return Locker(args, read=json.loads)
+        return LockClientProcess(args, read=json.loads)
 
 
-def etcdctl_lock(etcdctl: Path, endpoint: str, name: str, *, ttl: int) -> Locker:
+def etcdctl_lock(etcdctl: Path, endpoint: str, name: str, *, ttl: int) -> LockClientProcess:
     """Start `etcdctl lock`. The key that it prints on acquiring becomes a `locked` event."""
     command = [str(etcdctl), "--endpoints", endpoint, "lock", name, f"--ttl={ttl}"]
-    return Locker(command, read=lambda key: {"event": "locked", "key": key})
+    return LockClientProcess(command, read=lambda key: {"event": "locked", "key": key})
 
 
-def python_lock(address: str, name: str, *, ttl: int) -> Locker:
+def python_lock(address: str, name: str, *, ttl: int) -> LockClientProcess:
     """Start a holder of a python-etcd3 lock."""
     host, port = address.split(":")
     command = [sys.executable, str(PYTHON_LOCK), host, port, name, str(ttl)]
-    return Locker(command, read=json.loads)
+    return LockClientProcess(command, read=json.loads)
 
 
 def find_etcdctl() -> Path | None:

@@ -73,7 +73,7 @@ def on_terminal(
 
 
 @final
-class InFront:
+class ForegroundProcess:
     """A foreground process with its own terminal, as if started from a shell."""
 
     def __init__(
@@ -144,7 +144,7 @@ class InFront:
             os.close(fd)
         self._master_fd = self._slave_fd = -1
 
-    def __enter__(self) -> InFront:
+    def __enter__(self) -> ForegroundProcess:
         """Return the process, which is already running."""
         return self
 

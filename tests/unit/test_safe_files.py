@@ -26,9 +26,9 @@ from lockdoctor.remediation.journal_file import FileJournal
 from lockdoctor.remediation.json_output import write_plan_file
 from lockdoctor.remediation.plan.model import RevokePlan
 from tests.support.effort import pairs
-from tests.support.factories.history import a_run, recalled, stored
+from tests.support.factories.history import a_run, load_prior_runs_at, stored
 from tests.support.factories.reports import NOON, a_report, an_intent
-from tests.unit.history.database.test_paths import somebody_else, store_and_die
+from tests.support.history.files import somebody_else, store_and_die
 
 NO_ETCD = ("--endpoints", "127.0.0.1:1", "--dial-timeout", "100ms")
 """Flags for a closed port. A run that tries to connect has accepted the file."""
@@ -194,7 +194,7 @@ def test_history_is_created_next_to_leftover_wal_and_shm_files(directory: Path) 
 
     stored(path, a_run())
 
-    assert recalled(path, NOON + 300).runs == 1
+    assert load_prior_runs_at(path, NOON + 300).runs == 1
 
 
 @pytest.mark.parametrize(("command", "what"), pairs(COMMANDS, FOREIGN))
@@ -391,7 +391,7 @@ def test_history_without_application_id_is_adopted(
     path = directory / "history.sqlite3"
     make(path)
 
-    assert recalled(path, NOON + 300).runs == runs
+    assert load_prior_runs_at(path, NOON + 300).runs == runs
     assert path.read_bytes()[68:72] == APPLICATION_ID.to_bytes(4, "big")
 
 
@@ -411,8 +411,8 @@ def test_symlinks_to_own_files_are_followed_and_kept(directory: Path) -> None:
 
     assert all(child.is_symlink() for child in links.iterdir())
     assert len(list(links.iterdir())) == 3
-    assert recalled(directory / "--history", NOON + 600).runs == 2
-    assert recalled(directory / "new", NOON + 600).runs == 1
+    assert load_prior_runs_at(directory / "--history", NOON + 600).runs == 2
+    assert load_prior_runs_at(directory / "new", NOON + 600).runs == 1
     assert len(FileJournal(directory / "--journal").entries()) == 2
 
 

@@ -19,7 +19,7 @@ from typing import Any
 from lockdoctor.etcd.local_server import LOOPBACK, reserve_port
 from tests.e2e.real_life.scene import LEAKED, Scene
 from tests.support.etcd.relay import Relay
-from tests.support.terminal import InFront
+from tests.support.terminal import ForegroundProcess
 
 PROGRAM = str(Path(sys.executable).with_name("lockdoctor"))
 """The executable that `make setup` installs."""
@@ -43,7 +43,7 @@ TIMEOUT = "--timeout"
 TIMED = {"scan", "check"}
 """The commands that accept --timeout."""
 
-CUTS: dict[str, Callable[[InFront, Relay], object]] = {
+CUTS: dict[str, Callable[[ForegroundProcess, Relay], object]] = {
     TIMEOUT: lambda _run, _relay: None,  # the program does it
     "Ctrl-C": lambda run, _: run.process.send_signal(signal.SIGINT),  # typed, it drops output
     "SIGTERM": lambda run, _: run.process.terminate(),
@@ -117,7 +117,7 @@ def on_terminal(scene: Scene, *words: str, cut: Cut | None = None) -> Run:
     with Relay(scene.address) as relay:
         relay.on_request = note
         environ = variables(scene, relay.address)
-        with InFront([PROGRAM, *words, *timeout_flags], environ=environ) as running:
+        with ForegroundProcess([PROGRAM, *words, *timeout_flags], environ=environ) as running:
             if cut:
                 has_called.wait(MAX_RUN_S)
                 time.sleep(cut.after_s)
@@ -134,7 +134,7 @@ def on_terminal(scene: Scene, *words: str, cut: Cut | None = None) -> Run:
     )
 
 
-def _end_watch(running: InFront, *, was_cut: bool) -> None:
+def _end_watch(running: ForegroundProcess, *, was_cut: bool) -> None:
     """Press q, which must work even when etcd is unreachable."""
     if was_cut:
         time.sleep(MORE_S)

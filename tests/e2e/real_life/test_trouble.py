@@ -10,7 +10,7 @@ import pytest
 from tests.e2e.real_life.checks import faults_of
 from tests.e2e.real_life.runs import MAX_RUN_S, PROGRAM, Run, variables
 from tests.e2e.real_life.scene import LEAKED, PREFIX, Scene
-from tests.support.terminal import InFront
+from tests.support.terminal import ForegroundProcess
 
 pytestmark = [pytest.mark.etcd, pytest.mark.go, pytest.mark.slow]
 
@@ -21,7 +21,7 @@ def test_scan_completes_after_etcd_hangs_and_restarts(etcd_binary: Path, tmp_pat
     args = ("scan", PREFIX, "--format=json")
     with Scene(tmp_path, etcd_binary, ttl_s=5) as scene:
         environ = variables(scene, scene.address)
-        with InFront([PROGRAM, *args], environ=environ) as running:
+        with ForegroundProcess([PROGRAM, *args], environ=environ) as running:
             running.wait_for(LEAKED)
             scene.server.freeze()
             time.sleep(HANGS_S)

@@ -13,7 +13,7 @@ import pytest
 from lockdoctor.etcd.protos import rpc, stubs
 from lockdoctor.etcd.versions import Version, can_delete_when_full, parse_version
 from tests.support.commands.revoke import Operator
-from tests.support.commands.scan import run_here
+from tests.support.commands.scan import run_in_process
 from tests.support.etcd.connections import connected, writing
 from tests.support.etcd.servers import EtcdServer
 from tests.support.etcd.writer import Writer
@@ -101,7 +101,7 @@ async def _version(server: EtcdServer) -> Version:
 def lockdoctor(server: EtcdServer, directory: Path, *args: str) -> tuple[int, str]:
     command, *others = args
     flags = ("--endpoints", server.endpoint, f"--history={directory / 'h'}")
-    result = run_here((command, *flags, *others))
+    result = run_in_process((command, *flags, *others))
     return result["status"], result["stdout"]
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import json
 import re
-import sqlite3
 import subprocess
 import time
 from pathlib import Path
@@ -13,12 +12,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from lockdoctor.history.sqlite_store import open_history
 from lockdoctor.runtime.clock import SystemClock
-from tests.support.commands.check import Checker, alarming, finished, hold_without_renewal
-from tests.support.commands.scan import run_here
+from tests.support.commands.check import Checker, finish_check, hold_without_renewal, unless_ok
+from tests.support.commands.histories import a_newer_history
+from tests.support.commands.scan import run_in_process
 from tests.support.etcd.servers import EtcdServer
-from tests.support.factories.history import a_clock
 from tests.support.lock_clients import GoClient, eventually
 
 pytestmark = pytest.mark.etcd
@@ -47,12 +45,12 @@ def test_later_check_proves_leak_and_acceptance_silences_it(
         with go.start("wait", name, ttl=TTL_S) as waiter:
             waiter.wait_for("session")
             first = checker.by_cron(*flags)
-            second = eventually(lambda: alarming(checker.here(*flags)), within_s=30)
+            second = eventually(lambda: unless_ok(checker.here(*flags)), within_s=30)
             third = checker.by_cron(*flags)
             fleet = ["fleet", "--history", str(checker.history)]
-            with_leak = run_here(fleet)
+            with_leak = run_in_process(fleet)
             accepted = checker.here(*flags, f"--config={write_acceptance(tmp_path, name)}")
-            without_leak = run_here(fleet)
+            without_leak = run_in_process(fleet)
 
     assert (first.status, first.stderr) == (0, "")
     assert first.line.startswith("LOCKDOCTOR OK - 1 lock, 1 waiter")
@@ -85,13 +83,13 @@ def test_suspect_warns_after_threshold_and_printed_config_silences_it(checker, g
         lease = leak.wait_for("locked")[0]["lease"]
         eventually(lambda: "no waiters; warns at 1h |" in check("1h").line, within_s=30)
         steady = [check("1h") for _ in range(2)]
-        warning = eventually(lambda: alarming(check("1s")), within_s=30)
+        warning = eventually(lambda: unless_ok(check("1s")), within_s=30)
         snippets = re.findall(r"^ +(\[\[lock]]\n.*\n.*)", warning.stdout, re.MULTILINE)
         silenced = [check("1s", snippet).status for snippet in snippets]
         (command,) = re.findall(r"Release it.*: lockdoctor (.*)", warning.stdout)
         args = subprocess.check_output(["bash", "-c", f"printf '%s\\0' {command}"], text=True)
         check("1s")
-        plan = run_here([*args.split("\0")[:-1], "--dry-run"])
+        plan = run_in_process([*args.split("\0")[:-1], "--dry-run"])
 
     assert all(result.status == 0 and "; warns at 1h |" in result.line for result in steady)
     assert warning.line.startswith(rf"LOCKDOCTOR WARNING - {checker.prefix.decode()}a\x7cb suspect")
@@ -124,7 +122,7 @@ def test_healthy_worker_passes_fifty_checks(checker: Checker, go: GoClient) -> N
 
 def test_concurrent_checks_both_succeed_and_are_stored(checker: Checker) -> None:
     processes = [checker.started("--no-sessions") for _ in range(2)]
-    results = [finished(process) for process in processes]
+    results = [finish_check(process) for process in processes]
 
     assert [(result.status, result.stderr) for result in results] == [(0, "")] * 2, results
     assert past_runs(checker) == 2
@@ -139,13 +137,6 @@ def past_runs(checker: Checker) -> int:
 def a_damaged_history(path: Path) -> None:
     a_newer_history(path)
     path.write_bytes(path.read_bytes()[:100] + b"damage" * 1000)
-
-
-def a_newer_history(path: Path) -> None:
-    with open_history(path, a_clock()):
-        pass
-    with contextlib.closing(sqlite3.connect(path)) as connection:
-        connection.execute("PRAGMA user_version = 999")
 
 
 def test_corrupt_history_is_set_aside_and_check_starts_over(checker: Checker) -> None:
@@ -211,7 +202,7 @@ def test_wall_clock_step_neither_ages_a_hold_nor_hides_a_leak(
         monkeypatch.setattr("lockdoctor.runtime.clock.time", SimpleNamespace(**stepped_time))
         lenient = checker.here("--no-sessions", "--max-hold=1h")
         strict = eventually(
-            lambda: alarming(checker.here("--no-sessions", SHORT_MAX_HOLD)), within_s=30
+            lambda: unless_ok(checker.here("--no-sessions", SHORT_MAX_HOLD)), within_s=30
         )
 
     assert (first.status, lenient.status) == (0, 0), lenient.stdout

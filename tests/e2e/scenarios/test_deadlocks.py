@@ -12,7 +12,7 @@ import pytest
 
 from tests.support.commands.scan import scan
 from tests.support.etcd.servers import EtcdServer
-from tests.support.lock_clients import GoClient, Locker, eventually
+from tests.support.lock_clients import GoClient, LockClientProcess, eventually
 
 pytestmark = [pytest.mark.etcd, pytest.mark.go, pytest.mark.timeout(300)]
 
@@ -20,7 +20,7 @@ TTL_S = 3
 
 
 @contextmanager
-def nested(go: GoClient, names: Sequence[bytes]) -> Iterator[list[Locker]]:
+def nested(go: GoClient, names: Sequence[bytes]) -> Iterator[list[LockClientProcess]]:
     """Start one process per lock. Each holds its own lock and waits for the next one."""
     with ExitStack() as stack:
         lockers = []

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.scenarios.test_check import a_newer_history
+from tests.support.commands.histories import a_newer_history
 from tests.support.commands.scan import scan
 from tests.support.etcd.servers import EtcdServer
 from tests.support.lock_clients import GoClient, eventually

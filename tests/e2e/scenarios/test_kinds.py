@@ -20,6 +20,7 @@ from lockdoctor.demo.clients import LockClient, Mutex
 from tests.support.commands.check import Checked, Checker
 from tests.support.commands.revoke import Operator
 from tests.support.commands.scan import Scanned, scan
+from tests.support.etcd.renewed_keys import put
 from tests.support.etcd.servers import EtcdServer
 from tests.support.lock_clients import etcdctl_lock
 
@@ -49,13 +50,6 @@ def checker(etcd: EtcdServer, prefix: bytes, tmp_path: Path) -> Checker:
 def operator(etcd: EtcdServer, tmp_path: Path) -> Operator:
     """An operator who runs commands against the shared etcd."""
     return Operator(tmp_path, etcd.endpoint)
-
-
-def put(lock_client: LockClient, key: bytes, value: bytes = b"", ttl_s: int = 0) -> int:
-    """Write a key and return its lease ID. With a TTL, the lease is kept alive."""
-    lease_id = lock_client.open_session(ttl_s).lease_id if ttl_s else 0
-    lock_client.etcd.put(key, value, lease=lease_id or None)
-    return lease_id
 
 
 def current_value(client: LockClient, key: bytes) -> bytes | None:

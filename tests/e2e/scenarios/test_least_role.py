@@ -20,9 +20,9 @@ import pytest
 
 from lockdoctor.output.messages.suggested_commands import role_commands
 from tests.support.commands.revoke import Run
-from tests.support.commands.scan import run_here
+from tests.support.commands.scan import run_in_process
 from tests.support.etcd.connections import connected, writing
-from tests.support.etcd.guarded_member import ONLY_FOR_ROOT
+from tests.support.etcd.guarded_member import ROOT_ONLY_METHODS
 from tests.support.etcd.servers import EtcdServer
 from tests.support.eventually import run
 from tests.support.paths import ROOT
@@ -37,8 +37,8 @@ STRANGER = ("stranger", "knows-nothing")
 
 PROXIES = {
     "as it is": None,
-    "status for root": ONLY_FOR_ROOT,
-    "all for root": ONLY_FOR_ROOT | {"/etcdserverpb.Lease/LeaseLeases"},
+    "status for root": ROOT_ONLY_METHODS,
+    "all for root": ROOT_ONLY_METHODS | {"/etcdserverpb.Lease/LeaseLeases"},
 }
 """The RPCs that each proxy restricts to root. None means a direct connection."""
 
@@ -146,7 +146,7 @@ def lockdoctor(endpoints: dict[str, str], front: str, tmp_path: Path) -> Runner:
 
     def run_as(user: tuple[str, str], *args: str) -> Run:
         where = ("--endpoints", endpoints[front], "--user", ":".join(user))
-        return Run(**run_here((*args, *where), **state))
+        return Run(**run_in_process((*args, *where), **state))
 
     return run_as
 
@@ -280,7 +280,7 @@ def test_scan_without_user_says_authentication_is_required(
 ) -> None:
     """tests/integration/etcd/test_auth.py covers this without a proxy."""
     args = ("--prefix=/my-lock/", "--window=0", "--no-history", "--format=json")
-    result = run_here(("scan", "--endpoints", endpoints[front], *args))
+    result = run_in_process(("scan", "--endpoints", endpoints[front], *args))
 
     assert result["status"] == 3
     assert "requires authentication" in result["stderr"]

@@ -17,7 +17,7 @@ from jsonschema import Draft202012Validator, FormatChecker
 from lockdoctor.cli.main import main
 from lockdoctor.history_location import HistoryLocation
 from lockdoctor.output.schemas import schema_text
-from tests.support.commands.check import Checker, finished
+from tests.support.commands.check import Checker, finish_check
 from tests.support.etcd.servers import EtcdServer
 from tests.support.etcd.writer import Writer
 from tests.support.http_sink import Sink, http_sink
@@ -85,7 +85,7 @@ def test_finding_notifies_once_when_it_appears_escalates_and_resolves(
 
     write(etcd, lambda writer: writer.put(key))
     processes: list[subprocess.Popen[str]] = [checker.started(*notify) for _ in range(2)]
-    assert [finished(check).status for check in processes] == [1, 1]
+    assert [finish_check(check).status for check in processes] == [1, 1]
     (posted,) = sink.posts
     assert posted[0] == "/hook"
     assert posted[1]["text"].startswith("WARNING 127.0.0.1:")

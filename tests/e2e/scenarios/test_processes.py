@@ -18,10 +18,10 @@ from lockdoctor.lint import lint_paths
 from lockdoctor.lint.findings import Rule
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.processes.pprof_parser import parse_dump
-from tests.support.commands.scan import Scanned, run_here, scan
+from tests.support.commands.scan import Scanned, run_in_process, scan
 from tests.support.etcd.servers import EtcdServer
 from tests.support.go_programs import SOURCES, build
-from tests.support.lock_clients import GoClient, Locker, eventually
+from tests.support.lock_clients import GoClient, LockClientProcess, eventually
 
 pytestmark = [pytest.mark.etcd, pytest.mark.go, pytest.mark.timeout(300)]
 
@@ -44,13 +44,13 @@ def private_go(lockclient: Path, private_etcd: EtcdServer) -> GoClient:
     return GoClient(lockclient, private_etcd.endpoint)
 
 
-def address(locker: Locker) -> str:
+def address(locker: LockClientProcess) -> str:
     """Return the address of a client's pprof endpoint."""
     (pprof_address,) = locker.wait_for("pprof")
     return pprof_address["address"]
 
 
-def count_events(locker: Locker, event: str) -> int:
+def count_events(locker: LockClientProcess, event: str) -> int:
     return sum(record["event"] == event for record in locker.events)
 
 
@@ -122,7 +122,9 @@ def test_linter_and_scan_report_the_same_source_line(
             with contextlib.suppress(OSError):
                 urllib.request.urlopen(f"http://{address}/order", timeout=5).close()
 
-    with Locker([str(build("story")), private_etcd.endpoint, lock], read=json.loads) as service:
+    with LockClientProcess(
+        [str(build("story")), private_etcd.endpoint, lock], read=json.loads
+    ) as service:
         pprof_address = address(service)
         orders = threading.Thread(target=order, args=(pprof_address,))
         orders.start()
@@ -136,7 +138,7 @@ def test_linter_and_scan_report_the_same_source_line(
                 history,
             )
             flags = ["--endpoints", private_etcd.endpoint, "--prefix-hex", prefix.hex(), history]
-            run_here(["check", *flags])
+            run_in_process(["check", *flags])
         finally:
             ended.set()
             orders.join()
@@ -151,7 +153,7 @@ def test_linter_and_scan_report_the_same_source_line(
     (process,) = result.document["processes"]
     assert "ServeHTTP" in " ".join(entry["function"] or "" for entry in process["openers"])
     assert 0 < process["paused_at_most_s"] < 5
-    (cluster,) = json.loads(run_here(["fleet", "-o", "json", history])["stdout"])["clusters"]
+    (cluster,) = json.loads(run_in_process(["fleet", "-o", "json", history])["stdout"])["clusters"]
     assert "ServeHTTP" in " ".join(entry["function"] for entry in cluster["openers"])
 
 

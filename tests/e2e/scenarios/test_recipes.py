@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 import lockdoctor.etcd.protos  # noqa: F401  # makes etcd3 load on today's protobuf
-from tests.support.commands.revoke import Operator, raw
-from tests.support.commands.scan import run_here, scan
+from tests.support.commands.revoke import Operator, field_bytes
+from tests.support.commands.scan import run_in_process, scan
 from tests.support.etcd.servers import EtcdServer
 from tests.support.lock_clients import eventually
 
@@ -40,7 +40,7 @@ def client(etcd: EtcdServer) -> Any:
 
 def explain_kind(etcd: EtcdServer, key: bytes, *flags: str) -> dict[str, Any]:
     args = ["show", key.decode(), "--explain-kind", "--format", "json", *flags]
-    result = run_here([*args, "--endpoints", etcd.endpoint])
+    result = run_in_process([*args, "--endpoints", etcd.endpoint])
     assert result["status"] == 0, result["stderr"]
     document: dict[str, Any] = json.loads(result["stdout"])
     return document
@@ -141,8 +141,11 @@ def test_revoking_a_custom_recipe_leak_hands_the_lock_to_the_waiter(
     lost_place = ["loses-place"] if order == "mod_revision" else []
     assert quarantine.refused == lost_place
     (hold,) = planned.planned[0]["holds"]
-    assert (raw(hold, "key"), raw(hold, "next")) == (queue_prefix + b"b", queue_prefix + b"a")
+    assert (field_bytes(hold, "key"), field_bytes(hold, "next")) == (
+        queue_prefix + b"b",
+        queue_prefix + b"a",
+    )
     (target,) = done.targets
     assert (done.status, target["result"]) == (0, "done")
-    assert raw(target["queues"][0], "holder") == queue_prefix + b"a"
+    assert field_bytes(target["queues"][0], "holder") == queue_prefix + b"a"
     assert target["queues"][0]["was_next"]

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.locks.leases import LeaseId, hex_id
-from tests.support.commands.revoke import Operator, finish, raw
+from tests.support.commands.revoke import Operator, field_bytes, finish
 from tests.support.etcd.connections import connected, writing
 from tests.support.etcd.servers import EtcdServer
 from tests.support.eventually import run
@@ -84,7 +84,7 @@ def test_revoking_leaked_holder_hands_the_lock_to_the_first_waiter(
 
     (target,) = done.targets
     assert (done.status, target["result"], target["lease"]) == (0, "done", locked["lease"])
-    assert raw(target["queues"][0], "holder") == acquired["key"].encode()
+    assert field_bytes(target["queues"][0], "holder") == acquired["key"].encode()
     assert target["queues"][0]["was_next"]
     assert 0 < target["took_s"] < 30
     assert not any(event["event"] == "locked" for event in second.events)
@@ -191,7 +191,7 @@ def test_verify_reports_a_relapse_on_a_new_lease(
 
     assert done.status == 1
     (relapse,) = done.document["treatment"]["relapses"]
-    assert (raw(relapse, "lock"), relapse["was_waiting"]) == (name, False)
+    assert (field_bytes(relapse, "lock"), relapse["was_waiting"]) == (name, False)
     assert relapse["renewals"] >= 1
 
 

@@ -13,7 +13,7 @@ import pytest
 
 from lockdoctor.etcd.local_server import LOOPBACK, reserve_port
 from lockdoctor.output.messages.suggested_commands import role_commands
-from tests.support.commands.scan import run_here, scan
+from tests.support.commands.scan import run_in_process, scan
 from tests.support.etcd.certificates import Authority
 from tests.support.etcd.connections import writing
 from tests.support.etcd.servers import EtcdServer, ServerTls
@@ -33,7 +33,7 @@ def selfcheck(
     args = ["selfcheck", "--endpoints", endpoints, "--format", "json"]
     args += [f"--history={tmp_path / 'h'}", f"--journal={tmp_path / 'j'}"]
     args += [arg for prefix in prefixes for arg in ("--prefix-hex", prefix.hex())]
-    result = run_here([*args, *flags])
+    result = run_in_process([*args, *flags])
     document = json.loads(result["stdout"]) if result["stdout"] else {}
     return result["status"], document, result["stdout"] + result["stderr"]
 

@@ -9,7 +9,7 @@ import pytest
 
 from lockdoctor.history.reader import open_reader
 from lockdoctor.runtime.clock import SystemClock
-from tests.support.commands.check import Checked, Checker, finished
+from tests.support.commands.check import Checked, Checker, finish_check
 from tests.support.etcd.servers import EtcdServer
 from tests.support.lock_clients import GoClient
 from tests.support.postgres_server import PASSWORD, PostgresServer
@@ -43,7 +43,7 @@ def test_leak_first_seen_on_one_host_is_proven_on_another(
             killed = checker.started("--max-hold=2s")
             time.sleep(pause_s)
             killed.kill()
-            finished(killed)
+            finish_check(killed)
         postgres.stop()
         during_outage = check("c")
         postgres.start()

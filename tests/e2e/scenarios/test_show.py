@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.commands.scan import run_here
+from tests.support.commands.scan import run_in_process
 from tests.support.etcd.servers import EtcdServer
 from tests.support.lock_clients import GoClient
 
@@ -18,7 +18,7 @@ TTL_S = 3
 
 
 def run_show(etcd: EtcdServer, *args: str) -> tuple[int, str, str]:
-    result = run_here(["show", "--endpoints", etcd.endpoint, "--no-history", *args])
+    result = run_in_process(["show", "--endpoints", etcd.endpoint, "--no-history", *args])
     return result["status"], result["stdout"], result["stderr"]
 
 

@@ -12,7 +12,7 @@ import pytest
 
 from tests.support.commands.check import Checked, Checker
 from tests.support.etcd.servers import EtcdServer
-from tests.support.lock_clients import GoClient, Locker, eventually, python_lock
+from tests.support.lock_clients import GoClient, LockClientProcess, eventually, python_lock
 
 pytestmark = [pytest.mark.etcd, pytest.mark.go, pytest.mark.slow, pytest.mark.timeout(300)]
 
@@ -45,7 +45,7 @@ def test_healthy_clients_never_produce_a_finding(
     brief = {"hold": "1s", "pause": "500ms", "session_per_lock": True}
     with contextlib.ExitStack() as clients:
 
-        def start(command: str, name: bytes = b"", **flags: object) -> Locker:
+        def start(command: str, name: bytes = b"", **flags: object) -> LockClientProcess:
             return clients.enter_context(go.start(command, name, ttl=TTL_S, **flags))
 
         others = [

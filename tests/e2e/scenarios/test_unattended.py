@@ -10,8 +10,8 @@ import pytest
 from lockdoctor.demo.clients import LockClient, Mutex
 from lockdoctor.locks.actions import Action, Result
 from lockdoctor.remediation.journal_file import FileJournal
-from tests.e2e.scenarios.test_kinds import put
 from tests.support.commands.check import Checked, Checker
+from tests.support.etcd.renewed_keys import put
 from tests.support.etcd.servers import EtcdServer
 from tests.support.lock_clients import eventually
 

@@ -16,7 +16,7 @@ from lockdoctor.watch.terminal import ENTER_FULL_SCREEN, LEAVE_FULL_SCREEN
 from tests.support.commands.scan import PROGRAM
 from tests.support.etcd.servers import EtcdServer
 from tests.support.lock_clients import GoClient
-from tests.support.terminal import InFront
+from tests.support.terminal import ForegroundProcess
 
 pytestmark = pytest.mark.etcd
 
@@ -39,7 +39,7 @@ def test_blocking_lock_is_shown_and_its_revoke_command_is_printed_on_quit(
         lease = leak.wait_for("locked")[0]["lease"]
         with (
             go.start("leak", name, ttl=TTL_S),
-            InFront(command(etcd, prefix)) as screen,
+            ForegroundProcess(command(etcd, prefix)) as screen,
         ):
             screen.wait_for("1 blocking")
             screen.type(b"\r")
@@ -54,11 +54,11 @@ def test_blocking_lock_is_shown_and_its_revoke_command_is_printed_on_quit(
             assert screen.ended() == 0
 
 
-def typed(keys: bytes) -> Callable[[InFront], None]:
+def typed(keys: bytes) -> Callable[[ForegroundProcess], None]:
     return lambda screen: screen.type(keys)
 
 
-def sent(number: signal.Signals) -> Callable[[InFront], None]:
+def sent(number: signal.Signals) -> Callable[[ForegroundProcess], None]:
     return lambda screen: screen.process.send_signal(number)
 
 
@@ -74,9 +74,9 @@ def sent(number: signal.Signals) -> Callable[[InFront], None]:
     ],
 )
 def test_terminal_is_restored_on_every_kind_of_exit(
-    end: Callable[[InFront], None], status: int, etcd: EtcdServer, prefix: bytes
+    end: Callable[[ForegroundProcess], None], status: int, etcd: EtcdServer, prefix: bytes
 ) -> None:
-    with InFront(command(etcd, prefix, "--no-history")) as screen:
+    with ForegroundProcess(command(etcd, prefix, "--no-history")) as screen:
         screen.wait_for(ENTER_FULL_SCREEN)
         screen.wait_for("No lock is held")
         end(screen)
@@ -89,7 +89,7 @@ def test_terminal_is_restored_on_every_kind_of_exit(
 def test_ctrl_z_restores_the_terminal_and_resume_redraws_at_the_new_size(
     etcd: EtcdServer, prefix: bytes
 ) -> None:
-    with InFront(command(etcd, prefix, "--no-history")) as screen:
+    with ForegroundProcess(command(etcd, prefix, "--no-history")) as screen:
         screen.wait_for("No lock is held")
         screen.type(b"\x1a")
         screen.wait_for(LEAVE_FULL_SCREEN)
@@ -107,7 +107,7 @@ def test_ctrl_z_restores_the_terminal_and_resume_redraws_at_the_new_size(
 
 @pytest.mark.slow
 def test_closing_the_terminal_exits_130(etcd: EtcdServer, prefix: bytes) -> None:
-    with InFront(command(etcd, prefix, "--no-history")) as screen:
+    with ForegroundProcess(command(etcd, prefix, "--no-history")) as screen:
         screen.wait_for("No lock is held")
         screen.close()
 

@@ -29,7 +29,7 @@ from lockdoctor.model.verdict import Confidence, VerdictKind
 from tests.support.factories.checks import (
     FAILED,
     LIMITS,
-    a_checkup,
+    a_check_result,
     a_duplicate,
     a_healthy_lock,
     a_leak,
@@ -44,47 +44,49 @@ from tests.support.factories.reports import NOON, a_lock, a_lock_report, a_verdi
 
 def _unproven_first_run() -> CheckOutcome:
     verdict = a_verdict(VerdictKind.ETERNAL_LOCK, confidence=Confidence.POSSIBLE)
-    return a_checkup(a_lock_report(None, verdict), past_runs=0)
+    return a_check_result(a_lock_report(None, verdict), past_runs=0)
 
 
 def _with_coverage_gap() -> CheckOutcome:
     failed = CoverageGap(
         what=Part.LEASES, count=3, why="etcd did not answer in time.", is_failure=True
     )
-    return a_checkup(
+    return a_check_result(
         a_healthy_lock(), coverage_gaps=(failed,), problems=("Cannot write a.prom: x",)
     )
 
 
 def _alarm() -> CheckOutcome:
-    checkup = a_checkup(a_leak())
+    checkup = a_check_result(a_leak())
     cluster = replace(checkup.report.cluster, alarms=(ClusterAlarm("NOSPACE", 0xA1),))
     return replace(checkup, report=replace(checkup.report, cluster=cluster))
 
 
 CHECKS: dict[str, Callable[[], CheckOutcome]] = {
-    "leak": lambda: a_checkup(a_leak(), a_healthy_lock(), limits=LIMITS),
-    "suspect_young": lambda: a_checkup(a_suspect()),
-    "suspect_old": lambda: a_checkup(a_suspect(held_s=3700.0, warns=True)),
-    "blocking": lambda: a_checkup(a_suspect(waiters=5, gave_up=180)),
-    "groups": lambda: a_checkup(a_suspect(), group_verdicts=(a_pile_up(), a_duplicate())),
-    "healthy": lambda: a_checkup(a_healthy_lock()),
-    "first_run": lambda: a_checkup(a_healthy_lock(), past_runs=0),
-    "first_run_leak": lambda: a_checkup(a_leak(), past_runs=0),
+    "leak": lambda: a_check_result(a_leak(), a_healthy_lock(), limits=LIMITS),
+    "suspect_young": lambda: a_check_result(a_suspect()),
+    "suspect_old": lambda: a_check_result(a_suspect(held_s=3700.0, warns=True)),
+    "blocking": lambda: a_check_result(a_suspect(waiters=5, gave_up=180)),
+    "groups": lambda: a_check_result(a_suspect(), group_verdicts=(a_pile_up(), a_duplicate())),
+    "healthy": lambda: a_check_result(a_healthy_lock()),
+    "first_run": lambda: a_check_result(a_healthy_lock(), past_runs=0),
+    "first_run_leak": lambda: a_check_result(a_leak(), past_runs=0),
     "first_run_doubt": _unproven_first_run,
-    "no_history": lambda: a_checkup(a_healthy_lock(), past_runs=None),
+    "no_history": lambda: a_check_result(a_healthy_lock(), past_runs=None),
     "not_seen": _with_coverage_gap,
-    "timed_out": lambda: a_checkup(
+    "timed_out": lambda: a_check_result(
         a_healthy_lock(), interrupted="stopped by `--timeout 30s` while reading the leases"
     ),
     "failed": lambda: FAILED,
-    "gone": lambda: a_checkup(gone=a_later_run().resolved, notes=("A new one was begun.",)),
-    "accepted": lambda: a_checkup(an_accepted_leak()),
+    "gone": lambda: a_check_result(gone=a_later_run().resolved, notes=("A new one was begun.",)),
+    "accepted": lambda: a_check_result(an_accepted_leak()),
     "alarm": _alarm,
     "clusters": some_clusters,
-    "clusters_ok": lambda: ClusterChecks(by_name={"ams1": a_checkup(a_healthy_lock())}, took_s=1),
-    "treated": lambda: replace(a_checkup(a_leak()), remediation=UNATTENDED[1]),
-    "not_treated": lambda: replace(a_checkup(a_leak()), remediation=UNATTENDED[2]),
+    "clusters_ok": lambda: ClusterChecks(
+        by_name={"ams1": a_check_result(a_healthy_lock())}, took_s=1
+    ),
+    "treated": lambda: replace(a_check_result(a_leak()), remediation=UNATTENDED[1]),
+    "not_treated": lambda: replace(a_check_result(a_leak()), remediation=UNATTENDED[2]),
 }
 
 
@@ -97,7 +99,7 @@ def nagios(checked: Callable[[], CheckOutcome]) -> str:
 def prometheus_help() -> str:
     """Return the HELP line of each metric. Other tests assert the values."""
     out = io.StringIO()
-    write_prometheus(replace(a_checkup(a_leak()), remediation=UNATTENDED[1]), out, {})
+    write_prometheus(replace(a_check_result(a_leak()), remediation=UNATTENDED[1]), out, {})
     lines = out.getvalue().splitlines(keepends=True)
     return "".join(line for line in lines if line.startswith("# HELP"))
 
@@ -109,7 +111,7 @@ def message(reported: Callable[[], list[Change]]) -> str:
 
 
 def _reported(*locks: LockReport, **fields: Any) -> list[Change]:
-    return _changes(a_checkup(*locks, **fields))
+    return _changes(a_check_result(*locks, **fields))
 
 
 def _changes(checked: CheckResult) -> list[Change]:
@@ -162,7 +164,7 @@ MESSAGES: dict[str, Callable[[], list[Change]]] = {
     "question": _blocking_and_eternal,
     "gone": _resolved,
     "reminder": _reminder,
-    "treated": lambda: _changes(replace(a_checkup(a_leak()), remediation=UNATTENDED[1])),
+    "treated": lambda: _changes(replace(a_check_result(a_leak()), remediation=UNATTENDED[1])),
     "unknown": lambda: _reported(a_healthy_lock(), interrupted="stopped by `--timeout 30s`"),
     "test": lambda: [make_test_change(NOON)],
 }

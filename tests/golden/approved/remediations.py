@@ -43,11 +43,11 @@ from tests.support.factories.plans import (
     a_refusal,
     a_session,
     a_target,
-    a_treated,
+    an_action_result,
     an_approved_hold,
-    an_undone,
-    everything_planned,
-    everything_treated,
+    an_undo_result,
+    full_plan,
+    full_remediation_report,
     left_alone,
     report_parts,
 )
@@ -110,7 +110,7 @@ def revoke_screen(width: int) -> str:
     relapse = Reacquired(
         **lock, key=queue.holder, was_waiting=True, renewals=1, held_s=30.0, waiters=5, gave_up=29
     )
-    result = a_treated(target=plan.targets[0], queues=(queue,))
+    result = an_action_result(target=plan.targets[0], queues=(queue,))
     report = RemediationReport(plan=plan, results=(result,), watched_s=30.0, relapses=(relapse,))
     screen.write(page(report_parts(report, RevokeSuggestions(RevokeFlags(verify_s=30.0))), width))
     return screen.getvalue()
@@ -126,7 +126,7 @@ def offers_screen(width: int) -> str:
     )
     typed = "/my-lock/orders\n/my-lock/billing\n\ny\n\n"
     plan, screen = _dialog(a_plan(offered=offered), typed, width)
-    results = tuple(a_treated(target=target) for target in plan.targets)
+    results = tuple(an_action_result(target=target) for target in plan.targets)
     screen.write(page(report_parts(RemediationReport(plan=plan, results=results)), width))
     return screen.getvalue()
 
@@ -141,7 +141,7 @@ def _verified(**fields: Any) -> Parts:
             is_usual_hold=is_usual,
         )
 
-    waiter, stranger = everything_treated().relapses
+    waiter, stranger = full_remediation_report().relapses
     report = RemediationReport(
         plan=a_plan(),
         results=(),
@@ -159,7 +159,7 @@ def _verified(**fields: Any) -> Parts:
 
 
 def _undone(*args: Any, **fields: Any) -> Parts:
-    return lambda: render_undo_result(an_undone(*args, **fields))
+    return lambda: render_undo_result(an_undo_result(*args, **fields))
 
 
 TREATMENTS: dict[str, Parts] = {
@@ -173,7 +173,7 @@ TREATMENTS: dict[str, Parts] = {
     ),
     "verified": _verified(),
     "verified_partly": _verified(stopped="etcd is unreachable"),
-    "plan_everything": _plan(everything_planned),
+    "plan_everything": _plan(full_plan),
     "plan_nothing_left": _plan(
         lambda: replace(a_plan(), targets=(), refused=(a_refusal(),), too_young=1)
     ),
@@ -196,8 +196,10 @@ TREATMENTS: dict[str, Parts] = {
     "plan_full_revoke": _plan(
         lambda: a_plan(alarms=(ClusterAlarm("NOSPACE", 0xA1),), might_refuse_deletes=True)
     ),
-    "treated_everything": lambda: report_parts(everything_treated()),
-    "treated": lambda: report_parts(RemediationReport(plan=a_plan(), results=(a_treated(),))),
+    "treated_everything": lambda: report_parts(full_remediation_report()),
+    "treated": lambda: report_parts(
+        RemediationReport(plan=a_plan(), results=(an_action_result(),))
+    ),
     "undone": _undone(),
     "undone_gone": _undone(Result.REFUSED, changed=(KeyGone(b"/k"),)),
     "undone_partly": _undone(Result.PARTLY, failure="no"),

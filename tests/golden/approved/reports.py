@@ -16,7 +16,7 @@ from lockdoctor.manual.explain import explanation_parts, summary_parts
 from lockdoctor.output.terminal.show import show_parts
 from lockdoctor.output.terminal.summary import View, scan_parts
 from lockdoctor.verdict_docs import Explanation
-from tests.support.factories.checks import FAILED, a_checkup, a_healthy_lock
+from tests.support.factories.checks import FAILED, a_check_result, a_healthy_lock
 from tests.support.factories.output import page
 from tests.support.factories.remediation_examples import UNATTENDED
 from tests.support.factories.report_examples import (
@@ -32,11 +32,11 @@ from tests.support.factories.report_examples import a_healthy_lock as a_released
 from tests.support.factories.reports import (
     NOON,
     a_key,
+    a_lease_sample,
     a_lock,
     a_lock_report,
     a_report,
     a_session,
-    an_observation,
 )
 
 REPORTS: dict[str, Callable[[], Report]] = {
@@ -71,7 +71,7 @@ def show(report: Callable[[], Report]) -> str:
 def check() -> str:
     out = io.StringIO()
     for unattended in UNATTENDED:
-        checked = replace(a_checkup(a_healthy_lock()), remediation=unattended)
+        checked = replace(a_check_result(a_healthy_lock()), remediation=unattended)
         write_check(checked, out, width=80, color=False)
         out.write("-" * 80 + "\n")
     write_check(FAILED, out, width=80, color=False)
@@ -105,7 +105,7 @@ def _seen_earlier() -> Report:
     lock = a_leak(waiters=0)
     trace = lock.holder_trace
     assert trace is not None
-    longer = replace(trace, samples=(an_observation(at=NOON - 7200), *trace.samples))
+    longer = replace(trace, samples=(a_lease_sample(at=NOON - 7200), *trace.samples))
     return a_report(replace(lock, traces={trace.lease_id: longer}))
 
 

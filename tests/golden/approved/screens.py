@@ -11,14 +11,14 @@ from lockdoctor.watch.keyboard import Key
 from lockdoctor.watch.runner import write_events
 from lockdoctor.watch.screen import render_frame
 from lockdoctor.watch.state import Size, UiState, apply_event
-from tests.support.factories.live_states import a_picture, an_event, every_event
+from tests.support.factories.live_states import a_live_state, an_event, every_event
 from tests.support.factories.report_examples import everything
 
 
 def screen(columns: int, rows: int, *pressed: Key | str, error: str | None = None) -> str:
     """Render a screen with every panel filled, followed by a rule that shows its width."""
     repeated = (an_event(EventKind.GAVE_UP, number) for number in range(20, 33))
-    live_state = a_picture(everything(), *every_event(), *repeated, error=error)
+    live_state = a_live_state(everything(), *every_event(), *repeated, error=error)
     ui = reduce(apply_event, pressed, apply_event(UiState(size=Size(columns, rows)), live_state))
     lines = render_frame(ui, live_state.at, color=False)
     return "\n".join([*lines, "=" * columns, ""])

@@ -29,7 +29,7 @@ from lockdoctor.remediation.plan.messages import (
 from tests.support.factories import commands
 from tests.support.factories.evidence import EVIDENCE
 from tests.support.factories.headlines import HEADLINES
-from tests.support.factories.plans import everything_planned, everything_treated
+from tests.support.factories.plans import full_plan, full_remediation_report
 from tests.support.factories.processes import a_member, a_process, a_server, goroutine_counts
 from tests.support.factories.remediation_examples import OUTCOMES, REASONS, UNATTENDED
 
@@ -61,12 +61,12 @@ def treated() -> Iterator[str]:
             f"{type(result.target).__name__} {result.result.value}:"
             f" {describe_action_result(result)}"
         )
-    report = everything_treated()
+    report = full_remediation_report()
     yield from (
         f"QueueState: {describe_new_holder(q)}" for result in report.results for q in result.queues
     )
     yield from (f"Reacquired: {describe_reacquired_lock(relapse)}" for relapse in report.relapses)
-    for target in everything_planned().targets:
+    for target in full_plan().targets:
         yield f"after {target.action.value}: {describe_client_impact(target)}"
 
 

@@ -17,8 +17,8 @@ from lockdoctor.check.notify_destinations import parse_destination
 from lockdoctor.check.notify_state import ChangeKind
 from lockdoctor.etcd.local_server import reserve_port
 from lockdoctor.runtime.clock import SystemClock
+from tests.support.factories.notifications import LINK, a_message
 from tests.support.programs import installed
-from tests.unit.check.test_notify_messages import LINK, a_message
 
 
 @pytest.fixture

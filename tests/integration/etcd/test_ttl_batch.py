@@ -23,12 +23,12 @@ from lockdoctor.runtime.clock import SystemClock
 from tests.support.etcd.http2_server import (
     RAFT_TERM,
     Request,
-    asked_for,
     greeting,
-    ttl_answer,
+    parse_ttl_request,
     ttl_of,
+    ttl_response,
 )
-from tests.support.etcd.misbehaving_member import OddMember, Script, Session, serving
+from tests.support.etcd.misbehaving_member import Script, ScriptedMember, Session, serving
 from tests.support.eventually import eventually, run
 
 IDS = range(0x7000, 0x7000 + 400)
@@ -80,7 +80,7 @@ async def read(
         await cluster.close()
 
 
-def serve(member: OddMember, ids: Iterable[int] = IDS, **more: Any) -> ReadResult:
+def serve(member: ScriptedMember, ids: Iterable[int] = IDS, **more: Any) -> ReadResult:
     """Start the mock member and look up the leases on it."""
 
     async def scenario() -> ReadResult:
@@ -91,7 +91,7 @@ def serve(member: OddMember, ids: Iterable[int] = IDS, **more: Any) -> ReadResul
 
 
 def test_repeated_reads_share_one_connection_without_fallback() -> None:
-    member = OddMember(answer_all)
+    member = ScriptedMember(answer_all)
     result = serve(member, times=3)
 
     result.assert_complete()
@@ -115,7 +115,7 @@ class JumpingClock(SystemClock):
 
 
 def test_rate_limit_that_clears_between_two_clock_reads_does_not_stall() -> None:
-    serve(OddMember(answer_all), clock=JumpingClock(), per_s=100).assert_complete()
+    serve(ScriptedMember(answer_all), clock=JumpingClock(), per_s=100).assert_complete()
 
 
 def test_rate_limited_requests_are_sent_in_bursts() -> None:
@@ -127,7 +127,7 @@ def test_rate_limited_requests_are_sent_in_bursts() -> None:
         answer_all(session, requests)
 
     ids = range(1, 801)
-    serve(OddMember(script), ids, per_s=5000).assert_complete(ids)
+    serve(ScriptedMember(script), ids, per_s=5000).assert_complete(ids)
 
     arrived = list(accumulate(batches))
     paced = [size for size, total in zip(batches, arrived, strict=True) if total > 550]
@@ -143,7 +143,7 @@ def test_requests_carry_few_headers_and_require_a_leader() -> None:
         headers.extend(request.headers for request in requests)
         answer_all(session, requests)
 
-    serve(OddMember(script))
+    serve(ScriptedMember(script))
 
     assert len({tuple(fields.items()) for fields in headers}) == 1
     assert headers[0][":path"] == "/etcdserverpb.Lease/LeaseTimeToLive"
@@ -175,7 +175,7 @@ def test_restrictive_http2_settings_are_respected(settings: dict[int, int], scri
         assert len(requests) <= settings.get(h2.MAX_CONCURRENT_STREAMS, 1000)
         script(session, requests)
 
-    member = OddMember(watched, greeting(settings))
+    member = ScriptedMember(watched, greeting(settings))
     result = serve(member, IDS[:30])
 
     result.assert_complete(IDS[:30])
@@ -192,7 +192,7 @@ def test_goaway_retries_only_the_unprocessed_requests() -> None:
             session.write(frame(h2.GOAWAY, 0, 0, h2.UINT32.pack(last) + b"\0\0\0\0"))
             answer_all(session, [request for request in requests if request.stream <= last])
 
-    member = OddMember(script)
+    member = ScriptedMember(script)
     result = serve(member)
 
     result.assert_complete()
@@ -205,12 +205,12 @@ def test_reset_streams_are_retried_through_grpc() -> None:
 
     def script(session: Session, requests: Sequence[Request]) -> None:
         for request in requests:
-            if asked_for(request)[0] % 10 == 3:
+            if parse_ttl_request(request)[0] % 10 == 3:
                 session.write(h2.reset_frame(request.stream, 7))
             else:
                 session.answer(request)
 
-    member = OddMember(script)
+    member = ScriptedMember(script)
     result = serve(member)
 
     result.assert_complete()
@@ -224,7 +224,7 @@ def test_broken_connection_neither_loses_nor_duplicates_samples(spoken: int) -> 
 
     def script(session: Session, requests: Sequence[Request]) -> None:
         responses = [
-            session.peer.answer(request.stream, ttl_answer(asked_for(request)[0]))
+            session.peer.answer(request.stream, ttl_response(parse_ttl_request(request)[0]))
             for request in requests
         ]
         if session.number > 0 or not requests:
@@ -234,7 +234,7 @@ def test_broken_connection_neither_loses_nor_duplicates_samples(spoken: int) -> 
             session.close()
             ends.extend(accumulate(map(len, responses)))
 
-    member = OddMember(script)
+    member = ScriptedMember(script)
     result = serve(member)
 
     result.assert_complete()
@@ -251,7 +251,7 @@ def test_repeatedly_broken_connections_fall_back_to_grpc_with_a_note() -> None:
         if requests:
             session.close()
 
-    member = OddMember(script)
+    member = ScriptedMember(script)
     result = serve(member)
 
     result.assert_complete()
@@ -266,7 +266,7 @@ def test_silent_member_raises_a_cluster_timeout() -> None:
         """Never respond."""
 
     async def scenario() -> None:
-        async with serving(OddMember(script)) as address:
+        async with serving(ScriptedMember(script)) as address:
             with pytest.raises(ClusterTimeoutError, match="timed out"):
                 await read(address, command_timeout_s=0.4)
 
@@ -279,9 +279,11 @@ def test_few_unanswered_requests_time_out_and_are_reset() -> None:
 
     def script(session: Session, requests: Sequence[Request]) -> None:
         sessions.add(session)
-        answer_all(session, [request for request in requests if asked_for(request)[0] not in lost])
+        answer_all(
+            session, [request for request in requests if parse_ttl_request(request)[0] not in lost]
+        )
 
-    result = serve(OddMember(script), command_timeout_s=1.5)
+    result = serve(ScriptedMember(script), command_timeout_s=1.5)
 
     failed = {sample.lease_id for sample in result.answers if isinstance(sample, FailedSample)}
     assert failed == lost
@@ -293,7 +295,7 @@ def test_few_unanswered_requests_time_out_and_are_reset() -> None:
 
 
 def test_server_with_zero_concurrent_streams_falls_back_to_grpc() -> None:
-    member = OddMember(answer_all, greeting({h2.MAX_CONCURRENT_STREAMS: 0}))
+    member = ScriptedMember(answer_all, greeting({h2.MAX_CONCURRENT_STREAMS: 0}))
     result = serve(member, IDS[:40])
     result.assert_complete(IDS[:40])
     assert len(member.asked_by_rpc) == 40
@@ -308,7 +310,7 @@ def test_server_with_zero_concurrent_streams_falls_back_to_grpc() -> None:
     ],
 )
 def test_non_http2_greeting_falls_back_to_grpc_with_a_note(hello: bytes) -> None:
-    member = OddMember(answer_all, hello)
+    member = ScriptedMember(answer_all, hello)
     result = serve(member)
 
     result.assert_complete()
@@ -319,7 +321,7 @@ def test_non_http2_greeting_falls_back_to_grpc_with_a_note(hello: bytes) -> None
 
 
 def test_incomplete_greeting_falls_back_to_grpc_with_a_note() -> None:
-    member = OddMember(answer_all, b"\0\0\0")
+    member = ScriptedMember(answer_all, b"\0\0\0")
     result = serve(member, dial_timeout_s=0.3)
     result.assert_complete()
     assert len(result.notes) == 1
@@ -327,7 +329,7 @@ def test_incomplete_greeting_falls_back_to_grpc_with_a_note() -> None:
 
 def wrong_lease(session: Session, request: Request) -> bytes:
     """Return a response for a different lease."""
-    return session.peer.answer(request.stream, ttl_answer(asked_for(request)[0] + 1))
+    return session.peer.answer(request.stream, ttl_response(parse_ttl_request(request)[0] + 1))
 
 
 def no_message(session: Session, request: Request) -> bytes:
@@ -358,7 +360,7 @@ def test_malformed_response_falls_back_to_grpc_with_a_note(broken: Any) -> None:
             else:
                 session.answer(request)
 
-    member = OddMember(script)
+    member = ScriptedMember(script)
     result = serve(member)
 
     result.assert_complete()
@@ -375,14 +377,14 @@ def test_corrupted_bytes_give_one_result_per_lease_or_a_timeout(seed: int) -> No
     def script(session: Session, requests: Sequence[Request]) -> None:
         for request in requests:
             response = bytearray(
-                session.peer.answer(request.stream, ttl_answer(asked_for(request)[0]))
+                session.peer.answer(request.stream, ttl_response(parse_ttl_request(request)[0]))
             )
             if rng.random() < 0.02:
                 at = rng.randrange(len(response))
                 response[at : at + rng.randrange(9)] = rng.randbytes(rng.randrange(9))
             session.write(bytes(response))
 
-    member = OddMember(script)
+    member = ScriptedMember(script)
     try:
         result = serve(member, command_timeout_s=1.0)
     except ClusterTimeoutError as silent:
@@ -398,7 +400,7 @@ def test_denied_lookup_is_retried_without_keys_on_the_same_connection(
 
     def script(session: Session, requests: Sequence[Request]) -> None:
         for request in requests:
-            lease_id, wants_keys = asked_for(request)
+            lease_id, wants_keys = parse_ttl_request(request)
             if wants_keys and lease_id % one_in == 0:
                 session.write(
                     session.peer.refuse(request.stream, 7, "etcdserver: permission denied")
@@ -406,7 +408,7 @@ def test_denied_lookup_is_retried_without_keys_on_the_same_connection(
             else:
                 session.answer(request, [b"b", b"a"] if wants_keys else [])
 
-    member = OddMember(script)
+    member = ScriptedMember(script)
     result = serve(member, IDS[:count], with_keys=True, command_timeout_s=60.0)
 
     result.assert_complete(IDS[:count])
@@ -427,7 +429,7 @@ def test_rejected_token_is_refreshed_once() -> None:
             else:
                 session.answer(request)
 
-    member = OddMember(script)
+    member = ScriptedMember(script)
     result = serve(member, user="root", password="secret")
 
     result.assert_complete()
@@ -440,7 +442,7 @@ def test_rejected_token_is_refreshed_once() -> None:
 
 
 def test_exhausted_stream_ids_open_a_new_connection() -> None:
-    member = OddMember(answer_all)
+    member = ScriptedMember(answer_all)
 
     async def scenario() -> ReadResult:
         async with serving(member) as address:
@@ -458,7 +460,7 @@ def test_exhausted_stream_ids_open_a_new_connection() -> None:
 
 
 def test_concurrent_reads_are_independent() -> None:
-    member = OddMember(answer_all)
+    member = ScriptedMember(answer_all)
 
     async def scenario() -> None:
         async with serving(member) as address:
@@ -489,7 +491,7 @@ def test_abandoned_read_resets_its_streams_and_keeps_the_connection() -> None:
             answer_all(session, requests)
 
     async def scenario() -> None:
-        async with serving(OddMember(script)) as address:
+        async with serving(ScriptedMember(script)) as address:
             settings = ConnectionSettings(endpoints=(address,))
             cluster = await connect(settings, SystemClock(), math.inf)
             sample = cluster.read_leases(map(LeaseId, IDS[:16]), with_keys=False)

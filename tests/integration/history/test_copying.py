@@ -17,13 +17,13 @@ from lockdoctor.model.verdict import VerdictKind
 from tests.support.factories.history import (
     ORDERS,
     a_clock,
+    a_hold_seen,
     a_run,
-    a_sight,
     by_lease,
-    recalled,
+    load_prior_runs_at,
     stored,
 )
-from tests.support.factories.reports import NOON, an_observation
+from tests.support.factories.reports import NOON, a_lease_sample
 from tests.support.postgres_server import PostgresServer
 
 
@@ -34,8 +34,8 @@ def old(tmp_path: Path) -> Path:
     for at in (NOON, NOON + 300, NOON + 600):
         run = a_run(
             at,
-            holds=[a_sight(at)],
-            samples=by_lease(an_observation(at=at)),
+            holds=[a_hold_seen(at)],
+            samples=by_lease(a_lease_sample(at=at)),
             findings=[FindingSeen(VerdictKind.LEAKED_LOCK, ORDERS)],
             listed=ListedLeases(lease_ids={LeaseId(1)}, sessions=[LeaseId(1)]),
         )
@@ -61,7 +61,7 @@ def test_round_trip_through_postgres_preserves_the_history(
     assert exported(old) == exported(shared) == exported(back)
     for place in (old, shared, back):
         stored(place, a_run(NOON + 900))
-        prior_runs = recalled(place, NOON + 1200)
+        prior_runs = load_prior_runs_at(place, NOON + 1200)
         assert (prior_runs.runs, [finding.runs for finding in prior_runs.findings]) == (4, [])
 
 

@@ -8,8 +8,8 @@ from lockdoctor.history.sqlite_store import open_history
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import Hold
 from lockdoctor.model.run_record import ListedLeases, RunRecord
-from tests.support.factories.history import a_clock, a_run, a_sight, ask, by_lease
-from tests.support.factories.reports import NOON, an_observation
+from tests.support.factories.history import a_clock, a_hold_seen, a_run, by_lease, query_prior_runs
+from tests.support.factories.reports import NOON, a_lease_sample
 from tests.support.paths import DATA
 from tests.support.postgres_server import PostgresServer
 
@@ -22,8 +22,8 @@ def a_check(at: float) -> RunRecord:
     leases = frozenset(map(LeaseId, LOCKS))
     return a_run(
         at,
-        holds=[a_sight(at, hold, lease_id=hold.create_revision) for hold in HOLDS],
-        samples=by_lease(*(an_observation(at=at, lease_id=lease) for lease in LOCKS)),
+        holds=[a_hold_seen(at, hold, lease_id=hold.create_revision) for hold in HOLDS],
+        samples=by_lease(*(a_lease_sample(at=at, lease_id=lease) for lease in LOCKS)),
         listed=ListedLeases(lease_ids=leases, sessions=()),
     )
 
@@ -44,7 +44,7 @@ def test_check_does_no_sequential_scan_of_a_large_table(postgres: PostgresServer
     before = len(postgres.log())
 
     with open_history(place, a_clock(NOON + 300)) as history:
-        prior_runs = ask(history, HOLDS, lease_ids=tuple(map(LeaseId, LOCKS)))
+        prior_runs = query_prior_runs(history, HOLDS, lease_ids=tuple(map(LeaseId, LOCKS)))
         history.record(a_check(NOON + 300))
         history.prune()
 

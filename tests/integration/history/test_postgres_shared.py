@@ -24,11 +24,11 @@ from tests.support.factories.history import (
     CLUSTER,
     HOLD,
     a_clock,
-    a_mark,
+    a_hold_seen,
+    a_revision_time,
     a_run,
-    a_sight,
-    ask,
-    recalled,
+    load_prior_runs_at,
+    query_prior_runs,
     stored,
 )
 from tests.support.factories.reports import NOON
@@ -55,18 +55,18 @@ def test_concurrent_runs_of_two_hosts_share_one_lineage(place: DatabaseAddress) 
         open_history(place, a_clock(NOON, boot_id="a")) as one,
         open_history(place, a_clock(NOON + 3, boot_id="b")) as other,
     ):
-        other.record(a_run(NOON + 3, revision_times=(a_mark(NOON + 3, 120),)))
-        assert list(ask(one, revision=110).holds) == [HOLD]
-        one.record(a_run(NOON, revision_times=(a_mark(NOON, 110),)))
+        other.record(a_run(NOON + 3, revision_times=(a_revision_time(NOON + 3, 120),)))
+        assert list(query_prior_runs(one, revision=110).holds) == [HOLD]
+        one.record(a_run(NOON, revision_times=(a_revision_time(NOON, 110),)))
 
-    assert recalled(place, a_clock(NOON + 300, boot_id="c"), revision=130).runs == 3
+    assert load_prior_runs_at(place, a_clock(NOON + 300, boot_id="c"), revision=130).runs == 3
 
 
 def test_restore_between_runs_of_two_hosts_starts_a_new_lineage(place: DatabaseAddress) -> None:
     """A run that was stored before another began is older, whatever the clocks say."""
-    stored(place, a_run(revision_times=(a_mark(NOON, 120),)), a_clock(boot_id="a"))
+    stored(place, a_run(revision_times=(a_revision_time(NOON, 120),)), a_clock(boot_id="a"))
 
-    assert recalled(place, a_clock(NOON, boot_id="b"), revision=110).runs == 0
+    assert load_prior_runs_at(place, a_clock(NOON, boot_id="b"), revision=110).runs == 0
 
 
 def test_no_session_state_outlives_a_transaction(place: DatabaseAddress) -> None:
@@ -75,7 +75,7 @@ def test_no_session_state_outlives_a_transaction(place: DatabaseAddress) -> None
         history.record(a_run())
         with pytest.raises(ZeroDivisionError):
             history.update_notifications("x", lambda _: [][: 1 // 0])
-        ask(history)
+        query_prior_runs(history)
         connection = history._connection
         left = "SELECT count(*), current_setting('search_path') FROM pg_prepared_statements"
         assert tuple(connection.execute(left).fetchone()) == (0, '"$user", public')
@@ -96,7 +96,7 @@ def test_concurrent_first_runs_create_the_schema_once(postgres: PostgresServer, 
     with nullcontext(place) if way == "directly" else pooled(postgres, name) as place:
         with ThreadPoolExecutor(6) as machines:
             list(machines.map(run_on, "abcdef"))
-        prior_runs = recalled(place, NOON + 300)
+        prior_runs = load_prior_runs_at(place, NOON + 300)
         with open_reader(place, a_clock(NOON + 300)) as reader:
             commands = [run.command for run in reader.runs()]
 
@@ -126,7 +126,7 @@ def test_run_is_blocked_only_by_a_run_on_the_same_cluster(
                 run.record(a_run())
         run.record(a_run())
 
-    assert recalled(place, NOON + 60).runs == 1
+    assert load_prior_runs_at(place, NOON + 60).runs == 1
 
 
 def test_read_only_role_can_read_but_not_write(
@@ -178,7 +178,7 @@ def test_prune_deletes_old_runs_one_cluster_at_a_time(
 ) -> None:
     """Age is measured by the server's clock, and clusters that no longer exist are included."""
     for cluster_id in (1, 2, 2):
-        stored(place, a_run(cluster_id=cluster_id, holds=[a_sight()]))
+        stored(place, a_run(cluster_id=cluster_id, holds=[a_hold_seen()]))
     postgres.ask("UPDATE lockdoctor.run SET stored_at = 0 WHERE id < 3", database(place))
     left = "SELECT array_agg(id ORDER BY id) FROM lockdoctor."
 
@@ -198,14 +198,14 @@ def test_run_is_stored_once_across_a_server_restart(
     monkeypatch.setattr("lockdoctor.history.postgres_store.RESTART_S", 100.0)  # it may be busy
     stored(place, a_run())
     with open_history(place, a_clock(NOON + 60)) as history:
-        ask(history)
+        query_prior_runs(history)
         postgres.stop()
         restart = threading.Timer(0.5, postgres.start)
         restart.start()
         history.record(a_run(NOON + 60))
         restart.join()
 
-    assert recalled(place, NOON + 300).runs == 2
+    assert load_prior_runs_at(place, NOON + 300).runs == 2
 
 
 def test_hung_server_times_out(
@@ -287,7 +287,7 @@ def test_multi_host_address_writes_to_the_primary_and_reads_from_a_standby(
         with open_reader(DatabaseAddress(both), a_clock(NOON + 60)) as reader:
             hosts = reader._connection.execute("SELECT pg_is_in_recovery()").fetchone()
 
-    assert recalled(place, NOON + 300).runs == 1
+    assert load_prior_runs_at(place, NOON + 300).runs == 1
     assert tuple(hosts) == (True,)
 
 
@@ -297,7 +297,7 @@ def test_libpq_keyword_string_connects(postgres: PostgresServer, place: Database
 
     stored(parse_history_location(f"{where} user=ops password='{password}'"), a_run())
 
-    assert recalled(place, NOON + 300).runs == 1
+    assert load_prior_runs_at(place, NOON + 300).runs == 1
 
 
 @pytest.mark.parametrize("given", ["x:postgresql", "./host=db", "runs/dbname=x", "a=b", "host=a b"])

@@ -14,7 +14,7 @@ import pytest
 from lockdoctor.history_location import DatabaseAddress
 from tests.project.docs.operating import text, unit
 from tests.support.etcd.certificates import Authority
-from tests.support.factories.history import a_run, recalled, stored
+from tests.support.factories.history import a_run, load_prior_runs_at, stored
 from tests.support.factories.reports import NOON
 from tests.support.postgres_server import PASSWORD, PostgresServer
 from tests.support.programs import installed
@@ -44,7 +44,7 @@ def test_sslrootcert_system_finds_the_system_ca_bundle(
 
     stored(DatabaseAddress(address), a_run())
 
-    assert recalled(DatabaseAddress(address), NOON + 300).runs == 1
+    assert load_prior_runs_at(DatabaseAddress(address), NOON + 300).runs == 1
 
 
 class _NoPaths:

@@ -14,7 +14,7 @@ import pytest
 from tests.support.factories.live_states import an_event
 from tests.support.factories.report_examples import everything
 from tests.support.factories.reports import a_report
-from tests.support.serve.proxies import COMMANDS, Proxy, running
+from tests.support.serve.proxies import COMMANDS, Proxy, run_proxy
 from tests.support.serve.site import RunningSite
 
 HOST = "locks.example.org", "/"
@@ -38,7 +38,7 @@ def proxy(
 ) -> Iterator[Proxy]:
     """Each proxy, running with its documented configuration."""
     directory = tmp_path_factory.mktemp("proxy")
-    with running(request.param, site.url.removeprefix("http://"), directory) as started:
+    with run_proxy(request.param, site.url.removeprefix("http://"), directory) as started:
         yield started
 
 
@@ -95,7 +95,7 @@ def test_links_work_when_nginx_rewrites_the_path(site: RunningSite, tmp_path: Pa
     """With a URI in proxy_pass, nginx strips its location and merges slashes in lock names."""
     server = site.url.removeprefix("http://")
     change = "proxy_pass http://127.0.0.1:9817;", "proxy_pass http://127.0.0.1:9817/;"
-    with running("nginx.conf", server, tmp_path, lambda text: text.replace(*change)) as proxy:
+    with run_proxy("nginx.conf", server, tmp_path, lambda text: text.replace(*change)) as proxy:
         follow(proxy, *HOST)
         follow(proxy, *BELOW_A_PATH)
 

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import configparser
+import json
 from collections.abc import Iterator
+from typing import Any
 
 from tests.project.docs.pages import OPERATING
 
@@ -33,3 +35,11 @@ def unit(name: str) -> configparser.ConfigParser:
     parser.optionxform = str  # type: ignore[assignment,method-assign]  # names keep their case
     parser.read_string(text(name))
     return parser
+
+
+DASHBOARD = OPERATING / "grafana-dashboard.json"
+
+
+def dashboard() -> dict[str, Any]:
+    document: dict[str, Any] = json.loads(DASHBOARD.read_text(encoding="utf-8"))
+    return document

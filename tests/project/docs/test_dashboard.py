@@ -18,7 +18,7 @@ from typing import Any
 import pytest
 
 from tests.project.docs.alerts import RULES
-from tests.project.docs.test_monitoring import dashboard
+from tests.project.docs.operating import dashboard
 from tests.support.factories.checks import a_healthy_lock, a_leak
 from tests.support.factories.live_states import every_event
 from tests.support.factories.reports import a_report

@@ -11,8 +11,8 @@ from pathlib import Path
 import yaml
 
 from lockdoctor.cli import main
+from tests.support.lint.go_source import HEAD, function
 from tests.support.paths import ROOT
-from tests.unit.lint.test_sessions import HEAD, function
 
 
 def test_pre_commit_hook_parses_and_excludes_test_files() -> None:

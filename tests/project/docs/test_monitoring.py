@@ -20,13 +20,13 @@ from lockdoctor.check.prometheus import write_prometheus
 from lockdoctor.model.verdict import HARMLESS_VERDICTS, VerdictKind
 from lockdoctor.serve.metrics import Exporter
 from tests.project.docs.alerts import MATCHER, RULES, Sample, fires, rules, samples
-from tests.project.docs.pages import OPERATING, Page
-from tests.support.factories.checks import FAILED, a_checkup, a_healthy_lock, a_leak
-from tests.support.factories.live_states import a_picture, every_event
+from tests.project.docs.operating import dashboard
+from tests.project.docs.pages import Page
+from tests.support.factories.checks import FAILED, a_check_result, a_healthy_lock, a_leak
+from tests.support.factories.live_states import a_live_state, every_event
 from tests.support.factories.reports import a_lock_report, a_report, a_session
 from tests.support.paths import ROOT
 
-DASHBOARD = OPERATING / "grafana-dashboard.json"
 SCRAPE_LABELS = frozenset({"instance", "job"})
 """Labels that Prometheus adds."""
 
@@ -60,13 +60,13 @@ def page(checked: AnyCheckResult) -> list[Sample]:
 
 def served() -> list[Sample]:
     """Return the metrics of `lockdoctor serve` after one event of each kind."""
-    exporter, live_state = Exporter(10), a_picture(a_report(a_lock_report()), *every_event())
+    exporter, live_state = Exporter(10), a_live_state(a_report(a_lock_report()), *every_event())
     exporter.counters.record("production", ScanHealth(), live_state)
     return samples(exporter.render({"production": live_state}, last_reload_succeeded=True).decode())
 
 
-LEAK = page(a_checkup(a_leak(), a_healthy_lock(), sessions=(a_session(),)))
-HEALTHY = page(a_checkup(a_healthy_lock(), sessions=(a_session(),)))
+LEAK = page(a_check_result(a_leak(), a_healthy_lock(), sessions=(a_session(),)))
+HEALTHY = page(a_check_result(a_healthy_lock(), sessions=(a_session(),)))
 EXPORTED = [*LEAK, *served()]
 LABELS = {sample.name: sample.labels.keys() | SCRAPE_LABELS for sample in EXPORTED}
 VALUES = {
@@ -74,11 +74,6 @@ VALUES = {
     for sample in EXPORTED
     for label in sample.labels
 }
-
-
-def dashboard() -> dict[str, Any]:
-    document: dict[str, Any] = json.loads(DASHBOARD.read_text(encoding="utf-8"))
-    return document
 
 
 def expressions() -> Iterator[str]:

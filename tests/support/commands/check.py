@@ -10,7 +10,7 @@ from typing import Any
 
 import grpc.aio
 
-from tests.support.commands.scan import PROGRAM, run_here
+from tests.support.commands.scan import PROGRAM, run_in_process
 from tests.support.etcd.writer import Writer
 
 MAX_CHECK_S = 60.0
@@ -40,7 +40,7 @@ class Checker:
 
     def by_cron(self, *flags: str) -> Checked:
         """Run a check in a subprocess, as cron does."""
-        return finished(self.started(*flags))
+        return finish_check(self.started(*flags))
 
     def started(self, *flags: str) -> subprocess.Popen[str]:
         """Start a check in a subprocess."""
@@ -49,14 +49,14 @@ class Checker:
 
     def here(self, *flags: str) -> Checked:
         """Run a check in this process, which avoids the startup cost."""
-        return Checked(**run_here(self._args(*flags)))
+        return Checked(**run_in_process(self._args(*flags)))
 
     def _args(self, *flags: str) -> list[str]:
         target_flags = ("--endpoints", self.endpoint, "--prefix-hex", self.prefix.hex())
         return ["check", *target_flags, "--history", str(self.history), *flags]
 
 
-def finished(running: subprocess.Popen[str]) -> Checked:
+def finish_check(running: subprocess.Popen[str]) -> Checked:
     """Wait for a check subprocess, and return its result."""
     try:
         stdout, stderr = running.communicate(timeout=MAX_CHECK_S)
@@ -65,7 +65,7 @@ def finished(running: subprocess.Popen[str]) -> Checked:
     return Checked(status=running.returncode, stdout=stdout, stderr=stderr)
 
 
-def alarming(checked: Checked) -> Checked | None:
+def unless_ok(checked: Checked) -> Checked | None:
     """Return the check if its status is not OK, and otherwise None."""
     return checked if checked.status else None
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from tests.support.commands.scan import PROGRAM, run_here
+from tests.support.commands.scan import PROGRAM, run_in_process
 
 MAX_S = 120.0
 
@@ -79,7 +79,7 @@ class Operator:
     def here(self, *args: str | bytes, command: str = "revoke") -> Run:
         """Run a command in this process, which avoids the startup cost."""
         args = (*command.split(), "--endpoints", self._endpoints, *args)
-        return Run(**run_here(args, **self._state))
+        return Run(**run_in_process(args, **self._state))
 
     @property
     def lines(self) -> list[dict[str, Any]]:
@@ -98,6 +98,6 @@ def finish(running: subprocess.Popen[str]) -> Run:
     return Run(status=running.returncode, stdout=stdout, stderr=stderr)
 
 
-def raw(record: dict[str, Any], field: str) -> bytes:
+def field_bytes(record: dict[str, Any], field: str) -> bytes:
     """Decode the exact bytes of a field from its `_base64` companion."""
     return base64.b64decode(record[f"{field}_base64"])

@@ -76,10 +76,10 @@ def finish_scan(running: subprocess.Popen[str]) -> Scanned:
 
 def scan(endpoint: str, prefix: bytes, *flags: str) -> Scanned:
     """Run a scan with JSON output in this process."""
-    return Scanned(**run_here(_scan_args(endpoint, prefix, "--format", "json", *flags)))
+    return Scanned(**run_in_process(_scan_args(endpoint, prefix, "--format", "json", *flags)))
 
 
-def run_here(args: Sequence[str | bytes], **environ: str) -> dict[str, Any]:
+def run_in_process(args: Sequence[str | bytes], **environ: str) -> dict[str, Any]:
     """
     Run a command line in this process, and return its exit status, stdout and stderr.
 

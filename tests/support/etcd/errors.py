@@ -53,7 +53,7 @@ FULL = (StatusCode.RESOURCE_EXHAUSTED, "mvcc: database space exceeded")
 
 LEASE_NOT_FOUND = (StatusCode.NOT_FOUND, "requested lease not found")
 
-UNSETTLED = (
+OUTCOME_UNKNOWN = (
     (StatusCode.UNAVAILABLE, "etcdserver: request timed out"),
     (
         StatusCode.UNAVAILABLE,
@@ -81,7 +81,7 @@ UNSETTLED = (
 )
 """Errors after which the write may have been applied, or may still be."""
 
-OF_OTHER_REQUESTS = (
+NOT_EXPECTED_FOR_WRITES = (
     (StatusCode.INVALID_ARGUMENT, "invalid sort option"),
     (StatusCode.OUT_OF_RANGE, "mvcc: required revision has been compacted"),
     (StatusCode.OUT_OF_RANGE, "mvcc: required revision is a future revision"),

@@ -15,7 +15,9 @@ import grpc.aio
 
 from lockdoctor.etcd.protos import rpc
 
-ONLY_FOR_ROOT = frozenset({"/etcdserverpb.Maintenance/Status", "/etcdserverpb.Cluster/MemberList"})
+ROOT_ONLY_METHODS = frozenset(
+    {"/etcdserverpb.Maintenance/Status", "/etcdserverpb.Cluster/MemberList"}
+)
 AUTHENTICATE = "/etcdserverpb.Auth/Authenticate"
 STREAMS = frozenset({"/etcdserverpb.Watch/Watch", "/etcdserverpb.Lease/LeaseKeepAlive"})
 
@@ -81,7 +83,7 @@ _NO_USER = (grpc.StatusCode.INVALID_ARGUMENT, "user name is empty")
 
 @asynccontextmanager
 async def guarded_member(
-    address: str, only_for_root: frozenset[str] = ONLY_FOR_ROOT
+    address: str, only_for_root: frozenset[str] = ROOT_ONLY_METHODS
 ) -> AsyncIterator[tuple[str, GuardedMember]]:
     """Serve in front of the given address, and yield the endpoint and the handler."""
     async with grpc.aio.insecure_channel(address) as upstream:

@@ -125,7 +125,7 @@ def ttl_of(lease_id: int) -> tuple[int, int]:
     return lease_id % granted, granted
 
 
-def ttl_answer(lease_id: int, keys: Iterable[bytes] = ()) -> bytes:
+def ttl_response(lease_id: int, keys: Iterable[bytes] = ()) -> bytes:
     """Return a serialized LeaseTimeToLive response with the TTLs from ttl_of()."""
     remaining, granted = ttl_of(lease_id)
     answer = rpc.LeaseTimeToLiveResponse(
@@ -136,7 +136,7 @@ def ttl_answer(lease_id: int, keys: Iterable[bytes] = ()) -> bytes:
     return serialized
 
 
-def asked_for(request: Request) -> tuple[int, bool]:
+def parse_ttl_request(request: Request) -> tuple[int, bool]:
     """Return the request's lease ID, and whether it asks for the attached keys."""
     message = rpc.LeaseTimeToLiveRequest.FromString(request.message[MESSAGE_PREFIX.size :])
     return message.ID, message.keys

@@ -14,9 +14,9 @@ from tests.support.etcd.http2_server import (
     RAFT_TERM,
     Peer,
     Request,
-    asked_for,
     greeting,
-    ttl_answer,
+    parse_ttl_request,
+    ttl_response,
 )
 
 Script: TypeAlias = Callable[["Session", Sequence[Request]], None]
@@ -26,7 +26,7 @@ Script: TypeAlias = Callable[["Session", Sequence[Request]], None]
 class Session(asyncio.Protocol):
     """One client connection."""
 
-    def __init__(self, member: OddMember) -> None:
+    def __init__(self, member: ScriptedMember) -> None:
         """Start without knowing which client has connected."""
         self.peer = Peer()
         self.member = member
@@ -61,7 +61,7 @@ class Session(asyncio.Protocol):
             self.write(frame(h2.PING, h2.ACK, 0, ping))
         self.peer.pings.clear()
         if self._is_fast:
-            self.member.asked += map(asked_for, requests)
+            self.member.asked += map(parse_ttl_request, requests)
             self.member.script(self, requests)
         else:
             for request in requests:
@@ -80,7 +80,9 @@ class Session(asyncio.Protocol):
 
     def answer(self, request: Request, keys: Sequence[bytes] = ()) -> None:
         """Send a normal response."""
-        self.write(self.peer.answer(request.stream, ttl_answer(asked_for(request)[0], keys)))
+        self.write(
+            self.peer.answer(request.stream, ttl_response(parse_ttl_request(request)[0], keys))
+        )
 
     def _greet(self) -> None:
         """Send the preface. The pipelined reader is recognized by its header table size of 0."""
@@ -92,7 +94,7 @@ class Session(asyncio.Protocol):
         self.write(self.member.greeting if self._is_fast else greeting())
 
 
-class OddMember:
+class ScriptedMember:
     """The mock member, with a record of what its clients requested."""
 
     def __init__(self, script: Script, hello: bytes | None = None) -> None:
@@ -131,13 +133,13 @@ class OddMember:
                 token=f"token-{self.tokens}"
             ).SerializeToString()
             return token
-        lease_id, _ = asked_for(request)
+        lease_id, _ = parse_ttl_request(request)
         self.asked_by_rpc.append(lease_id)
-        return ttl_answer(lease_id)
+        return ttl_response(lease_id)
 
 
 @asynccontextmanager
-async def serving(member: OddMember) -> AsyncIterator[str]:
+async def serving(member: ScriptedMember) -> AsyncIterator[str]:
     """Serve on a free port and yield the address."""
     loop = asyncio.get_running_loop()
     server = await loop.create_server(lambda: Session(member), "127.0.0.1", 0)

@@ -26,7 +26,7 @@ LIMITS = MetricLimits(
 )
 
 
-def a_checkup(*locks: LockReport, **fields: Any) -> CheckResult:
+def a_check_result(*locks: LockReport, **fields: Any) -> CheckResult:
     """Build the result of a second check of a prefix; `fields` override the defaults."""
     return CheckResult(
         took_s=fields.pop("took_s", 0.1234),
@@ -116,6 +116,10 @@ def a_healthy_lock(name: bytes = b"/my-lock/mail") -> LockReport:
 def some_clusters() -> ClusterChecks:
     """Build checks of a healthy, a leaking and an unreachable cluster."""
     return ClusterChecks(
-        by_name={"ams1": a_checkup(a_healthy_lock()), "fra1": a_checkup(a_leak()), "lon|1": FAILED},
+        by_name={
+            "ams1": a_check_result(a_healthy_lock()),
+            "fra1": a_check_result(a_leak()),
+            "lon|1": FAILED,
+        },
         took_s=2.25,
     )

@@ -23,17 +23,17 @@ MUTEX = Lock(name=b"/l/q", recipe=Recipe.GO_MUTEX, kind=Kind.LOCK, holder=HOLDER
 CONTENDED = replace(MUTEX, waiters=(WAITER,))
 
 
-def seen(life: SimulatedLease, *moments: float) -> RenewalTrace:
+def trace_at(life: SimulatedLease, *moments: float) -> RenewalTrace:
     """Return the renewal trace for samples at these times, with the raft term confirmed."""
     samples = [life.read(at, asked_s=0.01, answered_s=0.01) for at in moments]
     probe = LeadershipProbe(moments[-1] + 2 * TERM_CONFIRM_DELAY_S, samples[-1].raft_term)
     return build_trace(LEASE, samples, Leadership.from_samples(samples, [probe]))
 
 
-KEPT = seen(kept_alive(60, phase_s=1.0, until=100.0), 0.0, 22.0, 43.0)
-KEPT_ONCE = seen(kept_alive(60, phase_s=1.0, until=100.0), 0.0, 22.0)
-SEEN_ONCE = seen(kept_alive(60, phase_s=1.0, until=100.0), 0.0)
-LEFT_ALONE = seen(SimulatedLease(60, -5.0), 0.0, 22.0, 43.0)
+RENEWED_TWICE = trace_at(kept_alive(60, phase_s=1.0, until=100.0), 0.0, 22.0, 43.0)
+RENEWED_ONCE = trace_at(kept_alive(60, phase_s=1.0, until=100.0), 0.0, 22.0)
+SEEN_ONCE = trace_at(kept_alive(60, phase_s=1.0, until=100.0), 0.0)
+NEVER_RENEWED = trace_at(SimulatedLease(60, -5.0), 0.0, 22.0, 43.0)
 
 
 _RENAMED = {"renewals_of_hold": "renewals", "is_new_hold": "is_new", "history_s": "span_s"}
@@ -56,12 +56,12 @@ def a_context(lock: Lock, thresholds: Thresholds, **fields: Any) -> LockContext:
     return changed(LockContext(lock, thresholds, *parts), **fields)
 
 
-def a_case(lock: Lock = MUTEX, **changes: Any) -> LockContext:
+def a_lock_context(lock: Lock = MUTEX, **changes: Any) -> LockContext:
     """Build the context of a mutex that was held for 43s and renewed twice."""
     context = a_context(
         lock=lock,
         thresholds=Thresholds(),
-        trace=KEPT,
+        trace=RENEWED_TWICE,
         age=HoldAge(at_least_s=43.0),
         renewals_of_hold=2,
         activity=QueueActivity(watched_s=43.0),

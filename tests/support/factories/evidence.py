@@ -83,7 +83,7 @@ from lockdoctor.evidence.renewals import (
 )
 from lockdoctor.evidence.sessions import SessionLeak
 from lockdoctor.locks.leases import LeaseId
-from tests.support.factories.processes import WITNESS_EVIDENCE
+from tests.support.factories.processes import PROCESS_EVIDENCE
 from tests.support.factories.reports import (
     NOON,
 )
@@ -180,7 +180,7 @@ EVIDENCE: tuple[Evidence, ...] = (
     PageUnchanged("http://orders-7f:8080/progress", 700.9, 600.0),
     PageFailed("http://orders-7f:8080/progress", 503, NOON),
     SeenInEarlierRuns(4, 10_800.0, NOON - 10_800.0),
-    *WITNESS_EVIDENCE,
+    *PROCESS_EVIDENCE,
     WaitCycle(RING, 2, 45.2),
     WaitCycle((RING[0], replace(RING[1], is_holder=False)), 2, 0.0),
     WaitCycle(RING[:1], 1, 45.2),

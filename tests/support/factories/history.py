@@ -31,11 +31,11 @@ def a_clock(at: float = NOON, *, boot_id: str | None = BOOT, stepped_s: float = 
     return ClockAnchor(wall_at=at, boot_id=boot_id, steady_at=at - NOON + SINCE_BOOT_S - stepped_s)
 
 
-def a_mark(at: float = NOON, revision: int = 100) -> RevisionTime:
+def a_revision_time(at: float = NOON, revision: int = 100) -> RevisionTime:
     return RevisionTime(asked_at=at, answered_at=at + 0.01, revision=revision)
 
 
-def a_sight(
+def a_hold_seen(
     at: float = NOON,
     hold: Hold = HOLD,
     *,
@@ -65,10 +65,10 @@ def a_run(at: float = NOON, **fields: Any) -> RunRecord:
             "cluster_id": CLUSTER,
             "prefixes": (PREFIX,),
             "raft_term": 2,
-            "revision_times": (a_mark(at),),
+            "revision_times": (a_revision_time(at),),
             "severity": Severity.OK,
             "probes": (LeadershipProbe(at + 0.9, 2, 7),),
-            "holds": (a_sight(at),),
+            "holds": (a_hold_seen(at),),
             **fields,
         }
     )
@@ -87,11 +87,13 @@ def stored(path: HistoryLocation, run: RunRecord, clock: ClockAnchor | None = No
         history.record(run)
 
 
-def recalled(path: HistoryLocation, clock: ClockAnchor | float, **asked: Any) -> PriorRuns:
+def load_prior_runs_at(
+    path: HistoryLocation, clock: ClockAnchor | float, **asked: Any
+) -> PriorRuns:
     """Return the prior runs that a run starting at `clock` would load."""
     anchor = clock if isinstance(clock, ClockAnchor) else a_clock(clock)
     with open_history(path, anchor) as history:
-        return ask(history, **asked)
+        return query_prior_runs(history, **asked)
 
 
 def a_key(hold: Hold, lease_id: int = HOLDER, **fields: Any) -> LockKey:
@@ -101,7 +103,7 @@ def a_key(hold: Hold, lease_id: int = HOLDER, **fields: Any) -> LockKey:
     return LockKey(key=key, lease_id=LeaseId(lease_id), **written)
 
 
-def ask(history: History, holds: Iterable[Hold] = (HOLD,), **asked: Any) -> PriorRuns:
+def query_prior_runs(history: History, holds: Iterable[Hold] = (HOLD,), **asked: Any) -> PriorRuns:
     query = HistoryQuery(
         **{
             "cluster_id": CLUSTER,

@@ -61,7 +61,7 @@ def every_event() -> tuple[LockEvent, ...]:
     return tuple(an_event(kind, number) for number, kind in enumerate(EventKind, start=1))
 
 
-def a_picture(report: Report | None = None, *events: LockEvent, **health: Any) -> LiveState:
+def a_live_state(report: Report | None = None, *events: LockEvent, **health: Any) -> LiveState:
     return LiveState(
         number=1,
         at=NOON + 45.2,

@@ -129,7 +129,7 @@ def a_plan(*targets: Target, **fields: Any) -> RevokePlan:
     return RevokePlan(**{**defaults, **fields})
 
 
-def everything_planned() -> RevokePlan:
+def full_plan() -> RevokePlan:
     """Build a plan with every kind of target, refusals and omitted locks."""
     return a_plan(
         a_target(),
@@ -157,14 +157,14 @@ def hostile_plan() -> RevokePlan:
     return a_plan(*(a_target(approved_holds=(approved_hold,)) for approved_hold in approved_holds))
 
 
-def a_treated(
+def an_action_result(
     result: Result = Result.DONE, target: Target | None = None, **fields: Any
 ) -> ActionResult[Target]:
     defaults: dict[str, Any] = {"entry_id": EntryId("5f0c1a2b3c4d"), "took_s": 0.0042}
     return ActionResult(target=target or a_target(), result=result, **{**defaults, **fields})
 
 
-def everything_treated() -> RemediationReport:
+def full_remediation_report() -> RemediationReport:
     """Build a stopped run's report with every result and two reacquired locks."""
     queue = QueueState(
         lock=ORDERS, recipe=Recipe.GO_MUTEX, holder=NEXT, lease_id=LeaseId(0xA1), was_waiting=True
@@ -174,16 +174,16 @@ def everything_treated() -> RemediationReport:
     )
     recreated = (KeyRecreated(a_key().key),)
     treated = (
-        a_treated(queues=(queue,)),
-        a_treated(target=a_shared_target(), queues=(empty_queue,), was_looked_up=True),
-        a_treated(target=a_target(Action.QUARANTINE), undo_until=NOON + 60),
-        a_treated(target=a_session(), unrecorded="the disk is full"),
-        a_treated(target=an_unleased_key()),
-        a_treated(Result.ALREADY_GONE, entry_id=None, took_s=0.0),
-        a_treated(Result.REFUSED, entry_id=None, took_s=0.0, changed=recreated),
-        a_treated(Result.PARTLY, changed=recreated),
-        a_treated(Result.FAILED, failure="etcd does not permit it"),
-        a_treated(Result.UNKNOWN, failure="timed out", was_looked_up=True),
+        an_action_result(queues=(queue,)),
+        an_action_result(target=a_shared_target(), queues=(empty_queue,), was_looked_up=True),
+        an_action_result(target=a_target(Action.QUARANTINE), undo_until=NOON + 60),
+        an_action_result(target=a_session(), unrecorded="the disk is full"),
+        an_action_result(target=an_unleased_key()),
+        an_action_result(Result.ALREADY_GONE, entry_id=None, took_s=0.0),
+        an_action_result(Result.REFUSED, entry_id=None, took_s=0.0, changed=recreated),
+        an_action_result(Result.PARTLY, changed=recreated),
+        an_action_result(Result.FAILED, failure="etcd does not permit it"),
+        an_action_result(Result.UNKNOWN, failure="timed out", was_looked_up=True),
     )
     plan = a_plan(*(result.target for result in treated), a_target(), refused=(a_refusal(),))
     relapses = (
@@ -222,7 +222,7 @@ def report_parts(report: RemediationReport, commands: RevokeSuggestions | None =
         yield from render_verification(replace(report, stopped=None))
 
 
-def an_undone(
+def an_undo_result(
     result: Result = Result.DONE, *, lease_id: LeaseId = HOLDER, **fields: Any
 ) -> ActionResult[Entry]:
     defaults: dict[str, Any] = {

@@ -48,7 +48,7 @@ def live_sessions(**fields: Any) -> ProcessSessions:
     )
 
 
-WITNESS_EVIDENCE: tuple[Evidence, ...] = (
+PROCESS_EVIDENCE: tuple[Evidence, ...] = (
     KeptAliveBy(process="orders-7f", kept=1, of=1, saved=False),
     KeptAliveBy(process="dump.txt\x1b", kept=40, of=1_000, saved=True),
     KeptAliveBy(process="orders (pid 4711)", kept=3, of=5, saved=False, pid=4711),

@@ -49,10 +49,10 @@ from tests.support.fakes.key_writer import FakeKeyWriter
 
 PREFIX = b"/l/"
 ORDERS = b"/l/orders"
-NOBODY = Actor(user="ops", host="bastion", pid=4711)
+OPERATOR = Actor(user="ops", host="bastion", pid=4711)
 TTL_S = 9
 MAX_HOLD_S = 10.0
-WAYS = [Action.REVOKE, Action.RELEASE, Action.QUARANTINE]
+REVOKE_ACTIONS = [Action.REVOKE, Action.RELEASE, Action.QUARANTINE]
 
 
 def result_name(treated: ActionResult[AnyTarget]) -> str:
@@ -60,7 +60,7 @@ def result_name(treated: ActionResult[AnyTarget]) -> str:
     return treated.result.value
 
 
-class Room:
+class RemediationFixture:
     """A fake cluster, key writer and journal for one remediation test."""
 
     def __init__(self) -> None:
@@ -79,7 +79,7 @@ class Room:
             journal=self.journal,
             clock=self.clock,
             format_outcome=result_name,
-            actor=NOBODY,
+            actor=OPERATOR,
             recipes=load_built_in_recipes(),
         )
 
@@ -161,7 +161,7 @@ class Room:
         return await undo_quarantine(self.context, entry_id, self.stop)
 
 
-Story = Callable[[Room], Coroutine[Any, Any, None]]
+RemediationScenario = Callable[[RemediationFixture], Coroutine[Any, Any, None]]
 
 
 def flags_of(*words: str) -> dict[str, Any]:
@@ -169,12 +169,12 @@ def flags_of(*words: str) -> dict[str, Any]:
     return main._parse(list(words)).keywords
 
 
-def tell(story: Story) -> None:
+def run_remediation_scenario(story: RemediationScenario) -> None:
     """Run an async test scenario with a fresh fixture."""
-    run(story(Room()))
+    run(story(RemediationFixture()))
 
 
-def only(treatment: RemediationReport) -> ActionResult[Target]:
+def only_result(treatment: RemediationReport) -> ActionResult[Target]:
     """Return the result of a report's only target."""
     (treated,) = treatment.results
     return treated

@@ -51,9 +51,9 @@ from lockdoctor.remediation.plan.unattended import (
 from tests.support.factories.plans import (
     a_refusal,
     a_target,
-    a_treated,
-    an_undone,
-    everything_treated,
+    an_action_result,
+    an_undo_result,
+    full_remediation_report,
 )
 from tests.support.factories.reports import a_key, a_lock, a_lock_report, an_intent
 
@@ -104,17 +104,17 @@ KEYS = (a_key(), a_key(KEY))
 RESTORE = RestorePlan(entry=Entry(an_intent(keys=KEYS), None), keys=KEYS, left=(), ttl_s=None)
 
 OUTCOMES: tuple[ActionResult[AnyTarget], ...] = (
-    *everything_treated().results,
-    *(an_undone(result) for result in Result),
-    an_undone(lease_id=NO_LEASE),
+    *full_remediation_report().results,
+    *(an_undo_result(result) for result in Result),
+    an_undo_result(lease_id=NO_LEASE),
     ActionResult(
         target=a_target(Action.RELEASE),
         result=Result.FAILED,
         failure=Failure(FailureKind.FULL, "etcd could not delete the key: database space exceeded"),
     ),
-    an_undone(Result.REFUSED, changed=(KeyGone(KEY),)),
-    an_undone(Result.PARTLY, failure="no \x1banswer."),
-    *(an_undone(Result.FAILED, failure=Failure(kind, "Ctrl-C")) for kind in FailureKind),
+    an_undo_result(Result.REFUSED, changed=(KeyGone(KEY),)),
+    an_undo_result(Result.PARTLY, failure="no \x1banswer."),
+    *(an_undo_result(Result.FAILED, failure=Failure(kind, "Ctrl-C")) for kind in FailureKind),
     ActionResult(target=RESTORE, result=Result.DONE),
     ActionResult(
         target=RESTORE,
@@ -126,7 +126,10 @@ OUTCOMES: tuple[ActionResult[AnyTarget], ...] = (
 UNATTENDED: tuple[UnattendedResult, ...] = (
     UnattendedResult(),
     UnattendedResult(
-        results=(a_treated(target=a_target(Action.RELEASE)), a_treated(unrecorded="no room")),
+        results=(
+            an_action_result(target=a_target(Action.RELEASE)),
+            an_action_result(unrecorded="no room"),
+        ),
         refused=(a_refusal(),),
         skipped=tuple(
             SkippedLock(Finding(report.verdict, report), why)

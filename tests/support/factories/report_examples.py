@@ -48,13 +48,13 @@ from lockdoctor.model.verdict import (
 from tests.support.factories.reports import (
     NOON,
     a_key,
+    a_lease_sample,
     a_lock,
     a_lock_report,
     a_report,
     a_session,
     a_trace,
     a_verdict,
-    an_observation,
 )
 
 HOSTILE = (
@@ -161,7 +161,7 @@ def a_freed_lock(name: bytes = b"/my-lock/crashed") -> LockReport:
     gone = LeaseNotFound(
         lease_id=LeaseId(0x7A), asked_at=NOON + 40, answered_at=NOON + 40, raft_term=2
     )
-    samples: list[Sample] = [an_observation(lease_id=0x7A, remaining_ttl_s=30), gone]
+    samples: list[Sample] = [a_lease_sample(lease_id=0x7A, remaining_ttl_s=30), gone]
     evidence = (NotRenewed(29.0, 31.0, 60, 1_767_268_875.0), LeaseEnded())
     report = a_lock_report(
         lock,

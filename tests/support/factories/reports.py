@@ -29,7 +29,7 @@ NOON = 1_767_268_800.0
 HOLDER = LeaseId(0x32698F1C0A1B2C3D)
 
 
-def an_observation(
+def a_lease_sample(
     *,
     at: float = NOON,
     remaining_ttl_s: int = 59,
@@ -102,7 +102,7 @@ def a_trace(
     """Build a trace from (seconds after `NOON`, remaining TTL) pairs, with no leader change."""
     points = remaining or ((0.0, 44), (21.8, 57), (42.0, 56))
     built = [
-        an_observation(
+        a_lease_sample(
             at=NOON + at,
             remaining_ttl_s=left,
             granted_ttl_s=granted_ttl_s,

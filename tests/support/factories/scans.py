@@ -15,7 +15,9 @@ from tests.support.factories.reports import a_key
 from tests.support.simulated_lease import LEASE, kept_alive
 
 LIFE = kept_alive(60, phase_s=1.0, until=100.0)
-READINGS: list[Sample] = [LIFE.read(at, asked_s=0.01, answered_s=0.01) for at in (0.1, 22.0, 43.0)]
+LEASE_SAMPLES: list[Sample] = [
+    LIFE.read(at, asked_s=0.01, answered_s=0.01) for at in (0.1, 22.0, 43.0)
+]
 HOLDER = a_key(lock=b"/l/q", lease_id=LEASE, create_revision=10)
 
 
@@ -52,9 +54,9 @@ def scan_data_of(
         ),
         loaded_prior_runs=NO_PRIOR_RUNS,
         prefixes=(prefix,),
-        samples={LEASE: READINGS},
+        samples={LEASE: LEASE_SAMPLES},
         unread={},
-        leadership=Leadership.from_samples(READINGS, [LeadershipProbe(44.5, 2, 7)]),
+        leadership=Leadership.from_samples(LEASE_SAMPLES, [LeadershipProbe(44.5, 2, 7)]),
         sessions=SessionData(),
         coverage_gaps=(),
     )

@@ -51,7 +51,7 @@ REVOKED_AFTER_S = 0.3
 MIN_TTL_S = 2
 LOOK_UP_S = 1e-6
 """Subtracted from each TTL so that a lookup never coincides exactly with a renewal."""
-TOGETHER = 32
+LOOKUP_BATCH_SIZE = 32
 POLL_S = 0.05
 PROGRESS_S = 1.0
 
@@ -317,7 +317,7 @@ class FakeCluster:
     ) -> AsyncIterator[Sample | FailedSample]:
         """Look up leases in batches."""
         ids = iter(lease_ids)
-        while batch := list(itertools.islice(ids, TOGETHER)):
+        while batch := list(itertools.islice(ids, LOOKUP_BATCH_SIZE)):
             asked_at, answered_at = await self._answer()
             for lease_id in batch:
                 self.lookups += 1

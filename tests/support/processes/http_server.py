@@ -24,7 +24,7 @@ def raw(answer: bytes) -> Reply:
     return lambda connection: connection.sendall(answer)
 
 
-class Serving:
+class ScriptedServer:
     """A running server and the requests it has received."""
 
     def __init__(self, listener: socket.socket, pages: Mapping[str, Reply]) -> None:
@@ -61,7 +61,7 @@ class Serving:
 
 
 @contextlib.contextmanager
-def serving(**pages: Reply) -> Iterator[Serving]:
+def serving(**pages: Reply) -> Iterator[ScriptedServer]:
     """Serve each keyword at `/<name>`; the keyword `page` is served at `/`."""
     by_path = {"/" if name == "page" else f"/{name}": reply for name, reply in pages.items()}
     with serving_paths(by_path) as server:
@@ -69,10 +69,10 @@ def serving(**pages: Reply) -> Iterator[Serving]:
 
 
 @contextlib.contextmanager
-def serving_paths(pages: Mapping[str, Reply]) -> Iterator[Serving]:
+def serving_paths(pages: Mapping[str, Reply]) -> Iterator[ScriptedServer]:
     """Serve pages by path and query."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        server = Serving(listener, pages)
+        server = ScriptedServer(listener, pages)
         threading.Thread(target=server.run, daemon=True).start()
         try:
             yield server

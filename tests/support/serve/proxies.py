@@ -32,7 +32,7 @@ PROGRAMS = os.pathsep.join(
 )
 
 
-class Page(NamedTuple):
+class ProxyResponse(NamedTuple):
     """An HTTP response from a proxy."""
 
     status: int
@@ -54,12 +54,14 @@ class Proxy:
         connection.sock = self._context.wrap_socket(plain, server_hostname=host)
         return connection
 
-    def get(self, host: str, path: str) -> Page:
+    def get(self, host: str, path: str) -> ProxyResponse:
         """Send a GET request and return the response."""
         connection = self.connect(host)
         connection.request("GET", path)
         response = connection.getresponse()
-        page = Page(response.status, response.read().decode(), response.getheader("Location"))
+        page = ProxyResponse(
+            response.status, response.read().decode(), response.getheader("Location")
+        )
         connection.close()
         return page
 
@@ -118,7 +120,7 @@ COMMANDS: dict[str, Command] = {
 
 
 @contextmanager
-def running(
+def run_proxy(
     name: str, server: str, directory: Path, change: Callable[[str], str] = str
 ) -> Iterator[Proxy]:
     """

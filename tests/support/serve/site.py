@@ -26,7 +26,7 @@ from tests.support.factories.reports import NOON
 TIMEOUT_S = 100.0
 
 
-class Answer(NamedTuple):
+class SiteResponse(NamedTuple):
     """An HTTP response."""
 
     status: int
@@ -104,15 +104,17 @@ class RunningSite:
         )
         assert received.wait(TIMEOUT_S)
 
-    def get(self, path: str, method: str = "GET", **headers: str) -> Answer:
+    def get(self, path: str, method: str = "GET", **headers: str) -> SiteResponse:
         """Send a request and return the response, whatever its status."""
         request = urllib.request.Request(self.url + path, method=method, headers=headers)  # noqa: S310  # our own server
         try:
             with urllib.request.urlopen(request, timeout=TIMEOUT_S) as response:  # noqa: S310  # as above
-                return Answer(response.status, response.read().decode(), dict(response.headers))
+                return SiteResponse(
+                    response.status, response.read().decode(), dict(response.headers)
+                )
         except urllib.error.HTTPError as error:
             with error:
-                return Answer(error.code, error.read().decode(), dict(error.headers))
+                return SiteResponse(error.code, error.read().decode(), dict(error.headers))
 
     def _run(self) -> None:
         sources = {name: self._source_for(name) for name in self._live_state_queues}

@@ -26,7 +26,7 @@ from lockdoctor.model.cached_verdicts import CachedVerdict, CacheUpdate
 from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, PriorHold, PriorLoss
 from lockdoctor.model.verdict import Advice, Confidence, Severity, Verdict, VerdictKind
 from tests.support.factories.reports import a_key, a_lock_report, a_verdict
-from tests.support.factories.scans import HOLDER, READINGS, scan_data_of
+from tests.support.factories.scans import HOLDER, LEASE_SAMPLES, scan_data_of
 from tests.support.simulated_lease import LEASE
 
 WAITER = a_key(lock=b"/l/q", lease_id=77, create_revision=20)
@@ -249,8 +249,8 @@ def test_ignored_keys_are_counted_but_not_analyzed() -> None:
 
 def test_ttl_increase_across_a_leader_change_is_not_a_renewal() -> None:
     late = [
-        *READINGS[:1],
-        *(replace(r, raft_term=3) for r in READINGS[1:2] if isinstance(r, LeaseSample)),
+        *LEASE_SAMPLES[:1],
+        *(replace(r, raft_term=3) for r in LEASE_SAMPLES[1:2] if isinstance(r, LeaseSample)),
     ]
     data = replace(
         scan_data_of([HOLDER]),

@@ -32,8 +32,8 @@ from lockdoctor.locks.locks import LockId, Recipe
 from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, LeaseListDiff, PriorFinding
 from lockdoctor.model.verdict import Severity, VerdictKind, WatchLonger
-from tests.support.factories.reports import a_key, a_lock, a_lock_report, a_verdict, an_observation
-from tests.support.factories.scans import HOLDER, READINGS, scan_data_of
+from tests.support.factories.reports import a_key, a_lease_sample, a_lock, a_lock_report, a_verdict
+from tests.support.factories.scans import HOLDER, LEASE_SAMPLES, scan_data_of
 from tests.support.simulated_lease import LEASE
 
 BITS = 0x7FE2
@@ -80,7 +80,7 @@ def idle(
     attached_keys = (keys, then, last)
     return lease, [
         replace(sample, lease_id=lease, attached_keys=attached)
-        for sample, attached in zip(READINGS, attached_keys, strict=True)
+        for sample, attached in zip(LEASE_SAMPLES, attached_keys, strict=True)
         if isinstance(sample, LeaseSample)
     ]
 
@@ -195,7 +195,7 @@ def test_leaked_session_evidence_includes_origin_and_prior_runs() -> None:
 def test_overdue_lease_does_not_hide_a_session_leak() -> None:
     late = LeaseId(7)
     overdue = [
-        an_observation(
+        a_lease_sample(
             at=at, remaining_ttl_s=-int(at), lease_id=late, raft_term=2, attached_keys=()
         )
         for at in (10.0, 40.0)

@@ -26,7 +26,7 @@ from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.locks.recipes.grouping import group_into_locks
 from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, PriorHold, PriorRuns
 from lockdoctor.model.verdict import Advice, Confidence, Severity, VerdictKind
-from tests.support.factories.reports import a_lock, a_lock_report, a_verdict, an_observation
+from tests.support.factories.reports import a_lease_sample, a_lock, a_lock_report, a_verdict
 
 RENEWED_TTLS = ((0.1, 58), (22.0, 57), (43.0, 56))
 """(time, remaining TTL) samples of a 60s lease that is renewed every 20s."""
@@ -60,7 +60,7 @@ def a_run(
     last_keys = [key for queue in (queues if last is None else last) for key in queue]
     samples: dict[LeaseId, list[Sample]] = {
         lease: [
-            an_observation(
+            a_lease_sample(
                 at=at,
                 remaining_ttl_s=58 - int(at) if lease in ending else left,
                 lease_id=lease,

@@ -48,16 +48,16 @@ from lockdoctor.model.verdict import (
 from tests.support.factories.contexts import (
     CONTENDED,
     HOLDER,
-    KEPT_ONCE,
-    LEFT_ALONE,
     MUTEX,
+    NEVER_RENEWED,
+    RENEWED_ONCE,
     SEEN_ONCE,
     WAITER,
-    a_case,
+    a_lock_context,
     changed,
-    seen,
+    trace_at,
 )
-from tests.support.factories.reports import a_key, a_trace, an_observation
+from tests.support.factories.reports import a_key, a_lease_sample, a_trace
 from tests.support.simulated_lease import LEASE, SimulatedLease
 
 
@@ -72,7 +72,7 @@ def kinds(context: LockContext) -> list[VerdictKind]:
 
 def test_alerting_run_leaves_a_hold_within_max_hold_undetermined() -> None:
     patient = Thresholds(max_hold_s=300.0, is_alerting=True)
-    context = a_case(
+    context = a_lock_context(
         CONTENDED, thresholds=patient, age=HoldAge(at_least_s=299.0, key_age_at_least_s=900.0)
     )
 
@@ -81,7 +81,7 @@ def test_alerting_run_leaves_a_hold_within_max_hold_undetermined() -> None:
 
 
 def test_held_lock_with_waiter_is_suspected_leak() -> None:
-    verdict = state(a_case(CONTENDED))
+    verdict = state(a_lock_context(CONTENDED))
 
     assert verdict.kind is VerdictKind.SUSPECTED_LEAK
     assert (verdict.severity, verdict.confidence) == (Severity.WARNING, Confidence.POSSIBLE)
@@ -92,7 +92,7 @@ def test_held_lock_with_waiter_is_suspected_leak() -> None:
 
 
 def test_one_renewal_without_max_hold_is_undetermined() -> None:
-    verdict = state(a_case(trace=KEPT_ONCE, renewals_of_hold=1))
+    verdict = state(a_lock_context(trace=RENEWED_ONCE, renewals_of_hold=1))
 
     assert verdict.kind is VerdictKind.UNDETERMINED
     assert verdict.undetermined_reason is UndeterminedReason.FEW_RENEWALS
@@ -111,7 +111,9 @@ def test_renewed_hold_is_leaked_once_it_reaches_max_hold(
     at_least_s: float, kind: VerdictKind
 ) -> None:
     limits = Thresholds(max_hold_s=43.0)
-    verdict = state(a_case(age=HoldAge(at_least_s=at_least_s), thresholds=limits, trace=KEPT_ONCE))
+    verdict = state(
+        a_lock_context(age=HoldAge(at_least_s=at_least_s), thresholds=limits, trace=RENEWED_ONCE)
+    )
 
     assert verdict.kind is kind
 
@@ -124,14 +126,19 @@ def test_hold_of_any_age_is_not_leaked_without_a_configured_limit(
 ) -> None:
     age = HoldAge(at_least_s=at_least_s, at_most_s=at_least_s + 10.0, key_age_at_least_s=at_least_s)
     for lock in (MUTEX, CONTENDED):
-        verdicts = diagnose(a_case(lock, age=age, thresholds=Thresholds(is_alerting=not suspects)))
+        verdicts = diagnose(
+            a_lock_context(lock, age=age, thresholds=Thresholds(is_alerting=not suspects))
+        )
 
         assert VerdictKind.LEAKED_LOCK not in [verdict.kind for verdict in verdicts]
 
 
 def test_critical_hold_alone_acts_as_max_hold() -> None:
     limits = Thresholds(critical_hold_s=43.0)
-    old, young = a_case(thresholds=limits), a_case(thresholds=limits, age=HoldAge(at_least_s=42.9))
+    old, young = (
+        a_lock_context(thresholds=limits),
+        a_lock_context(thresholds=limits, age=HoldAge(at_least_s=42.9)),
+    )
 
     assert (state(old).kind, state(old).severity) == (VerdictKind.LEAKED_LOCK, Severity.CRITICAL)
     assert state(young).kind is VerdictKind.UNDETERMINED
@@ -151,7 +158,9 @@ def test_foreign_holder_is_leaked_only_if_it_is_a_lock(
 ) -> None:
     """A registration under a mutex's prefix blocks the queue, but is not a leaked lock."""
     blocked = replace(CONTENDED, foreign_holder=True, foreign_kind=foreign_kind)
-    context = a_case(blocked, thresholds=Thresholds(max_hold_s=1.0), age=HoldAge(at_least_s=9e6))
+    context = a_lock_context(
+        blocked, thresholds=Thresholds(max_hold_s=1.0), age=HoldAge(at_least_s=9e6)
+    )
 
     assert state(context).kind is kind
 
@@ -159,20 +168,22 @@ def test_foreign_holder_is_leaked_only_if_it_is_a_lock(
 def test_leaked_lock_is_critical_with_waiters_or_past_critical_hold() -> None:
     limits = Thresholds(max_hold_s=40.0, critical_hold_s=43.0)
 
-    assert state(a_case(CONTENDED, thresholds=Thresholds(max_hold_s=1.0))).severity == 2
-    assert state(a_case(thresholds=limits)).severity is Severity.CRITICAL
-    assert state(a_case(thresholds=replace(limits, critical_hold_s=43.1))).severity == 1
+    assert state(a_lock_context(CONTENDED, thresholds=Thresholds(max_hold_s=1.0))).severity == 2
+    assert state(a_lock_context(thresholds=limits)).severity is Severity.CRITICAL
+    assert state(a_lock_context(thresholds=replace(limits, critical_hold_s=43.1))).severity == 1
 
 
 def test_old_hold_without_renewals_is_expiring() -> None:
-    old = a_case(trace=LEFT_ALONE, thresholds=Thresholds(max_hold_s=1.0))
+    old = a_lock_context(trace=NEVER_RENEWED, thresholds=Thresholds(max_hold_s=1.0))
 
     assert kinds(old) == [VerdictKind.EXPIRING]
 
 
 def test_hold_whose_renewals_stopped_is_expiring() -> None:
     life = SimulatedLease(60, 0.0, renewals=[20.0, 40.0])
-    stopped = a_case(trace=seen(life, 1.0, 21.0, 70.0), thresholds=Thresholds(max_hold_s=1.0))
+    stopped = a_lock_context(
+        trace=trace_at(life, 1.0, 21.0, 70.0), thresholds=Thresholds(max_hold_s=1.0)
+    )
 
     assert kinds(stopped) == [VerdictKind.EXPIRING]
 
@@ -180,26 +191,28 @@ def test_hold_whose_renewals_stopped_is_expiring() -> None:
 def test_hold_of_unknown_age_is_undetermined_with_max_hold() -> None:
     limits = Thresholds(max_hold_s=3600.0)
 
-    assert state(a_case(thresholds=limits)).kind is VerdictKind.UNDETERMINED
-    assert state(a_case(CONTENDED, thresholds=limits)).kind is VerdictKind.UNDETERMINED
+    assert state(a_lock_context(thresholds=limits)).kind is VerdictKind.UNDETERMINED
+    assert state(a_lock_context(CONTENDED, thresholds=limits)).kind is VerdictKind.UNDETERMINED
 
 
 def test_hold_younger_than_max_hold_is_healthy() -> None:
     young, limits = HoldAge(at_least_s=43.0, at_most_s=200.0), Thresholds(max_hold_s=300.0)
 
-    assert state(a_case(CONTENDED, age=young, thresholds=limits)).kind is VerdictKind.HEALTHY
+    assert (
+        state(a_lock_context(CONTENDED, age=young, thresholds=limits)).kind is VerdictKind.HEALTHY
+    )
 
 
 def test_lock_handed_over_during_the_scan_is_healthy() -> None:
     activity = QueueActivity(watched_s=43.0, releases=4, hand_overs=4)
-    verdict = state(a_case(CONTENDED, activity=activity, is_new_hold=True))
+    verdict = state(a_lock_context(CONTENDED, activity=activity, is_new_hold=True))
 
     assert verdict.kind is VerdictKind.HEALTHY
     assert HandedOver(releases=4, watched_s=43.0) in verdict.evidence
 
 
 def test_newly_acquired_lock_without_renewals_is_undetermined() -> None:
-    acquired = a_case(
+    acquired = a_lock_context(
         age=HoldAge(at_least_s=0.0, at_most_s=43.0), is_new_hold=True, renewals_of_hold=0
     )
     verdict = state(acquired)
@@ -213,14 +226,14 @@ def test_newly_acquired_lock_without_renewals_is_undetermined() -> None:
 
 
 def test_released_lock_is_healthy() -> None:
-    released = a_case(is_released=True, age=None, trace=KEPT_ONCE)
+    released = a_lock_context(is_released=True, age=None, trace=RENEWED_ONCE)
 
     assert kinds(released) == [VerdictKind.HEALTHY]
 
 
 def test_lock_whose_lease_expired_is_expiring_not_released() -> None:
     life = SimulatedLease(10, 0.0)
-    ended = a_case(is_released=True, age=None, trace=seen(life, 1.0, 7.0, 12.0))
+    ended = a_lock_context(is_released=True, age=None, trace=trace_at(life, 1.0, 7.0, 12.0))
     verdict = state(ended)
 
     assert (verdict.kind, verdict.confidence) == (VerdictKind.EXPIRING, Confidence.PROVEN)
@@ -235,13 +248,13 @@ def test_key_that_outlives_its_lease_is_undetermined_not_expiring() -> None:
         Leadership.from_samples([]),
     )
 
-    assert kinds(a_case(trace=lease_trace)) == [VerdictKind.UNDETERMINED]
+    assert kinds(a_lock_context(trace=lease_trace)) == [VerdictKind.UNDETERMINED]
 
 
 @pytest.mark.parametrize("kind", [Kind.ELECTION, Kind.REGISTRATION])
 def test_election_or_registration_is_healthy_at_any_age(kind: Kind) -> None:
     lock = replace(CONTENDED, kind=kind)
-    old = a_case(
+    old = a_lock_context(
         lock,
         age=HoldAge(at_least_s=9e6),
         waited_s=(9e6,),
@@ -254,8 +267,8 @@ def test_election_or_registration_is_healthy_at_any_age(kind: Kind) -> None:
 def test_key_of_unknown_kind_is_undetermined_until_its_kind_is_set() -> None:
     lock = replace(MUTEX, recipe=Recipe.SINGLE_KEY, kind=Kind.UNKNOWN)
     limits = Thresholds(max_hold_s=1.0, critical_hold_s=1.0, max_wait_s=1.0, max_ttl_s=1.0)
-    verdict = state(a_case(lock, age=HoldAge(at_least_s=9e6), thresholds=limits))
-    configured = a_case(
+    verdict = state(a_lock_context(lock, age=HoldAge(at_least_s=9e6), thresholds=limits))
+    configured = a_lock_context(
         replace(lock, kind=Kind.LOCK), age=HoldAge(at_least_s=9e6), thresholds=limits
     )
 
@@ -267,21 +280,23 @@ def test_key_of_unknown_kind_is_undetermined_until_its_kind_is_set() -> None:
 
 def test_partly_scanned_queue_is_undetermined() -> None:
     """The scanned prefix may exclude older contenders."""
-    verdict = state(a_case(replace(CONTENDED, queue_is_whole=False), age=HoldAge(at_least_s=9e6)))
+    verdict = state(
+        a_lock_context(replace(CONTENDED, queue_is_whole=False), age=HoldAge(at_least_s=9e6))
+    )
 
     assert verdict.kind is VerdictKind.UNDETERMINED
     assert QueueCut() in verdict.evidence
 
 
 def test_unreadable_lease_is_undetermined() -> None:
-    verdict = state(a_case(trace=None, unread="permission denied"))
+    verdict = state(a_lock_context(trace=None, unread="permission denied"))
 
     assert verdict.kind is VerdictKind.UNDETERMINED
     assert ReadFailed(reason="permission denied") in verdict.evidence
 
 
 def bare(lock: Lock, key: LockKey, **changes: Any) -> LockContext:
-    return a_case(replace(lock, holder=key), trace=None, **changes)
+    return a_lock_context(replace(lock, holder=key), trace=None, **changes)
 
 
 def test_lock_key_without_a_lease_is_eternal_and_critical_with_waiters() -> None:
@@ -328,7 +343,7 @@ def test_candidate_without_a_lease_is_a_warning_beside_a_healthy_leader() -> Non
     """It blocks no one yet, but would lead forever once elected."""
     candidate = replace(WAITER, lease_id=NO_LEASE)
     election = replace(MUTEX, kind=Kind.ELECTION, waiters=(candidate,))
-    verdict, leader = diagnose(a_case(election, waited_s=(43.0,)))
+    verdict, leader = diagnose(a_lock_context(election, waited_s=(43.0,)))
 
     assert (verdict.kind, verdict.severity) == (VerdictKind.ETERNAL_LOCK, Severity.WARNING)
     assert (verdict.key, verdict.leases) == (candidate.key, ())
@@ -338,7 +353,7 @@ def test_candidate_without_a_lease_is_a_warning_beside_a_healthy_leader() -> Non
 
 def test_waiter_without_a_lease_does_not_hide_a_leaked_holder() -> None:
     waiter = replace(WAITER, lease_id=NO_LEASE)
-    context = a_case(
+    context = a_lock_context(
         replace(MUTEX, waiters=(waiter,)),
         thresholds=Thresholds(max_hold_s=60.0),
         age=HoldAge(at_least_s=90.0),
@@ -370,7 +385,7 @@ def test_data_key_blocking_a_mutex_is_critical_but_not_marked_for_deletion() -> 
 def test_wait_that_reaches_max_wait_is_a_blocked_queue(waited_s: float, blocked: bool) -> None:  # noqa: FBT001
     young = HoldAge(at_least_s=1.0, at_most_s=2.0)
     limits = Thresholds(max_hold_s=300.0, max_wait_s=300.0)
-    context = a_case(CONTENDED, age=young, waited_s=(0.0, waited_s), thresholds=limits)
+    context = a_lock_context(CONTENDED, age=young, waited_s=(0.0, waited_s), thresholds=limits)
 
     assert (VerdictKind.BLOCKED_QUEUE in kinds(context)) is blocked
     if blocked:
@@ -379,7 +394,9 @@ def test_wait_that_reaches_max_wait_is_a_blocked_queue(waited_s: float, blocked:
 
 def test_leaked_lock_is_not_also_reported_as_a_blocked_queue() -> None:
     limits = Thresholds(max_hold_s=300.0)
-    context = a_case(CONTENDED, waited_s=(9e6,), age=HoldAge(at_least_s=9e6), thresholds=limits)
+    context = a_lock_context(
+        CONTENDED, waited_s=(9e6,), age=HoldAge(at_least_s=9e6), thresholds=limits
+    )
 
     assert kinds(context) == [VerdictKind.LEAKED_LOCK]
     assert any(isinstance(evidence, Waiters) for evidence in diagnose(context)[0].evidence)
@@ -388,30 +405,35 @@ def test_leaked_lock_is_not_also_reported_as_a_blocked_queue() -> None:
 @pytest.mark.parametrize(("renewed_at", "late"), [(20.0, False), (26.0, True)])
 def test_renewal_with_under_a_sixth_of_the_ttl_left_is_late(renewed_at: float, late: bool) -> None:  # noqa: FBT001
     life = SimulatedLease(30, 0.0, renewals=[renewed_at, 45.0])
-    lease_trace = seen(life, 1.0, renewed_at - 0.1, 40.0)
+    lease_trace = trace_at(life, 1.0, renewed_at - 0.1, 40.0)
 
     unknown = replace(MUTEX, recipe=Recipe.LEASED_KEY, kind=Kind.UNKNOWN)
 
-    assert (VerdictKind.LATE_RENEWAL in kinds(a_case(trace=lease_trace))) is late
-    assert VerdictKind.LATE_RENEWAL not in kinds(a_case(unknown, trace=lease_trace))
+    assert (VerdictKind.LATE_RENEWAL in kinds(a_lock_context(trace=lease_trace))) is late
+    assert VerdictKind.LATE_RENEWAL not in kinds(a_lock_context(unknown, trace=lease_trace))
 
 
 @pytest.mark.parametrize(("granted", "too_long"), [(600, False), (601, True)])
 def test_granted_ttl_over_max_ttl_is_long_ttl(granted: int, too_long: bool) -> None:  # noqa: FBT001
-    lease_trace = seen(SimulatedLease(granted, 0.0), 1.0)
+    lease_trace = trace_at(SimulatedLease(granted, 0.0), 1.0)
 
-    assert (VerdictKind.LONG_TTL in kinds(a_case(trace=lease_trace))) is too_long
+    assert (VerdictKind.LONG_TTL in kinds(a_lock_context(trace=lease_trace))) is too_long
 
 
 def test_every_verdict_has_evidence_and_a_remedy() -> None:
-    for context in (a_case(), a_case(trace=None), a_case(CONTENDED), a_case(is_released=True)):
+    for context in (
+        a_lock_context(),
+        a_lock_context(trace=None),
+        a_lock_context(CONTENDED),
+        a_lock_context(is_released=True),
+    ):
         for verdict in diagnose(context):
             assert verdict.remedy
             assert verdict.evidence
 
 
 def test_renewals_before_the_hold_began_do_not_make_it_a_suspect() -> None:
-    fresh = a_case(renewals_of_hold=0, age=HoldAge(at_least_s=0.0))
+    fresh = a_lock_context(renewals_of_hold=0, age=HoldAge(at_least_s=0.0))
 
     assert kinds(fresh) == [VerdictKind.UNDETERMINED]
 
@@ -419,7 +441,7 @@ def test_renewals_before_the_hold_began_do_not_make_it_a_suspect() -> None:
 def late(first: float, last: float) -> RenewalTrace:
     """Return the trace of a 10s lease that etcd fails to revoke, sampled at two times."""
     samples: list[Sample] = [
-        an_observation(at=at, remaining_ttl_s=math.trunc(10 - at), granted_ttl_s=10, lease_id=LEASE)
+        a_lease_sample(at=at, remaining_ttl_s=math.trunc(10 - at), granted_ttl_s=10, lease_id=LEASE)
         for at in (first, last)
     ]
     return a_trace(samples=samples, lease_id=LEASE)
@@ -436,14 +458,14 @@ def late(first: float, last: float) -> RenewalTrace:
 def test_lease_seen_expired_twice_five_seconds_apart_is_overdue(
     last: float, kind: VerdictKind
 ) -> None:
-    verdict = state(a_case(trace=late(11.0, last), renewals_of_hold=0))
+    verdict = state(a_lock_context(trace=late(11.0, last), renewals_of_hold=0))
 
     assert verdict.kind is kind
 
 
 def test_overdue_lease_is_critical_with_waiters() -> None:
-    alone = state(a_case(trace=late(11.0, 22.0)))
-    blocking = state(a_case(CONTENDED, trace=late(11.0, 22.0)))
+    alone = state(a_lock_context(trace=late(11.0, 22.0)))
+    blocking = state(a_lock_context(CONTENDED, trace=late(11.0, 22.0)))
 
     assert (alone.severity, alone.confidence) == (Severity.WARNING, Confidence.PROVEN)
     assert (blocking.severity, blocking.leases) == (Severity.CRITICAL, (LEASE,))
@@ -451,7 +473,7 @@ def test_overdue_lease_is_critical_with_waiters() -> None:
 
 
 def test_dangling_holder_key_with_waiters_is_critical() -> None:
-    verdict = state(a_case(CONTENDED, dangling=DanglingKey(HOLDER, 7.0)))
+    verdict = state(a_lock_context(CONTENDED, dangling=DanglingKey(HOLDER, 7.0)))
 
     assert (verdict.kind, verdict.severity) == (VerdictKind.DANGLING, Severity.CRITICAL)
     assert verdict.key == HOLDER.key
@@ -460,7 +482,9 @@ def test_dangling_holder_key_with_waiters_is_critical() -> None:
 
 def test_dangling_waiter_key_is_reported_beside_the_holders_verdict() -> None:
     old, limits = HoldAge(at_least_s=300.0), Thresholds(max_hold_s=300.0)
-    context = a_case(CONTENDED, age=old, thresholds=limits, dangling=DanglingKey(WAITER, 7.0))
+    context = a_lock_context(
+        CONTENDED, age=old, thresholds=limits, dangling=DanglingKey(WAITER, 7.0)
+    )
     verdicts = diagnose(context)
 
     assert [(v.kind, v.severity) for v in verdicts] == [
@@ -475,7 +499,7 @@ def carrying(*keys: bytes) -> RenewalTrace:
     ttls = ((0.0, 44), (21.8, 57), (42.0, 56))
     return a_trace(
         samples=[
-            an_observation(at=at, remaining_ttl_s=left, lease_id=LEASE, attached_keys=attached)
+            a_lease_sample(at=at, remaining_ttl_s=left, lease_id=LEASE, attached_keys=attached)
             for (at, left), attached in zip(
                 ttls, (tuple(sorted((HOLDER.key, *keys))), None, None), strict=True
             )
@@ -486,7 +510,7 @@ def carrying(*keys: bytes) -> RenewalTrace:
 
 def test_lease_with_keys_outside_the_lock_is_shared() -> None:
     """Revoking the lease would delete those keys too."""
-    context = a_case(CONTENDED, trace=carrying(b"/x", b"/l/other"))
+    context = a_lock_context(CONTENDED, trace=carrying(b"/x", b"/l/other"))
     verdicts = diagnose(context)
 
     assert [(v.kind, v.severity) for v in verdicts] == [
@@ -499,13 +523,15 @@ def test_lease_with_keys_outside_the_lock_is_shared() -> None:
 
 
 def test_lease_with_only_the_locks_keys_is_not_shared() -> None:
-    assert kinds(a_case(trace=carrying())) == [VerdictKind.SUSPECTED_LEAK]
-    assert kinds(a_case(CONTENDED, trace=carrying(WAITER.key))) == [VerdictKind.SUSPECTED_LEAK]
+    assert kinds(a_lock_context(trace=carrying())) == [VerdictKind.SUSPECTED_LEAK]
+    assert kinds(a_lock_context(CONTENDED, trace=carrying(WAITER.key))) == [
+        VerdictKind.SUSPECTED_LEAK
+    ]
 
 
 def test_shared_lease_evidence_counts_all_keys_and_lists_twenty() -> None:
     keys = [b"/x/%04d" % number for number in range(3000)]
-    (evidence,) = diagnose(a_case(trace=carrying(*keys)))[1].evidence
+    (evidence,) = diagnose(a_lock_context(trace=carrying(*keys)))[1].evidence
 
     assert evidence == OtherKeys(count=3000, keys=tuple(keys[:20]))
 
@@ -514,7 +540,7 @@ def test_key_of_unknown_kind_is_not_reported_as_shared_lease() -> None:
     """A broker can keep dozens of keys on one lease, and none of them is a lock."""
     broker = replace(MUTEX, recipe=Recipe.LEASED_KEY, kind=Kind.UNKNOWN)
 
-    assert kinds(a_case(broker, trace=carrying(b"/x"))) == [VerdictKind.UNDETERMINED]
+    assert kinds(a_lock_context(broker, trace=carrying(b"/x"))) == [VerdictKind.UNDETERMINED]
 
 
 @pytest.mark.parametrize(
@@ -530,13 +556,13 @@ def test_unclosed_attempts_add_possible_abandoned_key_evidence(
 ) -> None:
     """If waiters give up without closing their sessions, the holder may be one of them."""
     for limits in (Thresholds(), Thresholds(max_hold_s=43.0)):
-        verdict = state(a_case(CONTENDED, thresholds=limits, **changes))
+        verdict = state(a_lock_context(CONTENDED, thresholds=limits, **changes))
 
         assert [e for e in verdict.evidence if isinstance(e, PossibleAbandonedKey)] == evidence
 
 
 def test_ttl_increases_across_a_leader_change_are_undetermined() -> None:
-    verdict = state(a_case(trace=replace(SEEN_ONCE, unconfirmed=2, term_changed=True)))
+    verdict = state(a_lock_context(trace=replace(SEEN_ONCE, unconfirmed=2, term_changed=True)))
 
     assert verdict.kind is VerdictKind.UNDETERMINED
     assert verdict.evidence[0] == LeaderChanged(discarded=2)
@@ -544,7 +570,7 @@ def test_ttl_increases_across_a_leader_change_are_undetermined() -> None:
 
 
 def test_short_window_is_undetermined_and_suggests_a_longer_one() -> None:
-    verdict = state(a_case(trace=SEEN_ONCE))
+    verdict = state(a_lock_context(trace=SEEN_ONCE))
 
     evidence = verdict.evidence[0]
     assert isinstance(evidence, Unobservable)
@@ -557,12 +583,12 @@ def test_lost_lock_does_not_hide_findings_on_the_current_holder() -> None:
     limits = Thresholds(progress=b"/jobs/", max_stall_s=1.0, critical_hold_s=43.0)
     ended = EndedHold(HOLDER, 17.0, with_others=False)
     lost = ObservedHoldEnd(ended, EndOfHold.EXPIRED, a_trace(lease_id=LEASE))
-    leaked = a_case(ended=(lost,), thresholds=Thresholds(max_hold_s=43.0))
+    leaked = a_lock_context(ended=(lost,), thresholds=Thresholds(max_hold_s=43.0))
     election = replace(MUTEX, kind=Kind.ELECTION)
 
     assert kinds(leaked) == [VerdictKind.LEAKED_LOCK, VerdictKind.LOST_LOCK]
-    assert kinds(a_case(election, ended=(lost,))) == [VerdictKind.LOST_LOCK]
-    assert kinds(a_case(election, ended=(lost,), thresholds=limits, stalled_s=43.0)) == [
+    assert kinds(a_lock_context(election, ended=(lost,))) == [VerdictKind.LOST_LOCK]
+    assert kinds(a_lock_context(election, ended=(lost,), thresholds=limits, stalled_s=43.0)) == [
         VerdictKind.STALLED_HOLDER,
         VerdictKind.LOST_LOCK,
     ]

@@ -34,7 +34,7 @@ from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
 from tests.support.factories.output import page
 from tests.support.fakes.cluster import START, FakeClock, FakeCluster
-from tests.unit.scan.test_with_history import ONE_LOOK, looks
+from tests.support.scan.repeated_scans import ONE_LOOK, looks
 
 CLAIM = uuid.UUID("a3c9f1e0-a1b2-11f0-8000-0242ac120002").bytes
 """A python-etcd3 lock value: a UUID1, which embeds the client's time."""

@@ -22,7 +22,7 @@ from lockdoctor.model.prior_runs import RevisionTime
 from lockdoctor.model.verdict import Accepted, Severity, VerdictKind
 from tests.support.factories.processes import a_process
 from tests.support.factories.reports import a_key, a_lock_report
-from tests.support.factories.scans import HOLDER, READINGS, a_snapshot, scan_data_of
+from tests.support.factories.scans import HOLDER, LEASE_SAMPLES, a_snapshot, scan_data_of
 from tests.support.simulated_lease import LEASE
 
 IDLE = LeaseId(0x99)
@@ -31,7 +31,7 @@ WAITER = a_key(lock=b"/l/q", lease_id=77, create_revision=20)
 
 def data(**changes: object) -> ScanData:
     """Return scan data with a renewed lock and a renewed keyless lease."""
-    idle = [replace(sample, lease_id=IDLE, attached_keys=()) for sample in READINGS]
+    idle = [replace(sample, lease_id=IDLE, attached_keys=()) for sample in LEASE_SAMPLES]
     sessions = SessionData(
         first_listed_at={LEASE: 0.0, IDLE: 0.0},
         at_start=frozenset({IDLE}),
@@ -40,7 +40,7 @@ def data(**changes: object) -> ScanData:
     )
     scan_data = replace(
         scan_data_of([HOLDER]),
-        samples={LEASE: READINGS, IDLE: idle},
+        samples={LEASE: LEASE_SAMPLES, IDLE: idle},
         sessions=sessions,
         probes=(LeadershipProbe(44.5, 2, 7),),
     )
@@ -61,11 +61,11 @@ def test_record_has_run_metadata_revision_times_and_samples() -> None:
         for at, revision in ((0.0, 100), (45.0, 1000))
     )
     assert list(record.samples) == [LEASE, IDLE]
-    assert list(record.samples[LEASE]) == READINGS
+    assert list(record.samples[LEASE]) == LEASE_SAMPLES
 
 
 def test_record_has_the_severity_and_findings() -> None:
-    scan_data = replace(scan_data_of([HOLDER, WAITER]), samples={LEASE: READINGS})
+    scan_data = replace(scan_data_of([HOLDER, WAITER]), samples={LEASE: LEASE_SAMPLES})
 
     record = build_run_record(scan_data, analyze(scan_data), "scan", "limits")
 
@@ -174,14 +174,14 @@ def test_hold_is_recorded_from_the_first_key_read_in_which_it_held() -> None:
 
 
 def test_samples_from_before_the_run_are_not_recorded_again() -> None:
-    first = READINGS[0]
+    first = LEASE_SAMPLES[0]
     assert isinstance(first, LeaseSample)
-    samples = {**data().samples, LEASE: [replace(first, asked_at=-1.0), *READINGS]}
+    samples = {**data().samples, LEASE: [replace(first, asked_at=-1.0), *LEASE_SAMPLES]}
     scan_data = data(started_at=first.asked_at, samples=samples)
 
     record = build_run_record(scan_data, analyze(scan_data), "scan", "limits")
 
-    assert list(record.samples[LEASE]) == READINGS
+    assert list(record.samples[LEASE]) == LEASE_SAMPLES
 
 
 def test_hold_seen_starting_is_recorded_from_its_watch_event() -> None:

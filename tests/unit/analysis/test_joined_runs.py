@@ -24,7 +24,7 @@ from lockdoctor.locks.policy import Policy
 from lockdoctor.locks.recipes.grouping import group_into_locks
 from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, PriorHold
 from tests.support.factories.reports import a_key
-from tests.support.factories.scans import HOLDER, READINGS, a_snapshot, scan_data_of
+from tests.support.factories.scans import HOLDER, LEASE_SAMPLES, a_snapshot, scan_data_of
 from tests.support.simulated_lease import LEASE
 
 WAITER = a_key(lock=b"/l/q", lease_id=77, create_revision=30)
@@ -46,8 +46,8 @@ def test_run_split_at_any_point_joins_back_to_the_whole(events: int, sample_coun
     whole = replace(
         whole, probes=probes, revision_snapshots=(*marks,), unread={LeaseId(77): "denied"}
     )
-    whole = replace(whole, leadership=Leadership.from_samples(READINGS, probes))
-    whole = replace(whole, samples={LEASE: READINGS, LeaseId(6): READINGS[:1]})
+    whole = replace(whole, leadership=Leadership.from_samples(LEASE_SAMPLES, probes))
+    whole = replace(whole, samples={LEASE: LEASE_SAMPLES, LeaseId(6): LEASE_SAMPLES[:1]})
     (prefix,) = whole.prefixes
     middle = a_snapshot(*KEYS[events], at=30.0)
     first = replace(
@@ -56,9 +56,9 @@ def test_run_split_at_any_point_joins_back_to_the_whole(events: int, sample_coun
         probes=probes[:1],
         revision_snapshots=(marks[0],),
         prefixes=(replace(prefix, last=middle, events=EVENTS[:events]),),
-        samples={LEASE: READINGS[:sample_count], LeaseId(6): READINGS[:1]},
+        samples={LEASE: LEASE_SAMPLES[:sample_count], LeaseId(6): LEASE_SAMPLES[:1]},
         unread={LeaseId(77): "timed out", LEASE: "timed out"},
-        leadership=Leadership.from_samples(READINGS[:sample_count], probes[:1]),
+        leadership=Leadership.from_samples(LEASE_SAMPLES[:sample_count], probes[:1]),
     )
     grouped = group_into_locks(middle.keys, b"/l/", Policy())
     second = replace(
@@ -66,9 +66,9 @@ def test_run_split_at_any_point_joins_back_to_the_whole(events: int, sample_coun
         started_at=30.0,
         probes=probes[1:],
         revision_snapshots=(marks[1],),
-        samples={LEASE: READINGS},
+        samples={LEASE: LEASE_SAMPLES},
         prefixes=(replace(prefix, first=middle, first_locks=grouped, events=EVENTS[events:]),),
-        leadership=Leadership.from_samples(READINGS[sample_count:], probes[1:]),
+        leadership=Leadership.from_samples(LEASE_SAMPLES[sample_count:], probes[1:]),
     )
 
     assert merge_intervals(first, second) == whole
@@ -114,7 +114,7 @@ def test_next_run_gets_compacted_samples_of_existing_leases() -> None:
     idle, gone = LeaseId(5), LeaseId(6)
     data = scan_data_of([HOLDER, WAITER])
     before = [
-        replace(sample, raft_term=1) for sample in READINGS if isinstance(sample, LeaseSample)
+        replace(sample, raft_term=1) for sample in LEASE_SAMPLES if isinstance(sample, LeaseSample)
     ]
     older = dict.fromkeys((LEASE, WAITER.lease_id, idle, gone), before)
     sessions = SessionData(listed=(idle,), keyless=leases(idle, gone))
@@ -123,12 +123,12 @@ def test_next_run_gets_compacted_samples_of_existing_leases() -> None:
     carried = compact_for_next_interval(replace(data, samples=older), now)
 
     assert carried.samples == {
-        LEASE: compact_samples(READINGS),
+        LEASE: compact_samples(LEASE_SAMPLES),
         WAITER.lease_id: before,
         idle: before,
     }
-    assert carried.leadership == Leadership.from_samples([*before, *READINGS], probes)
-    assert compact_for_next_interval(None, now).samples == {LEASE: compact_samples(READINGS)}
+    assert carried.leadership == Leadership.from_samples([*before, *LEASE_SAMPLES], probes)
+    assert compact_for_next_interval(None, now).samples == {LEASE: compact_samples(LEASE_SAMPLES)}
 
 
 def carried_over(data: ScanData, known: PriorHold | None) -> PriorHold:

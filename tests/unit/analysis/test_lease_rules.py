@@ -38,8 +38,16 @@ from lockdoctor.locks.leases import LeaseId, LeaseNotFound, Sample
 from lockdoctor.locks.locks import Kind, Renewal
 from lockdoctor.locks.policy import Thresholds
 from lockdoctor.model.verdict import Advice, Confidence, Severity, Verdict, VerdictKind, WatchLonger
-from tests.support.factories.contexts import CONTENDED, HOLDER, KEPT, MUTEX, WAITER, a_case, seen
-from tests.support.factories.reports import a_key, a_trace, an_observation
+from tests.support.factories.contexts import (
+    CONTENDED,
+    HOLDER,
+    MUTEX,
+    RENEWED_TWICE,
+    WAITER,
+    a_lock_context,
+    trace_at,
+)
+from tests.support.factories.reports import a_key, a_lease_sample, a_trace
 from tests.support.simulated_lease import LEASE, SimulatedLease
 
 ANY_TTL = Thresholds(max_ttl_s=math.inf)
@@ -63,7 +71,7 @@ def gone(lease: int, *times: float) -> RenewalTrace:
 def late(lease: int, *left: tuple[float, int]) -> RenewalTrace:
     """Return the trace of a 10s lease whose remaining TTL is negative."""
     samples: list[Sample] = [
-        an_observation(at=at, remaining_ttl_s=ttl, granted_ttl_s=10, lease_id=lease)
+        a_lease_sample(at=at, remaining_ttl_s=ttl, granted_ttl_s=10, lease_id=lease)
         for at, ttl in left
     ]
     return a_trace(samples=samples, lease_id=lease)
@@ -108,7 +116,7 @@ def test_listed_leases_that_lookups_cannot_find_are_one_ghost_finding() -> None:
 
 
 def test_dangling_key_advises_comparing_members() -> None:
-    context = a_case(CONTENDED, dangling=DanglingKey(HOLDER, 7.0), waited_s=(9.0,))
+    context = a_lock_context(CONTENDED, dangling=DanglingKey(HOLDER, 7.0), waited_s=(9.0,))
     verdict = of_kind(context, VerdictKind.DANGLING)
 
     assert verdict.remedy is Advice.COMPARE_MEMBERS
@@ -120,7 +128,7 @@ def test_dangling_key_advises_comparing_members() -> None:
 
 
 def test_overdue_holder_advises_a_manual_revoke() -> None:
-    context = a_case(CONTENDED, trace=late(LEASE, (11.0, -1), (22.0, -12)), waited_s=(9.0,))
+    context = a_lock_context(CONTENDED, trace=late(LEASE, (11.0, -1), (22.0, -12)), waited_s=(9.0,))
     verdict = of_kind(context, VerdictKind.OVERDUE)
 
     assert verdict.remedy is Advice.FIND_FAILING_REVOKES_AND_REVOKE
@@ -133,8 +141,8 @@ def test_overdue_holder_advises_a_manual_revoke() -> None:
 
 def test_late_renewal_reports_the_ttl_that_was_left() -> None:
     life = SimulatedLease(30, 0.0, renewals=[26.0, 45.0])
-    lease_trace = seen(life, 1.0, 25.9, 40.0)
-    verdict = of_kind(a_case(trace=lease_trace), VerdictKind.LATE_RENEWAL)
+    lease_trace = trace_at(life, 1.0, 25.9, 40.0)
+    verdict = of_kind(a_lock_context(trace=lease_trace), VerdictKind.LATE_RENEWAL)
 
     late_by = lease_trace.lowest_ttl_before_renewal_s()
     assert late_by is not None
@@ -145,7 +153,7 @@ def test_late_renewal_reports_the_ttl_that_was_left() -> None:
 @pytest.mark.parametrize(("over_s", "is_late"), [(-0.1, True), (0.0, True), (0.1, False)])
 def test_renewal_with_at_most_a_sixth_of_the_ttl_left_is_late(over_s: float, is_late: bool) -> None:  # noqa: FBT001
     life = SimulatedLease(30, 0.0, renewals=[26.0, 45.0])
-    lease_trace = seen(life, 1.0, 25.9, 40.0)
+    lease_trace = trace_at(life, 1.0, 25.9, 40.0)
     lease_trace = replace(
         lease_trace,
         increases=(
@@ -153,12 +161,14 @@ def test_renewal_with_at_most_a_sixth_of_the_ttl_left_is_late(over_s: float, is_
         ),
     )
 
-    kinds = [verdict.kind for verdict in diagnose(a_case(trace=lease_trace))]
+    kinds = [verdict.kind for verdict in diagnose(a_lock_context(trace=lease_trace))]
     assert (VerdictKind.LATE_RENEWAL in kinds) is is_late
 
 
 def test_long_ttl_reports_the_limit_and_advises_shortening() -> None:
-    verdict = of_kind(a_case(trace=seen(SimulatedLease(601, 0.0), 1.0)), VerdictKind.LONG_TTL)
+    verdict = of_kind(
+        a_lock_context(trace=trace_at(SimulatedLease(601, 0.0), 1.0)), VerdictKind.LONG_TTL
+    )
 
     assert verdict.remedy is Advice.SHORTEN_TTL
     assert verdict.evidence == (LongTtl(601, 600.0),)
@@ -167,8 +177,8 @@ def test_long_ttl_reports_the_limit_and_advises_shortening() -> None:
 def test_lock_of_a_recipe_that_never_renews_is_expiring() -> None:
     """ShedLock works this way, so a longer scan would show no renewal either."""
     lock = replace(MUTEX, renewal=Renewal.NEVER)
-    trace = seen(SimulatedLease(3600, 0.0), 1.0)
-    (verdict,) = diagnose(a_case(lock, trace=trace, thresholds=ANY_TTL))
+    trace = trace_at(SimulatedLease(3600, 0.0), 1.0)
+    (verdict,) = diagnose(a_lock_context(lock, trace=trace, thresholds=ANY_TTL))
 
     assert (verdict.kind, verdict.severity) == (VerdictKind.EXPIRING, Severity.OK)
     assert verdict.remedy is Advice.NOTHING_TO_DO_EXPIRES
@@ -190,8 +200,8 @@ def test_rarely_renewed_lease_does_not_suggest_a_longer_scan(
 ) -> None:
     """Vitess named locks and flannel subnets use leases of one day."""
     lock = replace(MUTEX, renewal=Renewal.RARE, kind=kind, waiters=(WAITER,) * waiters)
-    trace = seen(SimulatedLease(86_400, 0.0), 0.5, after_s)
-    (verdict,) = diagnose(a_case(lock, trace=trace, thresholds=ANY_TTL))
+    trace = trace_at(SimulatedLease(86_400, 0.0), 0.5, after_s)
+    (verdict,) = diagnose(a_lock_context(lock, trace=trace, thresholds=ANY_TTL))
 
     assert (verdict.kind, verdict.severity) == (expected, Severity.OK)
     assert not isinstance(verdict.remedy, WatchLonger)
@@ -199,21 +209,24 @@ def test_rarely_renewed_lease_does_not_suggest_a_longer_scan(
 
 def test_shared_lease_lists_the_keys_that_a_revoke_would_delete() -> None:
     samples: list[Sample] = [
-        an_observation(at=at, remaining_ttl_s=left, lease_id=LEASE, attached_keys=keys)
+        a_lease_sample(at=at, remaining_ttl_s=left, lease_id=LEASE, attached_keys=keys)
         for at, left, keys in ((0.0, 44, (HOLDER.key, b"/x")), (21.8, 57, None), (42.0, 56, None))
     ]
-    context = a_case(trace=a_trace(samples=samples, lease_id=LEASE))
+    context = a_lock_context(trace=a_trace(samples=samples, lease_id=LEASE))
     verdict = of_kind(context, VerdictKind.SHARED_LEASE)
 
     assert verdict.remedy is Advice.KEYS_GO_WITH_LEASE
     assert verdict.evidence == (OtherKeys(count=1, keys=(b"/x",)),)
-    assert all(other.kind is not VerdictKind.SHARED_LEASE for other in diagnose(a_case(trace=KEPT)))
+    assert all(
+        other.kind is not VerdictKind.SHARED_LEASE
+        for other in diagnose(a_lock_context(trace=RENEWED_TWICE))
+    )
 
 
 def under_terms(*seen_left: tuple[float, int, int], took_s: float = 0.0) -> RenewalTrace:
     """Return the trace of a 30s lease from (time, remaining TTL, raft term) samples."""
     samples: list[Sample] = [
-        an_observation(
+        a_lease_sample(
             at=at,
             remaining_ttl_s=left,
             granted_ttl_s=30,
@@ -230,7 +243,9 @@ def reset(**changes: Any) -> LockContext:
     """Return a hold at its 43s limit whose TTL was reset only across a leader change."""
     limits = Thresholds(max_hold_s=43.0)
     lease_trace = under_terms((0.0, 17, 2), (31.0, 29, 3))
-    return a_case(**{"trace": lease_trace, "thresholds": limits, "renewals_of_hold": 0, **changes})
+    return a_lock_context(
+        **{"trace": lease_trace, "thresholds": limits, "renewals_of_hold": 0, **changes}
+    )
 
 
 @pytest.mark.parametrize(
@@ -309,7 +324,7 @@ def test_reset_by_elections_needs_an_unrenewed_hold_past_its_limit(
 def stopped(at: float, left_s: int) -> RenewalTrace:
     """Return the trace of a 10s lease, renewed once, that has `left_s` left at time `at`."""
     samples: list[Sample] = [
-        an_observation(at=moment, remaining_ttl_s=left, granted_ttl_s=10, lease_id=LEASE)
+        a_lease_sample(at=moment, remaining_ttl_s=left, granted_ttl_s=10, lease_id=LEASE)
         for moment, left in ((0.0, 4), (5.0, 9), (at, left_s))
     ]
     return a_trace(samples=samples, lease_id=LEASE)
@@ -337,7 +352,7 @@ def test_lock_is_lost_if_its_renewed_lease_expired(
     earlier = ObservedHoldEnd(
         EndedHold(WAITER, 16.5, with_others=False), EndOfHold.EXPIRED, stopped(14.0, 0)
     )
-    context = a_case(CONTENDED, ended=(earlier, expired(lease_trace)), waited_s=(9.0,))
+    context = a_lock_context(CONTENDED, ended=(earlier, expired(lease_trace)), waited_s=(9.0,))
     verdict = of_kind(context, VerdictKind.LOST_LOCK)
 
     assert (verdict.severity, verdict.confidence) == (Severity.WARNING, confidence)
@@ -367,6 +382,6 @@ def test_lock_is_lost_if_its_renewed_lease_expired(
 def test_lock_is_not_lost_without_both_a_renewal_and_an_expiry(
     kind: Kind, ended: ObservedHoldEnd
 ) -> None:
-    context = a_case(replace(MUTEX, kind=kind), ended=(ended,))
+    context = a_lock_context(replace(MUTEX, kind=kind), ended=(ended,))
 
-    assert detect_lost_lock(context, diagnose(a_case())[0]) is None
+    assert detect_lost_lock(context, diagnose(a_lock_context())[0]) is None

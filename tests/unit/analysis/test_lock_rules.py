@@ -43,18 +43,18 @@ from lockdoctor.model.verdict import (
 from tests.support.factories.contexts import (
     CONTENDED,
     HOLDER,
-    KEPT,
-    KEPT_ONCE,
-    LEFT_ALONE,
     MUTEX,
+    NEVER_RENEWED,
+    RENEWED_ONCE,
+    RENEWED_TWICE,
     SEEN_ONCE,
-    a_case,
-    seen,
+    a_lock_context,
+    trace_at,
 )
 from tests.support.factories.reports import a_key
 from tests.support.simulated_lease import LEASE, SimulatedLease
 
-RENEWED = describe_renewals(KEPT)
+RENEWED = describe_renewals(RENEWED_TWICE)
 """Evidence of two renewals in 44s."""
 HELD = Held(at_least_s=43.0, at_most_s=None)
 
@@ -79,7 +79,9 @@ def test_leaked_lock_evidence_lists_age_renewals_and_queue() -> None:
     activity = QueueActivity(watched_s=43.0, gave_up=2, gave_up_after_waiting=1)
     age = HoldAge(at_least_s=43.0, at_most_s=50.0, claimed_s=44.0)
     limits = Thresholds(max_hold_s=43.0)
-    context = a_case(CONTENDED, age=age, thresholds=limits, activity=activity, waited_s=(7.0, 9.0))
+    context = a_lock_context(
+        CONTENDED, age=age, thresholds=limits, activity=activity, waited_s=(7.0, 9.0)
+    )
     verdict = state(context._replace(lock=replace(CONTENDED, waiters=CONTENDED.waiters * 2)))
 
     assert (verdict.kind, verdict.remedy) == (VerdictKind.LEAKED_LOCK, Advice.FREE_AND_FIX)
@@ -94,7 +96,7 @@ def test_leaked_lock_evidence_lists_age_renewals_and_queue() -> None:
 
 
 def test_suspected_leak_lists_its_evidence_and_advises_a_limit() -> None:
-    verdict = state(a_case(CONTENDED, waited_s=(43.0,)))
+    verdict = state(a_lock_context(CONTENDED, waited_s=(43.0,)))
 
     assert verdict.remedy is Advice.STATE_LIMIT
     assert verdict.evidence == (
@@ -117,7 +119,9 @@ def test_suspected_leak_lists_its_evidence_and_advises_a_limit() -> None:
 def test_suspected_leak_needs_two_renewals_and_no_max_hold(
     renewals: int, limits: Thresholds, kind: VerdictKind
 ) -> None:
-    context = a_case(CONTENDED, renewals_of_hold=renewals, thresholds=limits, waited_s=(43.0,))
+    context = a_lock_context(
+        CONTENDED, renewals_of_hold=renewals, thresholds=limits, waited_s=(43.0,)
+    )
 
     assert state(context).kind is kind
 
@@ -132,33 +136,33 @@ def test_eternal_lock_advises_deletion_unless_the_key_may_be_data(
     lock = replace(MUTEX, holder=replace(HOLDER, lease_id=NO_LEASE))
     if value:
         lock = replace(lock, foreign_holder=True, foreign_kind=Kind.UNKNOWN)
-    verdict = state(a_case(lock, trace=None))
+    verdict = state(a_lock_context(lock, trace=None))
 
     assert (verdict.kind, verdict.remedy) == (VerdictKind.ETERNAL_LOCK, remedy)
 
 
 def test_second_reader_without_a_lease_is_an_eternal_lock() -> None:
     reader = a_key(b"/l/q/read/2", lease_id=NO_LEASE)
-    verdict = state(a_case(replace(MUTEX, recipe=Recipe.RW_MUTEX, sharers=(reader,))))
+    verdict = state(a_lock_context(replace(MUTEX, recipe=Recipe.RW_MUTEX, sharers=(reader,))))
 
     assert (verdict.kind, verdict.severity) == (VerdictKind.ETERNAL_LOCK, Severity.WARNING)
     assert (verdict.key, verdict.leases) == (reader.key, ())
 
 
 def test_unrenewed_lock_is_likely_expiring() -> None:
-    verdict = state(a_case(CONTENDED, trace=LEFT_ALONE, waited_s=(43.0,)))
+    verdict = state(a_lock_context(CONTENDED, trace=NEVER_RENEWED, waited_s=(43.0,)))
 
     assert (verdict.kind, verdict.confidence) == (VerdictKind.EXPIRING, Confidence.LIKELY)
     assert verdict.remedy is Advice.NOTHING_TO_DO_UNLESS_RENEWED
     assert verdict.evidence == (
-        describe_missing_renewal(LEFT_ALONE, 60),
+        describe_missing_renewal(NEVER_RENEWED, 60),
         Waiters(1, longest_at_least_s=43.0),
     )
 
 
 def test_lock_freed_by_lease_expiry_is_proven_expiring() -> None:
-    ran_out = seen(SimulatedLease(10, 0.0, renewals=[3.0, 6.0]), 1.0, 7.0, 18.0)
-    context = a_case(is_released=True, age=None, trace=replace(ran_out, unconfirmed=1))
+    ran_out = trace_at(SimulatedLease(10, 0.0, renewals=[3.0, 6.0]), 1.0, 7.0, 18.0)
+    context = a_lock_context(is_released=True, age=None, trace=replace(ran_out, unconfirmed=1))
     verdict = state(context)
 
     assert ran_out.renewals
@@ -176,12 +180,12 @@ def test_lease_that_was_never_found_is_undetermined_not_expiring() -> None:
     gone = LeaseNotFound(lease_id=LEASE, asked_at=12.0, answered_at=12.0, raft_term=2)
     never = build_trace(LEASE, [gone], Leadership.from_samples([]))
 
-    assert state(a_case(trace=never)).kind is VerdictKind.UNDETERMINED
-    assert state(a_case(trace=LEFT_ALONE, is_new_hold=True)).kind is VerdictKind.EXPIRING
+    assert state(a_lock_context(trace=never)).kind is VerdictKind.UNDETERMINED
+    assert state(a_lock_context(trace=NEVER_RENEWED, is_new_hold=True)).kind is VerdictKind.EXPIRING
 
 
 def test_released_lock_whose_lease_survives_is_healthy() -> None:
-    released = state(a_case(is_released=True, age=None, trace=LEFT_ALONE))
+    released = state(a_lock_context(is_released=True, age=None, trace=NEVER_RENEWED))
 
     assert (released.kind, released.remedy) == (VerdictKind.HEALTHY, Advice.NOTHING)
 
@@ -189,22 +193,26 @@ def test_released_lock_whose_lease_survives_is_healthy() -> None:
 @pytest.mark.parametrize(
     ("context", "evidence"),
     [
-        (a_case(is_released=True, age=None), [HandedOver(1, watched_s=43.0)]),
+        (a_lock_context(is_released=True, age=None), [HandedOver(1, watched_s=43.0)]),
         (
-            a_case(is_released=True, age=None, activity=QueueActivity(watched_s=43.0, releases=4)),
+            a_lock_context(
+                is_released=True, age=None, activity=QueueActivity(watched_s=43.0, releases=4)
+            ),
             [HandedOver(4, watched_s=43.0)],
         ),
-        (a_case(replace(MUTEX, kind=Kind.ELECTION)), [ByDesign("election"), RENEWED]),
+        (a_lock_context(replace(MUTEX, kind=Kind.ELECTION)), [ByDesign("election"), RENEWED]),
         (
-            a_case(replace(MUTEX, kind=Kind.REGISTRATION), trace=SEEN_ONCE, rewrites=3),
+            a_lock_context(replace(MUTEX, kind=Kind.REGISTRATION), trace=SEEN_ONCE, rewrites=3),
             [ByDesign("registration"), Rewritten(3, 43.0)],
         ),
         (
-            a_case(replace(MUTEX, kind=Kind.REGISTRATION), trace=SEEN_ONCE, rewrites=3, age=None),
+            a_lock_context(
+                replace(MUTEX, kind=Kind.REGISTRATION), trace=SEEN_ONCE, rewrites=3, age=None
+            ),
             [ByDesign("registration"), Rewritten(3, 0)],
         ),
         (
-            a_case(
+            a_lock_context(
                 age=HoldAge(at_least_s=43.0, at_most_s=200.0),
                 thresholds=Thresholds(max_hold_s=300.0),
             ),
@@ -222,23 +230,23 @@ def test_healthy_verdict_cites_a_release_the_kind_or_the_limit(
 
 
 def test_undetermined_verdict_says_what_is_missing() -> None:
-    unread = state(a_case(trace=None))
+    unread = state(a_lock_context(trace=None))
     bare = replace(HOLDER, lease_id=NO_LEASE)
     likely = replace(MUTEX, kind=Kind.REGISTRATION, basis=Basis.LIKELY, holder=bare)
-    registered = a_case(likely, trace=None)
+    registered = a_lock_context(likely, trace=None)
     gone = LeaseNotFound(lease_id=LEASE, asked_at=12.0, answered_at=12.0, raft_term=2)
     lost = build_trace(LEASE, [gone], Leadership.from_samples([]))
 
     assert unread.evidence[0] == ReadFailed(reason=NoSampleReason.NOT_FOLLOWED)
     assert state(registered).evidence[0] == NoLease(in_lock_shape=True)
     assert state(registered).remedy is Advice.FIND_SERVICE
-    assert state(a_case(trace=lost)).evidence[0] == LeaseEnded()
-    few_renewals = state(a_case(trace=KEPT_ONCE, renewals_of_hold=1))
+    assert state(a_lock_context(trace=lost)).evidence[0] == LeaseEnded()
+    few_renewals = state(a_lock_context(trace=RENEWED_ONCE, renewals_of_hold=1))
     assert few_renewals.undetermined_reason is UndeterminedReason.FEW_RENEWALS
 
 
 def test_blocked_queue_lists_its_evidence_and_advises_asking_the_holder() -> None:
-    context = a_case(
+    context = a_lock_context(
         CONTENDED,
         age=HoldAge(at_least_s=1.0, at_most_s=2.0),
         waited_s=(300.0,),
@@ -257,7 +265,7 @@ def test_blocked_queue_lists_its_evidence_and_advises_asking_the_holder() -> Non
 
 def test_proven_registration_without_a_lease_is_eternal() -> None:
     bare = replace(MUTEX, kind=Kind.REGISTRATION, holder=replace(HOLDER, lease_id=NO_LEASE))
-    verdict = state(a_case(bare, trace=None))
+    verdict = state(a_lock_context(bare, trace=None))
 
     assert (verdict.kind, verdict.severity, verdict.confidence) == (
         VerdictKind.ETERNAL_REGISTRATION,
@@ -273,7 +281,7 @@ def test_proven_registration_without_a_lease_is_eternal() -> None:
         (replace(bare, basis=Basis.LIKELY), False),
         (bare, True),
     ):
-        assert not state(a_case(lock, trace=None, is_released=is_released)).is_finding
+        assert not state(a_lock_context(lock, trace=None, is_released=is_released)).is_finding
 
 
 ELECTION = replace(MUTEX, kind=Kind.ELECTION)
@@ -313,7 +321,7 @@ def test_stall_is_proven_by_keys_and_likely_by_a_progress_url(
 ) -> None:
     """Time before the hold began does not count."""
     lock = replace(CONTENDED, kind=Kind.ELECTION)
-    context = a_case(lock, thresholds=STALLS, waited_s=(9.0,), **changes)
+    context = a_lock_context(lock, thresholds=STALLS, waited_s=(9.0,), **changes)
     verdict = of_kind(context, VerdictKind.STALLED_HOLDER)
 
     assert (verdict.severity, verdict.confidence) == (Severity.WARNING, confidence)
@@ -329,7 +337,7 @@ def test_stalled_holder_is_critical_at_critical_hold(
     critical_s: float | None, severity: Severity
 ) -> None:
     limits = replace(STALLS, critical_hold_s=critical_s)
-    context = a_case(ELECTION, thresholds=limits, stalled_s=40.0)
+    context = a_lock_context(ELECTION, thresholds=limits, stalled_s=40.0)
 
     assert of_kind(context, VerdictKind.STALLED_HOLDER).severity is severity
 
@@ -350,7 +358,10 @@ def test_stalled_holder_is_critical_at_critical_hold(
 def test_stall_needs_a_renewed_holder_idle_for_max_stall(changes: dict[str, Any]) -> None:
     stalled = {"lock": ELECTION, "thresholds": STALLS, "stalled_s": 99.0}
 
-    assert detect_stalled_holder(a_case(**{**stalled, **changes}), state(a_case())) is None
+    assert (
+        detect_stalled_holder(a_lock_context(**{**stalled, **changes}), state(a_lock_context()))
+        is None
+    )
 
 
 @pytest.mark.parametrize(
@@ -377,7 +388,9 @@ def test_candidate_with_the_leaders_value_is_a_likely_self_deadlock(
     holder = a_key(lock=b"/l/q", lease_id=LEASE, value=leader)
     lock = replace(ELECTION, holder=holder, waiters=tuple(keys))
     deadlocks = [
-        verdict for verdict in diagnose(a_case(lock)) if verdict.kind is VerdictKind.SELF_DEADLOCK
+        verdict
+        for verdict in diagnose(a_lock_context(lock))
+        if verdict.kind is VerdictKind.SELF_DEADLOCK
     ]
 
     assert [verdict.key for verdict in deadlocks] == ([] if place is None else [keys[place].key])
@@ -399,12 +412,12 @@ def test_same_candidate_needs_complete_values_and_a_renewed_leader() -> None:
     lock = replace(ELECTION, holder=holder, waiters=(waiter,))
     truncated = replace(holder, value_size=9)
     for context in (
-        a_case(lock, trace=SEEN_ONCE),
-        a_case(replace(lock, kind=Kind.LOCK)),
-        a_case(replace(lock, foreign_holder=True)),
-        a_case(replace(lock, holder=None)),
-        a_case(replace(lock, holder=truncated)),
-        a_case(replace(lock, holder=truncated, waiters=(replace(waiter, value_size=9),))),
-        a_case(replace(lock, waiters=(replace(waiter, value_size=9),))),
+        a_lock_context(lock, trace=SEEN_ONCE),
+        a_lock_context(replace(lock, kind=Kind.LOCK)),
+        a_lock_context(replace(lock, foreign_holder=True)),
+        a_lock_context(replace(lock, holder=None)),
+        a_lock_context(replace(lock, holder=truncated)),
+        a_lock_context(replace(lock, holder=truncated, waiters=(replace(waiter, value_size=9),))),
+        a_lock_context(replace(lock, waiters=(replace(waiter, value_size=9),))),
     ):
-        assert detect_duplicate_candidate(context, state(a_case())) is None
+        assert detect_duplicate_candidate(context, state(a_lock_context())) is None

@@ -11,7 +11,7 @@ from lockdoctor.locks.policy import Limits, Policy, Rule
 from lockdoctor.model.verdict import Severity, VerdictKind
 from tests.support.factories.reports import a_key, a_lock, a_lock_report, a_verdict
 from tests.support.fakes.cluster import FakeCluster
-from tests.unit.scan.test_single_scan import REQUEST, lock, scanned
+from tests.support.scan.scans import REQUEST, lock, scanned
 
 LIMITED = Rule(b"/l/", Limits(max_hold_s=5.0))
 

@@ -16,7 +16,7 @@ from lockdoctor.evidence.processes import OpenerEnded, OpenerPlace
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.policy import Thresholds
 from lockdoctor.model.verdict import Advice, Confidence, Severity, Verdict, VerdictKind
-from tests.unit.analysis.test_session_rules import a_session
+from tests.support.analysis.sessions import a_session
 
 REQUEST = Frame("main.request", "orders.go:82", "/src")
 

@@ -32,7 +32,7 @@ from lockdoctor.inference.queue_activity import EndedHold, QueueActivity
 from lockdoctor.locks.policy import Thresholds
 from lockdoctor.model.hold_lengths import HoldRecord
 from lockdoctor.model.verdict import Confidence, Severity, Verdict, VerdictKind
-from tests.support.factories.contexts import KEPT, LEFT_ALONE, a_context, changed
+from tests.support.factories.contexts import NEVER_RENEWED, RENEWED_TWICE, a_context, changed
 from tests.support.factories.reports import a_key, a_lock, a_trace
 from tests.support.simulated_lease import LEASE
 
@@ -117,7 +117,7 @@ def an_end(how: EndOfHold = EndOfHold.EXPIRED, *, was_renewed: bool = False) -> 
     """Return a hold that ended during the run, with the trace of its lease."""
     seen_at = 55.5 if how is EndOfHold.EXPIRED else 53.0  # the lease runs out at 55 s
     ended = EndedHold(a_key(lease_id=LEASE), seen_at, with_others=False)
-    return ObservedHoldEnd(ended, how, KEPT if was_renewed else LEFT_ALONE)
+    return ObservedHoldEnd(ended, how, RENEWED_TWICE if was_renewed else NEVER_RENEWED)
 
 
 def unsampled(lived_s: float) -> ObservedHoldEnd:

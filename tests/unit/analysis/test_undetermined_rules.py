@@ -17,70 +17,86 @@ from lockdoctor.locks.leases import NO_LEASE, LeaseNotFound, NoSampleReason
 from lockdoctor.locks.locks import Basis, Kind
 from lockdoctor.locks.policy import Thresholds
 from lockdoctor.model.verdict import Advice, Remedy, UndeterminedReason, VerdictKind, WatchLonger
-from tests.support.factories.contexts import CONTENDED, HOLDER, KEPT_ONCE, MUTEX, SEEN_ONCE, a_case
-from tests.support.factories.reports import an_observation
+from tests.support.factories.contexts import (
+    CONTENDED,
+    HOLDER,
+    MUTEX,
+    RENEWED_ONCE,
+    SEEN_ONCE,
+    a_lock_context,
+)
+from tests.support.factories.reports import a_lease_sample
 from tests.support.simulated_lease import LEASE
 
 WITHOUT_LEASE = replace(
     MUTEX, kind=Kind.REGISTRATION, basis=Basis.LIKELY, holder=replace(HOLDER, lease_id=NO_LEASE)
 )
 BLOCKED = replace(CONTENDED, foreign_holder=True, foreign_kind=Kind.REGISTRATION)
-NO_TTL = an_observation(remaining_ttl_s=9_223_372_036)
+NO_TTL = a_lease_sample(remaining_ttl_s=9_223_372_036)
 STEADY = Leadership.from_samples([])
 CHECK = Thresholds(is_alerting=True)
 GONE = LeaseNotFound(lease_id=LEASE, asked_at=12.0, answered_at=12.0, raft_term=2)
 
 CASES: dict[UndeterminedReason, tuple[LockContext, Remedy]] = {
-    UndeterminedReason.KIND_UNKNOWN: (a_case(replace(MUTEX, kind=Kind.UNKNOWN)), Advice.STATE_KIND),
+    UndeterminedReason.KIND_UNKNOWN: (
+        a_lock_context(replace(MUTEX, kind=Kind.UNKNOWN)),
+        Advice.STATE_KIND,
+    ),
     UndeterminedReason.QUEUE_CUT: (
-        a_case(replace(CONTENDED, queue_is_whole=False)),
+        a_lock_context(replace(CONTENDED, queue_is_whole=False)),
         Advice.SCAN_WHOLE_LOCK,
     ),
-    UndeterminedReason.NO_LEASE: (a_case(WITHOUT_LEASE, trace=None), Advice.FIND_SERVICE),
+    UndeterminedReason.NO_LEASE: (a_lock_context(WITHOUT_LEASE, trace=None), Advice.FIND_SERVICE),
     UndeterminedReason.READ_DENIED: (
-        a_case(trace=None, unread=NoSampleReason.DENIED),
+        a_lock_context(trace=None, unread=NoSampleReason.DENIED),
         Advice.ALLOW_READING,
     ),
     UndeterminedReason.READ_TIMED_OUT: (
-        a_case(trace=None, unread=NoSampleReason.TIMED_OUT),
+        a_lock_context(trace=None, unread=NoSampleReason.TIMED_OUT),
         Advice.SCAN_AGAIN,
     ),
     UndeterminedReason.READ_FAILED: (
-        a_case(trace=None, unread="etcdserver: too many requests"),
+        a_lock_context(trace=None, unread="etcdserver: too many requests"),
         Advice.SCAN_AGAIN,
     ),
-    UndeterminedReason.RUN_ENDED: (a_case(trace=None, was_cut_short=True), Advice.LET_RUN_END),
-    UndeterminedReason.NOT_FOLLOWED: (a_case(trace=None), Advice.SCAN_AGAIN),
+    UndeterminedReason.RUN_ENDED: (
+        a_lock_context(trace=None, was_cut_short=True),
+        Advice.LET_RUN_END,
+    ),
+    UndeterminedReason.NOT_FOLLOWED: (a_lock_context(trace=None), Advice.SCAN_AGAIN),
     UndeterminedReason.NO_TTL: (
-        a_case(trace=build_trace(LEASE, [NO_TTL], STEADY)),
+        a_lock_context(trace=build_trace(LEASE, [NO_TTL], STEADY)),
         Advice.SCAN_AGAIN,
     ),
     UndeterminedReason.LEASE_GONE: (
-        a_case(trace=build_trace(LEASE, [GONE], STEADY)),
+        a_lock_context(trace=build_trace(LEASE, [GONE], STEADY)),
         Advice.SCAN_AGAIN_KEY_ENDS,
     ),
     UndeterminedReason.BLOCKED_BY_OTHER_KIND: (
-        a_case(BLOCKED),
+        a_lock_context(BLOCKED),
         Advice.FIND_PURPOSE_OF_BLOCKING_KEY,
     ),
     UndeterminedReason.LIMIT_NOT_PASSED: (
-        a_case(thresholds=Thresholds(max_hold_s=300.0)),
+        a_lock_context(thresholds=Thresholds(max_hold_s=300.0)),
         Advice.SCAN_AGAIN_PAST_LIMIT,
     ),
     UndeterminedReason.NOT_OLD: (
-        a_case(thresholds=CHECK, trace=KEPT_ONCE, renewals_of_hold=0),
+        a_lock_context(thresholds=CHECK, trace=RENEWED_ONCE, renewals_of_hold=0),
         Advice.NOTHING_TO_DO_YOUNG,
     ),
-    UndeterminedReason.FEW_RENEWALS: (a_case(trace=KEPT_ONCE, renewals_of_hold=1), WatchLonger(44)),
+    UndeterminedReason.FEW_RENEWALS: (
+        a_lock_context(trace=RENEWED_ONCE, renewals_of_hold=1),
+        WatchLonger(44),
+    ),
     UndeterminedReason.NEW_LEADER: (
-        a_case(trace=replace(SEEN_ONCE, unconfirmed=2, term_changed=True)),
+        a_lock_context(trace=replace(SEEN_ONCE, unconfirmed=2, term_changed=True)),
         Advice.SCAN_AGAIN_STEADY_LEADER,
     ),
     UndeterminedReason.TERM_UNCONFIRMED: (
-        a_case(trace=replace(SEEN_ONCE, unconfirmed=2)),
+        a_lock_context(trace=replace(SEEN_ONCE, unconfirmed=2)),
         Advice.LET_RUN_END,
     ),
-    UndeterminedReason.NO_RENEWAL_SEEN: (a_case(trace=SEEN_ONCE), WatchLonger(44)),
+    UndeterminedReason.NO_RENEWAL_SEEN: (a_lock_context(trace=SEEN_ONCE), WatchLonger(44)),
 }
 
 
@@ -107,7 +123,7 @@ def test_unread_lease_reports_why_the_read_failed(context: LockContext, evidence
 
 
 def test_key_rewritten_with_an_unsampled_lease_is_undetermined() -> None:
-    verdict = diagnose(a_case(trace=None, rewrites=1, renewals_of_hold=0))[0]
+    verdict = diagnose(a_lock_context(trace=None, rewrites=1, renewals_of_hold=0))[0]
 
     assert (verdict.undetermined_reason, verdict.remedy) == (
         UndeterminedReason.NOT_FOLLOWED,
@@ -123,6 +139,8 @@ def test_key_rewritten_with_an_unsampled_lease_is_undetermined() -> None:
 def test_check_reason_is_not_old_until_five_minutes_then_few_renewals(
     at_least_s: float, reason: UndeterminedReason
 ) -> None:
-    context = a_case(thresholds=CHECK, age=HoldAge(at_least_s=at_least_s), renewals_of_hold=0)
+    context = a_lock_context(
+        thresholds=CHECK, age=HoldAge(at_least_s=at_least_s), renewals_of_hold=0
+    )
 
     assert diagnose(context)[0].undetermined_reason is reason

@@ -32,8 +32,8 @@ from lockdoctor.model.cached_verdicts import CachedLock, CachedVerdict, StoredCa
 from lockdoctor.model.hold_lengths import HoldRecord
 from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, PriorHold
 from lockdoctor.model.verdict import VerdictKind
-from tests.support.factories.reports import an_observation
-from tests.support.factories.scans import HOLDER, READINGS, scan_data_of
+from tests.support.factories.reports import a_lease_sample
+from tests.support.factories.scans import HOLDER, LEASE_SAMPLES, scan_data_of
 from tests.support.simulated_lease import LEASE as SCANNED
 from tests.support.simulated_lease import SimulatedLease
 
@@ -157,7 +157,7 @@ def check_of(*keys: LockKey, held_since: float | None = None, **changes: object)
     return replace(data, loaded_prior_runs=replace(data.prior_runs, holds={keys[0].hold: held}))
 
 
-SLOW = an_observation(at=0.1, lease_id=SCANNED, granted_ttl_s=9000, remaining_ttl_s=8999)
+SLOW = a_lease_sample(at=0.1, lease_id=SCANNED, granted_ttl_s=9000, remaining_ttl_s=8999)
 HOURS = Policy(is_alerting=True, overrides=Limits(max_ttl_s=9000.0, max_hold_s=9000.0))
 LIMITED = Rule(b"/l/q", Limits(max_hold_s=99.0, critical_hold_s=77.0))
 RECORD = HoldRecord(since_at=-9e5, released=20, hours=9, longest_s=8.0)
@@ -224,7 +224,9 @@ def a_new_hold(**changes: Any) -> ScanData:
     """Return a check that saw the lock being acquired, with `changes` applied to the samples."""
     acquired = KeyPut(seen_at=20.0, key=HOLDER)
     rows = [
-        replace(original, **changes) for original in READINGS if isinstance(original, LeaseSample)
+        replace(original, **changes)
+        for original in LEASE_SAMPLES
+        if isinstance(original, LeaseSample)
     ]
     return replace(scan_data_of([], [HOLDER], acquired, policy=CHECK), samples={SCANNED: rows})
 
@@ -239,7 +241,7 @@ GONE = LeaseNotFound(lease_id=SCANNED, asked_at=44.0, answered_at=44.0, raft_ter
         check_of(HOLDER, a_key(b"/l/r", SCANNED, 30)),
         check_of(replace(HOLDER, key=b"/l/rw/read/1000000000000000001")),
         check_of(HOLDER, samples={}),
-        check_of(HOLDER, samples={SCANNED: READINGS[:1]}),
+        check_of(HOLDER, samples={SCANNED: LEASE_SAMPLES[:1]}),
         check_of(HOLDER, policy=Policy(overrides=Limits(max_hold_s=45.0))),
         check_of(HOLDER, policy=Policy(is_alerting=True, overrides=Limits(max_ttl_s=59.0))),
         check_of(HOLDER, policy=Policy(is_alerting=True, overrides=Limits(max_stall_s=9.0))),
@@ -249,7 +251,7 @@ GONE = LeaseNotFound(lease_id=SCANNED, asked_at=44.0, answered_at=44.0, raft_ter
         ),
         a_new_hold(attached_keys=(HOLDER.key, b"/x")),
         a_new_hold(remaining_ttl_s=FOREVER_TTL_S),
-        replace(a_new_hold(), samples={SCANNED: [*READINGS, GONE]}),
+        replace(a_new_hold(), samples={SCANNED: [*LEASE_SAMPLES, GONE]}),
         check_of(a_key(b"/l/q/in", 5, 1), HOLDER),
     ],
     ids=[

@@ -18,7 +18,7 @@ from lockdoctor.output.schemas import schema_text
 from tests.support.factories.checks import (
     FAILED,
     LIMITS,
-    a_checkup,
+    a_check_result,
     a_healthy_lock,
     a_leak,
     some_clusters,
@@ -26,7 +26,7 @@ from tests.support.factories.checks import (
 from tests.support.factories.reports import NOON
 
 SCHEMA = json.loads(schema_text("report"))
-FIRST = a_checkup(a_healthy_lock(), past_runs=0, problems=("Cannot write a.prom: x",))
+FIRST = a_check_result(a_healthy_lock(), past_runs=0, problems=("Cannot write a.prom: x",))
 
 
 def document(checked: CheckOutcome, schema: Any = SCHEMA) -> Any:
@@ -49,11 +49,11 @@ def table(checked: CheckOutcome) -> str:
 
 
 def test_json_contains_report_and_check_result() -> None:
-    output = document(a_checkup(a_leak(), limits=LIMITS))
+    output = document(a_check_result(a_leak(), limits=LIMITS))
 
     check = output["check"]
     assert (check["status"], check["is_first"], check["problems"]) == ("critical", False, [])
-    assert check["summary"] == status_line(a_checkup(a_leak(), limits=LIMITS))
+    assert check["summary"] == status_line(a_check_result(a_leak(), limits=LIMITS))
     assert tuple(check["metrics"]) == METRIC_NAMES
     assert check["alarms"] == [
         {"metric": "waiters", "severity": "warning", "value": 4, "range": "3"},
@@ -88,7 +88,7 @@ def test_failed_check_json_contains_only_status_and_reason() -> None:
 
 def test_schema_rejects_partial_report() -> None:
     """Only a failed check may omit the findings."""
-    half = document(a_checkup(a_leak()))
+    half = document(a_check_result(a_leak()))
     del half["findings"]
 
     assert not Draft202012Validator(SCHEMA).is_valid(half)
@@ -96,7 +96,7 @@ def test_schema_rejects_partial_report() -> None:
 
 
 def test_table_shows_status_line_before_report() -> None:
-    lines = table(a_checkup(a_leak())).splitlines()
+    lines = table(a_check_result(a_leak())).splitlines()
 
     assert lines[0].startswith("LOCKDOCTOR CRITICAL - /my-lock/orders leaked: held 3h20m+")
     assert lines[2].split()[:2] == ["LOCK", "STATUS"]
@@ -119,7 +119,7 @@ def test_multi_cluster_json_lists_worst_first_with_full_reports() -> None:
     assert output["status"] == "critical"
     for cluster in output["clusters"]:
         validate(cluster["document"])
-    assert output["clusters"][0]["document"] == document(a_checkup(a_leak()))
+    assert output["clusters"][0]["document"] == document(a_check_result(a_leak()))
 
 
 def test_multi_cluster_table_shows_each_status_and_leak_details() -> None:

@@ -11,7 +11,7 @@ from lockdoctor.check.health import CheckOutcome, ClusterChecks, FailedCheck
 from lockdoctor.check.nagios import status_line, write_nagios
 from lockdoctor.evidence.coverage import CoverageGap, Part
 from lockdoctor.model.verdict import Confidence, VerdictKind
-from tests.support.factories.checks import FAILED, a_checkup, a_healthy_lock, a_leak
+from tests.support.factories.checks import FAILED, a_check_result, a_healthy_lock, a_leak
 from tests.support.factories.report_examples import HOSTILE, an_accepted_leak, everything
 from tests.support.factories.reports import NOON, a_lock, a_lock_report, a_verdict
 
@@ -29,14 +29,14 @@ def render(checked: CheckOutcome) -> list[str]:
 
 @pytest.mark.parametrize("past_runs", [0, None])
 def test_first_run_reports_sessions_as_unknown(past_runs: int | None) -> None:
-    line, *_ = render(a_checkup(a_healthy_lock(), past_runs=past_runs))
+    line, *_ = render(a_check_result(a_healthy_lock(), past_runs=past_runs))
 
     assert line.startswith("LOCKDOCTOR OK - ")
     assert " sessions=U;;;0 " in line
 
 
 def test_proven_leak_on_first_run_is_critical_without_first_run_note() -> None:
-    line = status_line(a_checkup(a_leak(), past_runs=0))
+    line = status_line(a_check_result(a_leak(), past_runs=0))
 
     assert line.startswith("LOCKDOCTOR CRITICAL - /my-lock/orders leaked:")
     assert "first run" not in line
@@ -44,7 +44,7 @@ def test_proven_leak_on_first_run_is_critical_without_first_run_note() -> None:
 
 def test_unconfirmed_finding_on_first_run_is_listed_but_ok() -> None:
     doubtful = a_verdict(VerdictKind.ETERNAL_LOCK, confidence=Confidence.POSSIBLE)
-    line, *details = render(a_checkup(a_lock_report(None, doubtful), past_runs=0))
+    line, *details = render(a_check_result(a_lock_report(None, doubtful), past_runs=0))
 
     assert line.startswith("LOCKDOCTOR OK - ")
     assert details[0].startswith("WARNING: /my-lock/orders never expires")
@@ -54,7 +54,7 @@ def test_unconfirmed_finding_on_first_run_is_listed_but_ok() -> None:
 def test_unknown_status_line_lists_failures_before_counts() -> None:
     reason = "etcd timed out"
     failed = CoverageGap(what=Part.LEASES, count=3, why=f"{reason}.", is_failure=True)
-    checkup = a_checkup(
+    checkup = a_check_result(
         a_healthy_lock(), coverage_gaps=(failed,), problems=("Cannot write a.prom: x",)
     )
 
@@ -70,13 +70,13 @@ def test_interrupted_run_leads_with_reason() -> None:
     why = "stopped by `--timeout 30s` while reading the leases"
 
     for past_runs in (0, 5):
-        line = status_line(a_checkup(a_healthy_lock(), interrupted=why, past_runs=past_runs))
+        line = status_line(a_check_result(a_healthy_lock(), interrupted=why, past_runs=past_runs))
         assert line.startswith("LOCKDOCTOR UNKNOWN - ")
         assert line.index(why) < line.index("1 lock")
 
 
 def test_accepted_finding_is_ok_and_listed_with_reason() -> None:
-    line, detail, *_ = render(a_checkup(an_accepted_leak()))
+    line, detail, *_ = render(a_check_result(an_accepted_leak()))
 
     assert line.startswith("LOCKDOCTOR OK - 1 lock, ")
     assert "; 1 accepted finding | " in line
@@ -89,7 +89,7 @@ def test_accepted_finding_is_ok_and_listed_with_reason() -> None:
 
 def test_full_report_has_valid_perfdata_and_no_pipe_in_details() -> None:
     report = everything()
-    text = "\n".join(render(a_checkup(*report.all_locks, coverage_gaps=report.coverage_gaps)))
+    text = "\n".join(render(a_check_result(*report.all_locks, coverage_gaps=report.coverage_gaps)))
 
     line, _, details = text.partition("\n")
     assert PERFDATA.fullmatch(line.partition(" | ")[2])
@@ -99,7 +99,7 @@ def test_full_report_has_valid_perfdata_and_no_pipe_in_details() -> None:
 @pytest.mark.parametrize("name", [*HOSTILE, b"a|b=1;2", b"|", b"x'y\" | locks=0"])
 def test_lock_name_cannot_inject_lines_perfdata_or_escapes(name: bytes) -> None:
     lock = a_lock(b"/my-lock/" + name, waiters=1)
-    lines = render(a_checkup(a_lock_report(lock, a_verdict(lock=lock))))
+    lines = render(a_check_result(a_lock_report(lock, a_verdict(lock=lock))))
 
     assert [line for line in lines if not line.isprintable()] == []
     assert "\n".join(lines).count("|") == 1
@@ -126,7 +126,7 @@ def test_unencodable_character_is_escaped() -> None:
     raw = io.BytesIO()
     out = io.TextIOWrapper(raw, encoding="ascii")
 
-    write_nagios(a_checkup(a_lock_report(lock, a_verdict(lock=lock))), out)
+    write_nagios(a_check_result(a_lock_report(lock, a_verdict(lock=lock))), out)
 
     out.flush()
     assert rb"/my-lock/sch\xf6n" in raw.getvalue()

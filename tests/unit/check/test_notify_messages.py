@@ -14,16 +14,14 @@ import pytest
 import requests
 
 from lockdoctor.check.chat_text import defuse
-from lockdoctor.check.health import CheckResult
 from lockdoctor.check.notify_destinations import parse_destination
-from lockdoctor.check.notify_findings import collect_notifications
-from lockdoctor.check.notify_state import Change, Message, plan_changes
-from tests.support.factories.checks import a_checkup, a_leak
+from lockdoctor.check.notify_state import Message
+from tests.support.factories.checks import a_check_result
+from tests.support.factories.notifications import LINK, a_message, changes_of
 from tests.support.factories.reports import NOON, a_lock, a_lock_report, a_verdict
 from tests.support.http_sink import Sink, http_sink
 from tests.support.smtp_sink import smtp_sink
 
-LINK = "https://wiki.example.org/stuck_queues"
 ZULIP = f"zulip://bot@org/{'a' * 32}"
 SERVICES = {
     "slack://T1JJ3T3L2/A1BRTD4JD/TIiajkdnlazkcOXrIdevi7FQ/": 35_000,
@@ -34,24 +32,6 @@ SERVICES = {
     "jsons://hooks.invalid/x": 100_000,
 }
 """Maps each service URL to its maximum message length."""
-
-
-def changes_of(checked: CheckResult) -> list[Change]:
-    """Return the changes that a check sends when nothing was sent before."""
-    current = collect_notifications(checked, with_unknown=False)
-    return plan_changes([], current, at=NOON, repeat_s=3600, until=NOON)[0]
-
-
-def a_message() -> Message:
-    """Build a message from 11 warnings followed by one critical leak."""
-    names = [
-        b"/my-lock/<nightly>*@everyone",
-        *(b"/my-lock/job-%d" % number for number in range(10)),
-    ]
-    locks = [a_lock(name) for name in names]
-    warnings = [a_lock_report(lock, a_verdict(lock=lock)) for lock in locks]
-    changes = changes_of(a_checkup(*warnings, a_leak()))
-    return Message(cluster="prod_eu", changes=changes, at=NOON, repeat_s=3600, page_url=LINK)
 
 
 @pytest.fixture
@@ -134,7 +114,7 @@ ACTIVE = ("<!channel", "<@U1", "<http", "](", "@bob", "@**")
 def hostile_message():
     lock = a_lock(HOSTILE[:59])
     other = a_lock(b"/l/" + HOSTILE[-45:])
-    checked = a_checkup(*(a_lock_report(one, a_verdict(lock=one)) for one in (lock, other)))
+    checked = a_check_result(*(a_lock_report(one, a_verdict(lock=one)) for one in (lock, other)))
     return Message(cluster="@here", changes=changes_of(checked), at=NOON, repeat_s=1, page_url=LINK)
 
 

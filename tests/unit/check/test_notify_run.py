@@ -12,7 +12,7 @@ from pathlib import Path
 from lockdoctor.check.health import ClusterChecks
 from lockdoctor.check.notify import Notifier
 from lockdoctor.check.notify_destinations import parse_destination
-from tests.support.factories.checks import a_checkup, a_healthy_lock, a_leak, some_clusters
+from tests.support.factories.checks import a_check_result, a_healthy_lock, a_leak, some_clusters
 from tests.support.http_sink import Sink, http_sink
 
 
@@ -33,8 +33,8 @@ def test_history_failure_is_reported_only_if_there_is_a_finding_to_send(tmp_path
     history.mkdir()
     with http_sink() as sink:
         sender = notifier(sink, history)
-        assert sender.send(a_checkup(a_healthy_lock())) == []
-        (problem,) = sender.send(a_checkup(a_leak()))
+        assert sender.send(a_check_result(a_healthy_lock())) == []
+        (problem,) = sender.send(a_check_result(a_leak()))
 
     assert problem.startswith("cannot notify webhook 127.0.0.1:")
     assert "SECRET" not in problem
@@ -48,7 +48,7 @@ def test_each_cluster_gets_own_message_across_runs(tmp_path: Path) -> None:
         sender = notifier(sink, tmp_path / "history")
         assert sender.send(checks) == []
         assert [payload["cluster"] for payload in sink.take()] == ["fra1"]
-        many = {f"c{number}": a_checkup(a_leak()) for number in range(12)}
+        many = {f"c{number}": a_check_result(a_leak()) for number in range(12)}
         for _ in range(3):
             assert sender.send(ClusterChecks(by_name=many, took_s=1)) == []
 

@@ -6,14 +6,19 @@ import io
 
 import pytest
 from msgspec.structs import replace
-from prometheus_client.parser import text_string_to_metric_families
 
 from lockdoctor.analysis.report import Report
-from lockdoctor.check.health import CheckOutcome
 from lockdoctor.check.prometheus import write_prometheus
 from lockdoctor.formatting import printable
 from lockdoctor.model.verdict import VerdictKind
-from tests.support.factories.checks import FAILED, a_checkup, a_healthy_lock, a_leak, some_clusters
+from tests.support.commands.gauges import samples, value
+from tests.support.factories.checks import (
+    FAILED,
+    a_check_result,
+    a_healthy_lock,
+    a_leak,
+    some_clusters,
+)
 from tests.support.factories.report_examples import HOSTILE, an_accepted_leak
 from tests.support.factories.reports import (
     NOON,
@@ -24,25 +29,9 @@ from tests.support.factories.reports import (
     a_verdict,
 )
 
-Samples = dict[tuple[str, tuple[tuple[str, str], ...]], float]
-
-
-def samples(checked: CheckOutcome) -> Samples:
-    out = io.StringIO()
-    write_prometheus(checked, out, {})
-    return {
-        (sample.name, tuple(sorted(sample.labels.items()))): sample.value
-        for family in text_string_to_metric_families(out.getvalue())
-        for sample in family.samples
-    }
-
-
-def value(gauges: Samples, name: str, **labels: str) -> float | None:
-    return gauges.get((f"lockdoctor_{name}", tuple(sorted(labels.items()))))
-
 
 def test_gauges_report_counts_per_prefix() -> None:
-    gauges = samples(a_checkup(a_leak(), a_healthy_lock(), sessions=(a_session(),)))
+    gauges = samples(a_check_result(a_leak(), a_healthy_lock(), sessions=(a_session(),)))
     prefix_label = {"prefix": "/my-lock/"}
 
     assert value(gauges, "up") == 1
@@ -63,7 +52,7 @@ def test_gauges_report_counts_per_prefix() -> None:
 
 def test_absent_findings_are_exported_as_zero() -> None:
     """Otherwise an alert would keep firing on the last value."""
-    gauges = samples(a_checkup(a_healthy_lock()))
+    gauges = samples(a_check_result(a_healthy_lock()))
     findings = {labels: n for (name, labels), n in gauges.items() if name == "lockdoctor_findings"}
 
     verdicts = {dict(labels)["verdict"] for labels in findings}
@@ -78,7 +67,7 @@ def test_absent_findings_are_exported_as_zero() -> None:
 
 
 def test_accepted_finding_has_separate_gauge() -> None:
-    gauges = samples(a_checkup(an_accepted_leak()))
+    gauges = samples(a_check_result(an_accepted_leak()))
     labels = {"prefix": "/my-lock/", "verdict": "leaked-lock"}
 
     assert value(gauges, "findings", severity="warning", **labels) == 0
@@ -87,14 +76,14 @@ def test_accepted_finding_has_separate_gauge() -> None:
 
 def test_session_finding_has_empty_prefix_label() -> None:
     verdict = replace(a_verdict(VerdictKind.LEAKED_SESSION), lock=None, key=None)
-    gauges = samples(a_checkup(session_verdicts=(verdict,)))
+    gauges = samples(a_check_result(session_verdicts=(verdict,)))
 
     labels = {"prefix": "", "verdict": "leaked-session", "severity": "warning"}
     assert value(gauges, "findings", **labels) == 1
 
 
 def test_sessions_gauge_is_absent_on_first_run() -> None:
-    assert value(samples(a_checkup(past_runs=0)), "sessions") is None
+    assert value(samples(a_check_result(past_runs=0)), "sessions") is None
 
 
 def test_failed_check_exports_up_0_and_no_counts() -> None:
@@ -111,7 +100,7 @@ def test_failed_check_exports_up_0_and_no_counts() -> None:
 
 
 def test_interrupted_check_exports_up_0_with_partial_counts() -> None:
-    gauges = samples(a_checkup(a_leak(), interrupted="the time-out is over"))
+    gauges = samples(a_check_result(a_leak(), interrupted="the time-out is over"))
 
     assert value(gauges, "up") == 0
     assert value(gauges, "status") == 2
@@ -119,8 +108,8 @@ def test_interrupted_check_exports_up_0_with_partial_counts() -> None:
 
 
 def test_series_count_does_not_grow_with_locks() -> None:
-    one = samples(a_checkup(a_leak()))
-    many = samples(a_checkup(*(a_healthy_lock(b"/my-lock/%d" % n) for n in range(50))))
+    one = samples(a_check_result(a_leak()))
+    many = samples(a_check_result(*(a_healthy_lock(b"/my-lock/%d" % n) for n in range(50))))
 
     assert one.keys() == many.keys()
     assert {label for _, labels in one for label, _ in labels} == {"prefix", "verdict", "severity"}
@@ -134,7 +123,7 @@ def test_any_prefix_yields_parseable_label(prefix: bytes) -> None:
         prefixes=(prefix,),
         past_runs=1,
     )
-    gauges = samples(replace(a_checkup(), report=report))
+    gauges = samples(replace(a_check_result(), report=report))
 
     assert value(gauges, "held", prefix=printable(prefix)) == 1
 

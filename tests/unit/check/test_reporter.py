@@ -14,10 +14,10 @@ from lockdoctor.check.health import AnyCheckResult
 from lockdoctor.check.options import CheckFormat, ReportFlags
 from lockdoctor.check.reporter import build_reporter, guess_reporter
 from lockdoctor.errors import ConfigError
-from tests.support.factories.checks import FAILED, a_checkup, a_healthy_lock, a_leak
+from tests.support.factories.checks import FAILED, a_check_result, a_healthy_lock, a_leak
 
-OK = a_checkup(a_healthy_lock())
-CRITICAL = a_checkup(a_leak())
+OK = a_check_result(a_healthy_lock())
+CRITICAL = a_check_result(a_leak())
 
 
 def report(checked: AnyCheckResult, *, by_signal: bool = False, **flags: Any) -> int:

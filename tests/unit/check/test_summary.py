@@ -19,7 +19,7 @@ from lockdoctor.locks.locks import Kind
 from lockdoctor.model.verdict import VerdictKind
 from tests.project.docs.alerts import fires, rules, samples
 from tests.support.factories.checks import (
-    a_checkup,
+    a_check_result,
     a_duplicate,
     a_healthy_lock,
     a_leak,
@@ -56,7 +56,7 @@ def render(write, checked, *more):
     ],
 )
 def test_status_line_leads_with_worst_lock(locks, line):
-    assert status_line(a_checkup(*locks)) == f"LOCKDOCTOR {line}"
+    assert status_line(a_check_result(*locks)) == f"LOCKDOCTOR {line}"
 
 
 def test_cached_and_sampled_suspect_have_same_status_line():
@@ -71,7 +71,7 @@ def test_cached_and_sampled_suspect_have_same_status_line():
         warns_at_s=3600.0,
     )
 
-    assert status_line(a_checkup(cached=(cached,))) == status_line(a_checkup(a_suspect()))
+    assert status_line(a_check_result(cached=(cached,))) == status_line(a_check_result(a_suspect()))
 
 
 @pytest.mark.parametrize(
@@ -85,13 +85,13 @@ def test_cached_and_sampled_suspect_have_same_status_line():
     ],
 )
 def test_config_snippet_is_printed_only_for_suspect_warnings(lock, has_snippet):
-    assert ('kind = "election"' in render(write_nagios, a_checkup(lock))) is has_snippet
+    assert ('kind = "election"' in render(write_nagios, a_check_result(lock))) is has_snippet
 
 
 def test_blocking_lock_shows_holder_lease_but_not_waiter_lease():
     lock = a_suspect(waiters=1)
 
-    text = render(write_nagios, a_checkup(lock))
+    text = render(write_nagios, a_check_result(lock))
 
     assert hex_id(HOLDER) in text
     assert hex_id(lock.lock.waiters[0].lease_id) not in text
@@ -99,7 +99,7 @@ def test_blocking_lock_shows_holder_lease_but_not_waiter_lease():
 
 @pytest.mark.parametrize("verdict", [a_pile_up(), a_duplicate()], ids=lambda v: v.kind.value)
 def test_group_finding_warns_and_alerts_under_its_prefix(verdict):
-    checked = a_checkup(group_verdicts=(verdict,), prefixes=(b"/other/", b"/my-lock/"))
+    checked = a_check_result(group_verdicts=(verdict,), prefixes=(b"/other/", b"/my-lock/"))
 
     gauges = samples(render(write_prometheus, checked, {}))
 
@@ -118,7 +118,7 @@ def test_each_group_is_notified_once_and_resolved_only_by_its_own_prefix(prefix)
         groups += [a_pile_up(b"/my-lock/task-*"), a_duplicate(), a_duplicate("10.0.0.8:80")]
 
     def changes(stored, prefixes, *verdicts):
-        checked = a_checkup(group_verdicts=verdicts, prefixes=prefixes)
+        checked = a_check_result(group_verdicts=verdicts, prefixes=prefixes)
         current = collect_notifications(checked, with_unknown=False)
         return plan_changes(stored, current, at=NOON, repeat_s=3600, until=NOON)
 

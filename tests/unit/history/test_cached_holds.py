@@ -19,7 +19,15 @@ from lockdoctor.model.cached_verdicts import CachedVerdict, CacheUpdate
 from lockdoctor.model.prior_runs import HistoryQuery
 from lockdoctor.model.run_record import RunRecord
 from lockdoctor.model.verdict import VerdictKind
-from tests.support.factories.history import CLUSTER, PREFIX, a_clock, a_key, a_mark, a_run, a_sight
+from tests.support.factories.history import (
+    CLUSTER,
+    PREFIX,
+    a_clock,
+    a_hold_seen,
+    a_key,
+    a_revision_time,
+    a_run,
+)
 from tests.support.factories.reports import NOON
 
 RUNS = 40
@@ -39,8 +47,8 @@ def checks(rng: Random) -> Iterator[tuple[RunRecord, bool]]:
         }
         run = a_run(
             at,
-            revision_times=(a_mark(at, revision),),
-            holds=[a_sight(at, hold) for hold in sorted(holds)],
+            revision_times=(a_revision_time(at, revision),),
+            holds=[a_hold_seen(at, hold) for hold in sorted(holds)],
             judged_by=rng.choice(["check", "check", "other"]),
         )
         yield run, rng.random() < 0.8
@@ -107,7 +115,7 @@ def test_cached_hold_keeps_its_age_after_first_run_is_pruned(tmp_path: Path) -> 
     days = int(DEFAULT_KEEP_S / DAY_S) + 5
     for day in range(days):
         at = NOON + day * DAY_S
-        store(place, a_run(at, revision_times=(a_mark(at, 100 + day),)), ())
+        store(place, a_run(at, revision_times=(a_revision_time(at, 100 + day),)), ())
         with open_history(place, a_clock(at + 2)) as history:
             history.prune()
 

@@ -14,15 +14,15 @@ from lockdoctor.model.run_record import ListedLeases
 from tests.support.factories.history import (
     HOLD,
     a_clock,
-    a_mark,
+    a_hold_seen,
+    a_revision_time,
     a_run,
-    a_sight,
-    ask,
     by_lease,
-    recalled,
+    load_prior_runs_at,
+    query_prior_runs,
     stored,
 )
-from tests.support.factories.reports import HOLDER, NOON, an_observation
+from tests.support.factories.reports import HOLDER, NOON, a_lease_sample
 
 HOUR = 3600.0
 
@@ -34,12 +34,12 @@ def path(history_place: HistoryLocation) -> HistoryLocation:
 
 def first_seen(path: HistoryLocation, clock: ClockAnchor) -> float:
     """Return how long ago the hold was first seen, according to a run with this clock."""
-    return clock.wall_at - recalled(path, clock).holds[HOLD].first_answered_at
+    return clock.wall_at - load_prior_runs_at(path, clock).holds[HOLD].first_answered_at
 
 
 @pytest.mark.parametrize("stepped_s", [-HOUR, HOUR, 0.25])
 def test_wall_clock_step_does_not_change_hold_age(path: HistoryLocation, stepped_s: float) -> None:
-    stored(path, a_run(holds=[a_sight()]))
+    stored(path, a_run(holds=[a_hold_seen()]))
 
     later = a_clock(NOON + 300 + stepped_s, stepped_s=stepped_s)
 
@@ -47,9 +47,9 @@ def test_wall_clock_step_does_not_change_hold_age(path: HistoryLocation, stepped
 
 
 def test_samples_are_converted_to_current_wall_clock(path: HistoryLocation) -> None:
-    stored(path, a_run(samples=by_lease(an_observation(took_s=0.5))))
+    stored(path, a_run(samples=by_lease(a_lease_sample(took_s=0.5))))
 
-    (sample,) = recalled(path, a_clock(NOON + 300 + HOUR, stepped_s=HOUR)).samples[HOLDER]
+    (sample,) = load_prior_runs_at(path, a_clock(NOON + 300 + HOUR, stepped_s=HOUR)).samples[HOLDER]
 
     assert sample.asked_at == pytest.approx(NOON + HOUR)
     assert sample.answered_at == pytest.approx(NOON + HOUR + 0.5)
@@ -58,10 +58,10 @@ def test_samples_are_converted_to_current_wall_clock(path: HistoryLocation) -> N
 def test_clock_steps_between_runs_keep_sample_order(path: HistoryLocation) -> None:
     for number, stepped_s in enumerate((0.0, -HOUR, HOUR)):
         at = NOON + 300 * number + stepped_s
-        run = a_run(at, samples=by_lease(an_observation(at=at, raft_term=number)), raft_term=number)
+        run = a_run(at, samples=by_lease(a_lease_sample(at=at, raft_term=number)), raft_term=number)
         stored(path, run, a_clock(at, stepped_s=stepped_s))
 
-    prior = recalled(path, a_clock(NOON + 900), raft_term=2)
+    prior = load_prior_runs_at(path, a_clock(NOON + 900), raft_term=2)
 
     moments = [sample.asked_at for sample in prior.samples[HOLDER]]
     assert moments == pytest.approx([NOON, NOON + 300, NOON + 600])
@@ -72,9 +72,9 @@ def test_hold_from_another_boot_is_shortened_by_clock_skew(
     path: HistoryLocation, boot_id: str | None
 ) -> None:
     """Only wall clocks compare across boots, and their skew must not prove an age."""
-    stored(path, a_run(holds=[a_sight(NOON), a_sight(NOON + 100)], ended_at=NOON + 101))
+    stored(path, a_run(holds=[a_hold_seen(NOON), a_hold_seen(NOON + 100)], ended_at=NOON + 101))
 
-    seen = recalled(path, a_clock(NOON + 300, boot_id=boot_id)).holds[HOLD]
+    seen = load_prior_runs_at(path, a_clock(NOON + 300, boot_id=boot_id)).holds[HOLD]
 
     assert seen.first_answered_at == pytest.approx(NOON + 0.01 + MAX_SKEW_S)
     assert seen.last_asked_at == pytest.approx(NOON + 100 - MAX_SKEW_S)
@@ -82,7 +82,7 @@ def test_hold_from_another_boot_is_shortened_by_clock_skew(
 
 def test_unknown_boot_id_falls_back_to_wall_clock(path: HistoryLocation) -> None:
     nameless = a_clock(NOON, boot_id=None)
-    stored(path, a_run(holds=[a_sight()]), nameless)
+    stored(path, a_run(holds=[a_hold_seen()]), nameless)
 
     later = ClockAnchor(wall_at=NOON + 300, boot_id=None, steady_at=1.0)
 
@@ -91,17 +91,17 @@ def test_unknown_boot_id_falls_back_to_wall_clock(path: HistoryLocation) -> None
 
 def test_sample_from_another_boot_is_widened_by_clock_skew(path: HistoryLocation) -> None:
     """Both ends move, so that skew can fake neither a renewal nor an age."""
-    stored(path, a_run(samples=by_lease(an_observation())))
+    stored(path, a_run(samples=by_lease(a_lease_sample())))
 
-    (sample,) = recalled(path, a_clock(NOON + 300, boot_id="b")).samples[HOLDER]
+    (sample,) = load_prior_runs_at(path, a_clock(NOON + 300, boot_id="b")).samples[HOLDER]
 
     assert (sample.asked_at, sample.answered_at) == (NOON - MAX_SKEW_S, NOON + MAX_SKEW_S)
 
 
 def test_widened_timestamps_are_capped_at_now(path: HistoryLocation) -> None:
-    stored(path, a_run(samples=by_lease(an_observation()), holds=[a_sight()]))
+    stored(path, a_run(samples=by_lease(a_lease_sample()), holds=[a_hold_seen()]))
 
-    prior = recalled(path, a_clock(NOON + 2, boot_id="b"))
+    prior = load_prior_runs_at(path, a_clock(NOON + 2, boot_id="b"))
 
     assert prior.samples[HOLDER][0].answered_at == NOON + 2
     assert prior.holds[HOLD].first_answered_at == NOON + 2
@@ -112,14 +112,14 @@ def test_future_run_from_another_boot_is_ignored(path: HistoryLocation) -> None:
     at = NOON + HOUR
     run = a_run(
         at,
-        holds=[a_sight(at)],
-        samples=by_lease(an_observation(at=at, attached_keys=())),
+        holds=[a_hold_seen(at)],
+        samples=by_lease(a_lease_sample(at=at, attached_keys=())),
         listed=ListedLeases(lease_ids=(HOLDER,), sessions=()),
-        revision_times=(a_mark(at, 5),),
+        revision_times=(a_revision_time(at, 5),),
     )
     stored(path, run)
 
-    prior = recalled(path, a_clock(NOON, boot_id="b"))
+    prior = load_prior_runs_at(path, a_clock(NOON, boot_id="b"))
 
     assert prior.runs == 0
     assert (prior.holds, prior.samples, prior.keyless_since) == ({}, {}, {})
@@ -128,12 +128,12 @@ def test_future_run_from_another_boot_is_ignored(path: HistoryLocation) -> None:
 
 
 def test_future_run_does_not_hide_earlier_evidence(path: HistoryLocation) -> None:
-    stored(path, a_run(holds=[a_sight()], samples=by_lease(an_observation())))
+    stored(path, a_run(holds=[a_hold_seen()], samples=by_lease(a_lease_sample())))
     at = NOON + HOUR
-    wrong = a_run(at, holds=[a_sight(at)], samples=by_lease(an_observation(at=at)))
+    wrong = a_run(at, holds=[a_hold_seen(at)], samples=by_lease(a_lease_sample(at=at)))
     stored(path, wrong, a_clock(at, boot_id="b"))
 
-    prior = recalled(path, a_clock(NOON + 600, boot_id="c"))
+    prior = load_prior_runs_at(path, a_clock(NOON + 600, boot_id="c"))
 
     seen = prior.holds[HOLD]
     assert (seen.first_answered_at, seen.last_asked_at) == (NOON + 0.01 + MAX_SKEW_S, NOON + 600)
@@ -142,11 +142,11 @@ def test_future_run_does_not_hide_earlier_evidence(path: HistoryLocation) -> Non
 
 def test_future_run_does_not_hide_later_evidence(path: HistoryLocation) -> None:
     at = NOON + 1000 * HOUR
-    stored(path, a_run(at, samples=by_lease(an_observation(at=at)), holds=[a_sight(at)]))
-    right = a_run(samples=by_lease(an_observation()), holds=[a_sight()])
+    stored(path, a_run(at, samples=by_lease(a_lease_sample(at=at)), holds=[a_hold_seen(at)]))
+    right = a_run(samples=by_lease(a_lease_sample()), holds=[a_hold_seen()])
     stored(path, right, a_clock(boot_id="b"))
 
-    prior = recalled(path, a_clock(NOON + 300, boot_id="b"))
+    prior = load_prior_runs_at(path, a_clock(NOON + 300, boot_id="b"))
 
     assert prior.runs == 1
     assert [sample.asked_at for sample in prior.samples[HOLDER]] == [NOON]
@@ -165,17 +165,17 @@ def test_clock_set_back_loses_no_runs_and_inflates_no_age(
     late = Hold(b"/my-lock/late/1a2b3c", 11)
     for number in range(20):
         at = NOON + number * 24 * HOUR
-        seen = [a_sight(at), *([a_sight(at, late)] if number > 14 else [])]
-        stored(path, a_run(at, holds=seen, samples=by_lease(an_observation(at=at))))
+        seen = [a_hold_seen(at), *([a_hold_seen(at, late)] if number > 14 else [])]
+        stored(path, a_run(at, holds=seen, samples=by_lease(a_lease_sample(at=at))))
     last = NOON + 19 * 24 * HOUR
     wrong = last - behind_s
     new = Hold(b"/my-lock/new/1a2b3c", 12)
-    seen = [a_sight(wrong, hold) for hold in (HOLD, late, new)]
-    samples = by_lease(an_observation(at=wrong))
+    seen = [a_hold_seen(wrong, hold) for hold in (HOLD, late, new)]
+    samples = by_lease(a_lease_sample(at=wrong))
     stored(path, a_run(wrong, holds=seen, samples=samples), a_clock(wrong, boot_id="b"))
 
-    meanwhile = recalled(path, a_clock(wrong + 300, boot_id="b"), holds=(HOLD, late, new))
-    prior = recalled(path, a_clock(last + 600, boot_id="c"), holds=(HOLD, late, new))
+    meanwhile = load_prior_runs_at(path, a_clock(wrong + 300, boot_id="b"), holds=(HOLD, late, new))
+    prior = load_prior_runs_at(path, a_clock(last + 600, boot_id="c"), holds=(HOLD, late, new))
 
     assert meanwhile.runs == sum(NOON + n * 24 * HOUR + 1 <= wrong + 300 for n in range(20)) + 1
     assert meanwhile.holds[late].first_answered_at <= wrong + 300
@@ -191,12 +191,12 @@ def test_clock_set_back_loses_no_runs_and_inflates_no_age(
 def test_vm_snapshot_rollback_ignores_later_runs(path: HistoryLocation) -> None:
     """The boot ID stays the same, but the monotonic clock goes back."""
     listed = ListedLeases(lease_ids=(HOLDER,), sessions=())
-    stored(path, a_run(NOON + HOUR, holds=[a_sight(NOON + HOUR)], listed=listed))
+    stored(path, a_run(NOON + HOUR, holds=[a_hold_seen(NOON + HOUR)], listed=listed))
 
-    assert recalled(path, a_clock(NOON)).holds == {}
+    assert load_prior_runs_at(path, a_clock(NOON)).holds == {}
     listed = ListedLeases(lease_ids=(LeaseId(7),), sessions=())
-    stored(path, a_run(NOON, holds=[a_sight(NOON)], listed=listed))
-    prior = recalled(path, a_clock(NOON + 300), lease_ids=(LeaseId(7),))
+    stored(path, a_run(NOON, holds=[a_hold_seen(NOON)], listed=listed))
+    prior = load_prior_runs_at(path, a_clock(NOON + 300), lease_ids=(LeaseId(7),))
     assert prior.holds[HOLD].last_asked_at == NOON
     assert prior.listings[-1].new == frozenset()
 
@@ -221,7 +221,7 @@ def test_jitter_within_one_boot_stores_one_clock_row(path: HistoryLocation) -> N
 
 def test_run_reads_back_its_own_sample_exactly(path: HistoryLocation) -> None:
     with open_history(path, a_clock(NOON + 10)) as history:
-        history.record(a_run(samples=by_lease(an_observation(took_s=0.123))))
-        (sample,) = ask(history).samples[HOLDER]
+        history.record(a_run(samples=by_lease(a_lease_sample(took_s=0.123))))
+        (sample,) = query_prior_runs(history).samples[HOLDER]
 
-    assert sample == an_observation(took_s=0.123)
+    assert sample == a_lease_sample(took_s=0.123)

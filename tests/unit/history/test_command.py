@@ -17,10 +17,10 @@ from lockdoctor.locks.locks import Hold, LockId, Recipe
 from lockdoctor.model.run_record import FindingSeen
 from lockdoctor.model.verdict import Severity, VerdictKind
 from lockdoctor.runtime.clock import SystemClock
-from tests.support.factories.history import HOLD, ORDERS, a_run, a_sight, by_lease
-from tests.support.factories.reports import HOLDER, an_observation
+from tests.support.factories.history import HOLD, ORDERS, a_hold_seen, a_run, by_lease
+from tests.support.factories.reports import HOLDER, a_lease_sample
+from tests.support.history.files import MARKED_BYTES
 from tests.support.paths import ROOT
-from tests.unit.history.database.test_paths import MARKED_BYTES
 
 HOSTILE = LockId(b"/my-lock/\xff\x1b[31m|[bold]", Recipe.SINGLE_KEY)
 DAY = 86_400.0
@@ -48,8 +48,11 @@ def path(tmp_path: Path) -> Path:
             history.record(
                 a_run(
                     at,
-                    holds=[a_sight(at), a_sight(at, Hold(b"\xff", 11), lock=HOSTILE, lease_id=7)],
-                    samples=by_lease(an_observation(at=at)),
+                    holds=[
+                        a_hold_seen(at),
+                        a_hold_seen(at, Hold(b"\xff", 11), lock=HOSTILE, lease_id=7),
+                    ],
+                    samples=by_lease(a_lease_sample(at=at)),
                     findings=[FindingSeen(VerdictKind.LEAKED_LOCK, ORDERS)],
                     severity=Severity.CRITICAL,
                 )

@@ -21,7 +21,7 @@ from lockdoctor.locks.locks import Hold, LockId, Recipe
 from lockdoctor.model.prior_runs import ClockAnchor, PriorRuns
 from lockdoctor.model.run_record import FindingSeen
 from lockdoctor.model.verdict import Severity, VerdictKind
-from tests.support.factories.history import a_mark, a_run, a_sight, ask
+from tests.support.factories.history import a_hold_seen, a_revision_time, a_run, query_prior_runs
 from tests.support.paths import DATA
 
 FILE = DATA / "history" / "layout-1.sqlite3"
@@ -49,7 +49,9 @@ def path(tmp_path: Path) -> Path:
 
 def recalled(path: Path, after_s: float) -> PriorRuns:
     with open_history(path, clock(after_s)) as history:
-        prior = ask(history, cluster_id=CLUSTER_ID, revision=3, holds=(HOLD,), lease_ids=(LEASE,))
+        prior = query_prior_runs(
+            history, cluster_id=CLUSTER_ID, revision=3, holds=(HOLD,), lease_ids=(LEASE,)
+        )
         assert history.notes == []
     return prior
 
@@ -107,8 +109,8 @@ def test_migrated_history_accepts_new_runs(path: Path) -> None:
     run = a_run(
         at,
         cluster_id=CLUSTER_ID,
-        revision_times=(a_mark(at, 3),),
-        holds=(a_sight(at, HOLD, lock=LOCK, lease_id=LEASE),),
+        revision_times=(a_revision_time(at, 3),),
+        holds=(a_hold_seen(at, HOLD, lock=LOCK, lease_id=LEASE),),
         findings=[leak],
         severity=Severity.CRITICAL,
     )

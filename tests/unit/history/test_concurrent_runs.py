@@ -12,9 +12,9 @@ from lockdoctor.history.location import resolve_scan_history
 from lockdoctor.history.reader import open_reader
 from lockdoctor.history.sqlite_store import open_history
 from lockdoctor.options.run import HistoryFlags
-from tests.support.factories.history import HOLD, a_clock, a_run, recalled
+from tests.support.factories.history import HOLD, a_clock, a_run, load_prior_runs_at
 from tests.support.factories.reports import NOON
-from tests.unit.history.database.test_paths import a_damaged_history, corrupt_files
+from tests.support.history.files import a_damaged_history, corrupt_files
 
 RUNS = 15
 WRITER = f"""
@@ -22,7 +22,7 @@ import sys
 from pathlib import Path
 from lockdoctor.model.run_record import FindingSeen
 from lockdoctor.model.verdict import VerdictKind
-from tests.support.factories.reports import an_observation
+from tests.support.factories.reports import a_lease_sample
 from tests.support.factories.history import *
 
 LEAK = FindingSeen(VerdictKind.LEAKED_LOCK, ORDERS)
@@ -30,10 +30,10 @@ path, phase_s = Path(sys.argv[1]), float(sys.argv[2])
 for number in range({RUNS}):
     at = NOON + number + phase_s
     with open_history(path, a_clock(at), wait_s=60) as history:
-        ask(history)
-        reading = an_observation(at=at)
+        query_prior_runs(history)
+        reading = a_lease_sample(at=at)
         history.record(
-            a_run(at, holds=[a_sight(at)], samples=by_lease(reading), findings=[LEAK])
+            a_run(at, holds=[a_hold_seen(at)], samples=by_lease(reading), findings=[LEAK])
         )
         history.prune()
         assert history.notes == []
@@ -84,7 +84,7 @@ def test_concurrent_writers_lose_no_runs(tmp_path: Path) -> None:
 
     assert [writer.wait(timeout=100) for writer in writers] == [0, 0, 0]
 
-    prior = recalled(path, NOON + RUNS + 10)
+    prior = load_prior_runs_at(path, NOON + RUNS + 10)
     assert prior.runs == 3 * RUNS
     assert [finding.runs for finding in prior.findings] == [3 * RUNS]
     assert NOON <= prior.holds[HOLD].first_answered_at < NOON + 2
@@ -118,4 +118,4 @@ def test_concurrent_runs_rename_corrupt_history_once(tmp_path: Path) -> None:
         finder.communicate(timeout=100)
     assert [finder.returncode for finder in finders] == [0] * FINDERS
     assert [len(corrupt_files(path)) for path in paths] == [1] * ROUNDS
-    assert [recalled(path, NOON + 300).runs for path in paths] == [FINDERS] * ROUNDS
+    assert [load_prior_runs_at(path, NOON + 300).runs for path in paths] == [FINDERS] * ROUNDS

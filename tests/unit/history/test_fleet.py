@@ -16,9 +16,9 @@ from lockdoctor.history_location import HistoryLocation
 from lockdoctor.model.fleet import TREND_DAYS, FleetCluster, find_shared_locks, find_shared_openers
 from lockdoctor.model.run_record import FindingSeen
 from lockdoctor.model.verdict import Severity, VerdictKind
-from tests.support.factories.history import ORDERS, a_clock, a_mark, a_run, stored
+from tests.support.factories.history import ORDERS, a_clock, a_revision_time, a_run, stored
 from tests.support.factories.reports import NOON
-from tests.unit.output.test_json_schemas import validate
+from tests.support.output.schemas import validate
 
 DAY = 86_400.0
 LEAK = FindingSeen(VerdictKind.LEAKED_LOCK, ORDERS)
@@ -64,7 +64,7 @@ def test_only_latest_checks_count(history_place: HistoryLocation) -> None:
     check(history_place, 1, 200)
     check(history_place, 1, 100, command="scan", judged_by="scan", **leaks())
     check(history_place, 2, 900, **leaks())
-    check(history_place, 2, 300, marks=(a_mark(NOON - 300, 5),))
+    check(history_place, 2, 300, marks=(a_revision_time(NOON - 300, 5),))
 
     first, second = fleet(history_place)
 

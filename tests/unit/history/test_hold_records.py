@@ -23,10 +23,10 @@ from tests.support.factories.history import (
     CLUSTER,
     ORDERS,
     a_clock,
-    a_mark,
+    a_hold_seen,
+    a_revision_time,
     a_run,
-    a_sight,
-    recalled,
+    load_prior_runs_at,
     stored,
 )
 from tests.support.factories.reports import NOON
@@ -56,9 +56,9 @@ def run_at(
     """Return a run at `minute` that sees the given holds."""
     moment = at(minute)
     sights = [
-        a_sight(moment, hold(number, lock), lock=lock, is_holder=is_holder) for number in holds
+        a_hold_seen(moment, hold(number, lock), lock=lock, is_holder=is_holder) for number in holds
     ]
-    marks = (a_mark(moment, 100 + 10 * int(minute)),)
+    marks = (a_revision_time(moment, 100 + 10 * int(minute)),)
     return a_run(moment, **{"marks": marks, "holds": sights, **fields})
 
 
@@ -75,7 +75,7 @@ def watched(minute: float, holds: int = 1, longest_s: float = 5.0) -> dict[LockI
 def record(
     path: HistoryLocation, lock: LockId = ORDERS, clock: ClockAnchor | float = NOON + 30 * DAY_S
 ) -> HoldRecord | None:
-    return recalled(path, clock, revision=10**6, holds=()).records.get(lock)
+    return load_prior_runs_at(path, clock, revision=10**6, holds=()).records.get(lock)
 
 
 def required_record(path: HistoryLocation, lock: LockId = ORDERS) -> HoldRecord:
@@ -261,10 +261,10 @@ def seen_by(path: HistoryLocation, clocks: Sequence[ClockAnchor], *seen: int) ->
     """Store a run per clock, 30m apart, of which those in `seen` see a hold; return its record."""
     for number, clock in enumerate(clocks):
         now = clock.wall_at
-        sight = a_sight(now, Hold(HELD.key, 100 + seen[0]))
+        sight = a_hold_seen(now, Hold(HELD.key, 100 + seen[0]))
         run = a_run(
             now,
-            revision_times=(a_mark(now, 100 + number),),
+            revision_times=(a_revision_time(now, 100 + number),),
             holds=[sight] if number in seen else [],
             listed=ListedLeases(lease_ids=[sight.lease_id], sessions=()),  # it outlives the key
         )
@@ -315,9 +315,9 @@ def test_machines_with_correct_clocks_prove_long_hold(path: HistoryLocation) -> 
 
 
 def kept_out(path: HistoryLocation, minute: float, number: int = 0) -> float | None:
-    return recalled(path, at(minute), revision=10**6, holds=[hold(number)]).blocking_since.get(
-        hold(number)
-    )
+    return load_prior_runs_at(
+        path, at(minute), revision=10**6, holds=[hold(number)]
+    ).blocking_since.get(hold(number))
 
 
 def test_first_contention_time_is_kept(path: HistoryLocation) -> None:

@@ -15,23 +15,23 @@ from lockdoctor.model.prior_runs import NO_PRIOR_RUNS
 from tests.support.factories.history import (
     HOLD,
     a_clock,
+    a_hold_seen,
     a_key,
-    a_mark,
+    a_revision_time,
     a_run,
-    a_sight,
     by_lease,
-    recalled,
+    load_prior_runs_at,
     stored,
 )
-from tests.support.factories.reports import HOLDER, NOON, an_observation
+from tests.support.factories.reports import HOLDER, NOON, a_lease_sample
 
 
 @pytest.fixture
 def path(history_place: HistoryLocation) -> HistoryLocation:
     """A history in which one run saw a hold and its lease, at revision 100 and term 5."""
     path = history_place
-    samples = by_lease(an_observation(raft_term=5))
-    stored(path, a_run(raft_term=5, holds=[a_sight()], samples=samples))
+    samples = by_lease(a_lease_sample(raft_term=5))
+    stored(path, a_run(raft_term=5, holds=[a_hold_seen()], samples=samples))
     return path
 
 
@@ -39,7 +39,7 @@ def path(history_place: HistoryLocation) -> HistoryLocation:
 def test_same_or_higher_revision_and_term_keep_prior_runs(
     path: HistoryLocation, revision: int, raft_term: int
 ) -> None:
-    prior = recalled(path, NOON + 300, revision=revision, raft_term=raft_term)
+    prior = load_prior_runs_at(path, NOON + 300, revision=revision, raft_term=raft_term)
 
     assert (prior.runs, list(prior.holds)) == (1, [HOLD])
 
@@ -49,7 +49,7 @@ def test_lower_revision_or_term_is_a_restore(
     path: HistoryLocation, revision: int, raft_term: int
 ) -> None:
     """A restore lowers the revision or, if the operator bumped that, the raft term."""
-    prior = recalled(path, NOON + 300, revision=revision, raft_term=raft_term)
+    prior = load_prior_runs_at(path, NOON + 300, revision=revision, raft_term=raft_term)
     assert [(disruption.kind, disruption.to_revision) for disruption in prior.disruptions] == [
         (DisruptionKind.RESTORE, revision)
     ]
@@ -57,12 +57,15 @@ def test_lower_revision_or_term_is_a_restore(
 
 
 def test_runs_before_restore_stay_hidden_after_revision_catches_up(path: HistoryLocation) -> None:
-    stored(path, a_run(NOON + 300, revision_times=(a_mark(NOON + 300, 50),), holds=()))
+    stored(path, a_run(NOON + 300, revision_times=(a_revision_time(NOON + 300, 50),), holds=()))
     stored(
-        path, a_run(NOON + 600, revision_times=(a_mark(NOON + 600, 200),), raft_term=9, holds=())
+        path,
+        a_run(
+            NOON + 600, revision_times=(a_revision_time(NOON + 600, 200),), raft_term=9, holds=()
+        ),
     )
 
-    prior = recalled(path, NOON + 900, revision=300, raft_term=9, holds=[Hold(b"k", 201)])
+    prior = load_prior_runs_at(path, NOON + 900, revision=300, raft_term=9, holds=[Hold(b"k", 201)])
 
     assert (prior.runs, prior.samples) == (2, {})
     assert [mark.revision for mark in prior.revision_times] == [200]
@@ -71,31 +74,33 @@ def test_runs_before_restore_stay_hidden_after_revision_catches_up(path: History
 def test_each_restore_starts_a_new_lineage(path: HistoryLocation) -> None:
     for number, revision in enumerate((50, 40, 30), start=1):
         at = NOON + 300 * number
-        stored(path, a_run(at, revision_times=(a_mark(at, revision),)))
+        stored(path, a_run(at, revision_times=(a_revision_time(at, revision),)))
 
     with open_reader(path, a_clock(NOON + 1200)) as history:
         lineages = [run.lineage for run in history.runs()]
 
     assert lineages == [4, 3, 2, 1]
-    assert recalled(path, NOON + 1200, revision=30).runs == 1
+    assert load_prior_runs_at(path, NOON + 1200, revision=30).runs == 1
 
 
 def test_overlapping_run_with_older_revision_is_not_a_restore(path: HistoryLocation) -> None:
     """A check that starts and ends during a scan stores a later revision than the scan's."""
     with open_history(path, a_clock(NOON + 10)) as scan:
-        stored(path, a_run(NOON + 20, raft_term=6, revision_times=(a_mark(NOON + 20, 150),)))
-        samples = by_lease(an_observation(at=NOON + 30, raft_term=5))
+        stored(
+            path, a_run(NOON + 20, raft_term=6, revision_times=(a_revision_time(NOON + 20, 150),))
+        )
+        samples = by_lease(a_lease_sample(at=NOON + 30, raft_term=5))
         scan.record(
             a_run(
                 NOON + 10,
                 ended_at=NOON + 31,
                 raft_term=5,
-                revision_times=(a_mark(NOON + 10, 120),),
+                revision_times=(a_revision_time(NOON + 10, 120),),
                 samples=samples,
             )
         )
 
-    prior = recalled(path, NOON + 300, revision=150, raft_term=6)
+    prior = load_prior_runs_at(path, NOON + 300, revision=150, raft_term=6)
 
     assert prior.runs == 3
     assert len(prior.samples[HOLDER]) == 2
@@ -103,25 +108,28 @@ def test_overlapping_run_with_older_revision_is_not_a_restore(path: HistoryLocat
 
 def test_lower_revision_from_another_boot_is_a_restore(path: HistoryLocation) -> None:
     """Clocks of different boots cannot prove that the runs overlapped."""
-    prior = recalled(path, a_clock(NOON, boot_id="b"), revision=99, raft_term=5)
+    prior = load_prior_runs_at(path, a_clock(NOON, boot_id="b"), revision=99, raft_term=5)
     assert replace(prior, disruptions=()) == NO_PRIOR_RUNS
 
 
 def test_two_clusters_in_one_file_are_independent(path: HistoryLocation) -> None:
     other = a_run(
-        NOON + 60, cluster_id=1, revision_times=(a_mark(NOON + 60, 3),), holds=[a_sight()]
+        NOON + 60,
+        cluster_id=1,
+        revision_times=(a_revision_time(NOON + 60, 3),),
+        holds=[a_hold_seen()],
     )
     stored(path, other)
 
-    assert list(recalled(path, NOON + 300, raft_term=5).holds) == [HOLD]
-    assert recalled(path, NOON + 300, cluster_id=1, revision=3).runs == 1
+    assert list(load_prior_runs_at(path, NOON + 300, raft_term=5).holds) == [HOLD]
+    assert load_prior_runs_at(path, NOON + 300, cluster_id=1, revision=3).runs == 1
 
 
 def test_recreated_cluster_has_no_prior_runs(path: HistoryLocation) -> None:
     """A cluster recreated at the same addresses has the same ID; only its keys differ."""
     other = Hold(b"/my-lock/orders/1a2b3c", 12)
 
-    prior = recalled(path, NOON + 300, revision=150, raft_term=5, holds=[other])
+    prior = load_prior_runs_at(path, NOON + 300, revision=150, raft_term=5, holds=[other])
 
     assert prior == NO_PRIOR_RUNS
 
@@ -130,7 +138,7 @@ def test_same_key_and_revision_on_other_lease_means_new_cluster(path: HistoryLoc
     """Deterministic clients write the same key at the same revision in a recreated cluster."""
     again = a_key(HOLD, lease_id=HOLDER + 1)
 
-    assert recalled(path, NOON + 300, raft_term=5, keys=[again]) == NO_PRIOR_RUNS
+    assert load_prior_runs_at(path, NOON + 300, raft_term=5, keys=[again]) == NO_PRIOR_RUNS
 
 
 @pytest.mark.parametrize("key", [a_key(HOLD), a_key(HOLD, HOLDER + 1, mod_revision=101)])
@@ -138,22 +146,27 @@ def test_key_on_same_lease_or_rewritten_means_same_cluster(
     path: HistoryLocation, key: LockKey
 ) -> None:
     """Only a later write can move a key to another lease."""
-    assert recalled(path, NOON + 300, raft_term=5, keys=[key]).runs == 1
+    assert load_prior_runs_at(path, NOON + 300, raft_term=5, keys=[key]).runs == 1
 
 
 def test_recreated_cluster_is_detected_across_prefixes(path: HistoryLocation) -> None:
     again = a_key(HOLD, lease_id=HOLDER + 1)
 
-    assert recalled(path, NOON + 300, raft_term=5, keys=[again], prefixes=(b"",)) == NO_PRIOR_RUNS
+    assert (
+        load_prior_runs_at(path, NOON + 300, raft_term=5, keys=[again], prefixes=(b"",))
+        == NO_PRIOR_RUNS
+    )
 
 
 def test_recreated_cluster_dates_holds_by_its_own_runs(path: HistoryLocation) -> None:
     other = Hold(b"/my-lock/orders/1a2b3c", 12)
     at = NOON + 300
-    anew = a_run(at, raft_term=5, revision_times=(a_mark(at, 150),), holds=[a_sight(at, other)])
+    anew = a_run(
+        at, raft_term=5, revision_times=(a_revision_time(at, 150),), holds=[a_hold_seen(at, other)]
+    )
     stored(path, anew)
 
-    prior = recalled(path, NOON + 600, revision=160, raft_term=5, holds=[other])
+    prior = load_prior_runs_at(path, NOON + 600, revision=160, raft_term=5, holds=[other])
 
     assert prior.runs == 1
     assert prior.holds[other].first_answered_at == at + 0.01
@@ -164,13 +177,15 @@ def test_key_newer_than_last_run_does_not_mean_new_cluster(path: HistoryLocation
     """Every lock may have been released and acquired again since."""
     younger = Hold(b"/my-lock/orders/1a2b3c", 101)
 
-    assert recalled(path, NOON + 300, revision=150, raft_term=5, holds=[younger]).runs == 1
+    assert (
+        load_prior_runs_at(path, NOON + 300, revision=150, raft_term=5, holds=[younger]).runs == 1
+    )
 
 
 def test_one_known_key_proves_same_cluster(path: HistoryLocation) -> None:
     unknown = Hold(b"/my-lock/left-out", 12)
 
-    assert recalled(path, NOON + 300, raft_term=5, holds=[HOLD, unknown]).runs == 1
+    assert load_prior_runs_at(path, NOON + 300, raft_term=5, holds=[HOLD, unknown]).runs == 1
 
 
 @pytest.mark.parametrize("lease_id", [NO_LEASE, HOLDER + 1])
@@ -180,18 +195,21 @@ def test_setup_key_proves_same_cluster_only_without_unknown_keys(
     """A config key or heartbeat may get the same revision in every recreated cluster."""
     config, lock = Hold(b"/my-lock/config", 2), Hold(b"/my-lock/orders/1a2b3c", 12)
     at, keys = NOON + 60, [a_key(config, lease_id, mod_revision=90)]
-    seen = a_sight(at, config, lease_id=lease_id and HOLDER)
-    stored(path, a_run(at, raft_term=5, holds=[a_sight(), seen]))
+    seen = a_hold_seen(at, config, lease_id=lease_id and HOLDER)
+    stored(path, a_run(at, raft_term=5, holds=[a_hold_seen(), seen]))
 
-    assert recalled(path, NOON + 300, raft_term=5, keys=keys).runs == 2
-    assert recalled(path, NOON + 300, raft_term=5, keys=[*keys, a_key(lock)]) == NO_PRIOR_RUNS
+    assert load_prior_runs_at(path, NOON + 300, raft_term=5, keys=keys).runs == 2
+    assert (
+        load_prior_runs_at(path, NOON + 300, raft_term=5, keys=[*keys, a_key(lock)])
+        == NO_PRIOR_RUNS
+    )
 
 
 def test_keys_under_unscanned_prefix_do_not_mean_new_cluster(path: HistoryLocation) -> None:
     """Revision times from other prefixes still date these keys."""
     other = Hold(b"/other/1a2b3c", 12)
 
-    prior = recalled(path, NOON + 300, raft_term=5, holds=[other], prefixes=(b"/other/",))
+    prior = load_prior_runs_at(path, NOON + 300, raft_term=5, holds=[other], prefixes=(b"/other/",))
 
     assert prior.runs == 0
     assert [mark.revision for mark in prior.revision_times] == [100]

@@ -17,12 +17,12 @@ from tests.support.factories.history import (
     ORDERS,
     PREFIX,
     a_clock,
+    a_hold_seen,
     a_run,
-    a_sight,
     by_lease,
     stored,
 )
-from tests.support.factories.reports import HOLDER, NOON, an_observation
+from tests.support.factories.reports import HOLDER, NOON, a_lease_sample
 
 OTHER = LockId(b"/my-lock/\xff", Recipe.SINGLE_KEY)
 
@@ -32,10 +32,13 @@ def path(history_place: HistoryLocation) -> HistoryLocation:
     """Two checks that found the same leak; the lease disappears during the second."""
     path = history_place
     leak = FindingSeen(VerdictKind.LEAKED_LOCK, ORDERS)
-    seen = [a_sight(), a_sight(hold=HOLD._replace(key=b"\xff"), lock=OTHER, is_holder=False)]
+    seen = [
+        a_hold_seen(),
+        a_hold_seen(hold=HOLD._replace(key=b"\xff"), lock=OTHER, is_holder=False),
+    ]
     first = a_run(
         holds=seen,
-        samples=by_lease(an_observation()),
+        samples=by_lease(a_lease_sample()),
         findings=[leak, FindingSeen(VerdictKind.LEAKED_SESSION, None)],
         severity=Severity.CRITICAL,
         sessions=4,
@@ -43,9 +46,11 @@ def path(history_place: HistoryLocation) -> HistoryLocation:
     gone = LeaseNotFound(
         lease_id=HOLDER, asked_at=NOON + 301, answered_at=NOON + 301.5, raft_term=2
     )
-    samples = by_lease(an_observation(at=NOON + 300, remaining_ttl_s=42), gone)
+    samples = by_lease(a_lease_sample(at=NOON + 300, remaining_ttl_s=42), gone)
     stored(path, first)
-    stored(path, a_run(NOON + 300, holds=[a_sight(NOON + 300)], samples=samples, findings=[leak]))
+    stored(
+        path, a_run(NOON + 300, holds=[a_hold_seen(NOON + 300)], samples=samples, findings=[leak])
+    )
     return path
 
 
@@ -144,7 +149,7 @@ def test_unknown_lock_or_lease_returns_nothing(path: HistoryLocation) -> None:
 def test_key_or_lease_lookup_omits_findings_of_other_holds(
     path: HistoryLocation, name: bytes
 ) -> None:
-    later = a_sight(NOON + 900, Hold(b"/my-lock/orders/7", 99), lease_id=7)
+    later = a_hold_seen(NOON + 900, Hold(b"/my-lock/orders/7", 99), lease_id=7)
     leak = FindingSeen(VerdictKind.BLOCKED_QUEUE, ORDERS)
     stored(path, a_run(NOON + 900, holds=[later], findings=[leak]))
 

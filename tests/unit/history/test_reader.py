@@ -17,9 +17,9 @@ from lockdoctor.history.database.sqlite import HistoryDamagedError, connect, con
 from lockdoctor.history.reader import open_reader
 from lockdoctor.history.retention import DEFAULT_KEEP_S, DEFAULT_MAX_BYTES, PruneResult, prune_file
 from lockdoctor.history.sqlite_store import open_history
-from tests.support.factories.history import a_clock, a_run, ask, by_lease, stored
-from tests.support.factories.reports import NOON, an_observation
-from tests.unit.history.database.test_paths import MARKED_BYTES, somebody_else, store_and_die
+from tests.support.factories.history import a_clock, a_run, by_lease, query_prior_runs, stored
+from tests.support.factories.reports import NOON, a_lease_sample
+from tests.support.history.files import MARKED_BYTES, somebody_else, store_and_die
 
 DAY = 86_400.0
 
@@ -52,7 +52,7 @@ def set_pragma(path: Path, pragma: str) -> None:
 def small_history(path: Path) -> bytes:
     """Store two runs in a file with 512-byte pages, to keep fuzzing cheap; return its bytes."""
     for at in (NOON, NOON + 300):
-        stored(path, a_run(at, samples=by_lease(an_observation(at=at)), sessions=2))
+        stored(path, a_run(at, samples=by_lease(a_lease_sample(at=at)), sessions=2))
     smaller = path.with_name("smaller")
     with contextlib.closing(sqlite3.connect(path)) as connection:
         connection.execute("PRAGMA page_size = 512")
@@ -114,7 +114,7 @@ def test_invalid_file_is_refused_and_unchanged(
 def test_corrupt_page_is_reported_without_renaming_file(
     path: Path, use: Callable[[Path], object]
 ) -> None:
-    stored(path, a_run(samples=by_lease(*(an_observation(lease_id=n) for n in range(1, 2000)))))
+    stored(path, a_run(samples=by_lease(*(a_lease_sample(lease_id=n) for n in range(1, 2000)))))
     content = bytearray(path.read_bytes())
     content[4096 * 4 :] = b"\xff" * (len(content) - 4096 * 4)
     path.write_bytes(content)
@@ -182,7 +182,7 @@ def test_invalid_column_value_is_history_error_for_run(path: Path) -> None:
         connection.execute("UPDATE probe SET leader_id = 'x'")
     with open_history(path, a_clock(NOON + 300)) as history:
         with pytest.raises(HistoryError, match=r"lockdoctor did not write\. Move it"):
-            ask(history)
+            query_prior_runs(history)
         assert history.notes == []
 
 

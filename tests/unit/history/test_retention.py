@@ -16,16 +16,16 @@ from lockdoctor.model.run_record import RunRecord
 from tests.support.factories.history import (
     HOLD,
     a_clock,
+    a_hold_seen,
     a_key,
-    a_mark,
+    a_revision_time,
     a_run,
-    a_sight,
-    ask,
     by_lease,
-    recalled,
+    load_prior_runs_at,
+    query_prior_runs,
     stored,
 )
-from tests.support.factories.reports import NOON, an_observation
+from tests.support.factories.reports import NOON, a_lease_sample
 
 DAY = 86_400.0
 
@@ -44,8 +44,8 @@ def a_check(at: float, locks: int, *, first: int = 0, **fields: object) -> RunRe
     numbers = range(first, first + locks)
     return a_run(
         at,
-        holds=[a_sight(at, hold(n), lease_id=1 + n) for n in numbers],
-        samples=by_lease(*(an_observation(at=at, lease_id=1 + n) for n in numbers)),
+        holds=[a_hold_seen(at, hold(n), lease_id=1 + n) for n in numbers],
+        samples=by_lease(*(a_lease_sample(at=at, lease_id=1 + n) for n in numbers)),
         **fields,
     )
 
@@ -62,11 +62,11 @@ def test_prune_deletes_old_runs_and_holds_only_they_saw(path: Path) -> None:
     with open_history(path, a_clock(now)) as history:
         history.prune()
         keys = [a_key(hold(n), lease_id=1 + n) for n in range(3)]
-        prior = ask(history, keys=keys, lease_ids=(1, 2, 3))
+        prior = query_prior_runs(history, keys=keys, lease_ids=(1, 2, 3))
 
     assert prior.runs == 1
     assert {h: seen.first_answered_at for h, seen in prior.holds.items()} == {hold(0): NOON + 0.01}
-    assert [sample.asked_at for sample in prior.samples[an_observation(lease_id=1).lease_id]] == [
+    assert [sample.asked_at for sample in prior.samples[a_lease_sample(lease_id=1).lease_id]] == [
         NOON,
         later,
     ]
@@ -81,15 +81,15 @@ def test_clock_ahead_after_reboot_prunes_no_recent_runs(
     with open_history(path, a_clock(NOON + 29 * DAY)) as history:
         for number in range(29):
             at = NOON + number * DAY
-            history.record(a_run(at, holds=[a_sight(at)]))
+            history.record(a_run(at, holds=[a_hold_seen(at)]))
     for number in range(20):
         at = NOON + 29 * DAY + ahead_s + 300 * number
         with open_history(path, a_clock(at, boot_id=boot_id)) as ahead:
-            ahead.record(a_run(at, holds=[a_sight(at)]))
+            ahead.record(a_run(at, holds=[a_hold_seen(at)]))
             for _ in range(3):
                 ahead.prune()
 
-    prior = recalled(path, NOON + 30 * DAY)
+    prior = load_prior_runs_at(path, NOON + 30 * DAY)
 
     assert prior.runs == 29
     assert prior.holds[HOLD].first_answered_at == NOON + 0.01
@@ -128,7 +128,7 @@ def test_size_limit_prunes_oldest_runs_and_keeps_latest(path: Path) -> None:
         with open_reader(path, a_clock(NOON + DAY)) as reader:
             kept = [record["key"] for record in reader.export() if record["record"] == "hold"]
         history.prune(max_bytes=1)
-        assert ask(history, holds=()).runs == 1
+        assert query_prior_runs(history, holds=()).runs == 1
 
     assert kept == sorted(hold(n).key for n in range(6000 - len(kept), 6000))
     assert 100 <= len(kept) < 3000
@@ -161,7 +161,7 @@ def test_lineages_without_runs_are_pruned(path: Path) -> None:
 def checks(number: int, locks: int) -> Iterator[RunRecord]:
     for index in range(number):
         at = NOON + 300 * index
-        yield a_check(at, locks, revision_times=(a_mark(at, 100 + index),), sessions=3)
+        yield a_check(at, locks, revision_times=(a_revision_time(at, 100 + index),), sessions=3)
 
 
 @pytest.mark.slow
@@ -173,7 +173,7 @@ def test_unchanged_locks_are_stored_once(path: Path) -> None:
             history.record(run)
             if number in (0, runs // 2, runs - 1):
                 sizes.append(used_bytes(history._connection))
-        prior = ask(history, revision=100 + runs, holds=[hold(7)], lease_ids=(8,))
+        prior = query_prior_runs(history, revision=100 + runs, holds=[hold(7)], lease_ids=(8,))
 
     first, half, whole = sizes
     assert (whole - first) / runs < 500
@@ -193,7 +193,7 @@ def test_ten_thousand_locks_load_and_store_within_5s(path: Path) -> None:
 
     began = time.process_time()
     with open_history(path, a_clock(NOON + 300)) as history:
-        prior = ask(history, holds=holds, lease_ids=leases)
+        prior = query_prior_runs(history, holds=holds, lease_ids=leases)
         history.record(second)
         history.prune()
     took_s = time.process_time() - began

@@ -18,10 +18,10 @@ from lockdoctor.model.verdict import VerdictKind
 from tests.support.factories.history import (
     ORDERS,
     a_clock,
-    a_mark,
+    a_hold_seen,
+    a_revision_time,
     a_run,
-    a_sight,
-    recalled,
+    load_prior_runs_at,
     stored,
 )
 from tests.support.factories.reports import NOON
@@ -46,8 +46,8 @@ def run_at(minute: int, *holds: int, waits: bool = False, **fields: Any) -> RunR
     at = NOON + minute * MINUTE_S
     return a_run(
         at,
-        revision_times=(a_mark(at, 100 + 10 * minute),),
-        holds=[a_sight(at, hold(number), is_holder=not waits) for number in holds],
+        revision_times=(a_revision_time(at, 100 + 10 * minute),),
+        holds=[a_hold_seen(at, hold(number), is_holder=not waits) for number in holds],
         **fields,
     )
 
@@ -58,7 +58,7 @@ def usual(path: HistoryLocation) -> tuple[StoredUsualHold, ...]:
 
 
 def loaded_usual_hold(path: HistoryLocation) -> UsualHold | None:
-    prior = recalled(path, NOON + 86_400, revision=10**6, holds=())
+    prior = load_prior_runs_at(path, NOON + 86_400, revision=10**6, holds=())
     return prior.usual.get(ORDERS)
 
 

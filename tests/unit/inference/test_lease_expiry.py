@@ -15,14 +15,14 @@ from lockdoctor.inference.renewals import RenewalTrace
 from lockdoctor.inference.sample_schedule import next_sample_at
 from lockdoctor.locks.leases import LeaseId, LeaseNotFound, Sample
 from lockdoctor.model.verdict import Confidence, Severity, VerdictKind
-from tests.support.factories.reports import NOON, a_trace, an_observation
+from tests.support.factories.reports import NOON, a_lease_sample, a_trace
 
 LEASE = LeaseId(7)
 
 
 def late(at: float, remaining: int, lease: int = LEASE) -> Sample:
     """Return a sample of an 8s lease, taken `at` seconds after noon."""
-    return an_observation(
+    return a_lease_sample(
         at=NOON + at, remaining_ttl_s=remaining, granted_ttl_s=8, lease_id=lease, took_s=0.5
     )
 

@@ -17,7 +17,7 @@ from lockdoctor.inference.renewals import RenewalTrace, build_trace
 from lockdoctor.inference.sample_schedule import is_overdue
 from lockdoctor.inference.sample_spans import fold_into_spans
 from lockdoctor.locks.leases import LeadershipProbe, Sample
-from tests.support.factories.reports import NOON, an_observation
+from tests.support.factories.reports import NOON, a_lease_sample
 from tests.support.simulated_lease import LEASE, SimulatedLease, kept_alive
 
 ROUND_TRIP_S = 0.02
@@ -115,7 +115,7 @@ def test_incremental_compression_equals_compressing_at_once(
 
 
 def test_compression_keeps_four_samples_and_the_total_count() -> None:
-    samples = [an_observation(at=NOON + 20 * number) for number in range(7)]
+    samples = [a_lease_sample(at=NOON + 20 * number) for number in range(7)]
 
     assert [span.samples for span in fold_into_spans(samples)] == [2, 5]
     assert ends(samples) == [*samples[:2], *samples[-2:]]

@@ -12,7 +12,7 @@ from jsonschema import Draft202012Validator
 
 from lockdoctor.cli.main import main
 from lockdoctor.output.schemas import schema_text
-from tests.unit.lint.test_sessions import HEAD, TAKE, function
+from tests.support.lint.go_source import HEAD, TAKE, function
 
 LEAK = HEAD + function("\treturn nil")
 FINE = HEAD + function("\tdefer s.Close()\n\treturn nil")

@@ -7,8 +7,8 @@ import pytest
 from lockdoctor.input_files import SOURCE
 from lockdoctor.lint.engine import lint_sources
 from lockdoctor.lint.source_files import Source
-from tests.support.commands.scan import run_here
-from tests.unit.lint.test_sessions import HEAD, function
+from tests.support.commands.scan import run_in_process
+from tests.support.lint.go_source import HEAD, function
 
 LEAK = HEAD + function("return g()")
 
@@ -47,7 +47,9 @@ def test_complex_code_is_counted_as_not_analyzed(name, code, small, large):
 def test_every_format_names_the_function_that_was_not_analyzed(form, tmp_path):
     (tmp_path / "a.go").write_text(else_ifs(500))
 
-    assert "f has too many branches" in run_here(["lint", str(tmp_path), "-o", form])["stdout"]
+    assert (
+        "f has too many branches" in run_in_process(["lint", str(tmp_path), "-o", form])["stdout"]
+    )
 
 
 def test_huge_file_is_refused_if_named_and_skipped_if_found(tmp_path):
@@ -55,8 +57,8 @@ def test_huge_file_is_refused_if_named_and_skipped_if_found(tmp_path):
     with (tmp_path / "huge.go").open("wb") as huge:
         huge.truncate(2 << 30)
 
-    named = run_here(["lint", str(tmp_path / "huge.go")])
-    document = json.loads(run_here(["lint", str(tmp_path), "-o", "json"])["stdout"])
+    named = run_in_process(["lint", str(tmp_path / "huge.go")])
+    document = json.loads(run_in_process(["lint", str(tmp_path), "-o", "json"])["stdout"])
 
     assert named["status"] == 2
     assert f"{SOURCE.max_bytes >> 20} MiB" in named["stderr"]
@@ -67,9 +69,9 @@ def test_huge_file_is_refused_if_named_and_skipped_if_found(tmp_path):
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_windows_encodings_work_for_source_and_baseline(encoding, tmp_path):
     (tmp_path / "leak.go").write_text(LEAK, encoding, newline="\r\n")
-    first = run_here(["lint", str(tmp_path), "-o", "sarif"])
+    first = run_in_process(["lint", str(tmp_path), "-o", "sarif"])
     (tmp_path / "baseline").write_text(first["stdout"], encoding, newline="\r\n")
 
-    second = run_here(["lint", str(tmp_path), "--baseline", str(tmp_path / "baseline")])
+    second = run_in_process(["lint", str(tmp_path), "--baseline", str(tmp_path / "baseline")])
 
     assert (first["status"], second["status"]) == (1, 0)

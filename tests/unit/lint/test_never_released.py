@@ -4,7 +4,7 @@ import pytest
 
 from lockdoctor.lint.findings import Cause
 from lockdoctor.lint.messages import format_message
-from tests.unit.lint.test_sessions import HEAD, lint
+from tests.support.lint.go_source import HEAD, lint
 
 REFERENCE_LEAK = """func main() {
 	session, _ := concurrency.NewSession(cli)

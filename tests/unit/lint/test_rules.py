@@ -6,7 +6,7 @@ import pytest
 
 from lockdoctor.lint.engine import lint_sources
 from lockdoctor.lint.source_files import Source
-from tests.unit.lint.test_sessions import HEAD, OPEN, SIGNATURE, lint
+from tests.support.lint.go_source import HEAD, OPEN, SIGNATURE, lint
 
 LOCKED = (
     "\tdefer s.Close()\n\tm := concurrency.NewMutex(s, x)\n"

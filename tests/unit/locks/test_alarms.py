@@ -18,8 +18,8 @@ from lockdoctor.remediation.plan.refusals import AlarmForbids
 from lockdoctor.remediation.plan.selection import select_candidates
 from lockdoctor.runtime.exit_status import ExitStatus, scan_exit_status
 from lockdoctor.selfcheck.rules import CheckLevel, SelfCheckData, analyze
-from tests.support.factories.checks import a_checkup, a_healthy_lock
-from tests.support.factories.reports import HOLDER, NOON, a_lock_report, a_report, an_observation
+from tests.support.factories.checks import a_check_result, a_healthy_lock
+from tests.support.factories.reports import HOLDER, NOON, a_lease_sample, a_lock_report, a_report
 
 FULL = ClusterAlarm(NOSPACE, 0xA1)
 DAMAGED = ClusterAlarm(CORRUPT, 0)
@@ -51,7 +51,7 @@ def test_alarm_text_gives_member_and_effect() -> None:
 @pytest.mark.parametrize("past_runs", [None, 0, 3])
 @pytest.mark.parametrize("alarm", [FULL, DAMAGED, ClusterAlarm("NEW", 1)])
 def test_any_alarm_makes_check_critical(alarm: ClusterAlarm, past_runs: int | None) -> None:
-    healthy = a_checkup(a_healthy_lock(), past_runs=past_runs)
+    healthy = a_check_result(a_healthy_lock(), past_runs=past_runs)
     unhealthy = replace(healthy, report=with_alarms(healthy.report, alarm))
 
     assert healthy.health is Health.OK
@@ -85,7 +85,7 @@ def test_action_forbidden_by_alarm_is_refused(
     selection = Selection(action=action)
     (candidate,) = select_candidates(a_report(a_lock_report()), selection).candidates
     keys = {contender.key.key: contender.key for contender in candidate.contenders}
-    lease = an_observation(lease_id=HOLDER, attached_keys=tuple(keys))
+    lease = a_lease_sample(lease_id=HOLDER, attached_keys=tuple(keys))
     samples = FreshSamples(lease=lease, keys=keys, alarms=(alarm,))
     planned = approve_candidate(
         candidate, samples, selection, (b"/my-lock/",), load_built_in_recipes()

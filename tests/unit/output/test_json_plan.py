@@ -19,9 +19,9 @@ from tests.support.factories.plans import (
     a_plan,
     a_refusal,
     a_target,
-    an_undone,
-    everything_planned,
-    everything_treated,
+    an_undo_result,
+    full_plan,
+    full_remediation_report,
     hostile_plan,
 )
 from tests.support.factories.reports import a_key
@@ -38,9 +38,7 @@ def executable_part(plan: RevokePlan) -> RevokePlan:
     return replace(plan, refused=(), too_young=0, beyond_most=0, left_alone=(), coverage_gaps=())
 
 
-@pytest.mark.parametrize(
-    "plan", [a_plan(), everything_planned(), hostile_plan(), a_plan(targets=())]
-)
+@pytest.mark.parametrize("plan", [a_plan(), full_plan(), hostile_plan(), a_plan(targets=())])
 def test_saved_plan_round_trips(plan: RevokePlan) -> None:
     text = saved(plan)
 
@@ -124,7 +122,7 @@ def test_text_that_is_not_a_plan_is_rejected(text: str) -> None:
 
 
 def test_remediation_json_has_the_plan_and_a_result_per_target() -> None:
-    report, out = everything_treated(), io.StringIO()
+    report, out = full_remediation_report(), io.StringIO()
     write_remediation(report.plan, report, out)
     document = json.loads(out.getvalue())
 
@@ -154,7 +152,7 @@ def test_unexecuted_plan_has_null_treatment() -> None:
 
 def test_undo_json_has_the_entry_and_result() -> None:
     out = io.StringIO()
-    write_undo_result(an_undone(Result.ALREADY_GONE), out)
+    write_undo_result(an_undo_result(Result.ALREADY_GONE), out)
     document = json.loads(out.getvalue())
 
     assert (document["undone"], document["result"]) == ("5f0c1a2b3c4d", "already-gone")

@@ -16,7 +16,6 @@ from lockdoctor.evidence.renewals import Renewed
 from lockdoctor.locks.leases import LeaseId, LeaseNotFound
 from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.output.json_report import write_document
-from lockdoctor.output.schemas import schema_text
 from tests.support.factories.evidence import EVIDENCE
 from tests.support.factories.kinds import EVIDENCE_KINDS
 from tests.support.factories.report_examples import (
@@ -34,16 +33,15 @@ from tests.support.factories.report_examples import (
 from tests.support.factories.reports import (
     NOON,
     a_key,
+    a_lease_sample,
     a_lock,
     a_lock_report,
     a_report,
     a_session,
     a_trace,
     a_verdict,
-    an_observation,
 )
-
-SCHEMA = json.loads(schema_text("report"))
+from tests.support.output.schemas import SCHEMA
 
 
 def render(report: Report) -> Any:
@@ -205,7 +203,7 @@ def test_expired_lease_keeps_granted_ttl_but_has_no_remaining_ttl() -> None:
     gone = LeaseNotFound(
         lease_id=LeaseId(0x51), asked_at=NOON + 9, answered_at=NOON + 9, raft_term=2
     )
-    trace = a_trace(samples=[an_observation(lease_id=0x51), gone], lease_id=0x51)
+    trace = a_trace(samples=[a_lease_sample(lease_id=0x51), gone], lease_id=0x51)
     session = render(a_report(sessions=(a_session(trace=trace),)))["sessions"][0]
 
     assert (session["is_gone"], session["remaining_ttl_s"], session["granted_ttl_s"]) == (

@@ -6,12 +6,12 @@ import io
 import json
 from collections.abc import Callable
 from functools import partial
-from typing import Any, TextIO
+from typing import TextIO
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from jsonschema import Draft202012Validator, FormatChecker
+from jsonschema import Draft202012Validator
 
 from lockdoctor.cli.main import main
 from lockdoctor.history.json_output import write_pruned, write_runs, write_stored
@@ -37,13 +37,14 @@ from tests.support.factories.journal import INTENTS, OUTCOMES
 from tests.support.factories.live_states import every_event
 from tests.support.factories.plans import (
     a_plan,
-    an_undone,
-    everything_planned,
-    everything_treated,
+    an_undo_result,
+    full_plan,
+    full_remediation_report,
     hostile_plan,
 )
 from tests.support.factories.reports import a_key, an_intent
 from tests.support.factories.stored import a_stored_lock, some_runs
+from tests.support.output.schemas import validate
 
 KEY = a_key(b"/my-lock/\xff\n")
 RESTORE = RestorePlan(
@@ -62,28 +63,20 @@ DOCUMENTS: dict[str, list[Callable[[TextIO], None]]] = {
     ],
     "history-prune": [lambda out: write_pruned(1, 2, (300, 200), out)],
     "plan": [
-        lambda out: write_plan_file(everything_planned(), out),
+        lambda out: write_plan_file(full_plan(), out),
         lambda out: write_plan_file(hostile_plan(), out),
     ],
     "revoke": [
         lambda out: write_remediation(a_plan(), None, out),
-        lambda out: write_remediation(everything_planned(), everything_treated(), out),
+        lambda out: write_remediation(full_plan(), full_remediation_report(), out),
     ],
     "event": [partial(write_events, [event], as_json=True) for event in every_event()],
-    "undo": [lambda out: write_undo_result(an_undone(), out)],
+    "undo": [lambda out: write_undo_result(an_undo_result(), out)],
     "restore": [
         lambda out: write_restore(RESTORE, None, out),
         lambda out: write_restore(RESTORE, RESTORED, out),
     ],
 }
-
-
-def validate(name: str, text: str) -> Any:
-    """Validate JSON text against the named schema, and return it parsed."""
-    document = json.loads(text)
-    validator = Draft202012Validator(json.loads(schema_text(name)), format_checker=FormatChecker())
-    validator.validate(document)
-    return document
 
 
 @pytest.mark.parametrize(

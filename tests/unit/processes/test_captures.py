@@ -35,13 +35,13 @@ from lockdoctor.processes.source_types import ProcessData
 from lockdoctor.processes.sources import create_process_sources
 from lockdoctor.runtime.clock import SystemClock
 from tests.support.paths import CAPTURES
+from tests.support.processes.inputs import ETHERNET
 from tests.support.processes.mutations import mutated
 
 TRUTH = json.loads((CAPTURES / "truth.json").read_text())
 CLIENTS = {(int(client["lease"], 16), client["address"]) for client in TRUTH.values()}
 """The leases, and the addresses of the clients that keep them alive."""
 
-ETHERNET = (CAPTURES / "EN10MB.pcap").read_bytes()
 SENT = list(read_packets(io.BytesIO(ETHERNET).read))
 
 

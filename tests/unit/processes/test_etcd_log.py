@@ -16,9 +16,9 @@ from lockdoctor.processes.etcd_log import EtcdLog
 from tests.support.etcd.servers import EtcdServer
 from tests.support.lock_clients import eventually
 from tests.support.paths import CAPTURES
+from tests.support.processes.inputs import LOG
 from tests.support.processes.mutations import mutated
 
-LOG = (CAPTURES / "etcd.log.jsonl").read_text()
 TRUTH = json.loads((CAPTURES / "truth.json").read_text()).values()
 CLIENTS = {(int(client["lease"], 16), client["address"]) for client in TRUTH}
 TIME = "2026-01-02T03:04:05.123456789Z"

@@ -14,13 +14,13 @@ from lockdoctor.processes.session_openers import (
     match_openers_to_leases,
     rank_opener_sites,
 )
+from tests.support.processes.inputs import CLIENT, session
 from tests.support.processes.recordings import Recording, recordings
 
 ALL = {recording.build: recording for recording in recordings()}
 NAMES_THE_OPENER = [b for b in ALL if int(b.partition("-")[0][4:].partition(".")[0]) >= 21]
 NAMES_THE_LEASE = [build for build in NAMES_THE_OPENER if not build.startswith("go1.21")]
 
-CLIENT = "go.etcd.io/etcd/client/v3"
 ORIGIN = f"""[originating from goroutine 8]:
 {CLIENT}/concurrency.NewSession(...)
 \t/go/pkg/mod/{CLIENT}@v3.6.8/concurrency/session.go:78 +0x2c5
@@ -34,19 +34,6 @@ created by main.requests
 main.main(...)
 \t/src/orders/main.go:5 +0x1
 """
-
-
-def session(number: int, opener: int, lease: int, *, origin: str = "", client: str = CLIENT) -> str:
-    """Return the two goroutines of one session, as Go 1.26 prints them."""
-    return (
-        f"goroutine {number} [chan receive]:\n{client}/concurrency.NewSession.func1()\n"
-        f"\tsession.go:73 +0x77\ncreated by {client}/concurrency.NewSession in goroutine {opener}\n"
-        f"\tsession.go:68 +0x2c5\n{origin}\n"
-        f"goroutine {number + 1} [select]:\n{client}.(*lessor).keepAliveCtxCloser"
-        f"(0x11ca1606a8c0, {{0xc74bb8, 0x11ca16069650}}, {lease:#x}, 0x11ca16056850)\n"
-        f"\tlease.go:343 +0xc5\ncreated by {client}.(*lessor).KeepAlive in goroutine {opener}\n"
-        f"\tlease.go:309 +0x665\n{origin}\n"
-    )
 
 
 def running(number: int, *calls: str) -> str:

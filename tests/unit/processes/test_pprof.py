@@ -24,7 +24,7 @@ from lockdoctor.processes.source_types import ProcessData
 from tests.support.eventually import run
 from tests.support.fakes.cluster import FakeClock
 from tests.support.paths import PROFILES
-from tests.support.processes.http_server import Serving, http, serving_paths
+from tests.support.processes.http_server import ScriptedServer, http, serving_paths
 
 GROUPED_DUMP = (PROFILES / "etcd-3.3-vendored.debug1.txt").read_bytes()
 FULL_DUMP = (PROFILES / "etcd-3.4.debug2.txt").read_bytes()
@@ -87,7 +87,7 @@ def test_grouped_counts_are_used_if_full_dump_fails() -> None:
 
 
 def test_endless_dump_times_out_and_keeps_grouped_counts() -> None:
-    servers: list[Serving] = []
+    servers: list[ScriptedServer] = []
 
     def drip(connection: socket.socket) -> None:
         connection.sendall(b"HTTP/1.1 200 OK\r\n\r\n")

@@ -10,11 +10,9 @@ from lockdoctor.lint.source_files import Source
 from lockdoctor.processes.client_addresses import PacketCapture
 from lockdoctor.processes.etcd_log import EtcdLog
 from lockdoctor.processes.pprof_parser import parse_dump
-from tests.unit.lint.test_sessions import HEAD
-from tests.unit.processes.test_captures import ETHERNET
-from tests.unit.processes.test_dump_forms import FORMS, GROUPED
-from tests.unit.processes.test_etcd_log import LOG
-from tests.unit.processes.test_openers import session
+from tests.support.lint.go_source import HEAD
+from tests.support.processes.dump_forms import FORMS, GROUPED
+from tests.support.processes.inputs import ETHERNET, LOG, session
 
 GO = """
 type t{n} struct{{ s{n} *concurrency.Session }}

@@ -23,7 +23,13 @@ from lockdoctor.remediation.plan.refusals import (
     TooManyKeys,
     UnjudgedKeys,
 )
-from tests.support.factories.remediation import ORDERS, Room, key_of, only, tell
+from tests.support.factories.remediation import (
+    ORDERS,
+    RemediationFixture,
+    key_of,
+    only_result,
+    run_remediation_scenario,
+)
 
 RELEASE = Selection(action=Action.RELEASE)
 QUARANTINE = Selection(action=Action.QUARANTINE)
@@ -31,7 +37,7 @@ QUARANTINE = Selection(action=Action.QUARANTINE)
 
 def test_revoking_leaked_holder_passes_the_lock_to_the_next_waiter() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked, waiter, last = fixture.leak(), fixture.leak(), fixture.leak()
         plan = await fixture.plan()
 
@@ -44,7 +50,7 @@ def test_revoking_leaked_holder_passes_the_lock_to_the_next_waiter() -> None:
 
         treatment = await fixture.treat(plan)
 
-        treated = only(treatment)
+        treated = only_result(treatment)
         assert treatment.is_successful
         assert treated.result is Result.DONE
         assert fixture.key_writer.steps == ["delete", "revoke"]
@@ -54,29 +60,29 @@ def test_revoking_leaked_holder_passes_the_lock_to_the_next_waiter() -> None:
         assert (queue.holder, queue.lease_id, queue.was_waiting) == (key_of(waiter), waiter, True)
         assert treated.took_s > 0
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_release_deletes_the_lock_key_and_keeps_the_lease() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = fixture.leak()
         fixture.cluster.put(b"/elsewhere", lease_id=leaked)
-        treated = only(await fixture.treat(await fixture.plan(RELEASE)))
+        treated = only_result(await fixture.treat(await fixture.plan(RELEASE)))
 
         assert treated.result is Result.DONE
         assert (fixture.keys, leaked in fixture.leases) == ({b"/elsewhere"}, True)
         assert [queue.holder for queue in treated.queues] == [None]
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_quarantine_keeps_queue_position_until_its_lease_expires() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked, waiter = fixture.leak(), fixture.leak()
         plan = await fixture.plan(QUARANTINE, quarantine_s=60)
-        treated = only(await fixture.treat(plan))
+        treated = only_result(await fixture.treat(plan))
 
         assert treated.result is Result.DONE
         assert treated.undo_until is not None
@@ -91,15 +97,15 @@ def test_quarantine_keeps_queue_position_until_its_lease_expires() -> None:
         assert await fixture.key_writer.key(key_of(leaked)) is None
         assert leaked in fixture.leases
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_undo_moves_quarantined_key_back_to_its_lease() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = fixture.leak()
         fixture.leak()
-        treated = only(await fixture.treat(await fixture.plan(QUARANTINE)))
+        treated = only_result(await fixture.treat(await fixture.plan(QUARANTINE)))
         assert treated.entry_id is not None
 
         undone = await fixture.undo(treated.entry_id)
@@ -115,14 +121,14 @@ def test_undo_moves_quarantined_key_back_to_its_lease() -> None:
             Action.UNDO,
         ]
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_undo_is_refused_once_the_old_lease_or_the_key_is_gone() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = fixture.leak()
-        treated = only(await fixture.treat(await fixture.plan(QUARANTINE)))
+        treated = only_result(await fixture.treat(await fixture.plan(QUARANTINE)))
         assert treated.entry_id is not None
         fixture.cluster.revoke(leaked)
         early = await fixture.undo(treated.entry_id)
@@ -132,12 +138,12 @@ def test_undo_is_refused_once_the_old_lease_or_the_key_is_gone() -> None:
         assert (early.result, early.changed) == (Result.REFUSED, (LeaseGoneAlready(),))
         assert (late.result, late.changed) == (Result.REFUSED, (KeyGone(key_of(leaked)),))
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_leaseless_key_is_released_when_its_verdict_is_selected() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         key = fixture.cluster.put(ORDERS + b"/694d7a1b2c3d4e5f")
         waiter = fixture.lock(fixture.session())
         unnamed = await fixture.plan(keys=(key.key,))
@@ -145,10 +151,10 @@ def test_leaseless_key_is_released_when_its_verdict_is_selected() -> None:
 
         assert unnamed.refused[0].reasons == (NotJudged(VerdictKind.ETERNAL_LOCK, "no-lease"),)
         assert plan.targets[0].action is Action.RELEASE
-        assert only(await fixture.treat(plan)).result is Result.DONE
+        assert only_result(await fixture.treat(plan)).result is Result.DONE
         assert fixture.keys == {waiter.key}
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 @pytest.mark.parametrize("waits", [True, False])
@@ -156,23 +162,23 @@ def test_eternal_lock_is_released_whether_or_not_its_waiter_left(
     waits: bool,  # noqa: FBT001
 ) -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         key = fixture.cluster.put(ORDERS + b"/694d7a1b2c3d4e5f")
         waiter = fixture.lock(fixture.session())
         plan = await fixture.plan(verdicts=frozenset({VerdictKind.ETERNAL_LOCK}))
         if not waits:
             fixture.cluster.delete(waiter.key)
 
-        assert only(await fixture.treat(plan)).result is Result.DONE
+        assert only_result(await fixture.treat(plan)).result is Result.DONE
         assert key.key not in fixture.keys
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_leaseless_patroni_leader_can_be_released() -> None:
     """The recheck must find the lock, although the key alone does not identify Patroni."""
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         member = b'{"conn_url": "postgres://b", "api_url": "http://b"}'
         fixture.cluster.put(b"/l/pg/leader", b"node-a")
         fixture.cluster.put(b"/l/pg/config", b"{}")
@@ -184,19 +190,21 @@ def test_leaseless_patroni_leader_can_be_released() -> None:
         assert [approved_hold.lock.recipe for approved_hold in plan.targets[0].approved_holds] == [
             Recipe.PATRONI
         ]
-        assert only(await fixture.treat(plan)).result is Result.DONE
+        assert only_result(await fixture.treat(plan)).result is Result.DONE
         assert fixture.keys == {b"/l/pg/config", b"/l/pg/members/node-b"}
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_undo_leaves_a_leaseless_key_without_a_lease() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         key = fixture.cluster.put(ORDERS + b"/694d7a1b2c3d4e5f")
         fixture.lock(fixture.session())
         verdicts = frozenset({VerdictKind.ETERNAL_LOCK})
-        treated = only(await fixture.treat(await fixture.plan(QUARANTINE, verdicts=verdicts)))
+        treated = only_result(
+            await fixture.treat(await fixture.plan(QUARANTINE, verdicts=verdicts))
+        )
         assert treated.entry_id is not None
 
         assert (await fixture.undo(treated.entry_id)).result is Result.DONE
@@ -204,10 +212,12 @@ def test_undo_leaves_a_leaseless_key_without_a_lease() -> None:
         assert back is not None
         assert (back.lease_id, back.create_revision) == (NO_LEASE, key.create_revision)
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
-REASONS: list[tuple[dict[str, Any], Callable[[Room, LeaseId], object], type, dict[str, Any]]] = [
+REASONS: list[
+    tuple[dict[str, Any], Callable[[RemediationFixture, LeaseId], object], type, dict[str, Any]]
+] = [
     (
         {},
         lambda fixture, lease: fixture.cluster.put(b"/elsewhere", lease_id=lease),
@@ -232,13 +242,13 @@ REASONS: list[tuple[dict[str, Any], Callable[[Room, LeaseId], object], type, dic
 @pytest.mark.parametrize(("flags", "more", "reason", "named"), REASONS)
 def test_each_refusal_is_overridden_by_its_flag(
     flags: dict[str, Any],
-    more: Callable[[Room, LeaseId], object],
+    more: Callable[[RemediationFixture, LeaseId], object],
     reason: type,
     named: dict[str, Any],
 ) -> None:
     """A release needs no flag, because it deletes only the lock key."""
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = fixture.leak()
         more(fixture, leaked)
         for second in range(300):  # the session's second lock is busy, and never held for long
@@ -254,12 +264,12 @@ def test_each_refusal_is_overridden_by_its_flag(
         assert [len(target.others) for target in planned.targets] == [1]
         assert [target.others for target in release.targets] == [()]
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_unreadable_attached_keys_allow_release_but_not_revoke() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         fixture.leak()
         fixture.cluster.attached_keys_denied = True
 
@@ -268,12 +278,12 @@ def test_unreadable_attached_keys_allow_release_but_not_revoke() -> None:
         assert isinstance(plan.refused[0].reasons[0], KeysUnseen)
         assert len((await fixture.plan(RELEASE)).targets) == 1
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_named_lease_or_key_that_is_not_leaked_is_refused() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         fixture.leak()
         waiter, leader, stranger = fixture.leak(), fixture.session(), fixture.session()
         fixture.cluster.put(b"/l/election/%x" % leader, b"candidate", leader)
@@ -292,12 +302,12 @@ def test_named_lease_or_key_that_is_not_leaked_is_refused() -> None:
         assert [target.lease_id for target in forced.targets] == [waiter, leader]
         assert [target.approved_holds[0].is_holder for target in forced.targets] == [False, True]
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_oldest_holds_are_planned_up_to_max() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leases = [fixture.leak(b"/l/%d" % n) for n in (3, 1, 2)]
 
         plan = await fixture.plan(most=2)
@@ -305,12 +315,12 @@ def test_oldest_holds_are_planned_up_to_max() -> None:
         assert [target.lease_id for target in plan.targets] == leases[:2]
         assert plan.beyond_most == 1
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_young_hold_is_counted_or_refused_if_named() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = fixture.leak()
 
         left = await fixture.plan(min_held_s=3600)
@@ -319,41 +329,41 @@ def test_young_hold_is_counted_or_refused_if_named() -> None:
         assert (left.targets, left.too_young) == ((), 1)
         assert (named.targets, len(named.refused)) == ((), 1)
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_two_locks_of_one_session_are_one_target() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         lease = fixture.leak(b"/l/a")
         fixture.lock(lease, b"/l/b")
         plan = await fixture.plan()
 
         assert [len(target.approved_holds) for target in plan.targets] == [2]
-        assert only(await fixture.treat(plan)).result is Result.DONE
+        assert only_result(await fixture.treat(plan)).result is Result.DONE
         assert fixture.keys == set()
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_many_keys_are_deleted_in_batches_before_the_revoke() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         lease = fixture.session()
         for n in range(90):
             fixture.lock(lease, b"/l/%d" % n)
         plan = await fixture.plan(most_keys=100)
 
-        assert only(await fixture.treat(plan)).result is Result.DONE
+        assert only_result(await fixture.treat(plan)).result is Result.DONE
         assert fixture.key_writer.steps == ["delete"] * 3 + ["revoke"]
         assert fixture.keys == set()
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_session_leak_is_revoked_except_for_leases_with_keys() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         for n in range(60):
             fixture.cluster.at(fixture.clock.now() + n / 5, fixture.session)
         in_use = fixture.leak(b"/l/other")
@@ -365,12 +375,12 @@ def test_session_leak_is_revoked_except_for_leases_with_keys() -> None:
         assert treatment.is_successful
         assert in_use in fixture.leases
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_idle_sessions_are_revoked_only_with_force() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         pooled = [fixture.session() for _ in range(3)]
 
         plan = await fixture.plan(sessions=True)
@@ -383,13 +393,13 @@ def test_idle_sessions_are_revoked_only_with_force() -> None:
         assert [target.lease_id for target in forced.targets] == pooled
         assert (release.targets, len(release.refused)) == ((), 1)
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_possibly_leaked_session_is_planned_only_when_named() -> None:
     """A pool legitimately keeps the session of a waiter that gave up."""
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         def waits(session: LeaseId) -> None:
             key = b"/l/orders/%x" % session
             fixture.cluster.put(key, lease_id=session)
@@ -405,4 +415,4 @@ def test_possibly_leaked_session_is_planned_only_when_named() -> None:
         assert plan.targets == ()
         assert [target.lease_id for target in named.targets] == [session]
 
-    tell(scenario)
+    run_remediation_scenario(scenario)

@@ -9,19 +9,19 @@ import pytest
 from lockdoctor.remediation.messages import describe_reacquired_lock
 from lockdoctor.remediation.render import render_revoke_plan
 from tests.support.factories.output import page
-from tests.support.factories.remediation import Room, tell
+from tests.support.factories.remediation import RemediationFixture, run_remediation_scenario
 
 KEY = b"/l/python"
 
 
-def acquire(fixture: Room) -> None:
+def acquire(fixture: RemediationFixture) -> None:
     """Acquire the lock as python-etcd3 does. Its waiters only read, so they leave no keys."""
     fixture.cluster.put(KEY, uuid.uuid1().bytes, fixture.session())
 
 
 @pytest.mark.parametrize("is_python", [True, False])
 def test_waiter_count_is_unknown_for_python_etcd3_lock(*, is_python: bool) -> None:
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         if is_python:
             acquire(fixture)
         else:
@@ -30,12 +30,12 @@ def test_waiter_count_is_unknown_for_python_etcd3_lock(*, is_python: bool) -> No
 
         assert row.split()[4] == ("?" if is_python else "0")
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_next_holder_is_reported_as_a_possible_waiter() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         acquire(fixture)
         treatment = await fixture.treat(await fixture.plan())
         fixture.cluster.at(fixture.clock.now() + 5, lambda: acquire(fixture))
@@ -43,4 +43,4 @@ def test_next_holder_is_reported_as_a_possible_waiter() -> None:
 
         assert "may be a waiter" in describe_reacquired_lock(relapse)
 
-    tell(scenario)
+    run_remediation_scenario(scenario)

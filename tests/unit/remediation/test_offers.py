@@ -14,14 +14,14 @@ from lockdoctor.remediation.plan.selection import select_candidates
 from lockdoctor.remediation.plan.serialization import plan_to_json
 from lockdoctor.remediation.render import render_revoke_plan
 from tests.support.factories.output import page
-from tests.support.factories.remediation import Room, key_of, tell
+from tests.support.factories.remediation import RemediationFixture, key_of, run_remediation_scenario
 from tests.support.factories.reports import (
     NOON,
+    a_lease_sample,
     a_lock,
     a_lock_report,
     a_report,
     a_verdict,
-    an_observation,
 )
 
 DAY_S = 86_400
@@ -79,7 +79,7 @@ def test_command_line_selects_expected_targets_and_offers(
         assert (names(plan.targets), names(plan.offered)) == (targets, offered)
         assert (len(plan.left_alone), len(plan.refused)) == (left_alone, refused)
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_offer_is_neither_executed_nor_saved():
@@ -91,7 +91,7 @@ def test_offer_is_neither_executed_nor_saved():
         assert (await fixture.treat(plan)).results == ()
         assert (plan_to_json(plan)["targets"], fixture.keys) == ([], before)
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def suspect(*, held_s, waiters=0, confidence=Confidence.POSSIBLE, record=None, name=b"/my-lock/a"):
@@ -139,7 +139,7 @@ def test_offers_do_not_crowd_out_a_confirmed_leak():
 
         assert (names(plan.targets), names(plan.offered), plan.beyond_most) == ("a", "0", 2)
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def deadlock(fixture):
@@ -160,7 +160,7 @@ def test_either_side_of_a_proven_deadlock_is_planned_by_name(name):
         assert (await fixture.treat(plan)).is_successful
         assert len(fixture.keys) == 2
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_deadlocked_lease_with_other_keys_is_refused():
@@ -171,7 +171,7 @@ def test_deadlocked_lease_with_other_keys_is_refused():
 
         assert (plan.targets, len(plan.refused)) == ((), 1)
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_prefix_reports_one_side_of_a_deadlock_but_plans_nothing():
@@ -182,7 +182,7 @@ def test_prefix_reports_one_side_of_a_deadlock_but_plans_nothing():
         assert (plan.targets, plan.offered) == ((), ())
         assert [lock.status for lock in plan.left_alone] == ["deadlock"]
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 @pytest.mark.parametrize("kind", [VerdictKind.STALLED_HOLDER, VerdictKind.DEADLOCK])
@@ -194,10 +194,10 @@ def test_named_stuck_holder_is_planned_if_proven_and_otherwise_offered(kind, con
     selection = Selection(names=(lock.name,), offers=offers)
     (candidate,) = select_candidates(report, selection).candidates
     fresh = FreshSamples(
-        lease=an_observation(attached_keys=(lock.holder.key,)), keys={lock.holder.key: lock.holder}
+        lease=a_lease_sample(attached_keys=(lock.holder.key,)), keys={lock.holder.key: lock.holder}
     )
     planned = approve_candidate(
-        candidate, fresh, selection, (b"/my-lock/",), Room().context.recipes
+        candidate, fresh, selection, (b"/my-lock/",), RemediationFixture().context.recipes
     )
 
     is_proven = confidence is Confidence.PROVEN
@@ -237,7 +237,7 @@ def test_name_selects_the_lock_holder_not_the_data_key_of_that_name(line, data):
         assert [key.key for target in planned for key in target.affected_keys] == [holder]
         assert "lockdoctor revoke" not in page(render_revoke_plan(plan, commands))
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 @pytest.mark.parametrize("flags", ["", "--yes", "--force", "--kind lock", "--kind lock --yes"])
@@ -249,7 +249,7 @@ def test_refusal_of_a_lock_protected_key_suggests_no_override(flags):
         assert [refusal.reasons for refusal in plan.refused] == [(GuardedByQueue(b"state"),)]
         assert "--" not in page(render_revoke_plan(plan, commands))
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_lock_protected_key_is_planned_with_lock_key_kind_and_force():
@@ -259,7 +259,7 @@ def test_lock_protected_key_is_planned_with_lock_key_kind_and_force():
 
         assert [key.key for key in plan.targets[0].affected_keys] == [b"state"]
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 @pytest.mark.parametrize("flags", [(), ("--force",)])
@@ -274,7 +274,7 @@ def test_no_command_is_suggested_for_a_key_that_may_be_data(flags):
             None,
         )
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_session_pile_up_is_offered_but_not_planned_with_yes():
@@ -289,7 +289,7 @@ def test_session_pile_up_is_offered_but_not_planned_with_yes():
         assert (unasked.targets, unasked.idle_sessions) == ((), 500)
         assert named.refused[0].reasons == (NotJudged(VerdictKind.SESSION_PILE_UP),)
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_small_session_pool_is_not_offered():
@@ -300,4 +300,4 @@ def test_small_session_pool_is_not_offered():
 
         assert (plan.targets, plan.offered, plan.idle_sessions) == ((), (), 4)
 
-    tell(scenario)
+    run_remediation_scenario(scenario)

@@ -16,9 +16,9 @@ from tests.support.factories.plans import (
     a_plan,
     a_target,
     an_approved_hold,
-    an_undone,
-    everything_planned,
-    everything_treated,
+    an_undo_result,
+    full_plan,
+    full_remediation_report,
     hostile_plan,
     report_parts,
 )
@@ -27,7 +27,7 @@ from tests.support.factories.reports import a_key
 
 @pytest.mark.parametrize("width", [60, 80, 160])
 def test_only_command_lines_exceed_the_terminal_width(width: int) -> None:
-    for parts in (render_revoke_plan(everything_planned()), report_parts(everything_treated())):
+    for parts in (render_revoke_plan(full_plan()), report_parts(full_remediation_report())):
         lines = page(parts, width).splitlines()
         assert all(len(line) <= width or "lockdoctor " in line for line in lines)
 
@@ -39,7 +39,7 @@ def test_quarantine_plan_shows_when_the_key_is_deleted() -> None:
 
 
 def test_result_names_the_new_holders_lease() -> None:
-    (queue,) = everything_treated().results[0].queues
+    (queue,) = full_remediation_report().results[0].queues
 
     assert describe_new_holder(queue) == "Lease 00000000000000a1 acquired the lock."
     assert (
@@ -66,7 +66,7 @@ def test_control_characters_and_markup_in_keys_are_not_interpreted() -> None:
 
 
 def test_escape_sequences_appear_only_with_color() -> None:
-    treated = everything_treated()
+    treated = full_remediation_report()
 
     assert "\x1b[" in page(report_parts(treated), color=True)
     assert "\x1b[" not in page(report_parts(treated))
@@ -86,7 +86,7 @@ def test_escape_sequences_appear_only_with_color() -> None:
 def test_undo_output_shows_lock_and_result(
     result: Result, fields: dict[str, Any], says: str
 ) -> None:
-    text = page(render_undo_result(an_undone(result, **fields)), 160)
+    text = page(render_undo_result(an_undo_result(result, **fields)), 160)
 
     assert text.startswith("/my-lock/orders: ")
     assert says in text

@@ -16,7 +16,7 @@ from lockdoctor.locks.locks import LockKey
 from lockdoctor.remediation.plan.journal_entry import Entry
 from lockdoctor.remediation.plan.model import ActionResult, RestorePlan, RestoreSkipReason
 from lockdoctor.remediation.restore import execute_restore, plan_restore
-from tests.support.factories.remediation import NOBODY, Room
+from tests.support.factories.remediation import OPERATOR, RemediationFixture
 from tests.support.factories.reports import a_key, an_intent, an_outcome
 
 KEYS = tuple(a_key(b"/key/%d" % n, value=b"value \xff %d" % n) for n in range(3))
@@ -27,7 +27,7 @@ class _Bench:
     """An empty fake cluster, with the journal and context that a restore needs."""
 
     def __init__(self, lines: float = math.inf) -> None:
-        fixture = Room()
+        fixture = RemediationFixture()
         fixture.journal.room = lines
         self.cluster, self.key_writer, self.journal = (
             fixture.cluster,
@@ -76,7 +76,7 @@ def test_deleted_keys_are_restored_with_values_and_journaled(bench: _Bench) -> N
     assert (restored.result, restored_keys(restored), restored.skipped) == (Result.DONE, KEYS, ())
     (entry,) = bench.journal.entries()
     assert (entry.intent.action, entry.intent.of) == (Action.RESTORE, "e0")
-    assert (entry.intent.who, entry.intent.keys) == (NOBODY, KEYS)
+    assert (entry.intent.who, entry.intent.keys) == (OPERATOR, KEYS)
     assert entry.result is Result.DONE
     assert entry.outcome is not None
     assert entry.outcome.detail == "done"

@@ -20,7 +20,12 @@ from lockdoctor.remediation.executor import ExecutionOptions
 from lockdoctor.remediation.plan.journal_entry import Intent, Outcome
 from lockdoctor.remediation.plan.model import ActionResult, Selection, Target
 from lockdoctor.remediation.plan.refusals import Failure, FailureKind
-from tests.support.factories.remediation import Room, key_of, only, tell
+from tests.support.factories.remediation import (
+    RemediationFixture,
+    key_of,
+    only_result,
+    run_remediation_scenario,
+)
 from tests.support.fakes.cluster import FakeJournal
 
 RELEASE = Selection(action=Action.RELEASE)
@@ -41,7 +46,7 @@ def test_write_without_response_is_checked_by_reading(
 ) -> None:
     """The result is done if a read shows the write, and unknown otherwise."""
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = fixture.leak()
         fixture.leak(b"/l/next")
         plan = await fixture.plan(action=action)
@@ -68,7 +73,7 @@ def test_write_without_response_is_checked_by_reading(
         if fault == "late":
             assert treated.took_s >= 3
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 ANSWERS = [WriteOutcome.ERROR, WriteOutcome.FULL]
@@ -80,12 +85,12 @@ def test_error_response_to_an_applied_write_counts_as_done(
     answer: WriteOutcome, step: str, action: Action
 ) -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = fixture.leak()
         plan = await fixture.plan(action=action)
         fixture.key_writer.answer = answer
         fixture.key_writer.lost.add(step)
-        treated = only(await fixture.treat(plan))
+        treated = only_result(await fixture.treat(plan))
 
         assert (treated.result, treated.failure) == (Result.DONE, None)
         assert treated.took_s < 1
@@ -94,7 +99,7 @@ def test_error_response_to_an_applied_write_counts_as_done(
         if action is not Action.QUARANTINE:
             assert [key.key for key in entry.possibly_deleted_keys] == [key_of(leaked)]
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 @pytest.mark.parametrize(("action", "step"), WRITES)
@@ -102,12 +107,12 @@ def test_error_response_to_an_unapplied_write_fails_without_waiting(
     step: str, action: Action
 ) -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = fixture.leak()
         plan = await fixture.plan(action=action)
         fixture.key_writer.answer = WriteOutcome.ERROR
         fixture.key_writer.swallowed.add(step)
-        treated = only(await fixture.treat(plan))
+        treated = only_result(await fixture.treat(plan))
 
         expected = Result.PARTLY if step == "revoke" else Result.FAILED
         assert (treated.result, treated.failure) == (expected, "timed out")
@@ -115,18 +120,18 @@ def test_error_response_to_an_unapplied_write_fails_without_waiting(
         assert leaked in fixture.leases
         assert fixture.journal.entries()[0].result is expected
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_full_etcd_that_rejects_the_delete_falls_back_to_revoke() -> None:
     """When out of space, etcd before 3.4.20 and 3.5.7 rejects the guarded delete."""
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked, waiter = fixture.leak(), fixture.leak()
         plan = await fixture.plan()
         fixture.key_writer.answer = WriteOutcome.FULL
         fixture.key_writer.swallowed.add("delete")
-        treated = only(await fixture.treat(plan))
+        treated = only_result(await fixture.treat(plan))
 
         assert (treated.result, treated.failure) == (Result.DONE, None)
         assert fixture.leases == {waiter}
@@ -134,10 +139,10 @@ def test_full_etcd_that_rejects_the_delete_falls_back_to_revoke() -> None:
         (entry,) = fixture.journal.entries()
         assert [key.key for key in entry.possibly_deleted_keys] == [key_of(leaked)]
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
-CHANGES: list[Callable[[Room, LeaseId], object]] = [
+CHANGES: list[Callable[[RemediationFixture, LeaseId], object]] = [
     lambda fixture, lease: fixture.cluster.put(b"/elsewhere", b"", lease),
     lambda fixture, lease: fixture.cluster.put(key_of(lease), b"alive", lease),
 ]
@@ -145,48 +150,48 @@ CHANGES: list[Callable[[Room, LeaseId], object]] = [
 
 @pytest.mark.parametrize("change", CHANGES)
 def test_full_etcd_fallback_is_refused_if_the_lease_keys_changed(
-    change: Callable[[Room, LeaseId], object],
+    change: Callable[[RemediationFixture, LeaseId], object],
 ) -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = fixture.leak()
         plan = await fixture.plan()
         fixture.key_writer.answer = WriteOutcome.FULL
         fixture.key_writer.swallowed.add("delete")
         fixture.key_writer.before = lambda step: step == "delete" and change(fixture, leaked)
-        treated = only(await fixture.treat(plan))
+        treated = only_result(await fixture.treat(plan))
 
         assert treated.result is Result.REFUSED
         assert treated.changed
         assert leaked in fixture.leases
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_release_on_full_etcd_fails_instead_of_revoking() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = fixture.leak()
         plan = await fixture.plan(action=Action.RELEASE)
         fixture.key_writer.answer = WriteOutcome.FULL
         fixture.key_writer.swallowed.add("delete")
-        treated = only(await fixture.treat(plan))
+        treated = only_result(await fixture.treat(plan))
 
         assert (treated.result, treated.is_database_full) == (Result.FAILED, True)
         assert fixture.keys == {key_of(leaked)}
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_denied_write_stops_the_run_unless_continue_on_error() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         first, second = fixture.leak(b"/l/a"), fixture.leak(b"/l/b")
         plan = await fixture.plan()
         fixture.key_writer.refused["delete"] = AccessDeniedError("etcd does not permit it")
         treatment = await fixture.treat(plan)
 
-        assert only(treatment).result is Result.FAILED
+        assert only_result(treatment).result is Result.FAILED
         assert treatment.stopped == "etcd does not permit it"
         assert not treatment.is_successful
         assert {first, second} <= fixture.leases
@@ -196,28 +201,28 @@ def test_denied_write_stops_the_run_unless_continue_on_error() -> None:
         assert [result.result for result in on.results] == [Result.FAILED] * 2
         assert on.stopped is None
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_denied_revoke_after_delete_is_a_partial_result() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = fixture.leak()
         plan = await fixture.plan()
         fixture.key_writer.refused["revoke"] = AccessDeniedError("no")
-        treated = only(await fixture.treat(plan))
+        treated = only_result(await fixture.treat(plan))
 
         assert (treated.result, treated.failure) == (Result.PARTLY, "no")
         assert (fixture.keys, leaked in fixture.leases) == (set(), True)
         (entry,) = fixture.journal.entries()
         assert [key.key for key in entry.possibly_deleted_keys] == [key_of(leaked)]
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_unreachable_cluster_stops_the_run_before_the_next_write() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         for n in range(3):
             fixture.leak(b"/l/%d" % n)
         plan = await fixture.plan()
@@ -233,27 +238,27 @@ def test_unreachable_cluster_stops_the_run_before_the_next_write() -> None:
         with pytest.raises(ClusterUnreachableError):
             await fixture.treat(plan)
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_unreadable_lease_fails_and_stops_the_run() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leases = [fixture.leak(b"/l/%d" % n) for n in range(2)]
         plan = await fixture.plan()
         fixture.cluster.denied_leases.add(leases[0])
         treatment = await fixture.treat(plan)
 
-        assert only(treatment).result is Result.FAILED
+        assert only_result(treatment).result is Result.FAILED
         assert treatment.stopped == Failure(FailureKind.LEASE_NOT_READ, NoSampleReason.DENIED)
         assert fixture.key_writer.steps == []
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_plan_for_another_cluster_is_rejected() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         fixture.leak()
         plan = replace(await fixture.plan(), cluster_id=0xC2)
         with pytest.raises(WrongClusterError, match=r"fake:2379 .* cluster c1, but the plan .* c2"):
@@ -261,12 +266,12 @@ def test_plan_for_another_cluster_is_rejected() -> None:
 
         assert fixture.key_writer.steps == []
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_cluster_id_change_stops_the_run_despite_continue_on_error() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         fixture.leak()
         fixture.leak(b"/l/next")
         plan = await fixture.plan()
@@ -276,15 +281,15 @@ def test_cluster_id_change_stops_the_run_despite_continue_on_error() -> None:
 
         treatment = await fixture.treat(plan, ExecutionOptions(continue_on_error=True), swap)
 
-        assert only(treatment).result is Result.DONE
+        assert only_result(treatment).result is Result.DONE
         assert treatment.stopped == "another cluster"
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_cluster_id_change_before_any_write_raises() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         fixture.leak()
         plan = await fixture.plan()
         fixture.cluster.unreachable = WrongClusterError("another cluster")
@@ -293,7 +298,7 @@ def test_cluster_id_change_before_any_write_raises() -> None:
 
         assert fixture.journal.lines == []
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 @pytest.mark.parametrize(("action", "step"), WRITES)
@@ -301,7 +306,7 @@ def test_write_to_the_wrong_cluster_is_journaled_and_stops_the_run(
     action: Action, step: str
 ) -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = fixture.leak()
         fixture.leak(b"/l/next")
         plan = await fixture.plan(action=action)
@@ -315,19 +320,19 @@ def test_write_to_the_wrong_cluster_is_journaled_and_stops_the_run(
         treatment = await fixture.treat(plan)
 
         was_deleted = step == "revoke"  # by the write before it
-        assert only(treatment).result is (Result.PARTLY if was_deleted else Result.FAILED)
-        assert (only(treatment).failure, treatment.stopped) == (str(wrong), str(wrong))
+        assert only_result(treatment).result is (Result.PARTLY if was_deleted else Result.FAILED)
+        assert (only_result(treatment).failure, treatment.stopped) == (str(wrong), str(wrong))
         (entry,) = fixture.journal.entries()
-        assert entry.result is only(treatment).result
+        assert entry.result is only_result(treatment).result
         assert (key_of(leaked) not in fixture.keys) is was_deleted
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 @pytest.mark.parametrize(("action", "step"), WRITES)
 def test_canceled_write_is_journaled_as_unknown(action: Action, step: str) -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         fixture.leak()
         fixture.leak(b"/l/next")
         plan = await fixture.plan(action=action)
@@ -340,18 +345,18 @@ def test_canceled_write_is_journaled_as_unknown(action: Action, step: str) -> No
         fixture.key_writer.before = cut_off
         treatment = await fixture.treat(plan)
 
-        assert only(treatment).result is Result.UNKNOWN
+        assert only_result(treatment).result is Result.UNKNOWN
         assert treatment.stopped is not None
         (entry,) = fixture.journal.entries()
         assert entry.outcome is not None
         assert entry.outcome.result is Result.UNKNOWN
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_canceled_read_stops_the_run_and_keeps_earlier_results() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         fixture.leak()
         fixture.leak(b"/l/next")
         plan = await fixture.plan()
@@ -365,15 +370,15 @@ def test_canceled_read_stops_the_run_and_keeps_earlier_results() -> None:
         fixture.key_writer.before = lambda step: cut_off(step) if treated else None
         treatment = await fixture.treat(plan, ExecutionOptions(pause_s=0.0), treated.append)
 
-        assert only(treatment).result is Result.DONE
+        assert only_result(treatment).result is Result.DONE
         assert treatment.stopped == "Ctrl-C"
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_unwritable_journal_prevents_all_writes() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = fixture.leak()
         plan = await fixture.plan()
         fixture.journal = FakeJournal(room=0)
@@ -383,7 +388,7 @@ def test_unwritable_journal_prevents_all_writes() -> None:
         assert fixture.key_writer.steps == []
         assert leaked in fixture.leases
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 @pytest.mark.parametrize(
@@ -395,7 +400,7 @@ def test_journal_that_fills_up_stops_the_run(
     is_recorded: bool,  # noqa: FBT001  # a column of the table
 ) -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leases = [fixture.leak(b"/l/%d" % n) for n in range(3)]
         plan = await fixture.plan()
         fixture.journal = FakeJournal(room=lines)
@@ -408,12 +413,12 @@ def test_journal_that_fills_up_stops_the_run(
         assert not treatment.is_successful
         assert set(leases) - fixture.leases == set(leases[:done])
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_journal_records_intent_before_the_write_and_outcome_after() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = fixture.session()
         fixture.cluster.put(key_of(leaked, b"/l/x"), b"", leaked)
         fixture.cluster.put(b"/elsewhere", b"value", leaked)
@@ -426,7 +431,7 @@ def test_journal_records_intent_before_the_write_and_outcome_after() -> None:
                 lines_at.append(len(fixture.journal.lines))
 
         fixture.key_writer.before = count_lines
-        treated = only(await fixture.treat(plan))
+        treated = only_result(await fixture.treat(plan))
 
         intent, outcome = fixture.journal.lines
         assert isinstance(intent, Intent)
@@ -442,12 +447,12 @@ def test_journal_records_intent_before_the_write_and_outcome_after() -> None:
         assert (intent.locks, intent.cluster_id, intent.who.user) == ((b"/l/x",), 0xC1, "ops")
         assert (outcome.result, outcome.deleted) == (Result.DONE, None)
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_targets_are_paced_and_reported_one_by_one() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         for n in range(10):
             fixture.leak(b"/l/%d" % n)
         plan = await fixture.plan()
@@ -463,12 +468,12 @@ def test_targets_are_paced_and_reported_one_by_one() -> None:
         assert tuple(reported) == treatment.results
         assert len(reported) == 10
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_stop_request_finishes_the_current_target() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         for n in range(3):
             fixture.leak(b"/l/%d" % n)
         plan = await fixture.plan()
@@ -484,4 +489,4 @@ def test_stop_request_finishes_the_current_target() -> None:
         assert (treatment.stopped, treatment.is_successful) == ("Ctrl-C", False)
         assert len(fixture.keys) == 2
 
-    tell(scenario)
+    run_remediation_scenario(scenario)

@@ -15,7 +15,12 @@ from lockdoctor.remediation.executor import ExecutionOptions
 from lockdoctor.remediation.plan.journal_entry import Line
 from lockdoctor.remediation.plan.model import Selection
 from tests.support.effort import examples
-from tests.support.factories.remediation import WAYS, Room, key_of, tell
+from tests.support.factories.remediation import (
+    REVOKE_ACTIONS,
+    RemediationFixture,
+    key_of,
+    run_remediation_scenario,
+)
 from tests.support.fakes.cluster import FakeClock, FakeCluster, FakeJournal
 from tests.support.fakes.key_writer import FakeKeyWriter
 
@@ -24,46 +29,46 @@ LOCKS = (b"/l/a", b"/l/b")
 REQUESTS = 20
 """Roughly the number of requests that remediating two targets takes."""
 
-Move = Callable[[Room, LeaseId, bytes], object]
+Move = Callable[[RemediationFixture, LeaseId, bytes], object]
 
 
-def lock(fixture: Room, lease: LeaseId, name: bytes) -> None:
+def lock(fixture: RemediationFixture, lease: LeaseId, name: bytes) -> None:
     """Contend for a lock, unless the session already does or has been closed."""
     assert fixture.cluster.revision  # reading the revision runs any scheduled events
     if lease in fixture.leases and key_of(lease, name) not in fixture.keys:
         fixture.lock(lease, name)
 
 
-def unlock(fixture: Room, lease: LeaseId, name: bytes) -> None:
+def unlock(fixture: RemediationFixture, lease: LeaseId, name: bytes) -> None:
     """Release a lock."""
     fixture.cluster.delete(key_of(lease, name))
 
 
-def relock(fixture: Room, lease: LeaseId, name: bytes) -> None:
+def relock(fixture: RemediationFixture, lease: LeaseId, name: bytes) -> None:
     """Release a lock and contend again, with the same key and lease."""
     unlock(fixture, lease, name)
     lock(fixture, lease, name)
 
 
-def proclaim(fixture: Room, lease: LeaseId, name: bytes) -> None:
+def proclaim(fixture: RemediationFixture, lease: LeaseId, name: bytes) -> None:
     """Update the value of the session's lock key."""
     if key_of(lease, name) in fixture.keys and lease in fixture.leases:
         fixture.cluster.put(key_of(lease, name), b"alive", lease)
 
 
-def register(fixture: Room, lease: LeaseId, name: bytes) -> None:
+def register(fixture: RemediationFixture, lease: LeaseId, name: bytes) -> None:
     """Attach an unrelated key to the session's lease."""
     if lease in fixture.leases:
         fixture.cluster.put(b"/elsewhere" + name, b"", lease)
 
 
-def close(fixture: Room, lease: LeaseId, _: bytes) -> None:
+def close(fixture: RemediationFixture, lease: LeaseId, _: bytes) -> None:
     """Close the session."""
     if lease in fixture.leases:
         fixture.cluster.revoke(lease)
 
 
-def arrive(fixture: Room, _: LeaseId, name: bytes) -> None:
+def arrive(fixture: RemediationFixture, _: LeaseId, name: bytes) -> None:
     """Contend for a lock with a new session."""
     fixture.leak(name)
 
@@ -95,7 +100,7 @@ class CrowdedCluster(FakeCluster):
 class WatchedKeyWriter(FakeKeyWriter):
     """A writer that records the revision of the last recheck before each revoke."""
 
-    def __init__(self, cluster: CrowdedCluster, fixture: Room) -> None:
+    def __init__(self, cluster: CrowdedCluster, fixture: RemediationFixture) -> None:
         super().__init__(cluster, fixture.clock)
         self.windows: dict[LeaseId, int] = {}
         self.before = self._forget
@@ -143,7 +148,7 @@ FAULT = st.dictionaries(
 
 @examples(200)
 @given(
-    action=st.sampled_from(WAYS),
+    action=st.sampled_from(REVOKE_ACTIONS),
     first=st.lists(CONTENDER, min_size=1, max_size=6, unique=True),
     moves=st.lists(MOVE, min_size=1, max_size=12),
     faults=FAULT,
@@ -163,7 +168,7 @@ def test_only_planned_keys_are_touched(
     recheck began. docs/revoking.md describes that race.
     """
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         cluster = CrowdedCluster(fixture.clock)
         key_writer = WatchedKeyWriter(cluster, fixture)
         fixture.cluster, fixture.key_writer = cluster, key_writer
@@ -198,7 +203,7 @@ def test_only_planned_keys_are_touched(
                 assert _identity(key) in (shown if step == "revoke" else holds)
                 assert key.hold in journaled
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def _identity(key: LockKey) -> tuple[Hold, int, LeaseId]:

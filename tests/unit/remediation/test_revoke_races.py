@@ -19,57 +19,64 @@ from lockdoctor.remediation.plan.refusals import (
     LeaderChangedSince,
     TtlChanged,
 )
-from tests.support.factories.remediation import ORDERS, WAYS, Room, key_of, only, tell
+from tests.support.factories.remediation import (
+    ORDERS,
+    REVOKE_ACTIONS,
+    RemediationFixture,
+    key_of,
+    only_result,
+    run_remediation_scenario,
+)
 
 RELEASE = Selection(action=Action.RELEASE)
 
 
-def release(fixture: Room, lease: LeaseId) -> None:
+def release(fixture: RemediationFixture, lease: LeaseId) -> None:
     """Unlock as the holder."""
     fixture.cluster.delete(key_of(lease))
 
 
-def release_to_waiter(fixture: Room, lease: LeaseId) -> None:
+def release_to_waiter(fixture: RemediationFixture, lease: LeaseId) -> None:
     """Unlock as the holder, passing the lock to a waiter."""
     fixture.leak()
     release(fixture, lease)
 
 
-def lock_again(fixture: Room, lease: LeaseId) -> None:
+def lock_again(fixture: RemediationFixture, lease: LeaseId) -> None:
     """Unlock and lock again, with the same key and lease."""
     release(fixture, lease)
     fixture.lock(lease)
 
 
-def lock_again_behind_waiter(fixture: Room, lease: LeaseId) -> None:
+def lock_again_behind_waiter(fixture: RemediationFixture, lease: LeaseId) -> None:
     """Unlock and lock again, after another client has joined the queue."""
     fixture.leak()
     lock_again(fixture, lease)
 
 
-def write_again(fixture: Room, lease: LeaseId) -> None:
+def write_again(fixture: RemediationFixture, lease: LeaseId) -> None:
     """Update the holder's key."""
     fixture.cluster.put(key_of(lease), b"alive", lease)
 
 
-def change_lease(fixture: Room, lease: LeaseId) -> None:
+def change_lease(fixture: RemediationFixture, lease: LeaseId) -> None:
     """Move the holder's key to another lease."""
     fixture.cluster.put(key_of(lease), b"", fixture.session())
 
 
-def grant_again(fixture: Room, lease: LeaseId) -> None:
+def grant_again(fixture: RemediationFixture, lease: LeaseId) -> None:
     """Revoke the lease, grant its ID again with another TTL, and lock again."""
     fixture.cluster.revoke(lease)
     fixture.cluster.grant(77, lease)
     fixture.lock(lease)
 
 
-def elect(fixture: Room, _: LeaseId) -> None:
+def elect(fixture: RemediationFixture, _: LeaseId) -> None:
     """Elect a new raft leader."""
     fixture.cluster.change_leader()
 
 
-Race = Callable[[Room, LeaseId], None]
+Race = Callable[[RemediationFixture, LeaseId], None]
 
 RACES: dict[Race, set[type[Change]]] = {
     release: {KeyGone, HolderChanged},
@@ -84,16 +91,16 @@ RACES: dict[Race, set[type[Change]]] = {
 """The changes that the recheck must detect after each race."""
 
 
-@pytest.mark.parametrize("action", WAYS, ids=lambda action: str(action.value))
+@pytest.mark.parametrize("action", REVOKE_ACTIONS, ids=lambda action: str(action.value))
 @pytest.mark.parametrize("race", RACES)
 def test_target_that_changed_since_the_plan_is_not_written_to(race: Race, action: Action) -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = fixture.leak()
         plan = await fixture.plan(action=action)
         race(fixture, leaked)
         keys, leases = fixture.keys, fixture.leases
-        treated = only(await fixture.treat(plan))
+        treated = only_result(await fixture.treat(plan))
 
         # Release and quarantine only aim to remove the hold, so an unlock counts as success.
         is_done = race in {release, release_to_waiter} and action is not Action.REVOKE
@@ -102,30 +109,30 @@ def test_target_that_changed_since_the_plan_is_not_written_to(race: Race, action
         assert (fixture.keys, fixture.leases) == (keys, leases)
         assert (fixture.key_writer.steps, fixture.journal.lines) == ([], [])
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_key_added_to_the_lease_blocks_revoke_but_not_release() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = fixture.leak()
         plan, release = await fixture.plan(), await fixture.plan(RELEASE)
         fixture.cluster.put(b"/elsewhere", lease_id=leaked)
 
-        treated = only(await fixture.treat(plan))
+        treated = only_result(await fixture.treat(plan))
 
         assert treated.changed == (KeyAdded(b"/elsewhere"),)
-        assert only(await fixture.treat(release)).result is Result.DONE
+        assert only_result(await fixture.treat(release)).result is Result.DONE
         assert fixture.keys == {b"/elsewhere"}
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
-@pytest.mark.parametrize("action", WAYS, ids=lambda action: str(action.value))
+@pytest.mark.parametrize("action", REVOKE_ACTIONS, ids=lambda action: str(action.value))
 @pytest.mark.parametrize("race", [race for race in RACES if race is not elect])
 def test_guarded_write_catches_a_race_after_the_recheck(race: Race, action: Action) -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = fixture.leak()
         plan = await fixture.plan(action=action)
         after: list[tuple[set[bytes], set[LeaseId]]] = []
@@ -136,7 +143,7 @@ def test_guarded_write_catches_a_race_after_the_recheck(race: Race, action: Acti
                 after.append((fixture.keys, fixture.leases))
 
         fixture.key_writer.before = faster
-        treated = only(await fixture.treat(plan))
+        treated = only_result(await fixture.treat(plan))
 
         assert treated.result in {Result.REFUSED, Result.ALREADY_GONE}
         assert (fixture.keys, fixture.leases) == after[0]
@@ -144,12 +151,12 @@ def test_guarded_write_catches_a_race_after_the_recheck(race: Race, action: Acti
         assert entry.result is treated.result
         assert entry.possibly_deleted_keys == ()
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_session_that_relocks_after_the_delete_is_not_revoked() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = fixture.leak()
         plan = await fixture.plan()
 
@@ -159,7 +166,7 @@ def test_session_that_relocks_after_the_delete_is_not_revoked() -> None:
 
         for step in range(1000):  # often enough to land between any two requests
             fixture.cluster.at(fixture.clock.now() + step / 4000, relock)
-        treated = only(await fixture.treat(plan))
+        treated = only_result(await fixture.treat(plan))
 
         assert treated.result is Result.PARTLY
         assert treated.changed == (KeyAdded(key_of(leaked)),)
@@ -168,13 +175,13 @@ def test_session_that_relocks_after_the_delete_is_not_revoked() -> None:
         (entry,) = fixture.journal.entries()
         assert [key.key for key in entry.possibly_deleted_keys] == [key_of(leaked)]
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_key_attached_just_before_the_revoke_is_deleted_with_it() -> None:
     """This race cannot be closed, because etcd has no conditional revoke."""
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = fixture.leak()
         plan = await fixture.plan()
 
@@ -183,40 +190,40 @@ def test_key_attached_just_before_the_revoke_is_deleted_with_it() -> None:
                 fixture.lock(leaked)
 
         fixture.key_writer.before = last_moment
-        treated = only(await fixture.treat(plan))
+        treated = only_result(await fixture.treat(plan))
 
         assert treated.result is Result.DONE
         assert fixture.keys == set()
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_waiter_that_became_the_holder_is_refused() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked, waiter = fixture.leak(), fixture.leak()
         plan = await fixture.plan(leases=(waiter,), even_if_healthy=True)
         fixture.cluster.delete(key_of(leaked))
 
-        treated = only(await fixture.treat(plan))
+        treated = only_result(await fixture.treat(plan))
 
         assert treated.changed == (HolderChanged(ORDERS, key_of(waiter)),)
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
-@pytest.mark.parametrize("action", WAYS, ids=lambda action: str(action.value))
+@pytest.mark.parametrize("action", REVOKE_ACTIONS, ids=lambda action: str(action.value))
 def test_target_that_is_already_gone_succeeds_without_a_journal_entry(action: Action) -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = fixture.leak()
         plan = await fixture.plan(action=action)
         fixture.cluster.revoke(leaked)
 
         treatment = await fixture.treat(plan)
 
-        assert only(treatment).result is Result.ALREADY_GONE
+        assert only_result(treatment).result is Result.ALREADY_GONE
         assert treatment.is_successful
         assert fixture.journal.lines == []
 
-    tell(scenario)
+    run_remediation_scenario(scenario)

@@ -27,7 +27,12 @@ from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan
 from tests.support.factories.output import page
 from tests.support.factories.plans import a_plan
-from tests.support.factories.remediation import PREFIX, Room, flags_of, tell
+from tests.support.factories.remediation import (
+    PREFIX,
+    RemediationFixture,
+    flags_of,
+    run_remediation_scenario,
+)
 from tests.support.factories.reports import a_key, an_intent, an_outcome
 
 LIMIT_S = 20.0
@@ -40,78 +45,78 @@ REQUEST = ScanRequest(
 UNLIMITED = replace(REQUEST, policy=Policy())
 
 
-def lock(fixture: Room, name: bytes = b"/l/orders", value: bytes = b"") -> LeaseId:
+def lock(fixture: RemediationFixture, name: bytes = b"/l/orders", value: bytes = b"") -> LeaseId:
     """Acquire or wait for a Go mutex with a new session, and never unlock."""
     lease_id = fixture.cluster.session(9)
     fixture.cluster.put(name + b"/%x" % lease_id, value, lease_id)
     return lease_id
 
 
-def queue(fixture: Room) -> None:
+def queue(fixture: RemediationFixture) -> None:
     for _ in range(3):
         lock(fixture)
 
 
-def other_keys_on_the_lease(fixture: Room) -> None:
+def other_keys_on_the_lease(fixture: RemediationFixture) -> None:
     lease_id = lock(fixture)
     fixture.cluster.put(b"/elsewhere/config", b"x", lease_id)
     lock(fixture)
 
 
-def unseen_other_keys(fixture: Room) -> None:
+def unseen_other_keys(fixture: RemediationFixture) -> None:
     """Create a queue whose leases have attached keys that the user may not list."""
     fixture.cluster.attached_keys_denied = True
     queue(fixture)
 
 
-def without_a_lease(fixture: Room) -> None:
+def without_a_lease(fixture: RemediationFixture) -> None:
     fixture.cluster.put(b"/l/orders/694d9f1a2b3c4d5e")
     lock(fixture)
 
 
-def waiter_without_a_lease(fixture: Room) -> None:
+def waiter_without_a_lease(fixture: RemediationFixture) -> None:
     lock(fixture)
     fixture.cluster.put(b"/l/orders/694d9f1a2b3c4d5e")
 
 
-def election(fixture: Room) -> None:
+def election(fixture: RemediationFixture) -> None:
     fixture.cluster.put(b"/l/leader/694d9f1a2b3c4d5e", b"candidate-a")
     lock(fixture, b"/l/leader", b"candidate-b")
 
 
-def python(fixture: Room) -> None:
+def python(fixture: RemediationFixture) -> None:
     lease_id = fixture.cluster.session(9)
     value = bytes.fromhex("c0ffee00c0de11ef8a5e0242ac120002")
     fixture.cluster.put(b"/l/python", value, lease_id)
 
 
-def deadlock(fixture: Room) -> None:
+def deadlock(fixture: RemediationFixture) -> None:
     first, second = (fixture.cluster.session(9) for _ in range(2))
     for name, lease_id in ((b"a", first), (b"b", second), (b"b", first), (b"a", second)):
         fixture.cluster.put(b"/l/%s/%x" % (name, lease_id), lease_id=lease_id)
 
 
-def data_blocks(fixture: Room) -> None:
+def data_blocks(fixture: RemediationFixture) -> None:
     fixture.cluster.put(b"/l/orders/config", b"{}")
     lock(fixture)
 
 
-def one_key(fixture: Room) -> None:
+def one_key(fixture: RemediationFixture) -> None:
     fixture.cluster.put(b"/l/worker", lease_id=fixture.cluster.session(9))
 
 
-def several_leaks(fixture: Room) -> None:
+def several_leaks(fixture: RemediationFixture) -> None:
     for name in (b"/l/a", b"/l/b"):
         lock(fixture, name)
 
 
-def awkward_names(fixture: Room) -> None:
+def awkward_names(fixture: RemediationFixture) -> None:
     for name in (b"/l/it's $HOME", b"/l/\xff\x00", "/l/größe".encode()):
         lock(fixture, name)
     queue(fixture)
 
 
-WORLDS: tuple[Callable[[Room], None], ...] = (
+WORLDS: tuple[Callable[[RemediationFixture], None], ...] = (
     queue,
     several_leaks,
     other_keys_on_the_lease,
@@ -182,7 +187,7 @@ def test_commands_suggested_by_scan_plan_targets_and_delete_no_data(world, reque
         if world in (queue, other_keys_on_the_lease, unseen_other_keys, without_a_lease, election):
             assert lines
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 @pytest.mark.parametrize("mode", [(), ("--yes",)], ids=["asking", "yes"])
@@ -204,7 +209,7 @@ def test_command_suggested_by_refusal_plans_exactly_the_refused_keys(world, mode
                 assert holds == {refusal.key, *refusal.more_keys}, line
                 assert not data_in(report) & deleted(again)
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 PIECES = [
@@ -251,7 +256,7 @@ def test_hostile_names_select_exactly_the_intended_locks(seed):
 
         assert deleted(await paste(fixture, commands.select_prefix(prefix))) <= suspects
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 @pytest.mark.parametrize("seed", range(12))
@@ -309,7 +314,7 @@ def test_command_suggested_for_refused_quarantine_keeps_how_and_dry_run():
 
         assert (flags.how, flags.dry_run, flags.even_if_healthy) == ("quarantine", True, True)
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_command_suggested_for_idle_sessions_plans_all_of_them_and_no_lock():
@@ -322,4 +327,4 @@ def test_command_suggested_for_idle_sessions_plans_all_of_them_and_no_lock():
         assert plan.targets == ()
         assert {target.lease_id for target in (await paste(fixture, line)).targets} == idle
 
-    tell(scenario)
+    run_remediation_scenario(scenario)

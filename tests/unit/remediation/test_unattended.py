@@ -26,11 +26,11 @@ from lockdoctor.scan.single_scan import scan
 from tests.support.factories.remediation import (
     MAX_HOLD_S,
     PREFIX,
+    REVOKE_ACTIONS,
     TTL_S,
-    WAYS,
-    Room,
+    RemediationFixture,
     key_of,
-    tell,
+    run_remediation_scenario,
 )
 from tests.support.factories.reports import an_intent
 
@@ -50,7 +50,7 @@ def a_policy(**treatment: Any) -> Policy:
     )
 
 
-async def a_report(fixture: Room) -> Report:
+async def a_report(fixture: RemediationFixture) -> Report:
     """Scan for long enough to prove a leak, and return the report."""
     request = ScanRequest(
         prefixes=(PREFIX,), policy=a_policy(), window_s=30.0, scans_sessions=False
@@ -59,21 +59,21 @@ async def a_report(fixture: Room) -> Report:
 
 
 async def treated(
-    fixture: Room, policy: Policy | None = None, report: Report | None = None
+    fixture: RemediationFixture, policy: Policy | None = None, report: Report | None = None
 ) -> UnattendedResult:
     scanned = report or await a_report(fixture)
     return await remediate_unattended(fixture.context, scanned, policy or a_policy(), fixture.stop)
 
 
-def entry(fixture: Room) -> Entry:
+def entry(fixture: RemediationFixture) -> Entry:
     (only_entry,) = fixture.journal.entries()
     return only_entry
 
 
-@pytest.mark.parametrize("how", WAYS)
+@pytest.mark.parametrize("how", REVOKE_ACTIONS)
 def test_proven_leak_is_remediated_and_journaled_with_its_rule(how: Action) -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = fixture.leak()
 
         done = await treated(fixture, a_policy(how=how))
@@ -85,24 +85,24 @@ def test_proven_leak_is_remediated_and_journaled_with_its_rule(how: Action) -> N
         assert (key_of(leaked) in fixture.keys) == (how is Action.QUARANTINE)
         assert (leaked in fixture.leases) == (how is not Action.REVOKE)
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_nothing_is_written_without_a_policy() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         fixture.leak()
 
         assert await treated(fixture, Policy()) == UnattendedResult()
         assert fixture.key_writer.steps == []
         assert fixture.journal.lines == []
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_recently_acquired_lock_is_left_alone() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = fixture.leak()
         report = await a_report(fixture)
         in_use = fixture.leak(MAIL)
@@ -112,12 +112,12 @@ def test_recently_acquired_lock_is_left_alone() -> None:
         assert fixture.keys == {key_of(in_use, MAIL)}
         assert leaked in fixture.leases
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_lock_reacquired_since_the_report_is_refused() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = fixture.leak()
         report = await a_report(fixture)
         fixture.cluster.delete(key_of(leaked))
@@ -130,12 +130,12 @@ def test_lock_reacquired_since_the_report_is_refused() -> None:
         assert fixture.keys == {key_of(leaked)}
         assert fixture.journal.lines == []
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_lease_with_keys_outside_the_prefix_is_refused() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = fixture.leak()
         fixture.cluster.put(b"/service/a", lease_id=leaked)
 
@@ -145,12 +145,12 @@ def test_lease_with_keys_outside_the_prefix_is_refused() -> None:
         assert len(done.refused) == 1
         assert fixture.keys == {key_of(leaked), b"/service/a"}
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_per_run_and_per_day_limits_apply_across_runs() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         policy = a_policy(max_per_run=2, max_per_day=3)
         for number in range(5):
             fixture.leak(b"/l/%d" % number)
@@ -161,12 +161,12 @@ def test_per_run_and_per_day_limits_apply_across_runs() -> None:
         assert len(fixture.keys) == 2
         assert {skipped.why for skipped in runs[2].skipped} == {RemediationSkipReason.ENOUGH_TODAY}
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_intent_without_outcome_counts_against_the_daily_limit() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         fixture.leak()
         begun = an_intent(at=fixture.clock.now(), treated_under=PREFIX)
         fixture.journal.write(begun)
@@ -176,12 +176,12 @@ def test_intent_without_outcome_counts_against_the_daily_limit() -> None:
         assert [skipped.why for skipped in done.skipped] == [RemediationSkipReason.ENOUGH_TODAY]
         assert not done.results
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_unwritable_journal_prevents_remediation() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = fixture.leak()
         fixture.journal.room = 0
 
@@ -191,13 +191,13 @@ def test_unwritable_journal_prevents_remediation() -> None:
         assert not done.results
         assert fixture.keys == {key_of(leaked)}
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_journal_lines_from_a_newer_version_prevent_remediation() -> None:
     """The unreadable lines may count against today's limit."""
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = fixture.leak()
         fixture.journal.newer = 1
 
@@ -207,7 +207,7 @@ def test_journal_lines_from_a_newer_version_prevent_remediation() -> None:
         assert done.failure == Failure(FailureKind.JOURNAL_NEWER)
         assert fixture.keys == {key_of(leaked)}
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def with_inferred_renewals(report: Report) -> Report:
@@ -224,7 +224,7 @@ def with_inferred_renewals(report: Report) -> Report:
 
 def test_lease_is_sampled_until_a_renewal_and_then_remediated() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         fixture.leak()
         report = with_inferred_renewals(await a_report(fixture))
         began_at, lookups = fixture.clock.now(), fixture.cluster.lookups
@@ -235,12 +235,12 @@ def test_lease_is_sampled_until_a_renewal_and_then_remediated() -> None:
         assert fixture.clock.now() - began_at < TTL_S / 3 + 4.0
         assert 2 < fixture.cluster.lookups - lookups < 10
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_lease_that_is_no_longer_renewed_is_skipped() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = fixture.leak()
         report = with_inferred_renewals(await a_report(fixture))
         fixture.cluster.stop_renewing(leaked)
@@ -252,12 +252,12 @@ def test_lease_that_is_no_longer_renewed_is_skipped() -> None:
         assert fixture.key_writer.steps == []
         assert fixture.journal.lines == []
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_ttl_resets_by_leader_changes_do_not_count_as_renewals() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = fixture.leak()
         report = with_inferred_renewals(await a_report(fixture))
         fixture.cluster.stop_renewing(leaked)
@@ -271,12 +271,12 @@ def test_ttl_resets_by_leader_changes_do_not_count_as_renewals() -> None:
         assert MAX_KEEPALIVE_WAIT_S <= fixture.clock.now() - began_at < MAX_KEEPALIVE_WAIT_S + 3.0
         assert key_of(leaked) in fixture.keys
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_stop_request_during_sampling_writes_nothing() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         fixture.leak()
         report = with_inferred_renewals(await a_report(fixture))
         fixture.stop.request("Ctrl-C")
@@ -284,12 +284,12 @@ def test_stop_request_during_sampling_writes_nothing() -> None:
         assert (await treated(fixture, report=report)).action_count == 0
         assert fixture.key_writer.steps == []
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_first_failure_stops_the_run() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         first, second = fixture.leak(), fixture.leak(MAIL)
         fixture.key_writer.refused = {"delete": AccessDeniedError("etcd does not permit it")}
 
@@ -300,12 +300,12 @@ def test_first_failure_stops_the_run() -> None:
         assert done.action_count == 0
         assert fixture.keys == {key_of(first), key_of(second, MAIL)}
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_stop_request_finishes_the_current_target_and_skips_the_rest() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         fixture.leak()
         fixture.leak(MAIL)
         report = await a_report(fixture)
@@ -320,4 +320,4 @@ def test_stop_request_finishes_the_current_target_and_skips_the_rest() -> None:
         cut = replace(report, interrupted="Ctrl-C")
         assert (await treated(fixture, report=cut)).action_count == 0
 
-    tell(scenario)
+    run_remediation_scenario(scenario)

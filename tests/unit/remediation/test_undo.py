@@ -15,7 +15,7 @@ from lockdoctor.locks.leases import LeaseId
 from lockdoctor.remediation.plan.journal_entry import EntryId
 from lockdoctor.remediation.plan.model import Selection
 from lockdoctor.remediation.plan.refusals import Failure, FailureKind, KeyGone, KeyRewritten
-from tests.support.factories.remediation import Room, key_of, tell
+from tests.support.factories.remediation import RemediationFixture, key_of, run_remediation_scenario
 
 KEY_COUNT = 100
 """Enough keys on one session to need three guarded writes."""
@@ -48,7 +48,9 @@ def die() -> None:
     raise Killed
 
 
-async def quarantined(fixture: Room, before: Callable[[str], object] = lambda _: None) -> LeaseId:
+async def quarantined(
+    fixture: RemediationFixture, before: Callable[[str], object] = lambda _: None
+) -> LeaseId:
     """Quarantine all locks of a new session and return its lease. `before` may kill the run."""
     leaked = fixture.session()
     for number in range(KEY_COUNT):
@@ -64,17 +66,17 @@ async def quarantined(fixture: Room, before: Callable[[str], object] = lambda _:
     return leaked
 
 
-def entry_of(fixture: Room) -> EntryId:
+def entry_of(fixture: RemediationFixture) -> EntryId:
     """Return the ID of the quarantine's journal entry."""
     return fixture.journal.entries()[0].intent.entry_id
 
 
-def moved(fixture: Room, leaked: LeaseId) -> int:
+def moved(fixture: RemediationFixture, leaked: LeaseId) -> int:
     """Count the keys that are not on their old lease."""
     return sum(key.lease_id != leaked for key in fixture.cluster._keys.values())
 
 
-async def assert_all_back(fixture: Room, leaked: LeaseId) -> None:
+async def assert_all_back(fixture: RemediationFixture, leaked: LeaseId) -> None:
     """Assert that every key is on its original lease and outlives the quarantine."""
     assert fixture.keys == {key_of(leaked, name(number)) for number in range(KEY_COUNT)}
     assert moved(fixture, leaked) == 0
@@ -85,7 +87,7 @@ async def assert_all_back(fixture: Room, leaked: LeaseId) -> None:
 @pytest.mark.parametrize("number", [1, 2, 3])
 def test_killed_undo_is_completed_by_a_second_undo(number: int) -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = await quarantined(fixture)
         fixture.key_writer.before = at_move(number, die)
         with pytest.raises(Killed):
@@ -104,13 +106,13 @@ def test_killed_undo_is_completed_by_a_second_undo(number: int) -> None:
         assert again.result is Result.ALREADY_GONE
         await assert_all_back(fixture, leaked)
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 @pytest.mark.parametrize("number", [1, 2, 3])
 def test_killed_quarantine_can_be_undone(number: int) -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = await quarantined(fixture, at_move(number, die))
         assert moved(fixture, leaked) == MAX_KEYS_PER_WRITE * (number - 1)
 
@@ -119,12 +121,12 @@ def test_killed_quarantine_can_be_undone(number: int) -> None:
         assert undone.result is (Result.ALREADY_GONE if number == 1 else Result.DONE)
         await assert_all_back(fixture, leaked)
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_changed_keys_do_not_prevent_undoing_the_others() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = await quarantined(fixture)
         elsewhere = fixture.session()
         fixture.cluster.delete(key_of(leaked, name(1)))
@@ -142,12 +144,12 @@ def test_changed_keys_do_not_prevent_undoing_the_others() -> None:
         (_, own) = fixture.journal.entries()
         assert (own.result, len(own.intent.keys)) == (Result.PARTLY, KEY_COUNT - 2)
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_key_deleted_mid_undo_defers_its_batch_to_the_next_undo() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = await quarantined(fixture)
         late = key_of(leaked, name(MAX_KEYS_PER_WRITE))
         fixture.key_writer.before = at_move(2, lambda: fixture.cluster.delete(late))
@@ -159,12 +161,12 @@ def test_key_deleted_mid_undo_defers_its_batch_to_the_next_undo() -> None:
         assert moved(fixture, leaked) == 0
         assert len(fixture.keys) == KEY_COUNT - 1
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_stop_before_the_first_write_writes_nothing() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = await quarantined(fixture)
         fixture.stop.request("Ctrl-C")
         undone = await fixture.undo(entry_of(fixture))
@@ -176,12 +178,12 @@ def test_stop_before_the_first_write_writes_nothing() -> None:
         assert moved(fixture, leaked) == KEY_COUNT
         assert len(fixture.journal.entries()) == 1
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_stop_request_mid_undo_lets_it_finish() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = await quarantined(fixture)
         fixture.key_writer.before = at_move(2, lambda: fixture.stop.request("SIGHUP"))
         undone = await fixture.undo(entry_of(fixture))
@@ -189,12 +191,12 @@ def test_stop_request_mid_undo_lets_it_finish() -> None:
         assert undone.result is Result.DONE
         await assert_all_back(fixture, leaked)
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_canceled_undo_is_journaled_as_unknown_and_can_be_retried() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = await quarantined(fixture)
 
         def cut_off() -> None:
@@ -213,12 +215,12 @@ def test_canceled_undo_is_journaled_as_unknown_and_can_be_retried() -> None:
         assert (await fixture.undo(entry_of(fixture))).result is Result.DONE
         await assert_all_back(fixture, leaked)
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_cluster_id_change_mid_undo_is_a_partial_result() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         leaked = await quarantined(fixture)
         wrong = WrongClusterError("another cluster")
         fixture.key_writer.before = at_move(
@@ -230,12 +232,12 @@ def test_cluster_id_change_mid_undo_is_a_partial_result() -> None:
         assert moved(fixture, leaked) == KEY_COUNT - MAX_KEYS_PER_WRITE
         assert fixture.journal.entries()[1].result is Result.PARTLY
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_quarantine_from_another_cluster_is_not_undone() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         await quarantined(fixture)
         steps = list(fixture.key_writer.steps)
         fixture.cluster.cluster_id = 0xC2
@@ -244,4 +246,4 @@ def test_quarantine_from_another_cluster_is_not_undone() -> None:
 
         assert fixture.key_writer.steps == steps
 
-    tell(scenario)
+    run_remediation_scenario(scenario)

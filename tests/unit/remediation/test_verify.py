@@ -8,12 +8,17 @@ from msgspec.structs import replace
 from lockdoctor.errors import ClusterUnreachableError
 from lockdoctor.interfaces import StopRequest
 from lockdoctor.locks.actions import Action
-from tests.support.factories.remediation import ORDERS, Room, key_of, tell
+from tests.support.factories.remediation import (
+    ORDERS,
+    RemediationFixture,
+    key_of,
+    run_remediation_scenario,
+)
 
 
 def test_new_holder_with_keepalives_fails_verification() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         fixture.leak()
         treatment = await fixture.treat(await fixture.plan())
         fixture.cluster.at(fixture.clock.now() + 5, fixture.leak)
@@ -25,12 +30,12 @@ def test_new_holder_with_keepalives_fails_verification() -> None:
         assert 20 < relapse.held_s <= 25.5
         assert not replace(treatment, relapses=(relapse,)).is_successful
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_former_waiter_holding_the_lock_is_reported_but_passes() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         fixture.leak()
         waiter = fixture.leak()
         treatment = await fixture.treat(await fixture.plan())
@@ -39,12 +44,12 @@ def test_former_waiter_holding_the_lock_is_reported_but_passes() -> None:
         assert (relapse.lease_id, relapse.was_waiting) == (waiter, True)
         assert replace(treatment, relapses=(relapse,)).is_successful
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_busy_free_and_expiring_locks_are_not_reported() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         for name in (b"/l/worked", b"/l/free", b"/l/crashed"):
             fixture.leak(name)
         treatment = await fixture.treat(await fixture.plan())
@@ -60,13 +65,13 @@ def test_busy_free_and_expiring_locks_are_not_reported() -> None:
 
         assert await fixture.watch(treatment, 30.0) == ()
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_quarantine_is_not_verified() -> None:
     """A quarantined lock is still held, so there is nothing to verify yet."""
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         fixture.leak()
         treatment = await fixture.treat(await fixture.plan(action=Action.QUARANTINE))
 
@@ -74,12 +79,12 @@ def test_quarantine_is_not_verified() -> None:
         assert await fixture.watch(treatment, 30.0) == ()
         assert fixture.clock.now() - began_at < 1
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_unreachable_cluster_stops_and_fails_verification() -> None:
 
-    async def scenario(fixture: Room) -> None:
+    async def scenario(fixture: RemediationFixture) -> None:
         fixture.leak()
         treatment = await fixture.treat(await fixture.plan())
         failure = ClusterUnreachableError("gone")
@@ -92,7 +97,7 @@ def test_unreachable_cluster_stops_and_fails_verification() -> None:
 
         assert (verified.relapses, verified.stopped, verified.is_successful) == ((), "gone", False)
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def give_up_repeatedly(fixture, seconds):
@@ -120,7 +125,7 @@ def test_next_holder_that_makes_waiters_give_up_fails_verification(ttl_s):
         assert relapse.is_blocking
         assert not verified.is_successful
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 @pytest.mark.parametrize(("seconds", "is_fine"), [(8.0, True), (30.0, False)])
@@ -133,7 +138,7 @@ def test_patient_waiters_fail_verification_only_beyond_the_hold_limit(seconds, i
         (relapse,) = verified.relapses
         assert (relapse.waiters, relapse.gave_up, verified.is_successful) == (1, 0, is_fine)
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_busy_lock_passes_even_if_its_last_holder_was_kept_alive():
@@ -151,7 +156,7 @@ def test_busy_lock_passes_even_if_its_last_holder_was_kept_alive():
         (lock,) = verified.verified
         assert (lock.ended_holds, lock.is_usual_hold, verified.is_successful) == (3, True, True)
 
-    tell(scenario)
+    run_remediation_scenario(scenario)
 
 
 def test_holder_without_a_keepalive_yet_is_not_a_usual_hold():
@@ -164,4 +169,4 @@ def test_holder_without_a_keepalive_yet_is_not_a_usual_hold():
         assert lock.lease_id is not None
         assert not lock.is_usual_hold
 
-    tell(scenario)
+    run_remediation_scenario(scenario)

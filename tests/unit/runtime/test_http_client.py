@@ -19,7 +19,14 @@ from lockdoctor.errors import ConfigError, ProcessReadError
 from lockdoctor.runtime.http_client import Address, http_get, parse_address
 from tests.support.effort import examples
 from tests.support.eventually import run
-from tests.support.processes.http_server import Reply, Serving, http, raw, serving, serving_paths
+from tests.support.processes.http_server import (
+    Reply,
+    ScriptedServer,
+    http,
+    raw,
+    serving,
+    serving_paths,
+)
 from tests.support.processes.mutations import mutated
 
 SECRET = "s3cret"
@@ -104,35 +111,35 @@ def test_password_with_unescaped_url_characters_is_rejected(text: str) -> None:
     assert SECRET not in str(refused.value)
 
 
-def silence(server: Serving, _: socket.socket) -> None:
+def silence(server: ScriptedServer, _: socket.socket) -> None:
     """Never respond."""
     server.is_over.wait(30)
 
 
-def drip(server: Serving, connection: socket.socket) -> None:
+def drip(server: ScriptedServer, connection: socket.socket) -> None:
     """Send an endless body, one byte at a time."""
     connection.sendall(b"HTTP/1.1 200 OK\r\n\r\n")
     send_repeatedly(server, connection, b"x")
 
 
-def drip_a_header(server: Serving, connection: socket.socket) -> None:
+def drip_a_header(server: ScriptedServer, connection: socket.socket) -> None:
     """Send an endless header, one byte at a time."""
     connection.sendall(b"HTTP/1.1 200 OK\r\nServer: ")
     send_repeatedly(server, connection, b"x")
 
 
-def drip_chunks(server: Serving, connection: socket.socket) -> None:
+def drip_chunks(server: ScriptedServer, connection: socket.socket) -> None:
     """Send a chunk size with endless leading zeros."""
     connection.sendall(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n")
     send_repeatedly(server, connection, b"0")
 
 
-def say_go_on(server: Serving, connection: socket.socket) -> None:
+def say_go_on(server: ScriptedServer, connection: socket.socket) -> None:
     """Send endless 100 Continue responses; Python 3.14.8 reads up to 100 of them."""
     send_repeatedly(server, connection, b"HTTP/1.1 100 Continue\r\n\r\n")
 
 
-def send_repeatedly(server: Serving, connection: socket.socket, piece: bytes) -> None:
+def send_repeatedly(server: ScriptedServer, connection: socket.socket, piece: bytes) -> None:
     """Send the piece repeatedly until the client disconnects."""
     try:
         while not server.is_over.wait(0.02):
@@ -143,9 +150,9 @@ def send_repeatedly(server: Serving, connection: socket.socket, piece: bytes) ->
 
 @pytest.mark.parametrize("slow", [silence, drip, drip_a_header, drip_chunks, say_go_on])
 def test_silent_or_dripping_server_times_out(
-    slow: Callable[[Serving, socket.socket], None],
+    slow: Callable[[ScriptedServer, socket.socket], None],
 ) -> None:
-    servers: list[Serving] = []
+    servers: list[ScriptedServer] = []
     with serving(page=lambda connection: slow(servers[0], connection)) as server:
         servers.append(server)
         started = time.monotonic()

@@ -18,8 +18,8 @@ from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.scan.continuous_scan import RUN_DURATION_S, scan_continuously
 from tests.support.eventually import run
 from tests.support.fakes.cluster import START, FakeClock, FakeCluster
-from tests.unit.scan.test_continuous_scan import REQUEST, the_lock
-from tests.unit.scan.test_single_scan import leak
+from tests.support.scan.continuous_scans import REQUEST, the_lock
+from tests.support.scan.scans import leak
 
 
 def scan_with_locked_history(

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import gc
 import sys
 from collections.abc import Callable, Sequence
@@ -12,7 +11,6 @@ from itertools import pairwise
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis.findings import LockReport
 from lockdoctor.analysis.live_events import EventKind, LiveState, LockEvent
 from lockdoctor.errors import ClusterError, ClusterUnreachableError, WrongClusterError
 from lockdoctor.evidence.keys import SessionsIdle
@@ -22,17 +20,11 @@ from lockdoctor.locks.locks import Kind
 from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.scan.continuous_scan import RUN_DURATION_S, scan_continuously
-from lockdoctor.scan.request import ScanRequest
 from tests.support.eventually import run
 from tests.support.fakes.cluster import START, FakeClock, FakeCluster
-from tests.unit.scan.test_single_scan import leak, lock
+from tests.support.scan.continuous_scans import REQUEST, observed, the_lock
+from tests.support.scan.scans import leak, lock
 
-REQUEST = ScanRequest(
-    prefixes=(b"/l/",),
-    policy=Policy(overrides=Limits(max_hold_s=100.0)),
-    window_s=60.0,
-    scans_sessions=True,
-)
 NAME = b"/l/orders"
 
 SESSIONS = 5
@@ -40,47 +32,9 @@ MAX_SAMPLES = 16
 """Samples kept in memory per session, for the current and the previous run together."""
 
 
-def observed(
-    setup: Callable[[FakeCluster], object],
-    for_s: float,
-    away: tuple[float, float] = (0.0, 0.0),
-    error: ClusterError | WrongClusterError | None = None,
-    request: ScanRequest = REQUEST,
-) -> list[LiveState]:
-    """Run a continuous scan for `for_s` seconds, with etcd unreachable during `away`."""
-
-    async def go_away(clock: FakeClock, cluster: FakeCluster) -> None:
-        await clock.sleep(away[0])
-        cluster.unreachable = error or ClusterUnreachableError("no endpoint answers")
-        await clock.sleep(away[1] - away[0])
-        cluster.unreachable = None
-
-    async def scenario() -> list[LiveState]:
-        clock = FakeClock()
-        cluster = FakeCluster(clock)
-        setup(cluster)
-        stop = StopRequest()
-        cluster.at(START + for_s, stop.end_sampling)
-        network = asyncio.ensure_future(go_away(clock, cluster))
-        live_states = [
-            live_state async for live_state in scan_continuously(cluster, clock, request, stop)
-        ]
-        await network
-        return live_states
-
-    return run(scenario())
-
-
 def events(live_states: Sequence[LiveState]) -> list[LockEvent]:
     """Return the events of all live states, in order."""
     return [event for live_state in live_states for event in live_state.events]
-
-
-def the_lock(live_state: LiveState) -> LockReport:
-    """Return the only lock in a live state."""
-    assert live_state.report is not None
-    (lock_report,) = live_state.report.all_locks
-    return lock_report
 
 
 def test_first_live_state_shows_lock_within_a_second() -> None:

@@ -10,7 +10,7 @@ from lockdoctor.analysis.report import Report
 from lockdoctor.evidence.queue import SameCandidate
 from lockdoctor.model.verdict import Confidence, VerdictKind
 from tests.support.fakes.cluster import FakeCluster
-from tests.unit.scan.test_single_scan import scanned
+from tests.support.scan.scans import scanned
 
 
 def campaign(cluster: FakeCluster, value: bytes) -> bytes:

@@ -23,7 +23,7 @@ from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanMode, ScanRequest
 from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
-from tests.support.factories.history import ask
+from tests.support.factories.history import query_prior_runs
 from tests.support.fakes.cluster import START, FakeClock, FakeCluster
 
 NAMES = (b"/l/report", b"/l/orders/17", b"/l/orders/18", b"/l/q/leader")
@@ -170,7 +170,7 @@ class Scanners:
         """Return what the next run would load from the history."""
         holds = [hold for hold, _ in self.cluster.held.values()]
         with self.opened() as history:
-            return ask(
+            return query_prior_runs(
                 history,
                 holds,
                 cluster_id=self.cluster.cluster_id,

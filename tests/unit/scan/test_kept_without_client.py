@@ -13,8 +13,8 @@ from lockdoctor.locks.locks import Kind
 from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.model.verdict import Confidence, Severity, VerdictKind
 from tests.support.fakes.cluster import START, FakeCluster
-from tests.unit.scan.test_single_scan import REQUEST, scanned
-from tests.unit.scan.test_with_history import ONE_LOOK, looks
+from tests.support.scan.repeated_scans import ONE_LOOK, looks
+from tests.support.scan.scans import REQUEST, scanned
 
 SHORT_LIMIT = replace(ONE_LOOK, policy=Policy(overrides=Limits(max_hold_s=20.0), is_alerting=True))
 

@@ -3,75 +3,23 @@
 from __future__ import annotations
 
 import asyncio
-import tempfile
-from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
 from msgspec.structs import replace
 
-from lockdoctor.analysis.report import Report
-from lockdoctor.history.sqlite_store import open_history
 from lockdoctor.interfaces import StopRequest
-from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.policy import Limits, Policy
-from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.model.verdict import VerdictKind
-from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.lease_sampler import LeaseSampler
-from lockdoctor.scan.request import ScanMode, ScanRequest
-from lockdoctor.scan.single_scan import scan
+from lockdoctor.scan.request import ScanMode
 from tests.support.eventually import run
 from tests.support.fakes.cluster import FakeClock, FakeCluster
+from tests.support.scan.lookup_counts import SCAN, counted, take
 
-SCAN = ScanRequest(
-    prefixes=(b"/l/",), policy=Policy(), window_s=60.0, scans_sessions=True, max_charted_holders=0
-)
-"""A scan without the TTL history, which has its own request budget."""
 LIMITED = Policy(overrides=Limits(max_hold_s=300.0))
 CHECK = replace(SCAN, policy=LIMITED, window_s=0.0, mode=ScanMode.CHECK)
 MANY = 30
-
-
-class Counted:
-    """A run's report and the number of lookups it made."""
-
-    def __init__(self, cluster: FakeCluster, report: Report, before: tuple[int, int]) -> None:
-        """Subtract the cluster's counters from before the run."""
-        self.report = report
-        self.lookups = cluster.lookups - before[0]
-        self.with_keys = cluster.lookups_with_keys - before[1]
-        self.kinds = {lock.verdict.kind for lock in report.all_locks}
-
-
-def counted(
-    setup: Callable[[FakeCluster], object], *requests: ScanRequest, history: Path | None = None
-) -> list[Counted]:
-    """Run the requests five minutes apart on one history, and count each run's lookups."""
-
-    async def scenario(path: Path) -> list[Counted]:
-        clock = FakeClock()
-        cluster = FakeCluster(clock)
-        setup(cluster)
-        runs = []
-        for request in requests:
-            before = cluster.lookups, cluster.lookups_with_keys
-            anchor = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
-            with open_history(path, anchor) as store:
-                report = await scan(request, ScanEnvironment(cluster, clock, history=store))
-            runs.append(Counted(cluster, report, before))
-            await clock.sleep(300.0)
-        return runs
-
-    with tempfile.TemporaryDirectory() as directory:
-        return run(scenario(history or Path(directory) / "history.sqlite3"))
-
-
-def take(cluster: FakeCluster, name: bytes, lease_id: LeaseId | None = None) -> LeaseId:
-    """Queue a kept-alive session for a lock."""
-    session = cluster.session(60) if lease_id is None else lease_id
-    cluster.put(b"/l/%s/%x" % (name, session), lease_id=session)
-    return session
 
 
 def many_locks(cluster: FakeCluster) -> None:

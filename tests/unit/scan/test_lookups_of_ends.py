@@ -14,7 +14,7 @@ from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
 from tests.support.fakes.cluster import START, FakeClock, FakeCluster
-from tests.unit.scan.test_lookups import SCAN, Counted, counted, take
+from tests.support.scan.lookup_counts import SCAN, Counted, counted, take
 
 AT_ONCE = 100
 TTLS_S = (2, 3, 5, 10, 15, 30)

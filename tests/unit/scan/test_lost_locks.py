@@ -21,8 +21,8 @@ from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
 from tests.support.fakes.cluster import START, FakeClock, FakeCluster
-from tests.unit.scan.test_single_scan import REQUEST, leak, lock, scanned
-from tests.unit.scan.test_with_history import ONE_LOOK
+from tests.support.scan.repeated_scans import ONE_LOOK
+from tests.support.scan.scans import REQUEST, leak, lock, scanned
 
 SLOW = replace(REQUEST, window_s=120.0)
 

@@ -17,9 +17,9 @@ from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.scan.request import ScanMode, ScanRequest
 from tests.support.effort import examples
 from tests.support.fakes.cluster import START, FakeCluster
-from tests.unit.scan.test_continuous_scan import observed
-from tests.unit.scan.test_progress import leaked, watched
-from tests.unit.scan.test_single_scan import REQUEST, leak, lock, scanned, with_limit
+from tests.support.scan.continuous_scans import observed
+from tests.support.scan.progress import leaked, watched
+from tests.support.scan.scans import REQUEST, leak, lock, scanned, with_limit
 
 IMMEDIATE_S = 0.1
 LISTED_TWICE_S = 1.2

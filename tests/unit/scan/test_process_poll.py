@@ -21,7 +21,7 @@ from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
 from tests.support.factories.processes import goroutine_counts
 from tests.support.fakes.cluster import START, FakeClock, FakeCluster
-from tests.unit.scan.test_single_scan import REQUEST, leak
+from tests.support.scan.scans import REQUEST, leak
 
 
 class FakeSource:

@@ -12,7 +12,7 @@ from lockdoctor.analysis.live_events import LockEvent
 from lockdoctor.analysis.report import Report
 from lockdoctor.errors import ClusterUnreachableError
 from lockdoctor.evidence.coverage import CoverageGapReason, Part
-from lockdoctor.interfaces import ScanProgress, StopRequest
+from lockdoctor.interfaces import StopRequest
 from lockdoctor.locks.locks import KeySnapshot
 from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.model.verdict import VerdictKind
@@ -21,14 +21,11 @@ from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.sample_queue import MAX_BATCH_SIZE
 from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
-from tests.support.fakes.cluster import POLL_S, START, TOGETHER, FakeClock, FakeCluster
-from tests.unit.scan.test_single_scan import REQUEST, Steps, leak
+from tests.support.fakes.cluster import LOOKUP_BATCH_SIZE, POLL_S, START, FakeClock, FakeCluster
+from tests.support.scan.progress import leaked, watched
+from tests.support.scan.scans import REQUEST, Steps, leak
 
 LIMITED = replace(REQUEST, policy=Policy(overrides=Limits(max_hold_s=50.0)))
-
-
-def leaked(cluster: FakeCluster) -> None:
-    leak(cluster)
 
 
 def requests_give_up(cluster: FakeCluster) -> None:
@@ -41,29 +38,6 @@ def requests_give_up(cluster: FakeCluster) -> None:
 
     for second in range(120):
         cluster.at(START + second, partial(attempt, START + second))
-
-
-def watched(
-    setting: Callable[[FakeCluster], None],
-    *,
-    phase_s: float = 0.0,
-    request: ScanRequest = REQUEST,
-    enter_at_s: float | None = None,
-) -> tuple[list[ScanProgress], Report]:
-    """Scan some seconds after the leases were granted; return the progress and the report."""
-
-    async def scenario() -> tuple[list[ScanProgress], Report]:
-        clock, steps, stop = FakeClock(), Steps(), StopRequest()
-        cluster = FakeCluster(clock)
-        setting(cluster)
-        await clock.sleep(phase_s)
-        if enter_at_s is not None:
-            cluster.at(START + phase_s + enter_at_s, stop.end_sampling)
-        return steps.updates, await scan(
-            request, ScanEnvironment(cluster, clock, stop=stop, progress=steps)
-        )
-
-    return run(scenario())
 
 
 @pytest.mark.parametrize("phase_s", [0.3, 5.0, 11.2, 19.0, 33.7, 47.0])
@@ -135,7 +109,7 @@ def test_outage_keeps_hold_time_seen_by_watch() -> None:
 
 
 OTHERS = 3 * MAX_BATCH_SIZE
-OTHERS_READ_S = OTHERS / TOGETHER / 10
+OTHERS_READ_S = OTHERS / LOOKUP_BATCH_SIZE / 10
 
 
 def scanned_beside_others(enter_at_s: float | None = None) -> tuple[FirstReportListener, Report]:

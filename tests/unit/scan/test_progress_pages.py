@@ -20,7 +20,7 @@ from lockdoctor.model.verdict import Confidence, Severity, Verdict, VerdictKind
 from lockdoctor.output.json_report import write_document
 from lockdoctor.processes import progress_page
 from tests.support.processes.http_server import Reply, http, raw, serving_paths
-from tests.unit.scan.test_with_history import ONE_LOOK, leak, looks, nothing
+from tests.support.scan.repeated_scans import ONE_LOOK, leak, looks, nothing
 
 SECRET = "s3cret"
 ERROR = http(b"stalled", "503 Service Unavailable")

@@ -21,7 +21,7 @@ from lockdoctor.scan.request import NamedRequest, ScanMode, Subject
 from lockdoctor.scan.resolve_target import scan_named
 from tests.support.eventually import run
 from tests.support.fakes.cluster import FakeClock, FakeCluster
-from tests.unit.scan.test_single_scan import leak, lock
+from tests.support.scan.scans import leak, lock
 
 UNKNOWN_LEASE = LeaseId(0x77)
 

@@ -12,7 +12,7 @@ from lockdoctor.evidence.keys import AbandonedSessions, ReplacedSessions
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.model.verdict import Confidence, Verdict, VerdictKind
 from tests.support.fakes.cluster import START, FakeCluster
-from tests.unit.scan.test_single_scan import cluster_now, leak, lock, scanned
+from tests.support.scan.scans import cluster_now, leak, lock, scanned
 
 
 def attempt(

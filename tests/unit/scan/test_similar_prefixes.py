@@ -22,8 +22,8 @@ from lockdoctor.runtime.exit_status import ExitStatus, scan_exit_status, show_ex
 from lockdoctor.watch.runner import format_start_message
 from tests.support.factories.reports import a_lock_report, a_verdict
 from tests.support.fakes.cluster import START, FakeCluster
-from tests.unit.scan.test_single_scan import REQUEST, leak, scanned
-from tests.unit.scan.test_with_history import ONE_LOOK, looks
+from tests.support.scan.repeated_scans import ONE_LOOK, looks
+from tests.support.scan.scans import REQUEST, leak, scanned
 
 NOT_EXAMINED, FINE = ExitStatus.NOT_EXAMINED, ExitStatus.NOTHING_FOUND
 

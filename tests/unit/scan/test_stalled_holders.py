@@ -17,8 +17,8 @@ from lockdoctor.model.verdict import Confidence, Severity, Verdict, VerdictKind
 from lockdoctor.remediation.plan.model import Selection
 from lockdoctor.remediation.plan.selection import select_candidates
 from tests.support.fakes.cluster import START, FakeCluster
-from tests.unit.scan.test_single_scan import REQUEST, leak, scanned
-from tests.unit.scan.test_with_history import ONE_LOOK, looks
+from tests.support.scan.repeated_scans import ONE_LOOK, looks
+from tests.support.scan.scans import REQUEST, leak, scanned
 
 LIMITS = Limits(progress=b"/jobs/state/", max_stall_s=30.0)
 

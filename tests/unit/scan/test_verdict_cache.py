@@ -20,9 +20,9 @@ from tests.simulation.clients.layouts import Layout
 from tests.simulation.clients.locking import Client
 from tests.simulation.draw import world
 from tests.simulation.play import play
-from tests.simulation.world import Look, World
+from tests.simulation.world import RunSpec, World
 from tests.support.fakes.cluster import FakeCluster
-from tests.unit.scan.test_with_history import ONE_LOOK, UNLIMITED, looks
+from tests.support.scan.repeated_scans import ONE_LOOK, UNLIMITED, looks
 
 CHECK = replace(UNLIMITED, uses_verdict_cache=True)
 LIMITED = replace(ONE_LOOK, uses_verdict_cache=True)
@@ -130,7 +130,7 @@ def checks(number: int) -> World:
     return dataclasses.replace(
         drawn,
         clients=tuple(clients),
-        looks=tuple(Look(5.0 + every_s * place) for place in range(4 + number % 6)),
+        looks=tuple(RunSpec(5.0 + every_s * place) for place in range(4 + number % 6)),
         keys_of_leases_denied=False,
         leases_denied=0,
         treats=False,

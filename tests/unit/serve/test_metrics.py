@@ -8,7 +8,7 @@ from lockdoctor.analysis.live_events import EventKind, ScanHealth
 from lockdoctor.analysis.report import Report
 from lockdoctor.serve.metrics import Exporter
 from tests.project.docs.alerts import Sample, samples
-from tests.support.factories.live_states import a_picture, an_event
+from tests.support.factories.live_states import a_live_state, an_event
 from tests.support.factories.report_examples import everything
 from tests.support.factories.reports import a_key, a_lock, a_lock_report, a_report
 
@@ -17,7 +17,7 @@ FINDING = "lockdoctor_finding_held_seconds"
 
 def page(exporter: Exporter, report: Report) -> list[Sample]:
     scraped = samples(
-        exporter.render({"prod": a_picture(report)}, last_reload_succeeded=True).decode()
+        exporter.render({"prod": a_live_state(report)}, last_reload_succeeded=True).decode()
     )
     names = Counter((sample.name, *sorted(sample.labels.items())) for sample in scraped)
     assert max(names.values()) == 1  # Prometheus refuses a page with the same series twice
@@ -33,9 +33,9 @@ def test_events_and_lookups_are_counted_across_monitor_restart() -> None:
     exporter = Exporter(10)
     ended = an_event(EventKind.RELEASED)
     handed_over = an_event(EventKind.HANDED_OVER)
-    before = a_picture(everything(), ended, handed_over, lookups=50)
+    before = a_live_state(everything(), ended, handed_over, lookups=50)
     exporter.counters.record("prod", ScanHealth(), before)
-    exporter.counters.record("prod", before.health, a_picture(everything(), ended, lookups=10))
+    exporter.counters.record("prod", before.health, a_live_state(everything(), ended, lookups=10))
 
     labels = {"cluster": "prod", "prefix": "/my-lock/"}
     scraped = page(exporter, everything())

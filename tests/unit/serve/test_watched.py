@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from lockdoctor.model.verdict import Severity
 from lockdoctor.serve.render import merge_fleet
-from tests.support.factories.live_states import a_picture
+from tests.support.factories.live_states import a_live_state
 from tests.support.factories.report_examples import everything
 from tests.support.factories.stored import a_cluster, a_stored_finding
 
@@ -18,7 +18,7 @@ def test_monitored_cluster_uses_last_report_with_ages_and_trend_from_history() -
     own = a_cluster(cluster_id=report.cluster.cluster_id, findings=(old, gone), trend=(3, None, 0))
     other = a_cluster(cluster_id=1, severity=Severity.OK, findings=())
 
-    first, second = merge_fleet({"prod": a_picture(report)}, (other, own))
+    first, second = merge_fleet({"prod": a_live_state(report)}, (other, own))
 
     since_by_finding = {
         (finding.verdict, finding.lock_name): finding.since_at for finding in first.findings
@@ -31,7 +31,7 @@ def test_monitored_cluster_uses_last_report_with_ages_and_trend_from_history() -
 
 
 def test_all_findings_are_new_without_history() -> None:
-    (only,) = merge_fleet({"prod": a_picture(everything())}, ())
+    (only,) = merge_fleet({"prod": a_live_state(everything())}, ())
 
     assert {finding.since_at for finding in only.findings} == {only.checked_at}
     assert only.trend[:-1] == (None,) * 13

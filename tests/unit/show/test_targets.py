@@ -18,7 +18,7 @@ from lockdoctor.scan.request import NamedRequest, ScanMode, Subject
 from lockdoctor.scan.resolve_target import MAX_QUEUES, scan_named
 from tests.support.eventually import run
 from tests.support.fakes.cluster import FakeClock, FakeCluster
-from tests.unit.scan.test_single_scan import lock
+from tests.support.scan.scans import lock
 
 TTL_S = 12
 

@@ -7,7 +7,7 @@ from functools import reduce
 from lockdoctor.analysis.findings import LockReport
 from lockdoctor.watch.keyboard import Key
 from lockdoctor.watch.state import MAX_EVENTS, Size, Sort, UiState, apply_event
-from tests.support.factories.live_states import a_picture, an_event
+from tests.support.factories.live_states import a_live_state, an_event
 from tests.support.factories.report_examples import a_healthy_lock, a_leak
 from tests.support.factories.reports import a_report
 
@@ -15,7 +15,7 @@ A, B, C = (a_leak(b"/a", waiters=1), a_leak(b"/b", waiters=3), a_healthy_lock(b"
 
 
 def a_ui(*locks: LockReport) -> UiState:
-    return apply_event(UiState(size=Size(80, 24)), a_picture(a_report(*locks)))
+    return apply_event(UiState(size=Size(80, 24)), a_live_state(a_report(*locks)))
 
 
 def press(ui: UiState, *pressed: Key) -> UiState:
@@ -29,18 +29,18 @@ def marked(ui: UiState) -> bytes | None:
 def test_selection_follows_worst_lock_until_user_moves_it() -> None:
     ui = a_ui(A, B, C)
     assert marked(ui) == b"/a"
-    assert marked(apply_event(ui, a_picture(a_report(B, A, C)))) == b"/b"
+    assert marked(apply_event(ui, a_live_state(a_report(B, A, C)))) == b"/b"
 
     moved = press(ui, Key.DOWN)
     assert marked(moved) == b"/b"
-    assert marked(apply_event(moved, a_picture(a_report(C, A, B)))) == b"/b"
+    assert marked(apply_event(moved, a_live_state(a_report(C, A, B)))) == b"/b"
 
 
 def test_selection_keeps_its_row_when_lock_is_released() -> None:
     ui = press(a_ui(A, B, C), Key.DOWN)
 
-    assert marked(apply_event(ui, a_picture(a_report(A, C)))) == b"/c"
-    assert marked(apply_event(ui, a_picture(a_report()))) is None
+    assert marked(apply_event(ui, a_live_state(a_report(A, C)))) == b"/c"
+    assert marked(apply_event(ui, a_live_state(a_report()))) is None
 
 
 def test_selection_stays_within_table_bounds() -> None:
@@ -53,7 +53,7 @@ def test_selection_stays_within_table_bounds() -> None:
 
 def test_detail_view_stays_open_when_lock_is_released() -> None:
     ui = press(a_ui(A, B, C), Key.DOWN, Key.OPEN)
-    free = apply_event(ui, a_picture(a_report(A, C)))
+    free = apply_event(ui, a_live_state(a_report(A, C)))
 
     assert ui.is_open
     assert free.is_open
@@ -65,8 +65,8 @@ def test_detail_view_stays_open_when_lock_is_released() -> None:
 
 def test_pause_freezes_display_without_losing_events() -> None:
     ui = press(a_ui(A), Key.PAUSE)
-    ui = apply_event(ui, a_picture(a_report(B), an_event(number=1)))
-    ui = apply_event(ui, a_picture(a_report(C), an_event(number=2)))
+    ui = apply_event(ui, a_live_state(a_report(B), an_event(number=1)))
+    ui = apply_event(ui, a_live_state(a_report(C), an_event(number=2)))
 
     assert marked(ui) == b"/a"
     assert ui.shown.events == ()
@@ -77,7 +77,7 @@ def test_pause_freezes_display_without_losing_events() -> None:
 
 def test_only_latest_events_are_kept() -> None:
     events = [an_event(lock=b"/%d" % number) for number in range(MAX_EVENTS + 5)]
-    ui = apply_event(a_ui(), a_picture(a_report(), *events))
+    ui = apply_event(a_ui(), a_live_state(a_report(), *events))
 
     assert [fold.last for fold in ui.shown.events] == events[5:]
 
@@ -102,7 +102,7 @@ def test_revoke_command_stays_until_dismissed() -> None:
     ui = press(a_ui(A, B), Key.REVOKE)
     assert ui.command
     assert "/a" in ui.command.label
-    later = apply_event(ui, a_picture(a_report(B)))
+    later = apply_event(ui, a_live_state(a_report(B)))
 
     assert later.command == ui.command
     assert press(later, Key.BACK).command is None

@@ -21,7 +21,7 @@ from lockdoctor.runtime.clock import SystemClock
 from tests.support.etcd.connections import connected, writing
 from tests.support.etcd.grpc_proxy import grpc_proxy
 from tests.support.etcd.http2_server import Request
-from tests.support.etcd.misbehaving_member import OddMember, Session, serving
+from tests.support.etcd.misbehaving_member import ScriptedMember, Session, serving
 from tests.support.etcd.relay import Relay
 from tests.support.etcd.servers import EtcdServer
 from tests.support.eventually import run
@@ -288,7 +288,7 @@ async def _revision(server: EtcdServer) -> int:
         return (await cluster.status()).revision
 
 
-class SplitClusterMember(OddMember):
+class SplitClusterMember(ScriptedMember):
     """A mock member that can report different cluster IDs for reads and writes."""
 
     def __init__(self, *, reads: int = OURS, write: Any = None) -> None:
@@ -326,7 +326,7 @@ class SplitClusterMember(OddMember):
 
 
 @asynccontextmanager
-async def _key_writer(member: OddMember) -> AsyncIterator[EtcdWriter]:
+async def _key_writer(member: ScriptedMember) -> AsyncIterator[EtcdWriter]:
     async with serving(member) as address, connected(address) as cluster:
         yield EtcdWriter(cluster.connection, SystemClock())
 

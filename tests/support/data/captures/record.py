@@ -19,7 +19,13 @@ from pathlib import Path
 
 from lockdoctor.etcd.local_server import find_etcd
 from tests.support.etcd.servers import EtcdServer
-from tests.support.lock_clients import GoClient, Locker, etcdctl_lock, find_etcdctl, python_lock
+from tests.support.lock_clients import (
+    GoClient,
+    LockClientProcess,
+    etcdctl_lock,
+    find_etcdctl,
+    python_lock,
+)
 
 HERE = Path(__file__).parent
 TTL_S = 3
@@ -64,7 +70,7 @@ def main(lockclient: str) -> None:
     (HERE / "truth.json").write_text(json.dumps(truth, indent=2) + "\n")
 
 
-def lease_of(holder: Locker) -> str:
+def lease_of(holder: LockClientProcess) -> str:
     """Return the lease of a lock that was taken; etcdctl prints it in the key alone."""
     (event,) = holder.wait_for("locked")
     return event.get("lease") or event["key"].rpartition("/")[2]
@@ -77,7 +83,7 @@ def dump(interface: str, port: str, link: str) -> subprocess.Popen[bytes]:
     return subprocess.Popen([*command, wanted])
 
 
-def address_of(holder: Locker, server: str) -> str:
+def address_of(holder: LockClientProcess, server: str) -> str:
     """Return the client's end of its connection to etcd."""
     listed = subprocess.run(["ss", "-Htnp", "dst", server], capture_output=True, check=True)
     sockets = listed.stdout.decode().replace("[::ffff:127.0.0.1]", "127.0.0.1")

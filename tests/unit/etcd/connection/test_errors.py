@@ -32,9 +32,9 @@ from tests.support.etcd.errors import (
     LEASE_NOT_FOUND,
     NOT_APPLIED,
     NOT_APPLIED_WITHOUT_STATUS,
+    NOT_EXPECTED_FOR_WRITES,
     NOT_SENT,
-    OF_OTHER_REQUESTS,
-    UNSETTLED,
+    OUTCOME_UNKNOWN,
 )
 
 CODES = grpc.StatusCode
@@ -113,7 +113,7 @@ def test_lease_not_found_is_definite_with_any_status(code: grpc.StatusCode) -> N
     assert classify_write_error(code, ETCD + LEASE_NOT_FOUND[1]) is LeaseNotFoundError
 
 
-@pytest.mark.parametrize(("code", "text"), UNSETTLED)
+@pytest.mark.parametrize(("code", "text"), OUTCOME_UNKNOWN)
 def test_timeout_or_lost_connection_has_an_unclear_outcome(
     code: grpc.StatusCode, text: str
 ) -> None:
@@ -122,7 +122,7 @@ def test_timeout_or_lost_connection_has_an_unclear_outcome(
         assert classify_write_error(CODES.UNKNOWN, text) is WriteOutcome.UNCLEAR
 
 
-@pytest.mark.parametrize(("code", "text"), OF_OTHER_REQUESTS)
+@pytest.mark.parametrize(("code", "text"), NOT_EXPECTED_FOR_WRITES)
 def test_unexpected_error_is_never_a_definite_failure(code: grpc.StatusCode, text: str) -> None:
     assert classify_write_error(code, ETCD + text) is WriteOutcome.ERROR
     assert classify_write_error(CODES.UNKNOWN, ETCD + text) is WriteOutcome.UNCLEAR

@@ -22,7 +22,7 @@ from tests.support.factories.history import (
     SINCE_BOOT_S,
     a_clock,
     a_run,
-    recalled,
+    load_prior_runs_at,
     stored,
 )
 from tests.support.factories.reports import NOON
@@ -47,7 +47,7 @@ def test_every_schema_version_migrates_to_current(tmp_path: Path, taken: int) ->
     ):
         assert schema(one) == schema(other)
         assert schema_version(one) == schema_version(other) == len(STEPS)
-    assert recalled(old, NOON + 300).runs == 1
+    assert load_prior_runs_at(old, NOON + 300).runs == 1
 
 
 def test_failed_migration_keeps_previous_schema() -> None:
@@ -98,10 +98,10 @@ def test_schema_1_findings_are_ignored_after_migration(tmp_path: Path) -> None:
         finding = (1, 1, "leaked-lock", "mutex", ORDERS.name, 1, NOON, 7, 1)
         connection.execute("INSERT INTO finding VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", finding)
 
-    prior = recalled(path, NOON + 300)
+    prior = load_prior_runs_at(path, NOON + 300)
     assert (prior.runs, prior.findings, prior.listings) == (1, (), ())
 
     leak = FindingSeen(VerdictKind.LEAKED_LOCK, ORDERS, hold=HOLD)
     stored(path, a_run(NOON + 300, findings=[leak]))
-    prior = recalled(path, NOON + 600)
+    prior = load_prior_runs_at(path, NOON + 600)
     assert (prior.runs, [finding.runs for finding in prior.findings]) == (2, [1])

@@ -9,15 +9,13 @@ import sqlite3
 import stat
 import subprocess
 import sys
-import tempfile
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from lockdoctor.errors import HistoryBusyError, HistoryError, HistoryTooNewError
 from lockdoctor.history.database.paths import default_path
-from lockdoctor.history.database.queries import STEPS, load_queries
+from lockdoctor.history.database.queries import STEPS
 from lockdoctor.history.database.sqlite import HistoryDamagedError
 from lockdoctor.history.reader import open_reader
 from lockdoctor.history.sqlite_store import SqliteHistory, open_history
@@ -25,19 +23,24 @@ from lockdoctor.model.run_record import RunRecord
 from tests.support.factories.history import (
     HOLD,
     a_clock,
+    a_hold_seen,
     a_run,
-    a_sight,
-    ask,
     by_lease,
-    recalled,
+    load_prior_runs_at,
+    query_prior_runs,
     stored,
 )
-from tests.support.factories.reports import NOON, an_observation
+from tests.support.factories.reports import NOON, a_lease_sample
+from tests.support.history.files import (
+    MARKED_BYTES,
+    a_damaged_history,
+    corrupt_files,
+    fill,
+    somebody_else,
+    store_and_die,
+)
 
-NOBODY = 65534
 FULL_DISK_BYTES = 400_000
-MARKED_BYTES = 72
-"""Length of the header through application_id. See sqlite.org/fileformat2.html."""
 
 
 @pytest.fixture
@@ -48,43 +51,13 @@ def path(tmp_path: Path) -> Path:
 def a_busy_run(at: float = NOON, locks: int = 3) -> RunRecord:
     return a_run(
         at,
-        holds=[a_sight(at, HOLD._replace(create_revision=10 + n)) for n in range(locks)],
-        samples=by_lease(*(an_observation(at=at, lease_id=1 + n) for n in range(locks))),
+        holds=[a_hold_seen(at, HOLD._replace(create_revision=10 + n)) for n in range(locks)],
+        samples=by_lease(*(a_lease_sample(at=at, lease_id=1 + n) for n in range(locks))),
     )
 
 
 def mode(path: Path) -> int:
     return stat.S_IMODE(path.stat().st_mode)
-
-
-def a_damaged_history(file: Path, text: bytes) -> bytes:
-    """Create a history with a valid header and corrupt pages, and return its bytes."""
-    file.unlink(missing_ok=True)
-    open_history(file, a_clock()).close()
-    content = file.read_bytes()[:100] + text * 1000
-    file.write_bytes(content)
-    return content
-
-
-def corrupt_files(file: Path) -> list[Path]:
-    return sorted(file.parent.glob(f"{file.name}.corrupt-*"))
-
-
-@contextlib.contextmanager
-def somebody_else() -> Iterator[Path]:
-    """Yield a temporary directory, and run as `nobody` if root, so that permissions apply."""
-    with tempfile.TemporaryDirectory() as directory:
-        Path(directory).chmod(0o777)
-        if os.geteuid():
-            yield Path(directory)
-            return
-        load_queries()  # Load the queries first: `nobody` may be unable to read the source tree.
-        os.chown(directory, NOBODY, -1)
-        os.seteuid(NOBODY)
-        try:
-            yield Path(directory)
-        finally:
-            os.seteuid(0)
 
 
 @pytest.mark.parametrize(
@@ -127,30 +100,19 @@ def test_memory_path_is_treated_as_a_file(tmp_path: Path, monkeypatch: pytest.Mo
 
     stored(Path(":memory:"), a_run())
 
-    assert recalled(Path(":memory:"), NOON + 300).runs == 1
-
-
-def store_and_die(file: Path) -> int:
-    """Store a run in a subprocess that exits without closing the file; return its status."""
-    code = (
-        "import os, sys; from pathlib import Path\n"
-        "from tests.support.factories.history import *\n"
-        "history = open_history(Path(sys.argv[1]), a_clock())\n"
-        "history.record(a_run()); os._exit(9)"
-    )
-    return subprocess.run([sys.executable, "-c", code, file], check=False, timeout=60).returncode
+    assert load_prior_runs_at(Path(":memory:"), NOON + 300).runs == 1
 
 
 def test_stored_run_survives_killed_process(path: Path) -> None:
     assert store_and_die(path) == 9
-    assert recalled(path, NOON + 300).runs == 1
+    assert load_prior_runs_at(path, NOON + 300).runs == 1
 
 
 def test_corrupt_history_is_renamed_and_recreated(path: Path) -> None:
     content = a_damaged_history(path, b"first")
 
     with open_history(path, a_clock(NOON)) as history:
-        prior, notes = ask(history), history.notes
+        prior, notes = query_prior_runs(history), history.notes
         history.record(a_run())
 
     (aside,) = corrupt_files(path)
@@ -160,7 +122,7 @@ def test_corrupt_history_is_renamed_and_recreated(path: Path) -> None:
         f"the history {path} was damaged: it is now {aside}, and this run begins a new one"
     ]
     assert prior.runs == 0
-    assert recalled(path, NOON + 300).runs == 1
+    assert load_prior_runs_at(path, NOON + 300).runs == 1
 
 
 def test_two_corrupt_files_in_one_second_are_both_kept(path: Path) -> None:
@@ -194,7 +156,7 @@ def test_corrupt_symlink_target_is_renamed_and_link_kept(path: Path) -> None:
 
     assert link.is_symlink()
     assert [file.read_bytes() for file in corrupt_files(path)] == [content]
-    assert recalled(path, NOON).runs == 0
+    assert load_prior_runs_at(path, NOON).runs == 0
 
 
 def truncations(size: int) -> list[int]:
@@ -222,11 +184,11 @@ def test_truncated_history_is_renamed_and_recreated(tmp_path: Path) -> None:
             shutil.rmtree(path.parent)
             continue
         with open_history(path, a_clock(NOON + 300)) as history:
-            assert ask(history).runs == 0, cut
+            assert query_prior_runs(history).runs == 0, cut
             history.record(a_run(NOON + 300))
             kept = [file.read_bytes() for file in corrupt_files(path)]
         assert kept == ([content[:cut]] if cut else []), cut
-        assert recalled(path, NOON + 600).runs == 1, cut
+        assert load_prior_runs_at(path, NOON + 600).runs == 1, cut
         shutil.rmtree(path.parent)
 
 
@@ -241,7 +203,7 @@ def test_corrupt_page_found_on_write_recreates_history(path: Path) -> None:
         notes = history.notes
 
     assert len(notes) == len(corrupt_files(path)) == 1
-    assert recalled(path, NOON + 600).runs == 1
+    assert load_prior_runs_at(path, NOON + 600).runs == 1
 
 
 def test_slow_run_does_not_rename_history_recreated_by_another(path: Path) -> None:
@@ -264,7 +226,7 @@ def test_slow_run_does_not_rename_history_recreated_by_another(path: Path) -> No
         assert slow.notes == []
 
     assert [file.read_bytes() for file in corrupt_files(path)] == [content]
-    assert recalled(path, NOON + 600).runs == 2
+    assert load_prior_runs_at(path, NOON + 600).runs == 2
 
 
 def test_two_runs_on_corrupt_page_recreate_history_once(path: Path) -> None:
@@ -280,7 +242,7 @@ def test_two_runs_on_corrupt_page_recreate_history_once(path: Path) -> None:
         slow.record(a_run(NOON + 300))
 
     assert len(corrupt_files(path)) == 1
-    assert recalled(path, NOON + 600).runs == 2
+    assert load_prior_runs_at(path, NOON + 600).runs == 2
 
 
 def test_newer_schema_is_refused_and_unchanged(path: Path) -> None:
@@ -317,7 +279,7 @@ def test_empty_file_is_a_new_history(path: Path) -> None:
     path.touch()
 
     with open_history(path, a_clock()) as history:
-        assert ask(history).runs == 0
+        assert query_prior_runs(history).runs == 0
         assert history.notes == []
 
 
@@ -350,7 +312,7 @@ def test_read_only_directory_is_refused() -> None:
                     open_history(refused, a_clock())
         finally:
             directory.chmod(0o700)
-        assert recalled(path, NOON + 300).runs == 1
+        assert load_prior_runs_at(path, NOON + 300).runs == 1
 
 
 def test_corrupt_history_in_read_only_directory_is_refused() -> None:
@@ -390,35 +352,22 @@ def test_write_to_locked_history_times_out_as_busy(path: Path) -> None:
         open_history(path, a_clock(NOON + 300), wait_s=0.1) as history,
     ):
         other.execute("BEGIN IMMEDIATE")
-        assert ask(history).runs == 1
+        assert query_prior_runs(history).runs == 1
         with pytest.raises(HistoryBusyError, match="is in use by another run"):
             history.record(a_run(NOON + 300))
         other.execute("ROLLBACK")
         history.record(a_run(NOON + 300))
 
-    assert recalled(path, NOON + 600).runs == 2
-
-
-def fill(history: SqliteHistory) -> int:
-    """Store runs until the history is full, and return how many fit."""
-    for number in range(1000):
-        at = NOON + number
-        sights = [a_sight(at, HOLD._replace(create_revision=n)) for n in range(number * 50)]
-        try:
-            history.record(a_run(at, holds=sights))
-        except HistoryError as full:
-            assert "cannot be used" in str(full)  # noqa: PT017 - any run may be the one
-            return number
-    pytest.fail("there was room for everything")
+    assert load_prior_runs_at(path, NOON + 600).runs == 2
 
 
 def test_full_database_keeps_earlier_runs(path: Path) -> None:
     with open_history(path, a_clock(NOON + 2000)) as history:
         history._connection.execute("PRAGMA max_page_count = 100")
         runs = fill(history)
-        assert ask(history).runs == runs
+        assert query_prior_runs(history).runs == runs
 
-    assert recalled(path, NOON + 2000).runs == runs > 1
+    assert load_prior_runs_at(path, NOON + 2000).runs == runs > 1
 
 
 def test_file_size_limit_keeps_earlier_runs(path: Path) -> None:
@@ -426,7 +375,7 @@ def test_file_size_limit_keeps_earlier_runs(path: Path) -> None:
     code = (
         "import resource, sys; from pathlib import Path\n"
         "from tests.support.factories.history import *\n"
-        "from tests.unit.history.database.test_paths import fill\n"
+        "from tests.support.history.files import fill\n"
         "with open_history(Path(sys.argv[1]), a_clock(NOON + 2000)) as history:\n"
         f"    resource.setrlimit(resource.RLIMIT_FSIZE, ({FULL_DISK_BYTES},) * 2)\n"
         "    print(fill(history))"
@@ -434,7 +383,7 @@ def test_file_size_limit_keeps_earlier_runs(path: Path) -> None:
     command = [sys.executable, "-c", code, str(path)]
     done = subprocess.run(command, check=True, timeout=60, capture_output=True, text=True)
 
-    assert recalled(path, NOON + 2000).runs == int(done.stdout) > 1
+    assert load_prior_runs_at(path, NOON + 2000).runs == int(done.stdout) > 1
 
 
 def test_full_disk_keeps_earlier_runs(small_disk: Path) -> None:
@@ -452,7 +401,7 @@ def test_full_disk_keeps_earlier_runs(small_disk: Path) -> None:
         open_history(small_disk / "new.sqlite3", a_clock())
     filler.unlink()
 
-    assert recalled(path, NOON + 4000).runs == 2
+    assert load_prior_runs_at(path, NOON + 4000).runs == 2
     assert corrupt_files(path) == []
 
 
@@ -471,5 +420,5 @@ def test_history_works_on_filesystem_without_shared_memory(
             stored(place, a_run(NOON + 120))
             one.record(a_run(NOON + 120))
 
-    assert [recalled(place, NOON + 300).runs for place in (new, moved)] == [3, 4]
+    assert [load_prior_runs_at(place, NOON + 300).runs for place in (new, moved)] == [3, 4]
     assert sorted(disk_without_shared_memory.iterdir()) == [moved, new]

@@ -9,8 +9,8 @@ from lockdoctor.locks.leases import NO_LEASE
 from lockdoctor.locks.locks import Basis, Kind, KnownKind, LockKey
 from lockdoctor.locks.policy import Policy, Rule
 from lockdoctor.locks.recipes.grouping import group_into_locks
+from tests.support.factories.recipe_examples import EXAMPLES
 from tests.support.factories.reports import a_key
-from tests.unit.locks.recipes.test_built_in import EXAMPLES
 
 FLAG = Policy(overrides={"kind": Kind.LOCK})
 PREFIX = Policy(rules=(Rule(b"", {"kind": Kind.LOCK}),))

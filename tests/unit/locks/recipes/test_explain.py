@@ -17,8 +17,8 @@ from lockdoctor.locks.recipes.explain import (
     prefix_to_explain,
 )
 from lockdoctor.locks.recipes.registry import load_built_in_recipes
+from tests.support.factories.recipe_examples import EXAMPLES
 from tests.support.factories.reports import a_key
-from tests.unit.locks.recipes.test_built_in import EXAMPLES
 
 CONFIG = a_key(b"/service/pg/config", lease_id=NO_LEASE, value=b'{"ttl": 30, "loop_wait": 10}')
 LEADER = a_key(b"/service/pg/leader", lease_id=NO_LEASE, value=b"node-a")

@@ -22,11 +22,11 @@ from lockdoctor.remediation.plan.refusals import AlarmForbids
 from lockdoctor.remediation.render import render_revoke_plan
 from lockdoctor.selfcheck.render import selfcheck_parts
 from lockdoctor.selfcheck.rules import SelfCheckData, analyze
-from tests.support.factories.checks import a_checkup, a_healthy_lock, a_leak
+from tests.support.commands.gauges import samples, value
+from tests.support.factories.checks import a_check_result, a_healthy_lock, a_leak
 from tests.support.factories.output import page
 from tests.support.factories.plans import a_plan, a_refusal, a_target
 from tests.support.factories.reports import NOON, a_report, a_session
-from tests.unit.check.test_prometheus import samples, value
 
 FULL = ClusterAlarm("NOSPACE", 0xA1)
 SENTENCE = (
@@ -64,7 +64,7 @@ def test_show_of_a_keyless_lease_starts_with_the_alarm() -> None:
 @pytest.mark.parametrize("past_runs", [0, 3])
 def test_nagios_status_line_starts_with_the_alarm(past_runs: int) -> None:
     for locks in ((), (a_leak(),), (a_healthy_lock(),)):
-        first, second, third, *_ = nagios_lines(a_checkup(*locks, past_runs=past_runs), FULL)
+        first, second, third, *_ = nagios_lines(a_check_result(*locks, past_runs=past_runs), FULL)
 
         assert first.startswith(f"LOCKDOCTOR CRITICAL - {SENTENCE}; ")
         assert first.count("NOSPACE") == 1
@@ -73,7 +73,7 @@ def test_nagios_status_line_starts_with_the_alarm(past_runs: int) -> None:
 
 
 def test_alarm_gauge_is_one_or_zero_and_absent_if_unknown() -> None:
-    checkup = a_checkup(a_healthy_lock())
+    checkup = a_check_result(a_healthy_lock())
     raised = samples(replace(checkup, report=with_alarms(checkup.report, FULL)))
     clear = samples(replace(checkup, report=with_alarms(checkup.report)))
 

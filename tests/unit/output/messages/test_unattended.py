@@ -25,15 +25,15 @@ from lockdoctor.remediation.plan.unattended import (
     SkippedLock,
     UnattendedResult,
 )
-from tests.support.factories.checks import a_checkup, a_leak
-from tests.support.factories.plans import a_refusal, a_target, a_treated, an_approved_hold
+from tests.support.factories.checks import a_check_result, a_leak
+from tests.support.factories.plans import a_refusal, a_target, an_action_result, an_approved_hold
 from tests.support.factories.report_examples import HOSTILE
 from tests.support.factories.reports import a_lock, a_lock_report
-from tests.unit.output.test_json_report import SCHEMA
+from tests.support.output.schemas import SCHEMA
 
 MAIL = a_lock_report(a_lock(b"/my-lock/mail"))
 DONE = UnattendedResult(
-    results=(a_treated(target=a_target(Action.RELEASE)),),
+    results=(an_action_result(target=a_target(Action.RELEASE)),),
     refused=(a_refusal(),),
     skipped=(SkippedLock(Finding(MAIL.verdict, MAIL), RemediationSkipReason.HELD_TOO_BRIEFLY),),
 )
@@ -48,7 +48,7 @@ def render(
 
 
 def checkup(unattended: UnattendedResult | None) -> CheckResult:
-    return replace(a_checkup(a_leak()), remediation=unattended)
+    return replace(a_check_result(a_leak()), remediation=unattended)
 
 
 def document(unattended: UnattendedResult | None) -> Any:
@@ -117,7 +117,7 @@ def test_gauges_cover_every_result_and_are_absent_without_treat() -> None:
 def test_hostile_names_cannot_inject_perfdata_or_control_characters(raw: bytes) -> None:
     target = a_target(approved_holds=(an_approved_hold(raw),))
     result = UnattendedResult(
-        results=(a_treated(Result.FAILED, target, failure="no \x1b|"),),
+        results=(an_action_result(Result.FAILED, target, failure="no \x1b|"),),
         refused=(a_refusal(lock=raw),),
         failure="a\n|b",
     )

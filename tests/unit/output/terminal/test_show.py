@@ -22,12 +22,12 @@ from tests.support.factories.report_examples import a_leak, an_election
 from tests.support.factories.reports import (
     HOLDER,
     a_key,
+    a_lease_sample,
     a_lock,
     a_lock_report,
     a_report,
     a_session,
     a_trace,
-    an_observation,
 )
 
 EVIL = b"/my-lock/\x1b[31m[red]<script>&\"'\n|"
@@ -62,7 +62,7 @@ def test_a_keyless_lease_is_shown_as_a_lease() -> None:
 def test_other_keys_on_the_lease_are_counted() -> None:
     """They matter because a revoke deletes them too."""
     keys = (b"/data/a", b"/data/b", a_key().key)
-    trace = a_trace(samples=[an_observation(attached_keys=keys)])
+    trace = a_trace(samples=[a_lease_sample(attached_keys=keys)])
 
     assert "2 other keys" in page(a_report(a_lock_report(trace=trace)), details=False)
     assert "no other keys" in page(a_report(a_lock_report()), details=False)

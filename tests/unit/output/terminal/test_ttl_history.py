@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from lockdoctor.output.terminal.charts import ttl_chart, ttl_title
 from lockdoctor.output.ttl_history import BARS, GAP, sparkline, ttl_history
-from tests.support.factories.reports import NOON, a_trace, an_observation
+from tests.support.factories.reports import NOON, a_lease_sample, a_trace
 
 
 def kept_alive(every_s, *, ttl_s=60, step_s=1.0, for_s=45, phase_s=0.3):
@@ -93,7 +93,7 @@ def test_each_reset_is_marked_below_its_jump(width):
 
 def test_a_new_etcd_leader_is_not_a_reset():
     samples = [
-        an_observation(at=NOON + at, remaining_ttl_s=ttl_s, raft_term=term)
+        a_lease_sample(at=NOON + at, remaining_ttl_s=ttl_s, raft_term=term)
         for at, ttl_s, term in [(0, 45, 2), (1, 44, 2), (2, 60, 3), (3, 59, 3)]
     ]
     history = ttl_history(a_trace(samples=samples))

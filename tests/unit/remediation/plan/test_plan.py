@@ -8,25 +8,21 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis.findings import LockReport
 from lockdoctor.evidence.queue import HolderWaits
 from lockdoctor.locks.actions import Action
-from lockdoctor.locks.leases import NO_LEASE, FailedSample, LeaseId, LeaseNotFound, Sample
-from lockdoctor.locks.locks import Basis, Kind, LockKey, Recipe
+from lockdoctor.locks.leases import FailedSample, LeaseId, LeaseNotFound
+from lockdoctor.locks.locks import Basis, Kind, Recipe
 from lockdoctor.locks.recipes.declaration import parse_user_recipe
-from lockdoctor.locks.recipes.registry import RecipeRegistry, load_built_in_recipes
+from lockdoctor.locks.recipes.registry import load_built_in_recipes
 from lockdoctor.model.verdict import Accepted, Confidence, VerdictKind
 from lockdoctor.remediation.plan.approval import (
     CurrentState,
-    FreshSamples,
-    approve_candidate,
     find_target_changes,
 )
 from lockdoctor.remediation.plan.model import (
     SELECTABLE_VERDICTS,
     STUCK_VERDICTS,
     ApprovedHold,
-    Refusal,
     Selection,
     Target,
 )
@@ -43,54 +39,21 @@ from lockdoctor.remediation.plan.refusals import (
     RefusalReason,
     UnjudgedKeys,
 )
-from lockdoctor.remediation.plan.selection import Candidate, select_candidates
+from lockdoctor.remediation.plan.selection import select_candidates
 from tests.support.factories.plans import a_plan, a_target
 from tests.support.factories.reports import (
     HOLDER,
     NOON,
     a_key,
+    a_lease_sample,
     a_lock,
     a_lock_report,
     a_report,
     a_verdict,
-    an_observation,
 )
+from tests.support.remediation.planning import planned, reasons, the_candidate
 
-PREFIXES = (b"/my-lock/",)
 ETERNAL = Selection(verdicts=frozenset({VerdictKind.ETERNAL_LOCK}))
-
-
-def the_candidate(*locks: LockReport, selection: Selection | None = None) -> Candidate:
-    (candidate,) = select_candidates(a_report(*locks), selection or Selection()).candidates
-    return candidate
-
-
-def planned(
-    candidate: Candidate,
-    selection: Selection | None = None,
-    lease: Sample | FailedSample | None = None,
-    keys: tuple[LockKey, ...] | None = None,
-    registry: RecipeRegistry | None = None,
-) -> Target | Refusal:
-    """Run `approve` on a candidate. Its lease and keys default to what the scan saw."""
-    holds = tuple(contender.key for contender in candidate.contenders)
-    current_keys = keys if keys is not None else holds
-    attached = tuple(key.key for key in current_keys)
-    lease_sample = lease or an_observation(
-        lease_id=candidate.lease_id or HOLDER, attached_keys=attached
-    )
-    samples = FreshSamples(
-        lease=lease_sample if candidate.lease_id != NO_LEASE else None,
-        keys={key.key: key for key in current_keys},
-    )
-    return approve_candidate(
-        candidate, samples, selection or Selection(), PREFIXES, registry or load_built_in_recipes()
-    )
-
-
-def reasons(planned: Target | Refusal) -> tuple[RefusalReason, ...]:
-    assert isinstance(planned, Refusal)
-    return planned.reasons
 
 
 def test_leaked_holder_is_planned_with_queue_and_evidence_but_no_value() -> None:
@@ -347,7 +310,7 @@ def test_holder_is_ordered_before_its_waiters() -> None:
         ),
         (FailedSample(lease_id=HOLDER, asked_at=NOON, reason="denied"), KeysUnseen("denied")),
         (
-            an_observation(attached_keys=None),
+            a_lease_sample(attached_keys=None),
             KeysUnseen(None),
         ),
     ],
@@ -368,7 +331,7 @@ def test_unchanged_target_has_no_changes() -> None:
     target, lock = a_target(), a_lock()
     now = CurrentState(
         raft_term=2,
-        lease=an_observation(attached_keys=(a_key().key,)),
+        lease=a_lease_sample(attached_keys=(a_key().key,)),
         keys={a_key().key: a_key()},
         locks=[lock],
     )

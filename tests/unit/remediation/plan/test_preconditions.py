@@ -25,7 +25,7 @@ from lockdoctor.remediation.plan.refusals import (
     TtlChanged,
 )
 from tests.support.factories.plans import ORDERS, a_plan, a_target, an_approved_hold
-from tests.support.factories.reports import HOLDER, NOON, a_key, a_lock, an_observation
+from tests.support.factories.reports import HOLDER, NOON, a_key, a_lease_sample, a_lock
 
 KEY = a_key()
 OTHER = a_key(lease_id=0xA1, create_revision=11)
@@ -37,7 +37,7 @@ def now(**changed: Any) -> CurrentState:
     return CurrentState(
         **{
             "raft_term": 2,
-            "lease": an_observation(attached_keys=(KEY.key,)),
+            "lease": a_lease_sample(attached_keys=(KEY.key,)),
             "keys": {KEY.key: KEY},
             "locks": [a_lock()],
             **changed,
@@ -55,11 +55,11 @@ def one_key(**fields: Any) -> dict[bytes, LockKey]:
         ({"raft_term": 3}, LeaderChangedSince(2, 3)),
         ({"lease": GONE}, LeaseGoneAlready()),
         (
-            {"lease": an_observation(granted_ttl_s=30, attached_keys=(KEY.key,))},
+            {"lease": a_lease_sample(granted_ttl_s=30, attached_keys=(KEY.key,))},
             TtlChanged(60, 30),
         ),
-        ({"lease": an_observation(attached_keys=None)}, KeysUnseen(None)),
-        ({"lease": an_observation(attached_keys=(KEY.key, b"/x"))}, KeyAdded(b"/x")),
+        ({"lease": a_lease_sample(attached_keys=None)}, KeysUnseen(None)),
+        ({"lease": a_lease_sample(attached_keys=(KEY.key, b"/x"))}, KeyAdded(b"/x")),
         ({"keys": {}}, KeyGone(KEY.key)),
         ({"keys": one_key(create_revision=11)}, KeyRecreated(KEY.key)),
         ({"keys": one_key(mod_revision=11)}, KeyRewritten(KEY.key)),
@@ -77,8 +77,8 @@ def test_each_change_since_the_plan_is_detected(changed: dict[str, Any], expecte
     [
         (a_target(), {"raft_term": None}),
         (a_target(), {"lease": FailedSample(lease_id=HOLDER, asked_at=NOON, reason="denied")}),
-        (a_target(Action.RELEASE), {"lease": an_observation(attached_keys=(KEY.key, b"/x"))}),
-        (a_target(Action.RELEASE), {"lease": an_observation(attached_keys=None)}),
+        (a_target(Action.RELEASE), {"lease": a_lease_sample(attached_keys=(KEY.key, b"/x"))}),
+        (a_target(Action.RELEASE), {"lease": a_lease_sample(attached_keys=None)}),
         (a_target(Action.RELEASE, others=(OTHER,)), {}),
         (a_target(), {"locks": [replace(a_lock(holder=OTHER), sharers=(KEY,))]}),
         (a_target(), {"locks": [a_lock(recipe=Recipe.GO_ELECTION)]}),
@@ -101,7 +101,7 @@ def test_differences_irrelevant_to_the_action_are_ignored(
 
 def test_revoke_requires_other_keys_on_the_lease_to_be_unchanged() -> None:
     target = a_target(others=(OTHER,))
-    lease = an_observation(attached_keys=(KEY.key, OTHER.key))
+    lease = a_lease_sample(attached_keys=(KEY.key, OTHER.key))
 
     assert find_target_changes(target, a_plan(), now(lease=lease)) == (KeyGone(OTHER.key),)
     assert (
@@ -134,7 +134,7 @@ def test_single_key_lock_is_matched_even_if_its_recipe_changed(
     hold = an_approved_hold(b"/my-lock/x", hold=key)
     hold = replace(hold, lock=hold.lock._replace(recipe=Recipe.PATRONI))
     lock: Lock = a_lock(b"/my-lock/x", holder=a_key(holder), recipe=Recipe.SINGLE_KEY)
-    state = now(lease=an_observation(attached_keys=(key.key,)), keys={key.key: key}, locks=[lock])
+    state = now(lease=a_lease_sample(attached_keys=(key.key,)), keys={key.key: key}, locks=[lock])
 
     detected = find_target_changes(a_target(approved_holds=(hold,)), a_plan(), state)
     assert detected == (() if is_same else (HolderChanged(b"/my-lock/x", None),))

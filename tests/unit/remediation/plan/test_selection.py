@@ -34,14 +34,14 @@ from lockdoctor.remediation.plan.selection import Candidate, select_candidates
 from tests.support.factories.reports import (
     HOLDER,
     a_key,
+    a_lease_sample,
     a_lock,
     a_lock_report,
     a_report,
     a_session,
     a_verdict,
-    an_observation,
 )
-from tests.unit.remediation.plan.test_plan import planned, reasons, the_candidate
+from tests.support.remediation.planning import planned, reasons, the_candidate
 
 
 def two_leaks() -> Report:
@@ -172,7 +172,7 @@ def test_session_is_revoked_only_if_leaked_and_still_keyless() -> None:
     def approved(lease: int, *keys: bytes, **flags: bool) -> Target | Refusal:
         selection = Selection(leases=(LeaseId(lease),), **flags)  # type: ignore[arg-type]
         (candidate,) = select_candidates(some_sessions(), selection).candidates
-        sample = an_observation(lease_id=lease, attached_keys=keys)
+        sample = a_lease_sample(lease_id=lease, attached_keys=keys)
         return planned(candidate, selection, lease=sample)
 
     assert isinstance(approved(1), Target)
@@ -215,7 +215,7 @@ def test_alarm_refuses_actions_that_etcd_would_reject(alarm: str | None, action:
     """Under NOSPACE etcd accepts deletes but not puts. Under CORRUPT it accepts neither."""
     candidate: Candidate = the_candidate(a_lock_report())
     samples = FreshSamples(
-        lease=an_observation(attached_keys=(a_key().key,)),
+        lease=a_lease_sample(attached_keys=(a_key().key,)),
         keys={a_key().key: a_key()},
         alarms=(ClusterAlarm(alarm, 1),) if alarm else (),
     )

@@ -1,0 +1,21 @@
+"""Validation of JSON output against lockdoctor's schemas."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from jsonschema import Draft202012Validator, FormatChecker
+
+from lockdoctor.output.schemas import schema_text
+
+
+def validate(name: str, text: str) -> Any:
+    """Validate JSON text against the named schema, and return it parsed."""
+    document = json.loads(text)
+    validator = Draft202012Validator(json.loads(schema_text(name)), format_checker=FormatChecker())
+    validator.validate(document)
+    return document
+
+
+SCHEMA = json.loads(schema_text("report"))

@@ -1,0 +1,68 @@
+"""Helpers for running a single scan against the fake cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
+from lockdoctor.analysis.report import Report
+from lockdoctor.interfaces import ScanProgress, StopRequest
+from lockdoctor.locks.leases import LeaseId
+from lockdoctor.locks.policy import Limits, Policy
+from lockdoctor.scan.environment import ScanEnvironment
+from lockdoctor.scan.request import ScanRequest
+from lockdoctor.scan.single_scan import scan
+from tests.support.eventually import run
+from tests.support.fakes.cluster import START, FakeClock, FakeCluster
+
+REQUEST = ScanRequest(prefixes=(b"/l/",), policy=Policy(), window_s=60.0, scans_sessions=True)
+
+
+class Steps:
+    """A progress listener that records every update."""
+
+    def __init__(self) -> None:
+        self.updates: list[ScanProgress] = []
+
+    def update(self, progress: ScanProgress) -> None:
+        self.updates.append(progress)
+
+
+def scanned(
+    setup: Callable[[FakeCluster], object],
+    request: ScanRequest = REQUEST,
+    stop_at: float | None = None,
+) -> Report:
+    """Scan a fake cluster prepared by `setup`, interrupting after `stop_at` seconds if given."""
+
+    async def scenario() -> Report:
+        clock = FakeClock()
+        cluster = FakeCluster(clock)
+        setup(cluster)
+        stop = StopRequest()
+        if stop_at is not None:
+            cluster.at(START + stop_at, lambda: stop.request("ended by SIGINT"))
+        return await scan(request, ScanEnvironment(cluster, clock, stop=stop))
+
+    return run(scenario())
+
+
+def lock(cluster: FakeCluster, name: bytes, lease_id: LeaseId) -> bytes:
+    """Queue a lease for a Go mutex and return its key."""
+    return cluster.put(name + b"/%x" % lease_id, lease_id=lease_id).key
+
+
+def leak(cluster: FakeCluster, name: bytes = b"/l/orders", ttl_s: int = 60) -> LeaseId:
+    """Queue a new session for a lock and never release it."""
+    lease_id = cluster.session(ttl_s)
+    lock(cluster, name, lease_id)
+    return lease_id
+
+
+def with_limit(max_hold_s: float) -> ScanRequest:
+    return replace(REQUEST, policy=Policy(overrides=Limits(max_hold_s=max_hold_s)))
+
+
+def cluster_now(cluster: FakeCluster) -> float:
+    return cluster._moment
