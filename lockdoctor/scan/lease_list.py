@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Iterable, Mapping
 
 from lockdoctor.analysis.scan_data import SessionData
@@ -10,6 +11,13 @@ from lockdoctor.locks.leases import LeaseId
 
 MAX_LISTED_PER_S = 10_000
 """The list is read again after one second per this many leases, and at most once a second."""
+
+QUIET_SLOWDOWN = 5
+"""
+A long list is read up to this many times less often while it shows no new or keyless lease.
+
+Listing 10,000 leases every second costs a scan as much CPU as sampling them (`make bench`).
+"""
 
 
 class LeaseLists:
@@ -33,20 +41,30 @@ class LeaseLists:
         """
         self.denied: str | None = None
         """Why the leases could not be listed."""
-        self.next_at = float("inf")
-        """When to read the list again."""
         self.interval_s = 1.0
+        self._listed_at = math.inf
+        self._quiet_interval_s = 1.0
+        self._has_keyless = False
+
+    @property
+    def next_at(self) -> float:
+        """When to read the list again; infinity before the first list, and after a denial."""
+        is_urgent = self.is_awaited or self._has_keyless
+        return self._listed_at + (self.interval_s if is_urgent else self._quiet_interval_s)
 
     def note_denied(self, reason: str) -> None:
         """Record why the leases cannot be listed, and stop trying."""
         self.denied = reason
-        self.next_at = float("inf")
+        self._listed_at = math.inf
 
     def add(self, listed: LeaseList) -> frozenset[LeaseId]:
         """Record a list, schedule the next one, and return the leases that no earlier list had."""
-        self.interval_s = max(1.0, len(listed.lease_ids) / MAX_LISTED_PER_S)
-        self.next_at = listed.answered_at + self.interval_s
         new = listed.lease_ids - self.at_start - self.first_listed_at.keys()
+        by_size_s = len(listed.lease_ids) / MAX_LISTED_PER_S
+        self.interval_s = max(1.0, by_size_s)
+        slowed_s = 0.0 if new else QUIET_SLOWDOWN * min(1.0, by_size_s)
+        self._quiet_interval_s = max(self.interval_s, slowed_s)
+        self._listed_at = listed.answered_at
         if self.has_first_list:
             self.first_listed_at.update(dict.fromkeys(new, listed.answered_at))
         else:
@@ -56,6 +74,7 @@ class LeaseLists:
 
     def note_keyless(self) -> None:
         """Record that a keyless lease exists, so that the run waits for a second list."""
+        self._has_keyless = True
         self.is_awaited = self.is_awaited or not self.has_second_list
 
     def note_gone(self, lease_id: LeaseId, at: float) -> float:

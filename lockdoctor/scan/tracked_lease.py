@@ -9,7 +9,11 @@ from collections.abc import Sequence
 from msgspec import Struct
 
 from lockdoctor.inference.renewals import TraceBuilder
-from lockdoctor.inference.sample_schedule import ASSUME_STEADY_LEADER, next_sample_at
+from lockdoctor.inference.sample_schedule import (
+    ASSUME_STEADY_LEADER,
+    estimate_decided_at,
+    next_sample_at,
+)
 from lockdoctor.locks.leases import Sample
 
 
@@ -36,10 +40,13 @@ class TrackedLease(Struct, gc=False):
     """Its key was just deleted. One more sample shows whether the lease went with it."""
     _builder: TraceBuilder | None = None
     """The renewals so far, updated with each sample. Freed once the lease is decided."""
+    _estimate: tuple[int, float] | None = None
+    """The last result of `estimate_decided_at`, after the `needed_renewals` that it assumed."""
 
     def count_from(self, at: float) -> None:
         """Ignore renewals before `at`. The cutoff never moves back."""
-        self.counts_from, self._builder = max(at, self.counts_from), None
+        self.counts_from = max(at, self.counts_from)
+        self._builder = self._estimate = None
 
     def counted_samples(self, samples: Sequence[Sample]) -> Sequence[Sample]:
         """Return the samples since `counts_from`, or all of them if there is none that recent."""
@@ -49,8 +56,16 @@ class TrackedLease(Struct, gc=False):
 
     def add(self, sample: Sample) -> None:
         """Update the renewal count with a new sample."""
+        self._estimate = None
         if self._builder is not None:
             self._builder.add(sample)
+
+    def estimate_decided_at(self, samples: Sequence[Sample]) -> float:
+        """Estimate when the lease will be decided. Cached: progress asks five times a second."""
+        if self._estimate is None or self._estimate[0] != self.needed_renewals:
+            at = estimate_decided_at(self.counted_samples(samples), self.needed_renewals)
+            self._estimate = self.needed_renewals, at
+        return self._estimate[1]
 
     def next_sample_at(self, samples: Sequence[Sample]) -> float | None:
         """Return when another sample could decide the lease; None if it is already decided."""
