@@ -5,16 +5,18 @@ from __future__ import annotations
 import math
 import re
 
+MINUTE_S, HOUR_S, DAY_S = 60.0, 3600.0, 86400.0
+
 _UNITS_S = {
     "ns": 1e-9,
     "us": 1e-6,
     "µs": 1e-6,
     "ms": 1e-3,
     "s": 1.0,
-    "m": 60.0,
-    "h": 3600.0,
-    "d": 86400.0,
-    "w": 604800.0,
+    "m": MINUTE_S,
+    "h": HOUR_S,
+    "d": DAY_S,
+    "w": 7 * DAY_S,
 }
 """Seconds per unit: Go's duration units, plus days and weeks."""
 

@@ -17,8 +17,8 @@ from lockdoctor.etcd.versions import (
     restricts_lease_list,
 )
 from lockdoctor.locks.alarms import ClusterAlarm
+from lockdoctor.locks.durations import DAY_S
 
-DAY_S = 86_400.0
 CERTIFICATE_WARNING_S = 14 * DAY_S
 """A certificate that expires within this time gets a note, leaving two weeks to renew it."""
 

@@ -13,6 +13,7 @@ from lockdoctor.analysis.findings import LockReport
 from lockdoctor.evidence.holds import SeenInEarlierRuns
 from lockdoctor.inference.holds import HoldAge
 from lockdoctor.locks.actions import Action, Result
+from lockdoctor.locks.durations import DAY_S
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import Basis, Kind
 from lockdoctor.locks.policy import Limits, Policy, RemediationRule, Rule
@@ -20,7 +21,6 @@ from lockdoctor.model.hold_lengths import HoldRecord
 from lockdoctor.model.verdict import Confidence, VerdictKind
 from lockdoctor.remediation.plan.journal_entry import Entry
 from lockdoctor.remediation.plan.unattended import (
-    DAY_S,
     MAX_SAMPLED_LEASES,
     NO_WRITE_RESULTS,
     RemediationChoice,
