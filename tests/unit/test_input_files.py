@@ -166,6 +166,7 @@ NOT_USER_INPUT = {
     "etcd/protos.py": "package data of etcd3",
     "history/database/queries.py": "package data",
     "locks/recipes/registry.py": "package data",
+    "output/evidence_schemas.py": "package data",
     "output/html.py": "package data",
     "output/schemas.py": "package data",
     "serve/app.py": "package data",
@@ -177,7 +178,7 @@ NOT_USER_INPUT = {
     "runtime/clock.py": "the kernel's boot ID",
     "runtime/http_client.py": "opens a URL",
     "runtime/terminal.py": "/dev/null",
-    "watch/tui.py": "/dev/null",
+    "watch/terminal.py": "/dev/null",
 }
 
 

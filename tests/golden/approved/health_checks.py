@@ -78,7 +78,9 @@ CHECKS: dict[str, Callable[[], CheckOutcome]] = {
         a_healthy_lock(), interrupted="stopped by `--timeout 30s` while reading the leases"
     ),
     "failed": lambda: FAILED,
-    "gone": lambda: a_check_result(gone=a_later_run().resolved, notes=("A new one was begun.",)),
+    "gone": lambda: a_check_result(
+        resolved=a_later_run().resolved, notes=("A new one was begun.",)
+    ),
     "accepted": lambda: a_check_result(an_accepted_leak()),
     "alarm": _alarm,
     "clusters": some_clusters,

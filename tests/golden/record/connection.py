@@ -24,7 +24,7 @@ def connection_to(cluster: FakeCluster, clock: FakeClock) -> type:
     class FakeConnection:
         def __init__(self, settings: Any, _: object) -> None:
             self.endpoints, self.identity = settings.endpoints, settings.identity
-            self.silent: dict[str, None] = {}
+            self.unresponsive_endpoints: dict[str, None] = {}
 
         async def open(self) -> None:
             clock.advance(CONNECT_S)
@@ -35,7 +35,7 @@ def connection_to(cluster: FakeCluster, clock: FakeClock) -> type:
         async def close(self) -> None:
             """Do nothing."""
 
-        async def status_of_all(self) -> list[tuple[Any, Any]]:
+        async def read_all_statuses(self) -> list[tuple[Any, Any]]:
             """Respond to `selfcheck`. It also probes the address over HTTP, so use port 0."""
             status = await cluster.status()
             fields = {name: getattr(status, name) for name in STATUS_FIELDS}

@@ -19,7 +19,7 @@ def test_server_and_directory_are_removed_on_exit() -> None:
         assert server.directory.is_dir()
 
     assert not server.is_running
-    assert not server.folder.exists()
+    assert not server.directory.exists()
 
 
 @pytest.mark.usefixtures("etcd_binary")

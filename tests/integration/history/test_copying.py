@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.errors import HistoryError
-from lockdoctor.history import runner as copying
+from lockdoctor.history import copying
 from lockdoctor.history.copying import copy_history
 from lockdoctor.history.reader import open_reader
 from lockdoctor.history_location import HistoryLocation

@@ -64,7 +64,7 @@ def test_only_latest_checks_count(history_place: HistoryLocation) -> None:
     check(history_place, 1, 200)
     check(history_place, 1, 100, command="scan", judged_by="scan", **leaks())
     check(history_place, 2, 900, **leaks())
-    check(history_place, 2, 300, marks=(a_revision_time(NOON - 300, 5),))
+    check(history_place, 2, 300, revision_times=(a_revision_time(NOON - 300, 5),))
 
     first, second = fleet(history_place)
 

@@ -59,7 +59,7 @@ def run_at(
         a_hold_seen(moment, hold(number, lock), lock=lock, is_holder=is_holder) for number in holds
     ]
     marks = (a_revision_time(moment, 100 + 10 * int(minute)),)
-    return a_run(moment, **{"marks": marks, "holds": sights, **fields})
+    return a_run(moment, **{"revision_times": marks, "holds": sights, **fields})
 
 
 def end(number: int, minute: float, *, is_released: bool | None) -> HoldEnd:

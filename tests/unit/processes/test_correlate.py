@@ -36,8 +36,13 @@ def process(
     sessions: int = 0, *, at: float | None = 55.0, name: str = "orders-7f", **fields: Any
 ) -> ProcessSnapshot:
     """Return a process with `sessions` live sessions, by default none of them waiting."""
-    counts = {"sessions": sessions, "keepalives": sessions, "lock_waiters": 0, "words": NO_WORDS}
-    shows_ids = bool(fields.get("words"))
+    counts = {
+        "sessions": sessions,
+        "keepalives": sessions,
+        "lock_waiters": 0,
+        "argument_values": NO_WORDS,
+    }
+    shows_ids = bool(fields.get("argument_values"))
     counts["named_keepalives"] = fields.get("keepalives", sessions) if shows_ids else 0
     return ProcessSnapshot(
         name=name, source=name, seen_at=at, counts=goroutine_counts(**{**counts, **fields})
@@ -125,7 +130,7 @@ def test_growth_since_lease_listing_is_not_a_mismatch() -> None:
 def test_lease_ids_in_profile_are_counted_and_pointers_ignored() -> None:
     words = frozenset(map(LeaseId, [*range(1, 98), 0xC000123456, -7]))
     report = add_process_evidence(
-        leaking(100), NO_DATA, ProcessData(processes=(process(97, words=words),))
+        leaking(100), NO_DATA, ProcessData(processes=(process(97, argument_values=words),))
     )
 
     (evidence,) = added(report, ProcessSessions)
@@ -140,8 +145,8 @@ def test_lease_ids_in_profile_are_counted_and_pointers_ignored() -> None:
 
 
 def test_lock_verdict_names_process_that_keeps_its_lease_alive() -> None:
-    holds = process(1, words=frozenset({HOLDER}))
-    other = process(1, name="b", words=frozenset({LeaseId(5)}))
+    holds = process(1, argument_values=frozenset({HOLDER}))
+    other = process(1, name="b", argument_values=frozenset({LeaseId(5)}))
     report = add_process_evidence(
         a_report(a_leak(), a_healthy_lock(lease_id=5)),
         NO_DATA,
@@ -155,7 +160,7 @@ def test_lock_verdict_names_process_that_keeps_its_lease_alive() -> None:
 
 
 def test_profile_without_ids_or_truncated_compares_counts_only() -> None:
-    cut = process(97, name="cut", words=frozenset({LeaseId(1)}), is_whole=False)
+    cut = process(97, name="cut", argument_values=frozenset({LeaseId(1)}), is_whole=False)
     report = add_process_evidence(leaking(100), NO_DATA, ProcessData(processes=(process(97), cut)))
 
     assert [summary.keyless_kept for summary in report.processes] == [None, None]
@@ -172,26 +177,26 @@ SOME = frozenset(map(LeaseId, range(1, 21)))
     "unsure",
     [
         {},
-        {"words": frozenset({LeaseId(0xC000100660)}), "named_keepalives": 0},
-        {"words": SOME, "named_keepalives": 20},
-        {"words": SOME, "is_whole": False},
-        {"words": SOME, "at": None},
+        {"argument_values": frozenset({LeaseId(0xC000100660)}), "named_keepalives": 0},
+        {"argument_values": SOME, "named_keepalives": 20},
+        {"argument_values": SOME, "is_whole": False},
+        {"argument_values": SOME, "at": None},
     ],
     ids=["no arguments", "pointers alone", "some IDs", "cut off", "saved earlier"],
 )
 def test_incomplete_profile_leaves_no_lease_unattributed(unsure: dict[str, Any]) -> None:
     """The process may keep leases alive that its profile does not show."""
-    sure = process(40, name="sure", words=frozenset(map(LeaseId, range(1, 41))))
+    sure = process(40, name="sure", argument_values=frozenset(map(LeaseId, range(1, 41))))
     for data in ((process(40, **unsure),), (process(40, **unsure), sure)):
         report = add_process_evidence(leaking(100), NO_DATA, ProcessData(processes=data))
         assert added(report, UnattributedSessions) == []
 
-    early = ProcessData(processes=(process(40, words=SOME, at=10.0),))
+    early = ProcessData(processes=(process(40, argument_values=SOME, at=10.0),))
     assert added(add_process_evidence(leaking(100), early, NO_DATA), UnattributedSessions) == []
 
 
 def test_partial_ids_still_attribute_those_leases() -> None:
-    mixed = process(100, words=SOME, named_keepalives=20)
+    mixed = process(100, argument_values=SOME, named_keepalives=20)
     verdict = replace(leaked_sessions(), leases=tuple(SOME))
     report = a_report(sessions=tuple(map(a_session, range(1, 101))), session_verdicts=(verdict,))
     report = add_process_evidence(report, NO_DATA, ProcessData(processes=(mixed,)))
@@ -208,8 +213,8 @@ def test_leases_missing_from_all_complete_profiles_are_unattributed() -> None:
     def unattributed(first: range, second: range) -> list[int]:
         data = ProcessData(
             processes=(
-                process(999, words=frozenset(map(LeaseId, first))),
-                process(999, name="b", words=frozenset(map(LeaseId, second))),
+                process(999, argument_values=frozenset(map(LeaseId, first))),
+                process(999, name="b", argument_values=frozenset(map(LeaseId, second))),
             )
         )
         gaps = added(add_process_evidence(leaking(100), NO_DATA, data), UnattributedSessions)

@@ -39,7 +39,7 @@ def a_member(**fields: Any) -> MemberInfo:
 
 
 def remarks(*members: MemberInfo, **fields: Any) -> list[tuple[CheckLevel, str]]:
-    other_fields = {"permissions": (READ,), **fields}
+    other_fields = {"steps": (READ,), **fields}
     result = analyze(SelfCheckData(now=NOON, members=members, **other_fields))
     return [(remark.level, fact_text(remark.fact)) for remark in result.items]
 
