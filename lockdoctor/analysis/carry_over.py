@@ -53,7 +53,13 @@ def _merge_prefix_data(previous: PrefixData, current: PrefixData) -> PrefixData:
 
 
 def _merge_session_data(previous: ScanData, current: ScanData) -> SessionData:
-    """Merge two intervals' session data. Older leases stay only while etcd still lists them."""
+    """
+    Merge what two consecutive intervals learned about leases, as if they were one run.
+
+    A lease is either `keyless` or `in_use` (it has keys outside the scanned prefixes). The later
+    interval decides which. A lease that it did not classify keeps its earlier state while etcd
+    still lists it.
+    """
     earlier, later = previous.sessions, current.sessions
     listed = frozenset(later.listed)
     keyless = later.keyless | (earlier.keyless & listed - later.in_use)
@@ -64,6 +70,8 @@ def _merge_session_data(previous: ScanData, current: ScanData) -> SessionData:
             **later.first_listed_at,
             **earlier.first_listed_at,
         },
+        # The keyless or requested leases that already existed when the earlier interval began; all
+        # others count as new. `earlier.at_start` is stale: leases have gained or lost keys since.
         at_start=keyless.intersection(earlier.listed) | later.at_start.intersection(earlier.listed),
         keyless=keyless,
         in_use=later.in_use | (earlier.in_use & listed - later.keyless),

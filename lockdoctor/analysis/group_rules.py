@@ -46,7 +46,8 @@ class _UnclearedLock(NamedTuple):
     """A held lock that no rule has shown to be healthy."""
 
     since_at: float
-    lock: LockId
+    """The time by which the hold is known to have begun."""
+    lock_id: LockId
     holder: LockKey
     is_kept_alive: bool
 
@@ -57,19 +58,25 @@ def detect_lock_pile_ups(
     """
     Find families of locks that grow while none of their locks is released.
 
+    A family is the locks whose names differ only in an ID, such as /orders/17 and /orders/18. Its
+    locks must have arrived in several bursts (groups of arrivals within BURST_S), because one or
+    two bursts could be a service starting up.
+
     Returns:
         One verdict per family, and the reports. A lock in a pile-up is no longer a finding of its
-        own, unless it blocks others or is likely leaked.
+            own, unless it blocks others or is likely leaked.
     """
     uncleared = list(_find_uncleared_locks(reports, data))
     if (
         len(uncleared) <= MIN_ARRIVALS
         or _count_bursts({lock.since_at for lock in uncleared}) < MIN_BURSTS
     ):
-        return [], list(reports)  # skips the costly grouping by name in a first scan
+        # Skip the costly grouping by name. This is the usual case in a first scan: without a
+        # history, all existing holds date from the first read, and so form one burst.
+        return [], list(reports)
     families: dict[LockId, list[_UnclearedLock]] = defaultdict(list)
-    for lock in uncleared:
-        families[family_of(lock.lock)].append(lock)
+    for candidate in uncleared:
+        families[family_of(candidate.lock_id)].append(candidate)
     for report in reports:
         if report.is_released or report.activity.releases:
             families.pop(family_of(report.lock.id), None)

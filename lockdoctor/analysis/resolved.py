@@ -23,22 +23,26 @@ def find_resolved_findings(
     """
     Return the previous run's findings whose cause is gone and has not come back.
 
+    The cause is gone if the finding's hold has ended or, for a finding on leases, if each of them
+    is gone or overdue for a keepalive. It may have come back if the same lock has a finding now.
+
     Args:
         other_verdicts: This run's verdicts that are not about one lock.
     """
     if not data.prior_runs.findings:
         return ()
     # After a restart, the next request may leak the lock again. A scan can wait and see, so it
-    # confirms nothing while the new holder is undetermined. In a check, every new holder is.
-    has_waited = not data.policy.is_alerting and data.window_s > 0
+    # confirms nothing while the new holder is undetermined. An alerting run (`check`, `serve`) or a
+    # run without a window does not wait: in a check, every new holder is undetermined.
+    can_wait_and_see = not data.policy.is_alerting and data.window_s > 0
     open_reports = (
         report
         for report in reports
-        if report.has_finding or (has_waited and report.is_undetermined)
+        if report.has_finding or (can_wait_and_see and report.is_undetermined)
     )
     still_open: set[LockId | None] = {lock.id for lock in expand_locks(open_reports)}
     if any(verdict.is_finding for verdict in other_verdicts):
-        still_open.add(None)
+        still_open.add(None)  # stands for all findings that are not about one lock
     return recurring.select_resolved(still_open, _HasEndedPredicate(data))
 
 

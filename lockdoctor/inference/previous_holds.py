@@ -208,16 +208,18 @@ class PreviousHoldsSearch:
 
     def _reach_back(self, reach: int, timed_revisions: Sequence[int]) -> Generator[int, None, int]:
         """
-        Yield ever more recent revisions until one is not compacted, and return that one.
+        Find a readable revision well before the current hold began, and return it.
+
+        Yields each revision to try. Before resuming, the caller reads it and calls `add`, which
+        records it in `_first_key_at`. A revision that is still missing there has been compacted, so
+        the next try is halfway closer to the hold.
 
         Args:
             reach: How far back to start, as a multiple of the current hold's length.
+            timed_revisions: The revisions whose times are known, sorted.
         """
-        low = max(
-            1,
-            self.held_since_revision
-            - reach * max(self.min_hold_revisions, MIN_MEANINGFUL_REVISIONS),
-        )
+        hold_length = max(self.min_hold_revisions, MIN_MEANINGFUL_REVISIONS)  # in revisions
+        low = max(1, self.held_since_revision - reach * hold_length)
         if timed_revisions and timed_revisions[0] <= low:
             # Go back a little further, to a revision whose time is known.
             low = timed_revisions[bisect_right(timed_revisions, low) - 1]
