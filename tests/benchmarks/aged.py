@@ -1,4 +1,4 @@
-"""A check of locks with a history of weeks, beside the same check with a young one."""
+"""Benchmark `check` with weeks of history against the same check with a new history."""
 
 from __future__ import annotations
 
@@ -26,49 +26,49 @@ from tests.support.etcd.servers import EtcdServer
 
 EVERY_S = 300.0
 SHORT_LIVED = 10
-"""Each run finds one in so many locks held anew; the others stand all the time."""
+"""One in this many locks has a new holder in each run; the others keep theirs."""
 
 FILLING_S = 7_200
-"""The locks outlive the filling of the history, without being renewed."""
+"""A TTL long enough for the locks to survive filling the history without keepalives."""
 
 LONG_LEASES = ("--max-ttl", f"{FILLING_S}s", "--max-hold", f"{FILLING_S}s")
-"""No check finds fault with that."""
+"""Limits that keep the long TTL from being reported as a finding."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Aged:
-    """What a long history costs."""
+    """The cost of a long history."""
 
     runs: int
     locks: int
     file_mb: float
-    """Of the file, after all these runs."""
+    """Size of the history file after all runs are stored."""
     record_ms: float
-    """To add one run, on average, pruning included."""
+    """Average time to store one run, including pruning."""
     young: RunSpread
-    """Checks with a history of a few of them."""
+    """Checks with a history of only a few runs."""
     aged: RunSpread
-    """The same checks with this one."""
+    """Checks with the long history."""
     ratio: Spread
-    """CPU of each check with it by that of the one with a young history, in the same repeat."""
+    """CPU with the long history divided by CPU with the new one, per repeat."""
 
 
 def aged(days: float, locks: int, repeats: int) -> Aged:
-    """Check so many locks, with a history of checks every five minutes for so many days."""
-    with tempfile.TemporaryDirectory() as folder, EtcdServer(Path(folder)) as server:
+    """Measure checks of `locks` locks, with `days` of five-minute checks in the history."""
+    with tempfile.TemporaryDirectory() as directory, EtcdServer(Path(directory)) as server:
         take_locks(server.address, PREFIX, locks, FILLING_S)
-        path = Path(folder) / "aged"
+        path = Path(directory) / "aged"
         runs = max(1, round(days * 86_400 / EVERY_S))
         write_elsewhere(server.address, runs)
         took_s = _fill(path, runs, *asyncio.run(_read(server)))
         size = path.stat().st_size
-        young = Path(folder) / "young"
-        firsts = [_check(server, young), _check(server, path)]
+        young = Path(directory) / "young"
+        first_checks = [_check(server, young), _check(server, path)]
         pairs = [(_check(server, young), _check(server, path)) for _ in range(repeats)]
         report = json.loads(_check(server, path, "--format", "json").output)
     if report["run"]["past_runs"] < runs:
         raise BenchError(f"the check found {report['run']['past_runs']} of {runs} runs")
-    if not all(f" lookups={locks};" in each.output for each in firsts):
+    if not all(f" lookups={locks};" in usage.output for usage in first_checks):
         raise BenchError("a first check did not look every lease up once")
     return Aged(
         runs=runs,
@@ -82,9 +82,9 @@ def aged(days: float, locks: int, repeats: int) -> Aged:
 
 
 def _check(server: EtcdServer, history: Path, *flags: str) -> Usage:
-    words = [LOCKDOCTOR, "check", "--endpoints", server.endpoint, "--prefix", PREFIX.decode()]
+    command = [LOCKDOCTOR, "check", "--endpoints", server.endpoint, "--prefix", PREFIX.decode()]
     return measured(
-        [*words, "--history", str(history), "--timeout", "5m", *LONG_LEASES, *flags],
+        [*command, "--history", str(history), "--timeout", "5m", *LONG_LEASES, *flags],
         statuses=EXAMINED,
     )
 
@@ -95,13 +95,13 @@ async def _read(server: EtcdServer) -> tuple[MemberStatus, KeySnapshot]:
 
 
 def _fill(path: Path, runs: int, status: MemberStatus, now: KeySnapshot) -> float:
-    """Store so many runs as checks do, the last one a while ago; say how many seconds it took."""
+    """Store `runs` past checks in the history, and return the elapsed seconds."""
     began = time.monotonic()
     first_at = time.time() - (runs + 1) * EVERY_S
     for number in range(runs):
         at = first_at + number * EVERY_S
-        mark = ClockAnchor(wall_at=at, boot_id="bench", steady_at=at - first_at)
-        with open_history(path, mark) as history:
+        anchor = ClockAnchor(wall_at=at, boot_id="bench", steady_at=at - first_at)
+        with open_history(path, anchor) as history:
             history.record(_run(number, runs, at, status, now))
             history.prune()
     return time.monotonic() - began
@@ -109,7 +109,7 @@ def _fill(path: Path, runs: int, status: MemberStatus, now: KeySnapshot) -> floa
 
 def _run(number: int, runs: int, at: float, status: MemberStatus, now: KeySnapshot) -> RunRecord:
     revision = now.revision - (runs - number)
-    seen = list(_seen(number, at, now))
+    holds = list(_seen(number, at, now))
     return RunRecord(
         command="check",
         judged_by="check",
@@ -121,31 +121,31 @@ def _run(number: int, runs: int, at: float, status: MemberStatus, now: KeySnapsh
         revision_times=(RevisionTime(asked_at=at, answered_at=at + 0.01, revision=revision),),
         severity=Severity.OK,
         probes=(LeadershipProbe(at + 0.9, status.raft_term, status.leader_id),),
-        holds=seen,
+        holds=holds,
         samples={
-            each.lease_id: [
+            held.lease_id: [
                 LeaseSample(
-                    lease_id=each.lease_id,
+                    lease_id=held.lease_id,
                     asked_at=at + 0.1,
                     answered_at=at + 0.2,
                     granted_ttl_s=LOCK_TTL_S,
                     remaining_ttl_s=LOCK_TTL_S - 1 - number * 7 % 200,
                     raft_term=status.raft_term,
-                    attached_keys=(each.hold.key,),
+                    attached_keys=(held.hold.key,),
                 )
             ]
-            for each in seen
+            for held in holds
         },
         sessions=0,
     )
 
 
 def _seen(number: int, at: float, now: KeySnapshot) -> Iterator[HoldSeen]:
-    for place, key in enumerate(now.keys):
+    for index, key in enumerate(now.keys):
         name, _, _ = key.key.rpartition(b"/")
         hold, lease_id = key.hold, key.lease_id
-        if not place % SHORT_LIVED:  # it was another session's then
-            lease_id = LeaseId(1 + number * len(now.keys) + place)
+        if not index % SHORT_LIVED:  # a different session held it in that run
+            lease_id = LeaseId(1 + number * len(now.keys) + index)
             hold = Hold(b"%s/%x" % (name, lease_id), 1)
         yield HoldSeen(
             hold=hold,

@@ -1,4 +1,4 @@
-"""Figures of several repeats: their spread, and how contenders compare within one repeat."""
+"""Statistics over repeated measurements: spreads, and ratios between clients."""
 
 from __future__ import annotations
 
@@ -9,37 +9,37 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Spread:
-    """The same thing measured several times."""
+    """The minimum, median and maximum of repeated measurements."""
 
     min: float
     median: float
     max: float
 
     def __format__(self, spec: str) -> str:
-        """Write the median, and least and most behind it, each in this form."""
+        """Format as `median (min-max)`, applying `spec` to each number."""
         return f"{self.median:{spec}} ({self.min:{spec}}-{self.max:{spec}})"
 
     @classmethod
     def of(cls, values: Iterable[float]) -> Spread:
-        """Sum up at least one value."""
+        """Summarize one or more values."""
         ordered = sorted(values)
         return cls(ordered[0], statistics.median(ordered), ordered[-1])
 
 
 def spreads(values: Mapping[str, Sequence[float]]) -> dict[str, Spread]:
-    """Sum up the values of each name."""
-    return {name: Spread.of(found) for name, found in values.items()}
+    """Summarize the values of each name."""
+    return {name: Spread.of(series) for name, series in values.items()}
 
 
 def ratios(values: Mapping[str, Sequence[float]], ours: str) -> dict[str, Spread]:
     """
-    Compare one name with each other one, repeat by repeat.
+    Divide the values of `ours` by those of every other name, repeat by repeat.
 
-    What slows the whole machine down slows both sides of such a ratio; a ratio of two medians
-    would compare one moment with another.
+    Machine load affects both sides of such a ratio, whereas two medians may come from different
+    moments.
     """
     return {
-        name: Spread.of(mine / other for mine, other in zip(values[ours], found, strict=True))
-        for name, found in values.items()
+        name: Spread.of(mine / other for mine, other in zip(values[ours], series, strict=True))
+        for name, series in values.items()
         if name != ours
     }

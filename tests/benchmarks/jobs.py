@@ -1,8 +1,8 @@
 """
-Benchmark: whole runs of lockdoctor beside the limit, and how they grow with the work.
+Benchmark full lockdoctor runs against a lower bound, and measure how they scale.
 
-The jobs take turns with limit.py on one etcd, and ratios are taken within a round: other load on
-the machine slows both sides.
+The jobs alternate with limit.py, the lower bound, on one etcd. Ratios are computed within a round,
+so other load on the machine affects both sides.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from tests.support.paths import ROOT
 
 LIMIT = "limit"
 TTL_S = 36_000
-"""The locks outlive all rounds without a client."""
+"""A TTL long enough for the locks to survive all rounds without keepalives."""
 LONG = f"--max-ttl {TTL_S}s"
 SCAN = f"scan /bench/ --no-history --timeout {TIMEOUT}"
 SNAPSHOT = f"{SCAN} --window 0"
@@ -38,18 +38,18 @@ CHECK = f"check /bench/ --history HISTORY --timeout {TIMEOUT}"
 
 
 class Job(NamedTuple):
-    """One command line, and what it prints if it has seen the whole work."""
+    """A command line, and the output that proves it processed the whole workload."""
 
     name: str
     line: str
     prints: str
-    """`{0}` is the size of the work."""
+    """Expected output, where `{0}` is the workload size."""
     beside: Callable[[str, int], None] | None = None
-    """What clients do from two seconds after its start."""
+    """Client activity that starts two seconds after the job does."""
 
 
 class Work(NamedTuple):
-    """What is in etcd, in sizes that differ by a factor of ten, and the jobs on it."""
+    """A workload: its sizes (a factor of ten apart), how to load it into etcd, and its jobs."""
 
     sizes: Sequence[int]
     fill: Callable[[str, int, ExitStack], object]
@@ -64,7 +64,7 @@ def _renewed(address: str, size: int, clients: ExitStack) -> None:
     client = clients.enter_context(closing(LockClient(address)))
     for number, lease_id in enumerate(take_locks(address, PREFIX, size, 60)):
         session = Session(client, lease_id, 60)
-        session.renew_at -= number % 20  # all at once, this client would renew seconds too late
+        session.renew_at -= number % 20  # stagger keepalives, or some would be seconds late
         client.sessions.add(session)
 
 
@@ -123,46 +123,50 @@ STARTS = {
 }
 
 Rounds = dict[tuple[str, Path], list[Usage]]
-"""What each round took, by job and checkout."""
+"""Resource usage of each round, by job and checkout."""
 
 
 def measure(work: Work, size: int, rounds: int, checkouts: Sequence[Path]) -> tuple[Rounds, int]:
-    """Return what the jobs and the limit take, and the bytes of the first checkout's history."""
-    found: Rounds = defaultdict(list)
+    """Return the usage of the jobs and limit.py, and the first checkout's history size in bytes."""
+    usages: Rounds = defaultdict(list)
     with ExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        address = stack.enter_context(EtcdServer(folder)).address
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        address = stack.enter_context(EtcdServer(directory)).address
         work.fill(address, size, stack)
-        for turn in range(rounds):
-            found[LIMIT, ROOT].append(
+        for round_number in range(rounds):
+            usages[LIMIT, ROOT].append(
                 _python(ROOT, "-m", "tests.benchmarks.limit", address, "/bench/")
             )
             for job in work.jobs:
                 for number, checkout in enumerate(checkouts):
-                    history = folder / f"history-{turn}-{number}"
-                    found[job.name, checkout].append(_run(job, size, checkout, address, history))
-        return found, sum(each.stat().st_size for each in folder.glob("history-0-0"))
+                    history = directory / f"history-{round_number}-{number}"
+                    usages[job.name, checkout].append(_run(job, size, checkout, address, history))
+        return usages, sum(file.stat().st_size for file in directory.glob("history-0-0"))
 
 
 def _run(job: Job, size: int, checkout: Path, address: str, history: Path) -> Usage:
-    words = [str(history) if word == "HISTORY" else word for word in job.line.split()]
+    args = [str(history) if word == "HISTORY" else word for word in job.line.split()]
     if job.beside:
         threading.Timer(2, job.beside, (address, size)).start()
-    usage = _python(checkout, "-m", "lockdoctor", *words, "--endpoints", address)
+    usage = _python(checkout, "-m", "lockdoctor", *args, "--endpoints", address)
     if job.prints.format(size) not in usage.output:
         raise BenchError(f"{job.line} did not see all of {size}: {usage.output[:300]}")
     return usage
 
 
-def _python(checkout: Path, *words: str) -> Usage:
-    return measured(["env", "-C", str(checkout), sys.executable, *words], statuses=EXAMINED)
+def _python(checkout: Path, *args: str) -> Usage:
+    return measured(["env", "-C", str(checkout), sys.executable, *args], statuses=EXAMINED)
 
 
-def cells(job: str, found: Rounds, tenth: Rounds, before: Path | None) -> Iterator[str]:
-    """Yield CPU and memory; CPU by the limit's; both by ten times those of a tenth; and before."""
-    ours = RunSpread.of(found[job, ROOT])
+def cells(job: str, usages: Rounds, tenth: Rounds, before: Path | None) -> Iterator[str]:
+    """
+    Yield a table row: CPU, memory, CPU relative to limit.py, growth, and the `before` result.
+
+    Growth compares with `tenth`, the results at a tenth of the size; 1 means linear.
+    """
+    ours = RunSpread.of(usages[job, ROOT])
     yield from (f"{ours.cpu_s:.2f}", f"{ours.peak_mb.median:.0f}")
-    pairs = list(zip(found[job, ROOT], found.get((LIMIT, ROOT), ()), strict=False))
+    pairs = list(zip(usages[job, ROOT], usages.get((LIMIT, ROOT), ()), strict=False))
     yield f"{Spread.of(a.cpu_s / b.cpu_s for a, b in pairs):.2f}" if pairs and job != LIMIT else ""
     if tenth:
         small = RunSpread.of(tenth[job, ROOT])
@@ -173,34 +177,34 @@ def cells(job: str, found: Rounds, tenth: Rounds, before: Path | None) -> Iterat
         yield f"{cpu / 10:.2f}, {memory / 10:.2f}"
     else:
         yield ""
-    if before and (job, before) in found:
-        theirs = RunSpread.of(found[job, before])
+    if before and (job, before) in usages:
+        theirs = RunSpread.of(usages[job, before])
         yield f"{theirs.cpu_s.median:.2f} s, {theirs.peak_mb.median:.0f} MB"
 
 
 def main() -> None:
-    """Print one table for each kind of work."""
+    """Print one table per workload."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("works", nargs="*", default=list(WORKS), help=", ".join(WORKS))
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--size", type=int, help="measure only this size, and so no growth")
     parser.add_argument("--before", type=Path, help="another checkout, for the same rounds")
-    given, out = parser.parse_args(), Console(width=130)
-    checkouts = [ROOT, given.before] if given.before else [ROOT]
+    args, out = parser.parse_args(), Console(width=130)
+    checkouts = [ROOT, args.before] if args.before else [ROOT]
     columns = ("job", "CPU s", "MB", "CPU / limit", "growth of CPU, MB (linear: 1)", "before")
     table = Table(*columns, box=None)
-    found: Rounds = defaultdict(list)
-    for job, words in STARTS.items():
-        for checkout in checkouts * 5 * given.rounds:
-            found[job, checkout].append(_python(checkout, *words))
-        table.add_row(job, *cells(job, found, {}, given.before))
+    usages: Rounds = defaultdict(list)
+    for job, python_args in STARTS.items():
+        for checkout in checkouts * 5 * args.rounds:
+            usages[job, checkout].append(_python(checkout, *python_args))
+        table.add_row(job, *cells(job, usages, {}, args.before))
     out.print(table)
-    for name in given.works:
-        work, table, found = WORKS[name], Table(name, *columns, box=None), {}
-        for size in [given.size] if given.size else work.sizes:
-            tenth, (found, stored) = found, measure(work, size, given.rounds, checkouts)
-            for job in (LIMIT, *(each.name for each in work.jobs)):
-                table.add_row(f"{size:,}", job, *cells(job, found, tenth, given.before))
+    for name in args.works:
+        work, table, usages = WORKS[name], Table(name, *columns, box=None), {}
+        for size in [args.size] if args.size else work.sizes:
+            tenth, (usages, stored) = usages, measure(work, size, args.rounds, checkouts)
+            for job in (LIMIT, *(work_job.name for work_job in work.jobs)):
+                table.add_row(f"{size:,}", job, *cells(job, usages, tenth, args.before))
             if stored:
                 table.add_row(f"{size:,}", "history file", "", f"{stored / 1e6:.1f}")
         out.print(table)

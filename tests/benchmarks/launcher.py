@@ -1,8 +1,8 @@
 """
-Runs a command and writes what it took into a file.
+Run a command and write its resource usage to a file.
 
-A program of its own, and a small one: Linux counts the memory of whoever starts a process as the
-least peak of that process. So it imports next to nothing, and is to be run with `python -I -S`.
+On Linux, a process's peak memory is at least that of the parent that started it. This launcher
+therefore imports almost nothing, and must be run with `python -I -S`.
 """
 
 import os
@@ -12,20 +12,20 @@ import time
 
 def main(figures: str, command: list[str]) -> int:
     """
-    Run the command on our own streams.
+    Run the command with inherited standard streams.
 
     Args:
-        figures: The file for seconds, CPU seconds and peak memory in bytes, in one line.
+        figures: Output file for elapsed seconds, CPU seconds and peak bytes, on one line.
 
     Returns:
-        The exit status of the command; a signal as its negative number.
+        The command's exit status, or the negated signal number.
     """
     started_at = time.monotonic()
     pid = os.posix_spawnp(command[0], command, os.environ)
     _, status, used = os.wait4(pid, 0)
     seconds = time.monotonic() - started_at
     unit = 1 if sys.platform == "darwin" else 1024
-    with open(figures, "w") as file:  # noqa: PTH123  # pathlib is megabytes
+    with open(figures, "w") as file:  # noqa: PTH123  # importing pathlib costs megabytes
         file.write(f"{seconds} {used.ru_utime + used.ru_stime} {used.ru_maxrss * unit}")
     return os.waitstatus_to_exitcode(status)
 

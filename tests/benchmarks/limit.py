@@ -1,7 +1,7 @@
 """
-The least that a snapshot can cost: the keys, the list of leases, one look-up of each, a few lines.
+The lower bound on a snapshot's cost: read the keys, list the leases, and look each up once.
 
-It reads with lockdoctor's client, at the same rate. It parses no flags, and judges nothing.
+It uses lockdoctor's client at the same rate, but parses no flags and does no analysis.
 """
 
 from __future__ import annotations
@@ -27,11 +27,13 @@ async def main(address: str, prefix: bytes) -> None:
         keys = (await cluster.keys(prefix, Policy().may_matter)).keys
         await cluster.leases()
         locks = {key.lease_id: key for key in keys if key.key.endswith(b"/%x" % key.lease_id)}
-        alike: Counter[object] = Counter()
-        async for read in cluster.read_leases(locks, with_keys=True):
-            if isinstance(read, LeaseSample):
-                alike[read.granted_ttl_s, read.raft_term, len(read.attached_keys or ()) > 1] += 1
-    sys.stdout.writelines(f"{number} {kind}\n" for kind, number in alike.items())
+        counts: Counter[object] = Counter()
+        async for sample in cluster.read_leases(locks, with_keys=True):
+            if isinstance(sample, LeaseSample):
+                counts[
+                    sample.granted_ttl_s, sample.raft_term, len(sample.attached_keys or ()) > 1
+                ] += 1
+    sys.stdout.writelines(f"{number} {kind}\n" for kind, number in counts.items())
 
 
 if __name__ == "__main__":

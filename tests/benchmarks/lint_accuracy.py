@@ -1,10 +1,10 @@
 """
 Accuracy of `lockdoctor lint` on public code: python -m tests.benchmarks.lint_accuracy CHECKOUTS.
 
-CHECKOUTS has the repositories of corpus/repositories.tsv as OWNER/NAME, each at its commit. The
-part `tune` was read while the rules were written, `held` once afterwards, and `later` after the
-faults of that reading were fixed. The labels are those of a language model. A function that others
-copied is counted once.
+CHECKOUTS contains the repositories of lint_corpus/repositories.tsv as OWNER/NAME, each at its
+commit. The `tune` part was used to write the rules, `held` was evaluated once afterward, and
+`later` after fixing the bugs that evaluation found. The corpus is model-labeled. A function copied
+between repositories counts once.
 """
 
 from __future__ import annotations
@@ -25,15 +25,15 @@ from lockdoctor.lint.go.syntax import parse_go
 
 CORPUS = Path(__file__).with_name("lint_corpus")
 PARTS = ("tune", "held", "later")
-OF_SESSIONS = ("session-not-closed", "repeated-session", "lock-error-leaves-session")
-"""The rules on leaks of sessions: every call that opens one was read."""
+SESSION_RULES = ("session-not-closed", "repeated-session", "lock-error-leaves-session")
+"""The session leak rules. Every call that creates a session was labeled, so recall is known."""
 
 _Z = 1.96
-"""Standard deviations on each side of a 95 % interval."""
+"""The z-score of a two-sided 95% confidence interval."""
 
 
 class Report(NamedTuple):
-    """One report, or a leak that has none, as corpus/reports.tsv has it."""
+    """A row of lint_corpus/reports.tsv: a lint report, or a leak that lint missed."""
 
     part: str
     repository: str
@@ -43,39 +43,41 @@ class Report(NamedTuple):
 
 
 def rows(name: str) -> Iterator[dict[str, str]]:
-    """Yield the lines of a table of the corpus."""
+    """Yield the rows of a corpus table."""
     with (CORPUS / f"{name}.tsv").open(encoding="utf-8", newline="") as file:
         yield from csv.DictReader(file, delimiter="\t", quoting=csv.QUOTE_NONE)
 
 
 def labels() -> dict[Report, bool]:
-    """Return whether each report is true; also of leaks that have none."""
+    """Return whether each report is a real bug. Missed leaks are included."""
     return {Report(*list(row.values())[:5]): row["label"] == "true" for row in rows("reports")}
 
 
 def first_reading(part: str) -> str:
-    """Return the numbers of a part when it was read for the first time, if they are known."""
-    read = [row for row in rows("reports") if row["part"] == part and row["first"] == "yes"]
-    return shares(part, [Report(*list(row.values())[:5]) for row in read]) if read else ""
+    """Return a part's precision and recall at its first evaluation, or "" if not recorded."""
+    first_rows = [row for row in rows("reports") if row["part"] == part and row["first"] == "yes"]
+    return (
+        shares(part, [Report(*list(row.values())[:5]) for row in first_rows]) if first_rows else ""
+    )
 
 
 def shares(part: str, reported: Collection[Report]) -> str:
-    """Return how many reports are true, and how many leaks of sessions have one."""
-    true = {each for each, is_true in labels().items() if is_true and each.part == part}
-    leaks = {each for each in true if each.rule in OF_SESSIONS}
+    """Format the precision of the reports, and their recall of session leaks."""
+    true = {report for report, is_true in labels().items() if is_true and report.part == part}
+    leaks = {report for report in true if report.rule in SESSION_RULES}
     counts = [
         (len(true & set(reported)), len(reported), "reports are true"),
         (len(leaks & set(reported)), len(leaks), "leaks are found"),
     ]
     texts = []
-    for share, total, what in counts:
+    for share, total, label in counts:
         low, high = interval(share, total)
-        texts.append(f"{share} of {total} {what} ({low:.0%} to {high:.0%})")
+        texts.append(f"{share} of {total} {label} ({low:.0%} to {high:.0%})")
     return ", ".join(texts)
 
 
 def interval(right: int, total: int) -> tuple[float, float]:
-    """Return the 95 % interval of a share, by Wilson's formula."""
+    """Return the 95% Wilson score interval of a proportion."""
     if not total:
         return 0.0, 1.0
     share, square = right / total, _Z**2 / total
@@ -84,30 +86,32 @@ def interval(right: int, total: int) -> tuple[float, float]:
     return (middle - width) / (1 + square), (middle + width) / (1 + square)
 
 
-def found_in(checkouts: Path) -> Iterator[Report]:
-    """Yield the reports on the repositories that are there, without those on copies."""
+def lint_checkouts(checkouts: Path) -> Iterator[Report]:
+    """Yield the lint reports for the checked-out repositories, skipping copied functions."""
     seen = set()
     for row in rows("repositories"):
         top = checkouts / row["repository"]
-        for each in _of_folders(top / folder for folder in row["folders"].split(" ")):
-            key = (_shape(each), each.rule)
+        for finding in _lint_directories(
+            top / directory for directory in row["folders"].split(" ")
+        ):
+            key = (_shape(finding), finding.rule)
             if key not in seen:
                 seen.add(key)
-                file = Path(each.place.file).relative_to(top).as_posix()
-                place = row["part"], row["repository"], file, str(each.place.line)
-                yield Report(*place, each.rule.value)
+                file = Path(finding.place.file).relative_to(top).as_posix()
+                location = row["part"], row["repository"], file, str(finding.place.line)
+                yield Report(*location, finding.rule.value)
 
 
-def _of_folders(folders: Iterable[Path]) -> Iterator[Finding]:
-    """Yield the findings of each folder that is there, without the folders in it."""
-    for folder in filter(Path.is_dir, folders):
-        for each in lint_paths([folder]).findings:
-            if Path(each.place.file).parent == folder:
-                yield each
+def _lint_directories(directories: Iterable[Path]) -> Iterator[Finding]:
+    """Yield the findings in each existing directory, excluding its subdirectories."""
+    for directory in filter(Path.is_dir, directories):
+        for finding in lint_paths([directory]).findings:
+            if Path(finding.place.file).parent == directory:
+                yield finding
 
 
 def _shape(finding: Finding) -> str:
-    """Return what copies of a function have in common: all but names and values."""
+    """Hash the enclosing function's syntax without names and values, so that copies match."""
     source = Path(finding.place.file).read_bytes()
     lines = source.splitlines(keepends=True)
     start = sum(map(len, lines[: finding.place.line - 1])) + len(lines[finding.place.line - 1]) // 2
@@ -126,16 +130,16 @@ def _kinds(node: Node) -> Iterator[str]:
 
 
 def main(checkouts: Path) -> None:
-    """Write the numbers of each part, today and at its first reading, and new reports."""
-    found, labelled = list(found_in(checkouts)), labels()
+    """Print each part's current and first results, then any unlabeled reports."""
+    reports, labelled = list(lint_checkouts(checkouts)), labels()
     for part in PARTS:
         if first := first_reading(part):
             sys.stdout.write(f"{part}, first reading: {first}\n")
-        today = [each for each in found if each.part == part and each in labelled]
+        today = [report for report in reports if report.part == part and report in labelled]
         sys.stdout.write(f"{part}, today: {shares(part, today)}\n")
-    for each in found:
-        if each not in labelled:
-            sys.stdout.write(f"without a label: {' '.join(each)}\n")
+    for report in reports:
+        if report not in labelled:
+            sys.stdout.write(f"without a label: {' '.join(report)}\n")
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Benchmark: what becomes of others' writes while leases are looked up."""
+"""Benchmark the effect of lease lookups on other clients' write latency."""
 
 from __future__ import annotations
 
@@ -35,25 +35,25 @@ CLIENTS = str(Path(__file__).with_name("load_clients.py"))
 
 NO_LOOKUPS = "no_lookups"
 MARGIN_S = 1.5
-"""Look-ups begin so long before the puts, and go on so long after them."""
+"""Lookups start this long before the puts, and continue this long after them."""
 
-ENDS_TIMEOUT_S = 60.0
+EXIT_TIMEOUT_S = 60.0
 
 SCANNED = 2_000
-"""The locks of the scan during which others write."""
+"""Number of locks in the scan that runs during the puts."""
 
 SCANNED_TTL_S = 60
-"""That of Go's sessions."""
+"""The default TTL of Go sessions."""
 
 SCAN_S = 50.0
-"""Seconds of puts for each scan: it takes 42 s to see these leases renewed twice."""
+"""Seconds of puts per scan. Observing two renewals of these leases takes 42s."""
 
 TABLE_WIDTH = 110
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Turn:
-    """How the puts fared in one repeat, and what was looked up meanwhile."""
+    """Put latency, put rate and concurrent lookup rate in one repeat."""
 
     p50_ms: float
     p99_ms: float
@@ -63,7 +63,7 @@ class Turn:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Load:
-    """The same several times."""
+    """Put latency, put rate and concurrent lookup rate over all repeats."""
 
     p50_ms: Spread
     p99_ms: Spread
@@ -72,7 +72,7 @@ class Load:
 
     @classmethod
     def of(cls, turns: Sequence[Turn]) -> Load:
-        """Sum up at least one turn."""
+        """Summarize one or more repeats."""
         return cls(
             p50_ms=Spread.of(turn.p50_ms for turn in turns),
             p99_ms=Spread.of(turn.p99_ms for turn in turns),
@@ -106,42 +106,42 @@ def main() -> None:
 
 
 def measure(leases: int, repeats: int, seconds: float) -> tuple[dict[str, Load], list[str]]:
-    """Put keys without look-ups, then beside each client in turn; repeatedly."""
-    with tempfile.TemporaryDirectory() as folder, EtcdServer(Path(folder)) as server:
-        found = granted(server, Path(folder) / "leases.txt", leases)
-        readers, missing = commands(found, seconds + 2 * MARGIN_S)
+    """Measure puts without lookups, then alongside each lookup client, `repeats` times."""
+    with tempfile.TemporaryDirectory() as directory, EtcdServer(Path(directory)) as server:
+        granted_leases = granted(server, Path(directory) / "leases.txt", leases)
+        readers, missing = commands(granted_leases, seconds + 2 * MARGIN_S)
         turns: dict[str, list[Turn]] = {name: [] for name in readers}
         for repeat in range(repeats):
             for name, command in readers.items():
                 say(f"repeat {repeat + 1} of {repeats}: puts beside {name}")
                 turns[name].append(turn(server.address, seconds, command))
-    return {name: Load.of(taken) for name, taken in turns.items()}, missing
+    return {name: Load.of(results) for name, results in turns.items()}, missing
 
 
 def beside_scan(repeats: int) -> Spread:
     """
-    Return p99 of puts during a whole scan, by p99 without one.
+    Return the p99 put latency during a full scan, divided by the p99 without one.
 
-    etcd has a core of its own. The scan gets what the writers leave of the others, as if it ran on
-    another machine: what it costs them there is not etcd's doing.
+    etcd gets its own core. The scan runs at idle priority on the others, as if on another machine,
+    so that competing with the writers for CPU does not count as load on etcd.
     """
     scan = ["chrt", "--idle", "0", LOCKDOCTOR, "scan", "--no-history", "--prefix", PREFIX.decode()]
     ratios = []
-    with tempfile.TemporaryDirectory() as folder, alone_on_a_core(Path(folder)) as server:
+    with tempfile.TemporaryDirectory() as directory, alone_on_a_core(Path(directory)) as server:
         take_locks(server.address, PREFIX, SCANNED, SCANNED_TTL_S)
         with running([sys.executable, CLIENTS, "renew", server.address, f"{SCANNED_TTL_S}"]):
             for repeat in range(repeats):
                 say(f"repeat {repeat + 1} of {repeats}: puts without a scan, and during one")
                 alone = p99(puts(server.address, SCAN_S))
-                ratios.append(_during([*scan, "--endpoints", server.endpoint], server) / alone)
+                ratios.append(_p99_during([*scan, "--endpoints", server.endpoint], server) / alone)
     return Spread.of(ratios)
 
 
 @contextmanager
-def alone_on_a_core(folder: Path) -> Iterator[EtcdServer]:
-    """Run an etcd on the first core, and all that this process starts meanwhile on the others."""
+def alone_on_a_core(directory: Path) -> Iterator[EtcdServer]:
+    """Pin etcd to the first core, and processes started inside the block to the others."""
     cores = sorted(os.sched_getaffinity(0))
-    server = EtcdServer(folder)
+    server = EtcdServer(directory)
     os.sched_setaffinity(0, cores[:1])
     try:
         with server:
@@ -151,7 +151,7 @@ def alone_on_a_core(folder: Path) -> Iterator[EtcdServer]:
         os.sched_setaffinity(0, cores)
 
 
-def _during(scan: Sequence[str], server: EtcdServer) -> float:
+def _p99_during(scan: Sequence[str], server: EtcdServer) -> float:
     with running(scan) as scanner:
         took_ms = puts(server.address, SCAN_S)
         if scanner.poll() not in EXAMINED:
@@ -160,9 +160,9 @@ def _during(scan: Sequence[str], server: EtcdServer) -> float:
 
 
 def commands(leases: Leases, seconds: float) -> tuple[dict[str, list[str]], list[str]]:
-    """Say how to run each client for so long, and which this machine lacks."""
+    """Return each lookup client's command line, and the reasons why any are missing."""
     ours = [sys.executable, CLIENTS, "look-ups", leases.address, str(leases.path), f"{seconds}"]
-    found = {
+    by_client = {
         NO_LOOKUPS: [],
         "lockdoctor": [*ours, f"{MAX_LOOKUPS_PER_S}"],
         "lockdoctor_unpaced": [*ours, f"{math.inf}"],
@@ -170,20 +170,20 @@ def commands(leases: Leases, seconds: float) -> tuple[dict[str, list[str]], list
     try:
         client = str(build("lookups"))
     except (NoGoError, BuildError) as error:
-        return found, [str(error)]
-    words = ["-endpoint", leases.address, "-leases", str(leases.path), "-goroutines", "64"]
-    return found | {"go_64_unpaced": [client, *words, "-for", f"{seconds}s"]}, []
+        return by_client, [str(error)]
+    flags = ["-endpoint", leases.address, "-leases", str(leases.path), "-goroutines", "64"]
+    return by_client | {"go_64_unpaced": [client, *flags, "-for", f"{seconds}s"]}, []
 
 
 def turn(address: str, seconds: float, command: Sequence[str], margin_s: float = MARGIN_S) -> Turn:
     """
-    Put keys for so long, while a command, if there is one, looks leases up.
+    Measure puts for `seconds` while `command`, if any, looks up leases.
 
     Args:
-        margin_s: How long before that the command is started.
+        margin_s: How long before the puts to start the command.
 
     Raises:
-        BenchError: Either failed.
+        BenchError: The writer or the command failed.
     """
     if command:
         with running(command) as reader:
@@ -201,19 +201,19 @@ def turn(address: str, seconds: float, command: Sequence[str], margin_s: float =
 
 
 def puts(address: str, seconds: float) -> list[float]:
-    """Put keys for so long; return how long each put took, in milliseconds."""
+    """Put keys for `seconds`, and return each put's latency in milliseconds."""
     with running([sys.executable, CLIENTS, "puts", address, f"{seconds}"]) as writer:
         return list(json.loads(output(writer))["took_ms"])
 
 
 def p99(took_ms: Sequence[float]) -> float:
-    """Return what one put in a hundred took longer than."""
+    """Return the 99th percentile."""
     return sorted(took_ms)[int(len(took_ms) * 0.99)]
 
 
 @contextmanager
 def running(command: Sequence[str]) -> Iterator[subprocess.Popen[str]]:
-    """Run a command while the block lasts."""
+    """Start a command, and kill it when the block exits."""
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         try:
             yield process
@@ -223,27 +223,27 @@ def running(command: Sequence[str]) -> Iterator[subprocess.Popen[str]]:
 
 def output(process: subprocess.Popen[str]) -> str:
     """
-    Wait for the end of a command, and give what it printed.
+    Wait for a process to exit, and return its standard output.
 
     Raises:
-        BenchError: It failed.
+        BenchError: The exit status was not 0.
     """
-    said, _ = process.communicate(timeout=ENDS_TIMEOUT_S)
+    stdout, _ = process.communicate(timeout=EXIT_TIMEOUT_S)
     if process.returncode:
         raise BenchError(f"it ended with {process.returncode}")
-    return said
+    return stdout
 
 
 def table(loads: Mapping[str, Load]) -> Table:
-    """Lay the turns out, one client a row."""
-    found = Table(title="Puts of others, while leases are looked up")
+    """Build a table with one row per client."""
+    grid = Table(title="Puts of others, while leases are looked up")
     for number, column in enumerate(("by", "look-ups/s", "puts/s", "p50 ms", "p99 ms")):
-        found.add_column(column, justify="right" if number else "left", no_wrap=True)
+        grid.add_column(column, justify="right" if number else "left", no_wrap=True)
     for name, load in loads.items():
-        figures = (load.lookups_per_s, load.puts_per_s)
-        moments = (load.p50_ms, load.p99_ms)
-        found.add_row(name, *(f"{f:,.0f}" for f in figures), *(f"{m:.1f}" for m in moments))
-    return found
+        rates = (load.lookups_per_s, load.puts_per_s)
+        latencies = (load.p50_ms, load.p99_ms)
+        grid.add_row(name, *(f"{f:,.0f}" for f in rates), *(f"{m:.1f}" for m in latencies))
+    return grid
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
 """
-Puts keys or looks leases up for some seconds, and prints what that took as JSON; or renews leases.
+Load generators that put keys, look up leases or send keepalives, and print results as JSON.
 
-Each is a process of its own: neither waits for the other's Python.
+Each runs in its own process, so they do not compete for one interpreter.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ from lockdoctor.runtime.clock import SystemClock
 
 WRITERS = 8
 PAUSE_S = 0.005
-"""Between two puts of one writer: a service that writes, not a storm."""
+"""Pause between one writer's puts, to model a normal service instead of saturating etcd."""
 
 KEYS = 100
 
 
 async def puts(address: str, seconds: str) -> dict[str, list[float]]:
-    """Put small values from several writers; how long each put took, in milliseconds."""
+    """Put small values from several writers, and return each put's latency in milliseconds."""
     took_ms: list[float] = []
     async with grpc.aio.insecure_channel(address) as channel:
         put = stubs.KVStub(channel).Put
@@ -51,7 +51,7 @@ async def puts(address: str, seconds: str) -> dict[str, list[float]]:
 
 
 async def look_ups(address: str, leases: str, seconds: str, max_rate: str) -> dict[str, float]:
-    """Look the leases of a file up again and again, as a scan does."""
+    """Repeatedly look up the leases listed in a file, as a scan does."""
     text = await asyncio.to_thread(Path(leases).read_text, encoding="ascii")
     ids = [LeaseId(int(line)) for line in text.split()]
     cluster = await connect(
@@ -72,7 +72,7 @@ async def look_ups(address: str, leases: str, seconds: str, max_rate: str) -> di
 
 
 async def renew(address: str, ttl_s: str) -> None:
-    """Renew every lease somewhat sooner than a third of its TTL, without an end."""
+    """Keep every lease alive until killed, renewing slightly more often than every TTL/3."""
     async with grpc.aio.insecure_channel(address) as channel:
         client = stubs.LeaseStub(channel)
         leases = (await client.LeaseLeases(rpc.LeaseLeasesRequest())).leases
@@ -90,9 +90,9 @@ ACTIONS: dict[str, Callable[..., Awaitable[object]]] = {
 }
 
 
-async def main(what: str, *words: str) -> None:
-    """Do one of them."""
-    sys.stdout.write(json.dumps(await ACTIONS[what](*words)))
+async def main(action: str, *args: str) -> None:
+    """Run the named action and print its result."""
+    sys.stdout.write(json.dumps(await ACTIONS[action](*args)))
 
 
 if __name__ == "__main__":

@@ -1,11 +1,11 @@
 """
-Benchmark: lease look-ups side by side, how many a verdict takes, and what a long history costs.
+Benchmark lease lookup rates by client, lookups per verdict, and the cost of a long history.
 
-Each client has a process of its own. The clients take turns, and ratios are taken within a round,
-because other load on the machine slows both sides. Rates and CPU leave out start and connection,
-but for etcdctl, which starts for each look-up.
+Each client runs in its own process. Clients alternate and ratios are computed within a round, so
+other load on the machine affects both sides. Rates and CPU exclude startup and connecting, except
+for etcdctl, which starts once per lookup.
 
-These options make it quicker: --leases 2000 --repeats 2 --days 1.
+For a quicker run, use --leases 2000 --repeats 2 --days 1.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ TABLE_WIDTH = 130
 
 AGED_LOCKS = 1_000
 
-said = Console(stderr=True)
+stderr_console = Console(stderr=True)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -52,28 +52,28 @@ class Options:
 
 
 def main() -> None:
-    """Measure, print what was found as it comes, and write build/bench.json."""
-    chosen, out = options(), Console(width=TABLE_WIDTH)
-    lookups = side_by_side(chosen)
+    """Run the benchmarks, print each result, and write build/bench.json."""
+    args, out = options(), Console(width=TABLE_WIDTH)
+    lookups = side_by_side(args)
     out.print(lookups_table(lookups))
     out.print(*(f"Not measured: {why}" for why in lookups.missing), sep="\n", markup=False)
     out.print(decided_line(decided()), markup=False, highlight=False)
-    say(f"storing {chosen.days:g} days of checks, then checking with them and without")
-    old = aged(chosen.days, AGED_LOCKS, chosen.repeats)
-    out.print(aged_line(old), markup=False, highlight=False)
+    say(f"storing {args.days:g} days of checks, then checking with them and without")
+    history_cost = aged(args.days, AGED_LOCKS, args.repeats)
+    out.print(aged_line(history_cost), markup=False, highlight=False)
     results = {
         "machine": machine(),
-        "leases": chosen.leases,
-        "repeats": chosen.repeats,
+        "leases": args.leases,
+        "repeats": args.repeats,
         **asdict(lookups),
-        "aged": asdict(old),
+        "aged": asdict(history_cost),
     }
     RESULT.parent.mkdir(exist_ok=True)
     RESULT.write_text(json.dumps(results, indent=2) + "\n", encoding="utf-8")
 
 
 def options() -> Options:
-    """Read the command line."""
+    """Parse the command line."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--leases", type=int, default=20_000, help="to look up side by side")
     parser.add_argument("--repeats", type=int, default=5, help="of everything but the sampling")
@@ -82,22 +82,24 @@ def options() -> Options:
 
 
 def side_by_side(options: Options) -> Lookups:
-    """Let every contender look up the same leases of one etcd in turn, and all that repeatedly."""
-    found, missing = contenders()
-    turns: dict[str, list[Turn]] = {name: [] for name in found}
-    with tempfile.TemporaryDirectory() as folder, EtcdServer(Path(folder)) as server:
-        leases = granted(server, Path(folder) / "leases.txt", options.leases)
+    """Have each client look up the same leases on one etcd, once per repeat."""
+    clients, missing = contenders()
+    turns: dict[str, list[Turn]] = {name: [] for name in clients}
+    with tempfile.TemporaryDirectory() as directory, EtcdServer(Path(directory)) as server:
+        leases = granted(server, Path(directory) / "leases.txt", options.leases)
         for repeat in range(options.repeats):
-            for name, look_up in found.items():
+            for name, look_up in clients.items():
                 say(f"repeat {repeat + 1} of {options.repeats}: {name}")
                 turns[name].append(look_up(leases))
-    rates = {name: [turn.rate for turn in taken] for name, taken in turns.items()}
-    cpu_us = {name: [turn.cpu_us_per_lookup for turn in taken] for name, taken in turns.items()}
+    rates = {name: [turn.rate for turn in results] for name, results in turns.items()}
+    cpu_us = {name: [turn.cpu_us_per_lookup for turn in results] for name, results in turns.items()}
     return Lookups(
         missing=missing,
         rates=spreads(rates),
         cpu_us_per_lookup=spreads(cpu_us),
-        peak_mb=spreads({name: [turn.peak_mb for turn in taken] for name, taken in turns.items()}),
+        peak_mb=spreads(
+            {name: [turn.peak_mb for turn in results] for name, results in turns.items()}
+        ),
         ratios=ratios(rates, OURS),
         cpu_ratios=ratios(cpu_us, OURS),
     )
@@ -112,7 +114,7 @@ def granted(server: EtcdServer, path: Path, count: int) -> Leases:
 
 
 def machine() -> dict[str, str | int | None]:
-    """Say what the figures were measured on."""
+    """Describe the machine and software versions used for the measurements."""
     return {
         "system": f"{platform.system()} {platform.machine()}",
         "cores": os.cpu_count(),
@@ -123,9 +125,9 @@ def machine() -> dict[str, str | int | None]:
     }
 
 
-def say(what: str) -> None:
-    """Tell on standard error what is going on."""
-    said.print(what, markup=False, highlight=False)
+def say(message: str) -> None:
+    """Print a progress message to standard error."""
+    stderr_console.print(message, markup=False, highlight=False)
 
 
 if __name__ == "__main__":

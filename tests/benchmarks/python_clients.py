@@ -1,7 +1,7 @@
 """
-Looks leases up as one of the contenders in Python, and prints what that took as JSON.
+Look up leases with one of the Python clients, and print the measurements as JSON.
 
-A process of its own for each turn, so that its CPU and memory are nobody else's.
+Each repeat runs in a new process, so CPU and memory are attributed to that client alone.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ from lockdoctor.etcd.protos import rpc, stubs
 from lockdoctor.locks.leases import LeaseId, LeaseSample
 from lockdoctor.runtime.clock import SystemClock
 
-AT_ONCE = 64
-"""Look-ups on their way at once of the client without lockdoctor."""
+CONCURRENCY = 64
+"""Concurrent lookups of the plain grpc.aio client."""
 
 
 class Stopwatch:
-    """Time and CPU from its making on."""
+    """Measures elapsed and CPU time since its creation."""
 
     def __init__(self) -> None:
         """Start."""
@@ -37,7 +37,7 @@ class Stopwatch:
         self._cpu_s = time.process_time()
 
     def result(self, found: int) -> dict[str, float]:
-        """Say what was found in which time; CPU counts all threads, the kernel's part included."""
+        """Return the lease count and the times. CPU is user plus system time of all threads."""
         return {
             "found": found,
             "seconds": time.monotonic() - self._started_at,
@@ -48,33 +48,33 @@ class Stopwatch:
 async def lockdoctor(
     address: str, leases: list[LeaseId], *, is_pipelined: bool = True
 ) -> dict[str, float]:
-    """Read them as a scan does, at any rate."""
+    """Look up the leases as a scan does, without a rate limit."""
     settings = ConnectionSettings(endpoints=(address,))
     cluster = await connect(settings, SystemClock(), math.inf, is_pipelined=is_pipelined)
     try:
         async for _ in cluster.read_leases(leases[:1], with_keys=False):
             pass  # connects
-        watch = Stopwatch()
+        stopwatch = Stopwatch()
         answers = [answer async for answer in cluster.read_leases(leases, with_keys=False)]
         found = sum(isinstance(answer, LeaseSample) for answer in answers)
-        return watch.result(0 if cluster.notes else found)  # a note means another way was taken
+        return stopwatch.result(0 if cluster.notes else found)  # a note indicates a fallback
     finally:
         await cluster.close()
 
 
 async def grpc_aio(address: str, leases: list[LeaseId]) -> dict[str, float]:
-    """Call the bare stub, a number of calls at a time."""
+    """Look up the leases by calling the gRPC stub concurrently."""
     async with grpc.aio.insecure_channel(address) as channel:
         look_up = stubs.LeaseStub(channel).LeaseTimeToLive
         await look_up(rpc.LeaseTimeToLiveRequest(ID=leases[0]))  # connects
-        watch = Stopwatch()
+        stopwatch = Stopwatch()
         ids = iter(leases)
 
         async def work() -> list[Any]:
             return [await look_up(rpc.LeaseTimeToLiveRequest(ID=lease_id)) for lease_id in ids]
 
-        crews = await asyncio.gather(*(work() for _ in range(AT_ONCE)))
-        return watch.result(sum(answer.grantedTTL > 0 for crew in crews for answer in crew))
+        batches = await asyncio.gather(*(work() for _ in range(CONCURRENCY)))
+        return stopwatch.result(sum(answer.grantedTTL > 0 for batch in batches for answer in batch))
 
 
 CLIENTS: dict[str, Callable[[str, list[LeaseId]], Awaitable[dict[str, float]]]] = {
@@ -85,7 +85,7 @@ CLIENTS: dict[str, Callable[[str, list[LeaseId]], Awaitable[dict[str, float]]]] 
 
 
 async def main(name: str, address: str, leases: str) -> None:
-    """Let one of the clients look up the leases of a file, a decimal ID on each line."""
+    """Run the named client on a file that lists one decimal lease ID per line."""
     text = await asyncio.to_thread(Path(leases).read_text, encoding="ascii")
     ids = [LeaseId(int(line)) for line in text.split()]
     sys.stdout.write(json.dumps(await CLIENTS[name](address, ids)))

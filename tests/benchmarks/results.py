@@ -1,4 +1,4 @@
-"""What the benchmark has found, in the names of build/bench.json."""
+"""Benchmark results, with the field names used in build/bench.json."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ from tests.benchmarks.figures import Spread
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Lookups:
-    """Look-ups side by side."""
+    """Results of the lease lookup benchmark, by client."""
 
     missing: Sequence[str]
-    """Which contenders this machine lacks, and why."""
+    """The reasons why any clients are unavailable on this machine."""
     rates: Mapping[str, Spread]
-    """Look-ups a second, by contender."""
+    """Lookups per second, by client."""
     cpu_us_per_lookup: Mapping[str, Spread]
     peak_mb: Mapping[str, Spread]
     ratios: Mapping[str, Spread]
-    """Our rate by theirs, taken within each repeat."""
+    """lockdoctor's rate divided by each client's, per repeat."""
     cpu_ratios: Mapping[str, Spread]
-    """Our CPU by theirs, likewise."""
+    """lockdoctor's CPU time divided by each client's, per repeat."""

@@ -1,4 +1,4 @@
-"""Whole runs of lockdoctor, from the start of the process to its end."""
+"""Measure full lockdoctor runs, from process start to exit."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ LOCKDOCTOR = str(Path(sys.executable).with_name("lockdoctor"))
 PREFIX = b"/bench/"
 
 EXAMINED = (0, 1, 2, 3)
-"""One look judges no lock, which is 3. What was read is compared besides."""
+"""Accepted exit statuses. A single sample classifies no lock, which exits with 3."""
 
 TIMEOUT = "10m"
 
@@ -29,32 +29,32 @@ KEPT_TTL_S = 5
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Decided:
-    """How many look-ups it took to judge locks that are renewed."""
+    """The number of lookups needed to classify locks that are kept alive."""
 
     verdicts: dict[str, int]
     """Locks by verdict."""
     lookups: int
     lookups_per_verdict: float
-    """Undetermined is none."""
+    """Lookups per classified lock. Undetermined locks do not count."""
     seconds: float
 
 
 def decided() -> dict[str, Decided]:
     """
-    Judge locks that are kept alive, each a third of its TTL.
+    Classify locks whose leases are renewed every third of their TTL.
 
     Returns:
-        How a scan without a history does, and a check that finds an earlier one in it.
+        Results of a scan without history, and of a check with one prior run.
     """
     with (
-        tempfile.TemporaryDirectory() as folder,
-        EtcdServer(Path(folder)) as server,
+        tempfile.TemporaryDirectory() as directory,
+        EtcdServer(Path(directory)) as server,
         closing(LockClient(server.address)) as client,
     ):
         for number in range(KEPT):
             Mutex(client.open_session(KEPT_TTL_S), b"%s%d" % (PREFIX, number)).enqueue()
         check = ["check", "--max-hold", "1s", "--format", "json"]
-        check += ["--history", str(Path(folder) / "history")]
+        check += ["--history", str(Path(directory) / "history")]
         _run(server, check)
         without = _decided(_scan(server, "--format", "json"))  # takes longer than the TTL
         return {"without_history": without, "with_history": _decided(_run(server, check))}
@@ -76,6 +76,6 @@ def _scan(server: EtcdServer, *flags: str) -> Usage:
     return _run(server, ["scan", "--no-history", "--timeout", TIMEOUT, *flags])
 
 
-def _run(server: EtcdServer, words: Sequence[str]) -> Usage:
-    where = ["--endpoints", server.endpoint, "--prefix", PREFIX.decode()]
-    return measured([LOCKDOCTOR, *words, *where], statuses=EXAMINED)
+def _run(server: EtcdServer, args: Sequence[str]) -> Usage:
+    target_flags = ["--endpoints", server.endpoint, "--prefix", PREFIX.decode()]
+    return measured([LOCKDOCTOR, *args, *target_flags], statuses=EXAMINED)

@@ -1,4 +1,4 @@
-"""What it costs to plan the looks at a million leases, without an etcd: memory, CPU, looks."""
+"""Benchmark the memory, CPU and lookups needed to sample a million leases, without etcd."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ from tests.support.paths import ROOT
 
 RESULT = ROOT / "build" / "bench-schedule.json"
 
-NEEDED = 2
-"""Renewals to be proven of each lease."""
+RENEWALS_NEEDED = 2
+"""Renewals to prove for each lease."""
 TTL_S = 60
-PER_S = 5_000
-"""Look-ups a second, as a scan is paced."""
+LOOKUPS_PER_S = 5_000
+"""Lookups per second, matching a scan's rate limit."""
 WINDOW_S = 3_600.0
 TERM = 2
 MEGA = 1e6
@@ -38,7 +38,7 @@ class LeapingClock:
     """A clock whose sleep takes no time."""
 
     def __init__(self) -> None:
-        """Start at a moment of its own."""
+        """Start at an arbitrary fixed time."""
         self.at = 1_790_000_000.0
 
     def now(self) -> float:
@@ -46,25 +46,25 @@ class LeapingClock:
         return self.at
 
     async def sleep(self, seconds: float) -> None:
-        """Be there already."""
+        """Advance the clock without waiting."""
         self.at += seconds
         await asyncio.sleep(0)
 
 
-class Renewed:
-    """What the sampler asks of a cluster: leases that are renewed every third of their TTL."""
+class RenewingCluster:
+    """A fake cluster whose leases are renewed every third of their TTL."""
 
     def __init__(self, clock: LeapingClock) -> None:
-        """Answer at the pace of a scan."""
+        """Use `clock` to simulate a scan's rate limit."""
         self._clock = clock
 
     async def read_leases(
         self, lease_ids: Iterable[LeaseId], *, with_keys: bool
     ) -> AsyncIterator[Sample | FailedSample]:
-        """Look up leases; those asked together are answered together."""
+        """Look up leases. All samples in a batch share their timestamps."""
         ids = list(lease_ids)
         asked_at = self._clock.at
-        self._clock.at += len(ids) / PER_S
+        self._clock.at += len(ids) / LOOKUPS_PER_S
         for lease_id in ids:
             renewed_for_s = math.fmod(asked_at + lease_id * 0.618, TTL_S / 3)
             yield LeaseSample(
@@ -79,37 +79,37 @@ class Renewed:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Planned:
-    """What the looks at many leases took."""
+class SamplingCost:
+    """The cost of sampling many leases."""
 
     leases: int
     looks_per_lease: float
     simulated_s: float
-    """At the pace of a scan; at the least, looks by rate."""
+    """Simulated duration, which is at least the number of lookups divided by the rate limit."""
     cpu_s: float
     cpu_us_per_look: float
     planned_mb: float
-    """Before the first look: what is to be looked at, and when."""
+    """Memory used by the schedule before the first lookup."""
     peak_mb: float
-    """With all that was read, which is kept to be judged."""
+    """Peak memory, including all samples kept for analysis."""
 
 
-def plan(leases: int) -> Planned:
-    """Look at so many leases until each is proven to be renewed."""
+def plan(leases: int) -> SamplingCost:
+    """Sample `leases` leases until each is proven to be kept alive."""
     clock = LeapingClock()
     sampler = LeaseSampler(
-        cast("Cluster", Renewed(clock)), clock, StopRequest(), clock.at + WINDOW_S
+        cast("Cluster", RenewingCluster(clock)), clock, StopRequest(), clock.at + WINDOW_S
     )
     before_mb, began, began_at = peak_mb(), time.process_time(), clock.at
     for number in range(1, leases + 1):
         key = LockKey(
             key=b"", create_revision=1, mod_revision=1, version=1, lease_id=LeaseId(number)
         )
-        sampler.track(key, NEEDED)
+        sampler.track(key, RENEWALS_NEEDED)
     planned_mb = peak_mb() - before_mb
     asyncio.run(sampler.run(partial(asyncio.sleep, 0)))
     cpu_s = time.process_time() - began
-    return Planned(
+    return SamplingCost(
         leases=leases,
         looks_per_lease=sampler.lookup_count / leases,
         simulated_s=clock.at - began_at,
@@ -121,13 +121,13 @@ def plan(leases: int) -> Planned:
 
 
 def peak_mb() -> float:
-    """The most memory that this process has had."""
+    """Return this process's peak memory in megabytes."""
     unit = 1 if sys.platform == "darwin" else 1024
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * unit / MEGA
 
 
 def main() -> None:
-    """Plan, print what it took, and write build/bench-schedule.json."""
+    """Run the benchmark, print the results, and write build/bench-schedule.json."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--leases", type=int, default=1_000_000)
     planned = plan(parser.parse_args().leases)

@@ -1,4 +1,4 @@
-"""A check with the history of a fleet in PostgreSQL, beside the same check with an empty one."""
+"""Benchmark `check` with a fleet's history in PostgreSQL against a new history."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ MONTH = DATA / "history" / "month.sql"
 
 
 def main() -> None:
-    """Fill one of two histories, check with both in turn, and print the ratio of their times."""
+    """Fill one of two histories, alternate checks between them, and print the ratio of times."""
     programs = find_postgres()
     if programs is None:
         raise SystemExit("no PostgreSQL; on Debian: apt-get install postgresql")
@@ -30,7 +30,7 @@ def main() -> None:
     postgres = PostgresServer(programs)
     try:
         postgres.start()
-        with tempfile.TemporaryDirectory() as folder, EtcdServer(Path(folder)) as etcd:
+        with tempfile.TemporaryDirectory() as directory, EtcdServer(Path(directory)) as etcd:
             take_locks(etcd.address, PREFIX, LOCKS, TTL_S)
             young, old = str(postgres.new_history()), str(postgres.new_history())
             _check(etcd, young)
@@ -49,9 +49,9 @@ def main() -> None:
 
 
 def _check(etcd: EtcdServer, history: str) -> Usage:
-    words = [LOCKDOCTOR, "check", "--endpoints", etcd.endpoint, "--prefix", PREFIX.decode()]
+    command = [LOCKDOCTOR, "check", "--endpoints", etcd.endpoint, "--prefix", PREFIX.decode()]
     limits = ("--max-ttl", f"{TTL_S}s", "--max-hold", f"{TTL_S}s")
-    return measured([*words, *limits, "--history", history], statuses=EXAMINED)
+    return measured([*command, *limits, "--history", history], statuses=EXAMINED)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""The benchmark's figures as tables: the median, and least and most in brackets."""
+"""Format benchmark results. Repeated measurements are shown as `median (min-max)`."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.benchmarks.scans import KEPT, KEPT_TTL_S, Decided
 
 
 def lookups_table(lookups: Lookups) -> Table:
-    """Lay the contenders out, one a row."""
+    """Build a table with one row per client."""
     caption = f"etcdctl: from {ETCDCTL_SAMPLE} look-ups in each repeat, a process for each"
     table = _table("contender", "look-ups/s", "CPU us each", "MB", "rate", "CPU")
     table.title = f"Lease look-ups, and {OURS}'s rate and CPU, in times of each contender's"
@@ -29,12 +29,14 @@ def lookups_table(lookups: Lookups) -> Table:
 
 
 def decided_line(decided: Mapping[str, Decided]) -> str:
-    """Say how many look-ups a verdict takes."""
-    said = "; ".join(f"{name.replace('_', ' ')} {_said(each)}" for name, each in decided.items())
-    return f"{KEPT} locks on renewed leases of {KEPT_TTL_S} s, {said}"
+    """Format the number of lookups per verdict."""
+    summary = "; ".join(
+        f"{name.replace('_', ' ')} {_format_verdicts(result)}" for name, result in decided.items()
+    )
+    return f"{KEPT} locks on renewed leases of {KEPT_TTL_S} s, {summary}"
 
 
-def _said(decided: Decided) -> str:
+def _format_verdicts(decided: Decided) -> str:
     verdicts = ", ".join(f"{count} {verdict}" for verdict, count in decided.verdicts.items())
     return (
         f"{verdicts} after {decided.seconds:.1f} s,"
@@ -43,7 +45,7 @@ def _said(decided: Decided) -> str:
 
 
 def aged_line(aged: Aged) -> str:
-    """Say what a long history costs."""
+    """Format the cost of a long history."""
     return (
         f"A check of {aged.locks:,} locks: {aged.young.seconds:.2f} s with a young history,"
         f" {aged.aged.seconds:.2f} s with one of {aged.runs:,} runs ({aged.file_mb:.0f} MB,"

@@ -1,4 +1,4 @@
-"""The benchmark measures what it says, on a small scale."""
+"""Small-scale smoke tests for the lookup, job, history and scheduling benchmarks."""
 
 from __future__ import annotations
 
@@ -27,17 +27,16 @@ def leases(etcd: EtcdServer, tmp_path_factory: pytest.TempPathFactory) -> Leases
     return granted(etcd, tmp_path_factory.mktemp("bench") / "leases.txt", COUNT)
 
 
-def test_every_contender_finds_every_lease(leases: Leases) -> None:
-    """Each that this machine has gives figures; those in Python are always there."""
-    found, missing = contenders()
-    assert set(PYTHON) <= set(found)
-    assert len(found) + len(missing) >= len(PYTHON) + 2
-    turns = [look_up(leases) for look_up in found.values()]
+def test_every_available_client_reports_rate_cpu_and_memory(leases: Leases) -> None:
+    """The Python clients are always available; etcdctl and Go may be missing."""
+    clients, missing = contenders()
+    assert set(PYTHON) <= set(clients)
+    assert len(clients) + len(missing) >= len(PYTHON) + 2
+    turns = [look_up(leases) for look_up in clients.values()]
     assert all(turn.rate > 0 and turn.cpu_us_per_lookup > 0 < turn.peak_mb for turn in turns)
 
 
-def test_a_lease_that_is_not_found_is_an_error(leases: Leases, tmp_path: Path) -> None:
-    """Nobody gets a rate for answers that say nothing."""
+def test_unknown_leases_raise_bench_error_for_every_client(leases: Leases, tmp_path: Path) -> None:
     ids = [LeaseId(lease ^ 1 << 60) for lease in leases.ids]
     path = tmp_path / "unknown.txt"
     path.write_text("\n".join(map(str, ids)), encoding="ascii")
@@ -48,24 +47,23 @@ def test_a_lease_that_is_not_found_is_an_error(leases: Leases, tmp_path: Path) -
 
 
 @pytest.mark.parametrize("name", ["locks", "waiters", "findings"])
-def test_each_job_is_measured_beside_the_limit(name: str) -> None:
-    """A job that does not see all of its work is an error."""
-    found, _ = measure(WORKS[name], 30, 1, [ROOT])
+def test_every_job_is_measured_alongside_the_lower_bound(name: str) -> None:
+    """`measure` raises if a job does not process its whole workload."""
+    usages, _ = measure(WORKS[name], 30, 1, [ROOT])
 
-    assert found[LIMIT, ROOT][0].output.split()[0] in {"30", "31"}
+    assert usages[LIMIT, ROOT][0].output.split()[0] in {"30", "31"}
     for job in WORKS[name].jobs:
-        assert list(cells(job.name, found, found, None))[-1] == "0.10, 0.10"
+        assert list(cells(job.name, usages, usages, None))[-1] == "0.10, 0.10"
 
 
-def test_a_check_is_measured_with_a_past_and_without() -> None:
-    """Both look every lease up once, and the history that was made up is believed."""
-    found = aged(days=0.1, locks=20, repeats=1)
-    assert found.runs == 29
-    assert found.ratio.median > 0
+def test_check_is_measured_with_long_and_new_history() -> None:
+    """`aged` raises unless both first checks look up each lease once and all stored runs load."""
+    cost = aged(days=0.1, locks=20, repeats=1)
+    assert cost.runs == 29
+    assert cost.ratio.median > 0
 
 
-def test_planning_needs_no_etcd() -> None:
-    """Three looks prove two renewals of a lease, however many leases there are."""
-    found = plan(3_000)
-    assert found.looks_per_lease == 3.0
-    assert found.cpu_s > 0
+def test_proving_two_renewals_takes_three_lookups_per_lease() -> None:
+    cost = plan(3_000)
+    assert cost.looks_per_lease == 3.0
+    assert cost.cpu_s > 0

@@ -1,4 +1,4 @@
-"""What a command takes is told as its own."""
+"""Tests for measuring a command's resource usage."""
 
 from __future__ import annotations
 
@@ -9,8 +9,7 @@ import pytest
 from tests.benchmarks.usage import BenchError, measured
 
 
-def test_memory_is_the_commands_own() -> None:
-    """Neither the memory of the tests nor of the launcher counts, that of the command does."""
+def test_peak_memory_excludes_test_process_and_launcher() -> None:
     small = measured([sys.executable, "-c", "print('small')"])
     large = measured([sys.executable, "-c", "x = bytes(range(256)) * 400_000"])
     assert small.output == "small\n"
@@ -18,8 +17,7 @@ def test_memory_is_the_commands_own() -> None:
     assert 60 < large.peak_mb - small.peak_mb < 150
 
 
-def test_cpu_is_counted() -> None:
-    """Work shows as CPU seconds, waiting does not."""
+def test_cpu_time_counts_work_but_not_sleep() -> None:
     working = "import time\nwhile time.process_time() < 0.3: pass"
     waiting = "import time; time.sleep(1)"
     assert measured([sys.executable, "-c", working]).cpu_s >= 0.3
@@ -27,8 +25,7 @@ def test_cpu_is_counted() -> None:
     assert idle.cpu_s < 1 <= idle.seconds
 
 
-def test_a_command_that_fails_is_no_figure() -> None:
-    """What it said goes into the error; a status that was foreseen is fine."""
+def test_unexpected_exit_status_raises_with_stderr() -> None:
     fails = [sys.executable, "-c", "import sys; sys.exit('no lease')"]
     with pytest.raises(BenchError, match="ended with 1: no lease"):
         measured(fails)

@@ -1,4 +1,4 @@
-"""What a command takes of the machine: time, CPU, memory."""
+"""Measure a command's elapsed time, CPU time and peak memory."""
 
 from __future__ import annotations
 
@@ -13,28 +13,28 @@ from pathlib import Path
 from tests.benchmarks.figures import Spread
 
 LAUNCHER = Path(__file__).with_name("launcher.py")
-OTHERS_SETTINGS = ("ETCDCTL_", "LOCKDOCTOR_")
-"""How variables begin that would send a client elsewhere than its flags say."""
+CLIENT_ENV_PREFIXES = ("ETCDCTL_", "LOCKDOCTOR_")
+"""Prefixes of environment variables that could point a client at another cluster."""
 
 
 class BenchError(Exception):
-    """A command did not do what is measured; the message carries what it said."""
+    """A benchmarked command failed, or did not do the expected work."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Usage:
-    """What one process took, from its start to its end, its children included."""
+    """Resource usage of one process from start to exit, including its children."""
 
     seconds: float
     cpu_s: float
     peak_mb: float
     output: str
-    """Its standard output."""
+    """The process's standard output."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RunSpread:
-    """What the same command took, several times."""
+    """Resource usage over several runs of one command."""
 
     seconds: Spread
     cpu_s: Spread
@@ -42,7 +42,7 @@ class RunSpread:
 
     @classmethod
     def of(cls, usages: Sequence[Usage]) -> RunSpread:
-        """Sum up at least one run."""
+        """Summarize one or more runs."""
         return cls(
             seconds=Spread.of(usage.seconds for usage in usages),
             cpu_s=Spread.of(usage.cpu_s for usage in usages),
@@ -52,10 +52,10 @@ class RunSpread:
 
 def measured(command: Sequence[str], *, statuses: Sequence[int] = (0,)) -> Usage:
     """
-    Run a command to its end.
+    Run a command to completion, and return its resource usage.
 
     Raises:
-        BenchError: It ended with none of these exit statuses.
+        BenchError: The exit status is not in `statuses`.
     """
     with tempfile.NamedTemporaryFile() as figures:
         launch = [sys.executable, "-I", "-S", str(LAUNCHER), figures.name, *command]
@@ -69,7 +69,11 @@ def measured(command: Sequence[str], *, statuses: Sequence[int] = (0,)) -> Usage
 
 
 def _environment() -> dict[str, str]:
-    """Ours, without what would change what is measured: pip compiles what it installs."""
-    kept = {k: v for k, v in os.environ.items() if not k.startswith(OTHERS_SETTINGS)}
+    """
+    Return the environment without client settings, and with bytecode caching enabled.
+
+    pip compiles what it installs, so users do not pay for compilation on every run.
+    """
+    kept = {k: v for k, v in os.environ.items() if not k.startswith(CLIENT_ENV_PREFIXES)}
     kept.pop("PYTHONDONTWRITEBYTECODE", None)
     return kept

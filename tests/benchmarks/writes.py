@@ -1,4 +1,4 @@
-"""Fills an etcd with leases and locks, fast."""
+"""Bulk-load leases, locks and keys into etcd."""
 
 from __future__ import annotations
 
@@ -9,34 +9,34 @@ from typing import TypeVar
 from lockdoctor.locks.leases import LeaseId
 from tests.support.etcd.connections import writing
 
-AT_ONCE = 256
-"""Writes on their way at once: etcd commits together what comes together."""
+CONCURRENCY = 256
+"""Number of concurrent writes. etcd commits concurrent writes in batches."""
 
 LEASE_TTL_S = 3600
-"""Long enough to be looked up again and again."""
+"""A TTL long enough for the leases to survive repeated lookups."""
 
 LOCK_TTL_S = 600
-"""The longest that lockdoctor does not find fault with, lest every lock become a finding."""
+"""The longest TTL that lockdoctor does not report as a finding."""
 
-TOGETHER = 100
-"""Puts in one transaction: etcd takes 128."""
+PUTS_PER_TXN = 100
+"""Puts per transaction. etcd allows 128."""
 
 Item = TypeVar("Item")
 Result = TypeVar("Result")
 
 
 def grant_leases(address: str, count: int) -> list[LeaseId]:
-    """Grant leases that nobody renews."""
+    """Grant leases that are never renewed."""
 
     async def grant() -> list[LeaseId]:
         async with writing(address) as writer:
-            return await _side_by_side(lambda _: writer.grant(LEASE_TTL_S), range(count))
+            return await _run_concurrently(lambda _: writer.grant(LEASE_TTL_S), range(count))
 
     return asyncio.run(grant())
 
 
 def take_locks(address: str, prefix: bytes, count: int, ttl_s: int = LOCK_TTL_S) -> list[LeaseId]:
-    """Take locks as Go's concurrency.Mutex lays them out, each on a lease of its own."""
+    """Acquire locks with the key layout of Go's concurrency.Mutex, each on its own lease."""
 
     async def take() -> list[LeaseId]:
         async with writing(address) as writer:
@@ -46,13 +46,13 @@ def take_locks(address: str, prefix: bytes, count: int, ttl_s: int = LOCK_TTL_S)
                 await writer.put(b"%s%06d/%x" % (prefix, number, lease_id), b"", lease_id)
                 return lease_id
 
-            return await _side_by_side(lock, range(count))
+            return await _run_concurrently(lock, range(count))
 
     return asyncio.run(take())
 
 
 def take_turns(address: str, prefix: bytes, holds: int) -> None:
-    """Let a hundred clients take and release a lock each, for this many holds in all."""
+    """Have 100 clients each acquire and release their own lock, `holds` times in total."""
 
     async def work() -> None:
         async with writing(address) as writer:
@@ -65,39 +65,39 @@ def take_turns(address: str, prefix: bytes, holds: int) -> None:
                     await writer.delete(key)
                 await writer.revoke(lease_id)
 
-            await _side_by_side(client, range(100))
+            await _run_concurrently(client, range(100))
 
     asyncio.run(work())
 
 
 def put_data(address: str, prefix: bytes, count: int, size: int) -> None:
-    """Write plain keys with values of so many bytes, a hundred in a transaction."""
+    """Write `count` plain keys with values of `size` bytes, 100 per transaction."""
 
     async def put() -> None:
         async with writing(address) as writer:
 
             async def put_some(first: int) -> None:
-                names = range(first, min(first + TOGETHER, count))
+                names = range(first, min(first + PUTS_PER_TXN, count))
                 keys = (b"%s%03d/%07d" % (prefix, number % 1000, number) for number in names)
                 await writer.put_all(keys, 0, b"v" * size)
 
-            await _side_by_side(put_some, range(0, count, TOGETHER))
+            await _run_concurrently(put_some, range(0, count, PUTS_PER_TXN))
 
     asyncio.run(put())
 
 
 def write_elsewhere(address: str, times: int) -> None:
-    """Let the cluster's revision rise."""
+    """Advance the cluster's revision by writing to an unrelated key."""
 
     async def write() -> None:
         async with writing(address) as writer:
-            await _side_by_side(lambda _: writer.put(b"/elsewhere"), range(times))
+            await _run_concurrently(lambda _: writer.put(b"/elsewhere"), range(times))
 
     asyncio.run(write())
 
 
 def join_queue(address: str, name: bytes, count: int) -> None:
-    """Contend for one lock with so many sessions: one holds, all others wait."""
+    """Queue `count` sessions on one lock: one holder, and the rest waiters."""
 
     async def join() -> None:
         async with writing(address) as writer:
@@ -106,19 +106,19 @@ def join_queue(address: str, name: bytes, count: int) -> None:
                 lease_id = await writer.grant(LOCK_TTL_S)
                 await writer.put(b"%s/%x" % (name, lease_id), b"", lease_id)
 
-            await _side_by_side(contend, range(count))
+            await _run_concurrently(contend, range(count))
 
     asyncio.run(join())
 
 
-async def _side_by_side(
+async def _run_concurrently(
     act: Callable[[Item], Awaitable[Result]], items: Iterable[Item]
 ) -> list[Result]:
-    """Act on each item, so many at once; the results come in no order."""
-    left = iter(items)
+    """Run `act` on each item with bounded concurrency. Results are unordered."""
+    remaining = iter(items)
 
     async def work() -> list[Result]:
-        return [await act(item) for item in left]
+        return [await act(item) for item in remaining]
 
-    crews = await asyncio.gather(*(work() for _ in range(AT_ONCE)))
-    return [result for crew in crews for result in crew]
+    batches = await asyncio.gather(*(work() for _ in range(CONCURRENCY)))
+    return [result for batch in batches for result in batch]

@@ -3,7 +3,7 @@ Record goroutine profiles of a leaking program, built with several versions of G
 
 Usage: python -m tests.support.data.profiles.record [TOOLCHAIN...]
 
-Go loads each toolchain from its module proxy. README.md in this folder describes the files.
+Go downloads each toolchain from its module proxy. README.md in this directory describes the files.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from tests.support.go_programs import SOURCES
 HERE = Path(__file__).parent
 PROGRAM = SOURCES / "profiled"
 NEWER_CLIENT = SOURCES / "lockclient" / "go.mod"
-"""Of etcd 3.6; it needs a newer Go than the program's own client of 3.5.1."""
+"""The go.mod for etcd client 3.6, which needs a newer Go than the program's default, 3.5.1."""
 
 BUILDS = (
     ("go1.17.13", "3.5", None),
@@ -46,38 +46,38 @@ KEPT = re.compile(
     r"|etcd_server_\w*leader|grpc_server_(?:started|handled)_total)"
 )
 UNCALLED = re.compile(r"grpc_server_.* 0$")
-"""Lines of a member's page that stay, and those of them that do not; all of it takes 150 kB."""
+"""Metrics of gRPC methods that were never called. Dropped, since the full output is 150 kB."""
 
 
-def main(*chosen: str) -> None:
-    """Record all of them, or those of some toolchains, on one etcd each."""
-    leases = json.loads((HERE / "leases.json").read_text()) if chosen else {}
+def main(*toolchains: str) -> None:
+    """Record every build, or only those of the named toolchains, each against a new etcd."""
+    leases = json.loads((HERE / "leases.json").read_text()) if toolchains else {}
     for toolchain, client, module in BUILDS:
-        if chosen and toolchain not in chosen:
+        if toolchains and toolchain not in toolchains:
             continue
-        with tempfile.TemporaryDirectory() as folder:
-            binary = build(toolchain, module, Path(folder))
-            with EtcdServer(Path(folder) / "etcd", binary=find_etcd()) as server:
+        with tempfile.TemporaryDirectory() as directory:
+            binary = build(toolchain, module, Path(directory))
+            with EtcdServer(Path(directory) / "etcd", binary=find_etcd()) as server:
                 labelled = os.environ | {"GODEBUG": "tracebacklabels=1"}  # as Go 1.27 does
-                subprocess.run([binary, server.endpoint, folder], env=labelled, check=True)
-                with urllib.request.urlopen(f"{server.endpoint}/metrics") as answer:  # noqa: S310  # our own etcd
-                    page = answer.read().decode()
-            found = json.loads((Path(folder) / "leases.json").read_text())
-            name = f"{re.sub(r'[.][0-9]+$', '', found['go'])}-etcd-{client}"
-            leases[name] = found
-            each = (Path(folder) / "debug2.txt").read_text()
-            (HERE / f"{name}.debug2.txt").write_text(clients_alone(each))
-            summed = (Path(folder) / "debug1.txt").read_text()
+                subprocess.run([binary, server.endpoint, directory], env=labelled, check=True)
+                with urllib.request.urlopen(f"{server.endpoint}/metrics") as response:  # noqa: S310  # our own etcd
+                    metrics = response.read().decode()
+            run_info = json.loads((Path(directory) / "leases.json").read_text())
+            name = f"{re.sub(r'[.][0-9]+$', '', run_info['go'])}-etcd-{client}"
+            leases[name] = run_info
+            full_profile = (Path(directory) / "debug2.txt").read_text()
+            (HERE / f"{name}.debug2.txt").write_text(keep_client_goroutines(full_profile))
+            grouped_profile = (Path(directory) / "debug1.txt").read_text()
     (HERE / "leases.json").write_text(json.dumps(leases, indent=2) + "\n")
-    if chosen:
+    if toolchains:
         return
-    (HERE / f"{name}.debug1.txt").write_text(summed)
-    (HERE / "etcd.metrics.txt").write_text("".join(trimmed(page)))
+    (HERE / f"{name}.debug1.txt").write_text(grouped_profile)
+    (HERE / "etcd.metrics.txt").write_text("".join(trim_metrics(metrics)))
 
 
-def build(toolchain: str, module: Path | None, folder: Path) -> Path:
+def build(toolchain: str, module: Path | None, directory: Path) -> Path:
     """Build the program; the toolchain `local` is the one that is installed."""
-    binary = folder / "profiled"
+    binary = directory / "profiled"
     options = [f"-modfile={module}"] if module else []
     subprocess.run(
         ["go", "build", "-trimpath", *options, "-o", str(binary), "."],
@@ -88,15 +88,15 @@ def build(toolchain: str, module: Path | None, folder: Path) -> Path:
     return binary
 
 
-def clients_alone(each: str) -> str:
-    """Leave out the goroutines that run neither etcd's client nor the program's own code."""
-    goroutines = each.rstrip("\n").split("\n\n")
+def keep_client_goroutines(profile: str) -> str:
+    """Keep only the goroutines that run etcd's client or the program's own code."""
+    goroutines = profile.rstrip("\n").split("\n\n")
     return "\n\n".join(g for g in goroutines if "etcd/client" in g or "\nmain." in g) + "\n"
 
 
-def trimmed(page: str) -> Iterator[str]:
-    """Leave what lockdoctor reads, and some lines around it."""
-    lines = page.splitlines(keepends=True)
+def trim_metrics(metrics: str) -> Iterator[str]:
+    """Keep the metrics that lockdoctor reads, and a few related lines."""
+    lines = metrics.splitlines(keepends=True)
     return (line for line in lines if KEPT.match(line) and not UNCALLED.match(line))
 
 
