@@ -30,8 +30,10 @@ def identify_finding(verdict: Verdict, report: LockReport | None) -> FindingSeen
     """
     if report is None:
         return FindingSeen(verdict.kind, None, leases=verdict.leases)
+    # The finding may be about a key that is gone by now, so include the holds that ended.
     keys = (*report.lock.keys, *(ended.key for ended in report.activity.ended))
     subject, holder = verdict.key, report.lock.holder
+    # `KeptOut` evidence says that the holder blocks others, so identify the finding by the holder.
     if holder and any(isinstance(evidence, KeptOut) for evidence in verdict.evidence):
         subject = holder.key  # waiters come and go, but the finding stays the same
     holds = (key.hold for key in keys if key.key == subject)
@@ -57,7 +59,7 @@ class RecurringFindings(Struct, frozen=True, dict=True):
         if prior is None:
             return verdict
         duration = SeenInEarlierRuns(
-            runs=prior.runs + 1,
+            runs=prior.runs + 1,  # consecutive runs with this finding, including this one
             for_s=max(0.0, self.now - prior.since_at),
             since_at=prior.since_at,
         )
@@ -94,6 +96,7 @@ class RecurringFindings(Struct, frozen=True, dict=True):
     def _prior_by_identity(
         self,
     ) -> dict[tuple[VerdictKind, LockId | None, Hold | None], list[PriorFinding]]:
+        """The previous run's findings by (kind, lock, hold); those on leases have only a kind."""
         index: dict[tuple[VerdictKind, LockId | None, Hold | None], list[PriorFinding]] = {}
         for finding in self.prior_runs.findings:
             index.setdefault((finding.kind, finding.lock, finding.hold), []).append(finding)

@@ -37,6 +37,7 @@ class UndeterminedCause(NamedTuple):
 def explain_unproven_renewals(trace: RenewalTrace, needed_window_s: float) -> UndeterminedCause:
     """Explain why too few keepalives are proven for a lease that was sampled and still exists."""
     scan_longer = WatchLonger(math.ceil(needed_window_s))
+    # The last sample with a remaining TTL, and when the deadline that it shows was set.
     last, refreshed = trace.last, trace.last_refresh
     if last is None or refreshed is None:
         return UndeterminedCause(
@@ -49,8 +50,9 @@ def explain_unproven_renewals(trace: RenewalTrace, needed_window_s: float) -> Un
         )
     if isinstance(change, TermUnconfirmed):
         return UndeterminedCause(UndeterminedReason.TERM_UNCONFIRMED, (change,), Advice.LET_RUN_END)
-    if trace.renewals:
+    if trace.renewals:  # some are proven, but fewer than the verdict needs
         return UndeterminedCause(UndeterminedReason.FEW_RENEWALS, (), scan_longer)
+    # No keepalive was seen, but the client's next one may simply not be due yet.
     not_due_yet = Unobservable(
         needed_s=float(scan_longer.window_s),
         granted_s=last.granted_ttl_s,
@@ -74,7 +76,7 @@ def is_renewed(trace: RenewalTrace) -> bool:
 
 def describe_renewals(trace: RenewalTrace) -> Renewed:
     """Return the evidence of a lease's proven keepalives: how many, and how often."""
-    every_s = trace.at_most_every_s
+    every_s = trace.at_most_every_s  # bounds the mean interval; None without two TTL increases
     return Renewed(
         trace.renewals,
         round_duration(trace.watched_s, math.ceil),

@@ -50,18 +50,21 @@ class _HasEndedPredicate:
     """Tells whether the subject of an earlier finding is gone, or no longer kept alive."""
 
     def __init__(self, data: ScanData) -> None:
+        """Note which holds of earlier findings still exist, and which leases etcd listed."""
         self._data = data
-        wanted = {finding.hold for finding in data.prior_runs.findings}
+        prior_holds = {finding.hold for finding in data.prior_runs.findings}
         keys = (key for prefix in data.prefixes for key in prefix.latest.keys)
-        self._holds = {key.hold for key in keys if key.hold in wanted}
+        self._holds = {key.hold for key in keys if key.hold in prior_holds}
         self._listed = frozenset(data.sessions.listed)
 
     def __call__(self, finding: PriorFinding) -> bool:
         """Return whether a finding has ended. False if the data to tell was not stored or read."""
         if finding.hold is not None:
-            return finding.hold not in self._holds
+            return finding.hold not in self._holds  # those that still exist in the latest keys
         if not (self._data.sessions.was_listed and finding.leases):
             return False
+        # A lease that etcd no longer lists is gone. The others must be gone or overdue by their
+        # samples.
         return all(map(self._is_dead, self._listed.intersection(finding.leases)))
 
     def _is_dead(self, lease_id: LeaseId) -> bool:

@@ -25,9 +25,9 @@ class _Tarjan(Generic[N]):
 
     def __init__(self, edges: Mapping[N, Sequence[N]]) -> None:
         self.edges = edges
-        self.index: dict[N, int] = {}
-        self.low: dict[N, int] = {}
-        self.stack: list[N] = []
+        self.index: dict[N, int] = {}  # the order in which the nodes were first visited
+        self.low: dict[N, int] = {}  # the lowest index on the stack that each node can reach
+        self.stack: list[N] = []  # the visited nodes whose component is not complete yet
         self.on_stack: set[N] = set()
 
     def components(self) -> Iterator[list[N]]:
@@ -36,7 +36,13 @@ class _Tarjan(Generic[N]):
                 yield from self._search(root)
 
     def _search(self, root: N) -> Iterator[list[N]]:
-        """Run a depth-first search from `root`, and yield each component as it is completed."""
+        """
+        Run Tarjan's depth-first search from `root`, and yield each component as it is completed.
+
+        `index` is the order in which nodes were first visited. `low` is the lowest index that a
+        node is known to reach among the nodes whose component is still incomplete (`on_stack`).
+        """
+        # In place of recursion: each node on the current path, with its remaining successors.
         path = [(root, self._enter(root))]
         while path:
             node, successors = path[-1]
@@ -46,6 +52,7 @@ class _Tarjan(Generic[N]):
                 if path:
                     parent = path[-1][0]
                     self.low[parent] = min(self.low[parent], self.low[node])
+                # A node that reaches no earlier one is the root of a component.
                 if self.low[node] == self.index[node]:
                     yield from self._leave(node)
             elif successor not in self.index:
@@ -55,6 +62,7 @@ class _Tarjan(Generic[N]):
 
     def _enter(self, node: N) -> Iterator[N]:
         """Assign a node its index and push it on the stack. Return its successors."""
+        # `low` is the lowest index that the node is known to reach: so far, its own.
         self.index[node] = self.low[node] = len(self.index)
         self.stack.append(node)
         self.on_stack.add(node)

@@ -34,6 +34,7 @@ def group_unknown_keys(locks: Iterable[LockReport]) -> tuple[UnknownGroup, ...]:
     """Group the keys of unknown kind by shared lease, or else by directory; largest first."""
     keys = [key for lock in expand_locks(filter(is_unknown_kind, locks)) for key in lock.contenders]
     keys_per_lease = Counter(key.lease_id for key in keys if key.lease_id != NO_LEASE)
+    # A group is (lease, b"") for keys that share a lease, and (None, directory) for the others.
     counts: Counter[tuple[LeaseId | None, bytes]] = Counter()
     first_keys: dict[tuple[LeaseId | None, bytes], bytes] = {}
     for key in keys:

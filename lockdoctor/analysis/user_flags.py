@@ -32,7 +32,7 @@ class UserFlags(Struct, frozen=True):
 
     def without(self, flag: str) -> UserFlags:
         """Return the flags without `flag` and its value, for a command that does not accept it."""
-        arguments = self.lockdoctor
+        arguments = self.lockdoctor  # the flags for lockdoctor commands, as opposed to etcdctl's
         if flag not in arguments:
             return self
         index = arguments.index(flag)
