@@ -142,8 +142,10 @@ class LockEventTranslator:
         """Start from the locks of a snapshot that was read at `since`."""
         self._queues = Queues(locks, since, policy.recipes)
         self._policy = policy
+        # How many watch events earlier calls of translate() have applied to the queues.
         self._consumed_count = 0
         self._has_gap = False
+        # Queue changes that are not yet yielded, each with the watch event that caused it.
         self._pending: deque[tuple[KeyPut | KeyDeleted, KeyMove]] = deque()
 
     def translate(
@@ -162,8 +164,8 @@ class LockEventTranslator:
         Args:
             watch_events: All events since the snapshot, including those of earlier calls.
             traces: The renewal traces of the leases.
-            past: When earlier runs saw the keys that are in the snapshot.
-            settled_at: An end that was seen by this time is yielded even if its cause is unknown.
+            prior_holds: When earlier runs saw the keys that are in the snapshot.
+            flush_until: An end that was seen by this time is yielded even if its cause is unknown.
         """
         for event in watch_events[self._consumed_count :]:
             self._has_gap |= isinstance(event, WatchGap)  # after a gap, the queues are unreliable
@@ -172,11 +174,15 @@ class LockEventTranslator:
         self._consumed_count = len(watch_events)
         while self._pending:
             event, move = self._pending[0]
+            # Every move but the end of a hold maps directly to an event kind.
             kind = _KIND_BY_MOVE.get(move.move) or self._classify_end(event, move, traces)
+            # ENDED means that the cause is still unknown; a later lease sample may show it.
             if kind is EventKind.ENDED and event.seen_at > flush_until:
                 return
             self._pending.popleft()
+            # Only the lock's kind and ID are needed, so build it without keys.
             lock = build_released_lock(move.queue, self._policy)
+            # Only locks and elections get events.
             if lock.kind in CONTENDED_KINDS:
                 yield _build_event(event, move, kind, lock.id, prior_holds.get(move.key.hold))
 
@@ -184,6 +190,7 @@ class LockEventTranslator:
         self, event: KeyPut | KeyDeleted, move: KeyMove, traces: Mapping[LeaseId, RenewalTrace]
     ) -> EventKind:
         """Return how a hold ended: released, revoked, expired, or just ENDED if that is unknown."""
+        # A revoke or an expiry never deletes keys of several leases in one revision; a client did.
         with_others = event.revision in self._queues.multi_lease_revisions
         ended = EndedHold(move.key, event.seen_at, with_others=with_others)
         return _KIND_BY_END[classify_hold_end(ended, traces.get(move.key.lease_id))]
@@ -197,8 +204,10 @@ def _build_event(
     prior_hold: PriorHold | None,
 ) -> LockEvent:
     """Build a LockEvent. Its duration counts from when an earlier run saw the key, if one did."""
+    # Only a holder's move is ENDED. lasted_s is how long the key was seen holding or waiting.
     was_holder, lasted_s = move.move is Move.ENDED, move.lasted_s
     if prior_hold is not None and lasted_s is not None:
+        # When an earlier run first saw the key as the holder, or first saw it at all.
         since = prior_hold.held_first_answered_at if was_holder else prior_hold.first_answered_at
         lasted_s = lasted_s if since is None else max(lasted_s, event.seen_at - since)
     return LockEvent(
@@ -221,15 +230,20 @@ class ChangeEventEmitter:
 
     def emit_new(self, report: Report) -> Iterator[LockEvent]:
         """Yield an event for each change in a report that is new, and whose outcome is known."""
+        # Forget the changes that the report no longer lists.
         self._emitted &= {change.identity for change in report.changes}
         for change in report.changes:
+            # The change happened between after_at and by_at. Skip it if it may predate the scan.
             is_new = change.after_at >= self._since_at and change.identity not in self._emitted
             if is_new and _is_complete(change, report.ended_at):
                 self._emitted.add(change.identity)
                 yield LockEvent(
                     at=change.by_at,
+                    # A change's JSON name is also the value of its event kind.
                     kind=EventKind(change.json_name()),
                     key=change.before.key if isinstance(change, LeaderEnded) else b"",
+                    # `effects` counts the changes listed after it in a report, but an event stands
+                    # alone.
                     change=replace(change, effects=0) if isinstance(change, Disruption) else change,
                 )
 
@@ -237,6 +251,9 @@ class ChangeEventEmitter:
 def _is_complete(change: ClusterChange, now: float) -> bool:
     """Return whether a change is ready to emit: no successor or further expiry is expected."""
     if isinstance(change, Disruption):
-        return change.kind is not DisruptionKind.NEW_TERM  # LEADER_CHANGED covers that
-    has_next = isinstance(change, LeaderEnded) and change.next is not None
-    return has_next or now - change.by_at > SIMULTANEOUS_WITHIN_S
+        # A new raft term is never emitted here, because it gets a LEADER_CHANGED event.
+        return change.kind is not DisruptionKind.NEW_TERM
+    has_successor = isinstance(change, LeaderEnded) and change.next is not None
+    # Without a successor, wait: the leases of clients that stopped together expire at different
+    # times.
+    return has_successor or now - change.by_at > SIMULTANEOUS_WITHIN_S
