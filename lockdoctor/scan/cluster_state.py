@@ -53,14 +53,15 @@ class ClusterState:
 
     def build_info(self) -> ClusterInfo:
         """Return the summary of the cluster for the report."""
-        status, terms = self.status, {probe.raft_term for probe in self.probes}
+        status, seen_terms = self.status, {probe.raft_term for probe in self.probes}
         return ClusterInfo(
             cluster_id=status.cluster_id,
             version=status.version,
             endpoint=status.endpoint,
-            raft_term=max(terms),
+            raft_term=max(seen_terms),
             revision=status.revision,
-            leader_changes=len(terms) - 1,
+            # Each raft term after the first counts as one change of etcd's leader.
+            leader_changes=len(seen_terms) - 1,
             members=self.members,
             alarms=status.alarms,
         )

@@ -37,7 +37,10 @@ async def read_earlier_waiters(
     revision_times: Sequence[RevisionTime],
 ) -> dict[Hold, tuple[LockKey, ...]]:
     """
-    Return the keys that gave up behind each holder. A failed read only makes the result smaller.
+    Return the waiters that gave up behind each holder before the run, found in old revisions.
+
+    A key that was queued behind the holder then and is gone now never acquired the lock. A failed
+    read only makes the result smaller.
 
     Args:
         revision_times: Revisions whose times earlier runs stored.
@@ -47,10 +50,11 @@ async def read_earlier_waiters(
     present = [key for reader in prefixes for key in reader.first.keys]
     # Each prefix is read at its own revision. Up to the oldest of them, no watch sees the waiters.
     now_revision = min(reader.first.revision for reader in prefixes)
+    # Choose a few holders with enough revisions since their creation for a waiter to come and go.
     holders = choose_holders(_find_suspect_holders(prefixes, policy), present, now_revision)
     if not holders:
         return {}
-    # The search favors the revisions that were written since this time.
+    # Half of the reads go to recent revisions, or a weeks-old hold would dilute the last minutes.
     recent_at = clock.now() - BLOCKING_WARNS_AFTER_S
     recent_revision = max(
         (timed.revision for timed in revision_times if timed.answered_at <= recent_at), default=0
@@ -59,6 +63,7 @@ async def read_earlier_waiters(
     gave_up: dict[Hold, dict[Hold, LockKey]] = {}
     with contextlib.suppress(ClusterError):
         for holder in holders:
+            # A Go mutex's keys are `<name>/<lease ID>`, so its queue is the holder's directory.
             queue_prefix = holder.key.rpartition(b"/")[0] + b"/"
             if clock.now() >= give_up_at or await are_old_reads_slow(
                 cluster, queue_prefix, now_revision
@@ -79,7 +84,12 @@ async def read_earlier_waiters(
 
 
 def _find_suspect_holders(prefixes: Sequence[PrefixReader], policy: Policy) -> Iterator[LockKey]:
-    """Yield the holders of Go mutexes without a limit: only their verdicts depend on waiters."""
+    """
+    Yield the holders of Go mutexes that have no configured hold limit.
+
+    Only their verdicts depend on waiters that gave up. A lock is skipped if its holder is uncertain
+    or is an unrelated key.
+    """
     for lock in (lock for reader in prefixes for lock in reader.locks):
         is_mutex = lock.kind is Kind.LOCK and lock.recipe is Recipe.GO_MUTEX
         holder = lock.holder if lock.queue_is_whole and not lock.foreign_holder else None

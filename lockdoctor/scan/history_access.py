@@ -68,7 +68,7 @@ class RunHistory:
 
         Args:
             lease_ids: Leases whose samples are wanted, besides those of the keys.
-            others: The remaining leases of the cluster.
+            others: The cluster's remaining leases. They only tell the history which still exist.
 
         Returns:
             The samples of earlier runs. This object does not keep them.
@@ -82,6 +82,8 @@ class RunHistory:
             lease_ids=tuple(wanted),
             other_lease_ids=others,
         )
+        # In a continuous scan, `prior_runs` already has what the previous intervals saw. Keep their
+        # holds apart, so that this run is stored with the time when each was first seen.
         carried_over = self.prior_runs or NO_PRIOR_RUNS
         self._carried_holds = carried_over.holds
         try:
@@ -129,7 +131,8 @@ class RunHistory:
         if self._history is None:
             return report
         notes: list[HistoryNotPruned] = []
-        if self.prior_runs is not None and self._request.prefixes:  # else no keys were read
+        # Without `prior_runs`, the history was never loaded. Without prefixes, no keys were read.
+        if self.prior_runs is not None and self._request.prefixes:
             try:
                 self._history.record(self._build_record(data, report))
             except HistoryError as error:
@@ -148,7 +151,9 @@ class RunHistory:
         today = datetime.fromtimestamp(report.started_at, timezone.utc).date()
         report = apply_acceptances(report, request.acceptances, today)
         record = build_run_record(data, report, request.mode.value, request.judged_by)
+        # The history labels a cluster with its name in lockdoctor.toml, or else with its endpoint.
         record = replace(record, endpoint=request.cluster_name or record.endpoint)
+        # A hold that previous intervals of a continuous scan saw keeps its earlier first sighting.
         return backdate_holds(record, self._carried_holds)
 
     def _report_failures(self, report: Report) -> Iterator[CoverageGap]:
@@ -158,6 +163,7 @@ class RunHistory:
         Failing to read the history is harmless if this run's own samples decided every lock.
         """
         for gap in self._failures:
+            # `Part.HISTORY` is a failure to load; a failure to store this run is never harmless.
             is_harmless = gap.what is Part.HISTORY and not report.undetermined_groups
             yield replace(gap, is_failure=not is_harmless)
 
