@@ -60,8 +60,11 @@ class LeaseLists:
     def add(self, listed: LeaseList) -> frozenset[LeaseId]:
         """Record a list, schedule the next one, and return the leases that no earlier list had."""
         new = listed.lease_ids - self.at_start - self.first_listed_at.keys()
+        # A longer list costs more to read, so it is read less often.
         by_size_s = len(listed.lease_ids) / MAX_LISTED_PER_S
         self.interval_s = max(1.0, by_size_s)
+        # The quiet interval applies while no lease is keyless and the run is not waiting for a
+        # list. A new lease cancels the slowdown.
         slowed_s = 0.0 if new else QUIET_SLOWDOWN * min(1.0, by_size_s)
         self._quiet_interval_s = max(self.interval_s, slowed_s)
         self._listed_at = listed.answered_at
@@ -79,6 +82,7 @@ class LeaseLists:
 
     def note_gone(self, lease_id: LeaseId, at: float) -> float:
         """Record that TimeToLive did not find a lease, and return when that first happened."""
+        # If the first list had the lease, wait for the next: it shows whether it is still listed.
         self.is_awaited = self.is_awaited or lease_id in self.at_start
         return self.first_missing_at.setdefault(lease_id, at)
 
@@ -90,12 +94,12 @@ class LeaseLists:
             For each such lease that was not returned before, when TimeToLive first failed to find
                 it.
         """
-        self.is_awaited = False
+        self.is_awaited = False  # this is the list that the run was waiting for
         # A list requested before the lease went missing may rightly contain it.
         missing = {lease for lease, at in self.first_missing_at.items() if at < listed.asked_at}
-        ghosts = missing & listed.lease_ids
-        new = ghosts - self.still_listed.keys()
-        self.still_listed.update(dict.fromkeys(ghosts, listed.asked_at))
+        missing_but_listed = missing & listed.lease_ids
+        new = missing_but_listed - self.still_listed.keys()
+        self.still_listed.update(dict.fromkeys(missing_but_listed, listed.asked_at))
         return {lease_id: self.first_missing_at[lease_id] for lease_id in new}
 
     def pop_unlisted(self, listed: LeaseList) -> Collection[LeaseId]:

@@ -27,10 +27,12 @@ async def follow_lock_chain(
     """
     reached, pending = set(queues), list(queues)
     followed: set[LeaseId] = set()
+    # If a read is denied, return the queues that were reached until then.
     with contextlib.suppress(AccessDeniedError):
         while pending and len(reached) < MAX_LOCKS:
             queue = pending.pop()
             keys = await _read_queue(cluster, queue, registry)
+            # The oldest key is the holder, and any further key is a waiter.
             if len(keys) > 1 and keys[0].has_lease and keys[0].lease_id not in followed:
                 followed.add(keys[0].lease_id)
                 new_queues = await _read_lease_queues(cluster, keys[0].lease_id, registry) - reached
@@ -54,6 +56,7 @@ async def _read_lease_queues(
     queues: set[QueueId] = set()
     async for sample in cluster.read_leases([lease_id], with_keys=True):
         if isinstance(sample, LeaseSample):
+            # The attached keys are None if this etcd user may not list them.
             for name in (sample.attached_keys or ())[:MAX_LOCKS]:
                 queues |= {
                     queue_of_key(key, registry) for key in await read_single_key(cluster, name)

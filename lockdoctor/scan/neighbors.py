@@ -36,6 +36,7 @@ def _list_possible_neighbors(key: LockKey, registry: RecipeRegistry) -> Iterator
     if registry.match_key(key)[0].kind is not Kind.UNKNOWN:
         return
     for recipe in registry.neighbor_recipes:
+        # `beside` names the recipes whose keys, in the same directory, confirm this recipe.
         if recipe.beside and recipe.lock_name(key) is not None:
             directory = recipe.directory_of(key.key) or b""
             yield from (Neighbor(name, directory) for name in recipe.beside.names)
@@ -46,6 +47,7 @@ async def _neighbor_exists(cluster: Cluster, neighbor: Neighbor, registry: Recip
     recipe = registry.by_name(neighbor.recipe)
     with contextlib.suppress(AccessDeniedError):
         prefix = recipe.match.prefix_in(neighbor.directory)
+        # The filter leaves out keys without a lease that no recipe could match.
         keys = (await cluster.keys(prefix, registry.may_match_unleased)).keys
         matches = (key for key in keys if recipe.lock_name(key) is not None)
         return any(recipe.directory_of(key.key) == neighbor.directory for key in matches)

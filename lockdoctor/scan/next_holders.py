@@ -63,8 +63,10 @@ class NextHolders:
         if is_over_budget or self._successor_counts[lock_id] >= MAX_HOLDERS:
             return
         self._successor_counts[lock_id] += 1
-        for lock in reader.build_data(now).last_locks or ():
+        # With `as_of`, `last_locks` is the current state of the locks, taken from the watch.
+        for lock in reader.build_data(as_of=now).last_locks or ():
             if lock.id == lock_id and lock.holder and lock.holder.has_lease:
+                # Index the successor too, in case its lease also expires.
                 self._lock_by_lease[lock.holder.lease_id] = reader, lock_id
                 yield lock
 

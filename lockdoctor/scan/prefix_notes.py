@@ -23,7 +23,11 @@ async def check_empty_prefix(prefix: bytes, cluster: Cluster) -> EmptyPrefix | S
 
 
 async def count_keys_outside(cluster: Cluster) -> KeysOutside | None:
-    """Return a note on the keys that do not start with /; None if there are none."""
+    """
+    Return a note on the keys that do not start with /; None if there are none.
+
+    The note has no count if this etcd user may not read those keys.
+    """
     try:
         key_count = await cluster.count_keys(b"/", outside=True)
     except AccessDeniedError:

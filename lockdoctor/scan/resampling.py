@@ -41,6 +41,8 @@ class Resampling(Struct, frozen=True):
 
     def compact(self, samples: tuple[Sample, ...]) -> tuple[Sample, ...]:
         """Thin out older samples, since every interim report replays all that are kept."""
+        # If the latest samples found no keys, the lease is a session. Its last few show how often
+        # it is renewed, so they stay.
         keyless = trailing_keyless_samples(samples)
         if len(keyless) > RECENT_KEYLESS_SAMPLES:
             with_key = samples[: -len(keyless)]
@@ -49,6 +51,8 @@ class Resampling(Struct, frozen=True):
                 + compact_samples(keyless[:-RECENT_KEYLESS_SAMPLES])
                 + keyless[-RECENT_KEYLESS_SAMPLES:]
             )
+        # A holder's latest samples stay for its TTL history. Older ones that prove nothing more are
+        # dropped.
         if not keyless and len(samples) > 2 * RECENT_CHARTED_SAMPLES:
             return (
                 compact_samples(samples[:-RECENT_CHARTED_SAMPLES])

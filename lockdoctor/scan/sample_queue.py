@@ -57,6 +57,7 @@ class SampleQueue:
         """Remove and return up to MAX_BATCH_SIZE leases that are due by `until`, earliest first."""
         due: list[LeaseId] = []
         while len(due) < MAX_BATCH_SIZE and self.next_at <= until:
+            # The heap holds the distinct due times, and each time has a list of leases.
             at, room = self._heap[0], MAX_BATCH_SIZE - len(due)
             leases = self._leases_by_time[at]
             for lease_id in leases[:room]:

@@ -62,6 +62,7 @@ class TrackedLease(Struct, gc=False):
 
     def estimate_decided_at(self, samples: Sequence[Sample]) -> float:
         """Estimate when the lease will be decided. Cached: progress asks five times a second."""
+        # The cache holds the number of renewals that the estimate assumed, and the estimated time.
         if self._estimate is None or self._estimate[0] != self.needed_renewals:
             at = estimate_decided_at(self.counted_samples(samples), self.needed_renewals)
             self._estimate = self.needed_renewals, at
@@ -70,6 +71,8 @@ class TrackedLease(Struct, gc=False):
     def next_sample_at(self, samples: Sequence[Sample]) -> float | None:
         """Return when another sample could decide the lease; None if it is already decided."""
         counted = self.counted_samples(samples)
+        # Count every TTL increase as a renewal here. The scan rules out a leader change afterward.
+        # The builder is kept between calls, so that it does not replay all samples each time.
         builder = self._builder or TraceBuilder(ASSUME_STEADY_LEADER, counted)
         at = next_sample_at(counted, self.needed_renewals, builder)
         # If all samples predate `counts_from`, they are used only to pick the next time. The
