@@ -110,12 +110,13 @@ class LockRow(Struct, frozen=True, kw_only=True):
 
 
 def ttl_text(history: TtlHistory | None) -> str:
-    """Format the remaining and the granted TTL: 58/60s."""
+    """Format a lease's remaining and granted TTL at its last sample: 58/60s, or 58m/1h."""
     if history is None:
         return EMPTY_CELL
     remaining_s, granted_s = history.samples[-1].ttl_s, history.granted_s
     if granted_s < 1000:  # noqa: PLR2004 - three digits stay readable
         return f"{remaining_s}/{granted_s}s"
+    # Round a long remainder down to whole minutes, to keep the cell short.
     rounded_s = remaining_s // 60 * 60 if remaining_s >= formatting.MINUTES_FROM_S else remaining_s
     return f"{formatting.duration(rounded_s)}/{formatting.duration(granted_s)}"
 
@@ -126,6 +127,7 @@ def lock_row(
     openers: Mapping[LeaseId, SessionOpener] | None = None,
 ) -> LockRow:
     """Return the row of one lock, with its TTL samples from the POSIX time `since` on."""
+    # A released lock was held during the run but has no keys now, so it shows no holder.
     key = None if lock.is_released else lock.lock.holder
     lease_id = key.lease_id if key and key.has_lease else None
     trace = None if lease_id is None else lock.traces.get(lease_id)
@@ -139,10 +141,12 @@ def lock_row(
         lease_id=lease_id,
         ttl=None if trace and trace.is_gone else ttl_history(trace, since),
         held_s=age.at_least_s if age else None,
+        # The age is exact, rather than a lower bound, if the etcd watch saw the hold begin.
         is_held_exact=bool(key and key.hold in lock.activity.began),
         waiters=len(lock.lock.waiters),
         releases=lock.activity.releases,
         holder=formatting.safe(opener.process) if opener else read_holder_name(lock.lock),
+        # Accepted in the config file, with no other finding left on the lock.
         is_accepted=lock.verdict.accepted is not None and not lock.has_finding,
         report=lock,
     )
@@ -156,8 +160,10 @@ def read_holder_name(lock: Lock, *, is_requested: bool = False) -> str:
         is_requested: Whether the user asked about this particular key. Tables end up in logs and
             chats, so otherwise a free-form value is shown only if it looks like a process name.
     """
+    # The value of a key that could be application data is never shown.
     if lock.holder is None or lock.may_be_data(lock.holder):
         return ""
+    # The notes are what the value says about its writer: JSON fields, or the whole text.
     notes = extract_owner_notes(lock.holder)
     fields = {note.field: note.value for note in notes if note.what is NoteKind.FIELD}
     names = [fields[field] for field in _NAME_FIELDS if field in fields]
@@ -186,9 +192,11 @@ def lock_rows(
     """
     if max_rows is None or sum(lock.lock_count for lock in locks) <= max_rows:
         return [
+            # A report can cover many equivalent locks; `for_lock` narrows it to one.
             lock_row(report.for_lock(lock), since, openers)
             for lock, report in expand_in_order(locks)
         ]
+    # A fold is the group of locks behind one row. A fold of one gets an ordinary row.
     return [
         lock_row(fold.first_report.for_lock(fold.first), since, openers)
         if fold.count == 1
@@ -211,6 +219,7 @@ class _Fold:
 
     @classmethod
     def of(cls, stem: bytes, first: Lock, report: LockReport, count: int) -> _Fold:
+        """Start a fold of `count` locks that `report` covers, of which `first` is the first."""
         waiters, releases = len(first.waiters), report.activity.releases
         return cls(stem, first, report, count, report.held_s, waiters, releases)
 
@@ -224,7 +233,8 @@ class _Fold:
         self.releases += other.releases
 
     def row(self) -> LockRow:
-        report = self.first_report
+        """Return the fold's row, named by its shared prefix and lock count: /shard-* (168)."""
+        report = self.first_report  # all locks in a fold have the same status and kind
         stem = formatting.display_name(self.stem) if self.stem else ""
         return LockRow(
             name=f"{stem}* ({self.count:,})",
@@ -235,6 +245,7 @@ class _Fold:
             held_s=self.held_s or None,
             waiters=self.waiters,
             releases=self.releases,
+            # Accepted in the config file, with no other finding left on the lock.
             is_accepted=report.verdict.accepted is not None and not report.has_finding,
         )
 
@@ -264,16 +275,19 @@ def _fold_group(locks: list[LockReport], max_rows: int, *, is_finding: bool) -> 
 
     Findings and locks with waiters get their own rows first. The rest are folded by name pattern.
     """
+    # One report can cover many equivalent locks. Split some off, and re-sort worst first.
     if is_finding and any(lock.equivalents for lock in locks):
         locks = sorted(_split_off_first_locks(locks, max_rows), key=rank_lock)
     notable = [lock for lock in locks if is_finding or lock.lock.waiters]
     if len(notable) < len(locks) or sum(lock.lock_count for lock in locks) > max_rows:
         # Leave at least half of the rows for the folded locks.
         notable = sorted(notable, key=lambda lock: -len(lock.lock.waiters))[: max_rows // 2]
+    # The reports that get a row of their own, by identity, to avoid comparing all their fields.
     single_ids = {id(lock) for lock in notable if not lock.equivalents}
     singles = [
         _Fold.of(lock.lock.name, lock.lock, lock, 1) for lock in notable if id(lock) in single_ids
     ]
+    # A stem is the prefix that similar names share, such as /shard-.
     by_stem: dict[bytes, _Fold] = {}
     for lock in locks:
         if id(lock) in single_ids:
@@ -290,10 +304,16 @@ def _fold_group(locks: list[LockReport], max_rows: int, *, is_finding: bool) -> 
 
 
 def _split_off_first_locks(reports: list[LockReport], count: int) -> Iterator[LockReport]:
-    """Split the first locks off each group of equivalent locks, so that they can get rows."""
+    """
+    Split groups of equivalent locks, so that the first locks of each can get their own rows.
+
+    Yields one report each for a group's own lock and its first `count` equivalents, and then one
+    report for the rest.
+    """
     for report in reports:
         yield from map(report.for_lock, (report.lock, *report.equivalents[:count]))
         if rest := report.equivalents[count:]:
+            # `for_lock` drops the write rate, which is needed to estimate the equivalents' ages.
             yield replace(
                 report.for_lock(rest[0]), equivalents=rest[1:], write_rate=report.write_rate
             )
@@ -306,6 +326,8 @@ def _split_by_stem(report: LockReport) -> Iterator[_Fold]:
     The locks are sorted by name, so a binary search finds the end of each pattern without visiting
     every lock.
     """
+    # A stem is the prefix that similar names share, such as /shard-. The report's own lock is not
+    # among its equivalents, so it gets a fold first.
     yield _Fold.of(_name_stem(report.lock.name), report.lock, report, 1)
     locks, start = report.equivalents, 0
     for _ in range(_MAX_STEMS):
@@ -315,7 +337,7 @@ def _split_by_stem(report: LockReport) -> Iterator[_Fold]:
         end = bisect_left(locks, True, start, key=lambda lock: not lock.name.startswith(stem))
         yield _Fold.of(stem, locks[start], report, end - start)
         start = end
-    if start < len(locks):
+    if start < len(locks):  # too many patterns: the remaining locks share one fold
         stem = _common_prefix(locks[start].name, locks[-1].name)
         yield _Fold.of(stem, locks[start], report, len(locks) - start)
 
@@ -329,6 +351,7 @@ def _common_prefix(first: bytes, second: bytes) -> bytes:
 def _name_stem(name: bytes) -> bytes:
     """Return the prefix that similar lock names share: up to a number or ID, else the directory."""
     directory = name[: name.rstrip(b"/").rfind(b"/") + 1]
+    # Look for the number or ID in the last path segment first, then anywhere in the name.
     number = _VARIABLE_PART.search(name, len(directory)) or _VARIABLE_PART.search(name)
     return name[: number.start()] if number else directory
 
@@ -336,6 +359,7 @@ def _name_stem(name: bytes) -> bytes:
 def count_kinds(report: Report) -> Counter[Kind]:
     """Count locks, elections and registrations separately, cached verdicts included."""
     counts: Counter[Kind] = Counter()
+    # Each is a report on one or more equivalent locks. Keys of unknown kind are left out.
     for lock in report.recognized_groups:
         counts[lock.lock.kind] += lock.lock_count
     for cached in report.cached:
@@ -346,6 +370,7 @@ def count_kinds(report: Report) -> Counter[Kind]:
 def count_statuses(report: Report) -> Counter[str]:
     """Count the locks of each status, worst first, cached verdicts included."""
     counts: Counter[str] = Counter()
+    # Each is a report on one or more equivalent locks, sorted worst first.
     for lock in report.recognized_groups:
         counts[lock_status(lock)] += lock.lock_count
     for cached in report.cached:
@@ -383,7 +408,7 @@ def lease_rows(report: Report) -> list[LeaseRow]:
     for lock in report.all_locks:
         keys = () if lock.is_released else lock.lock.keys
         for position, key in enumerate(keys):
-            is_holder = position < len(lock.lock.owners)
+            is_holder = position < len(lock.lock.owners)  # the holder and any sharers come first
             key_counts[key.lease_id] += 1
             existing = rows.get(key.lease_id)
             # A lease that both holds one lock and waits for another is listed as a holder.
@@ -396,9 +421,11 @@ def lease_rows(report: Report) -> list[LeaseRow]:
                     ttl_history(lock.traces.get(key.lease_id), report.started_at),
                     formatting.lock_title(lock.lock),
                 )
+    # A row names only one lock, so count the lease's other keys: /my-lock/ (+2).
     for lease_id, row in rows.items():
         if others := key_counts[lease_id] - 1:
             rows[lease_id] = row._replace(lock=f"{row.lock} (+{others:,})")
+    # A verdict on many keyless leases, such as a session leak, overrides each lease's own.
     verdict_by_lease = {
         lease: verdict for verdict in report.session_verdicts for lease in verdict.leases
     }

@@ -68,8 +68,10 @@ def verdict_status(verdict: Verdict, kind: Kind = Kind.LOCK) -> str:
     was seen to be released is "active".
     """
     if verdict.kind is VerdictKind.SUSPECTED_LEAK:
+        # Blocking evidence is any fact about waiters: they are queued, gave up, or were kept out.
         return SUSPECT if _BLOCKING_EVIDENCE.isdisjoint(map(type, verdict.evidence)) else BLOCKING
     word = kind_status(verdict.kind, kind)
+    # `HandedOver`: the lock was released, or changed hands, during the scan.
     is_active = word == OK and any(isinstance(fact, HandedOver) for fact in verdict.evidence)
     return ACTIVE if is_active else word
 
@@ -93,7 +95,7 @@ def lock_status(lock: LockReport) -> str:
 def verdict_tone(verdict: Verdict) -> Tone:
     """Return the color class of a verdict. A suspect is yellow even before `check` warns."""
     if verdict.accepted:
-        return Tone.NEUTRAL
+        return Tone.NEUTRAL  # silenced in the config file
     if verdict.severity is Severity.CRITICAL:
         return Tone.CRITICAL
     if verdict.severity is Severity.WARNING or verdict.kind is VerdictKind.SUSPECTED_LEAK:

@@ -93,7 +93,12 @@ def finding_status(finding: Finding) -> str:
 
 
 def underlying_leak(finding: Finding) -> Finding:
-    """Return the lock's suspected leak if the finding is its blocked queue; else the finding."""
+    """
+    Return the lock's suspected leak if the finding is its blocked queue; else the finding.
+
+    A lock can have both verdicts. The blocked queue is the symptom, and the leak the possible
+    cause.
+    """
     verdict, lock = finding
     if lock is None or verdict.kind is not VerdictKind.BLOCKED_QUEUE:
         return finding
@@ -133,34 +138,37 @@ def finding_text(finding: Finding, report: Report) -> str:
 def finding_headline(finding: Finding, report: Report) -> str:
     """Say what is wrong in one sentence, naming the lock if the finding has one."""
     verdict, lock = finding
-    if cycle := first_evidence([verdict], WaitCycle):
+    if cycle := first_evidence([verdict], WaitCycle):  # a deadlock, which can span several locks
         return f"{_cycle_subject(cycle)} deadlocked: {_explain_cycle(cycle)}."
     if lock is None:
         return _group_headline(verdict)
     status_word, reason = finding_status(finding), explain_verdict(verdict, lock, report)
     if status_word == status.SUSPECT and verdict.confidence is Confidence.POSSIBLE:
-        verb = (
-            "has" if _has_previous_holds(lock) else "was"
-        )  # "has not been released", "was never released"
+        # The reason starts with "not been released" or "never released"; pick the verb that fits.
+        verb = "has" if _has_previous_holds(lock) else "was"
         return f"{brief_title(lock)} {verb} {reason}."
     if verdict.kind in LOCK_LEAKS and verdict.confidence is Confidence.LIKELY:
         status_word = "likely leaked"
+    # Some verdicts have their own wording, such as "has no leader".
     predicate = _HEADLINE_PREDICATES.get(verdict.kind, f"is {status_word}")
     return f"{brief_title(lock)} {predicate}: {reason}."
 
 
 def finding_context(finding: Finding) -> Iterator[str]:
     """Yield the sentences after a finding's headline: likely causes, impact and caveats."""
+    # For a blocked queue, describe the suspected leak behind it, if there is one.
     verdict, lock = finding = underlying_leak(finding)
     if lock is None:
         if leak := first_evidence([verdict], SessionLeak):
             yield _session_leak_context(leak, verdict)
         return
+    # A deadlock needs no further context: its headline names the cause.
     if first_evidence([verdict], WaitCycle):
         return
     # Unless the hold is far longer than the lock's history, it could be a long job or a leader.
     is_outlier = first_evidence([verdict], FarBeyondPast) is not None
     is_ambiguous = verdict.kind is VerdictKind.SUSPECTED_LEAK and not is_outlier
+    # A holder that itself waits for another lock has a likelier cause, shown as a caveat below.
     if is_ambiguous and not first_evidence([verdict], HolderWaits):
         yield _describe_possible_causes(finding, lock)
     elif (
@@ -170,6 +178,8 @@ def finding_context(finding: Finding) -> Iterator[str]:
     ):
         gave_up = f", and {lock.gave_up_count:,} gave up" if lock.gave_up_count else ""
         yield f"It blocks {count(finding.blocked_waiters, 'waiter')}{gave_up}."
+    # Caveats change what the reader should do, such as a foreign holder. `Blocks` is added only if
+    # other locks are stuck behind this one.
     for fact in verdict.evidence:
         if isinstance(fact, _CAVEAT_EVIDENCE) or (isinstance(fact, Blocks) and fact.locks):
             yield fact.sentence()
@@ -177,10 +187,10 @@ def finding_context(finding: Finding) -> Iterator[str]:
 
 def _session_leak_context(leak: SessionLeak, verdict: Verdict) -> str:
     """Return one sentence on the probable cause of a session leak."""
-    if leak.locks:
+    if leak.locks:  # the locks on which some of the leaked sessions gave up waiting
         locks = join_names([brief_name(lock) for lock in leak.locks])
         return f"Waiters on {locks} give up without closing their sessions."
-    if leak.rate_per_s:
+    if leak.rate_per_s:  # the number of keyless leases is growing
         return "This is typical of NewSession without Close in a request handler."
     if verdict.confidence is Confidence.POSSIBLE:
         return "Their number is not growing, so they may be a session pool."
@@ -189,7 +199,7 @@ def _session_leak_context(leak: SessionLeak, verdict: Verdict) -> str:
 
 def _describe_possible_causes(finding: Finding, lock: LockReport) -> str:
     """Say what a suspected leak could be: an orphaned lease, a long job or a leader."""
-    if finding_status(finding) == status.SUSPECT:
+    if finding_status(finding) == status.SUSPECT:  # no waiters seen, or it would be "blocking"
         return "This is an orphaned lease, unless the holder is a long job or a leader."
     if looks_like_leader(lock):
         return "That is how a leader with standbys looks, but also an orphaned lease or a long job."
@@ -219,9 +229,11 @@ def explain_verdict(verdict: Verdict, lock: LockReport, report: Report) -> str:
         return REASON_TEXTS[verdict.undetermined_reason]
     if vacancy := first_evidence([verdict], NoLeader):
         candidates = count(vacancy.candidates, "candidate")
+        # `loss` is the recipe's sentence on what having no leader means for the application.
         text = f"its key is missing, with {candidates} alive. {safe(vacancy.loss)}"
         return text.rstrip(". ")
     if no_lease := first_evidence([verdict], NoLease):
+        # `OnlyWaits`: the key is still queued. `in_lock_shape`: it is known to be a lock's key.
         whose = "a waiter's" if first_evidence([verdict], OnlyWaits) else "its"
         return f"{whose} key has no lease" + ("" if no_lease.in_lock_shape else " and may be data")
     return _as_clause(verdict.evidence[0].sentence())
@@ -229,6 +241,7 @@ def explain_verdict(verdict: Verdict, lock: LockReport, report: Report) -> str:
 
 def _explain_suspect(verdict: Verdict, lock: LockReport, report: Report) -> str:
     """Return the clause that explains why a lock is a suspected leak."""
+    # `FarBeyondPast`: this hold has lasted many times longer than any previous one.
     if outlier := first_evidence([verdict], FarBeyondPast):
         holds, longest = count(outlier.released, "previous hold"), at_most(outlier.longest_s)
         return f"held for {lower_bound(lock.held_s)}, after {holds} of {longest} at most"
@@ -242,6 +255,8 @@ def _explain_suspect(verdict: Verdict, lock: LockReport, report: Report) -> str:
 
 def _has_previous_holds(lock: LockReport) -> bool:
     """Return whether the lock had previous holds, so that "never released" would be wrong."""
+    # Any source counts: the history (the lock's usual hold, its family's hold record), releases
+    # during this run, or holds found in old revisions (`met` is their number).
     previous = first_evidence(lock.verdicts, EarlierHolds)
     return bool(lock.usual or lock.record or lock.activity.releases or (previous and previous.met))
 
@@ -253,7 +268,7 @@ def _describe_keepalives(lock: LockReport, report: Report) -> str:
     if history is None or not history.resets:
         return text
     how_often = times(history.resets)
-    if history.interval_s is not None:
+    if history.interval_s is not None:  # the time between resets, if it is known
         how_often = f"every {duration(history.interval_s)}"
     return f"{text} (TTL reset to {duration(history.granted_s)} {how_often})"
 
@@ -266,21 +281,24 @@ def _explain_blocking(lock: LockReport) -> str:
             f"its last {count(expiries.holds, 'holder')} sent no keepalive, so the queue only moves"
             " when a lease expires"
         )
+    # `KeptOut`: how long this one hold has blocked others, whether they stayed or gave up.
     if kept_out := first_evidence(lock.verdicts, KeptOut):
         counts = [count(waiter_count, "waiter")] if waiter_count else []
         counts += [f"{lock.gave_up_count:,}+ gave up"] if lock.gave_up_count else []
         details = f" ({', '.join(counts)})" if counts else ""
         return f"one holder has kept waiters out for {lower_bound(kept_out.at_least_s)}{details}"
-    if activity.gave_up:
+    if activity.gave_up:  # seen by this run's etcd watch
         none_acquired = "" if activity.releases else " and none acquired it"
+        # The count is prefixed with "at least" if the watch may have missed events.
         who = f"{_gap_qualifier(lock)}{count(activity.gave_up, 'waiter')}"
         return f"{who} gave up{none_acquired} in {duration(activity.watched_s)}"
-    if gave_up := lock.gave_up_count:
+    if gave_up := lock.gave_up_count:  # before this run, so there is no time span to report
         return f"at least {count(gave_up, 'waiter')} gave up behind its holder"
-    waited_s = max(lock.waited_s, default=0.0)
+    waited_s = max(lock.waited_s, default=0.0)  # the longest wait among the current waiters
     waited = f" for {lower_bound(waited_s)}" if waited_s >= 1 else ""
     verb = "has" if waiter_count == 1 else "have"
     queued = f"{count(waiter_count, 'waiter')} {verb} been queued{waited}"
+    # Claim that none gave up only if the watch ran without a gap, and the holder stayed the same.
     saw_every_event = activity.watched_s and not (activity.releases or activity.has_gap)
     return f"{queued}, and none gave up" if saw_every_event else queued
 
@@ -292,7 +310,7 @@ def _gap_qualifier(lock: LockReport) -> str:
 
 def explain_healthy(verdict: Verdict, lock: LockReport) -> str:
     """Return the clause that explains why a lock is healthy."""
-    if released := first_evidence([verdict], HandedOver):
+    if released := first_evidence([verdict], HandedOver):  # released during this run
         within = f" in {duration(released.watched_s)}" if released.watched_s >= 1 else ""
         longest_s = lock.activity.longest_hold_s
         longest = "" if longest_s is None else f" (longest hold {duration(longest_s)})"
@@ -302,7 +320,10 @@ def explain_healthy(verdict: Verdict, lock: LockReport) -> str:
         reason = "its lease is kept alive" if is_renewed else "its key was written recently"
         if lock.lock.kind is Kind.REGISTRATION:
             return reason
+        # The hint suggests a progress check, because a live lease does not show that a leader
+        # works.
         return f"{reason}. {PROGRESS_HINT}".removesuffix(".")
+    # `ReleasedAfter`: this lock, or one of its family, was once released after a similar hold.
     if previous := first_evidence([verdict], ReleasedAfter):
         return (
             "not unusually long: it was released after a hold of"
@@ -344,6 +365,7 @@ def _group_headline(verdict: Verdict) -> str:
     fact = first_evidence([verdict], SessionLeak) or verdict.evidence[0]
     if verdict.kind not in SESSION_LEAKS:
         return fact.sentence()
+    # Not every kind of evidence has a short form for headlines.
     clause = fact.clause() or _as_clause(fact.sentence())
     openings = {Confidence.LIKELY: "Likely session", Confidence.POSSIBLE: "Possible session"}
     return f"{openings.get(verdict.confidence, 'Session')} leak: {clause}."
@@ -351,11 +373,13 @@ def _group_headline(verdict: Verdict) -> str:
 
 def _cycle_subject(cycle: WaitCycle) -> str:
     """Return the subject and verb of a deadlock's headline: "/a/ and /b/ are"."""
+    # `ring` has an edge per session in the cycle, and `waits_for` is the name of a lock.
     names = [brief_name(lock) for lock in dict.fromkeys(edge.waits_for for edge in cycle.ring)]
     return f"{join_names(sorted(names))} {'are' if names[1:] else 'is'}"
 
 
 def _explain_cycle(cycle: WaitCycle) -> str:
+    """Return the clause that explains a deadlock. A cycle of one edge is a self-deadlock."""
     if len(cycle.ring) == 1:
         return "a session waits behind its own key"
     return f"{count(cycle.sessions, 'session')} wait for each other"
@@ -369,6 +393,7 @@ def cycle_lines(verdict: Verdict) -> Iterator[str]:
         # The previous edge waits for this session, so its lock is the one that this session has.
         previous = ring[index - 1]
         verb = "holds" if previous.is_holder else "is ahead in the queue for"
+        # The previous session may be queued behind another session of the same client. Name both.
         sibling = "" if previous.behind == edge.waiter else f" (with {hex_id(previous.behind)})"
         yield (
             f"{hex_id(edge.waiter)}{sibling} {verb} {brief_name(previous.waits_for)} and waits for"
@@ -378,6 +403,7 @@ def cycle_lines(verdict: Verdict) -> Iterator[str]:
 
 def _as_clause(sentence: str) -> str:
     """Turn a sentence into a clause that can follow a colon."""
+    # Lowercase the first word only if it is an ordinary one, so that "TTL" stays as it is.
     return re.sub(r"^[A-Z](?=[a-z']* )", lambda match: match[0].lower(), sentence).removesuffix(".")
 
 
