@@ -59,37 +59,50 @@ class BlockingTree:
         for child, parents in waits.items():
             for parent in parents:
                 self.children.setdefault(parent, []).append(child)
-        self.steps = 0
-        self.shown: set[int] = set()
+        self.steps = 0  # edges followed so far by all counts, limited by MAX_COUNT_STEPS
+        self.shown: set[int] = set()  # the locks that already have a row
 
     def list_rows(self) -> Iterator[BlockedLock]:
         """Yield the rows depth first, starting with the root that blocks the most waiters."""
+        # A root blocks the holders of other locks, while its own holder waits for none.
         roots = [index for index in self.children if index not in self.waits]
         waiter_counts = {index: self._count_waiters(index) for index in roots}
         for index in sorted(roots, key=lambda index: (-(waiter_counts[index] or 0), index)):
             yield from self._walk(index, waiter_counts[index])
-        # The remaining locks are in or behind a deadlock, which has no natural root.
+        # The remaining locks are in or behind a deadlock, which has no natural root. Components
+        # come sinks first, so reversing starts with the cycles that block the others.
         for cycle in reversed(find_strong_components(self.children)):
             if self.shown.isdisjoint(cycle):
                 yield from self._walk(min(cycle), self._count_waiters(min(cycle)))
 
     def _walk(self, root: int, blocks: int | None) -> Iterator[BlockedLock]:
-        """Yield the rows of a root and its descendants, skipping those already yielded."""
+        """
+        Yield the rows of a root and its descendants, skipping those already yielded.
+
+        Args:
+            blocks: How many waiters the root blocks in total; None if too many to count.
+        """
         self.shown.add(root)
-        yield self._build_row(root, 0, None, blocks)
+        yield self._build_row(root, level=0, parent=None, blocks=blocks)
         pending = [(child, root, 1) for child in reversed(self.children[root])]
         while pending:
             index, parent, level = pending.pop()
             if index in self.shown:
                 continue
             self.shown.add(index)
-            yield self._build_row(index, level, parent, None)
+            yield self._build_row(index, level, parent, blocks=None)
             children = self.children.get(index, ())
             pending += [(child, index, level + 1) for child in reversed(children)]
 
     def _build_row(
         self, index: int, level: int, parent: int | None, blocks: int | None
     ) -> BlockedLock:
+        """
+        Build the row for the lock at `index`, whose holder waits for the lock at `parent`.
+
+        Args:
+            blocks: For a root, the waiters in its queue and in all queues behind it.
+        """
         lock = self.locks[index]
         return BlockedLock(
             lock=lock.id,
@@ -106,7 +119,7 @@ class BlockingTree:
         if reached is None:
             return None
         waiters = sum(len(self.locks[index].waiters) for index in reached)
-        return BlockedCount(waiters, len(reached) - len(indexes))
+        return BlockedCount(waiters, locks=len(reached) - len(indexes))  # only the further ones
 
     def _count_waiters(self, index: int) -> int | None:
         blocked = self.count_blocked([index])

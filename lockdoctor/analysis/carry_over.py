@@ -26,6 +26,7 @@ def merge_intervals(previous: ScanData, current: ScanData) -> ScanData:
     On its own, an interval would miss what happened just before it began. Only two intervals are
     merged, so events and samples do not accumulate.
     """
+    # A lease is no longer unread once the current interval has sampled it.
     unread = {
         lease: reason for lease, reason in previous.unread.items() if lease not in current.samples
     }
@@ -35,15 +36,18 @@ def merge_intervals(previous: ScanData, current: ScanData) -> ScanData:
         probes=(*previous.probes, *current.probes),
         revision_snapshots=(*previous.revision_snapshots, *current.revision_snapshots),
         prefixes=tuple(map(_merge_prefix_data, previous.prefixes, current.prefixes)),
+        # Replacing loses nothing: a lease's current samples begin with its carried-over ones.
         samples={**previous.samples, **current.samples},
         unread={**unread, **current.unread},
         leadership=current.leadership.merge(previous.leadership),
         sessions=_merge_session_data(previous, current),
+        # "Earlier" means before the merged run, which begins with the previous interval.
         earlier_waiters=previous.earlier_waiters,
     )
 
 
 def _merge_prefix_data(previous: PrefixData, current: PrefixData) -> PrefixData:
+    """Extend a prefix's data back to the previous interval's first snapshot and watch events."""
     return replace(
         current,
         first=previous.first,
@@ -65,6 +69,8 @@ def _merge_session_data(previous: ScanData, current: ScanData) -> SessionData:
     keyless = later.keyless | (earlier.keyless & listed - later.in_use)
     return replace(
         later,
+        # Later entries win, so the earlier interval's time is kept. A lease that was first listed
+        # between the two dates from the start of the current one.
         first_listed_at={
             **dict.fromkeys(listed.difference(earlier.listed), current.started_at),
             **later.first_listed_at,
@@ -82,13 +88,16 @@ def compact_for_next_interval(previous: ScanData | None, current: ScanData) -> S
     """
     Compact a finished interval of a continuous scan, for the next interval to merge with.
 
-    Of the samples in `previous`, only those of leases that are still in use are kept.
+    Of the samples in `previous`, only those of live leases are kept: leases with a key under the
+    prefixes, and keyless ones that etcd still lists.
     """
     live_leases = {key.lease_id for prefix in current.prefixes for key in prefix.latest.keys}
     live_leases |= current.sessions.keyless.intersection(current.sessions.listed)
     previous_samples = previous.samples if previous else {}
     kept = {lease: previous_samples[lease] for lease in live_leases & previous_samples.keys()}
     compacted = {lease: compact_samples(samples) for lease, samples in current.samples.items()}
+    # Replacing loses nothing: a lease's current samples begin with its carried-over ones. So `kept`
+    # only adds the leases that this interval did not sample.
     samples = {**kept, **compacted}
     leadership = Leadership.from_samples(chain.from_iterable(samples.values()), current.probes)
     return replace(current, samples=samples, leadership=leadership)
@@ -104,6 +113,7 @@ def advance_prior_runs(run: RunRecord, prior_runs: PriorRuns) -> PriorRuns:
         )
         for seen in backdate_holds(run, prior_runs.holds).holds
     }
+    # Keep the ownership periods that are still open, and whatever is recent enough to be reported.
     since_at = run.ended_at - REPORTED_FOR_S
     return replace(
         prior_runs,
@@ -121,6 +131,7 @@ def advance_prior_runs(run: RunRecord, prior_runs: PriorRuns) -> PriorRuns:
 
 def backdate_holds(run: RunRecord, prior_holds: Mapping[Hold, PriorHold]) -> RunRecord:
     """Return the run with its holds' times extended to when earlier runs first saw them."""
+    # A hold that no earlier run saw is merged with itself, which changes nothing.
     merged = (
         merge_sightings(seen_hold, prior_holds.get(seen_hold.hold, seen_hold))
         for seen_hold in run.holds
@@ -130,6 +141,7 @@ def backdate_holds(run: RunRecord, prior_holds: Mapping[Hold, PriorHold]) -> Run
 
 def merge_prior_runs(stored: PriorRuns, in_memory: PriorRuns) -> PriorRuns:
     """Combine what the history has stored with what a continuous scan remembers in memory."""
+    # For a hold that both know, take the earliest first sighting and the latest last one.
     holds = {
         hold: merge_sightings(known, stored.holds.get(hold, known))
         for hold, known in in_memory.holds.items()
@@ -139,5 +151,6 @@ def merge_prior_runs(stored: PriorRuns, in_memory: PriorRuns) -> PriorRuns:
         holds={**stored.holds, **holds},
         blocking_since={**in_memory.blocking_since, **stored.blocking_since},
         ownerships=tuple(merge_ownerships(in_memory.ownerships, stored.ownerships).values()),
+        # Concatenate, dropping those that both know.
         disruptions=tuple(dict.fromkeys((*in_memory.disruptions, *stored.disruptions))),
     )

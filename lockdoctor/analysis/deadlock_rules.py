@@ -45,18 +45,24 @@ def analyze_waits(
     holder that is itself waiting is less likely to have leaked its lock. A holder that blocks other
     locks is more urgent.
 
+    Args:
+        in_place_s: Returns how long a key has been in its role as holder or waiter.
+
     Returns:
         The adjusted reports, and the blocking tree.
     """
+    # Only a lock that has a holder has an age.
     analyzer = _WaitAnalyzer([report for report in reports if report.age is not None], in_place_s)
     deadlocks: dict[LockId, list[_Deadlock]] = {}
     for deadlock in analyzer.find_deadlocks():
         for lock in deadlock.locks:
             deadlocks.setdefault(lock, []).append(deadlock)
-    tree, awaited_locks = analyzer.graph.build_blocking_tree(), analyzer.graph.map_awaited_locks()
-    roots = {row.lock for row in tree if not row.level}
+    tree = analyzer.graph.build_blocking_tree()
+    awaited_locks = analyzer.graph.map_awaited_locks()  # lock -> the one its holder waits for
+    roots = {row.lock for row in tree if not row.level}  # the locks at the top of the tree
 
     def adjust(report: LockReport) -> LockReport:
+        """Adjust a report to its lock's position: in a deadlock, behind another lock, or a root."""
         lock_id = report.lock.id
         if report.age is None or report.verdict.kind is VerdictKind.LOST_LOCK:
             return report  # nobody holds it, or the verdict is about a previous holder
@@ -87,10 +93,17 @@ class _WaitAnalyzer:
     """Turns the cycles of the wait-for graph into deadlock verdicts."""
 
     def __init__(self, held: Sequence[LockReport], in_place_s: TimeInRole) -> None:
+        """
+        Build the wait-for graph of the held locks.
+
+        Args:
+            in_place_s: Returns how long a key has been in its role as holder or waiter.
+        """
         self.held = held
         self.reports = {report.lock.id: report for report in held if report.lock.waiters}
-        self.traces = held[0].traces if held else {}
+        self.traces = held[0].traces if held else {}  # all reports share one mapping
         self.in_place_s = in_place_s
+        # The graph uses key counts to choose the session that is cheapest to revoke.
         self.graph = WaitGraph((report.lock for report in held), self.count_keys)
 
     def find_deadlocks(self) -> Iterator[_Deadlock]:
@@ -122,20 +135,23 @@ class _WaitAnalyzer:
     def _build_verdict(self, cycle: Cycle, locks: frozenset[LockId]) -> Verdict:
         """Build the verdict on a cycle: a deadlock, or a self-deadlock if it has one session."""
         first = cycle.edges[0].lock
-        in_place_s = min(map(self._measure_edge_age_s, cycle.edges))
+        # The cycle has existed for as long as its youngest edge; 0 if an edge was seen only once.
+        cycle_age_s = min(map(self._measure_edge_age_s, cycle.edges))
         # Proof needs a cycle that persisted over time, with every session waiting for a holder.
-        is_proven = in_place_s > 0 and cycle.is_between_holders
+        is_proven = cycle_age_s > 0 and cycle.is_between_holders
         edges = tuple(
             CycleEdge(edge.waiter, edge.lock.name, edge.waits_for, edge.is_waiting_for_holder)
             for edge in cycle.edges
         )
-        cycle_evidence = WaitCycle(ring=edges, sessions=len(cycle.sessions), stood_s=in_place_s)
+        cycle_evidence = WaitCycle(ring=edges, sessions=len(cycle.sessions), stood_s=cycle_age_s)
         kind, remedy = VerdictKind.DEADLOCK, Advice.END_NAMED_SESSION
         if len(edges) == 1:
-            # Two sessions of one client are not recognized as a self-deadlock: independent clients
-            # can renew in step too.
+            # The session waits for itself: Go's Mutex waits for every older key under its name, so
+            # this happens when it locks a parent of a name that it holds. Two sessions of one
+            # client are not recognized as a self-deadlock: independent clients can renew in step
+            # too.
             kind, remedy = VerdictKind.SELF_DEADLOCK, Advice.NEVER_LOCK_ABOVE
-        elif cycle.breaker is None:
+        elif cycle.breaker is None:  # no single session's revocation breaks every cycle
             remedy = Advice.END_SESSIONS_ONE_BY_ONE
         return Verdict(
             kind=kind,
@@ -143,6 +159,7 @@ class _WaitAnalyzer:
             confidence=Confidence.PROVEN if is_proven else Confidence.LIKELY,
             lock=first.id,
             key=first.holder.key if first.holder else None,
+            # Each session once, in order. `behind` is the session that `waiter` waits for.
             leases=tuple(
                 dict.fromkeys(lease for edge in edges for lease in (edge.behind, edge.waiter))
             ),
@@ -184,7 +201,7 @@ def _add_deadlocks(report: LockReport, deadlocks: Sequence[_Deadlock]) -> LockRe
     explained: frozenset[VerdictKind] = frozenset()
     for deadlock in deadlocks:
         if holder is not None and holder.lease_id in deadlock.sessions:
-            explained |= EXPLAINED_BY_DEADLOCK
+            explained |= EXPLAINED_BY_DEADLOCK  # suspected-leak and blocked-queue
             if deadlock.verdict.confidence is Confidence.PROVEN:
                 explained |= {VerdictKind.LEAKED_LOCK}
             if report.holder_trace and deadlock.keys.issuperset(report.holder_trace.attached_keys):
@@ -232,6 +249,7 @@ def unify_foreign_holder_verdicts(reports: Sequence[LockReport]) -> list[LockRep
     shared: dict[tuple[bytes | None, VerdictKind], Verdict] = {}
     for report in sorted(blocked, key=lambda report: -len(report.lock.waiters)):
         verdict = report.verdict
+        # Only verdicts about the key itself (leaked, suspected, eternal) hold in every queue.
         if verdict.kind in KEY_VERDICTS:
             shared.setdefault((verdict.key, verdict.kind), verdict)
     if not shared:

@@ -66,6 +66,7 @@ def detect_lock_pile_ups(
         One verdict per family, and the reports. A lock in a pile-up is no longer a finding of its
             own, unless it blocks others or is likely leaked.
     """
+    # The held locks that no rule has shown to be healthy. Each was held by its `since_at`.
     uncleared = list(_find_uncleared_locks(reports, data))
     if (
         len(uncleared) <= MIN_ARRIVALS
@@ -77,6 +78,7 @@ def detect_lock_pile_ups(
     families: dict[LockId, list[_UnclearedLock]] = defaultdict(list)
     for candidate in uncleared:
         families[family_of(candidate.lock_id)].append(candidate)
+    # A single release during the run shows that the family's locks are not just piling up.
     for report in reports:
         if report.is_released or report.activity.releases:
             families.pop(family_of(report.lock.id), None)
@@ -105,15 +107,19 @@ def _find_uncleared_locks(
     for report in reports:
         if report.lock.kind is not Kind.LOCK or report.max_hold_s is not None or not report.age:
             continue
+        # Which of suspected-leak and undetermined the lock has.
         kinds = _NOT_CLEARED.intersection(verdict.kind for verdict in report.verdicts)
         since_at = read_at.get(report.prefix, now) - report.held_s
         for lock in expand_locks([report]) if kinds else ():
             if lock.holder and not lock.foreign_holder:
-                yield _UnclearedLock(
-                    since_at, lock.id, lock.holder, VerdictKind.SUSPECTED_LEAK in kinds
-                )
+                # Unlike an undetermined lock, a suspected leak has proven keepalives.
+                is_kept_alive = VerdictKind.SUSPECTED_LEAK in kinds
+                yield _UnclearedLock(since_at, lock.id, lock.holder, is_kept_alive)
+    # Add the locks that a check skipped because their verdict is cached.
     for key, cached in data.cached.skipped if data.cached else ():
         if cached.kind is Kind.LOCK and cached.verdict is VerdictKind.SUSPECTED_LEAK:
+            # Go's Mutex is the only lock recipe that is cached. Its keys are `<lock name>/<lease
+            # ID>`.
             lock_id = LockId(key.key.rpartition(b"/")[0], Recipe.GO_MUTEX)
             yield _UnclearedLock(cached.held_since, lock_id, key, is_kept_alive=True)
 
@@ -135,11 +141,12 @@ def _measure_pile_up(
         return None
     times = [lock.since_at for lock in pile]
     first_at = min(times)
+    # The first burst is the baseline; only the locks after it count as growth.
     arrivals = sum(at - first_at >= BURST_S for at in times)
     if arrivals < MIN_ARRIVALS or _count_bursts(times) < MIN_BURSTS:
         return None
-    pattern = family.name.replace(b"#", b"*")
-    return LocksPileUp(pattern, len(pile) - arrivals, len(pile), now - first_at)
+    pattern = family.name.replace(b"#", b"*")  # a family's name has "#" in place of each ID
+    return LocksPileUp(pattern, before=len(pile) - arrivals, count=len(pile), over_s=now - first_at)
 
 
 def _downgrade_if_piled_up(report: LockReport, piled_up: set[Hold]) -> LockReport:
@@ -163,6 +170,7 @@ def detect_duplicate_registrations(
     Only keys that are kept alive count. A process in a crash loop leaves duplicates too, but nobody
     renews those.
     """
+    # (directory, value) -> one key per lease. Duplicates have the same value on different leases.
     keys_by_value: dict[tuple[bytes, bytes], dict[LeaseId, LockKey]] = defaultdict(dict)
     for lock in expand_locks(report for report in reports if report.lock.kind is Kind.REGISTRATION):
         for key in lock.contenders:
@@ -191,6 +199,7 @@ def extract_process_address(value: bytes) -> str | None:
     if match is None:
         return None
     try:
+        # Group 1 is an IPv4 address, and group 2 an IPv6 address without its brackets.
         ip = ipaddress.ip_address((match[1] or match[2]).decode())
     except ValueError:
         return None

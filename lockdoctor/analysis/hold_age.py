@@ -37,6 +37,7 @@ class HoldAgeCalculator:
         self.prefix = prefix
         self.activity = activity
         self.first_locks, self.last_locks = data.locks[prefix.prefix]
+        # Stays empty if the keys were read only once: both lists are then the same object.
         self._first_by_id: dict[LockId, Lock] = {}
         if self.last_locks is not self.first_locks:
             self._first_by_id = {lock.id: lock for lock in self.first_locks}
@@ -48,7 +49,7 @@ class HoldAgeCalculator:
 
     def find_holder_at_start(self, lock: Lock) -> LockKey | None:
         """Return the holder's key as it was in the first snapshot; None if it did not hold then."""
-        if self.last_locks is self.first_locks:
+        if self.last_locks is self.first_locks:  # the keys were read only once
             return lock.holder
         first_lock = self._first_by_id.get(lock.id)
         if first_lock is None or first_lock.holder is None or lock.holder is None:
@@ -59,6 +60,7 @@ class HoldAgeCalculator:
     def was_rewritten(self, lock: Lock) -> bool:
         """Return whether the holder's key was rewritten since an earlier run first saw it."""
         key, prior_runs = lock.holder, self.data.prior_runs
+        # Version 1 means that the key has not been written since its creation.
         if key is None or key.version == 1:
             return False
         prior_hold = prior_runs.holds.get(key.hold)
@@ -71,10 +73,11 @@ class HoldAgeCalculator:
         )
 
     def is_new(self, lock: Lock) -> bool:
-        """Return whether the hold began during the run, less than NEW_FOR_S ago."""
+        """Return whether the hold began during the run, less than MAX_NEW_HOLD_AGE_S ago."""
         if self.find_holder_at_start(lock) is not None:
             return False
         began = self._find_beginning(lock.holder, lock) if lock.holder else None
+        # If the watch missed the beginning, the hold counts as new.
         return began is None or self.prefix.latest.asked_at - began.seen_at < MAX_NEW_HOLD_AGE_S
 
     def existed_at(self, key: LockKey, at: float) -> bool:
@@ -100,6 +103,7 @@ class HoldAgeCalculator:
             return HoldAge(
                 at_least_s=at_least_s, at_most_s=at_most_s, key_age_at_least_s=at_least_s
             )
+        # Some recipes store the client's own timestamp in the key or its value.
         written_at = self.data.policy.recipes.definition_of(lock.recipe).written_at(lock.holder)
         key_age_s = (
             min_key_age_s(times, prior_runs)
@@ -110,15 +114,19 @@ class HoldAgeCalculator:
             at_least_s=at_least_s,
             at_most_s=at_most_s,
             key_age_at_least_s=key_age_s,
+            # A guess, not a bound: the revisions since the key's creation, at the current write
+            # rate.
             estimated_s=self.write_rate.age_s(lock.holder.create_revision),
             claimed_s=self.data.ended_at - written_at if written_at is not None else None,
         )
 
     def measure_key_age_s(self, key: LockKey, lock: Lock) -> float:
         """Return how long a key has existed, at least; 0 if it is new and the watch missed it."""
+        # The keys were read twice, and this one was created in between.
         if self.last_locks is not self.first_locks and key.hold not in self._first_keys_by_hold:
             created_at = self.activity.for_lock(lock).joined_at.get(key.hold)
             return 0.0 if created_at is None else max(0.0, self.prefix.latest.asked_at - created_at)
+        # The key was in the first snapshot. Only its existence matters here, not whether it held.
         times = self._collect_times(key, lock, held_throughout=True)
         return min_key_age_s(times, self.data.prior_runs)
 
@@ -144,7 +152,12 @@ class HoldAgeCalculator:
         )
 
     def _collect_times(self, key: LockKey, lock: Lock, *, held_throughout: bool) -> HoldTimes:
-        """Collect this run's observations of a hold, from which its age is bounded."""
+        """
+        Collect this run's observations of a hold, from which its age is bounded.
+
+        Args:
+            held_throughout: The key was the holder in both the first and the last snapshot.
+        """
         first, last = self.prefix.first, self.prefix.latest
         began = self._find_beginning(key, lock)
         return HoldTimes(
@@ -154,9 +167,13 @@ class HoldAgeCalculator:
             last_asked_at=last.asked_at,
             last_answered_at=last.answered_at,
             held_throughout=held_throughout,
+            # A key that may have waited in a queue can be older than its hold.
             can_wait=self.can_have_waited(key, lock),
+            # A key from another lock's queue may have held this lock too, as a foreign holder.
             was_elsewhere=not held_throughout and self._was_in_other_lock(key, lock),
             began_at=began.seen_at if began else None,
+            # The watch reports a beginning late, so `began_at` is the latest time and this the
+            # earliest.
             began_after=self._find_last_time_before(began.revision) if began else -math.inf,
         )
 
@@ -171,6 +188,7 @@ class HoldAgeCalculator:
 
     def _find_last_time_before(self, revision: int) -> float:
         """Return the last time at which the cluster is known not to have reached a revision."""
+        # Reads of the cluster's revision alone, oldest first.
         snapshots = self.data.revision_snapshots
         index = bisect_left(snapshots, revision, key=lambda snapshot: snapshot.revision)
         return snapshots[index - 1].asked_at if index else -math.inf

@@ -68,20 +68,32 @@ def collect_ended_holds(data: ScanData) -> EndedHolds:
             continue
         log = _replay_watch(data, prefix)
         for end in log.ends:
+            # The key is gone, so derive its kind from the queue. Keep only locks and elections.
             if build_released_lock(end.queue, data.policy).kind in CONTENDED_KINDS:
                 _add_ended_hold(ended, end, _was_released_by_client(end, log, data))
     return ended
 
 
 def _add_ended_hold(ended: EndedHolds, end: _DeletedHold, is_released: bool | None) -> None:  # noqa: FBT001 - it has three values
-    """Add one hold to `ended`. A hold that began during the run and expired is dropped."""
-    if end.began_at is None:
+    """
+    Add one hold to `ended`. A hold that began during the run and expired is dropped.
+
+    Args:
+        is_released: True if a client released the hold, False if it expired, None if unknown.
+    """
+    if end.began_at is None:  # it began before the run, so its length is not known here
         ended.begun_earlier.append(HoldEnd(end.key.hold, end.seen_at, is_released))
     elif is_released is not False:
         lasted_s, revision = end.seen_at - end.began_at, end.revision
         released = int(is_released is True)
         single = CompleteHolds(
-            1, lasted_s, lasted_s, revision, revision, released, released * lasted_s
+            holds=1,
+            shortest_s=lasted_s,
+            longest_s=lasted_s,
+            first_end_revision=revision,
+            last_end_revision=revision,
+            released=released,
+            longest_released_s=released * lasted_s,
         )
         total = ended.complete.get(end.queue)
         ended.complete[end.queue] = total.merge(single) if total else single
@@ -90,7 +102,9 @@ def _add_ended_hold(ended: EndedHolds, end: _DeletedHold, is_released: bool | No
 def _replay_watch(data: ScanData, prefix: PrefixData) -> _WatchLog:
     """Replay a prefix's watch events up to the first gap, and record the holds that ended."""
     registry, log = data.policy.recipes, _WatchLog()
-    queues = Queues(data.locks[prefix.prefix][0], prefix.first.answered_at, registry)
+    first_locks, _ = data.locks[prefix.prefix]
+    queues = Queues(first_locks, prefix.first.answered_at, registry)
+    # By key: when it became the holder, and when its client wrote it.
     began_at: dict[bytes, float] = {}
     written_at: dict[bytes, float] = {}
     for event in prefix.events:
@@ -99,6 +113,8 @@ def _replay_watch(data: ScanData, prefix: PrefixData) -> _WatchLog:
         if isinstance(event, KeyPut):
             log.last_put_revisions[event.key.lease_id] = event.revision
         for move, queue, key, _ in apply_event(queues, event):
+            # TOOK acquires a free lock at once; a key that QUEUED acquires it later, when it is
+            # MOVED_UP.
             if move in {Move.TOOK, Move.QUEUED}:
                 written_at[key.key] = event.seen_at
             if move in {Move.TOOK, Move.MOVED_UP}:
@@ -110,6 +126,7 @@ def _replay_watch(data: ScanData, prefix: PrefixData) -> _WatchLog:
             is_own = isinstance(event, KeyDeleted) and queue_of_key(key, registry) == queue
             if move is Move.ENDED and is_own:
                 log.ends.append(_DeletedHold(queue, key, event.seen_at, event.revision, *times))
+    # The revisions that deleted keys of several leases, which only a client's write can do.
     log.mixed = queues.multi_lease_revisions
     return log
 
@@ -120,8 +137,10 @@ def _was_released_by_client(end: _DeletedHold, log: _WatchLog, data: ScanData) -
     # The key cannot have expired if it had no lease, or if the lease was used again later.
     if not end.key.has_lease or log.last_put_revisions.get(lease_id, 0) > end.revision:
         return True
+    # Nor if it was deleted sooner after its write than etcd's shortest TTL allows.
     if written_at is not None and end.seen_at - written_at <= MAX_BRIEF_HOLD_S:
         return True
+    # One write deleted it along with keys of other leases, which no expiry or revoke does.
     with_others = end.revision in log.mixed
     ended = EndedHold(end.key, end.seen_at, with_others=with_others)
     trace = data.traces.get(lease_id)
@@ -129,5 +148,6 @@ def _was_released_by_client(end: _DeletedHold, log: _WatchLog, data: ScanData) -
     if is_released and end.key.hold in data.prior_runs.flagged:
         # Closing a session and `etcdctl lease revoke` look the same. A leak that an operator
         # revoked must not make the next leak look usual, so here the lease has to outlive the key.
+        # If it did not, the answer is unknown (None), not expired.
         return classify_hold_end(ended, trace) is EndOfHold.DELETED or None
     return is_released
