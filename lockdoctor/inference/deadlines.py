@@ -101,6 +101,7 @@ def expired_for_s(samples: Sequence[Sample]) -> float | None:
     if _confirmed_since(samples, is_expired_unrevoked) is None:
         return None
     last = samples[-1]
+    # The remaining TTL of an expired lease is negative: the seconds since its deadline.
     return float(-last.remaining_ttl_s) if isinstance(last, LeaseSample) else None
 
 

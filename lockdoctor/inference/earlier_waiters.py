@@ -26,23 +26,26 @@ def choose_holders(
     holders: Iterable[LockKey], present: Iterable[LockKey], revision: int
 ) -> list[LockKey]:
     """
-    Choose the holders behind which a waiter may have come and gone.
+    Choose up to MAX_LOCKS holders behind which a waiter may have come and gone.
 
     The choice changes with the cluster's revision, so repeated checks reach all of them.
 
     Args:
         present: Keys that exist now. The revisions that wrote them belong to no such waiter.
+        revision: The cluster's current revision.
     """
     explained = sorted({key.mod_revision for key in present})
 
     def has_room(holder: LockKey) -> bool:
-        """Return whether enough unexplained revisions follow the holder's for one attempt."""
+        """Return whether enough revisions are unaccounted for to fit a waiter's put and delete."""
+        # `explained` lists, in order, the revisions that wrote the keys that still exist.
         explained_count = len(explained) - bisect_right(explained, holder.create_revision)
         return revision - holder.create_revision - explained_count >= REVISIONS_PER_ATTEMPT
 
     return heapq.nsmallest(
         MAX_LOCKS,
         filter(has_room, holders),
+        # The hash shuffles the holders, differently at each revision.
         key=lambda holder: hash((holder.create_revision, revision)),
     )
 
@@ -71,6 +74,7 @@ def choose_revisions(
 def find_waiters_behind(holder: LockKey, queue: Sequence[LockKey]) -> Iterator[LockKey]:
     """Yield the waiters in an old state of the queue, if the holder already held the lock then."""
     if queue and queue[0].hold == holder.hold:
+        # The lock's name is the key without its last path segment.
         name = holder.key.rpartition(b"/")[0]
-        # Keys further down belong to other locks.
+        # Keys in subdirectories of that name belong to other, nested locks.
         yield from (key for key in queue[1:] if key.key.rpartition(b"/")[0] == name)

@@ -29,32 +29,44 @@ def classify_hold_end(ended: EndedHold, trace: RenewalTrace | None) -> EndOfHold
     Source: LeaseRevoke in etcd's server/lease/lessor.go deletes a lease and its keys in one
     revision.
     """
+    # The same write deleted keys of other leases, which a revoke or an expiry never does.
     if ended.with_others:
         return EndOfHold.DELETED_WITH_OTHERS
     if trace is None or trace.last is None:
         return EndOfHold.UNKNOWN
-    # A sample after the deletion still found the lease.
+    # `trace.last` is the last sample that found the lease. It came after the deletion, so a client
+    # deleted only the key.
     if trace.last.asked_at > ended.seen_at:
         return EndOfHold.DELETED
+    # Nothing is proven if no sample found the lease gone, or if it was gone well before its key was
+    # deleted, which means corrupt data.
     if not trace.is_gone or _outlived_lease(ended, trace):
         return EndOfHold.UNKNOWN
+    # The lease was gone before its deadline.
     if trace.was_revoked:
         return EndOfHold.REVOKED
     return EndOfHold.EXPIRED if _ended_at_deadline(ended, trace, trace.last) else EndOfHold.UNKNOWN
 
 
 def was_released(ended: EndedHold, trace: RenewalTrace | None) -> bool | None:
-    """Return True if a client ended the hold, False if its lease expired, and None if unknown."""
+    """
+    Return True if a client ended the hold, False if its lease expired, and None if unknown.
+
+    If the samples do not show how the hold ended, compare the time of the deletion with the lease's
+    deadline. `trace.last_refresh` bounds when the lease was last granted or renewed.
+    """
     how = classify_hold_end(ended, trace)
     if how is not EndOfHold.UNKNOWN:
         return how is not EndOfHold.EXPIRED
     if trace is None or trace.last is None or trace.last_refresh is None:
         return None
+    # A key that is deleted well after its lease was gone means corrupt data, and proves nothing.
     if _outlived_lease(ended, trace):
         return None
     # The key was deleted before the lease could have expired.
     if ended.seen_at < trace.last_refresh.earliest + trace.last.granted_ttl_s:
         return True
+    # No sample found the lease gone, but an overdue client's key vanished at the deadline.
     has_expired = not trace.is_gone and _ended_at_deadline(ended, trace, trace.last)
     return False if has_expired else None
 
@@ -76,6 +88,7 @@ def _ended_at_deadline(ended: EndedHold, trace: RenewalTrace, last: LeaseSample)
     """
     if trace.last_refresh is None:
         return False
+    # The negative shift moves forward: the deadline is the last grant or renewal plus the TTL.
     deadline = trace.last_refresh.shifted_back(-last.granted_ttl_s)
     was_overdue = last.remaining_ttl_s < 0 or is_overdue(trace)
     return (

@@ -60,6 +60,7 @@ class Leadership(Struct, frozen=True):
     def merge(self, other: Leadership) -> Leadership:
         """Return the leadership that combines the observations of this one and another."""
         last_asked, leaders = dict(self.last_asked_by_term), dict(self.leaders_by_term)
+        # For each raft term, keep the latest request whose response still carried that term.
         for term, asked_at in other.last_asked_by_term.items():
             last_asked[term] = max(asked_at, last_asked.get(term, -math.inf))
         for term, leader_ids in other.leaders_by_term.items():
@@ -74,6 +75,7 @@ class Leadership(Struct, frozen=True):
 
         Only then is an increase in the remaining TTL the work of a client.
         """
+        # Scheduling sets `assumes_confirmed`: it cannot wait for a response to confirm the term.
         return earlier.raft_term == later.raft_term and (
             self.assumes_confirmed or self._is_confirmed(earlier, later)
         )
@@ -86,8 +88,11 @@ class Leadership(Struct, frozen=True):
         After any sign of a leader change it is minus infinity, and each lease needs its own check.
         """
         max_leaders_per_term = max(map(len, self.leaders_by_term.values()), default=1)
+        # The signs: a second raft term, a TTL that only a new leader can have set
+        # (`promotion_times`), or two leaders reported for one term.
         if len(self.last_asked_by_term) != 1 or self.promotion_times or max_leaders_per_term > 1:
             return -math.inf
+        # A response's term can lag behind a TTL reset, so it does not confirm the last moment.
         return max(self.last_asked_by_term.values()) - TERM_CONFIRM_DELAY_S
 
     def changed_after(self, raft_term: int) -> bool:
@@ -96,7 +101,13 @@ class Leadership(Struct, frozen=True):
         return highest > raft_term or len(self.leaders_by_term.get(raft_term, ())) > 1
 
     def _is_confirmed(self, earlier: LeaseSample, later: LeaseSample) -> bool:
-        """Return whether a later response confirms the term, and nothing shows a new leader."""
+        """
+        Return whether a later response confirms the term, and nothing shows a new leader.
+
+        A member can report the old term just after a new leader has reset the TTLs. So the
+        confirming request must come TERM_CONFIRM_DELAY_S after the later sample. A promotion is a
+        member becoming the leader, as revealed by a TTL alone.
+        """
         return (
             self.last_asked_by_term.get(later.raft_term, -math.inf)
             >= later.answered_at + TERM_CONFIRM_DELAY_S
@@ -105,7 +116,12 @@ class Leadership(Struct, frozen=True):
         )
 
     def _has_promotion_between(self, since: float, until: float) -> bool:
-        """Return whether a sample reveals a promotion that may fall between two times."""
+        """
+        Return whether a sample's TTL reveals a leader change that may fall between two times.
+
+        `promotion_times` has the sorted times of such samples. A change stays visible in the TTLs
+        for PROMOTION_VISIBLE_S, so a sample that much after `until` still counts.
+        """
         index = bisect_left(self.promotion_times, since)
         return (
             index < len(self.promotion_times)
@@ -134,6 +150,7 @@ class LeadershipBuilder:
         for probe in probes:
             term = probe.raft_term
             last_asked[term] = max(probe.asked_at, last_asked.get(term, -math.inf))
+            # None if the response does not name the leader, and 0 if the cluster has none.
             if probe.leader_id:
                 leaders.setdefault(term, set()).add(probe.leader_id)
         return Leadership(last_asked, tuple(sorted(self._promotion_times)), leaders)

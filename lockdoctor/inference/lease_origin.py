@@ -59,9 +59,11 @@ def decode_lease_origin(
         None if no current member can have generated the ID: either the client chose it, or a former
             member generated it.
     """
+    # The top two bytes of the lease ID are the low bits of the granting member's ID.
     bits = lease_id >> 48
     matching_members = [member for member in members if member & MEMBER_BITS_MASK == bits]
     at = _decode_timestamp(lease_id, now)
+    # etcd generates no negative IDs, and none with a time from before etcd 3.0.
     if lease_id < 0 or at < FIRST_ETCD_AT or (members and not matching_members):
         return None
     return LeaseOrigin(bits, matching_members[0] if len(matching_members) == 1 else None, at)
@@ -74,6 +76,7 @@ def group_by_origin(
     groups: dict[tuple[object, ...], list[tuple[RenewalTrace, LeaseOrigin | None]]] = {}
     for trace in traces:
         granted_by = decode_lease_origin(trace.lease_id, members, now)
+        # A lease is "frequent" if it is provably renewed at least twice per TTL.
         key = (granted_by and granted_by.member_bits, trace.granted_ttl_s, _is_frequent(trace))
         groups.setdefault(key, []).append((trace, granted_by))
     summaries = map(_summarize_group, groups.values())
@@ -87,6 +90,8 @@ def period_at_most_s(trace: RenewalTrace) -> float | None:
     The time from the first sample's deadline to the next renewal does not count, because a new
     leader might have set that deadline.
     """
+    # Take the tightest bound: the one across all TTL increases, or one from a single increase that
+    # took several renewals.
     spans = [] if trace.at_most_every_s is None else [trace.at_most_every_s]
     spans += [
         (increase.last_renewal.latest - increase.asked_at) / (increase.renewals - 1)
@@ -98,12 +103,15 @@ def period_at_most_s(trace: RenewalTrace) -> float | None:
 
 def _decode_timestamp(lease_id: LeaseId, now: float) -> float:
     """Return the latest time, up to about now, that matches a lease ID's wrapping timestamp."""
+    # Drop the counter's byte, and keep the five bytes of milliseconds. They wrap every CYCLE_MS.
     ms = (lease_id >> 8) % CYCLE_MS
+    # Add back as many wraps as fit before now, allowing for a member's clock that runs ahead.
     cycles = (int((now + MAX_CLOCK_AHEAD_S) * 1000) - ms) // CYCLE_MS
     return (ms + cycles * CYCLE_MS) / 1000
 
 
 def _is_frequent(trace: RenewalTrace) -> bool:
+    """Return whether a lease is provably renewed at least once per FREQUENT_SHARE of its TTL."""
     every_s = period_at_most_s(trace)
     return every_s is not None and every_s <= (trace.granted_ttl_s or 0) * FREQUENT_SHARE
 
@@ -112,13 +120,14 @@ def _summarize_group(group: list[tuple[RenewalTrace, LeaseOrigin | None]]) -> Se
     """Summarize leases that have the same origin, TTL and renewal frequency."""
     first, granted_by = group[0]
     periods = [period_s for trace, _ in group if (period_s := period_at_most_s(trace)) is not None]
-    bounds = [granted.not_before_at for _, granted in group if granted]
+    earliest_grant_times = [granted.not_before_at for _, granted in group if granted]
     member_id = granted_by.member_id if granted_by else None
     return SessionsAlike(
         sessions=len(group),
         member=None if member_id is None else f"{member_id:x}",
         member_bits=f"{granted_by.member_bits:04x}" if granted_by else None,
         granted_ttl_s=first.granted_ttl_s or 0,
+        # The bound on the time between renewals holds for the group only if each lease has one.
         every_at_most_s=max(periods) if len(periods) == len(group) else None,
-        granted_after_at=min(bounds, default=None),
+        granted_after_at=min(earliest_grant_times, default=None),
     )

@@ -63,6 +63,8 @@ class PreviousHoldsSearch:
 
     def note_still_held(self, now: int) -> None:
         """Record a later revision at which the current holder still holds the lock."""
+        # The new revision replaces the previous latest one, unless that also marks the hold's
+        # start.
         if self.latest_revision != self.held_since_revision:
             self._first_key_at.pop(self.latest_revision, None)
         self.latest_revision = max(self.latest_revision, now)
@@ -79,6 +81,8 @@ class PreviousHoldsSearch:
         yield from self._find_beginning()
         reach = INITIAL_REACH
         while True:
+            # `low` is the oldest revision to search, about `reach` lengths of the current hold
+            # back.
             low = yield from self._reach_back(reach, timed_revisions)
             # Bisect the widest gap between reads first. Widths are negated, since heapq is a
             # min-heap.
@@ -90,10 +94,12 @@ class PreviousHoldsSearch:
                     continue
                 middle = (begin + end) // 2
                 yield middle
+                # `add` has recorded it by now, unless it was compacted.
                 if middle in self._first_key_at:
                     heapq.heappush(gaps, (begin - middle, begin, middle))
                     heapq.heappush(gaps, (middle - end, middle, end))
-            # Stop if a previous hold was found, or there is nothing older left to read.
+            # Stop if a previous hold was found (`_spans`), or there is nothing older left to read:
+            # `low` is the first revision, or was compacted. Otherwise go further back.
             if self._spans or low <= 1 or low not in self._first_key_at:
                 return
             reach *= REACH_GROWTH
@@ -104,8 +110,11 @@ class PreviousHoldsSearch:
         if first == self.holder:
             self.held_since_revision = min(self.held_since_revision, revision)
             return
+        # The current hold had not begun at this revision.
         self._not_before = max(self._not_before, revision)
+        # Another lock's key can be first in the queue, but it is not a previous holder.
         if first and first.key.rpartition(b"/")[0] == self._name:
+            # Extend the range of revisions at which this previous holder was seen.
             begin, end = self._spans.get(first, (revision, revision))
             self._spans[first] = min(begin, revision), max(end, revision)
 
@@ -121,6 +130,7 @@ class PreviousHoldsSearch:
         Args:
             revision_times: The revisions whose times are known.
         """
+        # The revisions that were read, up to the start of the current hold.
         reads = sorted(
             revision for revision in self._first_key_at if revision <= self.held_since_revision
         )
@@ -128,15 +138,18 @@ class PreviousHoldsSearch:
             return None
         # A hold that no read saw must fit between two neighboring reads.
         bounds = [pair for pair in pairwise(reads) if not self._has_same_holder(*pair)]
+        # `_spans` has the previous holders that a read did see.
         bounds += [self._enclosing_revisions(holder, reads) for holder in self._spans]
         return EarlierHolds(
             met=len(self._spans),
+            # How many of the latest holds spanned at least as many revisions as the current one.
             alike=self._comparable_count,
             latest=tuple(
                 self._measure_hold(holder, reads, revision_times) for holder in self._latest_holders
             ),
             longest_at_most=max(end - begin for begin, end in bounds),
             this_at_least=self.min_hold_revisions,
+            # How many revisions the search went back from the start of the current hold.
             writes=self.held_since_revision - reads[0],
             longest_at_most_s=_finite_or_none(
                 max(_at_most_s(revision_times, *pair) for pair in bounds)
@@ -144,6 +157,7 @@ class PreviousHoldsSearch:
             this_at_least_s=_at_least_s(
                 revision_times, self.held_since_revision, self.latest_revision
             ),
+            # The oldest known time in the searched range: the search went back at least this far.
             since_at=min(
                 (
                     timed.answered_at
@@ -158,7 +172,9 @@ class PreviousHoldsSearch:
         self, holder: Hold, reads: Sequence[int], revision_times: Sequence[RevisionTime]
     ) -> EarlierHold:
         """Return lower and upper bounds on one previous hold, in revisions and in seconds."""
-        (first, last), (begin, end) = self._spans[holder], self._enclosing_revisions(holder, reads)
+        # Reads saw the hold from `first` to `last`, and it lies entirely between `begin` and `end`.
+        first, last = self._spans[holder]
+        begin, end = self._enclosing_revisions(holder, reads)
         return EarlierHold(
             writes=last - first,
             for_s=_at_least_s(revision_times, first, last),
@@ -168,9 +184,11 @@ class PreviousHoldsSearch:
 
     def _enclosing_revisions(self, holder: Hold, reads: Sequence[int]) -> tuple[int, int]:
         """Return a revision after which a previous hold began, and one by which it had ended."""
+        # The first and the last of the sorted `reads` that saw this holder.
         first, last = self._spans[holder]
         index = bisect_left(reads, first)
         before = reads[index - 1] if index else 0
+        # The neighboring reads did not see it, and it cannot have begun before its key was created.
         return max(before, holder.create_revision - 1), reads[bisect_right(reads, last)]
 
     @property
@@ -188,12 +206,20 @@ class PreviousHoldsSearch:
         Older holds do not count: among many, some will always have coincided with a burst of
         writes.
         """
+        # Compare the current hold's maximum length with each previous hold's minimum length.
+        # `_not_before` is the latest revision at which the current hold had not begun.
         at_most = self.latest_revision - self._not_before
         spans = map(self._spans.__getitem__, self._latest_holders)
         return sum(last - first >= at_most for first, last in spans)
 
     def _find_beginning(self) -> Iterator[int]:
-        """Yield revisions that bisect for the current hold's start, to within a quarter."""
+        """
+        Yield revisions that bisect for the current hold's start, to within a quarter of its length.
+
+        The caller reads each one and calls `add`, which records it in `_first_key_at`, and lowers
+        `held_since_revision` if the holder already held the lock. A revision that is still missing
+        there has been compacted, which ends the search.
+        """
         low = self.holder.create_revision
         if low < self.held_since_revision:
             yield low
@@ -230,16 +256,25 @@ class PreviousHoldsSearch:
         return low
 
     def _is_enough(self, longest_gap: int) -> bool:
-        """Return whether the reads so far are dense enough to compare the holds."""
+        """
+        Return whether the reads so far are dense enough to compare the holds.
+
+        Args:
+            longest_gap: The most revisions between two neighboring reads. An unseen hold could be
+                that long.
+        """
+        # Coarse reads will do if several recent holds already proved as long as the current one.
         if (
             longest_gap * 2 <= self.min_hold_revisions
             and self._comparable_count >= MIN_COMPARABLE_HOLDS
         ):
             return True
+        # Otherwise, any hold that hides in a gap must be much shorter than the current one.
         if longest_gap * MIN_HOLD_TO_GAP_RATIO > max(
             self.min_hold_revisions, MIN_MEANINGFUL_REVISIONS
         ):
             return False
+        # And enough previous holders must have been seen.
         return len(self._spans) >= LATEST_HOLD_COUNT
 
     def _has_same_holder(self, low: int, high: int) -> bool:

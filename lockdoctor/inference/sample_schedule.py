@@ -73,21 +73,25 @@ def overdue_after_s(granted_ttl_s: int, renewed_after_s: float = 0.0) -> float:
     Args:
         renewed_after_s: The longest gap after which this client was seen to renew.
     """
+    # A Go client's period, about a third of the TTL, plus one second of slack.
     usual_s = keep_alive_period_s(granted_ttl_s) + 1
     if renewed_after_s <= usual_s:
         return usual_s
     slow_s = usual_s + granted_ttl_s / 3
+    # A client that has renewed later than about two thirds of the TTL is never overdue.
     return slow_s if renewed_after_s <= slow_s else math.inf
 
 
 def is_overdue(renewal_trace: RenewalTrace) -> bool:
     """Return whether a lease's renewal is overdue, given how late its client usually renews."""
     granted_s = renewal_trace.granted_ttl_s
+    # A check takes too few samples to tell a stopped client from one that renews late.
     if granted_s is None or not renewal_trace.is_densely_sampled:
         return False
     if renewal_trace.unrenewed_for_s <= overdue_after_s(granted_s):
         return False
     lowest_ttl_s = renewal_trace.lowest_ttl_before_renewal_s()
+    # The lower the TTL fell before a renewal, the longer this client is known to wait.
     renewed_after_s = 0.0 if lowest_ttl_s is None else granted_s - lowest_ttl_s
     return renewal_trace.unrenewed_for_s > overdue_after_s(granted_s, renewed_after_s)
 
@@ -112,14 +116,17 @@ def next_sample_at(
         return None
     if is_expired_unrevoked(last):
         return _next_sample_if_expired(samples, last)
+    # For scheduling, a TTL increase counts as a renewal before its raft term is confirmed.
     proven = builder or TraceBuilder(ASSUME_STEADY_LEADER, samples)
     return None if proven.renewals >= needed else _next_sample_if_live(proven.last_refresh, last)
 
 
 def _next_sample_if_expired(samples: Sequence[Sample], last: LeaseSample) -> float | None:
     """Return when to resample an expired, unrevoked lease: soon at first, then once to confirm."""
+    # Two samples already confirm that etcd has not revoked it, so the lease is decided.
     if expired_for_s(samples) is not None:
         return None
+    # The TTL is negative here. Just after the deadline, etcd is probably about to revoke the lease.
     pause_s = (
         1.0 if last.remaining_ttl_s > -USUAL_REVOKE_DELAY_S else CONFIRM_AFTER_S + ROUND_TRIP_S
     )
@@ -141,6 +148,8 @@ def _next_sample_if_live(refreshed: Interval | None, last: LeaseSample) -> float
     nearly_expired_at = expires_at - granted_s * LATE_RENEWAL_FRACTION + ROUND_TRIP_S
     expired_at = expires_at + EXPIRY_PROOF_DELAY_S + ROUND_TRIP_S
     candidates = [renewal_visible_at, expired_at]
+    # A sample shortly before the deadline shows whether the client renews late. Take it only if the
+    # lease is certain not to have expired by then.
     if renewal_visible_at < nearly_expired_at < refreshed.earliest + granted_s:
         candidates.insert(1, nearly_expired_at)
     # A sample that was sent slightly early, in a batch, already covers the time it was due at.
@@ -153,12 +162,16 @@ def estimate_decided_at(samples: Sequence[Sample], needed: int) -> float:
     Estimate when a lease will be decided, assuming that a Go client keeps it alive.
 
     A lease that is already overdue is expected to expire.
+
+    Args:
+        needed: The number of proven renewals that decide the lease.
     """
     last = samples[-1]
     sample_at = next_sample_at(samples, needed)
     if sample_at is None or isinstance(last, LeaseNotFound):
         return last.answered_at
     renewal_trace = build_trace(last.lease_id, samples, ASSUME_STEADY_LEADER)
+    # Without a usable sample, or after the deadline, there are no renewals to predict.
     if renewal_trace.last_refresh is None or is_expired_unrevoked(last):
         return sample_at
     granted_s = last.granted_ttl_s
@@ -168,6 +181,7 @@ def estimate_decided_at(samples: Sequence[Sample], needed: int) -> float:
     renewed_at = renewal_trace.last_refresh.latest
     # Simulate the remaining renewals: each sample proves one, and the next is timed from it.
     for _ in range(needed - renewal_trace.renewals - 1):
+        # Advance to the client's last renewal before that sample, by at least one period.
         renewed_at += max(1, (sample_at - renewed_at) // period_s) * period_s
         sample_at = renewed_at + _renewal_proof_delay_s(granted_s)
     return sample_at

@@ -69,12 +69,19 @@ class SampleSpan(Struct, frozen=True):
         return (self.first,) if self.samples == 1 else (self.first, self.last)
 
     def add_sample(self, sample: Sample) -> tuple[SampleSpan, ...]:
-        """Add the next sample. Return the updated span, or this span and a new one."""
+        """
+        Add the next sample. Return the updated span, or this span and a new one.
+
+        A span keeps only two of its samples. A new span begins if the granted TTL, the raft term or
+        the sign of a new leader changes (`span_key`), or if both samples must be kept.
+        """
         if self.span_key != span_key(sample):
             return self, SampleSpan(sample, sample)
         if self.samples == 1:
             return (replace(self, last=sample, samples=2),)
+        # Keep the first two samples with this `span_key`, and any two that prove a late renewal.
         if self.is_opening or self._shows_late_renewal:
+            # Pass on the longest time that this client is known to have gone without a renewal.
             known_s = max(self.renewed_after_s, *map(unrenewed_s, self.kept_samples))
             return self, SampleSpan(sample, sample, is_opening=False, renewed_after_s=known_s)
         # Slide forward: keep only the last two samples.
@@ -87,8 +94,10 @@ class SampleSpan(Struct, frozen=True):
         if not (isinstance(first, LeaseSample) and isinstance(last, LeaseSample)):
             return False
         granted_s = first.granted_ttl_s
+        # The longest that the lease can have gone without a renewal at the first sample.
         at_most_s = first.answered_at - infer_last_refresh(first).earliest
         usual_s = overdue_after_s(granted_s, self.renewed_after_s)
+        # It is not late if that is usual for this client, and the lease was not about to expire.
         if at_most_s <= min(usual_s, granted_s * (1 - LATE_RENEWAL_FRACTION)):
             return False
         return count_min_renewals(infer_deadline(first), infer_deadline(last), granted_s) > 0
@@ -119,9 +128,11 @@ def fold_into_spans(
     """
     spans = [previous] if previous else []
     for sample in samples:
+        # Skip a deposed leader's response, which has no real TTL.
         if isinstance(sample, LeaseSample) and not is_usable(sample):
             continue
         if spans:
+            # Replace the last span with its extended version, or with itself and a new span.
             spans[-1:] = spans[-1].add_sample(sample)
         else:
             spans.append(SampleSpan(sample, sample))
@@ -129,7 +140,12 @@ def fold_into_spans(
 
 
 def compact_samples(samples: Sequence[Sample]) -> tuple[Sample, ...]:
-    """Drop the samples that prove nothing more. The first keyless one after a key is kept."""
+    """
+    Drop the samples that prove nothing more, and those older than the last MAX_SPANS spans.
+
+    The trailing samples that found no keys on the lease are folded separately, so that the first of
+    them is kept: it shows since when the lease has been keyless.
+    """
     keyless = trailing_keyless_samples(samples)
     with_key = samples[: len(samples) - len(keyless)]
     spans = (*fold_into_spans(with_key)[-MAX_SPANS:], *fold_into_spans(keyless)[-MAX_SPANS:])

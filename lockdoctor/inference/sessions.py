@@ -66,7 +66,14 @@ def find_growth_over_runs(
 def _measure_growth(
     listings: Sequence[LeaseListDiff], renewed: AbstractSet[LeaseId], unproven: AbstractSet[LeaseId]
 ) -> Growth | None:
-    """Walk back from the latest listing and add up the growth; None if there is too little."""
+    """
+    Walk back from the latest listing and add up the growth; None if there is too little.
+
+    Args:
+        listings: For each run, in order, the leases that were new and how many sessions ended.
+        renewed: The keyless leases that are proven to be kept alive.
+        unproven: The keyless leases that are too new for that proof.
+    """
     leases: set[LeaseId] = set()
     ended = steps = streak = longest_streak = quiet_runs = 0
     since_at = 0.0
@@ -84,6 +91,7 @@ def _measure_growth(
         elif net_increase + unproven_count < 0:
             break
         elif not unproven_count:
+            # No growth. A run with unproven leases may yet show some, so it keeps the streak.
             streak, quiet_runs = 0, quiet_runs + 1
             if quiet_runs == MIN_RUNS:
                 break
@@ -92,7 +100,11 @@ def _measure_growth(
 
 
 def _merge_into_comparable(listings: Iterable[LeaseListDiff]) -> Iterator[LeaseListDiff]:
-    """Yield only the comparable runs. The changes of a skipped run count toward the next one."""
+    """
+    Yield only the runs that used the same prefixes and limits as the current one.
+
+    The new and ended sessions of a skipped run count toward the next one.
+    """
     new: frozenset[LeaseId] = frozenset()
     ended = 0
     for listing in listings:
