@@ -4,11 +4,15 @@ from __future__ import annotations
 
 from datetime import date
 
+import pytest
+
 from lockdoctor.analysis.notes import AcceptanceWithoutEffect
 from lockdoctor.evidence.coverage import PART_NAMES, REASON_TEXTS, CoverageGapReason, Part
 from lockdoctor.locks.leases import NoSampleReason
 from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.output.messages.run_notes import note_text
+from lockdoctor.output.messages.summary import report_messages
+from tests.support.factories.checks import a_check_result, a_duplicate, a_pile_up, a_suspect
 
 UNUSED = AcceptanceWithoutEffect(
     "x.toml line 7", VerdictKind.LEAKED_LOCK, date(2026, 3, 31), has_expired=False
@@ -28,3 +32,12 @@ def test_unused_or_expired_acceptance_note_gives_location_and_date() -> None:
 def test_every_coverage_gap_part_and_reason_has_a_message() -> None:
     assert set(PART_NAMES) == set(Part)
     assert set(REASON_TEXTS) == {*CoverageGapReason, *NoSampleReason}
+
+
+@pytest.mark.parametrize(("verdict", "has_note"), [(a_duplicate(), True), (a_pile_up(), False)])
+def test_only_a_pile_up_replaces_the_note_on_young_suspects(verdict, has_note):
+    report = a_check_result(a_suspect(), group_verdicts=(verdict,)).report
+
+    notes = [message.text for message in report_messages(report) if message.label == "NOTE"]
+
+    assert any("/my-lock/ is suspect" in note for note in notes) is has_note
