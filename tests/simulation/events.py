@@ -54,7 +54,7 @@ class WatchedCluster(PlayedCluster):
         """Record the time of the keys in the report that follows. Fail after a rebuild."""
         if self.rebuilds != self.watched_since:
             raise ClusterUnreachableError("etcd does not answer")
-        answer = await super().mark(prefix)
+        answer = await super().read_revision(prefix)
         if prefix != PREFIX:  # a read of one lock's previous holds
             return answer
         is_current = answer.revision == self.polled_revision
