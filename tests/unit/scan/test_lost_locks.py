@@ -186,3 +186,26 @@ def test_hold_that_vanishes_between_checks_is_not_a_lost_lock(tmp_path: Path) ->
     reports = history_of(tmp_path, (0.0, LENIENT), (3_600.0, LENIENT))
 
     assert [lost(report) for report in reports] == [[], []]
+
+
+WAITING_REQUESTS = {
+    "explicit window": replace(SLOW, full_window=True),
+    "max hold": replace(SLOW, policy=Policy(overrides=Limits(max_hold_s=100.0))),
+}
+"""Scans that go on after the holder's keepalives are proven."""
+
+
+@pytest.mark.parametrize("waiting", WAITING_REQUESTS.values(), ids=WAITING_REQUESTS)
+@pytest.mark.parametrize("expires", [True, False])
+def test_hold_that_ends_after_its_lease_was_decided_is_lost_only_if_it_expired(waiting, expires):
+    def setup(cluster):
+        holder = leak(cluster, ttl_s=15)
+        leak(cluster, ttl_s=15)
+        cluster.at(
+            START + 27.3, partial(cluster.stop_renewing if expires else cluster.revoke, holder)
+        )
+
+    report = scanned(setup, waiting)
+
+    assert len(lost(report)) == expires
+    assert report.watched_s < 60
