@@ -48,7 +48,7 @@ class HoldAgeCalculator:
         return {key.hold: key for key in self.prefix.first.keys}
 
     def find_holder_at_start(self, lock: Lock) -> LockKey | None:
-        """Return the holder's key as it was in the first snapshot; None if it did not hold then."""
+        """Return the current holder's key from the first snapshot; None if it did not hold then."""
         if self.last_locks is self.first_locks:  # the keys were read only once
             return lock.holder
         first_lock = self._first_by_id.get(lock.id)
@@ -74,7 +74,7 @@ class HoldAgeCalculator:
 
     def is_new(self, lock: Lock) -> bool:
         """Return whether the hold began during the run, less than MAX_NEW_HOLD_AGE_S ago."""
-        if self.find_holder_at_start(lock) is not None:
+        if self.find_holder_at_start(lock) is not None:  # the current holder held it already
             return False
         began = self._find_beginning(lock.holder, lock) if lock.holder else None
         # If the watch missed the beginning, the hold counts as new.

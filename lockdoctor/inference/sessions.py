@@ -47,9 +47,10 @@ def find_growth_over_runs(
     """
     Return the growth, if it spans MIN_RUNS consecutive runs and MIN_NEW_SESSIONS sessions.
 
-    All runs are searched first, then only those comparable to the current one, so that neither a
-    manual run in between nor checks of another prefix hide it. The growth reaches back until
-    sessions decreased, or until MIN_RUNS consecutive runs added none.
+    All runs are searched first. Then only those with the current run's prefixes and limits are,
+    with a skipped run's changes added to the next one, so that neither a manual run in between nor
+    checks of another prefix hide it. The growth reaches back until sessions decreased, or until
+    MIN_RUNS consecutive runs added none.
 
     Args:
         listings: What each run's lease list added, in order, with the current run last.
