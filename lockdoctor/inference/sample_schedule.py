@@ -212,7 +212,8 @@ def _renewal_proof_delay_s(granted_ttl_s: int) -> float:
     """
     Return how long after a renewal a sample is sure to prove a Go client's next one.
 
-    The remaining TTL is rounded down by up to one second, or by two if it might be less than one.
+    etcd truncates the remaining TTL, which hides up to one second. A reported 0 covers -1s to 1s,
+    so allow two seconds if the lease might get that close to its deadline.
     """
     period_s = keep_alive_period_s(granted_ttl_s)
     rounding_s = 1 if granted_ttl_s - period_s >= 1 else 2
