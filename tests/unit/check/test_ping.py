@@ -116,6 +116,7 @@ def test_ping_honors_http_proxy_and_no_proxy(monkeypatch: pytest.MonkeyPatch) ->
     assert inside.received == [("POST", f"/{SECRET}/0", "")]
 
 
+@pytest.mark.timing("asserts on wall-clock time")
 def test_slow_service_times_out() -> None:
     with service(wait_s=3.0) as ping_server:
         began = time.monotonic()

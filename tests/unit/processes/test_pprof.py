@@ -53,6 +53,7 @@ def test_full_dump_is_requested_only_if_process_has_sessions() -> None:
         assert server.asked == [f"{GOROUTINE_PATH}?debug=1"]
 
 
+@pytest.mark.timing("asserts on how long a real request took")
 def test_profiles_are_sampled_between_first_and_last_poll(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pprof, "BETWEEN_S", (0.05,))
     pages = PAGES | {

@@ -149,6 +149,7 @@ def send_repeatedly(server: ScriptedServer, connection: socket.socket, piece: by
 
 
 @pytest.mark.parametrize("slow", [silence, drip, drip_a_header, drip_chunks, say_go_on])
+@pytest.mark.timing("asserts on wall-clock time")
 def test_silent_or_dripping_server_times_out(
     slow: Callable[[ScriptedServer, socket.socket], None],
 ) -> None:
