@@ -75,7 +75,9 @@ def test_tutorial_finds_the_leak_and_confirms_the_fix(
 
             command = [sys.executable, "-m", "lockdoctor", *revoke]
             assert "Revoked lease" in on_terminal(command, {b"confirm:": b"/my-lock/orders\n"})
-            assert any("saved" in line for line in leaky.stderr)
+            # Either line shows that an order got the lock. One time in five it is an invalid one,
+            # which leaks the lock again before any order is saved.
+            assert any("saved" in line or "invalid address" in line for line in leaky.stderr)
 
         # By order 16 the old leases have expired, and order 15 has taken the error path.
         with service("fixed", until="order 16 "):
