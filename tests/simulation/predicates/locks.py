@@ -397,10 +397,10 @@ def _empty_prefix(claim: Claim) -> bool | None:
 def _kind_kept(claim: Claim) -> bool | None:
     """Check that the configured kind does not apply: the key has a known kind or is data."""
     note, truth = claim.said, claim.truth
-    if claim.run.policy.kind_of(note.example) is not note.stated:
+    if claim.run.policy.kind_of(note.example) is not note.configured:
         return False
     keys = (next(iter(truth.queue_at(note.example, at)), None) for at in claim.moments)
     key = next((candidate for candidate in keys if candidate), None)
-    if key is None or note.known is Kind.UNKNOWN:
+    if key is None or note.actual is Kind.UNKNOWN:
         return key is not None and looks_like_data(key, claim.at)
-    return key.purpose.value == note.known.value and note.keys > 0
+    return key.purpose.value == note.actual.value and note.key_count > 0
