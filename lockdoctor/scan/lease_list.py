@@ -16,7 +16,7 @@ QUIET_SLOWDOWN = 5
 """
 A long list is read up to this many times less often while it shows no new or keyless lease.
 
-Listing 10,000 leases every second costs a scan as much CPU as sampling them (`make bench`).
+Listing 10,000 leases every second takes about 8% of a scan's time under the profiler.
 """
 
 
