@@ -62,10 +62,20 @@ def run_command(
         except OSError as error:
             raise ConfigError(f"Cannot run {command[0]!r}: {error.strerror}.") from error
         forwarder.attach(process.pid)
-        status = process.wait()
+        status = _wait(process)
     if status < 0:  # killed by a signal
         status = SIGNAL_EXIT_BASE - status
     return status, forwarder.received
+
+
+def _wait(process: subprocess.Popen[bytes]) -> int:
+    """Wait for a process to exit, without ever blocking signal handlers for long."""
+    # Python runs handlers in the main thread, between bytecodes. A signal that arrives just before
+    # waitpid(), or at one of gRPC's threads, does not interrupt that call, and would be handled
+    # only after the command has exited. With a timeout, Popen polls every 50ms instead.
+    while True:
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            return process.wait(timeout=1)
 
 
 @final
