@@ -254,4 +254,6 @@ def test_output_for_300_equivalent_locks_analyzes_only_three(tmp_path: Path) -> 
 
     assert any("300 locks" in line for line in output_lines(report))
     assert [group.lock_count for group in report.lock_groups] == [1, 1, 298]
-    assert "locks" not in vars(report)
+    assert "all_locks" not in vars(report)  # no output has expanded the groups
+    assert len(report.all_locks) == 300
+    assert "all_locks" in vars(report)
