@@ -7,13 +7,11 @@ line breaks, control characters, escape sequences, bidirectional overrides or in
 
 from __future__ import annotations
 
-import functools
 import math
-import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from datetime import datetime, timedelta, timezone, tzinfo
+from datetime import datetime, timezone, tzinfo
 
 import humanize
 
@@ -236,16 +234,16 @@ def times(number: int) -> str:
     return {1: "once", 2: "twice"}.get(number) or f"{humanize.intcomma(number)} times"
 
 
-@functools.lru_cache(maxsize=4096)
 def _format_go_duration(seconds: float) -> str:
-    """Format a rounded duration. Cached: humanize is slow, and large reports repeat a few."""
+    """Format a duration that is already rounded, leaving out the units that are zero."""
     if abs(seconds) < MINUTES_FROM_S:
         return f"{seconds:g}s"
-    words = humanize.precisedelta(
-        timedelta(seconds=abs(seconds)), suppress=["years", "months"], format="%g"
-    )
-    parts = re.findall(r"(\d+) ([dhms])", words.replace(",", ""))
-    return "-" * (seconds < 0) + "".join(number + unit for number, unit in parts)
+    text, rest_s = "-" * (seconds < 0), round(abs(seconds))
+    for unit, unit_s in (("d", 86400), ("h", 3600), ("m", 60), ("s", 1)):
+        number, rest_s = divmod(rest_s, unit_s)
+        if number:
+            text += f"{number}{unit}"
+    return text
 
 
 def _is_printable_ascii(text: str) -> bool:
