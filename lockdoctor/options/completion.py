@@ -11,8 +11,12 @@ from typing import Any, NamedTuple, TypeAlias
 
 import typer
 
+from lockdoctor.errors import ConfigError
+
 ClusterNames: TypeAlias = Callable[[Path | None], list[str]]
 """Returns the cluster names in a config file, or in the default file if given None."""
+
+SHELLS = ("bash", "zsh", "fish")
 
 _REGISTRATION = "compdef _lockdoctor_completion lockdoctor"
 """The line in typer's zsh completion script that fails if compinit has not run yet."""
@@ -54,6 +58,23 @@ def strip_completion_help(items: list[Any]) -> list[Any]:
     for item in items:
         item.help = None
     return items
+
+
+def completion_script(words: list[str], variable: str) -> str:
+    """
+    Return the script for `lockdoctor completion SHELL`, given the words after `completion`.
+
+    Args:
+        variable: The environment variable with which the script asks for completions.
+    """
+    from typer.completion import get_completion_script  # type: ignore[attr-defined]  # noqa: PLC0415  # rarely needed
+
+    if len(words) != 1 or words[0] not in SHELLS:
+        raise ConfigError(
+            "Name one shell: bash, zsh or fish. For example: `source <(lockdoctor completion bash)`"
+        )
+    script = get_completion_script(prog_name="lockdoctor", complete_var=variable, shell=words[0])
+    return script.replace(_REGISTRATION, _DEFERRED_REGISTRATION)
 
 
 def patch_zsh_completion(show: Callable[..., Any]) -> Callable[..., Any]:

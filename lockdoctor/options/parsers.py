@@ -147,7 +147,10 @@ RUN_HEADING = "This run"
 COMMAND_SYNONYMS = {
     **dict.fromkeys(("free", "unlock", "release", "delete", "kill"), "revoke"),
     **dict.fromkeys(("status", "find"), "scan"),
-    "ls": "list",
+    **dict.fromkeys(("ls", "get"), "list"),
+    **dict.fromkeys(("describe", "who"), "show"),
+    "top": "watch",
+    "map": "scan --all-keys",
 }
 """Words that users try as commands, mapped to the command that they want."""
 
@@ -155,6 +158,7 @@ COMMAND_SYNONYMS = {
 def did_you_mean(raw: str, names: Iterable[str]) -> str | None:
     """Return "Did you mean NAME?" for a synonym or a close match among `names`, or None."""
     known = list(names)
-    synonym = COMMAND_SYNONYMS.get(raw.lower())
-    matches = [synonym] if synonym in known else difflib.get_close_matches(raw.lower(), known, n=1)
+    synonym = COMMAND_SYNONYMS.get(raw.lower(), "")
+    is_known = synonym and synonym.split()[0] in known
+    matches = [synonym] if is_known else difflib.get_close_matches(raw.lower(), known, n=1)
     return f"Did you mean {matches[0]}?" if matches else None

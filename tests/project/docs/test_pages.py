@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.cli import main
+from lockdoctor.cli.arguments import normalize
 from lockdoctor.model.verdict import VerdictKind
 from tests.project.docs.pages import PAGES, Page, anchor, arguments
 from tests.support.paths import ROOT
@@ -28,7 +29,7 @@ def test_documented_command_parses(
     words: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("HOME", str(tmp_path))  # --install-completion writes there at once
-    main._parse(words)
+    main._parse(normalize(words, main.COMMANDS | main.ALIASES, main.load_command).args)
 
 
 @pytest.mark.parametrize(("page", "link"), LINKS)

@@ -13,6 +13,7 @@ from unittest.mock import patch
 import pytest
 
 from lockdoctor.cli.main import COMMANDS, main
+from lockdoctor.options.completion import SHELLS
 from tests.support.paths import ROOT
 from tests.support.terminal import on_terminal, program
 
@@ -175,7 +176,12 @@ FISH = "lockdoctor --show-completion | source; complete -C 'lockdoctor explain d
 @pytest.mark.slow
 @pytest.mark.usefixtures("_lockdoctor_in_path")
 @pytest.mark.parametrize(
-    ("shell", "lines"), [(("bash", "--norc"), BASH), (("fish", "--no-config"), FISH)]
+    ("shell", "lines"),
+    [
+        (("bash", "--norc"), BASH),
+        (("bash", "--norc"), BASH.replace("--show-completion", "completion bash")),
+        (("fish", "--no-config"), FISH),
+    ],
 )
 def test_completion_script_works_in_bash_and_fish(shell: tuple[str, ...], lines: str) -> None:
     done = subprocess.run(
@@ -187,6 +193,17 @@ def test_completion_script_works_in_bash_and_fish(shell: tuple[str, ...], lines:
     )
 
     assert done.stdout.splitlines()[-1] == "deadlock"
+
+
+@pytest.mark.parametrize("shell", SHELLS)
+def test_completion_command_prints_the_script_of_the_named_shell(
+    shell: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert main(["completion", shell]) == 0
+
+    script = capsys.readouterr().out
+    assert f"_LOCKDOCTOR_COMPLETE=complete_{shell}" in script
+    assert ("compinit" in script) == (shell == "zsh")
 
 
 COMPINIT = "autoload -Uz compinit; compinit -u -D"

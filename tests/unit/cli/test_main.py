@@ -178,8 +178,20 @@ def test_top_level_help_does_not_truncate_summaries(capsys: pytest.CaptureFixtur
     assert "..." not in text.rpartition("Diagnose:")[2]
 
 
-def test_no_command_prints_help_and_exits_2(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main([]) == 2
+@pytest.mark.parametrize("words", [[], ["-v"], ["--endpoints", CLOSED_PORT]], ids=" ".join)
+def test_no_command_names_every_command_on_one_screen_and_exits_2(
+    words: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert main(words) == 2
+    text = capsys.readouterr().out
+
+    assert len(text.splitlines()) <= 24 - 2  # the prompt before, and the one after
+    assert max(map(len, text.splitlines())) <= 80
+    assert set(COMMANDS) <= set(re.findall(r"\w+", text))
+
+
+def test_help_groups_the_commands(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["--help"]) == 0
     headings = re.findall(r"^(\w+):$", capsys.readouterr().out, re.MULTILINE)
     assert headings == ["Diagnose", "Fix", "Monitor", "Develop", "Other", "Options"]
 
@@ -192,8 +204,11 @@ def test_ls_is_an_alias_of_list(capsys: pytest.CaptureFixture[str]) -> None:
     assert helps[0] == helps[1]
 
 
-def test_version_flag_prints_name_and_version(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["--version"]) == 0
+@pytest.mark.parametrize("flag", ["--version", "-V"])
+def test_version_flag_prints_name_and_version(
+    flag: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert main([flag]) == 0
     assert capsys.readouterr().out == f"lockdoctor {__version__}\n"
 
 
@@ -227,6 +242,18 @@ def test_version_flag_prints_name_and_version(capsys: pytest.CaptureFixture[str]
         ("history runs /b", "Got unexpected extra argument"),
         ("scan --windw 1s", "No such option"),
         ("scam", "No such command 'scam'. Did you mean scan? See `lockdoctor --help`."),
+        ("--endpoints a:1 scam /a", "No such command 'scam'. Did you mean scan?"),
+        ("get /a", "No such command 'get'. Did you mean list?"),
+        ("describe /a", "No such command 'describe'. Did you mean show?"),
+        ("who /a", "No such command 'who'. Did you mean show?"),
+        ("top", "No such command 'top'. Did you mean watch?"),
+        ("map", "No such command 'map'. Did you mean scan --all-keys?"),
+        ("completion", "Name one shell: bash, zsh or fish."),
+        ("completion tcsh", "Name one shell: bash, zsh or fish."),
+        ("serve --json", "No such option"),
+        ("ls check --bogus", "No such option"),
+        ("--cluster check scan --bogus", "No such option"),
+        ("chekc check", "No such command 'chekc'. Did you mean check?"),
         ("xyzzy", "No such command 'xyzzy'. See `lockdoctor --help`."),
         ("history shwo /a", "No such command 'shwo'. Did you mean show? See `lockdoctor history"),
         ("help conection", "Unknown command or topic 'conection'. Did you mean connection?"),

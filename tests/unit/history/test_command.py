@@ -174,12 +174,14 @@ def test_truncated_history_gives_one_line_error_and_is_unchanged(
         assert not list(path.parent.glob("*.corrupt-*"))
 
 
-def test_no_subcommand_prints_help_and_exits_2(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["history"]) == 2
+@pytest.mark.usefixtures("path")
+def test_no_subcommand_lists_the_runs(capsys: pytest.CaptureFixture[str]) -> None:
+    assert run("runs", "-o", "csv") == 0
+    runs = capsys.readouterr().out
 
-    out = capsys.readouterr().out
-    assert "lockdoctor history show /my-lock/orders" in out
-    assert "  export   Export the history" in out
+    assert run("-o", "csv") == 0
+    assert capsys.readouterr().out == runs
+    assert run() == 0
 
 
 @pytest.mark.parametrize(
