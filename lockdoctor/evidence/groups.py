@@ -24,9 +24,6 @@ class LocksPileUp(Evidence, frozen=True, tag="locks-pile-up"):
             f" {duration(self.over_s)}, and no release was seen."
         )
 
-    def clause(self) -> str:
-        return f"{brief_name(self.pattern)} grew from {self.before:,} to {self.count:,} held locks"
-
 
 class RegisteredRepeatedly(Evidence, frozen=True, tag="registered-repeatedly"):
     """One address is registered under several keys, each on a lease that is kept alive."""
@@ -37,7 +34,7 @@ class RegisteredRepeatedly(Evidence, frozen=True, tag="registered-repeatedly"):
     count: int
 
     def sentence(self) -> str:
-        return f"{self.clause()} under {brief_name(self.prefix)}, and each lease is kept alive."
-
-    def clause(self) -> str:
-        return f"{safe(self.address)} is registered {self.count:,} times"
+        return (
+            f"{safe(self.address)} is registered {self.count:,} times under"
+            f" {brief_name(self.prefix)}, and each lease is kept alive."
+        )
