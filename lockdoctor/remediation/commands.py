@@ -37,12 +37,12 @@ _FLAG_NAMES = {
     "sessions": "--sessions",
     "verdict": "--verdict",
     "min_held_s": "--min-held",
-    "most": "--max",
+    "max_targets": "--max",
     "how": "--how",
     "quarantine_s": "--quarantine-for",
     "even_if_healthy": "--force",
     "outside_keys": "--include-outside-keys",
-    "most_keys": "--max-keys",
+    "max_keys": "--max-keys",
     "whole_prefix": "--whole-prefix",
     "dry_run": "--dry-run",
     "plan": "--plan",
@@ -152,7 +152,7 @@ class RevokeSuggestions(Struct, frozen=True):
             count: How many targets the command should select; --max is raised to fit.
         """
         flags = {**self._flags_to_repeat(), **changes}
-        if count > self.flags.most:
+        if count > self.flags.max_targets:
             flags["--max"] = count
         scanned = select_prefixes(self.flags, ()) if self.flags.selects_keys else ()
         return revoke_command(self.user_flags, targets, flags, prefixes=scanned)

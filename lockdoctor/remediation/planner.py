@@ -66,7 +66,7 @@ async def plan_revocation(
     targets: list[Target] = []
     offered: list[Target] = []
     refused = list(selected.refused)
-    arguments = dict(selection.words)
+    arguments = dict(selection.lease_arguments)
     for candidate in selected.candidates:
         lease = leases.get(candidate.lease_id)
         if isinstance(lease, LeaseNotFound) and not candidate.was_seen:
@@ -141,5 +141,5 @@ def _list_keys_to_read(
     """Yield the keys to re-read for a candidate: its lock keys, and any that a revoke deletes."""
     yield from {queued.key.key for queued in candidate.contenders}
     attached = list_attached_keys(lease)
-    if selection.action is Action.REVOKE and len(attached) <= selection.most_keys:
+    if selection.action is Action.REVOKE and len(attached) <= selection.max_keys:
         yield from attached

@@ -130,7 +130,7 @@ class RemediationFixture:
     async def command(self, *words: str) -> tuple[RevokePlan, RevokeSuggestions]:
         """Parse `lockdoctor revoke WORDS`, scan as it does, and return its plan and suggestions."""
         flags = flags_of("revoke", *words)["flags"]
-        selection = build_selection(flags, asks=is_interactive(flags))
+        selection = build_selection(flags, may_prompt=is_interactive(flags))
         validate_flags(selection, flags)
         request = build_revoke_scan_request(flags, selection, Config())
         report = await run_request(request, ScanEnvironment(self.cluster, self.clock))

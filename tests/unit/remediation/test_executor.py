@@ -231,10 +231,10 @@ REASONS: list[
         {"even_if_healthy": True},
     ),
     (
-        {"most_keys": 1, "outside_keys": True},
+        {"max_keys": 1, "outside_keys": True},
         lambda fixture, lease: fixture.cluster.put(b"/elsewhere", lease_id=lease),
         TooManyKeys,
-        {"most_keys": 2},
+        {"max_keys": 2},
     ),
 ]
 
@@ -310,7 +310,7 @@ def test_oldest_holds_are_planned_up_to_max() -> None:
     async def scenario(fixture: RemediationFixture) -> None:
         leases = [fixture.leak(b"/l/%d" % n) for n in (3, 1, 2)]
 
-        plan = await fixture.plan(most=2)
+        plan = await fixture.plan(max_targets=2)
 
         assert [target.lease_id for target in plan.targets] == leases[:2]
         assert plan.beyond_most == 1
@@ -352,7 +352,7 @@ def test_many_keys_are_deleted_in_batches_before_the_revoke() -> None:
         lease = fixture.session()
         for n in range(90):
             fixture.lock(lease, b"/l/%d" % n)
-        plan = await fixture.plan(most_keys=100)
+        plan = await fixture.plan(max_keys=100)
 
         assert only_result(await fixture.treat(plan)).result is Result.DONE
         assert fixture.key_writer.steps == ["delete"] * 3 + ["revoke"]
@@ -367,7 +367,7 @@ def test_session_leak_is_revoked_except_for_leases_with_keys() -> None:
         for n in range(60):
             fixture.cluster.at(fixture.clock.now() + n / 5, fixture.session)
         in_use = fixture.leak(b"/l/other")
-        plan = await fixture.plan(sessions=True, most=100, prefixes=())
+        plan = await fixture.plan(sessions=True, max_targets=100, prefixes=())
 
         assert len(plan.targets) > 10
         assert in_use not in {target.lease_id for target in plan.targets}

@@ -37,12 +37,12 @@ def test_flags_map_to_selection_fields() -> None:
         sessions=True,
         verdict=["suspected-leak"],
         min_held_s=60.0,
-        most=3,
+        max_targets=3,
         how=Action.QUARANTINE.value,
         quarantine_s=0.5,
         even_if_healthy=True,
         outside_keys=True,
-        most_keys=7,
+        max_keys=7,
         whole_prefix=True,
     )
 
@@ -50,16 +50,16 @@ def test_flags_map_to_selection_fields() -> None:
     assert build_selection(flags) == Selection(
         action=Action.QUARANTINE,
         leases=(LeaseId(0x32698F1C), LeaseId(7)),
-        words=((LeaseId(0x32698F1C), b"32698f1c"), (LeaseId(7), b"0x7")),
+        lease_arguments=((LeaseId(0x32698F1C), b"32698f1c"), (LeaseId(7), b"0x7")),
         keys=(b"/a", b"\xff"),
         sessions=True,
         verdicts=frozenset({VerdictKind.SUSPECTED_LEAK}),
         min_held_s=60.0,
-        most=3,
+        max_targets=3,
         quarantine_s=1,
         even_if_healthy=True,
         outside_keys=True,
-        most_keys=7,
+        max_keys=7,
         whole_prefix=True,
     )
 
@@ -91,7 +91,7 @@ def test_named_targets_need_no_prefix() -> None:
 PLAN = Path("plan.json")
 CONTRADICTIONS: list[tuple[dict[str, Any], RevokeFlags, dict[str, Any], str]] = [
     ({}, WITH_PREFIX, {"from_plan": PLAN}, "--from-plan has its own targets"),
-    ({"most": 3}, NO_PREFIX, {"from_plan": PLAN}, "--from-plan has its own targets"),
+    ({"max_targets": 3}, NO_PREFIX, {"from_plan": PLAN}, "--from-plan has its own targets"),
     ({"action": Action.RELEASE}, NO_PREFIX, {"undo": "e1"}, "--undo has its own targets"),
     ({}, NO_PREFIX, {"undo": "e1", "dry_run": True}, "--undo has no plan"),
     ({}, NO_PREFIX, {"undo": "e1", "plan": PLAN}, "--undo has no plan"),

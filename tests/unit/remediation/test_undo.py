@@ -56,7 +56,7 @@ async def quarantined(
     for number in range(KEY_COUNT):
         fixture.lock(leaked, name(number))
     plan = await fixture.plan(
-        Selection(action=Action.QUARANTINE, leases=(leaked,), quarantine_s=60, most_keys=KEY_COUNT)
+        Selection(action=Action.QUARANTINE, leases=(leaked,), quarantine_s=60, max_keys=KEY_COUNT)
     )
     assert [len(target.approved_holds) for target in plan.targets] == [KEY_COUNT]
     fixture.key_writer.before = before

@@ -150,7 +150,7 @@ def test_revoke_command_raises_max_unless_the_user_set_it(count, flags, expected
     line = revoke_command(NO_USER_FLAGS, flags=flags, prefixes=[b"/a/"], count=count)
 
     assert line == f"{REVOKE} --prefix /a/{expected}"
-    assert SelectionFlags().most == DEFAULT_MAX_TARGETS
+    assert SelectionFlags().max_targets == DEFAULT_MAX_TARGETS
 
 
 @pytest.mark.parametrize(

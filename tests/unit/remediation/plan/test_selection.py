@@ -55,7 +55,7 @@ def two_leaks() -> Report:
 
 
 def test_oldest_holds_are_selected_first_and_the_excess_is_counted() -> None:
-    result = select_candidates(two_leaks(), Selection(most=1))
+    result = select_candidates(two_leaks(), Selection(max_targets=1))
 
     assert [candidate.lease_id for candidate in result.candidates] == [1]
     assert (result.beyond_most, result.too_young, result.refused) == (1, 0, [])
@@ -190,7 +190,7 @@ def test_session_is_revoked_only_if_leaked_and_still_keyless() -> None:
         (
             [b"/x/%02d" % n for n in range(10)],
             TooManyKeys(11, 10),
-            Selection(outside_keys=True, most_keys=11),
+            Selection(outside_keys=True, max_keys=11),
         ),
     ],
 )
@@ -199,7 +199,7 @@ def test_revoke_needs_an_override_to_delete_other_keys(
 ) -> None:
     candidate = the_candidate(a_lock_report())
     keys = (*(a_key(other) for other in others), a_key())
-    strict = replace(override, most_keys=10) if override.most_keys > 10 else Selection()
+    strict = replace(override, max_keys=10) if override.max_keys > 10 else Selection()
 
     assert reasons(planned(candidate, strict, keys=keys)) == (reason,)
     target = planned(candidate, override, keys=keys)
