@@ -13,6 +13,9 @@ LeaseId = NewType("LeaseId", int)
 NO_LEASE = LeaseId(0)
 """The value of a key's lease field in etcd when the key has no lease."""
 
+MAX_LOOKUPS_PER_S = 5_000
+"""The default limit on lease lookups per second: a tenth to a third of what a member can serve."""
+
 FOREVER_TTL_S = 9_223_372_036
 """
 The remaining TTL that a non-leader reports for any lease: MaxInt64 nanoseconds, in seconds.

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any, ClassVar
 
 from lockdoctor.history_location import parse_history_location
+from lockdoctor.locks.leases import MAX_LOOKUPS_PER_S
 from lockdoctor.options.cluster import ConnectionFlags, LimitFlags, PositionalPrefixFlags
 from lockdoctor.options.formats import FormatFlags, ListFormatFlags
 from lockdoctor.options.parsers import RUN_HEADING, duration, option, positive_int
@@ -77,8 +78,8 @@ class LookupFlags:
     heading: ClassVar[str] = RUN_HEADING
     max_rate: int = option(
         "--max-rate N",
-        "Maximum lease requests per second (default 5000).",
-        5000,
+        f"Maximum lease requests per second (default {MAX_LOOKUPS_PER_S}).",
+        MAX_LOOKUPS_PER_S,
         parser=positive_int,
     )
     no_sessions: bool = option("--no-sessions", "Skip keyless leases (leaked sessions).", False)
