@@ -77,3 +77,9 @@ def _environment() -> dict[str, str]:
     kept = {k: v for k, v in os.environ.items() if not k.startswith(CLIENT_ENV_PREFIXES)}
     kept.pop("PYTHONDONTWRITEBYTECODE", None)
     return kept
+
+
+def cpu_s(pid: int) -> float:
+    """Return a running process's user and system CPU seconds so far. See proc(5)."""
+    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")

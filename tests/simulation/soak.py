@@ -21,7 +21,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from tests.benchmarks.live import cpu_s
+from tests.benchmarks.usage import cpu_s
 from tests.benchmarks.writes import take_locks
 from tests.integration.etcd_matrix import LINES, say
 from tests.simulation.real import LIMIT_S, PREFIX, SETTLES_S, World
