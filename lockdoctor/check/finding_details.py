@@ -9,10 +9,9 @@ from lockdoctor.analysis.report import Report
 from lockdoctor.evidence.holds import Held
 from lockdoctor.evidence.queue import GaveUp, GaveUpEarlier, NoHandOver, WaitCycle, Waiters
 from lockdoctor.locks.leases import hex_id
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.model.verdict import LOCK_LEAKS, VerdictKind
 from lockdoctor.output.config_snippets import never_suspect_snippet
 from lockdoctor.output.messages.findings import (
-    LOCK_LEAKS,
     cycle_lines,
     finding_context,
     finding_text,

@@ -30,6 +30,11 @@ def family_of(lock: LockId) -> LockId:
     return lock._replace(name=_ID_PATTERN.sub(b"#", lock.name))
 
 
+def family_pattern(name: bytes) -> bytes:
+    """Return the family of a lock's name as users read and write it: /tenants/*/billing."""
+    return _ID_PATTERN.sub(b"*", name)
+
+
 class HoldRecord(Struct, frozen=True, kw_only=True):
     """
     Statistics of the previous holds in a lock family. Their size does not grow with the holds.

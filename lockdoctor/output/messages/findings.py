@@ -42,6 +42,7 @@ from lockdoctor.formatting import (
 from lockdoctor.locks.leases import hex_id
 from lockdoctor.locks.locks import Kind
 from lockdoctor.model.verdict import (
+    LOCK_LEAKS,
     Confidence,
     Verdict,
     VerdictKind,
@@ -58,7 +59,6 @@ MAX_LISTED = 2
 
 MAX_CYCLE_SESSIONS = 4
 
-LOCK_LEAKS = frozenset({VerdictKind.LEAKED_LOCK, VerdictKind.SUSPECTED_LEAK})
 SESSION_LEAKS = frozenset({VerdictKind.LEAKED_SESSION, VerdictKind.SESSION_PILE_UP})
 
 _HEADLINE_PREDICATES = {

@@ -14,12 +14,11 @@ from lockdoctor.evidence.holds import FreedBefore, MovesByExpiry
 from lockdoctor.evidence.queue import HolderWaits
 from lockdoctor.formatting import duration, format_time, safe
 from lockdoctor.locks.locks import Kind
-from lockdoctor.model.verdict import MAX_WINDOW_S, Confidence, VerdictKind, WatchLonger
+from lockdoctor.model.verdict import LOCK_LEAKS, MAX_WINDOW_S, Confidence, VerdictKind, WatchLonger
 from lockdoctor.output.config_snippets import leader_snippet, max_hold_snippet
 from lockdoctor.output.messages import suggested_commands as commands
 from lockdoctor.output.messages.finding_commands import suggest_commands
 from lockdoctor.output.messages.findings import (
-    LOCK_LEAKS,
     SESSION_LEAKS,
     finding_status,
     first_evidence,

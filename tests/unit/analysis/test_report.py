@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from lockdoctor.model.verdict import Confidence, Severity, VerdictKind
+from msgspec.structs import replace
+
+from lockdoctor.analysis.findings import rank_lock
+from lockdoctor.model.verdict import Severity, VerdictKind
 from tests.support.factories.reports import (
     a_key,
     a_lock,
@@ -15,37 +18,31 @@ from tests.support.factories.reports import (
 KIND = VerdictKind
 
 
-def test_blocking_lock_sorts_before_more_severe_findings() -> None:
-    quiet = a_lock_report(a_lock(b"/a"), a_verdict(KIND.LEAKED_LOCK, lock=a_lock(b"/a")))
-    contended, slow = a_lock(b"/b", waiters=2), a_lock(b"/d", waiters=2)
-    blocking = a_lock_report(contended, a_verdict(KIND.SUSPECTED_LEAK, lock=contended))
-    delaying = a_lock_report(slow, a_verdict(KIND.LONG_TTL, lock=slow))
-    eternal = a_lock(b"/c")
-    critical = a_lock_report(
-        eternal, a_verdict(KIND.ETERNAL_LOCK, lock=eternal, severity=Severity.CRITICAL)
-    )
-    pile = a_verdict(KIND.SESSION_PILE_UP, severity=Severity.CRITICAL)
+def a_flagged_lock(name, kind=KIND.SUSPECTED_LEAK, waiters=0, severity=Severity.WARNING, **fields):
+    lock = a_lock(name, waiters=waiters)
+    return replace(a_lock_report(lock, a_verdict(kind, lock=lock, severity=severity)), **fields)
 
-    report = a_report(quiet, delaying, blocking, critical, session_verdicts=(pile,))
 
-    names = [
-        finding.lock.lock.name if finding.lock else None for finding in report.located_findings
+def test_findings_and_locks_are_ordered_by_severity_then_give_ups_then_waiters() -> None:
+    by_harm = [
+        a_flagged_lock(b"/g", KIND.ETERNAL_LOCK, severity=Severity.CRITICAL),
+        a_flagged_lock(b"/f", gave_up_earlier=2),
+        a_flagged_lock(b"/e", waiters=9, gave_up_earlier=1),
+        a_flagged_lock(b"/d", waiters=3),
+        a_flagged_lock(b"/c", KIND.LEAKED_LOCK, waiters=2),
+        a_flagged_lock(b"/b", KIND.LONG_TTL, waiters=5, gave_up_earlier=5),
+        a_flagged_lock(b"/a", KIND.LEAKED_LOCK),
     ]
-    assert names == [b"/b", b"/c", None, b"/d", b"/a"]
-    assert report.severity is Severity.CRITICAL
+
+    assert [finding.lock for finding in a_report(*by_harm[::-1]).located_findings] == by_harm
+    assert sorted(by_harm[3:] + by_harm[:3], key=rank_lock) == by_harm
 
 
-def test_findings_are_grouped_by_kind_and_confidence() -> None:
-    verdicts = [
-        a_verdict(KIND.SUSPECTED_LEAK, confidence=confidence)
-        for confidence in (Confidence.LIKELY, Confidence.POSSIBLE, Confidence.LIKELY)
-    ]
-    groups = a_report(*(a_lock_report(a_lock(), verdict) for verdict in verdicts)).finding_groups
+def test_lock_that_may_be_a_leader_only_loses_ties() -> None:
+    job = a_flagged_lock(b"/b", waiters=2, family_releases=50)
+    tied, worse = (a_flagged_lock(b"/a", waiters=waiters) for waiters in (2, 3))
 
-    assert [[finding.verdict.confidence for finding in group] for group in groups] == [
-        [Confidence.LIKELY, Confidence.LIKELY],
-        [Confidence.POSSIBLE],
-    ]
+    assert sorted([tied, job, worse], key=rank_lock) == [worse, job, tied]
 
 
 def test_finding_blocks_the_waiters_behind_its_key() -> None:

@@ -1,0 +1,59 @@
+"""
+Add to each possible leak the facts that only the whole run knows: its family's, and its sessions'.
+
+They change the advice, never the verdict. Each is about the lock's own program, so that another
+program in the cluster changes nothing.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+
+from msgspec.structs import replace
+
+from lockdoctor.analysis.findings import LockReport
+from lockdoctor.analysis.session_rules import SessionContext
+from lockdoctor.inference.sessions import MIN_NEW_SESSIONS
+from lockdoctor.locks.locks import LockId
+from lockdoctor.model.hold_lengths import family_of
+from lockdoctor.model.prior_runs import PriorRuns
+from lockdoctor.model.verdict import VerdictKind
+
+
+def add_leak_context(
+    reports: Sequence[LockReport], sessions: Iterable[SessionContext], prior_runs: PriorRuns
+) -> Iterator[LockReport]:
+    """Yield the reports, with `family_releases` and `leaks_sessions` set on those of leaks."""
+    releases: Counter[LockId] = Counter()
+    for report in reports:
+        if report.activity.releases and report.verdict.kind is VerdictKind.HEALTHY:
+            releases[family_of(report.lock.id)] += report.activity.releases
+    left_open = _count_sessions_left_open(sessions, prior_runs)
+    for report in reports:
+        # The locks that share a report can be of different families. A finding never shares one.
+        if report.leak is None or report.equivalents or not (releases or left_open):
+            yield report
+        else:
+            yield replace(
+                report,
+                family_releases=releases[family_of(report.lock.id)],
+                leaks_sessions=left_open[report.lock.name] >= MIN_NEW_SESSIONS,
+            )
+
+
+def _count_sessions_left_open(
+    sessions: Iterable[SessionContext], prior_runs: PriorRuns
+) -> Counter[bytes]:
+    """
+    Count, per lock name, the new sessions that gave up waiting and are still kept alive.
+
+    Old sessions do not count: a standby keeps one open, and tries again with it.
+    """
+    new = {lease for listing in prior_runs.listings for lease in listing.new}
+    return Counter(
+        session.gave_up_on
+        for session in sessions
+        if session.gave_up_on is not None and session.is_idle
+        if session.is_new or session.trace.lease_id in new
+    )
