@@ -58,6 +58,11 @@ def as_duration(raw: Any) -> float:
     raise ValueError('must be a duration in quotes, like "90s", "5m" or "1h30m"')
 
 
+def as_duration_or_zero(raw: Any) -> float:
+    """Return a duration in seconds. Zero needs no unit."""
+    return 0.0 if raw == 0 and raw is not False else as_duration(raw)
+
+
 def as_limit(raw: Any) -> float:
     """Return a limit in seconds. Reject 0: users mean "no limit", but it would flag every lock."""
     if raw == 0 or not (seconds := as_duration(raw)):

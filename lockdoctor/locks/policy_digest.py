@@ -6,7 +6,7 @@ import hashlib
 from collections.abc import Iterable
 
 from lockdoctor.locks.locks import Renewal
-from lockdoctor.locks.policy import Limits, Policy
+from lockdoctor.locks.policy import Limits, Policy, Scope
 from lockdoctor.locks.recipes.conditions import (
     Condition,
     HasLease,
@@ -18,6 +18,8 @@ from lockdoctor.locks.recipes.conditions import (
 )
 from lockdoctor.locks.recipes.lock_recipe import LockRecipe
 from lockdoctor.locks.recipes.pattern import Placeholder
+
+_SCOPE_MARKS = {Scope.PREFIX: "", Scope.NAME: "=", Scope.PATTERN: "~"}
 
 
 def policy_digest(policy: Policy) -> str:
@@ -34,7 +36,7 @@ def policy_digest(policy: Policy) -> str:
     # That is the rules, the flags' limits, and whether a mere suspicion is a finding. User-defined
     # recipes follow. Never change a name in it; give a new limit or condition a new name.
     rules = ", ".join(
-        f"({'=' if rule.is_exact else ''}{rule.prefix!r}, {_format_limits(rule.limits)})"
+        f"({_SCOPE_MARKS[rule.scope]}{rule.prefix!r}, {_format_limits(rule.limits)})"
         for rule in policy.rules
     )
     text = f"([{rules}], {_format_limits(policy.overrides)}, {not policy.is_alerting})"

@@ -28,15 +28,14 @@ class KindPolicy(Protocol):
         """Return the user-defined and built-in recipes."""
 
     @property
-    def flag_kind(self) -> Kind | None:
-        """Return the kind that --kind sets for every key. It overrides user-defined recipes."""
-
-    @property
     def configures_kinds(self) -> bool:
         """Return whether a kind is configured for any key."""
 
     def kind_of(self, name: bytes) -> Kind | None:
         """Return the configured kind of a lock, or None."""
+
+    def specific_kind_of(self, name: bytes) -> Kind | None:
+        """Return a lock's kind if --kind or a [[lock]] sets it, rather than only a [[prefix]]."""
 
     def configures_key(self, key: bytes) -> bool:
         """Return whether a kind is configured for exactly this key, by its full name."""
@@ -53,11 +52,11 @@ def with_configured_kind(lock: Lock, policy: KindPolicy, *, is_data: bool = Fals
     """
     Return the lock with its configured kind.
 
-    --kind overrides a user-defined recipe, which overrides a [[lock]] or [[prefix]]. A known
+    --kind and [[lock]] override a user-defined recipe, which overrides a [[prefix]]. A known
     product's data can only be ignored.
     """
     is_user_defined = lock.basis is Basis.OWN_RECIPE
-    kind = policy.flag_kind if is_user_defined else policy.kind_of(lock.name)
+    kind = policy.specific_kind_of(lock.name) if is_user_defined else policy.kind_of(lock.name)
     if kind is None or (kind is lock.kind and lock.basis.is_certain):
         return lock
     if kind is not Kind.IGNORE and (is_data or _keeps_kind(lock, kind, policy)):

@@ -2,6 +2,7 @@
 
 import math
 import os
+import re
 import time
 
 import pytest
@@ -12,7 +13,7 @@ from lockdoctor.errors import ConfigError
 from lockdoctor.etcd.local_server import reserve_port
 from lockdoctor.locks.policy import Policy, Thresholds
 
-LIMITS = ("max_hold", "critical_hold", "max_wait", "max_ttl", "max_stall", "max_idle_session")
+LIMITS = ("max_hold", "critical_hold", "max_ttl", "max_stall", "max_idle_session")
 TABLES = {
     "accept": 'lock = "/a/{0}"\nverdict = "leaked-lock"\nuntil = 2030-01-01\nreason = "known"',
     "prefix": 'prefix = "/a/{0}/"\nmax_hold = "5m"',
@@ -31,11 +32,73 @@ def read(tmp_path):
     return read_text
 
 
-@pytest.mark.parametrize("key", [*LIMITS, "suspect_after"])
-@pytest.mark.parametrize("zero", ['"0"', '"0s"', '"0.0h"', "0"])
-def test_zero_limit_is_rejected(read, key, zero):
+ZEROS = ['"0"', '"0s"', '"0.0h"', "0"]
+
+
+@pytest.mark.parametrize("key", LIMITS)
+@pytest.mark.parametrize("zero", ZEROS)
+def test_zero_limit_of_prefix_is_skipped_with_warning(read, key, zero):
+    progress = 'progress = "/p/"' if key == "max_stall" else ""
+    config = read(f'[[prefix]]\nprefix = "/a/"\n{key} = {zero}\n{progress}\n')
+    assert f"{key}_s" not in config.rules[0].limits
+    (warning,) = config.warnings
+    assert f"line 3: {key} is skipped" in warning
+
+
+@pytest.mark.parametrize("key", ["max_hold", "critical_hold", "max_ttl", "suspect_after"])
+@pytest.mark.parametrize("zero", ZEROS)
+def test_zero_limit_of_lock_is_rejected(read, key, zero):
     with pytest.raises(ConfigError, match=f"line 3: {key}: must be .*greater than zero"):
-        read(f'[[prefix]]\nprefix = "/a/"\n{key} = {zero}\n')
+        read(f'[[lock]]\nname = "/a"\n{key} = {zero}\n')
+
+
+@pytest.mark.parametrize("table", ["[[prefix]]\nprefix", "[[lock]]\nname"])
+@pytest.mark.parametrize("zero", ZEROS)
+def test_zero_max_wait_is_kept(read, table, zero):
+    config = read(f'{table} = "/a/"\nmax_wait = {zero}\n')
+    assert (config.rules[0].limits, config.warnings) == ({"max_wait_s": 0.0}, ())
+
+
+def test_recipe_with_star_is_skipped_with_warning(read):
+    recipe = '[[recipe]]\nname = "{}"\nmatch = "{}"\nkind = "lock"\n'
+    config = read(recipe.format("star", "/a/*") + recipe.format("fine", "/b/{name}"))
+    assert [recipe.name for recipe in config.recipes] == ["fine"]
+    (warning,) = config.warnings
+    assert "line 3: the recipe is skipped" in warning
+
+
+@pytest.mark.parametrize(
+    ("text", "lines"),
+    [
+        ('[[lock]]\nname = "/a"\nkind = "election"\nmax_hold = "1m"', [4]),
+        ('[[lock]]\nname = "/a"\nmax_wait = "1m"\n[[lock]]\nname = "/a"\nkind = "election"', [6]),
+        ('[[prefix]]\nprefix = "/"\nmax_hold = "1m"\nkind = "registration"', [3]),
+        ('[[lock]]\nname = "/a"\nkind = "lock"\nmax_hold = "1m"', []),
+        ('[[prefix]]\nprefix = "/"\nmax_hold = "1m"\n[[lock]]\nname = "/a"\nkind = "election"', []),
+        (
+            (
+                '[[prefix]]\nprefix = "/"\nmax_hold = "1m"\nkind = "election"\n'
+                '[[lock]]\nname = "/a"\nkind = "lock"'
+            ),
+            [],
+        ),
+    ],
+)
+def test_limit_beside_another_kind_gets_warning_unless_a_lock_uses_it(read, text, lines):
+    warnings = read(text).warnings
+    assert [int(re.search(r"line (\d+): .* has no effect", text)[1]) for text in warnings] == lines
+
+
+def test_pattern_gives_its_limit_to_a_family(read):
+    policy = read('[[lock]]\npattern = "/t/*/billing"\nmax_hold = "1m"').build_policy({})
+    assert policy.thresholds_for(b"/t/7/billing").max_hold_s == 60
+    assert policy.thresholds_for(b"/t/7/export").max_hold_s is None
+
+
+@pytest.mark.parametrize("keys", ['pattern = ""', 'pattern = "/a/*"\nname = "/a/1"'])
+def test_empty_pattern_or_pattern_with_name_is_rejected(read, keys):
+    with pytest.raises(ConfigError, match="pattern"):
+        read(f"[[lock]]\n{keys}\n")
 
 
 def test_millisecond_limit_is_accepted(read):

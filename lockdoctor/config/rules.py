@@ -1,0 +1,177 @@
+"""Read the [[prefix]] and [[lock]] tables of lockdoctor.toml."""
+
+from __future__ import annotations
+
+from typing import Any, cast
+
+from msgspec.structs import replace
+
+from lockdoctor.config.toml_reader import Schema, TomlTable
+from lockdoctor.config.toml_values import (
+    as_action,
+    as_count,
+    as_duration,
+    as_duration_or_off,
+    as_duration_or_zero,
+    as_kind,
+    as_limit,
+    as_prefix,
+    as_prefix_hex,
+    as_text,
+    as_url,
+)
+from lockdoctor.locks.locks import Kind
+from lockdoctor.locks.policy import Limits, RemediationRule, Rule, Scope
+
+_POSITIVE_LIMITS = ("max_hold", "critical_hold", "max_ttl", "max_stall", "max_idle_session")
+"""The limits for which zero would flag everything, although users mean "no limit" by it."""
+
+
+def parse_rules(root: TomlTable, warnings: list[str]) -> tuple[Rule, ...]:
+    """Return the rules of the file, and add its settings without an effect to `warnings`."""
+    lock_rules = _parse_lock_rules(root.tables("lock"), warnings)
+    # A [[lock]] with kind = "lock" inherits the limits of a [[prefix]] of another kind.
+    locks = [rule.prefix for rule in lock_rules if rule.limits.get("kind") is Kind.LOCK]
+    return _parse_prefix_rules(root, locks, warnings) + lock_rules
+
+
+def _parse_prefix_rules(
+    root: TomlTable, locks: list[bytes], warnings: list[str]
+) -> tuple[Rule, ...]:
+    """Parse the [[prefix]] tables, and apply the top-level suspect_after as their default."""
+    rules: dict[bytes, Rule] = {}
+    for table in root.tables("prefix"):
+        rule = _parse_prefix_rule(table, warnings)
+        if not any(name.startswith(rule.prefix) for name in locks):
+            warnings += _list_unused_limits(table, rule.limits)
+        if rule.prefix in rules:
+            raise table.error(None, "duplicate [[prefix]] for this prefix. Merge the two tables")
+        rules[rule.prefix] = rule
+    if "suspect_after" not in root.content:
+        return tuple(rules.values())
+    # Rules do not inherit from each other, so each gets the default, and b"" covers the other keys.
+    default = Limits(suspect_after_s=root.value("suspect_after", as_duration_or_off))
+    rules.setdefault(b"", Rule(b"", Limits()))
+    return tuple(replace(rule, limits=default | rule.limits) for rule in rules.values())
+
+
+def _parse_prefix_rule(table: TomlTable, warnings: list[str]) -> Rule:
+    """Parse and validate one [[prefix]] table."""
+    values = table.read({**_PREFIX, **_TREAT})
+    if ("prefix" in values) == ("prefix_hex" in values):
+        raise table.error(None, "a [[prefix]] needs exactly one of prefix and prefix_hex")
+    prefix = values.pop("prefix", None) or values.pop("prefix_hex", b"")
+    for key in _POSITIVE_LIMITS:
+        if values.get(f"{key}_s") == 0:  # not an error, because early releases accepted it
+            del values[f"{key}_s"]
+            warnings.append(
+                f"{table.location(key)}: {key} is skipped, because zero would flag everything."
+                " For no limit, leave the key out."
+            )
+    if values.get("critical_hold_s", float("inf")) < values.get("max_hold_s", 0.0):
+        raise table.error("critical_hold", "critical_hold must not be shorter than max_hold")
+    _check_progress(table)
+    treat = {name: values.pop(name) for name, _ in _TREAT.values() if name in values}
+    limits = cast("Limits", values)
+    return Rule(prefix, limits, _parse_remediation(table, treat, prefix, limits) if treat else None)
+
+
+def _parse_lock_rules(tables: list[TomlTable], warnings: list[str]) -> tuple[Rule, ...]:
+    """Return one rule per name or pattern, merging [[lock]] tables because users paste them in."""
+    by_subject: dict[tuple[Scope, bytes], dict[str, Any]] = {}
+    for table in tables:
+        values = table.read(_LOCK)
+        subjects = [key for key in ("name", "name_hex", "pattern") if key in values]
+        if len(subjects) != 1:
+            raise table.error(None, "a [[lock]] needs exactly one of name, name_hex and pattern")
+        scope = Scope.PATTERN if "pattern" in values else Scope.NAME
+        limits = by_subject.setdefault((scope, values.pop(subjects[0])), {})
+        for key, (name, _) in _LOCK.items():
+            if name in values and limits.setdefault(name, values[name]) != values[name]:
+                raise table.error(
+                    key, f"an earlier [[lock]] of this {scope.value} sets {key}. Remove one"
+                )
+        if limits.get("critical_hold_s", float("inf")) < limits.get("max_hold_s", 0.0):
+            raise table.error(None, "critical_hold must not be shorter than max_hold")
+        warnings += _list_unused_limits(table, cast("Limits", limits))
+    return tuple(
+        Rule(subject, cast("Limits", limits), scope=scope)
+        for (scope, subject), limits in by_subject.items()
+    )
+
+
+def _list_unused_limits(table: TomlTable, limits: Limits) -> list[str]:
+    """Return a warning for each limit that only locks have, if the kind is another one."""
+    kind = limits.get("kind", Kind.LOCK)
+    return [
+        f"{table.location(key if key in table.content else 'kind')}: {key} has no effect beside"
+        f' kind = "{kind.value}". Remove one.'
+        for key in ("max_hold", "max_wait")
+        if kind is not Kind.LOCK and f"{key}_s" in limits and {key, "kind"} & table.content.keys()
+    ]
+
+
+def _check_progress(table: TomlTable) -> None:
+    """Require that max_stall and one of progress and progress_url are only set together."""
+    sources = [key for key in ("progress", "progress_url") if key in table.content]
+    if len(sources) > 1:
+        raise table.error(
+            "progress_url", "progress and progress_url are mutually exclusive. Remove one"
+        )
+    key, required = (sources[0], "max_stall") if sources else ("max_stall", "progress")
+    if key in table.content and required not in table.content:
+        raise table.error(
+            key, f"{key} has no effect without {required}. Add {required}, or remove it"
+        )
+
+
+def _parse_remediation(
+    table: TomlTable, treat: dict[str, Any], prefix: bytes, limits: Limits
+) -> RemediationRule:
+    """Validate the treat* keys of a [[prefix]] table, and return its remediation rule."""
+    if "how" not in treat:
+        orphan = next(key for key in table.content if key in _TREAT)
+        raise table.error(orphan, f"{orphan} has no effect without treat. Add treat, or remove it")
+    if not prefix:
+        raise table.error("treat", "treat cannot apply to all keys. Set a non-empty prefix")
+    if limits.get("kind", Kind.LOCK) is not Kind.LOCK:
+        raise table.error("treat", "treat only applies to locks. Remove treat or kind")
+    if "min_held_s" not in treat:
+        raise table.error(
+            "treat", 'treat needs a minimum hold time. Add, for example, treat_min_held = "30m"'
+        )
+    if treat["min_held_s"] < limits.get("max_hold_s", 0.0):
+        raise table.error("treat_min_held", "treat_min_held must not be shorter than max_hold")
+    return RemediationRule(**treat)
+
+
+_PREFIX: Schema = {
+    "prefix": ("prefix", as_prefix),
+    "prefix_hex": ("prefix_hex", as_prefix_hex),
+    "kind": ("kind", as_kind),
+    "max_hold": ("max_hold_s", as_duration_or_zero),
+    "critical_hold": ("critical_hold_s", as_duration_or_zero),
+    "max_wait": ("max_wait_s", as_duration_or_zero),
+    "max_ttl": ("max_ttl_s", as_duration_or_zero),
+    "progress": ("progress", as_prefix),
+    "progress_url": ("progress_url", as_url),
+    "max_stall": ("max_stall_s", as_duration_or_zero),
+    "max_idle_session": ("max_idle_session_s", as_duration_or_zero),
+    "suspect_after": ("suspect_after_s", as_duration_or_off),
+    "pile_up": ("pile_up", as_count),
+}
+_LOCK: Schema = {
+    "name": ("name", as_prefix),
+    "name_hex": ("name_hex", as_prefix_hex),
+    "pattern": ("pattern", lambda raw: as_text(raw).encode()),
+    **{key: _PREFIX[key] for key in ("kind", "max_wait", "suspect_after")},
+    # Zero is an error here: if it were skipped, the lock would get its prefix's limit.
+    **{key: (f"{key}_s", as_limit) for key in ("max_hold", "critical_hold", "max_ttl")},
+}
+_TREAT: Schema = {
+    "treat": ("how", as_action),
+    "treat_min_held": ("min_held_s", as_duration),
+    "treat_min_runs": ("min_runs", as_count),
+    "treat_max_per_run": ("max_per_run", as_count),
+    "treat_max_per_day": ("max_per_day", as_count),
+}
