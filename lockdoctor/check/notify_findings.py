@@ -33,31 +33,41 @@ from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.output.messages.findings import finding_text
 from lockdoctor.output.messages.remedies import alarm_remedy, alarm_text
 
+UNKNOWN_SUBJECT = digest(b"unknown")
+"""The subject of a check that failed or is incomplete."""
 
-def collect_notifications(check: AnyCheckResult, *, with_unknown: bool) -> CurrentNotifications:
+
+def collect_notifications(
+    check: AnyCheckResult, *, with_unknown: bool, with_events: bool = True
+) -> CurrentNotifications:
     """
     Turn a check's result into notifications, and work out which earlier ones it can resolve.
 
     Args:
         with_unknown: Also notify if the check failed or is incomplete.
+        with_events: Also notify of changes that are no findings, such as a new leader.
     """
-    unknown_subject = digest(b"unknown")
     notifications: list[Notification] = []
     if with_unknown and (isinstance(check, FailedCheck) or check.is_partial):
         text = status_line(check).partition(" - ")[2]
         notifications.append(
-            Notification(subject=unknown_subject, severity=Health.UNKNOWN, text=text)
+            Notification(subject=UNKNOWN_SUBJECT, severity=Health.UNKNOWN, text=text)
         )
     if isinstance(check, FailedCheck):
         return CurrentNotifications(notifications=tuple(notifications))
-    notifications += [*_finding_notifications(check), *_event_notifications(check.report)]
+    notifications += _finding_notifications(check)
+    if with_events:
+        notifications += _event_notifications(check.report)
     # An incomplete check or a first run can miss a finding that still exists, so neither resolves
-    # anything.
+    # one.
     can_resolve = not (check.is_partial or check.is_first_run)
+    subjects = set(_analyzed_subjects(check) if can_resolve else ())
+    if not check.is_partial:
+        subjects.add(UNKNOWN_SUBJECT)
     return CurrentNotifications(
         notifications=tuple(notifications),
         prefixes=check.report.prefixes if can_resolve else (),
-        subjects=frozenset({unknown_subject, *_analyzed_subjects(check)} if can_resolve else ()),
+        subjects=frozenset(subjects),
     )
 
 

@@ -41,7 +41,7 @@ def webhook_json(cluster: str, changes: Sequence[Change], text: str, page_url: s
                 "severity": change.notification.severity.name.lower(),
                 "finding": change.notification.subject,
                 **text_and_base64("lock", change.notification.lock_name),
-                "text": change.notification.text,
+                "text": defuse(change.notification.text),
                 "since_at": timestamp_json(change.since_at),
             }
             for change in changes

@@ -96,19 +96,34 @@ def escape_pipes(text: str) -> str:
 
 def finding_summary(finding: Finding, report: Report) -> str:
     """Describe a finding for a status line: /my-lock/ leaked: held 16m+ (max 30s), 5 waiters."""
+    if hold := summarize_hold(finding):
+        return f"{hold.title} {hold.status}: {hold.facts}"
+    from lockdoctor.output.messages.findings import finding_headline  # noqa: PLC0415  # few checks need it
+
+    return finding_headline(finding, report).removesuffix(".")
+
+
+class HoldSummary(NamedTuple):
+    """A finding about a long hold, in three parts."""
+
+    title: str
+    status: str
+    facts: str
+
+
+def summarize_hold(finding: Finding) -> HoldSummary | None:
+    """Summarize a finding by its hold time and waiters; None if it is about something else."""
     verdict, lock = finding
     # A queue can also be blocked by a succession of dead holders, none of which holds for long.
     if lock is None or verdict.kind not in _SUMMARIZED_BY_HOLD_TIME or not _is_held_long(lock):
-        from lockdoctor.output.messages.findings import finding_headline  # noqa: PLC0415  # few checks need it
-
-        return finding_headline(finding, report).removesuffix(".")
+        return None
     is_outlier = verdict.kind is VerdictKind.SUSPECTED_LEAK and (
         verdict.confidence is Confidence.LIKELY
     )
     status = "likely leaked" if is_outlier else verdict_status(verdict)
     limit = "" if lock.max_hold_s is None else f" (max {duration(lock.max_hold_s)})"
-    title = lock_title(lock.lock, BRIEF_WIDTH)
-    return f"{title} {status}: held {_format_hold_time(lock.held_s)}{limit}, {_format_queue(lock)}"
+    facts = f"held {_format_hold_time(lock.held_s)}{limit}, {_format_queue(lock)}"
+    return HoldSummary(lock_title(lock.lock, BRIEF_WIDTH), status, facts)
 
 
 def format_exceeded_limit(exceeded: ExceededLimit) -> str:

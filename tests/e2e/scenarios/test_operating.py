@@ -83,13 +83,14 @@ def test_leak_triggers_cron_mail_and_alert_until_it_resolves(
             return machine.run(cron_command()).stdout
 
         mail = eventually(mailed, within_s=30)
-        assert mail.startswith(f"LOCKDOCTOR CRITICAL - {prefix.decode()}orders leaked: held ")
+        assert mail.startswith(f"CRITICAL on {etcd.address}: {prefix.decode()}orders is leaked")
+        assert mailed() == ""
         assert machine.run(systemd).returncode == 2
         assert alerts(textfile) == ["EtcdLockFindingCritical"]
     finally:
         client.close()
 
-    assert eventually(lambda: machine.run(cron_command()).returncode == 0, within_s=30)
+    assert eventually(mailed, within_s=30).startswith("RESOLVED on ")
     assert machine.run(systemd).returncode == 0
     assert alerts(textfile) == []
 
@@ -102,12 +103,12 @@ def test_unreachable_etcd_is_unknown_and_fires_an_alert(machine: Machine) -> Non
     result = machine.run(f"{cron_command()} --textfile {shlex.quote(str(textfile))}")
 
     assert result.returncode == 3
-    assert result.stdout.startswith("LOCKDOCTOR UNKNOWN - ")
+    assert result.stdout.startswith("UNKNOWN on 127.0.0.1:1: ")
     assert alerts(textfile) == ["EtcdLockCheckUnknown"]
 
 
 def test_typo_in_flag_or_config_is_unknown(machine: Machine) -> None:
-    typo = machine.run(cron_command().replace("--quiet", "--quite"))
+    typo = machine.run(cron_command().replace("--changes", "--chnages"))
     (machine.directory / "lockdoctor.toml").write_text(
         '[[prefix]]\nprefix = "/a/"\nmax_hld = "5m"\n'
     )
@@ -115,5 +116,5 @@ def test_typo_in_flag_or_config_is_unknown(machine: Machine) -> None:
 
     for result in (typo, misspelled):
         assert result.returncode == 3
-        assert result.stdout.startswith("LOCKDOCTOR UNKNOWN - ")
+        assert "UNKNOWN" in result.stdout.partition("\n")[0]
     assert "line 3" in misspelled.stdout

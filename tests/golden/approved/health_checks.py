@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import io
 from collections.abc import Callable
+from contextlib import redirect_stdout
 from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
 from msgspec.structs import replace
 
 from lockdoctor.analysis.findings import LockReport
+from lockdoctor.check.changes import ChangePrinter
 from lockdoctor.check.health import CheckOutcome, CheckResult, ClusterChecks
 from lockdoctor.check.nagios import write_nagios
 from lockdoctor.check.notify_findings import collect_notifications, make_test_change
@@ -172,8 +176,41 @@ MESSAGES: dict[str, Callable[[], list[Change]]] = {
 }
 
 
+def mails(*checks: CheckOutcome, every_s: float = 300.0) -> str:
+    """Return what `check --changes` prints for a series of results."""
+    with TemporaryDirectory() as directory, redirect_stdout(io.StringIO()) as out:
+        printer = ChangePrinter(job="job", history=Path(directory) / "history")
+        for number, check in enumerate(checks):
+            out.write(f"--- check {number + 1}\n")
+            printer.print_changes(check, "ams1", NOON + number * every_s)
+    return out.getvalue()
+
+
+def _incident() -> str:
+    export = a_suspect(b"/my-lock/export", held_s=3700.0, warns=True)
+    return mails(
+        a_check_result(export),
+        a_check_result(export, a_suspect(b"/my-lock/orders", waiters=2, gave_up=41)),
+        a_check_result(export, a_leak()),
+        FAILED,
+        a_check_result(export),
+        a_check_result(),
+    )
+
+
+MAILS: dict[str, Callable[[], str]] = {
+    "incident": _incident,
+    "reminder": lambda: mails(*[CHECKS["alarm"]()] * 2, every_s=4 * 3600.0),
+    "groups": lambda: mails(CHECKS["groups"](), a_check_result()),
+    "many": lambda: mails(
+        a_check_result(*(a_suspect(b"/my-lock/job-%d" % n, waiters=1) for n in range(9)))
+    ),
+    "treated": lambda: mails(a_check_result(a_leak()), CHECKS["treated"]()),
+}
+
 PAGES: dict[str, Callable[[], str]] = {
     **{f"nagios/{name}": partial(nagios, checked) for name, checked in CHECKS.items()},
     **{f"message/{name}": partial(message, changes) for name, changes in MESSAGES.items()},
+    **{f"changes/{name}": page for name, page in MAILS.items()},
     "prometheus/help": prometheus_help,
 }

@@ -44,14 +44,14 @@ def test_unknown_flag_is_rejected() -> None:
         accepted(["check", "--silent"])
 
 
-def test_cron_entry_runs_a_quiet_check_every_five_minutes() -> None:
+def test_cron_entry_mails_the_changes_every_five_minutes() -> None:
     *variables, line = statements("lockdoctor.cron")
     environ = dict(variable.split("=", 1) for variable in variables)
 
     assert line.split()[:6] == ["*/5", "*", "*", "*", "*", "lockdoctor"]
     assert "%" not in line, "cron takes it for a line break"
     (words,) = arguments(cron_command())
-    assert accepted(words)["quiet"] is True
+    assert accepted(words)["changes"] is True
     assert f"{environ['XDG_STATE_HOME']}/lockdoctor/history.sqlite3" == HISTORY
     assert environ["LOCKDOCTOR_CONFIG"] == "/etc/lockdoctor/lockdoctor.toml"
 

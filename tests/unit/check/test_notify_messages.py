@@ -136,7 +136,7 @@ def test_webhook_text_is_escaped_but_lock_field_is_exact(scheme):
 
     (document,) = sink.take()
     if scheme == "webhook":
-        texts = [document["text"], document["details"]]
+        texts = [document["text"], document["details"], *(c["text"] for c in document["changes"])]
         names = [change["lock"] for change in document["changes"]]
     else:
         texts = [alert["annotations"] for alert in document]
