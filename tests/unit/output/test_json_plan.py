@@ -5,6 +5,8 @@ from __future__ import annotations
 import base64
 import io
 import json
+import math
+import tracemalloc
 from collections.abc import Callable
 from typing import Any
 
@@ -89,6 +91,13 @@ CORRUPTIONS: dict[str, tuple[Corruption, str]] = {
         lambda plan: _target(plan).update(lease=None, holds=[]),
         "neither a hold nor a lease",
     ),
+    "an infinite age": (lambda plan: _target(plan).update(held_at_least_s=math.inf), "not JSON"),
+    "a limit that is NaN": (lambda plan: _hold(plan).update(max_hold_s=math.nan), "not JSON"),
+    "an absurd age": (lambda plan: _target(plan).update(held_at_least_s=1e308), "held_at_least_s"),
+    "an absurd revision": (lambda plan: _hold(plan).update(mod_revision=2**63), "mod_revision"),
+    "an absurd quarantine": (lambda plan: plan.update(quarantine_s=10**400), "quarantine_s"),
+    "endless evidence": (lambda plan: _target(plan).update(evidence=[""] * 400_000), "too long"),
+    "evidence in numbers": (lambda plan: _target(plan).update(evidence=[1]), "Expected `str`"),
     "no quarantine": (lambda plan: plan.update(quarantine_s=0), "quarantine_s"),
     "a truth that is none": (lambda plan: _hold(plan).update(is_holder="yes"), "is_holder"),
 }
@@ -119,6 +128,20 @@ def test_corrupted_plan_is_rejected_with_a_specific_error(name: str) -> None:
 def test_text_that_is_not_a_plan_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="it is"):
         parse_plan(text)
+
+
+@pytest.mark.parametrize("field", ["targets", "refused", "lockdoctor_plan"])
+def test_plan_of_empty_objects_takes_no_more_memory_than_its_text(field: str) -> None:
+    text = json.dumps({"lockdoctor_plan": 1, field: [{}] * 200_000})
+    tracemalloc.start()
+    try:
+        with pytest.raises(ValueError, match=r"missing|incompatible"):
+            parse_plan(text)
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+
+    assert peak_bytes < 2 * len(text)
 
 
 def test_remediation_json_has_the_plan_and_a_result_per_target() -> None:
