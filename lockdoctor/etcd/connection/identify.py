@@ -196,7 +196,9 @@ async def no_member_error(
             " restore the network between them."
         )
     remedy = "Use `--endpoints HOST:2379`, or set ETCDCTL_ENDPOINTS."
-    if settings.endpoints == ConnectionSettings().endpoints:
+    if settings.identity.cluster_id:  # it responded earlier, so the endpoints are right
+        remedy = "It stopped responding during this run. Check etcd's health, and the network."
+    elif settings.endpoints == ConnectionSettings().endpoints:
         remedy = (
             "That is the default endpoint. To use another: `export ETCDCTL_ENDPOINTS=HOST:2379`"
         )
