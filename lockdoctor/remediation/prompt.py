@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import contextlib
+import enum
 import sys
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple, TextIO
 
 from msgspec.structs import replace
 
-from lockdoctor.formatting import count, display_name, lease_name, printable
+from lockdoctor.formatting import count, lease_name, printable
 from lockdoctor.locks.leases import hex_id
 from lockdoctor.locks.locks import LockKey
 from lockdoctor.output.terminal.table import MIN_NAME_WIDTH
@@ -22,6 +23,20 @@ MAX_ANSWER_LENGTH = 60
 """The longest name that the user is asked to type. Beyond it, a lease ID or a number is used."""
 
 NOTHING_CHANGED = "Nothing was changed."
+
+
+class Answer(enum.Enum):
+    """What the user decided at one prompt."""
+
+    CONFIRM = enum.auto()
+    SKIP = enum.auto()
+    SKIP_REST = enum.auto()
+
+
+_REFUSALS = {
+    **dict.fromkeys(("", "n", "no"), Answer.SKIP),
+    **dict.fromkeys(("q", "quit"), Answer.SKIP_REST),
+}
 
 
 class Question(NamedTuple):
@@ -46,10 +61,13 @@ def confirm_plan(plan: RevokePlan, answers: TextIO, prompts: TextIO) -> RevokePl
     groups = list(_group_targets(plan))
     confirmed: list[Target] = []
     if groups[1:]:
-        prompts.write("\nEnter skips a question. Nothing is changed until you have answered all.\n")
+        prompts.write("\nEnter skips one, q skips the rest. Nothing is changed before the end.\n")
     for number, group in enumerate(groups, start=1):
         position = f"[{number}/{len(groups)}] " if groups[1:] else ""
-        if ask(_build_question(group, position), answers, prompts):
+        answer = ask(_build_question(group, position), answers, prompts)
+        if answer is Answer.SKIP_REST:
+            break
+        if answer is Answer.CONFIRM:
             confirmed += group
     if not confirmed:
         prompts.write(f"{NOTHING_CHANGED}\n")
@@ -64,40 +82,46 @@ def confirm_restore(keys: Sequence[LockKey], answers: TextIO, prompts: TextIO) -
     question = Question(f"Type {len(keys)} to restore {count(len(keys), 'key')}: ", str(len(keys)))
     if typable:
         question = Question(f"Type {typable} to restore it: ", typable)
-    is_confirmed = ask(question, answers, prompts)
+    is_confirmed = ask(question, answers, prompts) is Answer.CONFIRM
     if not is_confirmed:
         prompts.write(f"{NOTHING_CHANGED}\n")
     return is_confirmed
 
 
-def ask(question: Question, answers: TextIO, prompts: TextIO) -> bool:
+def ask(question: Question, answers: TextIO, prompts: TextIO) -> Answer:
     """
-    Ask a question, and return whether the user typed the expected answer.
+    Ask a question until the user types the expected answer, or declines.
 
     Raises:
         KeyboardInterrupt: A signal arrived. The user has been told that nothing was changed.
     """
+    prompt = f"\n{question.prompt}"
+    while True:
+        line = _read_line(prompt, answers, prompts)
+        if line.strip() == question.answer:
+            return Answer.CONFIRM
+        if not line.endswith("\n"):  # Ctrl-D, which leaves the cursor on the prompt's line
+            prompts.write("\n")
+            return Answer.SKIP_REST
+        if refusal := _REFUSALS.get(line.strip().lower()):
+            return refusal
+        prompt = f"No match. Press Enter to skip, or type {question.answer} to confirm: "
+
+
+def _read_line(prompt: str, answers: TextIO, prompts: TextIO) -> str:
     # Input that was typed before the question appeared must not confirm it.
     drop_typed_input(answers)
     try:
-        prompts.write(f"\n{question.prompt}")
+        prompts.write(prompt)
         prompts.flush()
         wait_for_input(answers)
-        line = answers.readline()
+        return answers.readline()
     except UnicodeDecodeError:
-        line = "\ufffd\n"
+        return "\ufffd\n"
     except KeyboardInterrupt:
         with contextlib.suppress(OSError):  # the terminal might be gone
             prompts.write(f"\nInterrupted. {NOTHING_CHANGED}\n")
         raise
-    typed = line.strip()
-    if typed == question.answer:
-        return True
-    if not line.endswith("\n"):  # Ctrl-D leaves the cursor on the prompt's line
-        prompts.write("\n")
-    shown = display_name(typed.encode(errors="surrogateescape"))
-    prompts.write(f"Skipped: expected {question.answer}, not {shown}.\n" if typed else "Skipped.\n")
-    return False
 
 
 def _group_targets(plan: RevokePlan) -> Iterator[Sequence[Target]]:
@@ -140,4 +164,6 @@ def _build_question(targets: Sequence[Target], position: str) -> Question:
 def _typable_name(raw: bytes) -> str:
     """Return a name as text if it is easy to type, or else an empty string."""
     text = printable(raw)
-    return text if text.isascii() and "\\" not in text and len(text) <= MAX_ANSWER_LENGTH else ""
+    is_easy = text.isascii() and "\\" not in text and len(text) <= MAX_ANSWER_LENGTH
+    # Answers are stripped, and "no" must never confirm a lock of that name.
+    return text if is_easy and text == text.strip() and text.lower() not in _REFUSALS else ""

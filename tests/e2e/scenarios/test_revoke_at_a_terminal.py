@@ -55,6 +55,7 @@ def revoke_on_terminal(
     *,
     typed_ahead: bytes = b"",
     args: tuple | None = None,
+    before_answer=lambda: None,
 ) -> tuple[int, str]:
     """Run on a terminal, answer each question with one line, and return status and screen."""
     if args is None:
@@ -82,6 +83,7 @@ def revoke_on_terminal(
                     break
                 screen += read
             if screen.count(b" to confirm: ") > asked:
+                before_answer()
                 os.write(controller, answer.splitlines(keepends=True)[asked])
                 asked += 1
         return running.wait(WITHIN_S), screen.decode()
@@ -93,10 +95,10 @@ def revoke_on_terminal(
 
 def test_answering_y_changes_nothing(etcd: EtcdServer, prefix: bytes, tmp_path: Path) -> None:
     acquire_locks(etcd, prefix, 2)
-    status, screen = revoke_on_terminal(etcd, prefix, b"y\n", tmp_path)
+    status, screen = revoke_on_terminal(etcd, prefix, b"y\n\n", tmp_path)
 
-    assert (status, held(etcd, prefix)) == (0, 2)
-    assert "Skipped: expected 2, not y.\r\nNothing was changed." in screen
+    assert (status, held(etcd, prefix)) == (1, 2)
+    assert "or type 2 to confirm: \r\nNothing was changed." in screen
     assert not (tmp_path / "lockdoctor" / "journal.jsonl").exists()
 
 
@@ -145,8 +147,27 @@ def test_input_typed_before_the_prompt_is_discarded(
     acquire_locks(etcd, prefix, 2)
     status, screen = revoke_on_terminal(etcd, prefix, b"n\n", tmp_path, typed_ahead=b"2\n")
 
-    assert (status, held(etcd, prefix)) == (0, 2)
-    assert "Skipped: expected 2, not n." in screen
+    assert (status, held(etcd, prefix)) == (1, 2)
+    assert "Nothing was changed." in screen
+
+
+@pytest.mark.slow
+def test_etcd_that_hangs_after_the_prompt_is_reported_as_unchanged(
+    etcd_binary: Path, tmp_path: Path
+) -> None:
+    args = ("--prefix", "/l/", "--whole-prefix", "--window=0", "--dial-timeout=2s")
+    with EtcdServer(tmp_path / "etcd", binary=etcd_binary) as server:
+        acquire_locks(server, b"/l/", 2)
+        status, screen = revoke_on_terminal(
+            server, b"/l/", b"2\n", tmp_path, args=args, before_answer=server.freeze
+        )
+        server.thaw()
+
+        assert (status, held(server, b"/l/")) == (3, 2)
+    error = " ".join(screen.rpartition("to confirm")[2].split())
+    assert "stopped responding" in error
+    assert error.endswith("network. Nothing was changed.")
+    assert "--endpoints" not in error
 
 
 @pytest.mark.slow
@@ -156,7 +177,7 @@ def test_ctrl_d_at_the_prompt_changes_nothing(
     acquire_locks(etcd, prefix, 1)
     status, screen = revoke_on_terminal(etcd, prefix, b"\x04", tmp_path)
 
-    assert (status, held(etcd, prefix)) == (0, 1)
+    assert (status, held(etcd, prefix)) == (1, 1)
     assert "Traceback" not in screen
 
 

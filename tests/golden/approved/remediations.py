@@ -124,7 +124,7 @@ def offers_screen(width: int) -> str:
         _suspect("/my-lock/订单".encode(), 0x3F9BA2AF21905216, "suspect", 0),
         *[a_session()] * 12,
     )
-    typed = "/my-lock/orders\n/my-lock/billing\n\ny\n\n"
+    typed = "/my-lock/orders\n/my-lock/billing\n\ny\nq\n"
     plan, screen = _dialog(a_plan(offered=offered), typed, width)
     results = tuple(an_action_result(target=target) for target in plan.targets)
     screen.write(page(report_parts(RemediationReport(plan=plan, results=results)), width))

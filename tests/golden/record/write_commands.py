@@ -50,7 +50,7 @@ def revoke(shell: Shell) -> None:
 def quarantine(shell: Shell) -> None:
     """Take a lock away for a time, and give it back; answer the question at a terminal."""
     lock = "/my-lock/price --even-if-healthy --how quarantine --quarantine-for 10m"
-    shell.run("asked", f"lockdoctor revoke {lock}", typed="yes\n")
+    shell.run("asked", f"lockdoctor revoke {lock}", typed="yes\n\n")
     shell.run("asked", f"lockdoctor revoke {lock}", typed="/my-lock/price\n")
     shell.run("undone", "lockdoctor revoke --undo 000000000001")
     shell.run("undone", "lockdoctor revoke --undo 000000000001 -o json")

@@ -301,3 +301,15 @@ def test_small_session_pool_is_not_offered():
         assert (plan.targets, plan.offered, plan.idle_sessions) == ((), (), 4)
 
     run_remediation_scenario(scenario)
+
+
+def test_worst_suspects_are_offered_first_and_survive_max():
+    async def scenario(fixture):
+        for name, keys in ((b"/l/old", 1), (b"/l/some", 2), (b"/l/many", 4)):
+            for _ in range(keys):
+                fixture.leak(name)
+        plan, _ = await fixture.command("-p", "/l/", "--max", "2")
+
+        assert [names([target]) for target in plan.offered] == ["many", "some"]
+
+    run_remediation_scenario(scenario)

@@ -56,7 +56,10 @@ def test_several_leaks_are_confirmed_by_their_count():
         ("2\n", "ab"),
         ("\n\n/d\n", "d"),
         ("4\n4\n4\n", ""),
-        ("\n/d\n/c\n", ""),
+        ("\n/d\n\n/c\n", ""),
+        ("3\n2\n/x\n/c\nno\n", "abc"),  # a typo is asked again
+        ("2\nq\n/c\n/d\n", "ab"),
+        ("n\n/c\nQ\n/d\n", "c"),
     ],
 )
 def test_each_offer_needs_its_own_name(typed, confirmed):
@@ -96,6 +99,8 @@ def test_invalid_utf8_answer_confirms_nothing():
     [
         (lock(b"/" + b"x" * 70), "32698f1c0a1b2c3d"),
         (lock(b""), "32698f1c0a1b2c3d"),
+        (lock(b"no"), "32698f1c0a1b2c3d"),
+        (lock(b"/a "), "32698f1c0a1b2c3d"),
         (lock(b"/" + b"x" * 40), "/" + "x" * 40),
         (a_session(), "0000000000000051"),
         (an_unleased_key(), "/my-lock/stale"),
