@@ -246,6 +246,22 @@ def test_ctrl_c_on_a_terminal_prints_a_partial_report(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
+@needs_etcd
+def test_terminal_waits_for_enter_between_steps(tmp_path: Path) -> None:
+    variables = {"TMPDIR": str(tmp_path), "PYTHONPATH": str(ROOT), "XDG_STATE_HOME": str(tmp_path)}
+    with ForegroundProcess([*PROGRAM, "demo"], environ=variables) as demo:
+        demo.wait_for("Press Enter for the next step.", within_s=120)
+        demo.type(b"\n")
+        demo.wait_for("2. Requests arrive.")
+        demo.wait_for("Press Enter for the next step.", within_s=120)
+
+        demo.type(b"\x03")
+
+        assert "3. Force-release" not in demo.read_to_end(within_s=60)
+        assert demo.process.wait() == 130
+    assert list(tmp_path.iterdir()) == []
+
+
 def test_missing_etcd_binary_exits_3_with_one_line(tmp_path: Path) -> None:
     demo = Demo(tmp_path, LOCKDOCTOR_ETCD=str(tmp_path / "no-etcd"))
 
