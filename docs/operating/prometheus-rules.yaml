@@ -6,27 +6,67 @@
 groups:
   - name: lockdoctor
     rules:
+      # One alert per lock, for its worst finding. Findings that name no lock (a session leak, a
+      # pile-up, or locks beyond the 100 that are named) get one alert per prefix and verdict.
+      # Anyone who can write to etcd chooses a lock's name. So the summary drops what would mention
+      # people in a chat, and a name appears in a command only if it is safe to paste.
+      #
       # For example a leaked lock with waiters, a deadlock, or a large session leak.
       - alert: EtcdLockFindingCritical
-        expr: lockdoctor_findings{severity="critical"} > 0
+        expr: >-
+          lockdoctor_lock_finding{severity="critical"} == 1
+          or (lockdoctor_findings{severity="critical"} > 0 unless ignoring (lock) lockdoctor_lock_finding)
         labels:
           severity: critical
         annotations:
-          summary: "{{ $value }} x {{ $labels.verdict }} in etcd {{ $labels.cluster }}{{ if $labels.prefix }} under {{ $labels.prefix }}{{ end }}"
-          description: Run `lockdoctor scan` on {{ $labels.instance }} to see the locks, leases and waiters.
+          summary: >-
+            {{ if $labels.lock }}{{ $labels.lock | reReplaceAll "[@<]" "?" }}:{{ else }}{{ $value }} x{{ end }}
+            {{ $labels.verdict }} in etcd {{ $labels.cluster }}
+            {{- if and $labels.prefix (not $labels.lock) }} under {{ $labels.prefix }}{{ end }}
+          description: >-
+            Run `lockdoctor {{ if match "^[\\w/][\\w/.:-]*$" $labels.lock }}show {{ $labels.lock }}{{ else }}scan{{ end }}`
+            on {{ $labels.instance }} to see the holder and its waiters.
           runbook_url: "https://example.org/lockdoctor/docs/verdicts.md#{{ $labels.verdict }}"
 
       # For example a suspect or blocking lock, a lock pile-up, or a duplicate registration.
       # It waits for consecutive checks, since a warning may resolve with the next one.
       - alert: EtcdLockFindingWarning
-        expr: lockdoctor_findings{severity="warning"} > 0
+        expr: >-
+          lockdoctor_lock_finding{severity="warning"} == 1
+          or (lockdoctor_findings{severity="warning"} > 0 unless ignoring (lock) lockdoctor_lock_finding)
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} x {{ $labels.verdict }} in etcd {{ $labels.cluster }}{{ if $labels.prefix }} under {{ $labels.prefix }}{{ end }}"
-          description: Run `lockdoctor scan` to see the locks, leases and waiters.
+          summary: >-
+            {{ if $labels.lock }}{{ $labels.lock | reReplaceAll "[@<]" "?" }}:{{ else }}{{ $value }} x{{ end }}
+            {{ $labels.verdict }} in etcd {{ $labels.cluster }}
+            {{- if and $labels.prefix (not $labels.lock) }} under {{ $labels.prefix }}{{ end }}
+          description: >-
+            Run `lockdoctor {{ if match "^[\\w/][\\w/.:-]*$" $labels.lock }}show {{ $labels.lock }}{{ else }}scan{{ end }}`
+            on {{ $labels.instance }} to see the holder and its waiters.
           runbook_url: "https://example.org/lockdoctor/docs/verdicts.md#{{ $labels.verdict }}"
+
+      # etcd refuses new locks (NOSPACE) or every write (CORRUPT).
+      - alert: EtcdLockClusterAlarm
+        expr: lockdoctor_etcd_alarm == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "etcd {{ $labels.cluster }} has raised the {{ $labels.alarm }} alarm, so no lock can be acquired"
+          description: Fix this before you look at locks. `etcdctl alarm list` names the members.
+          runbook_url: "https://example.org/lockdoctor/docs/operating.md#etcd-has-raised-an-alarm"
+
+      # `serve` keeps running on its previous config, and may not start with the new one.
+      - alert: EtcdLockReloadFailed
+        expr: lockdoctor_config_last_reload_successful == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "lockdoctor on {{ $labels.instance }} could not reload its config"
+          description: The previous config is still in effect. The server's log says what is wrong.
+          runbook_url: "https://example.org/lockdoctor/docs/serve.md#reloading"
 
       # etcd is unreachable, a request was denied, or the check timed out.
       - alert: EtcdLockCheckUnknown

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.demo.clients import LockClient, Mutex
-from tests.project.docs.alerts import fires, rules, samples
+from tests.project.docs.alerts import assert_firing, samples
 from tests.project.docs.operating import PROGRAM, cron_command, unit
 from tests.support.etcd.servers import EtcdServer
 from tests.support.lock_clients import eventually
@@ -57,13 +57,6 @@ def machine(tmp_path: Path, etcd: EtcdServer, prefix: bytes) -> Machine:
     return Machine(tmp_path)
 
 
-def alerts(textfile: Path) -> list[str]:
-    """Return the alerts that fire on a textfile, among the rules that are plain comparisons."""
-    metrics = samples(textfile.read_text())
-    comparisons = (rule for rule in rules() if "(" not in rule["expr"])
-    return [rule["alert"] for rule in comparisons if fires(rule["expr"], metrics)]
-
-
 @pytest.mark.slow
 def test_leak_triggers_cron_mail_and_alert_until_it_resolves(
     machine: Machine, etcd: EtcdServer, prefix: bytes
@@ -86,13 +79,14 @@ def test_leak_triggers_cron_mail_and_alert_until_it_resolves(
         assert mail.startswith(f"CRITICAL on {etcd.address}: {prefix.decode()}orders is leaked")
         assert mailed() == ""
         assert machine.run(systemd).returncode == 2
-        assert alerts(textfile) == ["EtcdLockFindingCritical"]
+        alert = ("EtcdLockFindingCritical", f"{prefix.decode()}orders")
+        assert_firing(samples(textfile.read_text()), alert)
     finally:
         client.close()
 
     assert eventually(mailed, within_s=30).startswith("RESOLVED on ")
     assert machine.run(systemd).returncode == 0
-    assert alerts(textfile) == []
+    assert_firing(samples(textfile.read_text()))
 
 
 def test_unreachable_etcd_is_unknown_and_fires_an_alert(machine: Machine) -> None:
@@ -104,7 +98,7 @@ def test_unreachable_etcd_is_unknown_and_fires_an_alert(machine: Machine) -> Non
 
     assert result.returncode == 3
     assert result.stdout.startswith("UNKNOWN on 127.0.0.1:1: ")
-    assert alerts(textfile) == ["EtcdLockCheckUnknown"]
+    assert_firing(samples(textfile.read_text()), ("EtcdLockCheckUnknown", ""))
 
 
 def test_typo_in_flag_or_config_is_unknown(machine: Machine) -> None:

@@ -1,19 +1,23 @@
-"""Loads the Prometheus alert rules and evaluates simple ones against metrics."""
+"""Loads the Prometheus alert rules, and evaluates them with promtool."""
 
 from __future__ import annotations
 
+import json
 import re
+import subprocess
+import tempfile
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
 import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.project.docs.pages import OPERATING
+from tests.support.terminal import program
 
 RULES = OPERATING / "prometheus-rules.yaml"
 MATCHER = re.compile(r'(\w+)(=~|!~|!=|=)"([^"]*)"')
-COMPARISON = re.compile(r"(\w+)(?:\{(.*)\})? (>|==) (\d+)")
 
 
 @dataclass(frozen=True)
@@ -41,18 +45,40 @@ def rules() -> list[dict[str, Any]]:
     return alert_rules
 
 
-def fires(expression: str, metrics: list[Sample]) -> bool:
-    """Return whether any `or`-joined comparison holds for any sample."""
-    return any(_holds(part, metrics) for part in expression.split(" or "))
+def assert_firing(metrics: list[Sample], *alerts: tuple[str, str], after: str = "31m") -> None:
+    """Assert that exactly these (alert, lock) pairs fire, once each, while the metrics persist."""
+    query = 'count by (alertname, lock) (ALERTS{alertstate="firing"})'
+    expected = [
+        {"labels": _selector({"alertname": alert, "lock": lock}), "value": 1}
+        for alert, lock in alerts
+    ]
+    check = {"expr": query, "eval_time": after, "exp_samples": expected}
+    run_promtool(metrics, {"promql_expr_test": [check]})
 
 
-def _holds(comparison: str, metrics: list[Sample]) -> bool:
-    match = COMPARISON.fullmatch(comparison)
-    assert match, comparison
-    metric, matchers, operator, limit = match.groups()
-    wanted = {label: value for label, _, value in MATCHER.findall(matchers or "")}
-    return any(
-        sample.value > float(limit) if operator == ">" else sample.value == float(limit)
+def run_promtool(metrics: list[Sample], checks: dict[str, Any]) -> None:
+    """Run one test of `promtool test rules` on metrics that stay the same for 31 minutes."""
+    series = [
+        {
+            "series": sample.name + _selector({**sample.labels, "instance": "ops-1:9100"}),
+            "values": f"{sample.value:f}+0x31",
+        }
         for sample in metrics
-        if sample.name == metric and wanted.items() <= sample.labels.items()
-    )
+    ]
+    test = {"interval": "1m", "input_series": series, **checks}
+    with tempfile.TemporaryDirectory() as directory:
+        file = Path(directory) / "test.yaml"
+        file.write_text(yaml.safe_dump({"rule_files": [str(RULES)], "tests": [test]}))
+        done = subprocess.run(
+            [program("promtool"), "test", "rules", str(file)],
+            capture_output=True,
+            text=True,
+            timeout=60,
+            check=False,
+        )
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def _selector(labels: dict[str, str]) -> str:
+    pairs = (f"{name}={json.dumps(value)}" for name, value in labels.items() if value)
+    return f"{{{', '.join(pairs)}}}"

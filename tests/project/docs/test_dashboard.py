@@ -124,3 +124,15 @@ def test_rules_evaluate_and_the_critical_alert_fires(prometheus: Prometheus) -> 
     assert {rule["health"] for rule in group["rules"]} == {"ok"}
     assert states["EtcdLockFindingCritical"] == "firing"
     assert states["EtcdLockCheckUnknown"] == "pending"
+
+
+def test_one_critical_alert_names_the_leaked_lock(prometheus: Prometheus) -> None:
+    alerts = prometheus.get("alerts")["alerts"]
+    (alert,) = (alert for alert in alerts if alert["labels"]["severity"] == "critical")
+
+    assert alert["labels"]["lock"] == "/my-lock/orders"
+    assert alert["annotations"]["summary"] == "/my-lock/orders: leaked-lock in etcd worst"
+
+
+def test_critical_rule_of_earlier_releases_still_matches(prometheus: Prometheus) -> None:
+    assert prometheus.values('lockdoctor_findings{severity="critical"} > 0') == [1]

@@ -5,26 +5,34 @@ from __future__ import annotations
 import io
 import itertools
 import json
-import os
 import re
-import shutil
-import subprocess
 from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
+from lockdoctor.analysis.findings import LockReport
 from lockdoctor.analysis.live_events import ScanHealth
+from lockdoctor.analysis.report import Report
 from lockdoctor.check.health import AnyCheckResult
 from lockdoctor.check.prometheus import write_prometheus
+from lockdoctor.locks.alarms import ClusterAlarm
 from lockdoctor.model.verdict import HARMLESS_VERDICTS, VerdictKind
 from lockdoctor.serve.metrics import Exporter
-from tests.project.docs.alerts import MATCHER, RULES, Sample, fires, rules, samples
+from tests.project.docs.alerts import MATCHER, Sample, assert_firing, rules, run_promtool, samples
 from tests.project.docs.operating import dashboard
 from tests.project.docs.pages import Page
 from tests.support.factories.checks import FAILED, a_check_result, a_healthy_lock, a_leak
 from tests.support.factories.live_states import a_live_state, every_event
-from tests.support.factories.reports import a_lock_report, a_report, a_session
+from tests.support.factories.reports import (
+    a_key,
+    a_lock,
+    a_lock_report,
+    a_report,
+    a_session,
+    a_verdict,
+)
 from tests.support.paths import ROOT
 
 SCRAPE_LABELS = frozenset({"instance", "job"})
@@ -60,11 +68,14 @@ def page(checked: AnyCheckResult) -> list[Sample]:
 
 def served() -> list[Sample]:
     """Return the metrics of `lockdoctor serve` after one event of each kind."""
-    exporter, live_state = Exporter(10), a_live_state(a_report(a_lock_report()), *every_event())
+    report = a_report(a_lock_report())
+    report = replace(report, cluster=replace(report.cluster, alarms=()))
+    exporter, live_state = Exporter(10), a_live_state(report, *every_event())
     exporter.counters.record("production", ScanHealth(), live_state)
     return samples(exporter.render({"production": live_state}, last_reload_succeeded=True).decode())
 
 
+NOSPACE = ClusterAlarm(name="NOSPACE", member_id=1)
 LEAK = page(a_check_result(a_leak(), a_healthy_lock(), sessions=(a_session(),)))
 HEALTHY = page(a_check_result(a_healthy_lock(), sessions=(a_session(),)))
 EXPORTED = [*LEAK, *served()]
@@ -95,7 +106,7 @@ def unknown(expression: str) -> list[str]:
                 problems.append(f"{metric} has no label {label}")
             elif how == "=" and value not in VALUES[metric, label]:
                 problems.append(f"{metric} has no {label} {value}")
-    bare = re.sub(r"\bby \([^)]*\)|\[\d+m\]", "", SELECTOR.sub(r"\1", expression))
+    bare = re.sub(r"\b(?:by|ignoring) \([^)]*\)|\[\d+m\]", "", SELECTOR.sub(r"\1", expression))
     metrics = set(WORD.findall(bare)) - PROMQL_KEYWORDS
     problems += [f"no metric {metric}" for metric in sorted(metrics - LABELS.keys())]
     for names in re.findall(r"\bby \(([^)]*)\)", expression):
@@ -144,37 +155,89 @@ def test_runbook_anchor_exists_for_every_verdict(rule: dict[str, Any]) -> None:
         assert heading.replace("{{ $labels.verdict }}", verdict) in anchors
 
 
+CRITICAL, WARNING = "EtcdLockFindingCritical", "EtcdLockFindingWarning"
+
+
+def a_suspect(name: bytes) -> LockReport:
+    return a_lock_report(a_lock(name, holder=a_key(lock=name)))
+
+
+def test_healthy_check_fires_nothing_and_failed_check_fires_unknown() -> None:
+    assert_firing(HEALTHY)
+    assert_firing(page(FAILED), ("EtcdLockCheckUnknown", ""))
+
+
+def test_each_lock_has_its_own_alert_and_warnings_wait() -> None:
+    metrics = page(a_check_result(a_leak(), a_suspect(b"/my-lock/a"), a_suspect(b"/my-lock/b")))
+    leak = (CRITICAL, "/my-lock/orders")
+
+    assert_firing(metrics, leak, after="9m")
+    assert_firing(metrics, leak, (WARNING, "/my-lock/a"), (WARNING, "/my-lock/b"))
+
+
+def test_lock_with_two_findings_has_one_alert() -> None:
+    leak = a_leak()
+    leak = replace(leak, verdicts=(*leak.verdicts, a_verdict(VerdictKind.LONG_TTL, lock=leak.lock)))
+    result = a_check_result(leak)
+
+    assert len(result.report.findings) == 2
+    assert_firing(page(result), (CRITICAL, "/my-lock/orders"))
+
+
+def test_session_leak_alerts_beside_a_named_lock() -> None:
+    verdict = replace(a_verdict(VerdictKind.LEAKED_SESSION), lock=None, key=None)
+    metrics = page(a_check_result(a_suspect(b"/my-lock/a"), session_verdicts=(verdict,)))
+
+    assert_firing(metrics, (WARNING, "/my-lock/a"), (WARNING, ""))
+
+
+def test_metrics_of_an_earlier_version_still_alert() -> None:
+    earlier = [sample for sample in LEAK if sample.name != "lockdoctor_lock_finding"]
+
+    assert_firing(earlier, (CRITICAL, ""))
+
+
+def test_etcd_alarm_and_failed_reload_alert() -> None:
+    report = a_report()
+    full = replace(report, cluster=replace(report.cluster, alarms=(NOSPACE,)))
+
+    def scraped(report: Report, *, is_reloaded: bool) -> list[Sample]:
+        states = {"production": a_live_state(report)}
+        return samples(Exporter(10).render(states, last_reload_succeeded=is_reloaded).decode())
+
+    assert_firing(scraped(report, is_reloaded=True))
+    assert_firing(scraped(report, is_reloaded=False), ("EtcdLockReloadFailed", ""))
+    assert_firing(scraped(full, is_reloaded=True), ("EtcdLockClusterAlarm", ""), after="0m")
+
+
 @pytest.mark.parametrize(
-    ("alert", "found", "fired"),
+    ("lock", "summary", "command"),
     [
-        ("EtcdLockFindingCritical", LEAK, True),
-        ("EtcdLockFindingCritical", HEALTHY, False),
-        ("EtcdLockFindingWarning", HEALTHY, False),
-        ("EtcdLockCheckUnknown", page(FAILED), True),
-        ("EtcdLockCheckUnknown", LEAK, False),
-        ("EtcdLockCheckUnknown", HEALTHY, False),
-        ("EtcdLockCheckSlow", HEALTHY, False),
+        ("/my-lock/a", "/my-lock/a: leaked-lock in etcd production", "show /my-lock/a"),
+        ("/x;id @here", "/x;id ?here: leaked-lock in etcd production", "scan"),
+        ("--help", "--help: leaked-lock in etcd production", "scan"),
+        ("", "1 x leaked-lock in etcd production under /my-lock/", "scan"),
     ],
 )
-def test_rule_fires_only_on_matching_metrics(alert: str, found: list[Sample], fired: bool) -> None:  # noqa: FBT001  # a case
-    (expression,) = (rule["expr"] for rule in rules() if rule["alert"] == alert)
+@pytest.mark.parametrize(("alert", "severity"), [(CRITICAL, "critical"), (WARNING, "warning")])
+def test_alert_names_the_lock_and_a_command_that_is_safe_to_paste(
+    alert: str, severity: str, lock: str, summary: str, command: str
+) -> None:
+    labels = {"cluster": "production", "prefix": "/my-lock/", "verdict": "leaked-lock"}
+    labels |= {"severity": severity, **({"lock": lock} if lock else {})}
+    metric = "lockdoctor_lock_finding" if lock else "lockdoctor_findings"
+    expected = {
+        "exp_labels": {**labels, "instance": "ops-1:9100"},
+        "exp_annotations": {
+            "summary": summary,
+            "description": f"Run `lockdoctor {command}` on ops-1:9100 to see the holder and its"
+            " waiters.",
+            "runbook_url": "https://example.org/lockdoctor/docs/verdicts.md#leaked-lock",
+        },
+    }
+    check = {"alertname": alert, "eval_time": "11m", "exp_alerts": [expected]}
 
-    assert fires(expression, found) is fired
-
-
-def test_promtool_accepts_the_rules() -> None:
-    promtool = shutil.which("promtool")
-    if promtool is None:
-        missing = "no promtool in PATH; on Debian: apt-get install prometheus"
-        (pytest.fail if os.environ.get("CI") else pytest.skip)(missing)
-    result = subprocess.run(
-        [promtool, "check", "rules", str(RULES)],
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
-    )
-    assert result.returncode == 0, result.stdout + result.stderr
+    run_promtool([Sample(metric, labels, 1)], {"alert_rule_test": [check]})
 
 
 def test_dashboard_panels_are_unique_and_do_not_overlap() -> None:

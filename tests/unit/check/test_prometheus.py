@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.analysis.report import Report
-from lockdoctor.check.prometheus import write_prometheus
+from lockdoctor.check.prometheus import MAX_LOCK_SERIES, write_prometheus
 from lockdoctor.formatting import printable
 from lockdoctor.model.verdict import VerdictKind
 from tests.support.commands.gauges import samples, value
@@ -22,6 +22,7 @@ from tests.support.factories.checks import (
 from tests.support.factories.report_examples import HOSTILE, an_accepted_leak
 from tests.support.factories.reports import (
     NOON,
+    a_key,
     a_lock,
     a_lock_report,
     a_report,
@@ -107,12 +108,40 @@ def test_interrupted_check_exports_up_0_with_partial_counts() -> None:
     assert value(gauges, "waiters", prefix="/my-lock/") == 4
 
 
-def test_series_count_does_not_grow_with_locks() -> None:
+def test_series_count_does_not_grow_with_healthy_locks() -> None:
     one = samples(a_check_result(a_leak()))
-    many = samples(a_check_result(*(a_healthy_lock(b"/my-lock/%d" % n) for n in range(50))))
+    many = samples(
+        a_check_result(a_leak(), *(a_healthy_lock(b"/my-lock/%d" % n) for n in range(50)))
+    )
 
     assert one.keys() == many.keys()
-    assert {label for _, labels in one for label, _ in labels} == {"prefix", "verdict", "severity"}
+    assert {label for _, labels in one for label, _ in labels} == {
+        "prefix",
+        "lock",
+        "verdict",
+        "severity",
+    }
+
+
+def test_only_the_worst_and_oldest_findings_name_their_lock() -> None:
+    names = [b"/my-lock/%03d" % n for n in range(MAX_LOCK_SERIES + 20)]
+    suspects = [a_lock_report(a_lock(name, holder=a_key(lock=name))) for name in names]
+    assert suspects[-1].age
+    suspects[-1] = replace(suspects[-1], age=replace(suspects[-1].age, at_least_s=99_000))
+
+    gauges = samples(a_check_result(*suspects, a_leak()))
+
+    named = {dict(labels)["lock"] for name, labels in gauges if name == "lockdoctor_lock_finding"}
+    assert len(named) == MAX_LOCK_SERIES
+    assert {"/my-lock/orders", names[-1].decode()} <= named
+
+
+def test_a_label_named_lock_is_kept_in_place_of_the_lock_names() -> None:
+    out = io.StringIO()
+    write_prometheus(a_check_result(a_leak()), out, {"lock": "orders"})
+
+    assert 'lockdoctor_up{lock="orders"} 1' in out.getvalue()
+    assert "lockdoctor_lock_finding" not in out.getvalue()
 
 
 @pytest.mark.parametrize("prefix", [*HOSTILE, b""])

@@ -8,6 +8,7 @@ from lockdoctor.analysis.live_events import EventKind, ScanHealth
 from lockdoctor.analysis.report import Report
 from lockdoctor.serve.metrics import Exporter
 from tests.project.docs.alerts import Sample, samples
+from tests.support.factories.checks import a_leak
 from tests.support.factories.live_states import a_live_state, an_event
 from tests.support.factories.report_examples import everything
 from tests.support.factories.reports import a_key, a_lock, a_lock_report, a_report
@@ -60,4 +61,6 @@ def test_lock_keeps_its_series_until_finding_resolves() -> None:
     assert exported_locks(leaks(b"/c", b"/d")) == ({"/c", "/d"}, 0)
     assert exported_locks(leaks(b"/a", b"/b", b"/c", b"/d")) == ({"/c", "/d"}, 2)
     assert exported_locks(leaks(b"/a", b"/b", b"/d")) == ({"/a", "/d"}, 1)
+    crowded = a_report(a_leak(), *leaks(b"/a", b"/d").lock_groups)
+    assert exported_locks(crowded) == ({"/my-lock/orders", "/a"}, 1)  # the critical one gets a slot
     assert exported_locks(a_report()) == (set(), 0)
