@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Save a history and a journal written by this version, for the upgrade tests of later versions.
+# Save one file of each kind that users store, written by this version, for the upgrade tests of later versions.
 # LOCKDOCTOR is the program (default: the one in .venv). Run this once per release, before tagging.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -18,9 +18,16 @@ until grep -q 'until Ctrl-C' "$printed"; do sleep 1; done
 ETCDCTL_ENDPOINTS=$(grep -m 1 -o '127\.0\.0\.1:[0-9]*' "$printed")
 export ETCDCTL_ENDPOINTS
 
-$lockdoctor scan /my-lock/ --max-hold 5s || [ $? = 1 ]
-$lockdoctor check /my-lock/ --max-hold 5s || [ $? -le 2 ]
-$lockdoctor revoke /my-lock/ --max-hold 5s --how quarantine --yes
+$lockdoctor scan --prefix /my-lock/ --max-hold 5s || [ $? = 1 ]
+$lockdoctor check --prefix /my-lock/ --max-hold 5s || [ $? -le 2 ]
+$lockdoctor revoke --prefix /my-lock/ --max-hold 5s --no-history --plan "$folder/plan.json"
+$lockdoctor revoke --prefix /my-lock/ --max-hold 5s --how quarantine --yes
 $lockdoctor revoke --undo "$($lockdoctor journal list | grep -m 1 -oE '\b[0-9a-f]{12}\b')" --yes || [ $? = 1 ]
 sed -i 's/"host":"[^"]*"/"host":"example"/' "$LOCKDOCTOR_JOURNAL"
+
+cp docs/operating/lockdoctor.toml "$folder"
+$lockdoctor lint docs/examples/leaky -o sarif >"$folder/lint.sarif" || [ $? = 1 ]
+sed -i "s#$PWD#/src#g" "$folder/lint.sarif"
+leak='timeout 15 .venv/bin/etcdctl lock /guard/orders sleep 15 & sleep 2'
+$lockdoctor guard --start-etcd --baseline "$folder/leftovers.txt" --write-baseline -- sh -c "$leak"
 ls -l "$folder"

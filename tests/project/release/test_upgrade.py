@@ -1,7 +1,8 @@
-"""This version reads the history and journal files of every earlier release."""
+"""This version reads the files that users stored with every earlier release."""
 
 from __future__ import annotations
 
+import base64
 import json
 import re
 import shutil
@@ -10,11 +11,15 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.cli.main import main
+from lockdoctor.config.file import read_config
+from lockdoctor.guard.baseline import parse_baseline
+from lockdoctor.remediation.plan.serialization import parse_plan
 from tests.support.factories.history import a_run, stored
 from tests.support.paths import ROOT
 
 FILES = Path(__file__).parent / "files"
 RELEASED = re.findall(r"^## (\S+) - \d", (ROOT / "CHANGELOG.md").read_text("utf-8"), re.MULTILINE)
+WITH_BASELINES = [release for release in RELEASED if release != "0.1.0"]  # no lint or guard yet
 
 
 def printed(capsys: pytest.CaptureFixture[str], *args: str) -> str:
@@ -51,3 +56,44 @@ def test_journal_of_each_release_is_read(release: str, capsys: pytest.CaptureFix
 
     assert [entry["action"] for entry in document["entries"]] == ["undo", "quarantine"]
     assert {entry["result"] for entry in document["entries"]} == {"done"}
+
+
+@pytest.mark.parametrize("release", RELEASED)
+def test_plan_of_each_release_keeps_its_target_and_guards(release: str) -> None:
+    text = (FILES / release / "plan.json").read_text("utf-8")
+    (saved,) = json.loads(text)["targets"]
+
+    (target,) = parse_plan(text).targets
+
+    (approved,) = target.approved_holds
+    assert target.lease_id == int(saved["lease"], 16)
+    assert approved.hold.key == base64.b64decode(saved["holds"][0]["key_base64"])
+    assert approved.hold.create_revision == saved["holds"][0]["create_revision"]
+
+
+@pytest.mark.parametrize("release", RELEASED)
+def test_example_config_of_each_release_keeps_its_acceptances(release: str) -> None:
+    path = FILES / release / "lockdoctor.toml"
+
+    config = read_config(path)
+
+    assert len(config.acceptances) == path.read_text("utf-8").count("\n[[accept]]") > 0
+    assert config.warnings == ()
+
+
+@pytest.mark.parametrize("release", WITH_BASELINES)
+def test_guard_baseline_of_each_release_is_read(release: str) -> None:
+    (entry,) = parse_baseline((FILES / release / "leftovers.txt").read_text("utf-8"))
+
+    assert (entry.count, entry.kind.value, entry.name) == (1, "lock", "/guard/orders")
+
+
+@pytest.mark.parametrize("release", WITH_BASELINES)
+def test_lint_baseline_of_each_release_still_hides_its_findings(
+    release: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(ROOT)
+    lint = ["lint", "docs/examples/leaky"]
+
+    assert main(lint) == 1
+    assert main([*lint, "--baseline", str(FILES / release / "lint.sarif")]) == 0
