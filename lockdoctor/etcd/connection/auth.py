@@ -8,7 +8,7 @@ from typing import Any
 import grpc.aio
 
 from lockdoctor.errors import AccessDeniedError, ConfigError
-from lockdoctor.etcd.connection.errors import is_auth_disabled
+from lockdoctor.etcd.connection.errors import is_auth_disabled, is_timeout
 from lockdoctor.etcd.connection.member import Member
 from lockdoctor.etcd.connection.tls import PathName
 from lockdoctor.etcd.protos import rpc
@@ -16,6 +16,10 @@ from lockdoctor.input_files import TOKEN, read_text
 
 LEADER_REQUIRED = ("hasleader", "true")
 """Makes a member without a leader fail at once. Without this metadata, it takes 7s."""
+
+
+class LoginTimeoutError(AccessDeniedError):
+    """A member did not finish a login in time. Another member, or a later attempt, still may."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -90,6 +94,7 @@ class Authenticator:
 
         Raises:
             AccessDeniedError: etcd rejected the supplied token, and there is no newer one.
+            LoginTimeoutError: The login took longer than the dial timeout.
             AioRpcError: The login failed.
         """
         if self._supplied_token is not None:
@@ -103,6 +108,12 @@ class Authenticator:
         try:
             response = await self._log_in(member, self._user or "", self._password or "")
         except grpc.aio.AioRpcError as error:
+            if is_timeout(error):
+                # etcd checks passwords with bcrypt, which can take seconds on a busy member.
+                raise LoginTimeoutError(
+                    f"The login to etcd at {member.endpoint.text} timed out after"
+                    f" {self._timeout_s:g}s. Use a longer --dial-timeout."
+                ) from error
             if not is_auth_disabled(error):
                 raise
         else:

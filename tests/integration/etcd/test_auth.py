@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from lockdoctor.errors import AccessDeniedError
+from lockdoctor.errors import AccessDeniedError, ClusterError
 from lockdoctor.etcd.local_server import LOOPBACK, reserve_port
 from lockdoctor.etcd.protos import rpc
 from lockdoctor.etcd.writer import EtcdWriter
@@ -18,7 +18,7 @@ from lockdoctor.locks.actions import WriteOutcome
 from lockdoctor.locks.leases import FailedSample, LeaseId, LeaseSample
 from lockdoctor.runtime.clock import SystemClock
 from tests.support.etcd.connections import connected, writing
-from tests.support.etcd.guarded_member import guarded_member
+from tests.support.etcd.guarded_member import ROOT_ONLY_METHODS, guarded_member
 from tests.support.etcd.servers import EtcdServer
 from tests.support.eventually import run
 
@@ -234,6 +234,33 @@ def test_known_leader_is_preferred_over_a_member_that_denies_status(
             assert (await cluster.status()).endpoint == (
                 auth_server.endpoint if is_shown else endpoint
             )
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("status_needs_login", [False, True])
+def test_login_that_always_times_out_names_the_dial_timeout(
+    auth_server: EtcdServer, *, status_needs_login: bool
+) -> None:
+    async def scenario() -> None:
+        root_only = ROOT_ONLY_METHODS if status_needs_login else frozenset()
+        async with guarded_member(auth_server.address, root_only) as (endpoint, member):
+            member.slow_logins = 100
+            with pytest.raises(ClusterError, match=r"login .* timed out .*--dial-timeout"):
+                async with connected(endpoint, dial_timeout_s=0.7, **READER) as cluster:
+                    await cluster.keys(ALLOWED_PREFIX)
+
+    run(scenario())
+
+
+@pytest.mark.usefixtures("shared_lease")
+def test_login_that_times_out_once_is_repeated(auth_server: EtcdServer) -> None:
+    async def scenario() -> None:
+        async with guarded_member(auth_server.address, frozenset()) as (endpoint, member):
+            async with connected(endpoint, **READER) as cluster:
+                cluster.connection._auth.token, member.slow_logins = None, 1
+                assert (await cluster.keys(ALLOWED_PREFIX)).keys
+            assert member.slow_logins == 0
 
     run(scenario())
 

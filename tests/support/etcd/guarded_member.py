@@ -6,6 +6,7 @@ It stands in for etcd 3.4.42 to 3.4.45, which are not available as Go modules.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
@@ -29,6 +30,8 @@ class GuardedMember(grpc.GenericRpcHandler):  # type: ignore[misc]  # grpc has n
         """Forward to the given channel."""
         self.denied: list[str] = []
         """The calls that were denied."""
+        self.slow_logins = 0
+        """How many of the next logins never get a response."""
         self._upstream = upstream
         self._only_for_root = only_for_root
         self._root_tokens: set[str] = set()
@@ -49,6 +52,9 @@ class GuardedMember(grpc.GenericRpcHandler):  # type: ignore[misc]  # grpc has n
                 self.denied.append(method)
                 code, text = _DENIED if sent.get("token") else _NO_USER
                 await context.abort(code, f"etcdserver: {text}")
+            if method == AUTHENTICATE and self.slow_logins:
+                self.slow_logins -= 1
+                await asyncio.Event().wait()
             try:
                 reply: bytes = await ask(request, metadata=tuple(sent.items()))
             except grpc.aio.AioRpcError as error:
