@@ -1,23 +1,19 @@
 """
 Runs the fast tests on supported Pythons that are found here, with the newest libraries.
 
-The interpreters are those of PATH, of pyenv and of uv. docs/installing.md gets a row for each.
+The interpreters are those of PATH, of pyenv and of uv.
 """
 
 from __future__ import annotations
 
-import json
 import os
 import subprocess
 import sys
 from pathlib import Path
 
 from release.build_single_file import PYTHONS, ROOT
-from release.tables import write_table
 
-PAGE = ROOT / "docs" / "installing.md"
 PLACE = ROOT / "build" / "pythons"
-LIBRARIES = ("grpcio", "protobuf", "typer", "rich", "humanize", "prometheus-client")
 UV = Path(sys.executable).with_name("uv")
 PYTEST = ("python", "-m", "pytest", "-q", "-m", "not etcd and not slow")
 PARALLEL = ("-n", "2", "--dist", "loadscope")
@@ -29,8 +25,6 @@ def main(*pythons: str) -> int:
     installed = sorted(str(path) for path in pyenv.glob("versions/*/bin"))
     os.environ["PATH"] = os.pathsep.join([*installed, os.environ["PATH"]])
     passed = [_test(python) for python in pythons or PYTHONS if _install(python)]
-    rows = [json.loads(row.read_text()) for row in sorted(PLACE.glob("*/row.json"))]
-    write_table(PAGE, "make test-pythons", ("Python", *LIBRARIES, "fast tests"), rows)
     return 0 if passed and all(passed) else 1
 
 
@@ -46,18 +40,12 @@ def _install(python: str) -> bool:
 
 
 def _test(python: str) -> bool:
-    """Run the tests, and keep the row for the table."""
+    """Print the versions in use, run the tests, and return whether they passed."""
     place = PLACE / python
     environ = {**os.environ, "PATH": f"{place}/bin:{os.environ['PATH']}"}
     command = [*PYTEST, *PARALLEL, "-o", f"cache_dir={place}/cache"]
-    passed = subprocess.run(command, cwd=ROOT, env=environ, check=False).returncode == 0
-    versions = json.loads(
-        subprocess.check_output(["lockdoctor", "version", "-o", "json"], env=environ)
-    )
-    libraries = [versions["libraries"][library] for library in LIBRARIES]
-    row = [versions["python"], *libraries, "passed" if passed else "FAILED"]
-    (place / "row.json").write_text(json.dumps(row))
-    return passed
+    subprocess.run(["lockdoctor", "version"], env=environ, check=True)
+    return subprocess.run(command, cwd=ROOT, env=environ, check=False).returncode == 0
 
 
 if __name__ == "__main__":

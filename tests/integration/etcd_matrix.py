@@ -21,8 +21,8 @@ from pathlib import Path
 from subprocess import PIPE, STDOUT
 
 from lockdoctor.etcd import local_server as server
-from release.tables import ROOT, write_table
 from tests.support.go_programs import CACHE, BuildError, NoGoError, build
+from tests.support.paths import ROOT
 
 PARALLEL_RELEASES = 3
 """Releases tested in parallel. The tests mostly wait for leases to expire."""
@@ -74,7 +74,6 @@ def main() -> int:
     elif sys.argv[1:]:
         jobs = [partial(row_of, line, LINES[line], LINE_TESTS) for line in sys.argv[1:]]
     else:
-        write_releases()
         tested = version_of(server.find_etcd())
         lines = {line: find for line, find in LINES.items() if not tested.startswith(f"{line}.")}
         jobs = [partial(row_of, line, find, LINE_TESTS) for line, find in lines.items()]
@@ -84,20 +83,6 @@ def main() -> int:
     say("", *rows)
     bad = [row for row in rows if not row.passed and (os.environ.get("CI") or not row.missing)]
     return 1 if bad or not any(row.passed for row in rows) else 0
-
-
-def write_releases() -> None:
-    """List the tested releases in docs/installing.md, unless one of them is unavailable."""
-    try:
-        rows = [
-            (version_of(find(line)), "reads, writes, leases, alarms")
-            for line, find in LINES.items()
-        ]
-    except (NotHereError, NoGoError, BuildError):
-        return
-    rows += [(release, "users and roles") for release in RELEASES]
-    rows.sort(key=_numbers)
-    write_table(ROOT / "docs" / "installing.md", "make test-matrix", ("etcd", "tests"), rows)
 
 
 def row_of(line: str, find: Callable[[str], Path], tests: tuple[str, ...] = ()) -> Row:
@@ -173,10 +158,6 @@ def version_of(binary: Path) -> str:
 def say(*lines: object) -> None:
     """Print and flush, to stay in order with pytest's output."""
     print(*lines, sep="\n", flush=True)  # noqa: T201  # this is a program
-
-
-def _numbers(row: tuple[str, str]) -> list[int]:
-    return [int(number) for number in row[0].split(".")]
 
 
 def _installed() -> Iterator[Path]:

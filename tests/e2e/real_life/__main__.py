@@ -1,8 +1,7 @@
 """
 Run and interrupt each read-only command against old and new etcd releases and their proxies.
 
-`make test-real-life` runs this and writes the table in docs/installing.md. CI interrupts each
-command fewer times.
+`make test-real-life` runs this. CI interrupts each command fewer times.
 """
 
 from __future__ import annotations
@@ -16,7 +15,6 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
-from release.tables import ROOT, write_table
 from tests.e2e.real_life.examine import every_command
 from tests.e2e.real_life.scene import Scene
 from tests.integration.etcd_matrix import (
@@ -31,7 +29,7 @@ from tests.support.go_programs import BuildError, NoGoError
 
 TTL_S = 10
 CUTS = 20
-"""Interruptions per command. A run with fewer does not update the table."""
+"""Interruptions per command."""
 
 
 def old_release(line: str) -> Path:
@@ -71,9 +69,6 @@ def main() -> int:
         rows.append(row)
     if missing:
         say(*missing)
-    if cuts >= CUTS and not (missing or args.releases):
-        header = ("etcd", "directly", "through its gRPC proxy")
-        write_table(ROOT / "docs" / "installing.md", "make test-real-life", header, rows)
     all_passed = all(cell == PASSED for _, *cells in rows for cell in cells)
     return 0 if all_passed and not (missing and os.environ.get("CI")) else 1
 
@@ -90,7 +85,7 @@ def outcome(binary: Path, cuts: int, has_proxy: bool) -> str:  # noqa: FBT001  #
         faults = every_command(scene, cuts)
     if faults:
         say(*faults)
-    return faults[0].partition("\n")[0].replace("|", "\\|") if faults else PASSED
+    return faults[0].partition("\n")[0] if faults else PASSED
 
 
 if __name__ == "__main__":
