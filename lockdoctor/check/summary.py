@@ -26,7 +26,7 @@ from lockdoctor.evidence.cluster_changes import (
     DisruptionKind,
     LeaderEnded,
 )
-from lockdoctor.evidence.coverage import CoverageGap, format_counted_part, reason_text
+from lockdoctor.evidence.coverage import format_counted_part, reason_text
 from lockdoctor.evidence.holds import WarnsAfter
 from lockdoctor.formatting import (
     BRIEF_WIDTH,
@@ -115,7 +115,7 @@ def summarize_hold(finding: Finding) -> HoldSummary | None:
     """Summarize a finding by its hold time and waiters; None if it is about something else."""
     verdict, lock = finding
     # A queue can also be blocked by a succession of dead holders, none of which holds for long.
-    if lock is None or verdict.kind not in _SUMMARIZED_BY_HOLD_TIME or not _is_held_long(lock):
+    if lock is None or verdict.kind not in _SUMMARIZED_BY_HOLD_TIME or not _may_be_leaked(lock):
         return None
     is_outlier = verdict.kind is VerdictKind.SUSPECTED_LEAK and (
         verdict.confidence is Confidence.LIKELY
@@ -134,11 +134,6 @@ def format_exceeded_limit(exceeded: ExceededLimit) -> str:
         else f"{exceeded.value:,.0f}"
     )
     return f"{exceeded.metric} is {value} (limit {exceeded.limit.text})"
-
-
-def gap_text(gap: CoverageGap) -> str:
-    """Describe what was not scanned, and why."""
-    return f"{format_counted_part(gap)} ({reason_text(gap.why).rstrip('.')})"
 
 
 def recent_changes(report: Report) -> list[ClusterChange]:
@@ -185,7 +180,8 @@ def _cluster_parts(result: CheckResult) -> Iterator[str]:
     yield from map(format_exceeded_limit, result.exceeded_limits)
     if report.interrupted is not None:
         yield f"incomplete: {safe(report.interrupted)}"
-    yield from (f"could not scan {gap_text(failure)}" for failure in result.failures)
+    for gap in result.failures:
+        yield f"could not scan {format_counted_part(gap)} ({reason_text(gap.why).rstrip('.')})"
     yield from map(safe, result.problems)
     if result.remediation:
         from lockdoctor.remediation.messages import summarize_unattended  # noqa: PLC0415  # only with --treat
@@ -269,7 +265,7 @@ def _find_suspects(report: Report) -> Iterator[_Suspect]:
             )
 
 
-def _is_held_long(lock: LockReport) -> bool:
+def _may_be_leaked(lock: LockReport) -> bool:
     """Return whether any of the lock's verdicts is a proven or suspected leak."""
     kinds = {verdict.kind for verdict in lock.verdicts}
     return not kinds.isdisjoint({VerdictKind.LEAKED_LOCK, VerdictKind.SUSPECTED_LEAK})
