@@ -19,6 +19,10 @@ class UserFlags(Struct, frozen=True):
     """The prefixes from the command line, shell-quoted; empty if they came from a file."""
     portable: tuple[str, ...] = ()
     """Flags for both programs that reach the cluster without this environment or config file."""
+    is_portable: bool = False
+    """The commands are for another account or host, without our history and secrets."""
+    credentials: str = ""
+    """What such an account needs in order to log in, as a noun phrase; empty if nothing."""
     config: str = "lockdoctor.toml"
     """The config file that snippets belong in. A new one could shadow the file in use."""
 
@@ -28,7 +32,7 @@ class UserFlags(Struct, frozen=True):
 
     def for_other_machine(self) -> UserFlags:
         """Return the flags for someone who will run the command on another machine."""
-        return replace(self, lockdoctor=self.portable, etcdctl=self.portable)
+        return replace(self, lockdoctor=self.portable, etcdctl=self.portable, is_portable=True)
 
     def without(self, flag: str) -> UserFlags:
         """Return the flags without `flag` and its value, for a command that does not accept it."""

@@ -8,18 +8,15 @@ from lockdoctor.analysis.findings import Finding
 from lockdoctor.analysis.report import Report
 from lockdoctor.evidence.holds import Held
 from lockdoctor.evidence.queue import GaveUp, GaveUpEarlier, NoHandOver, WaitCycle, Waiters
+from lockdoctor.formatting import safe
 from lockdoctor.locks.leases import hex_id
 from lockdoctor.model.verdict import LOCK_LEAKS, VerdictKind
-from lockdoctor.output.config_snippets import never_suspect_snippet
 from lockdoctor.output.messages.findings import (
     cycle_lines,
     finding_context,
     finding_text,
 )
-from lockdoctor.output.messages.steps import Step, finding_steps, is_ambiguous_leak
-
-MAX_STEP_CHARS = 1000
-"""Longer next steps are omitted: if truncated by monitoring, a command could change meaning."""
+from lockdoctor.output.messages.steps import finding_steps
 
 _KINDS_WITH_OWN_DESCRIPTION = LOCK_LEAKS | {VerdictKind.DEADLOCK, VerdictKind.BLOCKED_QUEUE}
 """Verdicts whose description is written for them, instead of quoting their first evidence."""
@@ -60,13 +57,11 @@ def step_texts(finding: Finding, report: Report) -> Iterator[str]:
 
     A command always ends its line, so that it can be pasted. Config lines follow, indented.
     """
-    steps, lock = finding_steps(finding, report), finding.lock
-    if lock and is_ambiguous_leak(finding) and not lock.is_blocking:
-        label = "Or, to warn only when it blocks others"
-        steps.append(Step(label, snippet=never_suspect_snippet(lock.lock)))
+    steps = finding_steps(finding, report)
     for step in steps:
         label = f"{step.label} ({step.note}):" if step.note else f"{step.label}:"
         first_line = " ".join(filter(None, (label, step.text, step.command)))
-        text = "\n  ".join((first_line, *step.snippet))
-        if len(text) <= MAX_STEP_CHARS:
-            yield text
+        yield "\n  ".join((first_line, *step.snippet))
+    user_flags = report.user_flags
+    if user_flags.is_portable and user_flags.credentials and any(step.command for step in steps):
+        yield f"These commands need {safe(user_flags.credentials)}."

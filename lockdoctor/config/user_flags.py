@@ -6,6 +6,7 @@ import os
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import fields
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
@@ -37,7 +38,7 @@ def build_user_flags(
     Return the flags that a suggested command needs to reach the same cluster and files.
 
     Passwords are never included. Settings from the environment are left out, because the next
-    command inherits them, except in `elsewhere`, which is for another host. etcdctl does not read
+    command inherits them, except in `portable`, which is for another host. etcdctl does not read
     lockdoctor.toml, so it gets the file's settings as flags.
 
     Args:
@@ -51,11 +52,30 @@ def build_user_flags(
         name: value for name, value in effective.items() if value != getattr(defaults, name)
     }
     not_in_env = {name: value for name, value in non_default.items() if value != from_env.get(name)}
+    files = {
+        name: Path(path).absolute()
+        for name, path in non_default.items()
+        if name in {"cacert", "cert", "key"}
+    }
     return UserFlags(
         lockdoctor=tuple(_format_flags(repeated)),
         etcdctl=tuple(_format_flags(not_in_env.items())),
-        portable=tuple(_format_flags(non_default.items())),
+        portable=tuple(_format_flags((non_default | files).items())),
+        credentials=_describe_credentials(flags, settings, environ),
     )
+
+
+def _describe_credentials(
+    flags: ConnectionFlags, settings: ConnectionSettings, environ: Mapping[str, str]
+) -> str:
+    """Say which secret a command needs to log in. Another account may not be able to read ours."""
+    if settings.token is not None:
+        return "an etcd token (--auth-token-file)"
+    if settings.user is None:
+        return ""
+    file = flags.password_file or settings_from_environment(environ).get("password_file")
+    where = f"--password-file {Path(file).absolute()}" if file else "--password-file"
+    return f"the password of etcd user {settings.user} (they prompt for it, or add {where})"
 
 
 def with_scan_flags(

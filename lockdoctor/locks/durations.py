@@ -105,4 +105,4 @@ def format_duration(seconds: float) -> str:
         count, remainder = divmod(ms, round(_UNITS_S[unit] * 1000))
         if count and not remainder:
             return f"{count}{unit}"
-    return f"{ms}ms"
+    return f"{ms}ms" if ms else "0"

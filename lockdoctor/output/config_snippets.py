@@ -10,27 +10,12 @@ from __future__ import annotations
 
 import json
 
-from lockdoctor.locks.durations import format_duration
 from lockdoctor.locks.locks import Kind, Lock
-
-MAX_HOLD_PLACEHOLDER = "<longest job>"
-"""Not a valid duration, on purpose: a guessed limit would turn a long job into a confirmed leak."""
 
 
 def leader_snippet(lock: Lock) -> tuple[str, ...]:
     """Return the lines that declare a lock to be a leader election."""
     return _lock_table(lock.name, "kind", Kind.ELECTION.value)
-
-
-def max_hold_snippet(lock: Lock, max_hold_s: float | None = None) -> tuple[str, ...]:
-    """Return the lines that set a lock's max_hold, or a placeholder for the user to fill in."""
-    value = MAX_HOLD_PLACEHOLDER if max_hold_s is None else format_duration(max_hold_s)
-    return _lock_table(lock.name, "max_hold", value)
-
-
-def never_suspect_snippet(lock: Lock) -> tuple[str, ...]:
-    """Return the lines that stop `check` and `serve` from warning about a lock without waiters."""
-    return _lock_table(lock.name, "suspect_after", "off")
 
 
 def _lock_table(name: bytes, key: str, value: str) -> tuple[str, ...]:

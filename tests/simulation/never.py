@@ -102,6 +102,7 @@ ASKS_ONLY: frozenset[Sentence] = frozenset(
         Advice.SCAN_AGAIN_KEY_ENDS,
         Advice.SCAN_AGAIN_PAST_LIMIT,
         Advice.SCAN_AGAIN_STEADY_LEADER,
+        Advice.UNLOCK_OWN_KEY,
         Advice.CLOSE_SESSIONS,
         Advice.CLOSE_SESSIONS_UNLESS_POOLED,
         Advice.CLOSE_SESSIONS_UNLESS_SCALED_UP,

@@ -12,6 +12,7 @@ from lockdoctor.evidence.queue import CheapestBreak, HolderWaits
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.output.messages.suggested_commands import (
+    MAX_NAME_BYTES,
     add_connection_flags,
     lease_argument,
     quote_for_shell,
@@ -111,7 +112,7 @@ def _suggest_etcdctl(purpose: str, lines: Sequence[str], user_flags: UserFlags) 
 
 def _key_arguments(action: str, key: bytes | None) -> list[str]:
     """Return the etcdctl arguments that apply `action` to a key; [] if no argument can name it."""
-    word = None if key is None else quote_for_shell(key)
+    word = None if key is None or len(key) > MAX_NAME_BYTES else quote_for_shell(key)
     return [] if word is None else [f"{action} -- {word}"]
 
 

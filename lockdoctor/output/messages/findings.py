@@ -17,7 +17,14 @@ from lockdoctor.evidence.holds import (
     MovesByExpiry,
     ReleasedAfter,
 )
-from lockdoctor.evidence.keys import ForeignHolder, NoLeader, NoLease, OtherLeaseNamed
+from lockdoctor.evidence.keys import (
+    ForeignHolder,
+    NoLeader,
+    NoLease,
+    OtherLeaseNamed,
+    ReplacedSessions,
+)
+from lockdoctor.evidence.processes import LeakingCode
 from lockdoctor.evidence.queue import (
     Blocks,
     HandedOver,
@@ -108,31 +115,27 @@ def underlying_leak(finding: Finding) -> Finding:
 
 def group_findings(findings: Sequence[Finding]) -> list[list[Finding]]:
     """
-    Group the findings on locks by status and confidence, in order of first appearance.
+    Group the findings on locks that one paragraph describes, in order of first appearance.
 
     A finding without a lock, such as a session leak, is always a group of its own.
     """
     groups: dict[object, list[Finding]] = {}
     for index, finding in enumerate(findings):
-        key = (finding_status(finding), finding.verdict.confidence) if finding.lock else index
+        verdict, lock = finding
+        key = (finding_status(finding), verdict.confidence, lock.may_be_leader) if lock else index
         groups.setdefault(key, []).append(finding)
     return list(groups.values())
 
 
-def looks_like_leader(lock: LockReport) -> bool:
-    """
-    Return whether a lock looks like a leader with standbys.
-
-    That is the case if it has waiters, none has given up, and nothing shows that they have stopped
-    sending keepalives.
-    """
-    is_abandoned = first_evidence(lock.verdicts, WaitersNotRenewed) is not None
-    return bool(lock.lock.waiters) and not lock.gave_up_count and not is_abandoned
-
-
 def finding_text(finding: Finding, report: Report) -> str:
     """Describe a finding in one paragraph: its headline, followed by its context."""
-    return " ".join([finding_headline(finding, report), *finding_context(finding)])
+    sentences = [finding_headline(finding, report), *finding_context(finding)]
+    leak = first_evidence([finding.verdict], SessionLeak)
+    if leak and not leak.locks and not first_evidence([finding.verdict], ReplacedSessions):
+        prefixes = [brief_name(prefix) for prefix in report.prefixes if prefix.strip(b"/")]
+        where = join_names(prefixes) if prefixes else "a lock"
+        sentences.append(f"Nothing ties them to {where}.")
+    return " ".join(sentences)
 
 
 def finding_headline(finding: Finding, report: Report) -> str:
@@ -170,7 +173,7 @@ def finding_context(finding: Finding) -> Iterator[str]:
     is_ambiguous = verdict.kind is VerdictKind.SUSPECTED_LEAK and not is_outlier
     # A holder that itself waits for another lock has a likelier cause, shown as a caveat below.
     if is_ambiguous and not first_evidence([verdict], HolderWaits):
-        yield _describe_possible_causes(finding, lock)
+        yield from _describe_possible_causes(finding, lock)
     elif (
         not is_ambiguous
         and verdict.kind is not VerdictKind.BLOCKED_QUEUE
@@ -178,6 +181,12 @@ def finding_context(finding: Finding) -> Iterator[str]:
     ):
         gave_up = f", and {lock.gave_up_count:,} gave up" if lock.gave_up_count else ""
         yield f"It blocks {count(finding.blocked_waiters, 'waiter')}{gave_up}."
+    if (
+        verdict.kind is VerdictKind.LEAKED_LOCK
+        and lock.may_be_leader
+        and not has_own_proof(finding)
+    ):
+        yield "It may be a leader, because no regular releases were seen."
     # Caveats change what the reader should do, such as a foreign holder. `Blocks` is added only if
     # other locks are stuck behind this one.
     for fact in verdict.evidence:
@@ -197,13 +206,25 @@ def _session_leak_context(leak: SessionLeak, verdict: Verdict) -> str:
     return "These sessions were never closed."
 
 
-def _describe_possible_causes(finding: Finding, lock: LockReport) -> str:
+def has_own_proof(finding: Finding) -> bool:
+    """Return whether the lock's own sessions or code show a leak, which ends the doubt."""
+    verdict, lock = finding
+    return bool(lock and lock.leaks_sessions) or first_evidence([verdict], LeakingCode) is not None
+
+
+def _describe_possible_causes(finding: Finding, lock: LockReport) -> Iterator[str]:
     """Say what a suspected leak could be: an orphaned lease, a long job or a leader."""
-    if finding_status(finding) == status.SUSPECT:  # no waiters seen, or it would be "blocking"
-        return "This is an orphaned lease, unless the holder is a long job or a leader."
-    if looks_like_leader(lock):
-        return "That is how a leader with standbys looks, but also an orphaned lease or a long job."
-    return "Its lease is being kept alive: an orphaned lease, or a long job."
+    # The headline of a suspect says that its lease is kept alive; that of a blocking lock does not.
+    is_blocking = finding_status(finding) == status.BLOCKING
+    if has_own_proof(finding):
+        if is_blocking:
+            yield "Its lease is being kept alive, so it will not expire."
+    elif is_blocking:
+        others = "a long job or a leader" if lock.may_be_leader else "or a long job"
+        yield f"Its lease is being kept alive: an orphaned lease, {others}."
+    else:
+        others = "a long job or a leader" if lock.may_be_leader else "a long job"
+        yield f"This is an orphaned lease, unless the holder is {others}."
 
 
 def explain_verdict(verdict: Verdict, lock: LockReport, report: Report) -> str:
@@ -368,7 +389,9 @@ def _group_headline(verdict: Verdict) -> str:
     # Not every kind of evidence has a short form for headlines.
     clause = fact.clause() or _as_clause(fact.sentence())
     openings = {Confidence.LIKELY: "Likely session", Confidence.POSSIBLE: "Possible session"}
-    return f"{openings.get(verdict.confidence, 'Session')} leak: {clause}."
+    # Keyless leases belong to no prefix, so they may come from any program.
+    where = "" if isinstance(fact, SessionLeak) and fact.locks else " in this cluster"
+    return f"{openings.get(verdict.confidence, 'Session')} leak{where}: {clause}."
 
 
 def _cycle_subject(cycle: WaitCycle) -> str:

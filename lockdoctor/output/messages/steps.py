@@ -1,38 +1,50 @@
-"""Choose the next steps that a report suggests, based on its verdicts and evidence."""
+"""
+Choose the next steps that a report suggests.
+
+A finding's own evidence selects its `Situation`, and `_STEPS` lists the steps for each. Other
+findings play no part, so a lock gets the same advice beside any other program.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import enum
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import NamedTuple
 
-from lockdoctor.analysis.findings import Finding, LockReport, count_covered_locks, find_busiest_lock
+from lockdoctor.analysis.findings import Finding, LockReport, find_busiest_lock
 from lockdoctor.analysis.notes import KeysOutside
 from lockdoctor.analysis.report import Report
-from lockdoctor.analysis.user_flags import UserFlags
 from lockdoctor.evidence.holds import FreedBefore, MovesByExpiry
-from lockdoctor.evidence.queue import HolderWaits
+from lockdoctor.evidence.processes import KeptAliveFrom, LeakingCode, WrittenFrom
+from lockdoctor.evidence.queue import CheapestBreak, HolderWaits
 from lockdoctor.formatting import duration, format_time, safe
 from lockdoctor.locks.locks import Kind
+from lockdoctor.model.hold_lengths import family_pattern
 from lockdoctor.model.verdict import LOCK_LEAKS, MAX_WINDOW_S, Confidence, VerdictKind, WatchLonger
-from lockdoctor.output.config_snippets import leader_snippet, max_hold_snippet
+from lockdoctor.output.config_snippets import leader_snippet
 from lockdoctor.output.messages import suggested_commands as commands
 from lockdoctor.output.messages.finding_commands import suggest_commands
 from lockdoctor.output.messages.findings import (
     SESSION_LEAKS,
     finding_status,
     first_evidence,
-    group_findings,
-    looks_like_leader,
+    has_own_proof,
     underlying_leak,
 )
-from lockdoctor.output.messages.holder import holder_lines, is_code_known, is_holder_known
+from lockdoctor.output.messages.holder import holder_lines, is_holder_known, name_lease_holder
 from lockdoctor.output.messages.remedies import remedy_text
-from lockdoctor.output.messages.suggested_commands import Flags, Placeholder
+from lockdoctor.output.messages.suggested_commands import Flags
 
-MAX_STEPS = 3
+MAX_STEP_CHARS = 1000
+"""A longer command is left out: a monitoring system would truncate it, and change its meaning."""
 
 DEFAULT_WINDOW_S = 60
+
+INSPECT = "Inspect it"
+
+_TLS_FLAG = re.compile(r"--(cacert|cert|insecure-)")
 
 
 class Step(NamedTuple):
@@ -54,29 +66,65 @@ class Step(NamedTuple):
     is_revoke: bool = False
 
 
+class Situation(enum.Enum):
+    """What a finding calls for."""
+
+    HOLDER_WAITS = enum.auto()
+    """The holder is as stuck as its waiters."""
+    BEFORE_LIMIT = enum.auto()
+    """The lock blocks others, but is not proven to be over its limit."""
+    KNOWN_LEAK = enum.auto()
+    """The code that leaks is known, or the hold is too long for a lock that guards jobs."""
+    POSSIBLE_LEAK = enum.auto()
+    """The holder may be a leader, or a long job."""
+    SLOW_HOLDER = enum.auto()
+    DEADLOCK = enum.auto()
+    SESSION_LEAK = enum.auto()
+    OTHER = enum.auto()
+
+
+def classify_finding(finding: Finding) -> Situation:
+    """Return a finding's situation: the first that applies."""
+    verdict, lock = underlying_leak(finding)
+    facts = set(map(type, verdict.evidence))
+    if lock is None:
+        return Situation.SESSION_LEAK if verdict.kind in SESSION_LEAKS else Situation.OTHER
+    is_leak, is_guess = verdict.kind in LOCK_LEAKS, verdict.confidence is Confidence.POSSIBLE
+    is_slow = verdict.kind in {VerdictKind.BLOCKED_QUEUE, VerdictKind.STALLED_HOLDER}
+    is_doubtful = (is_guess or lock.may_be_leader) and not has_own_proof(Finding(verdict, lock))
+    situations = {
+        Situation.HOLDER_WAITS: is_leak and HolderWaits in facts,
+        Situation.BEFORE_LIMIT: (
+            verdict.kind is VerdictKind.SUSPECTED_LEAK and lock.max_hold_s is not None
+        ),
+        Situation.KNOWN_LEAK: is_leak and not is_doubtful,
+        Situation.POSSIBLE_LEAK: is_leak,
+        Situation.SLOW_HOLDER: is_slow and MovesByExpiry not in facts,
+        Situation.DEADLOCK: verdict.kind is VerdictKind.DEADLOCK and CheapestBreak in facts,
+    }
+    return next((name for name, applies in situations.items() if applies), Situation.OTHER)
+
+
 def next_steps(report: Report) -> list[Step]:
-    """Return the steps for a scan's worst finding, or else one step toward a verdict."""
-    holder_info = holder_steps(report)
-    groups = group_findings(report.located_findings)
-    if not groups:
-        return [*holder_info, *islice(_steps_without_findings(report), 1)]
-    if (
-        is_code_known(report)
-        and underlying_leak(groups[0][0]).verdict.kind in LOCK_LEAKS | SESSION_LEAKS
-    ):
-        return holder_info  # these lines already end with the fix
-    first, *others = groups[0]
-    result = finding_steps(first, report)
-    if others and underlying_leak(first).verdict.kind in LOCK_LEAKS and report.prefixes:
-        # Several locks have the same finding: suggest one revoke that covers them all.
-        release = _release_all_step(groups[0], report)
-        result = [release if step.is_revoke else step for step in result]
-    # A confirmed leak that is not the top finding still gets its revoke, if there is room.
-    leaked = [group for group in groups[1:] if group[0].verdict.kind is VerdictKind.LEAKED_LOCK]
-    if leaked and len(result) < MAX_STEPS:
-        leak_steps = release_steps(leaked[0][0], report.user_flags)
-        result += [step._replace(label="Release the leak") for step in leak_steps]
-    return [*holder_info, *result]
+    """Return the steps for the worst finding in the scanned keys, or else one toward a verdict."""
+    if report.key_findings:
+        worst = report.key_findings[0]
+        steps = [
+            _release_family(worst, report) or step if step.is_revoke else step
+            for step in finding_steps(worst, report)
+        ]
+    else:
+        steps = list(filter(_is_short, islice(_steps_without_findings(report), 1)))
+        # The keyless leases belong to the whole cluster, so their steps never displace a lock's.
+        for finding in report.located_findings[:1]:
+            steps += finding_steps(finding, report)
+    return [*holder_steps(report), *steps]
+
+
+def finding_steps(finding: Finding, report: Report) -> list[Step]:
+    """Return up to three steps for a finding."""
+    steps = (build(underlying_leak(finding), report) for build in _STEPS[classify_finding(finding)])
+    return [step for step in steps if step and _is_short(step)]
 
 
 def holder_steps(report: Report) -> list[Step]:
@@ -87,138 +135,144 @@ def holder_steps(report: Report) -> list[Step]:
     ]
 
 
-def finding_steps(finding: Finding, report: Report) -> list[Step]:
-    """Return up to three steps for a finding, plus a config snippet if it may be a false alarm."""
-    verdict, lock = finding = underlying_leak(finding)
-    if lock is None:
-        return list(_group_steps(finding, report))
-    if verdict.kind not in LOCK_LEAKS:
-        return list(_non_leak_steps(finding, lock, report))[:MAX_STEPS]
-    user_flags = report.user_flags
-    leaks_sessions = any(other.kind in SESSION_LEAKS for other in report.findings)
-    is_ambiguous = is_ambiguous_leak(finding) and not leaks_sessions
-    if is_ambiguous and looks_like_leader(lock) and not is_holder_known(report):
-        label = f"If it is a leader, add to {safe(user_flags.config)}"
-        show = Step("Otherwise", commands.show_command(lock.lock, user_flags))
-        return [Step(label, snippet=leader_snippet(lock.lock)), show]
-    prefixes = [commands.lock_prefix(lock.lock)]
-    result: list[Step] = []
-    if leaks_sessions:
-        result += _find_code_steps(prefixes, report)
-    elif not is_holder_known(report):
-        result.append(_find_holder_step(prefixes, report))
-    if is_ambiguous and lock.max_hold_s is None:
-        limit = {"--max-hold": Placeholder("longest job")}
-        result.append(Step("Confirm a leak", commands.scan_command(prefixes, user_flags, limit)))
-    result += release_steps(finding, user_flags, may_recur=leaks_sessions)
-    return [*result, *(config_steps(lock, user_flags) if is_ambiguous else ())]
+def _is_short(step: Step) -> bool:
+    return len(step.command) + sum(map(len, step.snippet)) <= MAX_STEP_CHARS
 
 
-def is_ambiguous_leak(finding: Finding) -> bool:
-    """Return whether a finding is a suspected leak that could also be a long job or a leader."""
-    verdict = finding.verdict
-    return (
-        verdict.kind is VerdictKind.SUSPECTED_LEAK
-        and verdict.confidence is Confidence.POSSIBLE
-        and first_evidence([verdict], HolderWaits) is None
-    )
+def _find_holder(finding: Finding, report: Report) -> Step | None:
+    """Suggest --local or, if that has failed, a way that works for a client in any language."""
+    verdict, lock = finding
+    holder = lock.lock.holder if lock else None
+    if lock is None or holder is None or name_lease_holder(report, holder.lease_id):
+        return None
+    if any(
+        isinstance(fact, KeptAliveFrom | WrittenFrom | LeakingCode) for fact in verdict.evidence
+    ):
+        return None
+    label, user_flags = "Find the holder", report.user_flags
+    if report.local_processes is None:
+        command = commands.show_command(lock.lock, user_flags, {"--local": True})
+        return Step(label, command, "as root, on its host")
+    endpoint = report.cluster.endpoint
+    if endpoint.startswith("https:") or any(map(_TLS_FLAG.match, user_flags.portable)):
+        return Step(label, "lockdoctor help processes", "with TLS: --pprof or --etcd-log")
+    port = re.findall(r"[0-9]+", endpoint)[-1]
+    # The capture must include a keepalive, which most clients send every third of the TTL.
+    ttl_s = lock.holder_trace.granted_ttl_s if lock.holder_trace else None
+    flags = {"--pcap": "-", "--window": f"{(ttl_s or DEFAULT_WINDOW_S) // 2 + 1}s"}
+    capture = f"sudo tcpdump -i any -U -w - 'tcp dst port {port}'"
+    command = f"{capture} | {commands.show_command(lock.lock, user_flags, flags)}"
+    return Step(label, command, "any language; on its host or an etcd member")
 
 
-def config_steps(lock: LockReport, user_flags: UserFlags) -> Iterator[Step]:
-    """Yield a snippet that marks a lock as an election or sets its max_hold, unless it has one."""
-    if lock.max_hold_s is None:
-        *header_lines, kind_line = leader_snippet(lock.lock)
-        alternatives = f"{kind_line}   # or: {max_hold_snippet(lock.lock)[-1]}"
-        label = f"If it is a leader or a long job, add to {safe(user_flags.config)}"
-        yield Step(label, snippet=(*header_lines, alternatives))
+def _find_process(_: Finding, report: Report) -> Step | None:
+    """Suggest how to find the process that keeps keyless leases alive."""
+    label = "Find the process"
+    if is_holder_known(report):
+        return None
+    if report.local_processes is not None:
+        return Step(label, "lockdoctor help processes")
+    return Step(label, rescan_command(report, {"--local": True}), "as root, on its host")
 
 
-def release_steps(
-    finding: Finding, user_flags: UserFlags, *, may_recur: bool = False
-) -> Iterator[Step]:
-    """
-    Yield the `lockdoctor revoke` step that resolves a finding, if there is a safe one.
-
-    Args:
-        may_recur: Warn that the next holder may leak too.
-    """
-    is_deadlock = finding.verdict.kind in {VerdictKind.DEADLOCK, VerdictKind.SELF_DEADLOCK}
+def release_step(finding: Finding, report: Report) -> Step | None:
+    """Return the `lockdoctor revoke` step that resolves a finding, if there is a safe one."""
+    verdict, lock = finding
+    is_deadlock = verdict.kind in {VerdictKind.DEADLOCK, VerdictKind.SELF_DEADLOCK}
     note = "asks first"
-    if may_recur or first_evidence([finding.verdict], FreedBefore):
+    if (lock and lock.leaks_sessions) or first_evidence([verdict], FreedBefore):
         note = "the next holder may leak too"
-    for suggestion in suggest_commands(finding, user_flags):
+    for suggestion in suggest_commands(finding, report.user_flags):
         if suggestion.is_revoke:
             label = "Break it" if is_deadlock else "Release it"
-            yield Step(label, suggestion.lines[0], note, is_revoke=True)
+            return Step(label, suggestion.lines[0], note, is_revoke=True)
+    return None
 
 
-def _release_all_step(findings: Sequence[Finding], report: Report) -> Step:
-    """Return one revoke step that covers the locks of several similar findings."""
-    lock_count = count_covered_locks(finding.lock for finding in findings if finding.lock)
-    command = commands.revoke_command(report.user_flags, prefixes=report.prefixes, count=lock_count)
-    is_confirmed = findings[0].verdict.kind is VerdictKind.LEAKED_LOCK
-    note = "asks first" if is_confirmed else "asks for each"
+def _release_family(worst: Finding, report: Report) -> Step | None:
+    """Return one revoke for all leaks of a family, unless its prefix includes other findings."""
+    verdict, lock = underlying_leak(worst)
+    if lock is None or verdict.kind not in LOCK_LEAKS:
+        return None
+    family = family_pattern(lock.lock.name)
+    prefix = max(family.partition(b"*")[0], lock.prefix, key=len)
+    locks = [
+        other
+        for other in report.recognized_groups
+        if other.has_finding and other.lock.name.startswith(prefix)
+    ]
+    if len(locks) == 1 or not all(
+        other.leak and other.leak.kind is verdict.kind and family_pattern(other.lock.name) == family
+        for other in locks
+    ):
+        return None
+    command = commands.revoke_command(report.user_flags, prefixes=[prefix], count=len(locks))
+    note = "asks first" if verdict.kind is VerdictKind.LEAKED_LOCK else "asks for each"
     return Step("Release them", command, note, is_revoke=True)
 
 
-def _find_holder_step(prefixes: Sequence[bytes], report: Report) -> Step:
-    """Return the step that suggests --local, or --pprof if a local search has already failed."""
-    if holder_lines(report) and not report.processes:  # --local or --pid did not find it
-        flags = {"--pprof": Placeholder("url")}
-        return Step("Find the holder", commands.scan_command(prefixes, report.user_flags, flags))
-    command = commands.scan_command(prefixes, report.user_flags, {"--local": True})
-    return Step("Find the holder", command, "or --pprof URL")
+def _not_a_leak(finding: Finding, report: Report) -> Step | None:
+    """Return the way out for a healthy lock."""
+    lock = finding.lock
+    if lock is None:
+        return None
+    config = safe(report.user_flags.config)
+    if not lock.may_be_leader:
+        return Step("Not a leak", text=f"set max_hold for it in {config}.")
+    return Step(f"If it is a leader, add to {config}", snippet=leader_snippet(lock.lock))
 
 
-def _find_code_steps(prefixes: Sequence[bytes], report: Report) -> Iterator[Step]:
-    """Yield the step that locates the leaking code, unless the report already names it."""
-    if not is_code_known(report):
-        flags = {"--pprof": Placeholder("url"), "--source": Placeholder("dir")}
-        yield Step("Find the code", commands.scan_command(prefixes, report.user_flags, flags))
+def _scan_at_limit(finding: Finding, report: Report) -> Step | None:
+    """Say when a hold that has a limit will be over it. Only a history can show that."""
+    lock = finding.lock
+    if not (lock and lock.max_hold_s is not None and report.past_runs is not None and lock.held_s):
+        return None
+    label = f"Scan again after {format_time(report.ended_at + lock.max_hold_s - lock.held_s)}"
+    return Step(label, rescan_command(report), "it is then over the limit")
 
 
-def _group_steps(finding: Finding, report: Report) -> Iterator[Step]:
-    """Yield the steps for a finding that has no single lock, such as a session leak."""
-    if finding.verdict.kind in SESSION_LEAKS:
-        yield from _find_code_steps(report.prefixes, report)
-        if finding.verdict.confidence is Confidence.POSSIBLE:
-            limit = {"--max-idle-session": Placeholder("longest idle time")}
-            command = commands.scan_command(report.prefixes, report.user_flags, limit)
-            yield Step("Confirm a leak", command, "for a pool, raise pile_up")
-        yield Step("Fix", text="close every session, then restart the process. Its leases expire.")
-    else:
-        yield fix_step(finding)
-        yield _explain_step(finding)
+def _inspect(finding: Finding, report: Report) -> Step:
+    if finding.lock is None or finding.lock.lock.holder is None:
+        return Step("Learn more", f"lockdoctor explain {finding_status(finding)}")
+    return Step(INSPECT, commands.show_command(finding.lock.lock, report.user_flags))
 
 
-def _non_leak_steps(finding: Finding, lock: LockReport, report: Report) -> Iterator[Step]:
-    """Yield the steps for a finding on a lock other than a leak, such as a deadlock."""
-    release = list(release_steps(finding, report.user_flags))
-    if finding.verdict.kind is VerdictKind.DEADLOCK and release:
-        yield from release
-        yield Step("Fix", text="acquire locks in the same order everywhere, or use a timeout.")
-        return
-    yield fix_step(finding)
-    is_holder_at_fault = finding.verdict.kind in {
-        VerdictKind.BLOCKED_QUEUE,
-        VerdictKind.STALLED_HOLDER,
-    } and not first_evidence([finding.verdict], MovesByExpiry)
-    if is_holder_at_fault and not is_holder_known(report):
-        yield _find_holder_step([commands.lock_prefix(lock.lock)], report)
-    yield from release
-    if lock.lock.holder is not None:
-        yield Step("Inspect it", commands.show_command(lock.lock, report.user_flags))
-    else:
-        yield _explain_step(finding)
+def _inspect_cause(finding: Finding, report: Report) -> Step | None:
+    """Suggest a scan of the lock that the holder waits for."""
+    waits = first_evidence([finding.verdict], HolderWaits)
+    return Step("Scan that lock", rescan_command(report, prefixes=[waits.lock])) if waits else None
 
 
-def fix_step(finding: Finding) -> Step:
+def advice_step(finding: Finding, _: Report) -> Step:
     """Return the "What to do" step, which holds the advice for a finding's verdict."""
     return Step("What to do", text=remedy_text(finding.verdict.remedy, finding.verdict.lock))
 
 
-def _explain_step(finding: Finding) -> Step:
-    return Step("Learn more", f"lockdoctor explain {finding_status(finding)}")
+def _fix_lock_order(_: Finding, __: Report) -> Step:
+    return Step("Fix", text="acquire locks in the same order everywhere, or use a timeout.")
+
+
+def _close_sessions(finding: Finding, _: Report) -> Step | None:
+    """Say how to fix a session leak, unless the Fix line of a process source does."""
+    if first_evidence([finding.verdict], LeakingCode):
+        return None
+    text = "close every session, then restart the process. Its leases expire."
+    if finding.verdict.confidence is Confidence.POSSIBLE:
+        text += " For a pool, raise pile_up in lockdoctor.toml."
+    return Step("Fix", text=text)
+
+
+_STEPS: Mapping[Situation, Sequence[Callable[[Finding, Report], Step | None]]] = {
+    Situation.HOLDER_WAITS: (_inspect_cause, _find_holder),
+    Situation.BEFORE_LIMIT: (_find_holder, _scan_at_limit),
+    Situation.KNOWN_LEAK: (_find_holder, release_step),
+    Situation.POSSIBLE_LEAK: (_find_holder, release_step, _not_a_leak),
+    Situation.SLOW_HOLDER: (_find_holder, advice_step),
+    Situation.DEADLOCK: (release_step, _fix_lock_order),
+    Situation.SESSION_LEAK: (_find_process, _close_sessions),
+    Situation.OTHER: (advice_step, release_step, _inspect),
+}
+"""The steps for each situation, in order. A step that does not apply returns None."""
 
 
 def _steps_without_findings(report: Report) -> Iterator[Step]:
@@ -235,10 +289,8 @@ def _steps_without_findings(report: Report) -> Iterator[Step]:
             yield Step(f"Scan again in {duration(window_s)}", rescan_command(report))
         yield Step("Sample for longer", rescan_command(report, window_flags(window_s)))
     lock = pick_undetermined_lock(report)
-    if lock and lock.max_hold_s is not None and report.past_runs is not None and lock.held_s:
-        over_limit_at = report.ended_at + lock.max_hold_s - lock.held_s
-        label = f"Scan again after {format_time(over_limit_at)}"
-        yield Step(label, rescan_command(report), "it is then over the limit")
+    if lock and (step := _scan_at_limit(Finding(lock.verdict, lock), report)):
+        yield step
     if report.interrupted or report.is_all_undetermined:
         yield Step("Scan again", rescan_command(report))
     if report.unknown_groups and not report.recognized_groups:
@@ -263,7 +315,8 @@ def pick_undetermined_lock(report: Report) -> LockReport | None:
 
     That is the report's only lock, or else the busiest undetermined one if it has waiters.
     """
-    lock = None if report.findings or report.accepted else find_busiest_lock(report.undetermined)
+    is_decided = report.key_findings or report.accepted
+    lock = None if is_decided else find_busiest_lock(report.undetermined)
     return lock if lock and (lock.lock.waiters or report.lock_count == 1) else None
 
 

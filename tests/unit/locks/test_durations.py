@@ -10,7 +10,7 @@ from lockdoctor.locks.durations import format_duration, parse_duration
 @pytest.mark.parametrize(
     ("seconds", "text"),
     [
-        (0.0, "0ms"),
+        (0.0, "0"),
         (0.25, "250ms"),
         (90.0, "90s"),
         (120.0, "2m"),

@@ -15,18 +15,14 @@ from msgspec.structs import replace
 from lockdoctor.analysis.user_flags import NO_USER_FLAGS, UserFlags
 from lockdoctor.cli.main import main
 from lockdoctor.config.file import read_config
-from lockdoctor.errors import ConfigError
 from lockdoctor.locks.locks import Kind
 from lockdoctor.locks.policy import Policy
 from lockdoctor.locks.recipes.grouping import group_into_locks
 from lockdoctor.options.cluster import PrefixFlags, select_prefixes
 from lockdoctor.output.config_snippets import (
     leader_snippet,
-    max_hold_snippet,
-    never_suspect_snippet,
 )
 from lockdoctor.output.messages.suggested_commands import (
-    Placeholder,
     build_command,
     lock_prefix,
     release_command,
@@ -85,13 +81,6 @@ def test_shell_passes_the_exact_bytes(shell, words):
         flags = [b"--prefix", word, b"--config", word]
         arguments = [*flags, b"--", word] if word.startswith(b"-") else [word, *flags]
         assert call == [b"show", *arguments]
-
-
-@pytest.mark.parametrize("shell", ["bash", "zsh"])
-def test_a_command_with_an_unfilled_placeholder_does_not_run(shell):
-    flags = {"--pprof": Placeholder("url"), "--local": True, "--source": Placeholder("dir")}
-
-    assert paste(shell, [scan_command([b"/a/"], UserFlags(("--cluster", "lab")), flags)]) == []
 
 
 @pytest.fixture
@@ -161,11 +150,7 @@ def pasted_config(directory, *snippets, before=OUTER):
 def test_a_snippet_changes_one_setting_of_one_lock(tmp_path_factory, name, suffix):
     directory, lock = tmp_path_factory.getbasetemp(), a_lock(name)
     before = Policy(rules=pasted_config(directory).rules)
-    for snippet, change in (
-        (leader_snippet(lock), {"kind": Kind.ELECTION}),
-        (max_hold_snippet(lock, 90.0), {"max_hold_s": 90.0}),
-        (never_suspect_snippet(lock), {"suspect_after_s": float("inf")}),
-    ):
+    for snippet, change in ((leader_snippet(lock), {"kind": Kind.ELECTION}),):
         rules = pasted_config(directory, snippet).rules
         after = Policy(rules=rules)
 
@@ -176,24 +161,7 @@ def test_a_snippet_changes_one_setting_of_one_lock(tmp_path_factory, name, suffi
         assert select_prefixes(PrefixFlags(), rules) == (b"other/",)
 
 
-def test_snippets_for_one_lock_can_be_pasted_together_and_twice(tmp_path):
-    lock = a_lock()
-    snippets = leader_snippet(lock), never_suspect_snippet(lock), leader_snippet(lock)
-    (rule,) = pasted_config(tmp_path, *snippets, before="").rules
-
-    assert rule.limits.keys() == {"kind", "suspect_after_s"}
-
-
-def test_an_unfilled_max_hold_is_refused(tmp_path):
-    with pytest.raises(ConfigError, match="max_hold"):
-        pasted_config(tmp_path, max_hold_snippet(a_lock()))
-
-
-@pytest.mark.parametrize(
-    ("snippet", "commands"),
-    [(leader_snippet, ["scan", "check", "check", "scan"]), (never_suspect_snippet, ["check"] * 3)],
-)
-def test_pasted_snippet_silences_only_its_own_lock(cluster, run, tmp_path, snippet, commands):
+def test_pasted_snippet_silences_only_its_own_lock(cluster, run, tmp_path):
     lock = hold(cluster, b"/jobs/orders")
     hold(cluster, b"/jobs/orders-archive")
 
@@ -202,6 +170,6 @@ def test_pasted_snippet_silences_only_its_own_lock(cluster, run, tmp_path, snipp
         return {finding["lock"] for finding in run(name, "/jobs/")["findings"]}
 
     assert flagged("scan") == flagged("check") == {"/jobs/orders", "/jobs/orders-archive"}
-    pasted_config(tmp_path, snippet(lock), before="")
-    for name in commands:
+    pasted_config(tmp_path, leader_snippet(lock), before="")
+    for name in ("scan", "check", "check", "scan"):
         assert flagged(name) == {"/jobs/orders-archive"}

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import shlex
 
 import pytest
@@ -19,7 +18,7 @@ from lockdoctor.evidence.queue import GaveUp, HolderWaits
 from lockdoctor.inference.queue_activity import QueueActivity
 from lockdoctor.model.verdict import Severity, VerdictKind
 from lockdoctor.output.messages.findings import finding_text
-from lockdoctor.output.messages.steps import MAX_STEPS, next_steps
+from lockdoctor.output.messages.steps import next_steps
 from lockdoctor.output.messages.summary import report_messages, summarize_outcome
 from lockdoctor.output.terminal.summary import View, list_parts, scan_parts
 from tests.golden.approved import incidents
@@ -30,7 +29,6 @@ from tests.support.factories.report_examples import (
     a_deadlock,
     a_healthy_lock,
     a_leak,
-    a_proven_leak,
     an_election,
     an_undetermined_lock,
     everything,
@@ -78,7 +76,7 @@ def test_commands_are_never_wrapped(name, width):
     report = replace(REPORTS[name], user_flags=USER_FLAGS)
     lines = render(report, width)
 
-    assert len(commands(report)) <= MAX_STEPS
+    assert len(commands(report)) <= 3
     for command in commands(report):
         assert any(command in line for line in lines)
 
@@ -86,8 +84,8 @@ def test_commands_are_never_wrapped(name, width):
 @pytest.mark.parametrize("name", [*HEADLINES, "everything"])
 def test_commands_parse_as_printed(name):
     for command in commands(replace(REPORTS[name], user_flags=USER_FLAGS)):
-        filled = re.sub(r"<longest[^>]*>", "5m", command)
-        assert callable(main._parse(shlex.split(filled)[1:]))
+        assert "<" not in command
+        assert callable(main._parse(shlex.split(command)[1:]))
 
 
 @pytest.mark.parametrize("name", HOSTILE)
@@ -172,7 +170,7 @@ def test_find_the_holder_is_omitted_when_the_holder_is_known():
 
     assert "Find the holder" in [step.label for step in next_steps(suspect())]
     assert "Find the holder" not in [step.label for step in next_steps(suspect(address))]
-    assert [step.label for step in next_steps(suspect(code))] == ["Code", "Fix"]
+    assert [step.label for step in next_steps(suspect(code))] == ["Code", "Fix", "Release it"]
 
 
 def test_a_holder_that_waits_for_another_lock_is_not_offered_for_release():
@@ -189,10 +187,6 @@ def test_long_blocked_queue_suggests_a_snippet_for_the_active_config_file():
     assert release.is_revoke
     assert config.label.endswith("/etc/ld.toml")
     assert 'name = "/my-lock/"' in config.snippet
-
-
-def test_confirmed_leak_gets_no_snippet_to_silence_it():
-    assert not any(step.snippet for step in next_steps(a_report(a_proven_leak())))
 
 
 def test_suggested_scan_repeats_the_users_flags():
@@ -229,14 +223,6 @@ def test_many_findings_fit_the_screen_unless_all_is_set():
 
     assert len(render(report)) < 24
     assert sum(line.startswith("/my-lock/") for line in render(report, shows_all=True)) == 60
-
-
-def test_several_leaks_are_released_by_one_command():
-    several = a_report(*[a_proven_leak()] * 12, user_flags=USER_FLAGS)
-
-    assert commands(several)[-1] == (
-        "lockdoctor revoke --prefix /my-lock/ --max-hold 2m --max 12 --endpoints a:1"
-    )
 
 
 def test_a_second_finding_on_a_lock_is_not_hidden_by_the_first():

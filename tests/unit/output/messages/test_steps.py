@@ -1,0 +1,183 @@
+"""The next steps of a report, for incidents on a fake cluster that the real rules analyze."""
+
+from __future__ import annotations
+
+import itertools
+import shlex
+from functools import partial
+
+import pytest
+from msgspec.structs import replace
+
+from lockdoctor.analysis.user_flags import UserFlags
+from lockdoctor.check.finding_details import step_texts
+from lockdoctor.config.user_flags import build_user_flags
+from lockdoctor.etcd.connection.settings import ConnectionSettings
+from lockdoctor.options.cluster import ConnectionFlags
+from lockdoctor.output.messages.findings import finding_text
+from lockdoctor.output.messages.steps import Situation, classify_finding, next_steps
+from lockdoctor.output.messages.summary import report_messages
+from lockdoctor.output.terminal.summary import View, scan_parts
+from tests.golden.approved import incidents
+from tests.golden.approved.incidents import LIMIT, NOW, sampled, scanned, take
+from tests.support.factories.output import page
+
+LEADER = b"/leader/scheduler"
+
+
+def labels(report):
+    return [step.label for step in next_steps(report)]
+
+
+def offers_a_leader(report):
+    return "leader" in finding_text(report.key_findings[0], report)
+
+
+def together(*programs):
+    return lambda cluster: [program(cluster) for program in programs]
+
+
+def leader_whose_standbys_retry(cluster):
+    """Four standbys each keep one session, and try for 2s with it every 5s."""
+    cluster.at(NOW - 500.0, partial(take, cluster, LEADER))
+    for standby in range(4):
+        lease_id = cluster.session(15)
+        key = b"%s/%x" % (LEADER, lease_id)
+        for attempt in range(-20, 20):
+            at = NOW + 5 * attempt + standby / 10
+            cluster.at(at, partial(cluster.put, key, lease_id=lease_id))
+            cluster.at(at + 2, partial(cluster.delete, key))
+
+
+def one_patient_waiter(cluster):
+    for _ in range(2):
+        take(cluster, b"/leader/a")
+
+
+def busy_leader_prefix(cluster):
+    for job in range(200):
+        at = NOW - 20 + job / 2
+        cluster.at(at, partial(incidents._job, cluster, b"/leader/job", 0.2, at))
+
+
+def tenants(cluster, leaked=5):
+    for number in range(leaked):
+        take(cluster, b"/t/%03d/billing" % number)
+    for number, turn in itertools.product(range(100, 110), range(8)):
+        at = NOW + 2 * turn + number / 1000
+        cluster.at(at, partial(incidents._job, cluster, b"/t/%03d/billing" % number, 0.5, at))
+
+
+@pytest.mark.parametrize(
+    "program",
+    [incidents.mutex_leader, leader_whose_standbys_retry, one_patient_waiter],
+    ids=lambda program: program.__name__,
+)
+def test_steps_are_the_same_beside_another_services_session_leak(program):
+    alone = sampled(program, b"/leader/")
+    beside = sampled(together(program, incidents.per_request_leak), b"/leader/")
+
+    assert any(verdict.is_finding for verdict in beside.session_verdicts)
+    assert next_steps(beside) == next_steps(alone)
+    assert offers_a_leader(beside)
+
+
+def test_healthy_lock_stays_ok_beside_another_services_session_leak():
+    def slow_job(cluster):
+        incidents.mutex_leader(cluster)
+        busy_leader_prefix(cluster)
+
+    report = sampled(together(slow_job, incidents.per_request_leak), b"/leader/")
+    healthy = replace(report, lock_groups=report.lock_groups[1:])
+    messages = {message.label: message.text for message in report_messages(healthy)}
+
+    assert "Released" in messages.pop("OK")
+    assert "Nothing ties them to /leader/" in " ".join(messages.values())
+
+
+def test_lock_that_leaks_its_own_sessions_is_not_offered_as_a_leader():
+    report = sampled(incidents.per_request_leak)
+
+    assert labels(report) == ["Find the holder", "Release it"]
+    assert next_steps(report)[1].note == "the next holder may leak too"
+    assert not offers_a_leader(report)
+
+
+def test_leak_with_one_patient_waiter_gets_the_steps_of_any_suspect():
+    report = sampled(one_patient_waiter, b"/leader/")
+
+    assert labels(report) == labels(sampled(incidents.reference_leak))
+    assert labels(report)[:2] == ["Find the holder", "Release it"]
+
+
+def test_lock_whose_family_is_regularly_released_is_not_offered_as_a_leader():
+    report = sampled(tenants, b"/t/")
+
+    assert not offers_a_leader(report)
+    assert not any("leader" in " ".join(map(str, step)) for step in next_steps(report))
+
+
+def test_leader_over_a_limit_gets_the_hint_and_a_real_leak_comes_first():
+    def leader(cluster):
+        for _ in range(4):
+            take(cluster, b"/my-lock/a-scheduler")
+
+    report = scanned(together(leader, incidents.a_leak), policy=LIMIT)
+    leak, scheduler = report.key_findings
+
+    assert leak.lock.lock.name == incidents.ORDERS
+    assert "may be a leader" in finding_text(scheduler, report)
+    assert classify_finding(scheduler) is Situation.POSSIBLE_LEAK
+
+
+def test_leaks_of_one_family_are_released_by_one_command():
+    (release,) = (step for step in next_steps(sampled(tenants, b"/t/")) if step.is_revoke)
+
+    assert release.command == "lockdoctor revoke --prefix /t/"
+
+
+def test_release_does_not_reach_a_finding_of_another_family():
+    report = sampled(together(tenants, lambda cluster: take(cluster, b"/t/scheduler")), b"/t/")
+    (release,) = (step for step in next_steps(report) if step.is_revoke)
+
+    assert release.command == "lockdoctor revoke /t/000/billing"
+
+
+def test_queue_of_dead_holders_is_not_blamed_on_open_sessions():
+    advice, *_ = next_steps(scanned(incidents.a_dead_queue))
+
+    assert "Unlock gets the key that Lock returned" in advice.text
+
+
+def test_failed_local_search_leads_to_a_capture_unless_tls_hides_it():
+    report = replace(sampled(incidents.reference_leak), local_processes=())
+    with_tls = replace(report, user_flags=UserFlags(portable=("--cacert", "/ca.pem")))
+
+    assert next_steps(report)[1].command == (
+        "sudo tcpdump -i any -U -w - 'tcp dst port 2379'"
+        " | lockdoctor show /my-lock/ --pcap - --window 31s"
+    )
+    assert next_steps(with_tls)[1].command == "lockdoctor help processes"
+
+
+def test_commands_for_another_account_need_no_history_and_name_the_password():
+    settings = ConnectionSettings(user="monitor", password="secret", cacert="ca.pem")
+    user_flags = build_user_flags(ConnectionFlags(password_file="/etc/pw"), settings, {})
+    user_flags = replace(user_flags, limits=("--max-hold", "5m")).for_other_machine()
+    report = replace(scanned(incidents.a_leak, policy=LIMIT), user_flags=user_flags)
+    (revoke,) = (shlex.split(step.command) for step in next_steps(report) if step.is_revoke)
+    *_, needs = step_texts(report.key_findings[0], report)
+
+    assert "--max-hold" not in revoke
+    assert revoke[revoke.index("--cacert") + 1].startswith("/")
+    assert "monitor" in needs
+    assert "--password-file /etc/pw" in needs
+
+
+@pytest.mark.parametrize("details", [False, True])
+def test_huge_lock_name_gives_a_short_report_that_selects_the_lease(details):
+    report = sampled(lambda cluster: take(cluster, b"/x/" + b"n" * 100_000), b"/x/")
+    (release,) = (step for step in next_steps(report) if step.is_revoke)
+
+    assert len(page(scan_parts(report, View(details=details)))) < 3000
+    assert int(release.command.split()[-1], 16) == report.lock_groups[0].lock.holder.lease_id
