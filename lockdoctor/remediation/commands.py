@@ -102,8 +102,16 @@ class RevokeSuggestions(Struct, frozen=True):
         by_status = [lock.status for lock in left_alone if not lock.needs_name]
         if by_status:
             yield self._build_revoke({"--verdict": sorted(set(by_status))}, count=len(by_status))
-        if keys := [lock.key for lock in left_alone if lock.needs_name][:MAX_NAMED_KEYS]:
-            yield self._build_revoke({"--lock-key": keys, "--verdict": None}, count=len(keys))
+        for needs_force in (False, True):
+            keys = [
+                lock.key
+                for lock in left_alone
+                if lock.needs_name and (lock.under_limit_s is not None) is needs_force
+            ][:MAX_NAMED_KEYS]
+            if keys:
+                force = {"--force": True} if needs_force else {}
+                changes: Flags = {"--lock-key": keys, "--verdict": None, **force}
+                yield self._build_revoke(changes, count=len(keys))
 
     def raise_max(self, total: int) -> str:
         """Return this command with a --max that covers every selected target."""
@@ -194,7 +202,7 @@ def _find_overrides(reason: refusals.RefusalReason) -> Flags | None:
     match reason:
         case refusals.NotJudged(selector=str(selector)):
             return {"--verdict": [selector]}
-        case refusals.NotJudged() | refusals.HolderIsWaiting():
+        case refusals.NotJudged() | refusals.NotOverLimit() | refusals.HolderIsWaiting():
             return {"--force": True}
         case (
             refusals.TooManyKeys()

@@ -69,6 +69,7 @@ class RemediationFixture:
         self.key_writer = FakeKeyWriter(self.cluster, self.clock)
         self.journal = FakeJournal()
         self.stop = StopRequest()
+        self.config = Config()
 
     @property
     def context(self) -> RemediationContext:
@@ -132,7 +133,7 @@ class RemediationFixture:
         flags = flags_of("revoke", *words)["flags"]
         selection = build_selection(flags, may_prompt=is_interactive(flags))
         validate_flags(selection, flags)
-        request = build_revoke_scan_request(flags, selection, Config())
+        request = build_revoke_scan_request(flags, selection, self.config)
         report = await run_request(request, ScanEnvironment(self.cluster, self.clock))
         plan = await plan_revocation(self.context, report, selection)
         return plan, RevokeSuggestions(flags, UserFlags(limits=format_limit_flags(flags)))

@@ -102,6 +102,8 @@ REASONS = {
     "loses-place",
     "not-found",
     "not-judged",
+    "not-over-limit",
+    "nearly-declared",
     "nothing-to-release",
     "other-keys",
     "outside-keys",

@@ -23,6 +23,7 @@ from lockdoctor.remediation.plan.model import (
     SELECTABLE_VERDICTS,
     STUCK_VERDICTS,
     ApprovedHold,
+    Doubt,
     Selection,
     Target,
 )
@@ -71,6 +72,7 @@ def test_leaked_holder_is_planned_with_queue_and_evidence_but_no_value() -> None
         waiters=2,
         next_key=lock.waiters[0].key,
         status="leaked",
+        doubts=(Doubt.LEADER,),
     )
     assert (target.verdict, target.confidence, target.held_at_least_s) == (
         VerdictKind.LEAKED_LOCK,

@@ -1,0 +1,102 @@
+"""What lockdoctor.toml declares about a lock protects it from `revoke`."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from lockdoctor.config.file import Config
+from lockdoctor.locks.locks import Kind
+from lockdoctor.locks.policy import Rule, Scope
+from lockdoctor.remediation.plan.model import Doubt, Selection
+from lockdoctor.remediation.plan.refusals import NearlyDeclared
+from lockdoctor.remediation.plan.serialization import parse_plan, plan_to_json
+from lockdoctor.remediation.revoke import build_revoke_scan_request
+from lockdoctor.remediation.revoke_options import RevokeFlags
+from tests.support.eventually import run
+from tests.support.factories.remediation import RemediationFixture
+
+JOB, LEAK = b"/l/export", b"/l/orders"
+BY_PREFIX = ("--prefix", "/l/", "--yes")
+LONG_JOB, LEADER = {"max_hold_s": 6 * 3600.0}, {"kind": Kind.ELECTION}
+
+
+def revoke(table, *words, waiters=0):
+    """Return the plan and the suggestions of a `revoke` beside a long job and a leak."""
+
+    async def scenario():
+        fixture = RemediationFixture()
+        fixture.config = Config(rules=(table,) if table else ())
+        for name in (JOB, LEAK, *[JOB] * waiters):
+            fixture.leak(name)
+        return await fixture.command(*words)
+
+    return run(scenario())
+
+
+def planned(table, *words):
+    plan, _ = revoke(table, *words)
+    return {hold.lock.name for target in plan.targets for hold in target.approved_holds}
+
+
+@pytest.mark.parametrize("limits", [LONG_JOB, {"critical_hold_s": 3600.0}, LEADER])
+@pytest.mark.parametrize(("subject", "scope"), [(JOB, Scope.NAME), (b"/l/ex*", Scope.PATTERN)])
+def test_flags_for_a_prefix_spare_a_declared_lock(subject, scope, limits):
+    table = Rule(subject, limits, scope=scope)
+
+    assert planned(table, *BY_PREFIX, "--max-hold", "2s", "--kind", "lock") == {LEAK}
+
+
+def test_longer_flag_spares_a_lock_that_is_over_its_declared_limit():
+    table = Rule(JOB, {"max_hold_s": 2.0}, scope=Scope.NAME)
+
+    assert planned(table, *BY_PREFIX) == {JOB}
+    assert planned(table, *BY_PREFIX, "--max-hold", "1h") == set()
+
+
+@pytest.mark.parametrize(("limits", "expected"), [(LONG_JOB, {JOB}), (LEADER, set())])
+def test_flag_overrides_the_limit_of_a_named_lock_but_not_its_election(limits, expected):
+    words = JOB.decode(), "--max-hold", "2s", "--kind", "lock", "--yes"
+
+    assert planned(Rule(JOB, limits, scope=Scope.NAME), *words) == expected
+
+
+@pytest.mark.parametrize("written", [b"/l/export/", b"/l/exprot", b"/l/ex*"])
+@pytest.mark.parametrize("selects", [BY_PREFIX, (JOB.decode(), LEAK.decode(), "--yes")])
+def test_nearly_declared_lock_is_refused_and_the_leak_is_not(written, selects):
+    plan, commands = revoke(Rule(written, LEADER, scope=Scope.NAME), *selects, "--max-hold", "2s")
+
+    (refusal,) = plan.refused
+    assert (refusal.lock, refusal.reasons) == (JOB, (NearlyDeclared(written),))
+    assert commands.override_refusal(refusal) is None
+    assert [target.approved_holds[0].lock.name for target in plan.targets] == [LEAK]
+
+
+def test_force_revokes_a_nearly_declared_lock():
+    table = Rule(JOB + b"/", LEADER, scope=Scope.NAME)
+
+    assert planned(table, JOB.decode(), "--force", "--yes") == {JOB}
+
+
+@pytest.mark.parametrize(
+    "rule", [Rule(JOB, LEADER, scope=Scope.NAME), Rule(b"/data/", {"kind": Kind.IGNORE})]
+)
+def test_sessions_need_no_prefix_beside_a_table_that_selects_none(rule):
+    config = Config(rules=(rule,))
+
+    assert build_revoke_scan_request(RevokeFlags(), Selection(sessions=True), config).prefixes == ()
+
+
+@pytest.mark.parametrize(
+    ("words", "doubts"),
+    [
+        (("--verdict", "suspect"), (Doubt.LEADER, Doubt.LONG_JOB)),
+        (("--max-hold", "2s"), (Doubt.LEADER,)),
+    ],
+)
+def test_plan_keeps_the_doubts_of_the_scan(words, doubts):
+    plan, _ = revoke(None, *BY_PREFIX, *words)
+
+    saved = parse_plan(json.dumps(plan_to_json(plan)))
+    assert [target.approved_holds[0].doubts for target in saved.targets] == [doubts, doubts]
