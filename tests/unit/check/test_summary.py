@@ -17,7 +17,7 @@ from lockdoctor.check.summary import status_line
 from lockdoctor.locks.leases import hex_id
 from lockdoctor.locks.locks import Kind
 from lockdoctor.model.verdict import VerdictKind
-from tests.project.docs.alerts import fires, rules, samples
+from tests.project.docs.alerts import assert_firing, samples
 from tests.support.factories.checks import (
     a_check_result,
     a_duplicate,
@@ -107,8 +107,7 @@ def test_group_finding_warns_and_alerts_under_its_prefix(verdict):
     assert [s.labels for s in gauges if s.name == "lockdoctor_findings" and s.value] == [
         {"prefix": "/my-lock/", "verdict": verdict.kind.value, "severity": "warning"}
     ]
-    (rule,) = (rule for rule in rules() if rule["alert"] == "EtcdLockFindingWarning")
-    assert fires(rule["expr"], gauges)
+    assert_firing(gauges, ("EtcdLockFindingWarning", ""))
 
 
 @pytest.mark.parametrize("prefix", [b"/my-lock/", b"/my-lock/job-1"])
