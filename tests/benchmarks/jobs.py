@@ -28,7 +28,8 @@ from tests.benchmarks.writes import join_queue, put_data, take_locks, take_turns
 from tests.support.etcd.servers import EtcdServer
 from tests.support.paths import ROOT
 
-LIMIT = "limit"
+LIMITS = {"limit": 1, "limit of 3": 3}
+"""The lower bounds, by how many samples of each lease they take."""
 TTL_S = 36_000
 """A TTL long enough for the locks to survive all rounds without keepalives."""
 LONG = f"--max-ttl {TTL_S}s"
@@ -46,6 +47,8 @@ class Job(NamedTuple):
     """Expected output, where `{0}` is the workload size."""
     beside: Callable[[str, int], None] | None = None
     """Client activity that starts two seconds after the job does."""
+    samples: int = 1
+    """How many samples of each lease it needs."""
 
 
 class Work(NamedTuple):
@@ -54,6 +57,12 @@ class Work(NamedTuple):
     sizes: Sequence[int]
     fill: Callable[[str, int, ExitStack], object]
     jobs: Sequence[Job]
+
+    @property
+    def limits(self) -> list[str]:
+        """The lower bounds to measure: for one sample, and for as many as any job needs."""
+        needed = {1, *(job.samples for job in self.jobs)}
+        return [name for name, samples in LIMITS.items() if samples in needed]
 
 
 def _locks(address: str, size: int, _: ExitStack) -> None:
@@ -87,7 +96,7 @@ WORKS = {
     "renewed": Work(
         (1_000, 10_000),
         _renewed,
-        [Job("snapshot", SNAPSHOT, "{0:,} locks"), Job("scan", SCAN, "{0:,} locks")],
+        [Job("snapshot", SNAPSHOT, "{0:,} locks"), Job("scan", SCAN, "{0:,} locks", samples=3)],
     ),
     "waiters": Work(
         (1_000, 10_000),
@@ -134,9 +143,9 @@ def measure(work: Work, size: int, rounds: int, checkouts: Sequence[Path]) -> tu
         address = stack.enter_context(EtcdServer(directory)).address
         work.fill(address, size, stack)
         for round_number in range(rounds):
-            usages[LIMIT, ROOT].append(
-                _python(ROOT, "-m", "tests.benchmarks.limit", address, "/bench/")
-            )
+            for limit in work.limits:
+                args = address, "/bench/", str(LIMITS[limit])
+                usages[limit, ROOT].append(_python(ROOT, "-m", "tests.benchmarks.limit", *args))
             for job in work.jobs:
                 for number, checkout in enumerate(checkouts):
                     history = directory / f"history-{round_number}-{number}"
@@ -160,14 +169,16 @@ def _python(checkout: Path, *args: str) -> Usage:
 
 def cells(job: str, usages: Rounds, tenth: Rounds, before: Path | None) -> Iterator[str]:
     """
-    Yield a table row: CPU, memory, CPU relative to limit.py, growth, and the `before` result.
+    Yield a table row: CPU, memory, CPU relative to each bound, growth, and the `before` result.
 
     Growth compares with `tenth`, the results at a tenth of the size; 1 means linear.
     """
     ours = RunSpread.of(usages[job, ROOT])
     yield from (f"{ours.cpu_s:.2f}", f"{ours.peak_mb.median:.0f}")
-    pairs = list(zip(usages[job, ROOT], usages.get((LIMIT, ROOT), ()), strict=False))
-    yield f"{Spread.of(a.cpu_s / b.cpu_s for a, b in pairs):.2f}" if pairs and job != LIMIT else ""
+    for limit in LIMITS:
+        pairs = zip(usages[job, ROOT], usages.get((limit, ROOT), ()), strict=False)
+        ratios = [own.cpu_s / bound.cpu_s for own, bound in pairs if job not in LIMITS]
+        yield f"{Spread.of(ratios):.2f}" if ratios else ""
     if tenth:
         small = RunSpread.of(tenth[job, ROOT])
         cpu, memory = (
@@ -189,9 +200,10 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--size", type=int, help="measure only this size, and so no growth")
     parser.add_argument("--before", type=Path, help="another checkout, for the same rounds")
-    args, out = parser.parse_args(), Console(width=130)
+    args, out = parser.parse_args(), Console(width=150)
     checkouts = [ROOT, args.before] if args.before else [ROOT]
-    columns = ("job", "CPU s", "MB", "CPU / limit", "growth of CPU, MB (linear: 1)", "before")
+    ratios = (f"CPU / {limit}" for limit in LIMITS)
+    columns = ("job", "CPU s", "MB", *ratios, "growth of CPU, MB (linear: 1)", "before")
     table = Table(*columns, box=None)
     usages: Rounds = defaultdict(list)
     for job, python_args in STARTS.items():
@@ -203,7 +215,7 @@ def main() -> None:
         work, table, usages = WORKS[name], Table(name, *columns, box=None), {}
         for size in [args.size] if args.size else work.sizes:
             tenth, (usages, stored) = usages, measure(work, size, args.rounds, checkouts)
-            for job in (LIMIT, *(work_job.name for work_job in work.jobs)):
+            for job in (*work.limits, *(work_job.name for work_job in work.jobs)):
                 table.add_row(f"{size:,}", job, *cells(job, usages, tenth, args.before))
             if stored:
                 table.add_row(f"{size:,}", "history file", "", f"{stored / 1e6:.1f}")
