@@ -58,9 +58,9 @@ def build_user_flags(
         if name in {"cacert", "cert", "key"}
     }
     return UserFlags(
-        lockdoctor=tuple(_format_flags(repeated)),
-        etcdctl=tuple(_format_flags(not_in_env.items())),
-        portable=tuple(_format_flags((non_default | files).items())),
+        lockdoctor=tuple(format_flags(repeated)),
+        etcdctl=tuple(format_flags(not_in_env.items())),
+        portable=tuple(format_flags((non_default | files).items())),
         credentials=_describe_credentials(flags, settings, environ),
     )
 
@@ -92,10 +92,10 @@ def with_scan_flags(
 def format_limit_flags(limits: LimitFlags) -> tuple[str, ...]:
     """Return the limit flags that the user passed, as command-line arguments."""
     kind = {"kind": limits.kind and limits.kind.value}
-    return tuple(_format_flags({**limits.limits(), **kind}.items()))
+    return tuple(format_flags({**limits.limits(), **kind}.items()))
 
 
-def _format_flags(values: Iterable[tuple[str, Any]]) -> Iterator[str]:
+def format_flags(values: Iterable[tuple[str, Any]]) -> Iterator[str]:
     """Format settings as command-line arguments, leaving out passwords and unset values."""
     for name, value in values:
         flag = "--" + name.removesuffix("_s").replace("_", "-")

@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Mapping
 from pathlib import Path
 
-from lockdoctor.config.file import find_config, read_config
+from lockdoctor.config.file import find_config, read_history_setting
 from lockdoctor.errors import ConfigError
 from lockdoctor.history.database.paths import HISTORY, OPEN_LOCK, is_open, resolve_place
 from lockdoctor.history_location import HistoryLocation
@@ -24,7 +24,7 @@ def resolve_history_place(
     directory.
     """
     if named is None and not environ.get("LOCKDOCTOR_HISTORY"):
-        named = read_config(find_config(config, environ)).history
+        named = read_history_setting(find_config(config, environ))
     return resolve_place(named, environ)
 
 

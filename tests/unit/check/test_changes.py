@@ -191,6 +191,17 @@ def test_broken_check_prints_once_and_always_exits_unknown(
     assert capsys.readouterr() == ("", "")
 
 
+@pytest.mark.parametrize(("line", "mails"), [("max_hld = 5", 1), ("max_hold = ", 2)])
+def test_invalid_config_prints_once_unless_its_history_is_unreadable_too(
+    line: str, mails: int, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    config = tmp_path / "lockdoctor.toml"
+    config.write_text(f'history = "h"\n[[prefix]]\nprefix = "/a/"\n{line}\n')
+
+    assert [main(["check", "--changes", f"--config={config}"]) for _ in range(2)] == [3, 3]
+    assert capsys.readouterr().out.count("line 4") == mails
+
+
 def test_changes_and_notify_do_not_use_up_each_others_message(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
