@@ -1,0 +1,65 @@
+"""`scan` and `list` without a prefix, on a terminal and in a script."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from lockdoctor.demo.clients import LockClient, Mutex
+from tests.support.etcd.servers import EtcdServer
+from tests.support.terminal import on_terminal
+
+pytestmark = [pytest.mark.etcd, pytest.mark.slow]
+
+PROGRAM = (sys.executable, "-m", "lockdoctor")
+
+
+@pytest.fixture(autouse=True)
+def _own_cluster(
+    etcd_binary: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[None]:
+    """A cluster with two locks, one of them without a leading slash, and no config file."""
+    with (
+        EtcdServer(tmp_path / "etcd", binary=etcd_binary) as server,
+        closing(LockClient(server.address)) as client,
+    ):
+        for name in (b"/app/orders", b"jobs/export"):
+            Mutex(client.open_session(600), name).enqueue()
+        monkeypatch.setenv("ETCDCTL_ENDPOINTS", server.address)
+        monkeypatch.setenv("LOCKDOCTOR_CONFIG", "/dev/null")
+        yield
+
+
+def screen(*words: str) -> str:
+    return on_terminal([*PROGRAM, *words])
+
+
+def test_terminal_maps_all_keys_then_follows_the_last_scan_of_this_cluster(
+    etcd: EtcdServer,
+) -> None:
+    screen("scan", "/elsewhere/", "--window=0", "--endpoints", etcd.address)
+    for mapped in (screen("list"), screen("scan", "--window=0")):
+        assert all(part in mapped for part in ("no prefix was given", "/app/", "jobs/"))
+
+    screen("scan", "jobs/", "--window=0")
+
+    for repeated in (screen("list"), screen("scan", "--window=0")):
+        assert "jobs/, as in the last scan" in repeated
+        assert "jobs/export" in repeated
+        assert "/app/" not in repeated
+
+
+def test_config_wins_over_the_last_scan_and_a_script_uses_neither(tmp_path: Path) -> None:
+    config = tmp_path / "lockdoctor.toml"
+    config.write_text('[[prefix]]\nprefix = "/app/"\n')
+    screen("scan", "jobs/", "--window=0")
+
+    assert "/app/orders" in screen("list", "--config", str(config))
+    assert "No prefix given" in screen("list", "--json")
+    piped = subprocess.run([*PROGRAM, "scan"], capture_output=True, timeout=60, check=False)
+    assert (piped.returncode, piped.stdout) == (2, b"")
