@@ -48,7 +48,7 @@ class RecurringFindings(Struct, frozen=True, dict=True):
 
     def add_durations(self, report: LockReport) -> LockReport:
         """Add to each of a lock's findings how long it has persisted."""
-        if not report.has_finding:
+        if not (self.prior_runs.findings and report.has_finding):
             return report
         verdicts = tuple(self.add_duration(verdict, report) for verdict in report.verdicts)
         return replace(report, verdicts=verdicts)
