@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import math
-import re
-from bisect import bisect_left
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
@@ -19,7 +17,9 @@ from lockdoctor.locks.leases import LeaseId, hex_id
 from lockdoctor.locks.locks import Kind, Lock
 from lockdoctor.locks.recipes.owner_notes import NoteKind, extract_owner_notes
 from lockdoctor.locks.recipes.process_names import identifies_process
+from lockdoctor.model.hold_lengths import family_pattern
 from lockdoctor.output.status import (
+    FINDING_TONES,
     Tone,
     kind_status,
     lock_status,
@@ -50,21 +50,17 @@ _KIND_NOUNS = {
     Kind.UNKNOWN: "unrecognized key",
 }
 
-_VARIABLE_PART = re.compile(rb"(?<![0-9A-Za-z])[a-f]+[0-9][0-9a-f]{3}|[0-9]")
-"""Matches the start of a name's variable part: a hexadecimal ID, or the first digit."""
+_DIGITS_TO_ZERO = bytes.maketrans(b"123456789", b"000000000")
 
 _NAME_FIELDS = ("host", "service", "name", "address", "id")
 """The fields of a JSON value that can name the holder's process, in order of preference."""
 
-_MAX_STEMS = 50
-"""The most name patterns that a group of equivalent locks is split into; the rest share one."""
-
 
 class LockRow(Struct, frozen=True, kw_only=True):
-    """One row of the lock table: a lock, or several similar locks folded together."""
+    """One row of the lock table: a lock, or several locks of one status folded together."""
 
     name: str
-    """Escaped and safe to print. A folded row has a pattern and a count: /shard-* (168)."""
+    """Escaped and safe to print. A folded row has a family and a count: /shard-* (168)."""
     status: str
     tone: Tone
     kind: Kind = Kind.LOCK
@@ -77,6 +73,8 @@ class LockRow(Struct, frozen=True, kw_only=True):
     is_held_exact: bool = False
     """Whether the run saw the hold begin, so that `held_s` is its actual age."""
     waiters: int = 0
+    gave_up: int = 0
+    """How many waiters are known to have given up."""
     releases: int = 0
     holder: str = ""
     """The holding process, if a profile or the key's value names it. Safe to print."""
@@ -93,6 +91,11 @@ class LockRow(Struct, frozen=True, kw_only=True):
     def ttl_text(self) -> str:
         """The TTL cell: 58/60s, or 58m/1h for a long lease."""
         return ttl_text(self.ttl)
+
+    @property
+    def waiters_text(self) -> str:
+        """The WAITERS cell: 5, or "5, 37 gave up"."""
+        return f"{self.waiters:,}" + (f", {self.gave_up:,} gave up" if self.gave_up else "")
 
     @property
     def is_held_bound(self) -> bool:
@@ -144,6 +147,7 @@ def lock_row(
         # The age is exact, rather than a lower bound, if the etcd watch saw the hold begin.
         is_held_exact=bool(key and key.hold in lock.activity.began),
         waiters=len(lock.lock.waiters),
+        gave_up=lock.gave_up_count,
         releases=lock.activity.releases,
         holder=formatting.safe(opener.process) if opener else read_holder_name(lock.lock),
         # Accepted in the config file, with no other finding left on the lock.
@@ -185,7 +189,7 @@ def lock_rows(
     openers: Mapping[LeaseId, SessionOpener] | None = None,
 ) -> list[LockRow]:
     """
-    Return one row per lock, folding similar locks if there are more than max_rows.
+    Return one row per lock, folding each family if there are more than max_rows.
 
     Locks must be sorted worst first, as in a report. Every lock is counted in exactly one row.
     Locks with different statuses never share a row, even if that takes more than max_rows.
@@ -207,43 +211,49 @@ def lock_rows(
 
 @dataclass(slots=True)
 class _Fold:
-    """A table row in the making: locks of one status and kind whose names start with `stem`."""
+    """A table row in the making: locks of one status and kind."""
 
-    stem: bytes
+    family: bytes | None
+    """The pattern of their names; None for the row of the families that did not fit."""
     first: Lock
     first_report: LockReport
     count: int
     held_s: float
     waiters: int
+    gave_up: int
     releases: int
 
     @classmethod
-    def of(cls, stem: bytes, first: Lock, report: LockReport, count: int) -> _Fold:
+    def of(cls, family: bytes | None, first: Lock, report: LockReport, count: int) -> _Fold:
         """Start a fold of `count` locks that `report` covers, of which `first` is the first."""
-        waiters, releases = len(first.waiters), report.activity.releases
-        return cls(stem, first, report, count, report.held_s, waiters, releases)
+        queue = len(first.waiters), report.gave_up_count, report.activity.releases
+        return cls(family, first, report, count, report.held_s, *queue)
 
     def add(self, other: _Fold) -> None:
-        """Merge another fold into this one, shortening the stem to the prefix that they share."""
-        if self.stem != other.stem:
-            self.stem = _common_prefix(self.stem, other.stem)
+        """Merge another fold into this one."""
+        if self.family != other.family:
+            self.family = None
         self.count += other.count
         self.held_s = max(self.held_s, other.held_s)
         self.waiters += other.waiters
+        self.gave_up += other.gave_up
         self.releases += other.releases
 
     def row(self) -> LockRow:
-        """Return the fold's row, named by its shared prefix and lock count: /shard-* (168)."""
+        """Return the fold's row: /shard-* (168), or (12 others) for several families."""
         report = self.first_report  # all locks in a fold have the same status and kind
-        stem = formatting.display_name(self.stem) if self.stem else ""
+        name = f"({self.count:,} others)"
+        if self.family is not None:
+            name = f"{formatting.display_name(self.family)} ({self.count:,})"
         return LockRow(
-            name=f"{stem}* ({self.count:,})",
+            name=name,
             status=lock_status(report),
             tone=lock_tone(report),
             kind=report.lock.kind,
             count=self.count,
             held_s=self.held_s or None,
             waiters=self.waiters,
+            gave_up=self.gave_up,
             releases=self.releases,
             # Accepted in the config file, with no other finding left on the lock.
             is_accepted=report.verdict.accepted is not None and not report.has_finding,
@@ -251,7 +261,7 @@ class _Fold:
 
 
 def _fold_locks(locks: Sequence[LockReport], max_rows: int) -> list[_Fold]:
-    """Fold locks by name pattern, then by status, until they fit. The worst keep their own rows."""
+    """Fold locks by family, then by status, until they fit. The worst keep their own rows."""
     groups: dict[tuple[str, Tone, Kind], list[LockReport]] = {}
     for lock in locks:
         groups.setdefault((lock_status(lock), lock_tone(lock), lock.lock.kind), []).append(lock)
@@ -261,9 +271,7 @@ def _fold_locks(locks: Sequence[LockReport], max_rows: int) -> list[_Fold]:
     for index, ((_, tone, _), members) in enumerate(groups.items()):
         # Hold back one spare row for each later group, but at most a third of them.
         extra_rows = max(0, spare_rows - min(spare_rows // 3, len(groups) - 1 - index))
-        rows = _fold_group(
-            members, 1 + extra_rows, is_finding=tone in {Tone.CRITICAL, Tone.WARNING}
-        )
+        rows = _fold_group(members, 1 + extra_rows, is_finding=tone in FINDING_TONES)
         spare_rows -= len(rows) - 1
         folds += rows
     return folds
@@ -273,31 +281,30 @@ def _fold_group(locks: list[LockReport], max_rows: int, *, is_finding: bool) -> 
     """
     Fold locks of one status and kind into at most `max_rows` rows.
 
-    Findings and locks with waiters get their own rows first. The rest are folded by name pattern.
+    The worst findings, and the locks with the longest queues, get their own rows. The rest are
+    folded by family.
     """
     # One report can cover many equivalent locks. Split some off, and re-sort worst first.
     if is_finding and any(lock.equivalents for lock in locks):
         locks = sorted(_split_off_first_locks(locks, max_rows), key=rank_lock)
-    notable = [lock for lock in locks if is_finding or lock.lock.waiters]
+    notable = locks
+    if not is_finding:
+        contended = (lock for lock in locks if lock.lock.waiters or lock.gave_up_count)
+        notable = sorted(contended, key=lambda lock: (-lock.gave_up_count, -len(lock.lock.waiters)))
     if len(notable) < len(locks) or sum(lock.lock_count for lock in locks) > max_rows:
-        # Leave at least half of the rows for the folded locks.
-        notable = sorted(notable, key=lambda lock: -len(lock.lock.waiters))[: max_rows // 2]
-    # The reports that get a row of their own, by identity, to avoid comparing all their fields.
-    single_ids = {id(lock) for lock in notable if not lock.equivalents}
-    singles = [
-        _Fold.of(lock.lock.name, lock.lock, lock, 1) for lock in notable if id(lock) in single_ids
-    ]
-    # A stem is the prefix that similar names share, such as /shard-.
-    by_stem: dict[bytes, _Fold] = {}
+        notable = notable[: max_rows // 2]  # leave at least half of the rows for the families
+    singles = [_Fold.of(None, lock.lock, lock, 1) for lock in notable if not lock.equivalents]
+    # By identity, to avoid comparing all the fields of the reports.
+    single_ids = {id(fold.first_report) for fold in singles}
+    by_family: dict[bytes | None, _Fold] = {}
     for lock in locks:
-        if id(lock) in single_ids:
-            continue
-        for fold in _split_by_stem(lock):
-            if by_stem.setdefault(fold.stem, fold) is not fold:
-                by_stem[fold.stem].add(fold)
-    folds = sorted(by_stem.values(), key=lambda fold: (-fold.count, fold.stem))
+        for fold in () if id(lock) in single_ids else _split_by_family(lock):
+            if by_family.setdefault(fold.family, fold) is not fold:
+                by_family[fold.family].add(fold)
+    folds = list(by_family.values())
+    if not is_finding:  # findings stay in the order of their harm
+        folds.sort(key=lambda fold: (-fold.count, fold.family))
     free_rows = max(1, max_rows - len(singles))
-    # The smallest folds that do not fit are merged into the last row.
     for fold in folds[free_rows:]:
         folds[free_rows - 1].add(fold)
     return singles + folds[:free_rows]
@@ -319,41 +326,15 @@ def _split_off_first_locks(reports: list[LockReport], count: int) -> Iterator[Lo
             )
 
 
-def _split_by_stem(report: LockReport) -> Iterator[_Fold]:
-    """
-    Split a group of equivalent locks into one fold per name pattern.
-
-    The locks are sorted by name, so a binary search finds the end of each pattern without visiting
-    every lock.
-    """
-    # A stem is the prefix that similar names share, such as /shard-. The report's own lock is not
-    # among its equivalents, so it gets a fold first.
-    yield _Fold.of(_name_stem(report.lock.name), report.lock, report, 1)
-    locks, start = report.equivalents, 0
-    for _ in range(_MAX_STEMS):
-        if start == len(locks):
-            return
-        stem = _name_stem(locks[start].name)
-        end = bisect_left(locks, True, start, key=lambda lock: not lock.name.startswith(stem))
-        yield _Fold.of(stem, locks[start], report, end - start)
-        start = end
-    if start < len(locks):  # too many patterns: the remaining locks share one fold
-        stem = _common_prefix(locks[start].name, locks[-1].name)
-        yield _Fold.of(stem, locks[start], report, len(locks) - start)
-
-
-def _common_prefix(first: bytes, second: bytes) -> bytes:
-    while not second.startswith(first):
-        first = first[:-1]
-    return first
-
-
-def _name_stem(name: bytes) -> bytes:
-    """Return the prefix that similar lock names share: up to a number or ID, else the directory."""
-    directory = name[: name.rstrip(b"/").rfind(b"/") + 1]
-    # Look for the number or ID in the last path segment first, then anywhere in the name.
-    number = _VARIABLE_PART.search(name, len(directory)) or _VARIABLE_PART.search(name)
-    return name[: number.start()] if number else directory
+def _split_by_family(report: LockReport) -> Iterator[_Fold]:
+    """Split a group of equivalent locks into folds that each have one family."""
+    # Names that differ only in their digits have the same family. That saves most of the calls of
+    # `family_pattern`, which take a third of a second for 100,000 locks.
+    by_shape: dict[bytes, list[Lock]] = defaultdict(list)
+    for lock in (report.lock, *report.equivalents):
+        by_shape[lock.name.translate(_DIGITS_TO_ZERO)].append(lock)
+    for shape, locks in by_shape.items():
+        yield _Fold.of(family_pattern(shape), locks[0], report, len(locks))
 
 
 def count_kinds(report: Report) -> Counter[Kind]:

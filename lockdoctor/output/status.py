@@ -40,6 +40,9 @@ class Tone(enum.Enum):
     GOOD = "good"
 
 
+FINDING_TONES = frozenset({Tone.CRITICAL, Tone.WARNING})
+
+
 def kind_status(kind: VerdictKind, key_kind: Kind = Kind.LOCK) -> str:
     """Return the status word for a verdict kind alone. Prefer `verdict_status` given a verdict."""
     if kind is VerdictKind.HEALTHY:

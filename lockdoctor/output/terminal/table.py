@@ -13,7 +13,6 @@ from rich.style import Style
 from rich.text import Text
 
 from lockdoctor.locks.leases import hex_id
-from lockdoctor.locks.locks import Kind
 from lockdoctor.output.rows import EMPTY_CELL, LeaseRow, LockRow, ttl_text
 from lockdoctor.output.status import Tone
 from lockdoctor.output.terminal.layout import make_encodable
@@ -31,11 +30,23 @@ MIN_NAME_WIDTH = 16
 MIN_BARS = 3
 """A sparkline with fewer bars is omitted, because it adds nothing to the TTL column."""
 
-SHORT_LEASE_DIGITS = 6
 SHORT_SPARKLINE = 7
 HOLDER_WIDTH = 28
-MIN_WIDTH_FOR_KIND = 110
-"""The terminal width from which the KIND column is shown even if every row is a plain lock."""
+
+_LAYOUTS = (
+    ("LEASE", "TTL", "TTL HISTORY", "RESETS", "RELEASES"),
+    ("LEASE", "TTL", "TTL HISTORY", "RELEASES"),
+    ("LEASE", "TTL", "TTL HISTORY"),
+    ("LEASE", "TTL", "HISTORY"),
+    ("LEASE", "TTL HISTORY"),
+    ("LEASE", "HISTORY"),
+)
+"""The columns between STATUS and HELD, from the widest layout to the narrowest."""
+
+_SNAPSHOT_LAYOUTS = (("LEASE", "TTL"), ("LEASE",))
+
+_RESERVED_WIDTHS = {"STATUS": 8, "LEASE": 16, "TTL": 6, "HELD": 4, "WAITERS": 14}
+"""Room for the usual cells, so that no column moves when a status or a number changes."""
 
 
 class Column(NamedTuple):
@@ -47,11 +58,12 @@ class Column(NamedTuple):
     """Whether the cells are right-aligned."""
     styles: Sequence[str] = ()
     """A rich style for each cell; empty for none."""
+    min_width: int = 0
 
     @property
     def width(self) -> int:
         """The width of the widest cell or the heading, in terminal columns."""
-        return max(len(self.title), max(map(_display_width, self.cells), default=0))
+        return max(len(self.title), self.min_width, *map(_display_width, self.cells))
 
 
 class PlainTable(Struct, frozen=True):
@@ -103,60 +115,76 @@ class PlainTable(Struct, frozen=True):
 
 
 class LockTable(PlainTable, frozen=True):
-    """The lock table, which narrows or drops columns to fit the width. Built by `lock_table`."""
+    """
+    The lock table. Built by `lock_table`.
 
-    rows: Sequence[LockRow] = ()
+    Its layout depends on the width and on the longest name, and not on the other cells, so that the
+    columns stay put between the frames of a scan, and between runs.
+    """
+
+    layouts: Sequence[tuple[str, ...]] = _LAYOUTS
 
     def _fit_columns(self, width: int, encoding: str) -> list[Column]:
         columns = {column.title: column for column in super()._fit_columns(width, encoding)}
-        if width < MIN_WIDTH_FOR_KIND and all(row.kind is Kind.LOCK for row in self.rows):
-            columns.pop("KIND", None)
-        # First narrow or drop the least useful columns, to keep the lock names whole.
-        for title in ("KIND", "HOLDER", "RESETS", "RELEASES", "TTL HISTORY", "LEASE"):
-            if _total_width(columns.values()) <= width:
-                break
-            if title in columns and (shorter := _narrow_column(columns[title])):
-                columns[title] = shorter
-            else:
-                columns.pop(title, None)
-        # Then drop more, but only if shortening the names would not be enough.
-        name, *_ = columns.values()
-        elidable = max(0, name.width - MIN_NAME_WIDTH)
-        for title in ("TTL HISTORY", "TTL", "LEASE"):
-            if _total_width(columns.values()) - elidable > width:
-                columns.pop(title, None)
-        return list(columns.values())
+
+        def select(layout: Sequence[str]) -> list[Column]:
+            return [columns[title] for title in ("LOCK", "STATUS", *layout, "HELD", "WAITERS")]
+
+        def fits(layout: Sequence[str]) -> bool:
+            _, *others = select(layout)
+            empty = [column._replace(cells=()) for column in others]
+            return name_width + GUTTER + _total_width(empty) <= width
+
+        name_width = columns["LOCK"].width
+        layout = next((layout for layout in self.layouts if fits(layout)), self.layouts[-1])
+        if _total_width(select(layout)) > width:  # a long name, a long hold, or many give-ups
+            columns["WAITERS"] = columns["WAITERS"]._replace(min_width=0)
+        if _total_width(select(layout)) > width:
+            layout = tuple("HISTORY" if title == "TTL HISTORY" else title for title in layout)
+        shown = select(layout)
+        # Next, the names are shortened. Only a very narrow terminal loses more columns.
+        elidable = max(0, name_width - MIN_NAME_WIDTH)
+        for title in (*reversed(layout), "HELD"):
+            if _total_width(shown) - elidable > width:
+                shown.remove(columns[title])
+        # These come last, so that they move nothing when they appear.
+        for title in ("HOLDER", "KIND"):
+            if title in columns and _total_width([*shown, columns[title]]) <= width:
+                shown.append(columns[title])
+        return shown
 
 
-def lock_table(
-    rows: Sequence[LockRow], *, without: Collection[str] = (), extra: Sequence[Column] = ()
-) -> LockTable:
+def lock_table(rows: Sequence[LockRow], *, is_snapshot: bool = False) -> LockTable:
     """
-    Return the table of locks. Optional columns that are empty in every row are left out.
+    Return the table of locks.
 
     Args:
-        without: The titles of columns to leave out, such as "TTL HISTORY".
-        extra: Columns to append.
+        is_snapshot: Each lease was sampled once, so there is no TTL history to make room for.
     """
+    statuses = [f"{row.status} (accepted)" if row.is_accepted else row.status for row in rows]
+    history = history_column(rows)
     columns = [
         Column("LOCK", [row.name for row in rows]),
-        status_column(rows),
+        Column("STATUS", statuses, styles=[TONE_STYLES[row.tone] for row in rows]),
         Column("LEASE", [row.lease_text for row in rows]),
         Column("TTL", [row.ttl_text for row in rows]),
-        *_unless_empty(history_column(rows)),
-        *_unless_empty(
-            _count_column("RESETS", [row.ttl.resets if row.ttl else None for row in rows])
-        ),
-        *_unless_empty(_count_column("RELEASES", [row.releases for row in rows])),
+        history,
+        Column("HISTORY", [cell[-SHORT_SPARKLINE:] for cell in history.cells]),
+        _count_column("RESETS", [row.ttl.resets if row.ttl else None for row in rows]),
+        _count_column("RELEASES", [row.releases for row in rows]),
         Column("HELD", [row.held_text for row in rows], is_numeric=True),
-        _count_column("WAITERS", [row.waiters for row in rows]),
-        Column("KIND", [row.kind.value for row in rows]),
+        Column("WAITERS", [row.waiters_text for row in rows]),
         *_unless_empty(
             Column("HOLDER", [elide(row.holder, HOLDER_WIDTH) or EMPTY_CELL for row in rows])
         ),
     ]
-    shown = [column for column in columns if column.title not in without]
-    return LockTable([*shown, *extra], rows=rows)
+    if len({row.kind for row in rows}) > 1:
+        columns.append(Column("KIND", [row.kind.value for row in rows]))
+    reserved = _RESERVED_WIDTHS | ({"WAITERS": 0} if is_snapshot else {})
+    return LockTable(
+        [column._replace(min_width=reserved.get(column.title, 0)) for column in columns],
+        layouts=_SNAPSHOT_LAYOUTS if is_snapshot else _LAYOUTS,
+    )
 
 
 def lease_table(rows: Sequence[LeaseRow]) -> PlainTable:
@@ -170,12 +198,6 @@ def lease_table(rows: Sequence[LeaseRow]) -> PlainTable:
         Column("LOCK", [row.lock for row in rows]),
     ]
     return PlainTable(columns, elided_column=-1)
-
-
-def status_column(rows: Sequence[LockRow]) -> Column:
-    """Return the colored STATUS column, with accepted findings marked as such."""
-    words = [f"{row.status} (accepted)" if row.is_accepted else row.status for row in rows]
-    return Column("STATUS", words, styles=[TONE_STYLES[row.tone] for row in rows])
 
 
 def history_column(rows: Sequence[LockRow | LeaseRow]) -> Column:
@@ -221,18 +243,5 @@ def _count_column(title: str, counts: Sequence[int | None]) -> Column:
 
 
 def _unless_empty(column: Column) -> list[Column]:
-    """Return the column in a list, or an empty list if all of its cells are "-" or "0"."""
-    return [column] if any(cell not in {EMPTY_CELL, "0"} for cell in column.cells) else []
-
-
-def _narrow_column(column: Column) -> Column | None:
-    """Return the narrow form of a column, or None if it has none."""
-    if column.title == "TTL HISTORY":
-        return Column("HISTORY", [cell[-SHORT_SPARKLINE:] for cell in column.cells])
-    if column.title == "LEASE":
-        cells = [
-            cell if cell == EMPTY_CELL else f"…{cell[-SHORT_LEASE_DIGITS:]}"
-            for cell in column.cells
-        ]
-        return column._replace(cells=cells)
-    return None
+    """Return the column in a list, or an empty list if all of its cells are "-"."""
+    return [column] if any(cell != EMPTY_CELL for cell in column.cells) else []

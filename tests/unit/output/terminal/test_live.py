@@ -20,7 +20,7 @@ def test_live_view_fits_the_terminal(height: int) -> None:
     quiet = [a_lock_report(a_lock(b"/my-lock/%02d" % n)) for n in range(40)]
     stuck = a_lock_report(a_lock(b"/my-lock/stuck", waiters=3))
     terminal = io.TextIOWrapper(io.BytesIO(), encoding="ascii")
-    view = live_view(a_report(*quiet, stuck), terminal, width=140, height=height, color=False)
+    view = live_view(a_report(stuck, *quiet), terminal, width=140, height=height, color=False)
     lines = view.split("\n")
 
     assert len(lines) <= height - 3

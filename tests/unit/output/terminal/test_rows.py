@@ -15,6 +15,7 @@ from lockdoctor.analysis.findings import LockReport, rank_lock
 from lockdoctor.evidence.holds import KeptOut, WithinLimit
 from lockdoctor.evidence.queue import GaveUp, GaveUpEarlier, HandedOver, NoHandOver, Waiters
 from lockdoctor.locks.locks import Kind
+from lockdoctor.model.hold_lengths import family_pattern
 from lockdoctor.model.verdict import Severity, VerdictKind
 from lockdoctor.output.rows import (
     count_kinds,
@@ -110,8 +111,9 @@ def test_folding_loses_no_lock_and_mixes_no_statuses(names, leaks, max_rows):
     counted = Counter()
     for row in rows:
         counted[row.status] += row.count
-        stem = row.name.partition("*")[0].encode()
-        assert sum(name.startswith(stem) for name in names) >= row.count
+        if row.count > 1 and row.name != f"({row.count} others)":
+            family = row.name.removesuffix(f" ({row.count})").encode()
+            assert sum(family_pattern(name) == family for name in names) >= row.count
 
     assert counted == +Counter(blocking=leaks, active=len(names) - leaks)
     assert len(rows) <= max_rows
@@ -121,7 +123,16 @@ def test_folding_loses_no_lock_and_mixes_no_statuses(names, leaks, max_rows):
 def test_the_longest_queue_keeps_its_own_row():
     locks = [a_leak(b"/l/%02d" % number, waiters=9 if number == 30 else 1) for number in range(40)]
 
-    assert lock_rows(locks)[0].name == "/l/30"
+    assert lock_rows(sorted(locks, key=rank_lock))[0].name == "/l/30"
+
+
+def test_folded_row_is_a_whole_family_and_never_a_shared_stem():
+    names = [b"/tenants/%d/billing" % number for number in range(185)] + [b"/a", b"/b", b"/c"]
+
+    assert [row.name for row in lock_rows([equivalent(names)], 2)] == [
+        "/tenants/*/billing (185)",
+        "(3 others)",
+    ]
 
 
 def test_equivalent_locks_are_folded_without_a_report_for_each(monkeypatch):
@@ -150,25 +161,50 @@ def test_hostile_and_wide_names_keep_the_columns_aligned(width, encoding):
     for line in lines:
         assert line.isprintable()
         assert line.encode(encoding)
-        assert cell_len(line) == len(heading) or width == 140
         assert cell_len(line) <= width
         assert cell_len(line[: line.rindex("blocking")]) == heading.index("STATUS")
 
 
+def a_sampled_lock(name, waiters=0, **fields):
+    trace = a_trace(*((float(at), 59 - at % 20) for at in range(42)))
+    return replace(a_lock_report(a_lock(name, waiters=waiters), trace=trace), **fields)
+
+
 @pytest.mark.parametrize(
-    ("width", "columns", "lease", "is_name_whole"),
+    ("width", "name", "columns"),
     [
-        (140, "TTL HISTORY,RESETS,HELD,WAITERS,KIND", "32698f1c0a1b2c3d", True),
-        (90, "TTL HISTORY,HELD,WAITERS", "32698f1c0a1b2c3d", True),
-        (80, "HISTORY,HELD,WAITERS", "…1b2c3d", True),
-        (70, "HISTORY,HELD,WAITERS", "…1b2c3d", False),
+        (140, "/my-lock/orders-archive", "LEASE,TTL,TTL HISTORY,RESETS,RELEASES"),
+        (80, "/my-lock/", "LEASE,TTL,TTL HISTORY"),
+        (80, "/my-lock/orders", "LEASE,TTL HISTORY"),
+        (80, "/tenants/007/billing-run", "LEASE,HISTORY"),
+        (62, "/my-lock/orders", "LEASE"),
     ],
 )
-def test_narrow_terminal_drops_detail_in_order(width, columns, lease, is_name_whole):
-    name = "/my-lock/orders-archive"
-    trace = a_trace(*((float(at), 59 - at % 20) for at in range(42)))
-    heading, row = table(a_report(a_lock_report(a_lock(name.encode()), trace=trace)), width)
+def test_narrow_terminal_keeps_the_name_and_the_lease_whole(width, name, columns):
+    heading, row = table(a_report(a_sampled_lock(name.encode())), width)
 
-    assert ",".join(re.split(" {2,}", heading)) == f"LOCK,STATUS,LEASE,TTL,{columns}"
-    assert row.split()[2] == lease
-    assert (row.split()[0] == name) == is_name_whole
+    assert ",".join(re.split(" {2,}", heading)) == f"LOCK,STATUS,{columns},HELD,WAITERS"
+    assert row.split()[0:3:2] == [name, "32698f1c0a1b2c3d"]
+
+
+@pytest.mark.parametrize("width", [80, 100, 140])
+@pytest.mark.parametrize("name", [b"/my-lock/", b"/my-lock/orders", b"/tenants/007/billing"])
+def test_columns_stay_put_while_the_cells_fill(name, width):
+    frames = (
+        a_lock_report(a_lock(name), a_verdict(VerdictKind.UNDETERMINED)),
+        a_healthy_lock(name),
+        a_sampled_lock(name),
+        a_sampled_lock(name, waiters=5, gave_up_earlier=37),
+    )
+    tables = [table(a_report(lock), width) for lock in frames]
+
+    assert len({heading for heading, _ in tables}) == 1
+    assert tables[-1][1].endswith("  5, 37 gave up")
+
+
+def test_kind_is_shown_only_if_the_kinds_differ():
+    def heading(*locks):
+        return table(a_report(*locks), 140)[0]
+
+    assert "KIND" in heading(a_leak(), an_election())
+    assert "KIND" not in heading(a_leak()) + heading(an_election())
