@@ -4,9 +4,14 @@ from __future__ import annotations
 
 import contextlib
 
+from msgspec.structs import replace
+
 from lockdoctor.analysis.notes import EmptyPrefix, KeysOutside, SimilarPrefix, suggest_prefixes
 from lockdoctor.errors import AccessDeniedError
 from lockdoctor.interfaces import Cluster
+
+MAX_KEYS_TO_COMPLETE = 10_000
+"""To find the oldest key under a prefix, etcd loads all of them."""
 
 
 async def check_empty_prefix(prefix: bytes, cluster: Cluster) -> EmptyPrefix | SimilarPrefix:
@@ -18,8 +23,24 @@ async def check_empty_prefix(prefix: bytes, cluster: Cluster) -> EmptyPrefix | S
                 # Keys created under the prefix since it was read are no sign of a typo.
                 key_count -= await cluster.count_keys(prefix)
             if key_count > 0:
-                return SimilarPrefix(prefix=prefix, similar=similar, keys=key_count)
+                note = SimilarPrefix(prefix=prefix, similar=similar, keys=key_count)
+                return await _complete_last_segment(note, cluster)
     return EmptyPrefix(prefix)
+
+
+async def _complete_last_segment(note: SimilarPrefix, cluster: Cluster) -> SimilarPrefix:
+    """Extend a suggestion that ends in the middle of a name: /app/ instead of /ap."""
+    if note.similar.endswith(b"/") or note.keys > MAX_KEYS_TO_COMPLETE:
+        return note
+    revision = (await cluster.read_revision(note.similar)).revision
+    oldest = await cluster.oldest_keys(note.similar, revision)
+    if oldest is None or not oldest.keys:
+        return note
+    rest, slash, _ = oldest.keys[0].key.removeprefix(note.similar).partition(b"/")
+    completed = note.similar + rest + slash
+    if completed == note.prefix:  # a key was created under it in the meantime
+        return note
+    return replace(note, similar=completed, keys=await cluster.count_keys(completed))
 
 
 async def count_keys_outside(cluster: Cluster) -> KeysOutside | None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import re
+from itertools import groupby
 
 import pytest
 
@@ -23,7 +24,7 @@ def _plain(text: str) -> str:
 
 def _drawn(*steps: tuple[float, float]) -> str:
     err = io.StringIO()
-    with display_progress(err, is_terminal=True, hint="[Enter] ends it") as bar:
+    with display_progress(err, is_terminal=True, window_s=60.0, hint="[Enter] ends it") as bar:
         for elapsed_s, total_s in steps:
             bar.update(ScanProgress(elapsed_s=elapsed_s, total_s=total_s))
     return err.getvalue()
@@ -37,20 +38,28 @@ def test_bar_shows_elapsed_and_total_time_and_is_erased() -> None:
     assert drawn.rstrip().endswith("\x1b[2K")
 
 
-def test_bar_never_moves_backward() -> None:
-    """Small changes to the estimate are hidden, and a large one slows the bar down."""
-    shown = re.findall(
-        r"(━*)\S* *\S*━* (\d+)s of about (\d+)s",
-        _plain(
-            _drawn(
-                (0.0, 40.0), (10.0, 41.5), (20.0, 39.0), (30.0, 60.0), (59.0, 60.0), (62.0, 60.0)
-            )
-        ),
-    )
-    totals = [int(total) for *_, total in shown]
-    lengths = [len(bar) for bar, *_ in shown]
+def _totals(*steps: tuple[float, float]) -> list[str]:
+    """Return each total that the bar shows, once."""
+    shown = re.findall(r"\ds(?: of|,) (.*?) \[Enter", _plain(_drawn(*steps)))
+    return [total for total, _ in groupby(shown)]
 
-    assert [total for n, total in enumerate(totals) if total != totals[n - 1]] == [40, 60, 62]
+
+def test_estimate_that_keeps_growing_gives_way_to_the_window_once() -> None:
+    steps = [(float(at), max(10.0, at + 3.0)) for at in range(63)]
+
+    assert _totals(*steps) == ["about 10s", "at most 60s", "finishing"]
+
+
+def test_estimate_settles_at_first_ignores_jitter_and_may_fall() -> None:
+    steps = (0.0, 3.0), (1.0, 40.0), (10.0, 41.5), (15.0, 39.0), (20.0, 25.0), (26.0, 26.0)
+
+    assert _totals(*steps) == ["about 3s", "about 40s", "about 25s"]
+
+
+def test_bar_never_moves_backward() -> None:
+    drawn = _plain(_drawn((10.0, 40.0), (30.0, 40.0), (31.0, 60.0), (59.0, 60.0), (62.0, 60.0)))
+    lengths = [len(bar) for bar in re.findall(r"TTLs (━*)", drawn)]
+
     assert lengths == sorted(lengths)
 
 

@@ -58,7 +58,10 @@ def test_lock_acquired_during_scan_is_not_suggested_as_similar_prefix(after_s: f
     [
         *((text, b"/my-lock/") for text in (b"my-lock", b"my-lock/", b"/my-lock//", b"/My-Lock/")),
         *((text, b"/my-lock/") for text in (b"/my-lock/*", b" /my-lock/", b"'/my-lock/'")),
-        *((text, b"/my-lock/") for text in (b"%2Fmy-lock%2F", b"/my-lock/694d71ddacfda227")),
+        *(
+            (text, b"/my-lock/")
+            for text in (b"/my-l/", b"%2Fmy-lock%2F", b"/my-lock/694d71ddacfda227")
+        ),
     ],
 )
 def test_mistyped_prefix_gets_suggestion_and_unknown_status(prefix: bytes, similar: bytes) -> None:
