@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator, Sequence
 
 from lockdoctor.analysis.report import Report
@@ -65,7 +66,10 @@ def _is_remark(change: Change) -> bool:
 
 def _lead_lines(change: Change, message: Message) -> Iterator[str]:
     """Yield the headline, which names the cluster, and the facts behind it."""
-    where = f" on {safe(message.cluster)}" if message.cluster else ""
+    cluster = message.cluster
+    if re.fullmatch(r"[^,]+:\d+(,[^,]+:\d+)+", cluster):  # unnamed: one endpoint identifies it
+        cluster = cluster.partition(",")[0]
+    where = f" on {safe(cluster)}" if cluster else ""
     notification, finding = change.notification, change.notification.finding
     since = format_past_time(change.since_at, message.at)
     word = (
@@ -88,6 +92,9 @@ def _lead_lines(change: Change, message: Message) -> Iterator[str]:
         yield f"{change.label}{where}: {notification.text.rstrip('.')} ({word})"
         if finding is None:  # an etcd alarm has a remedy instead of a command
             yield from notification.steps
+        elif notification.source_lock is not None:
+            name = brief_name(notification.source_lock)
+            yield f"Waiters on {name} give up without closing their sessions."
 
 
 def _resolved_text(change: Change) -> str:

@@ -27,6 +27,7 @@ from lockdoctor.check.summary import (
 )
 from lockdoctor.evidence.cluster_changes import Disruption, LeaderEnded, RegistrationsEnded
 from lockdoctor.evidence.groups import LocksPileUp, RegisteredRepeatedly
+from lockdoctor.evidence.sessions import SessionLeak
 from lockdoctor.locks.alarms import KNOWN_ALARMS
 from lockdoctor.locks.policy import is_under_prefix
 from lockdoctor.model.verdict import VerdictKind
@@ -88,6 +89,7 @@ def _finding_notifications(check: CheckResult) -> Iterator[Notification]:
     for finding in check.effective_findings:
         subject, lock_name = _identify(finding, check.report)
         description, steps = finding_text(finding, check.report), tuple(_next_steps(finding, check))
+        leaks = (fact for fact in finding.verdict.evidence if isinstance(fact, SessionLeak))
         yield Notification(
             subject=subject,
             severity=Health(finding.verdict.severity),
@@ -97,6 +99,7 @@ def _finding_notifications(check: CheckResult) -> Iterator[Notification]:
             description=description,
             steps=steps,
             finding=finding,
+            source_lock=next((name for leak in leaks for name in leak.locks), None),
         )
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from lockdoctor.check.health import Health
 from lockdoctor.check.notify_state import (
     REANNOUNCE_GROWTH_FACTOR,
@@ -89,3 +91,27 @@ def test_ongoing_incident_sends_one_reminder_for_all_locks() -> None:
 
     assert recipient.check(4 * HOUR, *orders(*range(1, 11))) == []
     assert recipient.check(5 * HOUR, *orders(*range(1, 12))).count("reminder") == 10
+
+
+def a_session_leak(source_lock: bytes | None, severity: Health = Health.WARNING) -> Notification:
+    subject = subject_of(VerdictKind.LEAKED_SESSION, None)
+    return Notification(subject=subject, severity=severity, text="leak", source_lock=source_lock)
+
+
+@pytest.mark.parametrize("first", [0, 1], ids=["lock first", "sessions first"])
+def test_lock_and_its_session_leak_notify_once_until_one_escalates(first: int) -> None:
+    lock, sessions = both = a_notification(b"/reserve"), a_session_leak(b"/reserve")
+    recipient = Recipient()
+
+    assert recipient.check(0, both[first]) == ["new"]
+    assert recipient.check(MINUTE, lock, sessions) == []
+    assert recipient.check(2 * MINUTE, lock, a_session_leak(None)) == []
+    assert recipient.check(3 * MINUTE, lock, a_session_leak(None, Health.CRITICAL)) == ["worse"]
+
+
+@pytest.mark.parametrize("source_lock", [None, b"/other"])
+def test_session_leak_from_elsewhere_is_its_own_incident(source_lock: bytes | None) -> None:
+    recipient, lock = Recipient(), a_notification(b"/reserve")
+    recipient.check(0, lock)
+
+    assert recipient.check(MINUTE, lock, a_session_leak(source_lock)) == ["new"]
