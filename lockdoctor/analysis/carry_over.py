@@ -110,6 +110,7 @@ def advance_prior_runs(run: RunRecord, prior_runs: PriorRuns) -> PriorRuns:
             first_answered_at=seen.first_answered_at,
             last_asked_at=seen.last_asked_at,
             held_first_answered_at=seen.held_first_answered_at,
+            waited_until_at=seen.waited_until_at,
         )
         for seen in backdate_holds(run, prior_runs.holds).holds
     }

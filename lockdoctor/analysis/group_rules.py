@@ -78,9 +78,9 @@ def detect_lock_pile_ups(
     families: dict[LockId, list[_UnclearedLock]] = defaultdict(list)
     for candidate in uncleared:
         families[family_of(candidate.lock_id)].append(candidate)
-    # A single release during the run shows that the family's locks are not just piling up.
+    # A single hold that ends during the run shows that the family's locks are not just piling up.
     for report in reports:
-        if report.is_released or report.activity.releases:
+        if report.is_released or report.activity.ends:
             families.pop(family_of(report.lock.id), None)
     verdicts, piled_up = [], set[Hold]()
     for family, members in families.items():

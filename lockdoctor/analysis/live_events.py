@@ -17,16 +17,15 @@ from lockdoctor.evidence.cluster_changes import (
     DisruptionKind,
     LeaderEnded,
 )
-from lockdoctor.evidence.queue import EndOfHold
-from lockdoctor.inference.hold_end import classify_hold_end
-from lockdoctor.inference.queue_activity import EndedHold, KeyMove, Move, Queues, apply_event
+from lockdoctor.evidence.queue import Ending
+from lockdoctor.inference.queue_activity import KeyMove, Move, Queues, apply_event
 from lockdoctor.inference.renewals import RenewalTrace
 from lockdoctor.inference.watch_events import KeyDeleted, KeyPut, WatchEvent, WatchGap
 from lockdoctor.locks.leases import NO_LEASE, LeaseId
-from lockdoctor.locks.locks import CONTENDED_KINDS, Hold, Lock, LockId
+from lockdoctor.locks.locks import CONTENDED_KINDS, Lock, LockId
 from lockdoctor.locks.policy import Policy
 from lockdoctor.locks.recipes.grouping import build_released_lock
-from lockdoctor.model.prior_runs import PriorHold
+from lockdoctor.model.prior_runs import PriorHold, PriorRuns
 
 
 class EventKind(enum.Enum):
@@ -44,9 +43,9 @@ class EventKind(enum.Enum):
     HANDED_OVER = "handed-over"
     """A waiter became the holder."""
     RELEASED = "released"
-    """A client deleted the holder's key; its lease still existed afterward."""
+    """A client unlocked, or closed its session."""
     REVOKED = "revoked"
-    """The holder's lease was revoked before its TTL ran out."""
+    """lockdoctor force-released the holder."""
     EXPIRED = "expired"
     """The holder's lease expired, because the client had stopped renewing it."""
     ENDED = "ended"
@@ -126,12 +125,11 @@ _KIND_BY_MOVE = {
     Move.REWRITTEN: EventKind.WRITTEN_AGAIN,
 }
 
-_KIND_BY_END = {
-    EndOfHold.DELETED: EventKind.RELEASED,
-    EndOfHold.DELETED_WITH_OTHERS: EventKind.RELEASED,
-    EndOfHold.REVOKED: EventKind.REVOKED,
-    EndOfHold.EXPIRED: EventKind.EXPIRED,
-    EndOfHold.UNKNOWN: EventKind.ENDED,
+_KIND_BY_ENDING = {
+    Ending.RELEASED: EventKind.RELEASED,
+    Ending.FORCE_RELEASED: EventKind.REVOKED,
+    Ending.EXPIRED: EventKind.EXPIRED,
+    Ending.UNKNOWN: EventKind.ENDED,
 }
 
 
@@ -152,7 +150,7 @@ class LockEventTranslator:
         self,
         watch_events: Sequence[WatchEvent],
         traces: Mapping[LeaseId, RenewalTrace],
-        prior_holds: Mapping[Hold, PriorHold],
+        prior_runs: PriorRuns,
         flush_until: float,
     ) -> Iterator[LockEvent]:
         """
@@ -164,7 +162,7 @@ class LockEventTranslator:
         Args:
             watch_events: All events since the snapshot, including those of earlier calls.
             traces: The renewal traces of the leases.
-            prior_holds: When earlier runs saw the keys that are in the snapshot.
+            prior_runs: What earlier runs saw of the keys that are in the snapshot.
             flush_until: An end that was seen by this time is yielded even if its cause is unknown.
         """
         for event in watch_events[self._consumed_count :]:
@@ -175,7 +173,7 @@ class LockEventTranslator:
         while self._pending:
             event, move = self._pending[0]
             # Every move but the end of a hold maps directly to an event kind.
-            kind = _KIND_BY_MOVE.get(move.move) or self._classify_end(event, move, traces)
+            kind = _KIND_BY_MOVE.get(move.move) or self._describe_end(move, traces, prior_runs)
             # ENDED means that the cause is still unknown; a later lease sample may show it.
             if kind is EventKind.ENDED and event.seen_at > flush_until:
                 return
@@ -184,16 +182,16 @@ class LockEventTranslator:
             lock = build_released_lock(move.queue, self._policy)
             # Only locks and elections get events.
             if lock.kind in CONTENDED_KINDS:
-                yield _build_event(event, move, kind, lock.id, prior_holds.get(move.key.hold))
+                yield _build_event(event, move, kind, lock.id, prior_runs.holds.get(move.key.hold))
 
-    def _classify_end(
-        self, event: KeyPut | KeyDeleted, move: KeyMove, traces: Mapping[LeaseId, RenewalTrace]
+    def _describe_end(
+        self, move: KeyMove, traces: Mapping[LeaseId, RenewalTrace], prior_runs: PriorRuns
     ) -> EventKind:
-        """Return how a hold ended: released, revoked, expired, or just ENDED if that is unknown."""
-        # A revoke or an expiry never deletes keys of several leases in one revision; a client did.
-        with_others = event.revision in self._queues.multi_lease_revisions
-        ended = EndedHold(move.key, event.seen_at, with_others=with_others)
-        return _KIND_BY_END[classify_hold_end(ended, traces.get(move.key.lease_id))]
+        """Return the kind of event for a hold that ended."""
+        ended = self._queues.states[move.queue].ended.get(move.key.hold)
+        if ended is None:  # a key of another lock, which only blocked this one
+            return EventKind.ENDED
+        return _KIND_BY_ENDING[self._queues.decide_end(ended, traces, prior_runs.forced).how.ending]
 
 
 def _build_event(

@@ -1,49 +1,25 @@
-"""Bound the duration of holds that an earlier run saw and that have since ended."""
+"""Find the holds that earlier runs saw and that have since ended, and bound their lengths."""
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Iterator
 from functools import cached_property
+from itertools import islice
 from typing import NamedTuple
 
+from lockdoctor.evidence.queue import EndOfHold
 from lockdoctor.history.database.columns import decode_lock_id, decode_prefixes
 from lockdoctor.history.database.queries import Row
+from lockdoctor.history.ownership import KEY_RANGE_END
 from lockdoctor.history.run_writer import RunWriter
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.locks.locks import LockId
-from lockdoctor.model.hold_lengths import MAX_WATCH_JITTER_S
+from lockdoctor.inference.hold_end import EndFacts, decide_ending
+from lockdoctor.locks.leases import NO_LEASE
+from lockdoctor.locks.locks import Hold
+from lockdoctor.model.hold_lengths import PastHold
+from lockdoctor.model.run_record import RunRecord
 
 MAX_EARLIER_RUNS = 500
 """How many earlier runs are searched to narrow down when a hold began and ended."""
-
-
-class BoundedHold(NamedTuple):
-    """A hold that an earlier run saw and this run did not. Times are on this run's clock."""
-
-    lock: LockId
-    seen_from: tuple[int, float]
-    """When a run first saw its key, as (stored clock ID, timestamp on that clock)."""
-    is_released: bool | None
-    """
-    True if a client released it; False if its lease expired or lockdoctor force-released it; None
-    if unknown.
-    """
-    is_counted: bool
-    """
-    Whether an earlier run already counted it. That happens when a run that still saw the key was
-    stored late.
-    """
-    ended_by: float
-    """The latest time at which it can have ended."""
-    at_most_s: float
-    """
-    Upper bound of its duration. For a hold older than the history, this counts from the first run
-    that saw it.
-    """
-    held_until: float
-    """The last time at which it provably still existed."""
-    at_least_s: float
-    """Lower bound of its duration, up to `held_until`."""
 
 
 class _EarlierRun(NamedTuple):
@@ -54,54 +30,54 @@ class _EarlierRun(NamedTuple):
     ended_at: float
 
 
-def bound_ended_holds(
-    writer: RunWriter, rows: Iterable[Row], live_leases: Container[LeaseId]
-) -> Iterator[BoundedHold]:
+def find_missing_holds(writer: RunWriter, last_run_id: int, run: RunRecord) -> Iterator[PastHold]:
     """
-    Yield a hold with duration bounds for each row of the query `collect_ended_holds`.
-
-    Rows dated after this run come from a wrong clock, and are skipped.
+    Yield the holds that ended between earlier runs and this one.
 
     Args:
-        live_leases: Leases that still existed after the keys were found missing. An expiry deletes
-            a lease together with its keys, so a key on such a lease was deleted by a client.
+        last_run_id: The previous run over the same prefixes; 0 if there is none.
     """
-    runs = _EarlierRuns(writer)
+    candidates = writer.run_sql(
+        "ended_holds",
+        last_run_id=last_run_id,
+        first_key=min(run.prefixes),
+        last_key=max(run.prefixes) + KEY_RANGE_END,  # sorts after the keys under that prefix
+    ).fetchall()
+    # The query selects one key range, which can include keys between the prefixes.
+    rows = [row for row in candidates if row["key"].startswith(run.prefixes)]
+    if not rows:
+        return
+    # The leases that existed when the run first read the keys, or later.
+    live_leases = {NO_LEASE, *(seen.lease_id for seen in run.holds)}
+    live_leases.update(run.listed.lease_ids if run.listed else ())
+    quiet = writer.run_sql("no_expiry_since", state=run.expiries_after).fetchone()
+    runs, timeline = _EarlierRuns(writer), writer.timeline
     for row in rows:
-        last_at = writer.timeline.translate(row["last_clock_id"], row["last_asked_at"])
-        held_at = writer.timeline.translate(row["held_clock_id"], row["held_first_answered_at"])
-        if max(last_at, held_at) <= writer.ended_at:
-            hold = _bound_hold(writer, runs, row)
-            is_unlocked = hold.is_released is None and row["lease_id"] in live_leases
-            yield hold._replace(is_released=True) if is_unlocked else hold
-
-
-def _bound_hold(writer: RunWriter, runs: _EarlierRuns, row: Row) -> BoundedHold:
-    """Bound when a hold began and ended, from its row and the runs around it."""
-    timeline = writer.timeline
-    held_from = row["held_clock_id"], row["held_first_answered_at"]
-    until = row["last_clock_id"], row["last_asked_at"]
-    ended_by = runs.ended_by(row)
-    if row["end_clock_id"] is not None:  # an etcd watch saw the key's deletion
-        ended_by = min(ended_by, timeline.latest(row["end_clock_id"], row["ended_at"]))
-        until = row["end_clock_id"], row["ended_at"] - MAX_WATCH_JITTER_S
-    began_after = [runs.began_after(row["key"], timeline.earliest(*held_from))]
-    # before_* is the last time at which the cluster's revision was below the key's create revision.
-    if row["before_clock_id"] is not None:
-        began_after.append(timeline.earliest(row["before_clock_id"], row["before_asked_at"]))
-    lower_bounds = [timestamp for timestamp in began_after if timestamp is not None]
-    seen_from = row["first_clock_id"], row["first_answered_at"]
-    last_run = {"lineage_id": writer.shared_params["lineage_id"], "run_id": row["last_run_id"]}
-    return BoundedHold(
-        lock=decode_lock_id(row["lock_name"], row["recipe"]),
-        seen_from=seen_from,
-        is_released=None if row["is_released"] is None else bool(row["is_released"]),
-        is_counted=bool(row["is_counted"]),
-        ended_by=ended_by,
-        at_most_s=max(0.0, ended_by - max(lower_bounds, default=timeline.earliest(*seen_from))),
-        held_until=timeline.earliest(*until),
-        at_least_s=timeline.min_elapsed_s(held_from, until, last_run),
-    )
+        held_from = row["held_clock_id"], row["held_first_answered_at"]
+        until = row["last_clock_id"], row["last_asked_at"]
+        if max(timeline.translate(*held_from), timeline.translate(*until)) > writer.ended_at:
+            continue  # a wrong clock dated it after this run
+        facts = EndFacts(gone_at=runs.ended_by(row))
+        if not row["may_be_forced"]:
+            facts = facts._replace(
+                lease_lived_on=row["lease_id"] in live_leases,
+                # The key must still have existed when the count was first read.
+                no_lease_expired=bool(quiet and quiet[0] <= row["last_first_revision"]),
+            )
+        how = decide_ending(facts)
+        last_run = {"lineage_id": writer.shared_params["lineage_id"], "run_id": row["last_run_id"]}
+        at_least_s = timeline.min_elapsed_s(held_from, until, last_run)
+        began_after = runs.began_after(row)
+        yield PastHold(
+            lock=decode_lock_id(row["lock_name"], row["recipe"]),
+            hold=Hold(row["key"], row["create_revision"]),
+            ending=how.ending,
+            ended_at=facts.gone_at,
+            at_least_s=at_least_s,
+            at_most_s=None if began_after is None else max(at_least_s, facts.gone_at - began_after),
+            was_reported=bool(row["was_reported"]),
+            was_unlocked=how is EndOfHold.DELETED,
+        )
 
 
 class _EarlierRuns:
@@ -143,11 +119,18 @@ class _EarlierRuns:
                 ended_by = min(ended_by, earlier_run.ended_at)
         return ended_by
 
-    def began_after(self, key: bytes, held_at: float) -> float | None:
-        """Return the start of the last run that covered `key` and ended before `held_at`."""
+    def began_after(self, row: Row) -> float | None:
+        """Return a time at which a hold had not begun yet; None if it is older than the history."""
+        timeline = self._writer.timeline
+        held_at = timeline.earliest(row["held_clock_id"], row["held_first_answered_at"])
+        # The start of the last run that covered the key, and did not see it as the holder.
         starts = (
             earlier_run.started_at
             for earlier_run in self._newest_first
-            if earlier_run.ended_at < held_at and key.startswith(earlier_run.prefixes)
+            if earlier_run.ended_at < held_at and row["key"].startswith(earlier_run.prefixes)
         )
-        return next(starts, None)
+        bounds = list(islice(starts, 1))
+        # before_* is the last time at which the cluster's revision was below the key's.
+        if row["before_clock_id"] is not None:
+            bounds.append(timeline.earliest(row["before_clock_id"], row["before_asked_at"]))
+        return max(bounds, default=None)

@@ -9,6 +9,7 @@ from typing import Any, TextIO
 from msgspec.structs import asdict
 
 from lockdoctor.evidence.cluster_changes import ClusterChange
+from lockdoctor.evidence.queue import Ending
 from lockdoctor.formatting import (
     safe,
 )
@@ -130,6 +131,8 @@ def _json_fields(name: str, value: Any) -> dict[str, Any]:
 def _json_fields_by_type(name: str, value: Any) -> dict[str, Any]:
     if isinstance(value, bytes):
         return text_and_base64(name, value)
+    if isinstance(value, Ending):
+        return {name: value.value}
     if isinstance(value, enum.Enum):
         return {name: value.name.lower()}
     if isinstance(value, str):

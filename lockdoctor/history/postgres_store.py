@@ -95,7 +95,7 @@ class PostgresHistory(AbstractContextManager["PostgresHistory"]):
 
         def note(connection: PostgresConnection) -> None:
             connection.run_sql("lock", what=encode_id(cluster_id))
-            save_run.store_force_released(connection, self._anchor.wall_at, cluster_id, freed)
+            save_run.store_force_released(connection, self._anchor, cluster_id, freed)
 
         self._run_with_retry(note)
 

@@ -1,12 +1,13 @@
-"""Work out how a hold ended: by an unlock, a revoke or the expiry of its lease."""
+"""Decide how a hold ended. Every report, event and stored record takes its answer from here."""
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 from lockdoctor.evidence.queue import EndOfHold
-from lockdoctor.inference.queue_activity import EndedHold
 from lockdoctor.inference.renewals import RenewalTrace
 from lockdoctor.inference.sample_schedule import is_overdue
-from lockdoctor.locks.leases import LeaseNotFound, LeaseSample
+from lockdoctor.locks.leases import LeaseNotFound
 
 MAX_REVOKE_DELAY_S = 3.0
 """
@@ -18,10 +19,37 @@ When 4,800 leases expired at once, etcd 3.4 and 3.5 revoked the last of them thr
 MAX_EVENT_DELAY_S = 1.0
 """How long a watch usually takes, at most, to deliver a deletion."""
 
+MAX_BRIEF_HOLD_S = 1.0
+"""
+A key that is deleted within this time of being written cannot have expired.
 
-def classify_hold_end(ended: EndedHold, trace: RenewalTrace | None) -> EndOfHold:
+etcd grants at least two seconds, and clients renew after a third of the TTL. So a hold of a few
+milliseconds counts as released without a sample of its lease.
+"""
+
+
+class EndFacts(NamedTuple):
+    """What is known about the deletion of a holder's key. Every default means "not known"."""
+
+    gone_at: float
+    """When the key was found gone."""
+    was_forced: bool = False
+    """lockdoctor force-released the hold."""
+    lease_lived_on: bool = False
+    """The lease still existed afterward, or the key had none."""
+    with_others: bool = False
+    """The same write deleted keys of other leases, which a revoke or an expiry never does."""
+    no_lease_expired: bool = False
+    """The leader's count of expired leases stood still from before the deletion until after it."""
+    lived_s: float | None = None
+    """How long the key existed."""
+    trace: RenewalTrace | None = None
+    """The samples of the key's lease."""
+
+
+def decide_ending(facts: EndFacts) -> EndOfHold:
     """
-    Return how a hold ended, given its key's deletion and the samples of its lease.
+    Return how a hold ended.
 
     To a watch, a key that a client deleted looks the same as one that etcd deleted with its lease.
     The lease shows the difference: whether it still exists afterwards, or when it vanished.
@@ -29,68 +57,35 @@ def classify_hold_end(ended: EndedHold, trace: RenewalTrace | None) -> EndOfHold
     Source: LeaseRevoke in etcd's server/lease/lessor.go deletes a lease and its keys in one
     revision.
     """
-    # The same write deleted keys of other leases, which a revoke or an expiry never does.
-    if ended.with_others:
+    if facts.was_forced:  # comes first, because it deletes the key just as a client does
+        return EndOfHold.FORCE_RELEASED
+    if facts.with_others:
         return EndOfHold.DELETED_WITH_OTHERS
-    if trace is None or trace.last is None:
-        return EndOfHold.UNKNOWN
-    # `trace.last` is the last sample that found the lease. It came after the deletion, so a client
-    # deleted only the key.
-    if trace.last.asked_at > ended.seen_at:
+    if facts.lease_lived_on:
         return EndOfHold.DELETED
-    # Nothing is proven if no sample found the lease gone, or if it was gone well before its key was
-    # deleted, which means corrupt data.
-    if not trace.is_gone or _outlived_lease(ended, trace):
-        return EndOfHold.UNKNOWN
-    # The lease was gone before its deadline.
-    if trace.was_revoked:
-        return EndOfHold.REVOKED
-    return EndOfHold.EXPIRED if _ended_at_deadline(ended, trace, trace.last) else EndOfHold.UNKNOWN
+    if facts.trace and (how := _read_samples(facts.trace, facts.gone_at)):
+        return how
+    is_brief = facts.lived_s is not None and facts.lived_s <= MAX_BRIEF_HOLD_S
+    return EndOfHold.RELEASED if is_brief or facts.no_lease_expired else EndOfHold.UNKNOWN
 
 
-def was_released(ended: EndedHold, trace: RenewalTrace | None) -> bool | None:
-    """
-    Return True if a client ended the hold, False if its lease expired, and None if unknown.
-
-    If the samples do not show how the hold ended, compare the time of the deletion with the lease's
-    deadline. `trace.last_refresh` bounds when the lease was last granted or renewed.
-    """
-    how = classify_hold_end(ended, trace)
-    if how is not EndOfHold.UNKNOWN:
-        return how is not EndOfHold.EXPIRED
-    if trace is None or trace.last is None or trace.last_refresh is None:
+def _read_samples(trace: RenewalTrace, gone_at: float) -> EndOfHold | None:
+    """Return what a lease's samples show about the deletion of its key; None if nothing."""
+    last, refresh = trace.last, trace.last_refresh
+    if last is None or refresh is None:
         return None
-    # A key that is deleted well after its lease was gone means corrupt data, and proves nothing.
-    if _outlived_lease(ended, trace):
-        return None
-    # The key was deleted before the lease could have expired.
-    if ended.seen_at < trace.last_refresh.earliest + trace.last.granted_ttl_s:
-        return True
-    # No sample found the lease gone, but an overdue client's key vanished at the deadline.
-    has_expired = not trace.is_gone and _ended_at_deadline(ended, trace, trace.last)
-    return False if has_expired else None
-
-
-def _outlived_lease(ended: EndedHold, trace: RenewalTrace) -> bool:
-    """Return whether the key outlived its lease, which happens only if etcd's data is corrupt."""
-    missing_at = (
-        sample.answered_at for sample in trace.samples if isinstance(sample, LeaseNotFound)
-    )
-    return any(ended.seen_at - answered_at > MAX_EVENT_DELAY_S for answered_at in missing_at)
-
-
-def _ended_at_deadline(ended: EndedHold, trace: RenewalTrace, last: LeaseSample) -> bool:
-    """
-    Return whether the key was deleted when its lease's last known TTL ran out.
-
-    The client must also have been overdue. One that renewed on time might have renewed again after
-    the last sample, and then released the lock just when the earlier TTL would have run out.
-    """
-    if trace.last_refresh is None:
-        return False
+    # `last` is the last sample that found the lease. One that has run out may be half revoked.
+    if last.asked_at > gone_at and last.remaining_ttl_s >= 0:
+        return EndOfHold.DELETED
+    missing = (sample for sample in trace.samples if isinstance(sample, LeaseNotFound))
+    if any(gone_at - sample.answered_at > MAX_EVENT_DELAY_S for sample in missing):
+        return EndOfHold.UNKNOWN  # the key outlived its lease, so etcd's data is corrupt
     # The negative shift moves forward: the deadline is the last grant or renewal plus the TTL.
-    deadline = trace.last_refresh.shifted_back(-last.granted_ttl_s)
+    deadline = refresh.shifted_back(-last.granted_ttl_s)
+    if gone_at < deadline.earliest or trace.was_revoked:
+        return EndOfHold.REVOKED if trace.was_revoked else EndOfHold.RELEASED
+    # A client that renewed on time might have renewed again after the last sample, and then
+    # released the lock just when the earlier TTL would have run out.
     was_overdue = last.remaining_ttl_s < 0 or is_overdue(trace)
-    return (
-        was_overdue and deadline.earliest <= ended.seen_at <= deadline.latest + MAX_REVOKE_DELAY_S
-    )
+    is_at_deadline = gone_at <= deadline.latest + MAX_REVOKE_DELAY_S
+    return EndOfHold.EXPIRED if was_overdue and is_at_deadline else None

@@ -1,14 +1,57 @@
-"""Statistics of how long a lock, or its family of similarly named locks, was held before."""
+"""The previous holds in a family of similarly named locks: how long each lasted, how it ended."""
 
 from __future__ import annotations
 
-import math
 import re
-from collections.abc import Iterator, Mapping
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from functools import cached_property
+from statistics import median
 
 from msgspec import Struct
+from msgspec.structs import replace
 
-from lockdoctor.locks.locks import LockId
+from lockdoctor.evidence.queue import Ending
+from lockdoctor.locks.durations import DAY_S, HOUR_S, MINUTE_S
+from lockdoctor.locks.locks import Hold, LockId
+
+MAX_WATCH_JITTER_S = 1.0
+"""How much the delivery delays of two events on one watch are assumed to differ, at most."""
+
+MAX_BOUNDS_GAP_S = HOUR_S
+"""Bounds that are further apart than this measure the pauses between runs, not the hold."""
+
+MAX_EXAMPLE_S = 3 * HOUR_S
+"""
+A longer hold sets no example, even if it was released.
+
+A session that never unlocked often releases the lock by accident, days later, when it next uses it.
+So does a leader at each deploy. Jobs this long need a max_hold.
+"""
+
+MIN_EXAMPLES = 3
+"""How many examples show that a lock guards jobs. One or two can be deploys or revoked leaks."""
+
+USUAL_FACTOR = 2
+"""The usual length is this multiple of the shortest of the MIN_EXAMPLES longest examples."""
+
+MIN_FREE_RUNS = 2
+"""How many runs must find a lock free to show that its reported hold was not a recurring leak."""
+
+MIN_LONG_HOLD_S = 4 * MINUTE_S
+"""Two checks from cron see a hold of this length."""
+
+RECENT_LONG_HOLDS = 5
+"""The usual length applies only while one of this many latest long holds was released."""
+
+MIN_HOLDS = 20
+"""How many released holds are needed before a report quotes their lengths."""
+
+KEPT_LATEST = 10
+"""How many of a family's latest holds of each ending are kept."""
+
+KEPT_HOURS = 5
+"""A release is kept from each of this many latest hours that had one."""
 
 _ID_PATTERN = re.compile(
     rb"""
@@ -35,37 +78,182 @@ def family_pattern(name: bytes) -> bytes:
     return _ID_PATTERN.sub(b"*", name)
 
 
-class HoldRecord(Struct, frozen=True, kw_only=True):
-    """
-    Statistics of the previous holds in a lock family. Their size does not grow with the holds.
+class PastHold(Struct, frozen=True, kw_only=True):
+    """One hold that has ended."""
 
-    Holds that expired, or that lockdoctor force-released, were restarts or leaks, and do not count
-    toward any length. A hold that is older than the history counts from the first run that saw it.
-    """
+    lock: LockId
+    hold: Hold
+    ending: Ending
+    ended_at: float
+    """When a run found it gone."""
+    at_least_s: float
+    at_most_s: float | None
+    """None if it began before the history."""
+    watch_revision: int = 0
+    """The revision of its deletion if a watch saw that; otherwise 0."""
+    was_reported: bool = False
+    """A run reported it as leaked, suspect or blocking."""
+    was_unlocked: bool = False
+    """Its lease outlived its key."""
+    free_runs: int = 0
+    """How many runs in a row then found the lock free, up to MIN_FREE_RUNS."""
+    count: int = 1
+    """How many holds it stands for: itself, and later ones like it that were not kept."""
 
-    since_at: float
-    """When a run first saw a lock of this family, as a Unix timestamp."""
-    released: int
-    """The number of holds that a client was seen to release."""
-    hours: int
-    """The number of distinct hours in which those holds ended."""
+    @property
+    def longest_s(self) -> float:
+        """Its greatest possible length, or as much of it as the history covers."""
+        return self.at_least_s if self.at_most_s is None else self.at_most_s
+
+    @property
+    def is_measured(self) -> bool:
+        """Whether both bounds are known, and close enough to tell its length."""
+        return self.at_most_s is not None and self.at_most_s - self.at_least_s <= MAX_BOUNDS_GAP_S
+
+    @property
+    def is_example(self) -> bool:
+        """Whether it shows how long the lock's jobs take."""
+        # Close looks the same as a deploy or an operator that ends a leak, and the leak returns.
+        is_trusted = self.was_unlocked or not self.was_reported or self.free_runs >= MIN_FREE_RUNS
+        is_short = self.at_most_s is not None and self.at_most_s < MAX_EXAMPLE_S
+        return self.ending is Ending.RELEASED and is_trusted and is_short
+
+
+class UsualHold(Struct, frozen=True, kw_only=True):
+    """Bounds on the lengths of some previous holds."""
+
+    holds: int
+    shortest_s: float
     longest_s: float
-    """An upper bound on the length of those holds, and of any whose end no run saw."""
-    released_after_s: float = 0.0
-    """The longest proven duration of a hold that a client is known to have released."""
-    last_ended_at: float = -math.inf
-    """When a run last found that a hold in this family had ended, in any way."""
 
-    def merge(self, other: HoldRecord) -> HoldRecord:
-        """Combine the records of two parts of the history."""
-        return HoldRecord(
-            since_at=min(self.since_at, other.since_at),
-            released=self.released + other.released,
-            hours=self.hours + other.hours,
-            longest_s=max(self.longest_s, other.longest_s),
-            released_after_s=max(self.released_after_s, other.released_after_s),
-            last_ended_at=max(self.last_ended_at, other.last_ended_at),
+
+class HoldRecord(Struct, frozen=True, dict=True):
+    """The previous holds of one lock family. Their number is bounded: see `select_kept_holds`."""
+
+    holds: tuple[PastHold, ...]
+    """Oldest first; never empty."""
+
+    @cached_property
+    def locks(self) -> frozenset[LockId]:
+        """The locks that these holds belong to."""
+        return frozenset(past.lock for past in self.holds)
+
+    @property
+    def since_at(self) -> float:
+        """How far back the record goes, as a Unix timestamp."""
+        return min(past.ended_at - past.at_least_s for past in self.holds)
+
+    @property
+    def last_ended_at(self) -> float:
+        """When a run last found that a hold had ended, in any way."""
+        return self.holds[-1].ended_at
+
+    @cached_property
+    def released(self) -> int:
+        """The number of holds that a client released."""
+        return self.released_since(0)
+
+    def released_since(self, revision: int) -> int:
+        """Count the released holds whose keys were created after a revision, at least."""
+        released = self._with_ending(Ending.RELEASED)
+        return sum(past.count for past in released if past.hold.create_revision > revision)
+
+    @property
+    def hours(self) -> int:
+        """The number of releases that lie an hour apart, at least."""
+        return len(_select_hourly(self._with_ending(Ending.RELEASED)))
+
+    @cached_property
+    def longest_s(self) -> float:
+        """An upper bound on the holds that were released, or may have been."""
+        holds = self._with_ending(Ending.RELEASED, Ending.UNKNOWN)
+        return max((past.longest_s for past in holds), default=0.0)
+
+    @cached_property
+    def examples(self) -> tuple[float, ...]:
+        """The proven lengths of the holds that set an example, longest first."""
+        lengths_s = (past.at_least_s for past in self.holds if past.is_example)
+        return tuple(sorted(lengths_s, reverse=True))
+
+    @property
+    def usual_s(self) -> float:
+        """The age up to which a hold is usual for the family; 0 with too few examples."""
+        has_enough = len(self.examples) >= MIN_EXAMPLES
+        return USUAL_FACTOR * self.examples[MIN_EXAMPLES - 1] if has_enough else 0.0
+
+    @property
+    def median_s(self) -> float | None:
+        """An estimate of the median length of the latest released holds; None without any."""
+        measured = [past for past in self._with_ending(Ending.RELEASED) if past.is_measured]
+        # A watch gives its measurement plus and minus the jitter, but never less than 0.
+        lengths_s = [
+            past.longest_s - max(MAX_WATCH_JITTER_S, (past.longest_s - past.at_least_s) / 2)
+            for past in measured[-KEPT_LATEST:]
+        ]
+        return max(0.0, median(lengths_s)) if lengths_s else None
+
+    @cached_property
+    def latest_long_holds(self) -> tuple[PastHold, ...]:
+        """The latest holds that two checks saw, or that are as long as those behind `usual_s`."""
+        min_s = min(MIN_LONG_HOLD_S, self.usual_s / USUAL_FACTOR or MIN_LONG_HOLD_S)
+        return tuple(past for past in self.holds if past.at_least_s >= min_s)[-RECENT_LONG_HOLDS:]
+
+    def measure(self, ending: Ending) -> UsualHold | None:
+        """Return bounds on the measured holds with one ending; None if there are none."""
+        measured = [past for past in self._with_ending(ending) if past.is_measured]
+        if not measured:
+            return None
+        return UsualHold(
+            holds=sum(past.count for past in measured),
+            shortest_s=min(past.at_least_s for past in measured),
+            longest_s=max(past.longest_s for past in measured),
         )
+
+    def _with_ending(self, *endings: Ending) -> list[PastHold]:
+        return [past for past in self.holds if past.ending in endings]
+
+
+def select_kept_holds(holds: Iterable[PastHold]) -> list[PastHold]:
+    """
+    Thin out a family's holds to those that a HoldRecord needs, oldest first.
+
+    These are the latest ones, and the extremes of each week, so that the record stays complete when
+    the history deletes its oldest runs. Each dropped hold adds to the `count` of an earlier one.
+    """
+    record = HoldRecord(tuple(sorted(holds, key=order_by_end)))
+    by_kind: dict[object, list[PastHold]] = defaultdict(list)
+    by_week: dict[object, list[PastHold]] = defaultdict(list)
+    for past in record.holds:
+        by_kind[past.ending].append(past)
+        by_week[past.ending, past.is_measured, past.ended_at // (7 * DAY_S)].append(past)
+    kept = [*record.latest_long_holds, *_select_hourly(by_kind[Ending.RELEASED])[:KEPT_HOURS]]
+    for alike in by_kind.values():
+        kept += alike[-KEPT_LATEST:]
+    for alike in by_week.values():
+        by_length = sorted(alike, key=lambda past: past.at_least_s)
+        kept += [alike[0], by_length[0], max(alike, key=lambda past: past.longest_s)]
+        kept += [past for past in by_length if past.is_example][-MIN_EXAMPLES:]
+    counts = dict.fromkeys((past.hold for past in kept), 0)
+    for alike in by_week.values():
+        counted_in = alike[0].hold
+        for past in alike:
+            counted_in = past.hold if past.hold in counts else counted_in
+            counts[counted_in] += past.count
+    return [replace(past, count=counts[past.hold]) for past in record.holds if past.hold in counts]
+
+
+def order_by_end(past: PastHold) -> tuple[float, int]:
+    """Return the key that sorts holds from the first to end to the last."""
+    return past.ended_at, past.hold.create_revision
+
+
+def _select_hourly(holds: list[PastHold]) -> list[PastHold]:
+    """Return the first of the holds, given oldest first, and each an hour later; newest first."""
+    hourly: list[PastHold] = []
+    for past in holds:
+        if not hourly or past.ended_at >= hourly[-1].ended_at + HOUR_S:
+            hourly.append(past)
+    return hourly[::-1]
 
 
 class HoldRecords(Mapping[LockId, HoldRecord]):
@@ -88,71 +276,3 @@ class HoldRecords(Mapping[LockId, HoldRecord]):
     def __len__(self) -> int:
         """Return the number of families."""
         return len(self._families)
-
-
-MIN_HOLDS = 20
-"""How many previous holds are needed to tell what is usual for a lock."""
-
-MAX_WATCH_JITTER_S = 1.0
-"""How much the delivery delays of two events on one watch are assumed to differ, at most."""
-
-
-class UsualHold(Struct, frozen=True, kw_only=True):
-    """
-    Bounds on the lengths of one lock's previous holds.
-
-    There are only bounds, because no sample shows exactly when a hold began or ended. A median
-    would also require storing every hold.
-    """
-
-    holds: int
-    """The number of holds that have both a lower and an upper bound."""
-    shortest_at_least_s: float
-    """Every hold that was seen lasted at least this long."""
-    longest_at_least_s: float
-    """At least one hold lasted this long."""
-    longest_at_most_s: float
-    """No hold with an upper bound lasted longer."""
-
-    @property
-    def longest_s(self) -> float:
-        """The longest hold, including those that were seen only in part."""
-        return max(self.longest_at_most_s, self.longest_at_least_s)
-
-
-class CompleteHolds(Struct, frozen=True):
-    """Statistics of the holds that one watch saw from start to end, excluding expired ones."""
-
-    holds: int
-    shortest_s: float
-    longest_s: float
-    first_end_revision: int
-    """
-    The revision at which the first one ended. Another run may have counted some of them already.
-    """
-    last_end_revision: int
-    released: int = 0
-    """How many of them a client is known to have released."""
-    longest_released_s: float = 0.0
-
-    def merge(self, other: CompleteHolds) -> CompleteHolds:
-        """Combine the statistics of two sets of holds."""
-        return CompleteHolds(
-            self.holds + other.holds,
-            min(self.shortest_s, other.shortest_s),
-            max(self.longest_s, other.longest_s),
-            min(self.first_end_revision, other.first_end_revision),
-            max(self.last_end_revision, other.last_end_revision),
-            self.released + other.released,
-            max(self.longest_released_s, other.longest_released_s),
-        )
-
-    @property
-    def bounds(self) -> UsualHold:
-        """The proven bounds on the lengths, allowing for delays in event delivery."""
-        return UsualHold(
-            holds=self.holds,
-            shortest_at_least_s=max(0.0, self.shortest_s - MAX_WATCH_JITTER_S),
-            longest_at_least_s=max(0.0, self.longest_s - MAX_WATCH_JITTER_S),
-            longest_at_most_s=self.longest_s + MAX_WATCH_JITTER_S,
-        )

@@ -13,7 +13,7 @@ from lockdoctor.locks.leases import LeadershipProbe, LeaseId, Sample
 from lockdoctor.locks.locks import Hold, LockId
 from lockdoctor.locks.progress_page import PageSample
 from lockdoctor.model.cached_verdicts import CacheUpdate
-from lockdoctor.model.hold_lengths import CompleteHolds
+from lockdoctor.model.hold_lengths import PastHold
 from lockdoctor.model.prior_runs import PriorHold, RevisionTime
 from lockdoctor.model.verdict import Severity, VerdictKind
 
@@ -26,15 +26,6 @@ class HoldSeen(PriorHold, frozen=True, kw_only=True):
     """The revision of the key's last write, which attached it to its lease."""
     lease_id: LeaseId
     lock: LockId
-
-
-class HoldEnd(NamedTuple):
-    """The end of a hold that began before the run."""
-
-    hold: Hold
-    seen_at: float
-    is_released: bool | None
-    """False if the lease expired or lockdoctor force-released the lock; None if unknown."""
 
 
 class ForceReleasedHold(NamedTuple):
@@ -99,10 +90,12 @@ class RunRecord(Struct, frozen=True, kw_only=True):
     Every key that was read, once each. If a later run misses a key that must still exist, it treats
     the cluster as a different one.
     """
-    complete_holds: Mapping[LockId, CompleteHolds] = {}
-    """For each lock, the holds that both began and ended during the run."""
-    ends: Sequence[HoldEnd] = ()
-    """The holds that began before the run and ended during it."""
+    ended: Sequence[PastHold] = ()
+    """The holds whose end the run's watch saw."""
+    expiries_before: str | None = None
+    """The state of the leader's count of expired leases before the keys were read, if known."""
+    expiries_after: str | None = None
+    """The same after they were read. If two states are equal, no lease expired in between."""
     blocking_since: Mapping[Hold, float] = {}
     """For each hold that has blocked waiters, when it first did."""
     samples: Mapping[LeaseId, Sequence[Sample]] = {}

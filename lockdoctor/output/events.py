@@ -20,7 +20,7 @@ _LOCK_TEXTS = {
     EventKind.WAITING: "waiter joined",
     EventKind.HANDED_OVER: "acquired by a waiter",
     EventKind.RELEASED: "released",
-    EventKind.REVOKED: "lease revoked",
+    EventKind.REVOKED: "force-released",
     EventKind.EXPIRED: "lease expired",
     EventKind.ENDED: "hold ended",
     EventKind.GAVE_UP: "waiter gave up",

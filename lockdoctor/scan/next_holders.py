@@ -1,13 +1,14 @@
-"""Choose the holders to sample after their predecessor's lease has expired."""
+"""Choose the holders to sample after a lock has changed hands."""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import islice
 
 from lockdoctor.inference.deadlines import infer_deadline, is_usable
 from lockdoctor.locks.leases import LeaseId, LeaseSample, Sample
-from lockdoctor.locks.locks import Kind, Lock, LockId
+from lockdoctor.locks.locks import CONTENDED_KINDS, Kind, Lock, LockId, LockKey
 from lockdoctor.scan.prefix_reader import PrefixReader
 
 MAX_HOLDERS = 4
@@ -18,6 +19,28 @@ MAX_LOCKS = 100
 
 EXPIRY_SLACK_S = 1.0
 """How long before its deadline a lease may appear to expire."""
+
+MAX_MOVING_KEYS = 100
+"""How many keys of queues that move are sampled at a time, which is about once a second."""
+
+
+def find_keys_near_deadline(
+    prefixes: Sequence[PrefixReader], samples: Mapping[LeaseId, Sequence[Sample]], now: float
+) -> Iterator[LockKey]:
+    """
+    Return the keys of locks with a new holder whose leases could expire within a second.
+
+    Close deletes a key and its lease together, as an expiry does. Only a sample from before that
+    shows that the lease had time left.
+    """
+    locks = (lock for reader in prefixes for lock in reader.find_locks_with_new_holder(now))
+    keys = (key for lock in locks if lock.kind in CONTENDED_KINDS for key in lock.keys)
+    due = (
+        key
+        for key in keys
+        if key.has_lease and _may_have_expired(samples.get(key.lease_id, ()), now)
+    )
+    return islice(due, MAX_MOVING_KEYS)
 
 
 class NextHolders:

@@ -1,21 +1,28 @@
 """
 Generates the history that days of `lockdoctor serve` would have stored before a world begins.
 
-Simulating those days would take minutes per world, so record_of() computes the result directly.
+Simulating those days would take minutes per world, so list_past_holds() computes the result.
 tests/simulation/test_earlier_runs.py compares it with what real runs store.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
-from lockdoctor.history.hold_statistics import MAX_USUAL_S
+from lockdoctor.evidence.queue import Ending
 from lockdoctor.interfaces import Clock, History
 from lockdoctor.locks.locks import Hold, LockId, Recipe
 from lockdoctor.model.cached_verdicts import StoredCache
-from lockdoctor.model.hold_lengths import HoldRecord, HoldRecords, family_of
+from lockdoctor.model.hold_lengths import (
+    MAX_WATCH_JITTER_S,
+    HoldRecord,
+    HoldRecords,
+    PastHold,
+    family_of,
+    select_kept_holds,
+)
 from lockdoctor.model.notifications import UpdateNotifications
 from lockdoctor.model.prior_runs import (
     HistoryQuery,
@@ -30,43 +37,21 @@ from tests.simulation.companies import Use
 from tests.simulation.truth import START, Truth
 
 RUN_S = 300.0
-"""Length of one stored `serve` run. Holds that end in the same run count as the same hour."""
-HOUR_S = 3600.0
+"""Length of one stored `serve` run."""
 
 
-def record_of(past: Iterable[Use], since: float) -> HoldRecord | None:
-    """Return what runs since a moment recorded of a family's holds, sorted by end time."""
-    ended = [use for use in past if use.end > since]
-    if not ended:
-        return None
-    released = [use for use in ended if not use.has_lapsed]
-    lengths_s = (use.end - max(use.start, since) for use in released)
-    usual_s = [length_s for length_s in lengths_s if length_s <= MAX_USUAL_S]
-    return HoldRecord(
-        since_at=min(max(use.start, since) for use in ended),
-        released=len(released),
-        hours=_hours([use.end for use in released]),
-        longest_s=max((_at_most_s(use, since) for use in released), default=0.0),
-        released_after_s=max(usual_s, default=0.0),
-        last_ended_at=ended[-1].end,
-    )
-
-
-def _at_most_s(use: Use, since: float) -> float:
-    """Return a hold's upper bound. One that spans runs counts from the start of the first."""
-    runs_before, offset_s = divmod(max(use.start, since) - since, RUN_S)
-    is_of_one_run = (use.end - since) // RUN_S == runs_before
-    return use.end - max(use.start, since) + (0.0 if is_of_one_run else offset_s)
-
-
-def _hours(ends: Sequence[float]) -> int:
-    """Count distinct hours as the history does: measured from the last counted end."""
-    hours, last = 0, float("-inf")
-    for end in ends:
-        began = end // RUN_S * RUN_S
-        if began >= last + HOUR_S:
-            hours, last = hours + 1, began + RUN_S
-    return hours
+def list_past_holds(lock: LockId, past: Iterable[Use], since: float) -> Iterator[PastHold]:
+    """Yield what runs since a moment recorded of a family's holds."""
+    for number, use in enumerate(use for use in past if use.end > since):
+        seen_s = use.end - max(use.start, since)
+        yield PastHold(
+            lock=lock,
+            hold=Hold(b"earlier/%d" % number, 0),
+            ending=Ending.EXPIRED if use.has_lapsed else Ending.RELEASED,
+            ended_at=use.end,
+            at_least_s=max(0.0, seen_s - MAX_WATCH_JITTER_S),
+            at_most_s=seen_s + MAX_WATCH_JITTER_S if use.start >= since else None,
+        )
 
 
 class EarlierRuns:
@@ -92,15 +77,13 @@ class EarlierRuns:
         standing = {key.hold for key in query.keys}
         for name, aged in self._truth.aged.items():
             lock = LockId(name, Recipe.GO_MUTEX)
-            record = record_of(aged.past, aged.since)
-            if record is not None:
-                family = family_of(lock)
-                record = replace(
-                    record,
-                    since_at=record.since_at + self._shift_s,
-                    last_ended_at=record.last_ended_at + self._shift_s,
-                )
-                records[family] = record.merge(records[family]) if family in records else record
+            generated = [
+                replace(earlier, ended_at=earlier.ended_at + self._shift_s)
+                for earlier in self._generate(lock, aged)
+            ]
+            stored = records[family].holds if (family := family_of(lock)) in records else ()
+            if generated:
+                records[family] = HoldRecord((*generated, *stored))
             hold = self._current_hold(name, aged)
             if hold not in standing:
                 continue
@@ -122,6 +105,9 @@ class EarlierRuns:
             blocking_since=kept_out,
             revision_times=tuple(sorted(marks, key=lambda mark: (mark.revision, mark.answered_at))),
         )
+
+    def _generate(self, lock: LockId, aged: Aged) -> list[PastHold]:
+        return select_kept_holds(list_past_holds(lock, aged.past, aged.since))
 
     def _current_hold(self, name: bytes, aged: Aged) -> Hold | None:
         lives = (life for life in self._truth.lives if life.queue == name)

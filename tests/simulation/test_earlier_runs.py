@@ -21,7 +21,7 @@ from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.scan.continuous_scan import scan_continuously
 from lockdoctor.scan.request import ScanMode, ScanRequest
 from tests.simulation.companies import Use, Work
-from tests.simulation.earlier_runs import RUN_S, record_of
+from tests.simulation.earlier_runs import RUN_S, list_past_holds
 from tests.support.factories.history import query_prior_runs
 from tests.support.fakes import cluster as fakes
 from tests.support.fakes.cluster import START, FakeClock, FakeCluster
@@ -87,15 +87,13 @@ async def record_from_serve(history_path: Path, holds: list[Use]) -> HoldRecord:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 def test_generated_record_matches_record_stored_by_serve(tmp_path: Path, seed: int) -> None:
-    """A real run cannot always tell how a hold ended, so it may count one release fewer."""
     holds = random_jobs(Random(seed))  # noqa: S311  # no secret
     with mock.patch.object(fakes, "POLL_S", 0.5):  # hours need no finer time
         real = asyncio.run(record_from_serve(tmp_path / "history", holds))
-    generated = record_of(holds, START)
+    generated = HoldRecord(tuple(list_past_holds(LockId(NAME, Recipe.GO_MUTEX), holds, START)))
 
-    assert generated is not None
-    assert generated.released - 1 <= real.released <= generated.released
+    assert real.released == generated.released
     assert real.hours == generated.hours
     assert real.longest_s == pytest.approx(generated.longest_s, abs=LATE_S)
-    assert 0.95 <= real.released_after_s / generated.released_after_s <= 1  # a lower bound
+    assert real.usual_s == pytest.approx(generated.usual_s, abs=2 * LATE_S)
     assert generated.longest_s > RUN_S

@@ -5,10 +5,8 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Sequence
 
-from lockdoctor.history.database.queries import Row
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import LockId, Recipe
-from lockdoctor.model.hold_lengths import UsualHold
 from lockdoctor.model.verdict import VerdictKind
 
 _KINDS = {kind.value: kind for kind in VerdictKind}
@@ -53,13 +51,3 @@ def decode_verdict_kind(text: str) -> VerdictKind | None:
 def decode_lock_id(name: bytes, recipe: str) -> LockId:
     """Return the ID of a stored lock, whose recipe may be unknown to this run."""
     return LockId(name, Recipe(recipe))
-
-
-def decode_usual_hold(row: Row) -> UsualHold:
-    """Decode the duration bounds in a `decode_usual_hold` row."""
-    return UsualHold(
-        holds=row["holds"],
-        shortest_at_least_s=row["shortest_at_least_s"],
-        longest_at_least_s=row["longest_at_least_s"],
-        longest_at_most_s=row["longest_at_most_s"],
-    )

@@ -276,10 +276,10 @@ def _explain_suspect(verdict: Verdict, lock: LockReport, report: Report) -> str:
 
 def _has_previous_holds(lock: LockReport) -> bool:
     """Return whether the lock had previous holds, so that "never released" would be wrong."""
-    # Any source counts: the history (the lock's usual hold, its family's hold record), releases
+    # Any source counts: the family's record in the history, holds that ended
     # during this run, or holds found in old revisions (`met` is their number).
     previous = first_evidence(lock.verdicts, EarlierHolds)
-    return bool(lock.usual or lock.record or lock.activity.releases or (previous and previous.met))
+    return bool(lock.record or lock.activity.ends or (previous and previous.met))
 
 
 def _describe_keepalives(lock: LockReport, report: Report) -> str:
@@ -309,7 +309,7 @@ def _explain_blocking(lock: LockReport) -> str:
         details = f" ({', '.join(counts)})" if counts else ""
         return f"one holder has kept waiters out for {lower_bound(kept_out.at_least_s)}{details}"
     if activity.gave_up:  # seen by this run's etcd watch
-        none_acquired = "" if activity.releases else " and none acquired it"
+        none_acquired = "" if activity.ends else " and none acquired it"
         # The count is prefixed with "at least" if the watch may have missed events.
         who = f"{_gap_qualifier(lock)}{count(activity.gave_up, 'waiter')}"
         return f"{who} gave up{none_acquired} in {duration(activity.watched_s)}"
@@ -320,7 +320,7 @@ def _explain_blocking(lock: LockReport) -> str:
     verb = "has" if waiter_count == 1 else "have"
     queued = f"{count(waiter_count, 'waiter')} {verb} been queued{waited}"
     # Claim that none gave up only if the watch ran without a gap, and the holder stayed the same.
-    saw_every_event = activity.watched_s and not (activity.releases or activity.has_gap)
+    saw_every_event = activity.watched_s and not (activity.ends or activity.has_gap)
     return f"{queued}, and none gave up" if saw_every_event else queued
 
 
@@ -336,6 +336,8 @@ def explain_healthy(verdict: Verdict, lock: LockReport) -> str:
         longest_s = lock.activity.longest_hold_s
         longest = "" if longest_s is None else f" (longest hold {duration(longest_s)})"
         return f"released {_gap_qualifier(lock)}{times(released.releases)}{within}{longest}"
+    if lock.is_released:
+        return "no longer held, although no release was seen"
     if lock.lock.kind in {Kind.ELECTION, Kind.REGISTRATION}:
         is_renewed = first_evidence([verdict], Renewed) is not None
         reason = "its lease is kept alive" if is_renewed else "its key was written recently"
@@ -344,12 +346,8 @@ def explain_healthy(verdict: Verdict, lock: LockReport) -> str:
         # The hint suggests a progress check, because a live lease does not show that a leader
         # works.
         return f"{reason}. {PROGRESS_HINT}".removesuffix(".")
-    # `ReleasedAfter`: this lock, or one of its family, was once released after a similar hold.
     if previous := first_evidence([verdict], ReleasedAfter):
-        return (
-            "not unusually long: it was released after a hold of"
-            f" {lower_bound(previous.longest_s)} before"
-        )
+        return f"not unusually long: 3 previous holds lasted {lower_bound(previous.longest_s)}"
     if lock.max_hold_s is not None:
         return f"within its max_hold of {duration(lock.max_hold_s)}"
     return _as_clause(verdict.evidence[0].sentence())

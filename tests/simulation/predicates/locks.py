@@ -86,7 +86,8 @@ def _no_hand_over(claim: Claim) -> bool | None:
 
 @holds(queue.HandedOver)
 def _handed_over(claim: Claim) -> bool | None:
-    return len(_holds_ended(claim, claim.said.watched_s)) >= claim.said.releases
+    ended = _holds_ended(claim, claim.said.watched_s)
+    return sum(life.end is not End.RAN_OUT for life in ended) >= claim.said.releases
 
 
 def _holds_ended(claim: Claim, within_s: float) -> list[KeyLife]:
@@ -108,6 +109,8 @@ def _hold_ended(claim: Claim) -> bool | None:
         "deleted": {End.DELETED},
         "deleted-with-others": {End.DELETED},
         "revoked": {End.REVOKED},
+        "released": {End.DELETED, End.REVOKED},
+        "force-released": set(),  # lockdoctor writes to no world
         "expired": {End.RAN_OUT},
         "unknown": set(End),
     }[claim.said.how]

@@ -6,10 +6,17 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from lockdoctor.analysis.lock_context import HoldContext, LeaseContext, LockContext, QueueContext
+from lockdoctor.analysis.lock_context import (
+    HoldContext,
+    LeaseContext,
+    LockContext,
+    ObservedHoldEnd,
+    QueueContext,
+)
+from lockdoctor.evidence.queue import EndOfHold
 from lockdoctor.inference.holds import HoldAge
 from lockdoctor.inference.leadership import TERM_CONFIRM_DELAY_S, Leadership
-from lockdoctor.inference.queue_activity import QueueActivity
+from lockdoctor.inference.queue_activity import EndedHold, QueueActivity
 from lockdoctor.inference.renewals import RenewalTrace, build_trace
 from lockdoctor.locks.leases import LeadershipProbe
 from lockdoctor.locks.locks import Kind, Lock, Recipe
@@ -56,6 +63,13 @@ def a_context(lock: Lock, thresholds: Thresholds, **fields: Any) -> LockContext:
     return changed(LockContext(lock, thresholds, *parts), **fields)
 
 
+def an_expired_lock(trace: RenewalTrace) -> LockContext:
+    """Build the context of a mutex that is free, because its holder's lease expired."""
+    ended = EndedHold(HOLDER, trace.samples[-1].asked_at, 90, EndOfHold.EXPIRED)
+    ends = (ObservedHoldEnd(ended, trace),)
+    return a_lock_context(is_released=True, age=None, trace=trace, ended=ends)
+
+
 def a_lock_context(lock: Lock = MUTEX, **changes: Any) -> LockContext:
     """Build the context of a mutex that was held for 43s and renewed twice."""
     context = a_context(
@@ -65,7 +79,6 @@ def a_lock_context(lock: Lock = MUTEX, **changes: Any) -> LockContext:
         age=HoldAge(at_least_s=43.0),
         renewals_of_hold=2,
         activity=QueueActivity(watched_s=43.0),
-        watched_s=43.0,
         waited_s=tuple(0.0 for _ in lock.waiters),
         needed_window_s=43.5,
     )

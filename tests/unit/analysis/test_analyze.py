@@ -10,7 +10,7 @@ from lockdoctor.analysis.history_record import build_run_record
 from lockdoctor.analysis.scan_data import ScanData, SessionData
 from lockdoctor.evidence.coverage import CoverageGapReason, Part
 from lockdoctor.evidence.keys import ByDesign, Rewritten
-from lockdoctor.evidence.queue import HandedOver, LossSeenBefore
+from lockdoctor.evidence.queue import EndOfHold, HoldEnded, LossSeenBefore
 from lockdoctor.inference.leadership import Leadership
 from lockdoctor.inference.watch_events import (
     KeyDeleted,
@@ -85,7 +85,7 @@ def test_max_wait_does_not_apply_to_a_lock_gone_by_the_end_of_the_scan() -> None
     (lock,) = analyze(scan_data_of([HOLDER, waiter], [], policy=short)).all_locks
 
     assert [verdict.kind for verdict in lock.verdicts] == [VerdictKind.HEALTHY]
-    assert lock.verdict.evidence == (HandedOver(1, watched_s=45.0),)
+    assert lock.verdict.evidence == (HoldEnded(EndOfHold.UNKNOWN),)
 
 
 def test_lock_held_only_between_key_reads_is_reported_as_healthy() -> None:

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from lockdoctor.analysis.context_builder import count_needed_renewals
 from lockdoctor.analysis.hold_age import MAX_NEW_HOLD_AGE_S
-from lockdoctor.analysis.lock_context import DanglingKey, LockContext, ObservedHoldEnd
+from lockdoctor.analysis.lock_context import DanglingKey, LockContext
 from lockdoctor.analysis.prefix import PrefixAnalyzer
 from lockdoctor.analysis.scan_data import ProgressSample, ScanData
 from lockdoctor.evidence.process_data import SessionOpener
@@ -19,7 +19,6 @@ from lockdoctor.evidence.processes import OpenerEnded
 from lockdoctor.evidence.queue import EndOfHold
 from lockdoctor.inference.deadlines import CONFIRM_AFTER_S
 from lockdoctor.inference.holds import HoldAge
-from lockdoctor.inference.queue_activity import EndedHold
 from lockdoctor.inference.sample_schedule import needed_window_s
 from lockdoctor.inference.watch_events import KeyDeleted, KeyPut, WatchEvent
 from lockdoctor.locks.leases import LeaseId, LeaseNotFound, LeaseSample, NoSampleReason, Sample
@@ -29,8 +28,8 @@ from lockdoctor.locks.progress_page import PageSample
 from lockdoctor.locks.recipes.declaration import parse_user_recipe
 from lockdoctor.locks.recipes.registry import load_built_in_recipes
 from lockdoctor.locks.recipes.values import uuid1_written_at
-from lockdoctor.model.hold_lengths import UsualHold
 from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, PriorHold, RevisionTime
+from tests.support.factories.past_holds import a_record
 from tests.support.factories.reports import a_key, a_lock, a_lock_report
 from tests.support.factories.scans import HOLDER, a_snapshot, scan_data_of
 from tests.support.simulated_lease import LEASE
@@ -201,7 +200,6 @@ def test_released_lock_has_no_age_and_no_dangling_key() -> None:
         True,
         False,
     )
-    assert context.queue.watched_s == 42.0
 
 
 def test_age_estimate_uses_the_response_times_of_both_key_reads() -> None:
@@ -534,20 +532,20 @@ def test_context_has_the_progress_source_configured_for_its_lock() -> None:
     assert results == [(None, 40.0), (page, 140.0), (None, 0.0)]
 
 
-def test_context_has_usual_holds_opener_and_interruption() -> None:
-    usual = UsualHold(
-        holds=20, shortest_at_least_s=1.0, longest_at_least_s=2.0, longest_at_most_s=3.0
-    )
+def test_context_has_previous_holds_opener_and_interruption() -> None:
+    record = a_record()
     data = replace(
         scan_data_of([HOLDER]),
-        loaded_prior_runs=replace(NO_PRIOR_RUNS, usual={LockId(b"/l/q", Recipe.GO_MUTEX): usual}),
+        loaded_prior_runs=replace(
+            NO_PRIOR_RUNS, records={LockId(b"/l/q", Recipe.GO_MUTEX): record}
+        ),
         openers={LEASE: SessionOpener("p", 7, True, ())},
         interrupted="Ctrl-C",
         unread={LEASE: NoSampleReason.KEYS_HIDDEN},
     )
     context = context_of(data)
 
-    assert (context.history.usual, context.hold.opener_ended) == (usual, OpenerEnded("p", 1, ()))
+    assert (context.history.record, context.hold.opener_ended) == (record, OpenerEnded("p", 1, ()))
     assert (
         context.lease.was_cut_short,
         context_of(scan_data_of([HOLDER])).lease.was_cut_short,
@@ -562,8 +560,9 @@ def test_deletion_with_a_surviving_lease_is_recorded_as_a_release() -> None:
     data = moved_up()
     context = context_of(data)
 
-    ended = EndedHold(HOLDER, 20.0, with_others=False)
-    assert context.queue.ended == (ObservedHoldEnd(ended, EndOfHold.DELETED, data.traces[LEASE]),)
+    (end,) = context.queue.ended
+    assert (end.ended.key, end.ended.seen_at) == (HOLDER, 20.0)
+    assert (end.how, end.trace) == (EndOfHold.DELETED, data.traces[LEASE])
 
 
 @pytest.mark.parametrize(

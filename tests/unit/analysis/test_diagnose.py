@@ -54,6 +54,7 @@ from tests.support.factories.contexts import (
     SEEN_ONCE,
     WAITER,
     a_lock_context,
+    an_expired_lock,
     changed,
     trace_at,
 )
@@ -233,7 +234,7 @@ def test_released_lock_is_healthy() -> None:
 
 def test_lock_whose_lease_expired_is_expiring_not_released() -> None:
     life = SimulatedLease(10, 0.0)
-    ended = a_lock_context(is_released=True, age=None, trace=trace_at(life, 1.0, 7.0, 12.0))
+    ended = an_expired_lock(trace_at(life, 1.0, 7.0, 12.0))
     verdict = state(ended)
 
     assert (verdict.kind, verdict.confidence) == (VerdictKind.EXPIRING, Confidence.PROVEN)
@@ -581,8 +582,8 @@ def test_short_window_is_undetermined_and_suggests_a_longer_one() -> None:
 
 def test_lost_lock_does_not_hide_findings_on_the_current_holder() -> None:
     limits = Thresholds(progress=b"/jobs/", max_stall_s=1.0, critical_hold_s=43.0)
-    ended = EndedHold(HOLDER, 17.0, with_others=False)
-    lost = ObservedHoldEnd(ended, EndOfHold.EXPIRED, a_trace(lease_id=LEASE))
+    ended = EndedHold(HOLDER, 17.0, 90, EndOfHold.EXPIRED)
+    lost = ObservedHoldEnd(ended, a_trace(lease_id=LEASE))
     leaked = a_lock_context(ended=(lost,), thresholds=Thresholds(max_hold_s=43.0))
     election = replace(MUTEX, kind=Kind.ELECTION)
 

@@ -206,18 +206,18 @@ def test_hold_seen_starting_is_recorded_from_its_watch_event() -> None:
     }
 
 
-def test_complete_holds_are_recorded_for_locks_but_not_elections() -> None:
+def test_ended_holds_are_recorded_for_locks_but_not_registrations() -> None:
     events: list[WatchEvent] = []
-    for name in (b"/l/q", b"/l/leader"):
+    for name in (b"/l/q", b"/l/member"):
         key = a_key(lock=name, lease_id=5, create_revision=200)
         events.append(KeyPut(seen_at=5.0, key=key))
         events.append(KeyDeleted(seen_at=8.0, key=key.key, revision=300))
-    policy = Policy(rules=(Rule(b"/l/leader", Limits(kind=Kind.ELECTION)),))
+    policy = Policy(rules=(Rule(b"/l/member", Limits(kind=Kind.REGISTRATION)),))
     scan_data = scan_data_of([], [], *events, policy=policy)
     report = analyze(scan_data)
-    whole_holds = build_run_record(scan_data, report, "scan", "limits").complete_holds
+    (past,) = build_run_record(scan_data, report, "scan", "limits").ended
 
-    assert {lock.name: whole.longest_s for lock, whole in whole_holds.items()} == {b"/l/q": 3.0}
+    assert (past.lock.name, past.at_least_s, past.at_most_s) == (b"/l/q", 2.0, 4.0)
 
 
 def test_record_has_the_time_since_which_a_hold_blocks_waiters() -> None:

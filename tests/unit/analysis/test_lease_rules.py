@@ -337,7 +337,7 @@ def expired(
     lease_trace: RenewalTrace | None, how: EndOfHold = EndOfHold.EXPIRED
 ) -> ObservedHoldEnd:
     """Return the end of the previous hold, seen at 17s."""
-    return ObservedHoldEnd(EndedHold(BEFORE, 17.0, with_others=False), how, lease_trace)
+    return ObservedHoldEnd(EndedHold(BEFORE, 17.0, 91, how), lease_trace)
 
 
 @pytest.mark.parametrize(
@@ -349,9 +349,7 @@ def test_lock_is_lost_if_its_renewed_lease_expired(
 ) -> None:
     """It is proven if a sample showed a negative TTL. Only the latest loss is reported."""
     lease_trace = stopped(at, left_s)
-    earlier = ObservedHoldEnd(
-        EndedHold(WAITER, 16.5, with_others=False), EndOfHold.EXPIRED, stopped(14.0, 0)
-    )
+    earlier = ObservedHoldEnd(EndedHold(WAITER, 16.5, 90, EndOfHold.EXPIRED), stopped(14.0, 0))
     context = a_lock_context(CONTENDED, ended=(earlier, expired(lease_trace)), waited_s=(9.0,))
     verdict = of_kind(context, VerdictKind.LOST_LOCK)
 

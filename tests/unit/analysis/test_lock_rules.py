@@ -10,7 +10,11 @@ from msgspec.structs import replace
 
 from lockdoctor.analysis.diagnose import diagnose
 from lockdoctor.analysis.lock_context import LockContext
-from lockdoctor.analysis.lock_rules import detect_duplicate_candidate, detect_stalled_holder
+from lockdoctor.analysis.lock_rules import (
+    detect_duplicate_candidate,
+    detect_expiring,
+    detect_stalled_holder,
+)
 from lockdoctor.analysis.renewal_evidence import describe_missing_renewal, describe_renewals
 from lockdoctor.evidence import Evidence
 from lockdoctor.evidence.holds import (
@@ -22,7 +26,15 @@ from lockdoctor.evidence.holds import (
     WithinLimit,
 )
 from lockdoctor.evidence.keys import ByDesign, NoLease, Rewritten
-from lockdoctor.evidence.queue import GaveUp, HandedOver, NoHandOver, SameCandidate, Waiters
+from lockdoctor.evidence.queue import (
+    EndOfHold,
+    GaveUp,
+    HandedOver,
+    HoldEnded,
+    NoHandOver,
+    SameCandidate,
+    Waiters,
+)
 from lockdoctor.evidence.renewals import LeaseEnded, ReadFailed, TermUnconfirmed
 from lockdoctor.inference.holds import HoldAge
 from lockdoctor.inference.leadership import Leadership
@@ -49,6 +61,7 @@ from tests.support.factories.contexts import (
     RENEWED_TWICE,
     SEEN_ONCE,
     a_lock_context,
+    an_expired_lock,
     trace_at,
 )
 from tests.support.factories.reports import a_key
@@ -162,9 +175,10 @@ def test_unrenewed_lock_is_likely_expiring() -> None:
 
 def test_lock_freed_by_lease_expiry_is_proven_expiring() -> None:
     ran_out = trace_at(SimulatedLease(10, 0.0, renewals=[3.0, 6.0]), 1.0, 7.0, 18.0)
-    context = a_lock_context(is_released=True, age=None, trace=replace(ran_out, unconfirmed=1))
-    verdict = state(context)
+    context = an_expired_lock(replace(ran_out, unconfirmed=1))
+    verdict = detect_expiring(context)
 
+    assert verdict is not None
     assert ran_out.renewals
     assert (verdict.kind, verdict.confidence) == (VerdictKind.EXPIRING, Confidence.PROVEN)
     assert verdict.remedy is Advice.NOTHING_TO_DO_LOCK_FREED
@@ -193,7 +207,7 @@ def test_released_lock_whose_lease_survives_is_healthy() -> None:
 @pytest.mark.parametrize(
     ("context", "evidence"),
     [
-        (a_lock_context(is_released=True, age=None), [HandedOver(1, watched_s=43.0)]),
+        (a_lock_context(is_released=True, age=None), [HoldEnded(EndOfHold.UNKNOWN)]),
         (
             a_lock_context(
                 is_released=True, age=None, activity=QueueActivity(watched_s=43.0, releases=4)

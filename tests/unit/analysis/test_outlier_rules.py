@@ -30,21 +30,15 @@ from lockdoctor.evidence.queue import EndOfHold
 from lockdoctor.inference.holds import HoldAge
 from lockdoctor.inference.queue_activity import EndedHold, QueueActivity
 from lockdoctor.locks.policy import Thresholds
-from lockdoctor.model.hold_lengths import HoldRecord
 from lockdoctor.model.verdict import Confidence, Severity, Verdict, VerdictKind
 from tests.support.factories.contexts import NEVER_RENEWED, RENEWED_TWICE, a_context, changed
+from tests.support.factories.past_holds import a_record
 from tests.support.factories.reports import a_key, a_lock, a_trace
 from tests.support.simulated_lease import LEASE
 
 MINUTE, HOUR, DAY = 60.0, 3600.0, 86400.0
 ALONE, CONTENDED = a_lock(), a_lock(waiters=1)
 ENDED = OpenerEnded("orders", 1, ())
-
-
-def a_record(**changes: Any) -> HoldRecord:
-    """Return a record of twenty one-minute holds in five different hours."""
-    defaults = {"since_at": 0.0, "released": 20, "hours": 5, "longest_s": MINUTE}
-    return HoldRecord(**{**defaults, **changes})
 
 
 def a_case(held_s: float = 43.0, **changes: Any) -> LockContext:
@@ -116,13 +110,13 @@ def test_evidence_has_the_deciding_numbers() -> None:
 def an_end(how: EndOfHold = EndOfHold.EXPIRED, *, was_renewed: bool = False) -> ObservedHoldEnd:
     """Return a hold that ended during the run, with the trace of its lease."""
     seen_at = 55.5 if how is EndOfHold.EXPIRED else 53.0  # the lease runs out at 55 s
-    ended = EndedHold(a_key(lease_id=LEASE), seen_at, with_others=False)
-    return ObservedHoldEnd(ended, how, RENEWED_TWICE if was_renewed else NEVER_RENEWED)
+    ended = EndedHold(a_key(lease_id=LEASE), seen_at, 90, how)
+    return ObservedHoldEnd(ended, RENEWED_TWICE if was_renewed else NEVER_RENEWED)
 
 
-def unsampled(lived_s: float) -> ObservedHoldEnd:
+def unsampled(how: EndOfHold) -> ObservedHoldEnd:
     """Return a hold that ended before its lease was sampled."""
-    return ObservedHoldEnd(an_end().ended._replace(lived_s=lived_s), EndOfHold.UNKNOWN, None)
+    return ObservedHoldEnd(an_end().ended._replace(how=how), None)
 
 
 @pytest.mark.parametrize(
@@ -137,8 +131,8 @@ def unsampled(lived_s: float) -> ObservedHoldEnd:
         ([an_end(was_renewed=True)] * 3, 1, False),
         ([an_end(EndOfHold.DELETED)] * 3, 1, False),
         ([an_end()._replace(trace=None)] * 3, 1, False),
-        ([*[an_end()] * 3, unsampled(60.0)], 1, True),
-        ([*[an_end()] * 3, unsampled(2.0)], 1, False),
+        ([*[an_end()] * 3, unsampled(EndOfHold.UNKNOWN)], 1, True),
+        ([*[an_end()] * 3, unsampled(EndOfHold.RELEASED)], 1, False),
     ],
 )
 def test_queue_moves_by_expiry_only_if_no_holder_was_alive(
@@ -222,19 +216,18 @@ def test_lock_without_history_is_suspected_at_any_age(held_s, is_contended, is_s
 
 
 @pytest.mark.parametrize(
-    ("suspect_after_s", "released_after_s", "warns_at_s"),
-    [(HOUR, 0.0, HOUR), (MINUTE, 0.0, MINUTE), (HOUR, 19 * MINUTE, HOUR), (HOUR, HOUR, 3 * HOUR)],
+    ("suspect_after_s", "usual_s", "warns_at_s"),
+    [(HOUR, 0.0, HOUR), (MINUTE, 0.0, MINUTE), (HOUR, 59 * MINUTE, HOUR), (HOUR, DAY, DAY)],
 )
 def test_check_warns_about_an_uncontended_hold_at_the_announced_age(
-    suspect_after_s, released_after_s, warns_at_s
+    suspect_after_s, usual_s, warns_at_s
 ):
     limits = Thresholds(is_alerting=True, suspect_after_s=suspect_after_s)
-    record = a_record(released_after_s=released_after_s)
-    before = a_case(warns_at_s - 1, thresholds=limits, record=record)
+    before = a_case(warns_at_s - 1, thresholds=limits, usual_s=usual_s)
 
     assert state(before) == QUIET_SUSPECT
     assert WarnsAfter(warns_at_s) in diagnose(before)[0].evidence
-    assert state(a_case(warns_at_s, thresholds=limits, record=record)) == SUSPECT
+    assert state(a_case(warns_at_s, thresholds=limits, usual_s=usual_s)) == SUSPECT
 
 
 def test_suspect_after_off_silences_only_locks_without_waiters():
@@ -252,13 +245,11 @@ def test_suspect_after_off_silences_only_locks_without_waiters():
         (a_case(20 * MINUTE, blocking_for_s=10 * MINUTE), True),  # no waiter is queued right now
         (a_case(20 * MINUTE, blocking_for_s=10 * MINUTE - 1, lock=CONTENDED), False),
         (
-            changed(with_history(30 * MINUTE, released_after_s=10 * MINUTE), blocking_for_s=HOUR),
+            a_case(30 * MINUTE, usual_s=30 * MINUTE, blocking_for_s=HOUR),
             True,
         ),
         (
-            changed(
-                with_history(30 * MINUTE, released_after_s=10 * MINUTE + 1), blocking_for_s=HOUR
-            ),
+            a_case(30 * MINUTE, usual_s=30 * MINUTE + 1, blocking_for_s=HOUR),
             False,
         ),
         (a_case(9 * HOUR), False),
@@ -279,11 +270,11 @@ def test_blocking_lock_within_max_hold_is_not_a_finding():
 
 
 @pytest.mark.parametrize(
-    ("at_most_s", "is_usual"), [(3 * MINUTE - 1, True), (3 * MINUTE, False), (None, False)]
+    ("at_most_s", "is_usual"), [(2 * MINUTE - 1, True), (2 * MINUTE, False), (None, False)]
 )
-def test_hold_is_usual_only_if_proven_under_three_times_a_released_one(at_most_s, is_usual):
+def test_hold_is_usual_only_if_proven_under_the_usual_length(at_most_s, is_usual):
     age = HoldAge(at_least_s=43.0, at_most_s=at_most_s)
-    verdict = diagnose(a_case(lock=CONTENDED, age=age, record=a_record(released_after_s=MINUTE)))[0]
+    verdict = diagnose(a_case(lock=CONTENDED, age=age, usual_s=2 * MINUTE))[0]
 
     assert (verdict.kind is VerdictKind.HEALTHY) is is_usual
     assert (ReleasedAfter(MINUTE) in verdict.evidence) is is_usual

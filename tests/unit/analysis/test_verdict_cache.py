@@ -29,9 +29,9 @@ from lockdoctor.locks.leases import FOREVER_TTL_S, LeaseId, LeaseNotFound, Lease
 from lockdoctor.locks.locks import Kind, LockId, LockKey, Recipe
 from lockdoctor.locks.policy import Limits, Policy, Rule
 from lockdoctor.model.cached_verdicts import CachedLock, CachedVerdict, StoredCache
-from lockdoctor.model.hold_lengths import HoldRecord
 from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, PriorHold
 from lockdoctor.model.verdict import VerdictKind
+from tests.support.factories.past_holds import a_record
 from tests.support.factories.reports import a_lease_sample
 from tests.support.factories.scans import HOLDER, LEASE_SAMPLES, scan_data_of
 from tests.support.simulated_lease import LEASE as SCANNED
@@ -160,7 +160,7 @@ def check_of(*keys: LockKey, held_since: float | None = None, **changes: object)
 SLOW = a_lease_sample(at=0.1, lease_id=SCANNED, granted_ttl_s=9000, remaining_ttl_s=8999)
 HOURS = Policy(is_alerting=True, overrides=Limits(max_ttl_s=9000.0, max_hold_s=9000.0))
 LIMITED = Rule(b"/l/q", Limits(max_hold_s=99.0, critical_hold_s=77.0))
-RECORD = HoldRecord(since_at=-9e5, released=20, hours=9, longest_s=8.0)
+RECORD = a_record(since_at=-9e5, longest_s=8.0)
 RECORDS = {LockId(b"/l/q", Recipe.GO_MUTEX): RECORD}
 
 

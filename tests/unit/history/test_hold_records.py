@@ -1,4 +1,4 @@
-"""Statistics on a lock's previous holds, in SQLite and PostgreSQL."""
+"""The record of a lock family's previous holds, in SQLite and PostgreSQL."""
 
 from __future__ import annotations
 
@@ -9,16 +9,20 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
-from lockdoctor.history import hold_statistics as ended_holds
+from lockdoctor.evidence.queue import Ending
+from lockdoctor.history import hold_records
+from lockdoctor.history.reader import open_reader
 from lockdoctor.history.retention import prune_file
 from lockdoctor.history.save_run import SWEEP_AFTER_RUNS
 from lockdoctor.history.sqlite_store import open_history
 from lockdoctor.history_location import HistoryLocation
 from lockdoctor.locks.locks import Hold, LockId
-from lockdoctor.model.hold_lengths import CompleteHolds, HoldRecord
+from lockdoctor.model.hold_lengths import HoldRecord, PastHold, UsualHold
 from lockdoctor.model.prior_runs import ClockAnchor
-from lockdoctor.model.run_record import ForceReleasedHold, HoldEnd, ListedLeases, RunRecord
+from lockdoctor.model.run_record import FindingSeen, ForceReleasedHold, ListedLeases, RunRecord
+from lockdoctor.model.verdict import VerdictKind
 from tests.support.factories.history import (
     CLUSTER,
     ORDERS,
@@ -29,7 +33,8 @@ from tests.support.factories.history import (
     load_prior_runs_at,
     stored,
 )
-from tests.support.factories.reports import NOON
+from tests.support.factories.past_holds import a_past_hold
+from tests.support.factories.reports import HOLDER, NOON
 
 MINUTE_S, HOUR_S, DAY_S = 60.0, 3600.0, 86_400.0
 WIDE = (b"/",)
@@ -62,14 +67,22 @@ def run_at(
     return a_run(moment, **{"revision_times": marks, "holds": sights, **fields})
 
 
-def end(number: int, minute: float, *, is_released: bool | None) -> HoldEnd:
-    return HoldEnd(hold(number), at(minute), is_released)
+def end(number: int, minute: float, ending: Ending = Ending.RELEASED) -> PastHold:
+    """Return `hold(number)` as a watch saw it end."""
+    revision = 100 + int(10 * minute) + 6
+    fields = {"ended_at": at(minute), "watch_revision": revision, "ending": ending}
+    return a_past_hold(hold=hold(number), length_s=(minute - number) * MINUTE_S, **fields)
 
 
-def watched(minute: float, holds: int = 1, longest_s: float = 5.0) -> dict[LockId, CompleteHolds]:
-    """Return released holds that a watch saw from start to end, beginning just after `minute`."""
-    revision = 100 + 10 * int(minute) + 1
-    return {ORDERS: CompleteHolds(holds, 1.0, longest_s, revision, revision + 5, holds)}
+def watched(
+    minute: float, holds: int = 1, length_s: float = 5.0, lock: LockId = ORDERS
+) -> list[PastHold]:
+    """Return released holds that a watch saw from start to end, at `minute`."""
+    first = int(1000 * minute) + 1
+    return [
+        a_past_hold(number, length_s, lock=lock, ended_at=at(minute), watch_revision=number)
+        for number in range(first, first + holds)
+    ]
 
 
 def record(
@@ -91,48 +104,111 @@ def test_lock_without_ended_hold_has_no_record(path: HistoryLocation) -> None:
     assert record(path) is None
 
 
-@pytest.mark.parametrize(
-    ("is_released", "released", "is_measured"),
-    [(True, 1, True), (None, 0, True), (False, 0, False)],
-)
-def test_observed_end_counts_by_how_the_hold_ended(
+def only_hold(path: HistoryLocation, *runs: RunRecord) -> PastHold:
+    """Store the runs, and return the one hold that is on record then."""
+    for run in runs:
+        stored(path, run)
+    (past,) = required_record(path).holds
+    return past
+
+
+@pytest.mark.parametrize("ending", [Ending.RELEASED, Ending.EXPIRED, Ending.UNKNOWN])
+def test_end_that_a_watch_saw_is_recorded_once(path: HistoryLocation, ending: Ending) -> None:
+    watch = run_at(5, 0, ended=[end(0, 5, ending)])
+    past = only_hold(path, run_at(0), run_at(1, 0), watch, run_at(10), run_at(15))
+
+    assert (past.ending, past.count, past.at_most_s) == (ending, 1, 5 * MINUTE_S)
+
+
+def test_runs_before_and_after_bound_an_unobserved_hold(path: HistoryLocation) -> None:
+    """Absent at minute 0, seen at 1 and 2, gone at 3: the hold lasted one to three minutes."""
+    past = only_hold(path, run_at(0), run_at(1, 0), run_at(2, 0), run_at(3))
+
+    assert past.ending is Ending.UNKNOWN
+    assert (past.at_least_s, past.at_most_s) == pytest.approx((MINUTE_S, 3 * MINUTE_S + 1), abs=0.1)
+
+
+ALIVE = ListedLeases(lease_ids=[HOLDER], sessions=())
+
+
+def test_hold_older_than_history_has_no_upper_bound_and_sets_no_example(
     path: HistoryLocation,
-    is_released: bool | None,  # noqa: FBT001
-    released: int,
-    is_measured: bool,  # noqa: FBT001
 ) -> None:
-    """A hold that ended by a restart or a leak says nothing about normal hold times."""
-    runs = [
-        run_at(0),
-        run_at(1, 0),
-        run_at(5, 0, ends=[end(0, 7.0, is_released=is_released)]),
-        run_at(10),
-    ]
+    """It may have been a leader for weeks."""
+    past = only_hold(path, run_at(1, 0), run_at(2, 0), run_at(3, listed=ALIVE))
+
+    assert (past.ending, past.at_most_s, past.is_example) == (Ending.RELEASED, None, False)
+
+
+def test_waiter_that_left_and_run_on_other_prefixes_end_no_hold(path: HistoryLocation) -> None:
+    runs = run_at(0), run_at(1, 0, is_holder=False), run_at(2, 1), run_at(3, prefixes=(b"/x/",))
     for run in runs:
         stored(path, run)
 
-    stats = required_record(path)
-    assert (stats.released, stats.hours) == (released, released)
-    assert stats.longest_s == (pytest.approx(7 * MINUTE_S, abs=0.1) if is_measured else 0.0)
-    assert stats.since_at == pytest.approx(at(1), abs=0.1)
+    assert record(path) is None
 
 
-def test_unobserved_end_counts_only_toward_longest(path: HistoryLocation) -> None:
-    """The hold began after minute 0 and ended by minute 3."""
-    for run in (run_at(0), run_at(1, 0), run_at(2, 0), run_at(3)):
-        stored(path, run)
-
-    stats = required_record(path)
-    assert (stats.released, stats.hours, stats.released_after_s) == (0, 0, 0.0)
-    assert stats.longest_s == pytest.approx(3 * MINUTE_S + 1, abs=0.1)
+def counted(minute: float, *holds: int, before: str | None, after: str | None) -> RunRecord:
+    return run_at(minute, *holds, expiries_before=before, expiries_after=after)
 
 
-def test_hold_older_than_history_counts_from_first_run(path: HistoryLocation) -> None:
-    """Its real age is unknown, and must not mask every later leak."""
-    for run in (run_at(1, 0), run_at(2, 0), run_at(3)):
-        stored(path, run)
+@pytest.mark.parametrize(
+    ("states", "ending"),
+    [
+        ("aa aa aa", Ending.RELEASED),
+        ("ab bb bb", Ending.RELEASED),  # the expiry preceded the last sight of the key
+        ("aa -- aa", Ending.RELEASED),  # as after a scan by hand
+        ("aa aa bb", Ending.UNKNOWN),
+        ("aa aa ab", Ending.UNKNOWN),  # just before the read that missed the key
+        ("aa ab bb", Ending.UNKNOWN),  # just after the read that saw it
+        ("aa aa a-", Ending.UNKNOWN),
+        ("-- -- aa", Ending.UNKNOWN),
+        ("-- -- --", Ending.UNKNOWN),
+    ],
+)
+def test_hold_was_released_if_no_lease_expired_since_it_was_last_seen(
+    path: HistoryLocation, states: str, ending: Ending
+) -> None:
+    """Each run has two states of the counter: from before and after its read of the keys."""
+    known = [[None if state == "-" else state for state in pair] for pair in states.split()]
+    runs = [
+        counted(minute, *holds, before=before, after=after)
+        for (minute, *holds), (before, after) in zip([(0,), (1, 0), (2,)], known, strict=True)
+    ]
 
-    assert required_record(path).longest_s == pytest.approx(2 * MINUTE_S + 1, abs=0.1)
+    assert only_hold(path, *runs).ending is ending
+
+
+def test_count_first_read_after_the_hold_ended_proves_nothing(path: HistoryLocation) -> None:
+    elsewhere = run_at(2, prefixes=(b"/other/",), expiries_before="a", expiries_after="a")
+    past = only_hold(path, run_at(0), run_at(1, 0), elsewhere, counted(3, before="a", after="a"))
+
+    assert past.ending is Ending.UNKNOWN
+
+
+@pytest.mark.parametrize(
+    ("later", "is_example"),
+    [
+        ([counted(2, before="a", after="a")], False),
+        ([counted(2, before="a", after="a"), run_at(3)], True),
+        ([counted(2, before="a", after="a"), run_at(3, 2)], False),
+        ([counted(2, 1, before="a", after="a"), run_at(3, 1)], False),
+        ([run_at(2, 1, listed=ALIVE)], True),
+    ],
+    ids=["free once", "free twice", "held again", "held again at once", "unlocked"],
+)
+def test_reported_hold_sets_an_example_only_if_unlocked_or_followed_by_a_free_lock(
+    path: HistoryLocation, later: list[RunRecord], *, is_example: bool
+) -> None:
+    """A deploy or an operator also closes the session of a leak, which then returns."""
+    finding = FindingSeen(VerdictKind.BLOCKED_QUEUE, ORDERS, hold(0))
+    reported = run_at(1, 0, findings=[finding], expiries_before="a")
+    other_lease = [
+        replace(run, holds=[replace(seen, lease_id=7) for seen in run.holds]) for run in later
+    ]
+    past = only_hold(path, run_at(0), reported, *other_lease)
+
+    assert (past.ending, past.is_example) == (Ending.RELEASED, is_example)
 
 
 def test_wait_time_is_not_counted_as_hold_time(path: HistoryLocation) -> None:
@@ -166,95 +242,104 @@ def test_hold_last_seen_by_scan_of_other_prefix_is_counted(path: HistoryLocation
 
 
 def test_hold_counts_once_when_overlapping_run_is_stored_late(path: HistoryLocation) -> None:
-    ends = [end(0, 1.5, is_released=True)]
-    late = run_at(1.2, 0, ends=ends)
-    for run in (run_at(0), run_at(1, 0, ends=ends), run_at(3), late, run_at(4)):
-        stored(path, run)
+    ended = [end(0, 1.5)]
+    late = run_at(1.2, 0, ended=ended)
+    past = only_hold(path, run_at(0), run_at(1, 0, ended=ended), run_at(3), late, run_at(4))
 
-    assert required_record(path).released == 1
+    assert past.count == 1
 
 
-def test_force_released_hold_is_not_counted(path: HistoryLocation) -> None:
+def test_watch_that_is_stored_later_tells_an_unknown_ending(path: HistoryLocation) -> None:
+    watch = run_at(1.2, 0, ended=[end(0, 1.5)])
+    past = only_hold(path, run_at(0), run_at(1, 0), run_at(3), watch)
+
+    assert (past.ending, past.count) == (Ending.RELEASED, 1)
+
+
+@pytest.mark.parametrize("is_watch_first", [True, False])
+def test_force_release_overrides_what_a_watch_saw(
+    path: HistoryLocation, *, is_watch_first: bool
+) -> None:
     """A force-release deletes the key just as a client does, so a watch sees a release."""
-    for run in (run_at(0), run_at(1, 0)):
+    watch = run_at(2, 0, ended=[end(0, 2)])
+    for run in (run_at(0), run_at(1, 0), *[watch] * is_watch_first):
         stored(path, run)
     with open_history(path, a_clock(at(2))) as history:
         history.note_freed(CLUSTER, [ForceReleasedHold(hold(0), ORDERS)])
-    for run in (run_at(2, 0, ends=[end(0, 2.1, is_released=True)]), run_at(7)):
+    past = only_hold(path, watch, run_at(7, listed=ALIVE))
+
+    assert (past.ending, past.count) == (Ending.FORCE_RELEASED, 1)
+    assert load_prior_runs_at(path, at(8), revision=10**6, holds=()).forced == {hold(0)}
+
+
+def test_hold_that_may_have_been_force_released_is_no_release(path: HistoryLocation) -> None:
+    for run in (run_at(0), run_at(1, 0)):
         stored(path, run)
+    with open_history(path, a_clock(at(2))) as history:
+        history.note_freed(CLUSTER, [ForceReleasedHold(hold(0), None)])
 
-    stats = required_record(path)
-    assert (stats.released, stats.longest_s) == (0, 0.0)
-
-
-@pytest.mark.parametrize(("pause_s", "hours"), [(HOUR_S - 1.0, 1), (HOUR_S, 2)])
-def test_distinct_hours_need_a_full_hour_between_runs(
-    path: HistoryLocation, pause_s: float, hours: int
-) -> None:
-    """An hour starts at the end of the run that counted the previous one."""
-    later = 1 / MINUTE_S + pause_s / MINUTE_S
-    for minute in (0, 0.5, later):
-        stored(path, run_at(minute, complete_holds=watched(2 * minute)))
-
-    stats = required_record(path)
-    assert (stats.hours, stats.released) == (hours, 3)
+    assert only_hold(path, run_at(3, listed=ALIVE)).ending is Ending.UNKNOWN
 
 
 def test_locks_differing_only_by_id_share_a_record(path: HistoryLocation) -> None:
     one, other, third = (
         ORDERS._replace(name=b"/my-lock/user-%d" % user_id) for user_id in (17, 18, 19)
     )
-    for run in (
-        run_at(0, complete_holds={other: CompleteHolds(4, 1.0, 9.0, 101, 102, 4)}),
-        run_at(1, 0, lock=one),
-        run_at(100, 0, lock=one),
-        run_at(101),
-    ):
-        stored(path, run)
+    stored(path, run_at(0, ended=watched(0, 4, lock=other) + watched(1, 2, lock=one)))
 
-    records = [required_record(path, lock) for lock in (one, other, third)]
-    assert {stats.released for stats in records} == {4}
-    assert len({stats.longest_s for stats in records}) == 1
+    assert {required_record(path, lock).released for lock in (one, other, third)} == {6}
     assert record(path, ORDERS) is None
+    with open_reader(path, a_clock(at(2))) as reader:
+        (usual,) = reader.find_records(one.name).usual
+        assert [family.name for family in reader.hold_records(CLUSTER)] == [b"/my-lock/user-#"]
+    assert (usual.lock_name, usual.holds, usual.ending) == (b"/my-lock/user-*", 6, Ending.RELEASED)
 
 
-def test_overlapping_watches_count_holds_once_and_keep_longest(path: HistoryLocation) -> None:
-    for minute, longest_s in ((0, 5.0), (0, 9.0), (1, 7.0)):
-        stored(
-            path, run_at(minute, complete_holds=watched(minute, 3, longest_s)), a_clock(at(minute))
-        )
+def test_overlapping_watches_count_holds_once(path: HistoryLocation) -> None:
+    """Most of the holds that the first one stored are no longer there to compare with."""
+    for minute in (0, 0, 1):
+        stored(path, run_at(minute, ended=watched(minute, 300)))
 
     stats = required_record(path)
-    assert (stats.released, stats.longest_s) == (6, 10.0)
+    assert stats.measure(Ending.RELEASED) == UsualHold(holds=600, shortest_s=5.0, longest_s=5.0)
+    assert len(stats.holds) < 20
 
 
-def test_long_hold_is_pruned_after_a_month(tmp_path: Path) -> None:
-    """Totals are kept per week, and pruned with the last run that added to them."""
+def test_long_holds_are_pruned_after_a_month(tmp_path: Path) -> None:
     path = tmp_path / "history.sqlite3"
-    for week, longest_s in enumerate((5000.0, 9.0, 7.0, 8.0, 6.0, 5.0)):
+    for week, length_s in enumerate((5000.0, 9.0, 7.0, 8.0, 6.0, 5.0)):
         minute = week * 7 * 24 * 60
-        stored(path, run_at(minute, complete_holds=watched(minute, 2, longest_s)))
-    before = required_record(path)
+        stored(path, run_at(minute, ended=watched(minute, 50, length_s)))
     now = a_clock(NOON + 36 * DAY_S)
+    before = record(path, clock=now)
     prune_file(path, now, keep_s=30 * DAY_S, max_bytes=10**9, wait_s=1.0)
     after = record(path, clock=now)
 
-    assert (before.released, before.hours, before.longest_s) == (12, 6, 5001.0)
+    assert before is not None
+    assert (before.released, before.hours, before.usual_s) == (300, 6, 10_000.0)
     assert after is not None
-    assert (after.released, after.hours, after.longest_s) == (10, 5, 10.0)
-    assert after.since_at == pytest.approx(NOON + 7 * DAY_S, abs=2.0)
+    assert (after.released, after.hours, after.usual_s) == (250, 5, 18.0)
 
 
 def test_record_limit_evicts_least_recently_updated_lock(
     path: HistoryLocation, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(ended_holds, "MAX_RECORDS", 2)
+    monkeypatch.setattr(hold_records, "MAX_PAST_HOLDS", 2)
     locks = [ORDERS._replace(name=b"/my-lock/%c" % letter) for letter in b"xyz"]
     for minute, lock in enumerate(locks):
-        whole = CompleteHolds(1, 1.0, 2.0, 100 + minute, 100 + minute, 1)
-        stored(path, run_at(minute, complete_holds={lock: whole}))
+        stored(path, run_at(minute, ended=watched(minute, lock=lock)))
 
     assert [record(path, lock) is not None for lock in locks] == [False, True, True]
+
+
+def test_export_has_each_ending_and_the_lengths_of_released_holds(path: HistoryLocation) -> None:
+    for run in (run_at(1, 0, ended=[end(0, 1, Ending.EXPIRED)]), run_at(2, ended=watched(2, 3))):
+        stored(path, run)
+
+    with open_reader(path, a_clock(at(3))) as reader:
+        records = [(row["record"], row["ending"]) for row in reader.export() if "ending" in row]
+
+    assert records == [("hold", Ending.EXPIRED), ("usual-hold", Ending.RELEASED)]
 
 
 def seen_by(path: HistoryLocation, clocks: Sequence[ClockAnchor], *seen: int) -> HoldRecord | None:
@@ -288,7 +373,7 @@ def test_machine_with_wrong_clock_does_not_inflate_hold(
     ]
     stats = seen_by(path, clocks, *seen)
 
-    assert stats is None or stats.released_after_s <= 30 * MINUTE_S
+    assert stats is None or stats.holds[0].at_least_s <= 30 * MINUTE_S
 
 
 @pytest.mark.parametrize("shift_s", [-YEAR_S, YEAR_S])
@@ -301,7 +386,7 @@ def test_clock_corrected_at_reboot_does_not_inflate_hold(
     ]
     stats = seen_by(path, clocks, 2, 3)
 
-    assert stats is None or stats.released_after_s <= 30 * MINUTE_S
+    assert stats is None or stats.holds[0].at_least_s <= 30 * MINUTE_S
 
 
 def test_machines_with_correct_clocks_prove_long_hold(path: HistoryLocation) -> None:
@@ -310,8 +395,8 @@ def test_machines_with_correct_clocks_prove_long_hold(path: HistoryLocation) -> 
     stats = seen_by(path, clocks, *range(1, 6))
 
     assert stats is not None
-    assert stats.released_after_s == pytest.approx(4 * 30 * MINUTE_S, abs=21.0)
-    assert stats.released_after_s <= 4 * 30 * MINUTE_S
+    assert stats.holds[0].at_least_s == pytest.approx(4 * 30 * MINUTE_S, abs=21.0)
+    assert stats.holds[0].at_least_s <= 4 * 30 * MINUTE_S
 
 
 def kept_out(path: HistoryLocation, minute: float, number: int = 0) -> float | None:
@@ -334,7 +419,9 @@ def test_first_contention_time_is_kept(path: HistoryLocation) -> None:
 
 def test_contention_and_hold_end_rows_are_swept(tmp_path: Path) -> None:
     path = tmp_path / "history.sqlite3"
-    stored(path, run_at(0, 0, blocking_since={hold(0): NOON}, ends=[end(1, 0, is_released=True)]))
+    stored(path, run_at(0, 0, blocking_since={hold(0): NOON}))
+    with open_history(path, a_clock()) as history:
+        history.note_freed(CLUSTER, [ForceReleasedHold(hold(0), None)])
 
     def rows() -> list[int]:
         with contextlib.closing(sqlite3.connect(path)) as connection:
@@ -356,7 +443,7 @@ def test_missing_tables_are_created_without_schema_bump(tmp_path: Path) -> None:
     stored(path, run_at(0))
     with contextlib.closing(sqlite3.connect(path)) as connection:
         layout = connection.execute("PRAGMA user_version").fetchone()
-        for table in ("hold_record", "hold_end", "kept_out"):
+        for table in ("ended_hold", "expiry_count", "hold_end", "kept_out"):
             connection.execute(f"DROP TABLE {table}")
     for run in (run_at(1, 0), run_at(2)):
         stored(path, run)

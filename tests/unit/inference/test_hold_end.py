@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from lockdoctor.evidence.queue import EndOfHold
-from lockdoctor.inference.hold_end import classify_hold_end
+from lockdoctor.evidence.queue import Ending, EndOfHold
+from lockdoctor.inference.hold_end import EndFacts, decide_ending
 from lockdoctor.inference.leadership import Leadership
-from lockdoctor.inference.queue_activity import EndedHold
 from lockdoctor.inference.renewals import build_trace
 from lockdoctor.locks.leases import LeaseNotFound
-from tests.support.factories.contexts import HOLDER
+from tests.support.factories.contexts import NEVER_RENEWED
 from tests.support.simulated_lease import LEASE, kept_alive
 
 
@@ -33,8 +32,24 @@ def test_hold_counts_as_revoked_only_if_key_and_lease_ended_together(
     alive = kept_alive(60, phase_s=1.0, until=100.0).read(10.0, asked_s=0.01, answered_s=0.01)
     samples = [alive, not_found(gone_at), not_found(gone_at + 8.0)]
 
-    ended = EndedHold(HOLDER, deleted_at, with_others=False)
-    assert (
-        classify_hold_end(ended, build_trace(LEASE, samples, Leadership.from_samples(samples, [])))
-        is how
-    )
+    trace = build_trace(LEASE, samples, Leadership.from_samples(samples, []))
+
+    assert decide_ending(EndFacts(deleted_at, trace=trace)) is how
+
+
+@pytest.mark.parametrize(
+    ("facts", "ending"),
+    [
+        (EndFacts(5.0), Ending.UNKNOWN),
+        (EndFacts(5.0, lease_lived_on=True), Ending.RELEASED),
+        (EndFacts(5.0, no_lease_expired=True), Ending.RELEASED),
+        (EndFacts(5.0, was_forced=True, lease_lived_on=True), Ending.FORCE_RELEASED),
+        (EndFacts(5.0, was_forced=True, no_lease_expired=True), Ending.FORCE_RELEASED),
+        (EndFacts(55.5, trace=NEVER_RENEWED), Ending.EXPIRED),
+        (EndFacts(55.5, trace=NEVER_RENEWED, lived_s=0.5), Ending.EXPIRED),
+        (EndFacts(53.0, trace=NEVER_RENEWED), Ending.RELEASED),
+        (EndFacts(70.0, trace=NEVER_RENEWED), Ending.UNKNOWN),
+    ],
+)
+def test_stronger_facts_decide_first(facts: EndFacts, ending: Ending) -> None:
+    assert decide_ending(facts).ending is ending

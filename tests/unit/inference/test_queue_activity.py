@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from lockdoctor.evidence.queue import EndOfHold
 from lockdoctor.inference.queue_activity import HoldStart, QueueActivity, replay_events
 from lockdoctor.inference.watch_events import (
     KeyDeleted,
@@ -39,19 +40,19 @@ def activity_of(keys: list[LockKey], *events: WatchEvent) -> QueueActivity:
 def test_queue_without_key_events_has_no_activity() -> None:
     activity = activity_of([contender(1), contender(2)], WatchProgress(seen_at=42.0, revision=5))
 
-    assert (activity.releases, activity.gave_up, activity.watched_s) == (0, 0, 42.0)
+    assert (activity.ends, activity.gave_up, activity.watched_s) == (0, 0, 42.0)
 
 
 def test_holder_leaving_is_a_handover() -> None:
     activity = activity_of([contender(1), contender(2)], left(1))
 
-    assert (activity.releases, activity.hand_overs, activity.gave_up) == (1, 1, 0)
+    assert (activity.ends, activity.hand_overs, activity.gave_up) == (1, 1, 0)
 
 
 def test_waiter_leaving_counts_as_giving_up() -> None:
     activity = activity_of([contender(1), contender(2)], left(2))
 
-    assert (activity.releases, activity.gave_up) == (0, 1)
+    assert (activity.ends, activity.gave_up) == (0, 1)
     assert activity.gave_up_at == {2: 2.0}
 
 
@@ -64,7 +65,7 @@ def test_waiters_that_come_and_go_behind_one_holder_are_not_handovers() -> None:
 def test_lock_acquired_after_a_release_is_a_handover() -> None:
     activity = activity_of([contender(1)], left(1), joined(2))
 
-    assert (activity.releases, activity.hand_overs) == (1, 1)
+    assert (activity.ends, activity.hand_overs) == (1, 1)
 
 
 def test_rewritten_key_is_not_activity() -> None:
@@ -77,14 +78,14 @@ def test_rewritten_key_is_not_activity() -> None:
 def test_events_after_a_watch_gap_are_not_counted() -> None:
     activity = activity_of([contender(1)], WatchGap(seen_at=1.0, why="compacted"), left(1))
 
-    assert activity.releases == 0
+    assert activity.ends == 0
     assert activity.has_gap
 
 
 def test_lock_created_during_the_scan_is_counted() -> None:
     activity = replay_events([], [joined(1), left(1)], 0.0).active[QUEUE]
 
-    assert (activity.arrivals, activity.releases) == (1, 1)
+    assert (activity.arrivals, activity.ends) == (1, 1)
 
 
 def test_foreign_holder_blocks_the_queue_until_it_leaves() -> None:
@@ -112,7 +113,7 @@ def test_readers_release_and_the_last_one_hands_over() -> None:
 
     def counted_rw(*left: LockKey) -> tuple[int, int, int]:
         activity = replay_events([lock], list(map(gone, left)), 0.0).for_lock(lock)
-        return activity.releases, activity.hand_overs, activity.gave_up
+        return activity.ends, activity.hand_overs, activity.gave_up
 
     assert counted_rw(keys[1]) == (1, 0, 0)
     assert counted_rw(keys[1], keys[0]) == (2, 1, 0)
@@ -126,14 +127,14 @@ def test_replay_handles_20_000_waiters_giving_up() -> None:
         [contender(number) for number in many], *(left(n) for n in reversed(many))
     )
 
-    assert (activity.gave_up, activity.releases, activity.hand_overs) == (19_999, 1, 0)
+    assert (activity.gave_up, activity.ends, activity.hand_overs) == (19_999, 1, 0)
 
 
 def test_replay_handles_20_000_handovers() -> None:
     many = range(1, 20_001)
     activity = activity_of([contender(number) for number in many], *map(left, many))
 
-    assert (activity.gave_up, activity.releases, activity.hand_overs) == (0, 20_000, 19_999)
+    assert (activity.gave_up, activity.ends, activity.hand_overs) == (0, 20_000, 19_999)
 
 
 def test_keys_of_two_sessions_deleted_in_one_revision_are_flagged() -> None:
@@ -143,11 +144,12 @@ def test_keys_of_two_sessions_deleted_in_one_revision_are_flagged() -> None:
 
     together, apart = activity_of(keys, left(1), left(2)), activity_of(keys, left(1), last)
 
-    assert [(hold.key, hold.with_others) for hold in together.ended] == [
-        (contender(1), True),
-        (contender(2), True),
+    assert [(hold.key, hold.how) for hold in together.ended] == [
+        (contender(1), EndOfHold.DELETED_WITH_OTHERS),
+        (contender(2), EndOfHold.DELETED_WITH_OTHERS),
     ]
-    assert [hold.with_others for hold in apart.ended] == [False, False]
+    assert [hold.how for hold in apart.ended] == [EndOfHold.UNKNOWN] * 2
+    assert (together.releases, apart.releases) == (2, 0)
 
 
 def test_hold_begins_at_its_put_or_at_the_previous_release() -> None:
@@ -172,4 +174,4 @@ def test_key_that_leaves_behind_a_nested_lock_neither_released_nor_gave_up() -> 
     inner = a_key(lock=b"/l/q/inner", lease_id=7, create_revision=1)
     activity = activity_of([inner], joined(2), left(2))
 
-    assert (activity.arrivals, activity.releases, activity.gave_up, activity.ended) == (1, 0, 0, ())
+    assert (activity.arrivals, activity.ends, activity.gave_up, activity.ended) == (1, 0, 0, ())

@@ -5,7 +5,6 @@ from msgspec.structs import replace
 
 from lockdoctor.inference.holds import HoldAge
 from lockdoctor.locks.leases import hex_id
-from lockdoctor.model.hold_lengths import HoldRecord
 from lockdoctor.model.verdict import Confidence, VerdictKind
 from lockdoctor.remediation.plan.approval import FreshSamples, approve_candidate
 from lockdoctor.remediation.plan.model import Refusal, Selection
@@ -14,6 +13,7 @@ from lockdoctor.remediation.plan.selection import select_candidates
 from lockdoctor.remediation.plan.serialization import plan_to_json
 from lockdoctor.remediation.render import render_revoke_plan
 from tests.support.factories.output import page
+from tests.support.factories.past_holds import a_record
 from tests.support.factories.remediation import RemediationFixture, key_of, run_remediation_scenario
 from tests.support.factories.reports import (
     NOON,
@@ -101,7 +101,7 @@ def suspect(*, held_s, waiters=0, confidence=Confidence.POSSIBLE, record=None, n
 
 
 def history(days, released, longest_s=5.0):
-    return HoldRecord(since_at=NOON - days * DAY_S, released=released, hours=1, longest_s=longest_s)
+    return a_record(released, since_at=NOON - days * DAY_S, longest_s=longest_s)
 
 
 @pytest.mark.parametrize(

@@ -110,7 +110,7 @@ def test_each_lock_event_is_emitted_once_with_its_duration() -> None:
         EventKind.HANDED_OVER,
         EventKind.EXPIRED,
         EventKind.TAKEN,
-        EventKind.REVOKED,
+        EventKind.RELEASED,  # by Close, which revokes the lease
     ]
     assert [event.number for event in lock_events] == list(range(1, 9))
     assert lock_events[2].waited_s == pytest.approx(3.0, abs=0.1)

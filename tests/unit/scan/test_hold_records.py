@@ -225,7 +225,6 @@ def test_hold_statistics_never_claim_more_than_ground_truth(
         assert record.released <= len(freed)
         assert record.hours <= len({ended.until // 3600 for ended in freed})
         assert record.longest_s > max([0.0, *(true_s(ended, first_at) for ended in seen)]) - SLACK_S
-        assert record.released_after_s <= max([0.0, *(true_s(ended, first_at) for ended in freed)])
     assert all(since_at >= cluster.wanted[hold] for hold, since_at in prior.blocking_since.items())
 
 

@@ -128,9 +128,7 @@ def test_renewals_seen_while_waiting_do_not_shorten_scan_of_new_holder(tmp_path:
     )
 
     kinds = [report.all_locks[0].verdict.kind for report in reports]
-    assert (
-        kinds == [VerdictKind.SUSPECTED_LEAK] * 3 + [VerdictKind.HEALTHY] * 2
-    )  # once the release is stored
+    assert kinds == [VerdictKind.SUSPECTED_LEAK] * 5
     assert reports[2].watched_s > 30.0
 
 

@@ -13,11 +13,11 @@ from lockdoctor.analysis.report import Report
 from lockdoctor.evidence.renewals import Renewed
 from lockdoctor.inference.holds import HoldAge
 from lockdoctor.locks.locks import Kind, Recipe
-from lockdoctor.model.hold_lengths import UsualHold
 from lockdoctor.output.svg import render_svg
 from lockdoctor.output.terminal.layout import write_renderables
 from lockdoctor.output.terminal.show import show_parts
 from tests.golden.approved import incidents
+from tests.support.factories.past_holds import a_record
 from tests.support.factories.report_examples import a_leak, an_election
 from tests.support.factories.reports import (
     HOLDER,
@@ -144,10 +144,7 @@ def test_svg_is_well_formed_without_scripts_or_external_resources(evil: bytes) -
 
 
 def test_hold_age_is_shown_next_to_previous_holds() -> None:
-    usual = UsualHold(
-        holds=212, shortest_at_least_s=2.0, longest_at_least_s=38.0, longest_at_most_s=39.2
-    )
-    lock = replace(a_lock_report(), age=HoldAge(at_least_s=330.0), usual=usual)
+    lock = replace(a_lock_report(), age=HoldAge(at_least_s=330.0), record=a_record(longest_s=39.2))
 
     text = " ".join(page(a_report(lock)).split())
 

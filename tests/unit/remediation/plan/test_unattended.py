@@ -17,7 +17,6 @@ from lockdoctor.locks.durations import DAY_S
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import Basis, Kind
 from lockdoctor.locks.policy import Limits, Policy, RemediationRule, Rule
-from lockdoctor.model.hold_lengths import HoldRecord
 from lockdoctor.model.verdict import Confidence, VerdictKind
 from lockdoctor.remediation.plan.journal_entry import Entry
 from lockdoctor.remediation.plan.unattended import (
@@ -28,6 +27,7 @@ from lockdoctor.remediation.plan.unattended import (
     choose_locks_to_release,
     pick_leases_to_sample,
 )
+from tests.support.factories.past_holds import a_record
 from tests.support.factories.reports import (
     HOLDER,
     NOON,
@@ -65,7 +65,7 @@ def a_leak(
     lock = a_lock(name, holder=a_key(lock=name, lease_id=lease_id), foreign_holder=foreign)
     standing = SeenInEarlierRuns(runs=runs, for_s=600.0, since_at=NOON - 600)
     verdict = a_verdict(lock=lock, **{"evidence": (standing,), **fields})
-    record = HoldRecord(since_at=NOON - DAY_S, released=1, hours=1, longest_s=1.0)
+    record = a_record(released=3)
     report = a_lock_report(lock, verdict, age=HoldAge(at_least_s=held_s))
     return replace(report, record=record)
 
@@ -99,14 +99,19 @@ def test_leak_within_all_limits_is_chosen() -> None:
     assert (chosen.prefix, chosen.rule) == (PREFIX, a_remediation_rule())
 
 
-def test_never_released_lock_is_skipped_unless_kind_is_configured() -> None:
-    """A key that no client has ever released may not be a lock at all."""
-    never = replace(a_leak(), record=None)
+@pytest.mark.parametrize(
+    "record",
+    [None, a_record(released=0), a_record(released=2), a_record(longest_s=DAY_S)],
+    ids=["no previous hold", "a crash", "two deploys", "daily deploys"],
+)
+def test_lock_without_three_examples_is_skipped_unless_kind_is_configured(record: Any) -> None:
+    """It may be a leader, whose holds also end now and then."""
+    never = replace(a_leak(), record=record)
     now = replace(never, activity=replace(never.activity, releases=1))
     configured = Policy(rules=(Rule(PREFIX, Limits(kind=Kind.LOCK), a_remediation_rule()),))
 
     assert why(choice(never)) == [RemediationSkipReason.NEVER_RELEASED]
-    assert len(choice(now).chosen) == 1
+    assert why(choice(now)) == [RemediationSkipReason.NEVER_RELEASED]
     assert len(choose_locks_to_release(a_report(never), configured, ()).chosen) == 1
 
 
