@@ -19,6 +19,8 @@ class UserFlags(Struct, frozen=True):
     """The prefixes from the command line, shell-quoted; empty if they came from a file."""
     portable: tuple[str, ...] = ()
     """Flags for both programs that reach the cluster without this environment or config file."""
+    configured: tuple[str, ...] = ()
+    """Flags that reach the cluster through the config file, from any directory; may be empty."""
     is_portable: bool = False
     """The commands are for another account or host, without our history and secrets."""
     credentials: str = ""
@@ -33,6 +35,11 @@ class UserFlags(Struct, frozen=True):
     def for_other_machine(self) -> UserFlags:
         """Return the flags for someone who will run the command on another machine."""
         return replace(self, lockdoctor=self.portable, etcdctl=self.portable, is_portable=True)
+
+    def for_page(self) -> UserFlags:
+        """Like `for_other_machine`, but as short as the config file allows."""
+        flags = self.for_other_machine()
+        return replace(flags, lockdoctor=self.configured) if self.configured else flags
 
     def without(self, flag: str) -> UserFlags:
         """Return the flags without `flag` and its value, for a command that does not accept it."""

@@ -12,12 +12,13 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from lockdoctor.analysis.user_flags import UserFlags
-from lockdoctor.config.connection import settings_from_environment
+from lockdoctor.config.connection import settings_from_environment, settings_from_flags
 from lockdoctor.locks.durations import format_duration
 from lockdoctor.options.cluster import ConnectionFlags, LimitFlags
 from lockdoctor.output.messages.suggested_commands import prefix_argument, quote_for_shell
 
 if TYPE_CHECKING:
+    from lockdoctor.config.file import Config
     from lockdoctor.etcd.connection.settings import ConnectionSettings
 
 
@@ -76,6 +77,23 @@ def _describe_credentials(
     file = flags.password_file or settings_from_environment(environ).get("password_file")
     where = f"--password-file {Path(file).absolute()}" if file else "--password-file"
     return f"the password of etcd user {settings.user} (they prompt for it, or add {where})"
+
+
+def with_config_flags(
+    user_flags: UserFlags, flags: ConnectionFlags, config: Config, environ: Mapping[str, str]
+) -> UserFlags:
+    """Return `user_flags` plus the config file, and the flags that reach the cluster through it."""
+    user_flags = user_flags.with_config(config.file)
+    from_env = set(settings_from_environment(environ))
+    if flags.cluster is not None:  # a named cluster overrides the environment
+        from_env -= config.cluster(flags.cluster).keys()
+    is_overridden = not {*settings_from_flags(flags), *from_env}.isdisjoint(_ETCDCTL_SETTINGS)
+    # Endpoints alone are as short as the file's path, and work on every host.
+    is_shorter = flags.cluster is not None or len(user_flags.portable) > len(("--endpoints", ""))
+    if config.file is None or is_overridden or not is_shorter:
+        return user_flags
+    values = {"cluster": flags.cluster, "config": config.file.absolute()}
+    return replace(user_flags, configured=tuple(format_flags(values.items())))
 
 
 def with_scan_flags(

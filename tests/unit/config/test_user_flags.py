@@ -5,6 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from lockdoctor.analysis.user_flags import NO_USER_FLAGS, UserFlags
 from lockdoctor.cli import main
 from lockdoctor.config.connection import (
@@ -12,9 +14,11 @@ from lockdoctor.config.connection import (
     settings_from_environment,
     settings_from_flags,
 )
-from lockdoctor.config.user_flags import build_user_flags
+from lockdoctor.config.file import read_config
+from lockdoctor.config.user_flags import build_user_flags, with_config_flags
 from lockdoctor.options.cluster import ConnectionFlags
 from lockdoctor.options.run import ScanFlags
+from lockdoctor.scan.bootstrap import resolve_connection_settings
 
 
 def repeated_flags(environ: dict[str, str] | None = None, **flags: Any) -> UserFlags:
@@ -38,6 +42,44 @@ def test_commands_for_others_spell_out_environment_settings() -> None:
     ).for_other_machine()
 
     assert repeated.lockdoctor == repeated.etcdctl == ("--endpoints", "a:1", "--user", "ops")
+
+
+CONFIG = """
+[connection]
+endpoints = ["a:1"]
+insecure_transport = false
+[clusters.prod]
+endpoints = ["b:2"]
+"""
+
+
+@pytest.mark.parametrize(
+    ("flags", "environ", "expected"),
+    [
+        ({"cluster": "prod"}, {}, "--cluster prod --config FILE"),
+        ({"cluster": "prod"}, {"ETCDCTL_ENDPOINTS": "c:3"}, "--cluster prod --config FILE"),
+        ({}, {}, "--config FILE"),
+        ({}, {"ETCDCTL_ENDPOINTS": "c:3"}, "--endpoints c:3 --insecure-transport=false"),
+        ({"endpoints": "c:3"}, {}, "--endpoints c:3 --insecure-transport=false"),
+    ],
+)
+def test_page_names_the_config_only_if_that_reaches_the_same_cluster(
+    flags: dict[str, Any],
+    environ: dict[str, str],
+    expected: str,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    file = Path("lockdoctor.toml")
+    file.write_text(CONFIG)
+    connection, config = ConnectionFlags(**flags), read_config(file)
+    settings = resolve_connection_settings(connection, config, environ)
+    repeated = build_user_flags(connection, settings, environ)
+
+    words = with_config_flags(repeated, connection, config, environ).for_page().lockdoctor
+
+    assert " ".join(words) == expected.replace("FILE", str(tmp_path / file))
 
 
 def test_connection_flags_are_repeated_for_lockdoctor_and_etcdctl() -> None:
