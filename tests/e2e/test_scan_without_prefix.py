@@ -44,7 +44,7 @@ def test_terminal_maps_all_keys_then_follows_the_last_scan_of_this_cluster(
 ) -> None:
     screen("scan", "/elsewhere/", "--window=0", "--endpoints", etcd.address)
     for mapped in (screen("list"), screen("scan", "--window=0")):
-        assert all(part in mapped for part in ("no prefix was given", "/app/", "jobs/"))
+        assert all(part in mapped for part in ("no prefix was given", "NAME", "/app/", "jobs/"))
 
     screen("scan", "jobs/", "--window=0")
 
