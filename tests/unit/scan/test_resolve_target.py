@@ -207,7 +207,9 @@ def test_hex_name_that_matches_no_lease_resolves_to_lock() -> None:
         word=Subject(name=b"cafe", lease_id=number, may_be_gone=True),
     )
 
-    assert selected_leases(report, leases=(number,), words=((number, b"cafe"),)) == [holder]
+    assert selected_leases(report, leases=(number,), lease_arguments=((number, b"cafe"),)) == [
+        holder
+    ]
 
 
 def test_prefix_is_rejected_with_hint_to_scan() -> None:
