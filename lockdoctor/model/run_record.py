@@ -10,11 +10,12 @@ from msgspec import Struct
 from lockdoctor.evidence.cluster_changes import Disruption, OwnershipPeriod
 from lockdoctor.evidence.processes import OpenerPlace
 from lockdoctor.locks.leases import LeadershipProbe, LeaseId, Sample
-from lockdoctor.locks.locks import Hold, LockId
+from lockdoctor.locks.locks import Hold, LockId, LockKey
 from lockdoctor.locks.progress_page import PageSample
 from lockdoctor.model.cached_verdicts import CacheUpdate
 from lockdoctor.model.hold_lengths import PastHold
 from lockdoctor.model.prior_runs import PriorHold, RevisionTime
+from lockdoctor.model.recent_runs import RunFacts, SeenHolder
 from lockdoctor.model.verdict import Severity, VerdictKind
 
 
@@ -106,6 +107,10 @@ class RunRecord(Struct, frozen=True, kw_only=True):
     openers: Mapping[str, Sequence[OpenerPlace]] = {}
     """By process name: where its sessions were created, if its profile shows that."""
     findings: Sequence[FindingSeen] = ()
+    facts: RunFacts | None = None
+    """What follow-up commands repeat; None unless a person had the run sample for a while."""
+    holders: Sequence[tuple[LockKey, SeenHolder]] = ()
+    """The holders' keys whose process the run found."""
     sessions: int | None = None
     """The number of keyless leases that are kept alive; None if the run could not count them."""
     listed: ListedLeases | None = None

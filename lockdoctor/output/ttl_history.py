@@ -84,19 +84,25 @@ class TtlHistory(Struct, frozen=True, kw_only=True):
         ]
 
 
-def ttl_history(trace: RenewalTrace | None, since: float = -math.inf) -> TtlHistory | None:
-    """Build a lease's TTL history from the POSIX time `since` on; None without a usable sample."""
+def ttl_history(
+    trace: RenewalTrace | None, since: float = -math.inf, until: float = math.inf
+) -> TtlHistory | None:
+    """Build a lease's TTL history between two POSIX times; None without a usable sample."""
     if trace is None:
         return None
     samples = [
         sample
         for sample in trace.samples
-        if isinstance(sample, LeaseSample) and is_usable(sample) and sample.answered_at >= since
+        if isinstance(sample, LeaseSample)
+        and is_usable(sample)
+        and since <= sample.answered_at <= until
     ]
     if not samples:
         return None
     increases = [
-        increase for increase in trace.increases if increase.asked_at >= samples[0].asked_at
+        increase
+        for increase in trace.increases
+        if samples[0].asked_at <= increase.asked_at < samples[-1].asked_at
     ]
     return TtlHistory(
         granted_s=samples[-1].granted_ttl_s,

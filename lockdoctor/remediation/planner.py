@@ -26,6 +26,7 @@ from lockdoctor.locks.leases import (
 )
 from lockdoctor.locks.recipes.grouping import queue_of_key
 from lockdoctor.output.messages.holder import describe_source_gaps, is_source_gap, name_lease_holder
+from lockdoctor.output.messages.run_notes import describe_reuse
 from lockdoctor.remediation.context import (
     RemediationContext,
     read_keys,
@@ -101,6 +102,7 @@ async def plan_revocation(
         left_alone=tuple(selected.left_alone),
         idle_sessions=selected.idle_sessions,
         undetermined=report.undetermined_count,
+        reuse_note=describe_reuse(report.reused) if report.reused else None,
         process_notes=tuple(describe_source_gaps(report)),
         coverage_gaps=tuple(
             gap

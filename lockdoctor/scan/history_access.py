@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import socket
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from datetime import datetime, timezone
 
@@ -10,6 +11,8 @@ from msgspec.structs import replace
 
 from lockdoctor.analysis.accepted_findings import apply_acceptances
 from lockdoctor.analysis.carry_over import advance_prior_runs, backdate_holds, merge_prior_runs
+from lockdoctor.analysis.findings import expand_locks
+from lockdoctor.analysis.follow_up import adds_options, collect_run_facts, restore_samples
 from lockdoctor.analysis.history_record import build_run_record
 from lockdoctor.analysis.notes import HistoryNotPruned
 from lockdoctor.analysis.report import Report
@@ -21,8 +24,9 @@ from lockdoctor.locks.leases import LeaseId, Sample
 from lockdoctor.locks.locks import Hold, KeySnapshot, LockKey
 from lockdoctor.model.cached_verdicts import StoredCache
 from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, HistoryQuery, PriorHold, PriorRuns
+from lockdoctor.model.recent_runs import SeenHolder
 from lockdoctor.model.run_record import RunRecord
-from lockdoctor.scan.request import ScanRequest
+from lockdoctor.scan.request import ScanMode, ScanRequest
 
 
 class RunHistory:
@@ -50,6 +54,16 @@ class RunHistory:
         self._carried_holds: Mapping[Hold, PriorHold] = {}
         """Holds that previous intervals saw. Their times are merged into the stored run."""
         self._failures: list[CoverageGap] = []
+
+    @property
+    def is_follow_up(self) -> bool:
+        """Whether the run may reuse what earlier runs proved. False until they are loaded."""
+        request, prior_runs = self._request, self.prior_runs
+        if not (request.may_follow_up and prior_runs and (prior_runs.holds or prior_runs.recent)):
+            return False
+        return request.mode is not ScanMode.SCAN or adds_options(
+            request.options, request.prefixes, prior_runs.recent
+        )
 
     @property
     def failures(self) -> tuple[CoverageGap, ...]:
@@ -81,6 +95,7 @@ class RunHistory:
             self._build_query(status, snapshots, keys),
             lease_ids=tuple(wanted),
             other_lease_ids=others,
+            wants_recent=self._request.may_follow_up,
         )
         # In a continuous scan, `prior_runs` already has what the previous intervals saw. Keep their
         # holds apart, so that this run is stored with the time when each was first seen.
@@ -92,6 +107,8 @@ class RunHistory:
             self._note_failure(Part.HISTORY, error)
             return {}
         self.prior_runs = merge_prior_runs(replace(stored, samples={}), carried_over)
+        if self.is_follow_up:
+            return restore_samples(stored.samples, stored.recent)
         return stored.samples
 
     def load_cached_verdicts(
@@ -153,6 +170,9 @@ class RunHistory:
         record = build_run_record(data, report, request.mode.value, request.judged_by)
         # The history labels a cluster with its name in lockdoctor.toml, or else with its endpoint.
         record = replace(record, endpoint=request.cluster_name or record.endpoint)
+        if not (request.is_snapshot or request.policy.is_alerting):
+            record = replace(record, facts=collect_run_facts(data, report, request.options))
+        record = replace(record, holders=tuple(_list_found_holders(report)))
         # A hold that previous intervals of a continuous scan saw keeps its earlier first sighting.
         return backdate_holds(record, self._carried_holds)
 
@@ -169,6 +189,21 @@ class RunHistory:
 
     def _note_failure(self, part: Part, error: HistoryError) -> None:
         self._failures.append(CoverageGap(what=part, count=None, why=str(error), is_failure=True))
+
+
+def _list_found_holders(report: Report) -> Iterator[tuple[LockKey, SeenHolder]]:
+    """Yield each holder whose process this run found. A saved dump has no time, and is left out."""
+    live_dumps = tuple(dump for dump in report.processes if not dump.is_saved)
+    if not (report.local_processes or live_dumps):
+        return
+    from lockdoctor.output.messages.holder import name_lease_holder  # noqa: PLC0415  # not for a check
+
+    local = frozenset[LeaseId]().union(*(found.leases for found in report.local_processes or ()))
+    report = replace(report, processes=live_dumps)
+    for holder in filter(None, (lock.holder for lock in expand_locks(report.lock_groups))):
+        if process := name_lease_holder(report, holder.lease_id):
+            host = socket.gethostname() if holder.lease_id in local else ""
+            yield holder, SeenHolder(process=process, host=host, seen_at=report.ended_at)
 
 
 def _prune(history: History) -> list[HistoryNotPruned]:

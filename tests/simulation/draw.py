@@ -10,6 +10,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
+from itertools import pairwise
 from random import Random
 from typing import Any
 
@@ -170,7 +171,7 @@ _LIMITS: Options = {
 def world(number: int) -> World:
     """Generate the world for a seed. Odd seeds have locks with two weeks of history."""
     random = Random(number)  # noqa: S311  # no secret
-    return _world_with_history(random) if number % 2 else _world(random)
+    return _world_with_history(random) if number % 2 else _add_follow_ups(_world(random), random)
 
 
 def _world(random: Random) -> World:
@@ -193,6 +194,23 @@ def _world(random: Random) -> World:
         leases_denied=3 * random.choice(RARELY),
         treats=random.choice(BOOLEANS),
     )
+
+
+def _add_follow_ups(drawn: World, random: Random) -> World:
+    """Add a follow-up after each scan that leaves room for one."""
+    looks = [drawn.looks[0]]
+    for scan, following in pairwise(drawn.looks):
+        follow_up = replace(
+            scan,
+            at_s=_after([scan], 0.0) + random.choice((0.0, 9.0, 45.0)),
+            window_s=12.0,
+            limits=random.randrange(len(drawn.limits)),
+            follows_up=True,
+        )
+        if scan.window_s and _after([follow_up], 0.0) <= following.at_s:
+            looks.append(follow_up)
+        looks.append(following)
+    return replace(drawn, looks=tuple(looks))
 
 
 def _world_with_history(random: Random) -> World:

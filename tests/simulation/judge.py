@@ -13,6 +13,7 @@ from tests.simulation.degrees import Degree, degrees
 from tests.simulation.draw import smallest, world
 from tests.simulation.play import Played, Run, play
 from tests.simulation.predicates import (  # noqa: F401  # they register
+    follow_ups,
     groups,
     leases,
     locks,
@@ -231,6 +232,8 @@ def _verdict_claims(
             Claim(played, run, verdict.undetermined_reason, verdict, lock),
         )
     for evidence in verdict.evidence:
-        yield type(evidence), Claim(played, run, evidence, verdict, lock)
+        is_repeated = run.report.reused and evidence is run.report.reused.leak
+        measured = follow_ups.find_measuring_run(played, evidence) if is_repeated else run
+        yield type(evidence), Claim(played, measured, evidence, verdict, lock)
     if isinstance(verdict.remedy, Advice) and verdict.remedy in PREDICATES:
         yield verdict.remedy, Claim(played, run, verdict.remedy, verdict, lock)

@@ -295,6 +295,8 @@ def request_of(world: World, look: RunSpec) -> ScanRequest:
         mode=ScanMode.SCAN if look.window_s else ScanMode.CHECK,
         uses_verdict_cache=not (look.window_s or world.examines_all),
         scans_sessions=look.sessions,
+        may_follow_up=look.follows_up,
+        options=frozenset({str(look.at_s)} if look.follows_up else ()),
     )
 
 

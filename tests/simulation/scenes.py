@@ -44,7 +44,11 @@ _MUTANT_WORLDS = (
 MUTANT_WORLDS = tuple(replace(world, examines_all=True) for world in _MUTANT_WORLDS)
 """Worlds for mutation tests. The verdict cache is off, so each check reads every lease."""
 
+FOLLOWED_UP = (SCAN[0], RunSpec(60.5, window_s=45.0, follows_up=True), *CHECKS[1:])
+
 SCENES: dict[str, World] = {
+    "the reference leak, followed up": World((Leak(waiters=1),), FOLLOWED_UP),
+    "the per-request leak, followed up": World((Requests(every_s=1.0, count=40),), FOLLOWED_UP),
     "the reference leak, on the lock's first acquisition": World((Leak(ttl_s=60),), SCAN),
     "the per-request leak": World((Requests(every_s=1.0, count=40),), SCAN),
     "locks with ever new names": World((NewNames(from_s=4.0),), SCAN),

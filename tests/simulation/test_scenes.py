@@ -22,6 +22,8 @@ def test_scene_has_no_false_statement_or_unsafe_target(name: str) -> None:
     [
         ("the reference leak, on the lock's first acquisition", "WarnsAfter"),
         ("the per-request leak", "SessionLeak"),
+        ("the per-request leak, followed up", "SamplesReused"),
+        ("the reference leak, followed up", "SamplesReused"),
         ("the per-request leak", "GaveUpEarlier"),
         ("locks with ever new names", "LocksPileUp"),
         ("a new name for each short job", "SimilarReleased"),

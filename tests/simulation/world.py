@@ -93,6 +93,8 @@ class RunSpec:
     boot: int = 0
     """The host's boot ID. A different number simulates a reboot."""
     sessions: bool = True
+    follows_up: bool = False
+    """Whether it is a scan that adds an option, and so reuses what recent runs proved."""
 
 
 @dataclass(frozen=True)

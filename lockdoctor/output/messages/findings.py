@@ -66,6 +66,9 @@ MAX_LISTED = 2
 
 MAX_CYCLE_SESSIONS = 4
 
+MIN_TELLING_S = 3.0
+"""A run that watched for less quotes all known give-ups, not just its own."""
+
 SESSION_LEAKS = frozenset({VerdictKind.LEAKED_SESSION, VerdictKind.SESSION_PILE_UP})
 
 _HEADLINE_PREDICATES = {
@@ -284,7 +287,7 @@ def _has_previous_holds(lock: LockReport) -> bool:
 
 def _describe_keepalives(lock: LockReport, report: Report) -> str:
     """Say that the holder's lease is kept alive, with the TTL resets that this run sampled."""
-    history = ttl_history(lock.holder_trace, report.started_at)
+    history = ttl_history(lock.holder_trace, report.sampled_since)
     text = "its lease is being kept alive"
     if history is None or not history.resets:
         return text
@@ -308,7 +311,8 @@ def _explain_blocking(lock: LockReport) -> str:
         counts += [f"{lock.gave_up_count:,}+ gave up"] if lock.gave_up_count else []
         details = f" ({', '.join(counts)})" if counts else ""
         return f"one holder has kept waiters out for {lower_bound(kept_out.at_least_s)}{details}"
-    if activity.gave_up:  # seen by this run's etcd watch
+    # A follow-up watches for only a moment, so what it repeats says more.
+    if activity.gave_up and (activity.watched_s >= MIN_TELLING_S or not lock.gave_up_earlier):
         none_acquired = "" if activity.ends else " and none acquired it"
         # The count is prefixed with "at least" if the watch may have missed events.
         who = f"{_gap_qualifier(lock)}{count(activity.gave_up, 'waiter')}"

@@ -9,8 +9,10 @@ from rich.text import Text
 
 from lockdoctor.analysis.notes import EmptyPrefix, SimilarPrefix
 from lockdoctor.analysis.report import Report
+from lockdoctor.output.messages.holder import HOLDER, holder_lines
 from lockdoctor.output.messages.run_notes import note_text
 from lockdoctor.output.rows import MAX_ROWS, report_rows
+from lockdoctor.output.terminal.blocks import LabeledText
 from lockdoctor.output.terminal.layout import render_lines
 from lockdoctor.output.terminal.table import lock_table
 
@@ -20,7 +22,16 @@ RESERVED_LINES = 4
 
 def live_view(report: Report, terminal: TextIO, *, width: int, height: int, color: bool) -> str:
     """Render the preview above the progress bar, cropped to one screen so it can be redrawn."""
-    max_rows = max(1, height - RESERVED_LINES)
+    named = [
+        LabeledText(f"{HOLDER}: ", line.text, "bold")
+        for line in holder_lines(report)
+        if line.label == HOLDER
+    ]
+    holders = render_lines(
+        [Text(""), *named] if named else [], width=width, color=color, encoding=terminal.encoding
+    )
+    holders = holders[: max(0, height // 2 - RESERVED_LINES)]  # the table keeps most of the screen
+    max_rows = max(1, height - RESERVED_LINES - len(holders))
     rows = report_rows(report, min(MAX_ROWS, max_rows))
     parts: list[RenderableType] = [lock_table(rows)] if rows else []
     parts += [
@@ -29,4 +40,4 @@ def live_view(report: Report, terminal: TextIO, *, width: int, height: int, colo
         if isinstance(note, SimilarPrefix | EmptyPrefix)
     ]
     lines = render_lines(parts, width=width, color=color, encoding=terminal.encoding)
-    return "\n".join(lines[: max_rows + 1])
+    return "\n".join([*lines[: max_rows + 1], *holders])

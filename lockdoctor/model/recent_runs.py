@@ -1,0 +1,83 @@
+"""What a sampling run leaves for the commands that follow it, so that they need not wait again."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from msgspec import Struct
+
+from lockdoctor.evidence.sessions import SessionLeak
+from lockdoctor.locks.leases import LeaseId, LeaseSample
+from lockdoctor.locks.locks import Hold
+from lockdoctor.model.verdict import Advice, Confidence, Severity, VerdictKind
+
+REUSED_FOR_S = 600.0
+"""How long a proven keepalive, and the facts of its run, spare later commands the wait."""
+
+
+class HoldFacts(Struct, frozen=True, kw_only=True):
+    """What a run saw of one hold that a moment's look cannot see. The names are stored."""
+
+    hold: Hold
+    gave_up: int
+    """How many waiters had given up behind this holder, at least."""
+    leaks_sessions: bool = False
+    family_releases: int = 0
+
+
+class LeakFacts(Struct, frozen=True, kw_only=True):
+    """A session leak that a run reported. The names are stored."""
+
+    kind: VerdictKind
+    severity: Severity
+    confidence: Confidence
+    remedy: Advice
+    leases: tuple[LeaseId, ...]
+    size: SessionLeak
+
+
+class RunFacts(Struct, frozen=True, kw_only=True):
+    """The facts that a run sampled itself. Those that it repeated are left out."""
+
+    options: frozenset[str] = frozenset()
+    """For `scan`, a digest of each limit and process source on its command line."""
+    holds: tuple[HoldFacts, ...] = ()
+    leak: LeakFacts | None = None
+    samples: Mapping[LeaseId, Sequence[LeaseSample]] = {}
+    """The TTL history of the holders on screen. The history otherwise keeps only its two ends."""
+
+
+class RecentRun(Struct, frozen=True, kw_only=True):
+    """A sampling run of the last REUSED_FOR_S, with its times on the current run's clock."""
+
+    started_at: float
+    ended_at: float
+    prefixes: tuple[bytes, ...]
+    facts: RunFacts
+
+
+class SeenHolder(Struct, frozen=True, kw_only=True):
+    """The process that a run found to keep a hold alive."""
+
+    process: str
+    """Its name as reports show it, such as `orders (pid 4711)`."""
+    host: str
+    """The host on which the PID is valid; empty if the process was read over the network."""
+    seen_at: float
+
+
+class FollowUp(Struct, frozen=True, kw_only=True):
+    """What a run need not wait for, because recent runs have proven it."""
+
+    holds: Mapping[Hold, HoldFacts] = {}
+    """The holds that are proven to be kept alive, with the latest facts on each."""
+    leases: frozenset[LeaseId] = frozenset()
+    """The leases that need no second sample."""
+    settles_sessions: bool = False
+    """Whether the keyless leases are as a recent run left them."""
+    leak: LeakFacts | None = None
+    """The last session leak that a recent run reported, unless it has since changed."""
+    leak_run: RecentRun | None = None
+
+
+NO_FOLLOW_UP = FollowUp()

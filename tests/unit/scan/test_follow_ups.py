@@ -1,0 +1,282 @@
+"""Commands that follow a scan reuse its proof, unless something has changed."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing
+from functools import partial
+
+import pytest
+from msgspec.structs import replace
+
+from lockdoctor.config.file import Config
+from lockdoctor.evidence.process_data import LocalProcess
+from lockdoctor.evidence.sessions import SessionLeak
+from lockdoctor.history.sqlite_store import open_history
+from lockdoctor.locks.policy import Limits, Policy
+from lockdoctor.model.prior_runs import ClockAnchor
+from lockdoctor.model.recent_runs import REUSED_FOR_S
+from lockdoctor.output.messages.holder import holder_lines
+from lockdoctor.output.status import lock_status
+from lockdoctor.processes.source_types import ProcessData
+from lockdoctor.remediation.revoke import build_revoke_scan_request, build_selection
+from lockdoctor.remediation.revoke_options import RevokeFlags
+from lockdoctor.scan.bootstrap import run_request
+from lockdoctor.scan.environment import ScanEnvironment
+from lockdoctor.scan.request import NamedRequest, ScanMode, Subject
+from tests.support.eventually import run
+from tests.support.fakes.cluster import FakeClock, FakeCluster
+from tests.support.scan.scans import REQUEST, leak
+
+AT_ONCE_S, A_KEEPALIVE_S = 1.5, 5.0
+"""Without startup, a follow-up takes less than the first. Any wait here takes over the second."""
+
+LOCK = b"/l/orders"
+SCAN = replace(REQUEST, may_follow_up=True)
+LIMITED = replace(
+    SCAN, policy=Policy(overrides=Limits(max_hold_s=30.0)), options=frozenset({"limit"})
+)
+LOCAL = replace(SCAN, decides_all_sessions=True, options=frozenset({"local"}))
+LIST = replace(SCAN, mode=ScanMode.LIST, window_s=0.0, scans_sessions=False)
+CHECK = replace(REQUEST, mode=ScanMode.CHECK, window_s=0.0, policy=Policy(is_alerting=True))
+SHOW = NamedRequest(
+    subjects=(Subject(name=LOCK),),
+    policy=Policy(),
+    window_s=60.0,
+    mode=ScanMode.SHOW,
+    samples_waiters=True,
+    may_follow_up=True,
+)
+
+
+def revoke(**flags):
+    parsed = RevokeFlags(**flags)
+    return build_revoke_scan_request(parsed, build_selection(parsed), Config())
+
+
+class Incident:
+    """A leaked lock, and the commands that share one history."""
+
+    def __init__(self, directory):
+        self.clock = FakeClock()
+        self.cluster = FakeCluster(self.clock)
+        self.history = directory / "history"
+        self.lease_id = leak(self.cluster, LOCK)
+        self.is_running = True
+
+    def run(self, request, after_s=3.0, **environment):
+        self.clock.advance(after_s)
+        anchor = ClockAnchor(wall_at=self.clock.now(), boot_id="boot", steady_at=self.clock.now())
+        with open_history(self.history, anchor) as history:
+            given = ScanEnvironment(self.cluster, self.clock, history=history, **environment)
+            return run(run_request(request, given))
+
+    def leak_per_request(self):
+        """Each second, queue a session that gives up after 5s and is never closed."""
+        if self.is_running:
+            key = LOCK + b"/%x" % leak(self.cluster, LOCK)
+            self.cluster.at(self.cluster.now + 5, partial(self.cluster.delete, key))
+            self.cluster.at(self.cluster.now + 1, self.leak_per_request)
+
+    def kill(self):
+        self.is_running = False
+        for lease_id in self.cluster.lease_ids:
+            self.cluster.stop_renewing(lease_id)
+
+
+class Search:
+    """A --local that finds every lease in one process."""
+
+    name = "--local"
+
+    async def poll(self, *, is_last):  # noqa: ARG002
+        return ProcessData()
+
+    async def search(self, leases, _):
+        process = LocalProcess(pid=4711, program="orders", user="app", leases=frozenset(leases))
+        return ProcessData(local=(process,))
+
+
+@pytest.fixture
+def incident(tmp_path):
+    return Incident(tmp_path)
+
+
+def status(report):
+    (lock,) = report.all_locks
+    return lock_status(lock)
+
+
+def session_leaks(report):
+    facts = (fact for verdict in report.findings for fact in verdict.evidence)
+    return [fact for fact in facts if isinstance(fact, SessionLeak)]
+
+
+FOLLOW_UPS = {
+    "show": (SHOW, "suspect"),
+    "list": (LIST, "suspect"),
+    "scan --local": (LOCAL, "suspect"),
+    "scan --max-hold": (LIMITED, "leaked"),
+    "revoke LOCK": (revoke(target=["/l/orders"]), "suspect"),
+    "revoke --prefix": (revoke(prefix=["/l/"]), "suspect"),
+}
+
+
+@pytest.mark.parametrize("after_s", [0.1, 19.0, REUSED_FOR_S - 30])
+@pytest.mark.parametrize("name", FOLLOW_UPS)
+def test_follow_up_answers_at_once_and_dates_what_it_repeats(incident, name, after_s):
+    first = incident.run(SCAN)
+    report = incident.run(FOLLOW_UPS[name][0], after_s)
+
+    assert (first.reused, status(report)) == (None, FOLLOW_UPS[name][1])
+    assert report.watched_s < AT_ONCE_S
+    assert report.reused.until_at == pytest.approx(first.ended_at)
+    assert 0 <= report.reused.keepalive_ago_s < 23
+
+
+@pytest.mark.parametrize("name", FOLLOW_UPS)
+def test_follow_up_repeats_give_ups_and_session_growth(incident, name):
+    incident.leak_per_request()
+    first = incident.run(SCAN)
+    incident.cluster.compact()  # or old revisions would show give-ups too
+    request = FOLLOW_UPS[name][0]
+    incident.run(SHOW)
+    report = incident.run(request)
+
+    assert report.watched_s < AT_ONCE_S
+    assert report.all_locks[0].gave_up_count >= first.all_locks[0].gave_up_count > 30
+    assert report.all_locks[0].leaks_sessions
+    assert [report.reused.leak] == session_leaks(first)
+    assert session_leaks(report) == (session_leaks(first) if name.startswith("scan") else [])
+
+
+@pytest.mark.parametrize(
+    "commands",
+    [
+        (SCAN, SCAN),
+        (SCAN, LIMITED, LIMITED),
+        (SCAN, LIMITED, SCAN),
+        (SCAN, LOCAL, LIMITED, LOCAL),
+        (CHECK, CHECK, LIMITED),
+        (SCAN, replace(SHOW, may_follow_up=False)),
+        (SCAN, revoke(prefix=["/l/"], yes=True)),
+        (SCAN, revoke(target=["/l/orders"], yes=True, dry_run=True)),
+        (SCAN, revoke(target=["/l/orders"], plan="plan.json")),
+        (SCAN, revoke(target=["/l/orders"], window=60.0)),
+    ],
+)
+def test_repeated_scan_and_unattended_revoke_wait_for_a_new_keepalive(incident, commands):
+    *_, report = [incident.run(request, 21.0) for request in commands]
+
+    assert report.reused is None
+    assert report.all_locks[0].holder_trace.renewals_since(report.started_at)
+
+
+def reacquire(incident):
+    key = incident.cluster.put(LOCK + b"/%x" % incident.lease_id, lease_id=incident.lease_id).key
+    incident.cluster.delete(key)
+    incident.cluster.put(key, lease_id=incident.lease_id)
+
+
+CHANGES = {
+    "the same session locked again": (reacquire, 3.0),
+    "the process was killed": (Incident.kill, 25.0),
+    "a new etcd leader reset the TTL": (lambda it: (it.kill(), it.cluster.change_leader()), 8.0),
+    "another cluster": (lambda it: setattr(it.cluster, "cluster_id", 7), 3.0),
+    "over ten minutes passed": (lambda _: None, REUSED_FOR_S + 1),
+}
+
+
+@pytest.mark.parametrize("request_", [SHOW, LOCAL], ids=["show", "scan"])
+@pytest.mark.parametrize("name", CHANGES)
+def test_change_is_sampled_anew(incident, name, request_):
+    incident.run(SCAN)
+    change, after_s = CHANGES[name]
+    change(incident)
+    report = incident.run(request_, after_s)
+
+    assert report.reused is None
+    assert report.watched_s > A_KEEPALIVE_S
+
+
+def test_scan_too_short_for_two_keepalives_is_not_reused(incident):
+    assert status(incident.run(replace(SCAN, window_s=25.0))) == "unknown"
+    report = incident.run(SHOW)
+
+    assert (status(report), report.reused) == ("suspect", None)
+
+
+def test_keepalives_that_checks_proved_are_reused(incident):
+    for _ in range(4):
+        incident.run(CHECK, 60.0)
+    report = incident.run(SHOW, 30.0)
+
+    assert (status(report), report.watched_s < AT_ONCE_S) == ("suspect", True)
+
+
+def test_new_lock_is_sampled_beside_a_proven_one(incident):
+    incident.run(SCAN)
+    leak(incident.cluster, b"/l/new")
+    report = incident.run(revoke(prefix=["/l/"]))
+
+    assert [lock_status(lock) for lock in report.all_locks] == ["suspect", "suspect"]
+
+
+def test_session_leak_whose_process_was_killed_is_not_repeated(incident):
+    incident.leak_per_request()
+    assert session_leaks(incident.run(SCAN))
+    incident.kill()
+    report = incident.run(LOCAL, 25.0)
+
+    assert (report.reused, session_leaks(report)) == (None, [])
+
+
+def test_session_leak_that_began_after_the_scan_is_found(incident):
+    incident.run(SCAN)
+    incident.leak_per_request()
+
+    assert session_leaks(incident.run(LIMITED, 15.0))
+
+
+def test_steady_session_pool_does_not_delay_a_follow_up(incident):
+    for _ in range(5):
+        incident.cluster.session(60)
+    incident.run(SCAN)
+
+    assert incident.run(LOCAL).watched_s < AT_ONCE_S
+
+
+def test_undecodable_facts_are_ignored(incident):
+    incident.run(SCAN)
+    with closing(sqlite3.connect(incident.history)) as database, database:
+        database.execute("UPDATE run_facts SET facts = '{\"holds\": 7}'")
+
+    assert status(incident.run(SHOW)) == "suspect"
+
+
+def test_holder_is_remembered_for_as_long_as_its_hold(incident):
+    found = incident.run(LOCAL, sources=[Search()])
+    later = incident.run(SHOW, 3 * 3600.0)
+    again = incident.run(SHOW, sources=[Search()])
+    reacquire(incident)
+
+    seen = later.seen_holders[incident.lease_id]
+    assert (seen.process, seen.seen_at) == ("orders (pid 4711)", pytest.approx(found.ended_at))
+    assert ["seen at" in line.text for line in holder_lines(again)] == [False]
+    assert incident.run(SHOW).seen_holders == {}
+
+
+def test_holder_is_on_the_live_screen_long_before_the_verdict(incident):
+    shown_at = []
+
+    class Viewer:
+        def update(self, progress):
+            pass
+
+        def show(self, report, _):
+            shown_at.extend(report.watched_s for _ in holder_lines(report))
+
+    report = incident.run(LOCAL, sources=[Search()], progress=Viewer())
+
+    assert shown_at[0] < 2
+    assert report.watched_s > 30
