@@ -9,7 +9,7 @@ import pytest
 from lockdoctor.locks.leases import LeaseId
 from tests.benchmarks.aged import aged
 from tests.benchmarks.contenders import PYTHON, Leases, contenders
-from tests.benchmarks.jobs import LIMIT, WORKS, cells, measure
+from tests.benchmarks.jobs import WORKS, cells, measure
 from tests.benchmarks.lookups import granted
 from tests.benchmarks.schedule import plan
 from tests.benchmarks.usage import BenchError
@@ -51,7 +51,7 @@ def test_every_job_is_measured_alongside_the_lower_bound(name: str) -> None:
     """`measure` raises if a job does not process its whole workload."""
     usages, _ = measure(WORKS[name], 30, 1, [ROOT])
 
-    assert usages[LIMIT, ROOT][0].output.split()[0] in {"30", "31"}
+    assert usages["limit", ROOT][0].output.split()[0] in {"30", "31"}
     for job in WORKS[name].jobs:
         assert list(cells(job.name, usages, usages, None))[-1] == "0.10, 0.10"
 

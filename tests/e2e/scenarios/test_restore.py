@@ -270,6 +270,10 @@ def restore_on_terminal(etcd: EtcdServer, entry: str, answer: bytes) -> tuple[in
         while not prompt.endswith(b" keys: "):
             prompt += os.read(controller, 1000)
         os.write(controller, answer)
+        if answer == b"y\n":  # it asks again, and discards what was typed before that
+            while not prompt.endswith(b" to confirm: "):
+                prompt += os.read(controller, 1000)
+            os.write(controller, b"\n")
         out, _ = process.communicate(timeout=60)
     os.close(controller)
     return process.returncode, out.decode(), prompt.decode()
@@ -280,8 +284,8 @@ def test_terminal_prompt_requires_the_key_count_and_rejects_y(
 ) -> None:
     status, _, prompt = restore_on_terminal(etcd, entry, b"y\n")
 
-    assert (status, existing_keys(etcd, prefix)) == (0, {})
-    assert prompt.endswith("Type 3 to restore 3 keys: ")
+    assert (status, existing_keys(etcd, prefix)) == (1, {})
+    assert "Type 3 to restore 3 keys: " in prompt
 
     status, out, _ = restore_on_terminal(etcd, entry, b"3\n")
 
