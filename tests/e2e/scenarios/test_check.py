@@ -94,7 +94,7 @@ def test_suspect_warns_after_threshold_and_printed_config_silences_it(checker, g
     assert all(result.status == 0 and "; warns at 1h |" in result.line for result in steady)
     assert warning.line.startswith(rf"LOCKDOCTOR WARNING - {checker.prefix.decode()}a\x7cb suspect")
     assert warning.stdout.count("|") == 1
-    assert silenced == [0, 0]
+    assert silenced == [0]
     assert lease[-6:] in plan["stdout"], plan
 
 

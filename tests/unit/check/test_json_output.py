@@ -100,7 +100,7 @@ def test_table_shows_status_line_before_report() -> None:
 
     assert lines[0].startswith("LOCKDOCTOR CRITICAL - /my-lock/orders leaked: held 3h20m+")
     assert lines[2].split()[:2] == ["LOCK", "STATUS"]
-    assert "lockdoctor revoke /my-lock/orders" in lines[-1]
+    assert any("lockdoctor revoke /my-lock/orders" in line for line in lines[3:])
 
 
 @pytest.mark.parametrize("why", [FAILED.reason, "two\nlines\x1b[31m"])

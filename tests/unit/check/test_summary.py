@@ -81,10 +81,11 @@ def test_cached_and_sampled_suspect_have_same_status_line():
         (a_suspect(waiters=2), True),
         (a_suspect(waiters=2, gave_up=9), True),
         (a_suspect(), False),
-        (a_leak(), False),
+        (a_leak(), True),
+        (replace(a_leak(), family_releases=50), False),
     ],
 )
-def test_config_snippet_is_printed_only_for_suspect_warnings(lock, has_snippet):
+def test_leader_hint_is_printed_only_for_findings_that_may_be_leaders(lock, has_snippet):
     assert ('kind = "election"' in render(write_nagios, a_check_result(lock))) is has_snippet
 
 
