@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import pairwise
 from pathlib import Path
 
 from msgspec import Struct
@@ -27,6 +28,11 @@ class UserFlags(Struct, frozen=True):
     """What such an account needs in order to log in, as a noun phrase; empty if nothing."""
     config: str = "lockdoctor.toml"
     """The config file that snippets belong in. A new one could shadow the file in use."""
+
+    @property
+    def cluster(self) -> str:
+        """The value of --cluster; empty if it was not given."""
+        return dict(pairwise(self.lockdoctor)).get("--cluster", "")
 
     def with_config(self, file: Path | None) -> UserFlags:
         """Return the flags with the config file in use, if there is one."""

@@ -1,5 +1,5 @@
 """
-Draw a lease's TTL history as inline SVG: a line chart, and a sparkline for the table.
+Draw a lease's TTL history as an inline SVG line chart.
 
 The drawings stretch to any width, so labels are HTML and strokes do not scale. They have no style
 attributes, which the Content-Security-Policy of `serve` forbids.
@@ -21,8 +21,6 @@ WIDTH, HEIGHT = 1000, 100
 
 CHART_TTLS, MIN_CHART_S = 3, 60.0
 """A chart spans at most CHART_TTLS times the granted TTL, or MIN_CHART_S if that is longer."""
-
-MIN_SPARKLINE_S = 10.0
 
 MAX_DRIFT_S = 1.5
 """How far two samples' implied expiries can differ without a reset; etcd reports whole seconds."""
@@ -70,20 +68,6 @@ def _split_into_countdowns(samples: Sequence[TtlSample]) -> Iterator[tuple[TtlSa
     yield first, last
 
 
-def sparkline(history: TtlHistory | None) -> Markup | None:
-    """Draw about the last three keepalive cycles; None without a second of samples."""
-    if history is None:
-        return None
-    since = history.samples[-1].at - max(MIN_SPARKLINE_S, history.granted_s)
-    recent = TtlHistory(
-        granted_s=history.granted_s,
-        samples=tuple(sample for sample in history.samples if sample.at >= since),
-    )
-    if not _is_drawable(recent):
-        return None
-    return _svg("spark", "TTL history", _Plot(recent).lines())
-
-
 def ttl_chart(trace: RenewalTrace | None, since: float) -> Markup | None:
     """Draw the recent TTL of a lease with its resets; None without a second of samples."""
     if trace is None or trace.last is None:
@@ -98,7 +82,7 @@ def ttl_chart(trace: RenewalTrace | None, since: float) -> Markup | None:
     return tag(
         "figure",
         tag("div", *(tag("span", label) for label in y_labels), class_="y-axis"),
-        _svg("chart", caption, (*plot.areas(), *plot.lines(), *plot.markers())),
+        _svg(caption, (*plot.areas(), *plot.lines(), *plot.markers())),
         tag("div", *(tag("span", label) for label in x_labels), class_="x-axis"),
         tag("figcaption", caption),
     )
@@ -121,11 +105,11 @@ def _caption(history: TtlHistory) -> str:
     return " ".join(notes)
 
 
-def _svg(kind: str, label: str, shapes: Iterable[Markup]) -> Markup:
+def _svg(label: str, shapes: Iterable[Markup]) -> Markup:
     return tag(
         "svg",
         *shapes,
-        class_=kind,
+        class_="chart",
         viewBox=f"0 0 {WIDTH} {HEIGHT}",
         preserveAspectRatio="none",
         role="img",

@@ -298,7 +298,8 @@ def _fold_group(locks: list[LockReport], max_rows: int, *, is_finding: bool) -> 
     single_ids = {id(fold.first_report) for fold in singles}
     by_family: dict[bytes | None, _Fold] = {}
     for lock in locks:
-        for fold in () if id(lock) in single_ids else _split_by_family(lock):
+        for family, members in () if id(lock) in single_ids else split_by_family(lock):
+            fold = _Fold.of(family, members[0], lock, len(members))
             if by_family.setdefault(fold.family, fold) is not fold:
                 by_family[fold.family].add(fold)
     folds = list(by_family.values())
@@ -326,15 +327,23 @@ def _split_off_first_locks(reports: list[LockReport], count: int) -> Iterator[Lo
             )
 
 
-def _split_by_family(report: LockReport) -> Iterator[_Fold]:
-    """Split a group of equivalent locks into folds that each have one family."""
+def split_by_family(report: LockReport) -> Iterator[tuple[bytes, list[Lock]]]:
+    """Split a group of equivalent locks into parts that each have one family, with its pattern."""
     # Names that differ only in their digits have the same family. That saves most of the calls of
     # `family_pattern`, which take a third of a second for 100,000 locks.
     by_shape: dict[bytes, list[Lock]] = defaultdict(list)
     for lock in (report.lock, *report.equivalents):
         by_shape[lock.name.translate(_DIGITS_TO_ZERO)].append(lock)
     for shape, locks in by_shape.items():
-        yield _Fold.of(family_pattern(shape), locks[0], report, len(locks))
+        yield family_pattern(shape), locks
+
+
+def family_row(family: bytes, parts: Sequence[tuple[LockReport, Sequence[Lock]]]) -> LockRow:
+    """Return the folded row of a family's locks, given with the reports that cover them."""
+    fold, *others = (_Fold.of(family, locks[0], report, len(locks)) for report, locks in parts)
+    for other in others:
+        fold.add(other)
+    return fold.row()
 
 
 def count_kinds(report: Report) -> Counter[Kind]:

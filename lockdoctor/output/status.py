@@ -96,12 +96,12 @@ def lock_status(lock: LockReport) -> str:
 
 
 def verdict_tone(verdict: Verdict) -> Tone:
-    """Return the color class of a verdict. A suspect is yellow even before `check` warns."""
+    """Return the color class of a verdict. Yellow and red are only for findings."""
     if verdict.accepted:
         return Tone.NEUTRAL  # silenced in the config file
     if verdict.severity is Severity.CRITICAL:
         return Tone.CRITICAL
-    if verdict.severity is Severity.WARNING or verdict.kind is VerdictKind.SUSPECTED_LEAK:
+    if verdict.severity is Severity.WARNING:
         return Tone.WARNING
     return Tone.GOOD if verdict.kind is VerdictKind.HEALTHY else Tone.NEUTRAL
 

@@ -1,5 +1,5 @@
 // Refreshes <main> whenever the server reports a change. Without this script the page is complete but static.
-"use strict";
+// It is served after page.js, as one file.
 
 const PAUSE_MS = 2000; // the minimum time between refreshes
 const RETRY_MS = 10000; // after an error response; the browser itself retries a dropped connection
@@ -13,13 +13,15 @@ let timer = null;
 function identity(element) {
   const article = element.closest("article");
   const summary = element.querySelector("summary") || element;
-  const title = article ? article.firstElementChild.textContent : "";
-  return title + "|" + summary.textContent.replace(/[\d,]+/g, "") + "|" + (element.getAttribute("href") || "");
+  const title = article ? (article.querySelector("h3") || article.querySelector(".status") || article).textContent : "";
+  const tone = element.closest("tr")?.querySelector(".warning, .critical") ? "finding" : ""; // a family can have two rows
+  const text = element.matches("button") ? element.previousElementSibling.textContent : summary.textContent;
+  return [element.tagName, title, tone, text.replace(/[\d,]+/g, ""), element.getAttribute("href")].join("|");
 }
 
 function hasSelection() {
   const selection = document.getSelection(); // the user may be copying a command
-  return selection && !selection.isCollapsed;
+  return selection && !selection.isCollapsed && document.activeElement.id !== "filter";
 }
 
 async function refresh() {
@@ -48,12 +50,25 @@ async function refresh() {
   const open = new Set([...main.querySelectorAll("details[open]")].map(identity));
   const focused = main.contains(document.activeElement) ? identity(document.activeElement) : null;
   next.querySelectorAll("details").forEach((details) => (details.open = open.has(identity(details))));
-  main.replaceWith(next);
+  // Update the page around the filter, which would otherwise lose its text and cursor.
+  const toolbar = main.querySelector(".toolbar");
+  const nextToolbar = next.querySelector(".toolbar");
+  if (toolbar && nextToolbar) {
+    const parts = [...next.children];
+    const index = parts.indexOf(nextToolbar);
+    [...main.children].forEach((part) => part === toolbar || part.remove());
+    toolbar.before(...parts.slice(0, index));
+    toolbar.after(...parts.slice(index + 1));
+  } else {
+    main.replaceChildren(...next.children);
+  }
+  applyFilter();
+  document.title = page.title;
   const clusters = document.querySelector("nav");
   if (clusters && !clusters.contains(document.activeElement)) {
     clusters.replaceWith(page.querySelector("nav") || "");
   }
-  const toFocus = [...next.querySelectorAll("a, summary")].find((element) => identity(element) === focused);
+  const toFocus = [...main.querySelectorAll("a, summary, button")].find((element) => identity(element) === focused);
   if (focused !== null && toFocus) {
     toFocus.focus({ preventScroll: true });
   }

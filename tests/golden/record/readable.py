@@ -18,8 +18,8 @@ MAX_TEXT = 500
 def readable(text: str) -> str:
     """Pretty-print JSON, put each HTML element on its own line, and leave other text as is."""
     if text.lower().startswith("<!doctype html>"):
-        without_style = re.sub(r"(?s)(<style>).*?(</style>)", r"\1\2", text)
-        return without_style.replace("><", ">\n<")
+        without_style = re.sub(r"(?s)(<(style|script)>).*?(</\2>)", r"\1\3", text)
+        return re.sub(r"(?<='sha256-)[^']+", "...", without_style).replace("><", ">\n<")
     try:
         return _json(json.loads(text))
     except ValueError:

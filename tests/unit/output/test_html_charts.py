@@ -6,7 +6,7 @@ import random
 import re
 from itertools import pairwise
 
-from lockdoctor.output.html_charts import sparkline, ttl_chart, ttl_lines
+from lockdoctor.output.html_charts import ttl_chart, ttl_lines
 from lockdoctor.output.ttl_history import ttl_history
 from tests.support.factories.reports import NOON, a_trace
 
@@ -54,4 +54,3 @@ def test_one_sample_draws_nothing():
     trace = a_trace((0, 50))
 
     assert ttl_chart(trace, NOON) is None
-    assert sparkline(ttl_history(trace)) is None

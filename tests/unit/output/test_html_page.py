@@ -9,7 +9,10 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.analysis.report import Report
-from lockdoctor.output.html import PageOrigin, write_html_report
+from lockdoctor.analysis.user_flags import UserFlags
+from lockdoctor.locks.leases import hex_id
+from lockdoctor.output.html import MAX_FINDINGS, PageOrigin, write_html_report
+from lockdoctor.output.html_locks import MAX_MEMBERS
 from lockdoctor.output.messages.steps import finding_steps
 from tests.support.browser import Browser
 from tests.support.factories.report_examples import (
@@ -17,6 +20,7 @@ from tests.support.factories.report_examples import (
     a_healthy_lock,
     a_later_run,
     a_leak,
+    an_undetermined_lock,
     everything,
 )
 from tests.support.factories.reports import (
@@ -27,6 +31,7 @@ from tests.support.factories.reports import (
     a_report,
     a_session,
 )
+from tests.support.factories.shared_cluster import a_shared_cluster
 
 COMMAND = "lockdoctor scan /my-lock/ --html orders.html"
 EVIL = b"/</h3><script>alert(1)</script><img src=x onerror=alert(1)>\" onclick='x' {{7*7}} &lt;"
@@ -52,12 +57,14 @@ def test_page_fits_the_viewport_and_loads_nothing_else(
     assert browser.requests == [page.as_uri()]
 
 
-def test_table_comes_first_and_evidence_is_collapsed(browser: Browser, tmp_path: Path) -> None:
+def test_status_comes_before_findings_and_table_and_evidence_is_collapsed(
+    browser: Browser, tmp_path: Path
+) -> None:
     browser.open(write_page(tmp_path, everything()))
 
     text = browser.js("document.body.innerText")
     assert browser.js("document.title") == "lockdoctor: /my-lock/"
-    assert text.index("127.0.0.1:2379") < text.index("STATUS") < text.index("is likely leaked")
+    assert text.index("WARNING") < text.index("is likely leaked") < text.index("STATUS")
     assert all(part in text for part in ("2026-01-01 12:00:45 UTC", "cdf818194e3a8c32", COMMAND))
     assert browser.js("document.querySelector('article h3').innerText") == "/my-lock/orders"
     assert browser.js("document.querySelectorAll('article svg polyline').length") > 0
@@ -65,22 +72,97 @@ def test_table_comes_first_and_evidence_is_collapsed(browser: Browser, tmp_path:
     assert browser.js("document.querySelectorAll('details[open]').length") == 0
 
 
-def many_locks(number):
-    leaks = [a_leak(b"/my-lock/leak-%d" % index) for index in range(min(number, 3))]
-    return a_report(*leaks, *(a_healthy_lock(b"/my-lock/ok-%03d" % n) for n in range(number - 3)))
+VISIBLE_ROWS = (
+    "[...document.querySelectorAll('.locks tbody tr')].filter(row => row.checkVisibility())"
+    ".map(row => row.cells[0].innerText.trim())"
+)
 
 
-@pytest.mark.parametrize("width", [400, 1600])
-@pytest.mark.parametrize("number", [1, 200])
-def test_counts_and_the_whole_table_are_above_the_fold(number, width, browser, tmp_path):
-    browser.open(write_page(tmp_path, many_locks(number)), width, 800)
+def type_filter(browser: Browser, text: str) -> list[str]:
+    """Replace the text of the filter, and return the names in the rows that stay visible."""
+    browser.js("document.getElementById('filter').select()")
+    browser.call("Input.insertText", text=text)
+    return list(browser.js(VISIBLE_ROWS))
 
-    assert browser.js("document.querySelector('.counts b').innerText") == str(number)
-    assert browser.js("document.querySelector('table').getBoundingClientRect().bottom") < 800
-    assert browser.js("document.querySelector('td .spark').getBoundingClientRect().width") > 50
+
+@pytest.mark.parametrize("width", [375, 1600])
+def test_two_leaks_among_40_families_are_named_on_the_first_screen(width, browser, tmp_path):
+    browser.open(write_page(tmp_path, a_shared_cluster(has_leaks=True)), width, 800)
+
+    assert browser.js("document.querySelector('main').firstChild.className") == "health critical"
+    assert browser.js("[...document.querySelectorAll('.health code')].map(n => n.innerText)") == [
+        "/locks/reserve",
+        "/locks/orders/777001",
+    ]
+    assert browser.js("document.querySelector('pre').getBoundingClientRect().bottom") < 800
+    assert browser.js("document.querySelectorAll('svg.chart').length") == 2
     assert browser.js("document.documentElement.scrollWidth - innerWidth") <= 0
-    listed = "[...document.querySelectorAll('table.locks')].pop().tBodies[0].rows.length"
-    assert browser.js(listed) == number
+    rows = browser.js(VISIBLE_ROWS)
+    assert rows[:3] == ["/locks/reserve", "/locks/orders/777001", "/locks/scheduler"]
+    assert len(rows) == 3 + 40
+    assert "41 gave up" in browser.js("document.querySelector('td.waiters').innerText")
+
+
+@pytest.mark.parametrize("width", [375, 1600])
+def test_healthy_cluster_with_a_young_suspect_has_no_alarm_color_or_chart(width, browser, tmp_path):
+    browser.open(write_page(tmp_path, a_shared_cluster(has_leaks=False)), width, 800)
+
+    assert browser.js("document.querySelector('.health strong').innerText") == "OK"
+    assert browser.js("document.querySelectorAll('.warning, .critical, svg.chart').length") == 0
+    assert browser.js("document.querySelector('td.state small').innerText") == "warns in 52m"
+    assert "≤ 24s" in browser.js("document.querySelector('table').innerText")
+    assert browser.js("document.documentElement.scrollWidth - innerWidth") <= 0
+
+
+@pytest.mark.parametrize(
+    ("report", "status"),
+    [
+        (a_report(a_healthy_lock()), "OK"),
+        (a_report(a_healthy_lock(), interrupted="Ctrl-C"), "UNKNOWN"),
+        (a_report(an_undetermined_lock()), "UNKNOWN"),
+        (a_report(a_leak(), interrupted="Ctrl-C"), "WARNING"),
+    ],
+)
+def test_scan_that_failed_or_decided_nothing_is_not_ok(report, status, tmp_path):
+    assert re.findall("<strong>(.*?)<", write_page(tmp_path, report).read_text()) == [status]
+
+
+def test_family_opens_to_its_locks_even_without_scripts(browser, tmp_path):
+    browser.call("Emulation.setScriptExecutionDisabled", value=True)
+    browser.open(write_page(tmp_path, a_shared_cluster(has_leaks=True)))
+    browser.call("Emulation.setScriptExecutionDisabled", value=False)
+
+    browser.js("document.querySelector('.locks summary').click()")
+
+    assert browser.js(VISIBLE_ROWS)[3:7] == [
+        "/locks/aa/* (3)",
+        *(f"/locks/aa/{number}" for number in range(3)),
+    ]
+    assert not browser.js(
+        "[...document.querySelectorAll('input, button')].some(e => e.offsetWidth)"
+    )
+
+
+def test_filter_finds_locks_by_name_status_or_lease_inside_closed_families(browser, tmp_path):
+    browser.open(write_page(tmp_path, a_shared_cluster(has_leaks=True)))
+
+    assert type_filter(browser, "ab/2") == ["/locks/ab/* (3)", "/locks/ab/2"]
+    assert type_filter(browser, "LEAKED orders") == ["/locks/orders/777001"]
+    assert type_filter(browser, hex_id(0xA0101)) == ["/locks/ab/* (3)", "/locks/ab/1"]
+    assert not browser.js("document.getElementById('no-match').checkVisibility()")
+    assert type_filter(browser, "nothing-like-it") == []
+    assert browser.js("document.getElementById('no-match').checkVisibility()")
+
+
+def test_large_report_is_bounded_and_counts_what_it_leaves_out(tmp_path):
+    leaks = [a_leak(b"/my-lock/leak-%d" % number) for number in range(MAX_FINDINGS + 10)]
+    healthy = [a_healthy_lock(b"/my-lock/ok-%d" % number) for number in range(2 * MAX_MEMBERS)]
+
+    page = write_page(tmp_path, a_report(*leaks, *healthy)).read_text()
+
+    assert page.count("<tr") < MAX_MEMBERS + 10
+    assert page.count("<article") == MAX_FINDINGS
+    assert all(text in page for text in ("ok-* (1,000)", "750 more locks", "10 more findings"))
 
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])
@@ -119,6 +201,39 @@ def test_a_command_is_copied_exactly_however_it_wraps(browser, tmp_path):
     assert set(filter(None, commands)) <= set(shown)
 
 
+@pytest.mark.parametrize("setup", ["", "delete Navigator.prototype.clipboard"], ids=["api", "http"])
+def test_copy_button_puts_the_command_on_the_clipboard(setup, browser, tmp_path):
+    """A page that is served over plain HTTP has no clipboard API."""
+    browser.open(write_page(tmp_path, a_report(a_leak(b"/my-lock/two  %d" % len(setup)))), 400)
+    browser.call("Emulation.setFocusEmulationEnabled", enabled=True)
+    browser.js(setup)
+
+    click = (
+        "new Promise(done => { const button = document.querySelector('button.copy');"
+        " new MutationObserver(() => done()).observe(button, {childList: true}); button.click() })"
+    )
+    browser.call("Runtime.evaluate", expression=click, userGesture=True, awaitPromise=True)
+    assert browser.js("document.querySelector('button.copy').innerText") == "Copied"
+    browser.js("document.getElementById('filter').focus()")
+    browser.call("Input.dispatchKeyEvent", type="keyDown", commands=["paste"])
+
+    pasted = browser.js("document.getElementById('filter').value")
+    assert pasted == browser.js("document.querySelector('pre').textContent")
+    assert "two  " in pasted
+
+
+def test_named_cluster_is_shown_and_used_in_commands(tmp_path: Path) -> None:
+    flags = UserFlags(
+        lockdoctor=("--cluster", "prod"),
+        portable=("--endpoints", "a:1", "--cacert", "/ca.pem"),
+        configured=("--cluster", "prod", "--config", "/etc/l.toml"),
+    )
+    page = write_page(tmp_path, a_report(a_leak(), user_flags=flags)).read_text()
+
+    assert ">prod · " in page
+    assert "--cluster prod --config /etc/l.toml" in re.sub("<[^>]*>", "", page)
+
+
 def test_evidence_is_expanded_for_printing(browser: Browser, tmp_path: Path) -> None:
     browser.open(write_page(tmp_path, everything()))
     height = "document.querySelector('details').offsetHeight"
@@ -151,7 +266,7 @@ def test_html_in_names_is_escaped(browser: Browser, tmp_path: Path) -> None:
 
     assert browser.js("document.title") == f"lockdoctor: {EVIL.decode()}"
     assert browser.js("document.querySelector('h1').innerText") == EVIL.decode()
-    assert browser.js("document.querySelectorAll('script, img, [onclick]').length") == 0
+    assert browser.js("document.querySelectorAll('main script, img, [onclick]').length") == 0
 
 
 @pytest.mark.parametrize(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Callable
 from html import unescape
@@ -10,12 +11,14 @@ from urllib.parse import quote
 import pytest
 from msgspec.structs import replace
 
+from lockdoctor.check.health import Health
 from lockdoctor.model.history_rows import Stored
 from lockdoctor.serve.render import NO_HISTORY
 from tests.support.browser import Browser
 from tests.support.factories.live_states import an_event
 from tests.support.factories.report_examples import a_healthy_lock, everything
 from tests.support.factories.reports import a_key, a_lock, a_lock_report, a_report
+from tests.support.factories.shared_cluster import a_shared_cluster
 from tests.support.factories.stored import a_cluster, a_stored_hold
 from tests.support.serve.site import RunningSite
 
@@ -39,7 +42,7 @@ def test_pages_are_complete_without_javascript(site: RunningSite) -> None:
     site.show(everything(), an_event(lock=ORDERS))
 
     page = unescape(site.get("/").text)
-    assert page.index("<table") < page.index("is likely leaked") < page.index("Events")
+    assert page.index("is likely leaked") < page.index("<table") < page.index("Recent events")
     link = f"locks/?name={quote(ORDERS, safe='')}"
     assert f'href="{link}"' in page
 
@@ -72,11 +75,38 @@ def test_unknown_lock_is_not_found_in_ui_and_api(site: RunningSite) -> None:
 @pytest.mark.foresees_failures
 def test_etcd_error_is_shown_above_last_report(site: RunningSite) -> None:
     site.show(everything())
-    assert "alert" not in site.get("/").text
+    assert "Cannot reach" not in site.get("/").text
     site.show(everything(), error="Cannot reach etcd.")
 
     page = site.get("/").text
     assert page.index("Cannot reach etcd.") < page.index("<h1>")
+
+
+@pytest.mark.foresees_failures
+@pytest.mark.parametrize(
+    ("report", "error", "status"),
+    [
+        (None, None, Health.UNKNOWN),
+        (None, "Cannot reach etcd.", Health.UNKNOWN),
+        (a_shared_cluster(has_leaks=False), None, Health.OK),
+        (a_shared_cluster(has_leaks=False), "Cannot reach etcd.", Health.UNKNOWN),
+        (a_shared_cluster(has_leaks=True), "Cannot reach etcd.", Health.CRITICAL),
+        (everything(), None, Health.WARNING),
+    ],
+)
+def test_banner_has_the_status_of_the_metrics(site: RunningSite, report, error, status) -> None:
+    site.show(report, error=error)
+
+    assert re.findall("<strong>(.*?)<", site.get("/").text) == [status.name]
+    assert f'lockdoctor_status{{cluster="prod"}} {status.value}' in site.get("/metrics").text
+
+
+@pytest.mark.parametrize(("name", "shown"), [("a:1,b:2,c:3", "a:1 +2"), ("eu,us", "eu,us")])
+def test_cluster_without_a_name_goes_by_its_first_endpoint(name: str, shown: str) -> None:
+    with RunningSite([name]) as site:
+        site.show(a_report(), cluster=name)
+
+        assert f"<h1>{shown}</h1>" in site.get("/").text
 
 
 @pytest.mark.parametrize("width", [375, 1600])
@@ -99,10 +129,34 @@ def test_live_update_keeps_open_details_and_focus(browser: Browser, site: Runnin
     browser.js("document.querySelector('td a').focus()")
 
     site.show(everything(), an_event(lock=b"/new"))
-    wait_until(lambda: "/new" in browser.js("document.querySelector('main').innerText"))
+    wait_until(lambda: "/new" in browser.js("document.querySelector('main').textContent"))
 
     assert browser.js("document.querySelectorAll('article details[open]').length") == 1
     assert browser.js("document.activeElement.matches('td a')")
+
+
+def test_live_update_keeps_the_filter_and_open_families_until_the_server_is_gone(
+    browser: Browser, site: RunningSite
+) -> None:
+    site.show(a_shared_cluster(has_leaks=False))
+    browser.open(site.url + "/")
+    wait_until(lambda: bool(browser.js("document.getElementById('live').textContent")))
+    browser.js("document.querySelector('.locks summary').click()")
+    browser.js("document.getElementById('filter').focus()")
+    browser.call("Input.insertText", text="/aa")
+
+    site.show(a_shared_cluster(has_leaks=True))
+    wait_until(lambda: browser.js("document.title").startswith("CRITICAL"))
+
+    assert browser.js("document.activeElement.value") == "/aa"
+    assert (
+        browser.js("[...document.querySelectorAll('td.lock')].filter(c => c.offsetWidth).length")
+        == 4
+    )
+    color = "getComputedStyle(document.querySelector('.health')).backgroundColor"
+    connected = browser.js(color)
+    site.stop()
+    wait_until(lambda: browser.js(color) != connected)
 
 
 def test_hostile_lock_name_is_escaped_and_its_link_works(
@@ -131,8 +185,13 @@ def test_overview_lists_monitored_and_stored_clusters_worst_first() -> None:
         page = site.get("/").text
         assert "dead: Cannot reach etcd." in page
         assert "3 clusters: 1 with findings, 1 not scanned" in page
-        assert page.index(">WARNING<") < page.index(">OK<")
+        assert re.findall("<strong>(.*?)<", page) == ["UNKNOWN"]
+        assert page.index("dead</a> UNKNOWN") < page.index("prod</a> WARNING")
+        assert page.rindex(">WARNING<") < page.rindex(">OK<")
         assert NO_HISTORY in page
+
+        site.show(a_report(), cluster="test", error="Cannot reach etcd.")
+        assert ">OK<" not in site.get("/").text
 
         site.stored_fleet = (elsewhere,)
         site.show(a_report(), cluster="test")
