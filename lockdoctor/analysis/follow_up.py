@@ -235,12 +235,10 @@ def _find_sampling_span(trace: RenewalTrace, data: ScanData) -> tuple[float, flo
 
 
 def collect_run_facts(data: ScanData, report: Report, options: frozenset[str]) -> RunFacts:
-    """Return what this run sampled itself, for the commands that follow it."""
+    """Return what the commands that follow this run will repeat."""
     # Only behind a holder that was the same all along are the give-ups known to be its own.
     holders = (lock.holder for first, _ in data.locks.values() for lock in first)
     sampled = {holder.hold: holder.lease_id for holder in holders if holder}
-    for hold in report.reused.holds if report.reused else ():
-        sampled.pop(hold, None)
     holds = (
         HoldFacts(
             hold=lock.lock.holder.hold,

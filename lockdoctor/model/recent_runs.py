@@ -37,12 +37,13 @@ class LeakFacts(Struct, frozen=True, kw_only=True):
 
 
 class RunFacts(Struct, frozen=True, kw_only=True):
-    """The facts that a run sampled itself. Those that it repeated are left out."""
+    """What a run leaves for its follow-ups. It is stored as JSON, under these names."""
 
     options: frozenset[str] = frozenset()
     """For `scan`, a digest of each limit and process source on its command line."""
     holds: tuple[HoldFacts, ...] = ()
     leak: LeakFacts | None = None
+    """The session leak that the run measured itself. A repeated one keeps its own run's time."""
     samples: Mapping[LeaseId, Sequence[LeaseSample]] = {}
     """The TTL history of the holders on screen. The history otherwise keeps only its two ends."""
 

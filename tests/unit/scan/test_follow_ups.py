@@ -18,6 +18,7 @@ from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.model.recent_runs import REUSED_FOR_S
 from lockdoctor.output.messages.holder import holder_lines
 from lockdoctor.output.status import lock_status
+from lockdoctor.output.terminal.show import show_parts
 from lockdoctor.processes.source_types import ProcessData
 from lockdoctor.remediation.revoke import build_revoke_scan_request, build_selection
 from lockdoctor.remediation.revoke_options import RevokeFlags
@@ -25,6 +26,7 @@ from lockdoctor.scan.bootstrap import run_request
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import NamedRequest, ScanMode, Subject
 from tests.support.eventually import run
+from tests.support.factories.output import page
 from tests.support.fakes.cluster import FakeClock, FakeCluster
 from tests.support.scan.scans import REQUEST, leak
 
@@ -140,14 +142,26 @@ def test_follow_up_repeats_give_ups_and_session_growth(incident, name):
     first = incident.run(SCAN)
     incident.cluster.compact()  # or old revisions would show give-ups too
     request = FOLLOW_UPS[name][0]
-    incident.run(SHOW)
+    second = incident.run(SHOW)
     report = incident.run(request)
 
     assert report.watched_s < AT_ONCE_S
-    assert report.all_locks[0].gave_up_count >= first.all_locks[0].gave_up_count > 30
+    assert report.all_locks[0].gave_up_count >= second.all_locks[0].gave_up_count
+    assert second.all_locks[0].gave_up_count >= first.all_locks[0].gave_up_count > 30
     assert report.all_locks[0].leaks_sessions
     assert [report.reused.leak] == session_leaks(first)
     assert session_leaks(report) == (session_leaks(first) if name.startswith("scan") else [])
+
+
+def test_show_of_a_followed_up_leak_fits_on_one_screen(incident):
+    incident.leak_per_request()
+    incident.run(SCAN)
+    report = incident.run(SHOW, sources=[Search()])
+
+    screen = page(show_parts(report, 80), 80)
+    assert len(screen.splitlines()) < 24
+    assert "5 waiters" in screen
+    assert "WAITING" in page(show_parts(report, 80, details=True), 80)
 
 
 @pytest.mark.parametrize(
