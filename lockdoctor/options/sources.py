@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import ClassVar
 
+from lockdoctor.errors import ConfigError
 from lockdoctor.options.parsers import (
     option,
     positive_int,
@@ -66,6 +67,14 @@ class MetricsFlags:
         secret=True,
     )
     no_metrics: bool = option("--no-metrics", "Do not read etcd's metrics.", False)
+
+    def reads_metrics(self) -> bool:
+        """Return whether the metrics may be read. Raises ConfigError if the flags conflict."""
+        if self.no_metrics and self.metrics:
+            raise ConfigError(
+                "--metrics cannot be combined with --no-metrics. Use one or the other."
+            )
+        return not self.no_metrics
 
 
 @dataclass(frozen=True, kw_only=True)

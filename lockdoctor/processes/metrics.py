@@ -15,6 +15,7 @@ from lockdoctor.errors import ProcessReadError
 from lockdoctor.evidence.coverage import CoverageGap, MetricsPart
 from lockdoctor.evidence.process_data import MemberCounters
 from lockdoctor.interfaces import Clock
+from lockdoctor.processes.expiry_count import MAX_METRICS_BYTES
 from lockdoctor.processes.source_types import ProcessData
 from lockdoctor.runtime.http_client import Address, http_get
 from lockdoctor.runtime.thread import run_in_thread
@@ -24,9 +25,6 @@ EXPLICIT_METRICS_TIMEOUT_S = 10.0
 
 DEFAULT_METRICS_TIMEOUT_S = 2.0
 """The timeout for the endpoints' own /metrics, which are read by default."""
-
-MAX_METRICS_BYTES = 16 << 20
-"""The size limit for a metrics response. A real member's is about 150 kB."""
 
 MAX_LINE_BYTES = 1_000
 

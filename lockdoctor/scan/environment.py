@@ -6,7 +6,15 @@ from collections.abc import Sequence
 
 from msgspec import Struct, field
 
-from lockdoctor.interfaces import Clock, Cluster, History, Progress, ReadProgressPage, StopRequest
+from lockdoctor.interfaces import (
+    Clock,
+    Cluster,
+    History,
+    Progress,
+    ReadExpiryState,
+    ReadProgressPage,
+    StopRequest,
+)
 from lockdoctor.processes.source_types import ProcessSource
 
 
@@ -24,3 +32,5 @@ class ScanEnvironment(Struct, frozen=True):
     """Profiles, metrics and captures, read at both ends of the window. They never fail a scan."""
     read_page: ReadProgressPage | None = None
     """Fetches the URL in a lock's `progress` setting."""
+    read_expiry_state: ReadExpiryState | None = None
+    """Set for `check`, which has no watch to show how a hold ended."""

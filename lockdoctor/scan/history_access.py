@@ -49,6 +49,9 @@ class RunHistory:
         """
         self.prior_runs = carried_over
         """What earlier runs saw, without their samples; None if it has not been loaded."""
+        self.expiries_before: str | None = None
+        self.expiries_after: str | None = None
+        """The states of the leader's count of expired leases around the read of the keys."""
         self._history = history
         self._request = request
         self._carried_holds: Mapping[Hold, PriorHold] = {}
@@ -169,7 +172,12 @@ class RunHistory:
         report = apply_acceptances(report, request.acceptances, today)
         record = build_run_record(data, report, request.mode.value, request.judged_by)
         # The history labels a cluster with its name in lockdoctor.toml, or else with its endpoint.
-        record = replace(record, endpoint=request.cluster_name or record.endpoint)
+        record = replace(
+            record,
+            endpoint=request.cluster_name or record.endpoint,
+            expiries_before=self.expiries_before,
+            expiries_after=self.expiries_after,
+        )
         if not (request.is_snapshot or request.policy.is_alerting):
             record = replace(record, facts=collect_run_facts(data, report, request.options))
         record = replace(record, holders=tuple(_list_found_holders(report)))

@@ -27,7 +27,7 @@ REASON_TEXTS: Mapping[UndeterminedReason, str] = {
     UndeterminedReason.RUN_ENDED: "the scan ended before the lease was sampled",
     UndeterminedReason.NOT_FOLLOWED: "acquired during the scan, too recently to classify",
     UndeterminedReason.NO_TTL: "etcd did not report a remaining TTL",
-    UndeterminedReason.LEASE_GONE: "the lease ended, but its key was still there",
+    UndeterminedReason.LEASE_GONE: "the lease ended just after its key was read",
     UndeterminedReason.BLOCKED_BY_OTHER_KIND: (
         "the key that blocks the queue is not known to be a lock"
     ),

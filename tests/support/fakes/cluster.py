@@ -185,6 +185,7 @@ class FakeCluster:
         self._is_settling = False
         self._revision = 1
         self._compacted = 0
+        self._expired = 0
         self._term = 2
         self._term_before = 2
         self._term_shown_at = -math.inf
@@ -323,6 +324,11 @@ class FakeCluster:
                 self.lookups += 1
                 self.lookups_with_keys += with_keys
                 yield self._read(lease_id, asked_at, answered_at, with_keys=with_keys)
+
+    async def read_expiry_state(self, _: MemberStatus) -> str:
+        """Return the state of the leader's count of expired leases, as /metrics gives it."""
+        self._settle()
+        return f"{self._term} {self._expired}"
 
     async def close(self) -> None:
         """Record that the connection was closed."""
@@ -530,6 +536,7 @@ class FakeCluster:
         lease = self._leases.get(lease_id)
         is_over = lease is not None and lease.deadline + REVOKED_AFTER_S <= self._moment
         if is_over and not self.is_unable_to_revoke:
+            self._expired += 1
             self.revoke(lease_id)
 
     def _plan(self, moment: float, action: Callable[[], object]) -> None:
