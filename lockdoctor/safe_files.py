@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import pwd
 import re
 import stat
 import sys
@@ -21,11 +22,27 @@ def state_directory(environ: Mapping[str, str]) -> Path:
     Return lockdoctor's directory under $XDG_STATE_HOME, by default ~/.local/state/lockdoctor.
 
     A relative $XDG_STATE_HOME is ignored, as the XDG base directory specification requires.
+    `sudo -E` keeps the user's $HOME, where root's files would lock that user out of the history and
+    the journal. Root then uses its own home.
     """
     state_home = Path(environ.get("XDG_STATE_HOME", ""))
     home = Path(environ.get("HOME") or "~").expanduser()
     state = state_home if state_home.is_absolute() else home / ".local" / "state"
+    if os.geteuid() == 0 and _is_in_other_home(state, home):
+        state = Path("~root/.local/state").expanduser()
     return state / "lockdoctor"
+
+
+def _is_in_other_home(directory: Path, home: Path) -> bool:
+    """Return whether a directory is in the home of a user other than root, existing or not."""
+    try:
+        uid = next(path for path in (directory, *directory.parents) if path.exists()).stat().st_uid
+        # `sudo -EH` resets $HOME, but keeps an $XDG_STATE_HOME that points into the old one.
+        return uid != 0 and (
+            directory.is_relative_to(home) or directory.is_relative_to(pwd.getpwuid(uid).pw_dir)
+        )
+    except (OSError, KeyError):  # no such user
+        return False
 
 
 def expand_home(path: str | os.PathLike[str]) -> Path:

@@ -40,9 +40,13 @@ def _unpack(archive: Path, folder: Path) -> Path:
         if not any(name.endswith(SUFFIX) for name in names):
             sys.exit(f"This file runs on {SERVES}. Install lockdoctor with pipx or pip instead.")
         try:
+            # After `sudo -E`, a ~/.cache that belongs to root would break the user's programs.
+            owner = next(path for path in folder.parents if path.exists()).stat().st_uid
+            if os.geteuid() == 0 and owner != 0:
+                raise PermissionError
             folder.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             new = Path(tempfile.mkdtemp(dir=folder.parent))
-        except OSError:  # there is no cache, or it is read-only
+        except OSError:  # there is no cache, or it is read-only or another user's
             new = Path(tempfile.mkdtemp(prefix="lockdoctor-"))
         atexit.register(shutil.rmtree, new, ignore_errors=True)  # unless it is renamed
         try:
