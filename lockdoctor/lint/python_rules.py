@@ -89,12 +89,12 @@ def _find_lock_constructors(tree: ast.Module) -> set[ast.expr]:
 def _check_with_blocks(
     scope: _Scope, function: _Function, constructors: set[ast.expr]
 ) -> Iterator[Finding]:
-    """Yield a note for each `with` on a lock, whose block runs even if `acquire` fails."""
+    """Yield a warning for each `with` on a lock, whose block runs even if `acquire` fails."""
     for node in _walk_body(function):
         if isinstance(node, ast.With) and "is_acquired" not in ast.unparse(node):
             for call in (item.context_expr for item in node.items):
                 if isinstance(call, ast.Call) and call in constructors:
-                    rule, severity = Rule.IGNORED_LOCK_ERROR, Severity.NOTE
+                    rule, severity = Rule.IGNORED_LOCK_ERROR, Severity.WARNING
                     yield scope.finding(call, rule, severity, Cause.ENTERED)
 
 

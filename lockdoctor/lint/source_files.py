@@ -67,7 +67,9 @@ def read_sources(paths: Collection[Path]) -> Iterator[Source]:
                 yield _read_source(path, is_judged=False)
     if not source_count:
         where = ", ".join(map(str, paths))
-        raise ConfigError(f"No Go or Python files in {where}. Check the path.")
+        raise ConfigError(
+            f"No Go or Python files in {where}. lint reads no other language. Check the path."
+        )
 
 
 def _read_source(path: str, *, is_judged: bool) -> Source:

@@ -11,7 +11,10 @@ import pytest
 from jsonschema import Draft202012Validator
 
 from lockdoctor.cli.main import main
+from lockdoctor.lint import lint_paths
+from lockdoctor.lint.render import render_lint_report
 from lockdoctor.output.schemas import schema_text
+from lockdoctor.output.terminal.layout import render_lines
 from tests.support.lint.go_source import HEAD, TAKE, function
 
 LEAK = HEAD + function("\treturn nil")
@@ -48,15 +51,27 @@ def test_text_output_shows_location_source_and_summary(capsys: pytest.CaptureFix
     assert "1 error in 2 files." in out
 
 
-def test_explain_hint_prefers_error_over_earlier_warning(
+def test_leak_comes_before_an_earlier_ignored_error_and_is_explained(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     code = "func f(c *clientv3.Client) {\n\ts, _ := concurrency.NewSession(c)\n\t_ = s\n}\n"
     (tmp_path / "both.go").write_text(HEAD + code)
     out = run("both.go", capsys=capsys)[1]
 
-    assert out.index("[ignored-lock-error]") < out.index("[session-not-closed]")
+    assert out.index("[session-not-closed]") < out.index("[ignored-lock-error]")
     assert out.endswith(": lockdoctor explain session-not-closed\n")
+
+
+def test_messages_wrap_at_words_on_a_terminal() -> None:
+    report = lint_paths([Path("app")])
+
+    piped, wrapped = (
+        render_lines(render_lint_report(report, wraps=wraps), width=50, color=False)
+        for wraps in (False, True)
+    )
+
+    assert all(len(line) <= 50 or " | " in line for line in wrapped)
+    assert sorted(" ".join(wrapped).split()) == sorted(" ".join(piped).split())
 
 
 def test_pipe_is_skipped_in_directory_and_refused_if_named(
@@ -107,7 +122,11 @@ def test_named_test_file_is_linted_but_its_siblings_are_not(
         (["--exit-zero"], 0, "1 error, 1 note in 3 files."),
         (["none"], 2, "Cannot read the source file none: no such file."),
         (["vendor"], 1, "1 error in 1 file."),
-        (["empty"], 2, "No Go or Python files in empty."),
+        (
+            ["empty"],
+            2,
+            "No Go or Python files in empty. lint reads no other language.",
+        ),
         (["--baseline", "none"], 2, "Cannot read the lint baseline none: no such file."),
         (["--baseline", "fine.go"], 2, "lockdoctor did not write it."),
         (["-o", "xml"], 2, "'xml' is not one of: text, json, sarif, github"),

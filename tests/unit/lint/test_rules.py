@@ -235,7 +235,8 @@ PYTHON = "import etcd3\n\ndef f(client):\n    lock = client.lock('orders')\n"
         ("    ok = lock.acquire()\n    return lock\n", []),
         ("    ok = lock.acquire()\n    g(lock)\n", []),
         ("    with lock:\n        g()\n", []),
-        ("    with client.lock('x'):\n        g()\n", []),
+        ("    with client.lock('x'):\n        g()\n", ["ignored-lock-error"]),
+        ("    with client.lock('x') as held:\n        assert held.is_acquired()\n", []),
     ],
 )
 def test_python_acquire_without_release_or_check_is_reported(
