@@ -19,7 +19,18 @@ class Frame(NamedTuple):
     place: str
     """The file name and line; empty if the dump has neither."""
     directory: str = ""
-    """The file's directory at build time; kept only for the creators of sessions."""
+    """The file's directory at build time."""
+
+    @property
+    def file(self) -> str:
+        """The file name, without its directory."""
+        return self.place.rpartition(":")[0]
+
+    @property
+    def line(self) -> int:
+        """The line number; 0 if it is unknown."""
+        digits = self.place.rpartition(":")[2]
+        return int(digits) if digits.isdecimal() and len(digits) < 10 else 0  # noqa: PLR2004
 
     @property
     def text(self) -> str:
@@ -49,6 +60,8 @@ class Opener(NamedTuple):
     """
     parked_in: str = ""
     """The statement that blocks it forever, such as `select {}`; empty if it can still run."""
+    stack: tuple[Frame, ...] | None = None
+    """All its calls in the application's own code now; None if it exited or some are missing."""
 
 
 class SessionOpener(NamedTuple):
@@ -62,6 +75,14 @@ class SessionOpener(NamedTuple):
     """Its stack in the last dump that showed it, innermost first; empty if none did."""
     parked_in: str = ""
     """The statement that blocks it forever, such as `select {}`; empty if it can still run."""
+    stack: tuple[Frame, ...] | None = None
+    """All its calls in the application's own code now; None if it exited or some are missing."""
+    sessions: int = 1
+    """The number of its sessions that are still open."""
+    later_sessions: int | None = None
+    """How many of those it created after this one; None if their order is unknown."""
+    origin: tuple[Frame, ...] = ()
+    """Its stack when it created this session. Needs GODEBUG=tracebackancestors=1."""
 
 
 class OpenerSite(Struct, frozen=True, kw_only=True):
@@ -114,6 +135,10 @@ class GoroutineCounts(Struct, frozen=True, kw_only=True):
     """By goroutine ID. This needs Go 1.21 or later, and a complete dump with debug=2."""
     opened_by: Mapping[LeaseId, int] = {}
     """The ID of the goroutine that created each lease's session. This needs Go 1.22 or later."""
+    origins: Mapping[LeaseId, tuple[Frame, ...]] = {}
+    """The stack that created each lease's session. This needs GODEBUG=tracebackancestors=1."""
+    waiting_frames: frozenset[Frame] = frozenset()
+    """The frames in the application's own code that are in a call or blocked."""
 
     @property
     def waiting(self) -> int:
@@ -222,6 +247,10 @@ class LocalProcess(Struct, frozen=True, kw_only=True):
     """The systemd service, from the cgroup."""
     leases: frozenset[LeaseId] = frozenset()
     """The scanned leases that a Go client in this process keeps alive."""
+    abandoned_leases: frozenset[LeaseId] = frozenset()
+    """Those of `leases` whose keepalive channel the client closed when etcd lost its leader."""
+    is_proxy: bool = False
+    """It is etcd's gRPC proxy, which keeps `leases` alive for its clients and holds no lock."""
     is_candidate: bool = False
     """It is connected to etcd but is not a Go program, so its leases are unknown."""
 

@@ -12,13 +12,23 @@ from typing import Any, get_args
 from msgspec import Struct
 from msgspec.structs import fields as fields_of
 
-from lockdoctor.evidence import Evidence, groups, holds, keys, processes, queue, renewals, sessions
+from lockdoctor.evidence import (
+    Evidence,
+    code,
+    groups,
+    holds,
+    keys,
+    processes,
+    queue,
+    renewals,
+    sessions,
+)
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.model.verdict import VerdictKind
 
 EVIDENCE_TYPES = tuple(
     evidence_type
-    for module in (renewals, holds, queue, keys, sessions, groups, processes)
+    for module in (renewals, holds, queue, keys, sessions, groups, processes, code)
     for evidence_type in Evidence.__subclasses__()
     if evidence_type.__module__ == module.__name__
 )

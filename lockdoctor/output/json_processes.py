@@ -46,8 +46,17 @@ def local_process_json(process: LocalProcess) -> Json:
     """Convert a process that --pid named or --local found to JSON."""
     return {
         **pick_fields(
-            process, "pid", "program", "user", "container", "pod", "unit", "is_candidate"
+            process,
+            "pid",
+            "program",
+            "user",
+            "container",
+            "pod",
+            "unit",
+            "is_candidate",
+            "is_proxy",
         ),
+        "abandoned_leases": [hex_id(lease_id) for lease_id in sorted(process.abandoned_leases)],
         "leases": [hex_id(lease_id) for lease_id in sorted(process.leases)],
     }
 

@@ -31,7 +31,7 @@ _WORD_BYTES = 8
 _YEAR_1885 = -2_682_288_000
 """The epoch of the wall clock in a time.Time with a monotonic reading, in POSIX seconds."""
 
-_KEEP_ALIVE = struct.Struct("<12Q")
+_KEEP_ALIVE = struct.Struct("<13Q")
 _HEAP = re.compile(rb"([0-9a-f]+)-([0-9a-f]+) rw-p \S+ \S+ 0 *(?:\[anon:[^\n]*)?$")
 """A private anonymous mapping in /proc/PID/maps. Go 1.25 and later name theirs."""
 
@@ -54,6 +54,8 @@ class SearchResult(NamedTuple):
 
     leases: frozenset[LeaseId]
     is_complete: bool
+    abandoned: frozenset[LeaseId] = frozenset()
+    """Those of the leases that the client renews although it has closed all their channels."""
 
 
 class ProcessMemory:
@@ -137,14 +139,18 @@ def find_kept_alive(memory: Memory, leases: Collection[LeaseId], until: float) -
         OSError: The process has exited.
     """
     finder = WordFinder(leases)
-    kept_alive: set[LeaseId] = set()
+    readers: dict[LeaseId, int] = {}
+    is_complete = True
     for address, chunk in memory.chunks():
         for offset, lease in finder.find(chunk):
-            if lease not in kept_alive and _is_map_key(memory, address + offset):
-                kept_alive.add(lease)
+            if not readers.get(lease):
+                counts = (_count_readers(memory, address + offset + gap) for gap in VALUE_OFFSETS)
+                readers.update((lease, count) for count in counts if count is not None)
         if time.monotonic() > until:
-            return SearchResult(frozenset(kept_alive), is_complete=False)
-    return SearchResult(frozenset(kept_alive), is_complete=True)
+            is_complete = False
+            break
+    abandoned = frozenset(lease for lease, count in readers.items() if not count)
+    return SearchResult(frozenset(readers), is_complete, abandoned)
 
 
 class WordFinder:
@@ -182,43 +188,45 @@ class WordFinder:
                 yield offset, lease
 
 
-def _is_map_key(memory: Memory, address: int) -> bool:
-    """Return whether the lease ID at this address is a map key whose value is a live keepAlive."""
-    return any(
-        _is_keep_alive(memory, _read_word(memory, address + offset)) for offset in VALUE_OFFSETS
-    )
-
-
-def _is_keep_alive(memory: Memory, address: int) -> bool:
+def _count_readers(memory: Memory, value_address: int) -> int | None:
     """
-    Return whether a live clientv3.keepAlive is at this address.
+    Count the channels of the clientv3.keepAlive that a map value points to; None unless it is live.
 
     The struct is the same in clients 3.3 to 3.7 (client/v3/lease.go):
 
         chs []chan<- *LeaseKeepAliveResponse
         ctxs []context.Context
         deadline, nextKeepAlive time.Time
+        donec chan struct{}
     """
+    address = _read_word(memory, value_address)
     if not address or address % _WORD_BYTES:
-        return False
+        return None
     words = _KEEP_ALIVE.unpack(memory.read(address, _KEEP_ALIVE.size))
-    channels, length, capacity, _, contexts, _, deadline, _, zone, next_at, _, next_zone = words
-    return bool(
-        0 < length == contexts <= capacity
+    channels, length, capacity, _, contexts, _, deadline, _, zone, next_at, _, next_zone, done = (
+        words
+    )
+    if not (
+        length == contexts <= capacity
         and zone == next_zone
         and deadline >> 63 == next_at >> 63 == 1  # both have a monotonic reading
         # Only a keepalive response from etcd moves the deadline, so it proves a renewal.
         and (deadline >> 30 & (1 << 33) - 1) + _YEAR_1885 + 1 >= time.time()
-        and _is_open_channel(memory, _read_word(memory, channels))
-    )
+    ):
+        return None
+    if length:
+        is_live = _is_open_channel(memory, _read_word(memory, channels), _WORD_BYTES)
+    else:
+        # closeRequireLeader makes new, empty slices and leaves the entry in the map (etcd issue
+        # 22094). A canceled context instead shortens them, which keeps their capacity.
+        is_live = not capacity and bool(done) and _is_open_channel(memory, done, 0)
+    return int(length) if is_live else None
 
 
-def _is_open_channel(memory: Memory, address: int) -> bool:
-    """Return whether the runtime.hchan at this address is open and has pointer-sized elements."""
-    element_size, closed = struct.unpack(
-        "<H2xI", memory.read(address + 3 * _WORD_BYTES, _WORD_BYTES)
-    )
-    return bool(element_size == _WORD_BYTES and not closed)
+def _is_open_channel(memory: Memory, address: int, element_bytes: int) -> bool:
+    """Return whether the runtime.hchan at this address is open and has elements of this size."""
+    size, closed = struct.unpack("<H2xI", memory.read(address + 3 * _WORD_BYTES, _WORD_BYTES))
+    return bool(size == element_bytes and not closed)
 
 
 def _read_word(memory: Memory, address: int) -> int:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from functools import lru_cache
 from itertools import islice
 
@@ -75,6 +75,8 @@ class Stack(Struct, frozen=True, kw_only=True):
     """The wait reason, as Go prints it: `select`, `chan receive`."""
     blocked_s: int | None = None
     """The minimum time blocked (Go prints whole minutes), or None if the format omits it."""
+    is_complete: bool = True
+    """False if Go left out frames, as it does in the middle of a stack of over 100."""
     keepalive_arguments: frozenset[int] = frozenset()
     """
     The raw arguments of a keepalive call, which are the lease ID and some pointers.
@@ -84,9 +86,9 @@ class Stack(Struct, frozen=True, kw_only=True):
     """
 
     @property
-    def has_lease_id(self) -> bool:
-        """Whether one of the keepalive call's arguments is large enough to be a lease ID."""
-        return any(word >= MIN_LEASE_ID for word in self.keepalive_arguments)
+    def lease_ids(self) -> list[LeaseId]:
+        """The keepalive call's arguments that are large enough to be a lease ID."""
+        return [_to_lease_id(word) for word in self.keepalive_arguments if word >= MIN_LEASE_ID]
 
 
 def is_keepalive_function(function: str) -> bool:
@@ -111,6 +113,8 @@ def count_goroutines(stacks: Iterable[Stack], *, is_complete: bool = True) -> Go
     origins: dict[int, tuple[Frame, ...]] = {}
     sessions_by_opener: Counter[int] = Counter()
     opened_by: dict[LeaseId, int] = {}
+    lease_origins: dict[LeaseId, tuple[Frame, ...]] = {}
+    waiting_frames: set[Frame] = set()
     words: set[int] = set()
     oldest_keepalive_s: int | None = None
     for stack in stacks:
@@ -126,16 +130,15 @@ def count_goroutines(stacks: Iterable[Stack], *, is_complete: bool = True) -> Go
             sessions_by_opener[stack.parent_number] += stack.count
             origins[stack.parent_number] = stack.parent_frames
         words |= stack.keepalive_arguments
+        waiting_frames.update(_list_waiting_frames(stack))
         if role == "keep-alive":
-            counts["named"] += stack.count * stack.has_lease_id
+            counts["named"] += stack.count * bool(stack.lease_ids)
             if stack.blocked_s is not None:
                 oldest_keepalive_s = max(oldest_keepalive_s or 0, stack.blocked_s)
             if stack.parent_number is not None:
-                opened_by |= {
-                    _to_lease_id(word): stack.parent_number
-                    for word in stack.keepalive_arguments
-                    if word >= MIN_LEASE_ID
-                }
+                opened_by |= dict.fromkeys(stack.lease_ids, stack.parent_number)
+                origin = _application_frames(stack.parent_frames)
+                lease_origins |= dict.fromkeys(stack.lease_ids, origin)
     session_openers = {
         number: _describe_opener(sessions, stacks_by_number.get(number), origins[number])
         for number, sessions in sessions_by_opener.items()
@@ -161,6 +164,8 @@ def count_goroutines(stacks: Iterable[Stack], *, is_complete: bool = True) -> Go
             for lease, number in opened_by.items()
             if is_complete and number in session_openers
         },
+        origins=lease_origins,
+        waiting_frames=frozenset(waiting_frames),
     )
 
 
@@ -207,9 +212,25 @@ def _describe_opener(sessions: int, stack: Stack | None, origin: tuple[Frame, ..
         return Opener(sessions, has_ended=True, frames=_application_frames(origin))
     parked_in = _PARKED_FOREVER.get(stack.state, "")
     frames = stack.frames if parked_in else origin or stack.frames
+    # After SIGQUIT, a goroutine that is running on another thread has no frames at all.
+    is_known = stack.is_complete and bool(stack.frames)
     return Opener(
-        sessions, has_ended=False, frames=_application_frames(frames), parked_in=parked_in
+        sessions,
+        has_ended=False,
+        frames=_application_frames(frames),
+        parked_in=parked_in,
+        stack=_application_frames(stack.frames, limit=None) if is_known else None,
     )
+
+
+def _list_waiting_frames(stack: Stack) -> Iterator[Frame]:
+    """Yield a stack's frames in the application's code that are in a call or blocked."""
+    is_waiting = stack.state.startswith(("select", "chan "))
+    for frame in stack.frames:
+        if is_waiting and _classify_function(frame.function) is None:
+            yield frame
+        # Any statement can enter the runtime, for example to allocate.
+        is_waiting = not frame.function.startswith(("runtime", "internal/", "panic"))
 
 
 def _to_lease_id(word: int) -> LeaseId:
@@ -217,11 +238,12 @@ def _to_lease_id(word: int) -> LeaseId:
     return LeaseId(word - (word >> 63 << 64))
 
 
-def _application_frames(frames: tuple[Frame, ...]) -> tuple[Frame, ...]:
-    """Return the innermost MAX_CALLS frames that are in the application's own code."""
-    return tuple(
-        islice((frame for frame in frames if _classify_function(frame.function) is None), MAX_CALLS)
-    )
+def _application_frames(
+    frames: tuple[Frame, ...], limit: int | None = MAX_CALLS
+) -> tuple[Frame, ...]:
+    """Return the innermost frames that are in the application's own code."""
+    own = (frame for frame in frames if _classify_function(frame.function) is None)
+    return tuple(islice(own, limit))
 
 
 def _find_caller(frames: tuple[Frame, ...]) -> Frame | None:

@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import ipaddress
+import os
 import socket
 import sys
 import time
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from functools import partial
+from typing import TypeGuard
 
 from msgspec.structs import replace
 
@@ -20,7 +22,8 @@ from lockdoctor.evidence.coverage import CoverageGap, ProcessPart, SourcePart
 from lockdoctor.evidence.process_data import LocalProcess
 from lockdoctor.formatting import count, duration
 from lockdoctor.locks.leases import LeaseId
-from lockdoctor.processes import procfs
+from lockdoctor.processes import go_binary, procfs
+from lockdoctor.processes.connections import Socket, find_clients
 from lockdoctor.processes.go_memory import ProcessMemory, find_kept_alive
 from lockdoctor.processes.source_types import ProcessData
 from lockdoctor.runtime.thread import run_in_thread
@@ -33,8 +36,6 @@ TOTAL_TIMEOUT_S = 60.0
 
 RESOLVE_TIMEOUT_S = 3.0
 """The time limit for DNS. Members often advertise names that only their peers can resolve."""
-
-NO_PERMISSION = "Run lockdoctor as root (in a container, add CAP_SYS_PTRACE), or use --pprof"
 
 
 class LocalProcesses:
@@ -62,12 +63,11 @@ class LocalProcesses:
         if not _is_supported():
             why = "needs 64-bit little-endian Linux with /proc. Use --pprof or --pcap instead"
             return ProcessData(coverage_gaps=(_coverage_gap(SourcePart(self.name), why),))
-        own, advertised = await asyncio.gather(
-            _resolve_endpoints(self._endpoints), _resolve_endpoints(client_urls)
-        )
-        endpoints = cluster_addresses(own, advertised)
+        own, advertised = _parse_hosts(self._endpoints), _parse_hosts(client_urls)
+        endpoints = cluster_addresses(*await asyncio.gather(*map(_resolve, (own, advertised))))
+        ports = {port for _, port in own | advertised}
         until = time.monotonic() + TOTAL_TIMEOUT_S
-        work = partial(self._search, leases, endpoints, until)
+        work = partial(self._search, leases, endpoints, ports, until)
         try:
             # The grace period is for a read that hangs, as on a process stuck in the kernel.
             results = await run_in_thread(
@@ -83,39 +83,75 @@ class LocalProcesses:
         )
 
     def _search(
-        self, leases: Collection[LeaseId], endpoints: Collection[procfs.Socket], until: float
+        self,
+        leases: Collection[LeaseId],
+        endpoints: Collection[Socket],
+        ports: Collection[int],
+        until: float,
     ) -> list[LocalProcess | CoverageGap]:
         """Search the selected processes, and explain why --local may have missed some. Blocks."""
-        connected = procfs.find_connected(endpoints, None if self._discover else self._pids)
+        connections, hidden_count = procfs.read_connections(None if self._discover else self._pids)
+        clients = find_clients(connections, endpoints, ports)
+        direct = sorted(clients.direct - {os.getpid()})
         results = [
             result
-            for pid in dict.fromkeys((*self._pids, *connected.pids))
-            for result in _inspect_process(pid, leases, until, is_connected=pid in connected.pids)
+            for pid in dict.fromkeys((*self._pids, *direct))
+            for result in _inspect_process(pid, leases, until, is_connected=pid in direct)
         ]
-        has_found_leases = any(
-            isinstance(result, LocalProcess) and result.leases for result in results
+        if not self._discover:
+            return results
+        # A process that keeps leases alive for itself is an application, and no proxy.
+        applications = {process.pid for process in _list_applications(results)}
+        proxies = {result.pid for result in results if _is_grpc_proxy(result)}
+        behind = {pid for proxy in proxies for pid in clients.indirect.get(proxy, ())}
+        others = clients.same_port.union(
+            *(pids for pid, pids in clients.indirect.items() if pid not in applications)
         )
-        if (
-            self._discover
-            and (connected.unowned_count or not has_found_leases)
-            and connected.hidden_count
-        ):
-            hidden = count(connected.hidden_count, "process", "processes")
-            why = f"no permission to inspect {hidden}. {NO_PERMISSION}"
+        for pid in sorted(others - {os.getpid(), *self._pids}, key=lambda pid: pid not in behind):
+            found = (process.leases for process in _list_applications(results))
+            if not set(leases).difference(*found):
+                break
+            if pid in behind or _has_function(pid, go_binary.ETCD_CLIENT):
+                results += _inspect_process(pid, leases, until, is_connected=True)
+        has_found_leases = bool(_list_applications(results))
+        if hidden_count and (clients.unowned_count or not has_found_leases):
+            hidden = count(hidden_count, "process", "processes")
+            why = f"no permission to inspect {hidden}. {_advise_on_permission()}"
             results.append(_coverage_gap(SourcePart(self.name), why))
-        elif self._discover and connected.unowned_count and not has_found_leases:
+        elif clients.unowned_count and not has_found_leases:
+            as_root = "as root, " if os.geteuid() else ""
             why = (
-                "cannot see the process behind"
-                f" {count(connected.unowned_count, 'connection')} to etcd."
-                " Run lockdoctor as root, in the host's PID namespace"
+                f"cannot see the process behind {count(clients.unowned_count, 'connection')} to"
+                f" etcd. Run lockdoctor {as_root}in the host's PID namespace"
             )
             results.append(_coverage_gap(SourcePart(self.name), why))
         return results
 
 
-def cluster_addresses(
-    own: AbstractSet[procfs.Socket], advertised: AbstractSet[procfs.Socket]
-) -> set[procfs.Socket]:
+def _list_applications(results: Iterable[LocalProcess | CoverageGap]) -> list[LocalProcess]:
+    """Return the processes that keep any of the leases alive for their own use."""
+    processes = (result for result in results if isinstance(result, LocalProcess))
+    return [process for process in processes if process.leases and not process.is_proxy]
+
+
+def _is_grpc_proxy(result: LocalProcess | CoverageGap) -> TypeGuard[LocalProcess]:
+    return isinstance(result, LocalProcess) and result.is_proxy
+
+
+def _has_function(pid: int, name: bytes) -> bool:
+    """Return whether a process contains a Go function, without reading its memory."""
+    with contextlib.suppress(OSError), procfs.open_go_binary(pid) as binary:
+        return binary is not None and go_binary.has_function(binary, name)
+    return False
+
+
+def _advise_on_permission() -> str:
+    if os.geteuid():
+        return 'Run lockdoctor as root (sudo -EH "$(command -v lockdoctor)" ...), or use --pprof'
+    return "In a container, add CAP_SYS_PTRACE and CAP_DAC_READ_SEARCH. Or use --pprof"
+
+
+def cluster_addresses(own: AbstractSet[Socket], advertised: AbstractSet[Socket]) -> set[Socket]:
     """
     Return lockdoctor's own endpoints together with those that the members advertise.
 
@@ -135,7 +171,8 @@ def _inspect_process(
     try:
         process = procfs.identify(pid)
         part, is_identified = ProcessPart(process.name), True
-        word_size = procfs.go_word_size(pid)
+        with procfs.open_go_binary(pid) as binary:
+            word_size = go_binary.read_word_size(binary) if binary else None
         if word_size is None and is_connected:
             # Only Go programs can be searched, but any connected process may be the holder.
             yield replace(process, is_candidate=True)
@@ -148,7 +185,7 @@ def _inspect_process(
         else:
             yield from _search_memory(process, leases, until)
     except PermissionError:
-        yield _coverage_gap(part, f"permission denied. {NO_PERMISSION}")
+        yield _coverage_gap(part, f"permission denied. {_advise_on_permission()}")
     except (FileNotFoundError, ProcessLookupError):
         missing = "no such process. Use the PID that `ps` shows where lockdoctor runs, or --local"
         yield _coverage_gap(
@@ -166,7 +203,11 @@ def _search_memory(
     with contextlib.closing(ProcessMemory(procfs.PROC / str(process.pid))) as memory:
         result = find_kept_alive(memory, leases, min(until, started_at + PROCESS_TIMEOUT_S))
     if result.leases or result.is_complete:
-        yield replace(process, leases=result.leases)
+        # An etcd member has the same executable as the proxy, but keeps no lease alive.
+        is_proxy = bool(result.leases) and _has_function(process.pid, go_binary.GRPC_PROXY)
+        yield replace(
+            process, leases=result.leases, abandoned_leases=result.abandoned, is_proxy=is_proxy
+        )
     if not result.is_complete:
         why = (
             f"the search stopped after {duration(time.monotonic() - started_at)}, so leases may be"
@@ -175,25 +216,30 @@ def _search_memory(
         yield _coverage_gap(ProcessPart(process.name), why)
 
 
-async def _resolve_endpoints(urls: Iterable[str]) -> set[procfs.Socket]:
-    """Return the addresses of the endpoints, skipping those that do not parse or resolve."""
+def _parse_hosts(urls: Iterable[str]) -> set[tuple[str, int]]:
+    """Return the host and port of each endpoint that has them."""
     hosts = set()
     for url in urls:
         with contextlib.suppress(ConfigError):  # a member can advertise a unix:// URL
             endpoint = parse_endpoint(url, bare_uses_tls=False)
             hosts.add((endpoint.host, endpoint.port))
+    return hosts
+
+
+async def _resolve(hosts: Iterable[tuple[str, int]]) -> set[Socket]:
+    """Return the addresses of the hosts, skipping those that do not resolve."""
     until = time.monotonic() + RESOLVE_TIMEOUT_S
     lookups = (run_in_thread(partial(_resolve_host, *host), until=until) for host in hosts)
     results = await asyncio.gather(*lookups, return_exceptions=True)
     return {address for result in results if isinstance(result, list) for address in result}
 
 
-def _resolve_host(host: str, port: int) -> list[procfs.Socket]:
+def _resolve_host(host: str, port: int) -> list[Socket]:
     if host == "0.0.0.0":  # noqa: S104  # a connection to it goes to loopback
         host = "127.0.0.1"
     results = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     ips = (ipaddress.ip_address(str(result[4][0]).partition("%")[0]) for result in results)
-    return [procfs.Socket(procfs.normalize_ip(ip), port) for ip in ips]
+    return [Socket(procfs.normalize_ip(ip), port) for ip in ips]
 
 
 def _is_supported() -> bool:

@@ -253,6 +253,7 @@ class _Goroutine:
         self._function: str | None = None
         """The call that awaits its file and line; empty for `created by`."""
         self._ancestors = 0
+        self._is_complete = True
         self._origin: list[Frame] = []
 
     def parse_call(self, line: str) -> bool:
@@ -265,6 +266,8 @@ class _Goroutine:
             if not self._ancestors and is_keepalive_function(self._function):
                 words = islice(_WORD.finditer(arguments), MAX_WORDS)
                 self._words |= {int(word[1], 16) for word in words}
+        elif line.endswith(" frames elided..."):
+            self._is_complete &= self._ancestors > 0
         elif "[originating from goroutine " in line:  # GODEBUG=tracebackancestors
             self._ancestors += 1
         elif creator := _CREATOR.search(line, max(0, line.rfind("created by "))):
@@ -292,6 +295,7 @@ class _Goroutine:
             parent_number=self._started_by,
             parent_frames=tuple(self._origin),
             blocked_s=self._blocked_s,
+            is_complete=self._is_complete,
             keepalive_arguments=frozenset(self._words),
         )
 

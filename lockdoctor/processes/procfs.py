@@ -6,31 +6,28 @@ import contextlib
 import ipaddress
 import os
 import re
-import struct
 import sys
-from collections.abc import Collection, Iterable, Iterator
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping
 from functools import lru_cache
 from pathlib import Path
-from typing import NamedTuple, TypeAlias
+from typing import BinaryIO, NamedTuple
 
-from lockdoctor.evidence.process_data import LocalProcess
+from lockdoctor.evidence.process_data import Frame, LocalProcess
+from lockdoctor.processes import go_binary
+from lockdoctor.processes.connections import Connection, IpAddress, Socket
 
 PROC = Path("/proc")
 
-IpAddress: TypeAlias = ipaddress.IPv4Address | ipaddress.IPv6Address
-
 _ESTABLISHED, _LISTEN = "01", "0A"
 
+_CODE_MAPPING = re.compile(r"^0*(\S+) r-xp \S+ \S+ \d+ +/(.+)$", re.MULTILINE)
 _CONTAINER = re.compile(r"[/:-]([0-9a-f]{12})[0-9a-f]{52}(?![0-9a-f])")
 _POD = re.compile(r"pod([0-9a-f]{8}(?:[-_][0-9a-f]{4}){3}[-_][0-9a-f]{12}|[0-9a-f]{32})\b")
 _UNIT = re.compile(r"/([^/\n]+\.service)(?:/(?![^\n]*\.(?:service|scope)$)[^\n]*)?$", re.MULTILINE)
-
-
-class Socket(NamedTuple):
-    """One end of a TCP connection."""
-
-    ip: IpAddress
-    port: int
+_QUADLET_UNIT = re.compile(r"/([^/\n]+\.service)/libpod-payload-")
+_SYSTEMD_HIERARCHY = re.compile(r"^\d+:name=systemd:(.*)$", re.MULTILINE)
+_UNIFIED_HIERARCHY = re.compile(r"^0::(.*)$", re.MULTILINE)
 
 
 class TcpRow(NamedTuple):
@@ -42,70 +39,55 @@ class TcpRow(NamedTuple):
     inode: int
 
 
-class ConnectedProcesses(NamedTuple):
-    """The processes that are connected to a set of endpoints, and what could not be inspected."""
+class HostConnections(NamedTuple):
+    """The TCP connections in every visible network namespace."""
 
-    pids: tuple[int, ...]
+    connections: list[Connection]
     hidden_count: int
     """The number of processes whose open files this user may not list."""
-    unowned_count: int
-    """The number of connections to the endpoints that belong to no visible process."""
 
 
-def find_connected(
-    endpoints: Collection[Socket], pids: Collection[int] | None = None
-) -> ConnectedProcesses:
+def read_connections(pids: Collection[int] | None = None) -> HostConnections:
     """
-    Find the processes, in any network namespace, with a connection to one of the endpoints.
+    List the connections of lockdoctor's network namespace, and of those of other processes.
 
     Args:
-        pids: The processes to consider; by default, all. lockdoctor itself is never included.
+        pids: The other processes; by default, all.
     """
-    own_rows = list(_read_tcp_rows(PROC / "self"))
-    own_endpoints = with_aliases(endpoints, own_rows)
-    # In another network namespace, a loopback address is another server.
-    routable_endpoints = {endpoint for endpoint in own_endpoints if not endpoint.ip.is_loopback}
-    own_namespace = _network_namespace(PROC / "self")
-    inodes = {own_namespace: _connection_inodes(own_rows, own_endpoints)}
-    owned = _socket_inodes(PROC / "self")
-    connected, hidden = [], 0
-    for pid in _all_pids() if pids is None else pids:
+    own_network = _network_namespace(PROC / "self")
+    rows = {own_network: list(_read_tcp_rows(PROC / "self"))}
+    owners: dict[int, set[int]] = defaultdict(set)
+    hidden = 0
+    for pid in _all_pids() if pids is None else (os.getpid(), *pids):
         directory = PROC / str(pid)
         try:
-            namespace = _network_namespace(directory)
-            if namespace not in inodes:
-                inodes[namespace] = _connection_inodes(
-                    _read_tcp_rows(directory), routable_endpoints
-                )
-            if pid == os.getpid() or not inodes[namespace]:
-                continue
-            if sockets := inodes[namespace] & _socket_inodes(directory):
-                connected.append(pid)
-                owned |= sockets
+            network = _network_namespace(directory)
+            if network not in rows:
+                rows[network] = list(_read_tcp_rows(directory))
+            for inode in _socket_inodes(directory):
+                owners[inode].add(pid)
         except PermissionError:
             hidden += 1
         except OSError:
             continue  # it exited
-    return ConnectedProcesses(tuple(connected), hidden, len(inodes[own_namespace] - owned))
+    connections = [
+        connection
+        for network, table in rows.items()
+        for connection in _to_connections(table, owners, network, is_own=network == own_network)
+    ]
+    return HostConnections(connections, hidden)
 
 
-def with_aliases(endpoints: Collection[Socket], rows: Collection[TcpRow]) -> set[Socket]:
-    """
-    Add the other addresses at which clients reach a local endpoint.
-
-    A server that listens on 0.0.0.0 is 127.0.0.1 to lockdoctor, and the address of a bridge to a
-    container. Its accepted connections show which addresses are in use.
-    """
-    wildcard = {
-        row.local.port for row in rows if row.state == _LISTEN and row.local.ip.is_unspecified
-    }
-    accepted = {
-        row.local for row in rows if row.state == _ESTABLISHED and row.local.port in wildcard
-    }
-    local_ports = {
-        endpoint.port for endpoint in endpoints if endpoint in accepted or endpoint.ip.is_loopback
-    }
-    return {*endpoints, *(socket for socket in accepted if socket.port in local_ports)}
+def _to_connections(
+    rows: Collection[TcpRow], owners: Mapping[int, set[int]], network: str, *, is_own: bool
+) -> Iterator[Connection]:
+    listeners = {row.local for row in rows if row.state == _LISTEN}
+    wildcards = {socket.port: socket for socket in listeners if socket.ip.is_unspecified}
+    for row in rows:
+        if row.state == _ESTABLISHED:
+            listener = row.local if row.local in listeners else wildcards.get(row.local.port)
+            pids = frozenset(owners.get(row.inode, ()))
+            yield Connection(is_own, network, row.local, row.remote, listener, pids)
 
 
 def parse_tcp_row(line: str) -> TcpRow:
@@ -141,48 +123,72 @@ def identify(pid: int) -> LocalProcess:
 
 def parse_cgroup(text: str) -> tuple[str | None, str | None, str | None]:
     """Return the container ID, pod UID and systemd service in /proc/PID/cgroup, each or None."""
-    containers, pod, unit = _CONTAINER.findall(text), _POD.search(text), _UNIT.search(text)
+    containers, pod = _CONTAINER.findall(text), _POD.search(text)
+    # With cgroup v1, only systemd's own hierarchy names the unit. The others end at its slice.
+    hierarchy = _SYSTEMD_HIERARCHY.search(text) or _UNIFIED_HIERARCHY.search(text)
+    path = hierarchy[1] if hierarchy else text
+    # A container's unit is its runtime's, except that Podman runs a Quadlet inside its own.
+    unit = (_QUADLET_UNIT if containers else _UNIT).search(path)
     return (
         containers[-1] if containers else None,  # the innermost, if containers are nested
         pod[1].replace("_", "-") if pod else None,
-        unit[1] if unit and not containers else None,  # for a container, it is the runtime's
+        unit[1] if unit else None,
     )
 
 
-def go_word_size(pid: int) -> int | None:
+@contextlib.contextmanager
+def open_go_binary(pid: int) -> Iterator[BinaryIO | None]:
     """
-    Return the pointer size of a Go program, 4 or 8, or None for any other program.
+    Open a Go program's executable, or the shared library with etcd's Go client in another program.
 
-    Go's linker writes these ELF sections into every binary, and stripping keeps them.
+    The result is None if the process has neither.
 
     Raises:
         OSError: The executable cannot be read.
     """
-    with (PROC / str(pid) / "exe").open("rb", buffering=0) as executable:
-        header = executable.read(64)
-        if header[:4] != b"\x7fELF" or len(header) < 64:  # noqa: PLR2004 - the ELF64 header
-            return None
-        is_64_bit = header[4] == 2  # noqa: PLR2004 - ELFCLASS64
-        table, entry_size, names_index = struct.unpack_from(
-            "=40xQ10xH2xH" if is_64_bit else "=32xI10xH2xH", header
-        )
-        try:
-            entry = os.pread(executable.fileno(), 64, table + names_index * entry_size)
-            offset, size = struct.unpack_from("=24xQQ" if is_64_bit else "=16xII", entry)
-            names = os.pread(executable.fileno(), min(size, 1 << 16), offset).split(b"\0")
-        except (struct.error, OverflowError):
-            return None
-    is_go = not {b".go.buildinfo", b".gopclntab", b".note.go.buildid"}.isdisjoint(names)
-    return (8 if is_64_bit else 4) if is_go else None
+    directory = PROC / str(pid)
+    with (directory / "exe").open("rb", buffering=0) as executable:
+        if go_binary.read_word_size(executable):
+            yield executable
+            return
+    for library in _open_libraries(directory):
+        with library:
+            is_go = go_binary.read_word_size(library) is not None
+            if is_go and go_binary.has_function(library, go_binary.ETCD_CLIENT):
+                yield library
+                return
+    yield None
+
+
+def read_go_functions(pid: int) -> list[Frame]:
+    """Return the first line of each Go function in a process; nothing if that cannot be read."""
+    with contextlib.suppress(OSError), open_go_binary(pid) as binary:
+        return go_binary.list_functions(binary) if binary else []
+    return []
+
+
+def _open_libraries(directory: Path) -> Iterator[BinaryIO]:
+    """Open each regular file that the process with this /proc directory has mapped as code."""
+    for addresses, path in _CODE_MAPPING.findall(_read_text(directory / "maps")):
+        # map_files also reaches a library that a deploy has replaced, but takes more privileges.
+        for link in (directory / "map_files" / addresses, directory / "root" / path):
+            try:
+                if not link.is_file():
+                    continue
+                library = link.open("rb", buffering=0)
+            except OSError:
+                continue
+            yield library
+            break
 
 
 def _all_pids() -> list[int]:
     return sorted(int(entry.name) for entry in PROC.iterdir() if entry.name.isdecimal())
 
 
-def _network_namespace(directory: Path) -> Path:
+def _network_namespace(directory: Path) -> str:
     """Return an identifier for the network namespace of the process with this /proc directory."""
-    return (directory / "ns" / "net").readlink()
+    return str((directory / "ns" / "net").readlink())
 
 
 def _read_tcp_rows(directory: Path) -> Iterator[TcpRow]:
@@ -191,11 +197,6 @@ def _read_tcp_rows(directory: Path) -> Iterator[TcpRow]:
         with contextlib.suppress(FileNotFoundError), (directory / "net" / name).open() as table:
             next(table, None)
             yield from map(parse_tcp_row, table)
-
-
-def _connection_inodes(rows: Iterable[TcpRow], endpoints: Collection[Socket]) -> set[int]:
-    """Return the socket inodes of the established connections to any of the endpoints."""
-    return {row.inode for row in rows if row.state == _ESTABLISHED and row.remote in endpoints}
 
 
 def _socket_inodes(directory: Path) -> set[int]:

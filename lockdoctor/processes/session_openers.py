@@ -50,10 +50,29 @@ def match_openers_to_leases(
     Args:
         last_stacks: Stacks from earlier dumps, for goroutines that have since exited.
     """
+    leases_by_opener: dict[int, list[LeaseId]] = defaultdict(list)
     for lease, number in counts.opened_by.items():
+        leases_by_opener[number].append(lease)
+    for number, leases in leases_by_opener.items():
         opener = counts.openers[number]
-        frames = opener.frames or last_stacks.get(number, ())
-        yield lease, SessionOpener(process, number, opener.has_ended, frames, opener.parked_in)
+        # A member grants IDs in ascending order, after 16 bits of its own ID. Source: Generator in
+        # etcd's pkg/idutil/id.go.
+        is_ordered = len(leases) == opener.sessions and len({lease >> 48 for lease in leases}) == 1
+        for later, lease in enumerate(sorted(leases, reverse=True)):
+            yield (
+                lease,
+                SessionOpener(
+                    process,
+                    number,
+                    opener.has_ended,
+                    opener.frames or last_stacks.get(number, ()),
+                    opener.parked_in,
+                    stack=opener.stack,
+                    sessions=opener.sessions,
+                    later_sessions=later if is_ordered else None,
+                    origin=counts.origins.get(lease, ()),
+                ),
+            )
 
 
 def rank_opener_sites(counts: GoroutineCounts, sightings: OpenerHistory) -> tuple[OpenerSite, ...]:

@@ -8,10 +8,9 @@ import signal
 import subprocess
 import sys
 import tempfile
-import threading
 import time
 import urllib.request
-from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -19,12 +18,21 @@ import pytest
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.processes.go_memory import ProcessMemory, find_kept_alive
 from lockdoctor.processes.pprof_parser import parse_dump
-from tests.support.commands.scan import PROGRAM, Scanned, run_in_process, scan
+from lockdoctor.processes.procfs import read_go_functions
+from tests.support.commands.scan import Scanned, scan
 from tests.support.etcd.certificates import Authority
 from tests.support.etcd.servers import EtcdServer, EtcdServers, ServerTls
-from tests.support.go_programs import SOURCES, build
 from tests.support.lock_clients import LockClientProcess, eventually
 from tests.support.processes import programs
+from tests.support.processes.clients import (
+    LOCK,
+    NO_WINDOW,
+    holder_pids,
+    leases_by_pid,
+    scan_in,
+    screen,
+    start_holder,
+)
 from tests.support.programs import installed
 
 pytestmark = [
@@ -36,19 +44,7 @@ pytestmark = [
 ]
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 
-LOCK = "/my-lock/"
 NOBODY = 65534
-NO_WINDOW = "--window=0"
-
-
-@dataclass
-class Client:
-    """A running tests/support/clients/holder."""
-
-    pid: int
-    pprof: str
-    lease: str
-    process: LockClientProcess
 
 
 @pytest.fixture
@@ -61,32 +57,7 @@ def server(etcd_binary, tmp_path):
 def start():
     """Start tests/support/clients/holder in a role, and wait until it has its lease."""
     with contextlib.ExitStack() as stack:
-
-        def started(endpoint, role, binary=None, wrapper=()):
-            command = [*wrapper, str(binary or programs.current()), endpoint, role, LOCK]
-            process = stack.enter_context(LockClientProcess(command, read=json.loads))
-            (info,) = process.wait_for("started")
-            return Client(
-                info["pid"], info["pprof"], process.wait_for("ready")[0]["lease"], process
-            )
-
-        yield started
-
-
-def leases_by_pid(scanned):
-    return {process["pid"]: process["leases"] for process in scanned.document["local_processes"]}
-
-
-def holder_pids(scanned):
-    (lock,) = scanned.document["locks"]
-    evidence = [fact for verdict in lock["verdicts"] for fact in verdict["evidence"]]
-    return {fact["pid"] for fact in evidence if fact["kind"] == "kept-alive-by"}
-
-
-def screen(endpoint, *args):
-    """Return the text output of a command, without its line wrapping."""
-    result = run_in_process([*args, "--endpoints", endpoint, "--no-history"])
-    return " ".join(result["stdout"].split())
+        yield partial(start_holder, stack)
 
 
 def wait_for_queue(endpoint, *flags):
@@ -148,57 +119,6 @@ def test_finds_clients_of_other_members_but_not_of_other_clusters(
 
         scanned = scan(cluster.endpoints[0], LOCK.encode(), NO_WINDOW, "--local")
 
-    assert holder_pids(scanned) == {holder.pid}
-    assert other_client.pid not in leases_by_pid(scanned)
-
-
-@pytest.fixture
-def two_networks():
-    """Two new network namespaces joined by a veth pair: commands that run in each."""
-    ip = installed("ip", "iproute2")
-    names = [f"lockdoctor-{os.getpid()}-{side}" for side in ("host", "pod")]
-    if subprocess.run([ip, "netns", "add", names[0]], check=False, capture_output=True).returncode:
-        pytest.skip("this user may not create network namespaces")
-    try:
-        commands = [
-            f"netns add {names[1]}",
-            f"-n {names[0]} link add eth0 type veth peer name eth0 netns {names[1]}",
-        ]
-        for number, name in enumerate(names, 1):
-            commands += [f"-n {name} address add 192.0.2.{number}/24 dev eth0"]
-            commands += [f"-n {name} link set {device} up" for device in ("lo", "eth0")]
-        for command in commands:
-            subprocess.run([ip, *command.split()], check=True)
-        yield [(ip, "netns", "exec", name) for name in names]
-    finally:
-        for name in names:
-            subprocess.run([ip, "netns", "delete", name], check=False)
-
-
-@as_root
-def test_names_a_holder_in_its_own_network_namespace(two_networks, etcd_binary, tmp_path, start):
-    """Lockdoctor reaches etcd at 127.0.0.1, the holder at the veth address, as in a container."""
-    host, pod = two_networks
-    with contextlib.ExitStack() as stack:
-        for name, namespace, address in (("ours", host, "0.0.0.0"), ("other", pod, "127.0.0.1")):  # noqa: S104
-            flags = [f"--data-dir={tmp_path / name}", f"--listen-client-urls=http://{address}:2379"]
-            command = [
-                *namespace,
-                etcd_binary,
-                *flags,
-                "--advertise-client-urls=http://127.0.0.1:2379",
-            ]
-            etcd = stack.enter_context(subprocess.Popen(command, stderr=subprocess.DEVNULL))
-            stack.callback(etcd.kill)
-        holder = start("192.0.2.1:2379", "leak", wrapper=pod)
-        other_client = start("127.0.0.1:2379", "leak", wrapper=pod)
-
-        args = ["scan", LOCK, "--endpoints=127.0.0.1:2379", "--local", NO_WINDOW, "--no-history"]
-        result = subprocess.run(
-            [*host, *PROGRAM, *args, "-o", "json"], capture_output=True, text=True, check=False
-        )
-
-    scanned = Scanned(status=result.returncode, stdout=result.stdout, stderr=result.stderr)
     assert holder_pids(scanned) == {holder.pid}
     assert other_client.pid not in leases_by_pid(scanned)
 
@@ -298,23 +218,6 @@ def test_process_that_exits_during_a_memory_read_raises(server, start):
             list(chunks)
 
 
-def test_pprof_and_lint_explain_the_reference_leak(server, start):
-    holder = start(server.endpoint, "leak")
-    source = SOURCES / "holder"
-    lines = (source / "main.go").read_text().splitlines()
-    parked_at = lines.index("\tselect {}") + 1
-
-    text = screen(
-        server.endpoint, "scan", LOCK, f"--pprof=app={holder.pprof}", f"--source={source}"
-    )
-
-    assert "app holds the lock" in text
-    assert f"main.go:{parked_at} in main.leak" in text
-    assert "parked forever in select {}" in text
-    assert f"main.go:{parked_at - 2} in leak: the lock is never released" in text
-    assert "before it parks" in text
-
-
 @pytest.mark.parametrize("program", [programs.current, programs.older])
 def test_sigquit_traceback_is_parsed_as_a_profile(program, server):
     command = [program(), server.endpoint, "leak", LOCK]
@@ -337,31 +240,88 @@ def test_sigquit_traceback_is_parsed_as_a_profile(program, server):
     assert (opener.parked_in, opener.frames[0].function) == ("select {}", "main.leak")
 
 
-def test_per_request_leak_is_traced_to_its_line_in_one_command(server):
-    stopped = threading.Event()
+def test_finds_go_client_in_a_shared_library_that_python_loaded(server, start):
+    load = (sys.executable, "-c", "import ctypes, sys; ctypes.CDLL(sys.argv[1]).Run()")
+    holder = start(server.endpoint, "leak", programs.library(), load)
 
-    def order(address):
-        while not stopped.wait(0.1):
-            with contextlib.suppress(OSError):
-                urllib.request.urlopen(f"http://{address}/order", timeout=5).close()
+    scanned = scan(server.endpoint, LOCK.encode(), NO_WINDOW, "--local")
 
-    with LockClientProcess(
-        [str(build("story")), server.endpoint, LOCK], read=json.loads
-    ) as service:
-        customer = threading.Thread(target=order, args=(service.wait_for("pprof")[0]["address"],))
-        customer.start()
-        try:
-            eventually(
-                lambda: (
-                    len(scan(server.endpoint, LOCK.encode(), NO_WINDOW).document["sessions"]) >= 3
-                ),
-                within_s=60,
-            )
-            text = screen(server.endpoint, "scan", LOCK, "--local", f"--source={SOURCES / 'story'}")
-        finally:
-            stopped.set()
-            customer.join()
+    assert holder_pids(scanned) == {holder.pid}
+    assert "main.leak" in {frame.function for frame in read_go_functions(holder.pid)}
 
-    assert "holds the lock and keeps" in text
-    assert "orders.go:18 in ServeHTTP" in text
-    assert "add `defer session.Close()` after line 22" in text
+
+def test_lease_that_the_client_renews_after_a_lost_leader_is_found_with_its_cause(
+    etcd_binary, tmp_path, start
+):
+    with EtcdServers(tmp_path / "cluster", size=2, binary=etcd_binary) as cluster:
+        member, other = cluster.members
+        holders = [
+            start(member.endpoint, "require-leader", program())
+            for program in (programs.current, programs.older)
+        ]
+        flags = (NO_WINDOW, *(f"--pid={holder.pid}" for holder in holders))
+        before = screen(member.endpoint, "scan", LOCK, *flags)
+        other.freeze()
+        for holder in holders:
+            holder.process.wait_for("closed")
+        other.thaw()
+
+        scanned = eventually(
+            lambda: (result := scan(member.endpoint, LOCK.encode(), *flags)).stdout and result,
+            within_s=60,
+        )
+        after = screen(member.endpoint, "scan", LOCK, *flags)
+
+    assert holder_pids(scanned) == {holders[0].pid}
+    abandoned = [process["abandoned_leases"] for process in scanned.document["local_processes"]]
+    assert abandoned == [[holder.lease] for holder in holders]
+    assert ("WithRequireLeader" in before, "WithRequireLeader" in after) == (False, True)
+
+
+@as_root
+@pytest.mark.parametrize(
+    ("capabilities", "is_found"), [("+sys_ptrace", False), ("+sys_ptrace,+dac_read_search", True)]
+)
+def test_root_without_its_capabilities_needs_the_two_that_it_is_told(
+    capabilities, is_found, server, start
+):
+    """As in a container, whose root has few capabilities."""
+    setpriv = installed("setpriv", "util-linux")
+    with tempfile.TemporaryDirectory() as directory:
+        Path(directory).chmod(0o755)
+        binary = shutil.copy(programs.current(), directory)
+        drop = (setpriv, f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups")
+        holder = start(server.endpoint, "leak", binary, drop)
+
+        limited = (setpriv, f"--bounding-set=-all,{capabilities}")
+        scanned = scan_in(limited, server.endpoint, f"--pid={holder.pid}")
+
+    assert holder_pids(scanned) == ({holder.pid} if is_found else set())
+    advice = " ".join(gap["why"] for gap in scanned.document["unseen"])
+    assert ("CAP_DAC_READ_SEARCH" in advice) is not is_found
+    assert "as root" not in advice
+
+
+@as_root
+def test_root_with_the_environment_of_another_user_creates_nothing_in_their_home(server):
+    """`sudo -E` keeps $HOME. Root's own home is an empty directory that only this run sees."""
+    with tempfile.TemporaryDirectory() as home:
+        os.chown(home, NOBODY, NOBODY)
+        environ = {**os.environ, "HOME": home, "XDG_STATE_HOME": ""}
+        script = (
+            "import os, subprocess, sys; from lockdoctor.cli.main import main;"
+            " state = os.path.expanduser('~root/.local/state');"
+            " subprocess.run(['mount', '-m', '-t', 'tmpfs', 'none', state], check=True);"
+            " main(sys.argv[1:]); print(os.listdir(state))"
+        )
+        command = [sys.executable, "-c", script, "scan", LOCK, f"--endpoints={server.endpoint}"]
+        result = subprocess.run(
+            ["unshare", "--mount", *command, NO_WINDOW],
+            env=environ,
+            capture_output=True,
+            text=True,
+            check=True,
+        )
+
+        assert not list(Path(home).iterdir())
+    assert result.stdout.endswith("['lockdoctor']\n")

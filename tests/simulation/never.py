@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from lockdoctor.analysis import notes
 from lockdoctor.analysis.notes import KeysOutside
+from lockdoctor.evidence import code, keys, processes, queue
 from lockdoctor.evidence import coverage as coverage_gaps
 from lockdoctor.evidence import holds as held
-from lockdoctor.evidence import keys, processes, queue
 from lockdoctor.evidence.coverage import Part
 from lockdoctor.evidence.keys import NoLeader
 from lockdoctor.model.verdict import Advice, UndeterminedReason, VerdictKind
@@ -28,7 +28,7 @@ NEVER: dict[Sentence, str] = {
     processes.WrittenFrom: _ADDRESSES,
     processes.OpenerEnded: _PROCESSES,
     processes.OpenerParked: _PROCESSES,
-    processes.LeakingCode: _PROCESSES,
+    **dict.fromkeys((code.LeakingCode, code.StillRunning, code.CodeUndecided), _PROCESSES),
     Advice.CLOSE_SESSIONS_UNLESS_KEPT: _PROCESSES,
     processes.ProcessSessions: _PROCESSES,
     processes.UnattributedSessions: _PROCESSES,

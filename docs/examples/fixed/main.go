@@ -29,12 +29,16 @@ func saveOrder(client *clientv3.Client, id int) error {
 	if err := mutex.Lock(ctx); err != nil {
 		return err
 	}
-	return write(id)
+	return write(session.Ctx(), id)
 }
 
 // write stands in for the real work. Every fifth order is invalid.
-func write(id int) error {
-	time.Sleep(700 * time.Millisecond)
+func write(ctx context.Context, id int) error {
+	select {
+	case <-time.After(700 * time.Millisecond):
+	case <-ctx.Done(): // the lease is lost
+		return ctx.Err()
+	}
 	if id%5 == 0 {
 		return errors.New("invalid address")
 	}

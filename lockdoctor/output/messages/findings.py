@@ -9,6 +9,7 @@ from typing import TypeVar
 from lockdoctor.analysis.findings import Finding, LockReport, SessionReport
 from lockdoctor.analysis.report import Report
 from lockdoctor.evidence import Evidence
+from lockdoctor.evidence.code import LeakingCode
 from lockdoctor.evidence.holds import (
     EarlierHolds,
     FarBeyondPast,
@@ -24,7 +25,6 @@ from lockdoctor.evidence.keys import (
     OtherLeaseNamed,
     ReplacedSessions,
 )
-from lockdoctor.evidence.processes import LeakingCode
 from lockdoctor.evidence.queue import (
     Blocks,
     HandedOver,
@@ -212,7 +212,8 @@ def _session_leak_context(leak: SessionLeak, verdict: Verdict) -> str:
 def has_own_proof(finding: Finding) -> bool:
     """Return whether the lock's own sessions or code show a leak, which ends the doubt."""
     verdict, lock = finding
-    return bool(lock and lock.leaks_sessions) or first_evidence([verdict], LeakingCode) is not None
+    code = first_evidence([verdict], LeakingCode)
+    return bool((lock and lock.leaks_sessions) or (code and code.ends_doubt))
 
 
 def _describe_possible_causes(finding: Finding, lock: LockReport) -> Iterator[str]:

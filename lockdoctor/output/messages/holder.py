@@ -3,24 +3,26 @@
 from __future__ import annotations
 
 import ipaddress
+import os
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple, TypeVar
 
+from lockdoctor.analysis.findings import Finding
 from lockdoctor.analysis.report import Report
+from lockdoctor.evidence.code import CodeUndecided, LeakingCode, StillRunning
 from lockdoctor.evidence.coverage import CoverageGap, ProcessPart, SourcePart, reason_text
 from lockdoctor.evidence.process_data import LocalProcess, ProcessReport
 from lockdoctor.evidence.processes import (
     MAX_CALL_LENGTH,
     KeptAliveFrom,
-    LeakingCode,
     OpenerEnded,
     OpenerParked,
     ProcessSessions,
     WrittenFrom,
 )
 from lockdoctor.formatting import BRIEF_WIDTH, count, duration, lock_title, safe, shorten_middle
-from lockdoctor.locks.leases import LeaseId
+from lockdoctor.locks.leases import LeaseId, hex_id
 from lockdoctor.locks.locks import Lock
 from lockdoctor.model.verdict import VerdictKind
 
@@ -32,17 +34,17 @@ CANDIDATES, FIND_PROCESS, NOT_READ = "Candidates", "Find it", "Not read"
 MAX_LISTED = 3
 """The most processes, addresses or code locations to list; JSON has all of them."""
 
+MAX_CODE_LINES = 4
+"""The most Code lines; --details and JSON have an answer for every finding."""
+
 MIN_KEYLESS_LEASES = 3
 """How many keyless leases get a process named. One or two are normal."""
 
+_WHERE_TO_RUN = "On that host, or inside the container if it has this address, run:"
+_ADD_SOURCE = "Add --source to find the line."
 _DUMP_CAVEAT = "A dump can hide lease IDs; --pid shows them all."
 
-_LINT_PROBLEMS = {
-    "session-not-closed": "the session is never closed",
-    "repeated-session": "each call creates a session that is never closed",
-    "lock-error-leaves-session": "the session stays open when Lock fails",
-    "lock-not-released": "the lock is never released",
-}
+_CodeAnswer = LeakingCode | StillRunning | CodeUndecided
 
 
 class HolderLine(NamedTuple):
@@ -86,7 +88,7 @@ def holder_lines(report: Report) -> list[HolderLine]:
     if not any(client.local for client, _ in holders):
         lines += _address_lines(report)
     lines += _not_found_lines(report, is_any_named=bool(lines))
-    lines += _code_lines(report, holders[0][0].program if holders else "the process")
+    lines += [*_abandoned_lease_lines(report), *_code_lines(report)] or _creator_lines(report)
     return lines + [HolderLine(NOT_READ, problem) for problem in describe_source_gaps(report)]
 
 
@@ -104,11 +106,6 @@ def is_holder_known(report: Report) -> bool:
         or _collect_evidence(report, KeptAliveFrom)
         or _collect_evidence(report, WrittenFrom)
     )
-
-
-def is_code_known(report: Report) -> bool:
-    """Return whether the report already identifies the line of code that leaks."""
-    return bool(_collect_evidence(report, LeakingCode))
 
 
 def is_source_gap(gap: CoverageGap) -> bool:
@@ -129,6 +126,8 @@ def _merge_clients(report: Report) -> Iterator[_Client]:
     """Yield each inspected process once, merging a dump and a local process that share a lease."""
     dumps = list(report.processes)
     for local in report.local_processes or ():
+        if local.is_proxy:
+            continue
         dump = next((dump for dump in dumps if dump.counts.argument_values & local.leases), None)
         if dump:
             dumps.remove(dump)
@@ -256,7 +255,7 @@ def _address_lines(report: Report) -> Iterator[HolderLine]:
         action = "sends the keepalives" if is_keepalive else "wrote the key"
         text = f"the client at {_shorten_name(address)} {action}."
         command = _ss_command(address)
-        yield HolderLine(HOLDER, f"{text} On that host, run:" if command else text)
+        yield HolderLine(HOLDER, f"{text} {_WHERE_TO_RUN}" if command else text)
         if command:
             yield HolderLine(FIND_PROCESS, command, is_command=True)
 
@@ -302,7 +301,17 @@ def _not_found_lines(report: Report, *, is_any_named: bool) -> Iterator[HolderLi
         return
     candidates = [client for client in clients if client.local and client.local.is_candidate]
     searched = [client for client in clients if client not in candidates]
-    if searched:
+    wanted = {lock.holder.lease_id for lock in unmatched if lock.holder} or {
+        lease for verdict in report.session_verdicts for lease in verdict.leases
+    }
+    proxies = (local for local in report.local_processes or () if local.is_proxy)
+    if proxy := next((proxy for proxy in proxies if proxy.leases & wanted), None):
+        yield HolderLine(
+            HOLDER,
+            f"a client of etcd's gRPC proxy (pid {proxy.pid}), which only passes its keepalives on."
+            " Use --local on the hosts of the proxy's clients.",
+        )
+    elif searched:
         where = searched[0].name if len(searched) == 1 else f"{len(searched):,} Go processes"
         outcome = "not found"
         if is_any_named:
@@ -324,34 +333,115 @@ def _not_found_lines(report: Report, *, is_any_named: bool) -> Iterator[HolderLi
         )
 
 
-def _code_lines(report: Report, program: str) -> Iterator[HolderLine]:
-    """Yield the Code and Fix lines, or else where the sessions' creators were last seen."""
-    parked = next(iter(_collect_evidence(report, OpenerParked)), None)
-    if parked:
+def _abandoned_lease_lines(report: Report) -> Iterator[HolderLine]:
+    """Yield the cause and the fix for leases that etcd's client renews with nobody listening."""
+    for client in _merge_clients(report):
+        if client.local and (leases := client.local.abandoned_leases):
+            which = (
+                f"lease {hex_id(min(leases))}" if len(leases) == 1 else f"{len(leases):,} leases"
+            )
+            yield HolderLine(
+                CODE,
+                f"{client.program} called KeepAlive with WithRequireLeader for {which}. When its"
+                " etcd member lost the leader, the client closed the channel but kept renewing.",
+            )
+            yield HolderLine(
+                FIX,
+                "when the channel closes, cancel the context or revoke the lease (for a session,"
+                f" call Close), then restart {client.program}.",
+            )
+            return
+
+
+def _find_code_answers(report: Report) -> Iterator[tuple[Finding, _CodeAnswer]]:
+    """Yield each finding that --source has traced, with its main answer, most urgent first."""
+    locks = [finding.lock for finding in report.located_findings] or report.lock_groups
+    findings = [
+        *(Finding(verdict, lock) for lock in locks if lock for verdict in lock.verdicts),
+        *(finding for finding in report.located_findings if finding.lock is None),
+    ]
+    for finding in findings:
+        facts = finding.verdict.evidence
+        if answer := next((fact for fact in facts if isinstance(fact, _CodeAnswer)), None):
+            yield finding, answer
+
+
+def _code_lines(report: Report) -> Iterator[HolderLine]:
+    """Yield one Code line per finding, and its Fix. Findings with one answer share their lines."""
+    groups: dict[object, list[tuple[Finding, _CodeAnswer]]] = {}
+    for finding, answer in _find_code_answers(report):
+        key = (answer.file, answer.function) if isinstance(answer, LeakingCode) else answer
+        groups.setdefault(key, []).append((finding, answer))
+    needs_subjects = len(groups) > 1 or len(_locks_of_interest(report)) > 1
+    # Leaks first: they are the lines that somebody can act on.
+    ranked = sorted(groups.values(), key=lambda group: _rank_answer(group[0][1]))
+    for group in ranked[:MAX_CODE_LINES]:
+        finding, answer = group[0]
+        subject = _name_subject([finding for finding, _ in group]) if needs_subjects else ""
+        yield HolderLine(CODE, subject + answer.describe(_format_path))
+        if isinstance(answer, LeakingCode):
+            after_restart = _describe_restart(finding) if group is ranked[0] else ""
+            yield HolderLine(FIX, _describe_fix(report, finding, answer) + after_restart)
+    if more := len(ranked[MAX_CODE_LINES:]):
+        yield HolderLine(CODE, f"{count(more, 'more answer')} in --details.")
+
+
+def _rank_answer(answer: _CodeAnswer) -> int:
+    if isinstance(answer, LeakingCode):
+        return int(answer.may_be_for_life)
+    return 2
+
+
+def _name_subject(findings: Sequence[Finding]) -> str:
+    """Name the findings that a Code line is about, as the start of that line."""
+    locks = list(
+        {finding.lock.lock.id: finding.lock for finding in findings if finding.lock}.values()
+    )
+    if not locks:
+        return "for the keyless leases, "
+    others = f" and {count(len(locks) - 1, 'other lock')}" if locks[1:] else ""
+    return f"for {lock_title(locks[0].lock, BRIEF_WIDTH)}{others}, "
+
+
+def _describe_fix(report: Report, finding: Finding, code: LeakingCode) -> str:
+    """Say what to change, and which program to restart."""
+    leases = set(finding.verdict.leases)
+    owners = (client for client in _merge_clients(report) if leases & client.leases)
+    # An address, which names a dump by default, is nothing that one could restart.
+    program = next((client.program for client in owners if ":" not in client.program), None)
+    change = safe(code.fix[:1].lower() + code.fix[1:]).removesuffix(".")
+    condition = "if it is not one, " if code.may_be_for_life else ""
+    return f"{condition}{change}, then restart {program or 'the process'}."
+
+
+def _describe_restart(finding: Finding) -> str:
+    """Return a sentence, with a leading space, on when a restart releases the lock; "" if none."""
+    trace = finding.lock.holder_trace if finding.lock else None
+    if trace is None or not trace.granted_ttl_s:
+        return ""
+    return (
+        f" The lock stays held for up to {trace.granted_ttl_s}s after that, unless you revoke it."
+    )
+
+
+def _format_path(path: str) -> str:
+    """Return a source file's path relative to the current directory, if that still exists."""
+    try:
+        return safe(os.path.relpath(path))
+    except (OSError, ValueError):
+        return safe(path)
+
+
+def _creator_lines(report: Report) -> Iterator[HolderLine]:
+    """Yield what dumps alone show of the sessions' creators, and how to learn more."""
+    for parked in _collect_evidence(report, OpenerParked)[:1]:
         yield HolderLine(
             CODE,
-            f"{_format_location(parked.function, parked.place)}: the goroutine that created the"
-            f" session is parked forever in {safe(parked.statement)}. A deliberate singleton looks"
-            " the same.",
+            f"the goroutine that created the session is now parked forever in"
+            f" {safe(parked.statement)} ({_format_location(parked.function, parked.place)})."
+            f" A deliberate singleton looks the same. {_ADD_SOURCE}",
         )
-    leaks = {(code.file, code.line): code for code in _collect_evidence(report, LeakingCode)}
-    for code in list(leaks.values())[:MAX_LISTED]:
-        location = f"{'' if code.sessions else 'probably '}{safe(code.file)}:{code.line}"
-        problem = _LINT_PROBLEMS.get(code.rule, f"lint reports {code.rule}")
-        yield HolderLine(CODE, f"{location} in {safe(code.function)}: {problem}.")
-        if code.add is not None:
-            change = f"add `{safe(code.add)}` after line {code.after_line}"
-        elif parked:
-            change = "unlock and close the session before it parks"
-        else:
-            change = f"apply the fix that `lockdoctor lint` suggests there ({code.rule})"
-        yield HolderLine(FIX, f"{change}, then restart {program}.")
-    if not leaks:
-        yield from _exited_creator_lines(report)
-
-
-def _exited_creator_lines(report: Report) -> Iterator[HolderLine]:
-    """Yield the most common location of goroutines that exited and left a session open."""
+        return
     session_counts: Counter[tuple[str, str]] = Counter()
     for exited in _collect_evidence(report, OpenerEnded):
         session_counts.update(
@@ -359,7 +449,10 @@ def _exited_creator_lines(report: Report) -> Iterator[HolderLine]:
         )
     for (function, place), _ in session_counts.most_common(1):
         text = "goroutines seen there exited with their sessions still open"
-        yield HolderLine(CODE, f"near {_format_location(function, place)}: {text}.")
+        yield HolderLine(CODE, f"near {_format_location(function, place)}: {text}. {_ADD_SOURCE}")
+        return
+    if report.findings and _rank_holders(report):
+        yield HolderLine(CODE, "add --source with the directory of its Go source.")
 
 
 def _collect_evidence(report: Report, kind: type[T]) -> list[T]:

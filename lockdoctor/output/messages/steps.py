@@ -16,8 +16,9 @@ from typing import NamedTuple
 from lockdoctor.analysis.findings import Finding, LockReport, find_busiest_lock
 from lockdoctor.analysis.notes import KeysOutside
 from lockdoctor.analysis.report import Report
+from lockdoctor.evidence.code import LeakingCode
 from lockdoctor.evidence.holds import FreedBefore, MovesByExpiry
-from lockdoctor.evidence.processes import KeptAliveFrom, LeakingCode, WrittenFrom
+from lockdoctor.evidence.processes import KeptAliveFrom, WrittenFrom
 from lockdoctor.evidence.queue import CheapestBreak, HolderWaits
 from lockdoctor.formatting import duration, format_time, safe
 from lockdoctor.locks.locks import Kind

@@ -60,6 +60,7 @@ class Page:
 
 def arguments(line: str) -> Iterator[list[str]]:
     """Yield the arguments of each `lockdoctor` invocation in a shell line."""
+    line = line.replace('"$(command -v lockdoctor)"', "lockdoctor")
     lexer = shlex.shlex(line, posix=True, punctuation_chars=True)
     lexer.whitespace_split = True
     command: list[str] = []

@@ -69,7 +69,10 @@ def test_tutorial_finds_the_leak_and_confirms_the_fix(
             locate[locate.index("--pprof") + 1] = pprof_address(leaky.pid)
             assert main(locate) == 1
             answer = " ".join(capsys.readouterr().out.split())
-            for line in ("leaky/main.go:21 in saveOrder", "`defer session.Close()` after line 24"):
+            for line in (
+                "leaky/main.go:21: saveOrder has returned",
+                "`defer session.Close()` after line 24",
+            ):
                 assert line in answer
                 assert line in TUTORIAL.path.read_text()
 

@@ -4,7 +4,17 @@ from __future__ import annotations
 
 from typing import Any
 
+from msgspec.structs import replace
+
 from lockdoctor.evidence import Evidence
+from lockdoctor.evidence.code import (
+    CodeDoubt,
+    CodePlace,
+    CodeUndecided,
+    CreatorState,
+    LeakingCode,
+    StillRunning,
+)
 from lockdoctor.evidence.process_data import (
     CallSite,
     CounterChanges,
@@ -17,7 +27,6 @@ from lockdoctor.evidence.processes import (
     CountComparison,
     KeptAliveBy,
     KeptAliveFrom,
-    LeakingCode,
     OpenerEnded,
     OpenerParked,
     OpenerPlace,
@@ -48,6 +57,15 @@ def live_sessions(**fields: Any) -> ProcessSessions:
     )
 
 
+def leaking_code(**changes: Any) -> LeakingCode:
+    """Return the evidence that `request` has returned without closing its session."""
+    fix = "Add `defer s.Close()` after line 34."
+    code = LeakingCode(
+        "a/orders.go", 31, "request", "session-not-closed", 4, 34, "defer s.Close()", fix
+    )
+    return replace(code, **{"creator": CreatorState.RETURNED, **changes})
+
+
 PROCESS_EVIDENCE: tuple[Evidence, ...] = (
     KeptAliveBy(process="orders-7f", kept=1, of=1, saved=False),
     KeptAliveBy(process="dump.txt\x1b", kept=40, of=1_000, saved=True),
@@ -70,8 +88,21 @@ PROCESS_EVIDENCE: tuple[Evidence, ...] = (
         ),
     ),
     OpenerParked("orders-7f", "select {}", "main.main", "main.go:28"),
-    LeakingCode("a/orders.go", 31, "request", "session-not-closed", 4, 34, "defer s.Close()"),
-    LeakingCode("a/orders.go", 31, "request", "lock-not-released", 0, None, None),
+    leaking_code(),
+    leaking_code(other_sessions=14),
+    leaking_code(creator=CreatorState.INSIDE),
+    leaking_code(creator=CreatorState.PARKED, may_be_for_life=True),
+    leaking_code(creator=CreatorState.UNKNOWN, sessions=0, rule="lock-not-released"),
+    StillRunning("a/jobs.go", 71, "withLock"),
+    StillRunning("a/jobs.go", 71, "withLock", is_shared=True),
+    StillRunning("a/jobs.go", 71, "withLock", parked_in="select {}"),
+    CodeUndecided(CodeDoubt.HANDED_ON, handed_on=(CodePlace("a/lock.go", 9, "acquire"),)),
+    CodeUndecided(CodeDoubt.SEVERAL_CALLS, (), (CodePlace("a/orders.go", 31, "request"),), 2),
+    CodeUndecided(CodeDoubt.NO_STACK, (), (CodePlace("a/orders.go", 31, "request"),), 1),
+    CodeUndecided(CodeDoubt.OTHER_SOURCE),
+    CodeUndecided(CodeDoubt.NOT_COMPARED),
+    CodeUndecided(CodeDoubt.EARLIER_CALL),
+    CodeUndecided(CodeDoubt.NO_CALL),
     live_sessions(before=5_700, watched_s=45.2, waiting=11, kept=5_801),
     live_sessions(sessions=40, kept=30),
     live_sessions(),

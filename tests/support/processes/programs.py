@@ -1,6 +1,9 @@
-"""Builds tests/support/clients/holder twice. Run this module to build both ahead of the tests."""
+"""Builds the programs that --local and --source inspect. Run this module to build them early."""
 
-from tests.support.go_programs import build
+from tests.support.go_programs import STRIPPED, build
+from tests.support.paths import ROOT
+
+EXAMPLES = ROOT / "docs" / "examples"
 
 
 def current():
@@ -13,6 +16,21 @@ def older():
     return build("holder", toolchain="go1.22.12", flags=("-modfile=../profiled/go.mod",))
 
 
+def library():
+    """The same program as a shared library, which takes a C compiler."""
+    return build("holder", flags=(*STRIPPED, "-buildmode=c-shared", "-tags=library"))
+
+
+def tutorial():
+    """The leaking service of docs/tutorial.md."""
+    return build("orders-leaky", EXAMPLES / "leaky")
+
+
 if __name__ == "__main__":
     current()
     older()
+    library()
+    tutorial()
+    build("reference")
+    build("tenants")
+    build("handles")

@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 import os
 import subprocess
+from collections.abc import Iterator
+from typing import Any
 
 import pytest
 
@@ -12,9 +14,11 @@ from lockdoctor.lint.engine import lint_sources
 from lockdoctor.lint.findings import OPTIONAL_RULES, Rule
 from lockdoctor.lint.source_files import Source
 from lockdoctor.verdict_docs import LINT_DOC_PATHS, load_explanations
+from tests.project.docs.pages import FENCED
 from tests.support.etcd.servers import EtcdServer
 from tests.support.go_programs import NoGoError
 from tests.support.lint.examples import Example, build_examples, examples
+from tests.support.paths import ROOT
 
 EXAMPLES = examples()
 FUNCTIONS = [example for example in EXAMPLES if example.code.startswith("func ")]
@@ -34,6 +38,32 @@ def test_only_bad_example_triggers_its_rule(example: Example) -> None:
     expected = {example.rule} if example.is_bad else set()
     rules = {finding.rule.value for finding in report.findings}
     assert (rules & {example.rule} if is_optional else rules) == expected
+
+
+def list_fixed_examples() -> Iterator[Any]:
+    """Yield each fix in the docs as a source file: Go functions, and every Python snippet."""
+    for example in FUNCTIONS:
+        if not example.is_bad:
+            yield pytest.param(Source("a.go", example.source.encode()), id=example.name)
+    for page in sorted((ROOT / "docs").glob("*.md")):
+        for number, (language, code) in enumerate(FENCED.findall(page.read_text())):
+            name = f"{page.stem}/{number}"
+            if language == "python":
+                yield pytest.param(Source("a.py", f"import etcd3\n{code}".encode()), id=name)
+            elif page.stem != "lint" and code.startswith("func ") and "// never" not in code:
+                yield pytest.param(
+                    Source("a.go", Example("", False, code).source.encode()), id=name
+                )
+    fixed = ROOT / "docs" / "examples" / "fixed" / "main.go"
+    yield pytest.param(Source("main.go", fixed.read_bytes()), id="tutorial")
+
+
+@pytest.mark.parametrize("source", list(list_fixed_examples()))
+def test_fixed_example_has_no_findings_even_with_notes(source: Source) -> None:
+    report = lint_sources([source], notes=True)
+
+    assert [(finding.rule.value, finding.source) for finding in report.findings] == []
+    assert not report.syntax_errors
 
 
 @pytest.mark.etcd

@@ -42,6 +42,8 @@ EVIDENCE = {
     "late-renewal",
     "leader-changed",
     "leaking-code",
+    "still-running",
+    "code-undecided",
     "reset-by-leaders",
     "lease-ended",
     "least-harm",

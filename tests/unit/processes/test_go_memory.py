@@ -47,8 +47,8 @@ class _FakeMemory:
 
 @pytest.mark.parametrize("gap", [8, 64], ids=["swiss map", "bucket map"])
 def test_finds_a_live_entry_of_the_given_leases_only(gap):
-    assert find_kept_alive(_FakeMemory(gap), {LEASE, LEASE + 1}, math.inf) == ({LEASE}, True)
-    assert find_kept_alive(_FakeMemory(gap), {LEASE + 1}, math.inf) == (set(), True)
+    assert find_kept_alive(_FakeMemory(gap), {LEASE, LEASE + 1}, math.inf) == ({LEASE}, True, set())
+    assert find_kept_alive(_FakeMemory(gap), {LEASE + 1}, math.inf) == (set(), True, set())
 
 
 @pytest.mark.parametrize(
@@ -69,8 +69,25 @@ def test_a_mere_copy_of_the_id_or_a_stopped_keepalive_is_not_found(change):
     assert find_kept_alive(_FakeMemory(**change), {LEASE}, math.inf).leases == set()
 
 
+@pytest.mark.parametrize(
+    ("capacity", "closed", "is_found"), [(0, 0, True), (1, 0, False), (0, 1, False)]
+)
+def test_entry_without_channels_is_found_only_as_a_lost_leader_leaves_it(
+    capacity, closed, is_found
+):
+    """A canceled context leaves the capacity, and an expired lease closes `donec`."""
+    memory = _FakeMemory(channels=0, contexts=0)
+    memory.put(KEEP_ALIVE + 16, capacity)
+    memory.put(KEEP_ALIVE + 96, BASE + CHANNEL)
+    memory.put(CHANNEL + 24, closed << 32)
+
+    result = find_kept_alive(memory, {LEASE}, math.inf)
+
+    assert result.leases == result.abandoned == ({LEASE} if is_found else set())
+
+
 def test_search_past_deadline_is_marked_incomplete():
-    assert find_kept_alive(_FakeMemory(), {LEASE}, until=0) == ({LEASE}, False)
+    assert find_kept_alive(_FakeMemory(), {LEASE}, until=0) == ({LEASE}, False, set())
 
 
 IDS = st.integers(1 << 32, (1 << 63) - 1) | st.integers(-(1 << 63), -(1 << 33))

@@ -5,14 +5,15 @@ import shlex
 import pytest
 from msgspec.structs import replace
 
+from lockdoctor.evidence.code import CodeDoubt, CodeUndecided, StillRunning
 from lockdoctor.evidence.coverage import CoverageGap, Part, ProcessPart
 from lockdoctor.evidence.process_data import LocalProcess
-from lockdoctor.evidence.processes import KeptAliveBy, KeptAliveFrom, LeakingCode, WrittenFrom
+from lockdoctor.evidence.processes import KeptAliveBy, KeptAliveFrom, OpenerParked, WrittenFrom
 from lockdoctor.model.verdict import Severity, VerdictKind
 from lockdoctor.output.messages.holder import holder_lines, is_holder_known, name_lease_holder
 from lockdoctor.processes.correlate import add_local_evidence, find_live_leases
 from lockdoctor.processes.source_types import ProcessData
-from tests.support.factories.processes import a_process, goroutine_counts
+from tests.support.factories.processes import a_process, goroutine_counts, leaking_code
 from tests.support.factories.report_examples import a_leak
 from tests.support.factories.reports import a_report, a_session
 
@@ -48,8 +49,8 @@ def test_names_the_holder_but_not_a_waiter_or_a_process_with_an_idle_session():
     holder = process(3, HELD, *KEYLESS[1:], container="3f9ba2af2190")
     report = with_local(process(1, waiting), process(2, KEYLESS[0]), holder)
 
-    ((label, text),) = lines(report)
-    assert label == "Holder"
+    (label, text), (_, hint) = lines(report)
+    assert (label, "--source" in hint) == ("Holder", True)
     assert text.startswith("orders (pid 3, user app, container 3f9ba2af2190) holds the lock")
     assert text.endswith("keeps 4 keyless leases alive.")
     assert name_lease_holder(report, waiting) == "orders (pid 1)"
@@ -65,7 +66,7 @@ def test_names_the_holder_of_locks_that_are_a_finding_only_as_a_group():
 
     report = with_local(process(3, HELD), report=a_report(lock, group_verdicts=(group,)))
 
-    assert lines(report) == [("Holder", "orders (pid 3, user app) holds the lock.")]
+    assert lines(report)[0] == ("Holder", "orders (pid 3, user app) holds the lock.")
     assert report.group_verdicts[0].evidence[-1].pid == 3
 
 
@@ -73,7 +74,7 @@ def test_a_dump_and_a_process_that_share_a_lease_are_one_line():
     counts = goroutine_counts(goroutines=294, argument_values=frozenset({HELD}))
     dump = a_process(counts=counts, goroutines_before=218, watched_s=38.0)
 
-    ((_, text),) = lines(with_local(process(4711, HELD), report=replace(REPORT, processes=(dump,))))
+    (_, text), _ = lines(with_local(process(4711, HELD), report=replace(REPORT, processes=(dump,))))
 
     assert text.startswith("orders-7f (pid 4711")
     assert text.endswith("Goroutines: 218 -> 294 in 38s.")
@@ -106,13 +107,42 @@ def test_no_connection_is_claimed_only_if_every_process_was_visible():
     ]
 
 
-def test_code_and_fix_follow_the_holder():
-    code = LeakingCode("main.go", 19, "saveOrder", "session-not-closed", 4, 23, "defer s.Close()")
+def test_code_and_fix_follow_the_holder_with_a_path_from_here(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    parked = OpenerParked("orders", "select {}", "main.main", "main.go:128")
+    code = leaking_code(file=str(tmp_path / "a" / "orders.go"))
 
-    assert lines(with_local(process(1, HELD), report=with_evidence(code)))[1:] == [
-        ("Code", "main.go:19 in saveOrder: the session is never closed."),
-        ("Fix", "add `defer s.Close()` after line 23, then restart orders."),
-    ]
+    _, line, fix = lines(with_local(process(1, HELD), report=with_evidence(parked, code)))
+
+    assert line == ("Code", "a/orders.go:31: request has returned without closing its session.")
+    assert fix[1].startswith("add `defer s.Close()` after line 34, then restart orders. The lock")
+
+
+@pytest.mark.parametrize(
+    "answer", [StillRunning("a.go", 71, "withLock"), CodeUndecided(CodeDoubt.OTHER_SOURCE)]
+)
+def test_no_fix_and_no_request_for_source_once_the_source_has_answered(answer):
+    report = with_local(process(1, HELD), report=with_evidence(answer))
+
+    assert lines(report)[1:] == [("Code", answer.describe())]
+
+
+def test_an_address_is_never_the_program_to_restart():
+    dump = a_process(name="127.0.0.1:6060", counts=goroutine_counts(argument_values={HELD}))
+
+    fix = lines(replace(with_evidence(leaking_code()), processes=(dump,)))[-1]
+
+    assert "then restart the process." in fix[1]
+
+
+def test_grpc_proxy_is_never_the_holder():
+    proxy = process(2, HELD, program="etcd", is_proxy=True)
+    alone, with_client = with_local(proxy), with_local(process(1, HELD), proxy)
+
+    assert (name_lease_holder(alone, HELD), is_holder_known(alone)) == (None, False)
+    assert "gRPC proxy (pid 2)" in lines(alone)[0][1]
+    assert name_lease_holder(with_client, HELD) == "orders (pid 1)"
+    assert "proxy" not in str(lines(with_client))
 
 
 @pytest.mark.parametrize("address", ["10.0.3.7:46730", "[fd00::7]:46730"])

@@ -8,6 +8,7 @@ import time
 import pytest
 
 from lockdoctor.evidence.process_data import Frame, GoroutineCounts, OpenerSite
+from lockdoctor.locks.leases import LeaseId
 from lockdoctor.processes.pprof_parser import parse_dump
 from lockdoctor.processes.session_openers import (
     OpenerHistory,
@@ -128,3 +129,45 @@ def test_profile_of_20_000_goroutines_parses_within_10s() -> None:
     assert (counts.goroutines, len(counts.opened_by)) == (20_000, 10_000)
     assert all(opener.has_ended for opener in counts.openers.values())
     assert re.match(r"goroutine 0 ", dump)
+
+
+def _session_dump(creator_frames: str, *leases: int) -> bytes:
+    """Return a dump in which goroutine 1 has created a session for each lease."""
+    client = "go.etcd.io/etcd/client/v3"
+    text = f"goroutine 1 [running]:\n{creator_frames}\n"
+    for number, lease in enumerate(leases, 1):
+        calls = (
+            "/concurrency.NewSession.func1()",
+            f".(*lessor).keepAliveCtxCloser(0x1, {lease:#x}, 0x2)",
+        )
+        for offset, call in enumerate(calls):
+            text += f"goroutine {2 * number + offset} [select]:\n{client}{call}\n\t/a/b.go:1 +0x1\n"
+            text += "created by a.B in goroutine 1\n\t/a/b.go:2 +0x1\n\n"
+    return text.encode()
+
+
+_JOB = "main.job()\n\t/src/main.go:7 +0x1\n"
+
+
+@pytest.mark.parametrize(
+    ("frames", "depth"),
+    [
+        (_JOB * 9, 9),
+        (f"{_JOB}...80 frames elided...\n{_JOB}", None),
+        ("\tgoroutine running on other thread; stack unavailable\n", None),
+    ],
+)
+def test_creator_has_a_stack_only_if_the_dump_shows_all_of_it(frames: str, depth: int) -> None:
+    stack = parse_dump(_session_dump(frames, 7 << 56)).openers[1].stack
+
+    assert (stack and len(stack)) == depth
+
+
+@pytest.mark.parametrize(("member", "expected"), [(7, [1, 0]), (8, [None, None])])
+def test_sessions_of_one_goroutine_are_ordered_only_if_one_member_granted_them(
+    member: int, expected: list[int | None]
+) -> None:
+    leases = (7 << 56, (member << 56) + 1)
+    openers = dict(match_openers_to_leases("p", parse_dump(_session_dump(_JOB, *leases)), {}))
+
+    assert [openers[LeaseId(lease)].later_sessions for lease in leases] == expected

@@ -10,9 +10,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lockdoctor.processes import local_source, procfs
+from lockdoctor.processes import go_binary, local_source, procfs
+from lockdoctor.processes.connections import Socket
 from lockdoctor.processes.local_source import LocalProcesses, cluster_addresses
-from lockdoctor.processes.procfs import Socket, TcpRow, parse_cgroup, parse_tcp_row, with_aliases
+from lockdoctor.processes.procfs import parse_cgroup, parse_tcp_row
 
 on_linux = pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
 
@@ -36,6 +37,9 @@ def at(ip, port=2379):
         (f"/docker/{ID}", (SHORT, None, None)),
         (f"/system.slice/docker-{ID}.scope", (SHORT, None, None)),
         (f"/machine.slice/libpod-{ID}.scope/container", (SHORT, None, None)),
+        (f"/system.slice/orders.service/libpod-payload-{ID}", (SHORT, None, "orders.service")),
+        (f"/user@1000.service/app.slice/a.service/libpod-payload-{ID}", (SHORT, None, "a.service")),
+        (f"/user.slice/user@1000.service/user.slice/libpod-{ID}.scope", (SHORT, None, None)),
         (f"/kubepods/burstable/pod{UID}/{ID}", (SHORT, UID, None)),
         (
             f"/kubepods-pod{UID.replace('-', '_')}.slice/cri-containerd-{ID}.scope",
@@ -50,6 +54,14 @@ def test_cgroup_names_the_container_pod_or_unit(path, expected):
     assert parse_cgroup(f"4:memory:{path}\n1:cpu:/\n") == expected
 
 
+@pytest.mark.parametrize("hierarchy", ["1:name=systemd", "0:"])
+@pytest.mark.parametrize(("leaf", "unit"), [("terminal.scope", None), ("a.service", "a.service")])
+def test_with_cgroup_v1_only_the_hierarchy_of_systemd_names_the_unit(hierarchy, leaf, unit):
+    session = "/user.slice/user-1000.slice/user@1000.service"
+
+    assert parse_cgroup(f"4:memory:{session}\n{hierarchy}:{session}/app.slice/{leaf}\n")[2] == unit
+
+
 @given(ip=st.ip_addresses(), port=st.integers(0, 65535))
 def test_parses_addresses_as_the_kernel_prints_them(ip, port):
     words = (ip.packed[i : i + 4] for i in range(0, len(ip.packed), 4))
@@ -58,16 +70,6 @@ def test_parses_addresses_as_the_kernel_prints_them(ip, port):
     row = parse_tcp_row(f"  1: {text}:0001 {text}:{port:04X} 01 0:0 00:0 0  1000  0 4711 1 0")
 
     assert (row.remote, row.inode) == (Socket(getattr(ip, "ipv4_mapped", None) or ip, port), 4711)
-
-
-def test_bridge_address_is_an_alias_only_of_a_local_server_on_every_address():
-    accepted = TcpRow(at("172.17.0.1"), at("172.17.0.2", 40000), "01", 1)
-    wildcard, single = (TcpRow(at(ip), at("::", 0), "0A", 2) for ip in ("::", "127.0.0.1"))
-    local, remote = at("127.0.0.1"), at("10.0.0.9")
-
-    assert with_aliases({local}, [accepted, wildcard]) == {local, accepted.local}
-    assert with_aliases({local}, [accepted, single]) == {local}
-    assert with_aliases({remote}, [accepted, wildcard]) == {remote}
 
 
 def test_localhost_advertised_by_a_remote_cluster_is_not_this_host():
@@ -121,10 +123,7 @@ def test_other_platforms_get_one_gap_with_a_remedy(monkeypatch, tmp_path):
 
 @given(st.binary(max_size=100))
 def test_a_file_that_only_starts_like_elf_is_not_go(tmp_path_factory, rest):
-    proc = tmp_path_factory.mktemp("proc")
-    (proc / "7").mkdir()
-    (proc / "7" / "exe").write_bytes(b"\x7fELF\x02" + rest * 3)
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(procfs, "PROC", proc)
-
-        assert procfs.go_word_size(7) is None
+    path = tmp_path_factory.mktemp("elf") / "program"
+    path.write_bytes(b"\x7fELF\x02" + rest + b"\xf1\xff\xff\xff\0\0\1\x08" + rest * 2)
+    with path.open("rb") as file:
+        assert (go_binary.read_word_size(file), go_binary.list_functions(file)) == (None, [])

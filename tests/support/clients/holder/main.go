@@ -37,6 +37,7 @@ func main() {
 	fillHeap()
 	roles := map[string]func(*clientv3.Client, string){
 		"leak": leak, "wait": wait, "observe": observe, "keepalive": keepAlive,
+		"require-leader": requireLeader,
 	}
 	roles[os.Args[2]](client, os.Args[3])
 	time.Sleep(time.Hour)
@@ -96,6 +97,23 @@ func keepAlive(client *clientv3.Client, _ string) {
 		ctx = context.TODO()
 	}
 	time.Sleep(time.Hour)
+}
+
+// requireLeader takes the end of its keepalive channel for the end of its lease. When the member
+// loses its leader, the client closes that channel, but goes on renewing the lease.
+func requireLeader(client *clientv3.Client, lock string) {
+	ctx := context.Background()
+	lease, err := client.Grant(ctx, 60)
+	check(err)
+	_, err = client.Put(ctx, fmt.Sprintf("%s/%x", lock, lease.ID), "", clientv3.WithLease(lease.ID))
+	check(err)
+	responses, err := client.KeepAlive(clientv3.WithRequireLeader(ctx), lease.ID)
+	check(err)
+	<-responses
+	ready(lease.ID)
+	for range responses {
+	}
+	fmt.Println(`{"event": "closed"}`)
 }
 
 // fillHeap allocates random bytes, which are the slowest kind of memory to search.

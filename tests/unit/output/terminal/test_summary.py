@@ -13,7 +13,7 @@ from lockdoctor.analysis.user_flags import UserFlags
 from lockdoctor.cli import main
 from lockdoctor.evidence.coverage import CoverageGap, Part
 from lockdoctor.evidence.holds import EarlierHolds, KeptOut
-from lockdoctor.evidence.processes import KeptAliveFrom, LeakingCode
+from lockdoctor.evidence.processes import KeptAliveFrom
 from lockdoctor.evidence.queue import GaveUp, HolderWaits
 from lockdoctor.inference.queue_activity import QueueActivity
 from lockdoctor.model.verdict import Severity, VerdictKind
@@ -24,6 +24,7 @@ from lockdoctor.output.terminal.summary import View, list_parts, scan_parts
 from tests.golden.approved import incidents
 from tests.support.factories.headlines import HEADLINES
 from tests.support.factories.output import page
+from tests.support.factories.processes import leaking_code
 from tests.support.factories.report_examples import (
     HOSTILE,
     a_deadlock,
@@ -166,7 +167,7 @@ def test_steps_do_not_depend_on_the_lock_name(names):
 
 def test_find_the_holder_is_omitted_when_the_holder_is_known():
     address = KeptAliveFrom("10.0.0.7:41234", 2, 20.0, 1, 1)
-    code = LeakingCode("main.go", 19, "saveOrder", "session-not-closed", 1, 23, "defer s.Close()")
+    code = leaking_code()
 
     assert "Find the holder" in [step.label for step in next_steps(suspect())]
     assert "Find the holder" not in [step.label for step in next_steps(suspect(address))]

@@ -1,0 +1,206 @@
+"""Builds the session map: for each call that creates a session, what its function does with it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Iterator, Sequence
+
+from tree_sitter import Node
+
+from lockdoctor.lint.findings import Cause, Finding, Rule
+from lockdoctor.lint.go.call_sites import OpeningCall, node_position
+from lockdoctor.lint.go.packages import (
+    LOCK_CONSTRUCTORS,
+    RELEASE_METHODS,
+    Package,
+    find_calls,
+    find_string_value,
+)
+from lockdoctor.lint.go.resources import Resource, find_release_handles, trace_paths
+from lockdoctor.lint.go.scopes import FUNCTION_NODES, Function, GoFile
+from lockdoctor.lint.go.states import Fate, PathEnd, is_within
+from lockdoctor.lint.go.syntax import get_field, list_children, node_text
+from lockdoctor.lint.session_map import FileOutline, FunctionSpan, SessionSite
+
+_RELEASE_CALL = re.compile(rf"\.(?:{'|'.join(RELEASE_METHODS)})\(")
+_MAIN_PACKAGE = re.compile(rb"^package main\b", re.MULTILINE)
+
+
+def find_session_sites(
+    package: Package,
+    sessions: Sequence[Resource],
+    leaks: Sequence[Finding],
+    ignored: Collection[Finding],
+) -> Iterator[SessionSite]:
+    """
+    Yield a site for each of a package's sessions.
+
+    Args:
+        sessions: The NewSession calls, and the calls of helpers that return their session.
+        leaks: The package's findings that can explain an open session.
+        ignored: The findings that an ignore comment suppresses.
+    """
+    locks = [
+        OpeningCall(call, function)
+        for name in LOCK_CONSTRUCTORS
+        for file, call in find_calls(package, name)
+        if file.etcd_function_name(call) and (function := file.enclosing_function(call))
+    ]
+    for session in sessions:
+        function = session.function
+        if function.file.path.endswith("_test.go"):
+            continue
+        release = find_release_handles(package, session)
+        ends = trace_paths(package, session, release.handles, {})
+        own_locks = [lock for lock in locks if _is_in_function(lock, function)]
+        findings = _select_findings(session, leaks)
+        is_deliberate = any(finding in ignored for finding in findings)
+        stays_open = any(end.fate is not Fate.CLOSED for end in ends)
+        yield SessionSite(
+            place=node_position(function.file, session.call),
+            function=function.name,
+            is_closure=function.node.type == "func_literal",
+            open_lines=_find_open_lines(session),
+            closes=any(end.fate is Fate.CLOSED for end in ends),
+            unlocks=_RELEASE_CALL.search(node_text(function.node)) is not None,
+            escapes=is_deliberate
+            or function in function.file.too_complex
+            or (release.ends_by_itself and stays_open)
+            or any(_is_handed_on(package, session, end, sessions) for end in ends),
+            # A function without locks of its own may pass its session to any of the others.
+            lock_escapes=any(map(_does_lock_escape, own_locks or locks)),
+            lock_names=_find_lock_names(package, session, own_locks),
+            leaks=() if is_deliberate else findings,
+        )
+
+
+def outline_files(files: Sequence[GoFile]) -> Iterator[tuple[str, FileOutline]]:
+    """Yield the outlines of one directory's files, if it is a program or uses sessions."""
+    files = [file for file in files if not file.path.endswith("_test.go")]
+    if not any(file.can_leak or _MAIN_PACKAGE.search(file.source) for file in files):
+        return
+    for file in files:
+        functions = tuple(
+            FunctionSpan(node_text(get_field(node, "name")), _line_range(node))
+            for node in file.root.named_children
+            if node.type in FUNCTION_NODES
+        )
+        lines = tuple(file.source.decode(errors="replace").replace("\r\n", "\n").split("\n"))
+        is_main = file.package == "main"
+        yield file.path, FileOutline(is_main=is_main, functions=functions, lines=lines)
+
+
+def _line_range(node: Node) -> range:
+    return range(node.start_point[0] + 1, node.end_point[0] + 2)
+
+
+def _is_in_function(call: OpeningCall, function: Function) -> bool:
+    return call.function.file is function.file and is_within(call.call, function.node)
+
+
+def _find_open_lines(session: Resource) -> range:
+    """Return the lines after the call. In a loop, the previous session can be open before it."""
+    first = _line_range(session.call).stop
+    node = session.call.parent
+    while node is not None and node != session.function.node:
+        if node.type == "for_statement":
+            first = _line_range(node).start
+        node = node.parent
+    return range(first, _line_range(session.function.node).stop)
+
+
+def _select_findings(session: Resource, leaks: Iterable[Finding]) -> tuple[Finding, ...]:
+    """Return the findings at a session's call, then those on the locks acquired after it."""
+    place, lines = node_position(session.function.file, session.call), _find_open_lines(session)
+    findings = [
+        finding
+        for finding in leaks
+        if finding.place.file == place.file and finding.cause is not Cause.EXITS
+        if finding.place == place
+        or (finding.rule is Rule.LOCK_NOT_RELEASED and finding.place.line in lines)
+    ]
+    return tuple(sorted(findings, key=lambda finding: finding.place != place))
+
+
+def _is_handed_on(
+    package: Package, session: Resource, end: PathEnd, sessions: Iterable[Resource]
+) -> bool:
+    """
+    Return whether a path gives the session to code that may keep it.
+
+    A helper that only returns it does not, if every caller is known and so is a site itself.
+    """
+    if end.fate is not Fate.STORED:
+        return end.fate is Fate.ESCAPED
+    function = session.function
+    is_only_returned = all(handle.root.isdigit() for handle in end.surviving_handles)
+    if not is_only_returned or function.name[:1].isupper() or function.node.type == "func_literal":
+        return True
+    callers = sum(other.inner is session for other in sessions)
+    pattern = rb"\b" + re.escape(function.name.encode()) + rb"\b"
+    mentions = sum(
+        node.type.endswith("identifier")
+        for file in package.files
+        if not file.path.endswith("_test.go")
+        for node in file.find_nodes(pattern)
+    )
+    return mentions > callers + 1  # the one other mention is its declaration
+
+
+def _does_lock_escape(lock: OpeningCall) -> bool:
+    """Return whether a new Mutex or Election is used for anything but calls in its function."""
+    target = lock.target
+    if target is None:
+        parent = lock.call.parent
+        return parent is None or parent.type not in {"selector_expression", "expression_statement"}
+    if target.type != "identifier" or target.parent is None or target.parent.parent is None:
+        return True
+    is_declared_here = target.parent.parent.type == "short_var_declaration"
+    return not is_declared_here or any(
+        use.parent is None
+        or use.parent.type != "selector_expression"
+        or _is_in_goroutine_or_callback(use, lock.function)
+        for use in lock.function.find_uses(node_text(target))
+        if use != target
+    )
+
+
+def _is_in_goroutine_or_callback(use: Node, function: Function) -> bool:
+    """Return whether a use can run after its function has returned, as a deferred one cannot."""
+    node, is_in_literal = use.parent, False
+    while node is not None and node != function.node:
+        if node.type == "go_statement":
+            return True
+        is_in_literal = node.type != "defer_statement" and (
+            is_in_literal or node.type == "func_literal"
+        )
+        node = node.parent
+    return is_in_literal
+
+
+def _find_lock_names(
+    package: Package, session: Resource, locks: Sequence[OpeningCall]
+) -> tuple[str, ...]:
+    """Return how the name of each of a session's locks starts; nothing if any is unknown."""
+    if session.target is None or session.source is not None:
+        return ()
+    arguments = [get_field(lock.call, "arguments") for lock in locks]
+    for use in session.function.find_uses(node_text(session.target)):
+        is_method_call = use.parent is not None and use.parent.type == "selector_expression"
+        if use != session.target and not is_method_call and use.parent not in arguments:
+            return ()  # other code gets the session, and may lock any name
+    names = tuple(
+        _find_leading_text(values[-1], package) if (values := list_children(each)) else ""
+        for each in arguments
+    )
+    return names if all(names) else ()
+
+
+def _find_leading_text(value: Node, package: Package) -> str:
+    """Return the constant text that a string expression starts with: `/a/` for `"/a/" + id`."""
+    while value.type == "binary_expression":
+        value = list_children(value)[0]
+    arguments = list_children(get_field(value, "arguments"))
+    if arguments and node_text(get_field(value, "function")) == "fmt.Sprintf":
+        value = arguments[0]
+    return re.split(r"[%\\]", find_string_value(value, package))[0].rstrip("/")

@@ -1,0 +1,236 @@
+"""
+Traces a session to the code, from the stack of the goroutine that created it.
+
+The source shows which functions can leak a session, and the stack which of them are still running.
+A call is named only if no healthy use of any session in the program could look the same.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from typing import TypeAlias
+
+from lockdoctor.evidence.code import (
+    MAX_CANDIDATES,
+    CodeDoubt,
+    CodePlace,
+    CodeUndecided,
+    CreatorState,
+    LeakingCode,
+    StillRunning,
+)
+from lockdoctor.evidence.process_data import Frame, SessionOpener
+from lockdoctor.lint.findings import Cause, Finding, Rule
+from lockdoctor.lint.fixes import suggest_missing_line
+from lockdoctor.lint.locate import NO_LINE, Program
+from lockdoctor.lint.messages import format_fix
+from lockdoctor.lint.session_map import SessionSite
+
+CodeAnswer: TypeAlias = LeakingCode | StillRunning | CodeUndecided
+
+_LEAKS_WHILE_RUNNING = frozenset({Cause.NEXT_ITERATION, Cause.DEFERRED_IN_LOOP})
+
+
+@dataclass
+class SessionTracer:
+    """Traces the sessions of one program that hold a given lock, or that have no keys."""
+
+    program: Program
+    lock: str | None
+    """The name of the lock; None for keyless sessions."""
+
+    def trace(self, opener: SessionOpener | None, *, is_leaking: bool) -> CodeAnswer:
+        """
+        Return what the source says about one session.
+
+        Args:
+            opener: The goroutine that created it, if a dump shows that.
+            is_leaking: Whether other evidence shows that the process leaks.
+        """
+        if opener is None or (opener.stack is None and not opener.has_ended):
+            return self._trace_without_stack(is_leaking=is_leaking)
+        running = self.program.find_open_sites(opener.stack or ())
+        if opener.sessions > len(running) and opener.later_sessions is None:
+            # Some of the goroutine's sessions are left from earlier calls, but which is unknown.
+            if any(site in self._sites for site, _ in running):
+                return self._undecided(CodeDoubt.EARLIER_CALL)
+            return self._trace_returned(opener)
+        if opener.sessions >= len(running) and opener.later_sessions is not None:
+            running = running[opener.later_sessions : opener.later_sessions + 1]
+        if not running:
+            return self._trace_returned(opener)
+        answers = [
+            self._trace_running(site, frame, opener)
+            for site, frame in running
+            if site in self._sites
+        ]
+        # Of nested calls that could each own the session, a healthy one gets the benefit of doubt.
+        answers.sort(key=lambda answer: isinstance(answer, LeakingCode))
+        return answers[0] if answers else self._undecided(CodeDoubt.NO_CALL)
+
+    @cached_property
+    def _sites(self) -> list[SessionSite]:
+        """The sites that can have created the session."""
+        return [
+            site
+            for site in self.program.sites
+            if self.lock is None or not site.lock_names or self._names_lock(site)
+        ]
+
+    def _names_lock(self, site: SessionSite) -> bool:
+        # Not only at the start: a namespaced client puts its prefix before every name.
+        return any(name in (self.lock or "") for name in site.lock_names)
+
+    def _is_handed_on(self, site: SessionSite) -> bool:
+        """Return whether code outside a site's function may be using the session."""
+        if self.lock is None:
+            return site.escapes and not site.leaks
+        return site.escapes or site.lock_escapes
+
+    def _find_leaks(self, site: SessionSite) -> list[Finding]:
+        """Return a site's findings that fit: a session that lost its wait holds no lock."""
+        other = Rule.LOCK_NOT_RELEASED if self.lock is None else Rule.LOCK_ERROR_LEAVES_SESSION
+        fitting = [leak for leak in site.leaks if leak.rule is not other]
+        return fitting or (list(site.leaks) if self.lock is None else [])
+
+    def _trace_running(self, site: SessionSite, frame: Frame, opener: SessionOpener) -> CodeAnswer:
+        """Judge a session whose creator is still inside the function that created it."""
+        leaks, is_shared = self._find_leaks(site), site.escapes or site.lock_escapes
+        parks = [leak for leak in leaks if leak.cause is Cause.PARKS]
+        if opener.parked_in and parks and not is_shared:
+            return self._blame(site, parks[0], CreatorState.PARKED)
+        can_end = site.closes if self.lock is None else site.can_release
+        if leaks and not is_shared and not can_end:
+            return self._blame(site, leaks[0], CreatorState.INSIDE)
+        # The function that keeps a shared session open need not be the one that holds the lock.
+        may_lock_elsewhere = not site.lock_names and (is_shared or not site.unlocks)
+        if self.lock is not None and self.program.other_leaks and may_lock_elsewhere:
+            return self._undecided(CodeDoubt.HANDED_ON, [site])
+        line = site.place.line if frame.line == NO_LINE else frame.line
+        return StillRunning(site.place.file, line, site.function, opener.parked_in, is_shared)
+
+    def _trace_returned(self, opener: SessionOpener) -> CodeAnswer:
+        """Judge a session whose creator has left the call that created it."""
+        # An earlier dump saw the creator, but maybe not in the call that created this session.
+        is_sighting_safe = opener.sessions == 1 or self.lock is None
+        frames = opener.origin or (opener.frames if is_sighting_safe else ())
+        seen = [site for site, _ in self.program.find_open_sites(frames, at_call=True)]
+        sites = [site for site in seen if site in self._sites and (site.leaks or site.escapes)]
+        sites = sites or self._sites
+        if handed_on := list(filter(self._is_handed_on, sites)):
+            return self._undecided(CodeDoubt.HANDED_ON, handed_on)
+        leaks = [
+            (site, leak)
+            for site in sites
+            for leak in self._find_leaks(site)[:1]
+            if leak.cause in _LEAKS_WHILE_RUNNING or _can_return(site, leak)
+        ]
+        if len(leaks) != 1:
+            why = CodeDoubt.SEVERAL_CALLS if leaks else CodeDoubt.NO_CALL
+            return _list_candidates(why, [leak for _, leak in leaks])
+        site, leak = leaks[0]
+        is_inside = leak.cause in _LEAKS_WHILE_RUNNING and not opener.has_ended
+        return self._blame(site, leak, CreatorState.INSIDE if is_inside else CreatorState.RETURNED)
+
+    def _trace_without_stack(self, *, is_leaking: bool) -> CodeAnswer:
+        """Name a call only if no other function could own the session."""
+        leaks = [(site, leak) for site in self._sites for leak in self._find_leaks(site)[:1]]
+        if not self._sites and not self.program.other_leaks:
+            return self._undecided(CodeDoubt.NO_CALL)
+        if len(leaks) == 1 and not any(map(self._is_handed_on, self._sites)):
+            site, leak = leaks[0]
+            may_be_working = len(self._sites) > 1 or (site.can_release and not is_leaking)
+            if self.lock is None or not may_be_working:
+                return self._blame(site, leak, CreatorState.UNKNOWN)
+        return self._undecided(CodeDoubt.NO_STACK)
+
+    def _undecided(self, why: CodeDoubt, handed_on: Sequence[SessionSite] = ()) -> CodeUndecided:
+        """
+        Say why no call is named, with the calls to look at if the session did leak.
+
+        Args:
+            handed_on: The sites that hand their session to other code.
+        """
+        # A lock that other code may hold casts no suspicion on calls that could lock any name.
+        is_strict = bool(handed_on) and self.lock is not None
+        leaks = [
+            leak
+            for other in self._sites
+            if not is_strict or self._names_lock(other)
+            for leak in self._find_leaks(other)[:1]
+        ]
+        leaks = [] if why is CodeDoubt.NO_CALL else [*leaks, *self.program.other_leaks]
+        return _list_candidates(why, leaks, handed_on)
+
+    def _blame(self, site: SessionSite, leak: Finding, creator: CreatorState) -> LeakingCode:
+        is_once = leak.cause in {Cause.RETURNS, Cause.PARKS}
+        never_releases = leak.cause is Cause.PARKS or not site.can_release
+        may_be_for_life = self.lock is not None and is_once and never_releases
+        return _describe_leak(self.program, leak, site, creator, may_be_for_life=may_be_for_life)
+
+
+def trace_leftover(program: Program, opener: SessionOpener | None) -> LeakingCode | None:
+    """Name the call that left a session open when its program ended; None if it is unclear."""
+    seen = program.find_open_sites(opener.origin or opener.frames, at_call=True) if opener else []
+    if site := next((site for site, _ in seen if site.leaks), None):
+        return _describe_leak(program, site.leaks[0], site, CreatorState.RETURNED)
+    leaks: list[tuple[SessionSite | None, Finding]] = [
+        *((site, site.leaks[0]) for site in program.sites if site.leaks),
+        *((None, leak) for leak in program.other_leaks),
+    ]
+    if len({(leak.place.file, leak.function) for _, leak in leaks}) != 1:
+        return None
+    return _describe_leak(program, leaks[0][1], leaks[0][0], CreatorState.UNKNOWN)
+
+
+def _describe_leak(
+    program: Program,
+    leak: Finding,
+    site: SessionSite | None,
+    creator: CreatorState,
+    *,
+    may_be_for_life: bool = False,
+) -> LeakingCode:
+    """Turn a finding into evidence about one session, with the missing line if one fixes it."""
+    file = program.files.get(leak.place.file)
+    # A deferred Close would end a session that the function means to hand on.
+    is_local = site is not None and not (site.escapes or site.lock_escapes)
+    missing = (
+        suggest_missing_line(leak, site.place.line, file.lines)
+        if site and file and is_local
+        else None
+    )
+    return LeakingCode(
+        file=leak.place.file,
+        line=leak.place.line,
+        function=leak.function,
+        rule=leak.rule.value,
+        sessions=int(creator is not CreatorState.UNKNOWN),
+        after_line=missing.after_line if missing else None,
+        add=missing.text if missing else None,
+        fix=f"Add `{missing.text}` after line {missing.after_line}."
+        if missing
+        else format_fix(leak),
+        creator=creator,
+        may_be_for_life=may_be_for_life,
+    )
+
+
+def _can_return(site: SessionSite, leak: Finding) -> bool:
+    """Return whether a function can have returned, with this leak, in a process that still runs."""
+    return leak.cause is not Cause.PARKS and (site.function != "main" or site.is_closure)
+
+
+def _list_candidates(
+    why: CodeDoubt, leaks: Sequence[Finding], handed_on: Sequence[SessionSite] = ()
+) -> CodeUndecided:
+    return CodeUndecided(why, _list_places(handed_on), _list_places(leaks), len(leaks))
+
+
+def _list_places(calls: Sequence[Finding | SessionSite]) -> tuple[CodePlace, ...]:
+    return tuple(
+        CodePlace(call.place.file, call.place.line, call.function)
+        for call in calls[:MAX_CANDIDATES]
+    )

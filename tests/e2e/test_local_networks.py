@@ -1,0 +1,191 @@
+"""--local with proxies and containers, for which network namespaces stand in."""
+
+import contextlib
+import os
+import shlex
+import shutil
+import subprocess
+import sys
+
+import pytest
+from msgspec.structs import replace
+
+from lockdoctor.evidence.processes import KeptAliveFrom
+from lockdoctor.output.messages.holder import holder_lines
+from tests.support.commands.scan import scan
+from tests.support.etcd.grpc_proxy import grpc_proxy
+from tests.support.etcd.servers import EtcdServer
+from tests.support.factories.report_examples import a_leak
+from tests.support.factories.reports import a_report
+from tests.support.go_programs import SOURCES
+from tests.support.lock_clients import eventually
+from tests.support.processes.clients import (
+    LOCK,
+    NO_WINDOW,
+    holder_pids,
+    leases_by_pid,
+    scan_in,
+    screen,
+    start_holder,
+)
+from tests.support.programs import installed
+
+pytestmark = [
+    pytest.mark.etcd,
+    pytest.mark.go,
+    pytest.mark.slow,
+    pytest.mark.timeout(300),
+    pytest.mark.skipif(sys.platform != "linux" or not shutil.which("go"), reason="Linux and Go"),
+]
+
+HOST, DATABASE, POD = 1, 2, 3
+
+RELAY = """
+import asyncio, sys
+async def copy(reader, writer):
+    while data := await reader.read(65536):
+        writer.write(data)
+async def relay(reader, writer):
+    upstream = await asyncio.open_connection(*sys.argv[2].split(":"))
+    await asyncio.gather(copy(reader, upstream[1]), copy(upstream[0], writer))
+async def main():
+    await (await asyncio.start_server(relay, *sys.argv[1].split(":"))).serve_forever()
+asyncio.run(main())
+"""
+"""A TCP proxy from its first argument to its second, like Docker's for a published port."""
+
+
+class Networks:
+    """A host with a bridge to two containers. Their addresses are unique to this process."""
+
+    def __init__(self, stack, etcd_binary, directory):
+        """Create the namespaces, until an ExitStack closes."""
+        self._stack, self._etcd_binary, self._directory = stack, etcd_binary, directory
+        self._ip = installed("ip", "iproute2")
+        host = self._name(HOST)
+        for side in (HOST, DATABASE, POD):
+            add = [self._ip, "netns", "add", self._name(side)]
+            if subprocess.run(add, check=False, capture_output=True).returncode:
+                pytest.skip("this user may not create network namespaces")
+            stack.callback(self._configure, f"netns delete {self._name(side)}")
+        self._configure(f"-n {host} link add eth0 type bridge")
+        for side in (DATABASE, POD):
+            pair = f"veth{side} type veth peer name eth0 netns {self._name(side)}"
+            self._configure(f"-n {host} link add {pair}")
+            self._configure(f"-n {host} link set veth{side} master eth0 up")
+        for side in (HOST, DATABASE, POD):
+            self._configure(f"-n {self._name(side)} address add {self.ip(side)}/29 dev eth0")
+            for device in ("lo", "eth0"):
+                self._configure(f"-n {self._name(side)} link set {device} up")
+
+    def ip(self, side):
+        subnet = os.getpid() % (1 << 13) * 8
+        return f"198.18.{subnet >> 8}.{subnet % 256 + side}"
+
+    def inside(self, side):
+        return (self._ip, "netns", "exec", self._name(side))
+
+    def start_etcd(self, side, address="0.0.0.0"):  # noqa: S104
+        flags = [
+            f"--data-dir={self._directory / str(side)}",
+            f"--listen-client-urls=http://{address}:2379",
+            "--advertise-client-urls=http://127.0.0.1:2379",
+        ]
+        self._start(side, self._etcd_binary, *flags, port=2379)
+
+    def start_relay(self, side, port, target):
+        self._start(side, sys.executable, "-c", RELAY, f"127.0.0.1:{port}", target, port=port)
+
+    def start_holder(self, side, endpoint):
+        return start_holder(self._stack, endpoint, "leak", wrapper=self.inside(side))
+
+    def run(self, side, *command):
+        command = [*self.inside(side), *command]
+        return subprocess.run(command, capture_output=True, text=True, check=True).stdout
+
+    def _start(self, side, *command, port):
+        process = subprocess.Popen([*self.inside(side), *command], stderr=subprocess.DEVNULL)
+        self._stack.enter_context(process)
+        self._stack.callback(process.kill)
+        eventually(lambda: self.run(side, "ss", "-Htln", f"sport = {port}"), within_s=60)
+
+    def _name(self, side):
+        return f"lockdoctor-{os.getpid()}-{side}"
+
+    def _configure(self, arguments):
+        subprocess.run([self._ip, *arguments.split()], check=True)
+
+
+@pytest.fixture
+def networks(etcd_binary, tmp_path):
+    with contextlib.ExitStack() as stack:
+        yield Networks(stack, etcd_binary, tmp_path)
+
+
+def test_holder_in_a_container_is_named_but_not_a_client_of_its_own_etcd(networks):
+    networks.start_etcd(HOST)
+    networks.start_etcd(POD, "127.0.0.1")
+    holder = networks.start_holder(POD, f"{networks.ip(HOST)}:2379")
+    other_client = networks.start_holder(POD, "127.0.0.1:2379")
+
+    scanned = scan_in(networks.inside(HOST), "127.0.0.1:2379", "--local")
+
+    assert holder_pids(scanned) == {holder.pid}
+    assert other_client.pid not in leases_by_pid(scanned)
+
+
+def test_holder_is_found_through_a_published_port_but_not_a_client_of_another_etcd(networks):
+    networks.start_etcd(DATABASE)
+    networks.start_etcd(POD)
+    networks.start_relay(HOST, 12379, f"{networks.ip(DATABASE)}:2379")
+    holder = networks.start_holder(POD, f"{networks.ip(DATABASE)}:2379")
+    other_client = networks.start_holder(DATABASE, f"{networks.ip(POD)}:2379")
+
+    scanned = scan_in(networks.inside(HOST), "127.0.0.1:12379", "--local")
+
+    assert holder_pids(scanned) == {holder.pid}
+    assert other_client.pid not in leases_by_pid(scanned)
+
+
+def test_holder_behind_a_tcp_proxy_is_found(networks):
+    networks.start_etcd(HOST)
+    networks.start_relay(HOST, 7000, "127.0.0.1:2379")
+    holder = networks.start_holder(HOST, "127.0.0.1:7000")
+
+    assert holder_pids(scan_in(networks.inside(HOST), "127.0.0.1:2379", "--local")) == {holder.pid}
+
+
+def test_printed_ss_command_finds_a_client_where_the_report_says_to_run_it(networks):
+    networks.start_etcd(HOST)
+    holder = networks.start_holder(POD, f"{networks.ip(HOST)}:2379")
+    address = networks.run(POD, "ss", "-Htn", "dport = 2379").split()[3]
+    lock = a_leak()
+    verdict = lock.verdict.with_evidence(KeptAliveFrom(address, 3, 2.0, kept=1, of=1))
+
+    sentence, command = holder_lines(a_report(replace(lock, verdicts=(verdict,))))
+
+    _sudo, *words = shlex.split(command.text)
+    assert f"pid={holder.pid}," not in networks.run(HOST, *words)
+    assert f"pid={holder.pid}," in networks.run(POD, *words)
+    assert "inside the container" in sentence.text
+
+
+def test_client_of_the_grpc_proxy_is_the_holder_and_never_the_proxy(etcd_binary, tmp_path):
+    with contextlib.ExitStack() as stack:
+        server = stack.enter_context(EtcdServer(tmp_path / "etcd", binary=etcd_binary))
+        proxy_address = stack.enter_context(grpc_proxy(server, tmp_path))
+        holder = start_holder(stack, proxy_address, "leak")
+
+        def find_proxy():
+            scanned = scan(server.endpoint, LOCK.encode(), NO_WINDOW, "--local")
+            assert holder_pids(scanned) == {holder.pid}
+            return [each for each in scanned.document["local_processes"] if each["is_proxy"]]
+
+        (proxy,) = eventually(find_proxy, within_s=30)
+        through_proxy = scan(proxy_address, LOCK.encode(), NO_WINDOW, "--local")
+        flags = (NO_WINDOW, f"--pid={proxy['pid']}", f"--source={SOURCES / 'reference'}")
+        only_proxy = screen(server.endpoint, "scan", LOCK, *flags)
+
+    assert holder_pids(through_proxy) == {holder.pid}
+    assert f"a client of etcd's gRPC proxy (pid {proxy['pid']})" in only_proxy
+    assert "restart" not in only_proxy
