@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import heapq
+import math
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
@@ -152,7 +153,7 @@ class _Table(NamedTuple):
             name,
             status,
             row.held_text,
-            f"≤ {duration(usual_s)}" if usual_s else EMPTY_CELL,
+            duration(math.ceil(usual_s)) if usual_s else EMPTY_CELL,
             row.waiters_text,
             f"{row.releases:,}",
             row.lease_text,

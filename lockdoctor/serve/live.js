@@ -7,6 +7,7 @@ const RETRY_MS = 10000; // after an error response; the browser itself retries a
 const state = document.getElementById("live");
 let source = null;
 let timer = null;
+let pointedAt = -Infinity; // when the pointer last moved over the table
 
 // Identifies an element across refreshes, to restore what was open or focused. Numbers are
 // ignored, because counts change.
@@ -24,12 +25,13 @@ function hasSelection() {
   return selection && !selection.isCollapsed && document.activeElement.id !== "filter";
 }
 
+// The rows of busy locks come and go, and must not move under a pointer that is aiming at one.
+function isInUse() {
+  return hasSelection() || performance.now() - pointedAt < PAUSE_MS;
+}
+
 async function refresh() {
   timer = null;
-  if (hasSelection()) {
-    scheduleRefresh();
-    return;
-  }
   let text;
   try {
     const response = await fetch(location.href, { headers: { Accept: "text/html" } });
@@ -42,11 +44,16 @@ async function refresh() {
   if (!next) {
     return;
   }
-  if (hasSelection()) { // the user may have selected text during the fetch
+  const main = document.querySelector("main");
+  document.title = page.title;
+  if (isInUse()) { // the rest waits, but a change of status never does
+    const [banner, nextBanner] = [main, next].map((parent) => parent.querySelector(".health"));
+    if (banner && nextBanner && banner.firstChild.textContent !== nextBanner.firstChild.textContent) {
+      banner.replaceWith(nextBanner);
+    }
     scheduleRefresh();
     return;
   }
-  const main = document.querySelector("main");
   const open = new Set([...main.querySelectorAll("details[open]")].map(identity));
   const focused = main.contains(document.activeElement) ? identity(document.activeElement) : null;
   next.querySelectorAll("details").forEach((details) => (details.open = open.has(identity(details))));
@@ -63,7 +70,6 @@ async function refresh() {
     main.replaceChildren(...next.children);
   }
   applyFilter();
-  document.title = page.title;
   const clusters = document.querySelector("nav");
   if (clusters && !clusters.contains(document.activeElement)) {
     clusters.replaceWith(page.querySelector("nav") || "");
@@ -96,6 +102,12 @@ function connect() {
   });
   source.addEventListener("change", scheduleRefresh);
 }
+
+document.addEventListener("pointermove", (event) => {
+  if (event.target.closest(".locks")) {
+    pointedAt = performance.now();
+  }
+});
 
 // Browsers allow only six connections per server, so a hidden tab closes its stream.
 document.addEventListener("visibilitychange", () => {

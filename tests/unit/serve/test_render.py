@@ -159,6 +159,20 @@ def test_live_update_keeps_the_filter_and_open_families_until_the_server_is_gone
     wait_until(lambda: browser.js(color) != connected)
 
 
+def test_selected_text_delays_the_update_but_not_the_banner(
+    browser: Browser, site: RunningSite
+) -> None:
+    site.show(a_shared_cluster(has_leaks=False))
+    browser.open(site.url + "/")
+    wait_until(lambda: bool(browser.js("document.getElementById('live').textContent")))
+    browser.js("getSelection().selectAllChildren(document.querySelector('td.lock'))")
+
+    site.show(a_shared_cluster(has_leaks=True))
+    wait_until(lambda: browser.js("document.querySelector('strong').innerText") == "CRITICAL")
+
+    assert browser.js("getSelection().toString()").strip() == "/locks/scheduler"
+
+
 def test_hostile_lock_name_is_escaped_and_its_link_works(
     browser: Browser, site: RunningSite
 ) -> None:
