@@ -95,7 +95,7 @@ def _pin_environment(patch: pytest.MonkeyPatch) -> None:
     numbers = itertools.count(1)
     patch.setattr(secrets, "token_hex", lambda size: f"{next(numbers):0{2 * size}x}")
     patch.setattr(socket, "gethostname", lambda: "ops-1")
-    patch.setattr(pwd, "getpwuid", lambda _: SimpleNamespace(pw_name="alice"))
+    patch.setattr(pwd, "getpwuid", lambda _: SimpleNamespace(pw_dir="/home/ops", pw_name="alice"))
     patch.setattr(os, "getpid", lambda: 4_200_000)  # more than Linux gives
     patch.setattr(platform, "python_version", lambda: "PYTHON")
     patch.setattr(importlib.metadata, "version", lambda _: "VERSION")

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from lockdoctor.init import cron_line
 from tests.golden.record.cluster import HOSTILE
 from tests.golden.record.connection import AWAY
 from tests.golden.record.readable import readable
@@ -105,6 +106,18 @@ def check(shell: Shell) -> None:
         shell.run("clusters", f"lockdoctor check /leader/ --all-clusters --no-sessions -o {form}")
 
 
+def init(shell: Shell) -> None:
+    """Print the tables, answer the questions, and find nothing left to add."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(cron_line, "find_program", lambda: ["/opt/bin/lockdoctor"])
+        shell.run("printed", "lockdoctor init /my-lock/ --endpoints 10.0.1.1:2379")
+        shell.run("asked", "lockdoctor init /my-lock/mail/", typed="j\n6h\ny\n")
+        shell.run("asked", "lockdoctor init /my-lock/mail/ --write")
+    shell.add("asked", "--- lockdoctor.toml", Path("lockdoctor.toml").read_text(encoding="utf-8"))
+    for name, page in shell.pages.items():
+        shell.pages[name] = page.replace(str(Path.cwd()), "/srv")
+
+
 def history(shell: Shell) -> None:
     """List, show, copy and prune what runs stored; compare the clusters of all checks."""
     shell.run("runs", "lockdoctor history runs")
@@ -135,4 +148,4 @@ def _quoted(name: bytes) -> str:
     return "'" + name.decode("utf-8", "surrogateescape").replace("'", "'\\''") + "'"
 
 
-STORIES = (scan, scan_alone, show, watch, serve, check, history, selfcheck)
+STORIES = (scan, scan_alone, show, watch, serve, check, init, history, selfcheck)

@@ -15,8 +15,8 @@ from tests.support.factories.history import a_run, stored
 from tests.support.factories.reports import an_intent
 from tests.support.paths import ROOT
 
-WITHOUT_JSON = frozenset({"demo", "help", "man", "schema", "serve", "history export"})
-"""Commands without --format: they print prose, a schema, JSON lines, or nothing."""
+WITHOUT_JSON = frozenset({"demo", "help", "init", "man", "schema", "serve", "history export"})
+"""Commands without --format: they print prose, TOML, a schema, JSON lines, or nothing."""
 
 UNREACHABLE = "--endpoints 127.0.0.1:1"
 
@@ -37,6 +37,7 @@ SITUATIONS = {
             f"show /a {UNREACHABLE}",
             f"revoke /a {UNREACHABLE}",
             f"revoke --prefix /a --yes {UNREACHABLE}",
+            f"init /a {UNREACHABLE}",
             f"selfcheck /a {UNREACHABLE}",
             f"guard --prefix /a {UNREACHABLE} -- true",
             f"journal restore e1 {UNREACHABLE}",

@@ -1,0 +1,32 @@
+"""The `init` command."""
+
+from __future__ import annotations
+
+from lockdoctor.init.options import InitFlags
+from lockdoctor.options.cluster import LimitFlags
+
+EXAMPLES = """\b
+Examples:
+  lockdoctor init /locks/              # after a week of checks
+  lockdoctor init /locks/scheduler/    # one lock that is not a leak
+  lockdoctor init /locks/ --write --config /etc/lockdoctor/lockdoctor.toml
+
+\b
+Exit status: 0 done, 2 bad usage, 3 scan or write failed, 130 interrupted.
+"""
+
+BRIEF = {LimitFlags.heading: "for the scan and the cron line; see `lockdoctor help limits`"}
+
+
+def init(flags: InitFlags) -> int:
+    """
+    Record leaders and hold limits in lockdoctor.toml, and print a cron line.
+
+    Scans once, proposes a max_hold for each lock family from the released
+    holds in the history, and asks about locks that could be leaders or leaks.
+    Without a terminal it prints the TOML and changes nothing. It only ever
+    appends. The default prefixes are those in lockdoctor.toml, or else /.
+    """
+    from lockdoctor.init.runner import run_init  # loads grpc and rich
+
+    return run_init(flags)

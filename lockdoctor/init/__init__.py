@@ -1,0 +1,1 @@
+"""The `init` command: propose limits from the history, and record leaders."""

@@ -1,0 +1,83 @@
+"""The cron line repeats the settings that cron would lack, and no secret."""
+
+from __future__ import annotations
+
+import shlex
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from lockdoctor.config.file import Config
+from lockdoctor.history_location import DatabaseAddress, HistoryLocation
+from lockdoctor.init.cron_line import CronLine, build_cron_line
+from lockdoctor.init.options import InitFlags
+from lockdoctor.scan.bootstrap import list_connection_sources
+
+FILE = Config(
+    file=Path("/etc/lockdoctor.toml"),
+    connection={"endpoints": ("a:2379",), "cacert": "/etc/ca.pem"},
+    clusters={"fra1": {"endpoints": ("fra1:2379",)}},
+)
+
+
+def cron_line(
+    environ: dict[str, str], history: HistoryLocation | None = None, **options: Any
+) -> CronLine:
+    flags = InitFlags(**options)
+    sources = list_connection_sources(flags, FILE, environ, warn=lambda _: None)
+    return build_cron_line(flags, FILE, sources, history, (), environ | {"HOME": "/home/ops"})
+
+
+@pytest.mark.parametrize(
+    ("environ", "options", "words"),
+    [
+        ({}, {}, []),
+        ({"ETCDCTL_ENDPOINTS": "b:2379"}, {}, ["--endpoints", "b:2379"]),
+        ({"ETCDCTL_ENDPOINTS": "b:2379"}, {"cluster": "fra1"}, ["--cluster", "fra1"]),
+        ({"ETCDCTL_DIAL_TIMEOUT": "5s"}, {}, ["--dial-timeout", "5s"]),
+        ({}, {"cacert": "ca.pem"}, ["--cacert", "/ca.pem"]),
+        ({}, {"cacert": ""}, ["--cacert", ""]),
+        ({}, {"no_sessions": True, "max_hold_s": 60.0}, ["--max-hold", "1m", "--no-sessions"]),
+    ],
+)
+def test_line_has_what_the_config_file_does_not_say(
+    environ: dict[str, str],
+    options: dict[str, Any],
+    words: list[str],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.chdir("/")
+    cron = cron_line(environ, **options)
+    arguments = shlex.split(cron.line.partition(" check ")[2])
+
+    assert arguments == ["--config", "/etc/lockdoctor.toml", *words, "--changes"]
+    assert cron.preparations == ()
+
+
+@pytest.mark.parametrize(
+    ("environ", "options", "flag"),
+    [
+        ({}, {"user": "ops:SECRET"}, "--password-file"),
+        ({}, {"user": "ops", "password": "SECRET"}, "--password-file"),
+        ({}, {"user": "ops"}, "--password-file"),
+        ({}, {"user": "ops", "password_file": "/dev/fd/63"}, "--password-file"),
+        ({"ETCDCTL_USER": "ops:SECRET"}, {}, "--password-file"),
+        ({"ETCDCTL_AUTH_JWT_TOKEN": "SECRET"}, {}, "--auth-token-file"),
+    ],
+)
+def test_secret_is_replaced_with_a_file_and_a_step_that_creates_it(
+    environ: dict[str, str], options: dict[str, Any], flag: str
+) -> None:
+    cron = cron_line(environ, **options)
+    words, ((_, command),) = shlex.split(cron.line), cron.preparations
+
+    assert "SECRET" not in repr(cron)
+    assert command.endswith(f"> {words[words.index(flag) + 1]})")
+
+
+def test_password_of_the_history_is_left_out() -> None:
+    cron = cron_line({}, DatabaseAddress("postgresql://ops:SECRET@db/ops"))
+
+    assert "--history postgresql://ops@db/ops " in cron.line
+    assert "SECRET" not in repr(cron)

@@ -1,0 +1,42 @@
+"""Only an explicit answer declares or limits a lock."""
+
+from __future__ import annotations
+
+import io
+
+import pytest
+
+from lockdoctor.init.config_text import LEADER
+from lockdoctor.init.families import Family
+from lockdoctor.init.proposals import Doubt, Proposal
+from lockdoctor.init.questions import Interview
+from lockdoctor.locks.policy import Limits
+
+QUESTION = Proposal(family=Family(subject=b"/a"), limit_s=3600.0, doubt=Doubt.NEVER_RELEASED)
+
+
+@pytest.mark.parametrize(
+    ("typed", "limits"),
+    [
+        ("l\n", [LEADER]),
+        ("y\n Leader \n", [LEADER]),
+        ("j\n\n", [Limits(max_hold_s=3600.0)]),
+        ("j\n90\n0\n90m\n", [Limits(max_hold_s=5400.0)]),
+        ("s\n", []),
+        ("\n", []),
+        ("", []),
+        ("l", []),
+        ("j\n", []),
+    ],
+)
+def test_answer_decides_the_table_and_a_typo_asks_again(typed: str, limits: list[Limits]) -> None:
+    tables = Interview(io.StringIO(typed), io.StringIO()).ask_about([QUESTION])
+
+    assert [table.limits for table in tables] == limits
+
+
+@pytest.mark.parametrize(
+    ("typed", "is_yes"), [("y\n", True), ("l\nYES\n", True), ("\n", False), ("", False)]
+)
+def test_only_yes_confirms(typed: str, *, is_yes: bool) -> None:
+    assert Interview(io.StringIO(typed), io.StringIO()).confirm("Add?") is is_yes
