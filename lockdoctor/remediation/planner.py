@@ -25,7 +25,12 @@ from lockdoctor.locks.leases import (
     hex_id,
 )
 from lockdoctor.locks.recipes.grouping import queue_of_key
-from lockdoctor.output.messages.holder import describe_source_gaps, is_source_gap, name_lease_holder
+from lockdoctor.output.messages.holder import (
+    describe_source_gaps,
+    is_source_gap,
+    name_lease_holder,
+    recall_lease_holder,
+)
 from lockdoctor.output.messages.run_notes import describe_reuse
 from lockdoctor.remediation.context import (
     RemediationContext,
@@ -86,7 +91,9 @@ async def plan_revocation(
         if isinstance(planned, Refusal):
             refused.append(planned)
         else:
-            target = replace(planned, process=name_lease_holder(report, planned.lease_id))
+            lease_id = planned.lease_id
+            process = name_lease_holder(report, lease_id) or recall_lease_holder(report, lease_id)
+            target = replace(planned, process=process)
             (offered if candidate.is_offer else targets).append(target)
     return RevokePlan(
         made_at=context.clock.now(),

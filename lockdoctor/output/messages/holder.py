@@ -21,7 +21,15 @@ from lockdoctor.evidence.processes import (
     ProcessSessions,
     WrittenFrom,
 )
-from lockdoctor.formatting import BRIEF_WIDTH, count, duration, lock_title, safe, shorten_middle
+from lockdoctor.formatting import (
+    BRIEF_WIDTH,
+    count,
+    duration,
+    format_past_time,
+    lock_title,
+    safe,
+    shorten_middle,
+)
 from lockdoctor.locks.leases import LeaseId, hex_id
 from lockdoctor.locks.locks import Lock
 from lockdoctor.model.verdict import VerdictKind
@@ -79,7 +87,7 @@ def holder_lines(report: Report) -> list[HolderLine]:
     """
     Return the Holder, Code and Fix lines, then a line per source that could not be read.
 
-    The list is empty unless the run had a process source, such as --local, --pprof or --pcap.
+    The list is empty unless this run or an earlier one had a process source, such as --local.
     """
     holders = _rank_holders(report)
     lines = [HolderLine(HOLDER, text) for _, text in holders[:MAX_LISTED]]
@@ -87,7 +95,7 @@ def holder_lines(report: Report) -> list[HolderLine]:
         lines.append(HolderLine(HOLDER, f"{count(more, 'more process', 'more processes')}."))
     if not any(client.local for client, _ in holders):
         lines += _address_lines(report)
-    lines += _not_found_lines(report, is_any_named=bool(lines))
+    lines += [*_not_found_lines(report, is_any_named=bool(lines)), *_remembered_lines(report)]
     lines += [*_abandoned_lease_lines(report), *_code_lines(report)] or _creator_lines(report)
     return lines + [HolderLine(NOT_READ, problem) for problem in describe_source_gaps(report)]
 
@@ -97,6 +105,27 @@ def name_lease_holder(report: Report, lease_id: LeaseId) -> str | None:
     return next(
         (client.name for client in _merge_clients(report) if lease_id in client.leases), None
     )
+
+
+def recall_lease_holder(report: Report, lease_id: LeaseId) -> str | None:
+    """Say which process an earlier run found behind a lease, and when; None if none did."""
+    seen = report.seen_holders.get(lease_id)
+    if seen is None:
+        return None
+    host = f" on {_shorten_name(seen.host)}" if seen.host else ""
+    return f"{safe(seen.process)}{host}, seen at {format_past_time(seen.seen_at, report.ended_at)}"
+
+
+def _remembered_lines(report: Report) -> list[HolderLine]:
+    """Return a line for each holder that only an earlier run found, up to MAX_LISTED."""
+    lines: list[HolderLine] = []
+    for lock in _locks_of_interest(report) if report.seen_holders else ():
+        lease_id = lock.keys[0].lease_id
+        seen = recall_lease_holder(report, lease_id)
+        if seen and len(lines) < MAX_LISTED and not name_lease_holder(report, lease_id):
+            which = "" if report.lock_count == 1 else f", holds {lock_title(lock, BRIEF_WIDTH)}"
+            lines.append(HolderLine(HOLDER, f"{seen}{which}."))
+    return lines
 
 
 def is_holder_known(report: Report) -> bool:

@@ -146,7 +146,7 @@ def _find_holder(finding: Finding, report: Report) -> Step | None:
     holder = lock.lock.holder if lock else None
     if lock is None or holder is None or name_lease_holder(report, holder.lease_id):
         return None
-    if any(
+    if holder.lease_id in report.seen_holders or any(
         isinstance(fact, KeptAliveFrom | WrittenFrom | LeakingCode) for fact in verdict.evidence
     ):
         return None

@@ -12,11 +12,13 @@ from msgspec.structs import replace
 from lockdoctor.config.file import Config
 from lockdoctor.evidence.process_data import LocalProcess
 from lockdoctor.evidence.sessions import SessionLeak
+from lockdoctor.history.recent_runs import MAX_RECENT_RUNS
 from lockdoctor.history.sqlite_store import open_history
 from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.model.recent_runs import REUSED_FOR_S
 from lockdoctor.output.messages.holder import holder_lines
+from lockdoctor.output.messages.steps import next_steps
 from lockdoctor.output.status import lock_status
 from lockdoctor.output.terminal.show import show_parts
 from lockdoctor.processes.source_types import ProcessData
@@ -59,10 +61,10 @@ def revoke(**flags):
 class Incident:
     """A leaked lock, and the commands that share one history."""
 
-    def __init__(self, directory):
+    def __init__(self, history):
         self.clock = FakeClock()
         self.cluster = FakeCluster(self.clock)
-        self.history = directory / "history"
+        self.history = history
         self.lease_id = leak(self.cluster, LOCK)
         self.is_running = True
 
@@ -101,7 +103,7 @@ class Search:
 
 @pytest.fixture
 def incident(tmp_path):
-    return Incident(tmp_path)
+    return Incident(tmp_path / "history")
 
 
 def status(report):
@@ -268,7 +270,19 @@ def test_undecodable_facts_are_ignored(incident):
     assert status(incident.run(SHOW)) == "suspect"
 
 
-def test_holder_is_remembered_for_as_long_as_its_hold(incident):
+def test_facts_outlast_more_runs_than_are_kept(history_place):
+    incident = Incident(history_place)
+    incident.leak_per_request()
+    incident.run(SCAN)
+    reports = [incident.run(SHOW) for _ in range(MAX_RECENT_RUNS + 2)]
+
+    assert reports[0].reused.leak is not None
+    assert {status(report) for report in reports} == {"blocking"}
+    assert reports[-1].all_locks[0].leaks_sessions
+
+
+def test_holder_is_remembered_for_as_long_as_its_hold(history_place):
+    incident = Incident(history_place)
     found = incident.run(LOCAL, sources=[Search()])
     later = incident.run(SHOW, 3 * 3600.0)
     again = incident.run(SHOW, sources=[Search()])
@@ -276,7 +290,9 @@ def test_holder_is_remembered_for_as_long_as_its_hold(incident):
 
     seen = later.seen_holders[incident.lease_id]
     assert (seen.process, seen.seen_at) == ("orders (pid 4711)", pytest.approx(found.ended_at))
-    assert ["seen at" in line.text for line in holder_lines(again)] == [False]
+    assert ["seen at" in line.text for line in holder_lines(later)] == [True]
+    assert not any("--local" in step.command for step in next_steps(later))
+    assert not any("seen at" in line.text for line in holder_lines(again))
     assert incident.run(SHOW).seen_holders == {}
 
 
