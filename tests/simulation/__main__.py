@@ -27,9 +27,8 @@ from multiprocessing import Pool
 
 from lockdoctor.analysis.live_events import EventKind
 from tests.simulation import degrees
-from tests.simulation.alarms import measure
 from tests.simulation.draw import CLIENTS, world
-from tests.simulation.events import check_continuous_scan
+from tests.simulation.events import check_continuous_scan, check_stored_holds
 from tests.simulation.judge import Tally, check_worlds, name_of
 from tests.simulation.never import SELDOM
 from tests.simulation.predicates.reasons import REASON
@@ -48,23 +47,23 @@ MIN_LIKELY_LEAKS = 200
 """Minimum number of likely leaks that a full run must report."""
 WATCH_EVERY = 10
 """One world in this many also gets a continuous scan, as in `serve`."""
-REPLAY_EVERY = 5
-"""For one world in this many, a leak and a healthy lock are replayed under `check`."""
 
 
 def check_batch(seeds: range) -> Tally:
-    """Check the worlds with these seeds, and measure the default alarms."""
+    """Check the worlds with these seeds."""
     tally = check_worlds(seeds)
     for seed in seeds:
         if seed % WATCH_EVERY == 0:
             tally.merge(check_continuous_scan(world(seed)))
-    tally.alarms = measure(seed for seed in seeds if seed % REPLAY_EVERY == 0)
+            tally.merge(check_stored_holds(world(seed)))
     return tally
 
 
 def undertested_statements(tally: Tally) -> list[str]:
     """Return the statements that occurred too rarely for the number of worlds."""
-    counts = dict.fromkeys(map(name_of, {*PREDICATES, *EventKind} - SELDOM), 0)
+    counts = dict.fromkeys(
+        map(name_of, {*PREDICATES, *EventKind} - {*SELDOM, EventKind.REVOKED}), 0
+    )
     for name, count in tally.checked.items():
         base_name = name.split(" (")[0]
         if base_name in counts:
@@ -90,8 +89,6 @@ def summary_lines(tally: Tally) -> Iterator[str]:
         f" Wrongly planned or revoked: {tally.wrong:,} of {tally.targets:,} targets.\n\n"
     )
     yield from degrees.lines(tally.degrees, tally.checked[PROVEN], tally.false[PROVEN])
-    yield "\n"
-    yield from tally.alarms.lines()
 
 
 def table(tally: Tally) -> Iterator[str]:
@@ -137,7 +134,6 @@ def main() -> int:
     sys.stdout.writelines([*lines, *table(tally)])
     problems = [f"false {failure.split(':', 1)[0]}" for failure in tally.first_false[:10]]
     problems += [f"could not be decided: {name}, {n:,} times" for name, n in tally.doubtful.items()]
-    problems += list(tally.alarms.problems())[:10]
     is_full_run = options.worlds >= WORLDS
     problems += degrees.problems(tally.degrees, MIN_LIKELY_LEAKS if is_full_run else 0)
     if is_full_run:

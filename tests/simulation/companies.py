@@ -51,6 +51,8 @@ class Use(NamedTuple):
     """Whether the hold ended by lease expiry because its process was gone."""
     name: int = 0
     """Index of the lock within its family, whose names differ only by an ID."""
+    waited_s: float = 0.0
+    """How long its client was queued before it."""
 
 
 @dataclass
@@ -205,7 +207,8 @@ class Company:
                     released_after_s = min(released_after_s, again_s)
             restart = habits.restart_after(acquired_at)
             free_at = min(acquired_at + duration_s, restart, acquired_at + released_after_s)
-            lock.uses.append(Use(acquired_at, free_at, work, free_at == restart or is_restarted))
+            has_lapsed, waited_s = free_at == restart or is_restarted, acquired_at - arrived_at
+            lock.uses.append(Use(acquired_at, free_at, work, has_lapsed, waited_s=waited_s))
             if free_at >= SPAN_S:
                 break
         return lock

@@ -46,7 +46,7 @@ def list_past_holds(lock: LockId, past: Iterable[Use], since: float) -> Iterator
         seen_s = use.end - max(use.start, since)
         yield PastHold(
             lock=lock,
-            hold=Hold(b"earlier/%d" % number, 0),
+            hold=Hold(b"earlier/%d" % number, 1),
             ending=Ending.EXPIRED if use.has_lapsed else Ending.RELEASED,
             ended_at=use.end,
             at_least_s=max(0.0, seen_s - MAX_WATCH_JITTER_S),

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import tempfile
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from pathlib import Path
 from typing import TypeAlias
 from unittest import mock
 
@@ -12,15 +14,20 @@ from msgspec.structs import replace
 from lockdoctor.analysis.live_events import EventKind, LockEvent
 from lockdoctor.analysis.report import Report
 from lockdoctor.errors import ClusterUnreachableError
+from lockdoctor.history.sqlite_store import SqliteHistory, open_history
 from lockdoctor.inference.watch_events import WatchEvent
 from lockdoctor.interfaces import StopRequest
 from lockdoctor.locks.locks import KeySnapshot
 from lockdoctor.locks.recipes.plain_keys import MayMatter
+from lockdoctor.model.prior_runs import ClockAnchor
+from lockdoctor.scan import continuous_scan
 from lockdoctor.scan.continuous_scan import scan_continuously
+from lockdoctor.scan.request import ScanMode
+from tests.simulation.endings import ended_when_due, read_past_holds, was_released
 from tests.simulation.judge import Tally
 from tests.simulation.play import Played, PlayedCluster, Run, deny, request_of
 from tests.simulation.predicates.verdicts import has_happened
-from tests.simulation.truth import START, End, KeyLife, Truth
+from tests.simulation.truth import START, KeyLife, Truth
 from tests.simulation.world import PREFIX, RunSpec, World
 from tests.support.fakes import cluster as fakes
 from tests.support.fakes.cluster import FakeClock
@@ -98,6 +105,38 @@ def check_continuous_scan(world: World) -> Tally:
     return tally
 
 
+def check_stored_holds(world: World) -> Tally:
+    """Run `serve` with a history over several short intervals, and check the holds it records."""
+    played, tally = Played(world, world.lived()), Tally()
+    request = replace(
+        request_of(world, RunSpec(0.0)), mode=ScanMode.SERVE, uses_verdict_cache=False
+    )
+
+    async def serve(history: Path) -> None:
+        clock, stop = FakeClock(played.truth.began_at), StopRequest()
+        cluster = PlayedCluster(clock, played.truth)
+        await clock.sleep(START - clock.now())
+        deny(played, cluster)
+        cluster.at(START + WATCHED_S, stop.end_sampling)
+
+        def open_store() -> SqliteHistory:
+            anchor = ClockAnchor(wall_at=clock.now(), boot_id="a", steady_at=clock.now())
+            return open_history(history, anchor)
+
+        async for _ in scan_continuously(cluster, clock, request, stop, open_store):
+            pass
+        played.past_holds = read_past_holds(history, cluster.cluster_id, clock.now())
+
+    with (
+        mock.patch.object(fakes, "POLL_S", 0.5),
+        mock.patch.object(continuous_scan, "RUN_DURATION_S", WATCHED_S / 5),
+        tempfile.TemporaryDirectory() as directory,
+    ):
+        asyncio.run(serve(Path(directory) / "history"))
+    tally.add_past_holds(played)
+    return tally
+
+
 def _is_true(event: LockEvent, truth: Truth) -> bool:
     """Return whether an event happened, and lasted at least as long as reported."""
     if event.change is not None:
@@ -121,16 +160,6 @@ def _happened(event: LockEvent, truth: Truth, life: KeyLife) -> bool:
 Moments: TypeAlias = Callable[[Truth, KeyLife], Sequence[float]]
 
 
-def _ended_with_lease(*ends: End) -> Moments:
-    """Match keys whose lease ended this way. Unlock plus Close shows only as the latter."""
-
-    def ended(truth: Truth, life: KeyLife) -> Sequence[float]:
-        lease = truth.leases.get(life.leases[-1][1])
-        return [life.ended_at] if lease is not None and lease.end in ends else []
-
-    return ended
-
-
 def _has_waited(truth: Truth, life: KeyLife) -> bool:
     """Return whether the key was queued behind an older key."""
     prefix = truth.prefixes.get(life.queue or life.key, life.key)
@@ -140,23 +169,13 @@ def _has_waited(truth: Truth, life: KeyLife) -> bool:
     return any(other.created_at <= life.created_at <= other.ended_at for other in older)
 
 
-def _ended_when_due(truth: Truth, life: KeyLife) -> Sequence[float]:
-    """Match keys that expired, or appear to because a keepalive followed the last sample."""
-    lease = truth.leases.get(life.leases[-1][1])
-    if lease is not None and lease.end is End.RAN_OUT:
-        return [life.ended_at]
-    refreshed = [lease.granted_at, *lease.renewals] if lease else []
-    late_s = (life.ended_at - at - lease.ttl_s for at in refreshed if lease)
-    return [life.ended_at] if any(-1.0 < delay_s < 5.0 for delay_s in late_s) else []
-
-
 OF_KEY: dict[EventKind, Moments] = {
     EventKind.TAKEN: lambda _, life: [life.created_at] * (life.held_from == life.created_at),
     EventKind.WAITING: lambda truth, life: [life.created_at] * _has_waited(truth, life),
     EventKind.HANDED_OVER: lambda truth, life: [life.held_from] * _has_waited(truth, life),
-    EventKind.RELEASED: lambda _, life: [life.ended_at] * (life.end is End.DELETED),
-    EventKind.REVOKED: _ended_with_lease(End.REVOKED, End.LOST),
-    EventKind.EXPIRED: _ended_when_due,
+    EventKind.RELEASED: lambda truth, life: [life.ended_at] * was_released(truth, life),
+    EventKind.REVOKED: lambda _truth, _life: [],  # lockdoctor writes to no world that it watches
+    EventKind.EXPIRED: lambda truth, life: [life.ended_at] * ended_when_due(truth, life),
     EventKind.ENDED: lambda _, life: [life.ended_at],
     EventKind.GAVE_UP: lambda _, life: [life.ended_at] * (life.held_from > life.ended_at),
     EventKind.WRITTEN_AGAIN: lambda _, life: life.writes[1:],

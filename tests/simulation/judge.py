@@ -8,9 +8,9 @@ from dataclasses import dataclass, field, fields
 
 from lockdoctor.analysis.findings import LockReport
 from lockdoctor.model.verdict import Advice, Confidence, Verdict, VerdictKind
-from tests.simulation.alarms import Alarms
 from tests.simulation.degrees import Degree, degrees
 from tests.simulation.draw import smallest, world
+from tests.simulation.endings import judge_past_hold
 from tests.simulation.play import Played, Run, play
 from tests.simulation.predicates import (  # noqa: F401  # they register
     follow_ups,
@@ -55,7 +55,6 @@ class Tally:
     wrong: int = 0
     degrees: Counter[Degree] = field(default_factory=Counter)
     """Statuses reported for locks with a history, counted once per lock."""
-    alarms: Alarms = field(default_factory=Alarms)
     met: Counter[str] = field(default_factory=Counter)
     """How often each kind of client occurred together with each fault."""
     first_false: list[str] = field(default_factory=list)
@@ -85,6 +84,7 @@ class Tally:
             self._fail("target", target)
         for run in played.runs:
             self.add_report(played, run)
+        self.add_past_holds(played)
         for recall in recalled(played):
             self._recall(recall)
         self.degrees.update(degrees(played))
@@ -93,6 +93,12 @@ class Tally:
         """Check the report of one run."""
         for sentence, claim in claims(played, run):
             self._check_claim(sentence, claim)
+
+    def add_past_holds(self, played: Played) -> None:
+        """Check the holds that the history has recorded."""
+        for past_hold in played.past_holds:
+            for name, is_true in judge_past_hold(past_hold, played.truth):
+                self.add_answer(name, past_hold, is_true=is_true)
 
     def add_answer(self, name: str, what: object, *, is_true: bool) -> None:
         """Record the result of a check on something other than a report, such as an event."""

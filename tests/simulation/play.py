@@ -24,6 +24,7 @@ from lockdoctor.locks.locks import KeySnapshot, Kind, LockKey
 from lockdoctor.locks.policy import Limits, Policy, RemediationRule, Rule
 from lockdoctor.locks.recipes.plain_keys import MayMatter
 from lockdoctor.locks.recipes.registry import load_built_in_recipes
+from lockdoctor.model.hold_lengths import PastHold
 from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.remediation.context import RemediationContext
 from lockdoctor.remediation.plan.model import Selection, Target
@@ -37,6 +38,7 @@ from tests.simulation.clients.locking import Client, Holder
 from tests.simulation.clients.products import Readers
 from tests.simulation.clients.serving import Election, Registrations, Reregistering, Writer
 from tests.simulation.earlier_runs import EarlierRuns
+from tests.simulation.endings import read_past_holds
 from tests.simulation.truth import START, Truth
 from tests.simulation.world import PREFIX, RunSpec, World
 from tests.simulation.world import Limits as Stated
@@ -101,6 +103,8 @@ class Played:
     """Every key that the last run deleted or changed, and when."""
     targets: list[tuple[Run, Target]] = field(default_factory=list)
     """Every target that was planned by default or remediated."""
+    past_holds: list[PastHold] = field(default_factory=list)
+    """What the history has recorded of ended holds after the last run."""
     denied_leases: frozenset[int] = frozenset()
     difference: str | None = None
     """How the fake cluster differs from the model. Any difference invalidates the predicates."""
@@ -171,6 +175,7 @@ class PlayedCluster(FakeCluster):
         self._keys, self._leases, self._log = {}, {}, []
         self.ghosts, self._compacted = set(), 0
         self._revision, self._term, self._term_before = 1, 2, 2
+        self._expired += 1  # as the start time of a new process changes the count's state
 
 
 class ShiftedClock(FakeClock):
@@ -329,6 +334,7 @@ async def _play(played: Played, history: Path) -> None:
         )
         if not played.treated:
             played.difference = played.difference or difference(truth, cluster)
+    played.past_holds = read_past_holds(history, cluster.cluster_id, clock.now())
 
 
 def deny(played: Played, cluster: PlayedCluster) -> None:
@@ -349,11 +355,15 @@ async def _run_scan(
     host_cluster = ShiftedCluster(cluster, by_s) if by_s else cluster
     anchor = ClockAnchor(wall_at=own_clock.now(), boot_id=boot, steady_at=clock.now())
     cluster.run = run
+    counter = cluster.read_expiry_state if run.request.mode is ScanMode.CHECK else None
     try:
         with open_history(history, anchor) as store:
             earlier = EarlierRuns(store, truth, own_clock, clock.now()) if truth.aged else store
             run.report = await scan(
-                run.request, ScanEnvironment(host_cluster, own_clock, history=earlier)
+                run.request,
+                ScanEnvironment(
+                    host_cluster, own_clock, history=earlier, read_expiry_state=counter
+                ),
             )
     finally:
         cluster.run = cluster.unreachable = None

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from lockdoctor.analysis.live_events import EventKind
-from tests.simulation.events import OF_CLUSTER, OF_KEY, check_continuous_scan
+from tests.simulation.draw import world
+from tests.simulation.events import OF_CLUSTER, OF_KEY, check_continuous_scan, check_stored_holds
 from tests.simulation.scenes import SCENES
 from tests.support.factories.live_states import CHANGES
 
@@ -21,3 +22,11 @@ def test_continuous_scan_of_scene_has_no_false_event_or_statement(name: str) -> 
 
     assert tally.first_false == []
     assert tally.checked
+
+
+@pytest.mark.slow
+def test_holds_that_serve_records_across_its_intervals_are_true() -> None:
+    tallies = [check_stored_holds(world(seed)) for seed in range(6)]
+
+    assert [false for tally in tallies for false in tally.first_false] == []
+    assert sum(tally.checked["stored length"] for tally in tallies) > 5
