@@ -57,6 +57,7 @@ from lockdoctor.scan.bootstrap import (
     list_connection_sources,
     resolve_connection_settings,
 )
+from lockdoctor.scan.request import ScanMode
 from lockdoctor.scan.runner import build_scan_dependencies, build_scan_request
 
 DEFAULT_CONFIG = Path("lockdoctor.toml")
@@ -116,7 +117,9 @@ def _scan(flags: InitFlags, config: Config) -> tuple[Report, HistoryLocation | N
     """
     window_s = DEFAULT_WINDOW_S if flags.window is None else flags.window
     request = replace(
-        build_scan_request(flags, config, window_s=window_s), full_window=flags.window is not None
+        build_scan_request(flags, config, ScanMode.INIT, window_s),
+        full_window=flags.window is not None,
+        may_follow_up=flags.window is None,
     )
     settings = resolve_connection_settings(flags, config, os.environ)
     dependencies = build_scan_dependencies(flags, config, settings, request)
