@@ -14,7 +14,7 @@ from itertools import zip_longest
 
 from msgspec import Struct
 
-from lockdoctor.analysis.notes import LEASE_ID_SUFFIX, UnmatchedTable
+from lockdoctor.analysis.notes import LEASE_ID_SUFFIX, Note, UnmatchedTable
 from lockdoctor.locks.name_pattern import WILDCARD
 from lockdoctor.locks.policy import Policy, Rule, Scope
 from lockdoctor.model.hold_lengths import family_pattern
@@ -46,6 +46,12 @@ def find_unmatched_tables(names: Iterable[bytes], policy: Policy) -> Iterator[Un
         is_odd_name = table.scope is Scope.NAME and (not meant or WILDCARD in meant)
         if missed or is_odd_name:
             yield UnmatchedTable(table.scope, table.prefix, tuple(missed))
+
+
+def find_missed_locks(notes: Iterable[Note]) -> dict[bytes, bytes]:
+    """Return the nearly matched locks of a report, each with its table's name or pattern."""
+    tables = (note for note in notes if isinstance(note, UnmatchedTable))
+    return {name: table.written for table in tables for name in table.missed}
 
 
 def _is_another_lock(name: bytes, table: Rule, own_tables: Collection[Rule]) -> bool:

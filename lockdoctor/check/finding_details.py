@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from lockdoctor.analysis.findings import Finding
 from lockdoctor.analysis.report import Report
-from lockdoctor.evidence.holds import Held
+from lockdoctor.evidence.holds import Held, LimitSource
 from lockdoctor.evidence.queue import GaveUp, GaveUpEarlier, NoHandOver, WaitCycle, Waiters
 from lockdoctor.formatting import safe
 from lockdoctor.locks.leases import hex_id
@@ -20,7 +20,7 @@ from lockdoctor.output.messages.steps import finding_steps
 
 _KINDS_WITH_OWN_DESCRIPTION = LOCK_LEAKS | {VerdictKind.DEADLOCK, VerdictKind.BLOCKED_QUEUE}
 """Verdicts whose description is written for them, instead of quoting their first evidence."""
-_SUMMARIZED_EVIDENCE = (Held, NoHandOver, Waiters, GaveUp, GaveUpEarlier, WaitCycle)
+_SUMMARIZED_EVIDENCE = (Held, LimitSource, NoHandOver, Waiters, GaveUp, GaveUpEarlier, WaitCycle)
 """The evidence types that the description of a leak, deadlock or blocked queue already states."""
 
 

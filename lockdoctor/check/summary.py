@@ -38,7 +38,7 @@ from lockdoctor.formatting import (
     safe,
     shorten_middle,
 )
-from lockdoctor.locks.locks import Lock
+from lockdoctor.locks.locks import Kind, Lock
 from lockdoctor.model.prior_runs import LOSS_REPORTED_FOR_S
 from lockdoctor.model.verdict import Confidence, VerdictKind
 from lockdoctor.output.messages.remedies import alarm_text
@@ -251,13 +251,17 @@ def _overview_parts(result: CheckResult) -> Iterator[str]:
 
 
 def _find_suspects(report: Report) -> Iterator[_Suspect]:
-    """Yield the suspected leaks whose severity is still OK, including cached ones."""
+    """Yield the suspects that are still OK, and the holds whose give-ups a limit still excuses."""
     for lock in report.lock_groups:
         verdict = lock.verdict
         if verdict.kind is VerdictKind.SUSPECTED_LEAK and not verdict.severity:
             ages_s = (fact.after_s for fact in verdict.evidence if isinstance(fact, WarnsAfter))
             warns_at_s = next(ages_s, math.inf)
-            yield _Suspect(lock.lock, lock.lock_count, lock.held_s, _format_queue(lock), warns_at_s)
+        elif lock.gave_up_count and lock.max_hold_s is not None and lock.lock.kind is Kind.LOCK:
+            warns_at_s = lock.max_hold_s
+        else:
+            continue
+        yield _Suspect(lock.lock, lock.lock_count, lock.held_s, _format_queue(lock), warns_at_s)
     for cached in report.cached:
         if cached.verdict is VerdictKind.SUSPECTED_LEAK:
             yield _Suspect(

@@ -10,16 +10,34 @@ from __future__ import annotations
 
 import heapq
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from random import Random
+from typing import TypeAlias
 
 from lockdoctor.locks.locks import LockKey
+from lockdoctor.model.prior_runs import RevisionTime
 
 MAX_LOCKS = 8
-"""The maximum number of locks searched in one run."""
+"""The maximum number of locks searched in one run, and again of those known to be stuck."""
 
 REVISIONS_PER_ATTEMPT = 2
 """An attempt that gave up took two revisions: one wrote its key, and one deleted it."""
+
+RECENT_S = 600.0
+"""
+A give-up is recent for this long, or until the next run if that is later. Otherwise a leak whose
+callers try less often than `check` runs would be CRITICAL only now and then.
+"""
+
+EarlierWaiters: TypeAlias = Mapping[LockKey, int]
+"""The waiters that gave up behind one holder, each with the last revision that had its key."""
+
+
+def find_recent_revision(revision_times: Sequence[RevisionTime], now: float) -> int:
+    """Return the revision from which on a give-up is recent; 0 if no run has dated a revision."""
+    oldest = min((timed.revision for timed in revision_times), default=0)
+    old = (timed.revision for timed in revision_times if timed.answered_at <= now - RECENT_S)
+    return max(old, default=oldest)
 
 
 def choose_holders(

@@ -47,6 +47,7 @@ NEVER: dict[Sentence, str] = {
     Part.OWN_RUN: _HISTORY,
     notes.HistoryNotPruned: _HISTORY,
     notes.AcceptanceWithoutEffect: _POLICY,
+    notes.UnmatchedTable: _POLICY,
     notes.SimilarPrefix: "no key of a world lies beside its prefix",
     notes.KeysOmitted: "only `show` leaves keys out",
     held.FreedBefore: "no run follows the one that frees locks; tests/unit/remediation has some",

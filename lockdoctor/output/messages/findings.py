@@ -15,6 +15,7 @@ from lockdoctor.evidence.holds import (
     FarBeyondPast,
     FreedBefore,
     KeptOut,
+    LimitSource,
     MovesByExpiry,
     ReleasedAfter,
 )
@@ -41,6 +42,7 @@ from lockdoctor.formatting import (
     brief_name,
     count,
     duration,
+    format_time,
     lock_title,
     lower_bound,
     safe,
@@ -87,7 +89,13 @@ _HEADLINE_PREDICATES = {
 """What follows the lock's name in a headline. Verdicts not listed here use "is STATUS"."""
 
 
-_CAVEAT_EVIDENCE = (FreedBefore, HolderWaits, ForeignHolder, OtherLeaseNamed, WaitersNotRenewed)
+_CAVEAT_EVIDENCE = (
+    FreedBefore,
+    HolderWaits,
+    ForeignHolder,
+    OtherLeaseNamed,
+    WaitersNotRenewed,
+)
 """Evidence that changes what the reader should do, so it is shown even without --details."""
 
 
@@ -184,6 +192,8 @@ def finding_context(finding: Finding) -> Iterator[str]:
     ):
         gave_up = f", and {lock.gave_up_count:,} gave up" if lock.gave_up_count else ""
         yield f"It blocks {count(finding.blocked_waiters, 'waiter')}{gave_up}."
+    elif verdict.kind in LOCK_LEAKS and not is_ambiguous and lock.gave_up_count:
+        yield f"At least {count(lock.gave_up_count, 'waiter')} gave up."
     if (
         verdict.kind is VerdictKind.LEAKED_LOCK
         and lock.may_be_leader
@@ -193,7 +203,11 @@ def finding_context(finding: Finding) -> Iterator[str]:
     # Caveats change what the reader should do, such as a foreign holder. `Blocks` is added only if
     # other locks are stuck behind this one.
     for fact in verdict.evidence:
-        if isinstance(fact, _CAVEAT_EVIDENCE) or (isinstance(fact, Blocks) and fact.locks):
+        if (
+            isinstance(fact, _CAVEAT_EVIDENCE)
+            or (isinstance(fact, Blocks) and fact.locks)
+            or (isinstance(fact, LimitSource) and fact.overridden)
+        ):
             yield fact.sentence()
 
 
@@ -220,7 +234,12 @@ def _describe_possible_causes(finding: Finding, lock: LockReport) -> Iterator[st
     """Say what a suspected leak could be: an orphaned lease, a long job or a leader."""
     # The headline of a suspect says that its lease is kept alive; that of a blocking lock does not.
     is_blocking = finding_status(finding) == status.BLOCKING
-    if has_own_proof(finding):
+    if lock.max_hold_s is not None:
+        yield (
+            f"Its start was not seen, so it may be within its limit of {duration(lock.max_hold_s)}"
+            f" for another {at_most(max(0.0, lock.max_hold_s - lock.held_s))}."
+        )
+    elif has_own_proof(finding):
         if is_blocking:
             yield "Its lease is being kept alive, so it will not expire."
     elif is_blocking:
@@ -237,7 +256,9 @@ def explain_verdict(verdict: Verdict, lock: LockReport, report: Report) -> str:
         return _explain_cycle(cycle)
     match verdict.kind:
         case VerdictKind.LEAKED_LOCK:
-            limit = "" if lock.max_hold_s is None else f" (max {duration(lock.max_hold_s)})"
+            source = first_evidence([verdict], LimitSource)
+            origin = f", from {source.setting}" if source else ""
+            limit = "" if lock.max_hold_s is None else f" (max {duration(lock.max_hold_s)}{origin})"
             return (
                 f"held for {lower_bound(lock.held_s)}{limit}, and"
                 f" {_describe_keepalives(lock, report)}"
@@ -247,7 +268,7 @@ def explain_verdict(verdict: Verdict, lock: LockReport, report: Report) -> str:
         case VerdictKind.BLOCKED_QUEUE:
             return _explain_blocking(lock)
         case VerdictKind.HEALTHY:
-            return explain_healthy(verdict, lock)
+            return explain_healthy(verdict, lock, report)
         case VerdictKind.EXPIRING:
             return _explain_expiring(verdict)
     if verdict.undetermined_reason is not None:
@@ -334,7 +355,7 @@ def _gap_qualifier(lock: LockReport) -> str:
     return "at least " if lock.activity.has_gap else ""
 
 
-def explain_healthy(verdict: Verdict, lock: LockReport) -> str:
+def explain_healthy(verdict: Verdict, lock: LockReport, report: Report) -> str:
     """Return the clause that explains why a lock is healthy."""
     if released := first_evidence([verdict], HandedOver):  # released during this run
         within = f" in {duration(released.watched_s)}" if released.watched_s >= 1 else ""
@@ -353,8 +374,10 @@ def explain_healthy(verdict: Verdict, lock: LockReport) -> str:
         return f"{reason}. {PROGRESS_HINT}".removesuffix(".")
     if previous := first_evidence([verdict], ReleasedAfter):
         return f"not unusually long: 3 previous holds lasted {lower_bound(previous.longest_s)}"
-    if lock.max_hold_s is not None:
-        return f"within its max_hold of {duration(lock.max_hold_s)}"
+    if lock.max_hold_s is not None and lock.age and lock.age.at_most_s is not None:
+        until = format_time(report.ended_at + lock.max_hold_s - lock.age.at_most_s)
+        but = f", but {_explain_blocking(lock)}" if lock.gave_up_count else ""
+        return f"within its limit of {duration(lock.max_hold_s)} until {until}{but}"
     return _as_clause(verdict.evidence[0].sentence())
 
 

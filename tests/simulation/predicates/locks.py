@@ -57,6 +57,12 @@ def _within_limit(claim: Claim) -> bool | None:
     return claim.held_s is not None and claim.held_s <= claim.said.limit_s + NEAR_S
 
 
+@holds(held.LimitSource)
+def _limit_source(claim: Claim) -> bool | None:
+    """Check that there is a limit, and that the one it overrides differs from it."""
+    return claim.stated.hold_s not in {None, claim.said.overridden_s}
+
+
 @holds(held.SeenInEarlierRuns)
 def _seen_in_earlier_runs(claim: Claim) -> bool | None:
     evidence, verdict = claim.said, claim.verdict

@@ -24,7 +24,7 @@ from lockdoctor.check.prometheus import write_prometheus
 from lockdoctor.history.sqlite_store import open_history
 from lockdoctor.interfaces import StopRequest
 from lockdoctor.locks.locks import Kind
-from lockdoctor.locks.policy import Limits, Policy, Rule
+from lockdoctor.locks.policy import Limits, Policy, Rule, Scope
 from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.output.json_report import write_document
 from lockdoctor.output.terminal.summary import scan_parts
@@ -125,6 +125,14 @@ def a_hand_over(cluster: FakeCluster, name: bytes) -> None:
     cluster.at(cluster.now + 25, partial(cluster.revoke, lease))
 
 
+def an_impatient_caller(cluster: FakeCluster, name: bytes) -> None:
+    """Add a lock on which a waiter has given up."""
+    a_lock(cluster, name)
+    lease = cluster.grant(30)
+    cluster.put(b"%s/%x" % (name, lease), b"", lease)
+    cluster.revoke(lease)
+
+
 def nested_locks(cluster: FakeCluster, name: bytes) -> None:
     """Add a lock that waits for an older lock under its prefix."""
     a_lock(cluster, name + b"/part")
@@ -145,11 +153,11 @@ def an_unknown_key(cluster: FakeCluster, name: bytes) -> None:
 CLIENTS = (
     *(a_lock, a_queue, an_abandoned_queue, a_lost_lease, a_claim, two_locks, a_denied_lock),
     *(an_expired_lock, a_plain_key, a_slow_client, a_long_lease, an_ending_client, a_hand_over),
-    *(nested_locks, a_leader, an_unknown_key),
+    *(nested_locks, a_leader, an_unknown_key, an_impatient_caller),
 )
 LIMITS = (
     *(Limits(), Limits(max_hold_s=15.0), Limits(max_hold_s=100.0), Limits(max_ttl_s=3600.0)),
-    *(Limits(kind=Kind.ELECTION), Limits(kind=Kind.LOCK)),
+    *(Limits(kind=Kind.ELECTION), Limits(kind=Kind.LOCK), Limits(max_wait_s=10.0)),
 )
 PREFIXES = (b"/l/a/", b'/l/"%s\xff/')
 RUNS = {"snapshot": (0, True), "scan": (40, True), "check": (0, False), "watch": (0, False)}
@@ -177,6 +185,9 @@ async def play(kind: str, random: Random, history: Path) -> None:
     clock, stop, (window_s, suspects) = FakeClock(), StopRequest(), RUNS[kind]
     cluster = mixture(random, clock)
     rules = tuple(Rule(prefix, random.choice(LIMITS)) for prefix in PREFIXES)
+    # A pattern for every tenth lock, a name for one, and a name that misses one by its slash.
+    for subject, scope in (b"*7", Scope.PATTERN), (b"012", Scope.NAME), (b"013/", Scope.NAME):
+        rules += (Rule(PREFIXES[0] + subject, random.choice(LIMITS), scope=scope),)
     request = replace(
         ONE_LOOK, policy=Policy(rules=rules, is_alerting=not suspects), window_s=window_s
     )

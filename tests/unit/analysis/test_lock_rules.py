@@ -123,13 +123,13 @@ def test_suspected_leak_lists_its_evidence_and_advises_a_limit() -> None:
 @pytest.mark.parametrize(
     ("renewals", "limits", "kind"),
     [
-        (2, Thresholds(max_hold_s=3600.0), VerdictKind.UNDETERMINED),
+        (1, Thresholds(max_hold_s=3600.0), VerdictKind.SUSPECTED_LEAK),
         (0, Thresholds(max_hold_s=3600.0), VerdictKind.UNDETERMINED),
         (1, Thresholds(), VerdictKind.UNDETERMINED),
         (2, Thresholds(), VerdictKind.SUSPECTED_LEAK),
     ],
 )
-def test_suspected_leak_needs_two_renewals_and_no_max_hold(
+def test_blocking_lock_needs_two_renewals_or_one_with_max_hold(
     renewals: int, limits: Thresholds, kind: VerdictKind
 ) -> None:
     context = a_lock_context(

@@ -183,7 +183,7 @@ LEAKED = with_history(12 * HOUR)
         (LEAKED._replace(thresholds=Thresholds(max_hold_s=DAY)), VerdictKind.UNDETERMINED),
         (
             LEAKED._replace(thresholds=Thresholds(max_hold_s=DAY), lock=CONTENDED),
-            VerdictKind.UNDETERMINED,
+            VerdictKind.SUSPECTED_LEAK,
         ),
     ],
 )
@@ -261,10 +261,9 @@ def test_ten_minutes_of_blocking_is_a_blocked_queue(context, is_blocked, thresho
     assert ((kind, severity) == (VerdictKind.BLOCKED_QUEUE, Severity.WARNING)) is is_blocked
 
 
-def test_blocking_lock_within_max_hold_is_not_a_finding():
-    context = a_case(
-        HOUR, lock=CONTENDED, blocking_for_s=HOUR, thresholds=Thresholds(max_hold_s=DAY)
-    )
+def test_blocking_lock_within_max_hold_is_not_an_alert():
+    thresholds = Thresholds(max_hold_s=DAY, is_alerting=True)
+    context = a_case(HOUR, lock=CONTENDED, blocking_for_s=HOUR, thresholds=thresholds)
 
     assert not any(verdict.is_finding for verdict in diagnose(context))
 

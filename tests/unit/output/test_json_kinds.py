@@ -83,6 +83,7 @@ EVIDENCE = {
     "waiters-not-renewed",
     "waiting",
     "within-limit",
+    "limit-source",
     "written-from",
 }
 """The evidence kinds of schema version 1."""

@@ -3,19 +3,24 @@
 from __future__ import annotations
 
 import json
+import shlex
 
 import pytest
+from msgspec.structs import replace
 
 from lockdoctor.config.file import Config
+from lockdoctor.locks.actions import Action
 from lockdoctor.locks.locks import Kind
-from lockdoctor.locks.policy import Rule, Scope
+from lockdoctor.locks.policy import Policy, RemediationRule, Rule, Scope
 from lockdoctor.remediation.plan.model import Doubt, Selection
-from lockdoctor.remediation.plan.refusals import NearlyDeclared
+from lockdoctor.remediation.plan.refusals import NearlyDeclared, NotOverLimit
 from lockdoctor.remediation.plan.serialization import parse_plan, plan_to_json
+from lockdoctor.remediation.plan.unattended import choose_locks_to_release
 from lockdoctor.remediation.revoke import build_revoke_scan_request
 from lockdoctor.remediation.revoke_options import RevokeFlags
 from tests.support.eventually import run
 from tests.support.factories.remediation import RemediationFixture
+from tests.support.scan.scans import REQUEST, leak, scanned
 
 JOB, LEAK = b"/l/export", b"/l/orders"
 BY_PREFIX = ("--prefix", "/l/", "--yes")
@@ -100,3 +105,46 @@ def test_plan_keeps_the_doubts_of_the_scan(words, doubts):
 
     saved = parse_plan(json.dumps(plan_to_json(plan)))
     assert [target.approved_holds[0].doubts for target in saved.targets] == [doubts, doubts]
+
+
+@pytest.mark.parametrize("words", [BY_PREFIX, BY_PREFIX[:2], (*BY_PREFIX, "--verdict", "blocking")])
+def test_blocking_hold_under_its_limit_is_only_listed_with_a_forced_command(words):
+    plan, commands = revoke(None, *words, "--max-hold", "1h", waiters=1)
+
+    assert (plan.targets, plan.offered, plan.refused) == ((), (), ())
+    assert [(lock.lock, lock.under_limit_s) for lock in plan.left_alone] == [(JOB, 3600.0)]
+    (line,) = commands.include_left_alone(plan.left_alone)
+    forced, _ = revoke(None, *shlex.split(line)[2:], waiters=1)
+    assert [target.approved_holds[0].lock.name for target in forced.targets] == [JOB]
+
+
+@pytest.mark.parametrize("words", [(), ("--verdict", "blocking", "--yes")])
+def test_named_blocking_hold_under_its_limit_needs_force(words):
+    plan, _ = revoke(Rule(JOB, LONG_JOB, scope=Scope.NAME), JOB.decode(), *words, waiters=1)
+
+    assert (plan.targets, plan.offered) == ((), ())
+    assert [refusal.reasons for refusal in plan.refused] == [(NotOverLimit(6 * 3600.0),)]
+
+
+@pytest.mark.parametrize(
+    ("table", "flags", "why"),
+    [
+        (Rule(JOB + b"/", LEADER, scope=Scope.NAME), {}, "NEARLY_DECLARED"),
+        (
+            Rule(JOB, {"max_hold_s": 2.0}, scope=Scope.NAME),
+            {"max_hold_s": 99.0},
+            "WITHIN_FLAG_LIMIT",
+        ),
+        (Rule(JOB, {"max_hold_s": 2.0}, scope=Scope.NAME), {"max_hold_s": 1.0}, None),
+    ],
+)
+def test_treat_skips_a_nearly_declared_lock_and_one_within_the_longer_limit(table, flags, why):
+    treat = RemediationRule(how=Action.RELEASE, min_held_s=2.0, min_runs=1)
+    prefix = Rule(b"/l/", {"max_hold_s": 2.0, "kind": Kind.LOCK}, treat)
+    policy = Policy(rules=(prefix, table), overrides=flags)
+    report = scanned(lambda cluster: leak(cluster, JOB), replace(REQUEST, policy=policy))
+
+    choice = choose_locks_to_release(report, policy, ())
+
+    assert [skipped.why.name for skipped in choice.skipped] == ([why] if why else [])
+    assert len(choice.chosen) == (why is None)
