@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from pathlib import Path
 
 
 @dataclass(frozen=True)
@@ -82,3 +83,20 @@ SLOW = {
     "undeclared-leader",
 }
 """Left to `make test-slow`. `make test` keeps twelve leaks and twelve healthy programs."""
+
+
+def read_table():
+    """Return the cells of each row by column, without those that do not apply."""
+    text = Path(__file__).with_name("expected.txt").read_text()
+    heading, *lines = (line.split() for line in text.splitlines() if line and line[0] != "#")
+    rows, section = {}, None
+    for cells in lines:
+        if cells[0].startswith("["):
+            section = cells[0].strip("[]")
+        else:
+            row = {name: cell for name, cell in zip(heading, cells, strict=True) if cell != "-"}
+            rows[row["case"]] = {**row, "section": section}
+    return rows
+
+
+TABLE = read_table()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import select
 import shutil
 import subprocess
@@ -12,15 +13,20 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
+import pytest
+
 from tests.e2e.verdict_table.cases import Case
-from tests.e2e.verdict_table.launcher import Launcher, Result
+from tests.e2e.verdict_table.launcher import Launcher, Result, start_launcher
 from tests.support.etcd.servers import EtcdServer
+from tests.support.go_programs import NoGoError, build
 
 CHECKS_MIN = (0, 5, 16, 65)
 """When cron runs `check`: before and after the 10m of a blocking lock and the 1h of a suspect."""
 EARLIER_JOBS = 2
 """How many jobs the job-queue and cron-job programs finish."""
 READY_TIMEOUT_S = 60
+STAGGER_S = 0.6
+"""The pause between the starts of two cases, so that their CPU peaks do not starve an etcd."""
 
 
 @dataclass(frozen=True)
@@ -70,6 +76,17 @@ class Bench:
                 yield fast_forward
             finally:
                 process.kill()
+
+
+@contextlib.contextmanager
+def open_bench(etcd_binary: Path, directory: Path) -> Iterator[Bench]:
+    """Build the Go programs, and start the launcher and the shared etcd."""
+    try:
+        workloads = build("workloads")
+    except NoGoError as error:
+        (pytest.fail if os.environ.get("CI") else pytest.skip)(str(error))
+    with start_launcher() as launcher, EtcdServer(directory / "etcd", binary=etcd_binary) as etcd:
+        yield Bench(workloads, launcher, etcd, directory)
 
 
 @dataclass

@@ -8,45 +8,27 @@ keepalives, so they all run at once, and the tests only compare their results.
 from __future__ import annotations
 
 import json
-import os
 import re
 import time
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
 
-from lockdoctor.output.status import STATUS_KINDS
-from tests.e2e.verdict_table.cases import CASES, SLOW
-from tests.e2e.verdict_table.harness import CHECKS_MIN, Bench, observe_fix, scan_continuously
-from tests.e2e.verdict_table.launcher import start_launcher
-from tests.support.etcd.servers import EtcdServer
-from tests.support.go_programs import NoGoError, build
+from tests.e2e.verdict_table.cases import CASES, SLOW, TABLE
+from tests.e2e.verdict_table.harness import (
+    CHECKS_MIN,
+    STAGGER_S,
+    observe_fix,
+    open_bench,
+    scan_continuously,
+)
+from tests.e2e.verdict_table.printed import table_statuses
 
 pytestmark = [pytest.mark.etcd, pytest.mark.go, pytest.mark.timeout(400)]
 
 NAGIOS_CODES = {"OK": 0, "WARNING": 1, "CRITICAL": 2}
 SESSION_LEAKS = {"leaked-session", "session-pile-up"}
 FIXES = {"per-request": "fixed-handler", "stuck-queue": "busy"}
-STAGGER_S = 0.6
-"""The pause between the starts of two cases, so that their CPU peaks do not starve an etcd."""
-
-
-def read_table():
-    """Return the cells of each row by column, without those that do not apply."""
-    text = Path(__file__).with_name("expected.txt").read_text()
-    heading, *lines = (line.split() for line in text.splitlines() if line and line[0] != "#")
-    rows, section = {}, None
-    for cells in lines:
-        if cells[0].startswith("["):
-            section = cells[0].strip("[]")
-        else:
-            row = {name: cell for name, cell in zip(heading, cells, strict=True) if cell != "-"}
-            rows[row["case"]] = {**row, "section": section}
-    return rows
-
-
-TABLE = read_table()
 
 
 def rows_with(column):
@@ -75,33 +57,19 @@ def commands_of(name):
 @pytest.fixture(scope="module")
 def results(request, etcd_binary, tmp_path_factory):
     """Run the cases that the selected tests need, and return a future for each."""
-    try:
-        workloads = build("workloads")
-    except NoGoError as error:
-        (pytest.fail if os.environ.get("CI") else pytest.skip)(str(error))
     selected = [item for item in request.session.items if item.path == request.path]
     params = [item.callspec.params for item in selected if hasattr(item, "callspec")]
-    directory, futures = tmp_path_factory.mktemp("verdict_table"), {}
+    futures = {}
     with (
-        start_launcher() as launcher,
-        EtcdServer(directory / "etcd", binary=etcd_binary) as etcd,
+        open_bench(etcd_binary, tmp_path_factory.mktemp("verdict_table")) as bench,
         ThreadPoolExecutor(len(CASES) + len(FIXES)) as pool,
     ):
-        bench = Bench(workloads, launcher, etcd, directory)
         for name in dict.fromkeys(param["case"] for param in params if "case" in param):
             futures[name] = pool.submit(scan_continuously, bench, CASES[name], commands_of(name))
             time.sleep(STAGGER_S)
         for name in dict.fromkeys(param["leak"] for param in params if "leak" in param):
             futures[name, "fixed"] = pool.submit(observe_fix, bench, name, FIXES[name])
     return futures
-
-
-def table_statuses(text):
-    """Return the words in the STATUS column of a report's lock table."""
-    table = re.search(r"^(\w+ +)STATUS .*\n((?:.+\n)*)", text, re.MULTILINE)
-    rows = table[2].splitlines() if table else []
-    words = {word for row in rows for word in row[len(table[1]) :].split()[:1]}
-    return sorted(words & STATUS_KINDS.keys())
 
 
 def test_table_covers_every_case_with_enough_leaks_and_healthy_programs():
