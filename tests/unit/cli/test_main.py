@@ -249,6 +249,7 @@ def test_version_flag_prints_name_and_version(
         ("top", "No such command 'top'. Did you mean watch?"),
         ("map", "No such command 'map'. Did you mean scan --all-keys?"),
         ("completion", "Name one shell: bash, zsh or fish."),
+        ("help completion", "Name one shell: bash, zsh or fish."),
         ("completion tcsh", "Name one shell: bash, zsh or fish."),
         ("serve --json", "No such option"),
         ("ls check --bogus", "No such option"),
