@@ -96,9 +96,10 @@ def match_stacks(source: SessionMap, frames: Iterable[Frame]) -> Program | CodeD
 
 
 def _select_program(source: SessionMap, directories: set[str]) -> Program:
+    paths = {path for path in source.files if _directory_of(path) in directories}
     return Program(
-        tuple(site for site in source.sites if _directory_of(site.place.file) in directories),
-        tuple(leak for leak in source.other_leaks if _directory_of(leak.place.file) in directories),
+        tuple(site for site in source.sites if site.place.file in paths),
+        tuple(leak for leak in source.other_leaks if leak.place.file in paths),
         source.files,
     )
 

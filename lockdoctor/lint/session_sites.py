@@ -157,12 +157,20 @@ def _does_lock_escape(lock: OpeningCall) -> bool:
         return True
     is_declared_here = target.parent.parent.type == "short_var_declaration"
     return not is_declared_here or any(
-        use.parent is None
-        or use.parent.type != "selector_expression"
-        or _is_in_goroutine_or_callback(use, lock.function)
+        not _is_local_call(use) or _is_in_goroutine_or_callback(use, lock.function)
         for use in lock.function.find_uses(node_text(target))
         if use != target
     )
+
+
+def _is_local_call(use: Node) -> bool:
+    """Return whether a use calls a lock's method, and gives the caller no way to release it."""
+    call = use.parent and use.parent.parent
+    if call is None or get_field(call, "function", "operand") != use:
+        return False  # also a method value, as in `return mutex.Unlock`
+    statement = call.parent and call.parent.parent
+    is_returned = statement is not None and statement.type == "return_statement"
+    return not (is_returned and node_text(get_field(use.parent, "field")) == "Key")
 
 
 def _is_in_goroutine_or_callback(use: Node, function: Function) -> bool:

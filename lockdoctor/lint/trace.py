@@ -113,12 +113,23 @@ class SessionTracer:
 
     def _trace_returned(self, opener: SessionOpener) -> CodeAnswer:
         """Judge a session whose creator has left the call that created it."""
-        # An earlier dump saw the creator, but maybe not in the call that created this session.
-        is_sighting_safe = opener.sessions == 1 or self.lock is None
-        frames = opener.origin or (opener.frames if is_sighting_safe else ())
-        seen = [site for site, _ in self.program.find_open_sites(frames, at_call=True)]
-        sites = [site for site in seen if site in self._sites and (site.leaks or site.escapes)]
-        sites = sites or self._sites
+        # An earlier dump may have seen the creator, but maybe in a call for another session.
+        frames = opener.origin or (opener.frames if opener.sessions == 1 else ())
+        answer = self._choose_call(self._find_seen_sites(frames) or self._sites, opener)
+        if self.lock is None and isinstance(answer, CodeUndecided):
+            # These sessions are a finding already, so the best guess is worth more than none.
+            for site in self._find_seen_sites(opener.frames)[:1]:
+                for leak in self._find_leaks(site)[:1]:
+                    return self._blame(site, leak, CreatorState.UNKNOWN)
+        return answer
+
+    def _find_seen_sites(self, frames: Sequence[Frame]) -> list[SessionSite]:
+        """Return the sites on an earlier stack whose session can outlive the call."""
+        seen = (site for site, _ in self.program.find_open_sites(frames, at_call=True))
+        return [site for site in seen if site in self._sites and (site.leaks or site.escapes)]
+
+    def _choose_call(self, sites: Sequence[SessionSite], opener: SessionOpener) -> CodeAnswer:
+        """Name the one site that can have leaked a session, if no other can have kept it."""
         if handed_on := list(filter(self._is_handed_on, sites)):
             return self._undecided(CodeDoubt.HANDED_ON, handed_on)
         leaks = [

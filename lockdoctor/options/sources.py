@@ -111,9 +111,9 @@ etcd does not record which client holds a lease. Try these in order:
 
 \b
 1. On the client's host or node, as root (Go clients, Linux):
-     lockdoctor scan /my-lock/ --local --window 0
-   This reads the memory of the processes that are connected to etcd. It
-   never stops or changes them. Use --pid for a single process.
+     sudo -EH "$(command -v lockdoctor)" scan /my-lock/ --local --window 0
+   This reads the memory of the processes that are connected to etcd, also
+   through a proxy. It never stops or changes them. Use --pid for just one.
 
 \b
 2. From anywhere, if the service imports net/http/pprof:
@@ -127,7 +127,8 @@ etcd does not record which client holds a lease. Try these in order:
    With TLS, use --etcd-log with a log written at --log-level debug.
 
 \b
-Add --source DIR to 1 or 2 to get the line that leaks, and its fix.
+Add --source DIR to 1 or 2 to get the line that leaks, and its fix. With 2,
+it also shows whether the function that holds the lock is still running.
 scan and show accept all of these. revoke accepts --local and --pid, and
 check accepts --pcap and --etcd-log.
 """

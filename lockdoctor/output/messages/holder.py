@@ -15,6 +15,7 @@ from lockdoctor.evidence.coverage import CoverageGap, ProcessPart, SourcePart, r
 from lockdoctor.evidence.process_data import LocalProcess, ProcessReport
 from lockdoctor.evidence.processes import (
     MAX_CALL_LENGTH,
+    KeptAliveBy,
     KeptAliveFrom,
     OpenerEnded,
     OpenerParked,
@@ -32,7 +33,8 @@ from lockdoctor.formatting import (
 )
 from lockdoctor.locks.leases import LeaseId, hex_id
 from lockdoctor.locks.locks import Lock
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.model.verdict import LOCK_LEAKS, VerdictKind
+from lockdoctor.output.messages.findings import SESSION_LEAKS, first_evidence
 
 T = TypeVar("T")
 
@@ -43,13 +45,12 @@ MAX_LISTED = 3
 """The most processes, addresses or code locations to list; JSON has all of them."""
 
 MAX_CODE_LINES = 4
-"""The most Code lines; --details and JSON have an answer for every finding."""
+"""The most Code lines; JSON has an answer for every finding."""
 
 MIN_KEYLESS_LEASES = 3
 """How many keyless leases get a process named. One or two are normal."""
 
 _WHERE_TO_RUN = "On that host, or inside the container if it has this address, run:"
-_ADD_SOURCE = "Add --source to find the line."
 _DUMP_CAVEAT = "A dump can hide lease IDs; --pid shows them all."
 
 _CodeAnswer = LeakingCode | StillRunning | CodeUndecided
@@ -412,7 +413,7 @@ def _code_lines(report: Report) -> Iterator[HolderLine]:
             after_restart = _describe_restart(finding) if group is ranked[0] else ""
             yield HolderLine(FIX, _describe_fix(report, finding, answer) + after_restart)
     if more := len(ranked[MAX_CODE_LINES:]):
-        yield HolderLine(CODE, f"{count(more, 'more answer')} in --details.")
+        yield HolderLine(CODE, f"{more:,} more: name a lock with `lockdoctor show`.")
 
 
 def _rank_answer(answer: _CodeAnswer) -> int:
@@ -463,12 +464,18 @@ def _format_path(path: str) -> str:
 
 def _creator_lines(report: Report) -> Iterator[HolderLine]:
     """Yield what dumps alone show of the sessions' creators, and how to learn more."""
+    # With --source, each of these findings would have an answer.
+    can_trace = any(
+        verdict.kind in LOCK_LEAKS | SESSION_LEAKS and first_evidence([verdict], KeptAliveBy)
+        for verdict in report.findings
+    )
+    hint = " Add --source to find the line." if can_trace else ""
     for parked in _collect_evidence(report, OpenerParked)[:1]:
         yield HolderLine(
             CODE,
             f"the goroutine that created the session is now parked forever in"
             f" {safe(parked.statement)} ({_format_location(parked.function, parked.place)})."
-            f" A deliberate singleton looks the same. {_ADD_SOURCE}",
+            f" A deliberate singleton looks the same.{hint}",
         )
         return
     session_counts: Counter[tuple[str, str]] = Counter()
@@ -478,9 +485,9 @@ def _creator_lines(report: Report) -> Iterator[HolderLine]:
         )
     for (function, place), _ in session_counts.most_common(1):
         text = "goroutines seen there exited with their sessions still open"
-        yield HolderLine(CODE, f"near {_format_location(function, place)}: {text}. {_ADD_SOURCE}")
+        yield HolderLine(CODE, f"near {_format_location(function, place)}: {text}.{hint}")
         return
-    if report.findings and _rank_holders(report):
+    if can_trace:
         yield HolderLine(CODE, "add --source with the directory of its Go source.")
 
 

@@ -16,7 +16,7 @@ from typing import NamedTuple
 from lockdoctor.analysis.findings import Finding, LockReport, find_busiest_lock
 from lockdoctor.analysis.notes import KeysOutside
 from lockdoctor.analysis.report import Report
-from lockdoctor.evidence.code import LeakingCode
+from lockdoctor.evidence.code import LeakingCode, StillRunning
 from lockdoctor.evidence.holds import FreedBefore, MovesByExpiry
 from lockdoctor.evidence.processes import KeptAliveFrom, WrittenFrom
 from lockdoctor.evidence.queue import CheapestBreak, HolderWaits
@@ -183,6 +183,8 @@ def release_step(finding: Finding, report: Report) -> Step | None:
     note = "asks first"
     if (lock and lock.leaks_sessions) or first_evidence([verdict], FreedBefore):
         note = "the next holder may leak too"
+    if (running := first_evidence([verdict], StillRunning)) and not running.parked_in:
+        note = "only if it is hung"
     for suggestion in suggest_commands(finding, report.user_flags):
         if suggestion.is_revoke:
             label = "Break it" if is_deadlock else "Release it"

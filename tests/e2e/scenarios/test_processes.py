@@ -149,7 +149,7 @@ def test_linter_and_scan_report_the_same_source_line(
         assert (code["file"], code["line"]) == (opened.place.file, opened.place.line)
         assert code["add"] == "defer session.Close()"
         assert evidence(result, finding, "opener-ended")
-    assert result.finding("suspected-leak")["confidence"] == "possible"
+    assert result.finding("suspected-leak")["confidence"] == "likely"
     (process,) = result.document["processes"]
     assert "ServeHTTP" in " ".join(entry["function"] or "" for entry in process["openers"])
     assert 0 < process["paused_at_most_s"] < 5

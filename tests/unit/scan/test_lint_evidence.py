@@ -41,6 +41,8 @@ BODIES = {
     "Wrapper": f"{OPEN}\n\treturn s",
     "fromClosure": f"open := func() any {{\n\t{OPEN}\n\treturn s\n}}\n\treturn open()",
     "returnsLock": f"{OPEN}\n\t{TAKE}\n\treturn m",
+    "returnsUnlock": f"{OPEN}\n\t{TAKE}\n\treturn m.Unlock",
+    "returnsKey": f"{OPEN}\n\t{TAKE}\n\treturn m.Key()",
     "lockToWorker": f"{OPEN}\n\t{TAKE}\n\tgo func() {{ work(); m.Unlock(ctx) }}()",
     "helper": f"{OPEN}\n\treturn s",
     "viaHelper": f"s := helper(ctx, name)\n\t{TAKE}\n\twork()",
@@ -170,6 +172,7 @@ def test_several_calls_are_listed_unless_a_dump_saw_the_creator_in_one():
     [
         *("toWorker", "toChannel", "toGlobal", "toContext"),
         *("Wrapper", "fromClosure", "returnsLock", "lockToWorker", "ignored"),
+        *("returnsUnlock", "returnsKey"),
     ],
 )
 def test_nothing_is_blamed_while_other_code_may_hold_the_lock(function):
@@ -268,6 +271,23 @@ def test_session_leak_lists_its_calls_by_their_number_of_sessions():
 
     calls = [fact for fact in verdict.evidence if isinstance(fact, LeakingCode)]
     assert [(call.function, call.sessions) for call in calls] == [("unlocks", 2), ("leak", 1)]
+
+
+def test_keyless_session_of_a_goroutine_with_several_is_only_probably_from_where_it_was_seen():
+    program = Program("leak", "unlocks")
+    opener = exited(frames=(program.frame("unlocks"),), sessions=2)
+
+    (verdict,) = program.trace({KEYLESS[0]: opener}).session_verdicts
+
+    assert summarize(verdict.evidence[-1]) == ("leak, unknown", "unlocks")
+
+
+def test_leftover_of_a_python_command_is_traced_to_its_only_leak():
+    code = b"import etcd3\ndef job(c):\n  lock = c.lock('a')\n  if lock.acquire():\n    work()\n"
+
+    (leak,) = find_leaking_code([None], map_source_sessions([Source("a.py", code)]))
+
+    assert (leak.function, leak.line) == ("job", 4)
 
 
 def test_leftover_of_a_command_is_traced_by_its_stack_or_to_the_only_leak():

@@ -46,3 +46,19 @@ func registerOnce(ctx context.Context, client *clientv3.Client, id clientv3.Leas
 	}
 	return ctx.Err()
 }
+
+func retryOnlyUntilRegistered(ctx context.Context, client *clientv3.Client) {
+	for {
+		lease, err := client.Grant(ctx, 10)
+		if err != nil {
+			continue
+		}
+		responses, err := client.KeepAlive(clientv3.WithRequireLeader(ctx), lease.ID)
+		if err != nil {
+			continue
+		}
+		for range responses {
+		}
+		panic("the registration is lost")
+	}
+}
