@@ -410,3 +410,25 @@ def test_scan_of_prefix_that_stays_empty_does_not_wait(scenario):
     report = scenario.run()
 
     assert (report.all_locks, report.watched_s < 1) == ((), True)
+
+
+def test_key_that_is_no_lock_does_not_restart_the_scan_of_an_empty_prefix(scenario):
+    read_keys, reads = scenario.cluster.keys, []
+
+    async def keys(*args):
+        reads.append(await read_keys(*args))
+        scenario.cluster.put(b"/l/note", b"text", scenario.cluster.grant(60))
+        return reads[-1]
+
+    scenario.cluster.keys = keys
+    scenario.run(replace(SCAN, scans_sessions=False))
+
+    assert len(reads) == 2
+
+
+def test_prefix_whose_lock_is_free_at_both_ends_of_the_scan_is_not_called_empty(scenario):
+    _acquire_right_after_first_read(scenario, lambda key: scenario.cluster.revoke(key.lease_id))
+    report = scenario.run()
+
+    assert [lock.activity.releases for lock in report.all_locks] == [1]
+    assert report.empty_prefixes == ()
