@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import enum
 import re
+import zlib
 from typing import NamedTuple, NewType, TypeAlias
 
 from msgspec import Struct
@@ -12,6 +13,14 @@ LeaseId = NewType("LeaseId", int)
 
 NO_LEASE = LeaseId(0)
 """The value of a key's lease field in etcd when the key has no lease."""
+
+QUARANTINE_MARK = 0x10CD0C70
+"""
+The upper half of the ID of every lease that lockdoctor grants for a quarantine.
+
+A moved key no longer names its own lease, so this is what still shows that it is a lock. etcd will
+not generate such an ID before 2041: bits 32 to 47 of its IDs are the top of a timestamp.
+"""
 
 MAX_LOOKUPS_PER_S = 5_000
 """The default limit on lease lookups per second: a tenth to a third of what a member can serve."""
@@ -79,6 +88,16 @@ class FailedSample(Struct, frozen=True, kw_only=True):
 
 
 Sample: TypeAlias = LeaseSample | LeaseNotFound
+
+
+def new_quarantine_lease_id(original: LeaseId, at: float) -> LeaseId:
+    """Return an ID with the QUARANTINE_MARK that differs for each lease and time."""
+    return LeaseId(QUARANTINE_MARK << 32 | zlib.crc32(b"%d %f" % (original, at)))
+
+
+def is_quarantine_lease(lease_id: LeaseId) -> bool:
+    """Return whether lockdoctor granted a lease to quarantine keys."""
+    return lease_id >> 32 == QUARANTINE_MARK
 
 
 def hex_id(lease_id: LeaseId) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from lockdoctor.analysis import notes
 from lockdoctor.analysis.notes import KeysOutside
-from lockdoctor.evidence import code, keys, processes, queue
+from lockdoctor.evidence import code, keys, processes, queue, renewals
 from lockdoctor.evidence import coverage as coverage_gaps
 from lockdoctor.evidence import holds as held
 from lockdoctor.evidence.coverage import Part
@@ -51,6 +51,7 @@ NEVER: dict[Sentence, str] = {
     notes.SimilarPrefix: "no key of a world lies beside its prefix",
     notes.KeysOmitted: "only `show` leaves keys out",
     held.FreedBefore: "no run follows the one that frees locks; tests/unit/remediation has some",
+    renewals.Quarantined: "as FreedBefore",
     notes.KeyIsData: "no world names a key",
     str: "an adapter's own message: the fake cluster has none",
     Advice.NOTHING_TO_DO_LEASE_ENDED: "a report leaves out sessions that have ended",

@@ -9,6 +9,7 @@ from typing import TypeAlias
 
 from msgspec import Struct
 
+from lockdoctor.locks.leases import is_quarantine_lease
 from lockdoctor.locks.locks import LockKey
 from lockdoctor.locks.recipes.pattern import LEASE, format_lease_in_key, looks_like_lease_id
 from lockdoctor.locks.recipes.process_names import identifies_process
@@ -49,6 +50,8 @@ class OwnLease(Struct, frozen=True):
     form: str
 
     def is_met(self, key: LockKey, match: re.Match[bytes]) -> bool:
+        if is_quarantine_lease(key.lease_id):  # the key still names the lease that it came from
+            return True
         if key.has_lease:
             return match[LEASE] == format_lease_in_key(key.lease_id, self.form)
         return looks_like_lease_id(match[LEASE], self.form)
@@ -104,7 +107,8 @@ class JsonLease(Struct, frozen=True):
     def is_met(self, key: LockKey, _: re.Match[bytes]) -> bool:
         if not key.has_lease or self.name.encode() not in key.value:
             return False
-        return parse_json_members(key).get(self.name) == key.lease_id
+        named = parse_json_members(key).get(self.name)
+        return named == key.lease_id or (named is not None and is_quarantine_lease(key.lease_id))
 
 
 class Beside(Struct, frozen=True):

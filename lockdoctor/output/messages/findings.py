@@ -387,8 +387,10 @@ PROGRESS_HINT = "To check that a leader is also working, set `progress` in lockd
 def _explain_expiring(verdict: Verdict) -> str:
     """Say when a lease without keepalives will expire, or that it has already ended."""
     countdown = first_evidence([verdict], NotRenewed)
-    if countdown is None or first_evidence([verdict], LeaseEnded):
+    if first_evidence([verdict], LeaseEnded):
         return "its lease has ended"
+    if countdown is None:  # no keepalive is expected, as in a quarantine
+        return _as_clause(verdict.evidence[0].sentence())
     return (
         f"no keepalive for {lower_bound(countdown.unrenewed_for_s)}, so its lease expires within"
         f" {at_most(countdown.remaining_s)}"

@@ -89,12 +89,12 @@ class FakeKeyWriter:
 
         return await self._write("create", act, keys)
 
-    async def grant(self, ttl_s: int) -> LeaseId:
+    async def grant(self, ttl_s: int, lease_id: LeaseId | None = None) -> LeaseId:
         """Grant a lease."""
         await self._cluster._answer()
         self.before("grant")
         self._refuse("grant")
-        return self._cluster.grant(ttl_s)
+        return self._cluster.grant(ttl_s, lease_id)
 
     async def revoke(self, lease_id: LeaseId) -> WriteResult:
         """Revoke a lease, which deletes its keys."""

@@ -72,6 +72,7 @@ EVIDENCE = {
     "sessions-alike",
     "sessions-grew",
     "sessions-idle",
+    "quarantined",
     "slow-by-design",
     "standing",
     "term-unconfirmed",
