@@ -80,6 +80,7 @@ def _merge_session_data(previous: ScanData, current: ScanData) -> SessionData:
         # others count as new. `earlier.at_start` is stale: leases have gained or lost keys since.
         at_start=keyless.intersection(earlier.listed) | later.at_start.intersection(earlier.listed),
         keyless=keyless,
+        first_count=earlier.first_count,
         in_use=later.in_use | (earlier.in_use & listed - later.keyless),
     )
 

@@ -10,14 +10,19 @@ class SessionLeak(Evidence, frozen=True, tag="session-leak"):
     """The size and growth of a session leak. Reports quote this count and no other."""
 
     count: int
-    """Live keyless leases now. One too young for a keepalive counts; one overdue does not."""
+    """The keyless leases that exist now, kept alive or not."""
     before: int
-    """How many there were `over_s` seconds ago; equal to `count` if they did not grow."""
+    """How many there were `over_s` seconds ago; equal to `count` if there is no earlier count."""
     over_s: float
     rate_per_s: float
-    """Net growth per second; 0 if they did not grow."""
+    """Net growth per second; 0 if they grew by too few to tell."""
     locks: tuple[bytes, ...] = ()
     """The locks on which some of these sessions gave up waiting, the most frequent first."""
+
+    @property
+    def is_not_growing(self) -> bool:
+        """Whether two counts show that the number did not rise."""
+        return self.over_s > 0 and self.count <= self.before
 
     def sentence(self) -> str:
         text = f"{self.clause()}."
@@ -35,7 +40,7 @@ class SessionLeak(Evidence, frozen=True, tag="session-leak"):
 
     def clause(self) -> str:
         if not self.rate_per_s:
-            return f"{count(self.count, 'keyless lease')} kept alive"
+            return count(self.count, "keyless lease")
         return f"{count(self.count, 'keyless lease')} ({format_growth_rate(self.rate_per_s)})"
 
 

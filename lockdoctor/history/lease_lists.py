@@ -12,7 +12,7 @@ from lockdoctor.history.clocks import ClockTranslator
 from lockdoctor.history.database.queries import Connection, Row, sql
 from lockdoctor.history.run_writer import RunWriter
 from lockdoctor.locks.leases import LeaseId
-from lockdoctor.model.prior_runs import LeaseListDiff
+from lockdoctor.model.prior_runs import KeylessCount, LeaseListDiff
 from lockdoctor.model.run_record import ListedLeases
 
 MAX_LISTINGS = 300
@@ -30,6 +30,8 @@ def write_lease_list(writer: RunWriter, listed: ListedLeases) -> None:
     """
     if _has_newer_list(writer, writer.run_sql("last_listing").fetchone()):
         return
+    if listed.counted_at is not None:
+        writer.run_sql("add_keyless_count", counted_at=writer.to_stored_clock(listed.counted_at))
     stored_ids, current_ids = _lease_id_set(writer.run_sql("listed_leases")), set(listed.lease_ids)
     ended_sessions = len(_lease_id_set(writer.run_sql("sessions")) - current_ids)
     writer.put("drop_listed", ({"lease_id": lease_id} for lease_id in stored_ids - current_ids))
@@ -106,6 +108,19 @@ def load_lease_lists(
             is_comparable=True,
         ),
     )
+
+
+def load_keyless_counts(
+    connection: Connection, timeline: ClockTranslator, lineage_id: int, now: float
+) -> tuple[KeylessCount, ...]:
+    """Return the recent counts of keyless leases, oldest first, except those from a wrong clock."""
+    params = {"lineage_id": lineage_id, "runs": MAX_LISTINGS}
+    counts: list[KeylessCount] = []
+    for row in connection.execute(sql("keyless_counts"), params):  # newest first
+        at = timeline.translate(row["clock_id"], row["counted_at"])
+        if at <= (counts[-1].at if counts else now):
+            counts.append(KeylessCount(at, row["sessions"]))
+    return tuple(reversed(counts))
 
 
 def _lease_id_set(rows: Iterable[Row]) -> set[LeaseId]:

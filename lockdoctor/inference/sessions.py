@@ -15,13 +15,35 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from lockdoctor.locks.leases import LeaseId
-from lockdoctor.model.prior_runs import LeaseListDiff
+from lockdoctor.model.prior_runs import KeylessCount, LeaseListDiff
 
 MIN_NEW_SESSIONS = 3
 """The minimum number of new sessions for growth. Fewer might be one worker or one slow request."""
 
 MIN_RUNS = 3
 """The minimum number of consecutive runs with growth. Fewer might be a service starting up."""
+
+MIN_RATE_WINDOW_S = 10.0
+"""The minimum time between two counts of keyless leases for them to show a trend."""
+
+
+def choose_earlier_count(
+    counts: Sequence[KeylessCount], now: KeylessCount, growing_since_at: float | None
+) -> KeylessCount:
+    """
+    Return the count to compare the current one with, or `now` itself if there is none.
+
+    That is the latest count that is old enough to show a trend. A slow leak may add too little
+    since then, and is measured from where its growth began.
+
+    Args:
+        counts: The earlier counts, oldest first.
+    """
+    old_enough = (count for count in reversed(counts) if now.at - count.at >= MIN_RATE_WINDOW_S)
+    latest = next(old_enough, now)
+    if growing_since_at is None or now.leases - latest.leases >= MIN_NEW_SESSIONS:
+        return latest
+    return next((count for count in counts if growing_since_at <= count.at < now.at), latest)
 
 
 class Growth(Struct, frozen=True, kw_only=True):

@@ -64,6 +64,8 @@ class ListedLeases(Struct, frozen=True, kw_only=True):
     """The leases that had keys, but none under the prefixes."""
     not_in_use: Sequence[LeaseId] = ()
     """All other leases that were sampled."""
+    counted_at: float | None = None
+    """When the run's count of keyless leases, `RunRecord.sessions`, was true."""
 
 
 class RunRecord(Struct, frozen=True, kw_only=True):
@@ -112,7 +114,7 @@ class RunRecord(Struct, frozen=True, kw_only=True):
     holders: Sequence[tuple[LockKey, SeenHolder]] = ()
     """The holders' keys whose process the run found."""
     sessions: int | None = None
-    """The number of keyless leases that are kept alive; None if the run could not count them."""
+    """The number of keyless leases; None if the run could not count them."""
     listed: ListedLeases | None = None
     """None if the run did not list the leases."""
     cached: CacheUpdate | None = None

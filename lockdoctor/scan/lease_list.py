@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterable, Mapping
 from lockdoctor.analysis.scan_data import SessionData
 from lockdoctor.interfaces import LeaseList
 from lockdoctor.locks.leases import LeaseId
+from lockdoctor.model.prior_runs import KeylessCount
 
 MAX_LISTED_PER_S = 10_000
 """The list is read again after one second per this many leases, and at most once a second."""
@@ -42,7 +43,8 @@ class LeaseLists:
         self.denied: str | None = None
         """Why the leases could not be listed."""
         self.interval_s = 1.0
-        self._listed_at = math.inf
+        self._first_count: KeylessCount | None = None
+        self._first_list_at = self._listed_at = math.inf
         self._quiet_interval_s = 1.0
         self._has_keyless = False
 
@@ -51,6 +53,11 @@ class LeaseLists:
         """When to read the list again; infinity before the first list, and after a denial."""
         is_urgent = self.is_awaited or self._has_keyless
         return self._listed_at + (self.interval_s if is_urgent else self._quiet_interval_s)
+
+    @property
+    def span_s(self) -> float:
+        """The time from the first list to the latest; infinity if no other will be read."""
+        return math.inf if math.isinf(self._listed_at) else self._listed_at - self._first_list_at
 
     def note_denied(self, reason: str) -> None:
         """Record why the leases cannot be listed, and stop trying."""
@@ -71,7 +78,7 @@ class LeaseLists:
         if self.has_first_list:
             self.first_listed_at.update(dict.fromkeys(new, listed.answered_at))
         else:
-            self.at_start = listed.lease_ids
+            self.at_start, self._first_list_at = listed.lease_ids, listed.answered_at
         self.has_first_list, self.has_second_list = True, self.has_first_list
         return new
 
@@ -79,6 +86,11 @@ class LeaseLists:
         """Record that a keyless lease exists, so that the run waits for a second list."""
         self._has_keyless = True
         self.is_awaited = self.is_awaited or not self.has_second_list
+
+    def note_all_sampled(self, keyless: set[LeaseId]) -> None:
+        """Count the keyless leases of the first list, the first time that all have a sample."""
+        if self._first_count is None and self.has_first_list:
+            self._first_count = KeylessCount(self._first_list_at, len(keyless & self.at_start))
 
     def note_gone(self, lease_id: LeaseId, at: float) -> float:
         """Record that TimeToLive did not find a lease, and return when that first happened."""
@@ -121,4 +133,6 @@ class LeaseLists:
             keyless=frozenset(keyless),
             still_listed=self.still_listed,
             in_use=frozenset(in_use),
+            first_count=self._first_count,
+            last_listed_at=None if math.isinf(self._listed_at) else self._listed_at,
         )

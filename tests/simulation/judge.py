@@ -205,6 +205,8 @@ def claims(played: Played, run: Run) -> Iterator[tuple[Sentence, Claim]]:
         yield from _verdict_claims(played, run, verdict, None)
     for group in report.session_groups:
         yield type(group), Claim(played, run, group)
+    if report.has_session_list:
+        yield "keyless leases", Claim(played, run, len(report.sessions))
     for cached in report.cached:
         yield type(cached), Claim(played, run, cached)
     for coverage_gaps in report.coverage_gaps:

@@ -218,9 +218,11 @@ def _session_leak_context(leak: SessionLeak, verdict: Verdict) -> str:
         return f"Waiters on {locks} give up without closing their sessions."
     if leak.rate_per_s:  # the number of keyless leases is growing
         return "This is typical of NewSession without Close in a request handler."
-    if verdict.confidence is Confidence.POSSIBLE:
-        return "Their number is not growing, so they may be a session pool."
-    return "These sessions were never closed."
+    if verdict.confidence is not Confidence.POSSIBLE:
+        return "These sessions were never closed."
+    if leak.is_not_growing:
+        return f"Their number has not grown in {duration(leak.over_s)}, so they may be a pool."
+    return "They may be a session pool, unless their number grows."
 
 
 def has_own_proof(finding: Finding) -> bool:

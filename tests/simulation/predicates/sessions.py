@@ -34,28 +34,49 @@ def _sessions_grew(claim: Claim) -> bool | None:
     return new >= evidence.new and evidence.ended <= ended
 
 
+COUNTED_WITHIN_S = 3.0
+"""How long before its end a run may have counted. It still confirms the raft term after that."""
+
+
+def was_count(claim: Claim, count: int, at: float) -> bool:
+    """Return whether the cluster had this many keyless leases at about the given time."""
+    truth, world = claim.truth, claim.played.world
+    keyless = [
+        {
+            lease.id
+            for lease in truth.leases.values()
+            if lease.lives_at(moment) and not truth.keys_on(lease.id, moment)
+        }
+        for moment in truth.moments(at - COUNTED_WITHIN_S, at + COUNTED_WITHIN_S)
+    ]
+    always = set.intersection(*keyless) - claim.played.denied_leases
+    return (world.keys_of_leases_denied or len(always) <= count) and count <= len(
+        set.union(*keyless)
+    )
+
+
+@holds("keyless leases")
+def _keyless_count(claim: Claim) -> bool | None:
+    return was_count(claim, claim.said, claim.run.ended_at)
+
+
 @holds(SessionLeak)
 def _session_leak(claim: Claim) -> bool | None:
-    """Check the keyless and new session counts, and that each named lock's waiters left one."""
-    evidence, truth, end = claim.said, claim.truth, claim.run.ended_at + NEAR_S
-    start = claim.run.started_at
-    live = (lease for lease in truth.leases.values() if lease.granted_at <= end)
-    keyless = [lease for lease in live if lease.ended_at > start and is_keyless(claim, lease)]
-    # Growth within a run is measured from its start to its last sample.
-    since, grown = min(start, end - evidence.over_s) - 2 * NEAR_S, evidence.count - evidence.before
-    new = sum(
-        lease.granted_at >= since or bool(truth.keys_on(lease.id, since)) for lease in keyless
-    )
-    ids = {lease.id for lease in keyless}
+    """Check both counts at their times, and that each named lock's waiters left a session."""
+    evidence, truth, end = claim.said, claim.truth, claim.run.ended_at
+    ids = {session.trace.lease_id for session in claim.run.report.sessions}
     gave_up_on = {
         life.queue
         for life in truth.lives
-        if life.ended_at <= min(end, life.held_from) and life.leases[-1][1] in ids
+        if life.ended_at <= min(end + NEAR_S, life.held_from) and life.leases[-1][1] in ids
     }
+    # After a reboot, the time between two runs is only as good as their wall clocks.
+    offsets_s = {claim.run.look.clock_s - run.look.clock_s for run in claim.played.runs}
+    grown = evidence.count - evidence.before
     return (
-        evidence.count <= len(keyless)
-        and 0 <= grown <= new
-        and abs(evidence.rate_per_s * evidence.over_s - grown) < 0.5
+        evidence.count == len(ids)
+        and any(was_count(claim, evidence.before, end - evidence.over_s + s) for s in offsets_s)
+        and (not evidence.rate_per_s or abs(evidence.rate_per_s * evidence.over_s - grown) < 0.5)
         and gave_up_on.issuperset(evidence.locks)
     )
 

@@ -30,7 +30,7 @@ from lockdoctor.inference.watch_events import KeyDeleted, KeyPut, WatchEvent
 from lockdoctor.locks.leases import LeaseId, LeaseNotFound, LeaseSample, Sample
 from lockdoctor.locks.locks import LockId, Recipe
 from lockdoctor.locks.policy import Limits, Policy
-from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, LeaseListDiff, PriorFinding
+from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, KeylessCount, LeaseListDiff, PriorFinding
 from lockdoctor.model.verdict import Severity, VerdictKind, WatchLonger
 from tests.support.factories.reports import a_key, a_lease_sample, a_lock, a_lock_report, a_verdict
 from tests.support.factories.scans import HOLDER, LEASE_SAMPLES, scan_data_of
@@ -221,6 +221,7 @@ def test_new_sessions_whose_waiters_gave_up_are_leaked() -> None:
         data=scan_data_of([HOLDER], None, *events),
         at_start=frozenset(),
         first_listed_at=dict(zip(leases, (1.0, 20.0, 40.0), strict=True)),
+        first_count=KeylessCount(0.0, 0),
     )
     report = analyze(data)
     (verdict,) = report.session_verdicts

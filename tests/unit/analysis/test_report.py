@@ -11,7 +11,6 @@ from tests.support.factories.reports import (
     a_lock,
     a_lock_report,
     a_report,
-    a_session,
     a_verdict,
 )
 
@@ -75,10 +74,9 @@ def test_undetermined_lock_is_listed_even_with_another_finding() -> None:
     assert a_report(report).undetermined == (report,)
 
 
-def test_locks_are_listed_by_prefix_and_sessions_counted_by_verdict() -> None:
+def test_locks_are_listed_by_prefix() -> None:
     here = a_lock_report(prefix=b"/a/")
     there = a_lock_report(a_lock(b"/b/x", holder=a_key(b"/b/x/1")), prefix=b"/b/")
-    report = a_report(here, there, sessions=(a_session(1), a_session(2, KIND.EXPIRING)))
+    report = a_report(here, there)
 
     assert report.get_locks_under(b"/b/") == (there,)
-    assert report.session_counts == {KIND.IDLE_SESSION: 1, KIND.EXPIRING: 1}

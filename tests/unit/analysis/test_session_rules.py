@@ -32,7 +32,7 @@ from lockdoctor.inference.renewals import build_trace
 from lockdoctor.inference.sessions import MIN_RUNS
 from lockdoctor.locks.leases import LeaseId, LeaseNotFound
 from lockdoctor.locks.policy import Thresholds
-from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, LeaseListDiff, PriorRuns
+from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, KeylessCount, LeaseListDiff, PriorRuns
 from lockdoctor.model.verdict import (
     Advice,
     Confidence,
@@ -53,9 +53,11 @@ def verdicts_for(
     contexts: list[SessionContext],
     thresholds: Thresholds = NO_LIMITS,
     past: PriorRuns = NO_PRIOR_RUNS,
+    at_start: int | None = None,
 ) -> tuple[Verdict, ...]:
-    """Analyze the sessions after a 40s run."""
-    return tuple(analyze_sessions(contexts, thresholds, ScanWindow(0.0, 40.0), past))
+    """Analyze the sessions after a 40s run that began with `at_start` keyless leases."""
+    window = ScanWindow(0.0, 40.0, None if at_start is None else KeylessCount(0.0, at_start))
+    return tuple(analyze_sessions(contexts, thresholds, window, past))
 
 
 def listed(*added: tuple[range, int]) -> PriorRuns:
@@ -88,7 +90,7 @@ def test_stable_pool_under_pile_up_is_not_a_leak() -> None:
 
 def test_new_sessions_throughout_the_window_are_a_likely_leak() -> None:
     contexts = [a_session(9), *(a_session(n, listed_at=n * 10.0) for n in (1, 2, 3))]
-    (verdict,) = verdicts_for(contexts)
+    (verdict,) = verdicts_for(contexts, at_start=1)
 
     assert (verdict.kind, verdict.confidence) == (
         VerdictKind.LEAKED_SESSION,
@@ -175,9 +177,9 @@ def test_growth_in_two_parts_of_the_window_is_a_leak() -> None:
     assert grew.steps == 2
 
 
-def test_count_before_growth_includes_ended_sessions_and_excludes_new_ones() -> None:
+def test_growth_quotes_the_counts_and_the_new_and_ended_sessions() -> None:
     new = [a_session(n, listed_at=n * 8.0) for n in (1, 2, 3, 4)]
-    (verdict,) = verdicts_for([*new, a_session(9), a_session(10, 29, None)])
+    (verdict,) = verdicts_for([*new, a_session(9), a_session(10, 29, None)], at_start=2)
 
     assert verdict.evidence[:-1] == (
         SessionsGrew(before=2, after=5, watched_s=40.0, steps=3, new=4, ended=1, over_runs=False),
@@ -283,7 +285,8 @@ def test_session_report_keeps_is_new_gave_up_and_origin() -> None:
 
 def test_new_sessions_in_three_consecutive_runs_are_a_likely_leak() -> None:
     """Not proven, because scaling up a service looks the same."""
-    (verdict,) = verdicts_for([a_session(n) for n in range(1, 10)], past=growing(4, 2, 1, 2))
+    past = replace(growing(4, 2, 1, 2), keyless_counts=(KeylessCount(-900.0, 4),))
+    (verdict,) = verdicts_for([a_session(n) for n in range(1, 10)], past=past)
 
     assert (verdict.kind, verdict.severity) == (VerdictKind.LEAKED_SESSION, Severity.WARNING)
     assert verdict.confidence is Confidence.LIKELY

@@ -107,11 +107,9 @@ def test_accepted_leak_is_counted_separately() -> None:
             coverage_gaps=(CoverageGap(what=Part.KEYLESS_LEASES, count=None, why="unasked"),),
             past_runs=1,
         ),
-        a_report(window_s=0.0, past_runs=0),
-        a_report(window_s=0.0, past_runs=None),
     ],
 )
-def test_sessions_are_unknown_without_lease_list_or_prior_run(report: Report) -> None:
+def test_sessions_are_unknown_without_lease_list(report: Report) -> None:
     assert compute_metrics(report, took_s=0.1).sessions is None
 
 
@@ -135,6 +133,7 @@ def test_value_at_upper_bound_does_not_alarm(limit: str, *, alarms: bool) -> Non
 
 
 def test_unknown_metric_does_not_alarm() -> None:
-    unknown = compute_metrics(a_report(window_s=0.0, past_runs=0), took_s=0.1)
+    denied = CoverageGap(what=Part.LEASE_LIST, count=None, why="denied")
+    unknown = compute_metrics(a_report(coverage_gaps=(denied,)), took_s=0.1)
 
     assert limits(sessions="5:").find_exceeded(unknown) == ()

@@ -27,9 +27,9 @@ def render(checked: CheckOutcome) -> list[str]:
     return out.getvalue().splitlines()
 
 
-@pytest.mark.parametrize("past_runs", [0, None])
-def test_first_run_reports_sessions_as_unknown(past_runs: int | None) -> None:
-    line, *_ = render(a_check_result(a_healthy_lock(), past_runs=past_runs))
+def test_sessions_are_reported_as_unknown_without_a_lease_list() -> None:
+    denied = CoverageGap(what=Part.LEASE_LIST, count=None, why="denied")
+    line, *_ = render(a_check_result(a_healthy_lock(), coverage_gaps=(denied,)))
 
     assert line.startswith("LOCKDOCTOR OK - ")
     assert " sessions=U;;;0 " in line

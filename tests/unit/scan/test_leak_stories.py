@@ -13,71 +13,9 @@ from msgspec.structs import replace
 from lockdoctor.evidence.groups import LocksPileUp, RegisteredRepeatedly
 from lockdoctor.evidence.holds import ReleasedAfter
 from lockdoctor.evidence.sessions import SessionLeak
-from lockdoctor.history.sqlite_store import open_history
 from lockdoctor.locks.policy import Limits, Policy
-from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.model.verdict import Confidence, Severity, VerdictKind
-from lockdoctor.scan.environment import ScanEnvironment
-from lockdoctor.scan.request import ScanMode, ScanRequest
-from lockdoctor.scan.single_scan import scan
-from tests.support.eventually import run
-from tests.support.fakes.cluster import FakeClock, FakeCluster
-
-SCAN = ScanRequest(prefixes=(b"/l/",), policy=Policy(), window_s=60.0, scans_sessions=True)
-CHECK = replace(
-    SCAN,
-    policy=Policy(is_alerting=True),
-    window_s=0.0,
-    mode=ScanMode.CHECK,
-    uses_verdict_cache=True,
-)
-MINUTE = 60.0
-
-
-class Scenario:
-    """A cluster, its clients, and the runs that share one history."""
-
-    def __init__(self, directory):
-        self.clock = FakeClock()
-        self.cluster = FakeCluster(self.clock)
-        self.is_running = True
-        self._history = directory / "history"
-
-    def run(self, request=SCAN, after_s=0.0):
-        """Let time pass, then scan or check."""
-        self.clock.advance(after_s)
-        now = self.clock.now()
-        anchor = ClockAnchor(wall_at=now, boot_id="boot", steady_at=now)
-        with open_history(self._history, anchor) as history:
-            return run(scan(request, ScanEnvironment(self.cluster, self.clock, history=history)))
-
-    def lock(self, name=b"/l/job", ttl_s=60):
-        """Open a session and queue it for a lock."""
-        lease_id = self.cluster.session(ttl_s)
-        return self.cluster.put(b"%s/%x" % (name, lease_id), lease_id=lease_id)
-
-    def time_out(self, after_s=5.0, *, closes=True):
-        """Queue a session that gives up later."""
-        key = self.lock()
-        self.later(after_s, partial(self.cluster.delete, key.key))
-        if closes:
-            self.later(after_s, partial(self.cluster.revoke, key.lease_id))
-
-    def later(self, seconds, action):
-        """Run an action once after a delay."""
-        self.cluster.at(self.cluster.now + seconds, action)
-
-    def every(self, seconds, action):
-        """Run an action now and then periodically, until `kill` is called."""
-        if self.is_running:
-            action()
-            self.later(seconds, partial(self.every, seconds, action))
-
-    def kill(self):
-        """Stop every client without letting it clean up."""
-        self.is_running = False
-        for lease_id in self.cluster.lease_ids:
-            self.cluster.stop_renewing(lease_id)
+from tests.support.scan.scenario import CHECK, MINUTE, SCAN, Scenario
 
 
 @pytest.fixture
@@ -141,15 +79,17 @@ def test_check_warns_about_waiters_that_come_and_go_between_checks(scenario):
 
 
 @pytest.mark.parametrize("was_released", [True, False])
-def test_only_a_released_hold_sets_the_baseline_for_the_next(scenario, was_released):
-    first, _, _ = scenario.lock(), scenario.lock(), scenario.lock()
+def test_only_released_holds_set_the_baseline_for_the_next(scenario, was_released):
     scenario.run(CHECK)
-    scenario.run(CHECK, after_s=20 * MINUTE)
-    if was_released:
-        scenario.cluster.delete(first.key)
-    else:
-        scenario.cluster.stop_renewing(first.lease_id)
-    scenario.run(CHECK, after_s=2 * MINUTE)
+    jobs = [scenario.lock() for _ in range(5)]
+    scenario.run(CHECK)
+    for job in jobs[:3]:
+        scenario.run(CHECK, after_s=20 * MINUTE)
+        if was_released:
+            scenario.cluster.delete(job.key)
+        else:
+            scenario.cluster.stop_renewing(job.lease_id)
+        scenario.run(CHECK, after_s=2 * MINUTE)
     check = scenario.run(CHECK, after_s=25 * MINUTE)
     (lock,) = scenario.run(replace(SCAN, prefixes=(b"/l/job/",))).all_locks  # as `show` reads it
 
@@ -193,7 +133,9 @@ def test_stable_keyless_leases_are_a_finding_at_pile_up_threshold(scenario, sess
         scenario.cluster.session(60)
     report = scenario.run()
 
-    assert report.session_counts == {VerdictKind.IDLE_SESSION: sessions}
+    assert [lease.verdict.kind for lease in report.sessions] == [
+        VerdictKind.IDLE_SESSION
+    ] * sessions
     assert kinds(report) == kinds(scenario.run(CHECK, after_s=5 * MINUTE)) == found
 
 

@@ -1,0 +1,93 @@
+"""Every number of keyless leases in a report is a count that was true at its time."""
+
+from __future__ import annotations
+
+from functools import partial
+from itertools import pairwise
+
+import pytest
+from msgspec.structs import replace
+
+from lockdoctor.evidence.sessions import SessionLeak
+from lockdoctor.output.messages.findings import first_evidence
+from tests.support.fakes.cluster import START
+from tests.support.scan.continuous_scans import observed
+from tests.support.scan.scenario import CHECK, SCAN, Scenario
+
+
+@pytest.fixture
+def scenario(tmp_path):
+    return Scenario(tmp_path)
+
+
+def leak_of(report):
+    return first_evidence(report.session_verdicts, SessionLeak)
+
+
+def open_sessions(scenario, number):
+    return [scenario.cluster.session(60) for _ in range(number)]
+
+
+def test_checks_quote_the_previous_count_and_the_current_one(scenario):
+    counts, leaks = [], []
+    for _ in range(7):
+        open_sessions(scenario, 50)
+        report = scenario.run(CHECK, after_s=25.0)
+        counts.append(len(report.sessions))
+        leaks.append(leak_of(report))
+
+    assert counts == list(range(50, 400, 50))
+    assert [(leak.before, leak.count) for leak in leaks[1:]] == list(pairwise(counts))
+    assert [leak.rate_per_s for leak in leaks[1:]] == pytest.approx([2.0] * 6, abs=0.1)
+
+
+def test_slow_leak_is_measured_from_where_its_growth_began(scenario):
+    open_sessions(scenario, 4)
+    for _ in range(6):
+        report = scenario.run(CHECK, after_s=300.0)
+        open_sessions(scenario, 1)
+    leak = leak_of(report)
+
+    assert (leak.before, leak.count, round(leak.over_s / 300)) == (4, 9, 5)
+
+
+@pytest.mark.parametrize(("added", "is_not_growing"), [(0, True), (1, False)])
+def test_not_growing_needs_a_second_count_that_is_no_higher(scenario, added, is_not_growing):
+    open_sessions(scenario, 60)
+    scenario.run(CHECK)
+    open_sessions(scenario, added)
+    leak = leak_of(scenario.run(CHECK, after_s=300.0))
+
+    assert (leak.is_not_growing, leak.rate_per_s) == (is_not_growing, 0.0)
+
+
+def test_one_count_is_neither_growth_nor_its_absence(scenario):
+    for _ in range(60):
+        scenario.cluster.session(3)
+    leak = leak_of(scenario.run(replace(SCAN, window_s=5.0)))
+
+    assert (leak.count, leak.is_not_growing, leak.rate_per_s) == (60, False, 0.0)
+
+
+def test_session_that_is_closed_or_locks_after_its_last_sample_is_not_counted(scenario):
+    scenario.lock()
+    closed, locking, _ = (scenario.cluster.session(6) for _ in range(3))
+    scenario.later(20.0, partial(scenario.cluster.revoke, closed))
+    scenario.later(20.0, partial(scenario.cluster.put, b"/l/b/%x" % locking, lease_id=locking))
+
+    assert len(scenario.run().sessions) == 1
+
+
+@pytest.mark.slow
+def test_continuous_scan_quotes_true_counts_across_its_intervals():
+    def leak_every_ten_seconds(cluster):
+        for at_s in range(5, 700, 10):
+            cluster.at(START + at_s, partial(cluster.session, 60))
+
+    reports = [state.report for state in observed(leak_every_ten_seconds, 640.0) if state.report]
+    leaks = [(report.ended_at - START, leak) for report in reports if (leak := leak_of(report))]
+
+    assert leaks[-1][0] > 630
+    for at_s, leak in leaks:
+        assert leak.count == pytest.approx(at_s / 10, abs=1)
+        assert leak.before == pytest.approx((at_s - leak.over_s) / 10, abs=1)
