@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container
+from collections.abc import Callable, Container, Iterable, Iterator
 from functools import cached_property
 
 from msgspec import Struct
@@ -34,10 +34,20 @@ def identify_finding(verdict: Verdict, report: LockReport | None) -> FindingSeen
     keys = (*report.lock.keys, *(ended.key for ended in report.activity.ended))
     subject, holder = verdict.key, report.lock.holder
     # `KeptOut` evidence says that the holder blocks others, so identify the finding by the holder.
-    if holder and any(isinstance(evidence, KeptOut) for evidence in verdict.evidence):
+    is_about_queue = verdict.kind is VerdictKind.EXPIRING_WAITERS
+    if holder and (is_about_queue or any(isinstance(fact, KeptOut) for fact in verdict.evidence)):
         subject = holder.key  # waiters come and go, but the finding stays the same
     holds = (key.hold for key in keys if key.key == subject)
     return FindingSeen(verdict.kind, verdict.lock, hold=next(holds, None))
+
+
+def count_runs_with_expiring_waiters(prior_runs: PriorRuns, lock: LockId) -> int:
+    """Return how many of the latest runs in a row found a lock's waiters not kept alive."""
+    return sum(
+        found.runs
+        for found in prior_runs.pending
+        if found.kind is VerdictKind.EXPIRING_WAITERS and found.lock == lock
+    )
 
 
 class RecurringFindings(Struct, frozen=True, dict=True):
@@ -64,6 +74,17 @@ class RecurringFindings(Struct, frozen=True, dict=True):
             since_at=prior.since_at,
         )
         return verdict.with_evidence(duration)
+
+    def follow_expiring_waiters(self, reports: Iterable[LockReport]) -> Iterator[PriorFinding]:
+        """Yield a pending finding for each queue of expiring waiters, with its consecutive runs."""
+        for report in (report for report in reports if report.lock.waiters):
+            if any(verdict.kind is VerdictKind.EXPIRING_WAITERS for verdict in report.verdicts):
+                yield PriorFinding(
+                    kind=VerdictKind.EXPIRING_WAITERS,
+                    lock=report.lock.id,
+                    since_at=self.now,
+                    runs=count_runs_with_expiring_waiters(self.prior_runs, report.lock.id) + 1,
+                )
 
     def select_resolved(
         self, still_open: Container[LockId | None], has_ended: Callable[[PriorFinding], bool]

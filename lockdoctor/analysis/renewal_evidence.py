@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from lockdoctor.evidence import Evidence
+from lockdoctor.evidence.queue import WaitersNotRenewed
 from lockdoctor.evidence.renewals import (
     LeaderChanged,
     NotRenewed,
@@ -16,8 +18,13 @@ from lockdoctor.evidence.renewals import (
 )
 from lockdoctor.formatting import round_duration
 from lockdoctor.inference.renewals import RenewalTrace
-from lockdoctor.inference.sample_schedule import is_overdue, renewal_visible_within_s
-from lockdoctor.locks.leases import NoSampleReason
+from lockdoctor.inference.sample_schedule import (
+    is_overdue,
+    overdue_after_s,
+    renewal_visible_within_s,
+)
+from lockdoctor.locks.leases import LeaseId, NoSampleReason
+from lockdoctor.locks.locks import Lock, Renewal
 from lockdoctor.model.verdict import (
     Advice,
     Remedy,
@@ -72,6 +79,43 @@ def explain_unconfirmed_increases(trace: RenewalTrace) -> LeaderChanged | TermUn
 def is_renewed(trace: RenewalTrace) -> bool:
     """Return whether a lease has a proven keepalive, and is neither gone nor overdue."""
     return trace.renewals > 0 and not trace.is_gone and not is_overdue(trace)
+
+
+class WaiterKeepalives(NamedTuple):
+    """What the samples show about the leases of a lock's waiters."""
+
+    is_any_alive: bool = False
+    unrenewed: WaitersNotRenewed | None = None
+    """The waiters that are overdue for a keepalive; None if there are none, or one is alive."""
+
+
+def assess_waiters(
+    lock: Lock, traces: Mapping[LeaseId, RenewalTrace], *, is_alerting: bool
+) -> WaiterKeepalives:
+    """
+    Find out whether a lock's waiters are kept alive.
+
+    Args:
+        is_alerting: Leave out waiters that were kept alive before: they were most likely restarted.
+    """
+    if not lock.waiters or lock.renewal is not Renewal.USUAL:
+        return WaiterKeepalives()
+    # Waiters usually run the holder's code, so they may renew as late as it was seen to.
+    holder = traces.get(lock.holder.lease_id) if lock.holder else None
+    lowest_ttl_s = holder.lowest_ttl_before_renewal_s() if holder else None
+    holder_ttl_s = holder.granted_ttl_s if holder else None
+    share = 1 - lowest_ttl_s / holder_ttl_s if lowest_ttl_s and holder_ttl_s else 0.0
+    unrenewed_s = []
+    for trace in filter(None, (traces.get(waiter.lease_id) for waiter in lock.waiters)):
+        if is_renewed(trace):
+            return WaiterKeepalives(is_any_alive=True)
+        ttl_s = trace.granted_ttl_s
+        if ttl_s is None or trace.is_gone or (is_alerting and trace.renewals):
+            continue
+        if trace.unrenewed_for_s > overdue_after_s(ttl_s, share * ttl_s):
+            unrenewed_s.append(trace.unrenewed_for_s)
+    overdue = WaitersNotRenewed(min(unrenewed_s), len(unrenewed_s)) if unrenewed_s else None
+    return WaiterKeepalives(unrenewed=overdue)
 
 
 def describe_renewals(trace: RenewalTrace) -> Renewed:

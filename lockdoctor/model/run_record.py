@@ -14,7 +14,7 @@ from lockdoctor.locks.locks import Hold, LockId, LockKey
 from lockdoctor.locks.progress_page import PageSample
 from lockdoctor.model.cached_verdicts import CacheUpdate
 from lockdoctor.model.hold_lengths import PastHold
-from lockdoctor.model.prior_runs import PriorHold, RevisionTime
+from lockdoctor.model.prior_runs import PriorFinding, PriorHold, RevisionTime
 from lockdoctor.model.recent_runs import RunFacts, SeenHolder
 from lockdoctor.model.verdict import Severity, VerdictKind
 
@@ -113,6 +113,7 @@ class RunRecord(Struct, frozen=True, kw_only=True):
     """What follow-up commands repeat; None unless a person had the run sample for a while."""
     holders: Sequence[tuple[LockKey, SeenHolder]] = ()
     """The holders' keys whose process the run found."""
+    pending: Sequence[PriorFinding] = ()
     sessions: int | None = None
     """The number of keyless leases; None if the run could not count them."""
     listed: ListedLeases | None = None

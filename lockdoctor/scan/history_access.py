@@ -19,6 +19,7 @@ from lockdoctor.analysis.report import Report
 from lockdoctor.analysis.scan_data import ScanData
 from lockdoctor.errors import HistoryError
 from lockdoctor.evidence.coverage import CoverageGap, Part
+from lockdoctor.inference.watch_events import KeyPut
 from lockdoctor.interfaces import History, MemberStatus
 from lockdoctor.locks.leases import LeaseId, Sample
 from lockdoctor.locks.locks import Hold, KeySnapshot, LockKey
@@ -26,7 +27,11 @@ from lockdoctor.model.cached_verdicts import StoredCache
 from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, HistoryQuery, PriorHold, PriorRuns
 from lockdoctor.model.recent_runs import SeenHolder
 from lockdoctor.model.run_record import RunRecord
+from lockdoctor.model.verdict import LOCK_LEAKS, VerdictKind
 from lockdoctor.scan.request import ScanMode, ScanRequest
+
+FLAGGING = LOCK_LEAKS | {VerdictKind.BLOCKED_QUEUE}
+"""The verdicts that flag a hold as a possible leak."""
 
 
 class RunHistory:
@@ -140,10 +145,27 @@ class RunHistory:
             keys=keys,
         )
 
+    def note_flagged(self, report: Report) -> None:
+        """Remember the holds that an interim report flagged: they may end before it is stored."""
+        prior_runs = self.prior_runs or NO_PRIOR_RUNS
+        holders = (
+            lock.lock.holder
+            for lock in report.lock_groups
+            if any(verdict.severity and verdict.kind in FLAGGING for verdict in lock.verdicts)
+        )
+        if new := {holder.hold for holder in holders if holder} - prior_runs.flagged:
+            self.prior_runs = replace(prior_runs, flagged=prior_runs.flagged | new)
+
     def prior_runs_after(self, data: ScanData, report: Report) -> PriorRuns:
         """Return what the next interval of a continuous scan needs to know about this one."""
+        prior_runs = self.prior_runs or NO_PRIOR_RUNS
+        # The next interval's reports cover this one too, with the holds that ended in it.
+        keys = [key for prefix in data.prefixes for key in prefix.first.keys]
+        events = (event for prefix in data.prefixes for event in prefix.events)
+        keys += (event.key for event in events if isinstance(event, KeyPut))
+        flagged = prior_runs.flagged and prior_runs.flagged.intersection(key.hold for key in keys)
         return advance_prior_runs(
-            self._build_record(data, report), self.prior_runs or NO_PRIOR_RUNS
+            self._build_record(data, report), replace(prior_runs, flagged=flagged)
         )
 
     def record(self, data: ScanData, report: Report) -> Report:

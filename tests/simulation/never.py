@@ -98,6 +98,7 @@ ASKS_ONLY: frozenset[Sentence] = frozenset(
         Advice.FIND_SERVICE,
         Advice.FIND_ELECTIONS,
         Advice.STOP_OLD_HOLDER,
+        Advice.KEEP_WAITERS_ALIVE,
         Advice.FREE_OTHER_LOCK_FIRST,
         Advice.SCAN_AGAIN,
         Advice.LET_RUN_END,

@@ -81,12 +81,15 @@ _HEADLINE_PREDICATES = {
     VerdictKind.DANGLING: "has a dangling key",
     VerdictKind.NO_LEADER: "has no leader",
     VerdictKind.LOST_LOCK: "was lost by its holder",
+    VerdictKind.EXPIRING_WAITERS: "has waiters that are not kept alive",
     VerdictKind.LATE_RENEWAL: "is close to expiring between keepalives",
     VerdictKind.LONG_TTL: "has a long TTL",
     VerdictKind.ETERNAL_LOCK: "never expires",
     VerdictKind.ETERNAL_REGISTRATION: "never expires",
 }
 """What follows the lock's name in a headline. Verdicts not listed here use "is STATUS"."""
+
+_REASONS = {VerdictKind.EXPIRING_WAITERS: "they expire in the queue, and cannot take over"}
 
 
 _CAVEAT_EVIDENCE = (
@@ -284,7 +287,7 @@ def explain_verdict(verdict: Verdict, lock: LockReport, report: Report) -> str:
         # `OnlyWaits`: the key is still queued. `in_lock_shape`: it is known to be a lock's key.
         whose = "a waiter's" if first_evidence([verdict], OnlyWaits) else "its"
         return f"{whose} key has no lease" + ("" if no_lease.in_lock_shape else " and may be data")
-    return _as_clause(verdict.evidence[0].sentence())
+    return _REASONS.get(verdict.kind) or _as_clause(verdict.evidence[0].sentence())
 
 
 def _explain_suspect(verdict: Verdict, lock: LockReport, report: Report) -> str:

@@ -184,17 +184,30 @@ def _loss_seen_before(claim: Claim) -> bool | None:
     )
 
 
+@holds(queue.LostRepeatedly)
+def _lost_repeatedly(claim: Claim) -> bool | None:
+    end = claim.run.ended_at
+    expired_at = (
+        life.ended_at
+        for life in claim.truth.lives
+        if life.queue == claim.name and life.end is End.RAN_OUT and life.held_from < life.ended_at
+    )
+    recent = sorted(at for at in expired_at if end - 3600.0 - NEAR_S <= at <= end + NEAR_S)
+    events = claim.said.events
+    return len(recent) >= events and recent[-1] - recent[0] >= (events - 1) * 599.0
+
+
 @holds(queue.WaitersNotRenewed)
 def _waiters_not_renewed(claim: Claim) -> bool | None:
     assert claim.lock is not None
+    unrenewed = 0
     for waiter in claim.lock.lock.waiters:
-        trace, lease = claim.lock.traces.get(waiter.lease_id), claim.truth.leases[waiter.lease_id]
-        if trace is None or trace.last is None:
-            return False
-        sampled_at = claim.run.true(trace.last.asked_at)
-        if lease.renewed_between(sampled_at - claim.said.for_s + NEAR_S, sampled_at):
-            return False
-    return True
+        trace = claim.lock.traces.get(waiter.lease_id)
+        if trace is not None and trace.last is not None:
+            lease, at = claim.truth.leases[waiter.lease_id], claim.run.true(trace.last.asked_at)
+            since = at - claim.said.for_s + NEAR_S
+            unrenewed += lease.granted_at <= since and not lease.renewed_between(since, at)
+    return unrenewed >= claim.said.waiters
 
 
 @holds(queue.Waiters)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import replace
 
 from lockdoctor.evidence import queue
@@ -70,6 +71,13 @@ def _lost_lock(claim: Claim) -> bool | None:
         for life in claim.truth.lives
         if life.queue == claim.name and since <= life.ended_at <= claim.run.ended_at + NEAR_S
     )
+
+
+@holds(VerdictKind.EXPIRING_WAITERS)
+def _expiring_waiters(claim: Claim) -> bool | None:
+    """Check that some waiter is not renewed again."""
+    leases = (claim.truth.leases.get(life.lease_at(claim.at)) for life in claim.queue[1:])
+    return any(lease and not lease.renewed_between(claim.at, math.inf) for lease in leases)
 
 
 @holds(VerdictKind.OVERDUE)

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from functools import partial
 
 from msgspec.structs import replace
 
 from lockdoctor.history.sqlite_store import open_history
+from lockdoctor.interfaces import StopRequest
 from lockdoctor.locks.policy import Policy
 from lockdoctor.model.prior_runs import ClockAnchor
+from lockdoctor.scan.continuous_scan import scan_continuously
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanMode, ScanRequest
 from lockdoctor.scan.single_scan import scan
@@ -38,10 +41,25 @@ class Scenario:
     def run(self, request=SCAN, after_s=0.0):
         """Let time pass, then scan or check."""
         self.clock.advance(after_s)
-        now = self.clock.now()
-        anchor = ClockAnchor(wall_at=now, boot_id="boot", steady_at=now)
-        with open_history(self._history, anchor) as history:
+        with self._open_history() as history:
             return run(scan(request, ScanEnvironment(self.cluster, self.clock, history=history)))
+
+    def serve(self, for_s, request=CHECK, *, has_history=True):
+        """Scan continuously for a time, and return every report."""
+        stop = StopRequest()
+        self.later(for_s, stop.end_sampling)
+        request = replace(request, mode=ScanMode.SCAN, uses_verdict_cache=False)
+        opener = self._open_history if has_history else nullcontext
+
+        async def collect():
+            states = scan_continuously(self.cluster, self.clock, request, stop, opener)
+            return [state.report async for state in states if state.report]
+
+        return run(collect())
+
+    def _open_history(self):
+        now = self.clock.now()
+        return open_history(self._history, ClockAnchor(wall_at=now, boot_id="boot", steady_at=now))
 
     def lock(self, name=b"/l/job", ttl_s=60):
         """Open a session and queue it for a lock."""

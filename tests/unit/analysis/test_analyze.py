@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis.analyze import _add_prior_loss, analyze
+from lockdoctor.analysis.analyze import analyze
 from lockdoctor.analysis.history_record import build_run_record
 from lockdoctor.analysis.scan_data import ScanData, SessionData
 from lockdoctor.evidence.coverage import CoverageGapReason, Part
 from lockdoctor.evidence.keys import ByDesign, Rewritten
-from lockdoctor.evidence.queue import EndOfHold, HoldEnded, LossSeenBefore
+from lockdoctor.evidence.queue import EndOfHold, HoldEnded
 from lockdoctor.inference.leadership import Leadership
 from lockdoctor.inference.watch_events import (
     KeyDeleted,
@@ -20,12 +20,12 @@ from lockdoctor.inference.watch_events import (
     WatchProgress,
 )
 from lockdoctor.locks.leases import NO_LEASE, LeadershipProbe, LeaseId, LeaseSample
-from lockdoctor.locks.locks import Kind, LockId, LockKey, Recipe
+from lockdoctor.locks.locks import Hold, Kind, LockId, LockKey, Recipe
 from lockdoctor.locks.policy import Limits, Policy, Rule
 from lockdoctor.model.cached_verdicts import CachedVerdict, CacheUpdate
-from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, PriorHold, PriorLoss
-from lockdoctor.model.verdict import Advice, Confidence, Severity, Verdict, VerdictKind
-from tests.support.factories.reports import a_key, a_lock_report, a_verdict
+from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, PriorFinding, PriorHold
+from lockdoctor.model.verdict import Confidence, Severity, VerdictKind
+from tests.support.factories.reports import a_key
 from tests.support.factories.scans import HOLDER, LEASE_SAMPLES, scan_data_of
 from tests.support.simulated_lease import LEASE
 
@@ -306,10 +306,17 @@ def test_run_record_merges_both_key_reads_into_one_row_per_hold() -> None:
 
 
 def losses(data: ScanData, *names: bytes) -> dict[bytes, tuple[VerdictKind, ...]]:
-    """Return each lock's verdict kinds, given that a prior run saw the named locks lost."""
+    """Return each lock's verdict kinds, given that prior runs saw the named locks lost 3 times."""
     prior_losses = tuple(
-        PriorLoss(lock=LockId(name, Recipe.GO_MUTEX), key=name + b"/1", run_at=-100.0)
+        PriorFinding(
+            kind=VerdictKind.LOST_LOCK,
+            lock=LockId(name, Recipe.GO_MUTEX),
+            hold=Hold(name + b"/1", number),
+            since_at=-700.0 * number,
+            runs=1,
+        )
         for name in names
+        for number in (1, 2, 3)
     )
     data = replace(data, loaded_prior_runs=replace(NO_PRIOR_RUNS, losses=prior_losses))
     reports = analyze(data).all_locks
@@ -332,26 +339,6 @@ def test_alerting_run_reports_prior_losses_under_its_prefixes() -> None:
     assert losses(scan_data_of([HOLDER], policy=registered), b"/l/q", b"/l/free") == {
         b"/l/q": (VerdictKind.HEALTHY,)
     }
-
-
-def test_prior_loss_is_likely_and_yields_to_a_loss_in_this_run() -> None:
-    """It is never proven, because what happened since that run is unknown."""
-    loss = PriorLoss(lock=LockId(b"/l/q", Recipe.GO_MUTEX), key=b"/l/q/1", run_at=-100.0)
-    report = a_lock_report(None, a_verdict(VerdictKind.HEALTHY))
-    verdict = _add_prior_loss(report, loss, 45.0).verdict
-
-    assert verdict == Verdict(
-        kind=VerdictKind.LOST_LOCK,
-        severity=Severity.WARNING,
-        confidence=Confidence.LIKELY,
-        lock=report.lock.id,
-        key=b"/l/q/1",
-        leases=(),
-        evidence=(LossSeenBefore(run_at=-100.0, ago_s=145.0),),
-        remedy=Advice.STOP_OLD_HOLDER,
-    )
-    seen = a_lock_report(None, a_verdict(VerdictKind.LOST_LOCK))
-    assert _add_prior_loss(seen, loss, 45.0) is seen
 
 
 def test_cached_verdicts_are_summarized_by_prefix() -> None:

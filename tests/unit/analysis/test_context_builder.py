@@ -571,12 +571,12 @@ def test_deletion_with_a_surviving_lease_is_recorded_as_a_release() -> None:
         (((0.0, 40), (40.0, 0)), 49.0),
         (((0.0, 56), (40.0, 16)), 43.0),
         (((0.0, 40), (40.0, 59)), None),
-        (((0.0, 40), (40.0, None)), None),
-        ((), None),
+        (((0.0, 40), (40.0, None)), 49.0),
+        ((), 49.0),
     ],
     ids=["longer", "shorter", "renewed", "gone", "not read"],
 )
-def test_waiters_are_unrenewed_only_if_all_are_overdue(
+def test_waiters_are_unrenewed_unless_one_is_kept_alive(
     second: tuple[tuple[float, int | None], ...], unrenewed_s: float | None
 ) -> None:
     """The duration is that of the most recently renewed waiter."""
@@ -584,7 +584,8 @@ def test_waiters_are_unrenewed_only_if_all_are_overdue(
     rows = [samples(77, (0.0, 50), (40.0, 10)), *([samples(78, *second)] if second else [])]
     context = context_of(with_samples(scan_data_of([HOLDER, WAITER, other]), *rows))
 
-    assert context.queue.waiters_unrenewed_s == unrenewed_s
+    unrenewed = context.queue.unrenewed_waiters
+    assert (unrenewed and unrenewed.for_s) == unrenewed_s
 
 
 @pytest.mark.parametrize(("came_at", "waited_s"), [(20.0, 25.0), (45.5, 0.0)])

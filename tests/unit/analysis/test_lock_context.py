@@ -74,10 +74,10 @@ def test_queue_evidence_has_the_longest_wait_and_waiters_that_gave_up() -> None:
     )
 
     assert list(context.queue_evidence()) == [Waiters(2, 7.0), GaveUp(3, 43.0)]
-    ended = changed(context, waiters_unrenewed_s=30.0)
+    ended = changed(context, unrenewed_waiters=WaitersNotRenewed(30.0, 1))
     assert list(ended.queue_evidence()) == [
         Waiters(2, 7.0),
-        WaitersNotRenewed(30.0),
+        WaitersNotRenewed(30.0, 1),
         GaveUp(3, 43.0),
     ]
     assert list(a_lock_context().queue_evidence()) == []

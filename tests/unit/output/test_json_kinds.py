@@ -34,6 +34,7 @@ EVIDENCE = {
     "hold-ended",
     "hold-expired",
     "loss-seen-before",
+    "lost-repeatedly",
     "held",
     "holder-waits",
     "kept-alive-by",

@@ -4,24 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
 from lockdoctor.analysis.report import Report
-from lockdoctor.evidence.queue import EndOfHold, HoldEnded, HoldExpired, LossSeenBefore
-from lockdoctor.history.sqlite_store import open_history
+from lockdoctor.evidence.queue import EndOfHold, HoldEnded, HoldExpired
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.policy import Limits, Policy
-from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.model.verdict import Confidence, Severity, Verdict, VerdictKind
-from lockdoctor.scan.environment import ScanEnvironment
-from lockdoctor.scan.request import ScanRequest
-from lockdoctor.scan.single_scan import scan
-from tests.support.eventually import run
-from tests.support.fakes.cluster import START, FakeClock, FakeCluster
-from tests.support.scan.repeated_scans import ONE_LOOK
+from tests.support.fakes.cluster import START, FakeCluster
 from tests.support.scan.scans import REQUEST, leak, lock, scanned
 
 SLOW = replace(REQUEST, window_s=120.0)
@@ -119,73 +111,6 @@ def test_session_closed_normally_is_not_a_lost_lock(phase_s: float) -> None:
             cluster.at(START + 3 * n + phase_s, partial(cluster.revoke, holder))
 
     assert lost(scanned(worked, SLOW)) == []
-
-
-def history_of(directory: Path, *requests: tuple[float, ScanRequest]) -> list[Report]:
-    """Run each request at its time offset, on a cluster whose holder stops renewing."""
-
-    async def scenario() -> list[Report]:
-        clock = FakeClock()
-        cluster = FakeCluster(clock)
-        stopped(cluster, 5.5)
-        reports = []
-        for at_s, request in requests:
-            await clock.sleep(max(0.0, START + at_s - clock.now()))
-            anchor = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
-            with open_history(directory / "history", anchor) as history:
-                reports.append(
-                    await scan(request, ScanEnvironment(cluster, clock, history=history))
-                )
-        return reports
-
-    return run(scenario())
-
-
-LENIENT = replace(ONE_LOOK, policy=Policy(overrides=Limits(max_hold_s=9e9), is_alerting=True))
-
-
-def test_lost_lock_is_reported_for_an_hour_then_dropped_silently(tmp_path: Path) -> None:
-    first, second, third, fourth = history_of(
-        tmp_path, (0.0, SLOW), (600.0, LENIENT), (3_000.0, LENIENT), (3_700.0, LENIENT)
-    )
-
-    assert len(lost(first)) == 1
-    for check in (second, third):
-        (verdict,) = lost(check)
-        assert verdict.lock == lost(first)[0].lock
-        assert verdict.key == lost(first)[0].key
-        (recorded,) = (item for item in verdict.evidence if isinstance(item, LossSeenBefore))
-        (seen,) = (item for item in lost(first)[0].evidence if isinstance(item, HoldExpired))
-        assert recorded.run_at == pytest.approx(seen.seen_at, abs=0.01)
-    assert lost(fourth) == []
-    assert [report.resolved for report in (second, third, fourth)] == [(), (), ()]
-
-
-def test_lost_lock_is_reported_after_its_last_key_is_gone(tmp_path: Path) -> None:
-
-    async def scenario() -> list[Report]:
-        clock = FakeClock()
-        cluster = FakeCluster(clock)
-        stopped(cluster, 5.5, waiter=False)
-        reports = []
-        for request in (SLOW, LENIENT):
-            anchor = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
-            with open_history(tmp_path / "history", anchor) as history:
-                reports.append(
-                    await scan(request, ScanEnvironment(cluster, clock, history=history))
-                )
-        return reports
-
-    scanned_first, check = run(scenario())
-
-    assert len(lost(scanned_first)) == len(lost(check)) == 1
-
-
-def test_hold_that_vanishes_between_checks_is_not_a_lost_lock(tmp_path: Path) -> None:
-    """The holder could have released it."""
-    reports = history_of(tmp_path, (0.0, LENIENT), (3_600.0, LENIENT))
-
-    assert [lost(report) for report in reports] == [[], []]
 
 
 WAITING_REQUESTS = {

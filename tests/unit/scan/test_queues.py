@@ -88,7 +88,7 @@ def test_waiters_with_synchronized_keepalives_are_not_a_deadlock() -> None:
     assert [finding.kind for finding in scanned(setup).findings] == [VerdictKind.LEAKED_LOCK]
 
 
-def test_waiters_are_reported_as_not_renewed_only_if_all_are_dead() -> None:
+def test_waiters_are_reported_as_not_renewed_unless_one_is_seen_alive() -> None:
 
     def setup(cluster: FakeCluster) -> None:
         contend(cluster, b"/l/q")
@@ -97,8 +97,8 @@ def test_waiters_are_reported_as_not_renewed_only_if_all_are_dead() -> None:
             cluster.put(b"/l/q/%x" % lease_id, lease_id=lease_id)
 
     def one_is_renewed(cluster: FakeCluster) -> None:
-        setup(cluster)
         contend(cluster, b"/l/q")
+        setup(cluster)
 
     ended, waiting = (
         evidence(scanned(prepare, after_s=300.0), VerdictKind.LEAKED_LOCK)
