@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from functools import cached_property
 
 from msgspec import Struct
@@ -85,25 +85,6 @@ class RecurringFindings(Struct, frozen=True, dict=True):
                     since_at=self.now,
                     runs=count_runs_with_expiring_waiters(self.prior_runs, report.lock.id) + 1,
                 )
-
-    def select_resolved(
-        self, still_open: Container[LockId | None], has_ended: Callable[[PriorFinding], bool]
-    ) -> tuple[PriorFinding, ...]:
-        """
-        Return the previous run's findings that are resolved.
-
-        Args:
-            still_open: Locks that have, or may have, a new problem. None stands for findings that
-                are not about one lock.
-            has_ended: Whether the finding's hold, or all of its leases, are gone. A different
-                verdict alone does not resolve a finding.
-        """
-        return tuple(
-            finding
-            for finding in self.prior_runs.findings
-            if finding.kind is not VerdictKind.LOST_LOCK  # its hold had already ended
-            if finding.lock not in still_open and has_ended(finding)
-        )
 
     def _find_prior(self, finding: FindingSeen) -> PriorFinding | None:
         """Return the previous run's finding on the same hold, or on any of the same leases."""

@@ -1,73 +1,181 @@
-"""Decide which findings of the previous run are resolved."""
+"""
+Decide which earlier findings have ended, and which of those are fixed.
+
+A hold also ends when it is revoked or its process is restarted, and the same code then leaks again.
+So a finding is fixed only once later holds were released. Until then, runs hand it on as a
+pending finding.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from functools import cached_property
+
+from msgspec.structs import asdict, replace
 
 from lockdoctor.analysis.findings import LockReport, expand_locks
-from lockdoctor.analysis.recurring import RecurringFindings
 from lockdoctor.analysis.scan_data import ScanData
+from lockdoctor.evidence.queue import Ending
+from lockdoctor.evidence.sessions import SessionLeak
+from lockdoctor.inference.queue_activity import EndedHold
 from lockdoctor.inference.sample_schedule import is_overdue
 from lockdoctor.locks.leases import LeaseId
-from lockdoctor.locks.locks import LockId
-from lockdoctor.model.prior_runs import PriorFinding
-from lockdoctor.model.verdict import Verdict
+from lockdoctor.locks.locks import Hold, LockId
+from lockdoctor.locks.recipes.grouping import queue_of_key
+from lockdoctor.model.hold_lengths import PastHold, family_of
+from lockdoctor.model.prior_runs import PriorFinding, ResolvedFinding
+from lockdoctor.model.verdict import STUCK_VERDICTS, Verdict, VerdictKind
+
+FOLLOWED_FOR_S = 86_400.0
+"""How long after a finding has ended later releases still count as its fix."""
+
+MIN_STORED_RELEASES = 2
+"""How many releases from earlier runs show a fix. A single one may have been a deploy."""
 
 
-def find_resolved_findings(
-    recurring: RecurringFindings,
-    reports: Sequence[LockReport],
-    other_verdicts: Sequence[Verdict],
-    data: ScanData,
-) -> tuple[PriorFinding, ...]:
-    """
-    Return the previous run's findings whose cause is gone and has not come back.
+class FindingResolver:
+    """Compares the findings and pending findings of the previous run with what this run saw."""
 
-    The cause is gone if the finding's hold has ended or, for a finding on leases, if each of them
-    is gone or overdue for a keepalive. It may have come back if the same lock has a finding now.
+    def __init__(
+        self, reports: Sequence[LockReport], other_verdicts: Sequence[Verdict], data: ScanData
+    ) -> None:
+        """
+        Decide the outcome of each.
 
-    Args:
-        other_verdicts: This run's verdicts that are not about one lock.
-    """
-    if not data.prior_runs.findings:
-        return ()
-    # After a restart, the next request may leak the lock again. A scan can wait and see, so it
-    # confirms nothing while the new holder is undetermined. An alerting run (`check`, `serve`) or a
-    # run without a window does not wait: in a check, every new holder is undetermined.
-    can_wait_and_see = not data.policy.is_alerting and data.window_s > 0
-    open_reports = (
-        report
-        for report in reports
-        if report.has_finding or (can_wait_and_see and report.is_undetermined)
-    )
-    still_open: set[LockId | None] = {lock.id for lock in expand_locks(open_reports)}
-    if any(verdict.is_finding for verdict in other_verdicts):
-        still_open.add(None)  # stands for all findings that are not about one lock
-    return recurring.select_resolved(still_open, _HasEndedPredicate(data))
+        Args:
+            other_verdicts: This run's verdicts that are not about one lock.
+        """
+        self.resolved: list[ResolvedFinding] = []
+        """The findings that this run is the first to see ended, or fixed."""
+        self.pending: list[PriorFinding] = []
+        """The findings that are gone, but not known to be fixed."""
+        self._reports, self._data = reports, data
+        self._other_findings = [verdict for verdict in other_verdicts if verdict.is_finding]
+        prior_runs = data.prior_runs
+        self._earlier = [
+            *(found for found in prior_runs.findings if found.kind is not VerdictKind.LOST_LOCK),
+            *(found for found in prior_runs.pending if found.kind in STUCK_VERDICTS),
+        ]
+        for finding in self._earlier:
+            if finding.lock is None:
+                if not self._other_findings and self._have_leases_ended(finding):
+                    self.resolved.append(ResolvedFinding(**asdict(finding)))
+            # A new finding on the same lock takes the place of the old one.
+            elif finding.hold is not None and finding.lock not in self._locks_with_findings:
+                self._resolve(finding, finding.lock, finding.hold)
 
+    def _resolve(self, finding: PriorFinding, lock: LockId, hold: Hold) -> None:
+        """Add a finding on a lock to `resolved`, to `pending`, to both or to neither."""
+        now, can_be_fixed = self._data.ended_at, finding.kind in STUCK_VERDICTS
+        if hold in self._existing_holds:
+            # A different verdict alone resolves nothing, but an expiring hold is about to end.
+            if can_be_fixed and lock in self._expiring_locks:
+                self.pending.append(finding)
+            return
+        releases = self._count_later_releases(finding, lock, hold) if can_be_fixed else 0
+        is_fixed = releases > 0 and not self._may_have_recurred(lock)
+        ended = replace(finding, ended_at=finding.ended_at or now)
+        if is_fixed or finding.ended_at is None:
+            forced_at = (
+                past.ended_at
+                for past in self._past_holds(lock)
+                if past.hold == hold and past.ending is Ending.FORCE_RELEASED
+            )
+            self.resolved.append(
+                ResolvedFinding(
+                    **asdict(ended),
+                    is_fixed=is_fixed,
+                    releases=releases,
+                    force_released_at=next(forced_at, None),
+                )
+            )
+        if can_be_fixed and not is_fixed and now - (finding.ended_at or now) < FOLLOWED_FOR_S:
+            self.pending.append(ended)
 
-class _HasEndedPredicate:
-    """Tells whether the subject of an earlier finding is gone, or no longer kept alive."""
+    def _count_later_releases(self, finding: PriorFinding, lock: LockId, hold: Hold) -> int:
+        """Count the releases in a lock's family since a hold ended; 0 if they prove too little."""
+        ends = self._ends_by_family.get(family_of(lock), ())
+        end_revision = next((end.revision for end in ends if end.key.hold == hold), 0)
+        seen = sum(
+            end.is_released and end.revision > end_revision
+            for end in ends
+            if end.key.create_revision > hold.create_revision
+        )
+        stored = sum(
+            past.count
+            for past in self._past_holds(lock)
+            if past.ending is Ending.RELEASED and past.hold.create_revision > hold.create_revision
+            if finding.ended_at and finding.ended_at < past.ended_at < self._data.started_at
+        )
+        return seen + stored if seen or stored >= MIN_STORED_RELEASES else 0
 
-    def __init__(self, data: ScanData) -> None:
-        """Note which holds of earlier findings still exist, and which leases etcd listed."""
-        self._data = data
-        prior_holds = {finding.hold for finding in data.prior_runs.findings}
-        keys = (key for prefix in data.prefixes for key in prefix.latest.keys)
-        self._holds = {key.hold for key in keys if key.hold in prior_holds}
-        self._listed = frozenset(data.sessions.listed)
+    def _may_have_recurred(self, lock: LockId) -> bool:
+        """Return whether the family has a finding or an undecided hold, or leaks sessions."""
+        family = family_of(lock)
+        stem = family.name.partition(b"#")[0]  # spares most names the regular expression
+        return any(
+            name.startswith(stem) and family_of(lock._replace(name=name)) == family
+            for name in self._doubtful_names
+        )
 
-    def __call__(self, finding: PriorFinding) -> bool:
-        """Return whether a finding has ended. False if the data to tell was not stored or read."""
-        if finding.hold is not None:
-            return finding.hold not in self._holds  # those that still exist in the latest keys
-        if not (self._data.sessions.was_listed and finding.leases):
+    @cached_property
+    def _doubtful_names(self) -> set[bytes]:
+        """The locks with a finding or a holder that is not proven healthy, or leaked sessions."""
+        reports = (
+            report
+            for report in self._reports
+            if report.has_finding
+            or not (report.is_released or report.verdict.kind is VerdictKind.HEALTHY)
+        )
+        skipped = self._data.cached.skipped if self._data.cached else ()
+        facts = (fact for verdict in self._other_findings for fact in verdict.evidence)
+        return {
+            *(lock.name for lock in expand_locks(reports)),
+            *(
+                queue_of_key(key, self._data.policy.recipes).name
+                for key, cached in skipped
+                if cached.verdict is not VerdictKind.HEALTHY
+            ),
+            *(name for fact in facts if isinstance(fact, SessionLeak) for name in fact.locks),
+        }
+
+    def _past_holds(self, lock: LockId) -> Iterator[PastHold]:
+        record = self._data.prior_runs.records.get(lock)
+        return iter(record.holds if record else ())
+
+    @cached_property
+    def _ends_by_family(self) -> dict[LockId, list[EndedHold]]:
+        ends: dict[LockId, list[EndedHold]] = defaultdict(list)
+        for report in self._reports:
+            if report.activity.ended:
+                ends[family_of(report.lock.id)] += report.activity.ended
+        return ends
+
+    @cached_property
+    def _locks_with_findings(self) -> set[LockId]:
+        return {report.lock.id for report in self._reports if report.has_finding}
+
+    @cached_property
+    def _expiring_locks(self) -> set[LockId]:
+        reports = self._reports
+        return {lock.lock.id for lock in reports if lock.verdict.kind is VerdictKind.EXPIRING}
+
+    @cached_property
+    def _existing_holds(self) -> set[Hold]:
+        """The holds of earlier findings that still exist."""
+        holds = {finding.hold for finding in self._earlier}
+        keys = (key for prefix in self._data.prefixes for key in prefix.latest.keys)
+        return {key.hold for key in keys if key.hold in holds}
+
+    def _have_leases_ended(self, finding: PriorFinding) -> bool:
+        """Return whether each lease of a finding is gone or overdue; False if that is unknown."""
+        sessions = self._data.sessions
+        if not (sessions.was_listed and finding.leases):
             return False
-        # A lease that etcd no longer lists is gone. The others must be gone or overdue by their
-        # samples.
-        return all(map(self._is_dead, self._listed.intersection(finding.leases)))
+        # A lease that etcd no longer lists is gone. The others need a sample.
+        return all(map(self._is_dead, set(finding.leases).intersection(sessions.listed)))
 
     def _is_dead(self, lease_id: LeaseId) -> bool:
-        """Return whether a lease was sampled, and is gone or overdue for a keepalive."""
         trace = self._data.traces.get(lease_id)
         return trace is not None and (trace.is_gone or is_overdue(trace))

@@ -79,6 +79,8 @@ class LeaseLists:
             self.first_listed_at.update(dict.fromkeys(new, listed.answered_at))
         else:
             self.at_start, self._first_list_at = listed.lease_ids, listed.answered_at
+            # Without any lease, no sample will follow.
+            self._first_count = None if new else KeylessCount(listed.answered_at, 0)
         self.has_first_list, self.has_second_list = True, self.has_first_list
         return new
 

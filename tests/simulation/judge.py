@@ -217,6 +217,7 @@ def claims(played: Played, run: Run) -> Iterator[tuple[Sentence, Claim]]:
         yield "changed", Claim(played, run, change)
     for finding in report.resolved:
         yield "ended", Claim(played, run, finding)
+    yield from (("fixed", Claim(played, run, found)) for found in report.resolved if found.is_fixed)
 
 
 def _lock_claims(played: Played, run: Run, lock: LockReport) -> Iterator[tuple[Sentence, Claim]]:

@@ -15,7 +15,7 @@ from tests.simulation.predicates.reasons import REASON
 from tests.simulation.predicates.registry import PREDICATES, Sentence
 from tests.support.factories.kinds import EVIDENCE_KINDS
 
-LINES = {"holder", "held since", "ended", "changed", "keyless leases", CachedLocks, REASON}
+LINES = {"holder", "held since", "ended", "fixed", "changed", "keyless leases", CachedLocks, REASON}
 """Statements outside of verdicts, such as holders, cached locks and resolved findings."""
 
 

@@ -16,6 +16,7 @@ from lockdoctor.evidence.cluster_changes import (
 from lockdoctor.evidence.coverage import Part
 from lockdoctor.evidence.holds import KeptOut, MovesByExpiry
 from lockdoctor.evidence.queue import HandedOver
+from lockdoctor.model.hold_lengths import family_pattern
 from lockdoctor.model.verdict import Advice, Confidence, VerdictKind
 from tests.simulation.predicates.leases import ran_out
 from tests.simulation.predicates.locks import wait_cycle
@@ -226,6 +227,30 @@ def _ended(claim: Claim) -> bool | None:
     return not any(
         truth.leases[lease_id].lives_at(claim.run.ended_at) for lease_id in finding.leases
     )
+
+
+@holds("fixed")
+def _fixed(claim: Claim) -> bool | None:
+    """Check that clients released that many later holds of the family, and none is an old leak."""
+    finding, truth, now = claim.said, claim.truth, claim.run.ended_at + NEAR_S
+    family = family_pattern(finding.lock.name)
+    lives = [life for life in truth.lives if family_pattern(life.queue or life.key) == family]
+    reported = next(life for life in lives if (life.key, life.create_revision) == finding.hold)
+    released = sum(
+        life.end in {End.DELETED, End.REVOKED} and life.held_from <= life.ended_at
+        for life in lives
+        if life.created_at > reported.created_at and reported.ended_at <= life.ended_at <= now
+    )
+    # A hold that leaked within a limit, or within the usual length, cannot be told from a job.
+    leaked = (
+        life for life in lives if max(life.forgotten_at, life.held_from) < now < life.ended_at
+    )
+    cleared = {
+        lock.lock.holder.key
+        for lock in claim.run.report.all_locks
+        if lock.lock.holder and lock.verdict.kind is VerdictKind.HEALTHY
+    }
+    return 0 < finding.releases <= released and all(life.key in cleared for life in leaked)
 
 
 def _lease_ended(claim: Claim) -> bool | None:

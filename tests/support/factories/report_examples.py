@@ -34,7 +34,7 @@ from lockdoctor.inference.holds import HoldAge
 from lockdoctor.inference.queue_activity import QueueActivity
 from lockdoctor.locks.leases import LeaseId, LeaseNotFound, Sample
 from lockdoctor.locks.locks import Kind, LockId, Recipe
-from lockdoctor.model.prior_runs import PriorFinding
+from lockdoctor.model.prior_runs import ResolvedFinding
 from lockdoctor.model.verdict import (
     Accepted,
     Advice,
@@ -299,12 +299,13 @@ def a_later_run() -> Report:
         a_healthy_lock(),
         past_runs=12,
         resolved=(
-            PriorFinding(
+            ResolvedFinding(
                 kind=VerdictKind.LEAKED_LOCK,
                 lock=LockId(b"/my-lock/[red]mail[/red]", Recipe.GO_MUTEX),
                 since_at=NOON - 3600.0,
                 runs=12,
+                force_released_at=NOON - 60.0,
             ),
-            PriorFinding(kind=VerdictKind.LEAKED_SESSION, lock=None, since_at=NOON, runs=1),
+            ResolvedFinding(kind=VerdictKind.LEAKED_SESSION, lock=None, since_at=NOON, runs=1),
         ),
     )

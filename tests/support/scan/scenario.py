@@ -41,7 +41,7 @@ class Scenario:
     def run(self, request=SCAN, after_s=0.0):
         """Let time pass, then scan or check."""
         self.clock.advance(after_s)
-        with self._open_history() as history:
+        with self.open_history() as history:
             return run(scan(request, ScanEnvironment(self.cluster, self.clock, history=history)))
 
     def serve(self, for_s, request=CHECK, *, has_history=True):
@@ -49,7 +49,7 @@ class Scenario:
         stop = StopRequest()
         self.later(for_s, stop.end_sampling)
         request = replace(request, mode=ScanMode.SCAN, uses_verdict_cache=False)
-        opener = self._open_history if has_history else nullcontext
+        opener = self.open_history if has_history else nullcontext
 
         async def collect():
             states = scan_continuously(self.cluster, self.clock, request, stop, opener)
@@ -57,7 +57,8 @@ class Scenario:
 
         return run(collect())
 
-    def _open_history(self):
+    def open_history(self):
+        """Open the history, as a run that begins now does."""
         now = self.clock.now()
         return open_history(self._history, ClockAnchor(wall_at=now, boot_id="boot", steady_at=now))
 

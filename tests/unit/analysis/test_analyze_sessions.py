@@ -303,7 +303,7 @@ def test_session_sampled_between_unlock_and_close_is_not_growth() -> None:
 def ended(finding: PriorFinding, data: ScanData) -> bool:
     """Return whether a finding of the previous run is resolved in this one."""
     prior_runs = replace(NO_PRIOR_RUNS, findings=(finding,))
-    return analyze(replace(data, loaded_prior_runs=prior_runs)).resolved == (finding,)
+    return bool(analyze(replace(data, loaded_prior_runs=prior_runs)).resolved)
 
 
 def test_lock_finding_resolves_when_its_hold_is_gone() -> None:

@@ -1,4 +1,4 @@
-"""Findings that persist from prior runs, and findings that have resolved."""
+"""Findings that persist from prior runs."""
 
 from __future__ import annotations
 
@@ -77,15 +77,6 @@ def test_finding_is_identified_by_its_hold_or_its_leases() -> None:
     )
 
 
-def test_finding_resolves_only_if_it_ended_and_its_lock_has_no_finding() -> None:
-    worse = a_lock_report(None, a_verdict(VerdictKind.LEAKED_LOCK))
-    recurring = recurring_from(a_prior_finding(VerdictKind.SUSPECTED_LEAK), a_prior_session_leak(1))
-
-    assert recurring.select_resolved((), lambda _: True) == recurring.prior_runs.findings
-    assert recurring.select_resolved((), lambda _: False) == ()
-    assert recurring.select_resolved({worse.lock.id}, lambda _: True) == (a_prior_session_leak(1),)
-
-
 def test_duration_is_added_only_to_findings_and_is_never_negative() -> None:
     """The clock may have been set back."""
     healthy = a_verdict(VerdictKind.HEALTHY)
@@ -94,12 +85,3 @@ def test_duration_is_added_only_to_findings_and_is_never_negative() -> None:
 
     assert recurring_from(before).add_duration(healthy, a_lock_report(None, healthy)) == healthy
     assert SeenInEarlierRuns(runs=3, for_s=0.0, since_at=1000.5) in evidence(later)
-
-
-def test_findings_resolve_independently() -> None:
-    healthy = a_lock_report(None, a_verdict(VerdictKind.HEALTHY))
-    recurring = recurring_from(a_prior_finding(), a_prior_session_leak(1))
-
-    assert recurring.select_resolved([healthy], lambda finding: finding.lock is None) == (
-        a_prior_session_leak(1),
-    )

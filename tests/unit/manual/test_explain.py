@@ -97,6 +97,7 @@ def test_severities_confidences_and_synonyms_are_explained(capsys):
         *words,
         *SYNONYMS,
         "NOTE",
+        "ENDED",
         "FIXED",
         "PARTIAL",
         "Held:",
