@@ -54,8 +54,8 @@ def check_batch(seeds: range) -> Tally:
     tally = check_worlds(seeds)
     for seed in seeds:
         if seed % WATCH_EVERY == 0:
-            tally.merge(check_continuous_scan(world(seed)))
             tally.merge(check_stored_holds(world(seed)))
+            tally.merge(check_continuous_scan(world(seed), as_serve=bool(seed // WATCH_EVERY % 2)))
     return tally
 
 

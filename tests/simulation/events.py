@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import tempfile
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 from typing import TypeAlias
 from unittest import mock
@@ -13,15 +14,17 @@ from msgspec.structs import replace
 
 from lockdoctor.analysis.live_events import EventKind, LockEvent
 from lockdoctor.analysis.report import Report
+from lockdoctor.analysis.scan_data import ScanData
 from lockdoctor.errors import ClusterUnreachableError
 from lockdoctor.history.sqlite_store import SqliteHistory, open_history
 from lockdoctor.inference.watch_events import WatchEvent
-from lockdoctor.interfaces import StopRequest
+from lockdoctor.interfaces import History, StopRequest
 from lockdoctor.locks.locks import KeySnapshot
 from lockdoctor.locks.recipes.plain_keys import MayMatter
 from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.scan import continuous_scan
 from lockdoctor.scan.continuous_scan import scan_continuously
+from lockdoctor.scan.history_access import RunHistory
 from lockdoctor.scan.request import ScanMode
 from tests.simulation.endings import ended_when_due, read_past_holds, was_released
 from tests.simulation.judge import Tally
@@ -33,6 +36,7 @@ from tests.support.fakes import cluster as fakes
 from tests.support.fakes.cluster import FakeClock
 
 WATCHED_S = 60.0
+SERVED_S, INTERVAL_S = 100.0, 30.0
 SEEN_WITHIN_S = 3.0
 """Maximum delay of an event. The end of a hold has to wait for a lease request."""
 NEAR_S = 0.55
@@ -75,21 +79,41 @@ class WatchedCluster(PlayedCluster):
         return answer
 
 
-def check_continuous_scan(world: World) -> Tally:
-    """Scan the start of a world continuously, and check every report and event."""
+def check_continuous_scan(world: World, *, as_serve: bool = False) -> Tally:
+    """
+    Scan the start of a world continuously, and check every report and event.
+
+    Args:
+        as_serve: Alert and keep a history, over several intervals that are shorter than real ones.
+    """
     played, tally = Played(world, world.lived()), Tally(watches=1)
     look = RunSpec(0.0, window_s=1.0)
     # Use one prefix, so that all keys in a report are from the same moment.
     request = replace(request_of(world, look), prefixes=(PREFIX,))
+    request = replace(request, policy=replace(request.policy, is_alerting=as_serve))
+    watched_s = SERVED_S if as_serve else WATCHED_S
 
-    async def scan_and_check() -> None:
+    stored: list[Run] = []
+    store = RunHistory.record
+
+    def note_stored(history: RunHistory, data: ScanData, report: Report) -> Report:
+        """Keep each interval's own report, which later ones may cite as an earlier run."""
+        stored.append(Run(look, world.limits[0], report.started_at, request))
+        stored[-1].report, stored[-1].keys_read_at = report, [report.started_at, report.ended_at]
+        return store(history, data, report)
+
+    async def scan_and_check(history: Path) -> None:
+        def open_own_history() -> AbstractContextManager[History | None]:
+            anchor = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
+            return open_history(history, anchor) if as_serve else nullcontext()
+
         clock, stop = FakeClock(played.truth.began_at), StopRequest()
         cluster = WatchedCluster(clock, played.truth)
         await clock.sleep(START - clock.now())
         deny(played, cluster)
-        cluster.at(START + WATCHED_S, stop.end_sampling)
+        cluster.at(START + watched_s, stop.end_sampling)
         last: Report | None = None
-        async for live_state in scan_continuously(cluster, clock, request, stop):
+        async for live_state in scan_continuously(cluster, clock, request, stop, open_own_history):
             for event in live_state.events:
                 is_true = _is_true(event, played.truth)
                 tally.add_answer(str(event.kind), event, is_true=is_true)
@@ -97,11 +121,17 @@ def check_continuous_scan(world: World) -> Tally:
                 last = live_state.report
                 run = Run(look, world.limits[0], last.started_at, request)
                 run.report, run.keys_read_at = last, [last.started_at, cluster.keys_at]
-                played.runs = [run]
+                played.runs = [*(old for old in stored if old.ended_at < run.ended_at - 1e-3), run]
                 tally.add_report(played, run)  # now, before later samples extend the traces
 
-    with mock.patch.object(fakes, "POLL_S", 0.5):
-        asyncio.run(scan_and_check())
+    interval_s = INTERVAL_S if as_serve else continuous_scan.RUN_DURATION_S
+    with (
+        mock.patch.object(fakes, "POLL_S", 0.5),
+        mock.patch.object(continuous_scan, "RUN_DURATION_S", interval_s),
+        mock.patch.object(RunHistory, "record", note_stored),
+        tempfile.TemporaryDirectory() as directory,
+    ):
+        asyncio.run(scan_and_check(Path(directory) / "history"))
     return tally
 
 

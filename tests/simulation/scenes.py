@@ -8,6 +8,7 @@ from tests.simulation.clients.layouts import Layout
 from tests.simulation.clients.locking import (
     Crash,
     Deadlock,
+    DeadQueue,
     Job,
     Leak,
     Nested,
@@ -28,6 +29,8 @@ from tests.simulation.world import Fault, Limits, RunSpec, World
 CHECKS = (RunSpec(40.5), RunSpec(140.5), RunSpec(260.5))
 LIMITED = (Limits(max_hold_s=60.0),)
 SCAN = (RunSpec(5.5, window_s=45.0), *CHECKS[1:])
+RESCANS = (RunSpec(5.5, window_s=20.0), RunSpec(70.5, window_s=20.0), *CHECKS[1:])
+SHORT_LIMIT = (Limits(max_hold_s=10.0),)
 
 _LEADERS = tuple(Fault("leader", at_s) for at_s in range(17, 260, 11))
 
@@ -142,6 +145,17 @@ SCENES: dict[str, World] = {
         (Leak(),),
         (*CHECKS[:2], RunSpec(200.5, clock_s=-864_000.0, boot=1), RunSpec(260.5)),
         LIMITED,
+    ),
+    "a leak that a restart ends, and healthy workers after it": World(
+        (Crash(after_s=30.0), Workers(from_s=50.0, job_s=1.0, rest_s=0.5)), RESCANS, SHORT_LIMIT
+    ),
+    "a leak that returns after a restart": World(
+        (Crash(after_s=30.0), Workers(from_s=46.0, job_s=1.0), Leak(from_s=55.0)),
+        RESCANS,
+        SHORT_LIMIT,
+    ),
+    "waiters that are not kept alive": World(
+        (Job(job_s=400.0), DeadQueue(from_s=2.0, count=70)), SCAN, (Limits(max_hold_s=900.0),)
     ),
     "two sessions that wait for each other": World((Deadlock(),), SCAN, LIMITED),
 }

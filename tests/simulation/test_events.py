@@ -30,3 +30,21 @@ def test_holds_that_serve_records_across_its_intervals_are_true() -> None:
 
     assert [false for tally in tallies for false in tally.first_false] == []
     assert sum(tally.checked["stored length"] for tally in tallies) > 5
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("name", "statement"),
+    [
+        ("the per-request leak", "SessionLeak"),
+        ("autoscaling", "keyless leases"),
+        ("a leak that a restart ends, and healthy workers after it", "fixed"),
+        ("a leak that returns after a restart", "ended"),
+        ("waiters that are not kept alive", "WaitersNotRenewed"),
+    ],
+)
+def test_serve_has_no_false_statement_across_its_intervals(name: str, statement: str) -> None:
+    tally = check_continuous_scan(SCENES[name], as_serve=True)
+
+    assert tally.first_false == []
+    assert tally.checked[statement]

@@ -25,6 +25,8 @@ def test_scene_has_no_false_statement_or_unsafe_target(name: str) -> None:
         ("the per-request leak, followed up", "SamplesReused"),
         ("the reference leak, followed up", "SamplesReused"),
         ("the per-request leak", "GaveUpEarlier"),
+        ("a leak that a restart ends, and healthy workers after it", "fixed"),
+        ("waiters that are not kept alive", "WaitersNotRenewed"),
         ("locks with ever new names", "LocksPileUp"),
         ("a new name for each short job", "SimilarReleased"),
         ("one address that is registered again and again", "RegisteredRepeatedly"),

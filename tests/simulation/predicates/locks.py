@@ -70,7 +70,8 @@ def _seen_in_earlier_runs(claim: Claim) -> bool | None:
     earlier = [r for r in runs[: runs.index(claim.run)] if r.judged_by == claim.run.judged_by]
     before = earlier[-(evidence.runs - 1) :] if evidence.runs > 1 else []
     assert verdict is not None
-    any_key = verdict.kind is VerdictKind.BLOCKED_QUEUE  # it names a waiter, and those come and go
+    # These name a waiter, and waiters come and go.
+    any_key = verdict.kind in {VerdictKind.BLOCKED_QUEUE, VerdictKind.EXPIRING_WAITERS}
     return (
         len(before) == evidence.runs - 1
         and all(
