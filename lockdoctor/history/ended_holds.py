@@ -49,6 +49,7 @@ def find_missing_holds(writer: RunWriter, last_run_id: int, run: RunRecord) -> I
         return
     # The leases that existed when the run first read the keys, or later.
     live_leases = {NO_LEASE, *(seen.lease_id for seen in run.holds)}
+    live_leases.update(key.lease_id for key, _ in (run.cached.skipped if run.cached else ()))
     live_leases.update(run.listed.lease_ids if run.listed else ())
     quiet = writer.run_sql("no_expiry_since", state=run.expiries_after).fetchone()
     runs, timeline = _EarlierRuns(writer), writer.timeline

@@ -22,7 +22,7 @@ from tests.support.go_programs import NoGoError, build
 
 CHECKS_MIN = (0, 5, 16, 65)
 """When cron runs `check`: before and after the 10m of a blocking lock and the 1h of a suspect."""
-EARLIER_JOBS = 2
+EARLIER_JOBS = 3
 """How many jobs the job-queue and cron-job programs finish."""
 READY_TIMEOUT_S = 60
 STAGGER_S = 0.6
@@ -116,10 +116,7 @@ def scan_continuously(
     Returns:
         The result of each command by its key, and that of each check by its time, such as "16m".
     """
-    with (
-        bench.etcd(own=case.own_etcd) as endpoint,
-        bench.program(case.program, endpoint, case.name) as fast_forward,
-    ):
+    with bench.etcd(own=case.own_etcd) as endpoint, contextlib.ExitStack() as running:
 
         def new_machine() -> Machine:
             home = bench.new_directory()
@@ -129,6 +126,9 @@ def scan_continuously(
             return Machine(bench.launcher, endpoint, home)
 
         cron, check = new_machine(), ("check", "--prefix", case.name)
+        if case.earlier_jobs_min:
+            cron.run(*check)  # a job that began before the history sets no example
+        fast_forward = running.enter_context(bench.program(case.program, endpoint, case.name))
         for _ in range(EARLIER_JOBS if case.earlier_jobs_min else 0):
             cron.run(*check)
             cron.minutes += case.earlier_jobs_min

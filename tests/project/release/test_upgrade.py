@@ -49,6 +49,18 @@ def test_history_of_each_release_is_read_and_migrated(
     assert "/my-lock/orders" in printed(capsys, "history", "export", "--history", str(path))
 
 
+def test_hold_lengths_of_earlier_releases_are_listed_with_an_unknown_ending(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """They counted expiries too, so their lengths must teach nothing."""
+    path = Path(shutil.copy(FILES / "0.4.0" / "history.sqlite3", tmp_path))
+    lines = printed(capsys, "history", "export", "--history", str(path)).splitlines()
+    usual = [record for record in map(json.loads, lines) if record["record"] == "usual-hold"]
+
+    assert usual
+    assert {record["ending"] for record in usual} == {"unknown"}
+
+
 @pytest.mark.parametrize("release", RELEASED)
 def test_journal_of_each_release_is_read(release: str, capsys: pytest.CaptureFixture[str]) -> None:
     path = str(FILES / release / "journal.jsonl")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import random
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -12,6 +13,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from lockdoctor.evidence.queue import Ending
 from lockdoctor.history.sqlite_store import SqliteHistory, open_history
 from lockdoctor.interfaces import StopRequest
 from lockdoctor.locks.leases import LeaseId
@@ -163,7 +165,13 @@ class Scanners:
         else:
             request = replace(request, window_s=20.0 if kind == "scan" else 0.0)
             with self.opened() as history:
-                await scan(request, ScanEnvironment(self.cluster, self.clock, history=history))
+                counter = self.cluster.read_expiry_state if kind == "check" else None
+                await scan(
+                    request,
+                    ScanEnvironment(
+                        self.cluster, self.clock, history=history, read_expiry_state=counter
+                    ),
+                )
         self.runs.append((began_at, self.clock.now(), prefix))
 
     def load_prior_runs(self) -> PriorRuns:
@@ -212,7 +220,7 @@ def test_hold_statistics_never_claim_more_than_ground_truth(
     first_at, last_at = scanners.runs[0][0], scanners.runs[-1][0]
 
     assert len(cluster.ended) > 100
-    assert sum(stats.released for stats in prior.records.values()) > 10
+    assert sum(stats.released for stats in prior.records.values()) > 5
     for name in NAMES:
         family = [ended for ended in cluster.ended if FAMILIES[ended.name] == FAMILIES[name]]
         freed = [ended for ended in family if not ended.has_expired and ended.until > first_at]
@@ -225,6 +233,10 @@ def test_hold_statistics_never_claim_more_than_ground_truth(
         assert record.released <= len(freed)
         assert record.hours <= len({ended.until // 3600 for ended in freed})
         assert record.longest_s > max([0.0, *(true_s(ended, first_at) for ended in seen)]) - SLACK_S
+        for past in record.holds:
+            (truth,) = (ended for ended in family if ended.hold == past.hold)
+            assert past.ending is not (Ending.RELEASED if truth.has_expired else Ending.EXPIRED)
+            assert past.at_least_s <= truth.until - truth.since <= (past.at_most_s or math.inf)
     assert all(since_at >= cluster.wanted[hold] for hold, since_at in prior.blocking_since.items())
 
 

@@ -72,8 +72,8 @@ func lockPerOrder(prefix string) func() {
 	return workers
 }
 
-// jobs has workers that take turns on a lock. Each fast-forward ends one job, until two have
-// ended. The third is still running when the test ends.
+// jobs has workers that take turns on a lock. Each fast-forward ends one job, until three have
+// ended. The fourth is still running when the test ends.
 func jobs(name string, workers int) func() {
 	started, end := make(chan struct{}), make(chan struct{})
 	loop(workers, func() func() {
@@ -92,7 +92,7 @@ func jobs(name string, workers int) func() {
 	waitForNextJob()
 	ended := 0
 	return func() {
-		if ended < 2 {
+		if ended < 3 {
 			ended++
 			end <- struct{}{}
 			waitForNextJob()
