@@ -402,7 +402,7 @@ def _code_lines(report: Report) -> Iterator[HolderLine]:
     for finding, answer in _find_code_answers(report):
         key = (answer.file, answer.function) if isinstance(answer, LeakingCode) else answer
         groups.setdefault(key, []).append((finding, answer))
-    needs_subjects = len(groups) > 1 or len(_locks_of_interest(report)) > 1
+    needs_subjects = len(groups) > 1 or bool(groups and _locks_of_interest(report)[1:])
     # Leaks first: they are the lines that somebody can act on.
     ranked = sorted(groups.values(), key=lambda group: _rank_answer(group[0][1]))
     for group in ranked[:MAX_CODE_LINES]:

@@ -121,6 +121,13 @@ def test_check_imports_no_unused_modules() -> None:
     assert not unused & modules
 
 
+def test_scan_and_show_import_the_linter_only_for_source() -> None:
+    modules = loaded(*([command, "/my-lock/", *UNREACHABLE] for command in ("scan", "show")))
+
+    assert "lockdoctor.show.runner" in modules
+    assert "lockdoctor.lint" not in modules
+
+
 def test_version_does_not_import_typer() -> None:
     """Scripts may check the version before every call."""
     command = [sys.executable, "-X", "importtime", "-m", "lockdoctor", "--version"]
