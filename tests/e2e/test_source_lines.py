@@ -64,6 +64,14 @@ def outcomes(scanned):
     }
 
 
+def list_likely_leaks(scanned):
+    return [
+        lock["name"]
+        for lock in scanned.document["locks"]
+        if any(verdict["confidence"] == "likely" for verdict in lock["verdicts"])
+    ]
+
+
 def test_each_lock_of_one_process_is_traced_to_its_own_function(server, tmp_path):
     source = SOURCES / "tenants"
     edited = shutil.copytree(source, tmp_path / "edited")
@@ -90,12 +98,7 @@ def test_each_lock_of_one_process_is_traced_to_its_own_function(server, tmp_path
     }
     assert answers(both)["tenant-a"]["line"] == line_of(source / "main.go", "// leakTenant")
     assert answers(both)["leader"]["may_be_for_life"]
-    likely = [
-        lock["name"]
-        for lock in both.document["locks"]
-        if any(verdict["confidence"] == "likely" for verdict in lock["verdicts"])
-    ]
-    assert likely == ["/app/reserve"]
+    assert list_likely_leaks(both) == []  # three functions could have leaked the keyless sessions
     assert f"main.go:{line_of(source / 'main.go', 'job() // withLock')}) is still running" in job
     assert "Fix:" not in job
 
@@ -107,6 +110,16 @@ def test_each_lock_of_one_process_is_traced_to_its_own_function(server, tmp_path
     assert (candidates["tenant-a"], candidates["job"]) == (["leakTenant"], [])
     for scanned in mismatches:
         assert set(outcomes(scanned).values()) == {"other-source"}
+
+
+def test_only_the_call_that_leaked_other_sessions_makes_its_lock_a_likely_leak(server, monkeypatch):
+    monkeypatch.setenv("GODEBUG", "tracebackancestors=1")
+    with running("tenants", server, locks=6) as flags:
+        scanned = scan(server.endpoint, b"/app/", *flags, f"--source={SOURCES / 'tenants'}")
+
+    assert list_likely_leaks(scanned) == ["/app/reserve"]
+    assert answers(scanned)["reserve"]["other_sessions"] == 2
+    assert outcomes(scanned)["job"] == ("still-running", "withLock")
 
 
 def test_sessions_that_outlive_their_function_on_purpose_are_never_blamed(server):
