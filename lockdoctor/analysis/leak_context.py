@@ -1,14 +1,14 @@
 """
 Add to each possible leak the facts that only the whole run knows: its family's, and its sessions'.
 
-They change the advice, never the verdict. Each is about the lock's own program, so that another
+Each is about the lock's own program, so that another
 program in the cluster changes nothing.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
@@ -22,38 +22,38 @@ from lockdoctor.model.verdict import VerdictKind
 
 
 def add_leak_context(
-    reports: Sequence[LockReport], sessions: Iterable[SessionContext], prior_runs: PriorRuns
+    reports: Sequence[LockReport], session_leaks: Collection[bytes]
 ) -> Iterator[LockReport]:
     """Yield the reports, with `family_releases` and `leaks_sessions` set on those of leaks."""
     releases: Counter[LockId] = Counter()
     for report in reports:
         if report.activity.releases and report.verdict.kind is VerdictKind.HEALTHY:
             releases[family_of(report.lock.id)] += report.activity.releases
-    left_open = _count_sessions_left_open(sessions, prior_runs)
     for report in reports:
         # The locks that share a report can be of different families. A finding never shares one.
-        if report.leak is None or report.equivalents or not (releases or left_open):
+        if report.leak is None or report.equivalents or not (releases or session_leaks):
             yield report
         else:
             yield replace(
                 report,
                 family_releases=releases[family_of(report.lock.id)],
-                leaks_sessions=left_open[report.lock.name] >= MIN_NEW_SESSIONS,
+                leaks_sessions=report.lock.name in session_leaks,
             )
 
 
-def _count_sessions_left_open(
+def find_locks_that_leak_sessions(
     sessions: Iterable[SessionContext], prior_runs: PriorRuns
-) -> Counter[bytes]:
+) -> frozenset[bytes]:
     """
-    Count, per lock name, the new sessions that gave up waiting and are still kept alive.
+    Return the names of the locks on which several new sessions gave up, and are still kept alive.
 
     Old sessions do not count: a standby keeps one open, and tries again with it.
     """
     new = {lease for listing in prior_runs.listings for lease in listing.new}
-    return Counter(
+    left_open = Counter(
         session.gave_up_on
         for session in sessions
         if session.gave_up_on is not None and session.is_idle
         if session.is_new or session.trace.lease_id in new
     )
+    return frozenset(name for name, count in left_open.items() if count >= MIN_NEW_SESSIONS)

@@ -73,14 +73,15 @@ SELDOM: frozenset[Sentence] = frozenset(
         UndeterminedReason.NO_LEASE,
         UndeterminedReason.BLOCKED_BY_OTHER_KIND,
         keys.LeasesLeftBehind,
+        held.EndingsUnknown,
     }
 )
 """
 Statements that are too rare in random worlds to require a minimum count.
 
 They need a key of a likely or configured kind that has no lease or lies under a lock's name, or a
-key with hundreds of leases. The simulation checks them when they occur; tests/unit/analysis and a
-fixed scene produce them on purpose.
+key with hundreds of leases, or hours of checks. The simulation checks them when they occur; unit
+tests and a fixed scene produce them on purpose.
 """
 
 ASKS_ONLY: frozenset[Sentence] = frozenset(

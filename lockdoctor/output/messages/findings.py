@@ -12,6 +12,7 @@ from lockdoctor.evidence import Evidence
 from lockdoctor.evidence.code import LeakingCode
 from lockdoctor.evidence.holds import (
     EarlierHolds,
+    EndingsUnknown,
     FarBeyondPast,
     FreedBefore,
     KeptOut,
@@ -94,6 +95,7 @@ _REASONS = {VerdictKind.EXPIRING_WAITERS: "they expire in the queue, and cannot 
 
 _CAVEAT_EVIDENCE = (
     FreedBefore,
+    EndingsUnknown,
     HolderWaits,
     ForeignHolder,
     OtherLeaseNamed,

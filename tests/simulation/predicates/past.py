@@ -9,7 +9,7 @@ from typing import NamedTuple
 from lockdoctor.evidence import holds as held
 from lockdoctor.evidence import renewals
 from lockdoctor.evidence.holds import UnreadReason
-from tests.simulation.predicates.reasons import SIMILAR, longest_released_s
+from tests.simulation.predicates.reasons import SIMILAR, longest_released_s, without_ids
 from tests.simulation.predicates.registry import NEAR_S, Claim, holds
 from tests.simulation.truth import End, KeyLife
 
@@ -122,6 +122,17 @@ def _wanted_s(claim: Claim) -> float:
 @holds(held.ReleasedAfter)
 def _released_after(claim: Claim) -> bool | None:
     return longest_released_s(claim) >= claim.said.longest_s - NEAR_S
+
+
+@holds(held.EndingsUnknown)
+def _endings_unknown(claim: Claim) -> bool | None:
+    """Check that the family had that many holds of at least half this one's proven age."""
+    ended = (life for life in claim.truth.lives if life.queue and life.ended_at <= claim.at)
+    return claim.said.holds <= sum(
+        2 * (life.ended_at - life.held_from) >= claim.lock.held_s
+        for life in ended
+        if without_ids(life.queue) == without_ids(claim.name)
+    )
 
 
 @holds(held.WarnsAfter)

@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.analysis.live_events import EventKind
-from lockdoctor.evidence.holds import EarlierHolds, PastUnread
+from lockdoctor.evidence.holds import EarlierHolds, EndingsUnknown, PastUnread
 from lockdoctor.evidence.queue import Ending, HandedOver
 from lockdoctor.history.reader import open_reader
 from lockdoctor.history.sqlite_store import open_history
@@ -190,6 +190,45 @@ def test_check_tells_close_from_a_crash_by_the_count_of_expiries(site, end, endi
     site.check()
 
     assert [past.ending.value for past in site.record().holds] == [ending]
+
+
+def run_jobs(site, times, *, with_crashes=False):
+    """Let checks see some jobs of 30m, each followed by a free lock. Then start another."""
+    site.check()
+    for _ in range(times):
+        job(site.cluster, 32 * 60)
+        if with_crashes:  # of another service
+            site.cluster.at(site.cluster.now + 31 * 60, partial(site.cluster.grant, 5))
+        for after_s in (300, 1500, 300, 300):
+            site.check(after_s=after_s)
+    leak(site.cluster)
+
+
+@pytest.mark.parametrize("with_crashes", [False, True])
+def test_warning_says_when_other_expiries_kept_check_from_learning(site, with_crashes):
+    run_jobs(site, 3, with_crashes=with_crashes)
+    leak(site.cluster)  # a waiter
+    report = [site.check() for _ in range(4)][-1]
+
+    assert [EndingsUnknown(3) in finding.evidence for finding in report.findings] == (
+        [True] * with_crashes
+    )
+
+
+@pytest.mark.parametrize("closes", [True, False])
+def test_usual_length_excuses_no_hold_whose_waiters_leak_sessions(site, closes):
+    def give_up():
+        lease_id = site.cluster.session(60)
+        site.cluster.delete(lock(site.cluster, NAME, lease_id))
+        if closes:
+            site.cluster.revoke(lease_id)
+
+    run_jobs(site, 3)
+    for second in range(10, 1500, 60):
+        site.cluster.at(site.cluster.now + second, give_up)
+    report = [site.check() for _ in range(5)][-1]
+
+    assert [each.has_finding for each in report.all_locks] == [not closes]
 
 
 def test_check_searches_old_revisions_only_for_waiters_that_gave_up(site):
