@@ -256,7 +256,7 @@ def measure(seeds: Iterable[int]) -> dict[Setup, Alarms]:
         holds = observe(lock, random)
         if all(seen.first_warning > seen.last for seen in holds):
             continue
-        leaks = [seen for seen in holds if _is_lasting_leak(seen.use)]
+        leaks = [seen for seen in holds if is_lasting_leak(seen.use)]
         leak = random.choice(leaks) if leaks else None
         for setup, alarms in results.items():
             warned_at = predict(lock, holds, setup).warned_at
@@ -271,7 +271,7 @@ def measure(seeds: Iterable[int]) -> dict[Setup, Alarms]:
     return results
 
 
-def _is_lasting_leak(use: Use) -> bool:
+def is_lasting_leak(use: Use) -> bool:
     return (
         use.work.is_leak and use.start > WEEK_S and min(use.end, SPAN_S) - use.start > LONG_LEAK_S
     )
