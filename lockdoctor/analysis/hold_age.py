@@ -100,20 +100,12 @@ class HoldAgeCalculator:
         at_least_s, at_most_s = hold_age_bounds(times, prior_runs)
         if was_seen_waiting(lock.holder.hold, prior_runs):
             # The key is older than the hold, so estimates from its creation would be too high.
-            return HoldAge(
-                at_least_s=at_least_s, at_most_s=at_most_s, key_age_at_least_s=at_least_s
-            )
+            return HoldAge(at_least_s=at_least_s, at_most_s=at_most_s)
         # Some recipes store the client's own timestamp in the key or its value.
         written_at = self.data.policy.recipes.definition_of(lock.recipe).written_at(lock.holder)
-        key_age_s = (
-            min_key_age_s(times, prior_runs)
-            if held_throughout
-            else self.measure_key_age_s(lock.holder, lock)
-        )
         return HoldAge(
             at_least_s=at_least_s,
             at_most_s=at_most_s,
-            key_age_at_least_s=key_age_s,
             # A guess, not a bound: the revisions since the key's creation, at the current write
             # rate.
             estimated_s=self.write_rate.age_s(lock.holder.create_revision),

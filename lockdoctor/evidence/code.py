@@ -91,9 +91,6 @@ class LeakingCode(Evidence, frozen=True, tag="leaking-code"):
     def sentence(self) -> str:
         return f"Code: {self.describe()} {safe(self.fix)}".rstrip()
 
-    def clause(self) -> str:
-        return f"left open at {safe(self.file)}:{self.line}"
-
 
 class StillRunning(Evidence, frozen=True, tag="still-running"):
     """The function that created the session has not returned. It may be working or hung."""

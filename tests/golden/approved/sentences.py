@@ -8,10 +8,10 @@ from lockdoctor.analysis.findings import Finding
 from lockdoctor.locks.locks import LockId
 from lockdoctor.model.verdict import Advice, WatchLonger
 from lockdoctor.output.messages.finding_commands import suggest_commands
+from lockdoctor.output.messages.findings import finding_headline
 from lockdoctor.output.messages.process_details import describe_counters, process_lines
 from lockdoctor.output.messages.remedies import RELEASE_ADVICE, remedy_text
 from lockdoctor.output.messages.suggested_commands import role_commands
-from lockdoctor.output.messages.summary import summarize_outcome
 from lockdoctor.output.status import STATUS_KINDS
 from lockdoctor.remediation.messages import (
     describe_action_result,
@@ -40,6 +40,12 @@ def evidence() -> Iterator[str]:
         clause = item.clause()
         if clause is not None:
             yield f"    in a headline: {clause}"
+
+
+def headlines() -> Iterator[str]:
+    for title, report in HEADLINES.items():
+        if report.located_findings:
+            yield f"{title}: {finding_headline(report.located_findings[0], report)}"
 
 
 def statuses() -> Iterator[str]:
@@ -129,9 +135,7 @@ def _page(lines: Callable[[], Iterable[str]]) -> Callable[[], str]:
 
 PAGES = {
     "sentences/evidence": _page(evidence),
-    "sentences/headlines": _page(
-        lambda: (f"{title}: {summarize_outcome(report)}" for title, report in HEADLINES.items())
-    ),
+    "sentences/headlines": _page(headlines),
     "sentences/statuses": _page(statuses),
     "sentences/refusals": _page(
         lambda: (f"{type(reason).__name__}: {format_refusal_reason(reason)}" for reason in REASONS)

@@ -110,7 +110,6 @@ def test_context_of_an_unchanged_contended_lock_has_age_wait_and_renewals() -> N
     assert (context.lease.trace.lease_id, context.hold.renewals) == (LEASE, 2)
     assert context.hold.age == HoldAge(
         at_least_s=45.0,
-        key_age_at_least_s=45.0,
         estimated_s=990 / REVISIONS_PER_S,
     )
     assert context.queue.waited_s == (45.0,)
@@ -213,7 +212,7 @@ def test_age_estimate_uses_the_response_times_of_both_key_reads() -> None:
     age = context_of(data).hold.age
     assert age is not None
     assert age.estimated_s == 990 / REVISIONS_PER_S
-    assert (age.at_least_s, age.key_age_at_least_s) == (40.0, 40.0)
+    assert age.at_least_s == 40.0
 
 
 def test_hold_age_excludes_time_the_key_was_seen_waiting() -> None:
@@ -225,12 +224,8 @@ def test_hold_age_excludes_time_the_key_was_seen_waiting() -> None:
     waited = replace(held, held_first_answered_at=None)
     only_waited = replace(data, loaded_prior_runs=replace(prior_runs, holds={HOLDER.hold: waited}))
 
-    assert context_of(data).hold.age == HoldAge(
-        at_least_s=85.0, at_most_s=None, key_age_at_least_s=85.0
-    )
-    assert context_of(only_waited).hold.age == HoldAge(
-        at_least_s=45.0, at_most_s=50.0, key_age_at_least_s=45.0
-    )
+    assert context_of(data).hold.age == HoldAge(at_least_s=85.0, at_most_s=None)
+    assert context_of(only_waited).hold.age == HoldAge(at_least_s=45.0, at_most_s=50.0)
 
 
 def test_revision_times_of_prior_runs_bound_the_hold_age() -> None:
@@ -246,7 +241,7 @@ def test_revision_times_of_prior_runs_bound_the_hold_age() -> None:
     ).hold.age
 
     assert age is not None
-    assert (age.at_least_s, age.at_most_s, age.key_age_at_least_s) == (45.0, 345.0, 244.0)
+    assert (age.at_least_s, age.at_most_s) == (45.0, 345.0)
 
 
 def test_key_age_is_hold_age_only_for_a_recipe_without_a_queue() -> None:
@@ -266,8 +261,8 @@ def test_key_age_is_hold_age_only_for_a_recipe_without_a_queue() -> None:
     assert {alone.lock.recipe.value, queue.lock.recipe.value} == {"jobs"}
     assert alone.hold.age is not None
     assert queue.hold.age is not None
-    assert (alone.hold.age.at_least_s, alone.hold.age.key_age_at_least_s) == (244.0, 244.0)
-    assert (queue.hold.age.at_least_s, queue.hold.age.key_age_at_least_s) == (45.0, 244.0)
+    assert alone.hold.age.at_least_s == 244.0
+    assert queue.hold.age.at_least_s == 45.0
 
 
 def of_own_recipe(key: LockKey, **table: str) -> ScanData:

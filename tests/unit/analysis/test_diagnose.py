@@ -73,9 +73,7 @@ def kinds(context: LockContext) -> list[VerdictKind]:
 
 def test_alerting_run_leaves_a_hold_within_max_hold_undetermined() -> None:
     patient = Thresholds(max_hold_s=300.0, is_alerting=True)
-    context = a_lock_context(
-        CONTENDED, thresholds=patient, age=HoldAge(at_least_s=299.0, key_age_at_least_s=900.0)
-    )
+    context = a_lock_context(CONTENDED, thresholds=patient, age=HoldAge(at_least_s=299.0))
 
     assert kinds(context) == [VerdictKind.UNDETERMINED]
     assert state(changed(context, age=HoldAge(at_least_s=300.0))).kind is VerdictKind.LEAKED_LOCK
@@ -125,7 +123,7 @@ def test_hold_of_any_age_is_not_leaked_without_a_configured_limit(
     at_least_s: float,
     suspects: bool,  # noqa: FBT001
 ) -> None:
-    age = HoldAge(at_least_s=at_least_s, at_most_s=at_least_s + 10.0, key_age_at_least_s=at_least_s)
+    age = HoldAge(at_least_s=at_least_s, at_most_s=at_least_s + 10.0)
     for lock in (MUTEX, CONTENDED):
         verdicts = diagnose(
             a_lock_context(lock, age=age, thresholds=Thresholds(is_alerting=not suspects))

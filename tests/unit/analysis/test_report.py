@@ -7,7 +7,6 @@ from msgspec.structs import replace
 from lockdoctor.analysis.findings import rank_lock
 from lockdoctor.model.verdict import Severity, VerdictKind
 from tests.support.factories.reports import (
-    a_key,
     a_lock,
     a_lock_report,
     a_report,
@@ -72,11 +71,3 @@ def test_undetermined_lock_is_listed_even_with_another_finding() -> None:
     )
 
     assert a_report(report).undetermined == (report,)
-
-
-def test_locks_are_listed_by_prefix() -> None:
-    here = a_lock_report(prefix=b"/a/")
-    there = a_lock_report(a_lock(b"/b/x", holder=a_key(b"/b/x/1")), prefix=b"/b/")
-    report = a_report(here, there)
-
-    assert report.get_locks_under(b"/b/") == (there,)

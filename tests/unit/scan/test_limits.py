@@ -11,6 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from lockdoctor.analysis.findings import count_locks_by_verdict
 from lockdoctor.check.health import CheckResult, Health
 from lockdoctor.check.metrics import MetricLimits
 from lockdoctor.check.summary import status_line
@@ -214,7 +215,7 @@ def list_queues(report):
 
 def list_verdicts(report):
     findings = [(verdict.kind, verdict.lock, verdict.severity) for verdict in report.findings]
-    return findings, +report.verdict_counts, report.notes
+    return findings, +count_locks_by_verdict(report.recognized_groups, report.cached), report.notes
 
 
 @examples(16)

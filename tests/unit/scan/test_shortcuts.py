@@ -14,6 +14,7 @@ import pytest
 from hypothesis import example, given
 from msgspec.structs import replace
 
+from lockdoctor.analysis.findings import count_locks_by_verdict
 from lockdoctor.analysis.report import Report
 from lockdoctor.check.health import CheckResult
 from lockdoctor.check.metrics import MetricLimits
@@ -88,7 +89,13 @@ def summarize(report: Report) -> dict[str, object]:
     findings = [(v.kind, v.lock, v.severity, v.confidence, v.leases) for v in report.findings]
     return {
         "findings": sorted(findings, key=repr),
-        "verdicts": {kind: number for kind, number in report.verdict_counts.items() if number},
+        "verdicts": {
+            kind: number
+            for kind, number in count_locks_by_verdict(
+                report.recognized_groups, report.cached
+            ).items()
+            if number
+        },
         "health": result.health,
         "numbers": replace(result.metrics, lookups=0, oldest_hold_s=0.0),
         "oldest since": pytest.approx(report.ended_at - result.metrics.oldest_hold_s, abs=0.1),

@@ -16,8 +16,8 @@ from lockdoctor.check.metrics import MetricLimits
 from lockdoctor.check.nagios import status_line, write_nagios
 from lockdoctor.formatting import printable
 from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.output.messages.run_notes import note_text
 from lockdoctor.output.messages.steps import next_steps
-from lockdoctor.output.messages.summary import summarize_outcome
 from lockdoctor.runtime.exit_status import ExitStatus, scan_exit_status, show_exit_status
 from lockdoctor.watch.runner import format_start_message
 from tests.support.factories.reports import a_lock_report, a_verdict
@@ -68,7 +68,7 @@ def test_mistyped_prefix_gets_suggestion_and_unknown_status(prefix: bytes, simil
     report = scan_prefix(prefix)
 
     assert report.similar_prefixes == (SimilarPrefix(prefix=prefix, similar=similar, keys=2),)
-    assert summarize_outcome(report).startswith(
+    assert note_text(report.similar_prefixes[0]).startswith(
         f"No key starts with '{printable(prefix)}'. Did you mean /my-lock/ (2 keys)?"
     )
     assert scan_exit_status(report, by_signal=False) is NOT_EXAMINED
@@ -109,7 +109,6 @@ def test_prefix_that_had_keys_in_prior_run_is_not_called_mistyped(tmp_path: Path
     (mistyped,) = looks(tmp_path, two_locks, request=replace(request, prefixes=(b"my-lock/",)))
 
     assert (empty.all_locks, empty.similar_prefixes) == ((), ())
-    assert summarize_outcome(empty) == "No locks."
     assert scan_exit_status(empty, by_signal=False) is FINE
     assert scan_exit_status(mistyped, by_signal=False) is NOT_EXAMINED
 
@@ -126,7 +125,7 @@ def test_unreadable_similar_prefix_gives_no_hint() -> None:
 def test_undetermined_locks_fail_scan_but_not_show_or_check() -> None:
     report = scanned(two_locks, replace(ONE_LOOK, prefixes=(b"/my-lock/",)))
 
-    assert summarize_outcome(report) == "2 locks: 2 unknown."
+    assert len(report.undetermined) == report.lock_count == 2
     assert scan_exit_status(report, by_signal=False) is NOT_EXAMINED
     assert show_exit_status(report, by_signal=False) is FINE
     later = checked(replace(report, past_runs=1))

@@ -19,7 +19,7 @@ from lockdoctor.inference.queue_activity import QueueActivity
 from lockdoctor.model.verdict import Severity, VerdictKind
 from lockdoctor.output.messages.findings import finding_text
 from lockdoctor.output.messages.steps import next_steps
-from lockdoctor.output.messages.summary import report_messages, summarize_outcome
+from lockdoctor.output.messages.summary import report_messages
 from lockdoctor.output.terminal.summary import View, list_parts, scan_parts
 from tests.golden.approved import incidents
 from tests.support.factories.headlines import HEADLINES
@@ -96,8 +96,6 @@ def test_hostile_names_are_escaped_and_bounded_in_length(name):
 
         assert all(line.isprintable() for line in lines)
         assert len(lines) < 24
-        assert summarize_outcome(report).isprintable()
-        assert len(summarize_outcome(report)) < 300
 
 
 def test_ok_needs_evidence_for_every_lock():
@@ -146,7 +144,7 @@ def test_counts_after_a_gap_in_the_watch_are_lower_bounds():
     (lock,) = suspect(GaveUp(3, 9.0)).lock_groups
     stuck = replace(lock, activity=replace(activity, releases=0))
 
-    assert "at least 3 waiters gave up" in summarize_outcome(a_report(stuck))
+    assert "at least 3 waiters gave up" in next(report_messages(a_report(stuck))).text
     assert "at least 3 times" in render(a_report(replace(a_healthy_lock(), activity=activity)))[-1]
 
 

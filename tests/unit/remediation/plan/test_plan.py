@@ -26,6 +26,7 @@ from lockdoctor.remediation.plan.model import (
     Doubt,
     Selection,
     Target,
+    count_by_verdict,
 )
 from lockdoctor.remediation.plan.refusals import (
     AcceptedFinding,
@@ -131,7 +132,7 @@ def test_selection_by_verdict_requires_certain_kind(basis: Basis, kind: VerdictK
 
     assert any(isinstance(plan, Target) for plan in plans) is (basis in CERTAIN)
     if basis is Basis.LIKELY:
-        assert not select_candidates(report, Selection()).left_alone_by_verdict
+        assert not count_by_verdict(select_candidates(report, Selection()).left_alone)
 
 
 @pytest.mark.parametrize("kind", [Kind.ELECTION, Kind.REGISTRATION, Kind.DATA])
@@ -150,13 +151,13 @@ def test_locks_with_unselected_verdict_are_counted() -> None:
     healthy = a_lock_report(a_lock(b"/my-lock/b"), a_verdict(VerdictKind.HEALTHY))
     report = a_report(suspected, healthy)
 
-    assert select_candidates(report, Selection()).left_alone_by_verdict == {
+    assert count_by_verdict(select_candidates(report, Selection()).left_alone) == {
         VerdictKind.SUSPECTED_LEAK: 1
     }
     assert not select_candidates(
         report, Selection(verdicts=frozenset(SELECTABLE_VERDICTS))
-    ).left_alone_by_verdict
-    assert not select_candidates(report, Selection(leases=(HOLDER,))).left_alone_by_verdict
+    ).left_alone
+    assert not select_candidates(report, Selection(leases=(HOLDER,))).left_alone
 
 
 def test_verdict_on_leaseless_waiter_does_not_select_the_holder() -> None:
