@@ -26,7 +26,7 @@ from lockdoctor.check.notify_state import (
     plan_changes,
 )
 from lockdoctor.check.options import CheckFlags, CheckFormat
-from lockdoctor.config.file import NOTIFY_REPEAT_S
+from lockdoctor.config.file import NOTIFY_REPEAT_S, Config
 from lockdoctor.errors import ConfigError, HistoryError, LockdoctorError
 from lockdoctor.formatting import safe
 from lockdoctor.history.location import resolve_scan_history
@@ -54,7 +54,12 @@ class ChangePrinter(Struct, frozen=True, kw_only=True):
     repeat_s: float = NOTIFY_REPEAT_S
     page_url: str | None = None
     warnings: io.StringIO = field(default_factory=io.StringIO)
-    """What the run wrote to standard error inside `hold_warnings`."""
+    """The config file's warnings, and what the run wrote to standard error in `hold_warnings`."""
+
+    def with_config(self, config: Config) -> ChangePrinter:
+        """Return the printer with the file's settings. Those without an effect become warnings."""
+        self.warnings.writelines(f"{safe(warning)}\n" for warning in config.warnings)
+        return replace(self, repeat_s=config.notify_repeat_s, page_url=config.page_url)
 
     @contextlib.contextmanager
     def hold_warnings(self) -> Iterator[None]:

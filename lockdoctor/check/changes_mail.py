@@ -88,6 +88,8 @@ def _lead_lines(change: Change, message: Message) -> Iterator[str]:
     elif finding and (hold := summarize_hold(finding)):
         yield f"{change.label}{where}: {hold.title} is {hold.status} ({word})"
         yield _sentence(hold.facts[0].upper() + hold.facts[1:])
+        if finding.lock and finding.lock.may_be_leader:
+            yield "If it is a leader or a long job, record that with `lockdoctor init`."
     else:
         yield f"{change.label}{where}: {notification.text.rstrip('.')} ({word})"
         if finding is None:  # an etcd alarm has a remedy instead of a command

@@ -9,6 +9,7 @@ from lockdoctor.locks.durations import format_duration
 from lockdoctor.locks.locks import Kind
 from lockdoctor.locks.policy import Limits
 from lockdoctor.model.hold_lengths import MAX_WATCH_JITTER_S, PastHold
+from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.output.status import lock_status
 
 MIN_SHOWN_S = 0.1
@@ -41,7 +42,10 @@ def proposal_cell(proposal: Proposal) -> str:
     """Return the PROPOSAL cell of a family."""
     family = proposal.family
     if family.settings is not None:
-        return f"has {setting_text(family.settings)}"
+        is_over = any(
+            lock.leak and lock.leak.kind is VerdictKind.LEAKED_LOCK for lock in family.held
+        )
+        return f"{'exceeds' if is_over else 'has'} {setting_text(family.settings)}"
     if proposal.doubt:
         return "; ".join(filter(None, (_BRIEF_DOUBTS[proposal.doubt], _queue_text(family))))
     if proposal.limit_s is not None:

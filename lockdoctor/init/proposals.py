@@ -72,6 +72,12 @@ class Doubt(enum.Enum):
     """Its pattern also matches a lock of another family that has no table."""
 
 
+_DOUBTS_WITH_GOOD_EXAMPLES = frozenset(
+    {Doubt.HELD_LONGER, Doubt.NEVER_FREE, Doubt.MOSTLY_HELD, Doubt.UNEVEN}
+)
+"""If such a lock is a job, its released holds show how long one takes."""
+
+
 class Proposal(Struct, frozen=True, kw_only=True):
     """What `init` suggests for one family."""
 
@@ -132,7 +138,9 @@ def propose(family: Family, margins: Margins = MARGINS) -> Proposal:
     if not family.suspect and (family.other_finding or not may_warn):
         return Proposal(family=family)  # no answer would change what a check reports
     job_s = round_up_limit(max(margins.factor * longest_s, DEFAULT_SUSPECT_AFTER_S))
-    if limit_s and doubt in {Doubt.HELD_LONGER, Doubt.NEVER_FREE, Doubt.MOSTLY_HELD, Doubt.UNEVEN}:
+    # To call one lock a job is to say that its current hold is no leak. In a family it still is.
+    fits = limit_s and (family.scope is Scope.PATTERN or family.held_s < limit_s)
+    if limit_s and fits and doubt in _DOUBTS_WITH_GOOD_EXAMPLES:
         job_s = limit_s
     return Proposal(family=family, limit_s=job_s, doubt=doubt)
 

@@ -13,6 +13,7 @@ from lockdoctor.check.changes import NO_RECORD, ChangePrinter, identify_job
 from lockdoctor.check.health import CheckOutcome, ClusterChecks
 from lockdoctor.check.options import CheckFlags
 from lockdoctor.cli.main import main
+from lockdoctor.config.file import Config
 from lockdoctor.errors import OutputError
 from lockdoctor.evidence.cluster_changes import Disruption, DisruptionKind
 from tests.support.factories.checks import (
@@ -116,6 +117,15 @@ def test_warning_on_stderr_is_printed_once(cron: Cron) -> None:
 
     assert "Prefer --cacert." in mails[0]
     assert not any(mails[1:])
+
+
+def test_setting_without_an_effect_is_printed_once(cron: Cron) -> None:
+    mails = []
+    for _ in range(2):
+        cron.printer = cron.printer.with_config(Config(warnings=("max_hold has no effect.",)))
+        mails.append(cron.mail(HEALTHY))
+
+    assert ["max_hold" in mail for mail in mails] == [True, False]
 
 
 @pytest.mark.parametrize("is_broken", [False, True], ids=["no history", "broken history"])

@@ -112,6 +112,11 @@ def test_past_leak_or_young_hold_does_not_prevent_a_limit(family: Family) -> Non
     assert (proposal.limit_s, proposal.doubt) == (10 * MINUTE_S, None)
 
 
+@pytest.mark.parametrize(("scope", "limit_s"), [(Scope.NAME, 4 * HOUR_S), (Scope.PATTERN, 600.0)])
+def test_default_answer_for_one_lock_allows_its_current_hold(scope: Scope, limit_s: float) -> None:
+    assert propose(replace(a_family(jobs(99, 1.0), SUSPECT), scope=scope)).limit_s == limit_s
+
+
 def test_nobody_is_asked_about_a_lock_that_never_warns() -> None:
     family = a_family(jobs(1, 2.0), a_healthy_lock())
 
