@@ -16,27 +16,30 @@ from lockdoctor.analysis.findings import LockReport
 from lockdoctor.analysis.session_rules import SessionContext
 from lockdoctor.inference.sessions import MIN_NEW_SESSIONS
 from lockdoctor.locks.locks import LockId
+from lockdoctor.locks.policy import Policy
 from lockdoctor.model.hold_lengths import family_of
 from lockdoctor.model.prior_runs import PriorRuns
 from lockdoctor.model.verdict import VerdictKind
 
 
 def add_leak_context(
-    reports: Sequence[LockReport], session_leaks: Collection[bytes]
+    reports: Sequence[LockReport], session_leaks: Collection[bytes], policy: Policy
 ) -> Iterator[LockReport]:
-    """Yield the reports, with `family_releases` and `leaks_sessions` set on those of leaks."""
+    """Yield the reports, with the fields that `may_be_leader` reads set on those of leaks."""
     releases: Counter[LockId] = Counter()
     for report in reports:
         if report.activity.releases and report.verdict.kind is VerdictKind.HEALTHY:
             releases[family_of(report.lock.id)] += report.activity.releases
     for report in reports:
         # The locks that share a report can be of different families. A finding never shares one.
-        if report.leak is None or report.equivalents or not (releases or session_leaks):
+        if report.leak is None or report.equivalents:
             yield report
         else:
+            tables = policy.settings_for(report.lock.name).lock_rules
             yield replace(
                 report,
-                family_releases=releases[family_of(report.lock.id)],
+                family_releases=releases[family_of(report.lock.id)] if releases else 0,
+                is_declared_job=any("max_hold_s" in table.limits for table in tables),
                 leaks_sessions=report.lock.name in session_leaks,
             )
 

@@ -52,6 +52,7 @@ NEVER: dict[Sentence, str] = {
     notes.KeysOmitted: "only `show` leaves keys out",
     held.FreedBefore: "no run follows the one that frees locks; tests/unit/remediation has some",
     renewals.Quarantined: "as FreedBefore",
+    notes.SharedName: "the clients of a lock all use one layout",
     notes.KeyIsData: "no world names a key",
     str: "an adapter's own message: the fake cluster has none",
     Advice.NOTHING_TO_DO_LEASE_ENDED: "a report leaves out sessions that have ended",

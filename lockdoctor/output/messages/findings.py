@@ -143,9 +143,12 @@ def group_findings(findings: Sequence[Finding]) -> list[list[Finding]]:
     return list(groups.values())
 
 
-def finding_text(finding: Finding, report: Report) -> str:
+def finding_text(finding: Finding, report: Report, *, with_doubt: bool = True) -> str:
     """Describe a finding in one paragraph: its headline, followed by its context."""
-    sentences = [finding_headline(finding, report), *finding_context(finding)]
+    sentences = [
+        finding_headline(finding, report),
+        *finding_context(finding, with_doubt=with_doubt),
+    ]
     leak = first_evidence([finding.verdict], SessionLeak)
     if leak and not leak.locks and not first_evidence([finding.verdict], ReplacedSessions):
         prefixes = [brief_name(prefix) for prefix in report.prefixes if prefix.strip(b"/")]
@@ -173,8 +176,13 @@ def finding_headline(finding: Finding, report: Report) -> str:
     return f"{brief_title(lock)} {predicate}: {reason}."
 
 
-def finding_context(finding: Finding) -> Iterator[str]:
-    """Yield the sentences after a finding's headline: likely causes, impact and caveats."""
+def finding_context(finding: Finding, *, with_doubt: bool = True) -> Iterator[str]:
+    """
+    Yield the sentences after a finding's headline: likely causes, impact and caveats.
+
+    Args:
+        with_doubt: Say that a suspect may be a long job or a leader. A screen does so only once.
+    """
     # For a blocked queue, describe the suspected leak behind it, if there is one.
     verdict, lock = finding = underlying_leak(finding)
     if lock is None:
@@ -188,7 +196,7 @@ def finding_context(finding: Finding) -> Iterator[str]:
     is_outlier = first_evidence([verdict], FarBeyondPast) is not None
     is_ambiguous = verdict.kind is VerdictKind.SUSPECTED_LEAK and not is_outlier
     # A holder that itself waits for another lock has a likelier cause, shown as a caveat below.
-    if is_ambiguous and not first_evidence([verdict], HolderWaits):
+    if is_ambiguous and with_doubt and not first_evidence([verdict], HolderWaits):
         yield from _describe_possible_causes(finding, lock)
     elif (
         not is_ambiguous
@@ -204,7 +212,7 @@ def finding_context(finding: Finding) -> Iterator[str]:
         and lock.may_be_leader
         and not has_own_proof(finding)
     ):
-        yield "It may be a leader, because no regular releases were seen."
+        yield "It may be a leader: no regular releases were seen."
     # Caveats change what the reader should do, such as a foreign holder. `Blocks` is added only if
     # other locks are stuck behind this one.
     for fact in verdict.evidence:
@@ -343,6 +351,9 @@ def _explain_blocking(lock: LockReport) -> str:
     # A follow-up watches for only a moment, so what it repeats says more.
     if activity.gave_up and (activity.watched_s >= MIN_TELLING_S or not lock.gave_up_earlier):
         none_acquired = "" if activity.ends else " and none acquired it"
+        if lock.gave_up_earlier:  # the table has the total
+            recent = f"{activity.gave_up:,} in the last {duration(activity.watched_s)}"
+            return f"{lock.gave_up_count:,}+ waiters gave up ({recent}){none_acquired}"
         # The count is prefixed with "at least" if the watch may have missed events.
         who = f"{_gap_qualifier(lock)}{count(activity.gave_up, 'waiter')}"
         return f"{who} gave up{none_acquired} in {duration(activity.watched_s)}"

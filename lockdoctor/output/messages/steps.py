@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import NamedTuple
 
-from lockdoctor.analysis.findings import Finding, LockReport, find_busiest_lock
+from lockdoctor.analysis.findings import Finding, LockReport, expand_locks, find_busiest_lock
 from lockdoctor.analysis.notes import KeysOutside
 from lockdoctor.analysis.report import Report
 from lockdoctor.evidence.code import LeakingCode, StillRunning
@@ -305,8 +305,14 @@ def _steps_without_findings(report: Report) -> Iterator[Step]:
 def _unknown_keys_step(report: Report) -> Step:
     """Return the step for a scan that found only keys that match no lock recipe."""
     # --kind applies only to keys with a lease. The others are probably data.
-    if any(key.has_lease for lock in report.lock_groups for key in lock.lock.contenders):
-        return Step("If they are locks", rescan_command(report, {"--kind": "lock"}))
+    if names := [lock.name for lock in expand_locks(report.possible_locks)]:
+        directory, last = min(names), max(names)
+        while not last.startswith(directory) or (names[1:] and directory[-1:] not in b"/"):
+            directory = directory[:-1]
+        # Other keys under the scanned prefix may be registrations, so narrow it if possible.
+        is_narrower = any(directory.startswith(prefix) for prefix in report.prefixes)
+        command = rescan_command(report, {"--kind": "lock"}, [directory] if is_narrower else None)
+        return Step("If they are locks" if names[1:] else "If it is a lock", command)
     return Step(
         "Inspect a key", commands.show_command(report.lock_groups[0].lock, report.user_flags)
     )

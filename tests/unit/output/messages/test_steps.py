@@ -13,6 +13,7 @@ from lockdoctor.analysis.user_flags import UserFlags
 from lockdoctor.check.finding_details import step_texts
 from lockdoctor.config.user_flags import build_user_flags
 from lockdoctor.etcd.connection.settings import ConnectionSettings
+from lockdoctor.locks.policy import Limits, Policy, Rule, Scope
 from lockdoctor.options.cluster import ConnectionFlags
 from lockdoctor.output.messages.findings import finding_text
 from lockdoctor.output.messages.steps import Situation, classify_finding, next_steps
@@ -128,6 +129,13 @@ def test_leader_over_a_limit_gets_the_hint_and_a_real_leak_comes_first():
     assert leak.lock.lock.name == incidents.ORDERS
     assert "may be a leader" in finding_text(scheduler, report)
     assert classify_finding(scheduler) is Situation.POSSIBLE_LEAK
+
+
+@pytest.mark.parametrize(("scope", "is_offered"), [(Scope.NAME, False), (Scope.PREFIX, True)])
+def test_lock_with_a_limit_in_its_own_table_is_not_offered_as_a_leader(scope, is_offered):
+    rule = Rule(prefix=incidents.ORDERS, scope=scope, limits=Limits(max_hold_s=300.0))
+
+    assert offers_a_leader(scanned(take, policy=Policy(rules=(rule,)))) is is_offered
 
 
 def test_leaks_of_one_family_are_released_by_one_command():

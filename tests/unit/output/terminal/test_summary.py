@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.analysis.findings import LockReport
-from lockdoctor.analysis.notes import EmptyPrefix, SimilarPrefix
+from lockdoctor.analysis.notes import EmptyPrefix, SharedName, SimilarPrefix
 from lockdoctor.analysis.user_flags import UserFlags
 from lockdoctor.cli import main
 from lockdoctor.evidence.coverage import CoverageGap, Part
@@ -16,7 +16,8 @@ from lockdoctor.evidence.holds import EarlierHolds, KeptOut
 from lockdoctor.evidence.processes import KeptAliveFrom
 from lockdoctor.evidence.queue import GaveUp, HolderWaits
 from lockdoctor.inference.queue_activity import QueueActivity
-from lockdoctor.model.verdict import Severity, VerdictKind
+from lockdoctor.locks.leases import NO_LEASE
+from lockdoctor.model.verdict import Severity, UndeterminedReason, VerdictKind
 from lockdoctor.output.messages.findings import finding_text
 from lockdoctor.output.messages.steps import next_steps
 from lockdoctor.output.messages.summary import report_messages
@@ -134,9 +135,70 @@ def test_lock_with_previous_holds_is_not_called_never_released():
     assert "never" not in finding_text(later.located_findings[0], later)
 
 
-def test_a_single_keyless_lease_is_mentioned():
-    assert "1 keyless lease" in " ".join(render(a_report(sessions=(a_session(),))))
-    assert "keyless" not in " ".join(render(a_report()))
+@pytest.mark.parametrize(("number", "is_noted"), [(1, False), (9, False), (10, True)])
+def test_only_many_keyless_leases_get_a_note(number, is_noted):
+    report = a_report(sessions=tuple(map(a_session, range(1, number + 1))))
+
+    assert (labels(report) == ["NOTE"]) is is_noted
+
+
+def test_race_on_one_of_several_busy_locks_gets_no_message():
+    lock = an_undetermined_lock()
+    race = replace(lock.verdict, undetermined_reason=UndeterminedReason.NOT_FOLLOWED)
+    lock = replace(lock, verdicts=(race,))
+
+    assert labels(a_report(a_healthy_lock(), lock)) == ["OK"]
+    assert labels(a_report(lock)) == ["UNKNOWN"]
+
+
+def test_doubt_is_stated_once_for_several_kinds_of_suspects():
+    texts = [message.text for message in report_messages(incidents.scanned(incidents.many_held))]
+
+    assert ["long job" in text for text in texts] == [True, False]
+
+
+def scan_of(set_up, prefix=b"/l/"):
+    return incidents.sampled(set_up, prefix)
+
+
+@pytest.mark.parametrize(
+    "value", [b"", b"host-1", bytes.fromhex("c0ffee00c0de11ef8a5e0242ac120002")]
+)
+def test_name_that_is_held_in_two_layouts_gets_a_note(value):
+    def set_up(cluster):
+        cluster.put(b"/l/deploy", value, cluster.session(15))
+        incidents.take(cluster, b"/l/deploy")
+
+    report = scan_of(set_up)
+
+    assert report.notes == (SharedName(b"/l/deploy"),)
+    assert "Skipped" not in " ".join(render(report))
+
+
+@pytest.mark.parametrize("has_lease", [False, True])
+def test_data_that_the_holder_guards_is_no_second_layout(has_lease):
+    def set_up(cluster):
+        lease_id = incidents.take(cluster, b"/l/state")
+        cluster.put(b"/l/state", b"{}", lease_id if has_lease else NO_LEASE)
+
+    assert scan_of(set_up).notes == ()
+
+
+def test_scan_of_one_unrecognized_key_leads_with_the_key_and_its_lease():
+    report = scan_of(lambda cluster: cluster.put(b"/l/job", b"", cluster.session(15)), b"/l/job")
+    name, status, lease, *_ = render(report)[1].split()
+
+    assert (name, status, int(lease, 16)) == ("/l/job", "unknown", incidents.FIRST_LEASE_ID)
+    assert commands(report) == ["lockdoctor scan /l/job --kind lock"]
+
+
+def test_advice_for_many_unrecognized_keys_names_their_directory():
+    def set_up(cluster):
+        cluster.put(b"/l/config", b"{}")
+        for number in range(60):
+            cluster.put(b"/l/jobs/%d" % number, b"", cluster.session(15))
+
+    assert commands(scan_of(set_up)) == ["lockdoctor scan /l/jobs/ --kind lock"]
 
 
 def test_counts_after_a_gap_in_the_watch_are_lower_bounds():
