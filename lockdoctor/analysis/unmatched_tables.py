@@ -54,6 +54,12 @@ def find_missed_locks(notes: Iterable[Note]) -> dict[bytes, bytes]:
     return {name: table.written for table in tables for name in table.missed}
 
 
+def is_misspelling(written: bytes, actual: bytes) -> bool:
+    """Return whether two path segments differ, but only in case, punctuation or a typo."""
+    is_sibling = family_pattern(written) == family_pattern(actual)
+    return not is_sibling and _are_similar(_split_words(written), _split_words(actual))
+
+
 def _is_another_lock(name: bytes, table: Rule, own_tables: Collection[Rule]) -> bool:
     """Return whether a similar name is known not to be the one that a table was meant for."""
     # Whoever wrote a table for this lock, or one for each spelling, knows them apart.

@@ -14,8 +14,19 @@ MAX_KEYS_TO_COMPLETE = 10_000
 """To find the oldest key under a prefix, etcd loads all of them."""
 
 
-async def check_empty_prefix(prefix: bytes, cluster: Cluster) -> EmptyPrefix | SimilarPrefix:
-    """Return a note on an empty prefix, which suggests a similar prefix if one has keys."""
+async def check_empty_prefix(
+    prefix: bytes, cluster: Cluster, stored: bytes | None
+) -> EmptyPrefix | SimilarPrefix:
+    """
+    Return a note on an empty prefix, which suggests a similar prefix if one has keys.
+
+    Args:
+        stored: A similar prefix under which an earlier run saw keys. Its locks may be free now.
+    """
+    if stored is not None:
+        with contextlib.suppress(AccessDeniedError):
+            keys = await cluster.count_keys(stored)
+            return SimilarPrefix(prefix=prefix, similar=stored, keys=keys)
     for similar in suggest_prefixes(prefix):
         with contextlib.suppress(AccessDeniedError):
             key_count = await cluster.count_keys(similar)

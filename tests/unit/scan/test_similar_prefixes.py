@@ -15,13 +15,18 @@ from lockdoctor.check.health import CheckResult, Health
 from lockdoctor.check.metrics import MetricLimits
 from lockdoctor.check.nagios import status_line, write_nagios
 from lockdoctor.formatting import printable
+from lockdoctor.history.sqlite_store import open_history
+from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.output.messages.run_notes import note_text
 from lockdoctor.output.messages.steps import next_steps
 from lockdoctor.runtime.exit_status import ExitStatus, scan_exit_status, show_exit_status
+from lockdoctor.scan.environment import ScanEnvironment
+from lockdoctor.scan.single_scan import scan
 from lockdoctor.watch.runner import format_start_message
+from tests.support.eventually import run
 from tests.support.factories.reports import a_lock_report, a_verdict
-from tests.support.fakes.cluster import START, FakeCluster
+from tests.support.fakes.cluster import START, FakeClock, FakeCluster
 from tests.support.scan.repeated_scans import ONE_LOOK, looks
 from tests.support.scan.scans import REQUEST, leak, scanned
 
@@ -111,6 +116,45 @@ def test_prefix_that_had_keys_in_prior_run_is_not_called_mistyped(tmp_path: Path
     assert (empty.all_locks, empty.similar_prefixes) == ((), ())
     assert scan_exit_status(empty, by_signal=False) is FINE
     assert scan_exit_status(mistyped, by_signal=False) is NOT_EXAMINED
+
+
+@pytest.mark.parametrize(
+    ("prefix", "similar"),
+    [
+        (b"/my-lok/", b"/my-lock/"),
+        (b"/my_lock/a/", b"/my-lock/a/"),
+        (b"/tenants/1/biling/", b"/tenants/1/billing/"),
+        (b"/tenants/2/billing/", None),
+        (b"/my-lock/c/", None),
+        (b"/my-lok/c/", None),
+        (b"/other/", None),
+    ],
+)
+@pytest.mark.parametrize("is_free", [False, True])
+def test_typo_of_a_prefix_in_the_history_is_corrected(
+    tmp_path: Path, prefix: bytes, similar: bytes | None, *, is_free: bool
+) -> None:
+    def take(cluster: FakeCluster) -> None:
+        two_locks(cluster)
+        leak(cluster, b"/tenants/1/billing")
+
+    async def scenario() -> Report:
+        clock = FakeClock()
+        cluster = FakeCluster(clock)
+        take(cluster)
+        for scanned_prefix in (b"/", prefix):
+            anchor = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
+            with open_history(tmp_path / "history", anchor) as history:
+                request = replace(ONE_LOOK, prefixes=(scanned_prefix,))
+                report = await scan(request, ScanEnvironment(cluster, clock, history=history))
+            for key in cluster.key_names if is_free else ():
+                cluster.delete(key)
+        return report
+
+    report = run(scenario())
+
+    assert [note.similar for note in report.similar_prefixes] == [similar] * bool(similar)
+    assert checked(report).health is (Health.UNKNOWN if similar else Health.OK)
 
 
 def test_unreadable_similar_prefix_gives_no_hint() -> None:
