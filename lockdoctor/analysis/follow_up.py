@@ -21,7 +21,7 @@ from lockdoctor.analysis.scan_data import ScanData
 from lockdoctor.evidence.processes import OpenerEnded
 from lockdoctor.evidence.sessions import SessionLeak
 from lockdoctor.inference.renewals import RenewalTrace, build_trace
-from lockdoctor.inference.sample_schedule import is_overdue
+from lockdoctor.inference.sample_schedule import ASSUME_STEADY_LEADER, is_overdue
 from lockdoctor.inference.sessions import MIN_NEW_SESSIONS
 from lockdoctor.locks.leases import LeaseId, LeaseSample, Sample
 from lockdoctor.locks.locks import Lock
@@ -107,15 +107,18 @@ def find_follow_up(data: ScanData) -> FollowUp:
 
 
 def _is_hold_proven(lock: Lock, data: ScanData) -> bool:
-    """Return whether earlier runs saw enough keepalives of this hold, the last of them recently."""
+    """Return whether a recent run saw this hold kept alive, and it has enough keepalives by now."""
     lease_id = lock.keys[0].lease_id
     held_since = data.prior_runs.held_since(lock.holder, math.inf)
     if held_since > data.started_at or not _is_alive(lease_id, data):
         return False
     needed = count_needed_renewals(lock, data.policy.thresholds_for(lock.name))
     earlier = _trace_before_run(lease_id, data)
-    is_recent = earlier.renewals_since(data.started_at - REUSED_FOR_S) > 0
-    return is_recent and earlier.renewals_since(held_since) >= max(1, needed)
+    if not earlier.renewals_since(max(held_since, data.started_at - REUSED_FOR_S)):
+        return False
+    # The new sample may prove another keepalive. The scan confirms its raft term afterward.
+    samples = (*earlier.samples, *data.get_own_samples(lease_id))
+    return build_trace(lease_id, samples, ASSUME_STEADY_LEADER).renewals_since(held_since) >= needed
 
 
 def _is_alive(lease_id: LeaseId, data: ScanData) -> bool:

@@ -13,9 +13,7 @@ from lockdoctor.config.file import Config
 from lockdoctor.evidence.process_data import LocalProcess
 from lockdoctor.evidence.sessions import SessionLeak
 from lockdoctor.history.recent_runs import MAX_RECENT_RUNS
-from lockdoctor.history.sqlite_store import open_history
 from lockdoctor.locks.policy import Limits, Policy
-from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.model.recent_runs import REUSED_FOR_S
 from lockdoctor.output.messages.holder import holder_lines
 from lockdoctor.output.messages.steps import next_steps
@@ -29,20 +27,19 @@ from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import NamedRequest, ScanMode, Subject
 from tests.support.eventually import run
 from tests.support.factories.output import page
-from tests.support.fakes.cluster import FakeClock, FakeCluster
 from tests.support.scan.scans import REQUEST, leak
+from tests.support.scan.scenario import CHECK, Scenario
 
 AT_ONCE_S, A_KEEPALIVE_S = 1.5, 5.0
 """Without startup, a follow-up takes less than the first. Any wait here takes over the second."""
 
-LOCK = b"/l/orders"
+LOCK = b"/l/job"
 SCAN = replace(REQUEST, may_follow_up=True)
 LIMITED = replace(
     SCAN, policy=Policy(overrides=Limits(max_hold_s=30.0)), options=frozenset({"limit"})
 )
 LOCAL = replace(SCAN, decides_all_sessions=True, options=frozenset({"local"}))
 LIST = replace(SCAN, mode=ScanMode.LIST, window_s=0.0, scans_sessions=False)
-CHECK = replace(REQUEST, mode=ScanMode.CHECK, window_s=0.0, policy=Policy(is_alerting=True))
 SHOW = NamedRequest(
     subjects=(Subject(name=LOCK),),
     policy=Policy(),
@@ -58,34 +55,21 @@ def revoke(**flags):
     return build_revoke_scan_request(parsed, build_selection(parsed), Config())
 
 
-class Incident:
+class Incident(Scenario):
     """A leaked lock, and the commands that share one history."""
 
-    def __init__(self, history):
-        self.clock = FakeClock()
-        self.cluster = FakeCluster(self.clock)
-        self.history = history
-        self.lease_id = leak(self.cluster, LOCK)
-        self.is_running = True
+    def __init__(self, directory):
+        super().__init__(directory)
+        self.lease_id = self.lock().lease_id
 
     def run(self, request, after_s=3.0, **environment):
         self.clock.advance(after_s)
-        anchor = ClockAnchor(wall_at=self.clock.now(), boot_id="boot", steady_at=self.clock.now())
-        with open_history(self.history, anchor) as history:
+        with self.open_history() as history:
             given = ScanEnvironment(self.cluster, self.clock, history=history, **environment)
             return run(run_request(request, given))
 
     def leak_per_request(self):
-        """Each second, queue a session that gives up after 5s and is never closed."""
-        if self.is_running:
-            key = LOCK + b"/%x" % leak(self.cluster, LOCK)
-            self.cluster.at(self.cluster.now + 5, partial(self.cluster.delete, key))
-            self.cluster.at(self.cluster.now + 1, self.leak_per_request)
-
-    def kill(self):
-        self.is_running = False
-        for lease_id in self.cluster.lease_ids:
-            self.cluster.stop_renewing(lease_id)
+        self.every(1.0, partial(self.time_out, closes=False))
 
 
 class Search:
@@ -103,7 +87,7 @@ class Search:
 
 @pytest.fixture
 def incident(tmp_path):
-    return Incident(tmp_path / "history")
+    return Incident(tmp_path)
 
 
 def status(report):
@@ -121,7 +105,7 @@ FOLLOW_UPS = {
     "list": (LIST, "suspect"),
     "scan --local": (LOCAL, "suspect"),
     "scan --max-hold": (LIMITED, "leaked"),
-    "revoke LOCK": (revoke(target=["/l/orders"]), "suspect"),
+    "revoke LOCK": (revoke(target=["/l/job"]), "suspect"),
     "revoke --prefix": (revoke(prefix=["/l/"]), "suspect"),
 }
 
@@ -176,9 +160,9 @@ def test_show_of_a_followed_up_leak_fits_on_one_screen(incident):
         (CHECK, CHECK, LIMITED),
         (SCAN, replace(SHOW, may_follow_up=False)),
         (SCAN, revoke(prefix=["/l/"], yes=True)),
-        (SCAN, revoke(target=["/l/orders"], yes=True, dry_run=True)),
-        (SCAN, revoke(target=["/l/orders"], plan="plan.json")),
-        (SCAN, revoke(target=["/l/orders"], window=60.0)),
+        (SCAN, revoke(target=["/l/job"], yes=True, dry_run=True)),
+        (SCAN, revoke(target=["/l/job"], plan="plan.json")),
+        (SCAN, revoke(target=["/l/job"], window=60.0)),
     ],
 )
 def test_repeated_scan_and_unattended_revoke_wait_for_a_new_keepalive(incident, commands):
@@ -270,8 +254,8 @@ def test_undecodable_facts_are_ignored(incident):
     assert status(incident.run(SHOW)) == "suspect"
 
 
-def test_facts_outlast_more_runs_than_are_kept(history_place):
-    incident = Incident(history_place)
+def test_facts_outlast_more_runs_than_are_kept(incident, history_place):
+    incident.history = history_place
     incident.leak_per_request()
     incident.run(SCAN)
     reports = [incident.run(SHOW) for _ in range(MAX_RECENT_RUNS + 2)]
@@ -281,8 +265,8 @@ def test_facts_outlast_more_runs_than_are_kept(history_place):
     assert reports[-1].all_locks[0].leaks_sessions
 
 
-def test_holder_is_remembered_for_as_long_as_its_hold(history_place):
-    incident = Incident(history_place)
+def test_holder_is_remembered_for_as_long_as_its_hold(incident, history_place):
+    incident.history = history_place
     found = incident.run(LOCAL, sources=[Search()])
     later = incident.run(SHOW, 3 * 3600.0)
     again = incident.run(SHOW, sources=[Search()])
