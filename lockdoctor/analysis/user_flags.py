@@ -8,6 +8,8 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
+from lockdoctor.locks.policy import Policy
+
 
 class UserFlags(Struct, frozen=True):
     """What suggested commands need to reach the same cluster and files; never a secret."""
@@ -16,6 +18,8 @@ class UserFlags(Struct, frozen=True):
     etcdctl: tuple[str, ...] = ()
     limits: tuple[str, ...] = ()
     """The limit flags from the command line, with their values."""
+    policy: Policy | None = None
+    """Decides which of those flags apply to a lock; None if all do."""
     prefixes: tuple[str, ...] = ()
     """The prefixes from the command line, shell-quoted; empty if they came from a file."""
     portable: tuple[str, ...] = ()
@@ -46,6 +50,26 @@ class UserFlags(Struct, frozen=True):
         """Like `for_other_machine`, but as short as the config file allows."""
         flags = self.for_other_machine()
         return replace(flags, lockdoctor=self.configured) if self.configured else flags
+
+    def for_lock(self, name: bytes) -> UserFlags:
+        """
+        Return the flags for a command that names a lock.
+
+        There a flag wins over the lock's [[lock]] table. So the flags that lost to it in this run
+        are left out, or the command could call a declared job leaked.
+        """
+        if self.policy is None:
+            return self
+        applied = self.policy.settings_for(name).limits
+        lost = {
+            "--" + key.removesuffix("_s").replace("_", "-")
+            for key, value in self.policy.overrides.items()
+            if applied.get(key) != value
+        }
+        pairs = zip(self.limits[::2], self.limits[1::2], strict=True)
+        return replace(
+            self, limits=tuple(word for pair in pairs if pair[0] not in lost for word in pair)
+        )
 
     def without(self, flag: str) -> UserFlags:
         """Return the flags without `flag` and its value, for a command that does not accept it."""

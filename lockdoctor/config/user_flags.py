@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from lockdoctor.analysis.user_flags import UserFlags
 from lockdoctor.config.connection import settings_from_environment, settings_from_flags
 from lockdoctor.locks.durations import format_duration
+from lockdoctor.locks.policy import Policy
 from lockdoctor.options.cluster import ConnectionFlags, LimitFlags
 from lockdoctor.output.messages.suggested_commands import prefix_argument, quote_for_shell
 
@@ -97,12 +98,13 @@ def with_config_flags(
 
 
 def with_scan_flags(
-    user_flags: UserFlags, limits: LimitFlags, prefixes: Iterable[bytes]
+    user_flags: UserFlags, limits: LimitFlags, policy: Policy, prefixes: Iterable[bytes]
 ) -> UserFlags:
     """Return `user_flags` plus the limits and prefixes that repeat the same scan."""
     return replace(
         user_flags,
         limits=format_limit_flags(limits),
+        policy=policy,
         prefixes=tuple(map(prefix_argument, prefixes)),
     )
 

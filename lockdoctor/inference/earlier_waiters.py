@@ -18,7 +18,7 @@ from lockdoctor.locks.locks import LockKey
 from lockdoctor.model.prior_runs import RevisionTime
 
 MAX_LOCKS = 8
-"""The maximum number of locks searched in one run, and again of those known to be stuck."""
+"""The maximum number of locks searched in one run, and again of those known to block."""
 
 REVISIONS_PER_ATTEMPT = 2
 """An attempt that gave up took two revisions: one wrote its key, and one deleted it."""

@@ -11,6 +11,7 @@ from lockdoctor.evidence.cluster_changes import Disruption, OwnershipPeriod
 from lockdoctor.evidence.processes import OpenerPlace
 from lockdoctor.locks.leases import LeadershipProbe, LeaseId, Sample
 from lockdoctor.locks.locks import Hold, LockId, LockKey
+from lockdoctor.locks.policy import Limits
 from lockdoctor.locks.progress_page import PageSample
 from lockdoctor.model.cached_verdicts import CacheUpdate
 from lockdoctor.model.hold_lengths import PastHold
@@ -75,6 +76,8 @@ class RunRecord(Struct, frozen=True, kw_only=True):
     """`scan` or `check`."""
     judged_by: str
     """The settings that verdicts depend on. Findings are compared only if they are equal."""
+    limit_flags: Limits | None = None
+    """Those of a `scan`, for a command that repeats it."""
     started_at: float
     ended_at: float
     cluster_id: int

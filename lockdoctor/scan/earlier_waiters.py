@@ -20,7 +20,7 @@ from lockdoctor.scan.prefix_reader import PrefixReader
 from lockdoctor.scan.previous_holds import are_old_reads_slow
 
 MAX_READS = 64
-"""The maximum number of old revisions read for the locks known to be stuck, and for all others."""
+"""The maximum number of old revisions read for the holds known to block, and for all others."""
 
 MAX_KEYS_PER_READ = 50
 """The maximum number of keys returned by one read."""
@@ -79,15 +79,14 @@ def _share_reads(
     """
     Yield the holders to search behind, each with its number of reads.
 
-    Holds that are known to be stuck have their own budget. Their severity depends on the result,
-    and must not flap because healthy locks use up the reads.
+    Holds that have blocked others have their own budget. Their severity depends on the result,
+    and must not flap because other locks use up the reads.
     """
-    stuck: list[LockKey] = []
+    blocking: list[LockKey] = []
     others: list[LockKey] = []
     for holder in _find_mutex_holders(prefixes):
-        is_stuck = holder.hold in prior.blocking_since or holder.hold in prior.flagged
-        (stuck if is_stuck else others).append(holder)
-    for holders in filter(None, (stuck, others)):
+        (blocking if holder.hold in prior.blocking_since else others).append(holder)
+    for holders in filter(None, (blocking, others)):
         chosen = choose_holders(holders, present, revision)
         yield from ((holder, MAX_READS // len(chosen)) for holder in chosen)
 

@@ -203,6 +203,8 @@ class RunHistory:
         if not (request.is_snapshot or request.policy.is_alerting):
             record = replace(record, facts=collect_run_facts(data, report, request.options))
         record = replace(record, holders=tuple(_list_found_holders(report)))
+        if request.mode is ScanMode.SCAN:
+            record = replace(record, limit_flags=request.policy.overrides)
         # A hold that previous intervals of a continuous scan saw keeps its earlier first sighting.
         return backdate_holds(record, self._carried_holds)
 

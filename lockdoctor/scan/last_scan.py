@@ -3,31 +3,39 @@
 from __future__ import annotations
 
 import dataclasses
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
+from lockdoctor.config.user_flags import format_limit_flags
 from lockdoctor.errors import HistoryError
 from lockdoctor.etcd.client import connect
 from lockdoctor.formatting import display_name, format_datetime
 from lockdoctor.history.reader import open_reader
-from lockdoctor.options.cluster import EVERY_KEY, PrefixFlags
+from lockdoctor.locks.policy_digest import policy_digest
+from lockdoctor.options.cluster import EVERY_KEY, LimitFlags, PrefixFlags
 from lockdoctor.runtime.clock import SystemClock
 from lockdoctor.runtime.signals import SignalAwareRunner
 from lockdoctor.runtime.terminal import print_message
-from lockdoctor.scan.request import ScanMode
 
 if TYPE_CHECKING:
+    from lockdoctor.config.file import Config
     from lockdoctor.etcd.connection.settings import ConnectionSettings
     from lockdoctor.history_location import HistoryLocation
-    from lockdoctor.model.history_rows import StoredRun
+    from lockdoctor.model.history_rows import StoredScan
 
 _Flags = TypeVar("_Flags", bound=PrefixFlags)
 
 
 def repeat_last_scan(
-    flags: _Flags, settings: ConnectionSettings, history: HistoryLocation | None, verb: str
+    flags: _Flags,
+    config: Config,
+    settings: ConnectionSettings,
+    history: HistoryLocation | None,
+    verb: str,
 ) -> _Flags | None:
     """
-    Return the flags with the prefixes of this cluster's last scan, and tell the user.
+    Return the flags with the prefixes and limit flags of this cluster's last scan, and say so.
+
+    A limit flag that is given now wins over that scan's.
 
     Args:
         verb: What the command does with them, such as "Rescanning".
@@ -38,28 +46,35 @@ def repeat_last_scan(
     scans = _load_scans(history)
     if not scans:
         return None
-    cluster_id = SignalAwareRunner().run(_read_cluster_id(settings))
-    scan = next((stored for stored in scans if stored.cluster_id == cluster_id), None)
+    scan = scans.get(SignalAwareRunner().run(_read_cluster_id(settings)))
     if scan is None:
         return None
     is_all_keys = EVERY_KEY in scan.prefixes
     scope = "all keys" if is_all_keys else ", ".join(map(display_name, scan.prefixes))
-    print_message(f"{verb} {scope}, as in the last scan ({format_datetime(scan.ended_at)}).")
+    stored = scan.limit_flags.items()
+    kept: dict[str, Any] = {
+        name: value for name, value in stored if getattr(flags, name, 0) is None
+    }
+    if kept_flags := format_limit_flags(LimitFlags(**kept)):
+        scope += f" with {' '.join(kept_flags)}"
+    text = f"{verb} {scope}, as in the last scan ({format_datetime(scan.ended_at)})."
+    # The history has only a digest of the config file, and of the flags of earlier versions.
+    if not scan.judged_by.endswith(policy_digest(config.build_policy(scan.limit_flags))):
+        text += " That scan had other settings, such as a different config file."
+    print_message(text)
     hex_prefixes = [] if is_all_keys else [prefix.hex() for prefix in scan.prefixes]
-    return dataclasses.replace(flags, prefix_hex=hex_prefixes, all_keys=is_all_keys)
+    return dataclasses.replace(flags, prefix_hex=hex_prefixes, all_keys=is_all_keys, **kept)
 
 
-def _load_scans(history: HistoryLocation | None) -> list[StoredRun]:
-    """Return the stored scans that had prefixes, newest first; empty if there is no history."""
+def _load_scans(history: HistoryLocation | None) -> dict[int, StoredScan]:
+    """Return each cluster's last scan; none if there is no history."""
     if history is None:
-        return []
+        return {}
     try:
         with open_reader(history, SystemClock().read_anchor()) as reader:
-            return [
-                run for run in reader.runs() if run.command == ScanMode.SCAN.value and run.prefixes
-            ]
+            return reader.last_scans()
     except HistoryError:
-        return []
+        return {}
 
 
 async def _read_cluster_id(settings: ConnectionSettings) -> int:

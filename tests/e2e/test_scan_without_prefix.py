@@ -63,3 +63,17 @@ def test_config_wins_over_the_last_scan_and_a_script_uses_neither(tmp_path: Path
     assert "No prefix given" in screen("list", "--json")
     piped = subprocess.run([*PROGRAM, "scan"], capture_output=True, timeout=60, check=False)
     assert (piped.returncode, piped.stdout) == (2, b"")
+
+
+def test_repeated_scan_keeps_the_limits_and_says_if_its_config_is_missing(tmp_path: Path) -> None:
+    screen("scan", "/app/", "--window=0", "--kind", "election", "--max-ttl", "1h")
+
+    plan = " ".join(screen("revoke", "--dry-run", "--window=0", "--max-ttl", "2h").split())
+    assert "/app/ with --kind election, as in the last scan" in plan
+    assert "other settings" not in plan
+    assert "1 election" in screen("list")
+
+    config = tmp_path / "lockdoctor.toml"
+    config.write_text('[[lock]]\nname = "/app/orders"\nkind = "election"\n')
+    screen("scan", "/app/", "--window=0", "--config", str(config))
+    assert "had other settings" in " ".join(screen("revoke", "--dry-run", "--window=0").split())
