@@ -44,6 +44,10 @@ CASES = {
     ),
     "over-limit-alone": Case("early-return", "/alone-over-limit/", config='max_hold = "5s"'),
     "over-limit": Case("stuck-queue", "/over-limit/", config='max_hold = "5s"'),
+    "over-limit-giving-up": Case(
+        "gave-up-between-checks", "/orders/", config='max_hold = "5s"', own_etcd=True
+    ),
+    "patient-queue": Case("stuck-queue", "/patient-queue/", config='max_wait = "30m"'),
     "job-queue-hangs": Case("job-queue", "/job-queue-hangs/", earlier_jobs_min=3),
     "cron-job-hangs": Case("cron-job", "/cron-job-hangs/", earlier_jobs_min=3),
     "deadlock": Case("deadlock", "/accounts/", show="/accounts/a"),
@@ -65,6 +69,7 @@ CASES = {
     "first-long-job": Case("long-job", "/first-long-job/"),
     "silenced-long-job": Case("long-job", "/silenced-long-job/", config='suspect_after = "off"'),
     "limit-but-start-unseen": Case("long-job", "/start-unseen/", config='max_hold = "2h"'),
+    "limit-but-blocking": Case("stuck-queue", "/limit-but-blocking/", config='max_hold = "2h"'),
     "undeclared-leader": Case("mutex-leader", "/undeclared-leader/"),
 }
 
@@ -73,6 +78,9 @@ SLOW = {
     "gave-up-between-checks",
     "rewritten-lock",
     "over-limit-alone",
+    "over-limit-giving-up",
+    "patient-queue",
+    "limit-but-blocking",
     "job-queue-hangs",
     "cron-job-hangs",
     "deadlock",

@@ -6,6 +6,7 @@ import re
 import shutil
 import subprocess
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 from lockdoctor.output.status import STATUS_KINDS
 from tests.e2e.verdict_table.harness import Machine
@@ -13,6 +14,8 @@ from tests.e2e.verdict_table.launcher import Result
 
 MAX_DEPTH = 2
 """A pasted command prints further ones, as when a refused revoke says how to override that."""
+
+MAX_AT_ONCE = 4
 
 _PROGRAM = r"(?:sudo|lockdoctor|etcdctl|ETCDCTL_\w+=\S+) "
 _ON_ITS_LINE = re.compile(rf"^ +(?:[^`\n]*?: +)?({_PROGRAM}.*?)(?:   \(.*\))?$", re.MULTILINE)
@@ -67,14 +70,13 @@ def paste_commands(machine: Machine, *reports: Result) -> Iterator[Result]:
     seen = {report.args for report in reports}
     for depth in range(MAX_DEPTH):
         lines = [line for run in reports for line in list_commands(run.stdout + run.stderr)]
-        pasted = []
-        for args in map(parse_in_shell, lines):
+        wanted = []
+        for args in map(parse_in_shell, dict.fromkeys(lines)):
             # Only a revoke is worth the wait a second time. Nothing is piped into "--pcap -".
-            is_wanted = args and "-" not in args and (args[0] == "revoke" or not depth)
-            if is_wanted and args not in seen:
+            if args and "-" not in args and (args[0] == "revoke" or not depth) and args not in seen:
                 seen.add(args)
                 assert "--yes" not in args
-                dry_run = ("--dry-run",) if args[0] == "revoke" else ()
-                pasted.append(machine.run(args[0], *dry_run, *args[1:]))
-        yield from pasted
-        reports = tuple(pasted)
+                wanted.append((args[0], *["--dry-run"] * (args[0] == "revoke"), *args[1:]))
+        with ThreadPoolExecutor(MAX_AT_ONCE) as pool:
+            reports = tuple(pool.map(lambda args: machine.run(*args), wanted))
+        yield from reports

@@ -30,29 +30,30 @@ GAVE_UP_ONCE = ("gave-up-earlier", "gave-up-between-checks")
 Their few give-ups are found in a sample of old revisions, which a busy neighbor dilutes. They are
 then `suspect` instead of `blocking`, and `check` warns after an hour.
 """
-STATUS_WORDS = {"OK": 0, "WARNING": 1, "CRITICAL": 2}
 
 
 @pytest.fixture(scope="module")
-def bench(etcd_binary, tmp_path_factory):
-    with open_bench(etcd_binary, tmp_path_factory.mktemp("wide_table")) as opened:
-        yield opened
-
-
-@pytest.fixture(scope="module")
-def alone(bench):
-    """Return a future for each program on its own etcd."""
-    futures = {}
-    with ThreadPoolExecutor(len(PROGRAMS)) as pool:
+def futures(etcd_binary, tmp_path_factory):
+    """Run the programs together and each on its own etcd, all at the same time."""
+    with (
+        open_bench(etcd_binary, tmp_path_factory.mktemp("wide_table")) as bench,
+        ThreadPoolExecutor(1 + len(PROGRAMS)) as pool,
+    ):
+        together, alone = pool.submit(observe_together, bench), {}
         for row in PROGRAMS:
-            futures[row] = pool.submit(observe_alone, bench, row)
-            time.sleep(2 * STAGGER_S)
-    return futures
+            time.sleep(5 * STAGGER_S)
+            alone[row] = pool.submit(observe_alone, bench, row)
+    return alone, together
 
 
-@pytest.fixture(scope="module")
-def together(bench):
-    return observe_together(bench)
+@pytest.fixture
+def alone(futures):
+    return futures[0]
+
+
+@pytest.fixture
+def together(futures):
+    return futures[1].result()
 
 
 def flagged(check):
@@ -136,7 +137,7 @@ def test_cron_line_flags_each_program_as_if_it_were_alone(minutes, together):
         has_no_lock = TABLE[row]["scan"].startswith("none")
         if cell and not has_no_lock and not (row in GAVE_UP_ONCE and minutes < CHECKS_MIN[-1]):
             assert found.get(row, "ok").upper() == cell.removesuffix("+"), row
-    assert cron.mails[minutes].code == STATUS_WORDS["CRITICAL"]  # the deadlock
+    assert cron.mails[minutes].code == 2  # CRITICAL, for the deadlock
 
 
 def test_limit_flag_keeps_real_leaks_ahead_of_a_leader_that_it_accuses(together):
