@@ -137,10 +137,12 @@ def _endings_unknown(claim: Claim) -> bool | None:
 
 @holds(held.WarnsAfter)
 def _warns_after(claim: Claim) -> bool | None:
-    """Check that the warning is still pending, and due after 10m to 1h or 3x a released hold."""
-    latest_s = max(SUSPECT_AFTER_S, SIMILAR * longest_released_s(claim))
+    """Check that the warning is still pending, and due when the limits or the defaults say."""
+    hold_s, wait_s = claim.stated.hold_s, claim.stated.max_wait_s
+    latest_s = hold_s or max(SUSPECT_AFTER_S, SIMILAR * longest_released_s(claim))
+    earliest_s = min(wait_s or hold_s or BLOCKING_AFTER_S, latest_s)
     is_pending = not claim.verdict.is_finding and claim.lock.age.at_least_s < claim.said.after_s
-    return is_pending and BLOCKING_AFTER_S - NEAR_S <= claim.said.after_s <= latest_s + NEAR_S
+    return is_pending and earliest_s - NEAR_S <= claim.said.after_s <= latest_s + NEAR_S
 
 
 @holds(held.FarBeyondPast)

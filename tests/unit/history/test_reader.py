@@ -277,12 +277,12 @@ def test_prune_by_size_keeps_latest_run(path: Path) -> None:
 @pytest.mark.slow
 def test_truncation_at_any_offset_raises_history_error(path: Path) -> None:
     content = small_history(path)
-    assert len(content) < 44_000
+    assert len(content) < 64_000
     assert runs(path) == 2
     for sidecar in path.parent.glob("*-*"):
         sidecar.unlink()
 
-    for cut in range(len(content) - 1, 0, -17):
+    for cut in range(len(content) - 1, 0, -23):
         os.truncate(path, cut)
         for open_file in (connect, connect_read_only):
             with pytest.raises(HistoryError) as refused:

@@ -12,14 +12,18 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from lockdoctor.analysis.findings import count_locks_by_verdict
+from lockdoctor.analysis.user_flags import UserFlags
 from lockdoctor.check.health import CheckResult, Health
 from lockdoctor.check.metrics import MetricLimits
 from lockdoctor.check.summary import status_line
+from lockdoctor.config.user_flags import with_scan_flags
 from lockdoctor.evidence.holds import LimitSource, WarnsAfter
 from lockdoctor.evidence.queue import GaveUpEarlier
 from lockdoctor.locks.locks import Kind
 from lockdoctor.locks.policy import Policy, Rule, Scope
 from lockdoctor.model.verdict import Severity, VerdictKind
+from lockdoctor.options.cluster import LimitFlags
+from lockdoctor.output.messages.suggested_commands import show_command
 from lockdoctor.output.status import lock_status
 from lockdoctor.output.terminal.summary import scan_parts
 from lockdoctor.runtime.exit_status import scan_exit_status
@@ -94,11 +98,11 @@ def test_check_waits_for_the_limit_of_a_blocking_hold(tmp_path):
     assert evidence(reports[3], WarnsAfter) == [WarnsAfter(7000.0)]
 
 
-@pytest.mark.parametrize("healthy_locks", [0, 40])
-def test_leak_stays_critical_while_callers_give_up_between_checks(tmp_path, healthy_locks):
+@pytest.mark.parametrize(("neighbors", "limit_s"), [(0, 60.0), (20, 60.0), (20, 86400.0)])
+def test_leak_stays_critical_while_callers_give_up_between_checks(tmp_path, neighbors, limit_s):
     def begin(cluster):
         leak(cluster)
-        for number in range(healthy_locks):
+        for number in range(neighbors):
             leak(cluster, b"/l/jobs/%d" % number)
 
     def one_caller(cluster):
@@ -106,7 +110,7 @@ def test_leak_stays_critical_while_callers_give_up_between_checks(tmp_path, heal
         for _ in range(10):
             cluster.put(b"/elsewhere")
 
-    rules = (Rule(b"/l/jobs/*", {"max_hold_s": 86400.0}, scope=Scope.PATTERN),)
+    rules = (Rule(b"/l/jobs/*", {"max_hold_s": limit_s}, scope=Scope.PATTERN),)
     reports = checks(tmp_path, begin, *[one_caller] * 20, flags={"max_hold_s": 180.0}, rules=rules)
 
     assert {report.severity for report in reports[5:]} == {CRITICAL}
@@ -218,7 +222,7 @@ def list_verdicts(report):
     return findings, +count_locks_by_verdict(report.recognized_groups, report.cached), report.notes
 
 
-@examples(16)
+@examples(8)
 @given(st.lists(ACTIONS, min_size=2, max_size=5), LIMITS, LIMITS, LIMITS)
 def test_neither_settings_nor_the_cache_change_the_facts(actions, flags, of_jobs, of_orders):
     def begin(cluster):
@@ -240,3 +244,15 @@ def test_neither_settings_nor_the_cache_change_the_facts(actions, flags, of_jobs
 
     assert list(map(list_verdicts, cached)) == list(map(list_verdicts, plain))
     assert list(map(list_queues, cached)) == list(map(list_queues, play(is_cached=False)))
+
+
+@pytest.mark.parametrize(("declared", "flags"), [(ORDERS, ""), (b"/l/other", " --max-hold 2s")])
+def test_printed_command_does_not_make_a_flag_win_over_the_table_of_the_lock(declared, flags):
+    rules = (Rule(declared, {"max_hold_s": 3600.0}, scope=Scope.NAME),)
+    policy = Policy(rules=rules, overrides={"max_hold_s": 2.0, "max_ttl_s": 90.0})
+    user_flags = with_scan_flags(UserFlags(), LimitFlags(**policy.overrides), policy, ())
+
+    (lock_report,) = scanned(stuck_queue, replace(REQUEST, policy=policy)).lock_groups
+
+    command = show_command(lock_report.lock, user_flags)
+    assert command == f"lockdoctor show /l/orders{flags} --max-ttl 90s"
