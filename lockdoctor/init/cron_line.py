@@ -12,7 +12,7 @@ import pwd
 import shlex
 import shutil
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from msgspec import Struct
@@ -23,8 +23,10 @@ from lockdoctor.config.user_flags import format_flags, format_limit_flags
 from lockdoctor.history.database.paths import default_path
 from lockdoctor.history_location import DatabaseAddress, HistoryLocation
 from lockdoctor.init.options import InitFlags
+from lockdoctor.model.history_rows import StoredRun
 from lockdoctor.options.run import LookupFlags
 from lockdoctor.safe_files import state_directory
+from lockdoctor.scan.request import ScanMode
 
 SCHEDULE = "*/5 * * * *"
 
@@ -77,6 +79,21 @@ def build_cron_line(
     # Cron turns a bare % into a line break. Source: crontab(5).
     command = shlex.join([*words, "--changes"]).replace("%", r"\%")
     return CronLine(f"{SCHEDULE} {command}", tuple(preparations))
+
+
+def find_checked_prefixes(
+    runs: Iterable[StoredRun], prefixes: Sequence[bytes]
+) -> tuple[bytes, ...]:
+    """
+    Return the prefixes of the latest check that covers `prefixes`; () if there is none.
+
+    After `init` for one lock, the cron line must still check that lock's neighbors.
+
+    Args:
+        runs: Newest first.
+    """
+    checked = (run.prefixes for run in runs if run.command == ScanMode.CHECK.value)
+    return next((outer for outer in checked if all(p.startswith(outer) for p in prefixes)), ())
 
 
 def find_program() -> list[str]:

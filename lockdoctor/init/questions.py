@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import textwrap
 from collections.abc import Iterable, Iterator
 from typing import TextIO
@@ -98,9 +99,13 @@ class Interview:
         drop_typed_input(self._answers)  # such as the Enter that ended the scan
         self._prompts.write(prompt)
         self._prompts.flush()
-        wait_for_input(self._answers)
         try:
+            wait_for_input(self._answers)
             line = self._answers.readline()
+        except KeyboardInterrupt:
+            with contextlib.suppress(OSError):  # the terminal might be gone
+                self._prompts.write("\nInterrupted. Nothing was changed.\n")
+            raise
         except UnicodeDecodeError:
             return "\ufffd"
         if not line.endswith("\n"):

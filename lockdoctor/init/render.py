@@ -69,12 +69,15 @@ def _longest_cell(family: Family) -> str:
     return lower_bound(family.held_s) if family.held_s >= 1 else EMPTY_CELL
 
 
-def cron_parts(cron: CronLine) -> Iterator[RenderableType]:
+def cron_parts(cron: CronLine, *, is_checked: bool) -> Iterator[RenderableType]:
     """Yield the cron line, after whatever it needs first."""
     yield Text("")
     for sentence, command in cron.preparations:
         yield Text(sentence)
         if command:
             yield NoWrapText(f"  {command}")
-    yield Text("To check from cron, put this in `crontab -e`, in place of any earlier line:")
+    if is_checked:
+        yield Text("Make sure that your checks use the same settings as this crontab line:")
+    else:
+        yield Text("To check from cron, add this line with `crontab -e`:")
     yield NoWrapText(f"  {cron.line}")

@@ -28,7 +28,7 @@ from lockdoctor.init.config_text import (
     read_existing,
     require_appendable,
 )
-from lockdoctor.init.cron_line import build_cron_line
+from lockdoctor.init.cron_line import build_cron_line, find_checked_prefixes
 from lockdoctor.init.families import find_families, measure_history_s
 from lockdoctor.init.options import InitFlags
 from lockdoctor.init.proposals import Proposal, propose_all
@@ -84,15 +84,16 @@ def run_init(flags: InitFlags) -> ExitStatus:
         outcome = _ask_and_append(proposals, path, existing, must_confirm=not flags.write)
     else:
         outcome = _print_or_append(proposals, path, existing, writes=flags.write)
+    checked = find_checked_prefixes(runs, report.prefixes)
     cron = build_cron_line(
         flags,
         replace(config, file=path if path.is_file() else None),
         list_connection_sources(flags, config, os.environ, warn=lambda _: None),
         history,
-        report.prefixes if flags.selects_keys else (),
+        (checked or report.prefixes) if flags.selects_keys else (),
         os.environ,
     )
-    _show([Text(f"\n{outcome}"), *cron_parts(cron)], out)
+    _show([Text(f"\n{outcome}"), *cron_parts(cron, is_checked=bool(checked))], out)
     return ExitStatus.NOTHING_FOUND
 
 

@@ -94,6 +94,17 @@ def test_answer_on_a_terminal_declares_the_leader_once_and_the_cron_line_is_sile
     assert (checked.returncode, checked.stdout, checked.stderr) == (0, "", "")
 
 
+@pytest.mark.usefixtures("config")
+def test_cron_line_after_init_for_one_lock_keeps_the_prefix_of_the_checks(
+    etcd: EtcdServer, leader: str, prefix: bytes
+) -> None:
+    args = ["init", f"{leader}/", "--window=0", f"--endpoints={etcd.endpoint}"]
+    assert f" check {leader}/ " in run_in_process(args)["stderr"]
+    run_in_process(["check", prefix, f"--endpoints={etcd.endpoint}"])
+
+    assert f" check {prefix.decode()} " in run_in_process(args)["stderr"]
+
+
 def test_missing_config_file_is_created(etcd: EtcdServer, leader: str, tmp_path: Path) -> None:
     config = tmp_path / "new.toml"
     flags = ["--window=0", f"--endpoints={etcd.endpoint}", f"--config={config}", "--write"]
