@@ -110,7 +110,9 @@ def assess_waiters(
         if is_renewed(trace):
             return WaiterKeepalives(is_any_alive=True)
         ttl_s = trace.granted_ttl_s
-        if ttl_s is None or trace.is_gone or (is_alerting and trace.renewals):
+        # A new etcd leader can hide the keepalives of a waiter that merely renews late.
+        may_have_renewed = trace.renewals or trace.unconfirmed
+        if ttl_s is None or trace.is_gone or (is_alerting and may_have_renewed):
             continue
         if trace.unrenewed_for_s > overdue_after_s(ttl_s, share * ttl_s):
             unrenewed_s.append(trace.unrenewed_for_s)

@@ -136,6 +136,15 @@ def test_standbys_that_renew_as_late_as_their_leader_are_not_reported(scenario, 
     )
 
 
+def test_etcd_election_between_checks_does_not_make_a_late_standby_look_dead(scenario):
+    campaign(scenario)
+    standby = campaign(scenario, is_kept_alive=False)
+    scenario.every(40.0, partial(scenario.cluster.keep_alive, standby))
+    scenario.later(100.0, scenario.cluster.change_leader)
+
+    assert kinds(scenario.run(CHECK, 30.0), scenario.run(CHECK, 320.0)) == set()
+
+
 def test_check_warns_of_expiring_standbys_from_the_second_run_until_one_is_kept_alive(scenario):
     campaign(scenario)
     scenario.every(61.0, partial(campaign, scenario, is_kept_alive=False))
