@@ -30,8 +30,8 @@ class UserFlags(Struct, frozen=True):
     """The commands are for another account or host, without our history and secrets."""
     credentials: str = ""
     """What such an account needs in order to log in, as a noun phrase; empty if nothing."""
-    config: str = "lockdoctor.toml"
-    """The config file that snippets belong in. A new one could shadow the file in use."""
+    config: str | None = None
+    """The absolute path of the config file in use, if there is one."""
 
     @property
     def cluster(self) -> str:
@@ -40,7 +40,9 @@ class UserFlags(Struct, frozen=True):
 
     def with_config(self, file: Path | None) -> UserFlags:
         """Return the flags with the config file in use, if there is one."""
-        return replace(self, config=str(file)) if file and file != Path("/dev/null") else self
+        if file is None or file == Path("/dev/null"):
+            return self
+        return replace(self, config=str(file.absolute()))
 
     def for_other_machine(self) -> UserFlags:
         """Return the flags for someone who will run the command on another machine."""

@@ -28,7 +28,7 @@ def finding_lines(finding: Finding, report: Report) -> Iterator[str]:
     """Yield a finding with its severity, followed by its evidence and next steps, indented."""
     yield f"{finding.verdict.severity.name}: {finding_text(finding, report)}"
     yield from (f"  {line}" for line in evidence_lines(finding))
-    yield from (f"  {line}" for step in step_texts(finding, report) for line in step.split("\n"))
+    yield from (f"  {line}" for line in step_texts(finding, report))
 
 
 def evidence_lines(finding: Finding) -> Iterator[str]:
@@ -55,13 +55,12 @@ def step_texts(finding: Finding, report: Report) -> Iterator[str]:
     """
     Yield the text of each next step for a finding.
 
-    A command always ends its line, so that it can be pasted. Config lines follow, indented.
+    A command always ends its line, so that it can be pasted.
     """
     steps = finding_steps(finding, report)
     for step in steps:
         label = f"{step.label} ({step.note}):" if step.note else f"{step.label}:"
-        first_line = " ".join(filter(None, (label, step.text, step.command)))
-        yield "\n  ".join((first_line, *step.snippet))
+        yield " ".join(filter(None, (label, step.text, step.command)))
     user_flags = report.user_flags
     if user_flags.is_portable and user_flags.credentials and any(step.command for step in steps):
         yield f"These commands need {safe(user_flags.credentials)}."

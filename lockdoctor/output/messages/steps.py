@@ -20,11 +20,10 @@ from lockdoctor.evidence.code import LeakingCode, StillRunning
 from lockdoctor.evidence.holds import FreedBefore, MovesByExpiry
 from lockdoctor.evidence.processes import KeptAliveFrom, WrittenFrom
 from lockdoctor.evidence.queue import CheapestBreak, HolderWaits
-from lockdoctor.formatting import duration, format_time, safe
+from lockdoctor.formatting import duration, format_time
 from lockdoctor.locks.locks import Kind
 from lockdoctor.model.hold_lengths import family_pattern
 from lockdoctor.model.verdict import LOCK_LEAKS, MAX_WINDOW_S, Confidence, VerdictKind, WatchLonger
-from lockdoctor.output.config_snippets import leader_snippet
 from lockdoctor.output.messages import suggested_commands as commands
 from lockdoctor.output.messages.finding_commands import suggest_commands
 from lockdoctor.output.messages.findings import (
@@ -43,14 +42,14 @@ MAX_STEP_CHARS = 1000
 
 DEFAULT_WINDOW_S = 60
 
-INSPECT = "Inspect it"
+INSPECT, NOT_A_LEAK = "Inspect it", "Not a leak"
 
 _TLS_FLAG = re.compile(r"--(cacert|cert|insecure-)")
 
 
 class Step(NamedTuple):
     """
-    One suggested next step: a label with a command, a sentence or config lines.
+    One suggested next step: a label with a command or a sentence.
 
     All fields are safe to print.
     """
@@ -61,8 +60,6 @@ class Step(NamedTuple):
     """A shell command. It is never wrapped, so that it can be pasted as is."""
     note: str = ""
     """A short remark on the command, without parentheses."""
-    snippet: tuple[str, ...] = ()
-    """Lines to add to lockdoctor.toml."""
     text: str = ""
     is_revoke: bool = False
 
@@ -110,10 +107,9 @@ def next_steps(report: Report) -> list[Step]:
     """Return the steps for the worst finding in the scanned keys, or else one toward a verdict."""
     if report.key_findings:
         worst = report.key_findings[0]
-        steps = [
-            _release_family(worst, report) or step if step.is_revoke else step
-            for step in finding_steps(worst, report)
-        ]
+        steps = list(
+            filter(_is_short, _widen_to_family(finding_steps(worst, report), worst, report))
+        )
     else:
         steps = list(filter(_is_short, islice(_steps_without_findings(report), 1)))
         # The keyless leases belong to the whole cluster, so their steps never displace a lock's.
@@ -137,7 +133,7 @@ def holder_steps(report: Report) -> list[Step]:
 
 
 def _is_short(step: Step) -> bool:
-    return len(step.command) + sum(map(len, step.snippet)) <= MAX_STEP_CHARS
+    return len(step.command) <= MAX_STEP_CHARS
 
 
 def _find_holder(finding: Finding, report: Report) -> Step | None:
@@ -192,11 +188,12 @@ def release_step(finding: Finding, report: Report) -> Step | None:
     return None
 
 
-def _release_family(worst: Finding, report: Report) -> Step | None:
-    """Return one revoke for all leaks of a family, unless its prefix includes other findings."""
+def _widen_to_family(steps: Sequence[Step], worst: Finding, report: Report) -> Iterator[Step]:
+    """Make the steps cover all leaks of a family, unless its prefix includes other findings."""
     verdict, lock = underlying_leak(worst)
     if lock is None or verdict.kind not in LOCK_LEAKS:
-        return None
+        yield from steps
+        return
     family = family_pattern(lock.lock.name)
     prefix = max(family.partition(b"*")[0], lock.prefix, key=len)
     locks = [
@@ -204,25 +201,29 @@ def _release_family(worst: Finding, report: Report) -> Step | None:
         for other in report.recognized_groups
         if other.has_finding and other.lock.name.startswith(prefix)
     ]
-    if len(locks) == 1 or not all(
+    is_family = len(locks) > 1 and all(
         other.leak and other.leak.kind is verdict.kind and family_pattern(other.lock.name) == family
         for other in locks
-    ):
-        return None
-    command = commands.revoke_command(report.user_flags, prefixes=[prefix], count=len(locks))
-    note = "asks first" if verdict.kind is VerdictKind.LEAKED_LOCK else "asks for each"
-    return Step("Release them", command, note, is_revoke=True)
+    )
+    user_flags = report.user_flags
+    for step in steps:
+        if is_family and step.is_revoke:
+            command = commands.revoke_command(user_flags, prefixes=[prefix], count=len(locks))
+            note = "asks first" if verdict.kind is VerdictKind.LEAKED_LOCK else "asks for each"
+            yield Step("Release them", command, note, is_revoke=True)
+        elif is_family and step.label == NOT_A_LEAK:
+            yield step._replace(command=commands.init_command(prefix, user_flags))
+        else:
+            yield step
 
 
 def _not_a_leak(finding: Finding, report: Report) -> Step | None:
     """Return the way out for a healthy lock."""
-    lock = finding.lock
-    if lock is None:
+    if finding.lock is None:
         return None
-    config = safe(report.user_flags.config)
-    if not lock.may_be_leader:
-        return Step("Not a leak", text=f"set max_hold for it in {config}.")
-    return Step(f"If it is a leader, add to {config}", snippet=leader_snippet(lock.lock))
+    command = commands.init_command(commands.lock_prefix(finding.lock.lock), report.user_flags)
+    note = "record a leader or a limit" if finding.lock.may_be_leader else "record a limit"
+    return Step(NOT_A_LEAK, command, note)
 
 
 def _scan_at_limit(finding: Finding, report: Report) -> Step | None:

@@ -57,7 +57,7 @@ class StepList(Struct, frozen=True):
         if not self.steps:
             return
         yield Segment.line()
-        labels = [step.label for step in self.steps if not step.snippet]
+        labels = [step.label for step in self.steps]
         label_width = len(INDENT) + max(map(cell_len, labels), default=0) + len(":") + GUTTER
         text_width = options.max_width - label_width
         # If any command is too long to fit beside its label, all commands go under their labels.
@@ -74,8 +74,6 @@ class StepList(Struct, frozen=True):
                     yield Segment(("   " if fits else "\n" + " " * label_width) + f"({step.note})")
                 yield Segment.line()
             else:
-                if step.snippet and step is not self.steps[0]:
-                    yield Segment.line()
                 yield from _render_stacked(step, console, options)
 
 
@@ -85,5 +83,5 @@ def _render_stacked(step: Step, console: Console, options: ConsoleOptions) -> It
     yield from LabeledText(INDENT, label).__rich_console__(console, options)
     if step.text:
         yield from LabeledText(INDENT * 2, step.text).__rich_console__(console, options)
-    for line in filter(None, (step.command, *step.snippet)):
-        yield Segment(f"{INDENT * 2}{line}\n")
+    if step.command:
+        yield Segment(f"{INDENT * 2}{step.command}\n")

@@ -69,14 +69,14 @@ def test_later_check_proves_leak_and_acceptance_silences_it(
 
 
 @pytest.mark.go
-def test_suspect_warns_after_threshold_and_printed_config_silences_it(checker, go, tmp_path):
+def test_suspect_warns_after_threshold_and_its_printed_commands_paste(checker, go, tmp_path):
     """The lock name contains a vertical bar, which starts the perfdata in Nagios output."""
     name, config = checker.prefix + b"a|b", tmp_path / "lockdoctor.toml"
     flags = ("--no-sessions", f"--config={config}")
 
-    def check(suspect_after, extra_config=""):
+    def check(suspect_after):
         prefix = f'[[prefix]]\nprefix = "{checker.prefix.decode()}"\n'
-        config.write_text(f'{prefix}suspect_after = "{suspect_after}"\n{extra_config}\n')
+        config.write_text(f'{prefix}suspect_after = "{suspect_after}"\n')
         return checker.here(*flags)
 
     with go.start("leak", name, ttl=TTL_S) as leak:
@@ -84,8 +84,6 @@ def test_suspect_warns_after_threshold_and_printed_config_silences_it(checker, g
         eventually(lambda: "no waiters; warns at 1h |" in check("1h").line, within_s=30)
         steady = [check("1h") for _ in range(2)]
         warning = eventually(lambda: unless_ok(check("1s")), within_s=30)
-        snippets = re.findall(r"^ +(\[\[lock]]\n.*\n.*)", warning.stdout, re.MULTILINE)
-        silenced = [check("1s", snippet).status for snippet in snippets]
         (command,) = re.findall(r"Release it.*: lockdoctor (.*)", warning.stdout)
         args = subprocess.check_output(["bash", "-c", f"printf '%s\\0' {command}"], text=True)
         check("1s")
@@ -94,7 +92,7 @@ def test_suspect_warns_after_threshold_and_printed_config_silences_it(checker, g
     assert all(result.status == 0 and "; warns at 1h |" in result.line for result in steady)
     assert warning.line.startswith(rf"LOCKDOCTOR WARNING - {checker.prefix.decode()}a\x7cb suspect")
     assert warning.stdout.count("|") == 1
-    assert silenced == [0]
+    assert "lockdoctor init $'" in warning.stdout
     assert lease[-6:] in plan["stdout"], plan
 
 

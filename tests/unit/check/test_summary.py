@@ -75,7 +75,7 @@ def test_cached_and_sampled_suspect_have_same_status_line():
 
 
 @pytest.mark.parametrize(
-    ("lock", "has_snippet"),
+    ("lock", "has_hint"),
     [
         (a_suspect(warns=True), True),
         (a_suspect(waiters=2), True),
@@ -85,8 +85,8 @@ def test_cached_and_sampled_suspect_have_same_status_line():
         (replace(a_leak(), family_releases=50), False),
     ],
 )
-def test_leader_hint_is_printed_only_for_findings_that_may_be_leaders(lock, has_snippet):
-    assert ('kind = "election"' in render(write_nagios, a_check_result(lock))) is has_snippet
+def test_leader_hint_is_printed_only_for_findings_that_may_be_leaders(lock, has_hint):
+    assert ("record a leader" in render(write_nagios, a_check_result(lock))) is has_hint
 
 
 def test_blocking_lock_shows_holder_lease_but_not_waiter_lease():

@@ -1,4 +1,4 @@
-"""Suggested commands and snippets, pasted into real shells and the config parser."""
+"""Suggested commands, pasted into real shells."""
 
 import base64
 import json
@@ -14,14 +14,8 @@ from msgspec.structs import replace
 
 from lockdoctor.analysis.user_flags import NO_USER_FLAGS, UserFlags
 from lockdoctor.cli.main import main
-from lockdoctor.config.file import read_config
-from lockdoctor.locks.locks import Kind
 from lockdoctor.locks.policy import Policy
 from lockdoctor.locks.recipes.grouping import group_into_locks
-from lockdoctor.options.cluster import PrefixFlags, select_prefixes
-from lockdoctor.output.config_snippets import (
-    leader_snippet,
-)
 from lockdoctor.output.messages.suggested_commands import (
     build_command,
     lock_prefix,
@@ -31,7 +25,7 @@ from lockdoctor.output.messages.suggested_commands import (
 )
 from tests.golden.record.machine import machine
 from tests.support.effort import examples
-from tests.support.factories.reports import a_key, a_lock, a_lock_report, a_verdict
+from tests.support.factories.reports import a_key, a_lock_report, a_verdict
 from tests.support.fakes.cluster import FakeClock, FakeCluster
 
 PIECES = [
@@ -39,7 +33,6 @@ PIECES = [
     *(b"$HOME", b"$(echo x)", b"=ls", b"--yes", "锁".encode(), "\u202e".encode(), b"\\x7c"),
 ]
 WORDS = st.lists(st.sampled_from(PIECES), min_size=1, max_size=5).map(b"".join)
-NAMES = st.lists(st.sampled_from([*PIECES, b"\0"]), max_size=4).map(b"".join)
 
 HOSTILE = [
     *(b"/jobs/orders", b"/my-lock/", b"/a|b", b"-x", b"--yes", b'it\'s "a"', b"/a\nb", b"/g/*"),
@@ -134,42 +127,3 @@ def test_a_pasted_command_selects_only_its_lock(cluster, run, name):
     assert list(verdicts(run(*show))) == list(verdicts(run(*scan))) == [name]
     (target,) = run(revoke[0], "--dry-run", *revoke[1:])["plan"]["targets"]
     assert [base64.b64decode(held["key_base64"]) for held in target["holds"]] == [lock.holder.key]
-
-
-OUTER = '[[prefix]]\nprefix = ""\nmax_ttl = "7s"\n[[prefix]]\nprefix = "other/"\n'
-
-
-def pasted_config(directory, *snippets, before=OUTER):
-    file = directory / "lockdoctor.toml"
-    file.write_text(before + "".join(f"    {line}\n" for lines in snippets for line in lines))
-    return read_config(file)
-
-
-@examples(200)
-@given(name=NAMES, suffix=WORDS)
-def test_a_snippet_changes_one_setting_of_one_lock(tmp_path_factory, name, suffix):
-    directory, lock = tmp_path_factory.getbasetemp(), a_lock(name)
-    before = Policy(rules=pasted_config(directory).rules)
-    for snippet, change in ((leader_snippet(lock), {"kind": Kind.ELECTION}),):
-        rules = pasted_config(directory, snippet).rules
-        after = Policy(rules=rules)
-
-        assert all(line.isprintable() and "|" not in line for line in snippet)
-        assert after.thresholds_for(name) == replace(before.thresholds_for(name), **change)
-        for other in {name + suffix, name + b"/", name + b"/" + suffix, name[:-1]} - {name}:
-            assert after.thresholds_for(other) == before.thresholds_for(other)
-        assert select_prefixes(PrefixFlags(), rules) == (b"other/",)
-
-
-def test_pasted_snippet_silences_only_its_own_lock(cluster, run, tmp_path):
-    lock = hold(cluster, b"/jobs/orders")
-    hold(cluster, b"/jobs/orders-archive")
-
-    def flagged(name):
-        cluster.clock.advance(4000)
-        return {finding["lock"] for finding in run(name, "/jobs/")["findings"]}
-
-    assert flagged("scan") == flagged("check") == {"/jobs/orders", "/jobs/orders-archive"}
-    pasted_config(tmp_path, leader_snippet(lock), before="")
-    for name in ("scan", "check", "check", "scan"):
-        assert flagged(name) == {"/jobs/orders-archive"}

@@ -138,10 +138,11 @@ def test_lock_with_a_limit_in_its_own_table_is_not_offered_as_a_leader(scope, is
     assert offers_a_leader(scanned(take, policy=Policy(rules=(rule,)))) is is_offered
 
 
-def test_leaks_of_one_family_are_released_by_one_command():
-    (release,) = (step for step in next_steps(sampled(tenants, b"/t/")) if step.is_revoke)
+def test_leaks_of_one_family_share_their_commands():
+    _, release, not_a_leak = next_steps(sampled(tenants, b"/t/"))
 
     assert release.command == "lockdoctor revoke --prefix /t/"
+    assert not_a_leak.command == "lockdoctor init /t/"
 
 
 def test_release_does_not_reach_a_finding_of_another_family():

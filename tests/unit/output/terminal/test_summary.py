@@ -239,15 +239,17 @@ def test_a_holder_that_waits_for_another_lock_is_not_offered_for_release():
     assert not any(step.is_revoke for step in next_steps(suspect(HolderWaits(b"/other"))))
 
 
-def test_long_blocked_queue_suggests_a_snippet_for_the_active_config_file():
+def test_long_blocked_queue_ends_with_init_for_the_active_config_file():
     (lock,) = suspect().lock_groups
     blocked = a_verdict(VerdictKind.BLOCKED_QUEUE, lock=lock.lock, evidence=(KeptOut(900),))
     lock = replace(lock, verdicts=(blocked, replace(lock.verdict, severity=Severity.OK)))
-    *_, release, config = next_steps(a_report(lock, user_flags=UserFlags(config="/etc/ld.toml")))
+    user_flags = UserFlags(config="/etc/ld.toml")
+    *_, release, here = next_steps(a_report(lock, user_flags=user_flags))
+    *_, elsewhere = next_steps(a_report(lock, user_flags=user_flags.for_other_machine()))
 
     assert release.is_revoke
-    assert config.label.endswith("/etc/ld.toml")
-    assert 'name = "/my-lock/"' in config.snippet
+    assert here.command == "lockdoctor init /my-lock/"
+    assert elsewhere.command == "lockdoctor init /my-lock/ --config /etc/ld.toml"
 
 
 def test_suggested_scan_repeats_the_users_flags():
