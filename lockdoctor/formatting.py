@@ -100,7 +100,7 @@ def lock_title(lock: Lock, width: int = NAME_WIDTH) -> str:
 
 
 def lease_name(lease_id: LeaseId) -> str:
-    """Format a lease with its ID as etcdctl prints it: "lease 32698f1c0a1b2c3d" or "no lease"."""
+    """Format a lease with its ID: "lease 32698f1c0a1b2c3d" or "no lease"."""
     return f"lease {hex_id(lease_id)}" if lease_id != NO_LEASE else "no lease"
 
 

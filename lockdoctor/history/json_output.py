@@ -13,7 +13,7 @@ from lockdoctor.evidence.queue import Ending
 from lockdoctor.formatting import (
     safe,
 )
-from lockdoctor.locks.leases import NO_LEASE, hex_id
+from lockdoctor.locks.leases import NO_LEASE, padded_hex_id
 from lockdoctor.model.fleet import FleetCluster, find_shared_locks, find_shared_openers
 from lockdoctor.model.history_rows import (
     Stored,
@@ -119,7 +119,7 @@ def _json_fields(name: str, value: Any) -> dict[str, Any]:
         case "hold":
             return {**text_and_base64("key", value.key), "create_revision": value.create_revision}
         case "lease_id":
-            return {"lease": None if value == NO_LEASE else hex_id(value)}
+            return {"lease": None if value == NO_LEASE else padded_hex_id(value)}
         case "lock_name":
             return text_and_base64("lock", value)
         case "prefixes":

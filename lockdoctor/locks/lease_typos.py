@@ -5,11 +5,11 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterator
 
-from lockdoctor.locks.leases import LeaseId, hex_id
+from lockdoctor.locks.leases import LeaseId, padded_hex_id
 
 HEX_DIGITS = "0123456789abcdef"
 
-LEASE_ID_DIGITS = len(hex_id(LeaseId(1)))
+LEASE_ID_DIGITS = len(padded_hex_id(LeaseId(1)))
 """The number of digits in a lease ID as etcdctl prints it."""
 
 _HEX = re.compile("[0-9a-f]+")
@@ -74,7 +74,7 @@ def find_similar_leases(word: str, live_leases: Collection[LeaseId]) -> tuple[Le
 
 def _starts_or_ends_with(lease: LeaseId, text: str) -> bool:
     """Return whether a lease ID, padded or not, starts or ends with the text."""
-    padded = hex_id(lease)
+    padded = padded_hex_id(lease)
     return padded.startswith(text) or padded.endswith(text) or f"{lease:x}".startswith(text)
 
 

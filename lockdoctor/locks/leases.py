@@ -102,7 +102,17 @@ def is_quarantine_lease(lease_id: LeaseId) -> bool:
 
 def hex_id(lease_id: LeaseId) -> str:
     """
-    Format a lease ID as etcdctl does: hexadecimal, zero-padded to 16 digits.
+    Format a lease ID for people: hexadecimal, without leading zeros.
+
+    That is how Go's clients write it into their keys, so grep finds it both there and in etcdctl's
+    padded output.
+    """
+    return f"{lease_id:x}"
+
+
+def padded_hex_id(lease_id: LeaseId) -> str:
+    """
+    Format a lease ID for programs, as etcdctl does: hexadecimal, zero-padded to 16 digits.
 
     Source: the %016x in etcdctl's printer_simple.go.
     """

@@ -15,7 +15,7 @@ from lockdoctor.evidence.cluster_changes import (
     LeaderEnded,
     RegistrationsEnded,
 )
-from lockdoctor.locks.leases import LeaseId, hex_id
+from lockdoctor.locks.leases import LeaseId, padded_hex_id
 from lockdoctor.output.json_values import (
     Json,
     pick_fields,
@@ -52,7 +52,9 @@ def fields_json(struct: Struct) -> Json:
         elif field.name.endswith("_at"):
             entry[field.name] = None if value is None else timestamp_json(value)
         else:
-            entry[field.name] = hex_id(value) if field.type is LeaseId else scalar_json(value)
+            entry[field.name] = (
+                padded_hex_id(value) if field.type is LeaseId else scalar_json(value)
+            )
     return entry
 
 

@@ -10,7 +10,7 @@ from lockdoctor.evidence.process_data import (
     ProcessReport,
 )
 from lockdoctor.formatting import safe
-from lockdoctor.locks.leases import hex_id
+from lockdoctor.locks.leases import padded_hex_id
 from lockdoctor.output.json_values import Json, pick_fields
 
 _COUNTER_FIELDS = (
@@ -56,8 +56,10 @@ def local_process_json(process: LocalProcess) -> Json:
             "is_candidate",
             "is_proxy",
         ),
-        "abandoned_leases": [hex_id(lease_id) for lease_id in sorted(process.abandoned_leases)],
-        "leases": [hex_id(lease_id) for lease_id in sorted(process.leases)],
+        "abandoned_leases": [
+            padded_hex_id(lease_id) for lease_id in sorted(process.abandoned_leases)
+        ],
+        "leases": [padded_hex_id(lease_id) for lease_id in sorted(process.leases)],
     }
 
 

@@ -84,7 +84,7 @@ class LockRow(Struct, frozen=True, kw_only=True):
 
     @property
     def lease_text(self) -> str:
-        """The LEASE cell: the ID as etcdctl prints it."""
+        """The LEASE cell: the ID as the lock's key has it."""
         return EMPTY_CELL if self.lease_id is None else hex_id(self.lease_id)
 
     @property

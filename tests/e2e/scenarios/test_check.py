@@ -59,7 +59,7 @@ def test_later_check_proves_leak_and_acceptance_silences_it(
     assert (second.status, second.stderr) == (2, ""), second.stdout
     assert f"CRITICAL - {name.decode()} leaked: held " in second.line
     assert "+ (max 2s), 1 waiter" in second.line
-    assert lost["lease"] in second.stdout
+    assert lost["lease"].lstrip("0") in second.stdout
     assert " lookups=2;" in second.line
     assert third.status == 2
     assert ", since 20" in third.stdout

@@ -34,7 +34,7 @@ def test_leaked_lock_is_shown_by_name_by_lease_and_as_html(
 
     assert status == 1
     assert re.match(rf"Lock: +{name} .*\nStatus: +leaked: ", out)
-    assert re.search(rf"Lease: +{lease.zfill(16)} +TTL ", out)
+    assert re.search(rf"Lease: +{lease.lstrip('0')} +TTL ", out)
     assert "█" in out
     assert "leaked" in html.read_text()
     assert by_lease == 0

@@ -44,7 +44,7 @@ def test_blocking_lock_is_shown_and_its_revoke_command_is_printed_on_quit(
             screen.wait_for("1 blocking")
             screen.type(b"\r")
             screen.wait_for("create revision")
-            screen.wait_for(lease)
+            screen.wait_for(lease.lstrip("0"))
             screen.type(b"r")
             screen.wait_for("Esc hides it")
             screen.type(b"q")

@@ -11,7 +11,7 @@ from lockdoctor.locks.lease_typos import (
     is_complete_lease_id,
     might_be_lease_id,
 )
-from lockdoctor.locks.leases import LeaseId, hex_id
+from lockdoctor.locks.leases import LeaseId, padded_hex_id
 
 HOLDER, WAITER, OTHER = map(LeaseId, (0x5258A2A73D3F071E, 0x5258A2A73D3F0722, 0x45A2A8CD736703))
 ALIVE = frozenset({HOLDER, WAITER, OTHER})
@@ -51,13 +51,13 @@ def test_expired_lease_is_not_mistaken_for_typo(lease: int, ended: int) -> None:
     gone = (lease & ~0xFFFFF) | ended
     assume(gone != lease)
 
-    for word in (hex_id(LeaseId(gone)), f"{gone:x}"):
+    for word in (padded_hex_id(LeaseId(gone)), f"{gone:x}"):
         assert find_similar_leases(word, {LeaseId(lease)}) == ()
 
 
 @given(lease=st.integers(1 << 60, (1 << 63) - 1), kept=st.integers(4, 15))
 def test_prefix_or_suffix_of_id_suggests_lease(lease: int, kept: int) -> None:
-    word = hex_id(LeaseId(lease))
+    word = padded_hex_id(LeaseId(lease))
 
     assert find_similar_leases(word[:kept], {LeaseId(lease)}) == (lease,)
     assert find_similar_leases(word[-kept:], {LeaseId(lease)}) == (lease,)

@@ -102,7 +102,7 @@ def test_invalid_utf8_answer_confirms_nothing():
         (lock(b"no"), "32698f1c0a1b2c3d"),
         (lock(b"/a "), "32698f1c0a1b2c3d"),
         (lock(b"/" + b"x" * 40), "/" + "x" * 40),
-        (a_session(), "0000000000000051"),
+        (a_session(), "51"),
         (an_unleased_key(), "/my-lock/stale"),
     ],
 )

@@ -41,7 +41,7 @@ def test_quarantine_plan_shows_when_the_key_is_deleted() -> None:
 def test_result_names_the_new_holders_lease() -> None:
     (queue,) = full_remediation_report().results[0].queues
 
-    assert describe_new_holder(queue) == "Lease 00000000000000a1 acquired the lock."
+    assert describe_new_holder(queue) == "Lease a1 acquired the lock."
     assert (
         describe_new_holder(replace(queue, holder=None), is_named=True)
         == "/my-lock/orders is free."

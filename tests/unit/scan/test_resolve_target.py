@@ -11,7 +11,7 @@ from lockdoctor.analysis.report import Report
 from lockdoctor.analysis.user_flags import NO_USER_FLAGS
 from lockdoctor.errors import AccessDeniedError, NotFoundError
 from lockdoctor.locks.actions import Action
-from lockdoctor.locks.leases import LeaseId, hex_id
+from lockdoctor.locks.leases import LeaseId, padded_hex_id
 from lockdoctor.locks.policy import Policy
 from lockdoctor.remediation.not_found import NameRecords, explain_not_found
 from lockdoctor.remediation.plan.model import Selection
@@ -40,7 +40,9 @@ def scan_targets(
         lease_id = setup(cluster)
         subjects = (
             *(
-                Subject(name=hex_id(named_lease).encode(), lease_id=named_lease, may_be_gone=True)
+                Subject(
+                    name=padded_hex_id(named_lease).encode(), lease_id=named_lease, may_be_gone=True
+                )
                 for named_lease in leases(lease_id)
             ),
             *(Subject(name=name) for name in names),
@@ -186,7 +188,7 @@ def test_truncated_lease_id_gets_suggestion() -> None:
 
 def test_denied_key_is_ignored_for_full_lease_id_but_not_for_short_word() -> None:
     """A short hex word could be a lock name, so a denied read of it matters."""
-    gone, short = hex_id(UNKNOWN_LEASE).encode(), b"feed"
+    gone, short = padded_hex_id(UNKNOWN_LEASE).encode(), b"feed"
 
     def guarded(cluster: FakeCluster) -> LeaseId:
         cluster.denied_prefixes |= {gone, short}

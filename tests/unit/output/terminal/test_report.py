@@ -148,5 +148,5 @@ def test_long_wait_cycle_is_truncated_to_eight_sessions() -> None:
 
     assert text.count("  waits for /l/") == 8
     assert "… and 4 more sessions" in text
-    assert "sessions 0000000000000064 and 0000000000000002, likely of one client" in text
+    assert "sessions 64 and 2, likely of one client" in text
     assert "queued for /l/0" in text

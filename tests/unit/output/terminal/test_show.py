@@ -56,7 +56,7 @@ def test_lock_without_a_holder_shows_none() -> None:
 def test_a_keyless_lease_is_shown_as_a_lease() -> None:
     text = page(a_report(sessions=(a_session(),), prefixes=()))
 
-    assert text.startswith("Lease:    0000000000000051  TTL 56/60s, no keys")
+    assert text.startswith("Lease:    51  TTL 56/60s, no keys")
 
 
 def test_other_keys_on_the_lease_are_counted() -> None:
@@ -108,9 +108,9 @@ def test_granting_member_is_shown_when_the_lease_id_matches_one(
 def test_long_queue_is_truncated_without_details() -> None:
     report = a_report(a_lock_report(a_lock(waiters=9)))
 
-    assert "(4 more;" in page(report, details=False)
-    assert "00000000000000a6" not in page(report, details=False)
-    assert "00000000000000a9" in page(report)
+    assert "--details lists them" in page(report, details=False)
+    assert "\na6 " not in page(report, details=False)
+    assert "\na9 " in page(report)
 
 
 def test_a_single_sample_is_charted_with_those_of_earlier_runs() -> None:

@@ -192,6 +192,14 @@ def test_scan_of_one_unrecognized_key_leads_with_the_key_and_its_lease():
     assert commands(report) == ["lockdoctor scan /l/job --kind lock"]
 
 
+def test_lease_on_the_screen_is_found_in_its_key_and_in_etcdctls_list():
+    report = incidents.sampled(incidents.reference_leak)
+    holder, lease = report.lock_groups[0].lock.holder, render(report)[1].split()[2]
+
+    assert f"{holder.lease_id:016x}" == f"0{lease}"
+    assert holder.key.endswith(lease.encode())
+
+
 def test_advice_for_many_unrecognized_keys_names_their_directory():
     def set_up(cluster):
         cluster.put(b"/l/config", b"{}")
@@ -308,6 +316,6 @@ def test_the_lease_table_has_holders_waiters_and_keyless_leases():
 
     assert [row.split()[:2] for row in rows] == [
         ["32698f1c0a1b2c3d", "holder"],
-        ["00000000000000a1", "waiter"],
-        ["0000000000000051", "keyless"],
+        ["a1", "waiter"],
+        ["51", "keyless"],
     ]
