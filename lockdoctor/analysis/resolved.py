@@ -8,6 +8,7 @@ pending finding.
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from functools import cached_property
@@ -73,42 +74,51 @@ class FindingResolver:
             if can_be_fixed and lock in self._expiring_locks:
                 self.pending.append(finding)
             return
-        releases = self._count_later_releases(finding, lock, hold) if can_be_fixed else 0
-        is_fixed = releases > 0 and not self._may_have_recurred(lock)
+        own = next((past for past in self._past_holds(lock) if past.hold == hold), None)
+        seen = self._count_seen_releases(lock, hold)
+        stored = self._count_stored_releases(finding, own, lock, hold)
+        is_released = seen > 0 or stored >= MIN_STORED_RELEASES
+        is_fixed = can_be_fixed and is_released and not self._may_have_recurred(lock)
         ended = replace(finding, ended_at=finding.ended_at or now)
         if is_fixed or finding.ended_at is None:
-            forced_at = (
-                past.ended_at
-                for past in self._past_holds(lock)
-                if past.hold == hold and past.ending is Ending.FORCE_RELEASED
-            )
+            forced_at = own.ended_at if own and own.ending is Ending.FORCE_RELEASED else None
             self.resolved.append(
                 ResolvedFinding(
                     **asdict(ended),
                     is_fixed=is_fixed,
-                    releases=releases,
-                    force_released_at=next(forced_at, None),
+                    releases=seen + stored,
+                    force_released_at=forced_at,
                 )
             )
         if can_be_fixed and not is_fixed and now - (finding.ended_at or now) < FOLLOWED_FOR_S:
             self.pending.append(ended)
 
-    def _count_later_releases(self, finding: PriorFinding, lock: LockId, hold: Hold) -> int:
-        """Count the releases in a lock's family since a hold ended; 0 if they prove too little."""
+    def _count_seen_releases(self, lock: LockId, hold: Hold) -> int:
+        """Count the releases that this run saw in a lock's family after a hold had ended."""
         ends = self._ends_by_family.get(family_of(lock), ())
         end_revision = next((end.revision for end in ends if end.key.hold == hold), 0)
-        seen = sum(
+        return sum(
             end.is_released and end.revision > end_revision
             for end in ends
             if end.key.create_revision > hold.create_revision
         )
-        stored = sum(
+
+    def _count_stored_releases(
+        self, finding: PriorFinding, own: PastHold | None, lock: LockId, hold: Hold
+    ) -> int:
+        """Count the later releases that earlier runs stored; `own` is the hold's own record."""
+        # A release that no watch saw is dated by the run that missed its key. It is certain to have
+        # come later only if a run had already missed the reported hold.
+        missed_at = finding.ended_at or math.inf
+        ended_at = min(own.ended_at, missed_at) if own else missed_at
+        return sum(
             past.count
             for past in self._past_holds(lock)
             if past.ending is Ending.RELEASED and past.hold.create_revision > hold.create_revision
-            if finding.ended_at and finding.ended_at < past.ended_at < self._data.started_at
+            if (ended_at if past.watch_revision else missed_at)
+            < past.ended_at
+            < self._data.started_at
         )
-        return seen + stored if seen or stored >= MIN_STORED_RELEASES else 0
 
     def _may_have_recurred(self, lock: LockId) -> bool:
         """Return whether the family has a finding or an undecided hold, or leaks sessions."""

@@ -32,13 +32,11 @@ def describe_outcomes(report: Report) -> Iterator[tuple[str, str]]:
         others = [found for found in others if not (is_closed and found.kind in SESSION_LEAKS)]
     sentences = [*_describe_ended(ended), *dict.fromkeys(map(_describe_ended_group, others))]
     if stuck := [found for found in ended if found.kind in STUCK_VERDICTS]:
-        has_releases = any(found.releases for found in stuck)
-        reason = (
-            "Not every later hold is known to be healthy"
-            if has_releases
-            else "No release has been seen since"
+        sentences.append(
+            "The releases since do not yet show that the code is fixed."
+            if any(found.releases for found in stuck)
+            else "No release has been seen since, so it is not known whether the code is fixed."
         )
-        sentences.append(f"{reason}, so it is not known whether the code is fixed.")
     if sentences:
         yield ENDED, " ".join(sentences)
 

@@ -131,6 +131,20 @@ def test_checks_call_it_fixed_after_two_releases_between_them(scenario):
     assert list(map(outcomes, checks)) == [[ENDED], [], [], [], [], [], [FIXED]]
 
 
+def test_check_counts_the_releases_that_a_scan_saw_after_the_leak_ended(scenario):
+    key = scenario.lock()
+    scenario.run(CHECK)
+    assert scenario.run(CHECK, after_s=61 * MINUTE).findings
+    scenario.later(0.5, partial(scenario.cluster.revoke, key.lease_id))
+    scenario.lock(b"/l/slow", ttl_s=15)  # keeps the scan going
+    for at_s in (2.0, 4.0):
+        scenario.later(at_s, partial(work, scenario, for_s=0.5))
+    scenario.run()
+    (found,) = scenario.run(CHECK, after_s=MINUTE).resolved
+
+    assert (found.is_fixed, found.releases) == (True, 2)
+
+
 def test_finding_whose_hold_is_expiring_ends_when_the_hold_does(scenario):
     scenario.lock()
     scenario.run()
