@@ -102,16 +102,12 @@ class RevokeSuggestions(Struct, frozen=True):
         by_status = [lock.status for lock in left_alone if not lock.needs_name]
         if by_status:
             yield self._build_revoke({"--verdict": sorted(set(by_status))}, count=len(by_status))
-        for needs_force in (False, True):
-            keys = [
-                lock.key
-                for lock in left_alone
-                if lock.needs_name and (lock.under_limit_s is not None) is needs_force
-            ][:MAX_NAMED_KEYS]
-            if keys:
-                force = {"--force": True} if needs_force else {}
-                changes: Flags = {"--lock-key": keys, "--verdict": None, **force}
-                yield self._build_revoke(changes, count=len(keys))
+        named = [lock for lock in left_alone if lock.needs_name][:MAX_NAMED_KEYS]
+        if keys := [lock.key for lock in named if lock.under_limit_s is None]:
+            yield self._build_revoke({"--lock-key": keys, "--verdict": None}, count=len(keys))
+        # Each may be healthy, so no command forces more than one.
+        for key in (lock.key for lock in named if lock.under_limit_s is not None):
+            yield self._build_revoke({"--lock-key": [key], "--verdict": None, "--force": True})
 
     def raise_max(self, total: int) -> str:
         """Return this command with a --max that covers every selected target."""

@@ -250,10 +250,8 @@ def _describe_possible_causes(finding: Finding, lock: LockReport) -> Iterator[st
     # The headline of a suspect says that its lease is kept alive; that of a blocking lock does not.
     is_blocking = finding_status(finding) == status.BLOCKING
     if lock.max_hold_s is not None:
-        yield (
-            f"Its start was not seen, so it may be within its limit of {duration(lock.max_hold_s)}"
-            f" for another {at_most(max(0.0, lock.max_hold_s - lock.held_s))}."
-        )
+        left = at_most(max(0.0, lock.max_hold_s - lock.held_s))
+        yield f"It may be within its limit of {duration(lock.max_hold_s)} for up to {left} more."
     elif has_own_proof(finding):
         if is_blocking:
             yield "Its lease is being kept alive, so it will not expire."

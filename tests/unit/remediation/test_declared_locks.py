@@ -12,7 +12,9 @@ from lockdoctor.config.file import Config
 from lockdoctor.locks.actions import Action
 from lockdoctor.locks.locks import Kind
 from lockdoctor.locks.policy import Policy, RemediationRule, Rule, Scope
-from lockdoctor.remediation.plan.model import Doubt, Selection
+from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.remediation.commands import RevokeSuggestions
+from lockdoctor.remediation.plan.model import Doubt, LeftAlone, Selection
 from lockdoctor.remediation.plan.refusals import NearlyDeclared, NotOverLimit
 from lockdoctor.remediation.plan.serialization import parse_plan, plan_to_json
 from lockdoctor.remediation.plan.unattended import choose_locks_to_release
@@ -148,3 +150,21 @@ def test_treat_skips_a_nearly_declared_lock_and_one_within_the_longer_limit(tabl
 
     assert [skipped.why.name for skipped in choice.skipped] == ([why] if why else [])
     assert len(choice.chosen) == (why is None)
+
+
+def test_each_forced_command_names_one_lock():
+    locks = [
+        LeftAlone(
+            lock=name,
+            key=name + b"/1",
+            verdict=VerdictKind.SUSPECTED_LEAK,
+            status="blocking",
+            needs_name=True,
+            under_limit_s=60.0,
+        )
+        for name in (JOB, LEAK)
+    ]
+
+    lines = RevokeSuggestions().include_left_alone(locks)
+
+    assert [line.count("--lock-key") for line in lines] == [1, 1]
