@@ -110,7 +110,7 @@ def _decode(row: Row, timeline: ClockTranslator, now: float) -> PastHold:
         lock=decode_lock_id(row["lock_name"], row["recipe"]),
         hold=Hold(row["key"], row["create_revision"]),
         ending=_ENDINGS.get(row["ending"], Ending.UNKNOWN),  # a later version may add endings
-        ended_at=min(now, timeline.translate(row["clock_id"], row["ended_at"])),
+        ended_at=min(now, timeline.translate_joined(row, row["ended_at"])),
         at_least_s=float(row["at_least_s"]),
         at_most_s=None if row["at_most_s"] is None else float(row["at_most_s"]),
         watch_revision=int(row["watch_revision"]),

@@ -122,6 +122,20 @@ def test_leak_that_returns_after_each_daily_deploy_keeps_warning(
     assert all(warned_at[use] - use.start < 70 * MINUTE_S for use in case.uses)
 
 
+def test_leak_that_frequent_deploys_end_while_requests_are_rare_looks_like_a_job() -> None:
+    """The known gap: each hold is released, and the lock is then free for two checks."""
+    random, uses, now = Random(0), list[Use](), 0.0  # noqa: S311  # no secret
+    while now < 14 * DAY_S:
+        start = now + random.expovariate(1 / (10 * MINUTE_S))
+        now += 2 * HOUR_S * random.uniform(0.9, 1.1)
+        uses.append(Use(start, now, Work.FORGOTTEN))
+    lock = build_lock(Case(uses, [], attempt_s=10 * MINUTE_S))
+    warned_at = predict(lock, observe(lock, random), Setup.CRON).warned_at
+    second_week = [use in warned_at for use in uses if 7 * DAY_S < use.start < 13.5 * DAY_S]
+
+    assert sum(second_week) / len(second_week) < 0.1  # as docs/how-it-decides.md admits
+
+
 @pytest.mark.slow
 def test_learning_removes_most_false_alarms_and_keeps_the_leaks() -> None:
     results = measure(range(100))
