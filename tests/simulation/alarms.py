@@ -295,7 +295,7 @@ def format_table(results: dict[Setup, Alarms], locks: int) -> Iterator[str]:
 def main() -> None:
     """Print the table, and with --write, put it into the docs."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--locks", type=int, default=10_000)
+    parser.add_argument("--locks", type=int, default=5_000)
     parser.add_argument("--write", action="store_true", help=f"update {DOC_PATH.name}")
     options = parser.parse_args()
     table = "".join(format_table(measure(range(options.locks)), options.locks))

@@ -74,8 +74,9 @@ class Claim:
 
     @property
     def lease_id(self) -> int:
-        """Return the ID of the lease in question: the holder's, a lost lock's or a session's."""
-        is_of_holder = self.verdict is None or self.verdict.kind is not VerdictKind.LOST_LOCK
+        """Return the ID of the lease in question: the holder's, an ended hold's or a session's."""
+        of_ended_holds = {VerdictKind.LOST_LOCK, VerdictKind.EXPIRING}
+        is_of_holder = self.verdict is None or self.verdict.kind not in of_ended_holds
         if self.lock is not None and is_of_holder:
             return self.lock.lock.holder.lease_id if self.lock.lock.holder else 0
         return next(iter(self.verdict.leases), 0) if self.verdict else 0
