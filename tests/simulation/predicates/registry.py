@@ -110,7 +110,8 @@ class Claim:
 
     def watched(self, seconds: float) -> tuple[float, float]:
         """Return the interval of this length that starts at the first read of the keys."""
-        first = self.run.keys_read_at[0]
+        # A scan that began without locks starts over from its second read of each prefix.
+        first = self.run.keys_read_at[-2 * len(self.run.request.prefixes) :][0]
         return first - NEAR_S, first + seconds + NEAR_S
 
 
