@@ -42,6 +42,8 @@ class Family(Struct, frozen=True, kw_only=True):
     """What lockdoctor.toml already says about its holds; None if that does not settle them."""
     has_table: bool = False
     """Whether `settings` come from a [[lock]] table, rather than from a [[prefix]]."""
+    is_named: bool = False
+    """It is one lock, and the user gave its name as the prefix."""
     exceeds_limit: bool = False
     """It is one lock that is over a limit which it only inherits, and may need its own table."""
 
@@ -109,6 +111,7 @@ def find_families(
                 history_s=min(age_s, followed_s[group.prefix]),
                 settings=policy.settings_for(names[0]).limits if group.settings_id else None,
                 has_table=group.has_table,
+                is_named=len(names) == 1 and _is_named(names[0], group.prefix),
                 exceeds_limit=group.exceeds_limit,
             )
         )
@@ -131,11 +134,14 @@ def _find_group(name: bytes, prefix: bytes, lock: LockReport | None, policy: Pol
         return _Group(prefix, _pattern_of(name, prefix))
     tables = [rule for rule in settings.lock_rules if _is_decisive(rule.limits)]
     # A leader under a prefix of jobs needs its own table, and so may a lock that the user names.
-    is_named = prefix.rstrip(b"/") == name.rstrip(b"/")
-    may_differ = lock and lock.leak and (lock.may_be_leader or is_named)
+    may_differ = lock and lock.leak and (lock.may_be_leader or _is_named(name, prefix))
     if may_differ and not any(rule.scope is Scope.NAME for rule in tables):
         return _Group(prefix, name, exceeds_limit=True)
     return _Group(prefix, _pattern_of(name, prefix), id(settings), has_table=bool(tables))
+
+
+def _is_named(name: bytes, prefix: bytes) -> bool:
+    return prefix.rstrip(b"/") == name.rstrip(b"/")
 
 
 def _pattern_of(name: bytes, prefix: bytes) -> bytes:

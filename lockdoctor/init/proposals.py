@@ -34,15 +34,15 @@ MAX_HELD_SHARE = 0.5
 """A lock whose latest long holds took up more of the time may leak again after each restart."""
 
 _ROUND_LIMITS_S = (
-    *(minutes * MINUTE_S for minutes in (1, 2, 5, 10, 15, 20, 30, 45, 60, 90)),
-    *(hours * HOUR_S for hours in (2, 3, 4, 5, 6, 8, 12)),
+    *(minutes * MINUTE_S for minutes in (10, 15, 20, 25, 30, 40, 50, 60, 75, 90, 120, 150)),
+    *(hours * HOUR_S for hours in (3, 4, 5, 6, 8, 12)),
 )
 
 
 class Margins(Struct, frozen=True):
     """How far a limit lies above the longest hold. `make audit-init` compares other values."""
 
-    factor: float = 2.0
+    factor: float = 1.5
     floor_s: float = 10 * MINUTE_S
     max_delay: float = 1.5
     """How many times later than the default warnings a limit may report a leak."""
@@ -70,12 +70,6 @@ class Doubt(enum.Enum):
     """A limit that allows for its longest holds would report a leak much later than now."""
     COVERS_OTHERS = enum.auto()
     """Its pattern also matches a lock of another family that has no table."""
-
-
-_DOUBTS_WITH_GOOD_EXAMPLES = frozenset(
-    {Doubt.HELD_LONGER, Doubt.NEVER_FREE, Doubt.MOSTLY_HELD, Doubt.UNEVEN}
-)
-"""If such a lock is a job, its released holds show how long one takes."""
 
 
 class Proposal(Struct, frozen=True, kw_only=True):
@@ -137,24 +131,26 @@ def propose(family: Family, margins: Margins = MARGINS) -> Proposal:
     may_warn = is_unclassified or longest_s >= BLOCKING_WARNS_AFTER_S
     if not family.suspect and (family.other_finding or not may_warn):
         return Proposal(family=family)  # no answer would change what a check reports
-    job_s = round_up_limit(max(margins.factor * longest_s, DEFAULT_SUSPECT_AFTER_S))
-    # To call one lock a job is to say that its current hold is no leak. In a family it still is.
-    fits = limit_s and (family.scope is Scope.PATTERN or family.held_s < limit_s)
-    if limit_s and fits and doubt in _DOUBTS_WITH_GOOD_EXAMPLES:
-        job_s = limit_s
+    # Holds that set no example may be leaks, and a limit above them would hide the next one. But to
+    # name one lock and call it a job is to say that its current hold is no leak.
+    job_s = limit_s
+    if job_s is None or (family.is_named and family.held_s >= job_s):
+        job_s = round_up_limit(max(margins.factor * longest_s, DEFAULT_SUSPECT_AFTER_S))
     return Proposal(family=family, limit_s=job_s, doubt=doubt)
 
 
 def _derive_limit_s(family: Family, holds: Iterable[PastHold], margins: Margins) -> float | None:
     """Return the limit that follows from the examples; None if the defaults serve better."""
-    lengths_s = [estimate_s(hold) for hold in holds if hold.is_example]
-    if not lengths_s:
+    examples = [hold for hold in holds if hold.is_example]
+    if not examples:
         return None
-    limit_s = round_up_limit(max(margins.factor * max(lengths_s), margins.floor_s))
+    longest_s = max(map(estimate_s, examples))
+    at_most_s = max(hold.longest_s if hold.is_measured else 0.0 for hold in examples)
+    limit_s = round_up_limit(max(margins.factor * longest_s, at_most_s, margins.floor_s))
     if family.history_s >= MIN_HISTORY_S:
         return limit_s
     # A limit replaces both default warnings. An hour would delay the one for a blocking lock.
-    has_warned = max(lengths_s) >= BLOCKING_WARNS_AFTER_S
+    has_warned = longest_s >= BLOCKING_WARNS_AFTER_S
     return max(limit_s, DEFAULT_SUSPECT_AFTER_S) if has_warned else None
 
 
@@ -206,7 +202,7 @@ def _unforced(holds: Iterable[PastHold]) -> Iterator[PastHold]:
 
 
 def estimate_s(hold: PastHold) -> float:
-    """Return the middle of a hold's bounds. Twice that is never less than its true length."""
+    """Return the middle of a hold's bounds, or the lower one if they are far apart."""
     return (hold.at_least_s + hold.longest_s) / 2 if hold.is_measured else hold.at_least_s
 
 

@@ -24,11 +24,25 @@ from tests.simulation.alarms import CRON_S, WEEK_S, Seen, Setup, is_lasting_leak
 from tests.simulation.companies import MAX_ATTEMPTS, MINUTE_S, SPAN_S, Company, LockUse, Use, Work
 from tests.support.factories.reports import a_lock_report
 
-CANDIDATES = (
-    MARGINS,
-    *(replace(MARGINS, factor=factor) for factor in (1.5, 3.0)),
-    *(replace(MARGINS, floor_s=minutes * MINUTE_S) for minutes in (20, 30)),
-    *(replace(MARGINS, max_delay=max_delay) for max_delay in (1.0, 3.0, math.inf)),
+
+class Choice(NamedTuple):
+    """What a team does after the first week."""
+
+    name: str
+    margins: Margins | None
+    """None if it does not run `init`."""
+    accepts_defaults: bool = False
+    """Asked about a job that has released holds, it answers `j` and takes the default limit."""
+
+
+CHOICES = (
+    Choice("no `init`", None),
+    Choice("`init --write`", MARGINS),
+    Choice("the same, and `j` and Enter for each job", MARGINS, accepts_defaults=True),
+    Choice("with twice the longest hold", replace(MARGINS, factor=2.0)),
+    Choice("with 20m at least", replace(MARGINS, floor_s=20 * MINUTE_S)),
+    Choice("with no limit that warns later", replace(MARGINS, max_delay=1.0)),
+    Choice("with limits that warn any time later", replace(MARGINS, max_delay=math.inf)),
 )
 
 
@@ -43,10 +57,15 @@ class Sample(NamedTuple):
     is_leader: bool
     is_held_by_design: bool
 
-    def limit_s(self, margins: Margins | None) -> float | None:
-        """Return the limit that `init --write` sets; None stands for not running it."""
-        proposal = propose(self.family, margins) if margins else None
-        return proposal.limit_s if proposal and not proposal.doubt else None
+    def limit_s(self, choice: Choice) -> float | None:
+        """Return the lock's limit in the second week."""
+        if choice.margins is None:
+            return None
+        proposal, record = propose(self.family, choice.margins), self.family.record
+        is_job = not self.is_held_by_design and record and record.examples
+        return (
+            proposal.limit_s if not proposal.doubt or (choice.accepts_defaults and is_job) else None
+        )
 
     def warns_at(self, seen: Seen, limit_s: float | None) -> float:
         """Return when a check first reports a hold; infinity if none does."""
@@ -107,7 +126,7 @@ def draw_leaking(count: int, random: Random) -> Iterator[Sample]:
 
 
 class Score(NamedTuple):
-    """The second week with one set of margins."""
+    """The second week after one choice."""
 
     limited: float
     """The share of locks that got a limit."""
@@ -115,14 +134,16 @@ class Score(NamedTuple):
     false_alarms: float
     """Per 100 locks. A lock that is held by design counts only with those that its limit adds."""
     found: float
+    sooner: float
+    later: float
     median_delay_s: float
     mean_delay_s: float
     """A leak that was never reported counts with its whole length."""
 
 
-def score(locks: Sequence[Sample], leaking: Sequence[Sample], margins: Margins | None) -> Score:
-    """Measure the second week; with None, without `init`."""
-    limits = [(sample, sample.limit_s(margins)) for sample in locks]
+def score(locks: Sequence[Sample], leaking: Sequence[Sample], choice: Choice) -> Score:
+    """Measure the second week."""
+    limits = [(sample, sample.limit_s(choice)) for sample in locks]
     false_alarms = sum(
         sample.warns_at(seen, limit_s) < math.inf
         for sample, limit_s in limits
@@ -132,24 +153,43 @@ def score(locks: Sequence[Sample], leaking: Sequence[Sample], margins: Margins |
         )
     )
     leaks = [
-        (leak.use, sample.warns_at(leak, sample.limit_s(margins)))
+        (leak.use, sample.warns_at(leak, sample.limit_s(choice)), sample.warns_at(leak, None))
         for sample in leaking
         if (leak := sample.lasting_leak)
     ]
-    delays_s = [min(at, use.end, SPAN_S) - use.start for use, at in leaks]
+    delays_s = [min(at, use.end, SPAN_S) - use.start for use, at, _ in leaks]
     limited = [sample for sample, limit_s in limits if limit_s]
     return Score(
         limited=len(limited) / len(locks),
         limited_leaders=sum(sample.is_leader for sample in limited),
         false_alarms=100 * false_alarms / len(locks),
-        found=statistics.mean(at < math.inf for _, at in leaks),
+        found=statistics.mean(at < math.inf for _, at, _ in leaks),
+        sooner=statistics.mean(at < before_at for _, at, before_at in leaks),
+        later=statistics.mean(at > before_at for _, at, before_at in leaks),
         median_delay_s=statistics.median(delays_s),
         mean_delay_s=statistics.mean(delays_s),
     )
 
 
+def format_table(locks: Sequence[Sample], leaking: Sequence[Sample]) -> Iterator[str]:
+    """Yield a Markdown table with a row for each choice."""
+    yield (
+        "| after one week | locks with a limit | leaders among them | false alarms per 100 locks"
+        " | leaks found | sooner | later | median delay | mean delay |"
+    )
+    yield "| --- |" + " ---: |" * 8
+    for choice in CHOICES:
+        result = score(locks, leaking, choice)
+        yield (
+            f"| {choice.name} | {result.limited:.0%} | {result.limited_leaders}"
+            f" | {result.false_alarms:.1f} | {result.found:.0%} | {result.sooner:.0%}"
+            f" | {result.later:.0%} | {result.median_delay_s / MINUTE_S:.0f}m"
+            f" | {result.mean_delay_s / MINUTE_S:.1f}m |"
+        )
+
+
 def main() -> None:
-    """Print a Markdown table with a row for each set of margins."""
+    """Print the table."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--locks", type=int, default=3000)
     parser.add_argument("--leaks", type=int, default=600)
@@ -157,20 +197,7 @@ def main() -> None:
     randoms = map(Random, range(options.locks))  # the same locks as in `alarms`
     locks = [draw_sample(next(Company(random).locks()), random) for random in randoms]
     leaking = list(draw_leaking(options.leaks, Random(0)))  # noqa: S311  # no secret
-    say(
-        "| times the longest | at least | at most this much later | locks with a limit | leaders"
-        " | false alarms per 100 locks | leaks found | median delay | mean delay |",
-        "|" + " ---: |" * 9,
-    )
-    for margins in (None, *CANDIDATES):
-        result, names = score(locks, leaking, margins), "no `init` | - | -"
-        if margins:
-            names = f"{margins.factor:g} | {margins.floor_s / MINUTE_S:g}m | {margins.max_delay:g}"
-        say(
-            f"| {names} | {result.limited:.0%} | {result.limited_leaders}"
-            f" | {result.false_alarms:.1f} | {result.found:.1%}"
-            f" | {result.median_delay_s / MINUTE_S:.0f}m | {result.mean_delay_s / MINUTE_S:.0f}m |"
-        )
+    say(*format_table(locks, leaking))
 
 
 if __name__ == "__main__":

@@ -48,10 +48,10 @@ def a_family(holds: Iterable[PastHold], *held: LockReport, history_s: float = 7 
     ("length_s", "history_s", "limit_s"),
     [
         (0.3, DAY_S, 10 * MINUTE_S),
-        (52 * MINUTE_S, DAY_S, 2 * HOUR_S),
+        (52 * MINUTE_S, DAY_S, 90 * MINUTE_S),
         (0.3, DAY_S - 1, None),
         (20 * MINUTE_S, DAY_S - 1, HOUR_S),
-        (52 * MINUTE_S, DAY_S - 1, 2 * HOUR_S),
+        (52 * MINUTE_S, DAY_S - 1, 90 * MINUTE_S),
     ],
 )
 def test_limit_follows_the_holds_and_a_short_history_tightens_no_default(
@@ -112,9 +112,13 @@ def test_past_leak_or_young_hold_does_not_prevent_a_limit(family: Family) -> Non
     assert (proposal.limit_s, proposal.doubt) == (10 * MINUTE_S, None)
 
 
-@pytest.mark.parametrize(("scope", "limit_s"), [(Scope.NAME, 4 * HOUR_S), (Scope.PATTERN, 600.0)])
-def test_default_answer_for_one_lock_allows_its_current_hold(scope: Scope, limit_s: float) -> None:
-    assert propose(replace(a_family(jobs(99, 1.0), SUSPECT), scope=scope)).limit_s == limit_s
+@pytest.mark.parametrize(("is_named", "limit_s"), [(True, 3 * HOUR_S), (False, 10 * MINUTE_S)])
+def test_default_answer_allows_the_current_hold_only_of_a_lock_that_the_user_named(
+    *, is_named: bool, limit_s: float
+) -> None:
+    family = replace(a_family(jobs(99, 1.0), SUSPECT), is_named=is_named)
+
+    assert propose(family).limit_s == limit_s
 
 
 def test_nobody_is_asked_about_a_lock_that_never_warns() -> None:
