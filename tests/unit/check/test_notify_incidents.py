@@ -98,13 +98,15 @@ def a_session_leak(source_lock: bytes | None, severity: Health = Health.WARNING)
     return Notification(subject=subject, severity=severity, text="leak", source_lock=source_lock)
 
 
-@pytest.mark.parametrize("first", [0, 1], ids=["lock first", "sessions first"])
-def test_lock_and_its_session_leak_notify_once_until_one_escalates(first: int) -> None:
+@pytest.mark.parametrize(
+    ("first", "then"), [(0, []), (1, ["worse"])], ids=["lock first", "sessions first"]
+)
+def test_lock_and_its_session_leak_are_new_only_once(first: int, then: list[str]) -> None:
     lock, sessions = both = a_notification(b"/reserve"), a_session_leak(b"/reserve")
     recipient = Recipient()
 
     assert recipient.check(0, both[first]) == ["new"]
-    assert recipient.check(MINUTE, lock, sessions) == []
+    assert recipient.check(MINUTE, lock, sessions) == then
     assert recipient.check(2 * MINUTE, lock, a_session_leak(None)) == []
     assert recipient.check(3 * MINUTE, lock, a_session_leak(None, Health.CRITICAL)) == ["worse"]
 
