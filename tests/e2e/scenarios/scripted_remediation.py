@@ -67,9 +67,9 @@ class SteeredKeyWriter:
         """Create keys unless they exist."""
         return await self._with_hooks("create", self._key_writer.create(keys, lease_id))
 
-    async def grant(self, ttl_s: int) -> LeaseId:
+    async def grant(self, ttl_s: int, lease_id: LeaseId | None = None) -> LeaseId:
         """Grant a lease."""
-        return await self._with_hooks("grant", self._key_writer.grant(ttl_s))
+        return await self._with_hooks("grant", self._key_writer.grant(ttl_s, lease_id))
 
     async def revoke(self, lease_id: LeaseId) -> WriteResult:
         """Revoke a lease."""

@@ -62,11 +62,11 @@ def test_json_contains_report_and_check_result() -> None:
     assert output["findings"][0]["verdict"] == "leaked-lock"
 
 
-def test_first_run_json_has_null_sessions_and_lists_problems() -> None:
+def test_first_run_json_counts_sessions_and_lists_problems() -> None:
     check = document(FIRST)["check"]
 
     assert (check["status"], check["is_first"]) == ("unknown", True)
-    assert check["metrics"]["sessions"] is None
+    assert check["metrics"]["sessions"] == 0
     assert check["problems"] == ["Cannot write a.prom: x"]
 
 

@@ -83,8 +83,8 @@ def test_session_finding_has_empty_prefix_label() -> None:
     assert value(gauges, "findings", **labels) == 1
 
 
-def test_sessions_gauge_is_absent_on_first_run() -> None:
-    assert value(samples(a_check_result(past_runs=0)), "sessions") is None
+def test_sessions_gauge_is_present_on_first_run() -> None:
+    assert value(samples(a_check_result(past_runs=0)), "sessions") == 0
 
 
 def test_failed_check_exports_up_0_and_no_counts() -> None:

@@ -138,6 +138,9 @@ def test_run_and_cluster_sections_have_expected_fields() -> None:
         "past_runs": None,
         "partial": True,
         "interrupted": "ended by SIGINT",
+        "based_on": None,
+        "keepalive_ago_s": None,
+        "seen_holders": [],
     }
     assert document["cluster"] == {
         "cluster_id": "cdf818194e3a8c32",
