@@ -128,7 +128,8 @@ def append_tables(path: Path, existing: bytes, text: str) -> None:
     try:
         with open(os.open(path, flags, DEFAULT_FILE_MODE), "r+b", buffering=0) as file:  # noqa: PTH123  # already open
             fcntl.flock(file, fcntl.LOCK_EX)
-            if not stat.S_ISREG(os.fstat(file.fileno()).st_mode) or file.read() != existing:
+            is_regular = stat.S_ISREG(os.fstat(file.fileno()).st_mode)
+            if not is_regular or file.read(len(existing) + 1) != existing:
                 raise FileRefusedError(
                     f"{path} was changed while init ran, so nothing was added. Run init again."
                 )
