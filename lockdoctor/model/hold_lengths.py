@@ -6,7 +6,6 @@ import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from functools import cached_property
-from statistics import median
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -180,17 +179,6 @@ class HoldRecord(Struct, frozen=True, dict=True):
         """The age up to which a hold is usual for the family; 0 with too few examples."""
         has_enough = len(self.examples) >= MIN_EXAMPLES
         return USUAL_FACTOR * self.examples[MIN_EXAMPLES - 1] if has_enough else 0.0
-
-    @property
-    def median_s(self) -> float | None:
-        """An estimate of the median length of the latest released holds; None without any."""
-        measured = [past for past in self._with_ending(Ending.RELEASED) if past.is_measured]
-        # A watch gives its measurement plus and minus the jitter, but never less than 0.
-        lengths_s = [
-            past.longest_s - max(MAX_WATCH_JITTER_S, (past.longest_s - past.at_least_s) / 2)
-            for past in measured[-KEPT_LATEST:]
-        ]
-        return max(0.0, median(lengths_s)) if lengths_s else None
 
     @cached_property
     def latest_long_holds(self) -> tuple[PastHold, ...]:

@@ -52,14 +52,3 @@ def test_kept_holds_are_few_and_give_the_same_figures(seed: int) -> None:
     assert figures(thinned) == figures(whole)
     assert thinned.released_since(revision) <= whole.released_since(revision)
     assert len(kept) < 200
-
-
-@pytest.mark.parametrize(
-    ("at_least_s", "at_most_s", "median_s"), [(0.0, 1.3, 0.3), (11.0, 13.0, 12.0), (300, 900, 600)]
-)
-def test_median_is_the_measured_length_or_the_middle_of_the_bounds(
-    at_least_s: float, at_most_s: float, median_s: float
-) -> None:
-    record = HoldRecord((a_past_hold(0, at_least_s, at_most_s=at_most_s),))
-
-    assert record.median_s == pytest.approx(median_s)
