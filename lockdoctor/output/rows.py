@@ -36,9 +36,6 @@ if TYPE_CHECKING:
 MAX_ROWS = 12
 """With this many rows, the summary and the findings still fit on a 24-line screen."""
 
-MIN_HELD_S = 0.1
-"""A lower bound on a hold or a wait that is shorter than this is not worth showing."""
-
 EMPTY_CELL = "-"
 """The text of a cell that has no value."""
 
@@ -99,8 +96,8 @@ class LockRow(Struct, frozen=True, kw_only=True):
 
     @property
     def is_held_bound(self) -> bool:
-        """Whether the HELD cell shows a lower bound, such as 41s+. Bounds under 0.1s are hidden."""
-        return not self.is_held_exact and (self.held_s or 0.0) >= MIN_HELD_S
+        """Whether the HELD cell shows a lower bound, such as 41s+. Bounds under 1s are hidden."""
+        return not self.is_held_exact and (self.held_s or 0.0) >= 1
 
     @property
     def held_text(self) -> str:

@@ -44,10 +44,10 @@ def _totals(*steps: tuple[float, float]) -> list[str]:
     return [total for total, _ in groupby(shown)]
 
 
-def test_estimate_that_keeps_growing_gives_way_to_the_window_once() -> None:
+def test_estimate_that_keeps_growing_is_raised_once_and_then_gives_way_to_the_window() -> None:
     steps = [(float(at), max(10.0, at + 3.0)) for at in range(63)]
 
-    assert _totals(*steps) == ["about 10s", "at most 60s", "finishing"]
+    assert _totals(*steps) == ["about 10s", "about 17s", "at most 60s", "finishing"]
 
 
 def test_estimate_settles_at_first_ignores_jitter_and_may_fall() -> None:

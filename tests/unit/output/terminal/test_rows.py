@@ -194,6 +194,7 @@ def test_columns_stay_put_while_the_cells_fill(name, width):
         a_lock_report(a_lock(name), a_verdict(VerdictKind.UNDETERMINED)),
         a_healthy_lock(name),
         a_sampled_lock(name),
+        a_sampled_lock(name, age=replace(a_sampled_lock(name).age, at_least_s=0.3)),
         a_sampled_lock(name, waiters=5, gave_up_earlier=37),
     )
     tables = [table(a_report(lock), width) for lock in frames]
