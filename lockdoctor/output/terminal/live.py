@@ -33,7 +33,8 @@ def live_view(report: Report, terminal: TextIO, *, width: int, height: int, colo
     holders = holders[: max(0, height // 2 - RESERVED_LINES)]  # the table keeps most of the screen
     max_rows = max(1, height - RESERVED_LINES - len(holders))
     rows = report_rows(report, min(MAX_ROWS, max_rows))
-    parts: list[RenderableType] = [lock_table(rows)] if rows else []
+    is_folded = len(rows) < report.lock_count
+    parts: list[RenderableType] = [lock_table(rows, is_folded=is_folded)] if rows else []
     parts += [
         Text(note_text(note))
         for note in report.notes

@@ -32,6 +32,8 @@ MIN_BARS = 3
 
 SHORT_SPARKLINE = 7
 HOLDER_WIDTH = 28
+FOLDED_NAME_WIDTH = 20
+"""The widest LOCK column that leaves room for give-ups on 80 columns."""
 
 _LAYOUTS = (
     ("LEASE", "TTL", "TTL HISTORY", "RESETS", "RELEASES"),
@@ -137,13 +139,14 @@ class LockTable(PlainTable, frozen=True):
 
         name_width = columns["LOCK"].width
         layout = next((layout for layout in self.layouts if fits(layout)), self.layouts[-1])
-        if _total_width(select(layout)) > width:  # a long name, a long hold, or many give-ups
-            columns["WAITERS"] = columns["WAITERS"]._replace(min_width=0)
+        for title in ("WAITERS", "LOCK"):
+            if _total_width(select(layout)) > width:  # a long name, a long hold, or many give-ups
+                columns[title] = columns[title]._replace(min_width=0)
         if _total_width(select(layout)) > width:
             layout = tuple("HISTORY" if title == "TTL HISTORY" else title for title in layout)
         shown = select(layout)
         # Next, the names are shortened. Only a very narrow terminal loses more columns.
-        elidable = max(0, name_width - MIN_NAME_WIDTH)
+        elidable = max(0, columns["LOCK"].width - MIN_NAME_WIDTH)
         for title in (*reversed(layout), "HELD"):
             if _total_width(shown) - elidable > width:
                 shown.remove(columns[title])
@@ -154,12 +157,15 @@ class LockTable(PlainTable, frozen=True):
         return shown
 
 
-def lock_table(rows: Sequence[LockRow], *, is_snapshot: bool = False) -> LockTable:
+def lock_table(
+    rows: Sequence[LockRow], *, is_snapshot: bool = False, is_folded: bool = False
+) -> LockTable:
     """
     Return the table of locks.
 
     Args:
         is_snapshot: Each lease was sampled once, so there is no TTL history to make room for.
+        is_folded: There are more locks than rows, so the names vary from frame to frame.
     """
     statuses = [f"{row.status} (accepted)" if row.is_accepted else row.status for row in rows]
     history = history_column(rows)
@@ -181,6 +187,7 @@ def lock_table(rows: Sequence[LockRow], *, is_snapshot: bool = False) -> LockTab
     if len({row.kind for row in rows}) > 1:
         columns.append(Column("KIND", [row.kind.value for row in rows]))
     reserved = _RESERVED_WIDTHS | ({"WAITERS": 0} if is_snapshot else {})
+    reserved["LOCK"] = FOLDED_NAME_WIDTH if is_folded else 0
     return LockTable(
         [column._replace(min_width=reserved.get(column.title, 0)) for column in columns],
         layouts=_SNAPSHOT_LAYOUTS if is_snapshot else _LAYOUTS,

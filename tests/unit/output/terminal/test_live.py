@@ -28,6 +28,16 @@ def test_live_view_fits_the_terminal(height: int) -> None:
     assert view.isascii()
 
 
+def test_columns_stay_put_while_a_family_grows() -> None:
+    def heading(count: int) -> str:
+        locks = (a_lock_report(a_lock(b"/t/%04d/billing" % number)) for number in range(count))
+        terminal = io.TextIOWrapper(io.BytesIO(), "utf-8")
+        view = live_view(a_report(*locks), terminal, width=80, height=24, color=False)
+        return view.split("\n")[0]
+
+    assert heading(13) == heading(50) == heading(200)
+
+
 def test_live_view_matches_the_final_table() -> None:
     report = a_report(a_lock_report())
     view = live_view(
