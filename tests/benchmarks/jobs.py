@@ -96,7 +96,7 @@ WORKS = {
     "renewed": Work(
         (1_000, 10_000),
         _renewed,
-        [Job("snapshot", SNAPSHOT, "{0:,} locks"), Job("scan", SCAN, "{0:,} locks", samples=3)],
+        [Job("snapshot", SNAPSHOT, "{0:,} locks"), Job("scan", SCAN, "{0:,} suspect", samples=3)],
     ),
     "waiters": Work(
         (1_000, 10_000),
