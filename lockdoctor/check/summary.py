@@ -209,9 +209,7 @@ def _finding_parts(result: CheckResult) -> Iterator[str]:
     """Yield the finding that decides the status, then a count of the others."""
     if not result.effective_findings:
         return
-    worst, *others = sorted(
-        result.effective_findings, key=lambda finding: -finding.verdict.severity
-    )
+    worst, *others = result.effective_findings
     yield finding_summary(worst, result.report)
     if counts := Counter(verdict_status(finding.verdict) for finding in others):
         yield "also " + ", ".join(f"{number:,} {status}" for status, number in counts.items())

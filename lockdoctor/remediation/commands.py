@@ -17,6 +17,7 @@ from lockdoctor.analysis.user_flags import NO_USER_FLAGS, UserFlags
 from lockdoctor.locks.durations import format_duration
 from lockdoctor.options.cluster import decode_hex_flag, select_prefixes
 from lockdoctor.output.messages.suggested_commands import (
+    MAX_NAME_BYTES,
     Flags,
     FlagValue,
     Target,
@@ -90,11 +91,12 @@ class RevokeSuggestions(Struct, frozen=True):
             # The lease's other holds may have needed the default, or the user's own --verdict.
             kept = (self.flags.verdict or ["leaked"]) if refusal.more_keys else []
             changes["--verdict"] = list(dict.fromkeys(map(str, (*kept, *selectors))))
-        if refusal.key is None:
-            return self._build_revoke({**_NO_OTHER_TARGETS, **changes}, [refusal.lease_id])
+        keys = [] if refusal.key is None else [refusal.key, *refusal.more_keys]
+        if not keys or max(map(len, keys)) > MAX_NAME_BYTES:
+            flags = {**_NO_OTHER_TARGETS, **changes}
+            return self._build_revoke(flags, [refusal.lease_id]) if refusal.lease_id else None
         # Select by key: the lease may hold other locks, and the lock may have a new holder by the
         # time the command is run.
-        keys = [refusal.key, *refusal.more_keys]
         return self._build_revoke({**_NO_OTHER_TARGETS, "--lock-key": keys, **changes}, count=1)
 
     def include_left_alone(self, left_alone: Sequence[LeftAlone]) -> Iterator[str]:
@@ -102,7 +104,8 @@ class RevokeSuggestions(Struct, frozen=True):
         by_status = [lock.status for lock in left_alone if not lock.needs_name]
         if by_status:
             yield self._build_revoke({"--verdict": sorted(set(by_status))}, count=len(by_status))
-        named = [lock for lock in left_alone if lock.needs_name][:MAX_NAMED_KEYS]
+        short = (lock for lock in left_alone if len(lock.key) <= MAX_NAME_BYTES)
+        named = [lock for lock in short if lock.needs_name][:MAX_NAMED_KEYS]
         if keys := [lock.key for lock in named if lock.under_limit_s is None]:
             yield self._build_revoke({"--lock-key": keys, "--verdict": None}, count=len(keys))
         # Each may be healthy, so no command forces more than one.
@@ -139,7 +142,9 @@ class RevokeSuggestions(Struct, frozen=True):
         """Return a `scan` command that shows the state of a plan's locks."""
         # A lock named /my-lock/ has its queue under /my-lock//, which would look like a typo.
         scanned = [
-            prefix[:-1] if prefix.endswith(b"//") and prefix.strip(b"/") else prefix
+            prefix[:-1]
+            if prefix.endswith(b"//") and prefix.strip(b"/")
+            else prefix[:MAX_NAME_BYTES]
             for prefix in plan.prefixes
         ]
         return scan_command(

@@ -212,6 +212,19 @@ def test_command_suggested_by_refusal_plans_exactly_the_refused_keys(world, mode
     run_remediation_scenario(scenario)
 
 
+def test_commands_for_a_huge_name_are_short_and_still_select_the_lock():
+    async def scenario(fixture):
+        lease_id = lock(fixture, b"/l/" + b"n" * 100_000, b"leader")
+        plan, commands = await fixture.command(hex_id(lease_id), "--dry-run")
+        (line,) = printed_commands(plan, commands)
+        forced = await paste(fixture, line)
+
+        assert [target.lease_id for target in forced.targets] == [lease_id]
+        assert len(line + commands.scan(forced)) < 500
+
+    run_remediation_scenario(scenario)
+
+
 PIECES = [
     *(b" ", b"'", b'"', b"\\", b"$HOME", b"$(false)", b"`false`", b"!", b"*", b"?", b"|", b";"),
     *(b"&", b"#", b"~", b"{a,b}", b"\n", b"\t", b"\x1b[31m", b"\xff", b"\0", b"-", b"--yes", b"="),
