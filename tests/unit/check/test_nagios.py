@@ -10,7 +10,7 @@ import pytest
 from lockdoctor.check.health import CheckOutcome, ClusterChecks, FailedCheck
 from lockdoctor.check.nagios import status_line, write_nagios
 from lockdoctor.evidence.coverage import CoverageGap, Part
-from lockdoctor.model.verdict import Confidence, VerdictKind
+from lockdoctor.model.verdict import Confidence, Severity, UndeterminedReason, VerdictKind
 from tests.support.factories.checks import FAILED, a_check_result, a_healthy_lock, a_leak
 from tests.support.factories.report_examples import HOSTILE, an_accepted_leak, everything
 from tests.support.factories.reports import NOON, a_lock, a_lock_report, a_verdict
@@ -64,6 +64,15 @@ def test_unknown_status_line_lists_failures_before_counts() -> None:
     why, problem, healthy = (line.index(text) for text in (reason, "a.prom", "1 lock, 0 waiters"))
     assert why < problem < healthy
     assert reason in detail
+
+
+@pytest.mark.parametrize("reason", [UndeterminedReason.LEASE_GONE, UndeterminedReason.READ_FAILED])
+def test_lease_that_ended_between_two_requests_is_not_listed(reason: UndeterminedReason) -> None:
+    verdict = a_verdict(VerdictKind.UNDETERMINED, severity=Severity.OK, undetermined_reason=reason)
+    out = io.StringIO()
+    write_nagios(a_check_result(a_lock_report(a_lock(), verdict)), out)
+
+    assert ("Not classified" in out.getvalue()) is (reason is UndeterminedReason.READ_FAILED)
 
 
 def test_interrupted_run_leads_with_reason() -> None:
