@@ -81,6 +81,8 @@ def test_steps_are_the_same_beside_another_services_session_leak(program):
     assert any(verdict.is_finding for verdict in beside.session_verdicts)
     assert next_steps(beside) == next_steps(alone)
     assert offers_a_leader(beside)
+    (leak,) = (finding for finding in beside.located_findings if finding.lock is None)
+    assert "Nothing ties them to /leader/" in finding_text(leak, beside)
 
 
 def test_healthy_lock_stays_ok_beside_another_services_session_leak():
