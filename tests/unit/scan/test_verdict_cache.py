@@ -16,6 +16,7 @@ from lockdoctor.analysis.report import Report
 from lockdoctor.check.metrics import compute_metrics
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.scan.verdict_cache import MAX_RECHECKED_LEASES
 from tests.simulation.clients.layouts import Layout
 from tests.simulation.clients.locking import Client
 from tests.simulation.draw import world
@@ -105,16 +106,32 @@ def test_cache_works_without_permission_to_list_leases(tmp_path: Path) -> None:
     assert last.lookups <= cached.SPOT_CHECK_COUNT + LOCKS // cached.REFRESH_RUNS + 1
 
 
-def test_unrelated_leases_are_looked_up_only_in_first_check(tmp_path: Path) -> None:
+def test_few_unrelated_leases_are_counted_as_soon_as_they_are_keyless(tmp_path: Path) -> None:
 
     def register(cluster: FakeCluster) -> None:
-        for number in range(LOCKS):
+        for number in range(MAX_RECHECKED_LEASES):
+            cluster.put(b"/services/%d" % number, lease_id=cluster.session(60))
+
+    def deregister(cluster: FakeCluster) -> None:
+        for number in range(20):
+            cluster.delete(b"/services/%d" % number)
+
+    first, second = looks(tmp_path, register, deregister, every_s=61.0, request=CHECK)
+
+    assert (len(first.sessions), len(second.sessions)) == (0, 20)
+
+
+def test_many_unrelated_leases_are_looked_up_only_in_first_check(tmp_path: Path) -> None:
+    leases = MAX_RECHECKED_LEASES + 1
+
+    def register(cluster: FakeCluster) -> None:
+        for number in range(leases):
             cluster.put(b"/services/%d" % number, lease_id=cluster.session(60))
 
     first, second = looks(tmp_path, register, nothing, every_s=61.0, request=CHECK)
 
-    assert first.lookups == LOCKS
-    assert second.lookups <= LOCKS // cached.REFRESH_RUNS + 1
+    assert first.lookups == leases
+    assert second.lookups <= leases // cached.REFRESH_RUNS + 2
 
 
 def checks(number: int) -> World:
