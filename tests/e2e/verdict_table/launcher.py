@@ -102,6 +102,7 @@ class _Command(socketserver.StreamRequestHandler):
         request = json.loads(self.rfile.readline())
         os.chdir(request["home"])
         os.environ.update(HOME=request["home"], ETCDCTL_ENDPOINTS=request["endpoint"])
+        os.environ["ETCDCTL_DIAL_TIMEOUT"] = "10s"  # many commands start at once
         _advance_clocks(request["ahead_s"])
         sys.argv = ["lockdoctor", *request["args"]]
         with tempfile.TemporaryFile("w+") as stdout, tempfile.TemporaryFile("w+") as stderr:

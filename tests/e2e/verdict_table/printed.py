@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import shutil
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 from lockdoctor.output.status import STATUS_KINDS
@@ -15,7 +15,7 @@ from tests.e2e.verdict_table.launcher import Result
 MAX_DEPTH = 2
 """A pasted command prints further ones, as when a refused revoke says how to override that."""
 
-MAX_AT_ONCE = 4
+MAX_AT_ONCE = 2
 
 _PROGRAM = r"(?:sudo|lockdoctor|etcdctl|ETCDCTL_\w+=\S+) "
 _ON_ITS_LINE = re.compile(rf"^ +(?:[^`\n]*?: +)?({_PROGRAM}.*?)(?:   \(.*\))?$", re.MULTILINE)
@@ -65,9 +65,16 @@ def parse_in_shell(line: str) -> tuple[str, ...]:
     return tuple(shell.stdout.split("\0")[:-1])
 
 
-def paste_commands(machine: Machine, *reports: Result) -> Iterator[Result]:
-    """Run each command that the reports print, `revoke` with --dry-run, and yield the results."""
-    seen = {report.args for report in reports}
+def paste_commands(
+    machine: Machine, *reports: Result, skips: Iterable[Result] = ()
+) -> Iterator[Result]:
+    """
+    Run each command that the reports print, `revoke` with --dry-run, and yield the results.
+
+    Args:
+        skips: Commands that have been run already. A `revoke` among them is run again.
+    """
+    seen = {run.args for run in (*reports, *skips)}
     for depth in range(MAX_DEPTH):
         lines = [line for run in reports for line in list_commands(run.stdout + run.stderr)]
         wanted = []

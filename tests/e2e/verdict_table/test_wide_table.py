@@ -9,15 +9,20 @@ from __future__ import annotations
 
 import json
 import re
-import time
-from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import pytest
 
 from tests.e2e.verdict_table.cases import TABLE
-from tests.e2e.verdict_table.harness import CHECKS_MIN, STAGGER_S, open_bench
+from tests.e2e.verdict_table.harness import CHECKS_MIN, open_bench
 from tests.e2e.verdict_table.printed import list_commands, next_steps, table_statuses
-from tests.e2e.verdict_table.wide import PROGRAMS, observe_alone, observe_together, row_of
+from tests.e2e.verdict_table.wide import (
+    PROGRAMS,
+    observe_alone,
+    observe_together,
+    row_of,
+    run_in_turns,
+)
 
 pytestmark = [pytest.mark.etcd, pytest.mark.go, pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -33,27 +38,20 @@ then `suspect` instead of `blocking`, and `check` warns after an hour.
 
 
 @pytest.fixture(scope="module")
-def futures(etcd_binary, tmp_path_factory):
-    """Run the programs together and each on its own etcd, all at the same time."""
-    with (
-        open_bench(etcd_binary, tmp_path_factory.mktemp("wide_table")) as bench,
-        ThreadPoolExecutor(1 + len(PROGRAMS)) as pool,
-    ):
-        together, alone = pool.submit(observe_together, bench), {}
-        for row in PROGRAMS:
-            time.sleep(5 * STAGGER_S)
-            alone[row] = pool.submit(observe_alone, bench, row)
-    return alone, together
+def bench(etcd_binary, tmp_path_factory):
+    with open_bench(etcd_binary, tmp_path_factory.mktemp("wide_table")) as opened:
+        yield opened
 
 
-@pytest.fixture
-def alone(futures):
-    return futures[0]
+@pytest.fixture(scope="module")
+def alone(bench):
+    """Return a future for each program on its own etcd."""
+    return run_in_turns(partial(observe_alone, bench))
 
 
-@pytest.fixture
-def together(futures):
-    return futures[1].result()
+@pytest.fixture(scope="module")
+def together(bench):
+    return observe_together(bench)
 
 
 def flagged(check):

@@ -5,8 +5,9 @@ from __future__ import annotations
 import contextlib
 import re
 import time
-from concurrent.futures import ThreadPoolExecutor
-from typing import NamedTuple
+from collections.abc import Callable
+from concurrent.futures import Future, ThreadPoolExecutor
+from typing import NamedTuple, TypeVar
 
 from tests.e2e.verdict_table.cases import CASES
 from tests.e2e.verdict_table.harness import CHECKS_MIN, STAGGER_S, Bench, Machine
@@ -16,6 +17,10 @@ from tests.support.paths import ROOT
 
 ROOT_PREFIX = "/app/"
 FLAG_LIMIT = "10m"
+MAX_ROWS_AT_ONCE = 7
+"""More would starve the etcd servers of a machine with two cores."""
+
+_T = TypeVar("_T")
 
 PROGRAMS = {
     row: case.program for row, case in CASES.items() if not (case.config or case.earlier_jobs_min)
@@ -64,6 +69,16 @@ def read_cron_line(endpoint: str) -> tuple[str, ...]:
     return parse_in_shell(line.replace("etcd-1:2379", endpoint).replace("/my-lock/", ROOT_PREFIX))
 
 
+def run_in_turns(observe: Callable[[str], _T]) -> dict[str, Future[_T]]:
+    """Observe every row, a few at a time, and return the finished future of each."""
+    futures = {}
+    with ThreadPoolExecutor(MAX_ROWS_AT_ONCE) as pool:
+        for row in PROGRAMS:
+            futures[row] = pool.submit(observe, row)
+            time.sleep(STAGGER_S)
+    return futures
+
+
 class Alone(NamedTuple):
     """What lockdoctor says about a program that has an etcd to itself."""
 
@@ -79,13 +94,11 @@ def observe_alone(bench: Bench, row: str) -> Alone:
     with bench.etcd(own=True) as endpoint, bench.program(PROGRAMS[row], endpoint, name) as forward:
         forward()
 
-        def scan_and_paste(machine: Machine) -> list[Result]:
-            scan = machine.run("scan", name)
-            return [scan, *paste_commands(machine, scan)]
-
         machines = [_new_machine(bench, endpoint, is_configured=value) for value in (False, True)]
         with ThreadPoolExecutor(len(machines)) as pool:
-            (scan, *pasted), (configured_scan, *more) = pool.map(scan_and_paste, machines)
+            scan, configured_scan = pool.map(lambda machine: machine.run("scan", name), machines)
+        pasted = list(paste_commands(machines[0], scan))
+        more = list(paste_commands(machines[1], configured_scan, skips=pasted))
     return Alone(scan, configured_scan, pasted + more)
 
 
@@ -122,10 +135,7 @@ def observe_together(bench: Bench) -> Together:
             list(pool.map(lambda forward: forward(), forwards))
 
         fast_forward()
-        scans = {}
-        for row in PROGRAMS:
-            scans[row] = pool.submit(_new_machine(bench, endpoint).run, "scan", name_of(row))
-            time.sleep(STAGGER_S)
+        scans = run_in_turns(lambda row: _new_machine(bench, endpoint).run("scan", name_of(row)))
         results = {row: scan.result() for row, scan in scans.items()}
 
         line, limit = read_cron_line(endpoint), ("--max-hold", FLAG_LIMIT)
