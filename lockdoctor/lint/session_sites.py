@@ -198,8 +198,8 @@ def _find_lock_names(
         if use != session.target and not is_method_call and use.parent not in arguments:
             return ()  # other code gets the session, and may lock any name
     names = tuple(
-        _find_leading_text(values[-1], package) if (values := list_children(each)) else ""
-        for each in arguments
+        _find_leading_text(values[-1], package) if (values := list_children(argument_list)) else ""
+        for argument_list in arguments
     )
     return names if all(names) else ()
 

@@ -61,20 +61,21 @@ def find_clients(
     outgoing = [connection for connection in connections if connection.listener is None]
     # In another network namespace, a loopback address is another server.
     found = {
-        each
-        for each in outgoing
-        if each.remote in addresses and (each.is_own_network or not each.remote.ip.is_loopback)
+        client
+        for client in outgoing
+        if client.remote in addresses
+        and (client.is_own_network or not client.remote.ip.is_loopback)
     }
     while True:
-        accepted = [peers[each] for each in found if each in peers]
+        accepted = [peers[client] for client in found if client in peers]
         servers = {(end.network, end.listener) for end in accepted}
         serving = {pid for end in accepted for pid in end.pids}
         more = {
-            each
-            for each in outgoing
-            if (each in peers and (peers[each].network, peers[each].listener) in servers)
+            client
+            for client in outgoing
+            if (client in peers and (peers[client].network, peers[client].listener) in servers)
             # The server is a proxy, such as Docker's for a published port, and this is its backend.
-            or (each.pids & serving and each.remote.port in ports)
+            or (client.pids & serving and client.remote.port in ports)
         }
         if more <= found:
             break
@@ -85,12 +86,15 @@ def find_clients(
         for pid in server.pids & direct:
             indirect[pid] |= client.pids - direct
     # A connection that ends at any other server on this host is another cluster's.
-    unknown = (each for each in outgoing if each not in peers and not each.remote.ip.is_loopback)
+    unknown = (
+        client for client in outgoing if client not in peers and not client.remote.ip.is_loopback
+    )
     return ClusterClients(
         direct=direct,
         indirect=dict(indirect),
-        same_port=_collect_pids(each for each in unknown if each.remote.port in ports) - direct,
-        unowned_count=sum(each.is_own_network and not each.pids for each in found),
+        same_port=_collect_pids(client for client in unknown if client.remote.port in ports)
+        - direct,
+        unowned_count=sum(client.is_own_network and not client.pids for client in found),
     )
 
 
