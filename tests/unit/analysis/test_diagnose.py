@@ -71,11 +71,12 @@ def kinds(context: LockContext) -> list[VerdictKind]:
     return [verdict.kind for verdict in diagnose(context)]
 
 
-def test_alerting_run_leaves_a_hold_within_max_hold_undetermined() -> None:
+def test_alerting_run_waits_for_the_max_hold_of_a_blocking_lock() -> None:
     patient = Thresholds(max_hold_s=300.0, is_alerting=True)
     context = a_lock_context(CONTENDED, thresholds=patient, age=HoldAge(at_least_s=299.0))
 
-    assert kinds(context) == [VerdictKind.UNDETERMINED]
+    assert kinds(context) == [VerdictKind.SUSPECTED_LEAK]
+    assert not state(context).is_finding
     assert state(changed(context, age=HoldAge(at_least_s=300.0))).kind is VerdictKind.LEAKED_LOCK
 
 
@@ -187,11 +188,11 @@ def test_hold_whose_renewals_stopped_is_expiring() -> None:
     assert kinds(stopped) == [VerdictKind.EXPIRING]
 
 
-def test_hold_of_unknown_age_is_undetermined_with_max_hold() -> None:
+def test_hold_of_unknown_age_is_undetermined_with_max_hold_unless_it_blocks() -> None:
     limits = Thresholds(max_hold_s=3600.0)
 
     assert state(a_lock_context(thresholds=limits)).kind is VerdictKind.UNDETERMINED
-    assert state(a_lock_context(CONTENDED, thresholds=limits)).kind is VerdictKind.UNDETERMINED
+    assert state(a_lock_context(CONTENDED, thresholds=limits)).kind is VerdictKind.SUSPECTED_LEAK
 
 
 def test_hold_younger_than_max_hold_is_healthy() -> None:

@@ -146,9 +146,11 @@ def cached_by(data: ScanData) -> dict[bytes, CachedVerdict]:
     return {key.rpartition(b"/")[0]: state for key, (_, state) in cached.items()}
 
 
-def check_of(*keys: LockKey, held_since: float | None = None, **changes: object) -> ScanData:
+def check_of(
+    *keys: LockKey, held_since: float | None = None, policy: Policy = CHECK, **changes: object
+) -> ScanData:
     """Return a check's scan data. A prior run saw the first key holding at `held_since`."""
-    data = replace(scan_data_of([*keys], policy=CHECK), **changes)
+    data = replace(scan_data_of([*keys], policy=policy), **changes)
     if held_since is None:
         return data
     held = PriorHold(

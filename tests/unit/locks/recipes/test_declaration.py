@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from lockdoctor.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.locks.locks import Basis, Kind, KnownKind, Lock, LockKey
-from lockdoctor.locks.policy import Policy, Rule
+from lockdoctor.locks.policy import Policy, Rule, Scope
 from lockdoctor.locks.recipes.conditions import ValueForm
 from lockdoctor.locks.recipes.declaration import DeclarationError, parse_user_recipe
 from lockdoctor.locks.recipes.grouping import group_into_locks
@@ -82,6 +82,14 @@ def test_custom_recipe_matches_with_or_without_lease(lease: int) -> None:
     )
 
     assert lock.known_kind == KnownKind(Kind.LOCK, Basis.OWN_RECIPE)
+
+
+def test_lock_table_overrides_recipe() -> None:
+    rules = (Rule(b"/jobs/*", {"kind": Kind.ELECTION}, scope=Scope.PATTERN),)
+
+    lock = only_lock([a_key(lock=b"/jobs/x", lease_id=7)], policy_with(JOBS, rules=rules))
+
+    assert lock.known_kind == KnownKind(Kind.ELECTION, Basis.POLICY)
 
 
 def test_kind_flag_overrides_recipe_which_overrides_prefix() -> None:
