@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
 from msgspec.structs import replace
 
 from lockdoctor.analysis.findings import rank_lock
+from lockdoctor.evidence.sessions import SessionLeak
 from lockdoctor.model.verdict import Severity, VerdictKind
 from tests.support.factories.reports import (
     a_lock,
@@ -34,6 +36,19 @@ def test_findings_and_locks_are_ordered_by_severity_then_give_ups_then_waiters()
 
     assert [finding.lock for finding in a_report(*by_harm[::-1]).located_findings] == by_harm
     assert sorted(by_harm[3:] + by_harm[:3], key=rank_lock) == by_harm
+
+
+@pytest.mark.parametrize(
+    ("tied_to", "order"), [((b"/b",), [b"/b", None, b"/a"]), ((), [b"/b", b"/a", None])]
+)
+def test_session_leak_follows_only_the_lock_that_it_comes_from(tied_to, order) -> None:
+    fact = SessionLeak(count=40, before=10, over_s=30.0, rate_per_s=1.0, locks=tied_to)
+    leak = a_verdict(KIND.LEAKED_SESSION, severity=Severity.WARNING, evidence=(fact,))
+    locks = a_flagged_lock(b"/a", waiters=2), a_flagged_lock(b"/b", gave_up_earlier=30)
+
+    report = a_report(*locks, session_verdicts=(replace(leak, lock=None, key=None),))
+
+    assert [lock and lock.lock.name for _, lock in report.located_findings] == order
 
 
 def test_lock_that_may_be_a_leader_only_loses_ties() -> None:
