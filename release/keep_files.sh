@@ -28,6 +28,6 @@ sed -i 's/"host":"[^"]*"/"host":"example"/' "$LOCKDOCTOR_JOURNAL"
 cp docs/operating/lockdoctor.toml "$folder"
 $lockdoctor lint docs/examples/leaky -o sarif >"$folder/lint.sarif" || [ $? = 1 ]
 sed -i "s#$PWD#/src#g" "$folder/lint.sarif"
-leak='timeout 15 .venv/bin/etcdctl lock /guard/orders sleep 15 & sleep 2'
+leak='timeout -s KILL 15 .venv/bin/etcdctl lock /guard/orders sleep 15 & sleep 2'
 $lockdoctor guard --start-etcd --baseline "$folder/leftovers.txt" --write-baseline -- sh -c "$leak"
 ls -l "$folder"
