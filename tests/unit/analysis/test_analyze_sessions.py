@@ -26,7 +26,7 @@ from lockdoctor.evidence.keys import (
 from lockdoctor.evidence.process_data import SessionOpener
 from lockdoctor.inference.lease_origin import CYCLE_MS, LeaseOrigin
 from lockdoctor.inference.sample_schedule import needed_window_s
-from lockdoctor.inference.watch_events import KeyDeleted, KeyPut, WatchEvent
+from lockdoctor.inference.watch_events import GapReason, KeyDeleted, KeyPut, WatchEvent, WatchGap
 from lockdoctor.locks.leases import LeaseId, LeaseNotFound, LeaseSample, Sample
 from lockdoctor.locks.locks import LockId, Recipe
 from lockdoctor.locks.policy import Limits, Policy
@@ -207,6 +207,20 @@ def test_overdue_lease_does_not_hide_a_session_leak() -> None:
         (VerdictKind.LEAKED_SESSION, (5,)),
         (VerdictKind.OVERDUE, (7,)),
     ]
+
+
+@pytest.mark.parametrize("has_gap", [False, True])
+def test_session_is_left_open_only_if_the_watch_could_have_seen_its_reuse(*, has_gap: bool) -> None:
+    key = a_key(lock=b"/l/q", lease_id=LeaseId(0x51), create_revision=300)
+    events: list[WatchEvent] = [
+        KeyPut(seen_at=1.0, key=key),
+        KeyDeleted(seen_at=2.0, key=key.key, revision=301),
+        *[WatchGap(seen_at=45.0, why=GapReason.FELL_BEHIND)] * has_gap,
+    ]
+
+    report = analyze(with_sessions(idle(key.lease_id), data=scan_data_of([HOLDER], None, *events)))
+
+    assert len(report.session_verdicts) == (0 if has_gap else 1)
 
 
 def test_new_sessions_whose_waiters_gave_up_are_leaked() -> None:
