@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import shutil
 import signal
 import subprocess
 import sys
@@ -281,7 +282,7 @@ def test_full_journal_disk_prevents_any_write(
     operator.journal = small_disk / "journal.jsonl"
     operator.journal.touch(0o600)
     with contextlib.suppress(OSError):
-        filler.write_bytes(b"x" * 1_000_000)
+        filler.write_bytes(b"x" * shutil.disk_usage(small_disk).total)
     named = [b"--prefix", prefix, b"--lock-key", key]
     result = operator.revoke(*named, "--even-if-healthy", "--window=0", "--yes")
 

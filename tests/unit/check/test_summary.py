@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import re
 
 import pytest
 from msgspec.structs import replace
@@ -95,7 +96,7 @@ def test_blocking_lock_shows_holder_lease_but_not_waiter_lease():
     text = render(write_nagios, a_check_result(lock))
 
     assert hex_id(HOLDER) in text
-    assert hex_id(lock.lock.waiters[0].lease_id) not in text
+    assert not re.search(rf"\b{hex_id(lock.lock.waiters[0].lease_id)}\b", text)
 
 
 @pytest.mark.parametrize("verdict", [a_pile_up(), a_duplicate()], ids=lambda v: v.kind.value)

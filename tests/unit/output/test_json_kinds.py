@@ -24,6 +24,7 @@ EVIDENCE = {
     "by-design",
     "claimed-age",
     "earlier-holds",
+    "endings-unknown",
     "expired",
     "foreign-holder",
     "from-elsewhere",

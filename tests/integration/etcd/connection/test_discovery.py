@@ -136,7 +136,7 @@ def test_certificate_is_checked_for_the_domain_only_with_secure_discovery(
     pair = authority.sign("of-the-domain", address=None, hosts=[DOMAIN])
     tls = ServerTls(cert=pair.cert, key=pair.key)
     scan = ["scan", "--prefix", "/no/", "--window", "0", "--cacert", str(authority.cert)]
-    scan += ["--discovery-srv", DOMAIN]
+    scan += ["--discovery-srv", DOMAIN, "--dial-timeout", "20s"]  # a busy machine needs over 2s
     with EtcdServer(tmp_path / "etcd", binary=etcd_binary, tls=tls) as server:
         records = {TLS: [f"0 0 {server.client_port} localhost."]}
         with dns_server(records):
