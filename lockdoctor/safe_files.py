@@ -125,7 +125,11 @@ def require_writable(path: Path, kind: FileKind, environ: Mapping[str, str] = os
             f"Cannot write {path}: No such file or directory: {directory}. Create this directory,"
             f" or use another file with {kind.option}."
         )
-    conflict = None if target.exists() and target.stat().st_size else kind.find_conflict(target)
+    try:
+        has_content = bool(target.stat().st_size)
+    except FileNotFoundError:  # new, or another run has just renamed a corrupt history
+        has_content = False
+    conflict = None if has_content else kind.find_conflict(target)
     if conflict is not None:
         raise FileRefusedError(
             f"Cannot write {path}: That would change {conflict}, which is not lockdoctor's."
