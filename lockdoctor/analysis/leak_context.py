@@ -1,8 +1,7 @@
 """
 Add to each possible leak the facts that only the whole run knows: its family's, and its sessions'.
 
-Each is about the lock's own program, so that another
-program in the cluster changes nothing.
+Each is about the lock's own program, so that another program in the cluster changes nothing.
 """
 
 from __future__ import annotations
@@ -26,19 +25,19 @@ def add_leak_context(
     reports: Sequence[LockReport], session_leaks: Collection[bytes], policy: Policy
 ) -> Iterator[LockReport]:
     """Yield the reports, with the fields that `may_be_leader` reads set on those of leaks."""
-    releases: Counter[LockId] = Counter()
+    releases: Counter[tuple[bytes, LockId]] = Counter()
     for report in reports:
         if report.activity.releases and report.verdict.kind is VerdictKind.HEALTHY:
-            releases[family_of(report.lock.id)] += report.activity.releases
+            releases[report.prefix, family_of(report.lock.id)] += report.activity.releases
     for report in reports:
-        # The locks that share a report can be of different families. A finding never shares one.
-        if report.leak is None or report.equivalents:
+        if report.leak is None:
             yield report
         else:
             tables = policy.settings_for(report.lock.name).lock_rules
+            family = family_of(report.lock.id) if releases else None
             yield replace(
                 report,
-                family_releases=releases[family_of(report.lock.id)] if releases else 0,
+                family_releases=releases[report.prefix, family] if family else 0,
                 is_declared_job=any("max_hold_s" in table.limits for table in tables),
                 leaks_sessions=report.lock.name in session_leaks,
             )
