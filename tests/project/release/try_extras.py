@@ -43,6 +43,7 @@ CASES = [
     Case("revoke --prefix /extras/ --window 0 --dry-run"),
     Case("journal list"),
     Case("check /extras/ --textfile locks.prom"),
+    Case("init /extras/ --window 0"),
     Case("history runs"),
     Case("fleet"),
     Case("guard --prefix /extras/ -- true"),
