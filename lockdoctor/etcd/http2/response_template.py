@@ -40,8 +40,8 @@ class ResponseTemplate:
     Matches responses that have these exact header and trailer blocks, without parsing them.
 
     Nearly every response is three consecutive frames: the same headers, one short message and the
-    same trailers. Comparing it as a whole takes a fifth of the time that parsing it does (see the
-    CPU time per lookup in `make bench`).
+    same trailers. Comparing it as a whole saves about 10us, which is 30% of a lookup's CPU time in
+    `make bench`.
     """
 
     def __init__(self, headers: bytes, trailers: bytes) -> None:
