@@ -1,24 +1,15 @@
-"""The Holder, Code and Fix lines: which process holds a lock, where it leaks, and the fix."""
+"""The Holder lines: which process holds a lock."""
 
 from __future__ import annotations
 
 import ipaddress
-import os
-from collections import Counter
 from collections.abc import Iterator, Sequence
-from typing import NamedTuple, TypeVar
 
-from lockdoctor.analysis.findings import Finding
 from lockdoctor.analysis.report import Report
-from lockdoctor.evidence.code import CodeUndecided, LeakingCode, StillRunning
 from lockdoctor.evidence.coverage import CoverageGap, ProcessPart, SourcePart, reason_text
-from lockdoctor.evidence.process_data import LocalProcess, ProcessReport
+from lockdoctor.evidence.process_data import ProcessReport
 from lockdoctor.evidence.processes import (
-    MAX_CALL_LENGTH,
-    KeptAliveBy,
     KeptAliveFrom,
-    OpenerEnded,
-    OpenerParked,
     ProcessSessions,
     WrittenFrom,
 )
@@ -29,59 +20,30 @@ from lockdoctor.formatting import (
     format_past_time,
     lock_title,
     safe,
-    shorten_middle,
 )
-from lockdoctor.locks.leases import LeaseId, hex_id
+from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import Lock
-from lockdoctor.model.verdict import LOCK_LEAKS, VerdictKind
-from lockdoctor.output.messages.findings import SESSION_LEAKS, first_evidence
+from lockdoctor.output.messages.clients import (
+    Client,
+    HolderLine,
+    collect_evidence,
+    locks_of_interest,
+    merge_clients,
+    shorten_name,
+)
+from lockdoctor.output.messages.code_lines import code_lines
 
-T = TypeVar("T")
-
-HOLDER, CODE, FIX = "Holder", "Code", "Fix"
+HOLDER = "Holder"
 CANDIDATES, FIND_PROCESS, NOT_READ = "Candidates", "Find it", "Not read"
 
 MAX_LISTED = 3
 """The most processes, addresses or code locations to list; JSON has all of them."""
-
-MAX_CODE_LINES = 4
-"""The most Code lines; JSON has an answer for every finding."""
 
 MIN_KEYLESS_LEASES = 3
 """How many keyless leases get a process named. One or two are normal."""
 
 _WHERE_TO_RUN = "On that host, or inside the container if it has this address, run:"
 _DUMP_CAVEAT = "A dump can hide lease IDs; --pid shows them all."
-
-_CodeAnswer = LeakingCode | StillRunning | CodeUndecided
-
-
-class HolderLine(NamedTuple):
-    """One labeled line. The text is safe to print, and may be wrapped unless it is a command."""
-
-    label: str
-    """The label, without a trailing colon."""
-    text: str
-    is_command: bool = False
-
-
-class _Client(NamedTuple):
-    """A client process, known from local inspection, from a goroutine dump, or from both."""
-
-    local: LocalProcess | None
-    dump: ProcessReport | None
-    leases: frozenset[LeaseId]
-
-    @property
-    def program(self) -> str:
-        """The short name of the process. A name that the user gave to --pprof takes precedence."""
-        if self.dump and (self.local is None or ":" not in self.dump.name):
-            return _shorten_name(self.dump.name)
-        return _shorten_name(self.local.program) if self.local else ""
-
-    @property
-    def name(self) -> str:
-        return f"{self.program} (pid {self.local.pid})" if self.local else self.program
 
 
 def holder_lines(report: Report) -> list[HolderLine]:
@@ -97,14 +59,14 @@ def holder_lines(report: Report) -> list[HolderLine]:
     if not any(client.local for client, _ in holders):
         lines += _address_lines(report)
     lines += [*_not_found_lines(report, is_any_named=bool(lines)), *_remembered_lines(report)]
-    lines += [*_abandoned_lease_lines(report), *_code_lines(report)] or _creator_lines(report)
+    lines += code_lines(report)
     return lines + [HolderLine(NOT_READ, problem) for problem in describe_source_gaps(report)]
 
 
 def name_lease_holder(report: Report, lease_id: LeaseId) -> str | None:
     """Name the process that keeps a lease alive, as in "orders (pid 4711)"; None if unknown."""
     return next(
-        (client.name for client in _merge_clients(report) if lease_id in client.leases), None
+        (client.name for client in merge_clients(report) if lease_id in client.leases), None
     )
 
 
@@ -113,14 +75,14 @@ def recall_lease_holder(report: Report, lease_id: LeaseId) -> str | None:
     seen = report.seen_holders.get(lease_id)
     if seen is None:
         return None
-    host = f" on {_shorten_name(seen.host)}" if seen.host else ""
+    host = f" on {shorten_name(seen.host)}" if seen.host else ""
     return f"{safe(seen.process)}{host}, seen at {format_past_time(seen.seen_at, report.ended_at)}"
 
 
 def _remembered_lines(report: Report) -> list[HolderLine]:
     """Return a line for each holder that only an earlier run found, up to MAX_LISTED."""
     lines: list[HolderLine] = []
-    for lock in _locks_of_interest(report) if report.seen_holders else ():
+    for lock in locks_of_interest(report) if report.seen_holders else ():
         lease_id = lock.keys[0].lease_id
         seen = recall_lease_holder(report, lease_id)
         if seen and len(lines) < MAX_LISTED and not name_lease_holder(report, lease_id):
@@ -133,8 +95,8 @@ def is_holder_known(report: Report) -> bool:
     """Return whether the report already identifies a holder, by process or by address."""
     return bool(
         _rank_holders(report)
-        or _collect_evidence(report, KeptAliveFrom)
-        or _collect_evidence(report, WrittenFrom)
+        or collect_evidence(report, KeptAliveFrom)
+        or collect_evidence(report, WrittenFrom)
     )
 
 
@@ -152,36 +114,22 @@ def describe_source_gaps(report: Report) -> list[str]:
     ]
 
 
-def _merge_clients(report: Report) -> Iterator[_Client]:
-    """Yield each inspected process once, merging a dump and a local process that share a lease."""
-    dumps = list(report.processes)
-    for local in report.local_processes or ():
-        if local.is_proxy:
-            continue
-        dump = next((dump for dump in dumps if dump.counts.argument_values & local.leases), None)
-        if dump:
-            dumps.remove(dump)
-        yield _Client(local, dump, local.leases)
-    for dump in dumps:
-        yield _Client(None, dump, dump.counts.argument_values)
-
-
-def _rank_holders(report: Report) -> list[tuple[_Client, str]]:
+def _rank_holders(report: Report) -> list[tuple[Client, str]]:
     """
     Return each process that holds a lock or keeps keyless leases alive, with a description.
 
     Lock holders come first, then the processes with the most keyless leases.
     """
-    clients = list(_merge_clients(report))
+    clients = list(merge_clients(report))
     if not clients:
         return []
-    locks = _locks_of_interest(report)
+    locks = locks_of_interest(report)
     keyless = {session.trace.lease_id for session in report.sessions}
     leaked = {lease for leak in report.session_verdicts if leak.severity for lease in leak.leases}
     # Processes whose dumps show no lease IDs, so that only their session counts are known.
     counted_only = {
         sessions.process: sessions
-        for sessions in _collect_evidence(report, ProcessSessions)
+        for sessions in collect_evidence(report, ProcessSessions)
         if sessions.kept is None
     }
     ranked = []
@@ -205,25 +153,8 @@ def _rank_holders(report: Report) -> list[tuple[_Client, str]]:
     return [(client, text) for _, client, text in sorted(ranked, key=lambda entry: entry[0])]
 
 
-def _locks_of_interest(report: Report) -> list[Lock]:
-    """Return the held locks that have a finding, or all held locks if the report has none."""
-    held = [
-        lock
-        for lock in report.recognized_locks
-        if lock.lock.holder and lock.verdict.kind is not VerdictKind.EXPIRING
-    ]
-    if not report.findings:
-        return [lock.lock for lock in held]
-    piled_up = {lease for verdict in report.group_verdicts for lease in verdict.leases}
-    return [
-        lock.lock
-        for lock in held
-        if lock.has_finding or (lock.lock.holder and lock.lock.holder.lease_id in piled_up)
-    ]
-
-
 def _describe_holdings(
-    report: Report, client: _Client, held: Sequence[Lock], kept_count: int, keyless_total: int
+    report: Report, client: Client, held: Sequence[Lock], kept_count: int, keyless_total: int
 ) -> str:
     """
     Say which locks a process holds, and how many keyless leases it keeps alive.
@@ -251,14 +182,14 @@ def _describe_holdings(
     )
 
 
-def _describe_client(client: _Client) -> str:
+def _describe_client(client: Client) -> str:
     """Name a process with its PID, user, pod, container and unit, as far as they are known."""
     local = client.local
     if local is None:
         return client.name
     scopes = {"pod": local.pod, "container": local.container, "unit": local.unit}
-    parts = [f"pid {local.pid}", f"user {_shorten_name(local.user)}"]
-    parts += [f"{kind} {_shorten_name(name)}" for kind, name in scopes.items() if name]
+    parts = [f"pid {local.pid}", f"user {shorten_name(local.user)}"]
+    parts += [f"{kind} {shorten_name(name)}" for kind, name in scopes.items() if name]
     return f"{client.program} ({', '.join(parts)})"
 
 
@@ -283,7 +214,7 @@ def _address_lines(report: Report) -> Iterator[HolderLine]:
     }
     for address, is_keepalive in list(sightings.items())[:MAX_LISTED]:
         action = "sends the keepalives" if is_keepalive else "wrote the key"
-        text = f"the client at {_shorten_name(address)} {action}."
+        text = f"the client at {shorten_name(address)} {action}."
         command = _ss_command(address)
         yield HolderLine(HOLDER, f"{text} {_WHERE_TO_RUN}" if command else text)
         if command:
@@ -317,13 +248,13 @@ def _not_found_lines(report: Report, *, is_any_named: bool) -> Iterator[HolderLi
     Args:
         is_any_named: Whether earlier lines already name a holder.
     """
-    clients = list(_merge_clients(report))
+    clients = list(merge_clients(report))
     if not clients and report.local_processes is None:
         return
     known_leases = frozenset[LeaseId]().union(*(client.leases for client in clients))
     unmatched = [
         lock
-        for lock in _locks_of_interest(report)
+        for lock in locks_of_interest(report)
         if lock.holder and lock.holder.has_lease and lock.holder.lease_id not in known_leases
     ]
     has_session_leak = any(verdict.is_finding for verdict in report.session_verdicts)
@@ -361,146 +292,3 @@ def _not_found_lines(report: Report, *, is_any_named: bool) -> Iterator[HolderLi
             f"{names}{more}: connected to etcd, which proves nothing more. Only Go programs can"
             " be searched for leases.",
         )
-
-
-def _abandoned_lease_lines(report: Report) -> Iterator[HolderLine]:
-    """Yield the cause and the fix for leases that etcd's client renews with nobody listening."""
-    for client in _merge_clients(report):
-        if client.local and (leases := client.local.abandoned_leases):
-            which = (
-                f"lease {hex_id(min(leases))}" if len(leases) == 1 else f"{len(leases):,} leases"
-            )
-            yield HolderLine(
-                CODE,
-                f"{client.program} called KeepAlive with WithRequireLeader for {which}. When its"
-                " etcd member lost the leader, the client closed the channel but kept renewing.",
-            )
-            yield HolderLine(
-                FIX,
-                "when the channel closes, cancel the context or revoke the lease (for a session,"
-                f" call Close), then restart {client.program}.",
-            )
-            return
-
-
-def _find_code_answers(report: Report) -> Iterator[tuple[Finding, _CodeAnswer]]:
-    """Yield each finding that --source has traced, with its main answer, most urgent first."""
-    locks = [finding.lock for finding in report.located_findings] or report.lock_groups
-    findings = [
-        *(Finding(verdict, lock) for lock in locks if lock for verdict in lock.verdicts),
-        *(finding for finding in report.located_findings if finding.lock is None),
-    ]
-    for finding in findings:
-        facts = finding.verdict.evidence
-        if answer := next((fact for fact in facts if isinstance(fact, _CodeAnswer)), None):
-            yield finding, answer
-
-
-def _code_lines(report: Report) -> Iterator[HolderLine]:
-    """Yield one Code line per finding, and its Fix. Findings with one answer share their lines."""
-    groups: dict[object, list[tuple[Finding, _CodeAnswer]]] = {}
-    for finding, answer in _find_code_answers(report):
-        key = (answer.file, answer.function) if isinstance(answer, LeakingCode) else answer
-        groups.setdefault(key, []).append((finding, answer))
-    needs_subjects = len(groups) > 1 or bool(groups and _locks_of_interest(report)[1:])
-    # Leaks first: they are the lines that somebody can act on.
-    ranked = sorted(groups.values(), key=lambda group: _rank_answer(group[0][1]))
-    for group in ranked[:MAX_CODE_LINES]:
-        finding, answer = group[0]
-        subject = _name_subject([finding for finding, _ in group]) if needs_subjects else ""
-        yield HolderLine(CODE, subject + answer.describe(_format_path))
-        if isinstance(answer, LeakingCode):
-            after_restart = _describe_restart(finding) if group is ranked[0] else ""
-            yield HolderLine(FIX, _describe_fix(report, finding, answer) + after_restart)
-    if more := len(ranked[MAX_CODE_LINES:]):
-        yield HolderLine(CODE, f"{more:,} more: name a lock with `lockdoctor show`.")
-
-
-def _rank_answer(answer: _CodeAnswer) -> int:
-    if isinstance(answer, LeakingCode):
-        return int(answer.may_be_for_life)
-    return 2
-
-
-def _name_subject(findings: Sequence[Finding]) -> str:
-    """Name the findings that a Code line is about, as the start of that line."""
-    locks = list(
-        {finding.lock.lock.id: finding.lock for finding in findings if finding.lock}.values()
-    )
-    if not locks:
-        return "for the keyless leases, "
-    others = f" and {count(len(locks) - 1, 'other lock')}" if locks[1:] else ""
-    return f"for {lock_title(locks[0].lock, BRIEF_WIDTH)}{others}, "
-
-
-def _describe_fix(report: Report, finding: Finding, code: LeakingCode) -> str:
-    """Say what to change, and which program to restart."""
-    leases = set(finding.verdict.leases)
-    owners = (client for client in _merge_clients(report) if leases & client.leases)
-    # An address, which names a dump by default, is nothing that one could restart.
-    program = next((client.program for client in owners if ":" not in client.program), None)
-    change = safe(code.fix[:1].lower() + code.fix[1:]).removesuffix(".")
-    condition = "if it is not one, " if code.may_be_for_life else ""
-    return f"{condition}{change}, then restart {program or 'the process'}."
-
-
-def _describe_restart(finding: Finding) -> str:
-    """Return a sentence, with a leading space, on when a restart releases the lock; "" if none."""
-    trace = finding.lock.holder_trace if finding.lock else None
-    if trace is None or not trace.granted_ttl_s:
-        return ""
-    return (
-        f" The lock stays held for up to {trace.granted_ttl_s}s after that, unless you revoke it."
-    )
-
-
-def _format_path(path: str) -> str:
-    """Return a source file's path relative to the current directory, if that still exists."""
-    try:
-        return safe(os.path.relpath(path))
-    except (OSError, ValueError):
-        return safe(path)
-
-
-def _creator_lines(report: Report) -> Iterator[HolderLine]:
-    """Yield what dumps alone show of the sessions' creators, and how to learn more."""
-    # With --source, each of these findings would have an answer.
-    can_trace = any(
-        verdict.kind in LOCK_LEAKS | SESSION_LEAKS and first_evidence([verdict], KeptAliveBy)
-        for verdict in report.findings
-    )
-    hint = " Add --source to find the line." if can_trace else ""
-    for parked in _collect_evidence(report, OpenerParked)[:1]:
-        yield HolderLine(
-            CODE,
-            f"the goroutine that created the session is now parked forever in"
-            f" {safe(parked.statement)} ({_format_location(parked.function, parked.place)})."
-            f" A deliberate singleton looks the same.{hint}",
-        )
-        return
-    session_counts: Counter[tuple[str, str]] = Counter()
-    for exited in _collect_evidence(report, OpenerEnded):
-        session_counts.update(
-            {(site.function, site.place): site.sessions for site in exited.openers}
-        )
-    for (function, place), _ in session_counts.most_common(1):
-        text = "goroutines seen there exited with their sessions still open"
-        yield HolderLine(CODE, f"near {_format_location(function, place)}: {text}.{hint}")
-        return
-    if can_trace:
-        yield HolderLine(CODE, "add --source with the directory of its Go source.")
-
-
-def _collect_evidence(report: Report, kind: type[T]) -> list[T]:
-    """Collect the evidence of one type from the findings, or from all locks if there are none."""
-    verdicts = report.findings or [lock.verdict for lock in report.lock_groups]
-    return [fact for verdict in verdicts for fact in verdict.evidence if isinstance(fact, kind)]
-
-
-def _format_location(function: str, place: str) -> str:
-    """Format a code location as "file:line in package.Function", without the import path."""
-    return shorten_middle(safe(f"{place} in {function.rpartition('/')[2]}"), MAX_CALL_LENGTH)
-
-
-def _shorten_name(name: str) -> str:
-    return shorten_middle(safe(name), BRIEF_WIDTH)
