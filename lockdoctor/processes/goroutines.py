@@ -43,6 +43,14 @@ _PARKED_FOREVER = {
 }
 """The states that a goroutine never leaves. Source: waitReasonStrings in runtime/runtime2.go."""
 
+_LEAKED = " (leaked)"
+"""
+Follows the state of a goroutine that nothing can wake, once Go's goroutineleak profile has run.
+
+Source: goroutineheader in runtime/traceback.go of Go 1.26.
+"""
+_WAITS = {"chan receive": "a channel receive", "chan send": "a channel send", "select": "a select"}
+
 MAX_CALLERS = 3
 """The maximum number of call sites reported for each of Lock, Campaign and NewSession."""
 
@@ -210,7 +218,7 @@ def _describe_opener(sessions: int, stack: Stack | None, origin: tuple[Frame, ..
     """Describe the goroutine that created some sessions. `stack` is None if it has exited."""
     if stack is None:
         return Opener(sessions, has_ended=True, frames=_application_frames(origin))
-    parked_in = _PARKED_FOREVER.get(stack.state, "")
+    parked_in = _name_endless_wait(stack.state)
     frames = stack.frames if parked_in else origin or stack.frames
     # After SIGQUIT, a goroutine that is running on another thread has no frames at all.
     is_known = stack.is_complete and bool(stack.frames)
@@ -221,6 +229,15 @@ def _describe_opener(sessions: int, stack: Stack | None, origin: tuple[Frame, ..
         parked_in=parked_in,
         stack=_application_frames(stack.frames, limit=None) if is_known else None,
     )
+
+
+def _name_endless_wait(state: str) -> str:
+    """Name what blocks a goroutine in this state forever; empty if it can still wake."""
+    # The garbage collector adds " (scan)" while it reads the goroutine's stack.
+    reason, leaked, _ = state.removesuffix(" (scan)").partition(_LEAKED)
+    if reason in _PARKED_FOREVER or not leaked:
+        return _PARKED_FOREVER.get(reason, "")
+    return f"{_WAITS.get(reason, reason)} that Go reports as leaked"
 
 
 def _list_waiting_frames(stack: Stack) -> Iterator[Frame]:

@@ -118,7 +118,7 @@ def _explain_not_a_dump(head: str) -> str:
         return "it is empty"
     if _WEB_PAGE.match(head):
         return "it is a web page"
-    if re.match(r"heap profile:|threadcreate profile:|--- (?:mutex|contention):", head):
+    if re.match(r"(?:heap|threadcreate|goroutineleak) profile:|--- (?:mutex|contention):", head):
         return "it is another kind of profile"
     return "it has no line like `goroutine 1 [running]:`"
 

@@ -148,6 +148,7 @@ def test_truncated_text_is_marked_incomplete() -> None:
         (b"", "it is empty"),
         (b"\n<!DOCTYPE html><html>Log in</html>", "it is a web page"),
         (b"heap profile: 1: 16 [2: 32] @ heap/1048576\n", "another kind of profile"),
+        (b"goroutineleak profile: total 1\n1 @ 0x1\n", "another kind of profile"),
         (b"--- contention:\ncycles/second=1\n", "another kind of profile"),
         (b"etcd_server_has_leader 1\n", "has no line like"),
         (b"goroutine profile: total 5\n", "stacks cannot be read"),
