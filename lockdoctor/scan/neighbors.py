@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 
 from lockdoctor.errors import AccessDeniedError
 from lockdoctor.interfaces import Cluster
-from lockdoctor.locks.locks import Kind, LockKey
+from lockdoctor.locks.locks import LockKey
 from lockdoctor.locks.recipes.configured_kinds import Neighbor
 from lockdoctor.locks.recipes.registry import RecipeRegistry
 
@@ -32,10 +32,8 @@ async def read_neighbors(
 
 
 def _list_possible_neighbors(key: LockKey, registry: RecipeRegistry) -> Iterator[Neighbor]:
-    """Yield the siblings that would identify a key of unknown kind, if they existed."""
-    if registry.match_key(key)[0].kind is not Kind.UNKNOWN:
-        return
-    for recipe in registry.neighbor_recipes:
+    """Yield the siblings that would identify a key, if they existed."""
+    for recipe in registry.neighbor_recipes_for(key, registry.match_key(key)[0]):
         # `beside` names the recipes whose keys, in the same directory, confirm this recipe.
         if recipe.beside and recipe.lock_name(key) is not None:
             directory = recipe.directory_of(key.key) or b""

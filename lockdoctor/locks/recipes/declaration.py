@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, NoReturn
 
 from lockdoctor.locks.locks import CONTENDED_KINDS, Basis, Kind, Recipe, Renewal
@@ -33,7 +33,7 @@ PRODUCT_FIELDS = ("source", "product", "role", "instance", "owner", "loss", "lea
 _BUILT_IN_FIELDS = (
     *MATCHING_FIELDS,
     *PRODUCT_FIELDS,
-    *("recipe", "likely", "several_uses", "beside"),
+    *("recipe", "likely", "several_uses", "beside", "always_leased"),
     *("paused", "loss_if_paused", "leader_command", "records_leader"),
 )
 """The keys of a built-in recipe; products.toml explains the extra ones."""
@@ -94,6 +94,18 @@ def parse_built_in_recipe(table: Mapping[str, Any]) -> LockRecipe:
     return _build_recipe(table, _read_name(table), kind, basis, tuple(HolderRule))
 
 
+def add_unleased_variants(tables: Iterable[Mapping[str, Any]]) -> Iterator[Mapping[str, Any]]:
+    """Yield the built-in tables, each `always_leased` one followed by one for its stale keys."""
+    for table in tables:
+        yield table
+        if table.get("always_leased"):
+            name = table["name"]
+            variant = {**table, "name": f"{name}-unleased", "lease": False, "beside": name}
+            if "json_lease" in variant:  # the value still names the lease that the key had
+                variant["json_fields"] = variant.pop("json_lease")
+            yield variant
+
+
 def _build_recipe(
     table: Mapping[str, Any],
     name: str,
@@ -118,6 +130,7 @@ def _build_recipe(
         renewal=_read_renewal(table),
         source=_read_string(table, "source") if "source" in table else "",
         has_several_uses=bool(table.get("several_uses")),
+        is_always_leased=bool(table.get("always_leased")),
         records_leader=bool(table.get("records_leader")),
         product_info=_read_product(table, pattern, kind),
     )

@@ -53,6 +53,8 @@ class LockRecipe:
     renewal: Renewal = Renewal.USUAL
     has_several_uses: bool = False
     """Other programs use this layout for another purpose, so a configured kind overrides it."""
+    is_always_leased: bool = False
+    """The product never writes such a key without a lease, so one that has none is stale."""
     records_leader: bool = False
     """A data key that names a leader in its value, so a scan keeps it."""
     source: str = ""
@@ -115,7 +117,9 @@ class LockRecipe:
 
     def directory_of(self, key: bytes) -> bytes | None:
         """Return the prefix that a key shares with its neighbors, or None if it does not match."""
-        return self.match.directory_of(key)
+        directory = self.match.directory_of(key)
+        # Siblings may differ in the very first placeholder, as in `masterleases/{address}`.
+        return key.rpartition(b"/")[0] if self.is_always_leased and directory == key else directory
 
     def queue_prefix(self, name: bytes) -> bytes:
         """Return the prefix that covers every key in a lock's queue."""

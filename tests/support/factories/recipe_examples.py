@@ -171,6 +171,7 @@ EXAMPLES: dict[str, tuple[LockKey, KnownKind]] = {
     "tooz-member": (key("tooz/groups/ceilometer/agent-1", b"\xc4\x00"), REGISTRATION),
     "tooz-group": (key("tooz/groups/ceilometer/", b"tooz/groups/ceilometer/", NO_LEASE), DATA),
     "cilium": (key("cilium/state/nodes/v1/prod/node-a", a_json(Name="node-a")), REGISTRATION),
+    "cilium-address": (key("cilium/state/ip/v1/default/10.0.0.7", a_json(ID=1001)), REGISTRATION),
     "cilium-identity": (
         key("cilium/state/identities/v1/value/k8s:app.kubernetes.io/name=web;/10.0.0.7", b"1001"),
         REGISTRATION,
