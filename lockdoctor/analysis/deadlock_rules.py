@@ -10,6 +10,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from lockdoctor.analysis.blocking_tree import BlockedLock
+from lockdoctor.analysis.duplicate_candidates import doubt_repeated_value
 from lockdoctor.analysis.findings import LockReport
 from lockdoctor.analysis.wait_graph import Cycle, WaitEdge, WaitGraph
 from lockdoctor.evidence import Evidence
@@ -43,7 +44,7 @@ def analyze_waits(
 
     A deadlock has one verdict, which all its locks share and which explains their long holds. A
     holder that is itself waiting is less likely to have leaked its lock. A holder that blocks other
-    locks is more urgent.
+    locks is more urgent. A leader that may be waiting for itself is not proven healthy.
 
     Args:
         in_place_s: Returns how long a key has been in its role as holder or waiter.
@@ -68,6 +69,8 @@ def analyze_waits(
             return report  # nobody holds it, or the verdict is about a previous holder
         if lock_id in deadlocks:
             return _add_deadlocks(report, deadlocks[lock_id])
+        if report.lock.waiters:
+            report = doubt_repeated_value(report)
         if lock_id in awaited_locks:
             return _adjust_blocked(report, awaited_locks[lock_id])
         return (

@@ -6,6 +6,11 @@ from functools import partial
 
 import pytest
 
+from lockdoctor.analysis.duplicate_candidates import (
+    RepeatedValue,
+    confirm_duplicate,
+    find_repeated_values,
+)
 from lockdoctor.analysis.report import Report
 from lockdoctor.evidence.queue import SameCandidate
 from lockdoctor.model.verdict import Confidence, VerdictKind
@@ -61,3 +66,39 @@ def test_restarted_candidate_behind_its_expiring_key_is_not_self_deadlock() -> N
     assert VerdictKind.SELF_DEADLOCK not in {
         finding.kind for finding in scanned(restarted).findings
     }
+
+
+@pytest.mark.parametrize(
+    ("values", "confidence", "shown"),
+    [
+        ((b"3f9a1c07", b"3f9a1c07", b"8be24d51"), Confidence.LIKELY, ["3f9a1c07"]),
+        ((b"u:pw@db", b"u:pw@db"), Confidence.LIKELY, [""]),
+        ((b"worker", b"worker", b"worker"), Confidence.LIKELY, []),
+        ((b"3f9a1c07", b"8be24d51", b"8be24d51"), Confidence.PROVEN, []),
+    ],
+)
+def test_leader_whose_value_is_repeated_is_not_proven_healthy(values, confidence, shown):
+    (report,) = campaigns(*values).all_locks
+
+    assert (report.verdict.kind, report.verdict.confidence) == (VerdictKind.HEALTHY, confidence)
+    assert find_repeated_values([report]) == [RepeatedValue(b"/l/leader", text) for text in shown]
+
+
+@pytest.mark.parametrize(
+    ("values", "pids", "kind", "is_noted"),
+    [
+        ((b"a", b"a", b"b"), (7, 7, 8), VerdictKind.SELF_DEADLOCK, False),
+        ((b"a", b"a", b"a"), (7, 8, 7), VerdictKind.SELF_DEADLOCK, False),
+        ((b"a", b"a", b"b"), (7, 8, 7), VerdictKind.HEALTHY, False),
+        ((b"a", b"a"), (7, None), VerdictKind.HEALTHY, True),
+        ((b"a", b"a"), (None, None), VerdictKind.HEALTHY, True),
+    ],
+)
+def test_repeated_value_is_self_deadlock_if_one_process_has_both_keys(values, pids, kind, is_noted):
+    (report,) = campaigns(*values).all_locks
+    owners = {key.lease_id: pid for key, pid in zip(report.lock.keys, pids, strict=True) if pid}
+
+    judged = confirm_duplicate(report, owners)
+
+    assert (judged.verdict.kind, judged.has_finding) == (kind, kind is not VerdictKind.HEALTHY)
+    assert bool(find_repeated_values([judged])) is is_noted
