@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Any, cast
+from collections.abc import Collection, Iterable
+from typing import Any, TypeAlias, cast
 
 from msgspec.structs import replace
 
@@ -21,38 +22,109 @@ from lockdoctor.config.toml_values import (
     as_url,
 )
 from lockdoctor.locks.locks import Kind
-from lockdoctor.locks.policy import Limits, RemediationRule, Rule, Scope
+from lockdoctor.locks.policy import (
+    Limits,
+    RemediationRule,
+    Rule,
+    Scope,
+    inherit_limits,
+    is_under_prefix,
+)
+from lockdoctor.options.parsers import did_you_mean
 
 _POSITIVE_LIMITS = ("max_hold", "critical_hold", "max_ttl", "max_stall", "max_idle_session")
 """The limits for which zero would flag everything, although users mean "no limit" by it."""
 
+UNNAMED_CLUSTER = ""
+"""The `cluster` of a [[lock]] that applies only to runs against none of the [clusters.NAME]."""
 
-def parse_rules(root: TomlTable, warnings: list[str]) -> tuple[Rule, ...]:
-    """Return the rules of the file, and add its settings without an effect to `warnings`."""
-    lock_rules = _parse_lock_rules(root.tables("lock"), warnings)
+ClusterRules: TypeAlias = dict[str, tuple[Rule, ...]]
+"""The [[lock]] tables that apply to one cluster only, by its name."""
+
+
+def parse_rules(
+    root: TomlTable, clusters: Collection[str], warnings: list[str]
+) -> tuple[tuple[Rule, ...], ClusterRules]:
+    """Return the rules for every cluster and for single ones. Add idle settings to `warnings`."""
+    tables: dict[str | None, list[TomlTable]] = {}
+    for table in root.tables("lock"):
+        tables.setdefault(_parse_cluster(table, clusters), []).append(table)
+    rules = {cluster: _parse_lock_rules(own, warnings) for cluster, own in tables.items()}
     # A [[lock]] with kind = "lock" inherits the limits of a [[prefix]] of another kind.
-    locks = [rule.prefix for rule in lock_rules if rule.limits.get("kind") is Kind.LOCK]
-    return _parse_prefix_rules(root, locks, warnings) + lock_rules
+    locks = [
+        rule.prefix
+        for own in rules.values()
+        for rule in own
+        if rule.limits.get("kind") is Kind.LOCK
+    ]
+    common = _parse_prefix_rules(root, locks, warnings) + rules.get(None, ())
+    return common, {cluster: own for cluster, own in rules.items() if cluster is not None}
+
+
+def merge_rules(rules: Iterable[Rule]) -> tuple[Rule, ...]:
+    """Return one rule per prefix, name and pattern. A later one overrides individual limits."""
+    merged: dict[tuple[Scope, bytes], Rule] = {}
+    for rule in rules:
+        earlier = merged.get((rule.scope, rule.prefix))
+        limits = inherit_limits(earlier, (rule,)) if earlier else rule.limits
+        merged[rule.scope, rule.prefix] = replace(rule, limits=limits)
+    return tuple(merged.values())
+
+
+def find_lock_tables(root: TomlTable, rule: Rule, cluster: str | None) -> list[TomlTable]:
+    """Return the [[lock]] tables with a rule's name or pattern, and with this `cluster` or none."""
+    return [
+        table
+        for table in root.tables("lock")
+        if table.content.get("cluster") == cluster
+        and _pop_subject(table, table.read(_LOCK)) == (rule.scope, rule.prefix)
+    ]
+
+
+def _parse_cluster(table: TomlTable, clusters: Collection[str]) -> str | None:
+    """Return the only cluster to which a [[lock]] applies; None if it applies to all."""
+    if "cluster" not in table.content:
+        return None
+    name: str = table.value("cluster", _LOCK["cluster"][1])
+    # Not a warning: if the table were skipped, `revoke` could take the job for a leak.
+    if name != UNNAMED_CLUSTER and name not in clusters:
+        hint = did_you_mean(name, clusters) or "Add it, or remove this table"
+        raise table.error("cluster", f"the file has no cluster {name!r}. {hint}")
+    return name
 
 
 def _parse_prefix_rules(
     root: TomlTable, locks: list[bytes], warnings: list[str]
 ) -> tuple[Rule, ...]:
-    """Parse the [[prefix]] tables, and apply the top-level suspect_after as their default."""
+    """Parse the [[prefix]] tables, and apply the top-level limits as their defaults."""
     rules: dict[bytes, Rule] = {}
     for table in root.tables("prefix"):
         rule = _parse_prefix_rule(table, warnings)
-        if not any(name.startswith(rule.prefix) for name in locks):
-            warnings += _list_unused_limits(table, rule.limits)
+        unused = _list_unused_limits(table, rule.limits)
+        if unused and not any(name.startswith(rule.prefix) for name in locks):
+            warnings += unused
+        if not _covers_sessions(rule):
+            warnings += (
+                f"{table.location(key)}: {key} has no effect under a prefix, because keyless leases"
+                " belong to none. Move it to the top of the file."
+                for key, (name, _) in _SESSIONS.items()
+                if name in rule.limits
+            )
         if rule.prefix in rules:
             raise table.error(None, "duplicate [[prefix]] for this prefix. Merge the two tables")
         rules[rule.prefix] = rule
-    if "suspect_after" not in root.content:
+    top = replace(root, content={key: root.content[key] for key in TOP if key in root.content})
+    if not top.content:
         return tuple(rules.values())
     # Rules do not inherit from each other, so each gets the default, and b"" covers the other keys.
-    default = Limits(suspect_after_s=root.value("suspect_after", as_duration_or_off))
+    default = cast("Limits", top.read(TOP))
     rules.setdefault(b"", Rule(b"", Limits()))
     return tuple(replace(rule, limits=default | rule.limits) for rule in rules.values())
+
+
+def _covers_sessions(rule: Rule) -> bool:
+    """Return whether a [[prefix]] applies to keyless leases, which count as the empty name."""
+    return is_under_prefix(b"", rule.prefix)
 
 
 def _parse_prefix_rule(table: TomlTable, warnings: list[str]) -> Rule:
@@ -81,11 +153,9 @@ def _parse_lock_rules(tables: list[TomlTable], warnings: list[str]) -> tuple[Rul
     by_subject: dict[tuple[Scope, bytes], dict[str, Any]] = {}
     for table in tables:
         values = table.read(_LOCK)
-        subjects = [key for key in ("name", "name_hex", "pattern") if key in values]
-        if len(subjects) != 1:
-            raise table.error(None, "a [[lock]] needs exactly one of name, name_hex and pattern")
-        scope = Scope.PATTERN if "pattern" in values else Scope.NAME
-        limits = by_subject.setdefault((scope, values.pop(subjects[0])), {})
+        values.pop("cluster", None)
+        scope, subject = _pop_subject(table, values)
+        limits = by_subject.setdefault((scope, subject), {})
         for key, (name, _) in _LOCK.items():
             if name in values and limits.setdefault(name, values[name]) != values[name]:
                 raise table.error(
@@ -98,6 +168,14 @@ def _parse_lock_rules(tables: list[TomlTable], warnings: list[str]) -> tuple[Rul
         Rule(subject, cast("Limits", limits), scope=scope)
         for (scope, subject), limits in by_subject.items()
     )
+
+
+def _pop_subject(table: TomlTable, values: dict[str, Any]) -> tuple[Scope, bytes]:
+    """Remove the name or pattern from the values of a [[lock]], and return it."""
+    subjects = [key for key in ("name", "name_hex", "pattern") if key in values]
+    if len(subjects) != 1:
+        raise table.error(None, "a [[lock]] needs exactly one of name, name_hex and pattern")
+    return Scope.PATTERN if "pattern" in values else Scope.NAME, values.pop(subjects[0])
 
 
 def _list_unused_limits(table: TomlTable, limits: Limits) -> list[str]:
@@ -160,7 +238,14 @@ _PREFIX: Schema = {
     "suspect_after": ("suspect_after_s", as_duration_or_off),
     "pile_up": ("pile_up", as_count),
 }
+_SESSIONS: Schema = {
+    "max_idle_session": ("max_idle_session_s", as_limit),
+    "pile_up": _PREFIX["pile_up"],
+}
+TOP: Schema = {"suspect_after": _PREFIX["suspect_after"], **_SESSIONS}
+"""The limits at the top of the file."""
 _LOCK: Schema = {
+    "cluster": ("cluster", lambda raw: raw if raw == UNNAMED_CLUSTER else as_text(raw)),
     "name": ("name", as_prefix),
     "name_hex": ("name_hex", as_prefix_hex),
     "pattern": ("pattern", lambda raw: as_text(raw).encode()),
@@ -175,3 +260,5 @@ _TREAT: Schema = {
     "treat_max_per_run": ("max_per_run", as_count),
     "treat_max_per_day": ("max_per_day", as_count),
 }
+PREFIX_KEYS = tuple(key for key in (*_PREFIX, *_TREAT) if key not in _SESSIONS)
+LOCK_KEYS = tuple(_LOCK)

@@ -177,3 +177,37 @@ def test_huge_file_is_rejected_before_connecting(tmp_path, capsys, flags):
 
     assert main(["scan", "/a/", "--endpoints", endpoint, *flags.split(), str(file)]) == 2
     assert f"{file}: it is larger than the limit" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    "tables", ["", '[[prefix]]\nprefix = "/"\n', '[[prefix]]\nprefix = "/a/"\n']
+)
+def test_session_limits_at_the_top_apply_to_keyless_leases(read, tables):
+    config = read(f'pile_up = 7\nmax_idle_session = "1m"\n{tables}')
+    thresholds = config.build_policy({}).thresholds_for(b"")
+
+    assert (thresholds.pile_up, thresholds.max_idle_session_s, config.warnings) == (7, 60, ())
+
+
+@pytest.mark.parametrize(
+    ("prefix", "pile_up", "warnings"), [("", 7, 0), ("/", 7, 0), ("/a/", 50, 1)]
+)
+def test_session_limit_under_a_prefix_warns_if_it_has_no_effect(read, prefix, pile_up, warnings):
+    config = read(f'[[prefix]]\nprefix = "{prefix}"\npile_up = 7\n')
+
+    assert config.build_policy({}).thresholds_for(b"").pile_up == pile_up
+    assert ["line 3: pile_up" in warning for warning in config.warnings] == [True] * warnings
+
+
+@pytest.mark.parametrize(
+    ("text", "place"),
+    [
+        ('max_wait = "1m"', "in a [[prefix]] or in a [[lock]]."),
+        ('[[lock]]\nname = "/a"\npile_up = 5', "at the top of the file"),
+        ('[connection]\nhistory = "h.db"', "at the top of the file"),
+        ('endpoints = ["a:1"]', "in [connection] or"),
+    ],
+)
+def test_error_says_where_a_misplaced_key_belongs(read, text, place):
+    with pytest.raises(ConfigError, match=re.escape(f"It belongs {place}")):
+        read(text)
