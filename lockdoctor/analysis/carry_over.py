@@ -154,6 +154,7 @@ def merge_prior_runs(stored: PriorRuns, in_memory: PriorRuns) -> PriorRuns:
         holds={**stored.holds, **holds},
         pending=in_memory.pending or stored.pending,
         flagged=stored.flagged | in_memory.flagged,
+        reported=stored.reported | in_memory.reported,
         blocking_since={**in_memory.blocking_since, **stored.blocking_since},
         ownerships=tuple(merge_ownerships(in_memory.ownerships, stored.ownerships).values()),
         # Concatenate, dropping those that both know.

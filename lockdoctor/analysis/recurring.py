@@ -1,16 +1,19 @@
-"""Match this run's findings with the previous run's, to tell how long they have persisted."""
+"""Match this run's findings with earlier ones: how long they persist, and how often they return."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from lockdoctor.analysis.findings import LockReport
-from lockdoctor.evidence.holds import KeptOut, SeenInEarlierRuns
+from lockdoctor.analysis.report import Report
+from lockdoctor.evidence.holds import KeptOut, ReportedBefore, SeenInEarlierRuns, UsualLength
 from lockdoctor.locks.locks import Hold, LockId
+from lockdoctor.model.hold_lengths import HoldRecord, PastHold, family_of, order_by_end
 from lockdoctor.model.prior_runs import (
     PriorFinding,
     PriorRuns,
@@ -18,7 +21,7 @@ from lockdoctor.model.prior_runs import (
 from lockdoctor.model.run_record import (
     FindingSeen,
 )
-from lockdoctor.model.verdict import Verdict, VerdictKind
+from lockdoctor.model.verdict import FLAGGING_VERDICTS, Verdict, VerdictKind
 
 
 def identify_finding(verdict: Verdict, report: LockReport | None) -> FindingSeen:
@@ -39,6 +42,51 @@ def identify_finding(verdict: Verdict, report: LockReport | None) -> FindingSeen
         subject = holder.key  # waiters come and go, but the finding stays the same
     holds = (key.hold for key in keys if key.key == subject)
     return FindingSeen(verdict.kind, verdict.lock, hold=next(holds, None))
+
+
+def add_family_history(report: LockReport, now: float) -> LockReport:
+    """Add to a possible leak how long its family's holds usually are, and how often it recurred."""
+    record = report.record
+    if record is None or not any(verdict.kind in FLAGGING_VERDICTS for verdict in report.verdicts):
+        return report
+    facts = record.count_recurrences(report.lock.id, report.held_s, now), record.usual
+
+    def add_facts(verdict: Verdict) -> Verdict:
+        others = (f for f in verdict.evidence if not isinstance(f, ReportedBefore | UsualLength))
+        return replace(verdict, evidence=(*others, *filter(None, facts)))
+
+    verdicts = (
+        add_facts(verdict) if verdict.kind in FLAGGING_VERDICTS else verdict
+        for verdict in report.verdicts
+    )
+    return replace(report, verdicts=tuple(verdicts))
+
+
+def add_ended_holds(report: Report, ended: Sequence[PastHold]) -> Report:
+    """
+    Return the report with the holds that storing its run found to have ended.
+
+    The analysis could not count them: after a restart, the first run sees the leak again while the
+    history still has the previous hold as open.
+    """
+    families: dict[LockId, dict[Hold, PastHold]] = defaultdict(dict)
+    for past in ended:
+        if past.was_reported:
+            families[family_of(past.lock)][past.hold] = past
+
+    def update(lock: LockReport) -> LockReport:
+        added = families.get(family_of(lock.lock.id)) if lock.has_finding else None
+        if not added:
+            return lock
+        holds = added | {past.hold: past for past in (lock.record.holds if lock.record else ())}
+        record = HoldRecord(tuple(sorted(holds.values(), key=order_by_end)))
+        return add_family_history(replace(lock, record=record), report.ended_at)
+
+    return replace(
+        report,
+        lock_groups=tuple(map(update, report.lock_groups)) if families else report.lock_groups,
+        ended_holds={past.hold: past for past in ended} | dict(report.ended_holds),
+    )
 
 
 def count_runs_with_expiring_waiters(prior_runs: PriorRuns, lock: LockId) -> int:

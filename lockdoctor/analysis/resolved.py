@@ -115,6 +115,7 @@ class FindingResolver:
             past.count
             for past in self._past_holds(lock)
             if past.ending is Ending.RELEASED and past.hold.create_revision > hold.create_revision
+            if not past.was_reported  # a restart that ends another leak looks like a release
             if (ended_at if past.watch_revision else missed_at)
             < past.ended_at
             < self._data.started_at

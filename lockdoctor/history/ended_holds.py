@@ -7,7 +7,6 @@ from functools import cached_property
 from itertools import islice
 from typing import NamedTuple
 
-from lockdoctor.evidence.queue import EndOfHold
 from lockdoctor.history.database.columns import decode_lock_id, decode_prefixes
 from lockdoctor.history.database.queries import Row
 from lockdoctor.history.ownership import KEY_RANGE_END
@@ -65,19 +64,17 @@ def find_missing_holds(writer: RunWriter, last_run_id: int, run: RunRecord) -> I
                 # The key must still have existed when the count was first read.
                 no_lease_expired=bool(quiet and quiet[0] <= row["last_first_revision"]),
             )
-        how = decide_ending(facts)
         last_run = {"lineage_id": writer.shared_params["lineage_id"], "run_id": row["last_run_id"]}
         at_least_s = timeline.min_elapsed_s(held_from, until, last_run)
         began_after = runs.began_after(row)
         yield PastHold(
             lock=decode_lock_id(row["lock_name"], row["recipe"]),
             hold=Hold(row["key"], row["create_revision"]),
-            ending=how.ending,
+            ending=decide_ending(facts).ending,
             ended_at=facts.gone_at,
             at_least_s=at_least_s,
             at_most_s=None if began_after is None else max(at_least_s, facts.gone_at - began_after),
             was_reported=bool(row["was_reported"]),
-            was_unlocked=how is EndOfHold.DELETED,
         )
 
 

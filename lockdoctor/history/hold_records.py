@@ -8,6 +8,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from lockdoctor.analysis.outlier_rules import BLOCKING_WARNS_AFTER_S
 from lockdoctor.evidence.queue import Ending
 from lockdoctor.history.clocks import ClockTranslator
 from lockdoctor.history.database.columns import decode_lock_id
@@ -26,6 +27,14 @@ from lockdoctor.model.run_record import RunRecord
 MAX_PAST_HOLDS = 20_000
 """The most holds that are kept per lineage, over all families."""
 
+_FLAGGED, _REPORTED = 1, 2
+"""
+The values of the column `was_reported`.
+
+Version 0.5.0 writes the first for any finding, even a suspect of 40 seconds in a scan. Such a hold
+counts as reported only if it lasted long enough for `check` to warn.
+"""
+
 _ENDINGS = {ending.value: ending for ending in Ending}
 
 
@@ -42,29 +51,15 @@ def load_hold_records(
     }
 
 
-def record_run_endings(
-    writer: RunWriter, last_run_id: int, run: RunRecord, missing: Sequence[PastHold]
-) -> None:
+def record_run_endings(writer: RunWriter, run: RunRecord, missing: Sequence[PastHold]) -> None:
     """
-    Record the holds that ended before and during a run, and which locks have stayed free.
+    Record the holds that ended before and during a run.
 
     Args:
-        last_run_id: The previous run over the same prefixes; 0 if there is none.
         missing: The holds that ended between earlier runs and this one.
     """
-    ended = sorted([*missing, *run.ended], key=order_by_end)
-    last_holds = {past.lock: past.hold for past in ended}
+    add_past_holds(writer, sorted([*missing, *run.ended], key=order_by_end))
     gone = {past.hold for past in run.ended}
-    held = {seen.lock for seen in run.holds if seen.hold not in gone}
-    stayed_free = [
-        dict(row)
-        for row in writer.run_sql("free_after_report", last_run_id=last_run_id).fetchall()
-        if (lock := decode_lock_id(row["lock_name"], row["recipe"])) not in held
-        and lock not in last_holds
-    ]
-    writer.put("count_free_run", stayed_free)
-    free = {hold for lock, hold in last_holds.items() if lock not in held}
-    add_past_holds(writer, [replace(past, free_runs=int(past.hold in free)) for past in ended])
     # Only the holds that were in a snapshot have a row of their own to mark.
     seen = gone.intersection(seen.hold for seen in run.holds) if gone else ()
     writer.put("end_hold", (hold._asdict() for hold in (*seen, *(past.hold for past in missing))))
@@ -101,7 +96,8 @@ def _merge(stored: dict[Hold, PastHold], added: Iterable[PastHold]) -> Iterable[
         elif past.ending is Ending.FORCE_RELEASED:
             merged[past.hold] = replace(known, ending=past.ending, count=1)
         elif known.ending is Ending.UNKNOWN and past.ending is not Ending.UNKNOWN:
-            merged[past.hold] = replace(past, count=1)
+            was_reported = known.was_reported or past.was_reported
+            merged[past.hold] = replace(past, count=1, was_reported=was_reported)
     return merged.values()
 
 
@@ -114,9 +110,8 @@ def _decode(row: Row, timeline: ClockTranslator, now: float) -> PastHold:
         at_least_s=float(row["at_least_s"]),
         at_most_s=None if row["at_most_s"] is None else float(row["at_most_s"]),
         watch_revision=int(row["watch_revision"]),
-        was_reported=bool(row["was_reported"]),
-        was_unlocked=bool(row["was_unlocked"]),
-        free_runs=int(row["free_runs"]),
+        was_reported=row["was_reported"] == _REPORTED
+        or (row["was_reported"] == _FLAGGED and row["at_least_s"] >= BLOCKING_WARNS_AFTER_S),
         count=int(row["holds"]),
     )
 
@@ -130,8 +125,6 @@ def _encode(writer: RunWriter, past: PastHold) -> dict[str, Any]:
         "at_least_s": past.at_least_s,
         "at_most_s": past.at_most_s,
         "watch_revision": past.watch_revision,
-        "was_reported": int(past.was_reported),
-        "was_unlocked": int(past.was_unlocked),
-        "free_runs": past.free_runs,
+        "was_reported": _REPORTED if past.was_reported else 0,
         "holds": past.count,
     }

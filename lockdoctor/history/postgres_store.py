@@ -18,6 +18,7 @@ from lockdoctor.history.retention import DEFAULT_KEEP_S
 from lockdoctor.history.verdict_cache import load_cached_verdicts
 from lockdoctor.history_location import DatabaseAddress
 from lockdoctor.model.cached_verdicts import StoredCache
+from lockdoctor.model.hold_lengths import PastHold
 from lockdoctor.model.notifications import UpdateNotifications
 from lockdoctor.model.prior_runs import ClockAnchor, HistoryQuery, PriorRuns
 from lockdoctor.model.run_record import ForceReleasedHold, RunRecord
@@ -79,16 +80,17 @@ class PostgresHistory(AbstractContextManager["PostgresHistory"]):
             "ISOLATION LEVEL REPEATABLE READ",
         )
 
-    def record(self, run: RunRecord) -> None:
-        """Store a run in one transaction."""
+    def record(self, run: RunRecord) -> list[PastHold]:
+        """Store a run in one transaction, and return the holds that it found ended."""
 
-        def store(connection: PostgresConnection) -> None:
+        def store(connection: PostgresConnection) -> list[PastHold]:
             connection.run_sql("lock", what=encode_id(run.cluster_id))
             _make_temporary_tables(connection)
-            save_run.store_run(connection, self._anchor, run, self._last_runs)
+            return save_run.store_run(connection, self._anchor, run, self._last_runs)
 
-        self._run_with_retry(store)
+        ended = self._run_with_retry(store)
         self._last_runs = self._run_with_retry(_load_last_runs)
+        return ended
 
     def note_freed(self, cluster_id: int, freed: Collection[ForceReleasedHold]) -> None:
         """Store which holds lockdoctor force-released, so that they never count as normal."""

@@ -168,9 +168,8 @@ def _find_doubt(
         return Doubt.FEW_EXAMPLES
     is_held_longer = family.suspect if limit_s is None else family.held_s >= limit_s
     longer = [hold for hold in _unforced(holds) if hold.at_least_s >= (limit_s or math.inf)]
-    warns_at_s = max(family.record.usual_s if family.record else 0.0, BLOCKING_WARNS_AFTER_S)
+    warns_at_s = BLOCKING_WARNS_AFTER_S
     doubts = {
-        Doubt.NEVER_FREE: not any(hold.free_runs for hold in holds),
         Doubt.HELD_LONGER: is_held_longer,
         Doubt.WAS_HELD_LONGER: family.released < MIN_RELEASES_PER_LEAK * len(longer)
         or any(hold.ending is Ending.RELEASED for hold in longer),

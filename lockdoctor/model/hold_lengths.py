@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import math
 import re
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, ValuesView
 from functools import cached_property
+from statistics import median
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from lockdoctor.evidence.holds import ReportedBefore, UsualLength
 from lockdoctor.evidence.queue import Ending
-from lockdoctor.locks.durations import DAY_S, HOUR_S, MINUTE_S
+from lockdoctor.locks.durations import DAY_S, HOUR_S
 from lockdoctor.locks.locks import Hold, LockId
 
 MAX_WATCH_JITTER_S = 1.0
@@ -31,23 +34,20 @@ So does a leader at each deploy. Jobs this long need a max_hold.
 MIN_EXAMPLES = 3
 """How many examples show that a lock guards jobs. One or two can be deploys or revoked leaks."""
 
-USUAL_FACTOR = 2
-"""The usual length is this multiple of the shortest of the MIN_EXAMPLES longest examples."""
+EXCUSE_FACTOR = 2
+"""A hold that nobody waits for is excused up to this multiple of the third-longest example."""
 
-MIN_FREE_RUNS = 2
-"""How many runs must find a lock free to show that its reported hold was not a recurring leak."""
-
-MIN_LONG_HOLD_S = 4 * MINUTE_S
-"""Two checks from cron see a hold of this length."""
-
-RECENT_LONG_HOLDS = 5
-"""The usual length applies only while one of this many latest long holds was released."""
+RECURRENCE_WINDOW_S = 7 * DAY_S
+"""How far back the reported holds of a family are counted."""
 
 MIN_HOLDS = 20
 """How many released holds are needed before a report quotes their lengths."""
 
 KEPT_LATEST = 10
-"""How many of a family's latest holds of each ending are kept."""
+"""How many of a family's latest unreported holds of each ending are kept."""
+
+KEPT_REPORTED = 50
+"""How many of a family's latest reported holds are kept."""
 
 KEPT_HOURS = 5
 """A release is kept from each of this many latest hours that had one."""
@@ -91,11 +91,7 @@ class PastHold(Struct, frozen=True, kw_only=True):
     watch_revision: int = 0
     """The revision of its deletion if a watch saw that; otherwise 0."""
     was_reported: bool = False
-    """A run reported it as leaked, suspect or blocking."""
-    was_unlocked: bool = False
-    """Its lease outlived its key."""
-    free_runs: int = 0
-    """How many runs in a row then found the lock free, up to MIN_FREE_RUNS."""
+    """It reached the point at which `check` warns, whichever command saw that."""
     count: int = 1
     """How many holds it stands for: itself, and later ones like it that were not kept."""
 
@@ -110,15 +106,22 @@ class PastHold(Struct, frozen=True, kw_only=True):
         return self.at_most_s is not None and self.at_most_s - self.at_least_s <= MAX_BOUNDS_GAP_S
 
     @property
+    def length_bounds_s(self) -> tuple[float, float]:
+        """The least and the greatest length to quote. A hold that a watch timed has only one."""
+        if self.watch_revision and self.longest_s - self.at_least_s <= 2.001 * MAX_WATCH_JITTER_S:
+            timed_s = max(self.at_least_s, self.longest_s - MAX_WATCH_JITTER_S)
+            return timed_s, timed_s
+        return self.at_least_s, self.longest_s
+
+    @property
     def is_example(self) -> bool:
         """Whether it shows how long the lock's jobs take."""
-        # Close looks the same as a deploy or an operator that ends a leak, and the leak returns.
-        is_trusted = self.was_unlocked or not self.was_reported or self.free_runs >= MIN_FREE_RUNS
+        # A reported hold may be a leak: a restart looks like Close, and `etcdctl del` like Unlock.
         is_short = self.at_most_s is not None and self.at_most_s < MAX_EXAMPLE_S
-        return self.ending is Ending.RELEASED and is_trusted and is_short
+        return self.ending is Ending.RELEASED and is_short and not self.was_reported
 
 
-class UsualHold(Struct, frozen=True, kw_only=True):
+class HoldBounds(Struct, frozen=True, kw_only=True):
     """Bounds on the lengths of some previous holds."""
 
     holds: int
@@ -150,12 +153,7 @@ class HoldRecord(Struct, frozen=True, dict=True):
     @cached_property
     def released(self) -> int:
         """The number of holds that a client released."""
-        return self.released_since(0)
-
-    def released_since(self, revision: int) -> int:
-        """Count the released holds whose keys were created after a revision, at least."""
-        released = self._with_ending(Ending.RELEASED)
-        return sum(past.count for past in released if past.hold.create_revision > revision)
+        return sum(past.count for past in self._with_ending(Ending.RELEASED))
 
     @property
     def hours(self) -> int:
@@ -175,23 +173,71 @@ class HoldRecord(Struct, frozen=True, dict=True):
         return tuple(sorted(lengths_s, reverse=True))
 
     @property
-    def usual_s(self) -> float:
-        """The age up to which a hold is usual for the family; 0 with too few examples."""
+    def excused_s(self) -> float:
+        """The age up to which the examples excuse a hold without waiters; 0 with too few."""
         has_enough = len(self.examples) >= MIN_EXAMPLES
-        return USUAL_FACTOR * self.examples[MIN_EXAMPLES - 1] if has_enough else 0.0
+        return EXCUSE_FACTOR * self.examples[MIN_EXAMPLES - 1] if has_enough else 0.0
 
     @cached_property
-    def latest_long_holds(self) -> tuple[PastHold, ...]:
-        """The latest holds that two checks saw, or that are as long as those behind `usual_s`."""
-        min_s = min(MIN_LONG_HOLD_S, self.usual_s / USUAL_FACTOR or MIN_LONG_HOLD_S)
-        return tuple(past for past in self.holds if past.at_least_s >= min_s)[-RECENT_LONG_HOLDS:]
+    def usual(self) -> UsualLength | None:
+        """Bounds on the median length of the latest examples; None with too few."""
+        # Only the latest holds are all kept. The older ones are the extremes of their weeks.
+        latest = [past for past in self.holds if past.is_example][-KEPT_LATEST:]
+        if len(latest) < MIN_EXAMPLES:
+            return None
+        least_s, greatest_s = zip(*(past.length_bounds_s for past in latest), strict=True)
+        return UsualLength(median(least_s), median(greatest_s))
 
-    def measure(self, ending: Ending) -> UsualHold | None:
+    @cached_property
+    def reported(self) -> tuple[PastHold, ...]:
+        """The holds that were reported, oldest first."""
+        return tuple(past for past in self.holds if past.was_reported)
+
+    def count_recurrences(self, lock: LockId, held_s: float, now: float) -> ReportedBefore | None:
+        """
+        Count how often the family was reported lately, including a lock's current hold.
+
+        One fault can leak many locks of a family at once, so holds that overlap count once.
+
+        Args:
+            held_s: The proven age of the current hold.
+
+        Returns:
+            None if this is the first time.
+        """
+        times, earlier = 1, []
+        began_at, first_lock = now - held_s, lock
+        for past in reversed(self.reported):
+            if past.ended_at < now - RECURRENCE_WINDOW_S:
+                break
+            # `ended_at` is when a run found it gone, which may be after the lock's next hold began.
+            if past.ended_at <= began_at or past.lock == first_lock:
+                times += 1
+                began_at = math.inf
+            if past.ended_at - past.at_least_s < began_at:
+                began_at, first_lock = past.ended_at - past.at_least_s, past.lock
+            if times > 1:
+                earlier.append(past)
+        if not earlier:
+            return None
+        is_one_lock = all(past.lock == lock for past in earlier)
+        has_dropped = sum(past.count for past in self.reported) > len(self.reported)
+        kept_since_at = self.reported[-KEPT_REPORTED:][0].ended_at
+        return ReportedBefore(
+            times=times,
+            within_s=RECURRENCE_WINDOW_S,
+            is_exact=not has_dropped or kept_since_at < now - RECURRENCE_WINDOW_S,
+            shortest_s=min(past.at_least_s for past in earlier),
+            longest_s=max(past.at_least_s for past in earlier),
+            family=None if is_one_lock else family_pattern(lock.name),
+        )
+
+    def measure(self, ending: Ending) -> HoldBounds | None:
         """Return bounds on the measured holds with one ending; None if there are none."""
         measured = [past for past in self._with_ending(ending) if past.is_measured]
         if not measured:
             return None
-        return UsualHold(
+        return HoldBounds(
             holds=sum(past.count for past in measured),
             shortest_s=min(past.at_least_s for past in measured),
             longest_s=max(past.longest_s for past in measured),
@@ -212,9 +258,11 @@ def select_kept_holds(holds: Iterable[PastHold]) -> list[PastHold]:
     by_kind: dict[object, list[PastHold]] = defaultdict(list)
     by_week: dict[object, list[PastHold]] = defaultdict(list)
     for past in record.holds:
-        by_kind[past.ending].append(past)
-        by_week[past.ending, past.is_measured, past.ended_at // (7 * DAY_S)].append(past)
-    kept = [*record.latest_long_holds, *_select_hourly(by_kind[Ending.RELEASED])[:KEPT_HOURS]]
+        by_kind[past.ending, past.was_reported].append(past)
+        week = past.ended_at // (7 * DAY_S)
+        by_week[past.ending, past.was_reported, past.is_measured, week].append(past)
+    released = [past for past in record.holds if past.ending is Ending.RELEASED]
+    kept = [*record.reported[-KEPT_REPORTED:], *_select_hourly(released)[:KEPT_HOURS]]
     for alike in by_kind.values():
         kept += alike[-KEPT_LATEST:]
     for alike in by_week.values():
@@ -260,6 +308,10 @@ class HoldRecords(Mapping[LockId, HoldRecord]):
     def __iter__(self) -> Iterator[LockId]:
         """Iterate over the families, each as a lock with `#` in its name."""
         return iter(self._families)
+
+    def values(self) -> ValuesView[HoldRecord]:
+        """Return the records, without looking each one up by a lock's name."""
+        return self._families.values()
 
     def __len__(self) -> int:
         """Return the number of families."""

@@ -104,6 +104,8 @@ class RunRecord(Struct, frozen=True, kw_only=True):
     """The same after they were read. If two states are equal, no lease expired in between."""
     blocking_since: Mapping[Hold, float] = {}
     """For each hold that has blocked waiters, when it first did."""
+    reported: Collection[Hold] = ()
+    """The holds that have reached the point at which `check` warns."""
     samples: Mapping[LeaseId, Sequence[Sample]] = {}
     """Each lease's samples, in the order in which they were requested."""
     ownerships: Sequence[OwnershipPeriod] = ()

@@ -148,7 +148,7 @@ class _Table(NamedTuple):
         return self._cells(collapsed_section(row.name), status, row, oldest)
 
     def _cells(self, name: str, status: str, row: LockRow, lock: LockReport) -> Sequence[str]:
-        usual_s = lock.record.usual_s if lock.record else 0.0
+        usual_s = lock.record.usual.at_most_s if lock.record and lock.record.usual else 0.0
         return (
             name,
             status,

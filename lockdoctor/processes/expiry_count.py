@@ -36,6 +36,7 @@ _NUMBER = rb" ([0-9][0-9.e+]{0,30})\r?\n"
 _IS_LEADER = re.compile(rb"\netcd_server_is_leader 1\r?\n")
 _MEMBER_ID = re.compile(rb'\netcd_server_id\{server_id="([0-9a-f]{1,16})"\}')
 _EXPIRED = re.compile(rb"\netcd_debugging_server_lease_expired_total" + _NUMBER)
+_FAILED = re.compile(rb"\netcd_server_proposals_failed_total" + _NUMBER)
 _CHANGES = re.compile(rb"\netcd_server_leader_changes_seen_total" + _NUMBER)
 _STARTED_AT = re.compile(rb"\nprocess_start_time_seconds" + _NUMBER)
 
@@ -45,18 +46,21 @@ def parse_expiry_state(body: bytes, status: MemberStatus) -> str | None:
     Return a text that changes whenever a lease expires; None unless these are the leader's metrics.
 
     It also changes with a restart, which resets the count, and with an election, after which
-    another member may have expired leases. prometheus_client is too slow to import for every check.
+    another member may have expired leases. And it changes with a failed proposal: etcd does not
+    count an expiry whose revoke timed out, as during a defragmentation, but still applies it.
+
+    prometheus_client is too slow to import for every check.
     """
-    member, expired, changes = (
-        pattern.search(body) for pattern in (_MEMBER_ID, _EXPIRED, _CHANGES)
+    member, expired, failed, changes = (
+        pattern.search(body) for pattern in (_MEMBER_ID, _EXPIRED, _FAILED, _CHANGES)
     )
-    if not (member and expired and changes and _IS_LEADER.search(body)):
+    if not (member and expired and failed and changes and _IS_LEADER.search(body)):
         return None
     # --metrics can name a member of another cluster. Not every role may read the leader's ID.
     if status.leader_id not in {None, int(member[1], 16)}:
         return None
     started_at = _STARTED_AT.search(body)  # macOS has none
-    parts = member[1], started_at[1] if started_at else b"-", changes[1], expired[1]
+    parts = member[1], started_at[1] if started_at else b"-", changes[1], expired[1], failed[1]
     return f"{status.raft_term} {b' '.join(parts).decode()}"
 
 

@@ -13,8 +13,9 @@ from lockdoctor.analysis.accepted_findings import apply_acceptances
 from lockdoctor.analysis.carry_over import advance_prior_runs, backdate_holds, merge_prior_runs
 from lockdoctor.analysis.findings import expand_locks
 from lockdoctor.analysis.follow_up import adds_options, collect_run_facts, restore_samples
-from lockdoctor.analysis.history_record import build_run_record
+from lockdoctor.analysis.history_record import build_run_record, list_reported_holds
 from lockdoctor.analysis.notes import HistoryNotPruned
+from lockdoctor.analysis.recurring import add_ended_holds
 from lockdoctor.analysis.report import Report
 from lockdoctor.analysis.scan_data import ScanData
 from lockdoctor.errors import HistoryError
@@ -27,11 +28,8 @@ from lockdoctor.model.cached_verdicts import StoredCache
 from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, HistoryQuery, PriorHold, PriorRuns
 from lockdoctor.model.recent_runs import SeenHolder
 from lockdoctor.model.run_record import RunRecord
-from lockdoctor.model.verdict import LOCK_LEAKS, VerdictKind
+from lockdoctor.model.verdict import FLAGGING_VERDICTS
 from lockdoctor.scan.request import ScanMode, ScanRequest
-
-FLAGGING = LOCK_LEAKS | {VerdictKind.BLOCKED_QUEUE}
-"""The verdicts that flag a hold as a possible leak."""
 
 
 class RunHistory:
@@ -150,11 +148,13 @@ class RunHistory:
         prior_runs = self.prior_runs or NO_PRIOR_RUNS
         holders = (
             lock.lock.holder
-            for lock in report.lock_groups
-            if any(verdict.severity and verdict.kind in FLAGGING for verdict in lock.verdicts)
+            for lock in (report.lock_groups if self._request.policy.is_alerting else ())
+            if any(found.severity and found.kind in FLAGGING_VERDICTS for found in lock.verdicts)
         )
-        if new := {holder.hold for holder in holders if holder} - prior_runs.flagged:
-            self.prior_runs = replace(prior_runs, flagged=prior_runs.flagged | new)
+        flagged = prior_runs.flagged.union(holder.hold for holder in holders if holder)
+        reported = prior_runs.reported | list_reported_holds(report)
+        if (flagged, reported) != (prior_runs.flagged, prior_runs.reported):
+            self.prior_runs = replace(prior_runs, flagged=flagged, reported=reported)
 
     def prior_runs_after(self, data: ScanData, report: Report) -> PriorRuns:
         """Return what the next interval of a continuous scan needs to know about this one."""
@@ -163,10 +163,11 @@ class RunHistory:
         keys = [key for prefix in data.prefixes for key in prefix.first.keys]
         events = (event for prefix in data.prefixes for event in prefix.events)
         keys += (event.key for event in events if isinstance(event, KeyPut))
-        flagged = prior_runs.flagged and prior_runs.flagged.intersection(key.hold for key in keys)
-        return advance_prior_runs(
-            self._build_record(data, report), replace(prior_runs, flagged=flagged)
+        holds = {key.hold for key in keys} if prior_runs.flagged or prior_runs.reported else set()
+        prior_runs = replace(
+            prior_runs, flagged=prior_runs.flagged & holds, reported=prior_runs.reported & holds
         )
+        return advance_prior_runs(self._build_record(data, report), prior_runs)
 
     def record(self, data: ScanData, report: Report) -> Report:
         """Store the run and prune the history. Return the report with any history errors added."""
@@ -176,10 +177,11 @@ class RunHistory:
         # Without `prior_runs`, the history was never loaded. Without prefixes, no keys were read.
         if self.prior_runs is not None and self._request.prefixes:
             try:
-                self._history.record(self._build_record(data, report))
+                ended = self._history.record(self._build_record(data, report))
             except HistoryError as error:
                 self._note_failure(Part.OWN_RUN, error)
             else:
+                report = add_ended_holds(report, ended)
                 notes = _prune(self._history)
         return replace(
             report,

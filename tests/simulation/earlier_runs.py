@@ -7,7 +7,7 @@ tests/simulation/test_earlier_runs.py compares it with what real runs store.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
@@ -125,9 +125,9 @@ class EarlierRuns:
         """Load cached verdicts from the wrapped store."""
         return self._store.load_cached_verdicts(query)
 
-    def record(self, run: RunRecord) -> None:
+    def record(self, run: RunRecord) -> Sequence[PastHold]:
         """Store a run."""
-        self._store.record(run)
+        return self._store.record(run)
 
     def update_notifications(self, scope: str, update: UpdateNotifications) -> None:
         """Update the notification state in the wrapped store."""

@@ -74,7 +74,7 @@ SELDOM: frozenset[Sentence] = frozenset(
         UndeterminedReason.NO_LEASE,
         UndeterminedReason.BLOCKED_BY_OTHER_KIND,
         keys.LeasesLeftBehind,
-        held.EndingsUnknown,
+        held.ReportedBefore,
     }
 )
 """

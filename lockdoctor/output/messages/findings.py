@@ -12,13 +12,14 @@ from lockdoctor.evidence import Evidence
 from lockdoctor.evidence.code import LeakingCode
 from lockdoctor.evidence.holds import (
     EarlierHolds,
-    EndingsUnknown,
     FarBeyondPast,
     FreedBefore,
     KeptOut,
     LimitSource,
     MovesByExpiry,
     ReleasedAfter,
+    ReportedBefore,
+    UsualLength,
 )
 from lockdoctor.evidence.keys import (
     ForeignHolder,
@@ -95,7 +96,8 @@ _REASONS = {VerdictKind.EXPIRING_WAITERS: "they expire in the queue, and cannot 
 
 _CAVEAT_EVIDENCE = (
     FreedBefore,
-    EndingsUnknown,
+    ReportedBefore,
+    UsualLength,
     HolderWaits,
     ForeignHolder,
     OtherLeaseNamed,

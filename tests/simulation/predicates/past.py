@@ -124,15 +124,33 @@ def _released_after(claim: Claim) -> bool | None:
     return longest_released_s(claim) >= claim.said.longest_s - NEAR_S
 
 
-@holds(held.EndingsUnknown)
-def _endings_unknown(claim: Claim) -> bool | None:
-    """Check that the family had that many holds of at least half this one's proven age."""
+def _list_family_lengths_s(claim: Claim) -> list[float]:
+    """Return the true lengths of the family's holds that have ended, also before the world."""
+    family = without_ids(claim.name)
     ended = (life for life in claim.truth.lives if life.queue and life.ended_at <= claim.at)
-    return claim.said.holds <= sum(
-        2 * (life.ended_at - life.held_from) >= claim.lock.held_s
-        for life in ended
-        if without_ids(life.queue) == without_ids(claim.name)
+    aged = (aged for name, aged in claim.truth.aged.items() if without_ids(name) == family)
+    return [
+        *(life.ended_at - life.held_from for life in ended if without_ids(life.queue) == family),
+        *(use.end - use.start for each in aged for use in each.past),
+    ]
+
+
+@holds(held.UsualLength)
+def _usual_length(claim: Claim) -> bool | None:
+    """Check that holds of the family lie on both sides of the median's bounds."""
+    lengths_s = _list_family_lengths_s(claim)
+    return (
+        len(lengths_s) >= 3
+        and max(lengths_s) >= claim.said.at_least_s - 1 - NEAR_S
+        and min(lengths_s) <= claim.said.at_most_s + 1 + NEAR_S
     )
+
+
+@holds(held.ReportedBefore)
+def _reported_before(claim: Claim) -> bool | None:
+    """Check that the family had that many earlier holds, and of those lengths."""
+    long_s = [s for s in _list_family_lengths_s(claim) if s >= claim.said.shortest_s - NEAR_S]
+    return len(long_s) >= claim.said.times - 1 and max(long_s) >= claim.said.longest_s - NEAR_S
 
 
 @holds(held.WarnsAfter)

@@ -598,7 +598,7 @@ ATTEMPT = a_key(lock=b"/l/q", lease_id=78, create_revision=500)
     ("gave_up_at", "since_at", "kept_out_s"),
     [
         (None, None, 0.0),
-        (30.0, None, 15.0),
+        (30.0, None, 20.0),  # from its arrival
         (30.0, -60.0, 105.0),
         (None, -60.0, 105.0),  # between two runs, attempts come and give up
         (None, -9000.0, 145.0),  # no longer than the hold itself

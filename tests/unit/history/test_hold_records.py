@@ -19,10 +19,9 @@ from lockdoctor.history.save_run import SWEEP_AFTER_RUNS
 from lockdoctor.history.sqlite_store import open_history
 from lockdoctor.history_location import HistoryLocation
 from lockdoctor.locks.locks import Hold, LockId
-from lockdoctor.model.hold_lengths import HoldRecord, PastHold, UsualHold
+from lockdoctor.model.hold_lengths import HoldBounds, HoldRecord, PastHold
 from lockdoctor.model.prior_runs import ClockAnchor
-from lockdoctor.model.run_record import FindingSeen, ForceReleasedHold, ListedLeases, RunRecord
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.model.run_record import ForceReleasedHold, ListedLeases, RunRecord
 from tests.support.factories.history import (
     CLUSTER,
     ORDERS,
@@ -186,29 +185,23 @@ def test_count_first_read_after_the_hold_ended_proves_nothing(path: HistoryLocat
     assert past.ending is Ending.UNKNOWN
 
 
+@pytest.mark.parametrize("was_reported", [True, False])
 @pytest.mark.parametrize(
-    ("later", "is_example"),
-    [
-        ([counted(2, before="a", after="a")], False),
-        ([counted(2, before="a", after="a"), run_at(3)], True),
-        ([counted(2, before="a", after="a"), run_at(3, 2)], False),
-        ([counted(2, 1, before="a", after="a"), run_at(3, 1)], False),
-        ([run_at(2, 1, listed=ALIVE)], True),
-    ],
-    ids=["free once", "free twice", "held again", "held again at once", "unlocked"],
+    "later",
+    [[counted(2, before="a", after="a"), run_at(3)], [run_at(2, 1, listed=ALIVE)]],
+    ids=["closed", "unlocked"],
 )
-def test_reported_hold_sets_an_example_only_if_unlocked_or_followed_by_a_free_lock(
-    path: HistoryLocation, later: list[RunRecord], *, is_example: bool
+def test_reported_hold_sets_no_example_however_it_ended(
+    path: HistoryLocation, later: list[RunRecord], *, was_reported: bool
 ) -> None:
-    """A deploy or an operator also closes the session of a leak, which then returns."""
-    finding = FindingSeen(VerdictKind.BLOCKED_QUEUE, ORDERS, hold(0))
-    reported = run_at(1, 0, findings=[finding], expiries_before="a")
+    """A deploy also closes the session of a leak, and an operator deletes its key."""
+    reported = run_at(1, 0, reported=[hold(0)] * was_reported, expiries_before="a")
     other_lease = [
         replace(run, holds=[replace(seen, lease_id=7) for seen in run.holds]) for run in later
     ]
     past = only_hold(path, run_at(0), reported, *other_lease)
 
-    assert (past.ending, past.is_example) == (Ending.RELEASED, is_example)
+    assert (past.ending, past.is_example) == (Ending.RELEASED, not was_reported)
 
 
 def test_wait_time_is_not_counted_as_hold_time(path: HistoryLocation) -> None:
@@ -301,7 +294,7 @@ def test_overlapping_watches_count_holds_once(path: HistoryLocation) -> None:
         stored(path, run_at(minute, ended=watched(minute, 300)))
 
     stats = required_record(path)
-    assert stats.measure(Ending.RELEASED) == UsualHold(holds=600, shortest_s=5.0, longest_s=5.0)
+    assert stats.measure(Ending.RELEASED) == HoldBounds(holds=600, shortest_s=5.0, longest_s=5.0)
     assert len(stats.holds) < 20
 
 
@@ -316,9 +309,9 @@ def test_long_holds_are_pruned_after_a_month(tmp_path: Path) -> None:
     after = record(path, clock=now)
 
     assert before is not None
-    assert (before.released, before.hours, before.usual_s) == (300, 6, 10_000.0)
+    assert (before.released, before.hours, before.excused_s) == (300, 6, 10_000.0)
     assert after is not None
-    assert (after.released, after.hours, after.usual_s) == (250, 5, 18.0)
+    assert (after.released, after.hours, after.excused_s) == (250, 5, 18.0)
 
 
 def test_record_limit_evicts_least_recently_updated_lock(

@@ -7,7 +7,13 @@ from random import Random
 import pytest
 
 from lockdoctor.evidence.queue import Ending
-from lockdoctor.model.hold_lengths import KEPT_HOURS, HoldRecord, PastHold, select_kept_holds
+from lockdoctor.model.hold_lengths import (
+    KEPT_HOURS,
+    KEPT_REPORTED,
+    HoldRecord,
+    PastHold,
+    select_kept_holds,
+)
 from tests.support.factories.past_holds import a_past_hold
 
 DAY_S = 86_400.0
@@ -35,7 +41,8 @@ def draw_holds(random: Random) -> list[PastHold]:
 def figures(record: HoldRecord) -> tuple[object, ...]:
     return (
         (record.released, min(record.hours, KEPT_HOURS), record.last_ended_at),
-        (record.usual_s, record.longest_s, record.examples[:3]),
+        (record.excused_s, record.longest_s, record.examples[:3]),
+        [past.hold for past in record.reported[-KEPT_REPORTED:]],
         [record.measure(ending) for ending in Ending],
     )
 
@@ -47,8 +54,6 @@ def test_kept_holds_are_few_and_give_the_same_figures(seed: int) -> None:
     for start in range(0, len(holds), 7):
         kept = select_kept_holds([*kept, *holds[start : start + 7]])
     whole, thinned = HoldRecord(tuple(holds)), HoldRecord(tuple(kept))
-    revision = random.randrange(len(holds))
 
     assert figures(thinned) == figures(whole)
-    assert thinned.released_since(revision) <= whole.released_since(revision)
-    assert len(kept) < 200
+    assert len(kept) < 300

@@ -15,6 +15,7 @@ etcd_debugging_server_lease_expired_total 12
 etcd_server_id{server_id="e9e05c52164694d"} 1
 etcd_server_is_leader 1
 etcd_server_leader_changes_seen_total 3
+etcd_server_proposals_failed_total 7
 process_start_time_seconds 1.79000000012e+09
 """
 STATUS = MemberStatus(
@@ -34,8 +35,13 @@ STATE = parse_expiry_state(METRICS, STATUS)
 
 @pytest.mark.parametrize(
     ("old", "new"),
-    [(b"total 12", b"total 13"), (b"total 3", b"total 4"), (b"012e+09", b"112e+09")],
-    ids=["expiry", "election", "restart"],
+    [
+        (b"total 12", b"total 13"),
+        (b"total 3", b"total 4"),
+        (b"012e+09", b"112e+09"),
+        (b"total 7", b"total 8"),
+    ],
+    ids=["expiry", "election", "restart", "revoke timed out"],
 )
 def test_state_changes_whenever_a_lease_may_have_expired(old: bytes, new: bytes) -> None:
     assert parse_expiry_state(METRICS.replace(old, new), STATUS) not in {STATE, None}

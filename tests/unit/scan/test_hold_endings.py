@@ -2,76 +2,33 @@
 
 from __future__ import annotations
 
-import contextlib
 from functools import partial
-from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
 
 from lockdoctor.analysis.live_events import EventKind
-from lockdoctor.evidence.holds import EarlierHolds, EndingsUnknown, PastUnread
+from lockdoctor.evidence.holds import EarlierHolds, PastUnread
 from lockdoctor.evidence.queue import Ending, HandedOver
-from lockdoctor.history.reader import open_reader
-from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.interfaces import StopRequest
 from lockdoctor.locks.actions import Action
 from lockdoctor.locks.policy import Limits, Policy, RemediationRule, Rule
-from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.output.status import lock_status
 from lockdoctor.remediation.plan.unattended import RemediationSkipReason, choose_locks_to_release
 from lockdoctor.scan import continuous_scan
-from lockdoctor.scan.environment import ScanEnvironment
-from lockdoctor.scan.request import ScanMode
-from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
-from tests.support.fakes.cluster import START, FakeClock, FakeCluster
+from tests.support.fakes.cluster import START
 from tests.support.scan.continuous_scans import observed
 from tests.support.scan.repeated_scans import UNLIMITED as CHECK
 from tests.support.scan.scans import REQUEST, leak, lock, scanned
+from tests.support.scan.site import NAME, build_site, job
 
-NAME = b"/l/orders"
 WHOLE_WINDOW = replace(REQUEST, full_window=True)
 
 
 @pytest.fixture
 def site(tmp_path):
-    """A cluster, and a history that all runs against it share."""
-    clock = FakeClock()
-    cluster = FakeCluster(clock)
-
-    def anchor():
-        return ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
-
-    def check(request=CHECK, after_s=300.0):
-        clock.advance(after_s)
-        with open_history(tmp_path / "history", anchor()) as history:
-            environment = ScanEnvironment(
-                cluster, clock, history=history, read_expiry_state=cluster.read_expiry_state
-            )
-            return run(scan(request, environment))
-
-    async def serve(for_s):
-        stop, request = StopRequest(), replace(CHECK, mode=ScanMode.SERVE)
-        cluster.at(clock.now() + for_s, stop.end_sampling)
-        states = continuous_scan.scan_continuously(
-            cluster, clock, request, stop, lambda: open_history(tmp_path / "history", anchor())
-        )
-        return [state async for state in states]
-
-    def record():
-        with contextlib.closing(open_reader(tmp_path / "history", anchor())) as reader:
-            (only,) = reader.hold_records(cluster.cluster_id).values()
-            return only
-
-    return SimpleNamespace(cluster=cluster, check=check, serve=serve, record=record)
-
-
-def job(cluster, work_s, ttl_s=60, name=NAME):
-    """Acquire a lock on a new session, and close that after the work."""
-    lease_id = leak(cluster, name, ttl_s)
-    cluster.at(cluster.now + work_s, partial(cluster.revoke, lease_id))
+    return build_site(tmp_path)
 
 
 @pytest.mark.parametrize(
@@ -190,45 +147,6 @@ def test_check_tells_close_from_a_crash_by_the_count_of_expiries(site, end, endi
     site.check()
 
     assert [past.ending.value for past in site.record().holds] == [ending]
-
-
-def run_jobs(site, times, *, with_crashes=False):
-    """Let checks see some jobs of 30m, each followed by a free lock. Then start another."""
-    site.check()
-    for _ in range(times):
-        job(site.cluster, 32 * 60)
-        if with_crashes:  # of another service
-            site.cluster.at(site.cluster.now + 31 * 60, partial(site.cluster.grant, 5))
-        for after_s in (300, 1500, 300, 300):
-            site.check(after_s=after_s)
-    leak(site.cluster)
-
-
-@pytest.mark.parametrize("with_crashes", [False, True])
-def test_warning_says_when_other_expiries_kept_check_from_learning(site, with_crashes):
-    run_jobs(site, 3, with_crashes=with_crashes)
-    leak(site.cluster)  # a waiter
-    report = [site.check() for _ in range(4)][-1]
-
-    assert [EndingsUnknown(3) in finding.evidence for finding in report.findings] == (
-        [True] * with_crashes
-    )
-
-
-@pytest.mark.parametrize("closes", [True, False])
-def test_usual_length_excuses_no_hold_whose_waiters_leak_sessions(site, closes):
-    def give_up():
-        lease_id = site.cluster.session(60)
-        site.cluster.delete(lock(site.cluster, NAME, lease_id))
-        if closes:
-            site.cluster.revoke(lease_id)
-
-    run_jobs(site, 3)
-    for second in range(10, 1500, 60):
-        site.cluster.at(site.cluster.now + second, give_up)
-    report = [site.check() for _ in range(5)][-1]
-
-    assert [each.has_finding for each in report.all_locks] == [not closes]
 
 
 def test_check_searches_old_revisions_only_for_waiters_that_gave_up(site):

@@ -79,7 +79,7 @@ def test_check_warns_about_waiters_that_come_and_go_between_checks(scenario):
 
 
 @pytest.mark.parametrize("was_released", [True, False])
-def test_only_released_holds_set_the_baseline_for_the_next(scenario, was_released):
+def test_queue_of_long_jobs_warns_however_they_ended(scenario, was_released):
     scenario.run(CHECK)
     jobs = [scenario.lock() for _ in range(5)]
     scenario.run(CHECK)
@@ -93,8 +93,8 @@ def test_only_released_holds_set_the_baseline_for_the_next(scenario, was_release
     check = scenario.run(CHECK, after_s=25 * MINUTE)
     (lock,) = scenario.run(replace(SCAN, prefixes=(b"/l/job/",))).all_locks  # as `show` reads it
 
-    assert kinds(check) == ([] if was_released else [VerdictKind.BLOCKED_QUEUE])
-    assert any(isinstance(item, ReleasedAfter) for item in lock.verdict.evidence) is was_released
+    assert kinds(check) == [VerdictKind.BLOCKED_QUEUE]
+    assert not any(isinstance(item, ReleasedAfter) for item in lock.verdict.evidence)
 
 
 @pytest.mark.parametrize(("held_s", "is_revoked"), [(20 * MINUTE, True), (200 * MINUTE, False)])

@@ -58,11 +58,11 @@ class UncompactedHistory:
     def __getattr__(self, name: str) -> Any:
         return getattr(self._history, name)
 
-    def record(self, run: RunRecord) -> None:
+    def record(self, run: RunRecord):
         """Record a run and keep all of its samples."""
         for lease_id, samples in run.samples.items():
             self._samples[lease_id] += map(without_keys, samples)
-        self._history.record(run)
+        return self._history.record(run)
 
     def load_prior_runs(self, query: HistoryQuery) -> PriorRuns:
         """Return the prior runs with all of their samples."""

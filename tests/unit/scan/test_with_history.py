@@ -227,9 +227,10 @@ def test_locked_history_during_prune_adds_note_and_keeps_run(tmp_path: Path) -> 
     class Reader(SqliteHistory):
         """A history that another run locks right after this run is recorded."""
 
-        def record(self, run: RunRecord) -> None:
-            super().record(run)
+        def record(self, run: RunRecord):
+            ended = super().record(run)
             other.execute("BEGIN IMMEDIATE")
+            return ended
 
     async def scenario() -> Report:
         clock = FakeClock()
