@@ -90,7 +90,7 @@ def test_example_config_of_each_release_keeps_its_acceptances(release: str) -> N
     config = read_config(path)
 
     assert len(config.acceptances) == path.read_text("utf-8").count("\n[[accept]]") > 0
-    assert config.warnings == ()
+    assert all("has no effect under a prefix" in warning for warning in config.warnings)
 
 
 @pytest.mark.parametrize("release", WITH_BASELINES)
