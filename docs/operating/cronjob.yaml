@@ -83,6 +83,7 @@ spec:
           containers:
             - name: check
               image: lockdoctor:latest
+              imagePullPolicy: IfNotPresent  # the default for :latest ignores a locally built image
               command: [lockdoctor]
               args: [check, --config, /etc/lockdoctor/lockdoctor.toml]
               env:

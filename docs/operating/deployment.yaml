@@ -45,6 +45,7 @@ spec:
       containers:
         - name: serve
           image: lockdoctor:latest
+          imagePullPolicy: IfNotPresent  # the default for :latest ignores a locally built image
           command: [lockdoctor]
           args: [serve, --config, /etc/lockdoctor/lockdoctor.toml, --listen, "0.0.0.0:9817"]
           env:

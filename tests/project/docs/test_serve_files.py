@@ -96,3 +96,10 @@ def test_deployment_shares_volumes_and_config_with_the_cronjob() -> None:
     for name in ("command", "env", "image", "securityContext", "volumeMounts"):
         assert container[name] == checks[name]
     assert container["args"][1:3] == checks["args"][1:3]
+
+
+@pytest.mark.parametrize("name", ["deployment.yaml", "cronjob.yaml"])
+def test_manifest_uses_a_locally_built_image(name: str) -> None:
+    policies = re.findall(r"image: lockdoctor:\S+\n +(\w+: \w+)", text(name))
+
+    assert policies == ["imagePullPolicy: IfNotPresent"]
