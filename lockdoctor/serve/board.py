@@ -54,8 +54,8 @@ class Board:
         self.version = 0
         """Incremented on every change. A response stays valid for as long as this is unchanged."""
         self.is_closed = False
-        self.last_reload_succeeded = True
-        """Whether the last config reload succeeded. If not, older settings are still in effect."""
+        self.reload_error: str | None = None
+        """Why the last config reload failed, if it did. Older settings are then still in effect."""
         self.exporter = exporter
         self._events: dict[str, _EventBuffer] = {}
         self.last_event_number = int(started_at * 1000)
@@ -104,9 +104,9 @@ class Board:
         """Return whether all of a cluster's events after this number are still buffered."""
         return number >= self._events[cluster].dropped_through
 
-    def record_reload(self, *, is_successful: bool) -> None:
-        """Record whether a config reload succeeded."""
-        self.last_reload_succeeded = is_successful
+    def record_reload(self, error: str | None) -> None:
+        """Record why a config reload failed, or None if it succeeded."""
+        self.reload_error = error
         self._notify_change()
 
     def close(self) -> None:

@@ -9,8 +9,6 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from lockdoctor.errors import LockdoctorError
-from lockdoctor.formatting import safe
 from lockdoctor.serve.monitors import ClusterSource
 from lockdoctor.serve.web_config import WebConfig, require_same_protection
 
@@ -52,8 +50,13 @@ class Reloader:
         """Request a reload, even if no file has changed."""
         self._requested.set()
 
-    async def wait_for_reload(self) -> ServerSetup | None:
-        """Wait for a request or a file change, and return the new setup; None if invalid."""
+    async def wait_for_reload(self) -> ServerSetup:
+        """
+        Wait for a request or a file change, and return the new setup.
+
+        Raises:
+            LockdoctorError: The new setup is invalid, so the current one stays.
+        """
         while True:
             try:
                 await asyncio.wait_for(self._requested.wait(), FILE_POLL_INTERVAL_S)
@@ -65,13 +68,9 @@ class Reloader:
         # Record the file states before loading: a change during the load then triggers another
         # reload, and an invalid file is not retried until it changes again.
         self._known_file_states, before = _file_states(self.setup.files), self.setup
-        try:
-            loaded = await asyncio.to_thread(self._load)
-            if loaded.web_file:
-                require_same_protection(before.web, loaded.web, loaded.web_file)
-        except LockdoctorError as error:
-            logger.error("Reload failed, keeping the previous config: %s", safe(str(error)))  # noqa: TRY400
-            return None
+        loaded = await asyncio.to_thread(self._load)
+        if loaded.web_file:
+            require_same_protection(before.web, loaded.web, loaded.web_file)
         self.setup = loaded
         if self.setup.files != before.files:
             self._known_file_states = _file_states(self.setup.files)

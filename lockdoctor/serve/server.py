@@ -16,7 +16,8 @@ import msgspec
 import uvicorn
 from starlette.types import ASGIApp
 
-from lockdoctor.errors import ConfigError
+from lockdoctor.errors import ConfigError, LockdoctorError
+from lockdoctor.formatting import safe
 from lockdoctor.interfaces import Clock, StopRequest
 from lockdoctor.serve.app import create_app
 from lockdoctor.serve.auth import AccessMiddleware
@@ -113,11 +114,17 @@ async def _apply_reloads(
 ) -> None:
     """Apply each reloaded setup to the server and the scans, and record whether that worked."""
     while True:
-        setup = await reloader.wait_for_reload()
-        is_applied = setup is not None and server.apply_web_config(setup.web)
-        if setup is not None:
+        problem: str | None
+        try:
+            setup = await reloader.wait_for_reload()
+        except LockdoctorError as error:
+            problem = f"Reload failed, keeping the previous config: {safe(str(error))}"
+        else:
+            problem = server.apply_web_config(setup.web)
             await monitors.apply_sources(setup.sources)
-        board.record_reload(is_successful=is_applied)
+        if problem:
+            logger.error("%s", problem)
+        board.record_reload(problem)
 
 
 class _Server(uvicorn.Server):
@@ -150,22 +157,20 @@ class _Server(uvicorn.Server):
         self._board = board
         self._initial_tls = web.tls
 
-    def apply_web_config(self, web: WebConfig) -> bool:
-        """Apply reloaded users, headers and certificate; return whether all settings applied."""
+    def apply_web_config(self, web: WebConfig) -> str | None:
+        """Apply reloaded users, headers and certificate; return what did not apply, and why."""
         self._access.users, self._access.headers = web.users, web.headers
         if web.tls and self._tls:
             try:
                 self._tls.load_cert_chain(web.tls.cert_file, web.tls.key_file, password=lambda: "")
             except OSError as error:  # the files changed again after they were validated
-                logger.error("Cannot load the new certificate: %s", error)  # noqa: TRY400
-                return False
+                return f"Cannot load the new certificate: {error}"
         if _fixed_settings(web.tls) != _fixed_settings(self._initial_tls):
-            logger.error(
+            return (
                 "The new TLS settings are not in effect: only the certificate can be reloaded."
                 " Restart lockdoctor serve."
             )
-            return False
-        return True
+        return None
 
     def capture_signals(self) -> AbstractContextManager[None]:  # type: ignore[override]  # a generator there
         """Install no signal handlers, unlike uvicorn: the caller handles signals."""

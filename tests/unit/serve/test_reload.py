@@ -60,6 +60,21 @@ def test_emptied_broken_or_deleted_file_keeps_users(text, web_file, caplog):
 
 
 @pytest.mark.foresees_failures
+def test_rejected_config_is_on_the_page_until_a_reload_succeeds(web_file):
+    valid = web_file.read_text()
+    with RunningSite(web_file=web_file) as site:
+        assert str(web_file) not in site.get("/", **OPS).text
+        web_file.write_text(valid + f"  dev: [{HASH}\n")
+        site.reload()
+        wait_until(lambda: str(web_file) in site.get("/", **OPS).text)
+        assert HASH[-20:] not in site.get("/", **OPS).text
+
+        web_file.write_text(valid)
+        site.reload()
+        wait_until(lambda: str(web_file) not in site.get("/", **OPS).text)
+
+
+@pytest.mark.foresees_failures
 def test_reload_replaces_users(web_file):
     with RunningSite(web_file=web_file) as site:
         assert site.get("/metrics", **OPS).status == 200
