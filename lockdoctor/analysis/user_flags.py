@@ -49,9 +49,16 @@ class UserFlags(Struct, frozen=True):
         return replace(self, lockdoctor=self.portable, etcdctl=self.portable, is_portable=True)
 
     def for_page(self) -> UserFlags:
-        """Like `for_other_machine`, but as short as the config file allows."""
+        """
+        Like `for_other_machine`, but with the config file, and as short as that allows.
+
+        Without the file's limits and kinds, a command would judge a lock unlike the page does.
+        """
         flags = self.for_other_machine()
-        return replace(flags, lockdoctor=self.configured) if self.configured else flags
+        if self.configured or self.config is None:
+            return replace(flags, lockdoctor=self.configured or self.portable)
+        cluster = ("--cluster", self.cluster) if self.cluster else ()
+        return replace(flags, lockdoctor=(*cluster, "--config", self.config, *self.portable))
 
     def for_lock(self, name: bytes) -> UserFlags:
         """

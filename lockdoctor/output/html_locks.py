@@ -11,7 +11,7 @@ from typing import NamedTuple, TypeAlias
 
 from lockdoctor.analysis.findings import LockReport
 from lockdoctor.analysis.report import Report
-from lockdoctor.formatting import JSON_HINT, and_more, duration
+from lockdoctor.formatting import JSON_HINT, and_more, count, duration
 from lockdoctor.locks.locks import Kind, Lock
 from lockdoctor.output.html_builder import (
     Markup,
@@ -32,6 +32,9 @@ MIN_MEMBERS = 3
 The limits on the size of the table: its families, and the rows behind them in all. Each family
 shows at least MIN_MEMBERS of its locks.
 """
+
+OPEN_FAMILIES = 8
+"""A folded table shows this many rows, so that the findings under it stay within reach."""
 
 LockTitleRenderer: TypeAlias = Callable[[Lock], str]
 """Renders the name of a lock, as plain text or as a link."""
@@ -65,7 +68,9 @@ class _Family(NamedTuple):
         return [report.for_lock(lock) for report, lock in first]
 
 
-def lock_table(report: Report, title: LockTitleRenderer) -> Iterator[Markup]:
+def lock_table(
+    report: Report, title: LockTitleRenderer, *, is_folded: bool = False
+) -> Iterator[Markup]:
     """Yield the table of a report's locks with its heading and filter, if there are any locks."""
     families = _group_by_family(report)
     if not families:
@@ -78,13 +83,28 @@ def lock_table(report: Report, title: LockTitleRenderer) -> Iterator[Markup]:
     label = "Filter by name, status or lease"
     search = tag("input", type="search", id="filter", placeholder=label, aria_label=label)
     yield tag("div", tag("h2", "Locks"), search, class_="toolbar")
+    rest = shown[OPEN_FAMILIES:] if is_folded and len(shown) > OPEN_FAMILIES + 1 else []
     yield grouped_table(
-        _HEADINGS, map(table.family_rows, shown), optional=_OPTIONAL_HEADINGS, kind="locks"
+        _HEADINGS,
+        map(table.family_rows, shown),
+        optional=_OPTIONAL_HEADINGS,
+        kind="locks",
+        open_groups=len(shown) - len(rest),
     )
+    if rest:
+        yield tag("details", tag("summary", _describe_rest(rest)), class_="all-rows")
     yield tag("p", "No lock on this page matches the filter.", id="no-match", hidden="")
     if hidden := sum(family.size for family in families[MAX_FAMILIES:]):
         yield tag("p", and_more(hidden, "more lock", JSON_HINT))
     yield tag("p", tag("small", '"+" means at least.'), class_="dim")
+
+
+def _describe_rest(families: Sequence[_Family]) -> str:
+    """Count the locks in the folded rows, and those of them with a finding."""
+    parts = [part for family in families for part in family.parts]
+    found = sum(len(locks) for report, locks in parts if report.has_finding)
+    more = count(sum(family.size for family in families), "more lock")
+    return f"{more}, {f'{found:,}' if found else 'none'} with a finding"
 
 
 def _group_by_family(report: Report) -> list[_Family]:

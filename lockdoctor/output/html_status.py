@@ -115,7 +115,8 @@ def warning_text(lock: LockReport) -> str:
 def _problems(report: Report) -> Iterator[str]:
     """Yield etcd's alarms, then each lock's worst finding and the findings that name no lock."""
     yield from map(alarm_text, report.cluster.alarms or ())
-    yield from (_name_finding(findings[0]) for findings in group_by_lock(report))
+    for index, findings in enumerate(group_by_lock(report)):
+        yield tag("a", _name_finding(findings[0]), href=f"#{finding_anchor(index)}")
     yield from map(similar_prefix_text, report.similar_prefixes)
 
 
@@ -125,6 +126,11 @@ def group_by_lock(report: Report) -> list[list[Finding]]:
     for index, finding in enumerate(report.located_findings):
         groups.setdefault(finding.lock.lock.id if finding.lock else index, []).append(finding)
     return list(groups.values())
+
+
+def finding_anchor(index: int) -> str:
+    """Return the ID of the card for an item of `group_by_lock`."""
+    return f"finding-{index + 1}"
 
 
 def _name_finding(finding: Finding) -> Markup:

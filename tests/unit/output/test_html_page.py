@@ -12,7 +12,7 @@ from lockdoctor.analysis.report import Report
 from lockdoctor.analysis.user_flags import UserFlags
 from lockdoctor.locks.leases import hex_id
 from lockdoctor.output.html import MAX_FINDINGS, PageOrigin, write_html_report
-from lockdoctor.output.html_locks import MAX_MEMBERS
+from lockdoctor.output.html_locks import MAX_MEMBERS, OPEN_FAMILIES
 from lockdoctor.output.messages.steps import finding_steps
 from tests.support.browser import Browser
 from tests.support.factories.report_examples import (
@@ -57,14 +57,14 @@ def test_page_fits_the_viewport_and_loads_nothing_else(
     assert browser.requests == [page.as_uri()]
 
 
-def test_status_comes_before_findings_and_table_and_evidence_is_collapsed(
+def test_status_comes_before_table_and_findings_and_evidence_is_collapsed(
     browser: Browser, tmp_path: Path
 ) -> None:
     browser.open(write_page(tmp_path, everything()))
 
     text = browser.js("document.body.innerText")
     assert browser.js("document.title") == "lockdoctor: /my-lock/"
-    assert text.index("WARNING") < text.index("is likely leaked") < text.index("STATUS")
+    assert text.index("WARNING") < text.index("STATUS") < text.index("is likely leaked")
     assert all(part in text for part in ("2026-01-01 12:00:45 UTC", "cdf818194e3a8c32", COMMAND))
     assert browser.js("document.querySelector('article h3').innerText") == "/my-lock/orders"
     assert browser.js("document.querySelectorAll('article svg polyline').length") > 0
@@ -94,13 +94,51 @@ def test_two_leaks_among_40_families_are_named_on_the_first_screen(width, browse
         "/locks/reserve",
         "/locks/orders/777001",
     ]
-    assert browser.js("document.querySelector('pre').getBoundingClientRect().bottom") < 800
+    assert browser.js("document.querySelector('.locks td').getBoundingClientRect().bottom") < 500
+    assert browser.js("document.querySelector('article').getBoundingClientRect().top") < 1200
     assert browser.js("document.querySelectorAll('svg.chart').length") == 2
     assert browser.js("document.documentElement.scrollWidth - innerWidth") <= 0
     rows = browser.js(VISIBLE_ROWS)
     assert rows[:3] == ["/locks/reserve", "/locks/orders/777001", "/locks/scheduler"]
-    assert len(rows) == 3 + 40
+    assert len(rows) == OPEN_FAMILIES
     assert "41 gave up" in browser.js("document.querySelector('td.waiters').innerText")
+
+
+def test_folded_rows_show_on_request_and_to_the_filter(browser, tmp_path):
+    browser.open(write_page(tmp_path, a_shared_cluster(has_leaks=True)))
+    toggle = "document.querySelector('.all-rows summary')"
+    assert browser.js(f"{toggle}.innerText").endswith("more locks, none with a finding")
+
+    browser.js(f"{toggle}.click()")
+    rows = browser.js(VISIBLE_ROWS)
+    browser.js(f"{toggle}.click()")
+
+    assert len(rows) == 3 + 40
+    assert rows[-1] in type_filter(browser, rows[-1])
+
+
+def test_banner_links_to_each_finding_which_shows_only_its_first_command(browser, tmp_path):
+    browser.open(write_page(tmp_path, a_shared_cluster(has_leaks=True)))
+
+    browser.js("document.querySelectorAll('.health a')[1].click()")
+
+    assert browser.js("document.querySelector(':target h3').innerText") == "/locks/orders/777001"
+    shown = "[...document.querySelectorAll(':target pre')].map(pre => pre.checkVisibility())"
+    first, *others = browser.js(shown)
+    assert first
+    assert set(others) == {False}
+
+
+@pytest.mark.parametrize("config", ["/etc/l.toml", None])
+def test_every_command_has_the_config_file_even_if_flags_reach_the_cluster(config, tmp_path):
+    flags = UserFlags(
+        lockdoctor=("--cluster", "prod"), portable=("--endpoints", "a:1"), config=config
+    )
+    page = write_page(tmp_path, a_report(a_leak(), user_flags=flags)).read_text()
+
+    commands = [re.sub("<[^>]*>", "", text) for text in re.findall("<pre>(.*?)</pre>", page)]
+    assert {command.count("--config") for command in commands} == {int(bool(config))}
+    assert all(("--cluster prod" in command) is bool(config) for command in commands)
 
 
 @pytest.mark.parametrize("width", [375, 1600])
@@ -193,6 +231,7 @@ def test_each_status_color_is_readable(scheme, browser, tmp_path):
 def test_a_command_is_copied_exactly_however_it_wraps(browser, tmp_path):
     report = a_report(a_leak(b"/my-lock/two  spaces"))
     browser.open(write_page(tmp_path, report), 400)
+    browser.js("document.querySelectorAll('details').forEach(details => details.open = true)")
 
     shown = browser.js("[...document.querySelectorAll('pre')].map(pre => pre.innerText)")
 
@@ -285,5 +324,5 @@ def test_every_kind_of_report_renders_a_self_contained_page(
 ) -> None:
     page = write_page(tmp_path, report, subject).read_text()
 
-    assert not re.search(r"(src|href)\s*=|@import|url\(", page)
+    assert not re.search(r'(src|href)\s*=(?!"#)|@import|url\(', page)
     assert subject is None or "<article" in page
