@@ -22,13 +22,14 @@ from lockdoctor.evidence import (
     queue,
     renewals,
     sessions,
+    shared_sessions,
 )
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.model.verdict import VerdictKind
 
 EVIDENCE_TYPES = tuple(
     evidence_type
-    for module in (renewals, holds, queue, keys, sessions, groups, processes, code)
+    for module in (renewals, holds, queue, keys, shared_sessions, sessions, groups, processes, code)
     for evidence_type in Evidence.__subclasses__()
     if evidence_type.__module__ == module.__name__
 )

@@ -114,9 +114,11 @@ class RevokeSuggestions(Struct, frozen=True):
 
     def raise_max(self, total: int) -> str:
         """Return this command with a --max that covers every selected target."""
-        return self._build_revoke(
-            {"--max": total}, [os.fsencode(argument) for argument in self.flags.target]
-        )
+        return self._repeat_with({"--max": total})
+
+    def keep_sessions(self) -> str | None:
+        """Return this command with --how release; None if it executes a saved plan."""
+        return None if self.flags.from_plan else self._repeat_with({"--how": "release"})
 
     def include_idle_sessions(self, total: int) -> str:
         """Return a command that selects every kept-alive keyless lease, and no lock."""
@@ -150,6 +152,10 @@ class RevokeSuggestions(Struct, frozen=True):
         return scan_command(
             scanned, self.user_flags.without("--journal"), self._pick_flags(_HISTORY_FLAGS)
         )
+
+    def _repeat_with(self, changes: Flags) -> str:
+        """Return this run's `revoke` command, for the same targets, with some flags changed."""
+        return self._build_revoke(changes, list(map(os.fsencode, self.flags.target)))
 
     def _build_revoke(
         self, changes: Flags, targets: Sequence[Target] = (), *, count: int = 0

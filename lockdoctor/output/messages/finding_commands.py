@@ -15,6 +15,7 @@ from lockdoctor.output.messages.suggested_commands import (
     MAX_NAME_BYTES,
     add_connection_flags,
     lease_argument,
+    prepare_release,
     quote_for_shell,
     release_command,
     revoke_command,
@@ -142,7 +143,8 @@ def _suggest_compare_members(user_flags: UserFlags) -> SuggestedCommand:
 
 
 def _suggest_release(finding: Finding, user_flags: UserFlags) -> SuggestedCommand:
-    line = release_command(finding.lock, user_flags, finding.verdict) if finding.lock else None
+    release = prepare_release(finding.lock, user_flags, finding.verdict) if finding.lock else None
+    line = release_command([release], user_flags) if release else None
     return SuggestedCommand("Release it (asks first)", (line,) if line else (), is_revoke=True)
 
 

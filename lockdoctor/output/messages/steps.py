@@ -16,16 +16,21 @@ from typing import NamedTuple
 from lockdoctor.analysis.findings import Finding, LockReport, expand_locks, find_busiest_lock
 from lockdoctor.analysis.notes import KeysOutside
 from lockdoctor.analysis.report import Report
+from lockdoctor.analysis.shared_sessions import find_sharing
 from lockdoctor.evidence.code import LeakingCode, StillRunning
 from lockdoctor.evidence.holds import FreedBefore, MovesByExpiry
 from lockdoctor.evidence.processes import KeptAliveFrom, WrittenFrom
 from lockdoctor.evidence.queue import CheapestBreak, HolderWaits
 from lockdoctor.formatting import duration, format_time
 from lockdoctor.locks.locks import Kind
-from lockdoctor.model.hold_lengths import family_pattern
 from lockdoctor.model.verdict import LOCK_LEAKS, MAX_WINDOW_S, Confidence, VerdictKind, WatchLonger
 from lockdoctor.output.messages import suggested_commands as commands
 from lockdoctor.output.messages.finding_commands import suggest_commands
+from lockdoctor.output.messages.finding_groups import (
+    FindingGroup,
+    find_leaking_lease,
+    group_for_screen,
+)
 from lockdoctor.output.messages.findings import (
     SESSION_LEAKS,
     finding_status,
@@ -34,6 +39,7 @@ from lockdoctor.output.messages.findings import (
     underlying_leak,
 )
 from lockdoctor.output.messages.holder import holder_lines, is_holder_known, name_lease_holder
+from lockdoctor.output.messages.release_steps import find_family_prefix, release_group
 from lockdoctor.output.messages.remedies import remedy_text
 from lockdoctor.output.messages.suggested_commands import Flags
 
@@ -81,6 +87,10 @@ class Situation(enum.Enum):
     OTHER = enum.auto()
 
 
+_RELEASABLE = frozenset({Situation.KNOWN_LEAK, Situation.POSSIBLE_LEAK})
+"""The situations in which a lock is released along with a worse one."""
+
+
 def classify_finding(finding: Finding) -> Situation:
     """Return a finding's situation: the first that applies."""
     verdict, lock = underlying_leak(finding)
@@ -106,10 +116,8 @@ def classify_finding(finding: Finding) -> Situation:
 def next_steps(report: Report) -> list[Step]:
     """Return the steps for the worst finding in the scanned keys, or else one toward a verdict."""
     if report.key_findings:
-        worst = report.key_findings[0]
-        steps = list(
-            filter(_is_short, _widen_to_family(finding_steps(worst, report), worst, report))
-        )
+        group = group_for_screen(report.key_findings)[0]
+        steps = list(_widen_to_group(finding_steps(group.findings[0], report), group, report))
     else:
         steps = list(filter(_is_short, islice(_steps_without_findings(report), 1)))
         # The keyless leases belong to the whole cluster, so their steps never displace a lock's.
@@ -173,46 +181,62 @@ def _find_process(_: Finding, report: Report) -> Step | None:
 
 
 def release_step(finding: Finding, report: Report) -> Step | None:
-    """Return the `lockdoctor revoke` step that resolves a finding, if there is a safe one."""
-    verdict, lock = finding
-    is_deadlock = verdict.kind in {VerdictKind.DEADLOCK, VerdictKind.SELF_DEADLOCK}
-    note = "asks first"
+    """
+    Return the `lockdoctor revoke` step that resolves a finding, if there is a safe one.
+
+    It covers the other leaked locks of the same session, or a waiter would only block on the next.
+    """
+    suggestions = suggest_commands(finding, report.user_flags)
+    command = next((other.lines[0] for other in suggestions if other.is_revoke), None)
+    if command is None:
+        return None
+    if finding.verdict.kind in {VerdictKind.DEADLOCK, VerdictKind.SELF_DEADLOCK}:
+        return Step("Break it", command, "asks first", is_revoke=True)
+    group = FindingGroup(_list_session_findings(finding, report), is_one_session=True)
+    return _release_group_step(group, report)
+
+
+def _list_session_findings(finding: Finding, report: Report) -> list[Finding]:
+    """Return a finding, and after it the other leaks whose locks the same session holds."""
+    lease_id, lock = find_leaking_lease(finding), finding.lock
+    if lease_id is None or lock is None or find_sharing(lock) is None:
+        return [finding]
+    others = (other for other in report.key_findings if find_leaking_lease(other) == lease_id)
+    return [finding, *(other for other in others if other.verdict.lock != lock.lock.id)]
+
+
+def _release_group_step(group: FindingGroup, report: Report) -> Step | None:
+    first, *others = group.findings
+    releasable = [first, *(other for other in others if classify_finding(other) in _RELEASABLE)]
+    release = release_group(releasable, report, is_one_session=group.is_one_session)
+    if release is None or len(release.command) > MAX_STEP_CHARS:
+        return None
+    label = "Release them" if others else "Release it"
+    if release.lock_count < len(group.findings):
+        label = f"Release {release.lock_count:,} of them"
+    verdict, lock = underlying_leak(first)
+    is_offered_singly = release.lock_count > 1 and not group.is_one_session
+    is_confirmed = verdict.kind is VerdictKind.LEAKED_LOCK
+    note = "asks for each" if is_offered_singly and not is_confirmed else "asks first"
+    if release.keeps_session and lock and find_sharing(lock):
+        note = "keeps the shared session"
     if (lock and lock.leaks_sessions) or first_evidence([verdict], FreedBefore):
         note = "the next holder may leak too"
     if (running := first_evidence([verdict], StillRunning)) and not running.parked_in:
         note = "only if it is hung"
-    for suggestion in suggest_commands(finding, report.user_flags):
-        if suggestion.is_revoke:
-            label = "Break it" if is_deadlock else "Release it"
-            return Step(label, suggestion.lines[0], note, is_revoke=True)
-    return None
+    return Step(label, release.command, note, is_revoke=True)
 
 
-def _widen_to_family(steps: Sequence[Step], worst: Finding, report: Report) -> Iterator[Step]:
-    """Make the steps cover all leaks of a family, unless its prefix includes other findings."""
-    verdict, lock = underlying_leak(worst)
-    if lock is None or verdict.kind not in LOCK_LEAKS:
+def _widen_to_group(steps: Sequence[Step], group: FindingGroup, report: Report) -> Iterator[Step]:
+    """Make the steps for a leak cover the other leaks that its paragraph names."""
+    if not group.findings[1:] or find_leaking_lease(group.findings[0]) is None:
         yield from steps
         return
-    family = family_pattern(lock.lock.name)
-    prefix = max(family.partition(b"*")[0], lock.prefix, key=len)
-    locks = [
-        other
-        for other in report.recognized_groups
-        if other.has_finding and other.lock.name.startswith(prefix)
-    ]
-    is_family = len(locks) > 1 and all(
-        other.leak and other.leak.kind is verdict.kind and family_pattern(other.lock.name) == family
-        for other in locks
-    )
-    user_flags = report.user_flags
     for step in steps:
-        if is_family and step.is_revoke:
-            command = commands.revoke_command(user_flags, prefixes=[prefix], count=len(locks))
-            note = "asks first" if verdict.kind is VerdictKind.LEAKED_LOCK else "asks for each"
-            yield Step("Release them", command, note, is_revoke=True)
-        elif is_family and step.label == NOT_A_LEAK:
-            yield step._replace(command=commands.init_command(prefix, user_flags))
+        if step.is_revoke:
+            yield _release_group_step(group, report) or step
+        elif step.label == NOT_A_LEAK and (prefix := find_family_prefix(group.findings, report)):
+            yield step._replace(command=commands.init_command(prefix, report.user_flags))
         else:
             yield step
 

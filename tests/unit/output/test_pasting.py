@@ -19,6 +19,7 @@ from lockdoctor.locks.recipes.grouping import group_into_locks
 from lockdoctor.output.messages.suggested_commands import (
     build_command,
     lock_prefix,
+    prepare_release,
     release_command,
     scan_command,
     show_command,
@@ -120,7 +121,7 @@ def test_a_pasted_command_selects_only_its_lock(cluster, run, name):
     lines = (
         show_command(lock, NO_USER_FLAGS),
         scan_command([lock_prefix(lock)], NO_USER_FLAGS),
-        release_command(report, NO_USER_FLAGS),
+        release_command([prepare_release(report, NO_USER_FLAGS)], NO_USER_FLAGS),
     )
     show, scan, revoke = paste("bash", lines)
 

@@ -147,11 +147,11 @@ def test_leaks_of_one_family_share_their_commands():
     assert not_a_leak.command == "lockdoctor init /t/"
 
 
-def test_release_does_not_reach_a_finding_of_another_family():
+def test_family_is_not_released_by_a_prefix_that_has_another_finding():
     report = sampled(together(tenants, lambda cluster: take(cluster, b"/t/scheduler")), b"/t/")
     (release,) = (step for step in next_steps(report) if step.is_revoke)
 
-    assert release.command == "lockdoctor revoke /t/000/billing"
+    assert "--prefix" not in release.command
 
 
 def test_queue_of_dead_holders_is_not_blamed_on_open_sessions():

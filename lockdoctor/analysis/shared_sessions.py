@@ -1,0 +1,86 @@
+"""
+Decide whether a holder's session is known to serve more than its current hold.
+
+Many programs open one session for the whole process. Revoking its lease makes every later Lock of
+that process fail, so such a hold is better released by deleting its key. A session that is not
+known to be shared may still be.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+
+from msgspec.structs import replace
+
+from lockdoctor.analysis.findings import LockReport
+from lockdoctor.analysis.scan_data import ScanData
+from lockdoctor.evidence import Evidence
+from lockdoctor.evidence.keys import OtherKeys
+from lockdoctor.evidence.shared_sessions import LeaseReused
+from lockdoctor.inference.watch_events import KeyPut
+from lockdoctor.locks.leases import LeaseId, try_parse_lease_id
+from lockdoctor.locks.locks import CONTENDED_KINDS, Hold, LockKey, Recipe
+
+_NAMED_AFTER_LEASE = frozenset({Recipe.GO_MUTEX, Recipe.GO_ELECTION})
+
+
+def find_sharing(lock: LockReport) -> Evidence | None:
+    """Return the evidence that the holder's session is shared; None if that is not known."""
+    facts = (fact for verdict in lock.verdicts for fact in verdict.evidence)
+    return next((fact for fact in facts if isinstance(fact, OtherKeys | LeaseReused)), None)
+
+
+def find_holder_to_trace(lock: LockReport) -> LockKey | None:
+    """Return the holder's key if the lock may have to be released, and no sharing is known yet."""
+    holder = lock.lock.holder
+    if not lock.verdict.severity or holder is None or not holder.has_lease:
+        return None
+    is_held = not (lock.is_released or lock.lock.foreign_holder)
+    is_open = is_held and lock.lock.kind in CONTENDED_KINDS and find_sharing(lock) is None
+    return holder if is_open else None
+
+
+def mark_reused_leases(
+    locks: Sequence[LockReport], uses: Iterable[tuple[LeaseId, Hold]]
+) -> list[LockReport]:
+    """
+    Add evidence to each lock with a finding whose holder's lease had another key.
+
+    Args:
+        uses: Keys that existed at some time, each with its lease. Only read if a lock needs them.
+    """
+    leases = {key.lease_id for key in map(find_holder_to_trace, locks) if key}
+    if not leases:
+        return list(locks)
+    holds: dict[LeaseId, list[Hold]] = defaultdict(list)
+    for lease_id, hold in uses:
+        if lease_id in leases:
+            holds[lease_id].append(hold)
+
+    def mark(lock: LockReport) -> LockReport:
+        holder = find_holder_to_trace(lock)
+        if holder is None:
+            return lock
+        other = next((hold for hold in holds[holder.lease_id] if hold != holder.hold), None)
+        if other is None:
+            return lock
+        worst, *rest = lock.verdicts
+        reused = LeaseReused(other.key, is_same_key=other.key == holder.key)
+        return replace(lock, verdicts=(worst.with_evidence(reused), *rest))
+
+    return list(map(mark, locks))
+
+
+def list_lease_uses(data: ScanData) -> Iterator[tuple[LeaseId, Hold]]:
+    """Yield the keys that the history records or the run saw, each with its lease."""
+    for record in data.prior_runs.records.values():
+        for past in record.holds:
+            # The record has no lease, but Go's clients name the key <lock name>/<lease ID in hex>.
+            suffix = past.hold.key.rpartition(b"/")[2].decode("latin-1")
+            if past.lock.recipe in _NAMED_AFTER_LEASE and (lease := try_parse_lease_id(suffix)):
+                yield lease, past.hold
+    for prefix in data.prefixes:
+        written = (event.key for event in prefix.events if isinstance(event, KeyPut))
+        for key in (*prefix.first.keys, *written):
+            yield key.lease_id, key.hold

@@ -1,0 +1,52 @@
+"""Runs one command after another against a fake cluster, with one history, as a person would."""
+
+from __future__ import annotations
+
+import json
+import shlex
+
+from lockdoctor.cli.main import main
+
+
+class Incident:
+    """A fake cluster, and the commands that an operator runs against it."""
+
+    def __init__(self, cluster, capfd):
+        self.cluster, self._capfd = cluster, capfd
+        self.status = None
+        """The exit status of the last command."""
+        self.took_s = 0.0
+
+    def lock(self, name, lease=None):
+        """Acquire a lock or queue for it, on a new session unless one is given."""
+        lease = lease or self.cluster.session(15)
+        self.cluster.put(b"%s/%x" % (name.encode(), lease), b"", lease)
+        return lease
+
+    def unlock(self, name, lease):
+        self.cluster.delete(b"%s/%x" % (name.encode(), lease))
+
+    def job(self, name, lease):
+        """Acquire a lock and release it."""
+        self.unlock(name, self.lock(name, lease))
+
+    def run(self, line):
+        """Run a command, and return what it printed on both streams."""
+        self._capfd.readouterr()
+        began_at = self.cluster.clock.now()
+        self.status = main(shlex.split(line.removeprefix("lockdoctor ")))
+        self.took_s = self.cluster.clock.now() - began_at
+        return "".join(self._capfd.readouterr())
+
+    def json(self, line):
+        return json.JSONDecoder().raw_decode(self.run(f"{line} --format json"))[0]
+
+
+def revoke_steps(screen):
+    """Return the `revoke` commands on a screen."""
+    lines = (line.partition("lockdoctor revoke")[1:] for line in screen.splitlines())
+    return [(start + rest).partition("   (")[0] for start, rest in lines if start]
+
+
+def unwrapped(screen):
+    return " ".join(screen.split())

@@ -1,0 +1,116 @@
+"""What is suggested, and what a plan says, when a session serves more than the leaked hold."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.golden.record.machine import machine
+from tests.support.commands.incident import Incident, revoke_steps, unwrapped
+from tests.support.fakes.cluster import FakeClock, FakeCluster
+
+LOCK = "/shop/invoice/1001"
+REVOKE = f"lockdoctor revoke {LOCK}"
+RELEASE = f"{REVOKE} --how release"
+
+
+@pytest.fixture
+def incident(tmp_path, capfd):
+    cluster = FakeCluster(FakeClock())
+    with machine(tmp_path, cluster.clock, cluster):
+        yield Incident(cluster, capfd)
+
+
+@pytest.mark.parametrize("earlier", [LOCK, "/shop/invoice/1000"])
+@pytest.mark.parametrize("command", ["scan /shop/", f"show {LOCK}"])
+def test_session_that_held_a_lock_before_is_kept(incident, earlier, command):
+    session = incident.cluster.session(15)
+    incident.job(earlier, session)
+    incident.lock(LOCK, session)
+
+    assert revoke_steps(incident.run(command)) == [RELEASE]
+
+
+def test_session_of_one_hold_is_revoked_whatever_other_sessions_did(incident):
+    for name in (LOCK, "/shop/invoice/1000"):
+        incident.job(name, incident.cluster.session(15))
+    incident.lock(LOCK)
+
+    assert revoke_steps(incident.run("scan /shop/")) == [REVOKE]
+    plan = unwrapped(incident.run(f"{REVOKE} --dry-run"))
+    assert "Revoking ends the client's session" in plan
+    assert "--how release" in plan
+    assert "is shared" not in plan
+
+
+def test_job_that_a_scan_saw_is_remembered_after_a_compaction(incident):
+    cluster, session = incident.cluster, incident.lock(LOCK)
+    cluster.at(cluster.now + 3, lambda: incident.lock("/shop/stock/7", session))
+    cluster.at(cluster.now + 4, lambda: incident.unlock("/shop/stock/7", session))
+    cluster.at(cluster.now + 5, cluster.compact)
+
+    assert revoke_steps(incident.run("scan /shop/")) == [RELEASE]
+    assert revoke_steps(incident.run(f"show {LOCK}")) == [RELEASE]
+
+
+def test_plan_that_ends_a_shared_session_says_so_and_how_to_keep_it(incident):
+    session = incident.cluster.session(15)
+    incident.job(LOCK, session)
+    incident.lock(LOCK, session)
+
+    plan = incident.run(f"{REVOKE} --dry-run")
+
+    assert "session is shared" in unwrapped(plan)
+    assert revoke_steps(plan) == [f"{REVOKE} --dry-run --how release"]
+    assert "session" not in incident.run(f"{RELEASE} --dry-run")
+
+
+def test_saved_plan_still_knows_that_the_session_is_shared(incident):
+    session = incident.cluster.session(15)
+    incident.job(LOCK, session)
+    incident.lock(LOCK, session)
+    incident.run(f"{REVOKE} --max-hold 5s --plan plan.json")
+
+    plan = incident.run("revoke --from-plan plan.json --dry-run")
+
+    assert "session is shared" in unwrapped(plan)
+    assert revoke_steps(plan) == []
+
+
+def test_locks_of_one_session_get_one_paragraph_and_one_step(incident):
+    names = ["/shop/a", "/shop/b", "/shop/c", "/shop/d"]
+    session = incident.cluster.session(15)
+    for name in names:
+        incident.lock(name, session)
+    incident.lock("/shop/a")
+    incident.lock("/shop/unrelated")
+
+    screen = incident.run("scan /shop/ --max-hold 5s")
+
+    assert "The same session also holds /shop/b, /shop/c and 1 more." in unwrapped(screen)
+    (step,) = revoke_steps(screen)
+    incident.run(f"{step} --yes")
+    left = {key.rpartition(b"/")[0] for key in incident.cluster.key_names}
+    assert left == {b"/shop/a", b"/shop/unrelated"}  # the waiter has /shop/a
+    assert session in incident.cluster.lease_ids
+
+
+def test_step_for_several_locks_covers_those_in_the_paragraph_and_no_others(incident):
+    for name in ("/shop/invoice/1", "/shop/invoice/2", "/shop/stock/1"):
+        incident.lock(name)
+    incident.lock("/shop/invoice/1")
+    incident.lock("/shop/stock/1")
+
+    steps = revoke_steps(incident.run("scan /shop/"))
+
+    assert steps == ["lockdoctor revoke /shop/invoice/1 /shop/stock/1"]
+
+
+@pytest.mark.parametrize(
+    ("has_suspect", "step"),
+    [(False, "--prefix /shop/invoice/"), (True, "/shop/invoice/0 /shop/invoice/1 /shop/invoice/2")],
+)
+def test_family_is_released_by_prefix_only_if_that_adds_no_lock(incident, has_suspect, step):
+    for number in [*range(5), *range(5 + has_suspect)]:
+        incident.lock(f"/shop/invoice/{number}")
+
+    assert revoke_steps(incident.run("scan /shop/")) == [f"lockdoctor revoke {step}"]
