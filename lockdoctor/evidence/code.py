@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from msgspec import Struct
 
@@ -27,6 +27,12 @@ class CodePlace(Struct, frozen=True):
     def describe(self, format_path: FormatPath = safe) -> str:
         """Return the place for a sentence: `withLock (main.go:71)`."""
         return f"{safe(self.function)} ({format_path(self.file)}:{self.line})"
+
+
+def list_places(places: Sequence[CodePlace], total: int, format_path: FormatPath) -> str:
+    """List the first of `total` places for a sentence, and count the others."""
+    text = ", ".join(place.describe(format_path) for place in places)
+    return f"{text} and {total - len(places):,} more" if total > len(places) else text
 
 
 class CreatorState(str, enum.Enum):
@@ -167,9 +173,7 @@ class CodeUndecided(Evidence, frozen=True, tag="code-undecided"):
         text = _DOUBTS[self.why].format(handed_on=handed_on)
         if not self.candidates:
             return text
-        places = ", ".join(place.describe(format_path) for place in self.candidates)
-        if more := self.candidate_count - len(self.candidates):
-            places += f" and {more:,} more"
+        places = list_places(self.candidates, self.candidate_count, format_path)
         if self.why is CodeDoubt.SEVERAL_CALLS:
             return f"{text} It is one of {places}. GODEBUG=tracebackancestors=1 would show which."
         return f"{text} If it has leaked, look at {places}."

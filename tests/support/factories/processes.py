@@ -15,6 +15,7 @@ from lockdoctor.evidence.code import (
     LeakingCode,
     StillRunning,
 )
+from lockdoctor.evidence.leads import CodeCallers, CodeLead, Fit, SharedSession
 from lockdoctor.evidence.process_data import (
     CallSite,
     CounterChanges,
@@ -66,6 +67,22 @@ def leaking_code(**changes: Any) -> LeakingCode:
     return replace(code, **{"creator": CreatorState.RETURNED, **changes})
 
 
+def code_lead(**changes: Any) -> CodeLead:
+    """Return the lead that `reserve` can return without releasing a lock of this name."""
+    lead = CodeLead(
+        file="a/orders.go",
+        line=30,
+        function="reserve",
+        fit=Fit.NAME,
+        rule="lock-not-released",
+        problem="can return at line 37 without Release",
+        fix="Add `defer lk.Release()` after line 34, and remove line 39.",
+    )
+    return replace(lead, **changes)
+
+
+_HELPER = (CodePlace("a/lock.go", 9, "Acquire"),)
+
 PROCESS_EVIDENCE: tuple[Evidence, ...] = (
     KeptAliveBy(process="orders-7f", kept=1, of=1, saved=False),
     KeptAliveBy(process="dump.txt\x1b", kept=40, of=1_000, saved=True),
@@ -103,6 +120,13 @@ PROCESS_EVIDENCE: tuple[Evidence, ...] = (
     CodeUndecided(CodeDoubt.NOT_COMPARED),
     CodeUndecided(CodeDoubt.EARLIER_CALL),
     CodeUndecided(CodeDoubt.NO_CALL),
+    code_lead(releasing_count=1),
+    code_lead(fit=Fit.POSSIBLE_NAME, helper=_HELPER, may_be_for_life=True),
+    code_lead(fit=Fit.SESSION, problem="can leave it open", candidates=_HELPER, candidate_count=3),
+    CodeCallers(),
+    CodeCallers(callers=_HELPER, caller_count=1, is_certain=True),
+    CodeCallers(callers=_HELPER, caller_count=2, handed_on=_HELPER),
+    SharedSession("a/orders.go", 30, "reserve"),
     live_sessions(before=5_700, watched_s=45.2, waiting=11, kept=5_801),
     live_sessions(sessions=40, kept=30),
     live_sessions(),
