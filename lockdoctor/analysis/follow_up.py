@@ -78,12 +78,18 @@ def find_follow_up(data: ScanData) -> FollowUp:
     """Return what a run need not wait for, given its first sample of each lease."""
     recent = [run for run in data.prior_runs.recent if run.ended_at <= data.started_at]
     facts = {seen.hold: seen for run in reversed(recent) for seen in run.facts.holds}
-    holds, leases = {}, set[LeaseId]()
+    exited = frozenset(filter(data.has_client_exited, data.exited_at))
+    holds, leases = {}, set(exited)
     for lock in (lock for _, locks in data.locks.values() for lock in locks):
-        if lock.holder and _is_hold_proven(lock, data):
+        if lock.holder and (lock.holder.lease_id in exited or _is_hold_proven(lock, data)):
             hold = lock.holder.hold
             holds[hold] = facts.get(hold) or HoldFacts(hold=hold, gave_up=0)
-            leases.update(key.lease_id for key in lock.keys if _is_alive(key.lease_id, data))
+            # Behind a holder that has exited, no waiter's keepalive changes the verdict.
+            leases.update(
+                key.lease_id
+                for key in lock.keys
+                if lock.holder.lease_id in exited or _is_alive(key.lease_id, data)
+            )
     keyless = {lease for lease in data.sessions.keyless if _is_alive(lease, data)}
     leak_run = next((run for run in recent if run.facts.leak), None)
     leak = leak_run.facts.leak if leak_run else None
@@ -100,6 +106,7 @@ def find_follow_up(data: ScanData) -> FollowUp:
     return FollowUp(
         holds=holds,
         leases=frozenset(leases.union(data.sessions.keyless) if settles_sessions else leases),
+        exited=exited,
         settles_sessions=settles_sessions,
         leak=leak if is_leak_current else None,
         leak_run=leak_run if is_leak_current else None,
@@ -257,6 +264,11 @@ def collect_run_facts(data: ScanData, report: Report, options: frozenset[str]) -
         options=options,
         holds=tuple(holds),
         leak=next(_list_own_leaks(report), None),
+        processes=tuple(
+            (process.process_id, process.leases)
+            for process in report.local_processes or ()
+            if process.process_id and process.leases and not process.is_proxy
+        ),
         samples=dict(_list_long_series(data, sampled.values())),
     )
 

@@ -230,6 +230,16 @@ class ProcessReport(Struct, frozen=True, kw_only=True):
     """An upper bound on the total of those pauses."""
 
 
+class ProcessId(NamedTuple):
+    """What tells one process from every other, although PIDs are reused. It is stored."""
+
+    scope: str
+    """The boot and the namespaces in which the other two fields are valid."""
+    pid: int
+    start_ticks: int
+    """When it started, in clock ticks since the boot."""
+
+
 class LocalProcess(Struct, frozen=True, kw_only=True):
     """A process on this host that --pid named or --local found."""
 
@@ -253,6 +263,8 @@ class LocalProcess(Struct, frozen=True, kw_only=True):
     """It is etcd's gRPC proxy, which keeps `leases` alive for its clients and holds no lock."""
     is_candidate: bool = False
     """It is connected to etcd but is not a Go program, so its leases are unknown."""
+    process_id: ProcessId | None = None
+    """None if a later run could not tell whether it has exited."""
 
     @property
     def name(self) -> str:

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from msgspec import DecodeError, json
 from msgspec.structs import replace
 
+from lockdoctor.evidence.process_data import ProcessId
 from lockdoctor.history.clocks import ClockTranslator
 from lockdoctor.history.database.columns import decode_prefixes
 from lockdoctor.history.database.queries import Connection, sql
@@ -28,15 +29,25 @@ def write_recent_run(writer: RunWriter, run: RunRecord) -> None:
         writer.run_sql("sweep_run_facts", kept=MAX_RECENT_RUNS)
     holders = (
         {
-            **key.hold._asdict(),
-            "lease_id": key.lease_id,
+            **holder.hold._asdict(),
+            "lease_id": lease_id,
             "process": holder.process,
             "host": holder.host,
             "seen_at": writer.to_stored_clock(holder.seen_at),
         }
-        for key, holder in run.holders
+        for lease_id, holder in run.holders
     )
     writer.put("put_hold_process", holders)
+    process_ids = (
+        {
+            **holder.hold._asdict(),
+            **holder.process_id._asdict(),
+            "exited_at": holder.exited_at and writer.to_stored_clock(holder.exited_at),
+        }
+        for _, holder in run.holders
+        if holder.process_id
+    )
+    writer.put("put_hold_process_id", process_ids)
 
 
 def load_recent_runs(
@@ -68,9 +79,18 @@ def load_seen_holders(
 ) -> Iterator[tuple[LeaseId, SeenHolder]]:
     """Yield the process that was last found for each requested key, with the key's lease."""
     for row in connection.execute(sql("hold_processes"), {"lineage_id": lineage_id}).fetchall():
-        seen_at = timeline.translate(row["clock_id"], row["seen_at"])
-        holder = SeenHolder(process=row["process"], host=row["host"], seen_at=seen_at)
-        yield keys[row["place"]].lease_id, holder
+        key, clock_id, scope = keys[row["place"]], row["clock_id"], row["scope"]
+        # Only exact times tell whether a keepalive came after the exit.
+        has_exited = row["exited_at"] is not None and timeline.is_exact(clock_id)
+        holder = SeenHolder(
+            hold=key.hold,
+            process=row["process"],
+            host=row["host"],
+            seen_at=timeline.translate(clock_id, row["seen_at"]),
+            process_id=ProcessId(scope, row["pid"], row["start_ticks"]) if scope else None,
+            exited_at=timeline.translate(clock_id, row["exited_at"]) if has_exited else None,
+        )
+        yield key.lease_id, holder
 
 
 def _shift_samples(facts: RunFacts, by_s: float) -> RunFacts:

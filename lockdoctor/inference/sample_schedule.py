@@ -84,6 +84,8 @@ def overdue_after_s(granted_ttl_s: int, renewed_after_s: float = 0.0) -> float:
 
 def is_overdue(renewal_trace: RenewalTrace) -> bool:
     """Return whether a lease's renewal is overdue, given how late its client usually renews."""
+    if renewal_trace.has_client_exited:  # no keepalive is coming, whenever it is due
+        return True
     granted_s = renewal_trace.granted_ttl_s
     # A check takes too few samples to tell a stopped client from one that renews late.
     if granted_s is None or not renewal_trace.is_densely_sampled:

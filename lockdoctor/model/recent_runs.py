@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
+from lockdoctor.evidence.process_data import ProcessId
 from lockdoctor.evidence.sessions import SessionLeak
 from lockdoctor.locks.leases import LeaseId, LeaseSample
 from lockdoctor.locks.locks import Hold
@@ -36,6 +37,21 @@ class LeakFacts(Struct, frozen=True, kw_only=True):
     size: SessionLeak
 
 
+class SessionFacts(Struct, frozen=True, kw_only=True):
+    """What a run saw of the keyless leases, whatever its settings were. The names are stored."""
+
+    first_count: tuple[float, int] | None = None
+    """How long after its start the run first counted them, and the count."""
+    appeared: Mapping[LeaseId, int] = {}
+    """Those that were granted during the run, each with the phase of the run that listed it."""
+    closed: int = 0
+    """How many older sessions ended meanwhile."""
+    gave_up_on: Mapping[LeaseId, bytes] = {}
+    """The lock on which each gave up waiting."""
+    left_open: frozenset[LeaseId] = frozenset()
+    """Those that were renewed after they gave up, or after their key moved to another lease."""
+
+
 class RunFacts(Struct, frozen=True, kw_only=True):
     """What a run leaves for its follow-ups. It is stored as JSON, under these names."""
 
@@ -44,6 +60,8 @@ class RunFacts(Struct, frozen=True, kw_only=True):
     holds: tuple[HoldFacts, ...] = ()
     leak: LeakFacts | None = None
     """The session leak that the run measured itself. A repeated one keeps its own run's time."""
+    processes: tuple[tuple[ProcessId, frozenset[LeaseId]], ...] = ()
+    """The local processes that the run found, each with the leases that it kept alive."""
     samples: Mapping[LeaseId, Sequence[LeaseSample]] = {}
     """The TTL history of the holders on screen. The history otherwise keeps only its two ends."""
 
@@ -60,11 +78,15 @@ class RecentRun(Struct, frozen=True, kw_only=True):
 class SeenHolder(Struct, frozen=True, kw_only=True):
     """The process that a run found to keep a hold alive."""
 
+    hold: Hold
     process: str
     """Its name as reports show it, such as `orders (pid 4711)`."""
     host: str
     """The host on which the PID is valid; empty if the process was read over the network."""
     seen_at: float
+    process_id: ProcessId | None = None
+    exited_at: float | None = None
+    """When a run first found that it had exited; None if it runs, or that is unknown."""
 
 
 class FollowUp(Struct, frozen=True, kw_only=True):
@@ -74,6 +96,8 @@ class FollowUp(Struct, frozen=True, kw_only=True):
     """The holds that are proven to be kept alive, with the latest facts on each."""
     leases: frozenset[LeaseId] = frozenset()
     """The leases that need no second sample."""
+    exited: frozenset[LeaseId] = frozenset()
+    """Those of them whose process has exited."""
     settles_sessions: bool = False
     """Whether the keyless leases are as a recent run left them."""
     leak: LeakFacts | None = None

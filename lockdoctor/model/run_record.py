@@ -10,7 +10,7 @@ from msgspec import Struct
 from lockdoctor.evidence.cluster_changes import Disruption, OwnershipPeriod
 from lockdoctor.evidence.processes import OpenerPlace
 from lockdoctor.locks.leases import LeadershipProbe, LeaseId, Sample
-from lockdoctor.locks.locks import Hold, LockId, LockKey
+from lockdoctor.locks.locks import Hold, LockId
 from lockdoctor.locks.policy import Limits
 from lockdoctor.locks.progress_page import PageSample
 from lockdoctor.model.cached_verdicts import CacheUpdate
@@ -116,8 +116,8 @@ class RunRecord(Struct, frozen=True, kw_only=True):
     findings: Sequence[FindingSeen] = ()
     facts: RunFacts | None = None
     """What follow-up commands repeat; None unless a person had the run sample for a while."""
-    holders: Sequence[tuple[LockKey, SeenHolder]] = ()
-    """The holders' keys whose process the run found."""
+    holders: Sequence[tuple[LeaseId, SeenHolder]] = ()
+    """The holders whose process the run found, or found to have exited, with their leases."""
     pending: Sequence[PriorFinding] = ()
     sessions: int | None = None
     """The number of keyless leases; None if the run could not count them."""

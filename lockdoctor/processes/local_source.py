@@ -12,6 +12,7 @@ import time
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from functools import partial
+from itertools import filterfalse
 from typing import TypeGuard
 
 from msgspec.structs import replace
@@ -92,7 +93,8 @@ class LocalProcesses:
         """Search the selected processes, and explain why --local may have missed some. Blocks."""
         connections, hidden_count = procfs.read_connections(None if self._discover else self._pids)
         clients = find_clients(connections, endpoints, ports)
-        direct = sorted(clients.direct - {os.getpid()})
+        # Another lockdoctor, such as `watch` in a second terminal, is connected but holds no lock.
+        direct = sorted(filterfalse(procfs.is_lockdoctor, clients.direct - {os.getpid()}))
         results = [
             result
             for pid in dict.fromkeys((*self._pids, *direct))

@@ -16,6 +16,7 @@ from typing import BinaryIO, NamedTuple
 from lockdoctor.evidence.process_data import Frame, LocalProcess
 from lockdoctor.processes import go_binary
 from lockdoctor.processes.connections import Connection, IpAddress, Socket
+from lockdoctor.processes.liveness import read_process_id
 
 PROC = Path("/proc")
 
@@ -117,8 +118,21 @@ def identify(pid: int) -> LocalProcess:
     container, pod, unit = parse_cgroup(_read_text(directory / "cgroup"))
     user = _user_name(int(fields["Uid"].split()[1]))
     return LocalProcess(
-        pid=pid, program=program, user=user, container=container, pod=pod, unit=unit
+        pid=pid,
+        program=program,
+        user=user,
+        container=container,
+        pod=pod,
+        unit=unit,
+        process_id=read_process_id(pid),
     )
+
+
+def is_lockdoctor(pid: int) -> bool:
+    """Return whether a process runs the installed program, which Linux names after its script."""
+    with contextlib.suppress(OSError):
+        return _read_text(PROC / str(pid) / "comm") == "lockdoctor\n"
+    return False
 
 
 def parse_cgroup(text: str) -> tuple[str | None, str | None, str | None]:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from msgspec import Struct, field
 
+from lockdoctor.evidence.process_data import ProcessId
 from lockdoctor.interfaces import (
     Clock,
     Cluster,
@@ -15,6 +16,7 @@ from lockdoctor.interfaces import (
     ReadProgressPage,
     StopRequest,
 )
+from lockdoctor.processes import liveness
 from lockdoctor.processes.source_types import ProcessSource
 
 
@@ -34,3 +36,5 @@ class ScanEnvironment(Struct, frozen=True):
     """Fetches the URL in a lock's `progress` setting."""
     read_expiry_state: ReadExpiryState | None = None
     """Set for `check`, which has no watch to show how a hold ended."""
+    has_exited: Callable[[ProcessId], bool] = liveness.has_exited
+    """Checks a process that was found behind a lease."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import socket
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from datetime import datetime, timezone
 
@@ -11,10 +10,9 @@ from msgspec.structs import replace
 
 from lockdoctor.analysis.accepted_findings import apply_acceptances
 from lockdoctor.analysis.carry_over import advance_prior_runs, backdate_holds, merge_prior_runs
-from lockdoctor.analysis.findings import expand_locks
 from lockdoctor.analysis.follow_up import adds_options, collect_run_facts, restore_samples
 from lockdoctor.analysis.history_record import build_run_record, list_reported_holds
-from lockdoctor.analysis.notes import HistoryNotPruned
+from lockdoctor.analysis.notes import HistoryNotPruned, HistoryReplaced
 from lockdoctor.analysis.recurring import add_ended_holds
 from lockdoctor.analysis.report import Report
 from lockdoctor.analysis.scan_data import ScanData
@@ -26,9 +24,9 @@ from lockdoctor.locks.leases import LeaseId, Sample
 from lockdoctor.locks.locks import Hold, KeySnapshot, LockKey
 from lockdoctor.model.cached_verdicts import StoredCache
 from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, HistoryQuery, PriorHold, PriorRuns
-from lockdoctor.model.recent_runs import SeenHolder
 from lockdoctor.model.run_record import RunRecord
 from lockdoctor.model.verdict import FLAGGING_VERDICTS
+from lockdoctor.scan.known_processes import list_found_holders
 from lockdoctor.scan.request import ScanMode, ScanRequest
 
 
@@ -186,7 +184,7 @@ class RunHistory:
         return replace(
             report,
             coverage_gaps=(*report.coverage_gaps, *self._report_failures(report)),
-            notes=(*report.notes, *self._history.notes, *notes),
+            notes=(*report.notes, *map(HistoryReplaced, self._history.notes), *notes),
         )
 
     def _build_record(self, data: ScanData, report: Report) -> RunRecord:
@@ -204,7 +202,13 @@ class RunHistory:
         )
         if not (request.is_snapshot or request.policy.is_alerting):
             record = replace(record, facts=collect_run_facts(data, report, request.options))
-        record = replace(record, holders=tuple(_list_found_holders(report)))
+        # The time of an exit is stored, because only a keepalive after it shows a new owner.
+        exited = {
+            lease_id: holder
+            for lease_id, holder in data.current_holders.items()
+            if holder.exited_at is not None and holder.exited_at >= data.started_at
+        }
+        record = replace(record, holders=tuple((exited | dict(list_found_holders(report))).items()))
         if request.mode is ScanMode.SCAN:
             record = replace(record, limit_flags=request.policy.overrides)
         # A hold that previous intervals of a continuous scan saw keeps its earlier first sighting.
@@ -223,21 +227,6 @@ class RunHistory:
 
     def _note_failure(self, part: Part, error: HistoryError) -> None:
         self._failures.append(CoverageGap(what=part, count=None, why=str(error), is_failure=True))
-
-
-def _list_found_holders(report: Report) -> Iterator[tuple[LockKey, SeenHolder]]:
-    """Yield each holder whose process this run found. A saved dump has no time, and is left out."""
-    live_dumps = tuple(dump for dump in report.processes if not dump.is_saved)
-    if not (report.local_processes or live_dumps):
-        return
-    from lockdoctor.output.messages.holder import name_lease_holder  # noqa: PLC0415  # not for a check
-
-    local = frozenset[LeaseId]().union(*(found.leases for found in report.local_processes or ()))
-    report = replace(report, processes=live_dumps)
-    for holder in filter(None, (lock.holder for lock in expand_locks(report.lock_groups))):
-        if process := name_lease_holder(report, holder.lease_id):
-            host = socket.gethostname() if holder.lease_id in local else ""
-            yield holder, SeenHolder(process=process, host=host, seen_at=report.ended_at)
 
 
 def _prune(history: History) -> list[HistoryNotPruned]:

@@ -62,11 +62,13 @@ def merge_clients(report: Report) -> Iterator[Client]:
 
 
 def locks_of_interest(report: Report) -> list[Lock]:
-    """Return the held locks that have a finding, or all held locks if the report has none."""
+    """Return the locks with a live holder: those that have a finding, if the report has any."""
     held = [
         lock
         for lock in report.recognized_locks
-        if lock.lock.holder and lock.verdict.kind is not VerdictKind.EXPIRING
+        if lock.lock.holder and not lock.is_released
+        if lock.verdict.kind is not VerdictKind.EXPIRING
+        if not (lock.holder_trace and lock.holder_trace.has_client_exited)
     ]
     if not report.findings:
         return [lock.lock for lock in held]

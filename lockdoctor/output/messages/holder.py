@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import ipaddress
+import math
 from collections.abc import Iterator, Sequence
 
+from lockdoctor.analysis.findings import LockReport
 from lockdoctor.analysis.report import Report
 from lockdoctor.evidence.coverage import CoverageGap, ProcessPart, SourcePart, reason_text
 from lockdoctor.evidence.process_data import ProcessReport
@@ -15,6 +17,7 @@ from lockdoctor.evidence.processes import (
 )
 from lockdoctor.formatting import (
     BRIEF_WIDTH,
+    at_most,
     count,
     duration,
     format_past_time,
@@ -43,6 +46,7 @@ MIN_KEYLESS_LEASES = 3
 """How many keyless leases get a process named. One or two are normal."""
 
 _WHERE_TO_RUN = "On that host, or inside the container if it has this address, run:"
+_NOT_FOUND_HINT = "It may have exited, be on another host, or not use Go's KeepAlive."
 _DUMP_CAVEAT = "A dump can hide lease IDs; --pid shows them all."
 
 
@@ -58,7 +62,8 @@ def holder_lines(report: Report) -> list[HolderLine]:
         lines.append(HolderLine(HOLDER, f"{count(more, 'more process', 'more processes')}."))
     if not any(client.local for client, _ in holders):
         lines += _address_lines(report)
-    lines += [*_not_found_lines(report, is_any_named=bool(lines)), *_remembered_lines(report)]
+    lines += _remembered_lines(report)
+    lines += list(_not_found_lines(report, is_any_named=bool(lines)))
     lines += code_lines(report)
     return lines + [HolderLine(NOT_READ, problem) for problem in describe_source_gaps(report)]
 
@@ -75,20 +80,47 @@ def recall_lease_holder(report: Report, lease_id: LeaseId) -> str | None:
     seen = report.seen_holders.get(lease_id)
     if seen is None:
         return None
+    if seen.exited_at is not None:
+        return f"{safe(seen.process)}, which has exited"
     host = f" on {shorten_name(seen.host)}" if seen.host else ""
-    return f"{safe(seen.process)}{host}, seen at {format_past_time(seen.seen_at, report.ended_at)}"
+    seen_at = format_past_time(seen.seen_at, report.ended_at)
+    return f"{safe(seen.process)}{host}, last seen at {seen_at}"
 
 
 def _remembered_lines(report: Report) -> list[HolderLine]:
-    """Return a line for each holder that only an earlier run found, up to MAX_LISTED."""
+    """Return a line for each holder that only an earlier search found, up to MAX_LISTED."""
+    if not report.seen_holders:
+        return []
+    of_interest = {lock.id for lock in locks_of_interest(report)}
     lines: list[HolderLine] = []
-    for lock in locks_of_interest(report) if report.seen_holders else ():
-        lease_id = lock.keys[0].lease_id
-        seen = recall_lease_holder(report, lease_id)
-        if seen and len(lines) < MAX_LISTED and not name_lease_holder(report, lease_id):
-            which = "" if report.lock_count == 1 else f", holds {lock_title(lock, BRIEF_WIDTH)}"
-            lines.append(HolderLine(HOLDER, f"{seen}{which}."))
+    for lock in report.recognized_locks:
+        key = None if lock.is_released else lock.lock.holder
+        seen = report.seen_holders.get(key.lease_id) if key else None
+        if not (key and seen and seen.hold == key.hold) or name_lease_holder(report, key.lease_id):
+            continue
+        title = "" if report.lock_count == 1 else lock_title(lock.lock, BRIEF_WIDTH)
+        if seen.exited_at is not None:
+            text = f"{safe(seen.process)} has exited. {_describe_expiry(lock, report, title)}"
+        elif lock.lock.id in of_interest:
+            text = f"{recall_lease_holder(report, key.lease_id)}{title and f' holding {title}'}."
+            if report.local_processes is not None or report.processes:
+                text += " This search did not find it."
+        else:
+            continue
+        lines.append(HolderLine(HOLDER, text))
+        if len(lines) == MAX_LISTED:
+            break
     return lines
+
+
+def _describe_expiry(lock: LockReport, report: Report, title: str) -> str:
+    """Say when the lease of a holder that has exited runs out. `title` names the lock, if given."""
+    trace, lease = lock.holder_trace, f"The lease of {title}" if title else "The lease"
+    last = trace.last if trace and not trace.is_gone else None
+    left_s = last.asked_at + trace.remaining_s - report.ended_at if trace and last else 0.0
+    if left_s <= 0:
+        return f"{lease} has expired."
+    return f"{lease} expires in {at_most(math.ceil(left_s))}."
 
 
 def is_holder_known(report: Report) -> bool:
@@ -256,6 +288,7 @@ def _not_found_lines(report: Report, *, is_any_named: bool) -> Iterator[HolderLi
         lock
         for lock in locks_of_interest(report)
         if lock.holder and lock.holder.has_lease and lock.holder.lease_id not in known_leases
+        if lock.holder.lease_id not in report.seen_holders  # those have a line of their own
     ]
     has_session_leak = any(verdict.is_finding for verdict in report.session_verdicts)
     if not unmatched and (is_any_named or not has_session_leak):
@@ -280,7 +313,7 @@ def _not_found_lines(report: Report, *, is_any_named: bool) -> Iterator[HolderLi
             first_lock = lock_title(unmatched[0], BRIEF_WIDTH)
             outcome = f"unknown for {first_lock}{more}: not found"
         has_dump = any(client.local is None for client in searched)
-        hint = _DUMP_CAVEAT if has_dump else "It may be on another host, or not use Go's KeepAlive."
+        hint = _DUMP_CAVEAT if has_dump else _NOT_FOUND_HINT
         yield HolderLine(HOLDER, f"{outcome} in {where}. {hint}")
     elif not candidates and not is_any_named and not describe_source_gaps(report):
         yield HolderLine(HOLDER, "no process on this host is connected to the cluster.")

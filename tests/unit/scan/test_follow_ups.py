@@ -4,100 +4,39 @@ from __future__ import annotations
 
 import sqlite3
 from contextlib import closing
-from functools import partial
 
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.config.file import Config
-from lockdoctor.evidence.process_data import LocalProcess
-from lockdoctor.evidence.sessions import SessionLeak
 from lockdoctor.history.recent_runs import MAX_RECENT_RUNS
-from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.model.recent_runs import REUSED_FOR_S
 from lockdoctor.output.messages.holder import holder_lines
 from lockdoctor.output.messages.steps import next_steps
 from lockdoctor.output.status import lock_status
 from lockdoctor.output.terminal.show import show_parts
-from lockdoctor.processes.source_types import ProcessData
-from lockdoctor.remediation.revoke import build_revoke_scan_request, build_selection
-from lockdoctor.remediation.revoke_options import RevokeFlags
-from lockdoctor.scan.bootstrap import run_request
-from lockdoctor.scan.environment import ScanEnvironment
-from lockdoctor.scan.request import NamedRequest, ScanMode, Subject
-from tests.support.eventually import run
 from tests.support.factories.output import page
-from tests.support.scan.scans import REQUEST, leak
-from tests.support.scan.scenario import CHECK, Scenario
-
-AT_ONCE_S, A_KEEPALIVE_S = 1.5, 5.0
-"""Without startup, a follow-up takes less than the first. Any wait here takes over the second."""
-
-LOCK = b"/l/job"
-SCAN = replace(REQUEST, may_follow_up=True)
-LIMITED = replace(
-    SCAN, policy=Policy(overrides=Limits(max_hold_s=30.0)), options=frozenset({"limit"})
+from tests.support.scan.incidents import (
+    A_KEEPALIVE_S,
+    AT_ONCE_S,
+    LIMITED,
+    LIST,
+    LOCAL,
+    LOCK,
+    SCAN,
+    SHOW,
+    Incident,
+    Search,
+    revoke,
+    session_leaks,
+    status,
 )
-LOCAL = replace(SCAN, decides_all_sessions=True, options=frozenset({"local"}))
-LIST = replace(SCAN, mode=ScanMode.LIST, window_s=0.0, scans_sessions=False)
-SHOW = NamedRequest(
-    subjects=(Subject(name=LOCK),),
-    policy=Policy(),
-    window_s=60.0,
-    mode=ScanMode.SHOW,
-    samples_waiters=True,
-    may_follow_up=True,
-)
-
-
-def revoke(**flags):
-    parsed = RevokeFlags(**flags)
-    return build_revoke_scan_request(parsed, build_selection(parsed), Config())
-
-
-class Incident(Scenario):
-    """A leaked lock, and the commands that share one history."""
-
-    def __init__(self, directory):
-        super().__init__(directory)
-        self.lease_id = self.lock().lease_id
-
-    def run(self, request, after_s=3.0, **environment):
-        self.clock.advance(after_s)
-        with self.open_history() as history:
-            given = ScanEnvironment(self.cluster, self.clock, history=history, **environment)
-            return run(run_request(request, given))
-
-    def leak_per_request(self):
-        self.every(1.0, partial(self.time_out, closes=False))
-
-
-class Search:
-    """A --local that finds every lease in one process."""
-
-    name = "--local"
-
-    async def poll(self, *, is_last):  # noqa: ARG002
-        return ProcessData()
-
-    async def search(self, leases, _):
-        process = LocalProcess(pid=4711, program="orders", user="app", leases=frozenset(leases))
-        return ProcessData(local=(process,))
+from tests.support.scan.scans import leak
+from tests.support.scan.scenario import CHECK
 
 
 @pytest.fixture
 def incident(tmp_path):
     return Incident(tmp_path)
-
-
-def status(report):
-    (lock,) = report.all_locks
-    return lock_status(lock)
-
-
-def session_leaks(report):
-    facts = (fact for verdict in report.findings for fact in verdict.evidence)
-    return [fact for fact in facts if isinstance(fact, SessionLeak)]
 
 
 FOLLOW_UPS = {

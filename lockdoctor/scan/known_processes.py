@@ -1,0 +1,87 @@
+"""Keep track of the processes that this run or an earlier one found behind leases."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Callable, Iterator, Mapping
+
+from msgspec.structs import replace
+
+from lockdoctor.analysis.findings import expand_locks
+from lockdoctor.analysis.report import Report
+from lockdoctor.evidence.process_data import ProcessId
+from lockdoctor.locks.leases import LeaseId
+from lockdoctor.model.prior_runs import PriorRuns
+from lockdoctor.model.recent_runs import SeenHolder
+
+
+class KnownProcesses:
+    """The last process found behind each lease, and whether it has exited since."""
+
+    def __init__(self, has_exited: Callable[[ProcessId], bool]) -> None:
+        self._has_exited = has_exited
+        self._holders: dict[LeaseId, SeenHolder] = {}
+        self._process_by_lease: dict[LeaseId, ProcessId] = {}
+        self._exited_at: dict[ProcessId, float] = {}
+
+    def recall(self, prior_runs: PriorRuns) -> None:
+        """Add the processes that earlier runs found."""
+        for run in reversed(prior_runs.recent):
+            for process, leases in run.facts.processes:
+                self._process_by_lease.update(dict.fromkeys(leases, process))
+        for lease_id, holder in prior_runs.seen_holders.items():
+            self._holders[lease_id] = holder
+            if holder.process_id is None:
+                self._process_by_lease.pop(lease_id, None)
+                continue
+            self._process_by_lease[lease_id] = holder.process_id
+            if holder.exited_at is not None:
+                self._exited_at[holder.process_id] = holder.exited_at
+
+    def add_found(self, report: Report) -> None:
+        """Add the processes that this run found, in place of any others behind the same leases."""
+        for process in report.local_processes or ():
+            if process.process_id and not process.is_proxy:
+                self._process_by_lease.update(dict.fromkeys(process.leases, process.process_id))
+        self._holders.update(list_found_holders(report))
+
+    def find_exits(self, now: float) -> Mapping[LeaseId, float]:
+        """Check each process, and return when those that are gone were first found so, by lease."""
+        unchecked = set(self._process_by_lease.values()).difference(self._exited_at)
+        self._exited_at.update(dict.fromkeys(filter(self._has_exited, unchecked), now))
+        return {
+            lease_id: self._exited_at[process]
+            for lease_id, process in self._process_by_lease.items()
+            if process in self._exited_at
+        }
+
+    @property
+    def holders(self) -> Mapping[LeaseId, SeenHolder]:
+        """The process behind each hold, as of the last `find_exits`, by the hold's lease."""
+        return {
+            lease_id: replace(holder, exited_at=self._exited_at.get(holder.process_id))
+            if holder.process_id
+            else holder
+            for lease_id, holder in self._holders.items()
+        }
+
+
+def list_found_holders(report: Report) -> Iterator[tuple[LeaseId, SeenHolder]]:
+    """Yield each holder whose process this run found. A saved dump has no time, and is left out."""
+    live_dumps = tuple(dump for dump in report.processes if not dump.is_saved)
+    if not (report.local_processes or live_dumps):
+        return
+    from lockdoctor.output.messages.clients import merge_clients  # noqa: PLC0415  # not for a check
+
+    clients = list(merge_clients(replace(report, processes=live_dumps)))
+    held = (lock for lock in report.lock_groups if not lock.is_released)
+    for key in filter(None, (lock.holder for lock in expand_locks(held))):
+        if client := next((client for client in clients if key.lease_id in client.leases), None):
+            holder = SeenHolder(
+                hold=key.hold,
+                process=client.name,
+                host=socket.gethostname() if client.local else "",
+                seen_at=report.ended_at,
+                process_id=client.local.process_id if client.local else None,
+            )
+            yield key.lease_id, holder

@@ -1,0 +1,206 @@
+"""What a report says about a holder that an earlier run found, once its process may be gone."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing
+
+import pytest
+from msgspec.structs import replace
+
+from lockdoctor.output.messages.holder import HOLDER, holder_lines
+from lockdoctor.output.messages.run_notes import describe_keepalive
+from tests.support.scan.incidents import (
+    AT_ONCE_S,
+    LIMITED,
+    LIST,
+    LOCAL,
+    LOCK,
+    SCAN,
+    SHOW,
+    Incident,
+    Search,
+    revoke,
+    session_leaks,
+    status,
+)
+from tests.support.scan.scans import leak
+from tests.support.scan.scenario import CHECK
+
+COMMANDS = {
+    "show": SHOW,
+    "list": LIST,
+    "scan --max-hold": LIMITED,
+    "revoke": revoke(target=["/l/job"]),
+    "check": CHECK,
+}
+
+
+@pytest.fixture
+def incident(tmp_path):
+    """A leak whose holder a scan has found."""
+    incident = Incident(tmp_path)
+    incident.run(LOCAL, sources=[Search()])
+    return incident
+
+
+def holders(report):
+    return [line.text for line in holder_lines(report) if line.label == HOLDER]
+
+
+def has_exited(report):
+    return report.all_locks[0].holder_trace.has_client_exited
+
+
+class Viewer:
+    """A terminal that keeps the Holder lines of each interim report."""
+
+    def __init__(self):
+        self.shown = []
+
+    def update(self, progress):
+        pass
+
+    def show(self, report, _):
+        self.shown.append((report.ended_at, holders(report)))
+
+
+@pytest.mark.parametrize("after_s", [0.5, 25.0], ids=["at once", "overdue"])
+@pytest.mark.parametrize("name", COMMANDS)
+def test_exit_is_reported_at_once_with_the_time_that_the_lease_has_left(incident, name, after_s):
+    incident.kill_here()
+    incident.is_running = True
+    incident.lock()  # the restarted process waits
+    report = incident.run(COMMANDS[name], after_s)
+
+    assert (has_exited(report), report.reused) == (True, None)
+    assert status(report) not in {"suspect", "leaked", "unknown"}
+    assert report.watched_s < AT_ONCE_S
+    (line,) = holders(report)
+    assert line.startswith("orders (pid 4711) has exited. The lease expires in ")
+    left_s = int(line.split()[-1].removesuffix("s.").replace("1m", "60"))
+    incident.clock.advance(left_s - 2.5)
+    assert incident.lease_id in incident.cluster.lease_ids
+    incident.clock.advance(3.0)
+    assert incident.lease_id not in incident.cluster.lease_ids
+
+
+def test_search_after_the_exit_adds_no_guess(incident):
+    incident.kill_here()
+    report = incident.run(SHOW, sources=[Search(finds=lambda: False)])
+
+    assert ["has exited" in line for line in holders(report)] == [True]
+
+
+def test_exit_is_found_hours_after_the_holder_was(tmp_path, history_place):
+    incident = Incident(tmp_path)
+    incident.history = history_place
+    incident.run(LOCAL, sources=[Search()])
+    incident.clock.advance(3 * 3600.0)
+    incident.kill_here()
+    first, second = incident.run(SHOW), incident.run(SHOW)
+
+    assert has_exited(first)
+    assert first.watched_s < AT_ONCE_S
+    seen = first.seen_holders[incident.lease_id]
+    assert second.seen_holders[incident.lease_id].exited_at == pytest.approx(
+        seen.exited_at, abs=1e-3
+    )
+
+
+def test_holder_that_cannot_be_checked_was_only_last_seen(incident):
+    incident.kill()
+    report = incident.run(SHOW, sources=[Search(finds=lambda: False)])
+
+    assert not has_exited(report)
+    assert ["last seen at" in line for line in holders(report)] == [True]
+    assert describe_keepalive(report.all_locks[0], report).startswith("its lease was kept alive")
+
+
+def test_keepalive_that_the_run_saw_is_in_the_present_tense(incident):
+    report = incident.run(SCAN)
+
+    assert describe_keepalive(report.all_locks[0], report) == "its lease is being kept alive"
+
+
+@pytest.mark.parametrize("name", COMMANDS)
+def test_keepalive_after_the_exit_withdraws_it(incident, name):
+    incident.exited.add(4711)  # another process has taken the lease over
+    incident.run(COMMANDS[name])
+    report = incident.run(COMMANDS[name], 25.0)
+
+    assert (has_exited(report), report.seen_holders) == (False, {})
+    assert status(report) in {"suspect", "leaked"}
+
+
+def test_new_etcd_leader_does_not_withdraw_the_exit(incident):
+    incident.kill_here()
+    incident.run(SHOW)
+    incident.clock.advance(10.0)
+    incident.cluster.change_leader()
+
+    assert has_exited(incident.run(SHOW))
+
+
+def test_process_that_took_the_lease_over_replaces_the_one_that_exited(incident):
+    incident.exited.add(4711)
+    found, later = incident.run(SHOW, 0.5, sources=[Search(pid=5000)]), incident.run(SHOW, 0.5)
+
+    assert (status(found), status(later)) == ("suspect", "suspect")
+    assert ["pid 5000" in line for line in holders(found) + holders(later)] == [True, True]
+
+
+def test_process_that_an_earlier_version_stored_since_is_not_checked(incident):
+    incident.run(SHOW)
+    with closing(sqlite3.connect(incident.history)) as database, database:
+        database.execute("UPDATE hold_process SET process = 'other', last_run_id = 2")
+    incident.exited.add(4711)
+
+    assert not has_exited(incident.run(SHOW))
+
+
+def release(incident):
+    incident.cluster.delete(LOCK + b"/%x" % incident.lease_id)
+
+
+ENDINGS = {
+    "expired": Incident.kill,
+    "exited and expired": Incident.kill_here,
+    "released": release,
+    "locked again": lambda it: (
+        release(it),
+        it.cluster.put(LOCK + b"/%x" % it.lease_id, lease_id=it.lease_id),
+    ),
+    "next holder": lambda it: (leak(it.cluster, LOCK), it.cluster.revoke(it.lease_id)),
+}
+
+
+@pytest.mark.parametrize("name", ENDINGS)
+def test_holder_is_dropped_when_its_hold_ends_during_the_run(incident, name):
+    incident.later(4.0, lambda: ENDINGS[name](incident))
+    report = incident.run(replace(SCAN, window_s=90.0))
+
+    assert (holders(report), report.seen_holders) == ([], {})
+
+
+def test_holder_that_is_killed_during_the_scan_leaves_the_live_screen(tmp_path):
+    incident, viewer = Incident(tmp_path), Viewer()
+    killed_at = incident.cluster.now + 13.0
+    incident.cluster.at(killed_at, incident.kill_here)
+    search = Search(finds=lambda: incident.is_running)
+    report = incident.run(replace(LOCAL, window_s=30.0), sources=[search], progress=viewer)
+
+    before = [lines for at, lines in viewer.shown if at < killed_at]
+    after = [lines for at, lines in viewer.shown if at > killed_at] + [holders(report)]
+    assert "holds the lock" in before[-1][0]
+    assert {tuple("has exited" in line for line in lines) for lines in after} == {(True,)}
+
+
+def test_sessions_of_a_process_that_exited_are_no_leak(tmp_path):
+    incident = Incident(tmp_path)
+    incident.leak_per_request()
+    assert session_leaks(incident.run(LOCAL, sources=[Search()]))
+    incident.kill_here()
+    report = incident.run(LIMITED, 1.0)
+
+    assert session_leaks(report) == []
