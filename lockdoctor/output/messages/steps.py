@@ -286,7 +286,7 @@ def _close_sessions(finding: Finding, _: Report) -> Step | None:
         return None
     text = "close every session, then restart the process. Its leases expire."
     if finding.verdict.confidence is Confidence.POSSIBLE:
-        text += " For a pool, raise pile_up in lockdoctor.toml."
+        text += " For a pool, raise pile_up at the top of lockdoctor.toml."
     return Step("Fix", text=text)
 
 

@@ -168,3 +168,13 @@ def test_each_forced_command_names_one_lock():
     lines = RevokeSuggestions().include_left_alone(locks)
 
     assert [line.count("--lock-key") for line in lines] == [1, 1]
+
+
+@pytest.mark.parametrize(("table_s", "lost_s"), [(6 * 3600.0, 6 * 3600.0), (1.0, None)])
+def test_plan_names_a_longer_limit_that_lost(table_s, lost_s):
+    table = Rule(prefix=JOB, scope=Scope.PREFIX, limits={"max_hold_s": table_s})
+
+    plan, _ = revoke(table, JOB.decode(), "--max-hold", "5s", "--yes")
+
+    ((hold,),) = (target.approved_holds for target in plan.targets)
+    assert (hold.limit_source and hold.limit_source.overridden_s) == lost_s
