@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import heapq
-import math
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
@@ -11,7 +10,7 @@ from typing import NamedTuple, TypeAlias
 
 from lockdoctor.analysis.findings import LockReport
 from lockdoctor.analysis.report import Report
-from lockdoctor.formatting import JSON_HINT, and_more, count, duration
+from lockdoctor.formatting import JSON_HINT, and_more, count
 from lockdoctor.locks.locks import Kind, Lock
 from lockdoctor.output.html_builder import (
     Markup,
@@ -21,7 +20,7 @@ from lockdoctor.output.html_builder import (
     join_markup,
     tag,
 )
-from lockdoctor.output.html_status import is_young_suspect, warning_text
+from lockdoctor.output.html_status import is_young_suspect, recurrence_text, warning_text
 from lockdoctor.output.rows import EMPTY_CELL, LockRow, family_row, lock_row, split_by_family
 from lockdoctor.output.status import Tone, lock_status, lock_tone
 
@@ -152,7 +151,7 @@ class _Table(NamedTuple):
     def _lock_cells(self, lock: LockReport) -> Sequence[str]:
         row = lock_row(lock, self.report.sampled_since, self.report.openers)
         status = badge(f"{row.status} (accepted)" if row.is_accepted else row.status, row.tone)
-        return self._cells(self.title(lock.lock), join_markup((status, warns_in(lock))), row, lock)
+        return self._cells(self.title(lock.lock), join_markup((status, _remark(lock))), row, lock)
 
     def _family_cells(self, family: _Family) -> Sequence[str]:
         statuses: Counter[tuple[str, Tone]] = Counter()
@@ -164,16 +163,16 @@ class _Table(NamedTuple):
         )
         oldest = max((group for group, _ in family.parts), key=lambda group: group.held_s)
         row = family_row(family.pattern, family.parts)
-        status = join_markup((*badges, warns_in(oldest)))
+        status = join_markup((*badges, _remark(oldest)))
         return self._cells(collapsed_section(row.name), status, row, oldest)
 
     def _cells(self, name: str, status: str, row: LockRow, lock: LockReport) -> Sequence[str]:
-        usual_s = lock.record.usual.at_most_s if lock.record and lock.record.usual else 0.0
+        usual = lock.record.usual if lock.record else None
         return (
             name,
             status,
             row.held_text,
-            duration(math.ceil(usual_s)) if usual_s else EMPTY_CELL,
+            usual.text if usual else EMPTY_CELL,
             row.waiters_text,
             f"{row.releases:,}",
             row.lease_text,
@@ -181,6 +180,12 @@ class _Table(NamedTuple):
             row.kind.value if self.has_kinds else EMPTY_CELL,
             row.holder or EMPTY_CELL,
         )
+
+
+def _remark(lock: LockReport) -> Markup | None:
+    """Say how often a lock's finding has recurred, or else when a young suspect will warn."""
+    text = recurrence_text(lock)
+    return tag("small", text) if text else warns_in(lock)
 
 
 def warns_in(lock: LockReport) -> Markup | None:

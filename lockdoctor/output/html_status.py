@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 
 from lockdoctor.analysis.findings import Finding, LockReport, count_covered_locks
 from lockdoctor.analysis.report import Report
-from lockdoctor.evidence.holds import WarnsAfter
+from lockdoctor.evidence.holds import ReportedBefore, WarnsAfter
 from lockdoctor.formatting import BRIEF_WIDTH, MINUTES_FROM_S, count, duration, lock_title
 from lockdoctor.model.verdict import Severity, VerdictKind
 from lockdoctor.output.html_builder import Markup, badge, join_markup, tag
@@ -112,6 +112,13 @@ def warning_text(lock: LockReport) -> str:
     return f"warns in {duration(max(1, round(left_s / step_s)) * step_s)}"
 
 
+def recurrence_text(lock: LockReport) -> str:
+    """Return "4th time in 7d" for a finding that has recurred, or else ""."""
+    findings = [verdict for verdict in lock.verdicts if verdict.is_finding]
+    before = first_evidence(findings, ReportedBefore)
+    return before.clause() if before else ""
+
+
 def _problems(report: Report) -> Iterator[str]:
     """Yield etcd's alarms, then each lock's worst finding and the findings that name no lock."""
     yield from map(alarm_text, report.cluster.alarms or ())
@@ -137,4 +144,6 @@ def _name_finding(finding: Finding) -> Markup:
     status = tag("span", finding_status(finding), class_=verdict_tone(finding.verdict).value)
     if finding.lock is None:
         return status
-    return join_markup((tag("code", lock_title(finding.lock.lock, BRIEF_WIDTH)), " ", status))
+    again = recurrence_text(finding.lock)
+    name = tag("code", lock_title(finding.lock.lock, BRIEF_WIDTH))
+    return join_markup((name, " ", status, tag("small", f" ({again})") if again else None))

@@ -6,6 +6,7 @@ import os
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import replace
+from functools import partial
 
 import msgspec
 
@@ -17,7 +18,6 @@ from lockdoctor.history.reader import open_reader
 from lockdoctor.history_location import HistoryLocation
 from lockdoctor.interfaces import StopRequest
 from lockdoctor.model.fleet import FleetCluster
-from lockdoctor.model.history_rows import Stored
 from lockdoctor.runtime.clock import SystemClock
 from lockdoctor.scan.bootstrap import RunDependencies, format_addresses, resolve_connection_settings
 from lockdoctor.scan.request import ScanMode, ScanRequest
@@ -25,6 +25,7 @@ from lockdoctor.scan.runner import build_scan_dependencies, build_scan_request
 from lockdoctor.scan.stream import stream_live_states
 from lockdoctor.serve.monitors import ClusterSource, ViewerTracker
 from lockdoctor.serve.options import ServeFlags
+from lockdoctor.serve.previous_holds import LockHistory, read_lock_history
 from lockdoctor.serve.reload import ServerSetup
 from lockdoctor.serve.web_config import (
     WebConfig,
@@ -85,14 +86,11 @@ def _build_source(
     def start_scan(stop: StopRequest) -> AsyncIterator[LiveState]:
         return stream_live_states(settings, request, dependencies, clock, stop)
 
-    def load_prior_runs(lock: bytes) -> Stored | None:
-        return _load_lock_history(lock, dependencies.history, clock)
-
     return flags.cluster or format_addresses(settings), ClusterSource(
         settings=_comparison_key(settings, request, dependencies),
         live_states=start_scan,
         viewers=audience,
-        load_prior_runs=load_prior_runs,
+        load_lock_history=partial(_load_lock_history, dependencies.history, clock),
         load_fleet=_make_fleet_reader(dependencies.history, clock),
     )
 
@@ -105,16 +103,16 @@ def _comparison_key(
 
 
 def _load_lock_history(
-    lock: bytes, history: HistoryLocation | None, clock: SystemClock
-) -> Stored | None:
-    """Read what the history has recorded about a lock; None if it is disabled or unreadable."""
+    history: HistoryLocation | None, clock: SystemClock, cluster_id: int, lock: bytes
+) -> LockHistory:
+    """Read what the history has recorded about a lock; nothing if it is disabled or unreadable."""
     if history is None:
-        return None
+        return LockHistory()
     try:
         with open_reader(history, clock.read_anchor(), wait_s=HISTORY_BUSY_TIMEOUT_S) as reader:
-            return reader.find_records(lock)
+            return read_lock_history(reader, cluster_id, lock)
     except HistoryError:
-        return None
+        return LockHistory()
 
 
 def _make_fleet_reader(

@@ -14,9 +14,9 @@ from lockdoctor.analysis.live_events import LiveState, LockEvent, ScanHealth
 from lockdoctor.analysis.report import Report
 from lockdoctor.interfaces import StopRequest
 from lockdoctor.model.fleet import FleetCluster
-from lockdoctor.model.history_rows import Stored
 from lockdoctor.runtime.clock import SystemClock
 from lockdoctor.serve.monitors import ClusterSource, ViewerTracker
+from lockdoctor.serve.previous_holds import LockHistory
 from lockdoctor.serve.public_url import parse_public_url
 from lockdoctor.serve.reload import Reloader, ServerSetup
 from lockdoctor.serve.server import listen, serve
@@ -54,7 +54,7 @@ class RunningSite:
         }
         self._stop = StopRequest()
         self.audience = ViewerTracker()
-        self.stored: Stored | None = None
+        self.history = LockHistory()
         """What the history returns for every lock."""
         self.stored_fleet: Sequence[FleetCluster] | None = None
         """The clusters stored in the history."""
@@ -144,6 +144,6 @@ class RunningSite:
             settings=None,
             live_states=publish_states,
             viewers=self.audience,
-            load_prior_runs=lambda _: self.stored,
+            load_lock_history=lambda *_: self.history,
             load_fleet=lambda: self.stored_fleet,
         )

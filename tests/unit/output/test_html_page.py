@@ -148,7 +148,7 @@ def test_healthy_cluster_with_a_young_suspect_has_no_alarm_color_or_chart(width,
     assert browser.js("document.querySelector('.health strong').innerText") == "OK"
     assert browser.js("document.querySelectorAll('.warning, .critical, svg.chart').length") == 0
     assert browser.js("document.querySelector('td.state small').innerText") == "warns in 52m"
-    assert browser.js("document.querySelector('td.usual:not(.none)').innerText") == "24s"
+    assert browser.js("document.querySelector('td.usual:not(.none)').innerText") == "12s"
     assert browser.js("document.documentElement.scrollWidth - innerWidth") <= 0
 
 

@@ -12,7 +12,8 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.check.health import Health
-from lockdoctor.model.history_rows import Stored
+from lockdoctor.locks.locks import Hold
+from lockdoctor.serve.previous_holds import LockHistory
 from lockdoctor.serve.render import NO_HISTORY
 from tests.support.browser import Browser
 from tests.support.factories.live_states import an_event
@@ -38,7 +39,7 @@ def wait_until(condition: Callable[[], bool]) -> None:
 
 def test_pages_are_complete_without_javascript(site: RunningSite) -> None:
     assert site.get("/").status == 200
-    site.stored = Stored(holds=(a_stored_hold(cluster_id=everything().cluster.cluster_id),))
+    site.history = LockHistory(seen=[a_stored_hold(hold=Hold(ORDERS + b"/1", 1))])
     site.show(everything(), an_event(lock=ORDERS))
 
     page = unescape(site.get("/").text)
@@ -49,7 +50,7 @@ def test_pages_are_complete_without_javascript(site: RunningSite) -> None:
     lock_page = site.get(f"/{link}").text
     assert site.get(f"/locks/{quote(ORDERS, safe='')}").text == lock_page  # the old URL form
     assert 'class="chart"' in lock_page
-    assert "Holds in the history" in lock_page
+    assert "Previous holds" in lock_page
     assert lock_page.count("<time>") == 1
 
 

@@ -1,0 +1,93 @@
+"""The previous holds of one lock, for its page: how long each lasted, and how it ended."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from typing import NamedTuple
+
+from lockdoctor.evidence.holds import UsualLength
+from lockdoctor.formatting import format_timestamp, lower_bound, zone_label
+from lockdoctor.history.reader import HistoryReader
+from lockdoctor.history.render import format_hold_duration
+from lockdoctor.locks.leases import hex_id
+from lockdoctor.locks.locks import Hold
+from lockdoctor.model.history_rows import StoredHold
+from lockdoctor.model.hold_lengths import PastHold
+from lockdoctor.output.html_builder import Markup, badge, html_table, tag
+from lockdoctor.output.rows import EMPTY_CELL
+from lockdoctor.output.status import Tone
+
+MAX_HOLDS = 50
+"""How many holds a page shows. Reported ones are left out last."""
+
+
+class LockHistory(NamedTuple):
+    """
+    What the history has about one lock in one cluster.
+
+    Neither list is complete. The record is thinned out, and only a hold that lasts until a run
+    reads the keys is seen with its lease.
+    """
+
+    seen: Sequence[StoredHold] = ()
+    ended: Sequence[PastHold] = ()
+
+
+def read_lock_history(reader: HistoryReader, cluster_id: int, name: bytes) -> LockHistory:
+    """Read a lock's holds from the history."""
+    seen = [
+        hold
+        for hold in reader.find_records(name).holds
+        if hold.cluster_id == cluster_id and hold.held_first_answered_at is not None
+    ]
+    records = reader.hold_records(cluster_id).values()
+    return LockHistory(
+        seen, [past for record in records for past in record.holds if past.lock.name == name]
+    )
+
+
+class _Row(NamedTuple):
+    was_reported: bool
+    at: float
+    cells: tuple[str, ...]
+
+
+def holds_section(history: LockHistory, current: Collection[Hold]) -> Iterator[Markup]:
+    """Yield the table of a lock's holds that are not `current`, newest first, if there are any."""
+    rows = sorted(_build_rows(history, current), reverse=True)
+    if not rows:
+        return
+    yield tag("h2", "Previous holds")
+    yield html_table(
+        ("Ended", "Status", "Held", "Ending", "Lease"),
+        (row.cells for row in sorted(rows[:MAX_HOLDS], key=lambda row: -row.at)),
+        optional=("Status", "Ending", "Lease"),
+    )
+    remark = f"Times are in {zone_label()}. The history keeps a selection of the holds."
+    if rows[0].was_reported:
+        remark += " A restart that ends a leak can look like a release."
+    yield tag("p", tag("small", remark), class_="dim")
+
+
+def _build_rows(history: LockHistory, current: Collection[Hold]) -> Iterator[_Row]:
+    leases = {hold.hold: hex_id(hold.lease_id) for hold in history.seen if hold.lease_id}
+    for past in history.ended:
+        when = f"{'' if past.watch_revision else 'by '}{format_timestamp(past.ended_at)}"
+        status = badge("reported", Tone.WARNING) if past.was_reported else EMPTY_CELL
+        lease = leases.get(past.hold, EMPTY_CELL)
+        cells = (when, status, _format_length(past), past.ending.value, lease)
+        yield _Row(past.was_reported, past.ended_at, cells)
+    listed = {*current, *(past.hold for past in history.ended)}
+    for hold in history.seen:
+        if hold.hold not in listed:
+            when, lease = format_timestamp(hold.last_asked_at), leases.get(hold.hold, EMPTY_CELL)
+            cells = (f"after {when}", EMPTY_CELL, format_hold_duration(hold), EMPTY_CELL, lease)
+            yield _Row(was_reported=False, at=hold.last_asked_at, cells=cells)
+
+
+def _format_length(past: PastHold) -> str:
+    """Format a hold's length as precisely as it is known: 2.5s, 35m to 45m, or 2h+."""
+    least_s, greatest_s = past.length_bounds_s
+    if not past.is_measured:
+        return lower_bound(least_s)
+    return UsualLength(least_s, greatest_s).text
