@@ -18,6 +18,7 @@ from lockdoctor.evidence.cluster_changes import (
     LeaderEnded,
 )
 from lockdoctor.evidence.queue import Ending
+from lockdoctor.inference.hold_end import has_expired
 from lockdoctor.inference.queue_activity import KeyMove, Move, Queues, apply_event
 from lockdoctor.inference.renewals import RenewalTrace
 from lockdoctor.inference.watch_events import KeyDeleted, KeyPut, WatchEvent, WatchGap
@@ -80,6 +81,8 @@ class LockEvent(Struct, frozen=True, kw_only=True):
     lease_id: LeaseId = NO_LEASE
     held_s: float | None = None
     """For a hold that ended: how long it lasted, at least."""
+    has_expired: bool = False
+    """For a waiter that left: its lease expired, so it did not choose to."""
     waited_s: float | None = None
     """For a waiter that acquired the lock or gave up: how long it waited, at least."""
     change: ClusterChange | None = None
@@ -182,7 +185,13 @@ class LockEventTranslator:
             lock = build_released_lock(move.queue, self._policy)
             # Only locks and elections get events.
             if lock.kind in CONTENDED_KINDS:
-                yield _build_event(event, move, kind, lock.id, prior_runs.holds.get(move.key.hold))
+                built = _build_event(
+                    event, move, kind, lock.id, prior_runs.holds.get(move.key.hold)
+                )
+                if kind is EventKind.GAVE_UP:
+                    trace = traces.get(move.key.lease_id)
+                    built = replace(built, has_expired=has_expired(trace, event.seen_at))
+                yield built
 
     def _describe_end(
         self, move: KeyMove, traces: Mapping[LeaseId, RenewalTrace], prior_runs: PriorRuns

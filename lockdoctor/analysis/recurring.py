@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from lockdoctor.analysis.findings import LockReport
 from lockdoctor.analysis.report import Report
 from lockdoctor.evidence.holds import KeptOut, ReportedBefore, SeenInEarlierRuns, UsualLength
+from lockdoctor.evidence.renewals import NotRenewed
 from lockdoctor.locks.locks import Hold, LockId
 from lockdoctor.model.hold_lengths import HoldRecord, PastHold, family_of, order_by_end
 from lockdoctor.model.prior_runs import (
@@ -36,9 +37,11 @@ def identify_finding(verdict: Verdict, report: LockReport | None) -> FindingSeen
     # The finding may be about a key that is gone by now, so include the holds that ended.
     keys = (*report.lock.keys, *(ended.key for ended in report.activity.ended))
     subject, holder = verdict.key, report.lock.holder
-    # `KeptOut` evidence says that the holder blocks others, so identify the finding by the holder.
+    # This evidence says that the holder blocks others, so identify the finding by the holder.
     is_about_queue = verdict.kind is VerdictKind.EXPIRING_WAITERS
-    if holder and (is_about_queue or any(isinstance(fact, KeptOut) for fact in verdict.evidence)):
+    if holder and (
+        is_about_queue or any(isinstance(fact, KeptOut | NotRenewed) for fact in verdict.evidence)
+    ):
         subject = holder.key  # waiters come and go, but the finding stays the same
     holds = (key.hold for key in keys if key.key == subject)
     return FindingSeen(verdict.kind, verdict.lock, hold=next(holds, None))

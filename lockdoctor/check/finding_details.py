@@ -27,11 +27,11 @@ _SUMMARIZED_EVIDENCE = (Held, LimitSource, NoHandOver, Waiters, GaveUp, GaveUpEa
 def finding_lines(finding: Finding, report: Report) -> Iterator[str]:
     """Yield a finding with its severity, followed by its evidence and next steps, indented."""
     yield f"{finding.verdict.severity.name}: {finding_text(finding, report)}"
-    yield from (f"  {line}" for line in evidence_lines(finding))
+    yield from (f"  {line}" for line in evidence_lines(finding, report))
     yield from (f"  {line}" for line in step_texts(finding, report))
 
 
-def evidence_lines(finding: Finding) -> Iterator[str]:
+def evidence_lines(finding: Finding, report: Report) -> Iterator[str]:
     """Yield the affected lease, and the evidence that the finding's description does not state."""
     verdict = finding.verdict
     holder = finding.lock.lock.holder if finding.lock else None
@@ -46,7 +46,7 @@ def evidence_lines(finding: Finding) -> Iterator[str]:
     summarized = _SUMMARIZED_EVIDENCE if verdict.kind in _KINDS_WITH_OWN_DESCRIPTION else ()
     # The description of any other verdict quotes its first piece of evidence, so skip that.
     facts = verdict.evidence if summarized else verdict.evidence[1:]
-    context = set(finding_context(finding))
+    context = set(finding_context(finding, report))
     sentences = (fact.sentence() for fact in facts if not isinstance(fact, summarized))
     yield from (sentence for sentence in sentences if sentence not in context)
 

@@ -69,6 +69,11 @@ def decide_ending(facts: EndFacts) -> EndOfHold:
     return EndOfHold.RELEASED if is_brief or facts.no_lease_expired else EndOfHold.UNKNOWN
 
 
+def has_expired(trace: RenewalTrace | None, gone_at: float) -> bool:
+    """Return whether a lease's samples show that a key of it, even a waiter's, went by expiry."""
+    return trace is not None and _read_samples(trace, gone_at) is EndOfHold.EXPIRED
+
+
 def _read_samples(trace: RenewalTrace, gone_at: float) -> EndOfHold | None:
     """Return what a lease's samples show about the deletion of its key; None if nothing."""
     last, refresh = trace.last, trace.last_refresh

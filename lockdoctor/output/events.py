@@ -83,9 +83,10 @@ def _summarize_event(event: LockEvent, width: int) -> str:
     if event.kind in _CLUSTER_TEXTS:
         return _CLUSTER_TEXTS[event.kind]
     subject = display_name(event.lock.name if event.lock else event.key, width)
-    return f"{subject}: {_LOCK_TEXTS[event.kind]}"
+    return f"{subject}: {'waiter expired' if event.has_expired else _LOCK_TEXTS[event.kind]}"
 
 
 def _repeat_key(event: LockEvent) -> object:
     """Return a key that is equal for events that count as repeats of each other."""
-    return event.kind, event.lock, event.change.identity if event.change else None
+    change = event.change.identity if event.change else None
+    return event.kind, event.lock, event.has_expired, change

@@ -18,6 +18,7 @@ from lockdoctor.evidence import (
     groups,
     holds,
     keys,
+    leads,
     processes,
     queue,
     renewals,
@@ -27,9 +28,11 @@ from lockdoctor.evidence import (
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.model.verdict import VerdictKind
 
+_MODULES = (renewals, holds, queue, keys, shared_sessions, sessions, groups, processes, code, leads)
+
 EVIDENCE_TYPES = tuple(
     evidence_type
-    for module in (renewals, holds, queue, keys, shared_sessions, sessions, groups, processes, code)
+    for module in _MODULES
     for evidence_type in Evidence.__subclasses__()
     if evidence_type.__module__ == module.__name__
 )

@@ -6,7 +6,7 @@ import enum
 from typing import TYPE_CHECKING
 
 from lockdoctor.evidence.holds import KeptOut
-from lockdoctor.evidence.queue import GaveUp, GaveUpEarlier, HandedOver, Waiters
+from lockdoctor.evidence.queue import GaveUp, GaveUpEarlier, HandedOver, Waiters, WaitersExpired
 from lockdoctor.locks.locks import Kind
 from lockdoctor.model.verdict import Severity, Verdict, VerdictKind
 
@@ -27,7 +27,7 @@ _SHORT_WORDS = {
     VerdictKind.UNDETERMINED: UNKNOWN,
 }
 
-_BLOCKING_EVIDENCE = frozenset({Waiters, GaveUp, GaveUpEarlier, KeptOut})
+_BLOCKING_EVIDENCE = frozenset({Waiters, WaitersExpired, GaveUp, GaveUpEarlier, KeptOut})
 
 
 class Tone(enum.Enum):

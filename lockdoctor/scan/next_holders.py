@@ -28,12 +28,12 @@ def find_keys_near_deadline(
     prefixes: Sequence[PrefixReader], samples: Mapping[LeaseId, Sequence[Sample]], now: float
 ) -> Iterator[LockKey]:
     """
-    Return the keys of locks with a new holder whose leases could expire within a second.
+    Return the keys whose leases could expire soon, of locks with waiters or a new holder.
 
     Close deletes a key and its lease together, as an expiry does. Only a sample from before that
     shows that the lease had time left.
     """
-    locks = (lock for reader in prefixes for lock in reader.find_locks_with_new_holder(now))
+    locks = (lock for reader in prefixes for lock in reader.find_moving_queues(now))
     keys = (key for lock in locks if lock.kind in CONTENDED_KINDS for key in lock.keys)
     due = (
         key

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from lockdoctor.analysis import notes
 from lockdoctor.analysis.notes import KeysOutside
-from lockdoctor.evidence import code, keys, processes, queue, renewals
+from lockdoctor.evidence import code, keys, leads, processes, queue, renewals
 from lockdoctor.evidence import coverage as coverage_gaps
 from lockdoctor.evidence import holds as held
 from lockdoctor.evidence.coverage import Part
@@ -24,6 +24,9 @@ _MAP = "no world has Patroni or the prefix /: tests/unit/analysis/test_cluster_m
 NEVER: dict[Sentence, str] = {
     **dict.fromkeys((VerdictKind.NO_LEADER, NoLeader, Advice.ASK_CANDIDATES, KeysOutside), _MAP),
     processes.KeptAliveBy: _PROCESSES,
+    leads.CodeLead: _PROCESSES,
+    leads.CodeCallers: _PROCESSES,
+    leads.SharedSession: _PROCESSES,
     processes.KeptAliveFrom: _ADDRESSES,
     processes.WrittenFrom: _ADDRESSES,
     processes.OpenerEnded: _PROCESSES,
@@ -97,6 +100,7 @@ ASKS_ONLY: frozenset[Sentence] = frozenset(
         Advice.STATE_LIMIT,
         Advice.STATE_KIND,
         Advice.ASK_HOLDER,
+        Advice.WAIT_OR_REVOKE,
         Advice.FIND_SERVICE,
         Advice.FIND_ELECTIONS,
         Advice.STOP_OLD_HOLDER,

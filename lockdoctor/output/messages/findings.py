@@ -34,9 +34,10 @@ from lockdoctor.evidence.queue import (
     HolderWaits,
     OnlyWaits,
     WaitCycle,
+    WaitersExpired,
     WaitersNotRenewed,
 )
-from lockdoctor.evidence.renewals import LeaseEnded, NotRenewed, Renewed
+from lockdoctor.evidence.renewals import LeaseEnded, LongTtl, NotRenewed, Renewed
 from lockdoctor.evidence.sessions import SessionLeak
 from lockdoctor.formatting import (
     BRIEF_WIDTH,
@@ -59,6 +60,7 @@ from lockdoctor.model.verdict import (
     VerdictKind,
 )
 from lockdoctor.output import status
+from lockdoctor.output.messages.run_notes import describe_keepalive, is_keepalive_remembered
 from lockdoctor.output.messages.undetermined import REASON_TEXTS
 from lockdoctor.output.ttl_history import ttl_history
 
@@ -101,6 +103,7 @@ _CAVEAT_EVIDENCE = (
     HolderWaits,
     ForeignHolder,
     OtherLeaseNamed,
+    WaitersExpired,
     WaitersNotRenewed,
 )
 """Evidence that changes what the reader should do, so it is shown even without --details."""
@@ -148,8 +151,8 @@ def group_findings(findings: Sequence[Finding]) -> list[list[Finding]]:
 def finding_text(finding: Finding, report: Report, *, with_doubt: bool = True) -> str:
     """Describe a finding in one paragraph: its headline, followed by its context."""
     sentences = [
-        finding_headline(finding, report),
-        *finding_context(finding, with_doubt=with_doubt),
+        finding_headline(finding, report, is_hedged=with_doubt),
+        *finding_context(finding, report, with_doubt=with_doubt),
     ]
     leak = first_evidence([finding.verdict], SessionLeak)
     if leak and not leak.locks and not first_evidence([finding.verdict], ReplacedSessions):
@@ -159,18 +162,26 @@ def finding_text(finding: Finding, report: Report, *, with_doubt: bool = True) -
     return " ".join(sentences)
 
 
-def finding_headline(finding: Finding, report: Report) -> str:
-    """Say what is wrong in one sentence, naming the lock if the finding has one."""
+def finding_headline(finding: Finding, report: Report, *, is_hedged: bool = True) -> str:
+    """
+    Say what is wrong in one sentence, naming the lock if the finding has one.
+
+    Args:
+        is_hedged: A sentence follows that a suspect may be a long job or a leader.
+    """
     verdict, lock = finding
     if cycle := first_evidence([verdict], WaitCycle):  # a deadlock, which can span several locks
         return f"{_cycle_subject(cycle)} deadlocked: {_explain_cycle(cycle)}."
     if lock is None:
         return _group_headline(verdict)
     status_word, reason = finding_status(finding), explain_verdict(verdict, lock, report)
-    if status_word == status.SUSPECT and verdict.confidence is Confidence.POSSIBLE:
-        # The reason starts with "not been released" or "never released"; pick the verb that fits.
-        verb = "has" if _has_previous_holds(lock) else "was"
-        return f"{brief_title(lock)} {verb} {reason}."
+    if status_word == status.SUSPECT and verdict.confidence is Confidence.POSSIBLE and is_hedged:
+        released = "was never released"
+        if _has_previous_holds(lock):
+            released = f"has not been released for {lower_bound(lock.held_s)}"
+        return f"{brief_title(lock)} {released}, and {_describe_immortal_lease(lock, report)}."
+    if _leads_with_countdown(finding):
+        return f"{brief_title(lock)} is not kept alive: {_explain_expiring(verdict, lock)}."
     if verdict.kind in LOCK_LEAKS and verdict.confidence is Confidence.LIKELY:
         status_word = "likely leaked"
     # Some verdicts have their own wording, such as "has no leader".
@@ -178,7 +189,15 @@ def finding_headline(finding: Finding, report: Report) -> str:
     return f"{brief_title(lock)} {predicate}: {reason}."
 
 
-def finding_context(finding: Finding, *, with_doubt: bool = True) -> Iterator[str]:
+def _leads_with_countdown(finding: Finding) -> bool:
+    """Return whether a warning about the TTL is the only finding on a holder without keepalives."""
+    verdict, lock = finding
+    is_only = lock is not None and sum(other.is_finding for other in lock.verdicts) == 1
+    has_countdown = first_evidence([verdict], NotRenewed) is not None
+    return verdict.kind is VerdictKind.LONG_TTL and has_countdown and is_only
+
+
+def finding_context(finding: Finding, report: Report, *, with_doubt: bool = True) -> Iterator[str]:
     """
     Yield the sentences after a finding's headline: likely causes, impact and caveats.
 
@@ -194,12 +213,32 @@ def finding_context(finding: Finding, *, with_doubt: bool = True) -> Iterator[st
     # A deadlock needs no further context: its headline names the cause.
     if first_evidence([verdict], WaitCycle):
         return
+    if first_evidence([verdict], NotRenewed):
+        yield from _describe_unrenewed_hold(finding, lock)
+    else:
+        yield from _describe_impact(finding, lock, report, with_doubt=with_doubt)
+    # Caveats change what the reader should do, such as a foreign holder. `Blocks` is added only if
+    # other locks are stuck behind this one.
+    for fact in verdict.evidence:
+        if (
+            isinstance(fact, _CAVEAT_EVIDENCE)
+            or (isinstance(fact, Blocks) and fact.locks)
+            or (isinstance(fact, LimitSource) and fact.overridden)
+        ):
+            yield fact.sentence()
+
+
+def _describe_impact(
+    finding: Finding, lock: LockReport, report: Report, *, with_doubt: bool
+) -> Iterator[str]:
+    """Yield what a finding on a live holder could be, or else whom it blocks."""
+    verdict = finding.verdict
     # Unless the hold is far longer than the lock's history, it could be a long job or a leader.
     is_outlier = first_evidence([verdict], FarBeyondPast) is not None
     is_ambiguous = verdict.kind is VerdictKind.SUSPECTED_LEAK and not is_outlier
     # A holder that itself waits for another lock has a likelier cause, shown as a caveat below.
     if is_ambiguous and with_doubt and not first_evidence([verdict], HolderWaits):
-        yield from _describe_possible_causes(finding, lock)
+        yield from _describe_possible_causes(finding, lock, report)
     elif (
         not is_ambiguous
         and verdict.kind is not VerdictKind.BLOCKED_QUEUE
@@ -215,15 +254,17 @@ def finding_context(finding: Finding, *, with_doubt: bool = True) -> Iterator[st
         and not has_own_proof(finding)
     ):
         yield "It may be a leader: no regular releases were seen."
-    # Caveats change what the reader should do, such as a foreign holder. `Blocks` is added only if
-    # other locks are stuck behind this one.
-    for fact in verdict.evidence:
-        if (
-            isinstance(fact, _CAVEAT_EVIDENCE)
-            or (isinstance(fact, Blocks) and fact.locks)
-            or (isinstance(fact, LimitSource) and fact.overridden)
-        ):
-            yield fact.sentence()
+
+
+def _describe_unrenewed_hold(finding: Finding, lock: LockReport) -> Iterator[str]:
+    """Yield the context of a finding on a holder that is not kept alive: who it blocks, and why."""
+    verdict = finding.verdict
+    if lock.is_blocking and (
+        verdict.kind is not VerdictKind.LONG_TTL or _leads_with_countdown(finding)
+    ):
+        yield _as_sentence(_explain_blocking(lock))
+    if _leads_with_countdown(finding) and (long_ttl := first_evidence([verdict], LongTtl)):
+        yield _as_sentence(long_ttl.clause())
 
 
 def _session_leak_context(leak: SessionLeak, verdict: Verdict) -> str:
@@ -247,7 +288,7 @@ def has_own_proof(finding: Finding) -> bool:
     return bool((lock and lock.leaks_sessions) or (code and code.ends_doubt))
 
 
-def _describe_possible_causes(finding: Finding, lock: LockReport) -> Iterator[str]:
+def _describe_possible_causes(finding: Finding, lock: LockReport, report: Report) -> Iterator[str]:
     """Say what a suspected leak could be: an orphaned lease, a long job or a leader."""
     # The headline of a suspect says that its lease is kept alive; that of a blocking lock does not.
     is_blocking = finding_status(finding) == status.BLOCKING
@@ -256,10 +297,10 @@ def _describe_possible_causes(finding: Finding, lock: LockReport) -> Iterator[st
         yield f"It may be within its limit of {duration(lock.max_hold_s)} for up to {left} more."
     elif has_own_proof(finding):
         if is_blocking:
-            yield "Its lease is being kept alive, so it will not expire."
+            yield _as_sentence(_describe_immortal_lease(lock, report, with_resets=False))
     elif is_blocking:
         others = "a long job or a leader" if lock.may_be_leader else "or a long job"
-        yield f"Its lease is being kept alive: an orphaned lease, {others}."
+        yield _as_sentence(f"{describe_keepalive(lock, report)}: an orphaned lease, {others}")
     else:
         others = "a long job or a leader" if lock.may_be_leader else "a long job"
         yield f"This is an orphaned lease, unless the holder is {others}."
@@ -280,12 +321,20 @@ def explain_verdict(verdict: Verdict, lock: LockReport, report: Report) -> str:
             )
         case VerdictKind.SUSPECTED_LEAK:
             return _explain_suspect(verdict, lock, report)
-        case VerdictKind.BLOCKED_QUEUE:
-            return _explain_blocking(lock)
         case VerdictKind.HEALTHY:
             return explain_healthy(verdict, lock, report)
-        case VerdictKind.EXPIRING:
-            return _explain_expiring(verdict)
+        case VerdictKind.BLOCKED_QUEUE if not first_evidence([verdict], NotRenewed):
+            return _explain_blocking(lock)
+        case VerdictKind.EXPIRING | VerdictKind.BLOCKED_QUEUE:
+            return _explain_expiring(verdict, lock)
+    return _explain_other(verdict)
+
+
+def _explain_other(verdict: Verdict) -> str:
+    """Return the clause for a verdict that its own evidence explains."""
+    # "If the holder crashes" would be an odd thing to say of one that has stopped renewing.
+    if first_evidence([verdict], NotRenewed) and (long_ttl := first_evidence([verdict], LongTtl)):
+        return long_ttl.clause()
     if verdict.undetermined_reason is not None:
         return REASON_TEXTS[verdict.undetermined_reason]
     if vacancy := first_evidence([verdict], NoLeader):
@@ -308,10 +357,14 @@ def _explain_suspect(verdict: Verdict, lock: LockReport, report: Report) -> str:
         return f"held for {lower_bound(lock.held_s)}, after {holds} of {longest} at most"
     if status.verdict_status(verdict) == status.BLOCKING:
         return _explain_blocking(lock)
-    released = "never released"
-    if _has_previous_holds(lock):
-        released = f"not been released for {lower_bound(lock.held_s)}"
-    return f"{released}, and {_describe_keepalives(lock, report)}, so it will not expire"
+    lease = _describe_immortal_lease(lock, report)
+    return f"no release seen for {lower_bound(lock.held_s)}, and {lease}"
+
+
+def _describe_immortal_lease(lock: LockReport, report: Report, *, with_resets: bool = True) -> str:
+    """Say that the lease is kept alive. Only a keepalive that this run saw predicts anything."""
+    text = _describe_keepalives(lock, report) if with_resets else describe_keepalive(lock, report)
+    return text if is_keepalive_remembered(lock, report) else f"{text}, so it will not expire"
 
 
 def _has_previous_holds(lock: LockReport) -> bool:
@@ -325,7 +378,7 @@ def _has_previous_holds(lock: LockReport) -> bool:
 def _describe_keepalives(lock: LockReport, report: Report) -> str:
     """Say that the holder's lease is kept alive, with the TTL resets that this run sampled."""
     history = ttl_history(lock.holder_trace, report.sampled_since)
-    text = "its lease is being kept alive"
+    text = describe_keepalive(lock, report)
     if history is None or not history.resets:
         return text
     how_often = times(history.resets)
@@ -359,6 +412,8 @@ def _explain_blocking(lock: LockReport) -> str:
         return f"{who} gave up{none_acquired} in {duration(activity.watched_s)}"
     if gave_up := lock.gave_up_count:  # before this run, so there is no time span to report
         return f"at least {count(gave_up, 'waiter')} gave up behind its holder"
+    if activity.expired_waiters and not waiter_count:
+        return f"{count(activity.expired_waiters, 'waiter')} never acquired it"
     waited_s = max(lock.waited_s, default=0.0)  # the longest wait among the current waiters
     waited = f" for {lower_bound(waited_s)}" if waited_s >= 1 else ""
     verb = "has" if waiter_count == 1 else "have"
@@ -384,7 +439,12 @@ def explain_healthy(verdict: Verdict, lock: LockReport, report: Report) -> str:
         return "no longer held, although no release was seen"
     if lock.lock.kind in {Kind.ELECTION, Kind.REGISTRATION}:
         is_renewed = first_evidence([verdict], Renewed) is not None
-        reason = "its lease is kept alive" if is_renewed else "its key was written recently"
+        reason = "its client is alive: it has just written its key"
+        if is_renewed:
+            is_remembered = is_keepalive_remembered(lock, report)
+            reason = (
+                describe_keepalive(lock, report) if is_remembered else "its lease is kept alive"
+            )
         if lock.lock.kind is Kind.REGISTRATION:
             return reason
         # The hint suggests a progress check, because a live lease does not show that a leader
@@ -402,17 +462,17 @@ def explain_healthy(verdict: Verdict, lock: LockReport, report: Report) -> str:
 PROGRESS_HINT = "To check that a leader is also working, set `progress` in lockdoctor.toml."
 
 
-def _explain_expiring(verdict: Verdict) -> str:
+def _explain_expiring(verdict: Verdict, lock: LockReport | None = None) -> str:
     """Say when a lease without keepalives will expire, or that it has already ended."""
     countdown = first_evidence([verdict], NotRenewed)
     if first_evidence([verdict], LeaseEnded):
         return "its lease has ended"
     if countdown is None:  # no keepalive is expected, as in a quarantine
         return _as_clause(verdict.evidence[0].sentence())
-    return (
-        f"no keepalive for {lower_bound(countdown.unrenewed_for_s)}, so its lease expires within"
-        f" {at_most(countdown.remaining_s)}"
-    )
+    cause = f"no keepalive for {lower_bound(countdown.unrenewed_for_s)}"
+    if lock and lock.holder_trace and lock.holder_trace.has_client_exited:
+        cause = "its process has exited"
+    return f"{cause}, so its lease expires within {at_most(countdown.remaining_s)}"
 
 
 def explain_session(session: SessionReport) -> str:
@@ -474,6 +534,10 @@ def _as_clause(sentence: str) -> str:
     """Turn a sentence into a clause that can follow a colon."""
     # Lowercase the first word only if it is an ordinary one, so that "TTL" stays as it is.
     return re.sub(r"^[A-Z](?=[a-z']* )", lambda match: match[0].lower(), sentence).removesuffix(".")
+
+
+def _as_sentence(clause: str) -> str:
+    return f"{clause[0].upper()}{clause[1:]}."
 
 
 def brief_title(lock: LockReport) -> str:

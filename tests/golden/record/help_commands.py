@@ -90,7 +90,6 @@ REFUSED = {
         "scan",
         "scan /my-lock/ --max-hold 300",
         "scan /my-lock/ --kind nope",
-        "scan /my-lock/ --source .",
         "check",
         "check /my-lock/ -w nope=5",
         "check --treat /my-lock/",

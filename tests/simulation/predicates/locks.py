@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import math
 from math import inf
 
 from lockdoctor.analysis import notes
 from lockdoctor.analysis.findings import CachedLocks
 from lockdoctor.evidence import holds as held
-from lockdoctor.evidence import keys, queue
+from lockdoctor.evidence import keys, queue, shared_sessions
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import Kind
 from lockdoctor.model.verdict import VerdictKind
@@ -154,7 +155,7 @@ def _hold_expired(claim: Claim) -> bool | None:
 
 def _expired_as_reported(claim: Claim, life: KeyLife) -> bool:
     evidence, lease = claim.said, claim.truth.leases.get(life.leases[-1][1])
-    if lease is None or lease.ttl_s != evidence.granted_s:
+    if lease is None or lease.ttl_s != evidence.granted_s or lease.id != evidence.lease:
         return False
     ran_out = lease.end is End.RAN_OUT and lease.ended_at <= claim.run.ended_at
     if life.end is not End.RAN_OUT and (
@@ -164,11 +165,11 @@ def _expired_as_reported(claim: Claim, life: KeyLife) -> bool:
     assert claim.lock is not None
     trace = claim.lock.traces.get(LeaseId(lease.id))
     if trace is None:  # a continuous scan has already dropped its samples
-        return life.end is End.RAN_OUT and bool(lease.renewals)
+        return life.end is End.RAN_OUT
     last = trace.last
     read_at = claim.run.true(last.answered_at) if last else 0.0
     renewed = [at for at in lease.renewals if at <= read_at]
-    return bool(renewed) and read_at - renewed[-1] >= evidence.unrenewed_for_s - NEAR_S
+    return read_at - max(renewed, default=-math.inf) >= evidence.unrenewed_for_s - NEAR_S
 
 
 @holds(queue.LossSeenBefore)
@@ -232,6 +233,27 @@ def _only_waits(claim: Claim) -> bool | None:
 @holds(queue.GaveUp)
 def _gave_up(claim: Claim) -> bool | None:
     return len(_departed_waiters(claim, claim.said.watched_s)) >= claim.said.attempts
+
+
+@holds(queue.WaitersExpired)
+def _waiters_expired(claim: Claim) -> bool | None:
+    """Check that this many waiters ran out, or left just when their sampled TTL did."""
+    return claim.said.waiters <= sum(
+        life.end is End.RAN_OUT or _ended_at_sampled_deadline(claim, life)
+        for life in claim.truth.lives
+        if life.queue == claim.name and life.held_from > life.ended_at
+    )
+
+
+@holds(shared_sessions.LeaseReused)
+def _lease_reused(claim: Claim) -> bool | None:
+    """Check that the named key was on the holder's lease, as another hold."""
+    holder = next(iter(claim.queue), None)
+    return holder is not None and any(
+        life is not holder and life.key == claim.said.key
+        for life in claim.truth.lives
+        if any(lease_id == holder.lease_at(claim.at) for _, lease_id in life.leases)
+    )
 
 
 def _departed_waiters(claim: Claim, within_s: float) -> list[KeyLife]:

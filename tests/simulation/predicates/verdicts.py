@@ -15,7 +15,8 @@ from lockdoctor.evidence.cluster_changes import (
 )
 from lockdoctor.evidence.coverage import Part
 from lockdoctor.evidence.holds import KeptOut, MovesByExpiry
-from lockdoctor.evidence.queue import HandedOver
+from lockdoctor.evidence.queue import HandedOver, WaitersExpired
+from lockdoctor.evidence.renewals import NotRenewed
 from lockdoctor.model.hold_lengths import family_pattern
 from lockdoctor.model.verdict import Advice, Confidence, VerdictKind
 from tests.simulation.predicates.leases import ran_out
@@ -65,10 +66,10 @@ def _reset_by_elections(claim: Claim) -> bool | None:
 
 @holds(VerdictKind.LOST_LOCK)
 def _lost_lock(claim: Claim) -> bool | None:
-    """Check that a holder's lease expired after its client had been keeping it alive."""
+    """Check that a holder's lease expired."""
     since = claim.run.started_at - 3600.0 - claim.run.look.window_s
     return any(
-        life.end is End.RAN_OUT and claim.truth.leases[life.leases[-1][1]].renewals
+        life.end is End.RAN_OUT and life.held_from <= life.ended_at
         for life in claim.truth.lives
         if life.queue == claim.name and since <= life.ended_at <= claim.run.ended_at + NEAR_S
     )
@@ -76,7 +77,9 @@ def _lost_lock(claim: Claim) -> bool | None:
 
 @holds(VerdictKind.EXPIRING_WAITERS)
 def _expiring_waiters(claim: Claim) -> bool | None:
-    """Check that some waiter is not renewed again."""
+    """Check that some waiter is not renewed again, or has expired."""
+    if any(isinstance(evidence, WaitersExpired) for evidence in claim.verdict.evidence):
+        return True  # that evidence is checked on its own
     leases = (claim.truth.leases.get(life.lease_at(claim.at)) for life in claim.queue[1:])
     return any(lease and not lease.renewed_between(claim.at, math.inf) for lease in leases)
 
@@ -129,7 +132,10 @@ def _ghost_lease(claim: Claim) -> bool | None:
 def _blocked_queue(claim: Claim) -> bool | None:
     """Check that a waiter exceeded the configured wait, unless other evidence is the cause."""
     assert claim.verdict is not None
-    if any(isinstance(evidence, KeptOut | MovesByExpiry) for evidence in claim.verdict.evidence):
+    if any(
+        isinstance(evidence, KeptOut | MovesByExpiry | NotRenewed)
+        for evidence in claim.verdict.evidence
+    ):
         return bool(claim.queue)
     wait_s = claim.stated.max_wait_s
     return wait_s is not None and any(

@@ -67,6 +67,7 @@ from lockdoctor.evidence.queue import (
     SimilarReleased,
     WaitCycle,
     Waiters,
+    WaitersExpired,
     WaitersNotRenewed,
 )
 from lockdoctor.evidence.renewals import (
@@ -87,6 +88,7 @@ from lockdoctor.evidence.renewals import (
     Unobservable,
 )
 from lockdoctor.evidence.sessions import SessionLeak
+from lockdoctor.evidence.shared_sessions import LeaseReused
 from lockdoctor.locks.leases import LeaseId
 from tests.support.factories.processes import PROCESS_EVIDENCE
 from tests.support.factories.reports import (
@@ -130,8 +132,13 @@ EVIDENCE: tuple[Evidence, ...] = (
     NoHandOver(45.2),
     HandedOver(2, 45.2),
     *map(HoldEnded, EndOfHold),
-    HoldExpired(NOON, 12.1, 15, is_certain=False),
-    HoldExpired(NOON, 14.9, 15, is_certain=True),
+    HoldExpired(NOON, 12.1, 15, is_certain=False, lease=LeaseId(0x694D), blocked_s=12.0),
+    HoldExpired(NOON, 14.9, 15, is_certain=True, lease=LeaseId(0x694D)),
+    WaitersExpired(1),
+    WaitersExpired(2),
+    FreedBefore(NOON, is_same_session=True),
+    LeaseReused(b"/l/other/694d", is_same_key=False),
+    LeaseReused(b"/l/q/694d", is_same_key=True),
     LossSeenBefore(NOON - 600.0, 600.0),
     Waiters(4, 45.2),
     Waiters(1, 45.2),

@@ -361,6 +361,7 @@ def test_lock_is_lost_if_its_renewed_lease_expired(
             unrenewed_for_s=lease_trace.unrenewed_for_s,
             granted_s=10,
             is_certain=left_s < 0,
+            lease=lease_trace.lease_id,
         ),
         describe_renewals(lease_trace),
         Waiters(1, longest_at_least_s=9.0),

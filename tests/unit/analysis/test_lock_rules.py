@@ -89,7 +89,7 @@ def test_renewal_evidence_has_count_duration_and_maximum_period() -> None:
 
 
 def test_leaked_lock_evidence_lists_age_renewals_and_queue() -> None:
-    activity = QueueActivity(watched_s=43.0, gave_up=2, gave_up_after_waiting=1)
+    activity = QueueActivity(watched_s=43.0, gave_up=2)
     age = HoldAge(at_least_s=43.0, at_most_s=50.0, claimed_s=44.0)
     limits = Thresholds(max_hold_s=43.0)
     context = a_lock_context(

@@ -62,20 +62,6 @@ def test_holder_that_stops_renewing_has_lost_its_lock(waiter: bool) -> None:  # 
     assert expired.unrenewed_for_s > 6.5
 
 
-def test_crash_before_scan_is_not_a_lost_lock() -> None:
-    """With no renewal seen, the client may have meant to hold the lock for one TTL."""
-
-    def crashed(cluster: FakeCluster) -> None:
-        cluster.stop_renewing(leak(cluster, ttl_s=15))
-        leak(cluster, ttl_s=15)
-        leak(cluster, b"/l/other", ttl_s=120)
-
-    report = scanned(crashed, SLOW)
-
-    assert lost(report) == []
-    assert orders(report)[0].kind is VerdictKind.SUSPECTED_LEAK  # an expiry is no release
-
-
 @pytest.mark.parametrize(
     ("end", "how"),
     [
@@ -91,7 +77,7 @@ def test_released_or_revoked_hold_is_not_a_lost_lock(
     def ended(cluster: FakeCluster) -> None:
         holder = leak(cluster, ttl_s=15)
         leak(cluster, ttl_s=15)
-        leak(cluster, b"/l/other", ttl_s=120)
+        leak(cluster, b"/l/other", ttl_s=60)
         cluster.at(START + 12.0, lambda: end(cluster, holder))
 
     report = scanned(ended, SLOW)

@@ -1,0 +1,99 @@
+"""A holder or a waiter that is not kept alive is reported as that, whatever comes after it."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import pytest
+
+from lockdoctor.evidence.queue import HoldExpired, WaitersExpired
+from lockdoctor.evidence.renewals import NotRenewed
+from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.output.messages.findings import first_evidence
+from tests.support.fakes.cluster import START
+from tests.support.scan.scans import leak, lock, scanned
+from tests.support.scan.scenario import CHECK, MINUTE, SCAN, Scenario
+
+NAME = b"/l/orders"
+
+
+def kinds(report):
+    return [finding.kind for finding in report.findings]
+
+
+@pytest.mark.parametrize("ttl_s", [5, 30, 55])
+def test_holder_that_expires_ahead_of_a_waiter_is_a_finding(ttl_s):
+    leases = []
+
+    def setup(cluster):
+        leases.append(cluster.grant(ttl_s))
+        lock(cluster, NAME, leases[0])
+        leak(cluster)
+
+    report = scanned(setup)
+    expired = first_evidence(report.findings, HoldExpired)
+
+    assert report.all_locks[0].verdict.kind is VerdictKind.LOST_LOCK
+    assert (expired.lease, expired.blocked_s) == (leases[0], pytest.approx(ttl_s, abs=1))
+
+
+def test_holder_that_expires_and_blocks_nobody_is_no_finding():
+    assert kinds(scanned(lambda cluster: lock(cluster, NAME, cluster.grant(5)))) == []
+
+
+@pytest.mark.parametrize("first_ttl_s", [3, 11, 29, 50])
+@pytest.mark.parametrize("every_s", [0, 4, 25])
+def test_queue_that_moves_only_by_expiry_is_one_finding(first_ttl_s, every_s):
+    def setup(cluster):
+        for number in range(9):
+            lock(cluster, NAME, cluster.grant(first_ttl_s + number * every_s))
+
+    assert len(scanned(setup).findings) == 1
+
+
+@pytest.mark.parametrize(
+    ("ttl_s", "has_waiters", "expected"),
+    [
+        (900, True, [VerdictKind.BLOCKED_QUEUE, VerdictKind.LONG_TTL]),
+        (900, False, [VerdictKind.LONG_TTL]),
+        (600, True, [VerdictKind.BLOCKED_QUEUE]),
+        (600, False, []),
+    ],
+)
+def test_missing_keepalive_comes_before_the_long_ttl(tmp_path, ttl_s, has_waiters, expected):
+    scenario = Scenario(tmp_path)
+    scenario.cluster.stop_renewing(scenario.lock(ttl_s=ttl_s).lease_id)
+    if has_waiters:
+        scenario.every(10, scenario.time_out)
+    report = scenario.run(SCAN, after_s=6 * MINUTE)
+
+    assert kinds(report) == expected
+    for finding in report.findings:
+        assert first_evidence([finding], NotRenewed).unrenewed_for_s >= 6 * MINUTE - 1
+
+
+def test_serve_does_not_warn_at_once_about_a_restarted_holder(tmp_path):
+    scenario = Scenario(tmp_path)
+    scenario.cluster.stop_renewing(scenario.lock(ttl_s=600).lease_id)
+    scenario.lock()
+
+    assert not any(report.findings for report in scenario.serve(5 * MINUTE, CHECK)[::10])
+
+
+@pytest.mark.parametrize("joins_after_s", [0, 7])
+@pytest.mark.parametrize("expires", [True, False])
+def test_waiter_whose_lease_runs_out_did_not_give_up(joins_after_s, expires):
+    def wait(cluster):
+        lease_id = cluster.grant(10) if expires else cluster.session(10)
+        lock(cluster, NAME, lease_id)
+        if not expires:  # its timeout happens to equal its TTL
+            cluster.at(cluster.now + 10, partial(cluster.revoke, lease_id))
+
+    def setup(cluster):
+        leak(cluster)
+        cluster.at(START + joins_after_s, partial(wait, cluster))
+
+    (report,) = scanned(setup).all_locks
+
+    assert report.gave_up_count == (0 if expires else 1)
+    assert (WaitersExpired(1) in report.verdict.evidence) is expires
