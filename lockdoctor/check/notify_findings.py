@@ -95,7 +95,11 @@ def _finding_notifications(check: CheckResult) -> Iterator[Notification]:
             severity=Health(finding.verdict.severity),
             text=finding_summary(finding, check.report),
             lock_name=lock_name,
-            details=(description, *evidence_lines(finding), *"\n".join(steps).splitlines()),
+            details=(
+                description,
+                *evidence_lines(finding, check.report),
+                *"\n".join(steps).splitlines(),
+            ),
             description=description,
             steps=steps,
             finding=finding,
