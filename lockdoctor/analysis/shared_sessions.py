@@ -17,10 +17,13 @@ from lockdoctor.analysis.findings import LockReport
 from lockdoctor.analysis.scan_data import ScanData
 from lockdoctor.evidence import Evidence
 from lockdoctor.evidence.keys import OtherKeys
+from lockdoctor.evidence.leads import SharedSession
 from lockdoctor.evidence.shared_sessions import LeaseReused
 from lockdoctor.inference.watch_events import KeyPut
 from lockdoctor.locks.leases import LeaseId, try_parse_lease_id
 from lockdoctor.locks.locks import CONTENDED_KINDS, Hold, LockKey, Recipe
+
+_SHARING = (OtherKeys, LeaseReused, SharedSession)
 
 _NAMED_AFTER_LEASE = frozenset({Recipe.GO_MUTEX, Recipe.GO_ELECTION})
 
@@ -28,7 +31,7 @@ _NAMED_AFTER_LEASE = frozenset({Recipe.GO_MUTEX, Recipe.GO_ELECTION})
 def find_sharing(lock: LockReport) -> Evidence | None:
     """Return the evidence that the holder's session is shared; None if that is not known."""
     facts = (fact for verdict in lock.verdicts for fact in verdict.evidence)
-    return next((fact for fact in facts if isinstance(fact, OtherKeys | LeaseReused)), None)
+    return next((fact for fact in facts if isinstance(fact, _SHARING)), None)
 
 
 def find_holder_to_trace(lock: LockReport) -> LockKey | None:

@@ -6,7 +6,7 @@ import math
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, AnyStr, NamedTuple
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -58,6 +58,8 @@ class LockRow(Struct, frozen=True, kw_only=True):
 
     name: str
     """Escaped and safe to print. A folded row has a family and a count: /shard-* (168)."""
+    stem: str | None = None
+    """For a row of several families, what all their names start with. Its own name says nothing."""
     status: str
     tone: Tone
     kind: Kind = Kind.LOCK
@@ -207,12 +209,21 @@ def lock_rows(
     ]
 
 
+def common_start(names: Sequence[AnyStr]) -> AnyStr:
+    """Return the longest text that all of one or more names start with."""
+    first, last = min(names), max(names)
+    pairs = enumerate(zip(first, last, strict=False))
+    return first[: next((index for index, (a, b) in pairs if a != b), len(first))]
+
+
 @dataclass(slots=True)
 class _Fold:
     """A table row in the making: locks of one status and kind."""
 
     family: bytes | None
     """The pattern of their names; None for the row of the families that did not fit."""
+    stem: bytes
+    """What their names, or the patterns of their families, start with."""
     first: Lock
     first_report: LockReport
     count: int
@@ -225,12 +236,12 @@ class _Fold:
     def of(cls, family: bytes | None, first: Lock, report: LockReport, count: int) -> _Fold:
         """Start a fold of `count` locks that `report` covers, of which `first` is the first."""
         queue = len(first.waiters), report.gave_up_count, report.activity.releases
-        return cls(family, first, report, count, report.held_s, *queue)
+        return cls(family, family or first.name, first, report, count, report.held_s, *queue)
 
     def add(self, other: _Fold) -> None:
         """Merge another fold into this one."""
         if self.family != other.family:
-            self.family = None
+            self.family, self.stem = None, common_start([self.stem, other.stem])
         self.count += other.count
         self.held_s = max(self.held_s, other.held_s)
         self.waiters += other.waiters
@@ -245,6 +256,7 @@ class _Fold:
             name = f"{formatting.display_name(self.family)} ({self.count:,})"
         return LockRow(
             name=name,
+            stem=formatting.display_name(self.stem) if self.family is None else None,
             status=lock_status(report),
             tone=lock_tone(report),
             kind=report.lock.kind,

@@ -142,12 +142,19 @@ class RevokeSuggestions(Struct, frozen=True):
 
     def scan(self, plan: RevokePlan) -> str:
         """Return a `scan` command that shows the state of a plan's locks."""
+        prefixes = plan.prefixes
+        if not self.flags.selects_keys:
+            # A named lease is scanned with all its keys, but `scan` would skip those of no lock.
+            keys = [key.key for target in plan.targets for key in target.holds]
+            prefixes = (
+                tuple(p for p in prefixes if any(key.startswith(p) for key in keys)) or prefixes
+            )
         # A lock named /my-lock/ has its queue under /my-lock//, which would look like a typo.
         scanned = [
             prefix[:-1]
             if prefix.endswith(b"//") and prefix.strip(b"/")
             else prefix[:MAX_NAME_BYTES]
-            for prefix in plan.prefixes
+            for prefix in prefixes
         ]
         return scan_command(
             scanned, self.user_flags.without("--journal"), self._pick_flags(_HISTORY_FLAGS)
@@ -207,6 +214,8 @@ def _format_flag_value(value: object) -> FlagValue:
 def _find_overrides(reason: refusals.RefusalReason) -> Flags | None:
     """Return the flag changes that get past a refusal; None if there are none that are safe."""
     match reason:
+        case refusals.NeedsConfirmation():
+            return {"--plan": None}  # and no suggestion has --yes
         case refusals.NotJudged(selector=str(selector)):
             return {"--verdict": [selector]}
         case refusals.NotJudged() | refusals.NotOverLimit() | refusals.HolderIsWaiting():

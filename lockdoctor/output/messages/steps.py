@@ -19,10 +19,11 @@ from lockdoctor.analysis.report import Report
 from lockdoctor.analysis.shared_sessions import find_sharing
 from lockdoctor.evidence.code import LeakingCode, StillRunning
 from lockdoctor.evidence.holds import FreedBefore, MovesByExpiry
+from lockdoctor.evidence.leads import CodeLead
 from lockdoctor.evidence.processes import KeptAliveFrom, WrittenFrom
 from lockdoctor.evidence.queue import CheapestBreak, HolderWaits
 from lockdoctor.formatting import duration, format_time
-from lockdoctor.locks.locks import Kind
+from lockdoctor.locks.locks import CONTENDED_KINDS, Kind
 from lockdoctor.model.verdict import LOCK_LEAKS, MAX_WINDOW_S, Confidence, VerdictKind, WatchLonger
 from lockdoctor.output.messages import suggested_commands as commands
 from lockdoctor.output.messages.finding_commands import suggest_commands
@@ -46,9 +47,11 @@ from lockdoctor.output.messages.suggested_commands import Flags
 MAX_STEP_CHARS = 1000
 """A longer command is left out: a monitoring system would truncate it, and change its meaning."""
 
+MAX_STEPS = 3
+
 DEFAULT_WINDOW_S = 60
 
-INSPECT, NOT_A_LEAK = "Inspect it", "Not a leak"
+INSPECT, NOT_A_LEAK, FREE_NOW = "Inspect it", "Not a leak", "Free it now"
 
 _TLS_FLAG = re.compile(r"--(cacert|cert|insecure-)")
 
@@ -73,6 +76,9 @@ class Step(NamedTuple):
 class Situation(enum.Enum):
     """What a finding calls for."""
 
+    HOLDER_EXITED = enum.auto()
+    NOT_KEPT_ALIVE = enum.auto()
+    """The holder sends no keepalives. It may be gone, paused, or a client that never renews."""
     HOLDER_WAITS = enum.auto()
     """The holder is as stuck as its waiters."""
     BEFORE_LIMIT = enum.auto()
@@ -101,6 +107,8 @@ def classify_finding(finding: Finding) -> Situation:
     is_slow = verdict.kind in {VerdictKind.BLOCKED_QUEUE, VerdictKind.STALLED_HOLDER}
     is_doubtful = (is_guess or lock.may_be_leader) and not has_own_proof(Finding(verdict, lock))
     situations = {
+        Situation.HOLDER_EXITED: lock.has_holder_exited,
+        Situation.NOT_KEPT_ALIVE: lock.is_not_kept_alive and MovesByExpiry not in facts,
         Situation.HOLDER_WAITS: is_leak and HolderWaits in facts,
         Situation.BEFORE_LIMIT: (
             verdict.kind is VerdictKind.SUSPECTED_LEAK and lock.max_hold_s is not None
@@ -123,7 +131,7 @@ def next_steps(report: Report) -> list[Step]:
         # The keyless leases belong to the whole cluster, so their steps never displace a lock's.
         for finding in report.located_findings[:1]:
             steps += finding_steps(finding, report)
-    return [*holder_steps(report), *steps]
+    return [*holder_steps(report), *[*stopped_holder_steps(report), *steps][:MAX_STEPS]]
 
 
 def finding_steps(finding: Finding, report: Report) -> list[Step]:
@@ -186,6 +194,8 @@ def release_step(finding: Finding, report: Report) -> Step | None:
 
     It covers the other leaked locks of the same session, or a waiter would only block on the next.
     """
+    if finding.lock and finding.lock.is_not_kept_alive:
+        return _free_now(finding, report)
     suggestions = suggest_commands(finding, report.user_flags)
     command = next((other.lines[0] for other in suggestions if other.is_revoke), None)
     if command is None:
@@ -241,6 +251,32 @@ def _widen_to_group(steps: Sequence[Step], group: FindingGroup, report: Report) 
             yield step
 
 
+def _free_now(finding: Finding, report: Report) -> Step | None:
+    """Suggest not to wait for a lease to expire, if its client has exited or used to renew it."""
+    lock = finding.lock
+    trace = lock.holder_trace if lock and lock.lock.kind in CONTENDED_KINDS else None
+    if lock is None or trace is None or not (trace.has_client_exited or trace.renewals):
+        return None
+    release = commands.prepare_release(lock, report.user_flags)
+    command = commands.release_command([release], report.user_flags) if release else None
+    note = "" if trace.has_client_exited else "only if its holder has stopped"
+    return Step(FREE_NOW, command, note, is_revoke=True) if command else None
+
+
+def stopped_holder_steps(report: Report) -> list[Step]:
+    """Return how to free the most wanted lock that only waits for its lease to expire."""
+    # Such a lock is no finding. Unless its process has exited, it matters only if it blocks others.
+    stopped = (
+        lock
+        for lock in report.recognized_groups
+        if lock.verdict.kind is VerdictKind.EXPIRING and lock.is_not_kept_alive
+        if lock.has_holder_exited or lock.is_blocking or report.lock_count == 1
+    )
+    lock = find_busiest_lock(stopped)
+    step = _free_now(Finding(lock.verdict, lock), report) if lock else None
+    return [step] if step and _is_short(step) else []
+
+
 def _not_a_leak(finding: Finding, report: Report) -> Step | None:
     """Return the way out for a healthy lock."""
     if finding.lock is None:
@@ -282,7 +318,7 @@ def _fix_lock_order(_: Finding, __: Report) -> Step:
 
 def _close_sessions(finding: Finding, _: Report) -> Step | None:
     """Say how to fix a session leak, unless the Fix line of a process source does."""
-    if first_evidence([finding.verdict], LeakingCode):
+    if any(isinstance(fact, LeakingCode | CodeLead) for fact in finding.verdict.evidence):
         return None
     text = "close every session, then restart the process. Its leases expire."
     if finding.verdict.confidence is Confidence.POSSIBLE:
@@ -291,6 +327,8 @@ def _close_sessions(finding: Finding, _: Report) -> Step | None:
 
 
 _STEPS: Mapping[Situation, Sequence[Callable[[Finding, Report], Step | None]]] = {
+    Situation.HOLDER_EXITED: (_free_now,),
+    Situation.NOT_KEPT_ALIVE: (_find_holder, _free_now, advice_step),
     Situation.HOLDER_WAITS: (_inspect_cause, _find_holder),
     Situation.BEFORE_LIMIT: (_find_holder, _scan_at_limit),
     Situation.KNOWN_LEAK: (_find_holder, release_step),

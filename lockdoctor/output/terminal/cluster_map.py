@@ -8,7 +8,7 @@ from rich.console import RenderableType
 from rich.text import Text
 
 from lockdoctor.analysis.report import Report
-from lockdoctor.formatting import ALL_FLAG_HINT, and_more
+from lockdoctor.formatting import ALL_FLAG_HINT, and_more, format_past_time
 from lockdoctor.output.messages.cluster_map import (
     CHANGES_TITLE,
     EMPTY_CELL,
@@ -21,6 +21,9 @@ from lockdoctor.output.terminal.layout import bullets
 from lockdoctor.output.terminal.table import TONE_STYLES, Column, PlainTable, elide
 
 MAX_LEADER_WIDTH = 24
+
+RECENT_CHANGE_S = 900.0
+"""Changes are listed while the latest is this young, and may explain what the user sees."""
 
 
 def render_map(report: Report, *, shows_all: bool = False) -> Iterator[RenderableType]:
@@ -49,7 +52,15 @@ def render_map(report: Report, *, shows_all: bool = False) -> Iterator[Renderabl
 
 
 def render_changes(report: Report, *, shows_all: bool = False) -> Iterator[RenderableType]:
-    """Yield a blank line and the recent changes of leaders and registrations, if there are any."""
-    if lines := change_lines(report, shows_all=shows_all):
+    """Yield a blank line and the changes of leaders and registrations; one line if all are old."""
+    if not report.changes:
+        return
+    latest_at = max(change.by_at for change in report.changes)
+    if shows_all or report.ended_at - latest_at < RECENT_CHANGE_S or not report.changes[1:]:
         yield Text(f"\n{CHANGES_TITLE}:", style="bold")
-        yield bullets(lines)
+        yield bullets(change_lines(report, shows_all=shows_all))
+    else:
+        latest = format_past_time(latest_at, report.ended_at)
+        yield Text(
+            f"\n{CHANGES_TITLE}: {len(report.changes):,}, none since {latest} ({ALL_FLAG_HINT})."
+        )

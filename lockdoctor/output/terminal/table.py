@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec import Struct
@@ -13,7 +13,7 @@ from rich.style import Style
 from rich.text import Text
 
 from lockdoctor.locks.leases import hex_id
-from lockdoctor.output.rows import EMPTY_CELL, LeaseRow, LockRow, ttl_text
+from lockdoctor.output.rows import EMPTY_CELL, LeaseRow, LockRow, common_start, ttl_text
 from lockdoctor.output.status import Tone
 from lockdoctor.output.terminal.layout import make_encodable
 from lockdoctor.output.ttl_history import sparkline
@@ -31,6 +31,7 @@ MIN_BARS = 3
 """A sparkline with fewer bars is omitted, because it adds nothing to the TTL column."""
 
 SHORT_SPARKLINE = 7
+SHORT_LEASE_DIGITS = 6
 HOLDER_WIDTH = 28
 FOLDED_NAME_WIDTH = 20
 """The widest LOCK column that leaves room for give-ups on 80 columns."""
@@ -121,44 +122,108 @@ class LockTable(PlainTable, frozen=True):
     The lock table. Built by `lock_table`.
 
     Its layout depends on the width and on the longest name, and not on the other cells, so that the
-    columns stay put between the frames of a scan, and between runs.
+    columns stay put between the frames of a scan, and between runs. A name is cut last: first the
+    table drops the directory that all rows share, and then it shortens the lease IDs.
     """
 
     layouts: Sequence[tuple[str, ...]] = _LAYOUTS
+    directories: Sequence[str] = ()
+    """The shared directories that may be named above the table instead, the shortest first."""
+
+    def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[Segment]:
+        directory, _ = self._compact(options.max_width, options.encoding)
+        if directory:
+            yield from console.render(Text(f"Under {directory}:", overflow="fold"), options)
+        yield from super().__rich_console__(console, options)
 
     def _fit_columns(self, width: int, encoding: str) -> list[Column]:
-        columns = {column.title: column for column in super()._fit_columns(width, encoding)}
-
-        def select(layout: Sequence[str]) -> list[Column]:
-            return [columns[title] for title in ("LOCK", "STATUS", *layout, "HELD", "WAITERS")]
-
-        def fits(layout: Sequence[str]) -> bool:
-            _, *others = select(layout)
-            empty = [column._replace(cells=()) for column in others]
-            return name_width + GUTTER + _total_width(empty) <= width
-
-        name_width = columns["LOCK"].width
-        layout = next((layout for layout in self.layouts if fits(layout)), self.layouts[-1])
-        for title in ("WAITERS", "LOCK"):
-            if _total_width(select(layout)) > width:  # a long name, a long hold, or many give-ups
-                columns[title] = columns[title]._replace(min_width=0)
-        if _total_width(select(layout)) > width:
-            layout = tuple("HISTORY" if title == "TTL HISTORY" else title for title in layout)
-        shown = select(layout)
+        _, columns = self._compact(width, encoding)
+        layout, shown = self._choose_layout(columns, width)
         # Next, the names are shortened. Only a very narrow terminal loses more columns.
-        elidable = max(0, columns["LOCK"].width - MIN_NAME_WIDTH)
+        elidable = max(0, shown[0].width - MIN_NAME_WIDTH)
         for title in (*reversed(layout), "HELD"):
             if _total_width(shown) - elidable > width:
-                shown.remove(columns[title])
+                shown = [column for column in shown if column.title != title]
         # These come last, so that they move nothing when they appear.
         for title in ("HOLDER", "KIND"):
             if title in columns and _total_width([*shown, columns[title]]) <= width:
                 shown.append(columns[title])
         return shown
 
+    def _compact(self, width: int, encoding: str) -> tuple[str, dict[str, Column]]:
+        """Return the directory to drop, and the columns without it, for whole names if possible."""
+        columns = {column.title: column for column in super()._fit_columns(width, encoding)}
+        names, leases = columns["LOCK"], columns["LEASE"]
+        directories = self.directories or [""]
+        steps = [("", False), (directories[0], False), *((shared, True) for shared in directories)]
+        for directory, is_lease_short in dict.fromkeys(steps):
+            if directory:
+                shared = make_encodable(directory, encoding)
+                cells = [cell.removeprefix(shared) for cell in names.cells]
+                columns["LOCK"] = names._replace(cells=cells)
+            if is_lease_short:
+                cells = [_shorten_lease(cell) for cell in leases.cells]
+                columns["LEASE"] = leases._replace(cells=cells, min_width=SHORT_LEASE_DIGITS + 1)
+            narrowest = _select(columns, self.layouts[-1])
+            if _fits_with_usual_cells(narrowest, width) and (
+                _total_width(self._choose_layout(columns, width)[1]) <= width
+            ):
+                break
+        return directory, columns
+
+    def _choose_layout(
+        self, columns: Mapping[str, Column], width: int
+    ) -> tuple[Sequence[str], list[Column]]:
+        """Return the widest layout that has room for the names, and its columns."""
+        fitting = (
+            layout
+            for layout in self.layouts
+            if _fits_with_usual_cells(_select(columns, layout), width)
+        )
+        layout, columns = next(fitting, self.layouts[-1]), dict(columns)
+        for title in ("WAITERS", "LOCK"):
+            # A long name, a long hold, or many give-ups.
+            if _total_width(_select(columns, layout)) > width:
+                columns[title] = columns[title]._replace(min_width=0)
+        if _total_width(_select(columns, layout)) > width:
+            layout = tuple("HISTORY" if title == "TTL HISTORY" else title for title in layout)
+        return layout, _select(columns, layout)
+
+
+def _select(columns: Mapping[str, Column], layout: Sequence[str]) -> list[Column]:
+    return [columns[title] for title in ("LOCK", "STATUS", *layout, "HELD", "WAITERS")]
+
+
+def _fits_with_usual_cells(columns: Sequence[Column], width: int) -> bool:
+    """Return whether the names fit beside the room that the other columns reserve."""
+    names, *others = columns
+    return _total_width([names, *(column._replace(cells=()) for column in others)]) <= width
+
+
+def _shorten_lease(cell: str) -> str:
+    """Keep the last digits of a lease ID. etcd counts up, so those differ."""
+    return cell if len(cell) <= SHORT_LEASE_DIGITS + 1 else f"…{cell[-SHORT_LEASE_DIGITS:]}"
+
+
+def _list_shared_directories(rows: Sequence[LockRow]) -> list[str]:
+    """
+    Return the directories that all rows share and that are worth dropping, the shortest first.
+
+    The first leaves two segments of each name, because the last one alone is often just a number.
+    """
+    stems = [row.name.rstrip("/") if row.stem is None else row.stem for row in rows]
+    directory = common_start(stems).partition("*")[0].rpartition("/")[0]
+    is_last = any("/" not in stem[len(directory) + 1 :] for stem in stems)
+    directories = [directory.rpartition("/")[0], directory] if is_last else [directory]
+    return [f"{shared}/" for shared in directories if shared.strip("/")]
+
 
 def lock_table(
-    rows: Sequence[LockRow], *, is_snapshot: bool = False, is_folded: bool = False
+    rows: Sequence[LockRow],
+    *,
+    is_snapshot: bool = False,
+    is_folded: bool = False,
+    may_have_caption: bool = True,
 ) -> LockTable:
     """
     Return the table of locks.
@@ -166,6 +231,7 @@ def lock_table(
     Args:
         is_snapshot: Each lease was sampled once, so there is no TTL history to make room for.
         is_folded: There are more locks than rows, so the names vary from frame to frame.
+        may_have_caption: A directory that all rows share may be named in a line above the table.
     """
     statuses = [f"{row.status} (accepted)" if row.is_accepted else row.status for row in rows]
     history = history_column(rows)
@@ -191,6 +257,7 @@ def lock_table(
     return LockTable(
         [column._replace(min_width=reserved.get(column.title, 0)) for column in columns],
         layouts=_SNAPSHOT_LAYOUTS if is_snapshot else _LAYOUTS,
+        directories=_list_shared_directories(rows) if rows and may_have_caption else (),
     )
 
 

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import shlex
 
 from lockdoctor.cli.main import main
+from tests.golden.record.machine import machine
+from tests.support.fakes.cluster import FakeClock, FakeCluster
 
 
 class Incident:
@@ -50,3 +53,11 @@ def revoke_steps(screen):
 
 def unwrapped(screen):
     return " ".join(screen.split())
+
+
+@contextlib.contextmanager
+def open_incident(directory, capfd):
+    """Yield an Incident on an empty cluster."""
+    cluster = FakeCluster(FakeClock())
+    with machine(directory, cluster.clock, cluster):
+        yield Incident(cluster, capfd)

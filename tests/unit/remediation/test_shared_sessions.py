@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.golden.record.machine import machine
-from tests.support.commands.incident import Incident, revoke_steps, unwrapped
-from tests.support.fakes.cluster import FakeClock, FakeCluster
+from tests.support.commands.incident import open_incident, revoke_steps, unwrapped
 
 LOCK = "/shop/invoice/1001"
 REVOKE = f"lockdoctor revoke {LOCK}"
@@ -15,9 +13,8 @@ RELEASE = f"{REVOKE} --how release"
 
 @pytest.fixture
 def incident(tmp_path, capfd):
-    cluster = FakeCluster(FakeClock())
-    with machine(tmp_path, cluster.clock, cluster):
-        yield Incident(cluster, capfd)
+    with open_incident(tmp_path, capfd) as incident:
+        yield incident
 
 
 @pytest.mark.parametrize("earlier", [LOCK, "/shop/invoice/1000"])
@@ -114,3 +111,25 @@ def test_family_is_released_by_prefix_only_if_that_adds_no_lock(incident, has_su
         incident.lock(f"/shop/invoice/{number}")
 
     assert revoke_steps(incident.run("scan /shop/")) == [f"lockdoctor revoke {step}"]
+
+
+@pytest.mark.parametrize("is_same", [True, False])
+def test_lock_that_leaks_again_names_the_same_session_only_if_it_is(incident, is_same):
+    session = incident.lock(LOCK)
+    incident.run(f"{RELEASE} --max-hold 5s --yes")
+    incident.cluster.clock.advance(5)
+    incident.lock(LOCK, session if is_same else None)
+
+    screen = incident.run("scan /shop/")
+
+    assert ("the same session holds it again" in unwrapped(screen)) is is_same
+    assert revoke_steps(screen) == [RELEASE if is_same else REVOKE]
+
+
+def test_check_of_the_result_leaves_out_keys_that_are_no_lock(incident):
+    session = incident.lock(LOCK)
+    incident.cluster.put(b"/services/shop", b"10.0.0.1", session)
+
+    result = incident.run(f"revoke {session:016x} --how release --max-hold 5s --yes")
+
+    assert f"lockdoctor scan {LOCK}/ --max-hold 5s\n" in result

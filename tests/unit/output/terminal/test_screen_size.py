@@ -1,0 +1,98 @@
+"""How a scan's screen uses the terminal's width and height."""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+from lockdoctor.evidence.cluster_changes import Disruption, DisruptionKind
+from lockdoctor.output.rows import LockRow
+from lockdoctor.output.status import Tone
+from lockdoctor.output.terminal.cluster_map import render_changes
+from lockdoctor.output.terminal.layout import render_lines
+from lockdoctor.output.terminal.table import lock_table
+from tests.support.commands.incident import open_incident
+from tests.support.factories.reports import a_report
+
+LEASE = 0x694DA2AF21901807
+
+
+@pytest.fixture
+def incident(tmp_path, capfd):
+    with open_incident(tmp_path, capfd) as incident:
+        yield incident
+
+
+def table(*names, width=80, **cells):
+    rows = [
+        LockRow(name=name, status="blocking", tone=Tone.WARNING, lease_id=LEASE, **cells)
+        for name in names
+    ]
+    return render_lines([lock_table(rows)], width=width, color=False)
+
+
+def test_short_names_keep_their_directory_and_the_whole_lease():
+    _, row = table("/shop/stock")
+
+    assert row.split()[:3] == ["/shop/stock", "blocking", f"{LEASE:x}"]
+
+
+@pytest.mark.parametrize(
+    ("name", "lease"), [("invoice/1001", f"{LEASE:x}"), ("invoice/2026-annual-1001", "…901807")]
+)
+def test_directory_goes_first_and_then_the_start_of_the_lease(name, lease):
+    caption, header, row, _ = table(f"/shop/locks/{name}", "/shop/locks/stock/sku-42")
+
+    assert caption == "Under /shop/locks/:"
+    assert row.split()[:3] == [name, "blocking", lease]
+    assert "HISTORY" in header
+
+
+def test_columns_stay_put_when_waiters_give_up():
+    names = "/shop/locks/invoice/1001", "/shop/locks/stock/sku-42"
+
+    assert table(*names)[:2] == table(*names, waiters=5, gave_up=37)[:2]
+
+
+@given(st.lists(st.text("ab/*", min_size=1, max_size=9), min_size=1, max_size=4))
+def test_caption_and_cell_spell_each_name(tails):
+    names = [f"/a-long-directory/and-another/{tail}" for tail in tails]
+
+    caption, _, *rows = table(*names)
+
+    directory = caption.removeprefix("Under ").removesuffix(":")
+    assert [directory + row.split()[0] for row in rows] == names
+
+
+def test_caption_is_true_of_a_row_of_several_families(incident):
+    for name in "abcdefghijklmnopqrst":
+        incident.lock(f"/shop/locks/a-rather-long-name/{name}")
+    incident.lock("/shop/z")
+
+    assert incident.run("scan /shop/").startswith("Under /shop/:\n")
+
+
+@pytest.mark.parametrize(("columns", "lines"), [(80, 24), (120, 40)])
+def test_screen_fills_the_terminal_and_no_more(incident, monkeypatch, columns, lines):
+    monkeypatch.setenv("COLUMNS", str(columns))
+    monkeypatch.setenv("LINES", str(lines))
+    for name in "abcdefghijklmnopqrstuvwxyz":
+        for _ in range(2):
+            incident.lock(f"/shop/locks/a-lock-with-a-long-name/{name}")
+
+    screen = incident.run("scan /shop/").splitlines()
+
+    assert lines - 3 < sum(max(1, -(-len(line) // columns)) for line in screen) < lines
+
+
+@pytest.mark.parametrize(("ago_s", "lines"), [(60, 4), (7200, 1)])
+def test_old_leader_changes_take_one_line(ago_s, lines):
+    report = a_report()
+    ats = [report.ended_at - ago_s - earlier_s for earlier_s in (20, 10, 0)]
+    changes = tuple(Disruption(kind=DisruptionKind.NEW_TERM, after_at=at, by_at=at) for at in ats)
+
+    shown = render_lines(render_changes(replace(report, changes=changes)), width=80, color=False)
+
+    assert len(shown[1:]) == lines
