@@ -33,14 +33,14 @@ def _drawn(*steps: tuple[float, float]) -> str:
 def test_bar_shows_elapsed_and_total_time_and_is_erased() -> None:
     drawn = _drawn((5.0, 42.4), (41.0, 42.4))
 
-    assert "5s of about 42s [Enter] ends it" in _plain(drawn)
-    assert "41s of about 42s [Enter] ends it" in _plain(drawn)
+    assert "5s of about 42s (60s max) [Enter] ends it" in _plain(drawn)
+    assert "41s of about 42s (60s max) [Enter] ends it" in _plain(drawn)
     assert drawn.rstrip().endswith("\x1b[2K")
 
 
 def _totals(*steps: tuple[float, float]) -> list[str]:
     """Return each total that the bar shows, once."""
-    shown = re.findall(r"\ds(?: of|,) (.*?) \[Enter", _plain(_drawn(*steps)))
+    shown = re.findall(r"\ds(?: of|,) (.*?)(?: \(60s max\))? \[Enter", _plain(_drawn(*steps)))
     return [total for total, _ in groupby(shown)]
 
 
@@ -60,7 +60,7 @@ def test_bar_never_moves_backward() -> None:
     drawn = _plain(_drawn((10.0, 40.0), (30.0, 40.0), (31.0, 60.0), (59.0, 60.0), (62.0, 60.0)))
     lengths = [len(bar) for bar in re.findall(r"TTLs (━*)╺", drawn)]
 
-    assert lengths[:3] == [5, 15, 15]
+    assert lengths[:3] == [3, 9, 9]
 
 
 def test_nothing_is_written_without_a_terminal() -> None:

@@ -50,6 +50,9 @@ var programs = map[string]program{
 	"dead-queue":             deadQueue,
 	"rewritten-lock":         rewrittenLock,
 	"deadlock":               deadlock,
+	"shared-session":         sharedSession,
+	"four-locks":             fourLocks,
+	"slow-expiry":            slowExpiry,
 
 	"busy":              busy,
 	"fixed-handler":     fixedHandler,

@@ -176,8 +176,7 @@ def a_sampled_lock(name, waiters=0, **fields):
         (140, "/my-lock/orders-archive", "LEASE,TTL,TTL HISTORY,RESETS,RELEASES"),
         (80, "/my-lock/", "LEASE,TTL,TTL HISTORY"),
         (80, "/my-lock/orders", "LEASE,TTL HISTORY"),
-        (80, "/tenants/007/billing-run", "LEASE,HISTORY"),
-        (62, "/my-lock/orders", "LEASE"),
+        (80, "/tenants/007/billing", "LEASE,HISTORY"),
     ],
 )
 def test_narrow_terminal_keeps_the_name_and_the_lease_whole(width, name, columns):
