@@ -3,7 +3,8 @@ Reuse what recent runs proved, so that nobody waits twice for the same keepalive
 
 A *follow-up* takes one sample of each lease. If an earlier run saw the same hold kept alive, and
 this sample shows that its next keepalive is not overdue, the hold is decided. Any other is sampled
-as usual. The verdicts come from the usual rules, applied to the old samples and the new one.
+as usual. Only samples and observations come from earlier runs, never a verdict: the usual rules
+judge them again, under this run's settings.
 """
 
 from __future__ import annotations
@@ -18,7 +19,9 @@ from lockdoctor.analysis.findings import LockReport, expand_locks
 from lockdoctor.analysis.notes import SamplesReused
 from lockdoctor.analysis.report import Report
 from lockdoctor.analysis.scan_data import ScanData
-from lockdoctor.evidence.processes import OpenerEnded
+from lockdoctor.analysis.session_analysis import analyze_keyless_leases
+from lockdoctor.analysis.session_context import SessionContext
+from lockdoctor.evidence.keys import SessionsGrew
 from lockdoctor.evidence.sessions import SessionLeak
 from lockdoctor.inference.renewals import RenewalTrace, build_trace
 from lockdoctor.inference.sample_schedule import ASSUME_STEADY_LEADER, is_overdue
@@ -29,14 +32,13 @@ from lockdoctor.model.recent_runs import (
     REUSED_FOR_S,
     FollowUp,
     HoldFacts,
-    LeakFacts,
     RecentRun,
     RunFacts,
 )
-from lockdoctor.model.verdict import Advice, Confidence, Verdict
+from lockdoctor.model.verdict import Verdict
 
-MIN_LEAK_ALIVE = 0.9
-"""The share of a session leak's leases that must still be kept alive for it to be repeated."""
+MIN_STILL_ALIVE = 0.9
+"""The share of the sessions once kept alive that must not be overdue, or they are sampled anew."""
 
 MAX_FOLDED_SAMPLES, MAX_STORED_SAMPLES = 4, 120
 """The history keeps a series up to the first length anyway. Longer ones are cut to the second."""
@@ -90,27 +92,48 @@ def find_follow_up(data: ScanData) -> FollowUp:
                 for key in lock.keys
                 if lock.holder.lease_id in exited or _is_alive(key.lease_id, data)
             )
-    keyless = {lease for lease in data.sessions.keyless if _is_alive(lease, data)}
-    leak_run = next((run for run in recent if run.facts.leak), None)
-    leak = leak_run.facts.leak if leak_run else None
-    if leak is None:
-        unproven = sum(not _trace_before_run(lease, data).renewals for lease in keyless)
-        settles_sessions = bool(recent) and unproven < MIN_NEW_SESSIONS
-    else:
-        settles_sessions = len(keyless.intersection(leak.leases)) >= MIN_LEAK_ALIVE * len(
-            leak.leases
-        )
-    # Without a list of the leases, as in `show`, the leak is only mentioned, with its time.
-    settles_sessions &= data.sessions.was_listed
-    is_leak_current = settles_sessions or not data.sessions.was_listed
+    if data.sessions.was_listed:  # then this run decides itself which locks leak sessions
+        holds = {hold: replace(seen, leaks_sessions=False) for hold, seen in holds.items()}
+    settles_sessions = any(run.facts.sessions for run in recent) and _are_sessions_decided(data)
     return FollowUp(
         holds=holds,
         leases=frozenset(leases.union(data.sessions.keyless) if settles_sessions else leases),
         exited=exited,
         settles_sessions=settles_sessions,
-        leak=leak if is_leak_current else None,
-        leak_run=leak_run if is_leak_current else None,
     )
+
+
+def _are_sessions_decided(data: ScanData) -> bool:
+    """Return whether waiting for the keyless leases' keepalives could not change their verdict."""
+    if not data.sessions.was_listed:
+        return False
+    contexts, verdicts, _ = analyze_keyless_leases(data, ())
+    alive = [context for context in contexts if context.is_alive]
+    proven = sum(bool(_trace_before_run(each.trace.lease_id, data).renewals) for each in alive)
+    # The first overdue keepalives may be those of a process that has stopped.
+    stopped = sum(
+        not (context.is_alive or context.trace.is_gone or context.trace.has_client_exited)
+        for context in contexts
+        if context.trace.renewals
+    )
+    limits = data.policy.thresholds_for(b"")  # a session has no lock name
+    if proven < MIN_STILL_ALIVE * (proven + stopped):
+        return False
+    if _may_pass_idle_limit(alive, limits.max_idle_session_s, data.window_s):
+        return False
+    evidence = (fact for verdict in verdicts for fact in verdict.evidence)
+    if proven >= MIN_NEW_SESSIONS and any(isinstance(fact, SessionsGrew) for fact in evidence):
+        return True  # the newest sessions only add to a growth that is known
+    return len(alive) - proven < MIN_NEW_SESSIONS and not proven < limits.pile_up <= len(alive)
+
+
+def _may_pass_idle_limit(
+    alive: Sequence[SessionContext], limit_s: float | None, window_s: float
+) -> bool:
+    """Return whether no session is proven to be over max_idle_session, but one soon may be."""
+    if limit_s is None or any(each.is_idle and each.keyless_s >= limit_s for each in alive):
+        return False
+    return any(context.keyless_s + window_s >= limit_s for context in alive)
 
 
 def _is_hold_proven(lock: Lock, data: ScanData) -> bool:
@@ -164,44 +187,11 @@ def repeat_lock_facts(reports: Iterable[LockReport], follow_up: FollowUp) -> Ite
             )
 
 
-def repeat_session_leak(verdicts: Sequence[Verdict], data: ScanData) -> Sequence[Verdict]:
-    """Return the session leaks, with a recent run's in place of one from fewer samples."""
-    leak, run = data.prior_runs.follow_up.leak, data.prior_runs.follow_up.leak_run
-    if leak is None or run is None or not data.prior_runs.follow_up.settles_sessions:
-        return verdicts
-    # A proven leak comes from max_idle_session, and is about other leases than the growth.
-    proven = [verdict for verdict in verdicts if verdict.confidence is Confidence.PROVEN]
-    own = next((verdict for verdict in verdicts if verdict not in proven), None)
-    if own and (
-        own.severity > leak.severity
-        or (own.confidence, leak.confidence) == (Confidence.LIKELY, Confidence.POSSIBLE)
-        or data.watched_s >= run.ended_at - run.started_at
-    ):
-        return verdicts
-    leases = {*leak.leases, *(own.leases if own else ())} & data.sessions.keyless
-    openers = [fact for fact in own.evidence if isinstance(fact, OpenerEnded)] if own else []
-    repeated = Verdict(
-        kind=leak.kind,
-        severity=leak.severity,
-        confidence=leak.confidence,
-        leases=tuple(sorted(lease for lease in leases if _is_alive(lease, data))),
-        evidence=(leak.size, *openers),
-        remedy=leak.remedy,
-    )
-    # A report quotes one count of keyless leases.
-    return [repeated, *map(_without_size, proven)] if repeated.leases else verdicts
-
-
-def _without_size(verdict: Verdict) -> Verdict:
-    evidence = (fact for fact in verdict.evidence if not isinstance(fact, SessionLeak))
-    return replace(verdict, evidence=tuple(evidence))
-
-
 def describe_reuse(
     locks: Sequence[LockReport], leaks: Collection[Verdict], data: ScanData
 ) -> Iterator[SamplesReused]:
     """Yield a note that dates what the report repeats; nothing if the run saw all of it itself."""
-    follow_up, run = data.prior_runs.follow_up, data.prior_runs.follow_up.leak_run
+    follow_up, recent = data.prior_runs.follow_up, data.prior_runs.recent
     holders = (lock.holder for lock in expand_locks(locks)) if follow_up.holds else ()
     reused = {
         holder.hold: trace
@@ -210,15 +200,18 @@ def describe_reuse(
         if (trace := data.traces[holder.lease_id]).increases
         if not trace.renewals_since(data.started_at)
     }
-    size = follow_up.leak.size if follow_up.leak else None
-    is_leak_repeated = any(fact is size for verdict in leaks for fact in verdict.evidence)
-    is_leak_related = any(follow_up.holds[hold].leaks_sessions for hold in reused)
-    if not (reused or is_leak_repeated):
-        return
     # The oldest fact dates them all. Samples that only checks took belong to no recent run.
     sampled = [_find_sampling_span(trace, data) for trace in reused.values()]
-    size = size if is_leak_repeated or is_leak_related else None
-    sampled += [(run.started_at, run.ended_at)] if run and size else []
+    size = None
+    if follow_up.settles_sessions and leaks:
+        run = next(run for run in recent if run.facts.sessions)
+        sampled.append((run.started_at, run.ended_at))
+    elif any(follow_up.holds[hold].leaks_sessions for hold in reused):
+        for run in [run for run in recent if run.facts.sessions][:1]:
+            size = run.facts.leak_size
+            sampled += [(run.started_at, run.ended_at)] if size else []
+    if not sampled:
+        return
     renewed_at = [trace.increases[-1].last_renewal.earliest for trace in reused.values()]
     since_at, until_at = min(sampled, key=lambda span: span[1])
     yield SamplesReused(
@@ -227,7 +220,6 @@ def describe_reuse(
         holds=tuple(reused),
         keepalive_ago_s=data.ended_at - min(renewed_at) if renewed_at else None,
         leak=size,
-        is_leak_listed=is_leak_repeated,
     )
 
 
@@ -260,10 +252,12 @@ def collect_run_facts(data: ScanData, report: Report, options: frozenset[str]) -
         if lock.gave_up_count or lock.leaks_sessions or lock.family_releases
         if lock.lock.holder and lock.lock.holder.hold in sampled and not lock.is_released
     )
+    evidence = (fact for verdict in report.session_verdicts for fact in verdict.evidence)
     return RunFacts(
         options=options,
         holds=tuple(holds),
-        leak=next(_list_own_leaks(report), None),
+        sessions=report.session_facts,
+        leak_size=next((fact for fact in evidence if isinstance(fact, SessionLeak)), None),
         processes=tuple(
             (process.process_id, process.leases)
             for process in report.local_processes or ()
@@ -283,20 +277,3 @@ def _list_long_series(
             found = [sample for sample in own if isinstance(sample, LeaseSample)]
             if len(own) == len(found) > MAX_FOLDED_SAMPLES:
                 yield lease_id, [replace(sample, attached_keys=None) for sample in found]
-
-
-def _list_own_leaks(report: Report) -> Iterator[LeakFacts]:
-    """Yield the session leaks that the run found by sampling, rather than by a limit."""
-    repeated = report.reused.leak if report.reused else None
-    for verdict in report.session_verdicts:
-        if verdict.confidence is not Confidence.PROVEN and isinstance(verdict.remedy, Advice):
-            for size in verdict.evidence:
-                if isinstance(size, SessionLeak) and size is not repeated:
-                    yield LeakFacts(
-                        kind=verdict.kind,
-                        severity=verdict.severity,
-                        confidence=verdict.confidence,
-                        remedy=verdict.remedy,
-                        leases=verdict.leases,
-                        size=size,
-                    )

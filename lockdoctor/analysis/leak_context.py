@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from msgspec.structs import replace
 
 from lockdoctor.analysis.findings import LockReport
-from lockdoctor.analysis.session_rules import SessionContext
+from lockdoctor.analysis.session_context import SessionContext
 from lockdoctor.inference.sessions import MIN_NEW_SESSIONS
 from lockdoctor.locks.locks import LockId
 from lockdoctor.locks.policy import Policy
@@ -45,10 +45,11 @@ def add_leak_context(
 
 def find_locks_that_leak_sessions(
     sessions: Iterable[SessionContext], prior_runs: PriorRuns
-) -> frozenset[bytes]:
+) -> tuple[bytes, ...]:
     """
-    Return the names of the locks on which several new sessions gave up, and are still kept alive.
+    Return the locks on which several new sessions gave up that are still kept alive, most first.
 
+    This alone decides whether a session leak belongs to a lock.
     Old sessions do not count: a standby keeps one open, and tries again with it.
     """
     new = {lease for listing in prior_runs.listings for lease in listing.new}
@@ -58,4 +59,4 @@ def find_locks_that_leak_sessions(
         if session.gave_up_on is not None and session.is_idle
         if session.is_new or session.trace.lease_id in new
     )
-    return frozenset(name for name, count in left_open.items() if count >= MIN_NEW_SESSIONS)
+    return tuple(name for name, count in left_open.most_common() if count >= MIN_NEW_SESSIONS)

@@ -46,6 +46,14 @@ def choose_earlier_count(
     return next((count for count in counts if growing_since_at <= count.at < now.at), latest)
 
 
+def find_previous_count(
+    earlier_runs: Sequence[KeylessCount], first: KeylessCount | None, now: float
+) -> KeylessCount | None:
+    """Return the last run's count that is old enough to show a trend, or else this run's first."""
+    counts = (*reversed(earlier_runs), *filter(None, [first]))
+    return next((count for count in counts if now - count.at >= MIN_RATE_WINDOW_S), None)
+
+
 class Growth(Struct, frozen=True, kw_only=True):
     """The keyless sessions that appeared over some period, and how many ended meanwhile."""
 
@@ -56,6 +64,7 @@ class Growth(Struct, frozen=True, kw_only=True):
     """They were granted after this time."""
     steps: int
     """The number of runs, or parts of one run's window, in which more appeared than ended."""
+    is_over_runs: bool = False
 
     @property
     def net(self) -> int:
@@ -118,7 +127,9 @@ def _measure_growth(
             streak, quiet_runs = 0, quiet_runs + 1
             if quiet_runs == MIN_RUNS:
                 break
-    growth = Growth(leases=frozenset(leases), ended=ended, since_at=since_at, steps=steps)
+    growth = Growth(
+        leases=frozenset(leases), ended=ended, since_at=since_at, steps=steps, is_over_runs=True
+    )
     return growth if longest_streak >= MIN_RUNS and growth.net >= MIN_NEW_SESSIONS else None
 
 

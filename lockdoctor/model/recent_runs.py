@@ -10,7 +10,6 @@ from lockdoctor.evidence.process_data import ProcessId
 from lockdoctor.evidence.sessions import SessionLeak
 from lockdoctor.locks.leases import LeaseId, LeaseSample
 from lockdoctor.locks.locks import Hold
-from lockdoctor.model.verdict import Advice, Confidence, Severity, VerdictKind
 
 REUSED_FOR_S = 600.0
 """How long a proven keepalive, and the facts of its run, spare later commands the wait."""
@@ -24,17 +23,6 @@ class HoldFacts(Struct, frozen=True, kw_only=True):
     """How many waiters had given up behind this holder, at least."""
     leaks_sessions: bool = False
     family_releases: int = 0
-
-
-class LeakFacts(Struct, frozen=True, kw_only=True):
-    """A session leak that a run reported. The names are stored."""
-
-    kind: VerdictKind
-    severity: Severity
-    confidence: Confidence
-    remedy: Advice
-    leases: tuple[LeaseId, ...]
-    size: SessionLeak
 
 
 class SessionFacts(Struct, frozen=True, kw_only=True):
@@ -58,8 +46,10 @@ class RunFacts(Struct, frozen=True, kw_only=True):
     options: frozenset[str] = frozenset()
     """For `scan`, a digest of each limit and process source on its command line."""
     holds: tuple[HoldFacts, ...] = ()
-    leak: LeakFacts | None = None
-    """The session leak that the run measured itself. A repeated one keeps its own run's time."""
+    sessions: SessionFacts | None = None
+    """None if the run did not list the leases."""
+    leak_size: SessionLeak | None = None
+    """The size of the session leak that it reported. Only a run that lists no leases quotes it."""
     processes: tuple[tuple[ProcessId, frozenset[LeaseId]], ...] = ()
     """The local processes that the run found, each with the leases that it kept alive."""
     samples: Mapping[LeaseId, Sequence[LeaseSample]] = {}
@@ -99,10 +89,7 @@ class FollowUp(Struct, frozen=True, kw_only=True):
     exited: frozenset[LeaseId] = frozenset()
     """Those of them whose process has exited."""
     settles_sessions: bool = False
-    """Whether the keyless leases are as a recent run left them."""
-    leak: LeakFacts | None = None
-    """The last session leak that a recent run reported, unless it has since changed."""
-    leak_run: RecentRun | None = None
+    """Whether more samples of the keyless leases could not change their verdict."""
 
 
 NO_FOLLOW_UP = FollowUp()

@@ -99,7 +99,7 @@ class RunHistory:
             self._build_query(status, snapshots, keys),
             lease_ids=tuple(wanted),
             other_lease_ids=others,
-            wants_recent=self._request.may_follow_up,
+            wants_recent=not self._request.policy.is_alerting,
         )
         # In a continuous scan, `prior_runs` already has what the previous intervals saw. Keep their
         # holds apart, so that this run is stored with the time when each was first seen.

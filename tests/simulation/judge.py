@@ -241,8 +241,6 @@ def _verdict_claims(
             Claim(played, run, verdict.undetermined_reason, verdict, lock),
         )
     for evidence in verdict.evidence:
-        is_repeated = run.report.reused and evidence is run.report.reused.leak
-        measured = follow_ups.find_measuring_run(played, evidence) if is_repeated else run
-        yield type(evidence), Claim(played, measured, evidence, verdict, lock)
+        yield type(evidence), Claim(played, run, evidence, verdict, lock)
     if isinstance(verdict.remedy, Advice) and verdict.remedy in PREDICATES:
         yield verdict.remedy, Claim(played, run, verdict.remedy, verdict, lock)

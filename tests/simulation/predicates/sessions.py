@@ -7,6 +7,7 @@ from itertools import pairwise
 
 from lockdoctor.evidence import keys
 from lockdoctor.evidence.sessions import SessionLeak
+from lockdoctor.model.recent_runs import REUSED_FOR_S
 from tests.simulation.play import MEMBERS
 from tests.simulation.predicates.registry import NEAR_S, Claim, holds
 from tests.simulation.truth import MEMBER, NO_LEASE, LeaseLife
@@ -104,7 +105,7 @@ def _similar_sessions(claim: Claim) -> bool | None:
 
 @holds(keys.AbandonedSessions)
 def _abandoned_sessions(claim: Claim) -> bool | None:
-    since, until = claim.run.started_at - NEAR_S, claim.run.ended_at + NEAR_S
+    since, until = _recalled_since(claim), claim.run.ended_at + NEAR_S
     left = (life for life in claim.truth.lives if since <= life.gave_up_at <= until)
     left_at = {life.leases[-1][1]: life.gave_up_at for life in left}
     return _renewed_since(claim, left_at) >= claim.said.sessions
@@ -112,7 +113,7 @@ def _abandoned_sessions(claim: Claim) -> bool | None:
 
 @holds(keys.ReplacedSessions)
 def _replaced_sessions(claim: Claim) -> bool | None:
-    since, until = claim.run.started_at - NEAR_S, claim.run.ended_at + NEAR_S
+    since, until = _recalled_since(claim), claim.run.ended_at + NEAR_S
     left_at = {
         before: at
         for life in claim.truth.lives
@@ -120,6 +121,14 @@ def _replaced_sessions(claim: Claim) -> bool | None:
         if since <= at <= until and before not in {NO_LEASE, now}
     }
     return _renewed_since(claim, left_at) >= claim.said.sessions
+
+
+def _recalled_since(claim: Claim) -> float:
+    """Return when the oldest run began whose observations this one may use."""
+    recent = (
+        run for run in claim.played.runs if run.ended_at >= claim.run.started_at - REUSED_FOR_S
+    )
+    return min(run.started_at for run in recent) - NEAR_S
 
 
 def _renewed_since(claim: Claim, left_at: Mapping[int, float]) -> int:

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from lockdoctor.analysis.session_rules import (
-    SessionContext,
-)
+from lockdoctor.analysis.session_context import SessionContext
 from lockdoctor.inference.leadership import TERM_CONFIRM_DELAY_S, Leadership
 from lockdoctor.inference.renewals import RenewalTrace, build_trace
 from lockdoctor.locks.leases import LeadershipProbe, LeaseId, LeaseNotFound, LeaseSample, Sample
@@ -43,5 +41,6 @@ def a_session(
         is_kept=True,
         gave_up=gave_up,
         is_left_open=gave_up,
+        gave_up_on=b"/l/job" if gave_up else None,
         needed_window_s=12.0,
     )

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from lockdoctor.analysis.session_context import ScanWindow
 from lockdoctor.analysis.session_rules import (
     MAX_PLACES,
-    ScanWindow,
     analyze_sessions,
     summarize_exited_creators,
 )

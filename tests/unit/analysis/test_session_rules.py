@@ -11,9 +11,8 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from lockdoctor.analysis.renewal_evidence import describe_missing_renewal
+from lockdoctor.analysis.session_context import ScanWindow, SessionContext
 from lockdoctor.analysis.session_rules import (
-    ScanWindow,
-    SessionContext,
     analyze_sessions,
     report_session,
 )

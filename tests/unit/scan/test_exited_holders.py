@@ -204,3 +204,4 @@ def test_sessions_of_a_process_that_exited_are_no_leak(tmp_path):
     report = incident.run(LIMITED, 1.0)
 
     assert session_leaks(report) == []
+    assert report.watched_s < AT_ONCE_S

@@ -74,8 +74,13 @@ def test_follow_up_repeats_give_ups_and_session_growth(incident, name):
     assert report.all_locks[0].gave_up_count >= second.all_locks[0].gave_up_count
     assert second.all_locks[0].gave_up_count >= first.all_locks[0].gave_up_count > 30
     assert report.all_locks[0].leaks_sessions
-    assert [report.reused.leak] == session_leaks(first)
-    assert session_leaks(report) == (session_leaks(first) if name.startswith("scan") else [])
+    if name.startswith("scan"):
+        (leak_now,) = session_leaks(report)
+        assert (leak_now.count, leak_now.locks) == (len(report.sessions), (LOCK,))
+        assert leak_now.rate_per_s == pytest.approx(1.0, abs=0.1)
+        assert (report.reused.leak, report.reused.until_at) == (None, pytest.approx(first.ended_at))
+    else:
+        assert ([report.reused.leak], session_leaks(report)) == (session_leaks(first), [])
 
 
 def test_show_of_a_followed_up_leak_fits_on_one_screen(incident):
