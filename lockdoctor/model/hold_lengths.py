@@ -229,7 +229,7 @@ class HoldRecord(Struct, frozen=True, dict=True):
             is_exact=not has_dropped or kept_since_at < now - RECURRENCE_WINDOW_S,
             shortest_s=min(past.at_least_s for past in earlier),
             longest_s=max(past.at_least_s for past in earlier),
-            family=None if is_one_lock else family_pattern(lock.name),
+            family=b"" if is_one_lock else family_pattern(lock.name),
         )
 
     def measure(self, ending: Ending) -> HoldBounds | None:

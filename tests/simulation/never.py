@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from lockdoctor.analysis import notes
+from lockdoctor.analysis.duplicate_candidates import RepeatedValue
 from lockdoctor.analysis.notes import KeysOutside
 from lockdoctor.evidence import code, keys, leads, processes, queue, renewals
 from lockdoctor.evidence import coverage as coverage_gaps
@@ -49,6 +50,8 @@ NEVER: dict[Sentence, str] = {
     Part.HISTORY: _HISTORY,
     Part.OWN_RUN: _HISTORY,
     notes.HistoryNotPruned: _HISTORY,
+    notes.HistoryReplaced: _HISTORY,
+    RepeatedValue: "no candidate of a world has a value that is not its own",
     notes.AcceptanceWithoutEffect: _POLICY,
     notes.UnmatchedTable: _POLICY,
     notes.SimilarPrefix: "no key of a world lies beside its prefix",

@@ -175,7 +175,7 @@ def count(spans, held_s=60.0, now=8 * DAY):
     [
         ([(0, 7 * DAY + 1, 900)], None),
         ([(1, 30, 900)], None),  # it ended during the current hold: the same incident
-        ([(0, 30, 900)], (2, None)),  # a run found it gone only after the next one had begun
+        ([(0, 30, 900)], (2, b"")),  # a run found it gone only after the next one had begun
         ([(1, DAY, 900), (2, DAY + 300, 900), (3, DAY + 1000, 900)], (2, b"/t/*")),
         ([(1, DAY, 900), (2, 2 * DAY, 900)], (3, b"/t/*")),
     ],

@@ -100,7 +100,7 @@ def test_worker_that_releases_its_lock_is_healthy() -> None:
     assert kinds(report) == {b"/l/job": VerdictKind.HEALTHY}
 
 
-def test_each_waiter_but_the_first_three_is_sampled_once() -> None:
+def test_each_waiter_but_the_first_three_is_sampled_once_per_ttl() -> None:
 
     def queue(cluster: FakeCluster) -> None:
         leak(cluster, ttl_s=12)
@@ -109,7 +109,7 @@ def test_each_waiter_but_the_first_three_is_sampled_once() -> None:
 
     report = scanned(queue, replace(REQUEST, max_charted_holders=0))
 
-    assert report.lookups == 3 + 20 + 3
+    assert report.lookups == 3 + 20 + 3 + 17  # the others again, just before they could expire
 
 
 def test_leader_change_is_not_counted_as_renewal() -> None:
