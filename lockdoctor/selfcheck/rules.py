@@ -66,6 +66,8 @@ class Step(enum.Enum):
     """Read the other keys that are attached to a lock's lease."""
     LIST_LEASES = enum.auto()
     READ_CLUSTER = enum.auto()
+    READ_METRICS = enum.auto()
+    """Read the leader's count of expired leases."""
 
 
 class LogIn(NamedTuple):
