@@ -13,14 +13,13 @@ def find_limit_source(policy: Policy, name: bytes) -> LimitSource | None:
     It names the longest limit that lost, since by that one the hold may be healthy. A table's
     shorter limit is left out if it lost to another table: that is what a [[lock]] is for.
     """
-    thresholds, _, prefix_rule, lock_rules = policy.settings_for(name)
-    limit_s = thresholds.configured_limit_s
+    settings = policy.settings_for(name)
+    limit_s = settings.thresholds.configured_limit_s
     if limit_s is None:
         return None
-    rules = filter(None, (*reversed(lock_rules), prefix_rule))  # most specific first
     tables = [
         (_table_name(rule), own_s)
-        for rule in rules
+        for rule in reversed(settings.rules)
         if (own_s := Thresholds(**rule.limits).configured_limit_s) is not None
     ]
     flag = "--max-hold" if "max_hold_s" in policy.overrides else "--critical-hold"

@@ -8,7 +8,7 @@ from lockdoctor.options.cluster import LimitFlags
 EXAMPLES = """\b
 Examples:
   lockdoctor init /locks/              # after a week of checks
-  lockdoctor init /locks/scheduler/    # one lock that is not a leak
+  lockdoctor init /locks/export/       # after a warning about a job
   lockdoctor init /locks/ --write --config /etc/lockdoctor/lockdoctor.toml
 
 \b
@@ -22,10 +22,11 @@ def init(flags: InitFlags) -> int:
     """
     Record leaders and hold limits in lockdoctor.toml, and print a cron line.
 
-    Scans once, proposes a max_hold for each lock family from the released
-    holds in the history, and asks about locks that could be leaders or leaks.
-    Without a terminal it prints the TOML and changes nothing. It only ever
-    appends. The default prefixes are those in lockdoctor.toml, or else /.
+    Scans once, and asks whether the long holds in the history were jobs, a
+    leader or leaks. Locks with only brief holds get a limit without a question.
+    A new file also gets the connection and the prefixes. Without a terminal it
+    prints the TOML and changes nothing. The default prefixes are those in
+    lockdoctor.toml, or else /.
     """
     from lockdoctor.init.runner import run_init  # loads grpc and rich
 

@@ -34,13 +34,45 @@ def identify_cluster(config: Config, flags: ConnectionFlags, environ: Mapping[st
     """
     if flags.cluster is not None:
         return flags.cluster
-    sources = [settings_from_flags(flags), settings_from_environment(environ), config.connection]
-    used = merge_sources([*sources, read_v2_variables(environ, sources)[0]])
-    names = [name for name, values in config.clusters.items() if share_a_member(used, values)]
+    used = _merge_unnamed(config, flags, environ)
+    names = [name for name, values in config.clusters.items() if _share_a_member(used, values)]
     return names[0] if len(names) == 1 else UNNAMED_CLUSTER
 
 
-def share_a_member(first: ConnectionValues, second: ConnectionValues) -> bool:
+def find_table_scope(
+    config: Config, flags: ConnectionFlags, environ: Mapping[str, str]
+) -> str | None:
+    """Return the `cluster` of a table that is made for this run; None if there is no other."""
+    name, default = identify_cluster(config, flags, environ), config.connection
+    has_unnamed = name == UNNAMED_CLUSTER or (
+        _has_address(default)
+        and not any(_share_a_member(default, values) for values in config.clusters.values())
+    )
+    return name if len(config.clusters) + has_unnamed > 1 else None
+
+
+def is_other_cluster(config: Config, flags: ConnectionFlags, environ: Mapping[str, str]) -> bool:
+    """Return whether a run would share its tables with a [connection] that has other endpoints."""
+    return (
+        identify_cluster(config, flags, environ) == UNNAMED_CLUSTER
+        and _has_address(config.connection)
+        and not _share_a_member(_merge_unnamed(config, flags, environ), config.connection)
+    )
+
+
+def _merge_unnamed(
+    config: Config, flags: ConnectionFlags, environ: Mapping[str, str]
+) -> ConnectionValues:
+    """Return the connection of a run without --cluster."""
+    sources = [settings_from_flags(flags), settings_from_environment(environ), config.connection]
+    return merge_sources([*sources, read_v2_variables(environ, sources)[0]])
+
+
+def _has_address(values: ConnectionValues) -> bool:
+    return "endpoints" in values or "discovery_srv" in values
+
+
+def _share_a_member(first: ConnectionValues, second: ConnectionValues) -> bool:
     """Return whether two connections have an address, or a domain to discover, in common."""
     return not _list_addresses(first).isdisjoint(_list_addresses(second))
 

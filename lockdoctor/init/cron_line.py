@@ -1,12 +1,14 @@
 """
 Build the crontab line that repeats this run's connection as a check.
 
-Cron has neither this shell's variables nor its directory, so the line spells out both. It is
-visible in the process list and in the subject of each mail, so it never holds a secret.
+Cron has neither this shell's variables nor its directory, so the line spells out whatever the
+config file does not say. It is visible in the process list and in the subject of each mail, so it
+never holds a secret.
 """
 
 from __future__ import annotations
 
+import hashlib
 import os
 import pwd
 import shlex
@@ -23,12 +25,21 @@ from lockdoctor.config.user_flags import format_flags, format_limit_flags
 from lockdoctor.history.database.paths import default_path
 from lockdoctor.history_location import DatabaseAddress, HistoryLocation
 from lockdoctor.init.options import InitFlags
+from lockdoctor.locks.locks import outermost_prefixes
 from lockdoctor.model.history_rows import StoredRun
+from lockdoctor.options.cluster import list_configured_prefixes
 from lockdoctor.options.run import LookupFlags
+from lockdoctor.runtime.http_client import parse_address
 from lockdoctor.safe_files import state_directory
 from lockdoctor.scan.request import ScanMode
 
 SCHEDULE = "*/5 * * * *"
+
+MAX_COMMAND_BYTES = 990
+"""crontab refuses a command of about 1,000 bytes. Source: MAX_COMMAND in Vixie cron."""
+
+_MAIL_PATH = "/usr/sbin:/usr/lib:/usr/bin"
+"""Where cron looks for sendmail."""
 
 _SECRETS = (
     ("password", "password_file", "ETCDCTL_PASSWORD", "password"),
@@ -37,63 +48,141 @@ _SECRETS = (
 """Each secret setting, the setting of its file, its variable, and its name for people."""
 
 
+class CheckSettings(Struct, frozen=True, kw_only=True):
+    """What a check needs in order to repeat this run from anywhere. It holds no secret."""
+
+    connection: ConnectionValues
+    history: HistoryLocation | None
+    prefixes: tuple[bytes, ...]
+    preparations: tuple[tuple[str, str], ...] = ()
+    """What must be done first: pairs of a sentence and its command, which may be empty."""
+
+
 class CronLine(Struct, frozen=True):
     """A crontab line, and what must be done before it works."""
 
     line: str
-    preparations: tuple[tuple[str, str], ...] = ()
-    """Pairs of a sentence and its command, which may be empty."""
+    preparations: tuple[tuple[str, str], ...]
+    notify_test: str
+    """The command that sends a test notification."""
+
+
+def collect_check_settings(
+    sources: Sequence[ConnectionValues],
+    history: HistoryLocation | None,
+    prefixes: tuple[bytes, ...],
+    environ: Mapping[str, str],
+) -> CheckSettings:
+    """
+    Return this run's settings, with absolute paths, and with files in the place of secrets.
+
+    Args:
+        sources: The connection settings that this run used, highest precedence first.
+    """
+    values = merge_sources(sources)
+    preparations = list(_move_secrets_to_files(values, environ))
+    values |= {name: str(Path(values[name]).absolute()) for name in FILE_SETTINGS if name in values}
+    return CheckSettings(
+        connection=values,
+        history=history.absolute() if isinstance(history, Path) else history,
+        prefixes=prefixes,
+        preparations=tuple(preparations),
+    )
 
 
 def build_cron_line(
-    flags: InitFlags,
-    config: Config,
-    sources: Sequence[ConnectionValues],
-    history: HistoryLocation | None,
-    prefixes: Sequence[bytes],
-    environ: Mapping[str, str],
+    flags: InitFlags, config: Config, settings: CheckSettings, environ: Mapping[str, str]
 ) -> CronLine:
     """
     Return the line for a check every five minutes.
 
     Args:
-        config: Its `file` is set only if that file exists now.
-        sources: The connection settings that this run used, highest precedence first.
-        prefixes: Empty if the config file selects them.
+        config: The config file as it is now. Its `file` is set only if that exists.
     """
-    values = merge_sources(sources)
-    preparations = list(_move_secrets_to_files(values, environ))
+    preparations = list(settings.preparations)
     in_file = config.cluster(flags.cluster) if flags.cluster else config.connection
-    words = [*find_program(), "check", *(word for p in prefixes for word in _prefix_words(p))]
-    words += format_flags([("config", config.file and config.file.absolute())])
-    words += format_flags([("cluster", flags.cluster), *_differences(values, in_file)])
-    if history is not None and history != _cron_history(config):
-        words += ["--history", str(history.absolute() if isinstance(history, Path) else history)]
-        if isinstance(history, DatabaseAddress) and history.full_url != str(history):
-            sentence = "The history's URL is shown without its secrets. Put those in ~/.pgpass."
-            preparations.append((sentence, ""))
+    program = [*find_program(), "check"]
+    file = list(format_flags([("config", config.file and config.file.absolute())]))
+    words = program.copy()
+    if set(settings.prefixes) != set(outermost_prefixes(list_configured_prefixes(config.rules))):
+        words += (word for prefix in settings.prefixes for word in _prefix_words(prefix))
+    words += file
+    words += format_flags([("cluster", flags.cluster), *_differences(settings.connection, in_file)])
+    if history := find_unusual_history(settings, config):
+        words += ["--history", str(history)]
+    is_cut = isinstance(url := settings.history, DatabaseAddress) and url.full_url != str(url)
+    if is_cut and settings.history != config.history:
+        preparations.append(
+            ("The history's URL is given without secrets. Put them in ~/.pgpass.", "")
+        )
     words += format_limit_flags(flags)
+    addresses = [parse_address(url, "--metrics") for url in flags.metrics]
+    words += (word for address in addresses for word in ("--metrics", address.display_url))
+    if any(address.authorization or address.url != address.display_url for address in addresses):
+        preparations.append(
+            ("The --metrics URLs are shown without their passwords and queries.", "")
+        )
     if flags.max_rate != LookupFlags().max_rate:
         words += ["--max-rate", str(flags.max_rate)]
-    words += ["--no-sessions"] * flags.no_sessions
-    # Cron turns a bare % into a line break. Source: crontab(5).
-    command = shlex.join([*words, "--changes"]).replace("%", r"\%")
-    return CronLine(f"{SCHEDULE} {command}", tuple(preparations))
+    words += ["--no-metrics"] * flags.no_metrics + ["--no-sessions"] * flags.no_sessions
+    command = shlex.join([*words, "--changes"])
+    if len(os.fsencode(_escape_for_cron(command))) > MAX_COMMAND_BYTES:
+        command, step = _move_to_script(command, environ)
+        preparations.append(("The command is too long for a crontab. Save it as a script:", step))
+    return CronLine(
+        f"{SCHEDULE} {_escape_for_cron(command)}",
+        tuple(preparations),
+        shlex.join([*program, *file, "--notify-test"]),
+    )
 
 
-def find_checked_prefixes(
-    runs: Iterable[StoredRun], prefixes: Sequence[bytes]
-) -> tuple[bytes, ...]:
+def _escape_for_cron(command: str) -> str:
+    return command.replace("%", r"\%")  # a bare % is a line break. Source: crontab(5).
+
+
+def _move_to_script(command: str, environ: Mapping[str, str]) -> tuple[str, str]:
+    """Return a short command that runs a long one from a file, and how to create the file."""
+    digest = hashlib.sha256(os.fsencode(command)).hexdigest()[:8]  # other jobs have scripts too
+    script = state_directory(environ) / f"check-{digest}.sh"
+    directory, target = shlex.quote(str(script.parent)), shlex.quote(str(script))
+    save = f"mkdir -p {directory} && printf '%s\\n' {shlex.quote(f'exec {command}')} > {target}"
+    return f"/bin/sh {target}", save
+
+
+def choose_prefixes(
+    scanned: tuple[bytes, ...], runs: Iterable[StoredRun], config: Config
+) -> tuple[tuple[bytes, ...], bool]:
     """
-    Return the prefixes of the latest check that covers `prefixes`; () if there is none.
+    Return the prefixes to check, and whether checks of them already run.
 
     After `init` for one lock, the cron line must still check that lock's neighbors.
 
     Args:
         runs: Newest first.
     """
-    checked = (run.prefixes for run in runs if run.command == ScanMode.CHECK.value)
-    return next((outer for outer in checked if all(p.startswith(outer) for p in prefixes)), ())
+    for run in runs:
+        is_covered = all(prefix.startswith(run.prefixes) for prefix in scanned)
+        if run.command == ScanMode.CHECK.value and is_covered:
+            return run.prefixes, True
+    configured = outermost_prefixes(list_configured_prefixes(config.rules))
+    return configured if all(p.startswith(configured) for p in scanned) else scanned, False
+
+
+def find_unusual_history(settings: CheckSettings, config: Config) -> HistoryLocation | None:
+    """Return this run's history, unless a check from cron would find it by itself."""
+    found = config.history
+    if found is None:
+        try:
+            found = default_path({"HOME": pwd.getpwuid(os.getuid()).pw_dir})
+        except KeyError:  # a container's user may have no account
+            return settings.history
+    is_same = str(settings.history) == str(found.absolute() if isinstance(found, Path) else found)
+    return None if is_same else settings.history
+
+
+def can_send_mail() -> bool:
+    """Return whether this host has the program that cron sends mail with."""
+    return shutil.which("sendmail", path=_MAIL_PATH) is not None
 
 
 def find_program() -> list[str]:
@@ -144,16 +233,9 @@ def _differences(
 ) -> Iterator[tuple[str, object]]:
     """Yield the settings that the config file does not already give to cron."""
     for name, value in values.items():
-        if value != in_file.get(name):
-            yield name, Path(value).absolute() if name in FILE_SETTINGS else value
+        known = in_file.get(name)
+        if value != (str(Path(known).absolute()) if known and name in FILE_SETTINGS else known):
+            yield name, value
     # An empty flag clears the file's setting.
     remaining = merge_sources([values, in_file])
     yield from ((name, "") for name in remaining if name not in values)
-
-
-def _cron_history(config: Config) -> HistoryLocation | None:
-    """Return the history that a check finds in cron's environment."""
-    try:
-        return config.history or default_path({"HOME": pwd.getpwuid(os.getuid()).pw_dir})
-    except KeyError:  # a container's user may have no account
-        return None

@@ -2,22 +2,29 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from lockdoctor.analysis.findings import LockReport
 from lockdoctor.analysis.report import Report
+from lockdoctor.init.job_limit import needs_answer
 from lockdoctor.locks.durations import MINUTE_S
 from lockdoctor.locks.locks import Kind, LockId
 from lockdoctor.locks.name_pattern import WILDCARD
-from lockdoctor.locks.policy import Limits, Policy, Scope, is_under_prefix
+from lockdoctor.locks.policy import Limits, Policy, Rule, Scope, Thresholds, is_under_prefix
 from lockdoctor.locks.recipes.grouping import QueueId, build_released_lock
 from lockdoctor.model.history_rows import StoredRun
-from lockdoctor.model.hold_lengths import HoldRecord, family_of, family_pattern
+from lockdoctor.model.hold_lengths import (
+    HoldRecord,
+    PastHold,
+    family_of,
+    family_pattern,
+    order_by_end,
+)
 
 MAX_RUN_GAP_S = 30 * MINUTE_S
 """A longer pause between two runs does not count as history: it can hide a long job."""
@@ -38,14 +45,40 @@ class Family(Struct, frozen=True, kw_only=True):
     released_in_scan: int = 0
     history_s: float = 0.0
     """For how long runs have followed it."""
-    settings: Limits | None = None
-    """What lockdoctor.toml already says about its holds; None if that does not settle them."""
-    has_table: bool = False
-    """Whether `settings` come from a [[lock]] table, rather than from a [[prefix]]."""
-    is_named: bool = False
-    """It is one lock, and the user gave its name as the prefix."""
-    exceeds_limit: bool = False
-    """It is one lock that is over a limit which it only inherits, and may need its own table."""
+    tables: tuple[Rule, ...] = ()
+    """The tables of lockdoctor.toml that apply to it."""
+    settings: Limits = field(default_factory=Limits)
+    """What those tables say, taken together."""
+    is_singled_out: bool = False
+    """It is one lock that is over its limit now, and was named or may be a leader."""
+    wider_prefix: bytes | None = None
+    """The prefix that takes in its whole family, if the user's prefix leaves out some of it."""
+
+    @property
+    def limit_s(self) -> float | None:
+        """The hold limit that lockdoctor.toml gives it."""
+        return Thresholds(**self.settings).configured_limit_s
+
+    @property
+    def is_lock(self) -> bool:
+        """False if lockdoctor.toml declares another kind, such as an election."""
+        return self.settings.get("kind", Kind.LOCK) is Kind.LOCK
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether lockdoctor.toml says how long it may be held."""
+        return self.limit_s is not None or not self.is_lock
+
+    @property
+    def has_own_table(self) -> bool:
+        """Whether lockdoctor.toml has a [[lock]] with its very name or pattern."""
+        return any((rule.scope, rule.prefix) == (self.scope, self.subject) for rule in self.tables)
+
+    @property
+    def long_holds(self) -> list[PastHold]:
+        """The ended holds that a person must judge, oldest first."""
+        holds = self.record.holds if self.record and self.is_lock else ()
+        return [hold for hold in holds if needs_answer(hold, self.limit_s)]
 
     @property
     def suspect(self) -> LockReport | None:
@@ -87,35 +120,52 @@ def find_families(
         prefix = next((prefix for prefix in report.prefixes if is_under_prefix(name, prefix)), None)
         if not name or prefix is None:
             continue
-        group = _find_group(name, prefix, current.get(name), policy)
         lock = current[name].lock if name in current else None
         kind = (lock or build_released_lock(QueueId(*ids[name]), policy)).kind
-        if kind is Kind.LOCK or group.has_table:
-            groups[group].append(name)
+        if kind is Kind.LOCK or policy.settings_for(name).lock_rules:
+            groups[_find_group(name, prefix, current.get(name), policy)].append(name)
     followed_s = {prefix: measure_history_s(runs, prefix) for prefix in report.prefixes}
+    # A lock with a table of its own still shows that its siblings' names vary.
+    sizes = Counter(group.pattern for group, names in groups.items() for _ in names)
     families = []
     for group, names in groups.items():
-        known = filter(None, (records.get(family_of(ids[name])) for name in names))
-        record = max(known, key=lambda record: record.released, default=None)
+        settings = policy.settings_for(names[0])
+        tables = {rule.prefix: rule.scope for rule in settings.lock_rules}
+        is_alone = group.only or WILDCARD in names[0] or Scope.NAME in tables.values()
+        has_pattern = sizes[group.pattern] > 1 or group.pattern in tables
+        is_pattern = has_pattern and not is_alone
+        known = filter(None, map(records.get, {family_of(ids[name]) for name in names}))
+        holds = [hold for record in known for hold in record.holds]
+        record = _select_holds(holds, frozenset(names))
         scanned = [current[name] for name in names if name in current]
         held = (lock for lock in scanned if lock.lock.holder)
         age_s = report.ended_at - record.since_at if record else 0.0
+        has_others = any(not is_under_prefix(hold.lock.name, group.prefix) for hold in holds)
         families.append(
             Family(
-                subject=group.pattern if names[1:] else names[0],
-                scope=Scope.PATTERN if names[1:] else Scope.NAME,
+                subject=group.pattern if is_pattern else names[0],
+                scope=Scope.PATTERN if is_pattern else Scope.NAME,
                 names=frozenset(names),
                 held=tuple(sorted(held, key=lambda lock: -lock.held_s)),
                 record=record,
                 released_in_scan=sum(lock.activity.releases for lock in scanned),
                 history_s=min(age_s, followed_s[group.prefix]),
-                settings=policy.settings_for(names[0]).limits if group.settings_id else None,
-                has_table=group.has_table,
-                is_named=len(names) == 1 and _is_named(names[0], group.prefix),
-                exceeds_limit=group.exceeds_limit,
+                tables=settings.rules,
+                settings=settings.limits,
+                is_singled_out=group.only is not None,
+                wider_prefix=family_pattern(names[0]).partition(WILDCARD)[0]
+                if has_others
+                else None,
             )
         )
     return sorted(families, key=lambda family: family.subject)
+
+
+def _select_holds(holds: Iterable[PastHold], names: frozenset[bytes]) -> HoldRecord | None:
+    """Return the holds of these locks, and the brief ones of their siblings in other rows."""
+    # A sibling's long holds are no part of the question, so they must not shape the answer.
+    own = [hold for hold in holds if hold.lock.name in names or not needs_answer(hold, None)]
+    return HoldRecord(tuple(sorted(own, key=order_by_end))) if own else None
 
 
 class _Group(NamedTuple):
@@ -123,41 +173,32 @@ class _Group(NamedTuple):
 
     prefix: bytes
     pattern: bytes
-    settings_id: int = 0
-    has_table: bool = False
-    exceeds_limit: bool = False
+    settings_id: int
+    only: bytes | None
+    """The name of a lock that is singled out."""
 
 
 def _find_group(name: bytes, prefix: bytes, lock: LockReport | None, policy: Policy) -> _Group:
     settings = policy.settings_for(name)
-    if not _is_decisive(settings.limits):
-        return _Group(prefix, _pattern_of(name, prefix))
-    tables = [rule for rule in settings.lock_rules if _is_decisive(rule.limits)]
+    has_table = any(rule.scope is Scope.NAME and rule.concerns_holds for rule in settings.rules)
+    is_named = prefix.rstrip(b"/") == name.rstrip(b"/")
     # A leader under a prefix of jobs needs its own table, and so may a lock that the user names.
-    may_differ = lock and lock.leak and (lock.may_be_leader or _is_named(name, prefix))
-    if may_differ and not any(rule.scope is Scope.NAME for rule in tables):
-        return _Group(prefix, name, exceeds_limit=True)
-    return _Group(prefix, _pattern_of(name, prefix), id(settings), has_table=bool(tables))
+    may_differ = lock and lock.leak and (is_named or (lock.may_be_leader and not has_table))
+    only = name if may_differ and settings.thresholds.configured_limit_s is not None else None
+    fixed = max(len(prefix), len(settings.prefix_rule.prefix) if settings.prefix_rule else 0)
+    return _Group(prefix, _pattern_of(name, fixed), id(settings), only)
 
 
-def _is_named(name: bytes, prefix: bytes) -> bool:
-    return prefix.rstrip(b"/") == name.rstrip(b"/")
-
-
-def _pattern_of(name: bytes, prefix: bytes) -> bytes:
+def _pattern_of(name: bytes, fixed: int) -> bytes:
     """
     Return the pattern of a name's family, or the name itself if no pattern can express it.
 
-    An ID within the prefix stays as it is, so that the table affects no lock outside the prefix.
+    Args:
+        fixed: The length of its prefix. An ID in there stays, so the table affects no lock outside.
     """
     if WILDCARD in name or not name.decode("utf-8", "surrogateescape").isprintable():
         return name
-    return name[: len(prefix)] + family_pattern(name[len(prefix) :])
-
-
-def _is_decisive(limits: Limits) -> bool:
-    has_limit = not {"max_hold_s", "critical_hold_s"}.isdisjoint(limits)
-    return has_limit or limits.get("kind", Kind.LOCK) is not Kind.LOCK
+    return name[:fixed] + family_pattern(name[fixed:])
 
 
 def measure_history_s(runs: Iterable[StoredRun], prefix: bytes) -> float:

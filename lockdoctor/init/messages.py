@@ -2,30 +2,33 @@
 
 from __future__ import annotations
 
+from collections import Counter
+from collections.abc import Iterator, Sequence
+
+from lockdoctor.evidence.queue import Ending
 from lockdoctor.formatting import at_least, at_most, brief_name, count, duration, lower_bound, times
 from lockdoctor.init.families import Family
-from lockdoctor.init.proposals import MIN_HISTORY_S, Doubt, Proposal, estimate_s
-from lockdoctor.locks.durations import format_duration
+from lockdoctor.init.job_limit import MIN_LIMIT_S, estimate_s, find_lone_outlier, suggest_limit_s
+from lockdoctor.init.proposals import MIN_HISTORY_S, Doubt, Proposal
+from lockdoctor.locks.durations import MINUTE_S, format_duration
 from lockdoctor.locks.locks import Kind
-from lockdoctor.locks.policy import Limits
-from lockdoctor.model.hold_lengths import MAX_WATCH_JITTER_S, PastHold
+from lockdoctor.locks.policy import Limits, Rule, Scope
+from lockdoctor.model.hold_lengths import PastHold
 from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.output.status import lock_status
 
 MIN_SHOWN_S = 0.1
+MAX_LISTED_HOLDS = 6
 
 _BRIEF_DOUBTS = {
     Doubt.LEAKS_SESSIONS: "leaks sessions",
     Doubt.OVER_LIMIT: "over its limit",
     Doubt.NEVER_RELEASED: "never released",
-    Doubt.FEW_EXAMPLES: "too few holds",
     Doubt.HELD_LONGER: "held longer now",
-    Doubt.NEVER_FREE: "never seen free",
-    Doubt.WAS_HELD_LONGER: "some holds were longer",
-    Doubt.MOSTLY_HELD: "held most of the time",
-    Doubt.UNEVEN: "a limit would warn later",
     Doubt.COVERS_OTHERS: "matches other locks",
+    Doubt.OTHER_CLUSTER: "maybe another cluster",
 }
+_ODD_ENDINGS = {Ending.EXPIRED: "expired", Ending.FORCE_RELEASED: "force-released"}
 
 
 def setting_text(limits: Limits) -> str:
@@ -38,21 +41,44 @@ def setting_text(limits: Limits) -> str:
     return f'critical_hold = "{format_duration(limits["critical_hold_s"])}"'
 
 
+def table_name(rule: Rule) -> str:
+    """Name a table of the config file, such as "the [[prefix]] /locks/export"."""
+    if not rule.prefix and rule.scope is Scope.PREFIX:
+        return "the settings for all keys"
+    return f"the [[{'prefix' if rule.scope is Scope.PREFIX else 'lock'}]] {brief_name(rule.prefix)}"
+
+
 def proposal_cell(proposal: Proposal) -> str:
     """Return the PROPOSAL cell of a family."""
     family = proposal.family
-    if family.settings is not None:
+    if proposal.doubt:
+        doubt = _BRIEF_DOUBTS.get(proposal.doubt) or _brief_long_holds(family)
+        return "; ".join(filter(None, (doubt, _queue_text(family))))
+    if family.is_settled:
         is_over = any(
             lock.leak and lock.leak.kind is VerdictKind.LEAKED_LOCK for lock in family.held
         )
         return f"{'exceeds' if is_over else 'has'} {setting_text(family.settings)}"
-    if proposal.doubt:
-        return "; ".join(filter(None, (_BRIEF_DOUBTS[proposal.doubt], _queue_text(family))))
     if proposal.limit_s is not None:
         return setting_text(Limits(max_hold_s=proposal.limit_s))
     if family.other_finding:
         return f"none; {lock_status(family.other_finding)}"
+    if proposal.overridden:
+        return "none; would override a table"
+    if family.record and not family.released:
+        return "none; no release was seen"
     return "none yet" if family.history_s < MIN_HISTORY_S else "none; the defaults fit"
+
+
+def _brief_long_holds(family: Family) -> str:
+    if family.limit_s is not None:
+        return f"over its limit {times(len(family.long_holds))}"
+    reported = _count_reported(family.long_holds)
+    return f"reported {times(reported)}" if reported else "long holds"
+
+
+def _count_reported(holds: Sequence[PastHold]) -> int:
+    return sum(max(1, hold.count) for hold in holds if hold.was_reported)
 
 
 def _queue_text(family: Family) -> str:
@@ -63,36 +89,80 @@ def _queue_text(family: Family) -> str:
 
 
 def explain_doubt(proposal: Proposal) -> str:
-    """Say why a person must decide, and whether the lock may be leaked."""
-    family = proposal.family
-    name, released = brief_name(family.subject), times(family.released)
-    oldest = family.suspect or next(iter(family.held), None)
-    gives_up = any(lock.gave_up_count for lock in family.held)
-    sentences = {
-        Doubt.LEAKS_SESSIONS: f"The waiters of {name} give up and leave their sessions open."
-        " It is probably leaked.",
-        Doubt.OVER_LIMIT: f"{name} has been held for {lower_bound(family.held_s)}, which is over"
-        " the limit that it shares with other locks. It may be leaked.",
-        Doubt.NEVER_RELEASED: f"{name} was never seen released"
-        + (", and its waiters give up. It may be leaked." if gives_up else "."),
-        Doubt.FEW_EXAMPLES: f"{name} was released {released}, but too few of those holds show how"
-        " long a job takes. A deploy also releases a leader or a leaked lock.",
-        Doubt.HELD_LONGER: f"{name} was released {released}, but "
-        + (f"{brief_name(oldest.lock.name)} " if oldest and family.names - {family.subject} else "")
-        + f"has now been held for {lower_bound(oldest.held_s if oldest else 0)}. It may be leaked.",
-        Doubt.NEVER_FREE: f"{name} was released {released}, but never seen free: a queue of jobs,"
-        " a leader that restarts, or a leak that returns.",
-        Doubt.WAS_HELD_LONGER: f"{name} was released {released}, but other holds were far longer:"
-        " rare jobs, a leader, or a leak that returns.",
-        Doubt.MOSTLY_HELD: f"{name} was released {released}, but is held most of the time: long"
-        " jobs, or a leak that returns after each deploy.",
-        Doubt.UNEVEN: f"{name} was released {released}. A limit that allows for its longest holds"
-        " ends their warnings, but reports a leak later than now.",
-    }
-    text = [sentences[proposal.doubt]] if proposal.doubt in sentences else []
+    """Say why a person must decide, and what is known of the holds."""
+    sentences = list(_describe_family(proposal))
     if proposal.other is not None:
-        text.append(f"The pattern {name} also matches {brief_name(proposal.other)}.")
-    return " ".join(text)
+        pattern = brief_name(proposal.family.subject)
+        sentences.append(f"The pattern {pattern} also matches {brief_name(proposal.other)}.")
+    return " ".join(sentences)
+
+
+def _describe_family(proposal: Proposal) -> Iterator[str]:
+    family = proposal.family
+    name = brief_name(family.subject)
+    if family.long_holds:
+        yield _describe_long_holds(family)
+    elif family.is_singled_out and family.limit_s is not None:
+        yield f"{name} has a limit of {format_duration(family.limit_s)}."
+    else:
+        released = f"released {times(family.released)}"
+        yield f"{name} was {released if family.released else 'never seen released'}."
+    if family.record and family.record.usual:
+        yield family.record.usual.sentence()
+    for lock in family.held[:1] if family.held_s >= 1 or family.suspect else ():
+        which = "It" if lock.lock.name == family.subject else brief_name(lock.lock.name)
+        queue = _queue_text(family)
+        yield f"{which} is held now, for {format_age(lock.held_s)}{f' ({queue})' * bool(queue)}."
+    if proposal.doubt is Doubt.LEAKS_SESSIONS:
+        yield "Its waiters give up and leave their sessions open, so it is probably leaked."
+    elif (
+        family.suspect
+        and not family.long_holds
+        and (family.released or family.suspect.gave_up_count)
+    ):
+        yield "It may be leaked."
+
+
+def _describe_long_holds(family: Family) -> str:
+    holds = family.long_holds
+    name, reported = brief_name(family.subject), _count_reported(holds)
+    if family.limit_s is not None:
+        limit = format_duration(family.limit_s)
+        return f"{name} went over its limit of {limit}, with {_list_holds(holds)}."
+    if not reported:
+        return f"{name} had {_list_holds(holds)}. Such a hold warns if it blocks others for 10m."
+    span = f" in {at_least(family.history_s)}" if family.history_s >= MIN_HISTORY_S else ""
+    link = ", after" if all(hold.was_reported for hold in holds) else ". It had"
+    return f"{name} was reported {times(reported)}{span}{link} {_list_holds(holds)}."
+
+
+def _list_holds(holds: Sequence[PastHold]) -> str:
+    """Format holds by length, such as "holds of 41m+ and 47m+ (1 expired)"."""
+    *others, last = lengths = [format_length(hold) for hold in sorted(holds, key=estimate_s)]
+    if len(lengths) > MAX_LISTED_HOLDS:
+        text = f"holds of {lengths[0]} to {last}, typically {lengths[len(lengths) // 2]}"
+    else:
+        text = f"holds of {', '.join(others)} and {last}" if others else f"a hold of {last}"
+    endings = Counter(_ODD_ENDINGS[hold.ending] for hold in holds if hold.ending in _ODD_ENDINGS)
+    odd = ", ".join(f"{number} {word}" if others else word for word, number in endings.items())
+    return f"{text} ({odd})" if odd else text
+
+
+def explain_suggestion(proposal: Proposal) -> str:
+    """Say what a job's suggested limit leaves out, or why there is none; "" if nothing."""
+    family = proposal.family
+    outlier = find_lone_outlier(family.record)
+    lone = f"The hold of {format_length(outlier)} is far longer than the rest" if outlier else ""
+    if proposal.limit_s is not None:
+        return lone and f"{lone}, so the suggestion leaves it out."
+    too_short_s = suggest_limit_s(family.record, family.limit_s) or family.limit_s or MIN_LIMIT_S
+    if family.held_s >= too_short_s:
+        reason = f"The current hold has lasted {format_age(family.held_s)}, and may be a leak"
+    else:
+        reason = (
+            f"{lone}, and may have been a leak" if lone else "No job was seen from start to end"
+        )
+    return f"{reason}. Type a limit above the longest job that you expect, such as 90m."
 
 
 def explain_limit(family: Family) -> str:
@@ -106,9 +176,16 @@ def explain_limit(family: Family) -> str:
 
 def format_length(hold: PastHold) -> str:
     """Format a hold's length as exactly as it is known: 12s, 45m+, or <10m if one check saw it."""
-    if hold.is_measured and round(hold.longest_s - hold.at_least_s) <= 2 * MAX_WATCH_JITTER_S:
-        # A watch gives its measurement plus and minus the jitter, but never less than 0.
-        return duration(max(MIN_SHOWN_S, hold.at_least_s, hold.longest_s - MAX_WATCH_JITTER_S))
-    if hold.is_measured and hold.at_least_s < 1:
-        return f"<{at_most(hold.longest_s)}"
-    return lower_bound(hold.at_least_s)
+    least_s, greatest_s = hold.length_bounds_s
+    if hold.is_measured and least_s == greatest_s:
+        return duration(max(MIN_SHOWN_S, least_s))
+    if hold.is_measured and least_s < 1:
+        return f"<{at_most(greatest_s)}"
+    return format_age(least_s)
+
+
+def format_age(at_least_s: float) -> str:
+    """Format a lower bound. Seconds say nothing about a hold that checks saw for many minutes."""
+    return lower_bound(
+        at_least_s - at_least_s % MINUTE_S if at_least_s > MIN_LIMIT_S else at_least_s
+    )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import ClassVar
 
+from lockdoctor.check.options import ExpiryFlags
 from lockdoctor.options.cluster import ConnectionFlags, LimitFlags, PositionalPrefixFlags
 from lockdoctor.options.parsers import RUN_HEADING, duration, option
 from lockdoctor.options.run import HistoryFlags, LockFlags, LookupFlags
@@ -15,7 +16,7 @@ class WriteFlags:
     """Whether to change the config file, and how long to sample first."""
 
     heading: ClassVar[str] = RUN_HEADING
-    write: bool = option("--write", "Append to the config file without confirmation.", False)
+    write: bool = option("--write", "Change the config file without confirmation.", False)
     window: float | None = option(
         "--window TIME", "How long to sample TTLs; 0 for once (default up to 60s).", parser=duration
     )
@@ -29,6 +30,7 @@ class InitFlags(
     LookupFlags,
     HistoryFlags,
     LimitFlags,
+    ExpiryFlags,
     ConnectionFlags,
 ):
     """The options of `init`."""

@@ -1,54 +1,35 @@
 """
 Decide which families get a limit, and which only a person can judge.
 
-A limit turns a long hold into a confirmed leak, which `revoke --yes` acts on. A limit that is too
-generous hides a leak. So `init` sets one only where the history leaves no doubt.
+A limit replaces the warning after 10 minutes of blocking, and lets `revoke --yes` release a longer
+hold. So `init` sets one unasked only if it delays no warning by much, and overrides no table.
 """
 
 from __future__ import annotations
 
 import enum
-import math
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from lockdoctor.analysis.findings import MIN_REGULAR_RELEASES
-from lockdoctor.analysis.outlier_rules import BLOCKING_WARNS_AFTER_S
-from lockdoctor.evidence.queue import Ending
 from lockdoctor.init.families import Family
-from lockdoctor.locks.durations import DAY_S, HOUR_S, MINUTE_S
+from lockdoctor.init.job_limit import MIN_LIMIT_S, estimate_s, round_up_limit, suggest_limit_s
+from lockdoctor.init.pattern_reach import find_overridden_table
+from lockdoctor.locks.durations import DAY_S, MINUTE_S
 from lockdoctor.locks.name_pattern import compile_name_pattern
-from lockdoctor.locks.policy import DEFAULT_SUSPECT_AFTER_S, Scope
-from lockdoctor.model.hold_lengths import MIN_EXAMPLES, PastHold
+from lockdoctor.locks.policy import Limits, Policy, Rule, Scope
+from lockdoctor.model.hold_lengths import MIN_EXAMPLES
 
 MIN_HISTORY_S = DAY_S
 """A shorter history has not seen the nightly jobs, so it must not tighten the default warnings."""
 
-MIN_RELEASES_PER_LEAK = 20
-"""With this many releases for each hold over the limit, such holds were leaks and not the norm."""
+MAX_UNASKED_LIMIT_S = 15 * MINUTE_S
+"""A longer limit would delay the warning about a leak by more than one check."""
 
-LATEST_HOLDS = 10
-MAX_HELD_SHARE = 0.5
-"""A lock whose latest long holds took up more of the time may leak again after each restart."""
-
-_ROUND_LIMITS_S = (
-    *(minutes * MINUTE_S for minutes in (10, 15, 20, 25, 30, 40, 50, 60, 75, 90, 120, 150)),
-    *(hours * HOUR_S for hours in (3, 4, 5, 6, 8, 12)),
-)
-
-
-class Margins(Struct, frozen=True):
-    """How far a limit lies above the longest hold. `make audit-init` compares other values."""
-
-    factor: float = 1.5
-    floor_s: float = 10 * MINUTE_S
-    max_delay: float = 1.5
-    """How many times later than the default warnings a limit may report a leak."""
-
-
-MARGINS = Margins()
+UNASKED_FACTOR = 1.5
+"""A limit that nobody was asked about is at least this multiple of the longest hold."""
 
 
 class Doubt(enum.Enum):
@@ -56,20 +37,17 @@ class Doubt(enum.Enum):
 
     LEAKS_SESSIONS = enum.auto()
     """A session leak is tied to it."""
+    LONG_HOLDS = enum.auto()
+    """Holds that have ended were reported, or were long enough for that."""
     OVER_LIMIT = enum.auto()
-    """It has exceeded a limit that it inherits from a prefix or a pattern."""
+    """Its current hold is over its limit."""
     NEVER_RELEASED = enum.auto()
-    FEW_EXAMPLES = enum.auto()
     HELD_LONGER = enum.auto()
-    """A current hold is over the limit, or is suspect and no limit can be proposed."""
-    NEVER_FREE = enum.auto()
-    WAS_HELD_LONGER = enum.auto()
-    """Holds that set no example were over the limit."""
-    MOSTLY_HELD = enum.auto()
-    UNEVEN = enum.auto()
-    """A limit that allows for its longest holds would report a leak much later than now."""
+    """It has been released before, but its current hold is suspect."""
     COVERS_OTHERS = enum.auto()
     """Its pattern also matches a lock of another family that has no table."""
+    OTHER_CLUSTER = enum.auto()
+    """The config file connects to other endpoints, where its table would apply too."""
 
 
 class Proposal(Struct, frozen=True, kw_only=True):
@@ -77,137 +55,105 @@ class Proposal(Struct, frozen=True, kw_only=True):
 
     family: Family
     limit_s: float | None = None
-    """With a doubt, only the default answer for a job. None if nothing is to be done."""
+    """The limit to set. With a doubt, only the answer that Enter gives for a job, if any."""
     doubt: Doubt | None = None
     other: bytes | None = None
     """A lock of another family that the pattern matches too."""
+    overridden: Rule | None = None
+    """A table of lockdoctor.toml that a limit would override, which is why none is proposed."""
 
     @property
     def may_be_leader(self) -> bool:
         """False for one of many locks that the same code acquires and regularly releases."""
         record = self.family.record
         if record is None or self.doubt not in {Doubt.HELD_LONGER, Doubt.OVER_LIMIT}:
-            return self.doubt not in {Doubt.UNEVEN, Doubt.COVERS_OTHERS}
+            return self.doubt not in {Doubt.COVERS_OTHERS, Doubt.OTHER_CLUSTER}
         return len(record.locks) == 1 or record.released < MIN_REGULAR_RELEASES
 
 
-def propose_all(families: Sequence[Family]) -> list[Proposal]:
-    """Return a proposal for each family: limits first, then doubts, then the rest."""
-    proposals = list(map(propose, families))
+def propose_all(
+    families: Sequence[Family], policy: Policy, *, is_other_cluster: bool = False
+) -> list[Proposal]:
+    """
+    Return a proposal for each family: doubts first, then limits, then the rest.
+
+    Args:
+        is_other_cluster: The config file connects to other endpoints than this run did.
+    """
+    proposals = [_check_reach(propose(family), policy) for family in families]
     # A pattern is harmless to a lock that has a more specific table, or gets one now.
     without_table = [
         name
         for proposal in proposals
-        if proposal.doubt or (proposal.limit_s is None and not proposal.family.has_table)
+        if not proposal.family.is_settled and (proposal.doubt or proposal.limit_s is None)
         for name in sorted(proposal.family.names)
     ]
-    checked = (_check_pattern(proposal, without_table) for proposal in proposals)
-    return sorted(checked, key=lambda proposal: (proposal.limit_s is None, bool(proposal.doubt)))
+    proposals = [_check_pattern(proposal, without_table) for proposal in proposals]
+    if is_other_cluster:
+        proposals = [
+            replace(proposal, doubt=Doubt.OTHER_CLUSTER)
+            if proposal.limit_s and not proposal.doubt
+            else proposal
+            for proposal in proposals
+        ]
+    return sorted(proposals, key=lambda proposal: (not proposal.doubt, proposal.limit_s is None))
+
+
+def propose(family: Family) -> Proposal:
+    """Return the limit that a family's holds justify, or the reason to ask a person."""
+    if doubt := _find_doubt(family):
+        limit_s = suggest_limit_s(family.record, family.limit_s)
+        # Enter must never turn the hold that the person just called a job into a confirmed leak.
+        is_usable = limit_s is not None and family.held_s < limit_s
+        return Proposal(family=family, limit_s=limit_s if is_usable else None, doubt=doubt)
+    limit_s = None if family.is_settled or family.other_finding else _derive_limit_s(family)
+    overridden = next((rule for rule in family.tables if limit_s and rule.concerns_holds), None)
+    return Proposal(family=family, limit_s=None if overridden else limit_s, overridden=overridden)
+
+
+def _find_doubt(family: Family) -> Doubt | None:
+    """Return the first reason why the family could be a leader, a long job or a leak."""
+    if not family.is_settled and any(lock.leaks_sessions for lock in family.held):
+        return Doubt.LEAKS_SESSIONS
+    if family.long_holds:
+        return Doubt.LONG_HOLDS
+    if family.is_settled:
+        return Doubt.OVER_LIMIT if family.is_singled_out else None
+    is_unclassified = bool(family.held) and family.held[0].is_undetermined and not family.released
+    may_warn = is_unclassified or family.held_s >= MIN_LIMIT_S
+    if not family.suspect and (family.other_finding or not may_warn):
+        return None  # no answer would change what a check reports
+    return Doubt.HELD_LONGER if family.released else Doubt.NEVER_RELEASED
+
+
+def _derive_limit_s(family: Family) -> float | None:
+    """Return the limit for a family with only brief holds; None if the defaults serve better."""
+    holds = family.record.holds if family.record else ()
+    examples = [hold for hold in holds if hold.is_example and hold.is_measured]
+    if len(examples) < MIN_EXAMPLES or family.history_s < MIN_HISTORY_S:
+        return None
+    at_most_s = max(hold.longest_s for hold in examples)
+    limit_s = round_up_limit(max(UNASKED_FACTOR * max(map(estimate_s, holds)), at_most_s))
+    return limit_s if limit_s <= MAX_UNASKED_LIMIT_S else None
+
+
+def _check_reach(proposal: Proposal, policy: Policy) -> Proposal:
+    """Withdraw an unasked limit whose pattern would override the table of other locks."""
+    family = proposal.family
+    if family.scope is not Scope.PATTERN or proposal.doubt or proposal.limit_s is None:
+        return proposal
+    rule = Rule(family.subject, Limits(max_hold_s=proposal.limit_s), scope=family.scope)
+    overridden = find_overridden_table(rule, min(family.names), policy)
+    return Proposal(family=family, overridden=overridden) if overridden else proposal
 
 
 def _check_pattern(proposal: Proposal, names: Iterable[bytes]) -> Proposal:
     """Add a doubt if the family's pattern matches one of `names`: * matches more than IDs."""
     family = proposal.family
-    if family.scope is not Scope.PATTERN or proposal.limit_s is None:
+    if family.scope is not Scope.PATTERN or not (proposal.limit_s or proposal.doubt):
         return proposal
     matches = compile_name_pattern(family.subject).fullmatch
     other = next((name for name in names if name not in family.names and matches(name)), None)
     if other is None:
         return proposal
     return replace(proposal, doubt=proposal.doubt or Doubt.COVERS_OTHERS, other=other)
-
-
-def propose(family: Family, margins: Margins = MARGINS) -> Proposal:
-    """Return the limit that a family's holds justify, or the reason to ask a person."""
-    if family.settings is not None:
-        return Proposal(family=family)
-    holds = family.record.holds if family.record else ()
-    limit_s = _derive_limit_s(family, holds, margins)
-    doubt = _find_doubt(family, holds, limit_s, margins)
-    if doubt is None:
-        return Proposal(family=family, limit_s=limit_s)
-    longest_s = max((family.held_s, *(hold.at_least_s for hold in _unforced(holds))))
-    is_unclassified = bool(family.held) and family.held[0].is_undetermined and not family.released
-    may_warn = is_unclassified or longest_s >= BLOCKING_WARNS_AFTER_S
-    if not family.suspect and (family.other_finding or not may_warn):
-        return Proposal(family=family)  # no answer would change what a check reports
-    # Holds that set no example may be leaks, and a limit above them would hide the next one. But to
-    # name one lock and call it a job is to say that its current hold is no leak.
-    job_s = limit_s
-    if job_s is None or (family.is_named and family.held_s >= job_s):
-        job_s = round_up_limit(max(margins.factor * longest_s, DEFAULT_SUSPECT_AFTER_S))
-    return Proposal(family=family, limit_s=job_s, doubt=doubt)
-
-
-def _derive_limit_s(family: Family, holds: Iterable[PastHold], margins: Margins) -> float | None:
-    """Return the limit that follows from the examples; None if the defaults serve better."""
-    examples = [hold for hold in holds if hold.is_example]
-    if not examples:
-        return None
-    longest_s = max(map(estimate_s, examples))
-    at_most_s = max(hold.longest_s if hold.is_measured else 0.0 for hold in examples)
-    limit_s = round_up_limit(max(margins.factor * longest_s, at_most_s, margins.floor_s))
-    if family.history_s >= MIN_HISTORY_S:
-        return limit_s
-    # A limit replaces both default warnings. An hour would delay the one for a blocking lock.
-    has_warned = longest_s >= BLOCKING_WARNS_AFTER_S
-    return max(limit_s, DEFAULT_SUSPECT_AFTER_S) if has_warned else None
-
-
-def _find_doubt(
-    family: Family, holds: Sequence[PastHold], limit_s: float | None, margins: Margins
-) -> Doubt | None:
-    """Return the first reason why the family could be a leader or a recurring leak."""
-    if any(lock.leaks_sessions for lock in family.held):
-        return Doubt.LEAKS_SESSIONS
-    if family.exceeds_limit:
-        return Doubt.OVER_LIMIT
-    if not family.released:
-        return Doubt.NEVER_RELEASED
-    if sum(hold.is_example and hold.is_measured for hold in holds) < MIN_EXAMPLES:
-        return Doubt.FEW_EXAMPLES
-    is_held_longer = family.suspect if limit_s is None else family.held_s >= limit_s
-    longer = [hold for hold in _unforced(holds) if hold.at_least_s >= (limit_s or math.inf)]
-    warns_at_s = BLOCKING_WARNS_AFTER_S
-    doubts = {
-        Doubt.HELD_LONGER: is_held_longer,
-        Doubt.WAS_HELD_LONGER: family.released < MIN_RELEASES_PER_LEAK * len(longer)
-        or any(hold.ending is Ending.RELEASED for hold in longer),
-        Doubt.MOSTLY_HELD: _is_mostly_held(holds),
-        Doubt.UNEVEN: (limit_s or 0.0) > max(margins.max_delay * warns_at_s, margins.floor_s),
-    }
-    return next((doubt for doubt, applies in doubts.items() if applies), None)
-
-
-def _is_mostly_held(holds: Iterable[PastHold]) -> bool:
-    """
-    Return whether the latest long holds filled most of their time.
-
-    A graceful deploy releases a leaked lock, so a leak that returns after each one looks like a
-    series of jobs. Unlike most jobs, it leaves the lock free only until the next request.
-    """
-    long_holds = [hold for hold in holds if hold.at_least_s >= BLOCKING_WARNS_AFTER_S]
-    latest = long_holds[-LATEST_HOLDS:]
-    if not latest[1:]:
-        return False
-    # Counted from the end of the first hold, so that each of the others has its pause before it.
-    span_s = latest[-1].ended_at - latest[0].ended_at
-    return sum(map(estimate_s, latest[1:])) > MAX_HELD_SHARE * span_s
-
-
-def _unforced(holds: Iterable[PastHold]) -> Iterator[PastHold]:
-    """Leave out the holds that were force-released: a person has judged those to be leaks."""
-    return (hold for hold in holds if hold.ending is not Ending.FORCE_RELEASED)
-
-
-def estimate_s(hold: PastHold) -> float:
-    """Return the middle of a hold's bounds, or the lower one if they are far apart."""
-    return (hold.at_least_s + hold.longest_s) / 2 if hold.is_measured else hold.at_least_s
-
-
-def round_up_limit(seconds: float) -> float:
-    """Round up to a limit that a person would write, such as 15m, 2h or 3d."""
-    # Checks are a little more or less than five minutes apart, which must not cost a whole step.
-    seconds *= 0.99
-    round_limits = (limit_s for limit_s in _ROUND_LIMITS_S if limit_s >= seconds)
-    return next(round_limits, math.ceil(seconds / DAY_S) * DAY_S)

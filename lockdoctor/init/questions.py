@@ -1,24 +1,25 @@
-"""Ask a person about the families that could be leaders or leaks."""
+"""Ask a person about the families that could be long jobs, leaders or leaks."""
 
 from __future__ import annotations
 
 import contextlib
 import textwrap
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import TextIO
 
-from lockdoctor.formatting import brief_name, lower_bound, safe
-from lockdoctor.init.config_text import LEADER, LockTable
-from lockdoctor.init.messages import explain_doubt
+from lockdoctor.errors import FileRefusedError
+from lockdoctor.formatting import safe
+from lockdoctor.init.messages import explain_doubt, explain_suggestion
 from lockdoctor.init.proposals import Proposal
+from lockdoctor.init.tables import LEADER, LockTable
 from lockdoctor.locks.durations import format_duration, parse_duration
 from lockdoctor.locks.policy import Limits
 from lockdoctor.runtime.terminal import drop_typed_input, terminal_width, wait_for_input
 
-_CHOICES = {
-    "l": ("leader", "[l] a leader: never report it for its age"),
-    "j": ("job", "[j] a job: set a limit"),
-    "s": ("skip", "[s] skip"),
+_ANSWERS = {
+    **dict.fromkeys(("j", "job", "jobs"), "j"),
+    **dict.fromkeys(("l", "leader"), "l"),
+    **dict.fromkeys(("", "s", "skip", "leak", "leaks"), "s"),
 }
 
 
@@ -28,64 +29,85 @@ class Interview:
     def __init__(self, answers: TextIO, prompts: TextIO) -> None:
         self._answers, self._prompts = answers, prompts
         self._has_ended = False
-        self._explained = set[str]()
 
-    def ask_about(self, proposals: Iterable[Proposal]) -> Iterator[LockTable]:
-        """Ask about each doubt, and yield the tables that the answers call for."""
+    def ask_about(
+        self, proposals: Iterable[Proposal], verify: Callable[[LockTable], object]
+    ) -> Iterator[LockTable]:
+        """
+        Ask about each doubt, and yield the tables that the answers call for.
+
+        Args:
+            verify: Raises FileRefusedError for a table that the config file cannot take.
+        """
         for proposal in proposals:
             if not proposal.doubt or self._has_ended:
                 continue
-            choice = self._ask_kind(proposal)
-            if choice == "l":
-                yield LockTable(proposal.family, LEADER, "A leader: it is held by design.")
-            elif choice == "j" and (limit_s := self._ask_limit(proposal)):
-                limits = Limits(max_hold_s=limit_s)
-                yield LockTable(proposal.family, limits, "A job: a longer hold is a leak.")
+            self.say(f"\n{explain_doubt(proposal)}")
+            while table := self._ask_for_table(proposal):
+                try:
+                    verify(table)
+                except FileRefusedError as error:  # noqa: PERF203  # a person sets the pace
+                    self.say(safe(str(error)))
+                else:
+                    yield table
+                    break
 
     def confirm(self, question: str) -> bool:
         """Ask a question that takes yes or no."""
-        self._prompts.write("\n")
         while True:
             answer = self._read(f"{question} [y/N] ").lower()
             if answer in {"y", "yes", "n", "no", ""}:
                 return answer.startswith("y")
 
+    def show(self, lines: Iterable[str], *, is_continued: bool = False) -> None:
+        """Print lines of TOML as an indented block, or as the rest of the one above."""
+        block = (*lines, "") if is_continued else ("", *lines, "")
+        self._prompts.writelines(f"  {line}".rstrip() + "\n" for line in block)
+
+    def _ask_for_table(self, proposal: Proposal) -> LockTable | None:
+        choice = self._ask_kind(proposal)
+        if choice == "l":
+            return LockTable(proposal.family, LEADER, "A leader: it is held by design.")
+        if choice == "j" and (limit_s := self._ask_limit(proposal)):
+            limits = Limits(max_hold_s=limit_s)
+            return LockTable(proposal.family, limits, "A job: a longer hold is a leak.")
+        return None
+
     def _ask_kind(self, proposal: Proposal) -> str:
-        keys = [key for key in _CHOICES if key != "l" or proposal.may_be_leader]
-        self._say(f"\n{explain_doubt(proposal)} What is it?")
+        ended = len(proposal.family.long_holds)
+        question = ("What is it?", "What was it?", "What were they?")[min(ended, 2)]
+        job, leak = ("jobs", "leaks") if ended > 1 else ("a job", "a leak")
+        choices = {"j": f"{job}: set a limit", "l": "a leader", "s": f"{leak}, or not sure"}
+        if not proposal.may_be_leader:
+            del choices["l"]
         while True:
-            if not self._explained.issuperset(keys):
-                self._say("  " + "   ".join(_CHOICES[key][1] for key in keys))
-                self._explained.update(keys)
-            answer = self._read(f"[{'/'.join(keys[:-1])}/S] ").lower() or "s"
-            if any(answer in {key, _CHOICES[key][0]} for key in keys):
-                return answer[0]
-            self._explained.clear()
+            self.say(
+                f"{question}  " + "  ".join(f"[{key}] {text}" for key, text in choices.items())
+            )
+            answer = self._read(f"[{'/'.join(choices).replace('s', 'S')}] ").lower()
+            if _ANSWERS.get(answer) in choices:
+                return _ANSWERS[answer]
 
     def _ask_limit(self, proposal: Proposal) -> float | None:
-        """Ask for a limit until the answer is one; None at the end of input."""
-        default = format_duration(proposal.limit_s or 0.0)
+        """Ask for a limit until the answer is one; None if the person gives none after all."""
+        if remark := explain_suggestion(proposal):
+            self.say(remark)
+        default = format_duration(proposal.limit_s) if proposal.limit_s else "skip"
         while True:
-            answer = self._read(f"Report it as leaked after how long? [{default}] ")
-            if self._has_ended:
+            answer = self._read(f"Report it as leaked after how long? [{default}] ") or default
+            if self._has_ended or _ANSWERS.get(answer.lower()) == "s":
                 return None
             try:
-                limit_s = parse_duration(answer or default)
+                limit_s = parse_duration(answer)
             except ValueError as error:
-                self._say(f"{safe(str(error))}.")
+                self.say(f"{safe(str(error))}.")
                 continue
-            if limit_s < 1:
-                self._say("The limit must be at least 1s.")
-                continue
-            for lock in proposal.family.held[:1]:
-                if lock.held_s >= limit_s:
-                    self._say(
-                        f"{brief_name(lock.lock.name)} has been held for"
-                        f" {lower_bound(lock.held_s)}, so the next check reports it as leaked."
-                    )
-            return limit_s
+            if limit_s >= 1:
+                return parse_duration(format_duration(limit_s))  # as the file will have it
+            self.say("The limit must be at least 1s.")
 
-    def _say(self, text: str) -> None:
+    def say(self, text: str) -> None:
+        """Print text, wrapped to the terminal."""
         for line in text.split("\n"):
             wrapped = textwrap.fill(
                 line, terminal_width(), break_long_words=False, break_on_hyphens=False

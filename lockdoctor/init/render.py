@@ -8,12 +8,12 @@ from rich.console import RenderableType
 from rich.text import Text
 
 from lockdoctor.analysis.report import Report
-from lockdoctor.evidence.queue import Ending
-from lockdoctor.formatting import at_least, display_name, duration, lower_bound
+from lockdoctor.formatting import at_least, display_name, duration
 from lockdoctor.init.cron_line import CronLine
 from lockdoctor.init.families import MAX_RUN_GAP_S, Family
-from lockdoctor.init.messages import format_length, proposal_cell
-from lockdoctor.init.proposals import LATEST_HOLDS, MIN_HISTORY_S, Proposal, estimate_s
+from lockdoctor.init.job_limit import estimate_s
+from lockdoctor.init.messages import format_age, format_length, proposal_cell
+from lockdoctor.init.proposals import MIN_HISTORY_S, Proposal
 from lockdoctor.output.messages.run_notes import empty_prefix_text
 from lockdoctor.output.rows import EMPTY_CELL
 from lockdoctor.output.terminal.layout import NoWrapText
@@ -41,24 +41,24 @@ def survey_parts(
             Column("PROPOSAL", list(map(proposal_cell, proposals))),
         ]
     )
-    if any(
-        proposal.limit_s is None
-        and not (proposal.family.settings or proposal.family.other_finding)
-        and proposal.family.history_s < MIN_HISTORY_S
-        for proposal in proposals
-    ):
+    if any(map(_awaits_history, proposals)):
         yield Text(
             "\nA limit for short holds needs a day of checks, and a week is better. Until then the"
             " default warnings apply."
         )
 
 
+def _awaits_history(proposal: Proposal) -> bool:
+    family = proposal.family
+    if proposal.limit_s or proposal.doubt or family.is_settled or family.other_finding:
+        return False
+    # More days do not help if no ending is known to be a release.
+    return family.history_s < MIN_HISTORY_S and bool(family.released or not family.record)
+
+
 def _usual_cell(family: Family) -> str:
-    """Return the median length of the latest released holds."""
-    holds = family.record.holds if family.record else ()
-    released = [hold for hold in holds if hold.ending is Ending.RELEASED and hold.is_measured]
-    latest = sorted(released[-LATEST_HOLDS:], key=estimate_s)
-    return format_length(latest[len(latest) // 2]) if latest else EMPTY_CELL
+    usual = family.record and family.record.usual
+    return usual.text if usual else EMPTY_CELL
 
 
 def _longest_cell(family: Family) -> str:
@@ -66,18 +66,40 @@ def _longest_cell(family: Family) -> str:
     longest = max(family.record.holds, key=estimate_s) if family.record else None
     if longest and estimate_s(longest) >= family.held_s:
         return format_length(longest)
-    return lower_bound(family.held_s) if family.held_s >= 1 else EMPTY_CELL
+    return format_age(family.held_s) if family.held_s >= 1 else EMPTY_CELL
 
 
-def cron_parts(cron: CronLine, *, is_checked: bool) -> Iterator[RenderableType]:
-    """Yield the cron line, after whatever it needs first."""
+def cron_parts(
+    cron: CronLine, *, is_checked: bool, is_new_file: bool, has_mail: bool
+) -> Iterator[RenderableType]:
+    """
+    Yield the cron line, after whatever it needs first, and how its alerts reach a person.
+
+    Args:
+        is_checked: Checks of these prefixes already run.
+        is_new_file: This run created the config file.
+    """
     yield Text("")
     for sentence, command in cron.preparations:
         yield Text(sentence)
         if command:
             yield NoWrapText(f"  {command}")
-    if is_checked:
-        yield Text("Make sure that your checks use the same settings as this crontab line:")
-    else:
+    if not is_checked:
         yield Text("To check from cron, add this line with `crontab -e`:")
+    elif is_new_file:
+        yield Text("Your checks must read the new file. Change their line with `crontab -e`:")
+    else:
+        yield Text("Make sure that your checks use the same settings as this crontab line:")
     yield NoWrapText(f"  {cron.line}")
+    if is_checked and has_mail:
+        return
+    mail = (
+        "Cron mails each change to the MAILTO address in the crontab. For chat or a pager,"
+        if has_mail
+        else "This host has no sendmail, so cron discards every alert. Install a mail program, or"
+    )
+    yield Text(
+        f"\n{mail} set LOCKDOCTOR_NOTIFY to a --notify URL in the crontab. With the same variable"
+        " in your shell, send a test:"
+    )
+    yield NoWrapText(f"  {cron.notify_test}")

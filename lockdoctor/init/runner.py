@@ -1,11 +1,11 @@
-"""Run `init`: scan, propose, ask, append, and print the cron line."""
+"""Run `init`: scan, propose, ask, write, and print the cron line."""
 
 from __future__ import annotations
 
 import dataclasses
 import os
 import sys
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TextIO
 
@@ -14,41 +14,45 @@ from rich.console import RenderableType
 from rich.text import Text
 
 from lockdoctor.analysis.report import Report
+from lockdoctor.config.clusters import find_table_scope, is_other_cluster, select_cluster
 from lockdoctor.config.file import Config, find_config, read_config
-from lockdoctor.errors import ClusterError, ConfigError, FileRefusedError, HistoryError, OutputError
+from lockdoctor.errors import ClusterError, ConfigError, HistoryError
+from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.evidence.coverage import gap_text
-from lockdoctor.formatting import count, safe
+from lockdoctor.formatting import safe
 from lockdoctor.history.reader import open_reader
 from lockdoctor.history_location import HistoryLocation
-from lockdoctor.init.config_text import (
-    append_tables,
-    format_table,
-    format_undecided,
-    propose_table,
-    read_existing,
-    require_appendable,
+from lockdoctor.init.config_file import ConfigFile, read_existing
+from lockdoctor.init.config_text import format_beginning
+from lockdoctor.init.cron_line import (
+    build_cron_line,
+    can_send_mail,
+    choose_prefixes,
+    collect_check_settings,
+    find_unusual_history,
 )
-from lockdoctor.init.cron_line import build_cron_line, find_checked_prefixes
 from lockdoctor.init.families import find_families, measure_history_s
 from lockdoctor.init.options import InitFlags
-from lockdoctor.init.proposals import Proposal, propose_all
+from lockdoctor.init.proposals import propose_all
 from lockdoctor.init.questions import Interview
 from lockdoctor.init.render import cron_parts, survey_parts
+from lockdoctor.init.update import ConfigUpdate
 from lockdoctor.locks.locks import LockId
 from lockdoctor.locks.policy import Limits
 from lockdoctor.model.history_rows import StoredRun
 from lockdoctor.model.hold_lengths import HoldRecord
-from lockdoctor.options.cluster import select_prefixes
+from lockdoctor.options.cluster import EVERY_KEY, select_prefixes
 from lockdoctor.options.run import DEFAULT_WINDOW_S
 from lockdoctor.output.messages.run_notes import similar_prefix_text
 from lockdoctor.output.terminal.layout import write_renderables
+from lockdoctor.processes.expiry_probe import probe_expiry_count
 from lockdoctor.runtime.clock import SystemClock
 from lockdoctor.runtime.exit_status import ExitStatus
+from lockdoctor.runtime.signals import SignalAwareRunner
 from lockdoctor.runtime.terminal import (
     print_message,
     should_use_color,
     terminal_width,
-    write_output,
     write_rendered,
 )
 from lockdoctor.scan.bootstrap import (
@@ -64,37 +68,79 @@ DEFAULT_CONFIG = Path("lockdoctor.toml")
 
 
 def run_init(flags: InitFlags) -> ExitStatus:
-    """Propose settings for the locks under the prefixes, and print or append them."""
+    """Propose settings for the locks under the prefixes, and print or write them."""
     path = find_config(flags.config, os.environ) or DEFAULT_CONFIG
     is_interactive = all(stream.isatty() for stream in (sys.stdin, sys.stdout, sys.stderr))
-    if flags.write:
-        require_appendable(path)
-    existing = read_existing(path)
+    may_write = flags.write or is_interactive
+    file = ConfigFile(path=path, content=read_existing(path))
     config = read_config(path if path.exists() else None)
+    if may_write:
+        file.require_changeable()
+    file = replace(file, cluster=find_table_scope(config, flags, os.environ))
     flags = _with_default_prefix(flags, config, path)
-    report, history = _scan(flags, config)
+    connection = resolve_connection_settings(flags, config, os.environ)
+    report, history = _scan(flags, config, connection)
     records, runs = _read_history(history, report.cluster.cluster_id)
-    proposals = propose_all(find_families(report, records, runs, config.build_policy(Limits())))
+    policy = select_cluster(config, flags, os.environ).build_policy(Limits())
+    is_other = is_other_cluster(config, flags, os.environ)
+    families = find_families(report, records, runs, policy)
+    proposals = propose_all(families, policy, is_other_cluster=is_other)
 
     # Where standard output is the TOML, everything else goes to standard error.
-    out = sys.stdout if flags.write or is_interactive else sys.stderr
+    out = sys.stdout if may_write else sys.stderr
     history_s = max(measure_history_s(runs, prefix) for prefix in report.prefixes)
-    _show(survey_parts(proposals, report, history_s), out)
+    notes = list(_list_metrics_notes(flags, connection))
+    if any(proposal.doubt or proposal.limit_s for proposal in proposals):
+        notes += _list_cluster_notes(file, is_other=is_other)
+    _show([*survey_parts(proposals, report, history_s), *(Text(f"\n{n}") for n in notes)], out)
+
+    prefixes, is_checked = choose_prefixes(report.prefixes, runs, config)
+    sources = list_connection_sources(flags, config, os.environ, warn=lambda _: None)
+    settings = collect_check_settings(sources, history, prefixes, os.environ)
+    beginning = ""
+    if file.is_new:
+        named = [prefix for prefix in prefixes if prefix != EVERY_KEY]
+        history = find_unusual_history(settings, config)
+        beginning = format_beginning(settings.connection, history, named)
+    update = ConfigUpdate(file=file, policy=policy, proposals=proposals, beginning=beginning)
     if is_interactive:
-        outcome = _ask_and_append(proposals, path, existing, must_confirm=not flags.write)
+        outcome = update.ask_and_write(Interview(sys.stdin, sys.stderr), confirms=not flags.write)
     else:
-        outcome = _print_or_append(proposals, path, existing, writes=flags.write)
-    checked = find_checked_prefixes(runs, report.prefixes)
-    cron = build_cron_line(
-        flags,
-        replace(config, file=path if path.is_file() else None),
-        list_connection_sources(flags, config, os.environ, warn=lambda _: None),
-        history,
-        (checked or report.prefixes) if flags.selects_keys else (),
-        os.environ,
+        outcome = update.write_unasked() if flags.write else update.print_tables()
+
+    if may_write and path.is_file():
+        config = read_config(path)
+    config = replace(config, file=path if path.is_file() else None)
+    cron = cron_parts(
+        build_cron_line(flags, config, settings, os.environ),
+        is_checked=is_checked,
+        is_new_file=file.is_new and config.file is not None,
+        has_mail=can_send_mail(),
     )
-    _show([Text(f"\n{outcome}"), *cron_parts(cron, is_checked=bool(checked))], out)
+    _show([Text(f"\n{outcome}"), *cron], out)
     return ExitStatus.NOTHING_FOUND
+
+
+def _list_metrics_notes(flags: InitFlags, connection: ConnectionSettings) -> Iterator[str]:
+    if not flags.reads_metrics():
+        return
+    if fault := SignalAwareRunner().run(probe_expiry_count(flags.metrics, connection)):
+        yield fault.explain()
+
+
+def _list_cluster_notes(file: ConfigFile, *, is_other: bool) -> Iterator[str]:
+    name = safe(str(file.path))
+    if file.cluster is not None:
+        which = safe(file.cluster) or "runs against none of its [clusters.NAME]"
+        yield (
+            f"{name} has several clusters, so new tables apply only to {which}. Every host that"
+            " reads the file then needs lockdoctor 0.6.0 or later."
+        )
+    if is_other:
+        yield (
+            f"The [connection] in {name} has other endpoints than this run, and new tables apply"
+            " there too. If that is another cluster, add a [clusters.NAME] for this one first."
+        )
 
 
 def _with_default_prefix(flags: InitFlags, config: Config, path: Path) -> InitFlags:
@@ -109,7 +155,9 @@ def _with_default_prefix(flags: InitFlags, config: Config, path: Path) -> InitFl
     return flags
 
 
-def _scan(flags: InitFlags, config: Config) -> tuple[Report, HistoryLocation | None]:
+def _scan(
+    flags: InitFlags, config: Config, connection: ConnectionSettings
+) -> tuple[Report, HistoryLocation | None]:
     """
     Scan the prefixes, and return the report and the history in which it was stored.
 
@@ -122,9 +170,9 @@ def _scan(flags: InitFlags, config: Config) -> tuple[Report, HistoryLocation | N
         full_window=flags.window is not None,
         may_follow_up=flags.window is None,
     )
-    settings = resolve_connection_settings(flags, config, os.environ)
-    dependencies = build_scan_dependencies(flags, config, settings, request)
-    result = execute_scan(settings, request, dependencies, window_s + TIMEOUT_MARGIN_S)
+    dependencies = build_scan_dependencies(flags, config, connection, request)
+    dependencies = replace(dependencies, expiry_flags=flags)
+    result = execute_scan(connection, request, dependencies, window_s + TIMEOUT_MARGIN_S)
     report = result.report
     if result.by_signal:
         raise KeyboardInterrupt
@@ -151,57 +199,6 @@ def _read_history(
     except HistoryError as error:
         print_message(str(error))
         return {}, ()
-
-
-def _ask_and_append(
-    proposals: Sequence[Proposal], path: Path, existing: bytes, *, must_confirm: bool
-) -> str:
-    """Ask about each doubt, append the tables, and return a sentence about the outcome."""
-    interview = Interview(sys.stdin, sys.stderr)
-    tables = [*filter(None, map(propose_table, proposals)), *interview.ask_about(proposals)]
-    name, which = safe(str(path)), count(len(tables), "table")
-    if not tables:
-        return f"Nothing to add to {name}."
-    if must_confirm and not interview.confirm(f"Add {which} to {name}?"):
-        return "Nothing was changed."
-    text = "\n".join(map(format_table, tables))
-    try:
-        append_tables(path, existing, text)
-    except (FileRefusedError, OutputError):
-        write_output("the tables", lambda out: _write_utf8(f"\n{text}\n", out))  # keep the answers
-        raise
-    return f"Added {which} to {name}."
-
-
-def _print_or_append(
-    proposals: Sequence[Proposal], path: Path, existing: bytes, *, writes: bool
-) -> str:
-    """Print or append the tables, those in doubt as comments. Return a sentence about that."""
-    tables = [format_table(table) for table in map(propose_table, proposals) if table]
-    comments = list(format_undecided(proposals, existing))
-    name, text = safe(str(path)), "\n".join([*tables, *comments])
-    parts = [count(len(tables), "table")] * bool(tables)
-    parts += [count(len(comments), "commented-out table")] * bool(comments)
-    if not text:
-        outcome = f"Nothing to add to {name}."
-    elif writes:
-        append_tables(path, existing, text)
-        outcome = f"Added {' and '.join(parts)} to {name}."
-    else:
-        _show([Text("")], sys.stderr)
-        write_output("the tables", lambda out: _write_utf8(text, out))
-        outcome = f"Nothing was changed. --write appends this to {name}."
-    if doubts := sum(bool(proposal.doubt) for proposal in proposals):
-        outcome += f" On a terminal, init asks about {count(doubts, 'family', 'families')}."
-    return outcome
-
-
-def _write_utf8(text: str, out: TextIO) -> None:
-    """Write TOML, which is UTF-8 in every locale."""
-    if buffer := getattr(out, "buffer", None):
-        buffer.write(text.encode())
-    else:
-        out.write(text)
 
 
 def _show(parts: Iterable[RenderableType], out: TextIO) -> None:

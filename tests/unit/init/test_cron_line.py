@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import io
 import shlex
+import subprocess
 from pathlib import Path
 from typing import Any
 
@@ -10,8 +12,10 @@ import pytest
 
 from lockdoctor.config.file import Config
 from lockdoctor.history_location import DatabaseAddress, HistoryLocation
-from lockdoctor.init.cron_line import CronLine, build_cron_line
+from lockdoctor.init.cron_line import CronLine, build_cron_line, collect_check_settings
 from lockdoctor.init.options import InitFlags
+from lockdoctor.init.render import cron_parts
+from lockdoctor.output.terminal.layout import write_renderables
 from lockdoctor.scan.bootstrap import list_connection_sources
 
 FILE = Config(
@@ -22,11 +26,16 @@ FILE = Config(
 
 
 def cron_line(
-    environ: dict[str, str], history: HistoryLocation | None = None, **options: Any
+    environ: dict[str, str],
+    history: HistoryLocation | None = None,
+    prefixes: tuple[bytes, ...] = (),
+    **options: Any,
 ) -> CronLine:
     flags = InitFlags(**options)
     sources = list_connection_sources(flags, FILE, environ, warn=lambda _: None)
-    return build_cron_line(flags, FILE, sources, history, (), environ | {"HOME": "/home/ops"})
+    environ = {"HOME": "/home/ops"} | environ
+    settings = collect_check_settings(sources, history, prefixes, environ)
+    return build_cron_line(flags, FILE, settings, environ)
 
 
 @pytest.mark.parametrize(
@@ -37,6 +46,7 @@ def cron_line(
         ({"ETCDCTL_ENDPOINTS": "b:2379"}, {"cluster": "fra1"}, ["--cluster", "fra1"]),
         ({"ETCDCTL_DIAL_TIMEOUT": "5s"}, {}, ["--dial-timeout", "5s"]),
         ({}, {"cacert": "ca.pem"}, ["--cacert", "/ca.pem"]),
+        ({}, {"metrics": ["a:2381"]}, ["--metrics", "http://a:2381"]),
         ({}, {"cacert": ""}, ["--cacert", ""]),
         ({}, {"no_sessions": True, "max_hold_s": 60.0}, ["--max-hold", "1m", "--no-sessions"]),
     ],
@@ -81,3 +91,27 @@ def test_password_of_the_history_is_left_out() -> None:
 
     assert "--history postgresql://ops@db/ops " in cron.line
     assert "SECRET" not in repr(cron)
+
+
+def test_password_of_a_metrics_url_is_left_out() -> None:
+    assert "SECRET" not in repr(cron_line({}, metrics=["http://ops:SECRET@a:2381/m?t=SECRET"]))
+
+
+def test_command_that_crontab_would_refuse_moves_to_a_script(tmp_path: Path) -> None:
+    prefixes = tuple(b"/it's %d/%b/" % (n, b"x" * 40) for n in range(30))
+    cron = cron_line({"XDG_STATE_HOME": str(tmp_path)}, prefixes=prefixes)
+    ((_, step),) = cron.preparations
+    subprocess.run(["/bin/sh", "-c", step], check=True)
+    script = Path(shlex.split(cron.line)[-1]).read_bytes()
+
+    assert len(cron.line) < 200
+    assert set(prefixes) < set(map(str.encode, shlex.split(script.decode())))
+
+
+@pytest.mark.parametrize("has_mail", [True, False])
+def test_host_without_a_mail_program_is_told_that_alerts_are_lost(*, has_mail: bool) -> None:
+    parts = cron_parts(cron_line({}), is_checked=False, is_new_file=False, has_mail=has_mail)
+    write_renderables(parts, out := io.StringIO(), width=500, color=False)
+
+    assert ("discards" in out.getvalue()) is not has_mail
+    assert "check --config /etc/lockdoctor.toml --notify-test" in out.getvalue()

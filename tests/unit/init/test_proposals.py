@@ -13,28 +13,29 @@ from msgspec.structs import replace
 from lockdoctor.analysis.findings import LockReport
 from lockdoctor.evidence.queue import Ending
 from lockdoctor.init.families import Family, find_families, measure_history_s
+from lockdoctor.init.job_limit import suggest_limit_s
 from lockdoctor.init.proposals import Doubt, Proposal, propose, propose_all
 from lockdoctor.locks.locks import Kind, LockId, Recipe
 from lockdoctor.locks.policy import Limits, Policy, Rule, Scope
-from lockdoctor.model.history_rows import StoredRun
 from lockdoctor.model.hold_lengths import HoldRecord, PastHold, family_of
-from lockdoctor.model.verdict import Severity
 from tests.support.factories.checks import a_healthy_lock, a_suspect
 from tests.support.factories.past_holds import a_past_hold
 from tests.support.factories.reports import NOON, a_report
+from tests.support.factories.stored_runs import a_stored_check, a_week_of_checks
 
 MINUTE_S, HOUR_S, DAY_S = 60.0, 3600.0, 86400.0
 
 
-def jobs(
-    number: int, length_s: float, every_s: float = 6 * HOUR_S, **fields: Any
-) -> list[PastHold]:
-    """Build released holds that end by noon, each followed by a free lock."""
+def jobs(number: int, length_s: float, **fields: Any) -> list[PastHold]:
+    """Build released holds that end by noon, six hours apart."""
+    ends = (NOON - (number - n) * 6 * HOUR_S for n in range(number))
+    return [a_past_hold(n, length_s, ended_at=at, **fields) for n, at in enumerate(ends)]
+
+
+def reported(*minutes: float, **fields: Any) -> list[PastHold]:
     return [
-        a_past_hold(
-            n, length_s, **{"ended_at": NOON - (number - n) * every_s, "free_runs": 2} | fields
-        )
-        for n in range(number)
+        a_past_hold(1000 + n, length * MINUTE_S, ended_at=NOON, was_reported=True, **fields)
+        for n, length in enumerate(minutes)
     ]
 
 
@@ -45,80 +46,74 @@ def a_family(holds: Iterable[PastHold], *held: LockReport, history_s: float = 7 
 
 
 @pytest.mark.parametrize(
-    ("length_s", "history_s", "limit_s"),
+    ("number", "length_s", "history_s", "limit_s"),
     [
-        (0.3, DAY_S, 10 * MINUTE_S),
-        (52 * MINUTE_S, DAY_S, 90 * MINUTE_S),
-        (0.3, DAY_S - 1, None),
-        (20 * MINUTE_S, DAY_S - 1, HOUR_S),
-        (52 * MINUTE_S, DAY_S - 1, 90 * MINUTE_S),
+        (3, 0.3, DAY_S, 10 * MINUTE_S),
+        (3, 9.9 * MINUTE_S, DAY_S, 15 * MINUTE_S),
+        (2, 0.3, DAY_S, None),
+        (3, 0.3, DAY_S - 1, None),
     ],
 )
-def test_limit_follows_the_holds_and_a_short_history_tightens_no_default(
-    length_s: float, history_s: float, limit_s: float | None
+def test_three_brief_holds_in_a_day_give_a_limit_without_a_question(
+    number: int, length_s: float, history_s: float, limit_s: float | None
 ) -> None:
-    proposal = propose(a_family(jobs(3, length_s), history_s=history_s))
+    proposal = propose(a_family(jobs(number, length_s), history_s=history_s))
 
     assert (proposal.limit_s, proposal.doubt) == (limit_s, None)
 
 
 SUSPECT = a_suspect(b"/my-lock/orders", held_s=2 * HOUR_S)
-LONG_EXPIRY = a_past_hold(99, 5 * HOUR_S, ending=Ending.EXPIRED, ended_at=NOON - 2 * DAY_S)
+YOUNG = a_suspect(b"/my-lock/orders", held_s=45.0)
+BRIEF, JOBS = jobs(99, 0.1), reported(41, 44, 47)
+FORCED = reported(300, 400, ending=Ending.FORCE_RELEASED)
+LONG, HELD = Doubt.LONG_HOLDS, Doubt.HELD_LONGER
 
-DOUBTS = {
-    "leader or leak": (a_family([], SUSPECT), Doubt.NEVER_RELEASED),
-    "crash loop": (a_family(jobs(9, 40 * MINUTE_S, ending=Ending.EXPIRED)), Doubt.NEVER_RELEASED),
-    "two jobs": (a_family(jobs(2, 40 * MINUTE_S)), Doubt.FEW_EXAMPLES),
-    "leader with daily deploys": (a_family(jobs(7, DAY_S, DAY_S)), Doubt.FEW_EXAMPLES),
-    "leader that restarts often": (
-        a_family(jobs(30, HOUR_S, HOUR_S, free_runs=0)),
-        Doubt.NEVER_FREE,
-    ),
-    "leak after each deploy": (a_family(jobs(30, 110 * MINUTE_S, 2 * HOUR_S)), Doubt.MOSTLY_HELD),
-    "leaks that end together": (a_family(jobs(30, HOUR_S, 0.0)), Doubt.MOSTLY_HELD),
-    "held longer now": (a_family(jobs(99, 1.0), SUSPECT), Doubt.HELD_LONGER),
-    "suspect, short history": (a_family(jobs(99, 1.0), SUSPECT, history_s=60), Doubt.HELD_LONGER),
-    "leader between rollouts": (a_family([*jobs(5, 30.0), LONG_EXPIRY]), Doubt.WAS_HELD_LONGER),
-    "one long job": (
-        a_family([*jobs(30, 1.0), a_past_hold(99, HOUR_S, ended_at=NOON)]),
-        Doubt.UNEVEN,
-    ),
+QUESTIONS = {
+    "leader or leak": (a_family([], SUSPECT), Doubt.NEVER_RELEASED, None),
+    "reported jobs": (a_family(JOBS), LONG, 120),
+    "jobs that end unseen": (a_family(reported(41, 44, ending=Ending.UNKNOWN)), LONG, 90),
+    "the first job": (a_family(reported(20)), LONG, 40),
+    "jobs that nobody waited for": (a_family(jobs(3, 10 * MINUTE_S)), LONG, 20),
+    "jobs among brief holds": (a_family([*BRIEF, *JOBS]), LONG, 120),
+    "a leak among brief holds": (a_family([*BRIEF, *reported(41)]), LONG, None),
+    "a leak among jobs": (a_family(reported(41, 44, 177)), LONG, 90),
+    "a slow job among jobs": (a_family(reported(41, 44, 175)), LONG, 360),
+    "force-released leaks": (a_family([*BRIEF, *FORCED]), LONG, 10),
+    "a job that runs now": (a_family(JOBS, a_suspect(held_s=HOUR_S)), LONG, 120),
+    "an open leak among jobs": (a_family(JOBS, SUSPECT), LONG, None),
+    "an open leak among brief holds": (a_family(BRIEF, SUSPECT), HELD, None),
+    "a young suspect": (a_family(BRIEF, YOUNG), HELD, 10),
     "session leak": (
-        a_family(jobs(99, 1.0), replace(SUSPECT, leaks_sessions=True)),
+        a_family(BRIEF, replace(SUSPECT, leaks_sessions=True)),
         Doubt.LEAKS_SESSIONS,
+        None,
     ),
 }
 
 
-@pytest.mark.parametrize(("family", "doubt"), DOUBTS.values(), ids=DOUBTS)
-def test_possible_leader_or_recurring_leak_is_left_to_a_person(
-    family: Family, doubt: Doubt
+@pytest.mark.parametrize(("family", "doubt", "minutes"), QUESTIONS.values(), ids=QUESTIONS)
+def test_person_is_asked_and_enter_accepts_no_limit_from_an_open_hold_or_an_outlier(
+    family: Family, doubt: Doubt, minutes: int | None
 ) -> None:
-    assert propose(family).doubt is doubt
+    proposal = propose(family)
+
+    assert (proposal.doubt, proposal.limit_s) == (doubt, minutes and minutes * MINUTE_S)
 
 
 @pytest.mark.parametrize(
-    "family",
+    ("limits", "doubt", "limit_s"),
     [
-        a_family([*jobs(40, 30.0), LONG_EXPIRY]),
-        a_family([*jobs(3, 30.0), replace(LONG_EXPIRY, ending=Ending.FORCE_RELEASED)]),
-        a_family(jobs(9, 30.0), a_suspect(b"/my-lock/orders", held_s=45.0)),
+        ({"max_hold_s": 45 * MINUTE_S}, LONG, 2 * HOUR_S),
+        ({"max_hold_s": 47 * MINUTE_S}, None, None),
+        ({"kind": Kind.ELECTION}, None, None),
     ],
-    ids=["one leak among many holds", "a revoked leak", "a young suspect"],
 )
-def test_past_leak_or_young_hold_does_not_prevent_a_limit(family: Family) -> None:
-    proposal = propose(family)
-
-    assert (proposal.limit_s, proposal.doubt) == (10 * MINUTE_S, None)
-
-
-@pytest.mark.parametrize(("is_named", "limit_s"), [(True, 3 * HOUR_S), (False, 10 * MINUTE_S)])
-def test_default_answer_allows_the_current_hold_only_of_a_lock_that_the_user_named(
-    *, is_named: bool, limit_s: float
+def test_family_with_a_table_is_asked_about_only_after_a_hold_over_its_limit(
+    limits: Limits, doubt: Doubt | None, limit_s: float | None
 ) -> None:
-    family = replace(a_family(jobs(99, 1.0), SUSPECT), is_named=is_named)
+    proposal = propose(replace(a_family(JOBS), settings=limits))
 
-    assert propose(family).limit_s == limit_s
+    assert (proposal.doubt, proposal.limit_s) == (doubt, limit_s)
 
 
 def test_nobody_is_asked_about_a_lock_that_never_warns() -> None:
@@ -135,46 +130,50 @@ HOLDS = st.builds(
     length_s=st.floats(0, 4 * HOUR_S),
     gap_s=st.floats(0, 20 * MINUTE_S),
     ending=st.sampled_from([*Ending, *[Ending.RELEASED] * 9]),
-    free_runs=st.integers(0, 2),
     was_reported=st.booleans(),
 )
 
 
 @given(st.lists(HOLDS, max_size=12), st.floats(0, 2 * DAY_S), st.floats(0, 5 * HOUR_S))
-def test_limit_without_a_question_accuses_no_hold_that_was_seen(
-    holds: list[PastHold], history_s: float, held_s: float
+def test_limit_without_a_question_is_short_and_follows_no_reported_hold(
+    holds: list[PastHold], history_s: float, scale: float
 ) -> None:
-    proposal = propose(a_family(holds, a_suspect(held_s=held_s), history_s=history_s))
+    factor = scale / DAY_S
+    holds = [
+        replace(hold, at_least_s=hold.at_least_s * factor, at_most_s=hold.at_most_s * factor)
+        for hold in holds
+    ]
+    proposal = propose(a_family(holds, history_s=history_s))
 
     if proposal.limit_s and not proposal.doubt:
-        released = [hold.at_least_s for hold in holds if hold.ending is Ending.RELEASED]
-        examples = [hold.longest_s for hold in holds if hold.is_example]
-        assert len(examples) >= 3
-        assert any(hold.free_runs for hold in holds)
-        assert proposal.limit_s > max(held_s, *released)
-        assert proposal.limit_s >= 0.99 * max(examples)
-        assert proposal.limit_s >= HOUR_S or history_s >= DAY_S
+        assert max(hold.at_least_s for hold in holds) < proposal.limit_s <= 15 * MINUTE_S
+        assert not any(hold.was_reported for hold in holds)
 
 
-def a_run(started_at: float, prefix: bytes = b"/my-lock/") -> StoredRun:
-    counts = dict.fromkeys(("number", "cluster_id", "lineage", "revision", "raft_term"), 1)
-    return StoredRun(
-        **counts | dict.fromkeys(("holds", "findings", "sessions"), 0),
-        command="check",
-        prefixes=(prefix,),
-        started_at=started_at,
-        ended_at=started_at,
-        severity=Severity.OK,
-    )
+@given(st.lists(HOLDS, min_size=1, max_size=12), st.floats(0, 9 * HOUR_S))
+def test_suggestion_ignores_the_open_hold_and_accuses_one_possible_job_at_most(
+    holds: list[PastHold], held_s: float
+) -> None:
+    family = a_family(holds, a_suspect(held_s=held_s))
+    limit_s = propose(family).limit_s
+
+    if limit_s is not None:
+        unforced = [hold for hold in holds if hold.ending is not Ending.FORCE_RELEASED]
+        assert limit_s == suggest_limit_s(family.record) >= 10 * MINUTE_S
+        assert held_s < limit_s
+        assert sum(hold.at_least_s >= limit_s for hold in unforced) <= 1
 
 
 def test_history_counts_only_the_time_between_close_runs_over_the_prefix() -> None:
-    runs = [a_run(0), a_run(300), a_run(DAY_S), a_run(DAY_S + 300), a_run(600, b"/other/")]
+    runs = [
+        a_stored_check(0),
+        a_stored_check(300),
+        a_stored_check(DAY_S),
+        a_stored_check(DAY_S + 300),
+        a_stored_check(600, b"/other/"),
+    ]
 
     assert measure_history_s(runs, b"/my-lock/") == 600
-
-
-WEEK_OF_RUNS = [a_run(NOON - 1800 * number) for number in range(336)]
 
 
 def survey(
@@ -187,8 +186,8 @@ def survey(
         holds.setdefault(family_of(lock), []).extend(jobs(20, 1.0, lock=lock))
     records = {family: HoldRecord(tuple(past)) for family, past in holds.items()}
     report, policy = a_report(*held, prefixes=(prefix,)), Policy(rules=tuple(rules))
-    families = find_families(report, records, WEEK_OF_RUNS, policy)
-    return {proposal.family.subject: proposal for proposal in propose_all(families)}
+    families = find_families(report, records, a_week_of_checks(NOON), policy)
+    return {proposal.family.subject: proposal for proposal in propose_all(families, policy)}
 
 
 ORDERS = [b"/my-lock/t/7/orders/1", b"/my-lock/t/7/orders/2", b"/my-lock/t/8/orders/1"]
@@ -239,3 +238,26 @@ def test_member_of_a_regularly_released_family_is_not_offered_as_a_leader() -> N
         b"/my-lock/leader": True,
         b"/my-lock/t/*/orders/*": False,
     }
+
+
+@pytest.mark.parametrize(
+    ("limits", "limit_s"),
+    [
+        ({"suspect_after_s": 6 * HOUR_S}, None),
+        ({"max_wait_s": HOUR_S}, None),
+        ({"max_ttl_s": HOUR_S}, 10 * MINUTE_S),
+    ],
+)
+def test_limit_without_a_question_overrides_no_setting(
+    limits: Limits, limit_s: float | None
+) -> None:
+    proposals = survey(busy=[b"/my-lock/sync"], rules=[Rule(b"/my-lock/", limits)])
+
+    assert proposals[b"/my-lock/sync"].limit_s == limit_s
+
+
+def test_second_name_of_a_family_gives_a_pattern_although_the_first_has_a_table() -> None:
+    rules = [Rule(b"/my-lock/day-1", Limits(max_hold_s=HOUR_S), scope=Scope.NAME)]
+    proposals = survey(busy=[b"/my-lock/day-1", b"/my-lock/day-2"], rules=rules)
+
+    assert set(proposals) == {b"/my-lock/day-1", b"/my-lock/day-*"}

@@ -6,10 +6,10 @@ import io
 
 import pytest
 
-from lockdoctor.init.config_text import LEADER
 from lockdoctor.init.families import Family
 from lockdoctor.init.proposals import Doubt, Proposal
 from lockdoctor.init.questions import Interview
+from lockdoctor.init.tables import LEADER
 from lockdoctor.locks.policy import Limits
 
 QUESTION = Proposal(family=Family(subject=b"/a"), limit_s=3600.0, doubt=Doubt.NEVER_RELEASED)
@@ -30,7 +30,15 @@ QUESTION = Proposal(family=Family(subject=b"/a"), limit_s=3600.0, doubt=Doubt.NE
     ],
 )
 def test_answer_decides_the_table_and_a_typo_asks_again(typed: str, limits: list[Limits]) -> None:
-    tables = Interview(io.StringIO(typed), io.StringIO()).ask_about([QUESTION])
+    tables = Interview(io.StringIO(typed), io.StringIO()).ask_about([QUESTION], print)
+
+    assert [table.limits for table in tables] == limits
+
+
+@pytest.mark.parametrize(("typed", "limits"), [("j\n\n", []), ("j\n2h\n", [{"max_hold_s": 7200}])])
+def test_without_a_suggestion_enter_accepts_nothing(typed: str, limits: list[Limits]) -> None:
+    question = Proposal(family=QUESTION.family, doubt=Doubt.NEVER_RELEASED)
+    tables = Interview(io.StringIO(typed), io.StringIO()).ask_about([question], print)
 
     assert [table.limits for table in tables] == limits
 
