@@ -262,7 +262,7 @@ def test_restore_is_reported_with_revisions_and_lost_keys(shell: Shell) -> None:
     assert f"etcd went back from revision {last} to {backup} " in first
     assert "probably a restore; /service/shop-db/leader is gone" in first
     assert later.count("went back") == 1
-    assert f"{LEADER.decode()} no-leader" in later
+    assert "shop-db/leader no-leader" in later
 
 
 def test_cluster_changes_are_notified_once(shell: Shell) -> None:
