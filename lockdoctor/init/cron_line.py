@@ -38,7 +38,7 @@ SCHEDULE = "*/5 * * * *"
 MAX_COMMAND_BYTES = 990
 """crontab refuses a command of about 1,000 bytes. Source: MAX_COMMAND in Vixie cron."""
 
-_MAIL_PATH = "/usr/sbin:/usr/lib:/usr/bin"
+MAIL_PATH = "/usr/sbin:/usr/lib:/usr/bin"
 """Where cron looks for sendmail."""
 
 _SECRETS = (
@@ -182,7 +182,7 @@ def find_unusual_history(settings: CheckSettings, config: Config) -> HistoryLoca
 
 def can_send_mail() -> bool:
     """Return whether this host has the program that cron sends mail with."""
-    return shutil.which("sendmail", path=_MAIL_PATH) is not None
+    return shutil.which("sendmail", path=MAIL_PATH) is not None
 
 
 def find_program() -> list[str]:

@@ -41,8 +41,8 @@ def suggest_limit_s(record: HoldRecord | None, current_s: float | None = None) -
         # If the question is about the outlier alone, the other holds do not answer it.
         if not any(needs_answer(hold, current_s) for hold in holds):
             return None
-    if not holds:
-        return None
+    if not any(hold.ending is Ending.RELEASED or needs_answer(hold, None) for hold in holds):
+        return None  # brief holds that may all have been cut short say nothing about a job
     limit_s = round_up_limit(JOB_FACTOR * estimate_s(holds[-1]))
     return limit_s if limit_s > (current_s or 0.0) else None
 

@@ -40,7 +40,7 @@ class MetricsFault(enum.Enum):
         if self in {MetricsFault.BALANCED, MetricsFault.FOLLOWER}:
             remedy = "List every member in --endpoints, or their metrics URLs with --metrics"
         return (
-            f"Checks cannot count on the leader's metrics: {self.value}. So they cannot tell a"
+            f"Checks cannot reliably read the leader's metrics: {self.value}. So they cannot tell a"
             f" session's Close from an expiry, and such holds set no example. {remedy}."
         )
 

@@ -70,6 +70,7 @@ LONG, HELD = Doubt.LONG_HOLDS, Doubt.HELD_LONGER
 
 QUESTIONS = {
     "leader or leak": (a_family([], SUSPECT), Doubt.NEVER_RELEASED, None),
+    "crashes": (a_family(jobs(9, 30.0, ending=Ending.EXPIRED), YOUNG), Doubt.NEVER_RELEASED, None),
     "reported jobs": (a_family(JOBS), LONG, 120),
     "jobs that end unseen": (a_family(reported(41, 44, ending=Ending.UNKNOWN)), LONG, 90),
     "the first job": (a_family(reported(20)), LONG, 40),
