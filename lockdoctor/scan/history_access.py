@@ -218,11 +218,13 @@ class RunHistory:
         """
         Yield the history's errors as coverage gaps.
 
-        Failing to read the history is harmless if this run's own samples decided every lock.
+        Failing to read the history is harmless if this run's own samples decided everything.
         """
+        sessions = (session.verdict.undetermined_reason for session in report.sessions)
+        is_undecided = bool(self._failures and (report.undetermined_groups or any(sessions)))
         for gap in self._failures:
             # `Part.HISTORY` is a failure to load; a failure to store this run is never harmless.
-            is_harmless = gap.what is Part.HISTORY and not report.undetermined_groups
+            is_harmless = gap.what is Part.HISTORY and not is_undecided
             yield replace(gap, is_failure=not is_harmless)
 
     def _note_failure(self, part: Part, error: HistoryError) -> None:

@@ -10,6 +10,10 @@ from msgspec.structs import replace
 
 from lockdoctor.evidence.sessions import SessionLeak
 from lockdoctor.output.messages.findings import first_evidence
+from lockdoctor.output.messages.keyless_leases import (
+    are_keyless_leases_growing,
+    summarize_keyless_leases,
+)
 from tests.support.fakes.cluster import START
 from tests.support.scan.continuous_scans import observed
 from tests.support.scan.scenario import CHECK, SCAN, Scenario
@@ -91,3 +95,34 @@ def test_continuous_scan_quotes_true_counts_across_its_intervals():
     for at_s, leak in leaks:
         assert leak.count == pytest.approx(at_s / 10, abs=1)
         assert leak.before == pytest.approx((at_s - leak.over_s) / 10, abs=1)
+
+
+@pytest.mark.parametrize(("added", "growth"), [(6, ", 6 more than "), (0, ", no more than ")])
+def test_note_on_many_keyless_leases_has_their_growth_since_the_last_run(scenario, added, growth):
+    open_sessions(scenario, 35)
+    first = scenario.run()
+    open_sessions(scenario, added)
+    report = scenario.run(after_s=60.0)
+
+    assert report.findings == ()
+    assert growth in summarize_keyless_leases(report)
+    assert report.previous_keyless_count == (pytest.approx(first.ended_at, abs=3), 35)
+    assert are_keyless_leases_growing(report) is bool(added)
+
+
+def test_few_keyless_leases_get_no_note_however_they_grew(scenario):
+    scenario.run()
+    open_sessions(scenario, 9)
+    report = scenario.run(after_s=60.0)
+
+    assert (summarize_keyless_leases(report), are_keyless_leases_growing(report)) == (None, False)
+
+
+def test_check_lists_a_lock_that_it_could_not_classify_but_no_keyless_lease(scenario):
+    scenario.lock()
+    open_sessions(scenario, 2)
+    report = scenario.run(CHECK)
+
+    assert [session.verdict.kind.value for session in report.sessions] == ["undetermined"] * 2
+    (group,) = report.undetermined_groups
+    assert [verdict.lock.name for verdict in group.verdicts] == [b"/l/job"]

@@ -1,0 +1,48 @@
+"""The note on keyless leases that are many, but not known to be a session leak."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from lockdoctor.analysis.report import Report
+from lockdoctor.formatting import count, duration
+from lockdoctor.model.verdict import SESSION_VERDICTS, VerdictKind
+
+MIN_KEYLESS_TO_NOTE = 10
+"""Fewer keyless leases are normal: each client has one between two locks."""
+
+_STATES = {
+    VerdictKind.IDLE_SESSION: "kept alive",
+    VerdictKind.EXPIRING: "expiring",
+    VerdictKind.UNDETERMINED: "no keepalive seen yet",
+}
+
+
+def summarize_keyless_leases(report: Report) -> str | None:
+    """Give the keyless leases' number, states and growth; None if few, or a finding has them."""
+    if not _deserves_note(report):
+        return None
+    kinds = Counter(session.verdict.kind for session in report.sessions)
+    parts = [f"{kinds[kind]:,} {state}" for kind, state in _STATES.items() if kinds[kind]]
+    if len(parts) == 1:  # the count would only repeat the total
+        parts = [state for kind, state in _STATES.items() if kinds[kind]]
+    text = f"{count(kinds.total(), 'keyless lease')} in the cluster ({', '.join(parts)})"
+    if before := report.previous_keyless_count:
+        ago, added = duration(report.ended_at - before.at), kinds.total() - before.leases
+        if added <= 0:
+            return f"{text}, no more than {ago} ago."
+        text += f", {added:,} more than {ago} ago"
+    return f"{text}. A count that keeps growing is a session leak."
+
+
+def are_keyless_leases_growing(report: Report) -> bool:
+    """Return whether the note reports growth, which makes their process worth finding."""
+    before = report.previous_keyless_count
+    return before is not None and len(report.sessions) > before.leases and _deserves_note(report)
+
+
+def _deserves_note(report: Report) -> bool:
+    if any(verdict.kind in SESSION_VERDICTS for verdict in report.findings):
+        return False
+    live = sum(session.verdict.kind is not VerdictKind.EXPIRING for session in report.sessions)
+    return live >= MIN_KEYLESS_TO_NOTE
