@@ -86,6 +86,8 @@ class LockUse:
     is_family: bool = False
     is_held_by_design: bool = False
     """Whether it is a leader's lock, or is held for as long as a user is connected."""
+    is_tried_at_once: bool = False
+    """Whether all hosts try at the same tick, so that every hold has waiters from its start."""
 
 
 @dataclass
@@ -265,6 +267,7 @@ class Company:
             work_s = [duration_s if self.chance(share) else 1.0 for duration_s in work_s]
         jobs = self._add_anomalies(work_s, is_leaky=is_leaky)
         lock = LockUse([], habits, habits.processes / every_s, min(self._patience_s(), 60.0))
+        lock.is_tried_at_once = True
         return self._play(arrivals, jobs, lock)
 
     def _queue_lock(self, is_leaky: bool) -> LockUse:  # noqa: FBT001 - shared signature

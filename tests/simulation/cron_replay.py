@@ -8,17 +8,19 @@ import tempfile
 from functools import partial
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from lockdoctor.check.health import CheckResult, Health
 from lockdoctor.check.metrics import MetricLimits
 from lockdoctor.history.sqlite_store import open_history
 from lockdoctor.locks.leases import LeaseId
-from lockdoctor.locks.policy import Policy
+from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanMode, ScanRequest
 from lockdoctor.scan.single_scan import scan
-from tests.simulation.alarms import CRON_S
 from tests.simulation.companies import NEVER, LockUse, Use
+from tests.simulation.cron_model import CRON_S
 from tests.simulation.play import MEMORY
 from tests.support.fakes.cluster import REVOKED_AFTER_S, START, FakeClock, FakeCluster
 
@@ -32,15 +34,20 @@ CHECK = ScanRequest(
 )
 
 
-def replay(lock: LockUse, wanted_s: float) -> dict[Use, list[tuple[float, bool]]]:
+def replay(
+    lock: LockUse, wanted_s: float, limit_s: float | None = None
+) -> dict[Use, list[tuple[float, bool]]]:
     """
     Return the time of each check during each hold, and whether it warned.
 
     Args:
         wanted_s: How long after the start of each hold another client first wants the lock.
+        limit_s: Its `max_hold`.
     """
+    limits = Limits() if limit_s is None else Limits(max_hold_s=limit_s)
+    request = replace(CHECK, policy=Policy(overrides=limits, is_alerting=True))
     with tempfile.TemporaryDirectory(dir=MEMORY if MEMORY.is_dir() else None) as directory:
-        return asyncio.run(_Replay(lock, wanted_s).run(Path(directory) / "history"))
+        return asyncio.run(_Replay(lock, wanted_s, request).run(Path(directory) / "history"))
 
 
 class _Cluster(FakeCluster):
@@ -64,8 +71,8 @@ class _Cluster(FakeCluster):
 class _Replay:
     """One lock on a fake etcd. Times are seconds from the first check."""
 
-    def __init__(self, lock: LockUse, wanted_s: float) -> None:
-        self._lock = lock
+    def __init__(self, lock: LockUse, wanted_s: float, request: ScanRequest) -> None:
+        self._lock, self._request = lock, request
         self._clock = FakeClock()
         self._cluster = _Cluster(self._clock)
         self._cluster.put(b"/l/config", b"x")
@@ -74,7 +81,7 @@ class _Replay:
             at = use.start + wanted_s
             while at < use.end - CRON_S / 10:
                 self._at(at, self._attempt, use)
-                at += NEVER if lock.patience_s == NEVER else 1 / lock.per_s
+                at += 1 / lock.per_s if lock.per_s and lock.patience_s < NEVER else NEVER
 
     async def run(self, history: Path) -> dict[Use, list[tuple[float, bool]]]:
         checks: dict[Use, list[tuple[float, bool]]] = {use: [] for use in self._lock.uses}
@@ -119,7 +126,7 @@ class _Replay:
             environment = ScanEnvironment(
                 cluster, self._clock, history=history, read_expiry_state=cluster.read_expiry_state
             )
-            report = await scan(CHECK, environment)
+            report = await scan(self._request, environment)
         limits = MetricLimits(warning={}, critical={})
         result = CheckResult(report=report, took_s=0.0, limits=limits, first_run_unknown=False)
         return result.health in {Health.WARNING, Health.CRITICAL}

@@ -1,14 +1,14 @@
-"""What `check` learns from cron: healthy jobs stop warning, and leaks that return keep warning."""
+"""Alarms from cron: a leak keeps warning however it ends, and one answer quiets a job."""
 
 from __future__ import annotations
 
-from random import Random
 from typing import NamedTuple
 
 import pytest
 
-from tests.simulation.alarms import Setup, format_table, measure, observe, predict
+from tests.simulation.alarms import format_tables, measure
 from tests.simulation.companies import DAY_S, HOUR_S, MINUTE_S, NEVER, Habits, LockUse, Use, Work
+from tests.simulation.cron_model import Seen, Team, predict
 from tests.simulation.cron_replay import replay
 
 BEGIN = 70.0
@@ -24,6 +24,9 @@ class Case(NamedTuple):
     patience_s: float = 5.0
     closes: bool = True
     """Each hold has its own session."""
+    wanted_s: float | None = None
+    """The time until the first attempt, if it is not `attempt_s`."""
+    limit_s: float | None = None
 
 
 def repeat(
@@ -48,36 +51,36 @@ def leaks(times: int, length_min: float, gap_s: float, **fields) -> list[Use]:
     return repeat(times, length_min, gap_s, Work.FORGOTTEN, **fields)
 
 
-LEARNED = 4 * 45 * MINUTE_S
+AFTER_JOBS = 4 * 45 * MINUTE_S
 """When four jobs of 30 minutes have passed."""
 
 CASES = {
     "the reference leak": Case(leaks(1, 90, 0), [68], attempt_s=NEVER),
     "the per-request leak": Case(leaks(1, 30, 0), [18]),
-    "a crash loop with waiters": Case(leaks(6, 40, 0, has_lapsed=True), [18] * 6, patience_s=NEVER),
-    "a crash loop with requests": Case(leaks(6, 40, 1e-3, has_lapsed=True), [18] * 6),
-    "a deploy every 4h": Case(leaks(4, 225, 15 * MINUTE_S), [68] * 4, attempt_s=NEVER),
-    "a deploy every 2h, with standbys": Case(leaks(5, 120, 0), [18] * 5, patience_s=NEVER),
-    "a crash loop after healthy jobs, with standbys": Case(
-        [*jobs(4, 30), *leaks(7, 40, 0, has_lapsed=True, after=LEARNED)],
-        [18, 18, 18, 0, *[0] * 5, 18, 18],
-        patience_s=NEVER,
+    "a leak that a restart ends after each warning": Case(leaks(5, 40, 15 * MINUTE_S), [18] * 5),
+    "a leak whose key is deleted after each warning": Case(
+        leaks(5, 40, 15 * MINUTE_S), [18] * 5, closes=False
     ),
-    "a crash loop after healthy jobs, with a request every 10m": Case(
-        [*jobs(4, 30), *leaks(7, 40, 10 * MINUTE_S, has_lapsed=True, after=LEARNED)],
-        [28, 28, 28, 0, *[0] * 5, 28, 28],
-        attempt_s=10 * MINUTE_S,
+    "a crash loop with waiters": Case(leaks(5, 40, 0, has_lapsed=True), [18] * 5, patience_s=NEVER),
+    "a deploy every 2h": Case(leaks(4, 105, 15 * MINUTE_S), [68] * 4, attempt_s=NEVER),
+    "a leak after jobs, with a request every 10m": Case(
+        [*jobs(4, 30), *leaks(1, 90, 0, after=AFTER_JOBS)], [28] * 5, attempt_s=10 * MINUTE_S
     ),
-    "a leak after healthy jobs": Case(
-        [*jobs(4, 30), *leaks(1, 90, 0, after=LEARNED)], [18, 18, 18, 0, 53]
+    "a queue of jobs that unlock": Case(jobs(4, 30, 0), [18] * 4, patience_s=NEVER, closes=False),
+    "cron jobs whose hosts all try at one tick": Case(
+        jobs(2, 30), [18] * 2, attempt_s=NEVER, wanted_s=0.5
     ),
-    "jobs that close their sessions": Case(jobs(5, 30), [18, 18, 18, 0, 0]),
-    "a queue of jobs that unlock": Case(
-        jobs(5, 30, 0), [18, 18, 18, 0, 0], patience_s=NEVER, closes=False
+    "a leak after jobs, with a limit": Case(
+        [*jobs(1, 30), *leaks(1, 60, 0, after=45 * MINUTE_S)], [0, 48], limit_s=40 * MINUTE_S
     ),
-    "jobs without waiters": Case(jobs(4, 80), [68, 68, 68, 0], attempt_s=NEVER),
+    "a longer job without waiters": Case(
+        [*jobs(3, 55), *repeat(1, 80, 0, Work.JOB, after=4 * HOUR_S)], [0] * 4, attempt_s=NEVER
+    ),
+    "a leak with a late waiter, after such jobs": Case(
+        [*jobs(3, 55), *leaks(1, 90, 0, after=4 * HOUR_S)], [0, 0, 0, 68], attempt_s=HOUR_S
+    ),
 }
-QUICK = {"the reference leak", "the per-request leak", "jobs that close their sessions"}
+QUICK = {"the reference leak", "the per-request leak", "cron jobs whose hosts all try at one tick"}
 
 
 def build_lock(case: Case) -> LockUse:
@@ -85,11 +88,14 @@ def build_lock(case: Case) -> LockUse:
     return LockUse(case.uses, habits, per_s=1 / case.attempt_s, patience_s=case.patience_s)
 
 
-def predict_warnings(case: Case, setup: Setup = Setup.CRON) -> dict[Use, float]:
-    """Return the first warnings in a cluster in which no other lease expires."""
-    lock = build_lock(case)
-    holds = observe(lock, Random(0), wanted_s=case.attempt_s)  # noqa: S311  # no secret
-    return predict(lock, [seen._replace(luck=0.0) for seen in holds], setup).warned_at
+def predict_case(case: Case, team: Team = Team.SILENT, restart_s: float = NEVER):
+    """Predict a case in a cluster in which no other lease expires."""
+    holds = [Seen(use, case.wanted_s or case.attempt_s, restart_s=restart_s) for use in case.uses]
+    return predict(build_lock(case), holds, team, case.limit_s)
+
+
+def list_minutes(case: Case, warned_at: dict[Use, float]) -> list[int]:
+    return [int((warned_at.get(use, use.start) - use.start) // MINUTE_S) for use in case.uses]
 
 
 @pytest.mark.parametrize(
@@ -97,50 +103,49 @@ def predict_warnings(case: Case, setup: Setup = Setup.CRON) -> dict[Use, float]:
 )
 def test_real_checks_warn_when_expected_and_as_predicted(name: str) -> None:
     case = CASES[name]
-    checks = replay(build_lock(case), wanted_s=case.attempt_s)
+    checks = replay(build_lock(case), case.wanted_s or case.attempt_s, case.limit_s)
     warned_at = {
         use: next(at for at, warns in seen if warns)
         for use, seen in checks.items()
         if any(warns for _, warns in seen)
     }
 
-    assert [int((warned_at.get(use, use.start) - use.start) // MINUTE_S) for use in case.uses] == (
-        case.warns_min
-    )
+    assert list_minutes(case, warned_at) == case.warns_min
     assert all(warns for use in warned_at for at, warns in checks[use] if at > warned_at[use])
-    assert predict_warnings(case) == warned_at
+    assert predict_case(case).warned_at == warned_at
 
 
-@pytest.mark.parametrize("setup", list(Setup))
-@pytest.mark.parametrize("gap_s", [0.0, 10.0, HOUR_S])
-def test_leak_that_returns_after_each_daily_deploy_keeps_warning(
-    setup: Setup, gap_s: float
-) -> None:
-    case = Case(leaks(10, DAY_S / MINUTE_S, gap_s), [], attempt_s=NEVER)
-    warned_at = predict_warnings(case, setup)
+@pytest.mark.parametrize("team", list(Team))
+@pytest.mark.parametrize(("attempt_s", "minute"), [(60.0, 18), (NEVER, 68)])
+def test_leak_that_is_restarted_after_each_warning_stays_on_time(team, attempt_s, minute):
+    case = Case(leaks(40, 4 * 60, 4 * HOUR_S), [minute] * 40, attempt_s=attempt_s)
 
-    assert all(warned_at[use] - use.start < 70 * MINUTE_S for use in case.uses)
+    warned_at, limits_s = predict_case(case, team, restart_s=20 * MINUTE_S)
+
+    assert (list_minutes(case, warned_at), limits_s) == (case.warns_min, [])
 
 
-def test_leak_that_frequent_deploys_end_while_requests_are_rare_looks_like_a_job() -> None:
-    """The known gap: each hold is released, and the lock is then free for two checks."""
-    random, uses, now = Random(0), list[Use](), 0.0  # noqa: S311  # no secret
-    while now < 14 * DAY_S:
-        start = now + random.expovariate(1 / (10 * MINUTE_S))
-        now += 2 * HOUR_S * random.uniform(0.9, 1.1)
-        uses.append(Use(start, now, Work.FORGOTTEN))
-    lock = build_lock(Case(uses, [], attempt_s=10 * MINUTE_S))
-    warned_at = predict(lock, observe(lock, random), Setup.CRON).warned_at
-    second_week = [use in warned_at for use in uses if 7 * DAY_S < use.start < 13.5 * DAY_S]
+@pytest.mark.parametrize(
+    ("team", "alarms"), [(Team.ANSWERS, 2), (Team.WRITES, 12), (Team.SILENT, 12)]
+)
+def test_only_an_answer_ends_the_alarms_of_a_job_with_waiters(team, alarms):
+    warned_at, _ = predict_case(Case(jobs(12, 30, DAY_S), []), team)
 
-    assert sum(second_week) / len(second_week) < 0.1  # as docs/how-it-decides.md admits
+    assert len(warned_at) == alarms
+
+
+def test_init_writes_a_limit_for_brief_holds_that_reports_a_leak_without_waiters_sooner():
+    brief = repeat(30, 1, 6 * HOUR_S - MINUTE_S, Work.JOB, after=200.0)
+    case = Case([*brief, *leaks(1, 90, 0, after=8 * DAY_S)], [], attempt_s=NEVER)
+
+    assert list_minutes(case, predict_case(case, Team.WRITES).warned_at)[-1] < 30
 
 
 @pytest.mark.slow
-def test_learning_removes_most_false_alarms_and_keeps_the_leaks() -> None:
-    results = measure(range(100))
-    second_week = {setup: sum(week for _, week in results[setup].false) for setup in Setup}
+def test_answers_remove_most_false_alarms_and_no_blocking_leak_is_late_without_them() -> None:
+    results = measure(locks=100, leaking=20)
+    silent, answering = results.teams[Team.SILENT], results.teams[Team.ANSWERS]
 
-    assert second_week[Setup.CRON] * 5 < second_week[Setup.NO_HISTORY]
-    assert results[Setup.NO_HISTORY].detection_rate == 1
-    assert len("".join(format_table(results, 100)).splitlines()) == 4 + len(Setup)
+    assert answering.false_per_100(2, 100) * 10 < silent.false_per_100(2, 100)
+    assert (silent.late_share, results.limited_by_design) == (0, 0)
+    assert "".join(format_tables(results)).count(Team.ANSWERS.value) == 2
