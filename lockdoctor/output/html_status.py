@@ -146,4 +146,4 @@ def _name_finding(finding: Finding) -> Markup:
         return status
     again = recurrence_text(finding.lock)
     name = tag("code", lock_title(finding.lock.lock, BRIEF_WIDTH))
-    return join_markup((name, " ", status, tag("small", f" ({again})") if again else None))
+    return join_markup((name, " ", status, " ", tag("small", f"({again})") if again else None))
