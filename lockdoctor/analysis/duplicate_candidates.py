@@ -82,30 +82,32 @@ def _decode_if_safe(value: bytes) -> str:
 
 def confirm_duplicate(report: LockReport, pids: Mapping[LeaseId, int]) -> LockReport:
     """
-    Judge a healthy election with a repeated value by the processes that keep its leases alive.
+    Judge an election with a repeated value by the processes that keep its leases alive.
 
-    It is a self-deadlock if one process has both keys, and the doubt ends if they are in others.
+    It is a self-deadlock if one process has both keys. If they are in different processes, the
+    doubt about a healthy election ends.
     """
     first, *others = report.verdicts
     leader, duplicates = report.lock.holder, find_duplicates(report.lock)
-    if first.kind is not VerdictKind.HEALTHY or not (leader and duplicates):
+    is_healthy = first.kind is VerdictKind.HEALTHY
+    if not (leader and duplicates and leader.lease_id in pids):
         return report
-    if leader.lease_id not in pids:
+    if not (is_healthy or SameCandidate() in first.evidence):
         return report
     rest = tuple(evidence for evidence in first.evidence if evidence != SameCandidate())
     own = next((key for key in duplicates if pids.get(key.lease_id) == pids[leader.lease_id]), None)
-    if own is None:
-        are_elsewhere = all(key.lease_id in pids for key in duplicates)
-        first = replace(first, evidence=rest) if are_elsewhere else first
-    else:
+    if own is not None:
+        facts = (evidence for evidence in rest if not isinstance(evidence, ByDesign))
         first = replace(
             first,
             kind=VerdictKind.SELF_DEADLOCK,
             severity=Severity.WARNING,
             confidence=Confidence.LIKELY,  # a process's memory is another program's data
             key=own.key,
-            leases=(leader.lease_id, own.lease_id),
-            evidence=(SameCandidate(), *(item for item in rest if not isinstance(item, ByDesign))),
+            leases=(own.lease_id,),
+            evidence=(SameCandidate(in_one_process=True), *facts),
             remedy=Advice.RESIGN,
         )
+    elif is_healthy and all(key.lease_id in pids for key in duplicates):
+        first = replace(first, evidence=rest)
     return replace(report, verdicts=(first, *others))

@@ -88,6 +88,7 @@ def test_leader_whose_value_is_repeated_is_not_proven_healthy(values, confidence
     ("values", "pids", "kind", "is_noted"),
     [
         ((b"a", b"a", b"b"), (7, 7, 8), VerdictKind.SELF_DEADLOCK, False),
+        ((b"a:8080", b"a:8080"), (7, 7), VerdictKind.SELF_DEADLOCK, False),
         ((b"a", b"a", b"a"), (7, 8, 7), VerdictKind.SELF_DEADLOCK, False),
         ((b"a", b"a", b"b"), (7, 8, 7), VerdictKind.HEALTHY, False),
         ((b"a", b"a"), (7, None), VerdictKind.HEALTHY, True),
@@ -101,4 +102,5 @@ def test_repeated_value_is_self_deadlock_if_one_process_has_both_keys(values, pi
     judged = confirm_duplicate(report, owners)
 
     assert (judged.verdict.kind, judged.has_finding) == (kind, kind is not VerdictKind.HEALTHY)
+    assert (SameCandidate(in_one_process=True) in judged.verdict.evidence) is judged.has_finding
     assert bool(find_repeated_values([judged])) is is_noted
