@@ -143,7 +143,7 @@ class Soak:
                     terminal.type(_answer(screen))
             screen += terminal.read_to_end(within_s=10)
         self.say(f"init:\n{screen}\n{config.read_text()}")
-        line = shlex.split(screen.rpartition("*/5 * * * *")[2])
+        line = shlex.split(screen.rpartition("*/5 * * * *")[2].splitlines()[0])
         self._check = line[line.index("check") :]
 
     def deploy(self) -> Iterator[str]:
@@ -196,8 +196,9 @@ def find_problems(soak: Soak, learn_h: int, quiet_h: int) -> Iterator[str]:
             soak.start(role, name)
     soak.say(f"{len(soak.run_for(60 * learn_h))} mails before init")
     soak.init()
-    # What was open before may still be announced as resolved, but only at once.
-    mails = [mail for mail in soak.run_for(CRON_MIN) if not mail.startswith("RESOLVED")]
+    # What was open before may still be announced as over, but only at once.
+    over = ("RESOLVED", "No longer reported")
+    mails = [mail for mail in soak.run_for(CRON_MIN) if not mail.startswith(over)]
     mails += soak.run_for(20 * quiet_h)
     soak.say("deploy")
     mails += [*soak.deploy(), *soak.run_for(20 * quiet_h)]
