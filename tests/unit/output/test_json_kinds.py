@@ -99,6 +99,7 @@ EVIDENCE = {
 
 REASONS = {
     "accepted-as-is",
+    "kept-alive-again",
     "guarded-by-queue",
     "alarm-forbids",
     "holder-changed",
