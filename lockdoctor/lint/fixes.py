@@ -1,46 +1,375 @@
-"""Suggests the one line of Go that fixes a finding."""
+"""
+Chooses the fix for a leaked session or lock, by who owns it.
+
+| owner                      | fix                                                            |
+| -------------------------- | -------------------------------------------------------------- |
+| the function               | defer the release                                              |
+| whoever gets the lock next | release on the error paths, and where the lock is released     |
+| others too (a session)     | unlock with a live context, and never close                    |
+| unknown                    | a description, with no line to paste                           |
+
+A wrong fix ends mutual exclusion silently, which is worse than the leak. Every doubt therefore
+leads to a description.
+"""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
-from typing import NamedTuple
+from collections.abc import Iterable, Sequence
 
-from lockdoctor.lint.findings import Cause, Finding
+from tree_sitter import Node
 
-_CALL_ASSIGNMENT = re.compile(r"(\s*)(\w+)(?:, *\w+)? *:?= *[^=]*\)\s*(?://.*)?$")
+from lockdoctor.lint.findings import Finding, Fix, SuggestedLine
+from lockdoctor.lint.go.call_sites import BACKGROUND_CONTEXTS, OpeningCall, closing_brace
+from lockdoctor.lint.go.control_flow import ExitKind, Step
+from lockdoctor.lint.go.edits import (
+    can_release_before,
+    does_work,
+    find_error_check,
+    find_loop,
+    first_line,
+    is_whole_line,
+    last_line,
+    steps_after,
+)
+from lockdoctor.lint.go.helpers import ModuleLocks
+from lockdoctor.lint.go.holds import Hold
+from lockdoctor.lint.go.packages import RELEASE_METHODS, Package
+from lockdoctor.lint.go.releases import Ending, find_call_ending, is_acquire_name
+from lockdoctor.lint.go.resources import Resource, is_cached, trace_locks_of
+from lockdoctor.lint.go.scopes import Function
+from lockdoctor.lint.go.states import Fate, PathEnd
+from lockdoctor.lint.go.syntax import (
+    called_name,
+    find_call_nodes,
+    get_field,
+    list_arguments,
+    list_children,
+    node_text,
+)
+from lockdoctor.lint.go.types import list_types
+
+_LASTING_NAME = re.compile(r"(?i)lead|elect|regist|singleton|claim|hold|^(start|init|setup|new)")
+"""Matches the names of functions whose effect is meant to last after they return."""
+_NOT_WHILE_HELD = "Do not defer Close here: that would release the lock as {function} returns."
 
 
-class SuggestedLine(NamedTuple):
-    """A line of code to insert that fixes a finding."""
+def fix_lock_leak(hold: Hold, leaks: Sequence[PathEnd]) -> Fix:
+    """Return the fix for the paths that leave a lock held."""
+    if not hold.is_released and _may_outlive(hold.resource, hold):
+        return Fix(
+            f"If the lock should outlive {hold.function.name}, return or store it, and release it"
+            " after the work. Otherwise release it on every path."
+        )
+    code = format_release(hold)
+    can_fail = hold.acquisition.kind != "Locker" if not hold.helpers else _can_fail(hold.resource)
+    check = find_error_check(hold.resource, can_fail=can_fail)
+    fix = None
+    if code and check is not None:
+        fix = _defer_release(hold, leaks, code, check) or _release_before_exits(
+            hold.resource, hold.ends, leaks, code, check
+        )
+    if fix is not None and "context." in code and "context" not in hold.function.file.imports:
+        return Fix(f"{fix.text} Import `context`.")
+    where = _format_exits(hold.function, leaks)
+    return fix or Fix(f"Release the lock after its last use, on each path to {where}.")
 
-    after_line: int
-    text: str
+
+def fix_parked_lock(hold: Hold, parked: Sequence[PathEnd]) -> Fix:
+    """Return the fix for a lock that is held at `select {}`, where no deferred call runs."""
+    session = hold.own_session.target if hold.own_session else None
+    code = f"{node_text(session)}.Close()" if session is not None else format_release(hold)
+    advice = "For a singleton, add an ignore comment instead."
+    park = parked[0].step.node
+    starts_goroutine = any(_is_go(step) for step in steps_after(filter(None, [hold.resource.step])))
+    if not code or park is None or len(parked) > 1 or starts_goroutine:
+        return Fix(f"Release the lock after its last use, before `select {{}}`. {advice}")
+    line = SuggestedLine(first_line(park) - 1, code)
+    return Fix(f"Add `{code}` after line {line.after_line}. {advice}", line)
+
+
+def format_release(hold: Hold) -> str:
+    """Return the Go call that releases a lock; empty if its arguments are unknown."""
+    if not hold.releases:
+        return ""
+    way = hold.releases[0]
+    if way.handle.root.isdigit():
+        operand = node_text(hold.find_target(int(way.handle.root)))
+    elif "[]" in way.handle.path:
+        operand = node_text(get_field(hold.call, "function", "operand"))
+    else:
+        operand = way.handle.root + way.handle.path
+    arguments = _format_arguments(hold)
+    if operand in ("", "_") or arguments is None:
+        return ""
+    return f"{operand}{'.' if way.method else ''}{way.method}({', '.join(arguments)})"
+
+
+def _format_arguments(hold: Hold) -> list[str] | None:
+    """Return the arguments for a release: a live context, and what the acquiring call was given."""
+    way = hold.releases[0]
+    if way.signature is None:
+        takes_context = way.method in RELEASE_METHODS and hold.acquisition.kind != "Locker"
+        return [_live_context(hold)] if takes_context else []
+    given: dict[str, str] = {}
+    if hold.helpers:
+        values = map(node_text, list_arguments(hold.call))
+        given = dict(zip(hold.helpers[0].function.parameter_names, values, strict=False))
+    arguments = []
+    for declaration in list_children(get_field(way.signature, "parameters")):
+        is_context = node_text(get_field(declaration, "type")) == "context.Context"
+        for name in [*declaration.children_by_field_name("name")] or [declaration]:
+            if declaration.type == "variadic_parameter_declaration":
+                continue
+            if not is_context and node_text(name) not in given:
+                return None
+            arguments.append(_live_context(hold) if is_context else given[node_text(name)])
+    return arguments
+
+
+def _live_context(hold: Hold) -> str:
+    """Return a context for a release, which is not canceled even if the function's own is."""
+    contexts = [
+        name for name, kind in hold.function.parameters.items() if kind == "context.Context"
+    ]
+    first = next(iter(map(node_text, list_arguments(hold.call))), "")
+    if not hold.helpers and first.isidentifier():
+        contexts.append(first)
+    name = next((name for name in contexts if name != "_"), "")
+    can_detach = name and not hold.function.file.is_before_go_1_21
+    return f"context.WithoutCancel({name})" if can_detach else min(BACKGROUND_CONTEXTS)
+
+
+def _defer_release(hold: Hold, leaks: Sequence[PathEnd], code: str, check: Node) -> Fix | None:
+    """Return a fix that defers the release, if the lock stays in the function until it returns."""
+    stays_held = any(
+        end.fate is not Fate.CLOSED and end not in leaks and end.step.exit_kind not in _ABRUPT
+        for end in hold.ends
+    )
+    if stays_held or find_loop(hold.call, hold.function) is not None:
+        return None
+    # A second release could free the lock of the next holder, so the existing ones must go.
+    removed, replaced = [], []
+    for step in _find_closers(hold.resource, hold.ends):
+        node = step.node
+        calls = find_call_nodes(node)
+        if node is None or not calls or not is_whole_line(node, hold.function.file):
+            return None
+        if node_text(get_field(calls[0], "function")) != code.partition("(")[0]:
+            return None
+        prefix = node_text(node).removesuffix(node_text(calls[0]))
+        is_last = not any(does_work(after.node) for after in steps_after([step]))
+        if prefix == "defer " or (prefix in ("", "_ = ") and is_last):
+            removed.append(first_line(node))
+        elif prefix == "return " and len(list_types(get_field(hold.function.node, "result"))) == 1:
+            replaced.append(first_line(node))
+        else:
+            return None
+    line = SuggestedLine(last_line(check), f"defer {code}")
+    changes = [f"remove {_format_lines(removed)}"] if removed else []
+    changes += [f"replace {_format_lines(replaced)} with `return nil`"] if replaced else []
+    text = ", and ".join([f"Add `{line.text}` after line {line.after_line}", *changes])
+    return Fix(f"{text}.", None if changes else line)
+
+
+_ABRUPT = (ExitKind.EXIT, ExitKind.PANIC)
+
+
+def _find_closers(resource: Resource, ends: Iterable[PathEnd]) -> list[Step]:
+    """Return the steps that release a resource, or that defer its release."""
+    function, steps = resource.function, {}
+    for end in ends:
+        if end.fate is Fate.CLOSED:
+            step = function.find_step(end.closed_by) if end.closed_by is not None else end.step
+            steps[id(step)] = step or end.step
+    return list(steps.values())
+
+
+def _release_before_exits(
+    resource: Resource, ends: Sequence[PathEnd], leaks: Sequence[PathEnd], code: str, check: Node
+) -> Fix | None:
+    """Return a fix that releases on the line before each leaking return, if that is safe."""
+    closers = _find_closers(resource, ends)
+    exits = {id(end.step): end.step for end in leaks}
+    hands_on = any(
+        id(end.step) in exits and end not in leaks and end.fate is not Fate.CLOSED for end in ends
+    )
+    if hands_on or not all(
+        can_release_before(step, check, closers, resource) for step in exits.values()
+    ):
+        return None
+    lines = sorted(first_line(step.node) for step in exits.values() if step.node)
+    single = SuggestedLine(lines[0] - 1, code) if len(lines) == 1 else None
+    return Fix(f"Add `{code}` before {_format_lines(lines)}.", single)
+
+
+def _can_fail(resource: Resource) -> bool:
+    return any(name in ("error", "bool") for name in resource.result_types or ())
+
+
+def _is_go(step: Step) -> bool:
+    return step.node is not None and step.node.type == "go_statement"
+
+
+def _may_outlive(opening: OpeningCall, hold: Hold | None) -> bool:
+    """Return whether something that a function never releases may be meant to stay held."""
+    function, step = opening.function, (hold.resource if hold else opening).step
+    if function.is_main or function.serves_request:
+        return False
+    after = list(steps_after([step] if step else []))
+    return (
+        is_acquire_name(function.name)
+        or _LASTING_NAME.search(function.name) is not None
+        or any(map(_is_go, after))
+        or (hold is not None and not any(does_work(step.node) for step in after))
+        or (hold is not None and hold.acquisition.kind == "Election")
+    )
+
+
+def fix_session_leak(
+    locks: ModuleLocks, session: Resource, ends: Sequence[PathEnd], leaks: Sequence[PathEnd]
+) -> Fix:
+    """Return the fix for the paths that leave a session open."""
+    function = session.function
+    holds = [
+        hold for hold in locks.holds_in(function) if hold.call.end_byte >= session.call.end_byte
+    ]
+    held = next((hold for hold in holds if hold.call == session.call), None)
+    if held is not None and (held.leaks or not held.is_released):
+        # A helper opened the session, and the value that it returns stands for both.
+        return fix_lock_leak(held, held.leaks or [*filter(held.is_unreleased, held.ends)] or leaks)
+    package = locks.module.package_of(function.file)
+    code, check = _format_close(session), find_error_check(session)
+    is_closed = any(
+        end.fate is Fate.CLOSED and not end.is_error and _is_last(end, ends) for end in ends
+    )
+    lock_ends = trace_locks_of(package, session)
+    is_handed_on = any(end.fate in (Fate.STORED, Fate.ESCAPED) for end in [*ends, *lock_ends])
+    where = _format_exits(function, leaks)
+    failures = [end for end in leaks if end.is_error]
+    if not is_handed_on and not any(hold.is_handed_on for hold in holds):
+        is_local = is_closed or any(hold.is_released and not hold.is_kept for hold in holds)
+        if not is_local and _is_owner_unknown(session, holds):
+            return Fix(
+                "Close the session once its lease and locks are no longer needed. Closing it"
+                f" releases them, so defer Close only if they should end with {function.name}."
+            )
+        if code and check is not None and find_loop(session.call, function) is None:
+            line = SuggestedLine(last_line(check), f"defer {code}")
+            return Fix(f"Add `{line.text}` after line {line.after_line}.", line)
+        fix = code and check and _release_before_exits(session, ends, leaks, code, check)
+        return fix or Fix(f"Close the session after its last use, on each path to {where}.")
+    warning = _NOT_WHILE_HELD.format(function=function.name)
+    if len(failures) < len(leaks):
+        return fix_unowned_session(locks, session, failures)
+    if is_cached(session):
+        return Fix(f"Close the session and set it to nil on each path to {where}. {warning}")
+    fix = code and check and _release_before_exits(session, ends, leaks, code, check)
+    fix = fix or Fix(f"Close the session if {function.name} fails ({where}).")
+    return Fix(f"{fix.text} {warning}", fix.single_line)
+
+
+def _is_last(end: PathEnd, ends: Sequence[PathEnd]) -> bool:
+    """Return whether a path can go on to the last exit of its function that any path reaches."""
+    exits = [step for step in (end.step, *steps_after([end.step])) if step.exit_kind]
+    others = [other.step.node for other in ends if other.step.exit_kind and not other.is_error]
+    return any(
+        step.node is None
+        or all(node and node.start_byte <= step.node.start_byte for node in others)
+        for step in exits
+    )
+
+
+def _is_owner_unknown(session: Resource, holds: Sequence[Hold]) -> bool:
+    """Return whether a session that is never closed may serve something beyond its function."""
+    function, name = session.function, node_text(session.target)
+    if function.is_main:
+        return False
+    uses = [use.parent for use in function.find_uses(name) if use.parent] if name else []
+    if any(node_text(use).endswith(".Lease") for use in uses) and "WithLease(" in node_text(
+        function.node
+    ):
+        return True  # it keeps keys alive
+    results = {node_text(node) for node in list_types(get_field(function.node, "result"))}
+    is_lent = any(
+        use.type == "argument_list" and not function.file.etcd_function_name(use.parent)
+        for use in uses
+    )
+    if is_lent and results - {"error"} and not function.serves_request:
+        return True  # a result may contain a lock that another function made from it
+    return _may_outlive(session, holds[-1] if holds else None)
+
+
+def fix_unowned_session(locks: ModuleLocks, session: Resource, failures: Sequence[PathEnd]) -> Fix:
+    """Return the fix for a session that nothing closes, although its lock outlives the function."""
+    function = session.function
+    package = locks.module.package_of(function.file)
+    warning = _NOT_WHILE_HELD.format(function=function.name)
+    if is_cached(session):
+        return Fix(
+            "Close the session at shutdown. Other locks share it, so do not close it sooner."
+        )
+    holds = locks.holds_in(function)
+    if not any(hold.is_kept for hold in holds):
+        # The lock may be acquired more than once, so its release must not close the session.
+        return Fix(
+            "Keep the session with what uses it, and close it when that is no longer needed. Do not"
+            f" defer Close here: the session would end as {function.name} returns."
+        )
+    places = []
+    if failures:
+        places.append(
+            f"where {called_name(holds[0].call)} fails ({_format_exits(function, failures)})"
+        )
+    unlock = find_unlock(locks, package, function)
+    if unlock is None:
+        places.append("wherever the lock is released")
+    else:
+        where = f"line {first_line(unlock.call)}"
+        if unlock.function.file is not function.file:
+            where = f"{unlock.function.file.path}:{first_line(unlock.call)}"
+        is_inside = unlock.function.outermost is function
+        name = "the function that it returns," if is_inside else unlock.function.name
+        places.append(f"in {name} after {called_name(unlock.call)} ({where}), even if that fails")
+    return Fix(f"Close it {', and '.join(places)}. {warning}")
+
+
+def find_unlock(locks: ModuleLocks, package: Package, function: Function) -> OpeningCall | None:
+    """Return the call that releases the lock that a helper hands out, if there is only one."""
+    helper = locks.helpers.get(function)
+    method = helper.releases[0].method if helper else ""
+    releasers = [other for other in package.find_functions(method) if not other.file.is_test]
+    calls = [
+        OpeningCall(call, owner)
+        for releaser in (releasers if method else [function])
+        for call in releaser.calls
+        if (owner := releaser.file.enclosing_function(call)) and owner is not function
+        if Ending.UNLOCKS in find_call_ending(package, call, releaser)
+    ]
+    return calls[0] if len(calls) == 1 else None
+
+
+def _format_close(session: Resource) -> str:
+    """Return the Go call that closes a session; empty if the function has no plain name for it."""
+    is_plain = session.source is None or any(
+        handle.root == str(session.index) and not handle.path and handle.kind == "session"
+        for handle in session.caller_handles
+    )
+    name = node_text(session.target)
+    return f"{name}.Close()" if is_plain and name not in ("", "_") else ""
+
+
+def _format_exits(function: Function, ends: Iterable[PathEnd]) -> str:
+    return _format_lines(first_line(end.step.node or closing_brace(function)) for end in ends)
+
+
+def _format_lines(numbers: Iterable[int]) -> str:
+    *others, last = map(str, sorted(set(numbers)))
+    return f"lines {', '.join(others)} and {last}" if others else f"line {last}"
 
 
 def suggest_missing_line(
-    finding: Finding, call_line: int, lines: Sequence[str]
+    finding: Finding, _line: int, _lines: Sequence[str]
 ) -> SuggestedLine | None:
-    """
-    Return the line that closes a session that stays in its function; None if one line cannot.
-
-    Args:
-        call_line: The line that creates the session.
-        lines: The lines of the finding's file.
-    """
-    assignment = _CALL_ASSIGNMENT.match(lines[call_line - 1]) if call_line <= len(lines) else None
-    if not assignment or assignment[2] == "_":
-        return None
-    indent, session = assignment[1], assignment[2]
-    if finding.cause is Cause.PARKS and len(finding.related) == 1:  # a defer would never run
-        return SuggestedLine(finding.related[0].place.line - 1, f"{session}.Close()")
-    if finding.cause not in {Cause.RETURNS, Cause.REQUEST}:
-        return None
-    # The defer belongs after the error check, if one follows the call.
-    after_line = call_line
-    check = lines[call_line] if call_line < len(lines) else ""
-    if re.match(rf"{indent}if \w+ != nil {{\s*$", check) and f"{indent}}}" in lines[call_line:]:
-        after_line = lines.index(f"{indent}}}", call_line) + 1
-    elif re.match(rf"{indent}(?:if \w+ != nil {{.*}}|[\w.]+\(.*\berr\b.*\))\s*$", check):
-        after_line += 1  # a check on one line, such as `must(err)`
-    return SuggestedLine(after_line, f"defer {session}.Close()")
+    """Return the line that fixes a finding; None if one line cannot."""
+    return finding.fix.single_line

@@ -6,15 +6,26 @@ import re
 from collections.abc import Iterable
 from dataclasses import dataclass
 
+from msgspec.structs import replace
 from tree_sitter import Node
 
-from lockdoctor.lint.findings import Cause, Finding, Place, Related, Role, Rule, Severity, line_at
+from lockdoctor.lint.findings import (
+    Cause,
+    Finding,
+    Fix,
+    Place,
+    Related,
+    Role,
+    Rule,
+    Severity,
+    line_at,
+)
 from lockdoctor.lint.go.control_flow import Step
 from lockdoctor.lint.go.scopes import (
     Function,
     GoFile,
 )
-from lockdoctor.lint.go.syntax import get_field, list_children, node_text
+from lockdoctor.lint.go.syntax import called_name, get_field, list_children, node_text
 
 BACKGROUND_CONTEXTS = frozenset({"context.Background()", "context.TODO()"})
 """Contexts that are never canceled."""
@@ -29,7 +40,7 @@ class OpeningCall:
     index: int = 0
     """The position of the resource among the call's results."""
     source: OpeningCall | None = None
-    """If this calls a helper in the package: the etcd call that actually opens the resource."""
+    """If this calls a helper: the etcd call that actually opens the resource."""
 
     @property
     def step(self) -> Step | None:
@@ -61,13 +72,20 @@ class OpeningCall:
         return tuple(Related(node_position(self.function.file, node), role) for node in others[:3])
 
     def make_finding(
-        self, rule: Rule, severity: Severity, why: Cause, related: tuple[Related, ...] = ()
+        self,
+        rule: Rule,
+        severity: Severity,
+        why: Cause,
+        related: tuple[Related, ...] = (),
+        fix: Fix | None = None,
     ) -> Finding:
         """Build a finding at this call. For a helper, the etcd call becomes a related location."""
         if self.source is not None:
             opened = node_position(self.source.function.file, self.source.call)
-            related = (*related, Related(opened, Role.OPENED))
-        return build_finding(self.function, self.call, rule, severity, why, related)
+            opens = called_name(self.source.call) in ("NewSession", "KeepAlive")
+            related = (*related, Related(opened, Role.OPENED if opens else Role.ACQUIRED))
+        finding = build_finding(self.function, self.call, rule, severity, why, related)
+        return finding if fix is None else replace(finding, fix=fix)
 
 
 def closing_brace(function: Function) -> Node:

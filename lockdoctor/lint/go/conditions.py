@@ -15,6 +15,9 @@ _SIMPLE_CONDITION = re.compile(r"[\w.]+( == [\w.\"]+)?")
 
 _ERROR_CHECK = re.compile(r"(?i)\w*err\w* == nil")
 
+_ERROR_TEST = re.compile(r"^errors\.|\b[iI]s[A-Z]\w*$|\.Is$")
+"""A function that tells one kind of error from others, and so is false for nil."""
+
 _MISSING_KEY_CHECK = re.compile(r"[\w.]+\.Count == 0|len\([\w.]+\.Kvs\) == 0")
 """A check that a key does not exist, which is taken to mean that its lease has ended."""
 
@@ -137,6 +140,9 @@ def _assigned_names(node: Node) -> set[str]:
 
 def _assignment_facts(node: Node, facts: Mapping[str, bool]) -> Facts:
     """Return the facts that an assignment implies, such as the value of `ok := err == nil`."""
+    if node.type == "var_declaration":
+        flag = re.fullmatch(r"var (\w+) bool", node_text(node))
+        return frozenset({(flag[1], False)} if flag else ())
     names, values = list_children(get_field(node, "left")), list_children(get_field(node, "right"))
     if node.type == "binary_expression" or len(names) != 1 or len(values) != 1:
         return frozenset()
@@ -208,11 +214,8 @@ def _evaluate(node: Node, facts: Mapping[str, bool]) -> bool | None:
     if node.type == "call_expression":  # errors.Is(err, X) is false if err is nil
         arguments = list_children(get_field(node, "arguments"))
         is_nil = arguments and facts.get(f"{node_text(arguments[0])} == nil")
-        return (
-            False
-            if is_nil and node_text(get_field(node, "function")).startswith("errors.")
-            else None
-        )
+        is_test = _ERROR_TEST.search(node_text(get_field(node, "function")))
+        return False if is_nil and is_test else facts.get(node_text(node))
     atom, is_negated = _normalize_condition(node)
     return _evaluate_atom(atom, facts, is_negated=is_negated)
 

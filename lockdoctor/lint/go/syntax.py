@@ -30,6 +30,29 @@ def get_field(node: Node | None, *fields: str) -> Node | None:
     return node
 
 
+def find_call_nodes(node: Node | None) -> list[Node]:
+    """Return the calls inside a syntax node, including the node itself, in source order."""
+    calls, todo = [], [node] if node is not None else []
+    while todo:
+        current = todo.pop()
+        if current.type == "call_expression":
+            calls.append(current)
+        todo += reversed(current.named_children)
+    return calls
+
+
+def called_name(call: Node | None) -> str:
+    """Return the name of the function or method that a call invokes, without its qualifier."""
+    called = get_field(call, "function")
+    is_literal = called is not None and called.type == "func_literal"
+    return "" if is_literal else node_text(get_field(called, "field") or called)
+
+
+def list_arguments(call: Node | None) -> list[Node]:
+    """Return the arguments of a call, or an empty list for any other node."""
+    return list_children(get_field(call, "arguments"))
+
+
 def list_children(node: Node | None) -> list[Node]:
     """Return a syntax node's named children without comments, or an empty list for None."""
     return (

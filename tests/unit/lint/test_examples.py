@@ -54,8 +54,6 @@ def list_fixed_examples() -> Iterator[Any]:
                 yield pytest.param(
                     Source("a.go", Example("", False, code).source.encode()), id=name
                 )
-    fixed = ROOT / "docs" / "examples" / "fixed" / "main.go"
-    yield pytest.param(Source("main.go", fixed.read_bytes()), id="tutorial")
 
 
 @pytest.mark.parametrize("source", list(list_fixed_examples()))

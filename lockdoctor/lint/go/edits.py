@@ -1,0 +1,168 @@
+"""Finds the places in a Go function where a line can be added or removed safely."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+
+from tree_sitter import Node
+
+from lockdoctor.lint.go.call_sites import OpeningCall
+from lockdoctor.lint.go.control_flow import ExitKind, Step
+from lockdoctor.lint.go.scopes import Function, GoFile
+from lockdoctor.lint.go.states import is_within
+from lockdoctor.lint.go.syntax import find_call_nodes, get_field, list_children, node_text
+
+_INERT_CALL = re.compile(
+    r"(?is)(fmt|errors|errs|errgo|multierr|status|strings|strconv|time|zap|s?log|[kg]log|logrus)\.(?!Sleep).*"
+    r"|.*\blog(ger)?\b.*|http\.Error|.*\.(Error|Err|String)|len|string|int\d*|new|make|append"
+)
+"""Calls that need no lock: they log, format, or build an error."""
+
+_JUMP = re.compile(r"return|continue|break|goto|panic\(|[\w.]*\.(Fatal|Exit|Panic)")
+
+
+def first_line(node: Node) -> int:
+    """Return the line on which a node starts."""
+    return node.start_point[0] + 1
+
+
+def last_line(node: Node) -> int:
+    """Return the line on which a node ends."""
+    return node.end_point[0] + 1
+
+
+def find_loop(node: Node, function: Function) -> Node | None:
+    """Return the innermost loop of a function that contains a node."""
+    ancestor = node.parent
+    while ancestor is not None and ancestor != function.node:
+        if ancestor.type == "for_statement":
+            return ancestor
+        ancestor = ancestor.parent
+    return None
+
+
+def find_statement(node: Node) -> Node:
+    """Return the statement of a block that contains a node."""
+    while node.parent is not None and node.parent.type not in ("statement_list", "block"):
+        node = node.parent
+    return node
+
+
+def find_error_check(opening: OpeningCall, *, can_fail: bool = True) -> Node | None:
+    """
+    Return the last statement of a call's error handling, after which the call has succeeded.
+
+    The result is None if there is no such place, as in `if err == nil {...}`.
+    """
+    last = statement = find_statement(opening.call)
+    results = [
+        node_text(target)
+        for index in range(4)
+        if (target := OpeningCall(opening.call, opening.function, index).target) is not None
+    ]
+    names = "|".join(re.escape(name) for name in results if name != "_") or "(?!)"
+    failure = re.compile(rf"\(?(({names}) != nil|!({names})|({names}) == nil)\)?")
+    if statement.type == "if_statement":
+        is_check = _is_failure_check(statement, re.compile(r".* != nil|!.*", re.DOTALL))
+        return statement if is_check and _ends_line(statement, opening.function.file) else None
+    siblings = list_children(statement.parent)
+    is_checked = not can_fail or results[-1:] == ["_"]
+    for sibling in siblings[siblings.index(statement) + 1 :] if statement in siblings else ():
+        condition = node_text(get_field(sibling, "condition"))
+        mentions = re.compile(rf".*\b({names})\b.*", re.DOTALL)
+        if _is_failure_check(sibling, mentions) and not get_field(sibling, "initializer"):
+            is_complete = any(map(failure.fullmatch, condition.split(" || ")))
+            is_about_failure = is_complete or (results and results[-1] in condition)
+            if not is_about_failure:
+                break
+            last, is_checked = sibling, is_checked or is_complete
+        elif (
+            not is_checked
+            and results
+            and re.fullmatch(
+                rf"[\w.]+\((\w+, )?{re.escape(results[-1])}(, .*)?\)", node_text(sibling)
+            )
+        ):
+            last, is_checked = sibling, True  # a check on one line, such as `must(err)`
+        else:
+            break
+    is_simple = statement.type.endswith(
+        ("declaration", "assignment_statement", "expression_statement")
+    )
+    return last if is_checked and is_simple and _ends_line(last, opening.function.file) else None
+
+
+def _is_failure_check(statement: Node, condition: re.Pattern[str]) -> bool:
+    """Return whether a statement is an `if` with such a condition, whose body jumps away."""
+    body = list_children(get_field(statement, "consequence"))
+    last = list_children(body[0])[-1:] if body and body[0].type == "statement_list" else body[-1:]
+    return (
+        statement.type == "if_statement"
+        and get_field(statement, "alternative") is None
+        and condition.fullmatch(node_text(get_field(statement, "condition"))) is not None
+        and any(_JUMP.match(node_text(node)) for node in last)
+    )
+
+
+def _ends_line(node: Node, file: GoFile) -> bool:
+    rest = file.source[node.end_byte : file.source.find(b"\n", node.end_byte)].strip()
+    return not rest or rest.startswith(b"//")
+
+
+def starts_line(node: Node, file: GoFile) -> bool:
+    """Return whether nothing but indentation precedes a node on its line."""
+    return not file.source[node.start_byte - node.start_point[1] : node.start_byte].strip()
+
+
+def is_whole_line(node: Node, file: GoFile) -> bool:
+    """Return whether a node is one line, and has that line to itself."""
+    return (
+        first_line(node) == last_line(node) and starts_line(node, file) and _ends_line(node, file)
+    )
+
+
+def does_work(node: Node | None) -> bool:
+    """Return whether a statement calls anything that may need a lock, or waits."""
+    return node is not None and (
+        node_text(node).startswith("<-")
+        or any(
+            not _INERT_CALL.fullmatch(node_text(get_field(call, "function")))
+            for call in find_call_nodes(node)
+        )
+    )
+
+
+def steps_after(starts: Iterable[Step], stop: Step | None = None) -> Iterator[Step]:
+    """Yield the steps that can follow any of `starts`, without passing through `stop`."""
+    todo = [after for start in starts for after, _ in start.successors]
+    seen = {id(stop)}
+    while todo:
+        step = todo.pop()
+        if id(step) not in seen:
+            seen.add(id(step))
+            yield step
+            todo += [after for after, _ in step.successors]
+
+
+def can_release_before(
+    exit_step: Step, check: Node, closers: list[Step], opening: OpeningCall
+) -> bool:
+    """
+    Return whether a release on the line before an exit runs exactly once, and after all the work.
+
+    Args:
+        check: The end of the opening call's error handling.
+        closers: The steps that release it already.
+    """
+    node = exit_step.node
+    return (
+        node is not None
+        and exit_step.exit_kind in (ExitKind.RETURN, ExitKind.PARK)
+        and check.parent is not None
+        and check.end_byte <= node.start_byte
+        and is_within(node, check.parent)
+        and starts_line(node, opening.function.file)
+        and not does_work(node)
+        and exit_step not in steps_after(closers, opening.step)
+    )

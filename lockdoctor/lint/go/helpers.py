@@ -1,0 +1,192 @@
+"""Finds a module's lock helpers: the functions that return with an etcd lock held."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from functools import cached_property
+
+from tree_sitter import Node
+
+from lockdoctor.lint.go.dataflow import MAX_DEPTH
+from lockdoctor.lint.go.holds import Helper, Hold, Release, follow_acquisition
+from lockdoctor.lint.go.module import Module
+from lockdoctor.lint.go.packages import find_acquisitions
+from lockdoctor.lint.go.releases import (
+    CLOSE_NAME,
+    RELEASE_NAME,
+    choose_release_name,
+    find_ending,
+    find_release_method,
+    is_acquire_name,
+)
+from lockdoctor.lint.go.resources import Resource
+from lockdoctor.lint.go.scopes import Function
+from lockdoctor.lint.go.states import Fate
+from lockdoctor.lint.go.syntax import get_field, list_arguments, node_text
+from lockdoctor.lint.go.types import GoType, list_types
+from lockdoctor.lint.go.uses import Handle, split_access_path
+
+_KIND_BY_ETCD_TYPE = {"Mutex": "lock", "Election": "lock", "Session": "session"}
+_RELEASE_FUNCTION = rb"\nfunc (\w*(?i:unlock|release|resign)\w*)\("
+
+
+@dataclass(eq=False)
+class ModuleLocks:
+    """Every acquisition of an etcd lock in a module, and the helpers that they go through."""
+
+    module: Module
+    holds: list[Hold] = field(default_factory=list)
+    helpers: dict[Function, Helper] = field(default_factory=dict)
+
+    def holds_in(self, function: Function) -> list[Hold]:
+        """Return the acquisitions in a function, without those in its literals."""
+        return self._by_function.get(function, [])
+
+    @cached_property
+    def _by_function(self) -> dict[Function, list[Hold]]:
+        by_function: dict[Function, list[Hold]] = {}
+        for hold in sorted(self.holds, key=lambda hold: hold.call.start_byte):
+            by_function.setdefault(hold.function, []).append(hold)
+        return by_function
+
+
+def find_module_locks(module: Module) -> ModuleLocks:
+    """Start at the calls of etcd's client, and follow each helper to its callers."""
+    locks = ModuleLocks(module)
+    holds = {
+        (acquisition.opening.function, acquisition.opening.call.id): hold
+        for package in module.lock_packages
+        for acquisition in find_acquisitions(package)
+        if _is_followed(acquisition.opening.function)
+        for hold in [follow_acquisition(package, acquisition)]
+    }
+    todo = list(holds.values())
+    for _ in range(MAX_DEPTH + 1):
+        found = {}
+        for hold in todo:
+            function = hold.function.outermost
+            if function not in locks.helpers and (helper := _find_helper(hold)):
+                locks.helpers[function] = found[function] = helper
+                if hold.package not in module.lock_packages:
+                    module.lock_packages.append(hold.package)
+        changed = {}
+        for function, helper in found.items():
+            for caller, call in module.find_callers(function):
+                key = (caller, call.id)
+                known = holds[key].helpers if key in holds else None
+                if _is_followed(caller) and known != ():
+                    hold = _follow_call(module, caller, call, (*(known or ()), helper))
+                    holds[key] = changed[key] = hold
+        todo = list(changed.values())
+    locks.holds = list(holds.values())
+    return locks
+
+
+def _is_followed(function: Function) -> bool:
+    return function.file.is_reported or not function.file.is_test
+
+
+def _find_helper(hold: Hold) -> Helper | None:
+    """Return the top-level function around an acquisition as a helper, if it is one."""
+    function = hold.function.outermost
+    if RELEASE_NAME.search(function.name) or (hold.releases and not hold.is_kept):
+        return None
+    if hold.acquisition.kind == "Election" and (hold.helpers or function is not hold.function):
+        return None  # leadership is won in the background, and lasts as long as its owner
+    returned = list(_find_returned_handles(hold)) if function is hold.function else []
+    paired = list(_find_paired_handles(hold)) if is_acquire_name(function.name) else []
+    # A function that returns a token may expect it back, as in `locker.Unlock(token)`.
+    releases = sorted([*returned, *paired], key=lambda way: not _is_callable(way))
+    return Helper(function, hold, tuple(releases)) if any(map(_is_callable, releases)) else None
+
+
+def _is_callable(way: Release) -> bool:
+    return bool(way.method) or way.handle.kind == "cancel"
+
+
+def _find_returned_handles(hold: Hold) -> Iterator[Release]:
+    """Yield the results of a function through which its caller can release the lock."""
+    function, types = hold.function, hold.package.module.types
+    ends = [end for end in hold.ends if not end.is_error]
+    returned = {handle.root for end in ends for handle in end.surviving_handles}
+    escapes = any(end.fate is Fate.ESCAPED for end in ends)
+    for index, result in enumerate(types.result_types(function.file, function.node)):
+        if result is None or not (escapes or str(index) in returned):
+            continue
+        if result.is_function:
+            yield Release(Handle(str(index), "", "cancel"), "", result.body)
+        elif (way := _release_by_type(hold, str(index), result)).method or str(index) in returned:
+            yield way
+
+
+def _find_paired_handles(hold: Hold) -> Iterator[Release]:
+    """Yield the counterpart of a function such as `Lock`: a method, a parameter or a function."""
+    function, package = hold.function.outermost, hold.package
+    types = package.module.types
+    given = [way for way in hold.releases if way.handle.root in function.parameter_names]
+    if given and function is hold.function:
+        yield from given
+        return
+    if function.receiver_type:
+        way = _release_by_type(hold, function.receiver or "_", types.receiver_of(function))
+        yield from [way] if RELEASE_NAME.search(way.method) or CLOSE_NAME.search(way.method) else []
+        return
+    counterparts = {
+        node_text(name): file.get_function(name.parent)
+        for file in package.files
+        for name in file.find_nodes(_RELEASE_FUNCTION)
+        if name.parent and not file.is_test and find_ending(package, file.get_function(name.parent))
+    }
+    if name := choose_release_name(list(counterparts), function.name):
+        yield Release(Handle("", name, "cancel"), "", counterparts[name].node)
+
+
+def _release_by_type(hold: Hold, root: str, owner: GoType | None) -> Release:
+    """Return how a value of some type releases the lock. The method is empty if it has none."""
+    method = find_release_method(hold.package, owner, hold.function.name)
+    member = hold.package.module.types.find_member(owner, method) if method else None
+    kind = _KIND_BY_ETCD_TYPE.get(owner.etcd_name if owner else "", "helper")
+    return Release(Handle(root, "", kind), method, member.node if member else None)
+
+
+def _follow_call(module: Module, caller: Function, call: Node, helpers: tuple[Helper, ...]) -> Hold:
+    """Return the hold that begins at a call of a helper."""
+    helper = helpers[0]
+    releases = tuple(
+        way._replace(handle=handle)
+        for way in helper.releases
+        if (handle := _name_at_call(way.handle, call, helper.function))
+    )
+    # If the caller has no name for one of them, it may release the lock unseen.
+    releases = releases if len(releases) == len(helper.releases) else ()
+    returned = tuple(way.handle for way in releases if way.handle.root.isdigit())
+    results = [node_text(node) for node in list_types(get_field(helper.function.node, "result"))]
+    resource = Resource(
+        call,
+        caller,
+        source=helper.hold.acquisition.opening,
+        kind="lock",
+        caller_handles=returned,
+        result_types=tuple(results),
+    )
+    return Hold(
+        module.package_of(caller.file), resource, helper.hold.acquisition, releases, helpers
+    )
+
+
+def _name_at_call(handle: Handle, call: Node, helper: Function) -> Handle | None:
+    """Return the caller's name for one of a helper's handles, or None if it has none."""
+    operand = get_field(call, "function", "operand")
+    if handle.root.isdigit():
+        return handle
+    if not handle.root:  # a function of the helper's package
+        qualifier = node_text(operand)
+        names = (qualifier, f".{handle.path}") if qualifier else (handle.path, "")
+        return Handle(*names, handle.kind)
+    if handle.root in helper.parameter_names:
+        operand = next(
+            iter(list_arguments(call)[helper.parameter_names.index(handle.root) :]), None
+        )
+    path = split_access_path(operand)
+    return Handle(path[0], path[1] + handle.path, handle.kind) if path else None

@@ -1,0 +1,299 @@
+"""Follows a lock from the call that acquires it, directly or through a helper, to each exit."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from functools import cached_property
+from typing import NamedTuple
+
+from tree_sitter import Node
+
+from lockdoctor.lint.go.call_sites import OpeningCall, find_session_context
+from lockdoctor.lint.go.control_flow import ExitKind
+from lockdoctor.lint.go.dataflow import strongest_effect
+from lockdoctor.lint.go.packages import Acquisition, Package
+from lockdoctor.lint.go.releases import Ending, find_ending, is_acquire_name
+from lockdoctor.lint.go.resources import Resource, find_release_handles, trace_paths
+from lockdoctor.lint.go.scopes import Function, find_defining_call
+from lockdoctor.lint.go.states import Fate, PathEnd
+from lockdoctor.lint.go.syntax import get_field, list_arguments, node_text
+from lockdoctor.lint.go.uses import Effect, Handle, split_access_path
+
+_SELF_ENDING_SESSION = re.compile(r"\.Orphan\(|WithContext\(")
+"""Marks a helper function whose session ends without Close: it is orphaned or has a context."""
+
+
+class Release(NamedTuple):
+    """How to release a lock: by calling a handle's method, or the handle itself."""
+
+    handle: Handle
+    method: str = ""
+    signature: Node | None = None
+    """The declaration of what is called; None for etcd's own methods, or if it is unknown."""
+
+
+@dataclass(frozen=True, eq=False)
+class Helper:
+    """A function that returns with a lock held, which its caller must release."""
+
+    function: Function
+    hold: Hold
+    """The acquisition inside it."""
+    releases: tuple[Release, ...]
+    """The ways to release the lock, the intended one first. Roots are as the helper names them."""
+
+    @cached_property
+    def closes_session(self) -> bool:
+        """Whether the intended release can close the lock's session too."""
+        package, method = self.hold.package, self.releases[0].method
+        inner = self.hold.helpers
+        releasers = package.find_functions(method) if method else [self.function]
+        return any(helper.closes_session for helper in inner) or any(
+            Ending.CLOSES_SESSION in find_ending(package, releaser) for releaser in releasers
+        )
+
+
+@dataclass(eq=False)
+class Hold:
+    """One call that acquires a lock, and what becomes of the lock in the calling function."""
+
+    package: Package
+    resource: Resource
+    acquisition: Acquisition
+    """The call of etcd's client that acquires the lock, however many helpers deep."""
+    releases: tuple[Release, ...]
+    """The ways to release the lock, the intended one first. A numeric root is a result's index."""
+    helpers: tuple[Helper, ...] = ()
+    """The helpers that the call can invoke; empty if it calls etcd's client itself."""
+
+    @property
+    def function(self) -> Function:
+        """The function that contains the call."""
+        return self.resource.function
+
+    @property
+    def call(self) -> Node:
+        """The call that acquires the lock."""
+        return self.resource.call
+
+    @property
+    def release_name(self) -> str:
+        """The name of the method or function that releases the lock; empty if it is unknown."""
+        if not self.releases:
+            return ""
+        handle, method, _ = self.releases[0]
+        target = self.find_target(int(handle.root)) if handle.root.isdigit() else None
+        name = method or handle.path.lstrip(".") or node_text(target) or handle.root
+        return name if name.isidentifier() and name != "_" else ""
+
+    @cached_property
+    def ends_by_itself(self) -> bool:
+        """Whether the session is orphaned or ends with a context, or a timer releases the lock."""
+        if self.helpers:
+            return any(
+                helper.hold.ends_by_itself or "time.AfterFunc(" in node_text(helper.function.node)
+                for helper in self.helpers
+            )
+        function, call = self.function, self._session_call
+        opener = self.package.resolve_call(call, function) if call is not None else None
+        return (
+            f"{self.acquisition.session}.Orphan()" in node_text(function.node)
+            or (opener is not None and bool(_SELF_ENDING_SESSION.search(node_text(opener.node))))
+            or (call is not None and bool(find_session_context(call)))
+            or (self.own_session is not None and self._session_handles is None)
+        )
+
+    @cached_property
+    def _session_call(self) -> Node | None:
+        session = "" if self.helpers else self.acquisition.session
+        is_variable = re.fullmatch(r"[\w.]+", session)
+        return find_defining_call(self.function, session) if is_variable else None
+
+    @cached_property
+    def own_session(self) -> Resource | None:
+        """The lock's session, if the same function creates it with NewSession."""
+        call, file = self._session_call, self.function.file
+        is_own = file.etcd_function_name(call) == "NewSession" and self._is_here(call)
+        return Resource(call, self.function) if call is not None and is_own else None
+
+    def _is_here(self, call: Node | None) -> bool:
+        return call is not None and self.function.file.enclosing_function(call) is self.function
+
+    @cached_property
+    def _session_handles(self) -> tuple[Handle, ...] | None:
+        """The handles that end the function's own session; None if it ends by itself."""
+        if self.own_session is None:
+            return ()
+        release = find_release_handles(self.package, self.own_session)
+        return None if release.ends_by_itself else release.handles
+
+    @cached_property
+    def handles(self) -> list[Handle]:
+        """The handles that can release the lock and that exist before the call."""
+        handles = [way.handle for way in self.releases if not way.handle.root.isdigit()]
+        constructor = None if self.helpers else self.acquisition.constructor
+        session = split_access_path(next(iter(list_arguments(constructor)), None))
+        handles += [Handle(*session, "session")] if session and not session[1] else []
+        return [*handles, *(self._session_handles or ())]
+
+    @cached_property
+    def ends(self) -> list[PathEnd]:
+        """How each path from the call ends."""
+        if not self.releases:
+            return []
+        return trace_paths(
+            self.package, self.resource, self.handles, {}, is_lenient=not self.must_release
+        )
+
+    @cached_property
+    def must_release(self) -> bool:
+        """Whether the function created the Mutex, so that it leaks even if no path releases it."""
+        acquisition, step = self.acquisition, self.resource.step
+        if self.helpers or acquisition.constructor is None or step is None or not self.releases:
+            return False
+        if acquisition.session.isidentifier() and self._is_here(self._session_call):
+            return True
+        if acquisition.kind == "Election":
+            return False  # a leader is meant to keep its key
+        lock = self.releases[0].handle
+        return (self._is_here(acquisition.constructor) and not step.exit_kind) or any(
+            strongest_effect(self.package, self.function, use, lock.path, "lock") is Effect.CLOSES
+            for use in self.function.find_uses(lock.root)
+        )
+
+    @cached_property
+    def variables(self) -> set[Handle]:
+        """The handles as the function names them, including those that the call assigns."""
+        assigned = (
+            Handle(target[0], target[1] + way.handle.path, way.handle.kind)
+            for way in self.releases
+            if way.handle.root.isdigit()
+            if (target := split_access_path(self.find_target(int(way.handle.root))))
+        )
+        return {*self.handles, *assigned}
+
+    def find_target(self, index: int) -> Node | None:
+        """Return the variable or field that one of the call's results is assigned to."""
+        return OpeningCall(self.call, self.function, index).target
+
+    def is_unreleased(self, end: PathEnd) -> bool:
+        """Return whether a path leaves the lock held, and has not handed it on."""
+        return end.fate is Fate.LEAKED or (
+            end.fate is Fate.STORED and end.surviving_handles <= self.variables
+        )
+
+    def is_dropped(self, end: PathEnd) -> bool:
+        """Return whether a path leaves the lock held, and no other function can release it."""
+        given = {self.function.receiver, *self.function.parameter_names}
+        locks = [handle for handle in self.variables if handle.kind in ("lock", "helper", "cancel")]
+        return (
+            self.is_unreleased(end)
+            and not any(handle in locks for handle in end.surviving_handles)
+            and not any(handle.root in given for handle in locks)
+        )
+
+    @cached_property
+    def is_released(self) -> bool:
+        """Whether the function releases the lock on at least one path."""
+        return any(end.fate is Fate.CLOSED for end in self.ends)
+
+    @cached_property
+    def is_handed_on(self) -> bool:
+        """Whether any path returns or stores the lock, or passes it to other code."""
+        return any(
+            end.fate in (Fate.STORED, Fate.ESCAPED) and not self.is_unreleased(end)
+            for end in self.ends
+        )
+
+    @cached_property
+    def is_kept(self) -> bool:
+        """Whether the function's last successful path leaves the lock held, as a helper does."""
+        ends = [end for end in self.ends if not end.is_error and end.fate is not Fate.REOPENED]
+        ends = [end for end in ends if end.step.exit_kind in (None, ExitKind.RETURN)]
+        last = max(map(self._position, ends), default=None)
+        at_last = [end.fate for end in ends if self._position(end) == last]
+        return bool(at_last) and Fate.CLOSED not in at_last
+
+    def _position(self, end: PathEnd) -> int:
+        node = end.step.node
+        return self.function.node.end_byte if node is None else node.start_byte
+
+    @cached_property
+    def leaks(self) -> list[PathEnd]:
+        """
+        The paths that return with the lock held although they should not.
+
+        A lock can be meant to outlive a function. Unless the function created the Mutex, a path
+        is therefore a leak only if another one shows that the lock is meant to be released.
+        """
+        return [end for end in self.ends if self.is_unreleased(end) and self._is_leak(end)]
+
+    def _is_leak(self, end: PathEnd) -> bool:
+        if self.must_release and end.fate is Fate.LEAKED:
+            return end.step.exit_kind in (ExitKind.RETURN, ExitKind.PANIC)
+        if end.step.exit_kind is not ExitKind.RETURN or self._may_have_failed(end):
+            return False
+        if not self.is_dropped(end):
+            return self.is_released and (end.is_error or not self.is_kept)
+        is_meant_to_last = (
+            is_acquire_name(self.function.name) or self.acquisition.kind == "Election"
+        )
+        if end.is_error:
+            return self.is_released or self.is_handed_on
+        return self.is_released and not (self.is_kept and is_meant_to_last)
+
+    def _may_have_failed(self, end: PathEnd) -> bool:
+        """Return whether an exit depends on a result of the call that may mean "not acquired"."""
+        names = [
+            re.escape(node_text(target))
+            for index in self.resource.unknown_results
+            if (target := self.find_target(index)) is not None and node_text(target) != "_"
+        ]
+        if self.resource.unknown_results and self.find_target(0) is None:
+            names.append(re.escape(node_text(self.call)))
+        tests = self.function.file.find_nodes(
+            rb"\b(?:if|switch)\b", self.function.node.start_byte, self._position(end)
+        )
+        return bool(names) and any(
+            re.search(
+                rf"(?<![\w.])({'|'.join(names)})(?!\w)",
+                node_text(get_field(test.parent, "condition") or get_field(test.parent, "value")),
+            )
+            for test in tests
+        )
+
+    @cached_property
+    def shares_session(self) -> bool | None:
+        """Whether other locks use the lock's session too, or None if that is unknown."""
+        if self.helpers:
+            return self.helpers[0].hold.shares_session
+        constructor = self.acquisition.constructor
+        constructors = (
+            [OpeningCall(constructor, self.function)] if constructor else self.package.constructors
+        )
+        answers = {_is_shared(lock) for lock in constructors}
+        return answers.pop() if len(answers) == 1 else None
+
+
+def _is_shared(constructor: OpeningCall) -> bool | None:
+    """Return whether a new lock gets a session that exists already; None if that is unknown."""
+    function, session = constructor.function, next(iter(list_arguments(constructor.call)), None)
+    if split_access_path(session) is None:
+        return None
+    call = find_defining_call(function, node_text(session))
+    if call is None:
+        return True
+    if function.file.etcd_function_name(call) != "NewSession":
+        return None
+    is_cached = f"{node_text(session)} == nil" in node_text(function.node)
+    return is_cached or function.file.enclosing_function(call) is not function
+
+
+def follow_acquisition(package: Package, acquisition: Acquisition) -> Hold:
+    """Return the hold that begins at a call of Lock, TryLock or Campaign."""
+    call, function = acquisition.opening.call, acquisition.opening.function
+    lock = split_access_path(get_field(call, "function", "operand"))
+    method = "Resign" if acquisition.kind == "Election" else "Unlock"
+    releases = (Release(Handle(*lock, "lock"), method),) if lock else ()
+    return Hold(package, Resource(call, function, kind="lock"), acquisition, releases)

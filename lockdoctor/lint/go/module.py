@@ -1,0 +1,199 @@
+"""The packages of a Go source tree, with lookup of imports and calls across them."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable, Iterator, Mapping
+
+from tree_sitter import Node
+
+from lockdoctor.lint.go.packages import Package
+from lockdoctor.lint.go.scopes import Function, GoFile
+from lockdoctor.lint.go.syntax import get_field, node_text
+from lockdoctor.lint.go.types import GoType, TypeResolver, list_types
+
+_MODULE_PATH = re.compile(rb'^module\s+"?([^\s"]+)', re.MULTILINE)
+_OLD_GO = re.compile(rb"^go 1\.(1?\d|20)\b", re.MULTILINE)
+_SYNC_MUTEX = re.compile(rb"(\w+)[ \t]*(?::?=[ \t]*)?(?:[*&]|new\()?sync\.(?:RW)?Mutex")
+_TEST_DOUBLE = re.compile(r"(?i)mock|fake|stub")
+
+
+class Module:
+    """The Go packages that are linted together. They may belong to several `go.mod` files."""
+
+    def __init__(self, files: Iterable[GoFile], go_mods: Mapping[str, bytes]) -> None:
+        """
+        Group files into packages, one for each directory.
+
+        Args:
+            go_mods: The content of each `go.mod`, by its path.
+        """
+        by_directory: dict[str, list[GoFile]] = {}
+        for file in files:
+            by_directory.setdefault(_directory_of(file.path), []).append(file)
+        self.packages = {name: Package(tuple(group), self) for name, group in by_directory.items()}
+        self.types = TypeResolver(self)
+        self.lock_packages = [
+            package
+            for package in self.packages.values()
+            if any(file.can_leak for file in package.files)
+        ]
+        """The packages that use etcd's locks or wrap them. Interfaces are resolved to these."""
+        self._package_by_file = {
+            file: package for package in self.packages.values() for file in package.files
+        }
+        self._roots = {
+            match[1].decode(errors="replace"): _directory_of(path)
+            for path, text in go_mods.items()
+            if (match := _MODULE_PATH.search(text))
+        }
+        for path in (path for path, text in go_mods.items() if _OLD_GO.search(text)):
+            top = _directory_of(path) + os.sep
+            for name, package in self.packages.items():
+                for file in package.files if (name + os.sep).startswith(top) else ():
+                    file.is_before_go_1_21 = True
+        self._imported: dict[str, Package | None] = {}
+        self._files_by_call: dict[str, list[GoFile]] = {}
+        self._sync_names: dict[Package, set[bytes]] = {}
+
+    def package_of(self, file: GoFile) -> Package:
+        """Return the package that a file belongs to."""
+        return self._package_by_file[file]
+
+    def import_path(self, file: GoFile, name: str) -> str | None:
+        """Return the path of the import that a file refers to by this name, if there is one."""
+        if name in file.imports:
+            return file.imports[name]
+        for path in file.imports.values():  # a package need not be named after its directory
+            package = self._resolve_import(path)
+            if package is not None and package.name == name:
+                return path
+        return None
+
+    def import_package(self, file: GoFile, name: str) -> Package | None:
+        """Return the package that a file imports by this name, unless it is outside the module."""
+        path = self.import_path(file, name)
+        return None if path is None or file.is_etcd_import(name) else self._resolve_import(path)
+
+    def _resolve_import(self, path: str) -> Package | None:
+        if path not in self._imported:
+            self._imported[path] = self._find_by_go_mod(path) or self._find_by_suffix(path)
+        return self._imported[path]
+
+    def _find_by_go_mod(self, path: str) -> Package | None:
+        for name in sorted(self._roots, key=len, reverse=True):
+            if f"{path}/".startswith(f"{name}/"):
+                return self.packages.get(os.path.normpath(self._roots[name] + path[len(name) :]))
+        return None
+
+    def _find_by_suffix(self, path: str) -> Package | None:
+        """Without a go.mod, return the one directory that shares the longest end of the path."""
+        parts = path.split("/")
+        for start in range(0 if self._roots or len(parts) == 1 else len(parts)):
+            suffix = "".join(os.sep + part for part in parts[start:])
+            matches = [package for name, package in self.packages.items() if name.endswith(suffix)]
+            if matches:
+                return matches[0] if len(matches) == 1 else None
+        return None
+
+    def find_callees(self, call: Node, caller: Function) -> tuple[Function, ...]:
+        """Return the function that a call invokes; for an interface, those in `lock_packages`."""
+        signature = self.types.find_signature(call, caller.file)
+        if signature is None or signature[1].type == "function_type":
+            return ()
+        if signature[1].type != "method_elem":
+            return (signature[0].get_function(signature[1]),)
+        return tuple(self._find_implementations(call, caller, self.lock_packages))
+
+    def has_several_backends(self, call: Node, caller: Function) -> bool:
+        """Return whether a call goes through an interface that several real types implement."""
+        name = node_text(get_field(call, "function", "field"))
+        packages = dict.fromkeys(map(self.package_of, self._find_files_calling(name)))
+        backends = [
+            method
+            for method in self._find_implementations(call, caller, packages)
+            if not _TEST_DOUBLE.search(method.receiver_type + method.file.path.rpartition("/")[2])
+        ]
+        return len(backends) > 1
+
+    def _find_implementations(
+        self, call: Node, caller: Function, packages: Iterable[Package]
+    ) -> Iterator[Function]:
+        member = self.types.find_method(call, caller.file)
+        if member is None or member.node is None or member.node.type != "method_elem":
+            return
+        declared = self.types.type_of(get_field(call, "function", "operand"), caller.file)
+        is_interface = declared is not None and declared.body.type == "interface_type"
+        interface = declared if declared and is_interface else member.owner
+        yield from self.find_methods(interface, node_text(get_field(member.node, "name")), packages)
+
+    def find_methods(
+        self, interface: GoType, name: str, packages: Iterable[Package]
+    ) -> Iterator[Function]:
+        """Yield the methods with this name of the types in `packages` that fit an interface."""
+        for package in packages:
+            for method in package.find_functions(name):
+                receiver = None if method.file.is_test else self.types.receiver_of(method)
+                if receiver is not None and self.types.implements(receiver, interface):
+                    yield method
+
+    def find_callers(self, function: Function) -> Iterator[tuple[Function, Node]]:
+        """Yield each call of a function or method in the module, with the function it is in."""
+        if function.node.type == "func_literal":
+            return
+        name, home = function.name, self.package_of(function.file)
+        parameters = get_field(function.node, "parameters")
+        takes_arguments = bool(list_types(parameters))
+        is_variadic = "..." in node_text(parameters)
+        for file in self._find_files_calling(name) if name[:1].isupper() else home.files:
+            for start in file.find_call_offsets(name):
+                has_arguments = file.source[start + len(name) + 1 :][:1] != b")"
+                if has_arguments != takes_arguments and not is_variadic:
+                    continue
+                if not has_arguments and self._is_on_sync_mutex(file, start, home):
+                    continue
+                call = file.call_at(start, name)
+                caller = file.enclosing_function(call) if call is not None else None
+                if call is None or caller is None:
+                    continue
+                if (
+                    function in self.find_callees(call, caller)
+                    or self.package_of(file).resolve_call(call, caller) is function
+                ):
+                    yield caller, call
+
+    def _find_files_calling(self, name: str) -> list[GoFile]:
+        if name not in self._files_by_call:
+            text = f"{name}(".encode()
+            files = self._package_by_file
+            self._files_by_call[name] = [file for file in files if text in file.source]
+        return self._files_by_call[name]
+
+    def _is_on_sync_mutex(self, file: GoFile, start: int, home: Package) -> bool:
+        """
+        Return whether the text alone shows that a call is on a sync.Mutex.
+
+        Most `Lock()` calls are, and this saves parsing their files (`make bench-lint`).
+        """
+        package = self.package_of(file)
+        if package not in self._sync_names:
+            texts = [other.source for other in package.files if b"sync." in other.source]
+            lines = (line for text in texts for line in text.split(b"\n") if b"sync." in line)
+            names = {name for line in lines for name in _SYNC_MUTEX.findall(line)}
+            self._sync_names[package] = names
+        operand = re.search(rb"(\w+)\.$", file.source[max(start - 64, 0) : start])
+        if operand is None or operand[1] not in self._sync_names[package] or package is home:
+            return False
+        # Another variable of the same name may have another type.
+        other = re.compile(operand[1] + rb"(?:, \w+)?(?: :=|[ \t]+\*?\w)(?![^\n]*sync\.|ync\.)")
+        return not any(
+            not source[match.start() - 1 : match.start()].isalnum()
+            and b"//" not in source[source.rfind(b"\n", 0, match.start()) + 1 : match.start()]
+            for source in (sibling.source for sibling in package.files if not sibling.is_test)
+            for match in other.finditer(source)
+        )
+
+
+def _directory_of(path: str) -> str:
+    return os.path.dirname(os.path.abspath(path))  # noqa: PTH100, PTH120  # Path is slow
