@@ -195,7 +195,7 @@ async def no_member_error(
             f"The etcd cluster has no quorum: {details}. Restart the members that are down, or"
             " restore the network between them."
         )
-    remedy = "Use `--endpoints HOST:2379`, or set ETCDCTL_ENDPOINTS."
+    remedy = "Check etcd's health, the network, and the address."
     if settings.identity.cluster_id:  # it responded earlier, so the endpoints are right
         remedy = "It stopped responding during this run. Check etcd's health, and the network."
     elif settings.endpoints == ConnectionSettings().endpoints:

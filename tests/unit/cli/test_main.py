@@ -533,7 +533,7 @@ def test_narrow_terminal_does_not_split_verdict_names() -> None:
     ("endpoints", "remedy"),
     [
         ((), "That is the default endpoint. To use another: `export ETCDCTL_ENDPOINTS=HOST:2379`"),
-        (("10.0.0.5:2379",), "Use `--endpoints HOST:2379`, or set ETCDCTL_ENDPOINTS."),
+        (("10.0.0.5:2379",), "Check etcd's health, the network, and the address."),
     ],
 )
 def test_connection_error_says_how_to_set_the_endpoint(
