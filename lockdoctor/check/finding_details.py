@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import TYPE_CHECKING
 
 from lockdoctor.analysis.findings import Finding
 from lockdoctor.analysis.report import Report
@@ -17,6 +18,10 @@ from lockdoctor.output.messages.findings import (
     finding_text,
 )
 from lockdoctor.output.messages.steps import finding_steps
+
+if TYPE_CHECKING:
+    from lockdoctor.check.health import CheckResult
+    from lockdoctor.check.notify_state import Notification
 
 _KINDS_WITH_OWN_DESCRIPTION = LOCK_LEAKS | {VerdictKind.DEADLOCK, VerdictKind.BLOCKED_QUEUE}
 """Verdicts whose description is written for them, instead of quoting their first evidence."""
@@ -49,6 +54,22 @@ def evidence_lines(finding: Finding, report: Report) -> Iterator[str]:
     context = set(finding_context(finding, report))
     sentences = (fact.sentence() for fact in facts if not isinstance(fact, summarized))
     yield from (sentence for sentence in sentences if sentence not in context)
+
+
+def notification_steps(notification: Notification, check: CheckResult) -> Iterator[str]:
+    """Yield the next steps for a notification or, if --treat acted on its lock, what that means."""
+    finding = notification.finding
+    if notification.advice:
+        yield f"What to do: {notification.advice}."
+    if finding and finding.lock and check.remediation:
+        from lockdoctor.remediation.messages import describe_action_result, describe_client_impact  # noqa: PLC0415  # only with --treat
+
+        for treated in check.remediation.results_for_lock(finding.lock.lock.name):
+            yield f"check --treat acted on it: {describe_action_result(treated)}"
+            yield describe_client_impact(treated.target)
+            return
+    if finding:
+        yield from step_texts(finding, check.report)
 
 
 def step_texts(finding: Finding, report: Report) -> Iterator[str]:

@@ -5,19 +5,16 @@ from __future__ import annotations
 import json
 import logging
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from urllib.parse import urlsplit
 
-from lockdoctor.check.chat_text import inline_code
+from lockdoctor.check.chat_text import defuse, inline_code
 from lockdoctor.check.health import Health
-from lockdoctor.check.notify_messages import MAX_BODY_CHARS, format_body, format_title
+from lockdoctor.check.notify_messages import MAX_BODY_CHARS, format_chat, format_title
 from lockdoctor.check.notify_payloads import alerts_json, webhook_json
-from lockdoctor.check.notify_state import (
-    Message,
-    digest,
-)
+from lockdoctor.check.notify_state import Message, Story, digest
 from lockdoctor.errors import (
     ConfigError,
     NotSentError,
@@ -44,7 +41,7 @@ _RENDER_TEXT_AS_MARKDOWN = frozenset(
 """apprise's plugins that send plain text unescaped to a service that renders it as Markdown."""
 
 
-def _apprise_sender(url: str) -> tuple[str, Callable[[Message, float], None]]:
+def _apprise_sender(url: str) -> tuple[str, Callable[[Message, float], Sequence[Story]]]:
     """
     Set up a --notify URL with apprise, and return the service's name and a send function.
 
@@ -75,31 +72,31 @@ def _apprise_sender(url: str) -> tuple[str, Callable[[Message, float], None]]:
     plugin = type(target).__name__
     needs_code_block = plugin in _RENDER_TEXT_AS_MARKDOWN and "format=markdown" not in url
 
-    def send(message: Message, _: float) -> None:
+    def send(message: Message, _deadline: float) -> Sequence[Story]:
         """Send once, without retrying: after a timeout the message may still have arrived."""
         max_body_chars = int(target.body_maxlen * USABLE_LENGTH_FRACTION)
         has_title = target.title_maxlen > 0  # otherwise apprise puts the title above the body
-        heading = format_title(message.cluster, message.changes)
-        heading = shorten_middle(
-            heading, (target.title_maxlen if has_title else max_body_chars) - 2
-        )
+        title = defuse(format_title(message))
+        heading = shorten_middle(title, (target.title_maxlen if has_title else max_body_chars) - 2)
+        is_shortened = heading != title
         if needs_code_block and plugin != "NotifyZulip":  # Zulip's title is a plain-text topic
             heading = inline_code(heading)
         max_body_chars -= 0 if has_title else len(heading) + 2
-        details = format_body(
-            message.changes,
-            message.page_url,
+        _, details, told = format_chat(
+            message,
             min(max_body_chars, MAX_BODY_CHARS),
             as_code=needs_code_block,
+            with_title=is_shortened,
         )
         is_sent = services.notify(
             title=heading if details else "",
             body=details or heading,  # apprise refuses an empty body
             body_format=apprise.NotifyFormat.TEXT,
-            notify_type=_APPRISE_TYPES[message.changes[0].severity],
+            notify_type=_APPRISE_TYPES[message.stories[0].lead.severity],
         )
         if not is_sent:
             raise NotSentError("the service rejected the message. Check its URL")
+        return told
 
     return str(target.service_name), send
 
@@ -123,10 +120,11 @@ class Destination:
     """Whether people read it (chat, mail). They get a message per incident, not one per change."""
     auto_resolves: bool = False
     """Whether it resolves an alert that is not sent again, as Alertmanager does."""
-    send: Callable[[Message, float], None] = field(repr=False)
+    send: Callable[[Message, float], Sequence[Story]] = field(repr=False)
     """
-    Sends a message. Webhooks and Alertmanager retry until the given time.monotonic() deadline.
+    Sends a message, and returns the stories that fit into it.
 
+    Webhooks and Alertmanager retry until the given time.monotonic() deadline.
     Raises NotSentError, whose text contains no secret, if the message was not accepted.
     """
 
@@ -157,17 +155,14 @@ def parse_destination(url: str) -> Destination:
     )
 
 
-def _send_webhook(address: Address, message: Message, deadline: float) -> None:
-    text = format_title(message.cluster, message.changes)
-    document = webhook_json(message.cluster, message.changes, text, message.page_url)
-    _post_with_retries(address, document, deadline)
+def _send_webhook(address: Address, message: Message, deadline: float) -> Sequence[Story]:
+    _post_with_retries(address, webhook_json(message), deadline)
+    return message.stories
 
 
-def _send_alerts(address: Address, message: Message, deadline: float) -> None:
-    alerts = alerts_json(
-        message.cluster, message.changes, message.at, message.repeat_s, message.page_url
-    )
-    _post_with_retries(address.join_path("/api/v2/alerts"), alerts, deadline)
+def _send_alerts(address: Address, message: Message, deadline: float) -> Sequence[Story]:
+    _post_with_retries(address.join_path("/api/v2/alerts"), alerts_json(message), deadline)
+    return message.stories
 
 
 def _post_with_retries(address: Address, document: object, deadline: float) -> None:

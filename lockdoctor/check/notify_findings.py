@@ -1,113 +1,162 @@
-"""Turn a check's findings, alarms and cluster changes into notifications."""
+"""Turn a check's findings, alarms, failures and notes into notifications."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from lockdoctor.analysis.findings import Finding
+from lockdoctor.analysis.notes import HistoryReplaced
 from lockdoctor.analysis.report import Report
-from lockdoctor.check.finding_details import evidence_lines, step_texts
-from lockdoctor.check.health import AnyCheckResult, CheckResult, FailedCheck, Health
-from lockdoctor.check.metrics import finding_prefix
+from lockdoctor.check.health import AnyCheckResult, CheckResult, FailedCheck, Health, is_failing
+from lockdoctor.check.metrics import LONG_HOLD_VERDICTS, finding_prefix
 from lockdoctor.check.notify_state import (
-    Change,
-    ChangeKind,
-    CurrentNotifications,
+    FAILURE_SUBJECT,
     Notification,
+    Stage,
     digest,
+    incident_of,
     subject_of,
 )
 from lockdoctor.check.summary import (
+    describe_failure,
     finding_summary,
     format_exceeded_limit,
     recent_changes,
-    status_line,
 )
 from lockdoctor.evidence.cluster_changes import Disruption, LeaderEnded, RegistrationsEnded
 from lockdoctor.evidence.groups import LocksPileUp, RegisteredRepeatedly
+from lockdoctor.evidence.holds import KeptOut
 from lockdoctor.evidence.sessions import SessionLeak
-from lockdoctor.locks.alarms import KNOWN_ALARMS
+from lockdoctor.formatting import safe
+from lockdoctor.locks.locks import Hold
 from lockdoctor.locks.policy import is_under_prefix
-from lockdoctor.model.verdict import VerdictKind
-from lockdoctor.output.messages.findings import finding_text
+from lockdoctor.model.verdict import STUCK_VERDICTS, Verdict, VerdictKind
+from lockdoctor.output import status
 from lockdoctor.output.messages.remedies import alarm_remedy, alarm_text
 
-UNKNOWN_SUBJECT = digest(b"unknown")
-"""The subject of a check that failed or is incomplete."""
+MAX_SKIPPED = 3
+"""How many locks that --treat refused, and how many that it skipped, are told with a write."""
+
+_STAGES = {
+    status.SUSPECT: Stage.SUSPECT,
+    status.kind_status(VerdictKind.LONG_TTL): Stage.SUSPECT,
+    status.kind_status(VerdictKind.LATE_RENEWAL): Stage.SUSPECT,
+    status.LEAKED: Stage.LEAKED,
+}
+"""The stage of each status. Any other counts as blocking."""
 
 
-def collect_notifications(
-    check: AnyCheckResult, *, with_unknown: bool, with_events: bool = True
-) -> CurrentNotifications:
-    """
-    Turn a check's result into notifications, and work out which earlier ones it can resolve.
+class Audience(Struct, frozen=True, kw_only=True):
+    """What a destination wants to be told."""
 
-    Args:
-        with_unknown: Also notify if the check failed or is incomplete.
-        with_events: Also notify of changes that are no findings, such as a new leader.
-    """
+    is_people: bool
+    """People get one story per incident. Programs get every change of every finding."""
+    wants_failures: bool = True
+    wants_events: bool = False
+    """Whether it wants changes that are no findings, such as a new leader."""
+    wants_repeats: bool = False
+    """Whether it resolves an alert that is not sent again, as Alertmanager does."""
+
+
+def collect_notifications(check: AnyCheckResult, audience: Audience) -> list[Notification]:
+    """Return a check's notifications, one per subject, in the order of its report."""
     notifications: list[Notification] = []
-    if with_unknown and (isinstance(check, FailedCheck) or check.is_partial):
-        text = status_line(check).partition(" - ")[2]
-        notifications.append(
-            Notification(subject=UNKNOWN_SUBJECT, severity=Health.UNKNOWN, text=text)
+    if audience.wants_failures and is_failing(check):
+        failure = Notification(
+            subject=FAILURE_SUBJECT,
+            incident=FAILURE_SUBJECT,
+            severity=Health.UNKNOWN,
+            stage=Stage.BLOCKING if isinstance(check, FailedCheck) else Stage.SUSPECT,
+            text=describe_failure(check),
         )
-    if isinstance(check, FailedCheck):
-        return CurrentNotifications(notifications=tuple(notifications))
-    notifications += _finding_notifications(check)
-    if with_events:
-        notifications += _event_notifications(check.report)
-    # An incomplete check or a first run can miss a finding that still exists, so neither resolves
-    # one.
-    can_resolve = not (check.is_partial or check.is_first_run)
-    subjects = set(_analyzed_subjects(check) if can_resolve else ())
-    if not check.is_partial:
-        subjects.add(UNKNOWN_SUBJECT)
-    return CurrentNotifications(
-        notifications=tuple(notifications),
-        prefixes=check.report.prefixes if can_resolve else (),
-        subjects=frozenset(subjects),
+        notifications.append(failure)
+    if isinstance(check, CheckResult):
+        notifications += _cluster_notifications(check)
+        notifications += (
+            notify_of_finding(finding, check.report, audience)
+            for finding in check.effective_findings
+        )
+        notifications += _list_notes(check)
+        if audience.wants_events:
+            notifications += _list_events(check.report)
+    return _keep_worst_per_subject(notifications)
+
+
+def _keep_worst_per_subject(notifications: Iterable[Notification]) -> list[Notification]:
+    worst: dict[str, Notification] = {}
+    for notification in notifications:
+        known = worst.get(notification.subject)
+        if known is None or notification.rank > known.rank:
+            worst[notification.subject] = notification
+    return list(worst.values())
+
+
+def alarm_subject(name: str) -> str:
+    """Return the subject of an etcd alarm."""
+    return digest(b"alarm", name.encode())
+
+
+def threshold_subject(check: CheckResult, metric: str) -> str:
+    """Return the subject of a violated threshold. Each set of prefixes has its own."""
+    return digest(b"limit", metric.encode(), *check.report.prefixes)
+
+
+def _cluster_notifications(check: CheckResult) -> Iterator[Notification]:
+    """Yield a notification for each etcd alarm and violated threshold."""
+    for alarm in check.report.cluster.alarms or ():
+        subject = alarm_subject(alarm.name)
+        yield Notification(
+            subject=subject,
+            incident=subject,
+            severity=Health.CRITICAL,
+            text=alarm_text(alarm),
+            advice=alarm_remedy(alarm),
+        )
+    for exceeded in check.exceeded_limits:
+        subject, text = threshold_subject(check, exceeded.metric), format_exceeded_limit(exceeded)
+        yield Notification(
+            subject=subject, incident=subject, severity=Health(exceeded.severity), text=text
+        )
+
+
+def notify_of_finding(finding: Finding, report: Report, audience: Audience) -> Notification:
+    """Return the notification of one finding."""
+    verdict = finding.verdict
+    kind = verdict.kind
+    # To a person, a blocked queue and the leak that causes it are one problem. Programs know them
+    # by different IDs, which must stay.
+    if audience.is_people and kind is VerdictKind.BLOCKED_QUEUE:
+        kind = VerdictKind.LEAKED_LOCK
+    subject, lock_name = _identify(kind, finding, report)
+    word = status.verdict_status(verdict)
+    return Notification(
+        subject=subject,
+        incident=subject if lock_name is None else incident_of(kind, lock_name),
+        severity=Health(verdict.severity),
+        stage=_STAGES.get(word, Stage.BLOCKING),
+        status=word,
+        text=finding_summary(finding, report),
+        lock_name=lock_name,
+        finding=finding,
+        hold=_find_guilty_hold(finding),
+        source_lock=find_source_lock(verdict),
     )
 
 
-def _finding_notifications(check: CheckResult) -> Iterator[Notification]:
-    """Yield a notification for each etcd alarm, violated threshold and finding."""
-    for alarm in check.report.cluster.alarms or ():
-        remedy = f"What to do: {alarm_remedy(alarm)}"
-        yield Notification(
-            subject=digest(b"alarm", alarm.name.encode()),
-            severity=Health.CRITICAL,
-            text=alarm_text(alarm),
-            details=(remedy,),
-            steps=(f"{remedy}.",),
-        )
-    for exceeded in check.exceeded_limits:
-        subject, severity = _limit_subject(check, exceeded.metric), Health(exceeded.severity)
-        yield Notification(subject=subject, severity=severity, text=format_exceeded_limit(exceeded))
-    for finding in check.effective_findings:
-        subject, lock_name = _identify(finding, check.report)
-        description, steps = finding_text(finding, check.report), tuple(_next_steps(finding, check))
-        leaks = (fact for fact in finding.verdict.evidence if isinstance(fact, SessionLeak))
-        yield Notification(
-            subject=subject,
-            severity=Health(finding.verdict.severity),
-            text=finding_summary(finding, check.report),
-            lock_name=lock_name,
-            details=(
-                description,
-                *evidence_lines(finding, check.report),
-                *"\n".join(steps).splitlines(),
-            ),
-            description=description,
-            steps=steps,
-            finding=finding,
-            source_lock=next((name for leak in leaks for name in leak.locks), None),
-        )
+def find_source_lock(verdict: Verdict) -> bytes | None:
+    """Return the lock whose waiters cause a session leak, or the family that piles up."""
+    for fact in verdict.evidence if verdict.lock is None else ():
+        if isinstance(fact, SessionLeak) and fact.locks:
+            return next(iter(fact.locks))
+        if isinstance(fact, LocksPileUp):
+            return fact.pattern
+    return None
 
 
-def _identify(finding: Finding, report: Report) -> tuple[str, bytes | None]:
+def _identify(kind: VerdictKind, finding: Finding, report: Report) -> tuple[str, bytes | None]:
     """
     Return a finding's subject, and the name by which a later check can resolve it.
 
@@ -115,7 +164,6 @@ def _identify(finding: Finding, report: Report) -> tuple[str, bytes | None]:
     change. The name must be under a scanned prefix, so that only a check of that prefix resolves
     it. A finding about keyless leases has no name.
     """
-    kind = finding.verdict.kind
     if finding.lock is not None:
         return subject_of(kind, finding.lock.lock.name), finding.lock.lock.name
     match finding.verdict.evidence:
@@ -129,52 +177,57 @@ def _identify(finding: Finding, report: Report) -> tuple[str, bytes | None]:
     return subject, group if is_under_prefix(group, prefix) else prefix
 
 
-def _event_notifications(report: Report) -> Iterator[Notification]:
-    """Yield one-time notifications about changes to etcd, known products' leaders and services."""
+def _find_guilty_hold(finding: Finding) -> Hold | None:
+    """Return the hold that a finding is about; None if it can outlast the current holder."""
+    verdict, report = finding
+    # A foreign key drops out of the snapshots with the last waiter, although it still exists.
+    if report is None or report.lock.holder is None or report.lock.foreign_holder:
+        return None
+    if verdict.kind is VerdictKind.BLOCKED_QUEUE:  # it may also be behind one holder after another
+        is_kept_out = any(isinstance(fact, KeptOut) for fact in verdict.evidence)
+        return report.lock.holder.hold if is_kept_out or report.leak else None
+    is_stuck = verdict.kind in STUCK_VERDICTS or verdict.kind in LONG_HOLD_VERDICTS
+    return report.lock.holder.hold if is_stuck and verdict.key == report.lock.holder.key else None
+
+
+def make_note(text: str, subject: str = "") -> Notification:
+    """Return a note, which is told once. By default its text identifies it."""
+    subject = subject or digest(safe(text).encode())
+    return Notification(subject=subject, incident=subject, severity=Health.OK, text=text)
+
+
+def _list_notes(check: CheckResult) -> Iterator[Notification]:
+    """Yield a note for each write by --treat, for its failure, and for a lost history."""
+    if check.remediation and (check.remediation.action_count or check.remediation.failure):
+        from lockdoctor.remediation.messages import describe_unattended  # noqa: PLC0415  # only with --treat
+        from lockdoctor.remediation.plan.unattended import UnattendedResult  # noqa: PLC0415
+
+        treated = check.remediation
+        parts = [UnattendedResult(results=(result,)) for result in treated.results]
+        parts.append(UnattendedResult(failure=treated.failure))
+        if treated.action_count:
+            refused, skipped = treated.refused[:MAX_SKIPPED], treated.skipped[:MAX_SKIPPED]
+            parts.append(UnattendedResult(refused=refused, skipped=skipped))
+        for part in parts:
+            if text := "\n".join(describe_unattended(part)):
+                yield make_note(text, digest(text.encode()))
+    for note in check.report.notes:
+        if isinstance(note, HistoryReplaced):
+            yield make_lost_history_note(note.text)
+
+
+def make_lost_history_note(text: str) -> Notification:
+    """Return the note that a damaged history was replaced, with what that means for alerts."""
+    return make_note(
+        f"{safe(text)}.\nHold times start over, and open findings are announced again."
+    )
+
+
+def _list_events(report: Report) -> Iterator[Notification]:
+    """Yield notes about changes to etcd, known products' leaders and services."""
     for change in recent_changes(report):
         is_routine = isinstance(change, RegistrationsEnded) and change.is_routine
         is_unknown_leader = isinstance(change, LeaderEnded) and not change.before.instance
         if not (is_routine or is_unknown_leader):
             event = replace(change, effects=0) if isinstance(change, Disruption) else change
-            yield Notification(
-                subject=digest(b"change", change.identity),
-                severity=Health.OK,
-                text=event.sentence(),
-            )
-
-
-def _next_steps(finding: Finding, check: CheckResult) -> Iterator[str]:
-    """Yield a finding's next steps or, if --treat acted on its lock, what it did."""
-    if check.remediation and finding.lock:
-        from lockdoctor.remediation.messages import describe_action_result, describe_client_impact  # noqa: PLC0415  # only with --treat
-
-        for treated in check.remediation.results_for_lock(finding.lock.lock.name):
-            yield f"check --treat acted on it: {describe_action_result(treated)}"
-            yield describe_client_impact(treated.target)
-            return
-    report = check.report
-    yield from step_texts(
-        finding, replace(report, user_flags=report.user_flags.for_other_machine())
-    )
-
-
-def _analyzed_subjects(check: CheckResult) -> Iterator[str]:
-    """Yield the subjects that this check covered and so can resolve, other than locks."""
-    if check.report.has_session_list:
-        yield from (subject_of(kind, None) for kind in VerdictKind)
-    if check.report.cluster.alarms is not None:
-        yield from (digest(b"alarm", name.encode()) for name in KNOWN_ALARMS)
-    yield from (_limit_subject(check, name) for name in check.limits.warning)
-    yield from (_limit_subject(check, name) for name in check.limits.critical)
-
-
-def _limit_subject(check: CheckResult, metric: str) -> str:
-    """Return the subject for a violated threshold. Each set of prefixes has its own."""
-    return digest(b"limit", metric.encode(), *check.report.prefixes)
-
-
-def make_test_change(at: float) -> Change:
-    """Return the dummy change that --notify-test sends."""
-    text = "lockdoctor notifications work"
-    notification = Notification(subject=digest(b"test"), severity=Health.OK, text=text)
-    return Change(kind=ChangeKind.TEST, notification=notification, since_at=at)
+            yield make_note(event.sentence(), digest(b"change", change.identity))

@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
+
+from msgspec.structs import replace
 
 from lockdoctor.check.chat_text import defuse
-from lockdoctor.check.health import Health
-from lockdoctor.check.notify_messages import CHANGE_PREFIXES
-from lockdoctor.check.notify_state import (
-    Change,
-    ChangeKind,
-    digest,
-)
+from lockdoctor.check.finding_details import evidence_lines, notification_steps
+from lockdoctor.check.health import CheckResult, Health
+from lockdoctor.check.notify_state import Change, Event, Message, digest
+from lockdoctor.check.notify_stories import describe_outcome
+from lockdoctor.check.summary import find_recurrence
 from lockdoctor.formatting import count, printable, safe
 from lockdoctor.output.json_values import SCHEMA_VERSION, Json, text_and_base64, timestamp_json
+from lockdoctor.output.messages.findings import finding_text
 
 EVENT_ALERT_DURATION_S = 300.0
 """How long Alertmanager keeps the alert for a test or a one-time event."""
@@ -21,84 +22,136 @@ EVENT_ALERT_DURATION_S = 300.0
 MAX_DETAILED_CHANGES = 10
 """How many changes the `details` text of a webhook describes in full."""
 
+_KINDS = {
+    Event.OPENED: ("new", ""),
+    Event.SPREAD: ("new", ""),
+    Event.CAME_BACK: ("new", ""),
+    Event.NOTE: ("new", ""),
+    Event.ESCALATED: ("worse", "escalated: "),
+    Event.ENDED: ("gone", "resolved: "),
+    Event.NO_LONGER_REPORTED: ("gone", "no longer reported: "),
+    Event.STILL_OPEN: ("reminder", "ongoing: "),
+    Event.TEST: ("test", "test: "),
+}
+"""For each event, the value of a webhook's `change`, and the text that precedes the finding."""
 
-def webhook_json(cluster: str, changes: Sequence[Change], text: str, page_url: str | None) -> Json:
+
+def webhook_json(message: Message) -> Json:
     """Return the JSON payload for a webhook. Its ID stays the same if the message is sent again."""
-    parts = (
-        f"{change.notification.subject} {change.kind.value} {change.last_sent_at}"
-        for change in changes
-    )
+    changes = _sort_worst_first(message)
+    first = changes[0]
+    more = f", and {count(len(changes) - 1, 'more change')}" if changes[1:] else ""
     return {
         "schema_version": SCHEMA_VERSION,
-        "id": digest(cluster.encode(), *(part.encode() for part in parts)),
-        "cluster": safe(cluster),
-        "text": text,
-        "details": defuse("\n".join(_detail_lines(changes))),
-        "page_url": page_url,
-        "changes": [
-            {
-                "change": change.kind.value,
-                "severity": change.notification.severity.name.lower(),
-                "finding": change.notification.subject,
-                **text_and_base64("lock", change.notification.lock_name),
-                "text": defuse(change.notification.text),
-                "since_at": timestamp_json(change.since_at),
-            }
-            for change in changes
-        ],
+        "id": digest(message.cluster.encode(), *map(_identify_change, changes)),
+        "cluster": safe(message.cluster),
+        "text": defuse(f"{_label(first)} {safe(message.cluster)}: {_summarize(first)}{more}"),
+        "details": defuse("\n".join(_detail_lines(changes, _for_other_machine(message)))),
+        "page_url": message.page_url,
+        "changes": list(map(_change_json, changes)),
     }
 
 
-def _detail_lines(changes: Sequence[Change]) -> Iterator[str]:
-    """Yield the lines of a webhook's `details`: each change with its evidence and next steps."""
-    for change in changes[:MAX_DETAILED_CHANGES]:
-        yield f"{change.label}: {CHANGE_PREFIXES[change.kind]}{change.notification.text}"
-        yield from (f"  {line}" for line in change.notification.details)
-    if changes[MAX_DETAILED_CHANGES:]:
-        yield f"... and {count(len(changes) - MAX_DETAILED_CHANGES, 'more change')}"
+def _identify_change(change: Change) -> bytes:
+    """Return what tells a change from any other, such as the next leak of the same lock."""
+    after_at = change.told.at if change.told else change.since_at
+    when = "" if change.event is Event.NOTE else after_at
+    return f"{change.notification.subject} {_KINDS[change.event][0]} {when}".encode()
 
 
-def alerts_json(
-    cluster: str, changes: Sequence[Change], at: float, expires_after_s: float, page_url: str | None
-) -> list[Json]:
-    """
-    Return the payload for Alertmanager's API v2: a list of alerts.
+def _change_json(change: Change) -> Json:
+    notification, ending = change.notification, change.outcome and change.outcome.ending
+    recurrence = find_recurrence(notification.finding)
+    return {
+        "change": _KINDS[change.event][0],
+        "severity": notification.severity.name.lower(),
+        "finding": notification.subject,
+        **text_and_base64("lock", notification.lock_name),
+        "text": defuse(notification.text),
+        "since_at": timestamp_json(change.since_at),
+        "event": change.event.value,
+        "incident": notification.incident,
+        "times": recurrence.times if recurrence else None,
+        "ending": ending.value if ending else None,
+        "outcome": defuse(describe_outcome(change)) or None,
+    }
 
-    Args:
-        at: The current POSIX time.
-        expires_after_s: When Alertmanager resolves an alert that no check has sent again.
-    """
+
+def _sort_worst_first(message: Message) -> list[Change]:
+    return sorted(
+        message.changes,
+        key=lambda change: (-change.severity.weight, -change.notification.severity.weight),
+    )
+
+
+def _label(change: Change) -> str:
+    return "CHANGED" if change.event is Event.NOTE else change.severity.name
+
+
+def _summarize(change: Change) -> str:
+    text = " ".join(change.notification.text.splitlines()).rstrip(".")
+    return f"{_KINDS[change.event][1]}{text}"
+
+
+def _for_other_machine(message: Message) -> CheckResult | None:
+    """Return a message's check, with the flags for a reader who has no access to this host."""
+    if (check := message.check) is None:
+        return None
+    user_flags = check.report.user_flags.for_other_machine()
+    return replace(check, report=replace(check.report, user_flags=user_flags))
+
+
+def _describe(change: Change, check: CheckResult | None) -> Iterator[str]:
+    """Yield a finding's evidence and next steps, or what became of it."""
+    if outcome := describe_outcome(change):
+        yield outcome
+    if check and (finding := change.notification.finding):
+        yield finding_text(finding, check.report)
+        yield from evidence_lines(finding, check.report)
+    for step in notification_steps(change.notification, check) if check else ():
+        yield from step.splitlines()
+
+
+def _detail_lines(changes: list[Change], check: CheckResult | None) -> Iterator[str]:
+    """Yield the lines of a webhook's `details`. A note is never left to the count at the end."""
+    others = changes[MAX_DETAILED_CHANGES:]
+    notes = [change for change in others if change.event is Event.NOTE]
+    for change in (*changes[:MAX_DETAILED_CHANGES], *notes):
+        yield f"{_label(change)}: {_summarize(change)}"
+        yield from (f"  {line}" for line in _describe(change, check))
+    if left := len(others) - len(notes):
+        yield f"... and {count(left, 'more change')}"
+
+
+def alerts_json(message: Message) -> list[Json]:
+    """Return the payload for Alertmanager's API v2: a list of alerts."""
+    check = _for_other_machine(message)
     return [
-        alert
-        for change in changes
-        for alert in _alerts_for_change(cluster, change, at, expires_after_s, page_url)
+        _alert_json(message, change, severity, ends_at, check)
+        for change in _sort_worst_first(message)
+        for severity, ends_at in _list_alert_ends(change, message)
     ]
 
 
-def _alerts_for_change(
-    cluster: str, change: Change, at: float, expires_after_s: float, page_url: str | None
-) -> Iterator[Json]:
-    """Yield the alert for a change, preceded by one that resolves its previous severity, if any."""
-    notification = change.notification
+def _list_alert_ends(change: Change, message: Message) -> Iterator[tuple[Health, float]]:
+    """Yield the severity and the end of each alert for a change."""
+    severity = change.notification.severity
     # Alertmanager identifies an alert by its labels, and the severity is one of them. So a new
     # severity is a new alert, and the old one must be resolved.
-    if change.previous_severity and change.previous_severity is not notification.severity:
-        yield _alert_json(cluster, change, change.previous_severity, at, page_url)
-    ends_at = at + (
-        EVENT_ALERT_DURATION_S if notification.severity is Health.OK else expires_after_s
-    )
-    if change.kind is ChangeKind.GONE:
-        ends_at = at
-    yield _alert_json(cluster, change, notification.severity, ends_at, page_url)
+    if change.told and change.told.last_severity != severity.value:
+        yield Health(change.told.last_severity), message.at
+    # It resolves an alert by itself if no check has sent it again by its end.
+    lasts_s = EVENT_ALERT_DURATION_S if severity is Health.OK else message.repeat_s
+    yield severity, message.at if change.event.is_end else message.at + lasts_s
 
 
 def _alert_json(
-    cluster: str, change: Change, severity: Health, ends_at: float, page_url: str | None
+    message: Message, change: Change, severity: Health, ends_at: float, check: CheckResult | None
 ) -> Json:
     """Return one Alertmanager alert. An `ends_at` that is not in the future resolves it."""
     labels = {
         "alertname": "Lockdoctor",
-        "cluster": safe(cluster),
+        "cluster": safe(message.cluster),
         "severity": severity.name.lower(),
         "finding": change.notification.subject,
     }
@@ -108,9 +161,9 @@ def _alert_json(
         "labels": labels,
         "annotations": {
             "summary": defuse(change.notification.text),
-            "description": defuse("\n".join(change.notification.details)),
+            "description": defuse("\n".join(_describe(change, check))),
         },
         "startsAt": timestamp_json(min(change.since_at, ends_at)),
         "endsAt": timestamp_json(ends_at),
-        **({"generatorURL": page_url} if page_url else {}),
+        **({"generatorURL": message.page_url} if message.page_url else {}),
     }

@@ -1,68 +1,257 @@
-"""Send each change once, even from overlapping checks, by recording it in the history."""
+"""Tell each story once, even from overlapping checks, and even while the history is unusable."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+import contextlib
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING
 
-from lockdoctor.check.notify_state import (
-    Change,
-    CurrentNotifications,
-    plan_by_incident,
-    plan_changes,
-    release_claims,
+from msgspec import Struct
+from msgspec.structs import replace
+
+from lockdoctor.check.health import (
+    AnyCheckResult,
+    CheckOutcome,
+    ClusterChecks,
+    FailedCheck,
+    is_failing,
 )
-from lockdoctor.interfaces import History
-from lockdoctor.model.notifications import StoredNotification
+from lockdoctor.check.job import Job
+from lockdoctor.check.notify_changes import Observation, adopt_old_notifications, track_notes
+from lockdoctor.check.notify_findings import (
+    Audience,
+    collect_notifications,
+    make_lost_history_note,
+)
+from lockdoctor.check.notify_incidents import Plan, plan_stories, record_told
+from lockdoctor.check.notify_state import FAILURE_SUBJECT, Message, Notification, Story, digest
+from lockdoctor.errors import HistoryError
+from lockdoctor.history.sqlite_store import SqliteHistory, open_history
+from lockdoctor.history_location import HistoryLocation
+from lockdoctor.locks.durations import HOUR_S, MINUTE_S
+from lockdoctor.model.notifications import AlertRecord, UpdateAlertRecord
+from lockdoctor.runtime.clock import SystemClock
+
+if TYPE_CHECKING:
+    from lockdoctor.history.postgres_store import PostgresHistory
+
+MAX_CLAIM_S = HOUR_S
+"""A claim that ends later than this was made with a wrong clock."""
+
+MAX_OVERLAP_S = 2 * MINUTE_S
+"""Within this time, a lower revision means a slower run. After it, a restore."""
 
 
-class ClaimedChanges:
+class RecordStore(contextlib.ExitStack):
     """
-    The changes that are due for one destination, which no other check sends until the claim ends.
+    Keeps a job's records in its history, or in its spare file while the history is unusable.
+
+    Without the spare file, a typo in the config or a locked history would send a mail from every
+    check. The first check that can write to the history again moves the record back.
+    """
+
+    def __init__(self, job: Job) -> None:
+        super().__init__()
+        self._spare_path = job.spare
+        self._error: HistoryError | None = None
+        """Why the history cannot be written. Each further attempt could take seconds."""
+        self._history: SqliteHistory | PostgresHistory | None = None
+        self._spare: SqliteHistory | PostgresHistory | None = None
+        try:
+            self._history = self._open(job.history) if job.history else None
+        except HistoryError as error:
+            self._error = error
+
+    def _open(self, place: HistoryLocation) -> SqliteHistory | PostgresHistory:
+        history = open_history(place, SystemClock().read_anchor())
+        self.callback(history.close)
+        return history
+
+    def take_notes(self) -> list[Notification]:
+        """Return a note if this store found the history damaged, and replaced it."""
+        notes = self._history.notes if self._history else []
+        return [make_lost_history_note(notes.pop()) for _ in range(len(notes))]
+
+    def load_old_record(self, scope: str, at: float, repeat_s: float) -> AlertRecord:
+        """Return what lockdoctor 0.5.0 or earlier has told under a scope."""
+        with contextlib.suppress(HistoryError):
+            if self._history and scope:
+                rows = self._history.load_old_notifications(scope)
+                return adopt_old_notifications(rows, at, repeat_s)
+        return AlertRecord()
+
+    def update(self, scope: str, update: UpdateAlertRecord) -> None:
+        """
+        Replace a record with what `update` returns. It may be called twice.
+
+        Raises:
+            HistoryError: Neither the history nor the spare file can be written.
+        """
+        if self._history and self._error is None:
+            unsaved = None
+            with contextlib.suppress(HistoryError, OSError):
+                if self._spare_path and self._spare_path.exists():
+                    unsaved = self._open_spare().load_alert_record(scope)
+            try:
+                self._history.update_alert_record(scope, lambda old: update(_merge(old, unsaved)))
+            except HistoryError as error:
+                self._error = error
+            else:
+                if unsaved and unsaved != AlertRecord():
+                    with contextlib.suppress(HistoryError):
+                        self._open_spare().update_alert_record(scope, lambda _: AlertRecord())
+                return
+        saved = None
+        with contextlib.suppress(HistoryError):  # a locked history can still be read
+            saved = self._history.load_alert_record(scope) if self._history else None
+        try:
+            self._open_spare().update_alert_record(scope, lambda new: update(_merge(saved, new)))
+        except HistoryError as error:
+            raise self._error or error from None
+
+    def _open_spare(self) -> SqliteHistory | PostgresHistory:
+        if self._spare_path is None:
+            raise HistoryError("--no-history keeps no record.")
+        self._spare = self._spare or self._open(self._spare_path)
+        return self._spare
+
+
+def _merge(saved: AlertRecord | None, unsaved: AlertRecord | None) -> AlertRecord | None:
+    """
+    Add the spare file's record to the history's.
+
+    Neither has an entry that the other has ended: a check without its history resolves nothing.
+    """
+    if saved is None or unsaved is None or unsaved == AlertRecord():
+        return saved or (None if unsaved == AlertRecord() else unsaved)
+    findings = {tracked.subject: tracked for tracked in (*saved.findings, *unsaved.findings)}
+    incidents = {incident.id: incident for incident in (*saved.incidents, *unsaved.incidents)}
+    notes = {note.subject: note for note in (*saved.notes, *unsaved.notes)}
+    return replace(
+        unsaved,
+        findings=tuple(findings.values()),
+        incidents=tuple(incidents.values()),
+        notes=tuple(notes.values()),
+    )
+
+
+class Topic(Struct, frozen=True, kw_only=True):
+    """One of a run's records for a destination, and what the run has seen of its subject."""
+
+    cluster: str
+    """The cluster's name or addresses, for messages."""
+    scope: str
+    old_scope: str
+    """Where lockdoctor 0.5.0 keeps the same record; empty if it has none."""
+    seen: Observation
+    is_superseded: bool = False
+    """The record's failure is over, but the cluster's own record has a failure to tell."""
+
+
+def list_topics(
+    job: Job, check: CheckOutcome, label: str, destination: str, audience: Audience, at: float
+) -> Iterator[Topic]:
+    """
+    Yield the topic of the command line, then that of each cluster, worst first.
 
     Args:
-        scope: Identifies the destination and the cluster in the history.
-        at: The current POSIX time.
-        repeat_s: How long to wait before a reminder about an ongoing finding.
-        until: When the claim expires, in case this run is killed while it sends.
-        is_for_people: Whether to announce incidents instead of every finding.
-
-    Raises:
-        HistoryError: The history cannot be used. Nothing was claimed.
+        label: The name or the addresses of the only cluster, if they are known.
+        destination: The ID of a --notify URL; empty for --changes.
     """
 
-    def __init__(
-        self,
-        history: History,
-        scope: str,
-        current: CurrentNotifications,
-        *,
-        at: float,
-        repeat_s: float,
-        until: float,
-        is_for_people: bool,
-    ) -> None:
-        self._history, self._scope, self._at, self._until = history, scope, at, until
-        self.changes: Sequence[Change] = ()
-        self.rows: Sequence[StoredNotification] = ()
-        """Everything that the history now records for this scope, due or not."""
-        planner = plan_by_incident if is_for_people else plan_changes
+    def build_topic(
+        name: str, job_id: str, old_key: str | None, result: AnyCheckResult | None
+    ) -> Topic:
+        notifications = collect_notifications(result, audience) if result else []
+        old_scope = digest((destination or job.old_id).encode(), (old_key or "").encode())
+        return Topic(
+            cluster=name,
+            scope=digest(job_id.encode(), destination.encode()),
+            old_scope="" if old_key is None else old_scope,
+            seen=Observation(
+                notifications=notifications, check=result, audience=audience, at=at, host=job.host
+            ),
+        )
 
-        def claim(stored: Sequence[StoredNotification]) -> Sequence[StoredNotification]:
-            self.changes, self.rows = planner(
-                stored, current, at=at, repeat_s=repeat_s, until=until
-            )
-            return self.rows
+    if isinstance(check, ClusterChecks):
+        reason = "; ".join(check.problems)
+        failed = FailedCheck(at=at, took_s=0.0, reason=reason) if reason else None
+        yield build_topic("", job.id, None if destination else "", failed)
+        for name, result in check.worst_first:
+            yield build_topic(name, job.clusters[name], name, result)
+    elif job.clusters:
+        ((name, job_id),) = job.clusters.items()
+        yield replace(build_topic(name, job.id, None, None), is_superseded=is_failing(check))
+        yield build_topic(label, job_id, label if destination else "", check)
+    else:
+        yield build_topic(label, job.id, None if destination else "", check)
 
-        history.update_notifications(scope, claim)
 
-    def send_with(self, send: Callable[[], object]) -> None:
-        """Call `send` and record the changes as sent. If it raises, the next check sends them."""
-        sent_at = None
-        try:
-            send()
-            sent_at = self._at
-        finally:
-            self._history.update_notifications(
-                self._scope,
-                lambda rows: release_claims(rows, self.changes, until=self._until, sent_at=sent_at),
-            )
+class Claim:
+    """
+    The stories that are due on one topic, which no other check tells until the claim ends.
+
+    Args:
+        until: When the claim expires, in case this run is killed while it sends.
+
+    Raises:
+        HistoryError: Nothing can be recorded. Nothing was claimed.
+    """
+
+    def __init__(self, store: RecordStore, job: Job, topic: Topic, until: float) -> None:
+        self._store, self._job, self._topic, self._until = store, job, topic, until
+        self._plan = Plan(AlertRecord(), [], [])
+        seen = topic.seen
+        self._seen = replace(seen, notifications=[*seen.notifications, *store.take_notes()])
+        self._old = store.load_old_record(topic.old_scope, seen.at, job.repeat_s)
+        store.update(topic.scope, self._claim)
+
+    def _claim(self, stored: AlertRecord | None) -> AlertRecord:
+        record, seen = stored or self._old, self._seen
+        revision = seen.result.report.cluster.revision if seen.result else record.revision
+        is_outdated = (
+            revision < record.revision and abs(seen.at - record.checked_at) < MAX_OVERLAP_S
+        )
+        if is_outdated or seen.at < record.claimed_until <= seen.at + MAX_CLAIM_S:
+            self._plan = Plan(track_notes(record, seen)[0], [], [])  # the next check tells those
+            return self._plan.record
+        if self._topic.is_superseded:
+            others = (tracked for tracked in record.findings if tracked.subject != FAILURE_SUBJECT)
+            record = replace(record, findings=tuple(others))
+        self._plan = plan_stories(record, seen, self._job.repeat_s)
+        record = replace(
+            self._plan.record, claimed_until=self._until if self._plan.stories else 0.0
+        )
+        return replace(record, revision=revision, checked_at=seen.at) if seen.result else record
+
+    @property
+    def message(self) -> Message:
+        """Return the message with the claimed stories, of which there may be none."""
+        return build_message(self._job, self._topic, self._plan)
+
+    def release(self, told: Sequence[Story]) -> None:
+        """Record which of the claimed stories were told. The next check tells the others."""
+        own = set(map(id, self._plan.stories))
+        told = [story for story in told if id(story) in own]
+
+        def update(stored: AlertRecord | None) -> AlertRecord:
+            record = stored or self._plan.record
+            if stored and stored.claimed_until != self._until:  # another run has taken over
+                return stored
+            return replace(record_told(record, told, self._seen.at), claimed_until=0.0)
+
+        if own:
+            self._store.update(self._topic.scope, update)
+
+
+def build_message(job: Job, topic: Topic, plan: Plan) -> Message:
+    """Return the message that tells a plan's stories."""
+    return Message(
+        cluster=topic.cluster,
+        stories=plan.stories,
+        still_open=plan.still_open,
+        check=topic.seen.result,
+        at=topic.seen.at,
+        repeat_s=job.repeat_s,
+        page_url=job.page_url,
+    )

@@ -27,7 +27,7 @@ from lockdoctor.evidence.cluster_changes import (
     LeaderEnded,
 )
 from lockdoctor.evidence.coverage import format_counted_part, reason_text
-from lockdoctor.evidence.holds import WarnsAfter
+from lockdoctor.evidence.holds import ReportedBefore, WarnsAfter
 from lockdoctor.formatting import (
     BRIEF_WIDTH,
     brief_name,
@@ -84,6 +84,15 @@ def cluster_line(name: str, check: AnyCheckResult) -> str:
     return f"{escape_pipes(safe(name))}: {check.health.name} - {_summarize(check)}"
 
 
+def describe_failure(check: AnyCheckResult) -> str:
+    """Say why a check failed or is incomplete, without its findings."""
+    if isinstance(check, FailedCheck):
+        return shorten_middle(safe(check.reason), MAX_WIDTH)
+    parts = [*_failure_parts(check), *map(similar_prefix_text, check.report.similar_prefixes)]
+    text = "; ".join(parts) or "there is no earlier run to compare with"
+    return shorten_middle(text[0].upper() + text[1:], MAX_WIDTH)
+
+
 def escape_pipes(text: str) -> str:
     r"""
     Escape `|`, which starts the perfdata on any line of a plugin's output.
@@ -122,8 +131,14 @@ def summarize_hold(finding: Finding) -> HoldSummary | None:
     )
     status = "likely leaked" if is_outlier else verdict_status(verdict)
     limit = "" if lock.max_hold_s is None else f" (max {duration(lock.max_hold_s)})"
-    facts = f"held {_format_hold_time(lock.held_s)}{limit}, {_format_queue(lock)}"
+    facts = f"held {format_hold_time(lock.held_s)}{limit}, {_format_queue(lock)}"
     return HoldSummary(lock_title(lock.lock, BRIEF_WIDTH), status, facts)
+
+
+def find_recurrence(finding: Finding | None) -> ReportedBefore | None:
+    """Return the evidence that earlier holds of a finding's lock or family were reported too."""
+    facts = finding.verdict.evidence if finding else ()
+    return next((fact for fact in facts if isinstance(fact, ReportedBefore)), None)
 
 
 def format_exceeded_limit(exceeded: ExceededLimit) -> str:
@@ -178,11 +193,7 @@ def _cluster_parts(result: CheckResult) -> Iterator[str]:
     yield from _restore_parts(report)
     yield from _finding_parts(result)
     yield from map(format_exceeded_limit, result.exceeded_limits)
-    if report.interrupted is not None:
-        yield f"incomplete: {safe(report.interrupted)}"
-    for gap in result.failures:
-        yield f"could not scan {format_counted_part(gap)} ({reason_text(gap.why).rstrip('.')})"
-    yield from map(safe, result.problems)
+    yield from _failure_parts(result)
     if result.remediation:
         from lockdoctor.remediation.messages import summarize_unattended  # noqa: PLC0415  # only with --treat
 
@@ -192,6 +203,15 @@ def _cluster_parts(result: CheckResult) -> Iterator[str]:
         yield from _overview_parts(result)
     if report.accepted:
         yield count(len(report.accepted), "accepted finding")
+
+
+def _failure_parts(result: CheckResult) -> Iterator[str]:
+    report = result.report
+    if report.interrupted is not None:
+        yield f"incomplete: {safe(report.interrupted)}"
+    for gap in result.failures:
+        yield f"could not scan {format_counted_part(gap)} ({reason_text(gap.why).rstrip('.')})"
+    yield from map(safe, result.problems)
 
 
 def _restore_parts(report: Report) -> Iterator[str]:
@@ -227,7 +247,7 @@ def _overview_parts(result: CheckResult) -> Iterator[str]:
     if suspects:
         first, more = suspects[0], sum(suspect.number for suspect in suspects) - 1
         title = lock_title(first.lock, BRIEF_WIDTH)
-        yield f"{title} held {_format_hold_time(first.held_s)}, {first.queue}"
+        yield f"{title} held {format_hold_time(first.held_s)}, {first.queue}"
         if math.isfinite(first.warns_at_s):
             yield f"warns at {duration(first.warns_at_s)}"
         if more:
@@ -235,7 +255,7 @@ def _overview_parts(result: CheckResult) -> Iterator[str]:
     elif not report.lock_count:
         yield ": ".join(["0 locks", *map(empty_prefix_text, report.empty_prefixes[:1])])
     elif metrics.oldest_hold_s >= 1:
-        yield f"{counts}, longest held {_format_hold_time(metrics.oldest_hold_s)}"
+        yield f"{counts}, longest held {format_hold_time(metrics.oldest_hold_s)}"
     else:
         yield counts
     if keys := sum(group.key_count for group in report.unknown_groups):
@@ -274,12 +294,12 @@ def _may_be_leaked(lock: LockReport) -> bool:
 
 
 def _format_queue(lock: LockReport) -> str:
-    """Describe a lock's queue, such as "5 waiters, 37+ gave up"."""
+    """Describe a lock's queue. A check only samples the give-ups, so they get no number."""
     waiters = len(lock.lock.waiters)
     text = count(waiters, "waiter") if waiters else "no waiters"
-    return f"{text}, {lock.gave_up_count:,}+ gave up" if lock.gave_up_count else text
+    return f"{text}; others gave up waiting" if lock.gave_up_count else text
 
 
-def _format_hold_time(held_s: float) -> str:
+def format_hold_time(held_s: float) -> str:
     """Format a hold time as a lower bound, such as "41s+", in whole minutes if it is long."""
     return lower_bound(held_s // 60 * 60 if held_s >= WHOLE_MINUTES_FROM_S else held_s)

@@ -5,11 +5,12 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Collection
 from contextlib import AbstractContextManager
+from functools import partial
 from typing import TypeVar
 
 from lockdoctor.errors import HistoryError
+from lockdoctor.history import alert_records, save_run
 from lockdoctor.history import load_prior_runs as loading
-from lockdoctor.history import save_run
 from lockdoctor.history.database.columns import encode_id
 from lockdoctor.history.database.postgres import PostgresConnection, connect
 from lockdoctor.history.database.queries import sql
@@ -19,7 +20,7 @@ from lockdoctor.history.verdict_cache import load_cached_verdicts
 from lockdoctor.history_location import DatabaseAddress
 from lockdoctor.model.cached_verdicts import StoredCache
 from lockdoctor.model.hold_lengths import PastHold
-from lockdoctor.model.notifications import UpdateNotifications
+from lockdoctor.model.notifications import AlertRecord, StoredNotification, UpdateAlertRecord
 from lockdoctor.model.prior_runs import ClockAnchor, HistoryQuery, PriorRuns
 from lockdoctor.model.run_record import ForceReleasedHold, RunRecord
 
@@ -101,12 +102,20 @@ class PostgresHistory(AbstractContextManager["PostgresHistory"]):
 
         self._run_with_retry(note)
 
-    def update_notifications(self, scope: str, update: UpdateNotifications) -> None:
-        """Replace one scope's notifications with what `update` returns, in one transaction."""
+    def load_alert_record(self, scope: str) -> AlertRecord | None:
+        """Return what a job has told a destination. This works even if the history is locked."""
+        return self._run_with_retry(partial(alert_records.load_alert_record, scope=scope))
+
+    def load_old_notifications(self, scope: str) -> list[StoredNotification]:
+        """Return what lockdoctor 0.5.0 or earlier has told a destination."""
+        return self._run_with_retry(partial(alert_records.load_old_notifications, scope=scope))
+
+    def update_alert_record(self, scope: str, update: UpdateAlertRecord) -> None:
+        """Replace a record with what `update` returns, while no other run can change it."""
 
         def replace(connection: PostgresConnection) -> None:
-            connection.run_sql("lock", what=f"notice {scope}")
-            save_run.replace_notifications(connection, scope, update)
+            connection.run_sql("lock", what=f"alerts {scope}")
+            alert_records.update_alert_record(connection, scope, update)
 
         self._run_with_retry(replace)
 

@@ -1,37 +1,116 @@
-"""What earlier runs reported to a destination, so that no notification is sent twice."""
+"""
+What a job has told one destination, so that nothing is sent twice or left out.
+
+All times are Unix timestamps on the wall clock, which hosts share.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import TypeAlias
 
 from msgspec import Struct
 
+from lockdoctor.locks.locks import Hold
 
-class StoredNotification(Struct, frozen=True, kw_only=True):
-    """
-    A finding that is being reported to a destination, stored so that it is not sent twice.
 
-    All times are Unix timestamps.
-    """
+class Told(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What the messages so far have said about a finding."""
+
+    at: float
+    severity: int
+    """The worst one told, so that a finding that flaps escalates only once."""
+    stage: int | None
+    """The stage that went with it; None if a `StoredNotification` is all there is."""
+    last_severity: int
+    hold: Hold | None = None
+
+
+class TrackedFinding(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A finding, from the first check that has it until its end is told."""
 
     subject: str
-    """A digest of what the finding is about."""
-    lock_name: bytes | None
-    """None for a finding that is not about one lock."""
+    incident: str
+    lock_name: bytes | None = None
     text: str
-    """A short description of the finding, for the notification that it is resolved."""
-    severity: int
-    """The last severity that was sent, or is about to be."""
+    """The finding in one line, as last seen."""
+    status: str = ""
+    """The status word of a verdict."""
     since_at: float
-    """When a run first had the finding."""
+    cluster_id: int | None = None
+    """None for a failure of the check, and if a `StoredNotification` is all there is."""
+    hold: Hold | None = None
+    """The hold whose end resolves the finding; None if it is not about one."""
+    held_s: float = 0.0
+    settings: dict[str, str] = {}
+    """The settings that it was last seen with, by the name that the user writes."""
+    source: str = ""
+    """For a session leak or a pile-up, the incident of the locks that cause it."""
+    host: str = ""
+    """For a failure in a shared history, the host that last had it."""
+    missing_since_at: float | None = None
+    """Since when complete checks have not had it."""
+    told: Told | None = None
+
+
+class Incident(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The findings of one lock family, of which people have been told."""
+
+    id: str
+    since_at: float
+    told_at: float
+    rank: tuple[int, int]
+    """The worst severity and stage in the last message."""
+    worst_at: float
+    """When a check last had a finding of that rank."""
+    urgent_count: int = 0
+    """How many locks were worse than suspect in the last message."""
+    further_messages: int = 0
+    """How many messages were about further locks."""
+    returns: int = 0
+    """How often in a row it came back on another lock, soon after it had resolved."""
+    named: tuple[bytes, ...] = ()
+    """The last few locks that messages named."""
+    ended_count: int = 0
+    """How many of its findings ended while others remained."""
+    closed_at: float | None = None
+
+
+class TrackedNote(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """Something that is told once and never resolves, such as a write by --treat."""
+
+    subject: str
+    text: str
+    seen_at: float
+    is_told: bool = False
+
+
+class AlertRecord(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """Everything that one job remembers about one destination."""
+
+    findings: tuple[TrackedFinding, ...] = ()
+    incidents: tuple[Incident, ...] = ()
+    """Empty for a program, which is told of each finding."""
+    notes: tuple[TrackedNote, ...] = ()
+    revision: int = 0
+    checked_at: float = 0.0
+    """The cluster's revision in the latest check, and that check's time."""
+    claimed_until: float = 0.0
+    """Until this time, another run is sending a message."""
+
+
+UpdateAlertRecord: TypeAlias = Callable[[AlertRecord | None], AlertRecord]
+"""Takes the stored record, if there is one, and returns its replacement."""
+
+
+class StoredNotification(Struct, frozen=True, kw_only=True):
+    """A finding as lockdoctor 0.5.0 and earlier store it. A job's first record takes these over."""
+
+    subject: str
+    lock_name: bytes | None
+    text: str
+    severity: int
+    """The worst one sent; 0 for a note."""
+    since_at: float
     sent_at: float | None
-    """When the last notification about it was sent; None before the first."""
     claimed_until: float
-    """Until this time, only the run that stored this row may send it; 0 if it is unclaimed."""
-
-
-UpdateNotifications: TypeAlias = Callable[
-    [tuple[StoredNotification, ...]], Iterable[StoredNotification]
-]
-"""Takes the stored notifications of one destination and cluster, and returns their replacement."""

@@ -23,7 +23,6 @@ from lockdoctor.model.hold_lengths import (
     family_of,
     select_kept_holds,
 )
-from lockdoctor.model.notifications import UpdateNotifications
 from lockdoctor.model.prior_runs import (
     HistoryQuery,
     PriorHold,
@@ -128,10 +127,6 @@ class EarlierRuns:
     def record(self, run: RunRecord) -> Sequence[PastHold]:
         """Store a run."""
         return self._store.record(run)
-
-    def update_notifications(self, scope: str, update: UpdateNotifications) -> None:
-        """Update the notification state in the wrapped store."""
-        self._store.update_notifications(scope, update)
 
     def prune(self) -> None:
         """Prune the store."""

@@ -3,29 +3,21 @@
 from __future__ import annotations
 
 import io
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import redirect_stdout
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any
 
 from msgspec.structs import replace
 
-from lockdoctor.analysis.findings import LockReport
 from lockdoctor.check.changes import ChangePrinter
 from lockdoctor.check.health import CheckOutcome, CheckResult, ClusterChecks
 from lockdoctor.check.nagios import write_nagios
-from lockdoctor.check.notify_findings import collect_notifications, make_test_change
-from lockdoctor.check.notify_messages import format_body, format_title
-from lockdoctor.check.notify_state import (
-    Change,
-    ChangeKind,
-    CurrentNotifications,
-    plan_changes,
-    release_claims,
-)
+from lockdoctor.check.notify import build_test_message
+from lockdoctor.check.notify_messages import format_chat
 from lockdoctor.check.prometheus import write_prometheus
+from lockdoctor.config.file import Config
 from lockdoctor.evidence.coverage import CoverageGap, Part
 from lockdoctor.evidence.holds import KeptOut
 from lockdoctor.locks.alarms import ClusterAlarm
@@ -41,9 +33,11 @@ from tests.support.factories.checks import (
     a_suspect,
     some_clusters,
 )
+from tests.support.factories.notifications import REPEAT_S, Recipient
 from tests.support.factories.remediation_examples import UNATTENDED
 from tests.support.factories.report_examples import a_later_run, an_accepted_leak
 from tests.support.factories.reports import NOON, a_lock, a_lock_report, a_verdict
+from tests.support.scan.cron_jobs import CronJob, a_job
 
 
 def _unproven_first_run() -> CheckOutcome:
@@ -110,79 +104,50 @@ def prometheus_help() -> str:
     return "".join(line for line in lines if line.startswith("# HELP"))
 
 
-def message(reported: Callable[[], list[Change]]) -> str:
-    """Return the title and the body of a notification."""
-    changes = reported()
-    return f"{format_title('ams1', changes)}\n\n{format_body(changes, 'https://wiki.example.org/locks')}\n"
+def message(*checks: Callable[[], CheckResult]) -> str:
+    """Return the title and the body of the notification for the last of some checks."""
+    recipient = Recipient(cluster="ams1")
+    for number, check in enumerate(checks):
+        last = recipient.receive(check(), NOON + number * REPEAT_S)
+    title, body, _ = format_chat(last)
+    return f"{title}\n\n{body}\n"
 
 
-def _reported(*locks: LockReport, **fields: Any) -> list[Change]:
-    return _changes(a_check_result(*locks, **fields))
-
-
-def _changes(checked: CheckResult) -> list[Change]:
-    return plan_changes([], collect_notifications(checked, with_unknown=True), **_times(NOON))[0]
-
-
-def _many() -> list[Change]:
+def _many() -> CheckResult:
     locks = [a_lock(b"/my-lock/job-%d" % number) for number in range(11)]
-    return _reported(*(a_lock_report(lock, a_verdict(lock=lock)) for lock in locks), a_leak())
+    return a_check_result(*(a_lock_report(lock, a_verdict(lock=lock)) for lock in locks), a_leak())
 
 
-def _resolved() -> list[Change]:
-    """Return the changes of the next check, which finds nothing."""
-    reported, until = _many(), NOON + 60
-    rows = plan_changes(
-        [],
-        CurrentNotifications(notifications=tuple(c.notification for c in reported)),
-        **_times(until),
-    )[1]
-    stored = release_claims(rows, reported, until=until, sent_at=NOON)
-    return plan_changes(
-        stored, CurrentNotifications(notifications=(), prefixes=(b"/",)), **_times(until)
-    )[0]
-
-
-def _reminder() -> list[Change]:
-    """Return the changes of a check that repeats the same findings hours later."""
-    return [replace(change, kind=ChangeKind.REMINDER) for change in _many()]
-
-
-def _times(until: float) -> dict[str, float]:
-    return {"at": NOON, "repeat_s": 3600.0, "until": until}
-
-
-def _blocking_and_eternal() -> list[Change]:
+def _blocking_and_eternal() -> CheckResult:
     lock = a_lock(waiters=2)
     kind, confidence = VerdictKind.BLOCKED_QUEUE, Confidence.PROVEN
     verdict = a_verdict(kind, confidence=confidence, lock=lock, evidence=(KeptOut(11_000.0),))
     no_lease = a_verdict(VerdictKind.ETERNAL_LOCK, lock=a_lock(b"/my-lock/mail"))
-    return _reported(
+    return a_check_result(
         a_lock_report(lock, verdict), a_lock_report(a_lock(b"/my-lock/mail"), no_lease)
     )
 
 
-MESSAGES: dict[str, Callable[[], list[Change]]] = {
-    "one": lambda: _reported(a_leak()),
-    "blocking": lambda: _reported(a_suspect(waiters=5, gave_up=180)),
-    "groups": lambda: _reported(group_verdicts=(a_pile_up(), a_duplicate())),
-    "many": _many,
-    "question": _blocking_and_eternal,
-    "gone": _resolved,
-    "reminder": _reminder,
-    "treated": lambda: _changes(replace(a_check_result(a_leak()), remediation=UNATTENDED[1])),
-    "unknown": lambda: _reported(a_healthy_lock(), interrupted="stopped by `--timeout 30s`"),
-    "test": lambda: [make_test_change(NOON)],
+MESSAGES: dict[str, tuple[Callable[[], CheckResult], ...]] = {
+    "one": (lambda: a_check_result(a_leak()),),
+    "blocking": (CHECKS["blocking"],),
+    "groups": (CHECKS["groups"],),
+    "many": (_many,),
+    "question": (_blocking_and_eternal,),
+    "gone": (_many, a_check_result),
+    "reminder": (_many, _many),
+    "treated": (CHECKS["treated"],),
+    "unknown": (CHECKS["timed_out"],),
 }
 
 
 def mails(*checks: CheckOutcome, every_s: float = 300.0) -> str:
     """Return what `check --changes` prints for a series of results."""
     with TemporaryDirectory() as directory, redirect_stdout(io.StringIO()) as out:
-        printer = ChangePrinter(job="job", history=Path(directory) / "history")
+        job = a_job(Path(directory))
         for number, check in enumerate(checks):
             out.write(f"--- check {number + 1}\n")
-            printer.print_changes(check, "ams1", NOON + number * every_s)
+            ChangePrinter().print_changes(job, check, "ams1", NOON + number * every_s)
     return out.getvalue()
 
 
@@ -198,8 +163,40 @@ def _incident() -> str:
     )
 
 
+def _story(play: Callable[[CronJob], Iterator[dict[int, str]]]) -> str:
+    """Return the mails that a scenario causes on the fake cluster."""
+    with TemporaryDirectory() as directory:
+        cron = CronJob(Path(directory), prefix=b"/locks/", label="production")
+        cron.run_for(5)
+        return "".join(f"--- mail\n{mail}" for mails in play(cron) for mail in mails.values())
+
+
+def _returning_leak(cron: CronJob) -> Iterator[dict[int, str]]:
+    for minutes in (35, 55, 20):
+        leases = cron.cluster.block(b"/locks/reserve")
+        yield cron.run_for(minutes)
+        cron.cluster.close_sessions(*leases)
+    cron.cluster.block(b"/locks/reserve")
+    yield cron.run_for(15)
+    cron.set_limits(b"/locks/reserve", max_hold_s=5400.0)
+    yield cron.run_for(5)
+
+
+def _tenants(cron: CronJob) -> Iterator[dict[int, str]]:
+    leases = [cron.cluster.join(b"/locks/tenants/7/billing")]
+    yield cron.run_for(70)
+    for tenants in ([3], [4], [10, 11, 12, 13], [20]):
+        for tenant in tenants:
+            leases += cron.cluster.block(b"/locks/tenants/%d/billing" % tenant)
+        yield cron.run_for(20)
+    cron.cluster.close_sessions(*leases)
+    yield cron.run_for(5)
+
+
 MAILS: dict[str, Callable[[], str]] = {
     "incident": _incident,
+    "returning": partial(_story, _returning_leak),
+    "tenants": partial(_story, _tenants),
     "reminder": lambda: mails(*[CHECKS["alarm"]()] * 2, every_s=4 * 3600.0),
     "groups": lambda: mails(CHECKS["groups"](), a_check_result()),
     "many": lambda: mails(
@@ -210,7 +207,8 @@ MAILS: dict[str, Callable[[], str]] = {
 
 PAGES: dict[str, Callable[[], str]] = {
     **{f"nagios/{name}": partial(nagios, checked) for name, checked in CHECKS.items()},
-    **{f"message/{name}": partial(message, changes) for name, changes in MESSAGES.items()},
+    **{f"message/{name}": partial(message, *checks) for name, checks in MESSAGES.items()},
     **{f"changes/{name}": page for name, page in MAILS.items()},
+    "message/test": lambda: format_chat(build_test_message("ams1", Config(), NOON)).title + "\n",
     "prometheus/help": prometheus_help,
 }

@@ -11,13 +11,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from lockdoctor.check.notify_destinations import parse_destination
-from lockdoctor.check.notify_state import ChangeKind
 from lockdoctor.etcd.local_server import reserve_port
 from lockdoctor.runtime.clock import SystemClock
-from tests.support.factories.notifications import LINK, a_message
+from tests.support.factories.checks import a_check_result
+from tests.support.factories.notifications import LINK, PROGRAM, Recipient, many_findings
 from tests.support.programs import installed
 
 
@@ -46,13 +45,11 @@ def alerts(host: str) -> Any:
 
 def test_alertmanager_gets_one_alert_per_finding_and_resolves_them(alertmanager: str) -> None:
     to, at = parse_destination(f"alertmanager+http://{alertmanager}"), SystemClock().now()
-    changes = [replace(change, since_at=at - 60) for change in a_message().changes]
-    message = replace(a_message(), at=at, changes=changes)
+    recipient = Recipient(PROGRAM)
 
-    to.send(message, time.monotonic() + 10)
+    to.send(recipient.receive(many_findings(), at - 60), time.monotonic() + 10)
     firing = alerts(alertmanager)
-    ended = [replace(change, kind=ChangeKind.GONE) for change in changes]
-    to.send(replace(message, changes=ended), time.monotonic() + 10)
+    to.send(recipient.receive(a_check_result(), at), time.monotonic() + 10)
 
     assert [alert["labels"]["severity"] for alert in firing].count("critical") == 1
     assert len(firing) == 12

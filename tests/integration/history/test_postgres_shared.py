@@ -74,7 +74,7 @@ def test_no_session_state_outlives_a_transaction(place: DatabaseAddress) -> None
     with open_history(place, a_clock()) as history:
         history.record(a_run())
         with pytest.raises(ZeroDivisionError):
-            history.update_notifications("x", lambda _: [][: 1 // 0])
+            history.update_alert_record("x", lambda _: 1 // 0)
         query_prior_runs(history)
         connection = history._connection
         left = "SELECT count(*), current_setting('search_path') FROM pg_prepared_statements"

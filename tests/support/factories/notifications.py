@@ -2,28 +2,66 @@
 
 from __future__ import annotations
 
-from lockdoctor.check.health import CheckResult
-from lockdoctor.check.notify_findings import collect_notifications
-from lockdoctor.check.notify_state import Change, Message, plan_changes
+from lockdoctor.check.health import AnyCheckResult
+from lockdoctor.check.notify_changes import Observation
+from lockdoctor.check.notify_findings import Audience, collect_notifications
+from lockdoctor.check.notify_incidents import plan_stories, record_told
+from lockdoctor.check.notify_state import Message
+from lockdoctor.model.notifications import AlertRecord
 from tests.support.factories.checks import a_check_result, a_leak
 from tests.support.factories.reports import NOON, a_lock, a_lock_report, a_verdict
 
 LINK = "https://wiki.example.org/stuck_queues"
+REPEAT_S = 4 * 3600.0
+
+PEOPLE = Audience(is_people=True)
+PROGRAM = Audience(is_people=False)
 
 
-def changes_of(checked: CheckResult) -> list[Change]:
-    """Return the changes that a check sends when nothing was sent before."""
-    current = collect_notifications(checked, with_unknown=False)
-    return plan_changes([], current, at=NOON, repeat_s=3600, until=NOON)[0]
+class Recipient:
+    """One destination, whose record is kept in memory."""
+
+    def __init__(self, audience: Audience = PEOPLE, cluster: str = "prod_eu") -> None:
+        self.record, self._audience, self._cluster = AlertRecord(), audience, cluster
+
+    def receive(self, check: AnyCheckResult, at: float = NOON, *, fails: bool = False) -> Message:
+        """Return the message for a check. It may have no stories."""
+        notifications = collect_notifications(check, self._audience)
+        seen = Observation(notifications=notifications, check=check, audience=self._audience, at=at)
+        self.record, stories, still_open = plan_stories(self.record, seen, REPEAT_S)
+        if not fails:
+            self.confirm(stories, at)
+        return Message(
+            cluster=self._cluster,
+            stories=stories,
+            still_open=still_open,
+            check=seen.result,
+            at=at,
+            repeat_s=REPEAT_S,
+            page_url=LINK,
+        )
+
+    def confirm(self, stories, at: float = NOON) -> None:
+        """Record that some stories were told."""
+        self.record = record_told(self.record, stories, at)
+
+    def events(self, check: AnyCheckResult, after_s: float = 0.0, **options) -> list[str]:
+        """Return the event of each story in the message for a check some time after noon."""
+        stories = self.receive(check, NOON + after_s, **options).stories
+        return [story.event.value for story in stories]
 
 
-def a_message() -> Message:
-    """Build a message from 11 warnings followed by one critical leak."""
+def many_findings() -> AnyCheckResult:
+    """Build a check with 11 warnings followed by one critical leak."""
     names = [
         b"/my-lock/<nightly>*@everyone",
         *(b"/my-lock/job-%d" % number for number in range(10)),
     ]
     locks = [a_lock(name) for name in names]
     warnings = [a_lock_report(lock, a_verdict(lock=lock)) for lock in locks]
-    changes = changes_of(a_check_result(*warnings, a_leak()))
-    return Message(cluster="prod_eu", changes=changes, at=NOON, repeat_s=3600, page_url=LINK)
+    return a_check_result(*warnings, a_leak())
+
+
+def a_message() -> Message:
+    """Build the first message to people about `many_findings`."""
+    return Recipient().receive(many_findings())

@@ -2,20 +2,25 @@
 
 from __future__ import annotations
 
+import contextlib
+import sqlite3
 import sys
+from functools import partial
 from pathlib import Path
-from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.check.changes import NO_RECORD, ChangePrinter, identify_job
+from lockdoctor.analysis.notes import HistoryReplaced
+from lockdoctor.check import notify_record
+from lockdoctor.check.changes import NO_RECORD, ChangePrinter
 from lockdoctor.check.health import CheckOutcome, ClusterChecks
-from lockdoctor.check.options import CheckFlags
+from lockdoctor.check.job import Job
+from lockdoctor.check.notify_record import Claim, RecordStore, list_topics
 from lockdoctor.cli.main import main
-from lockdoctor.config.file import Config
 from lockdoctor.errors import OutputError
 from lockdoctor.evidence.cluster_changes import Disruption, DisruptionKind
+from lockdoctor.history import sqlite_store
 from tests.support.factories.checks import (
     FAILED,
     a_check_result,
@@ -24,9 +29,11 @@ from tests.support.factories.checks import (
     a_suspect,
     some_clusters,
 )
+from tests.support.factories.notifications import PEOPLE
 from tests.support.factories.remediation_examples import UNATTENDED
 from tests.support.factories.reports import NOON
 from tests.support.http_sink import http_sink
+from tests.support.scan.cron_jobs import FullDisk, a_job
 
 CRON_S, HOUR_S = 300.0, 3600.0
 HEALTHY = a_check_result(a_healthy_lock())
@@ -38,15 +45,15 @@ CLOSED_PORT = "127.0.0.1:1"
 class Cron:
     """Reports a result every five minutes, and returns the mail."""
 
-    def __init__(self, history: Path | None, capsys: pytest.CaptureFixture[str]) -> None:
-        self.printer, self.now = ChangePrinter(job="job", history=history), NOON
+    def __init__(self, job: Job, capsys: pytest.CaptureFixture[str]) -> None:
+        self.printer, self.job, self.now = ChangePrinter(), job, NOON
         self._capsys = capsys
 
     def mail(self, check: CheckOutcome, warning: str = "") -> str:
         self.now += CRON_S
         with self.printer.hold_warnings():
             sys.stderr.write(warning)
-            has_printed = self.printer.print_changes(check, "ams1", self.now)
+            has_printed = self.printer.print_changes(self.job, check, "ams1", self.now)
         out, err = self._capsys.readouterr()
         assert (has_printed, err) == (bool(out), "")
         return out
@@ -58,7 +65,7 @@ class Cron:
 
 @pytest.fixture
 def cron(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Cron:
-    return Cron(tmp_path / "history", capsys)
+    return Cron(a_job(tmp_path), capsys)
 
 
 def test_finding_is_printed_when_it_appears_escalates_and_resolves(cron: Cron) -> None:
@@ -91,12 +98,12 @@ def test_recovery_is_printed_even_in_a_first_run(cron: Cron) -> None:
 def test_new_warning_leads_before_an_open_critical_finding(cron: Cron) -> None:
     cron.mail(LEAKED)
     cron.now += 4 * HOUR_S
-    first, *_, command = cron.mail(
+    first, *others = cron.mail(
         a_check_result(a_leak(), a_suspect(b"/my-lock/export", waiters=1))
     ).splitlines()
 
     assert first == "WARNING on ams1: /my-lock/export is blocking (new)"
-    assert command.split() == ["lockdoctor", "show", "/my-lock/export"]
+    assert "lockdoctor show /my-lock/export" in "\n".join(others)
 
 
 def test_restart_of_etcd_is_no_change(cron: Cron) -> None:
@@ -122,17 +129,18 @@ def test_warning_on_stderr_is_printed_once(cron: Cron) -> None:
 def test_setting_without_an_effect_is_printed_once(cron: Cron) -> None:
     mails = []
     for _ in range(2):
-        cron.printer = cron.printer.with_config(Config(warnings=("max_hold has no effect.",)))
+        cron.printer.add_warnings(["max_hold has no effect."])
         mails.append(cron.mail(HEALTHY))
 
     assert ["max_hold" in mail for mail in mails] == [True, False]
 
 
-@pytest.mark.parametrize("is_broken", [False, True], ids=["no history", "broken history"])
+@pytest.mark.parametrize("is_broken", [False, True], ids=["no history", "nothing can be written"])
 def test_without_a_history_every_check_that_is_not_ok_prints(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], *, is_broken: bool
 ) -> None:
-    cron = Cron(tmp_path if is_broken else None, capsys)
+    place = tmp_path if is_broken else None
+    cron = Cron(a_job(tmp_path, history=place, spare=place), capsys)
 
     assert cron.labels(LEAKED, LEAKED, FAILED, HEALTHY) == ["CRITICAL", "CRITICAL", "UNKNOWN", ""]
     assert NO_RECORD in cron.mail(LEAKED)
@@ -141,14 +149,10 @@ def test_without_a_history_every_check_that_is_not_ok_prints(
 def test_change_that_could_not_be_printed_is_printed_by_the_next_check(
     cron: Cron, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    class FullDisk:
-        def write(self, _: str) -> None:
-            raise OSError(28, "No space left on device")
-
     with monkeypatch.context() as patch:
         patch.setattr(sys, "stdout", FullDisk())
         with pytest.raises(OutputError):
-            cron.printer.print_changes(LEAKED, "ams1", NOON)
+            cron.printer.print_changes(cron.job, LEAKED, "ams1", NOON)
 
     assert cron.labels(LEAKED, LEAKED) == ["CRITICAL", ""]
 
@@ -156,33 +160,95 @@ def test_change_that_could_not_be_printed_is_printed_by_the_next_check(
 def test_each_cluster_and_the_run_itself_have_their_own_record(cron: Cron) -> None:
     def headlines(check: CheckOutcome) -> list[str]:
         lines = cron.mail(check).splitlines()
-        return [line.partition(":")[0] for line in lines if line.split(" ")[1:2] == ["on"]]
+        return [
+            line.partition(":")[0]
+            for line in lines
+            if line.startswith(("CRITICAL", "UNKNOWN", "RESOLVED"))
+        ]
 
+    cron.job = replace(cron.job, clusters={name: name for name in some_clusters().by_name})
     healthy = ClusterChecks(by_name=dict.fromkeys(some_clusters().by_name, HEALTHY), took_s=1)
 
     assert headlines(some_clusters()) == ["CRITICAL on fra1", "UNKNOWN on lon|1"]
     assert headlines(some_clusters()) == []
-    assert headlines(some_clusters().with_problem("Cannot write a.prom")) == ["UNKNOWN on ams1"]
-    assert headlines(healthy) == ["RESOLVED on ams1", "RESOLVED on fra1", "RESOLVED on lon|1"]
+    assert headlines(some_clusters().with_problem("Cannot write a.prom")) == ["UNKNOWN"]
+    assert headlines(healthy) == ["RESOLVED on fra1", "RESOLVED", "RESOLVED on lon|1"]
 
 
-@pytest.mark.parametrize(
-    ("flags", "environ", "is_terminal", "is_same"),
-    [
-        ({"max_hold_s": 60.0}, {"PATH": "/bin"}, False, True),
-        ({"prefix": ["/b/"]}, {}, False, False),
-        ({"cluster": "fra1"}, {}, False, False),
-        ({}, {"ETCDCTL_ENDPOINTS": "fra1:2379"}, False, False),
-        ({}, {}, True, False),
-    ],
-)
-def test_record_depends_on_cluster_prefixes_and_terminal_but_not_on_limits(
-    flags: dict[str, Any], environ: dict[str, str], *, is_terminal: bool, is_same: bool
-) -> None:
-    job = identify_job(CheckFlags(positional=["/a/"]), {}, is_terminal=False)
-    other = identify_job(CheckFlags(positional=["/a/"], **flags), environ, is_terminal=is_terminal)
+def test_terminal_does_not_use_up_a_mail(cron: Cron) -> None:
+    cron.printer = ChangePrinter(is_terminal=True)
+    assert cron.labels(LEAKED, LEAKED) == ["CRITICAL", ""]
+    cron.printer = ChangePrinter()
 
-    assert (job == other) is is_same
+    assert cron.labels(LEAKED) == ["CRITICAL"]
+
+
+def test_write_by_treat_is_printed_among_many_changes_and_after_a_lost_mail(cron: Cron) -> None:
+    others = [a_suspect(b"/my-lock/" + bytes([name]), waiters=1) for name in b"ghijklmnopqr"]
+    check = a_check_result(a_leak(), *others)
+    with contextlib.redirect_stdout(FullDisk()), pytest.raises(OutputError):
+        cron.printer.print_changes(cron.job, replace(check, remediation=UNATTENDED[1]), "", NOON)
+
+    mail = cron.mail(check)
+
+    assert "--treat /my-lock/orders: Deleted 1 key" in mail
+    assert all(f"{lock.lock.name.decode()} " in mail for lock in others)
+    assert cron.mail(check) == ""
+
+
+def test_replaced_history_is_printed_once(cron: Cron) -> None:
+    replaced = a_check_result(past_runs=0, notes=(HistoryReplaced("the history was damaged"),))
+
+    assert "was damaged" in cron.mail(replaced)
+    assert cron.mail(a_check_result(notes=("another note",))) == ""
+
+
+def test_history_that_is_replaced_while_etcd_is_down_is_printed_too(cron: Cron) -> None:
+    cron.mail(HEALTHY)
+    cron.job.history.write_bytes(cron.job.history.read_bytes()[:5000])
+
+    assert "was damaged" in cron.mail(FAILED)
+
+
+def test_locked_history_prints_once_reminds_and_recovers(cron: Cron, monkeypatch) -> None:
+    monkeypatch.setattr(notify_record, "open_history", partial(sqlite_store.open_history, wait_s=0))
+    failing = LEAKED.with_problem("the history is in use")
+    cron.mail(LEAKED)
+    with contextlib.closing(sqlite3.connect(cron.job.history)) as other:
+        other.execute("BEGIN IMMEDIATE")
+        assert cron.labels(failing, failing) == ["UNKNOWN", ""]
+        cron.now += 4 * HOUR_S
+        assert "the check is failing (still open" in cron.mail(failing)
+
+    assert cron.mail(LEAKED).startswith("RESOLVED on ams1: the check works again")
+    assert cron.labels(LEAKED, HEALTHY, HEALTHY) == ["", "RESOLVED", ""]
+
+
+def test_failure_on_one_host_is_not_resolved_by_another_while_it_lasts(cron: Cron) -> None:
+    def label(host: str, check: CheckOutcome) -> str:
+        cron.job = replace(cron.job, host=host)
+        return cron.labels(check)[0]
+
+    rounds = [[label("a", FAILED), label("b", HEALTHY)] for _ in range(4)]
+
+    assert rounds == [["UNKNOWN", ""], *[["", ""]] * 3]
+    assert [label("b", HEALTHY) for _ in range(4)] == ["", "", "RESOLVED", ""]
+
+
+def test_overlapping_check_prints_nothing_until_the_claim_of_a_killed_one_ends(cron: Cron) -> None:
+    *_, topic = list_topics(cron.job, LEAKED, "ams1", "", PEOPLE, NOON + CRON_S)
+    with RecordStore(cron.job) as store:
+        assert Claim(store, cron.job, topic, NOON + CRON_S + 30).message.stories
+
+    assert cron.labels(LEAKED, LEAKED, LEAKED) == ["", "CRITICAL", ""]
+
+
+def test_slower_check_does_not_resolve_what_a_later_one_has_found(cron: Cron) -> None:
+    earlier = a_check_result(cluster=replace(LEAKED.report.cluster, revision=9))
+    cron.mail(LEAKED)
+    cron.now -= CRON_S - 1
+
+    assert cron.labels(earlier, HEALTHY) == ["", "RESOLVED"]
 
 
 @pytest.mark.parametrize(
@@ -201,15 +267,34 @@ def test_broken_check_prints_once_and_always_exits_unknown(
     assert capsys.readouterr() == ("", "")
 
 
-@pytest.mark.parametrize(("line", "mails"), [("max_hld = 5", 1), ("max_hold = ", 2)])
-def test_invalid_config_prints_once_unless_its_history_is_unreadable_too(
-    line: str, mails: int, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+@pytest.mark.parametrize("line", ["max_hld = 5", "max_hold = 10m"])
+def test_invalid_config_is_told_once_on_each_channel(
+    line: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     config = tmp_path / "lockdoctor.toml"
     config.write_text(f'history = "h"\n[[prefix]]\nprefix = "/a/"\n{line}\n')
+    with http_sink() as sink:
+        args = [
+            "--changes",
+            f"--config={config}",
+            "--notify-unknown",
+            f"--notify=webhook+{sink.url}",
+        ]
+        assert [main(["check", *args]) for _ in range(3)] == [3, 3, 3]
 
-    assert [main(["check", "--changes", f"--config={config}"]) for _ in range(2)] == [3, 3]
-    assert capsys.readouterr().out.count("line 4") == mails
+    assert capsys.readouterr().out.count("line 4") == len(sink.take()) == 1
+
+
+@pytest.mark.parametrize(("check", "label"), [(HEALTHY, "RESOLVED"), (FAILED, "UNKNOWN")])
+def test_fixed_config_works_again_only_if_the_check_does(cron: Cron, check, label) -> None:
+    job = cron.job
+    cron.job = replace(job, clusters={}, history=None)
+    assert cron.labels(FAILED, FAILED) == ["UNKNOWN", ""]
+    cron.job = job
+    mail = cron.mail(check)
+
+    assert (mail.split()[0], "works again" in mail) == (label, check is HEALTHY)
+    assert cron.mail(check) == ""
 
 
 def test_changes_and_notify_do_not_use_up_each_others_message(

@@ -1,119 +1,201 @@
-"""Grouping of notifications by incident: one bug that leaks 50 locks must not page 50 times."""
+"""People get one story per incident: one bug must not flood them, nor hide an outage."""
 
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
-from lockdoctor.check.health import Health
-from lockdoctor.check.notify_state import (
-    REANNOUNCE_GROWTH_FACTOR,
-    CurrentNotifications,
-    Notification,
-    plan_by_incident,
-    release_claims,
-    subject_of,
-)
-from lockdoctor.model.notifications import StoredNotification
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.check.notify_messages import format_chat, format_mail
+from lockdoctor.evidence.sessions import SessionLeak
+from lockdoctor.model.verdict import Severity, VerdictKind
+from tests.support.factories.checks import a_check_result, a_leak, a_pile_up, a_suspect
+from tests.support.factories.evidence import EVIDENCE
+from tests.support.factories.notifications import REPEAT_S, Recipient
+from tests.support.factories.reports import NOON, a_lock, a_lock_report, a_verdict
 
-HOUR = 3600.0
-MINUTE = 60.0
+CRON_S, HOUR_S = 300.0, 3600.0
 
 
-def a_notification(name: bytes, severity: Health = Health.WARNING) -> Notification:
-    subject = subject_of(VerdictKind.LEAKED_LOCK, name)
-    return Notification(subject=subject, severity=severity, text="1 leaked lock", lock_name=name)
+def suspect(number):
+    return a_suspect(b"/my-lock/%d/billing" % number, warns=True)
 
 
-def orders(*numbers: int) -> list[Notification]:
-    return [a_notification(b"/orders/%d/lock" % number) for number in numbers]
+def blocking(number):
+    return a_suspect(b"/my-lock/%d/billing" % number, waiters=1)
 
 
-class Recipient:
-    """Tracks the notifications that successive checks send to one destination."""
-
-    def __init__(self) -> None:
-        self.stored: list[StoredNotification] = []
-
-    def check(self, at: float, *notifications: Notification) -> list[str]:
-        """Simulate a check with these findings and return the kinds of changes it sends."""
-        current = CurrentNotifications(notifications=notifications, prefixes=(b"/",))
-        until = at + 30
-        changes, rows = plan_by_incident(
-            self.stored, current, at=at, repeat_s=4 * HOUR, until=until
-        )
-        self.stored = release_claims(rows, changes, until=until, sent_at=at)
-        return [change.kind.value for change in changes]
+def play(rounds, recipient=None, every_s=CRON_S):
+    """Check once per list of locks, and return the events by the number of their check."""
+    recipient = recipient or Recipient()
+    events = (
+        recipient.events(a_check_result(*locks), number * every_s)
+        for number, locks in enumerate(rounds)
+    )
+    return {number: told for number, told in enumerate(events) if told}
 
 
-def test_similar_leaks_notify_once_and_again_at_tenfold_growth() -> None:
-    recipient = Recipient()
-    notified = {
-        number: kinds
-        for number in range(1, 51)
-        if (kinds := recipient.check(number * MINUTE, *orders(*range(number))))
+def test_blocking_lock_does_not_wait_behind_a_suspect_but_another_suspect_does() -> None:
+    rounds = [[suspect(7)], [suspect(7), suspect(8)], [suspect(7), suspect(8), blocking(3)]]
+
+    assert play(rounds) == {0: ["opened"], 2: ["escalated"]}
+
+
+def test_suspect_to_blocking_to_leaked_escalates_twice_at_one_severity() -> None:
+    leaked = a_lock_report(a_lock(b"/my-lock/1/billing"))
+    rounds = [[suspect(1)], [blocking(1)], [suspect(1)], [blocking(1)], [leaked]]
+
+    assert play(rounds) == {0: ["opened"], 1: ["escalated"], 4: ["escalated"]}
+
+
+def test_further_locks_are_told_three_times_and_then_when_they_double() -> None:
+    rounds = [list(map(blocking, range(count))) for count in range(1, 31)]
+
+    told = play(rounds)
+
+    assert {number + 1: events for number, events in told.items()} == {
+        1: ["opened"],
+        **{count: ["spread"] for count in (3, 5, 7, 14, 28)},
     }
 
-    assert notified == {1: ["new"], REANNOUNCE_GROWTH_FACTOR: ["new"] * 9}
 
-
-def test_unrelated_or_more_severe_lock_notifies_immediately() -> None:
-    """Locks belong to one incident only if their names differ just in numbers or IDs."""
+def test_message_names_the_new_lock_first_and_counts_the_family() -> None:
     recipient = Recipient()
-    recipient.check(0, *orders(1))
+    recipient.receive(a_check_result(*map(blocking, range(8))))
 
-    assert recipient.check(MINUTE, *orders(1, 2), a_notification(b"/invoices/lock")) == [
-        "new",
-        "new",
-    ]
-    worse = a_notification(b"/orders/3/lock", Health.CRITICAL)
-    assert recipient.check(2 * MINUTE, *orders(1, 2), worse, a_notification(b"/invoices/lock")) == [
-        "new"
-    ]
+    message = recipient.receive(a_check_result(*map(blocking, range(9))), NOON + 600)
+
+    title, body, _ = format_mail(message)
+    assert "/my-lock/8/billing" in title
+    assert "/my-lock/*/billing has 9 blocking" in body
+    assert body.count("billing blocking") == 4
 
 
-def test_incident_resolves_with_last_notified_lock() -> None:
-    """The next lock then notifies, because the operator has not heard of it yet."""
+def test_5000_tenants_that_leak_in_turn_send_a_mail_per_doubling() -> None:
+    locks = list(map(blocking, range(5000)))
+    counts = [*range(1, 20), *range(20, 500, 60), *range(500, 5001, 750)]
+
+    told = play([*(locks[:count] for count in counts), []])
+
+    assert len(told) <= 15
+    assert told[len(counts)] == ["ended"]
+
+
+@pytest.mark.parametrize("has_pauses", [False, True])
+@pytest.mark.parametrize("tenants", [200, pytest.param(5000, marks=pytest.mark.slow)])
+def test_tenants_that_leak_and_recover_in_turn_send_only_reminders(tenants, has_pauses) -> None:
+    rounds = [locks for n in range(tenants) for locks in ([blocking(n)], *[[]] * has_pauses)]
+
+    told = play([*rounds, *[[]] * 14])
+
+    assert len(told) <= 8 + len(rounds) * CRON_S / REPEAT_S
+    assert told[max(told)] == ["ended"]
+
+
+def test_one_lock_that_keeps_leaking_is_told_every_time() -> None:
+    assert list(play([[blocking(1)], []] * 7).values()) == [["opened"], ["ended"]] * 7
+
+
+def test_blocking_lock_is_told_at_once_when_only_suspects_were_left_for_an_hour() -> None:
+    growing = [[suspect(99), *map(blocking, range(count))] for count in range(1, 9)]
+    rounds = [*growing, *[[suspect(99)]] * 13, [suspect(99), blocking(50)]]
+
+    assert play(rounds)[len(rounds) - 1] == ["escalated"]
+
+
+def test_family_resolves_with_its_last_lock_and_names_no_lock_that_it_only_counted() -> None:
     recipient = Recipient()
-    recipient.check(0, *orders(1))
-    assert recipient.check(MINUTE, *orders(1, 2)) == []
+    rounds = [[suspect(1)], [suspect(1), suspect(2)], [suspect(2)]]
+    assert play(rounds, recipient) == {0: ["opened"]}
 
-    assert recipient.check(2 * MINUTE, *orders(2)) == ["new", "gone"]
-    assert recipient.check(3 * MINUTE, *orders(2, 3)) == []
-    assert recipient.check(4 * MINUTE) == ["gone"]
-    assert recipient.stored == []
+    title, body, _ = format_mail(recipient.receive(a_check_result(), NOON + HOUR_S / 2))
 
-
-def test_ongoing_incident_sends_one_reminder_for_all_locks() -> None:
-    recipient = Recipient()
-    recipient.check(0, *orders(1))
-    recipient.check(HOUR, *orders(*range(1, 11)))
-
-    assert recipient.check(4 * HOUR, *orders(*range(1, 11))) == []
-    assert recipient.check(5 * HOUR, *orders(*range(1, 12))).count("reminder") == 10
+    assert title == "RESOLVED on prod_eu: /my-lock/*/billing"
+    assert "/my-lock/2/" not in body
+    assert recipient.record.findings == ()
 
 
-def a_session_leak(source_lock: bytes | None, severity: Health = Health.WARNING) -> Notification:
-    subject = subject_of(VerdictKind.LEAKED_SESSION, None)
-    return Notification(subject=subject, severity=severity, text="leak", source_lock=source_lock)
+def test_names_that_differ_in_an_uppercase_uuid_are_one_incident() -> None:
+    ids = (b"9F1C0A1B-ABCD-4EEF-8AAB-32698F1C0A1B", b"ABCDEF01-FEDC-4BBA-9CCD-FFEE00AABBCC", b"eu")
+    locks = [a_suspect(b"/my-lock/" + name, warns=True) for name in ids]
+
+    assert play([locks[:1], locks[:2], locks]) == {0: ["opened"], 2: ["opened"]}
+
+
+def test_long_ttl_does_not_keep_the_incident_of_a_leak_open() -> None:
+    lock = a_lock(b"/my-lock/2/billing")
+    long_ttl = a_lock_report(lock, a_verdict(VerdictKind.LONG_TTL, lock=lock))
+
+    assert play([[long_ttl], [long_ttl, blocking(1)], [long_ttl]])[2] == ["ended"]
+
+
+def test_all_incidents_share_one_reminder() -> None:
+    rounds = [[blocking(1)], *[[blocking(1), a_leak()]] * 8]
+
+    assert play(rounds, every_s=HOUR_S) == {
+        0: ["opened"],
+        1: ["opened"],
+        4: ["still-open"] * 2,
+        8: ["still-open"] * 2,
+    }
+
+
+def test_incidents_that_do_not_fit_into_a_message_are_told_by_the_next() -> None:
+    names = [b"/my-lock/%c%c" % (a, b) for a in b"ghijk" for b in b"mnopqr"]
+    check, recipient, texts = (
+        a_check_result(*(a_suspect(n, waiters=1) for n in names)),
+        Recipient(),
+        [],
+    )
+    while (message := recipient.receive(check, fails=True)).stories:
+        title, body, told = format_chat(message, 1000)
+        recipient.confirm(told)
+        texts.append(title + body)
+
+    assert len(texts) > 1
+    assert all(f"{name.decode()} " in "".join(texts) for name in names)
+
+
+def test_mail_gives_no_number_for_a_sample_of_give_ups() -> None:
+    check = a_check_result(a_suspect(waiters=2, gave_up=41))
+
+    body = format_mail(Recipient().receive(check)).body
+
+    assert "gave up" in body
+    assert "41" not in body
+
+
+def a_session_leak(*locks, severity=Severity.WARNING):
+    leak = next(fact for fact in EVIDENCE if isinstance(fact, SessionLeak))
+    verdict = replace(a_pile_up(), kind=VerdictKind.LEAKED_SESSION, key=None, severity=severity)
+    return {"session_verdicts": (replace(verdict, evidence=(replace(leak, locks=locks),)),)}
 
 
 @pytest.mark.parametrize(
-    ("first", "then"), [(0, []), (1, ["worse"])], ids=["lock first", "sessions first"]
+    "effect",
+    [
+        a_session_leak(b"/my-lock/1/billing"),
+        {"group_verdicts": (a_pile_up(b"/my-lock/*/billing"),)},
+    ],
+    ids=["session leak", "pile-up"],
 )
-def test_lock_and_its_session_leak_are_new_only_once(first: int, then: list[str]) -> None:
-    lock, sessions = both = a_notification(b"/reserve"), a_session_leak(b"/reserve")
+def test_effect_of_a_told_lock_is_no_news_until_it_outlasts_the_lock(effect) -> None:
     recipient = Recipient()
+    recipient.events(a_check_result(blocking(1)))
 
-    assert recipient.check(0, both[first]) == ["new"]
-    assert recipient.check(MINUTE, lock, sessions) == then
-    assert recipient.check(2 * MINUTE, lock, a_session_leak(None)) == []
-    assert recipient.check(3 * MINUTE, lock, a_session_leak(None, Health.CRITICAL)) == ["worse"]
+    assert recipient.events(a_check_result(blocking(1), **effect), 900) == []
+    assert recipient.events(a_check_result(**effect), 1200) == ["opened", "ended"]
 
 
-@pytest.mark.parametrize("source_lock", [None, b"/other"])
-def test_session_leak_from_elsewhere_is_its_own_incident(source_lock: bytes | None) -> None:
-    recipient, lock = Recipient(), a_notification(b"/reserve")
-    recipient.check(0, lock)
+@pytest.mark.parametrize(
+    "leak",
+    [
+        a_session_leak(),
+        a_session_leak(b"/other"),
+        a_session_leak(b"/my-lock/1/billing", severity=Severity.CRITICAL),
+    ],
+)
+def test_session_leak_from_elsewhere_or_more_severe_is_news(leak) -> None:
+    recipient = Recipient()
+    recipient.events(a_check_result(blocking(1)))
 
-    assert recipient.check(MINUTE, lock, a_session_leak(source_lock)) == ["new"]
+    assert recipient.events(a_check_result(blocking(1), **leak), 300) == ["opened"]

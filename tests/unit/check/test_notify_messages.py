@@ -15,10 +15,9 @@ import requests
 
 from lockdoctor.check.chat_text import defuse
 from lockdoctor.check.notify_destinations import parse_destination
-from lockdoctor.check.notify_state import Message
 from tests.support.factories.checks import a_check_result
-from tests.support.factories.notifications import LINK, a_message, changes_of
-from tests.support.factories.reports import NOON, a_lock, a_lock_report, a_verdict
+from tests.support.factories.notifications import LINK, PEOPLE, PROGRAM, Recipient, a_message
+from tests.support.factories.reports import a_lock, a_lock_report, a_verdict
 from tests.support.http_sink import Sink, http_sink
 from tests.support.smtp_sink import smtp_sink
 
@@ -69,24 +68,24 @@ def test_chat_message_leads_with_worst_finding_and_fits_service_limit(
 
     ((_, document),) = internet.posts
     text = displayed_text(document)
-    first = text.index("CRITICAL prod_eu: /my-lock/orders leaked: held 3h20m+, 4 waiters (and 11")
+    first = text.index("CRITICAL on prod_eu: /my-lock/orders is leaked (new)")
     assert (
         first
         < text.index("Find the holder")
         < text.index("Release it (asks first): lockdoctor revoke /my-lock/orders")
     )
-    assert first < text.index("Also leaked: /my-lock/") < text.index(LINK)
+    assert first < text.index("/my-lock/job-* has 10 leaked") < text.index(LINK)
     assert r"/my-lock/<nightly>*\x40everyone" in text
     assert max(map(len, str(document).split("'"))) <= SERVICES[url]
 
 
 def test_sms_names_worst_lock_within_160_characters(internet: Sink) -> None:
-    parse_destination("d7sms://token@15551234567").send(a_message(), 0)
+    told = parse_destination("d7sms://token@15551234567").send(a_message(), 0)
 
     ((_, document),) = internet.posts
     (text,) = (message["content"] for message in document["messages"])
-    assert text.startswith("CRITICAL prod_eu: /my-lock/orders leaked: held 3h20m+")
-    assert "/my-lock/orders" in text
+    assert text.startswith("CRITICAL on prod_eu: /my-lock/orders is leaked")
+    assert len(told) == 1
     assert len(text) <= 160
 
 
@@ -96,7 +95,7 @@ def test_email_preserves_line_breaks_and_angle_brackets() -> None:
         parse_destination(url).send(a_message(), 0)
 
     (mail,) = mails
-    assert mail["subject"].startswith("CRITICAL prod_eu: /my-lock/orders leaked")
+    assert mail["subject"].startswith("CRITICAL on prod_eu: /my-lock/orders is leaked")
     for kind in ("plain", "html"):
         part = mail.get_body((kind,))
         if part is None:
@@ -111,11 +110,11 @@ HOSTILE = b"/l/<!channel> <@U1> <http://e.invalid|ok> [ok](http://e.invalid) @bo
 ACTIVE = ("<!channel", "<@U1", "<http", "](", "@bob", "@**")
 
 
-def hostile_message():
+def hostile_message(audience=PEOPLE):
     lock = a_lock(HOSTILE[:59])
     other = a_lock(b"/l/" + HOSTILE[-45:])
     checked = a_check_result(*(a_lock_report(one, a_verdict(lock=one)) for one in (lock, other)))
-    return Message(cluster="@here", changes=changes_of(checked), at=NOON, repeat_s=1, page_url=LINK)
+    return Recipient(audience, "@here").receive(checked)
 
 
 @pytest.mark.parametrize(
@@ -132,7 +131,9 @@ def test_lock_name_cannot_inject_mention_or_link_into_chat(internet, url):
 @pytest.mark.parametrize("scheme", ["webhook", "alertmanager"])
 def test_webhook_text_is_escaped_but_lock_field_is_exact(scheme):
     with http_sink() as sink:
-        parse_destination(f"{scheme}+{sink.url}").send(hostile_message(), time.monotonic() + 60)
+        parse_destination(f"{scheme}+{sink.url}").send(
+            hostile_message(PROGRAM), time.monotonic() + 60
+        )
 
     (document,) = sink.take()
     if scheme == "webhook":

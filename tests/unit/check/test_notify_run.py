@@ -7,6 +7,7 @@ import socket
 import subprocess
 import sys
 import time
+from functools import partial
 from pathlib import Path
 
 from lockdoctor.check.health import ClusterChecks
@@ -14,16 +15,13 @@ from lockdoctor.check.notify import Notifier
 from lockdoctor.check.notify_destinations import parse_destination
 from tests.support.factories.checks import a_check_result, a_healthy_lock, a_leak, some_clusters
 from tests.support.http_sink import Sink, http_sink
+from tests.support.scan.cron_jobs import a_job
 
 
-def notifier(sink: Sink, history: Path) -> Notifier:
+def notifier(sink: Sink) -> Notifier:
     return Notifier(
         destinations=[parse_destination(f"webhook+{sink.url}/SECRET")],
-        history=history,
-        cluster="ams1",
         with_unknown=False,
-        repeat_s=60.0,
-        page_url=None,
         deadline=time.monotonic() + 10,
     )
 
@@ -32,9 +30,9 @@ def test_history_failure_is_reported_only_if_there_is_a_finding_to_send(tmp_path
     history = tmp_path / "history"
     history.mkdir()
     with http_sink() as sink:
-        sender = notifier(sink, history)
-        assert sender.send(a_check_result(a_healthy_lock())) == []
-        (problem,) = sender.send(a_check_result(a_leak()))
+        sender = partial(notifier(sink).send, a_job(tmp_path, spare=history), cluster="ams1")
+        assert sender(a_check_result(a_healthy_lock())) == []
+        (problem,) = sender(a_check_result(a_leak()))
 
     assert problem.startswith("cannot notify webhook 127.0.0.1:")
     assert "SECRET" not in problem
@@ -44,13 +42,15 @@ def test_history_failure_is_reported_only_if_there_is_a_finding_to_send(tmp_path
 def test_each_cluster_gets_own_message_across_runs(tmp_path: Path) -> None:
     """A run sends only a few messages, worst first, and leaves the rest to later runs."""
     checks = some_clusters()
+    names = [*checks.by_name, *(f"c{number}" for number in range(12))]
+    job = a_job(tmp_path, clusters={name: name for name in names})
     with http_sink() as sink:
-        sender = notifier(sink, tmp_path / "history")
-        assert sender.send(checks) == []
+        sender = partial(notifier(sink).send, job, cluster="")
+        assert sender(checks) == []
         assert [payload["cluster"] for payload in sink.take()] == ["fra1"]
         many = {f"c{number}": a_check_result(a_leak()) for number in range(12)}
         for _ in range(3):
-            assert sender.send(ClusterChecks(by_name=many, took_s=1)) == []
+            assert sender(ClusterChecks(by_name=many, took_s=1)) == []
 
     names = [payload["cluster"] for payload in sink.take()]
     assert names == [f"c{number}" for number in range(12)]

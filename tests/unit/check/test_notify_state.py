@@ -1,122 +1,132 @@
-"""Which findings trigger a notification, and when."""
+"""What webhooks and Alertmanager are told: every change of every finding."""
 
 from __future__ import annotations
 
+import json
+
+from jsonschema import Draft202012Validator
 from msgspec.structs import replace
 
-from lockdoctor.check.health import Health
-from lockdoctor.check.notify_state import (
-    ChangeKind,
-    CurrentNotifications,
-    Notification,
-    plan_changes,
-    release_claims,
-    subject_of,
-)
-from lockdoctor.model.notifications import StoredNotification
+from lockdoctor.check.metrics import MetricLimits
+from lockdoctor.check.notify_payloads import alerts_json, webhook_json
+from lockdoctor.check.ranges import parse_range
 from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.output.schemas import schema_text
+from tests.support.factories.checks import a_check_result, a_leak, a_suspect
+from tests.support.factories.notifications import PROGRAM, REPEAT_S, Recipient
+from tests.support.factories.reports import NOON, a_lock_report, a_verdict
+from tests.support.scan.cron_jobs import CRON_S, CronJob
 
 LOCK = b"/my-lock/orders"
-SUSPECTED = Notification(
-    subject=subject_of(VerdictKind.SUSPECTED_LEAK, LOCK),
-    severity=Health.WARNING,
-    text="1 suspected leak",
-    lock_name=LOCK,
-)
-LEAKED = replace(SUSPECTED, severity=Health.CRITICAL, text="1 leaked lock")
-HOUR = 3600.0
-
-
-class NotificationLog:
-    """Keeps the notification state across simulated runs."""
-
-    def __init__(self) -> None:
-        self.stored: list[StoredNotification] = []
-
-    def run(
-        self, at: float, *notifications: Notification, fails: bool = False, prefix: bytes = b"/"
-    ) -> list[str]:
-        """Simulate a run with these findings and return the kinds of changes it sends."""
-        current = CurrentNotifications(notifications=notifications, prefixes=(prefix,))
-        until = at + 30
-        changes, self.stored = plan_changes(
-            self.stored, current, at=at, repeat_s=4 * HOUR, until=until
-        )
-        sent_at = None if fails else at
-        self.stored = release_claims(self.stored, changes, until=until, sent_at=sent_at)
-        return [change.kind.value for change in changes]
+SUSPECTED = a_check_result(a_suspect(LOCK, warns=True))
+LEAKED = a_check_result(a_leak())
+FREE = a_check_result()
 
 
 def test_finding_notifies_once_when_new_escalated_and_resolved() -> None:
-    log = NotificationLog()
+    hook = Recipient(PROGRAM)
+    checks = (SUSPECTED, SUSPECTED, LEAKED, SUSPECTED, LEAKED, FREE, FREE)
 
-    assert log.run(0, SUSPECTED) == ["new"]
-    assert log.run(300, SUSPECTED) == []
-    assert log.run(600, LEAKED) == ["worse"]
-    assert log.run(900, SUSPECTED) == []
-    assert log.run(1200, LEAKED) == []
-    assert log.run(1500) == ["gone"]
-    assert log.run(1800) == []
-    assert log.stored == []
+    assert list(map(hook.events, checks)) == [["opened"], [], ["escalated"], [], [], ["ended"], []]
+    assert hook.record.findings == ()
 
 
 def test_open_finding_sends_reminder_after_repeat_interval() -> None:
-    log = NotificationLog()
-    log.run(0, LEAKED)
+    hook = Recipient(PROGRAM)
+    hook.events(LEAKED)
 
-    assert log.run(4 * HOUR - 1, LEAKED) == []
-    assert log.run(4 * HOUR, LEAKED) == ["reminder"]
-    assert log.run(4 * HOUR + 1, LEAKED) == []
+    assert [hook.events(LEAKED, REPEAT_S + s) for s in (-1, 0, 1)] == [[], ["still-open"], []]
 
 
 def test_failed_send_is_retried_by_next_run() -> None:
     """A finding that resolves before it was ever sent is dropped."""
-    log = NotificationLog()
+    hook = Recipient(PROGRAM)
+    for check, event in ((SUSPECTED, "opened"), (LEAKED, "escalated"), (FREE, "ended")):
+        assert hook.events(check, fails=True) == hook.events(check) == [event]
+    hook.events(LEAKED, fails=True)
 
-    assert log.run(0, SUSPECTED, fails=True) == ["new"]
-    assert log.run(300, SUSPECTED) == ["new"]
-    assert log.run(600, LEAKED, fails=True) == ["worse"]
-    assert log.run(900, LEAKED) == ["worse"]
-    assert log.run(1200, fails=True) == ["gone"]
-    assert log.run(1500) == ["gone"]
-    log.run(1800, LEAKED, fails=True)
-    assert log.run(2100) == []
-    assert log.stored == []
+    assert hook.events(FREE) == []
+    assert hook.record.findings == ()
 
 
-def test_finding_is_resolved_only_by_run_covering_its_prefix() -> None:
-    log = NotificationLog()
-    log.run(0, LEAKED)
+def test_finding_outside_the_prefixes_is_not_resolved_but_dropped_after_an_hour() -> None:
+    hook, elsewhere = Recipient(PROGRAM), a_check_result(prefixes=(b"/other/",))
+    hook.events(LEAKED)
 
-    assert log.run(300, prefix=b"/other/") == []
-    assert log.run(600, prefix=b"/my-lock/") == ["gone"]
-
-
-def test_concurrent_runs_notify_once() -> None:
-    """The first run claims the notification. Another takes over once the claim expires."""
-    current = CurrentNotifications(notifications=(LEAKED,), prefixes=(b"/",))
-    changes, stored = plan_changes([], current, at=0, repeat_s=HOUR, until=30)
-    others, stored = plan_changes(stored, current, at=1, repeat_s=HOUR, until=31)
-    later, stored = plan_changes(stored, current, at=30, repeat_s=HOUR, until=60)
-
-    assert [len(changes), len(others), len(later)] == [1, 0, 1]
-    assert release_claims(stored, changes, until=30, sent_at=31) == stored
-    (row,) = release_claims(stored, later, until=60, sent_at=31)
-    assert (row.sent_at, row.claimed_until) == (31, 0)
+    assert hook.events(elsewhere, 300) == hook.events(elsewhere, 3800) == []
+    assert hook.events(elsewhere, 3900) == ["no-longer-reported"]
 
 
 def test_lost_lock_sends_no_resolved_notification() -> None:
     """The finding ages out after an hour, which does not mean that anything was fixed."""
-    log = NotificationLog()
-    lost = replace(LEAKED, subject=subject_of(VerdictKind.LOST_LOCK, LOCK))
+    hook = Recipient(PROGRAM)
 
-    assert log.run(0, lost) == [ChangeKind.NEW.value]
-    assert log.run(HOUR) == []
-    assert log.stored == []
+    assert hook.events(a_check_result(a_lock_report(None, a_verdict(VerdictKind.LOST_LOCK))))
+    assert hook.events(FREE, 3600) == []
+    assert hook.record.findings == ()
 
 
-def test_only_worst_finding_per_subject_is_sent() -> None:
-    log = NotificationLog()
+def test_raised_threshold_is_no_longer_reported_and_a_shorter_queue_is_resolved() -> None:
+    def check(limit: str, waiters: int):
+        limits = MetricLimits(warning={"waiters": parse_range(limit)}, critical={})
+        lock = a_suspect(waiters=waiters)
+        return a_check_result(replace(lock, verdicts=lock.verdicts[-1:]), limits=limits)
 
-    assert log.run(0, LEAKED, SUSPECTED) == ["new"]
-    assert [row.text for row in log.stored] == ["1 leaked lock"]
+    hook = Recipient(PROGRAM)
+    checks = (check("3", 4), check("5", 4), check("5", 6), check("5", 1))
+
+    assert list(map(hook.events, checks)) == [
+        ["opened"],
+        ["no-longer-reported"],
+        ["opened"],
+        ["ended"],
+    ]
+
+
+def test_webhook_id_survives_a_retry_but_not_the_next_leak() -> None:
+    hook = Recipient(PROGRAM)
+    first, retry = hook.receive(LEAKED, fails=True), hook.receive(LEAKED, NOON + 300)
+    hook.receive(FREE, NOON + 600)
+    next_leak = hook.receive(LEAKED, NOON + 900)
+
+    assert webhook_json(first)["id"] == webhook_json(retry)["id"] != webhook_json(next_leak)["id"]
+
+
+def test_alertmanager_resolves_the_severity_that_it_got_last() -> None:
+    manager = Recipient(replace(PROGRAM, wants_repeats=True))
+    manager.receive(LEAKED)
+    manager.receive(SUSPECTED)
+
+    ended = alerts_json(manager.receive(FREE, NOON + 300))
+
+    assert "warning" in {alert["labels"]["severity"] for alert in ended}
+    assert {alert["endsAt"][:19] for alert in ended} == {"2026-01-01T12:05:00"}
+
+
+def test_webhook_gets_a_finding_that_a_limit_ended_as_gone_with_the_reason(tmp_path) -> None:
+    cron, hook, changes = CronJob(tmp_path), Recipient(PROGRAM), []
+    validator = Draft202012Validator(json.loads(schema_text("notification")))
+
+    def run(checks: int) -> None:
+        for _ in range(checks):
+            cron.cluster.clock.advance(CRON_S)
+            if (message := hook.receive(cron.check(), cron.cluster.clock.now())).stories:
+                validator.validate(document := webhook_json(message))
+                changes.extend(document["changes"])
+
+    run(1)
+    leases = cron.cluster.block(b"/l/export")
+    run(4)
+    cron.cluster.close_sessions(*leases)
+    cron.cluster.block(b"/l/export")
+    run(4)
+    cron.set_limits(b"/l/export", max_hold_s=5400.0)
+    run(1)
+
+    assert [(one["change"], one["event"], one["times"], one["ending"]) for one in changes] == [
+        ("new", "opened", None, None),
+        ("gone", "ended", None, "released"),
+        ("new", "came-back", 2, None),
+        ("gone", "no-longer-reported", None, None),
+    ]
+    assert "new limit of 90m" in changes[-1]["outcome"]

@@ -11,8 +11,6 @@ from msgspec.structs import replace
 from lockdoctor.analysis.findings import CachedLocks
 from lockdoctor.check.health import Health
 from lockdoctor.check.nagios import write_nagios
-from lockdoctor.check.notify_findings import collect_notifications
-from lockdoctor.check.notify_state import ChangeKind, plan_changes, release_claims
 from lockdoctor.check.prometheus import write_prometheus
 from lockdoctor.check.summary import status_line
 from lockdoctor.locks.leases import hex_id
@@ -27,7 +25,8 @@ from tests.support.factories.checks import (
     a_pile_up,
     a_suspect,
 )
-from tests.support.factories.reports import HOLDER, NOON, a_lock
+from tests.support.factories.notifications import PROGRAM, Recipient
+from tests.support.factories.reports import HOLDER, a_lock
 
 
 def render(write, checked, *more):
@@ -48,7 +47,7 @@ def render(write, checked, *more):
         ([a_suspect(warns=True)], "WARNING - /my-lock/ suspect: held 16m+, no waiters"),
         (
             [a_suspect(waiters=5, gave_up=180)],
-            "WARNING - /my-lock/ blocking: held 16m+, 5 waiters, 180+ gave up",
+            "WARNING - /my-lock/ blocking: held 16m+, 5 waiters; others gave up waiting",
         ),
         (
             [a_suspect(waiters=9), replace(a_leak(), max_hold_s=30.0)],
@@ -118,17 +117,12 @@ def test_each_group_is_notified_once_and_resolved_only_by_its_own_prefix(prefix)
     if prefix == b"/my-lock/":
         groups += [a_pile_up(b"/my-lock/task-*"), a_duplicate(), a_duplicate("10.0.0.8:80")]
 
-    def changes(stored, prefixes, *verdicts):
-        checked = a_check_result(group_verdicts=verdicts, prefixes=prefixes)
-        current = collect_notifications(checked, with_unknown=False)
-        return plan_changes(stored, current, at=NOON, repeat_s=3600, until=NOON)
+    recipient = Recipient(PROGRAM)
 
-    new, rows = changes([], (prefix,), *groups)
-    sent = release_claims(rows, new, until=NOON, sent_at=NOON)
+    def events(prefixes, *verdicts):
+        return recipient.events(a_check_result(group_verdicts=verdicts, prefixes=prefixes))
 
-    assert [change.kind for change in new] == [ChangeKind.NEW] * len(groups)
-    assert changes(sent, (prefix,), *groups)[0] == []
-    assert changes(sent, (b"/other/",))[0] == []
-    assert [change.kind for change in changes(sent, (prefix,))[0]] == [ChangeKind.GONE] * len(
-        groups
-    )
+    assert events((prefix,), *groups) == ["opened"] * len(groups)
+    assert events((prefix,), *groups) == []
+    assert events((b"/other/",)) == []
+    assert events((prefix,)) == ["ended"] * len(groups)

@@ -8,21 +8,25 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from lockdoctor.history.database.queries import sql
 from lockdoctor.history.sqlite_store import open_history
 from lockdoctor.history_location import HistoryLocation
-from lockdoctor.model.notifications import StoredNotification
+from lockdoctor.locks.locks import Hold
+from lockdoctor.model.notifications import AlertRecord, Told, TrackedFinding
 from tests.support.factories.history import a_clock
 from tests.support.factories.reports import NOON
 
-LEAK = StoredNotification(
+FINDING = TrackedFinding(
     subject="5f",
+    incident="60",
     lock_name=b"/my-lock/\x00\xff",
     text="1 leaked lock",
-    severity=2,
     since_at=NOON,
-    sent_at=None,
-    claimed_until=NOON + 30,
+    cluster_id=2**64 - 1,
+    hold=Hold(b"/my-lock/\x00\xff/1", 7),
+    told=Told(at=NOON, severity=2, stage=1, last_severity=1),
 )
+LEAK = AlertRecord(findings=(FINDING,), claimed_until=NOON + 30)
 
 
 @pytest.fixture
@@ -34,37 +38,42 @@ def opened(path: HistoryLocation) -> Any:  # either store
     return open_history(path, a_clock(NOON))
 
 
-def stored(path: HistoryLocation, scope: str = "chat ams1") -> tuple[StoredNotification, ...]:
-    loaded: list[StoredNotification] = []
-
-    def capture(notifications: tuple[StoredNotification, ...]) -> tuple[StoredNotification, ...]:
-        loaded.extend(notifications)
-        return notifications
-
+def stored(path: HistoryLocation, scope: str = "chat ams1") -> AlertRecord | None:
     with opened(path) as history:
-        history.update_notifications(scope, capture)
-    return tuple(loaded)
+        return history.load_alert_record(scope)
 
 
-def test_update_replaces_notifications_only_in_its_scope(path: HistoryLocation) -> None:
-    sent = replace(LEAK, sent_at=NOON + 1, claimed_until=0.0, lock_name=None)
+def test_update_replaces_the_record_only_in_its_scope(path: HistoryLocation) -> None:
+    sent = replace(LEAK, claimed_until=0.0)
     with opened(path) as history:
-        history.update_notifications("chat ams1", lambda _: [LEAK])
-        history.update_notifications("chat fra1", lambda _: [LEAK, replace(LEAK, subject="60")])
-        history.update_notifications("chat ams1", lambda _: [sent])
+        history.update_alert_record("chat ams1", lambda _: LEAK)
+        history.update_alert_record("chat fra1", lambda _: LEAK)
+        history.update_alert_record("chat ams1", lambda _: sent)
 
-    assert stored(path) == (sent,)
-    assert stored(path, "chat fra1") == (LEAK, replace(LEAK, subject="60"))
-    assert stored(path, "mail ams1") == ()
+    assert stored(path) == sent
+    assert stored(path, "chat fra1") == LEAK
+    assert stored(path, "mail ams1") is None
 
 
 def test_failed_update_changes_nothing(path: HistoryLocation) -> None:
     with opened(path) as history:
-        history.update_notifications("chat ams1", lambda _: [LEAK])
+        history.update_alert_record("chat ams1", lambda _: LEAK)
         with pytest.raises(ZeroDivisionError):
-            history.update_notifications("chat ams1", lambda _: [LEAK][: 1 // 0])
+            history.update_alert_record("chat ams1", lambda _: 1 // 0)
 
-    assert stored(path) == (LEAK,)
+    assert stored(path) == LEAK
+
+
+@pytest.mark.parametrize(
+    ("text", "record"),
+    [('{"revision": 7, "later": 1}', AlertRecord(revision=7)), ("[", AlertRecord())],
+)
+def test_record_of_a_later_version_is_read_and_a_damaged_one_is_empty(path, text, record) -> None:
+    with opened(path) as history:
+        row = {"scope": "chat ams1", "record": text}
+        history._run_with_retry(lambda connection: connection.execute(sql("put_alert_record"), row))
+
+    assert stored(path) == record
 
 
 def test_concurrent_updates_of_one_scope_are_serialized(path: HistoryLocation) -> None:
@@ -72,13 +81,13 @@ def test_concurrent_updates_of_one_scope_are_serialized(path: HistoryLocation) -
     first: list[int] = []
 
     def claim(number: int) -> None:
-        def update(notifications: tuple[StoredNotification, ...]) -> tuple[StoredNotification, ...]:
-            if not notifications:
+        def update(record: AlertRecord | None) -> AlertRecord:
+            if record is None:
                 first.append(number)
-            return (LEAK,)
+            return LEAK
 
         with opened(path) as history:
-            history.update_notifications("chat ams1", update)
+            history.update_alert_record("chat ams1", update)
 
     threads = [threading.Thread(target=claim, args=(number,)) for number in range(8)]
     for thread in threads:

@@ -1,0 +1,125 @@
+"""Run `check --changes` as cron would, with real scans and a real history, on the fake cluster."""
+
+from __future__ import annotations
+
+import contextlib
+import io
+from pathlib import Path
+
+from lockdoctor.check.changes import ChangePrinter
+from lockdoctor.check.health import CheckResult, FailedCheck
+from lockdoctor.check.job import Job
+from lockdoctor.check.metrics import MetricLimits
+from lockdoctor.errors import ClusterError, OutputError
+from lockdoctor.history.sqlite_store import open_history
+from lockdoctor.locks.policy import Limits, Policy, Rule, Scope
+from lockdoctor.model.prior_runs import ClockAnchor
+from lockdoctor.scan.bootstrap import RunDependencies, finalize_report
+from lockdoctor.scan.environment import ScanEnvironment
+from lockdoctor.scan.request import ScanMode, ScanRequest
+from lockdoctor.scan.single_scan import scan
+from tests.support.eventually import run
+from tests.support.fakes.cluster import FakeClock, FakeCluster
+
+CRON_S = 300.0
+TTL_S = 240
+
+
+def a_job(directory: Path, name: str = "job", **fields) -> Job:
+    """Build the job of one unnamed cluster, with its history and spare file in a directory."""
+    defaults = {
+        "id": f"{name} line",
+        "clusters": {"": name},
+        "history": directory / "history",
+        "spare": directory / "spare",
+    }
+    return Job(**defaults | fields)
+
+
+class Locks(FakeCluster):
+    """A cluster whose clients use Go's mutex."""
+
+    def join(self, name: bytes) -> int:
+        """Open a session, and acquire a lock or queue for it."""
+        lease_id = self.session(TTL_S)
+        self.put(b"%s/%x" % (name, lease_id), lease_id=lease_id)
+        return lease_id
+
+    def block(self, name: bytes) -> list[int]:
+        """Leak a lock, with one waiter behind it."""
+        return [self.join(name), self.join(name)]
+
+    def close_sessions(self, *lease_ids: int) -> None:
+        """Close some sessions."""
+        for lease_id in lease_ids:
+            self.revoke(lease_id)
+
+
+class FullDisk(io.StringIO):
+    """An output that takes nothing."""
+
+    def write(self, _: str) -> int:
+        raise OSError(28, "No space left on device")
+
+
+class CronJob:
+    """One crontab line. Change `rules` or `acceptances` to edit its config file."""
+
+    def __init__(self, directory, cluster=None, name="job", prefix=b"/l/", label="prod"):
+        self.cluster = cluster or Locks(FakeClock())
+        self.job, self.prefix, self.label = a_job(directory, name), prefix, label
+        self.rules, self.acceptances = {}, ()
+
+    def set_limits(self, name: bytes, **limits) -> None:
+        """Write a lock's [[lock]] table."""
+        self.rules[name] = Rule(name, Limits(**limits), scope=Scope.NAME)
+
+    def check(self):
+        """Check the cluster now."""
+        clock = self.cluster.clock
+        request = ScanRequest(
+            prefixes=(self.prefix,),
+            policy=Policy(rules=tuple(self.rules.values()), is_alerting=True),
+            window_s=0.0,
+            scans_sessions=False,
+            mode=ScanMode.CHECK,
+            uses_verdict_cache=True,
+            acceptances=self.acceptances,
+        )
+        anchor = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
+        with open_history(self.job.history, anchor) as history:
+            environment = ScanEnvironment(
+                self.cluster,
+                clock,
+                history=history,
+                read_expiry_state=self.cluster.read_expiry_state,
+            )
+            try:
+                report = run(scan(request, environment))
+            except ClusterError as error:
+                return FailedCheck(at=clock.now(), took_s=0.0, reason=str(error))
+        return CheckResult(
+            report=finalize_report(
+                report, clock.now(), RunDependencies(acceptances=self.acceptances)
+            ),
+            took_s=0.0,
+            limits=MetricLimits(warning={}, critical={}),
+            first_run_unknown=False,
+            policy=request.policy,
+        )
+
+    def mail(self, check=None, *, is_lost=False) -> str:
+        """Return what cron mails for a check, by default one that runs now."""
+        check = check or self.check()
+        out = FullDisk() if is_lost else io.StringIO()
+        with contextlib.redirect_stdout(out), contextlib.suppress(OutputError):
+            ChangePrinter().print_changes(self.job, check, self.label, self.cluster.clock.now())
+        return out.getvalue()
+
+    def run_for(self, minutes: int) -> dict[int, str]:
+        """Check every five minutes, and return the mails by the minutes until each."""
+        mails = {}
+        for minute in range(5, minutes + 1, 5):
+            self.cluster.clock.advance(CRON_S)
+            mails[minute] = self.mail()
+        return {minute: mail for minute, mail in mails.items() if mail}

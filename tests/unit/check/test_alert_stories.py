@@ -1,0 +1,122 @@
+"""What cron mails about holds that end, return or are excused, from real scans."""
+
+from __future__ import annotations
+
+from datetime import date
+
+import pytest
+
+from lockdoctor.analysis.accepted_findings import Acceptance
+from lockdoctor.locks.locks import Kind
+from lockdoctor.model.verdict import VerdictKind
+from tests.support.scan.cron_jobs import CRON_S, CronJob
+
+LOCK = b"/l/reserve"
+
+
+@pytest.fixture
+def cron(tmp_path):
+    """A job that has mailed a blocking lock, with its `holder` and `waiter`."""
+    job = CronJob(tmp_path)
+    job.run_for(5)
+    job.holder, job.waiter = job.cluster.block(LOCK)
+    assert list(job.run_for(30)) == [15]
+    return job
+
+
+def only(mails):
+    (mail,) = mails.values()
+    return mail
+
+
+@pytest.mark.parametrize(
+    ("limits", "reason"),
+    [
+        ({"max_hold_s": 5400.0}, "is within its new limit of 90m"),
+        ({"kind": Kind.ELECTION}, 'now has kind = "election"'),
+        ({"kind": Kind.IGNORE}, 'now has kind = "ignore"'),
+        ({"max_wait_s": 7200.0}, "now has max_wait = 2h"),
+    ],
+)
+def test_finding_that_a_setting_ends_is_no_longer_reported(cron, limits, reason):
+    cron.set_limits(LOCK, **limits)
+
+    assert cron.run_for(10) == {5: f"No longer reported on prod: /l/reserve {reason}.\n"}
+
+
+def test_accepted_finding_is_no_longer_reported(cron):
+    fields = {"until": date(2099, 1, 1), "reason": "OPS-1", "where": "", "lock": LOCK}
+    cron.acceptances = (Acceptance(verdict=VerdictKind.BLOCKED_QUEUE, **fields),)
+
+    assert only(cron.run_for(10)) == (
+        "No longer reported on prod: /l/reserve is accepted until 2099-01-01 (OPS-1).\n"
+    )
+
+
+def test_hold_that_ends_while_a_limit_is_set_is_resolved(cron):
+    cron.set_limits(LOCK, max_hold_s=5400.0)
+    cron.cluster.close_sessions(cron.holder, cron.waiter)
+
+    assert only(cron.run_for(10)) == (
+        "RESOLVED on prod: /l/reserve\nThe hold was released after 25m+. The lock is free.\n"
+    )
+
+
+def test_family_is_not_resolved_over_a_lock_that_a_limit_excuses(tmp_path):
+    cron = CronJob(tmp_path)
+    cron.run_for(5)
+    cron.cluster.block(b"/l/1")
+    second = cron.cluster.block(b"/l/2")
+    cron.run_for(20)
+    cron.set_limits(b"/l/1", max_hold_s=5400.0)
+    assert only(cron.run_for(5)).startswith("No longer reported on prod: /l/1 ")
+    cron.cluster.close_sessions(*second)
+
+    assert only(cron.run_for(5)).startswith("RESOLVED on prod: /l/2\n")
+
+
+def test_leak_that_returns_is_resolved_with_its_new_holder_and_then_counted(cron):
+    cron.cluster.join(LOCK)
+    cron.cluster.close_sessions(cron.holder)
+
+    resolved, again = cron.run_for(20).values()
+
+    assert "after 25m+. A new holder has it now, and 1 waiter is queued." in resolved
+    assert again.startswith("WARNING on prod: /l/reserve is blocking (2nd time in 7d)\n")
+
+
+def test_leak_that_returns_while_mails_are_lost_is_told_as_a_new_hold(cron):
+    cron.cluster.join(LOCK)
+    cron.cluster.close_sessions(cron.holder)
+    for _ in range(4):
+        cron.cluster.clock.advance(CRON_S)
+        cron.mail(is_lost=True)
+
+    mail = only(cron.run_for(10))
+
+    assert "the one in the last message was released after 25m+" in mail
+    assert "RESOLVED" not in mail
+
+
+def test_holder_without_keepalives_is_resolved_only_once_its_key_is_gone(cron):
+    cron.cluster.close_sessions(cron.waiter)
+    cron.cluster.stop_renewing(cron.holder)
+    cron.cluster.clock.advance(150)
+    assert cron.mail() == ""
+
+    assert "The hold ended after" in only(cron.run_for(10))
+
+
+def test_new_etcd_leader_resolves_nothing(cron):
+    for _ in range(3):
+        cron.cluster.change_leader()
+        assert cron.run_for(5) == {}
+
+
+def test_new_cluster_id_ends_the_incident_without_resolving_it(cron):
+    cron.cluster.cluster_id += 1
+
+    mails = cron.run_for(20)
+
+    assert mails[5].startswith("No longer reported on prod: /l/reserve was on another cluster")
+    assert "(new)" in mails[15]
