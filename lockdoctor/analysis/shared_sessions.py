@@ -22,6 +22,7 @@ from lockdoctor.evidence.shared_sessions import LeaseReused
 from lockdoctor.inference.watch_events import KeyPut
 from lockdoctor.locks.leases import LeaseId, try_parse_lease_id
 from lockdoctor.locks.locks import CONTENDED_KINDS, Hold, LockKey, Recipe
+from lockdoctor.model.verdict import VerdictKind
 
 _SHARING = (OtherKeys, LeaseReused, SharedSession)
 
@@ -38,6 +39,10 @@ def find_holder_to_trace(lock: LockReport) -> LockKey | None:
     """Return the holder's key if the lock may have to be released, and no sharing is known yet."""
     holder = lock.lock.holder
     if not lock.verdict.severity or holder is None or not holder.has_lease:
+        return None
+    # Ending a session is what breaks a deadlock: its pending Lock fails. After a release, it would
+    # go on as if it held both locks.
+    if lock.verdict.kind in {VerdictKind.DEADLOCK, VerdictKind.SELF_DEADLOCK}:
         return None
     is_held = not (lock.is_released or lock.lock.foreign_holder)
     is_open = is_held and lock.lock.kind in CONTENDED_KINDS and find_sharing(lock) is None

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import enum
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import NamedTuple
 
@@ -40,6 +40,7 @@ from lockdoctor.output.messages.findings import (
     underlying_leak,
 )
 from lockdoctor.output.messages.holder import holder_lines, is_holder_known, name_lease_holder
+from lockdoctor.output.messages.keyless_leases import are_keyless_leases_growing
 from lockdoctor.output.messages.release_steps import find_family_prefix, release_group
 from lockdoctor.output.messages.remedies import remedy_text
 from lockdoctor.output.messages.suggested_commands import Flags
@@ -131,6 +132,8 @@ def next_steps(report: Report) -> list[Step]:
         # The keyless leases belong to the whole cluster, so their steps never displace a lock's.
         for finding in report.located_findings[:1]:
             steps += finding_steps(finding, report)
+        if are_keyless_leases_growing(report):
+            steps += filter(None, [_find_process(None, report)])
     return [*holder_steps(report), *[*stopped_holder_steps(report), *steps][:MAX_STEPS]]
 
 
@@ -140,11 +143,12 @@ def finding_steps(finding: Finding, report: Report) -> list[Step]:
     return [step for step in steps if step and _is_short(step)]
 
 
-def holder_steps(report: Report) -> list[Step]:
-    """Return the Holder, Code and Fix lines from --local, --pprof and other sources as steps."""
+def holder_steps(report: Report, *, without: Container[str] = ()) -> list[Step]:
+    """Return the Holder, Code and Fix lines of the process sources as steps, except some labels."""
     return [
         Step(line.label, line.text) if line.is_command else Step(line.label, text=line.text)
         for line in holder_lines(report)
+        if line.label not in without
     ]
 
 
@@ -178,7 +182,7 @@ def _find_holder(finding: Finding, report: Report) -> Step | None:
     return Step(label, command, "any language; on its host or an etcd member")
 
 
-def _find_process(_: Finding, report: Report) -> Step | None:
+def _find_process(_: Finding | None, report: Report) -> Step | None:
     """Suggest how to find the process that keeps keyless leases alive."""
     label = "Find the process"
     if is_holder_known(report):
@@ -228,7 +232,9 @@ def _release_group_step(group: FindingGroup, report: Report) -> Step | None:
     is_offered_singly = release.lock_count > 1 and not group.is_one_session
     is_confirmed = verdict.kind is VerdictKind.LEAKED_LOCK
     note = "asks for each" if is_offered_singly and not is_confirmed else "asks first"
-    if release.keeps_session and lock and find_sharing(lock):
+    if release.keeps_session and any(
+        other.lock and find_sharing(other.lock) for other in releasable
+    ):
         note = "keeps the shared session"
     if (lock and lock.leaks_sessions) or first_evidence([verdict], FreedBefore):
         note = "the next holder may leak too"

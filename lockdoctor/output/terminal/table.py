@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from abc import abstractmethod
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
@@ -97,7 +98,7 @@ class PlainTable(Struct, frozen=True):
         """Yield the header and then each row, as padded (text, style) pairs."""
         columns = self._fit_columns(width, encoding)
         elastic = columns[self.elided_column]
-        max_width = width - _total_width(columns) + elastic.width
+        max_width = width - total_width(columns) + elastic.width
         max_width = max(max_width, min(MIN_NAME_WIDTH, width // 3), len(elastic.title))
         columns[self.elided_column] = elastic._replace(
             cells=[elide(cell, max_width) for cell in elastic.cells]
@@ -117,16 +118,13 @@ class PlainTable(Struct, frozen=True):
             yield line[:-1]
 
 
-class LockTable(PlainTable, frozen=True):
+class NamedTable(PlainTable, frozen=True):
     """
-    The lock table. Built by `lock_table`.
+    A table with the columns LOCK and LEASE, which cuts a name last.
 
-    Its layout depends on the width and on the longest name, and not on the other cells, so that the
-    columns stay put between the frames of a scan, and between runs. A name is cut last: first the
-    table drops the directory that all rows share, and then it shortens the lease IDs.
+    First it drops the directory that all rows share, and then it shortens the lease IDs.
     """
 
-    layouts: Sequence[tuple[str, ...]] = _LAYOUTS
     directories: Sequence[str] = ()
     """The shared directories that may be named above the table instead, the shortest first."""
 
@@ -136,40 +134,57 @@ class LockTable(PlainTable, frozen=True):
             yield from console.render(Text(f"Under {directory}:", overflow="fold"), options)
         yield from super().__rich_console__(console, options)
 
+    @abstractmethod
+    def _has_room(self, columns: Mapping[str, Column], width: int) -> bool:
+        """Return whether the names fit whole beside the columns that must stay."""
+
+    def _compact(self, width: int, encoding: str) -> tuple[str, dict[str, Column]]:
+        """Return the directory to drop, and the columns without it, for whole names if possible."""
+        columns = {column.title: _encode_column(column, encoding) for column in self.columns}
+        names, leases = columns["LOCK"], columns["LEASE"]
+        directories = self.directories or [""]
+        steps = [("", False), (directories[0], False), *((shared, True) for shared in directories)]
+        for directory, is_lease_short in dict.fromkeys(steps):
+            if directory:
+                dropped = make_encodable(directory, encoding)
+                cells = [cell.removeprefix(dropped) for cell in names.cells]
+                columns["LOCK"] = names._replace(cells=cells)
+            if is_lease_short:
+                cells = [_shorten_lease(cell) for cell in leases.cells]
+                columns["LEASE"] = leases._replace(cells=cells, min_width=SHORT_LEASE_DIGITS + 1)
+            if self._has_room(columns, width):
+                break
+        return directory, columns
+
+
+class LockTable(NamedTable, frozen=True):
+    """
+    The lock table. Built by `lock_table`.
+
+    Its layout depends on the width and on the longest name, and not on the other cells, so that the
+    columns stay put between the frames of a scan, and between runs.
+    """
+
+    layouts: Sequence[tuple[str, ...]] = _LAYOUTS
+
     def _fit_columns(self, width: int, encoding: str) -> list[Column]:
         _, columns = self._compact(width, encoding)
         layout, shown = self._choose_layout(columns, width)
         # Next, the names are shortened. Only a very narrow terminal loses more columns.
         elidable = max(0, shown[0].width - MIN_NAME_WIDTH)
         for title in (*reversed(layout), "HELD"):
-            if _total_width(shown) - elidable > width:
+            if total_width(shown) - elidable > width:
                 shown = [column for column in shown if column.title != title]
         # These come last, so that they move nothing when they appear.
         for title in ("HOLDER", "KIND"):
-            if title in columns and _total_width([*shown, columns[title]]) <= width:
+            if title in columns and total_width([*shown, columns[title]]) <= width:
                 shown.append(columns[title])
         return shown
 
-    def _compact(self, width: int, encoding: str) -> tuple[str, dict[str, Column]]:
-        """Return the directory to drop, and the columns without it, for whole names if possible."""
-        columns = {column.title: column for column in super()._fit_columns(width, encoding)}
-        names, leases = columns["LOCK"], columns["LEASE"]
-        directories = self.directories or [""]
-        steps = [("", False), (directories[0], False), *((shared, True) for shared in directories)]
-        for directory, is_lease_short in dict.fromkeys(steps):
-            if directory:
-                shared = make_encodable(directory, encoding)
-                cells = [cell.removeprefix(shared) for cell in names.cells]
-                columns["LOCK"] = names._replace(cells=cells)
-            if is_lease_short:
-                cells = [_shorten_lease(cell) for cell in leases.cells]
-                columns["LEASE"] = leases._replace(cells=cells, min_width=SHORT_LEASE_DIGITS + 1)
-            narrowest = _select(columns, self.layouts[-1])
-            if _fits_with_usual_cells(narrowest, width) and (
-                _total_width(self._choose_layout(columns, width)[1]) <= width
-            ):
-                break
-        return directory, columns
+    def _has_room(self, columns: Mapping[str, Column], width: int) -> bool:
+        if not _fits_with_usual_cells(_select(columns, self.layouts[-1]), width):
+            return False
+        return total_width(self._choose_layout(columns, width)[1]) <= width
 
     def _choose_layout(
         self, columns: Mapping[str, Column], width: int
@@ -183,9 +198,9 @@ class LockTable(PlainTable, frozen=True):
         layout, columns = next(fitting, self.layouts[-1]), dict(columns)
         for title in ("WAITERS", "LOCK"):
             # A long name, a long hold, or many give-ups.
-            if _total_width(_select(columns, layout)) > width:
+            if total_width(_select(columns, layout)) > width:
                 columns[title] = columns[title]._replace(min_width=0)
-        if _total_width(_select(columns, layout)) > width:
+        if total_width(_select(columns, layout)) > width:
             layout = tuple("HISTORY" if title == "TTL HISTORY" else title for title in layout)
         return layout, _select(columns, layout)
 
@@ -197,7 +212,7 @@ def _select(columns: Mapping[str, Column], layout: Sequence[str]) -> list[Column
 def _fits_with_usual_cells(columns: Sequence[Column], width: int) -> bool:
     """Return whether the names fit beside the room that the other columns reserve."""
     names, *others = columns
-    return _total_width([names, *(column._replace(cells=()) for column in others)]) <= width
+    return total_width([names, *(column._replace(cells=()) for column in others)]) <= width
 
 
 def _shorten_lease(cell: str) -> str:
@@ -205,13 +220,13 @@ def _shorten_lease(cell: str) -> str:
     return cell if len(cell) <= SHORT_LEASE_DIGITS + 1 else f"…{cell[-SHORT_LEASE_DIGITS:]}"
 
 
-def _list_shared_directories(rows: Sequence[LockRow]) -> list[str]:
+def list_shared_directories(names: Sequence[str]) -> list[str]:
     """
-    Return the directories that all rows share and that are worth dropping, the shortest first.
+    Return the directories that all names share and that are worth dropping, the shortest first.
 
     The first leaves two segments of each name, because the last one alone is often just a number.
     """
-    stems = [row.name.rstrip("/") if row.stem is None else row.stem for row in rows]
+    stems = [name.rstrip("/") for name in names]
     directory = common_start(stems).partition("*")[0].rpartition("/")[0]
     is_last = any("/" not in stem[len(directory) + 1 :] for stem in stems)
     directories = [directory.rpartition("/")[0], directory] if is_last else [directory]
@@ -254,10 +269,12 @@ def lock_table(
         columns.append(Column("KIND", [row.kind.value for row in rows]))
     reserved = _RESERVED_WIDTHS | ({"WAITERS": 0} if is_snapshot else {})
     reserved["LOCK"] = FOLDED_NAME_WIDTH if is_folded else 0
+    # The names in a row of several families go on after its stem.
+    stems = [row.name if row.stem is None else f"{row.stem}*" for row in rows]
     return LockTable(
         [column._replace(min_width=reserved.get(column.title, 0)) for column in columns],
         layouts=_SNAPSHOT_LAYOUTS if is_snapshot else _LAYOUTS,
-        directories=_list_shared_directories(rows) if rows and may_have_caption else (),
+        directories=list_shared_directories(stems) if rows and may_have_caption else (),
     )
 
 
@@ -299,7 +316,8 @@ def _display_width(text: str) -> int:
     return len(text) if text.isascii() else cell_len(text)
 
 
-def _total_width(columns: Collection[Column]) -> int:
+def total_width(columns: Collection[Column]) -> int:
+    """Return the width of a table with these columns."""
     return sum(column.width + GUTTER for column in columns) - GUTTER
 
 

@@ -96,3 +96,24 @@ def test_old_leader_changes_take_one_line(ago_s, lines):
     shown = render_lines(render_changes(replace(report, changes=changes)), width=80, color=False)
 
     assert len(shown[1:]) == lines
+
+
+def test_plan_shows_a_long_name_whole(incident):
+    incident.lock("/shop/production/europe/locks/invoice/1001")
+
+    caption, _, row, *_ = incident.run("revoke --prefix /shop/ --dry-run").splitlines()
+
+    assert (caption, row.split()[0]) == ("Under /shop/production/europe/locks/:", "invoice/1001")
+
+
+@pytest.mark.parametrize(("lines", "has_chart"), [(24, False), (40, True)])
+def test_show_drops_its_chart_rather_than_scroll(incident, monkeypatch, lines, has_chart):
+    monkeypatch.setenv("LINES", str(lines))
+    name = "/shop/production/locks/stock/warehouse-berlin/aisle-7/sku-42"
+    for _ in range(3):
+        incident.lock(name)
+
+    screen = incident.run(f"show {name}")
+
+    assert ("┤" in screen) is has_chart
+    assert "resets" in screen
