@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from lockdoctor.evidence.code import CodeUndecided, LeakingCode, StillRunning
 from lockdoctor.evidence.process_data import Frame, LocalProcess, SessionOpener
-from lockdoctor.lint.engine import map_source_sessions
 from lockdoctor.lint.source_files import Source
+from lockdoctor.lint.source_map import map_source_sessions
 from lockdoctor.model.verdict import Confidence
 from lockdoctor.scan.lint_evidence import add_lint_evidence, find_leaking_code
 from tests.support.factories.past_holds import a_record
