@@ -300,8 +300,20 @@ def _is_owner_unknown(session: Resource, holds: Sequence[Hold]) -> bool:
     return _may_outlive(session, holds[-1] if holds else None)
 
 
-def fix_unowned_session(locks: ModuleLocks, session: Resource, failures: Sequence[PathEnd]) -> Fix:
-    """Return the fix for a session that nothing closes, although its lock outlives the function."""
+def fix_unowned_session(
+    locks: ModuleLocks,
+    session: Resource,
+    failures: Sequence[PathEnd],
+    *,
+    closes_on_errors: bool = False,
+) -> Fix:
+    """
+    Return the fix for a session that nothing closes, although its lock outlives the function.
+
+    Args:
+        failures: The error paths that leave it open.
+        closes_on_errors: Whether the error paths depend on a deferred Close that has to go.
+    """
     function = session.function
     package = locks.module.package_of(function.file)
     warning = _NOT_WHILE_HELD.format(function=function.name)
@@ -310,13 +322,13 @@ def fix_unowned_session(locks: ModuleLocks, session: Resource, failures: Sequenc
             "Close the session at shutdown. Other locks share it, so do not close it sooner."
         )
     holds = locks.holds_in(function)
-    if not any(hold.is_kept for hold in holds):
+    if not any(hold.is_kept or closes_on_errors for hold in holds):
         # The lock may be acquired more than once, so its release must not close the session.
         return Fix(
             "Keep the session with what uses it, and close it when that is no longer needed. Do not"
             f" defer Close here: the session would end as {function.name} returns."
         )
-    places = []
+    places = [f"wherever {function.name} fails"] if closes_on_errors else []
     if failures:
         places.append(
             f"where {called_name(holds[0].call)} fails ({_format_exits(function, failures)})"
@@ -331,19 +343,21 @@ def fix_unowned_session(locks: ModuleLocks, session: Resource, failures: Sequenc
         is_inside = unlock.function.outermost is function
         name = "the function that it returns," if is_inside else unlock.function.name
         places.append(f"in {name} after {called_name(unlock.call)} ({where}), even if that fails")
-    return Fix(f"Close it {', and '.join(places)}. {warning}")
+    advice = f"Close {'the session' if closes_on_errors else 'it'} {', and '.join(places)}."
+    return Fix(advice if closes_on_errors else f"{advice} {warning}")
 
 
 def find_unlock(locks: ModuleLocks, package: Package, function: Function) -> OpeningCall | None:
     """Return the call that releases the lock that a helper hands out, if there is only one."""
     helper = locks.helpers.get(function)
-    method = helper.releases[0].method if helper else ""
-    releasers = [other for other in package.find_functions(method) if not other.file.is_test]
+    if helper is None:
+        return None
+    way = helper.releases[0]
+    named = package.find_functions(way.method or way.handle.path)
     calls = [
-        OpeningCall(call, owner)
-        for releaser in (releasers if method else [function])
-        for call in releaser.calls
-        if (owner := releaser.file.enclosing_function(call)) and owner is not function
+        OpeningCall(call, releaser)
+        for releaser in named or helper.returned_literals
+        for call in (() if releaser.file.is_test else releaser.calls)
         if Ending.UNLOCKS in find_call_ending(package, call, releaser)
     ]
     return calls[0] if len(calls) == 1 else None

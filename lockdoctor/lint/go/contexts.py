@@ -2,10 +2,204 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Iterator
+from typing import NamedTuple
+
 from tree_sitter import Node
 
-from lockdoctor.lint.go.scopes import Function, find_defining_call
-from lockdoctor.lint.go.syntax import get_field, list_children, node_text
+from lockdoctor.lint.go.control_flow import reachable_steps
+from lockdoctor.lint.go.module import Module
+from lockdoctor.lint.go.packages import RELEASE_METHODS
+from lockdoctor.lint.go.releases import Ending, find_call_ending
+from lockdoctor.lint.go.scopes import (
+    Function,
+    find_assigned_value,
+    find_declaration,
+    find_defining_call,
+)
+from lockdoctor.lint.go.states import is_within
+from lockdoctor.lint.go.syntax import (
+    called_name,
+    get_field,
+    list_arguments,
+    list_children,
+    node_text,
+)
+from lockdoctor.lint.go.uses import split_access_path
+
+DEADLINE_CONSTRUCTORS = frozenset({"context.WithTimeout", "context.WithDeadline"})
+REQUEST_CONTEXT = re.compile(r"\w+(\.Request)?\.Context\(\)")
+
+_DETACHING_CALL = re.compile(r"(?i)without|detach|background|uncancel|no_?cancel|todo")
+_CONTEXT_NAME = re.compile(r"(?i)ctx|context")
+_MAX_CALLS = 3
+"""How many levels of callers or callees a context is followed through."""
+
+
+class Origin(NamedTuple):
+    """One step in the making of a context: a call, or the parameter that it started as."""
+
+    function: Function
+    node: Node
+
+    @property
+    def has_deadline(self) -> bool:
+        """Whether this step gives the context a deadline."""
+        return node_text(get_field(self.node, "function")) in DEADLINE_CONSTRUCTORS
+
+    @property
+    def is_request(self) -> bool:
+        """Whether this is the context of an HTTP or gRPC request, which its client can cancel."""
+        kinds = list(self.function.outermost.parameters.values())
+        if self.node.type == "call_expression":
+            text = node_text(self.node)
+            is_http = any("http.Request" in kind for kind in kinds) or ".Request." in text
+            return is_http and REQUEST_CONTEXT.fullmatch(text) is not None
+        is_rpc = len(kinds) > 1 and re.fullmatch(r"\*(?!http\.)[\w.]+Request", kinds[1]) is not None
+        return is_rpc and bool(self.function.receiver_type) and self.function.name[:1].isupper()
+
+    @property
+    def parameter(self) -> int | None:
+        """The position of the parameter, if this is one."""
+        names, name = self.function.parameter_names, node_text(self.node)
+        return names.index(name) if name in names else None
+
+
+def trace_context(module: Module, value: Node | None, function: Function) -> Iterator[Origin]:
+    """Yield what a context is derived from, back to a parameter or to where it is detached."""
+    file = function.file
+    while value is not None:
+        function = file.enclosing_function(value) or function
+        if value.type == "call_expression":
+            callees = module.find_callees(value, function)
+            if _DETACHING_CALL.search(called_name(value)) or any(
+                _DETACHING_CALL.search(called_name(call))
+                for callee in callees
+                for call in callee.calls
+            ):
+                return
+            yield Origin(function, value)
+            parents = (
+                node for node in list_arguments(value) if _CONTEXT_NAME.search(node_text(node))
+            )
+            is_standard = node_text(value).startswith("context.")
+            value = next(iter(list_arguments(value)) if is_standard else parents, None)
+            continue
+        declared = find_declaration(value, file) if value.type == "identifier" else None
+        if declared is None:
+            return
+        value = _find_last_value(declared, value, function)
+        owner = file.enclosing_function(declared)
+        if value is None and owner is not None and node_text(declared) in owner.parameter_names:
+            call = owner.node.parent
+            if call is None or get_field(call, "function") != owner.node:
+                yield Origin(owner, declared)
+                return
+            value = _argument(call, owner.parameter_names.index(node_text(declared)))
+
+
+def _find_last_value(declared: Node, use: Node, function: Function) -> Node | None:
+    """Return the last value assigned to a variable before a use of it, in source order."""
+    file = function.file
+    for name in reversed(
+        [*file.find_references(node_text(use), declared.start_byte, use.start_byte)]
+    ):
+        value = find_assigned_value(name, any_value=True)
+        if (
+            value is not None
+            and not is_within(use, value)
+            and find_declaration(name, file) == declared
+        ):
+            return value
+    return None
+
+
+def _argument(call: Node, position: int) -> Node | None:
+    return next(iter(list_arguments(call)[position:]), None)
+
+
+def find_callers_limit(module: Module, origin: Origin, depth: int = 0) -> Origin | None:
+    """Return the deadline or request that ends a context parameter in some caller, if any."""
+    position = origin.parameter
+    if position is None or depth >= _MAX_CALLS:
+        return None
+    for caller, call in module.find_callers(origin.function):
+        for step in (
+            () if caller.file.is_test else trace_context(module, _argument(call, position), caller)
+        ):
+            if step.has_deadline or step.is_request:
+                return step
+            if (limit := find_callers_limit(module, step, depth + 1)) is not None:
+                return limit
+    return None
+
+
+def unlocks_with(module: Module, function: Function, position: int, depth: int = 0) -> bool:
+    """Return whether a function's context parameter reaches etcd's Unlock or Resign undetached."""
+    package = module.package_of(function.file)
+    for call in function.calls if depth < _MAX_CALLS else ():
+        if Ending.UNLOCKS not in find_call_ending(package, call, function):
+            continue
+        for index, argument in enumerate(list_arguments(call)):
+            origins = trace_context(module, argument, function)
+            if any(step.function is function and step.parameter == position for step in origins):
+                callees = module.find_callees(call, function)
+                if (not callees and called_name(call) in RELEASE_METHODS) or any(
+                    unlocks_with(module, callee, index, depth + 1) for callee in callees
+                ):
+                    return True
+    return False
+
+
+def find_client_context(module: Module, client: Node | None, function: Function) -> Node | None:
+    """Return the context that a function creates an etcd client with, maybe through a helper."""
+    path = split_access_path(client)
+    call = find_defining_call(function, path[0]) if path else None
+    return None if call is None else _find_context_option(module, call, function, 0)
+
+
+def _find_context_option(module: Module, call: Node, function: Function, depth: int) -> Node | None:
+    """Return the argument of a call that ends up as the `Context` of a `clientv3.Config`."""
+    file, scope = function.file, function.node
+    if file.etcd_function_name(call) == "New":
+        keys = file.find_nodes(rb"\b(Context):", scope.start_byte, call.end_byte)
+        elements = (key.parent.parent for key in keys if key.parent is not None)
+        return next(
+            (node for found in elements for node in list_children(get_field(found, "value"))), None
+        )
+    takes_context = any(_CONTEXT_NAME.search(node_text(node)) for node in list_arguments(call))
+    if (
+        depth >= _MAX_CALLS
+        or not takes_context
+        or not re.search(r"(?i)client|etcd|conn|dial", called_name(call))
+    ):
+        return None
+    for callee in module.find_callees(call, function):
+        for inner in callee.calls:
+            context = _find_context_option(module, inner, callee, depth + 1)
+            for step in trace_context(module, context, callee):
+                if step.function is callee and step.parameter is not None:
+                    return _argument(call, step.parameter)
+    return None
+
+
+def find_done_wait(context: str, call: Node, function: Function) -> Node | None:
+    """Return a `<-context.Done()` that can run before the release call, or None."""
+    release = function.find_step(call)
+    if release is None:
+        return None
+    is_deferred = release.node is not None and release.node.type == "defer_statement"
+    for step in function.steps.values():
+        if step.node is None or f"<-{context}.Done()" not in node_text(step.node):
+            continue
+        if step.node.type == "defer_statement" or "func(" in node_text(step.node):
+            continue
+        # A deferred release is registered before the wait, but runs after it.
+        first, last = (release, step) if is_deferred else (step, release)
+        if last in reachable_steps(first):
+            return step.node
+    return None
 
 
 def find_context_canceled_on_return(function: Function, context: str) -> Node | None:

@@ -13,7 +13,7 @@ from lockdoctor.lint.go.call_sites import OpeningCall, find_session_context
 from lockdoctor.lint.go.control_flow import ExitKind
 from lockdoctor.lint.go.dataflow import strongest_effect
 from lockdoctor.lint.go.packages import Acquisition, Package
-from lockdoctor.lint.go.releases import Ending, find_ending, is_acquire_name
+from lockdoctor.lint.go.releases import RELEASE_NAME, Ending, find_ending, is_acquire_name
 from lockdoctor.lint.go.resources import Resource, find_release_handles, trace_paths
 from lockdoctor.lint.go.scopes import Function, find_defining_call
 from lockdoctor.lint.go.states import Fate, PathEnd
@@ -43,15 +43,38 @@ class Helper:
     releases: tuple[Release, ...]
     """The ways to release the lock, the intended one first. Roots are as the helper names them."""
 
+    @property
+    def returned_literals(self) -> tuple[Function, ...]:
+        """The function literals in the helper that release the lock."""
+        file, package = self.function.file, self.hold.package
+        inner = dict.fromkeys(filter(None, map(file.enclosing_function, self.function.calls)))
+        return tuple(
+            literal
+            for literal in inner
+            if literal is not self.function and find_ending(package, literal)
+        )
+
     @cached_property
     def closes_session(self) -> bool:
         """Whether the intended release can close the lock's session too."""
         package, method = self.hold.package, self.releases[0].method
         inner = self.hold.helpers
-        releasers = package.find_functions(method) if method else [self.function]
+        releasers = package.find_functions(method) if method else self.returned_literals
+        if self.releases[0].handle.kind == "session":
+            return True
+        if not method and not releasers:  # a method value, or a function of the package
+            releasers = [
+                found for name in self._release_names() for found in package.find_functions(name)
+            ]
         return any(helper.closes_session for helper in inner) or any(
             Ending.CLOSES_SESSION in find_ending(package, releaser) for releaser in releasers
         )
+
+    def _release_names(self) -> list[str]:
+        words = re.findall(
+            r"\w+", f"{self.releases[0].handle.path} {node_text(self.function.node)}"
+        )
+        return [word for word in words if RELEASE_NAME.search(word) or word == "Close"]
 
 
 @dataclass(eq=False)

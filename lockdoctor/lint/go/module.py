@@ -163,6 +163,15 @@ class Module:
                 ):
                     yield caller, call
 
+    def is_mentioned(self, text: str, outside: Package) -> bool:
+        """Return whether the source of any other package contains a text."""
+        raw = text.encode()
+        return any(
+            raw in file.source
+            for file, home in self._package_by_file.items()
+            if home is not outside
+        )
+
     def _find_files_calling(self, name: str) -> list[GoFile]:
         if name not in self._files_by_call:
             text = f"{name}(".encode()

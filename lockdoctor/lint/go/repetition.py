@@ -1,0 +1,50 @@
+"""Tells code that runs again and again from code that runs once, such as a registration."""
+
+from __future__ import annotations
+
+import re
+
+from tree_sitter import Node
+
+from lockdoctor.lint.go.call_sites import OpeningCall
+from lockdoctor.lint.go.edits import find_loop
+from lockdoctor.lint.go.module import Module
+from lockdoctor.lint.go.releases import is_acquire_name
+from lockdoctor.lint.go.scopes import Function
+from lockdoctor.lint.go.syntax import called_name, node_text
+
+_ENDLESS_LOOP = re.compile(r"for \{|for [^{]*range (\w+\.C|time\.Tick\(.*\)) \{")
+_WAIT_FOR_EVENT = re.compile(r"<-(?![\w.]+\.C\b|time\.|[\w.]+\.Done\(\))")
+_MAX_CALLS = 3
+
+
+def is_endless(loop: Node | None) -> bool:
+    """Return whether a loop has no end of its own: `for {}`, or one over a ticker."""
+    return _ENDLESS_LOOP.match(node_text(loop)) is not None
+
+
+def is_repeated(module: Module, opening: OpeningCall) -> bool:
+    """Return whether the function around a call is one that a process calls many times."""
+    function = opening.function
+    deletes_its_key = any(
+        called_name(call) == "Delete" and call.start_byte > opening.call.start_byte
+        for call in function.calls
+        if function.file.enclosing_function(call) is function
+    )
+    is_lock = is_acquire_name(function.name) and "campaign" not in function.name.lower()
+    return deletes_its_key or is_lock or _is_called_repeatedly(module, function.outermost, 0)
+
+
+def _is_called_repeatedly(module: Module, function: Function, depth: int) -> bool:
+    if function.serves_request:
+        return True
+    for caller, call in module.find_callers(function) if depth < _MAX_CALLS else ():
+        if caller.file.is_test:
+            continue
+        loop = find_loop(call, caller)
+        text = node_text(loop)
+        # A loop that waits for an event or ends on success retries: it registers once at a time.
+        is_retry = _WAIT_FOR_EVENT.search(text) or re.search(r"\b(break|return)\b", text)
+        if (is_endless(loop) and not is_retry) or _is_called_repeatedly(module, caller, depth + 1):
+            return True
+    return False
