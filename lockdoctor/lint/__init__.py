@@ -38,7 +38,7 @@ def map_sessions(path: Path) -> SessionMap:
         ConfigError: The path cannot be read, or tree-sitter is not installed.
     """
     with _require_extra():
-        from lockdoctor.lint.engine import map_source_sessions  # noqa: PLC0415  # an extra
+        from lockdoctor.lint.source_map import map_source_sessions  # noqa: PLC0415  # an extra
     return map_source_sessions(read_sources([path]))
 
 
