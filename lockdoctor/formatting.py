@@ -33,6 +33,9 @@ Characters that Unicode classifies as letters or symbols, but that render as bla
 Source: Unicode's Default_Ignorable_Code_Point property, plus the blank Braille pattern.
 """
 
+WHOLE_MINUTES_FROM_S = 600
+"""From this length on, the seconds of a hold time are noise."""
+
 MINUTES_FROM_S = 120.0
 """Durations shorter than this are shown in seconds (90s, not 1m30s), as TTLs usually are."""
 
@@ -126,6 +129,11 @@ def at_least(seconds: float) -> str:
 def lower_bound(seconds: float) -> str:
     """Format a lower bound, rounded down and marked with a plus sign: 41s+, 6m25s+."""
     return f"{at_least(math.floor(seconds) if seconds >= 1 else seconds)}+"
+
+
+def format_hold_time(held_s: float) -> str:
+    """Format a hold time as a lower bound, such as "41s+", in whole minutes if it is long."""
+    return lower_bound(held_s // 60 * 60 if held_s >= WHOLE_MINUTES_FROM_S else held_s)
 
 
 def at_most(seconds: float) -> str:

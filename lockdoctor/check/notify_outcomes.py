@@ -23,9 +23,8 @@ from lockdoctor.check.notify_findings import (
     threshold_subject,
 )
 from lockdoctor.check.notify_state import Event, Outcome, incident_of, subject_of
-from lockdoctor.check.summary import format_hold_time
 from lockdoctor.evidence.queue import Ending
-from lockdoctor.formatting import count, safe
+from lockdoctor.formatting import count, format_hold_time, safe
 from lockdoctor.locks.alarms import KNOWN_ALARMS
 from lockdoctor.locks.durations import HOUR_S, format_duration
 from lockdoctor.locks.locks import Hold

@@ -33,8 +33,8 @@ from lockdoctor.formatting import (
     brief_name,
     count,
     duration,
+    format_hold_time,
     lock_title,
-    lower_bound,
     safe,
     shorten_middle,
 )
@@ -52,8 +52,6 @@ MAX_WIDTH = 1000
 MAX_NAMES = 3
 """How many clusters or leaders one part of the status line names."""
 
-WHOLE_MINUTES_FROM_S = 600.0
-"""Longer holds are rounded down to minutes: checks run minutes apart, so seconds are noise."""
 
 _SUMMARIZED_BY_HOLD_TIME = frozenset(
     {VerdictKind.LEAKED_LOCK, VerdictKind.SUSPECTED_LEAK, VerdictKind.BLOCKED_QUEUE}
@@ -298,8 +296,3 @@ def _format_queue(lock: LockReport) -> str:
     waiters = len(lock.lock.waiters)
     text = count(waiters, "waiter") if waiters else "no waiters"
     return f"{text}; others gave up waiting" if lock.gave_up_count else text
-
-
-def format_hold_time(held_s: float) -> str:
-    """Format a hold time as a lower bound, such as "41s+", in whole minutes if it is long."""
-    return lower_bound(held_s // 60 * 60 if held_s >= WHOLE_MINUTES_FROM_S else held_s)
