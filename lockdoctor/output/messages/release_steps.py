@@ -1,12 +1,15 @@
-"""Build the one `revoke` command that releases a group of leaked locks, and no other lock."""
+"""Build the one `revoke` command that releases a group of locks, and no other lock."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from itertools import chain, islice
 from typing import NamedTuple
 
 from lockdoctor.analysis.findings import Finding, LockReport
 from lockdoctor.analysis.report import Report
+from lockdoctor.analysis.shared_sessions import find_sharing
+from lockdoctor.locks.locks import CONTENDED_KINDS
 from lockdoctor.model.hold_lengths import family_pattern
 from lockdoctor.output.messages.findings import underlying_leak
 from lockdoctor.output.messages.suggested_commands import (
@@ -33,27 +36,47 @@ def release_group(
     findings: Sequence[Finding], report: Report, *, is_one_session: bool
 ) -> GroupRelease | None:
     """Return the command for a group's locks, or for the worst of them if they are too many."""
-    releases: list[Release] = []
-    for verdict, lock in map(underlying_leak, findings):
-        release = prepare_release(lock, report.user_flags, verdict) if lock else None
-        if release is not None:
-            releases.append(release)
-    max_named = DEFAULT_MAX_TARGETS if is_one_session else MAX_NAMED
-    prefix = find_family_prefix(findings, report) if releases[MAX_NAMED - 1 :] else None
-    if prefix is None or len(releases) < len(findings):
-        # A flag applies to every lock that the command names, so only equal limits go together.
-        releases = [other for other in releases if other.limits == releases[0].limits][:max_named]
-        prefix = None
-    if not releases:
+    leaks = [(lock, verdict) for verdict, lock in map(underlying_leak, findings) if lock]
+    # Lazily, because a family can have thousands of locks.
+    releases = (prepare_release(lock, report.user_flags, verdict) for lock, verdict in leaks)
+    prefix = find_family_prefix(findings, report) if len(leaks) >= MAX_NAMED else None
+    if prefix is None:
+        max_named = DEFAULT_MAX_TARGETS if is_one_session else MAX_NAMED
+        return _release_by_name(releases, report, max_named)
+    first = next(releases)
+    if first is None:
         return None
-    keeps_session = any(release.keeps_session for release in releases)
-    command = release_command(releases, report.user_flags) if prefix is None else None
-    if prefix is not None:
-        flags = {"--how": "release" if keeps_session else None}
-        command = revoke_command(
-            report.user_flags, (), flags, prefixes=[prefix], count=len(releases)
-        )
-    return GroupRelease(command, len(releases), keeps_session) if command else None
+    keeps_session = first.keeps_session or any(find_sharing(lock) for lock, _ in leaks)
+    flags = {"--how": "release" if keeps_session else None}
+    command = revoke_command(report.user_flags, (), flags, prefixes=[prefix], count=len(leaks))
+    return GroupRelease(command, len(leaks), keeps_session)
+
+
+def release_stopped_session(lock: LockReport, report: Report) -> GroupRelease | None:
+    """Return the command for a lock that is not kept alive, and for its session's other locks."""
+    trace = lock.holder_trace
+    others = (
+        other
+        for other in (report.recognized_groups if trace and trace.attached_keys[1:] else ())
+        if other.is_not_kept_alive and other.lock.kind in CONTENDED_KINDS
+        if other.holder_trace == trace and other.lock.id != lock.lock.id
+    )
+    releases = (prepare_release(held, report.user_flags) for held in chain([lock], others))
+    return _release_by_name(releases, report, DEFAULT_MAX_TARGETS)
+
+
+def _release_by_name(
+    releases: Iterator[Release | None], report: Report, max_named: int
+) -> GroupRelease | None:
+    """Name the first lock, and further ones that have its limits, since a flag applies to all."""
+    first = next(releases, None)
+    if first is None:
+        return None
+    alike = (other for other in releases if other and other.limits == first.limits)
+    named = [first, *islice(alike, max_named - 1)]
+    command = release_command(named, report.user_flags)
+    keeps_session = any(release.keeps_session for release in named)
+    return GroupRelease(command, len(named), keeps_session) if command else None
 
 
 def find_family_prefix(findings: Sequence[Finding], report: Report) -> bytes | None:

@@ -41,7 +41,11 @@ from lockdoctor.output.messages.findings import (
 )
 from lockdoctor.output.messages.holder import holder_lines, is_holder_known, name_lease_holder
 from lockdoctor.output.messages.keyless_leases import are_keyless_leases_growing
-from lockdoctor.output.messages.release_steps import find_family_prefix, release_group
+from lockdoctor.output.messages.release_steps import (
+    find_family_prefix,
+    release_group,
+    release_stopped_session,
+)
 from lockdoctor.output.messages.remedies import remedy_text
 from lockdoctor.output.messages.suggested_commands import Flags
 
@@ -52,7 +56,7 @@ MAX_STEPS = 3
 
 DEFAULT_WINDOW_S = 60
 
-INSPECT, NOT_A_LEAK, FREE_NOW = "Inspect it", "Not a leak", "Free it now"
+INSPECT, NOT_A_LEAK = "Inspect it", "Not a leak"
 
 _TLS_FLAG = re.compile(r"--(cacert|cert|insecure-)")
 
@@ -263,10 +267,14 @@ def _free_now(finding: Finding, report: Report) -> Step | None:
     trace = lock.holder_trace if lock and lock.lock.kind in CONTENDED_KINDS else None
     if lock is None or trace is None or not (trace.has_client_exited or trace.renewals):
         return None
-    release = commands.prepare_release(lock, report.user_flags)
-    command = commands.release_command([release], report.user_flags) if release else None
+    release = release_stopped_session(lock, report)
+    if release is None:
+        return None
     note = "" if trace.has_client_exited else "only if its holder has stopped"
-    return Step(FREE_NOW, command, note, is_revoke=True) if command else None
+    label = (
+        "Free it now" if release.lock_count == 1 else f"Free its {release.lock_count:,} locks now"
+    )
+    return Step(label, release.command, note, is_revoke=True)
 
 
 def stopped_holder_steps(report: Report) -> list[Step]:

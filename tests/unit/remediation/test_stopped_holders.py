@@ -84,3 +84,14 @@ def test_keepalive_during_the_question_stops_the_write(incident, monkeypatch, re
 
     assert (holder in incident.cluster.lease_ids) is resumes
     assert incident.status == int(resumes)
+
+
+def test_step_frees_every_lock_of_the_stopped_session_and_no_other(incident):
+    holder = stop_holder(incident)
+    incident.lock("/shop/price", holder)
+    incident.lock("/shop/other")
+
+    (step,) = revoke_steps(incident.run("scan /shop/"))
+
+    assert step == f"{REVOKE} /shop/price --how release"
+    assert "Refused" not in incident.run(f"{step} --dry-run")
