@@ -43,6 +43,9 @@ MIN_STILL_ALIVE = 0.9
 MAX_FOLDED_SAMPLES, MAX_STORED_SAMPLES = 4, 120
 """The history keeps a series up to the first length anyway. Longer ones are cut to the second."""
 
+RESTORED_TERM = 2
+"""The raft term of a cluster after its first election, which a restored one starts over with."""
+
 SAME_SAMPLE_S = 1e-3
 """Two stored copies of a sample differ by less than this, from rounding."""
 
@@ -57,6 +60,20 @@ def adds_options(
     """
     tried = (run.facts.options for run in recent if run.prefixes == prefixes)
     return bool(recent and options.difference(*tried))
+
+
+def find_log_continuous_since(raft_index: int | None, recent: Sequence[RecentRun]) -> float | None:
+    """
+    Return since when the raft log is known to have only grown; infinity if no run shows that.
+
+    None means that it is shorter than it was. A snapshot restore can keep the cluster ID, the
+    revision and the raft term, and it resets every TTL as a keepalive does. Only the log starts
+    over. A member that lags far behind looks the same, which just costs new samples.
+    """
+    known = [(run.started_at, index) for run in recent if (index := run.facts.raft_index)]
+    if raft_index is None or not known:
+        return math.inf
+    return None if raft_index < max(index for _, index in known) else min(known)[0]
 
 
 def restore_samples(
@@ -76,14 +93,21 @@ def restore_samples(
     return samples
 
 
-def find_follow_up(data: ScanData) -> FollowUp:
-    """Return what a run need not wait for, given its first sample of each lease."""
+def find_follow_up(data: ScanData, continuous_since: float) -> FollowUp:
+    """
+    Return what a run need not wait for, given its first sample of each lease.
+
+    Args:
+        continuous_since: Since when the cluster is known not to have been restored.
+    """
     recent = [run for run in data.prior_runs.recent if run.ended_at <= data.started_at]
     facts = {seen.hold: seen for run in reversed(recent) for seen in run.facts.holds}
     exited = frozenset(filter(data.has_client_exited, data.exited_at))
     holds, leases = {}, set(exited)
     for lock in (lock for _, locks in data.locks.values() for lock in locks):
-        if lock.holder and (lock.holder.lease_id in exited or _is_hold_proven(lock, data)):
+        if lock.holder and (
+            lock.holder.lease_id in exited or _is_hold_proven(lock, data, continuous_since)
+        ):
             hold = lock.holder.hold
             holds[hold] = facts.get(hold) or HoldFacts(hold=hold, gave_up=0)
             # Behind a holder that has exited, no waiter's keepalive changes the verdict.
@@ -136,7 +160,7 @@ def _may_pass_idle_limit(
     return any(context.keyless_s + window_s >= limit_s for context in alive)
 
 
-def _is_hold_proven(lock: Lock, data: ScanData) -> bool:
+def _is_hold_proven(lock: Lock, data: ScanData, continuous_since: float) -> bool:
     """Return whether a recent run saw this hold kept alive, and it has enough keepalives by now."""
     lease_id = lock.keys[0].lease_id
     held_since = data.prior_runs.held_since(lock.holder, math.inf)
@@ -144,7 +168,11 @@ def _is_hold_proven(lock: Lock, data: ScanData) -> bool:
         return False
     needed = count_needed_renewals(lock, data.policy.thresholds_for(lock.name))
     earlier = _trace_before_run(lease_id, data)
-    if not earlier.renewals_since(max(held_since, data.started_at - REUSED_FOR_S)):
+    since = max(held_since, data.started_at - REUSED_FOR_S)
+    if data.cluster.raft_term <= RESTORED_TERM:
+        # That the lease has outlived an old proof may be the work of a restore.
+        since = max(since, min(continuous_since, data.started_at - (earlier.granted_ttl_s or 0)))
+    if not earlier.renewals_since(since):
         return False
     # The new sample may prove another keepalive. The scan confirms its raft term afterward.
     samples = (*earlier.samples, *data.get_own_samples(lease_id))

@@ -45,6 +45,8 @@ class RunFacts(Struct, frozen=True, kw_only=True):
 
     options: frozenset[str] = frozenset()
     """For `scan`, a digest of each limit and process source on its command line."""
+    raft_index: int | None = None
+    """The length of the raft log when the run began; None if its user could not read that."""
     holds: tuple[HoldFacts, ...] = ()
     sessions: SessionFacts | None = None
     """None if the run did not list the leases."""

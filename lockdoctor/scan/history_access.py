@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from datetime import datetime, timezone
 
@@ -10,7 +11,12 @@ from msgspec.structs import replace
 
 from lockdoctor.analysis.accepted_findings import apply_acceptances
 from lockdoctor.analysis.carry_over import advance_prior_runs, backdate_holds, merge_prior_runs
-from lockdoctor.analysis.follow_up import adds_options, collect_run_facts, restore_samples
+from lockdoctor.analysis.follow_up import (
+    adds_options,
+    collect_run_facts,
+    find_log_continuous_since,
+    restore_samples,
+)
 from lockdoctor.analysis.history_record import build_run_record, list_reported_holds
 from lockdoctor.analysis.notes import HistoryNotPruned, HistoryReplaced
 from lockdoctor.analysis.recurring import add_ended_holds
@@ -53,6 +59,9 @@ class RunHistory:
         self.expiries_before: str | None = None
         self.expiries_after: str | None = None
         """The states of the leader's count of expired leases around the read of the keys."""
+        self.continuous_since = math.inf
+        """Since when the raft log shows that the cluster was not restored."""
+        self._raft_index: int | None = None
         self._history = history
         self._request = request
         self._carried_holds: Mapping[Hold, PriorHold] = {}
@@ -111,6 +120,11 @@ class RunHistory:
             self._note_failure(Part.HISTORY, error)
             return {}
         self.prior_runs = merge_prior_runs(replace(stored, samples={}), carried_over)
+        self._raft_index = status.raft_index
+        continuous_since = find_log_continuous_since(status.raft_index, stored.recent)
+        if continuous_since is None:  # beside older samples, the reset TTLs would prove keepalives
+            return {}
+        self.continuous_since = continuous_since
         if self.is_follow_up:
             return restore_samples(stored.samples, stored.recent)
         return stored.samples
@@ -201,7 +215,8 @@ class RunHistory:
             expiries_after=self.expiries_after,
         )
         if not (request.is_snapshot or request.policy.is_alerting):
-            record = replace(record, facts=collect_run_facts(data, report, request.options))
+            facts = collect_run_facts(data, report, request.options)
+            record = replace(record, facts=replace(facts, raft_index=self._raft_index))
         # The time of an exit is stored, because only a keepalive after it shows a new owner.
         exited = {
             lease_id: holder

@@ -89,18 +89,22 @@ def recall_lease_holder(report: Report, lease_id: LeaseId) -> str | None:
 
 def _remembered_lines(report: Report) -> list[HolderLine]:
     """Return a line for each holder that only an earlier search found, up to MAX_LISTED."""
-    if not report.seen_holders:
-        return []
+    if not (report.seen_holders or any(map(_has_exited, report.lock_groups))):
+        return []  # spares expanding the equivalent locks
     of_interest = {lock.id for lock in locks_of_interest(report)}
     lines: list[HolderLine] = []
     for lock in report.recognized_locks:
         key = None if lock.is_released else lock.lock.holder
-        seen = report.seen_holders.get(key.lease_id) if key else None
-        if not (key and seen and seen.hold == key.hold) or name_lease_holder(report, key.lease_id):
+        if key is None or not (key.lease_id in report.seen_holders or _has_exited(lock)):
             continue
+        seen = report.seen_holders.get(key.lease_id)
         title = "" if report.lock_count == 1 else lock_title(lock.lock, BRIEF_WIDTH)
-        if seen.exited_at is not None:
-            text = f"{safe(seen.process)} has exited. {_describe_expiry(lock, report, title)}"
+        if name_lease_holder(report, key.lease_id):
+            continue
+        if _has_exited(lock):
+            # Only holders are stored with a name, and this one may have been a waiter then.
+            process = safe(seen.process) if seen else "its process"
+            text = f"{process} has exited. {_describe_expiry(lock, report, title)}"
         elif lock.lock.id in of_interest:
             text = f"{recall_lease_holder(report, key.lease_id)}{title and f' holding {title}'}."
             if report.local_processes is not None or report.processes:
@@ -111,6 +115,10 @@ def _remembered_lines(report: Report) -> list[HolderLine]:
         if len(lines) == MAX_LISTED:
             break
     return lines
+
+
+def _has_exited(lock: LockReport) -> bool:
+    return lock.holder_trace is not None and lock.holder_trace.has_client_exited
 
 
 def _describe_expiry(lock: LockReport, report: Report, title: str) -> str:

@@ -202,10 +202,10 @@ def is_dead_when_etcd_is_restored(incident):
     flags = [f"--data-dir={data}", f"--name={etcd.name}", "--skip-hash-check"]
     flags += [f"--initial-cluster={etcd.name}={etcd.peer_url}"]
     flags += [f"--initial-advertise-peer-urls={etcd.peer_url}"]
-    subprocess.run(
-        [tool, "snapshot", "restore", snapshot, *flags], check=True, capture_output=True
-    )
+    subprocess.run([tool, "snapshot", "restore", snapshot, *flags], check=True, capture_output=True)
     etcd.start()
+    # For its first second, a reset TTL is above the granted one, which gives the reset away.
+    eventually(lambda: incident.read_truth()[1] < 58, within_s=30)
 
     assert not re.search("suspect|leaked|Based on", incident.run("list", NAME, "--max-hold=2s"))
 

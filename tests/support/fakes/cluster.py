@@ -187,6 +187,7 @@ class FakeCluster:
         self._compacted = 0
         self._expired = 0
         self._term = 2
+        self._log_began_at = 0
         self._term_before = 2
         self._term_shown_at = -math.inf
         self._leader_id = 1
@@ -210,6 +211,7 @@ class FakeCluster:
             revision=self._revision,
             version="" if self.status_denied else "3.5.1",
             alarms=self.alarms,
+            raft_index=None if self.status_denied else self._revision - self._log_began_at + 4,
         )
 
     async def keys(self, prefix: bytes, may_matter: MayMatter | None = None) -> KeySnapshot:
@@ -440,6 +442,14 @@ class FakeCluster:
         """Compact the history up to the current revision."""
         self._settle()
         self._compacted = self._revision
+
+    def restore(self) -> None:
+        """Restore a snapshot of this moment, which resets every TTL and starts the log over."""
+        self._settle()
+        self._log_began_at = self._revision
+        for lease_id, lease in self._leases.items():
+            lease.deadline = self._moment + lease.granted_ttl_s
+            self._plan_expiry(lease_id)
 
     def change_leader(self, *, term_lag_s: float = 0.0) -> None:
         """

@@ -108,6 +108,17 @@ def test_exit_is_found_hours_after_the_holder_was(tmp_path, history_place):
     )
 
 
+def test_waiter_of_the_same_process_has_exited_too_when_it_gets_the_lock(incident):
+    incident.lock()
+    incident.run(LOCAL, sources=[Search()])
+    incident.kill_here()
+    incident.cluster.revoke(incident.lease_id)
+    report = incident.run(SHOW)
+
+    assert [line.partition(".")[0] for line in holders(report)] == ["its process has exited"]
+    assert report.watched_s < AT_ONCE_S
+
+
 def test_holder_that_cannot_be_checked_was_only_last_seen(incident):
     incident.kill()
     report = incident.run(SHOW, sources=[Search(finds=lambda: False)])

@@ -126,6 +126,10 @@ CHANGES = {
     "the same session locked again": (reacquire, 3.0),
     "the process was killed": (Incident.kill, 25.0),
     "a new etcd leader reset the TTL": (lambda it: (it.kill(), it.cluster.change_leader()), 8.0),
+    "a restore reset the TTL": (
+        lambda it: (it.kill(), it.clock.advance(30.0), it.cluster.restore()),
+        8.0,
+    ),
     "another cluster": (lambda it: setattr(it.cluster, "cluster_id", 7), 3.0),
     "over ten minutes passed": (lambda _: None, REUSED_FOR_S + 1),
 }
@@ -151,11 +155,26 @@ def test_scan_too_short_for_two_keepalives_is_not_reused(incident):
 
 
 def test_keepalives_that_checks_proved_are_reused(incident):
+    incident.cluster.change_leader()  # in its first raft term, a cluster may have been restored
     for _ in range(4):
         incident.run(CHECK, 60.0)
     report = incident.run(SHOW, 30.0)
 
     assert (status(report), report.watched_s < AT_ONCE_S) == ("suspect", True)
+
+
+@pytest.mark.parametrize(
+    ("after_s", "new_terms", "is_reused"), [(30.0, 0, True), (90.0, 0, False), (90.0, 1, True)]
+)
+def test_proof_older_than_the_ttl_is_not_reused_if_a_restore_cannot_be_ruled_out(
+    incident, after_s, new_terms, is_reused
+):
+    incident.cluster.status_denied = True  # hides the raft log's length
+    for _ in range(new_terms):
+        incident.cluster.change_leader()
+    incident.run(SCAN)
+
+    assert (incident.run(SHOW, after_s).reused is not None) is is_reused
 
 
 def test_new_lock_is_sampled_beside_a_proven_one(incident):
