@@ -208,7 +208,7 @@ def find_problems(soak: Soak, learn_h: int, quiet_h: int) -> Iterator[str]:
     for role, name in LEAKS:
         soak.say(f"{role} of {name}")
         during, after = soak.leak(role, name)
-        news = [mail for mail in during if not mail.splitlines()[0].endswith("(escalated)")]
+        news = [mail for mail in during if "(escalated" not in mail.splitlines()[0]]
         if len(news) != 1 or not any(name in mail for mail in during):
             yield f"{name}: {len(news)} mails while it leaked, apart from escalations"
         if len(after) != 1 or not after[0].startswith("RESOLVED"):
