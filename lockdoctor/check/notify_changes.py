@@ -85,13 +85,22 @@ def track_findings(record: AlertRecord, seen: Observation) -> tuple[AlertRecord,
             outcome = Outcome(event=Event.ENDED) if is_over else None
         else:
             outcome = finder.find_outcome(tracked, missing_s) if finder else None
-        # A lost lock stops being reported after an hour, which does not mean that it was fixed.
-        if outcome and tracked.subject == subject_of(VerdictKind.LOST_LOCK, tracked.lock_name):
+        if finder and _is_dropped(tracked, outcome, finder):
             continue
         findings.append(tracked)
         if outcome:
             changes.append(_build_end(tracked, outcome))
     return replace(record, findings=tuple(findings)), changes
+
+
+def _is_dropped(tracked: TrackedFinding, outcome: Outcome | None, finder: OutcomeFinder) -> bool:
+    """Return whether a missing finding leaves the record without a word."""
+    # A lost lock stops being reported after an hour, which does not mean that it was fixed.
+    if tracked.subject == subject_of(VerdictKind.LOST_LOCK, tracked.lock_name):
+        return outcome is not None
+    # In 0.5.0, the jobs of one cluster and destination share a record. This entry is another's.
+    is_adopted = tracked.cluster_id is None and tracked.subject != FAILURE_SUBJECT
+    return is_adopted and finder.is_complete and not finder.covers(tracked)
 
 
 def _track(

@@ -75,7 +75,7 @@ class OutcomeFinder:
             return None
         is_overdue = missing_s >= MAX_MISSING_S
         # Not at once: in a shared history, a host with another config file may still check it.
-        if not self._covers(tracked):
+        if not self.covers(tracked):
             return _not_reported("is not checked anymore") if is_overdue else None
         if tracked.hold and tracked.hold not in self._holds:
             return self.describe_end(tracked.lock_name or b"", tracked.hold, tracked.held_s)
@@ -86,7 +86,7 @@ class OutcomeFinder:
         lock = self._locks.get(tracked.lock_name or b"")
         is_cleared = lock is not None and lock.verdict.kind is VerdictKind.HEALTHY
         return (
-            _not_reported("is still held, but is no finding") if is_cleared or is_overdue else None
+            _not_reported("is still held, but has no finding") if is_cleared or is_overdue else None
         )
 
     def list_settings(self, subject: str, lock_name: bytes | None) -> dict[str, str]:
@@ -135,7 +135,8 @@ class OutcomeFinder:
         is_held = any(key == name or key.startswith(queue_prefix) for key in following)
         return "A new holder has it now." if is_held else "The lock is free."
 
-    def _covers(self, tracked: TrackedFinding) -> bool:
+    def covers(self, tracked: TrackedFinding) -> bool:
+        """Return whether this check looked for a finding."""
         if tracked.lock_name is None:
             return tracked.subject in self._covered_subjects
         return any(is_under_prefix(tracked.lock_name, prefix) for prefix in self._report.prefixes)
@@ -190,7 +191,7 @@ class OutcomeFinder:
         for past in self._past_holds_by_name.get(name, ()):
             if past.ended_at - past.longest_s <= tracked.since_at <= past.ended_at:
                 return self.describe_end(name, past.hold, 0.0)
-        return _not_reported("is no finding")
+        return _not_reported("has no finding")
 
     @cached_property
     def _metrics(self) -> Mapping[str, str]:

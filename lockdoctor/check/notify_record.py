@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from msgspec import Struct
@@ -29,7 +29,7 @@ from lockdoctor.errors import HistoryError
 from lockdoctor.history.sqlite_store import SqliteHistory, open_history
 from lockdoctor.history_location import HistoryLocation
 from lockdoctor.locks.durations import HOUR_S, MINUTE_S
-from lockdoctor.model.notifications import AlertRecord, UpdateAlertRecord
+from lockdoctor.model.notifications import AlertRecord
 from lockdoctor.runtime.clock import SystemClock
 
 if TYPE_CHECKING:
@@ -40,6 +40,8 @@ MAX_CLAIM_S = HOUR_S
 
 MAX_OVERLAP_S = 2 * MINUTE_S
 """Within this time, a lower revision means a slower run. After it, a restore."""
+
+_EMPTY = AlertRecord()
 
 
 class RecordStore(contextlib.ExitStack):
@@ -78,36 +80,48 @@ class RecordStore(contextlib.ExitStack):
             if self._history and scope:
                 rows = self._history.load_old_notifications(scope)
                 return adopt_old_notifications(rows, at, repeat_s)
-        return AlertRecord()
+        return _EMPTY
 
-    def update(self, scope: str, update: UpdateAlertRecord) -> None:
+    def update(
+        self, scope: str, update: Callable[[AlertRecord], AlertRecord], initial: AlertRecord
+    ) -> None:
         """
         Replace a record with what `update` returns. It may be called twice.
+
+        Args:
+            initial: Stands in for a record that the history does not have.
 
         Raises:
             HistoryError: Neither the history nor the spare file can be written.
         """
         if self._history and self._error is None:
-            unsaved = None
-            with contextlib.suppress(HistoryError, OSError):
-                if self._spare_path and self._spare_path.exists():
-                    unsaved = self._open_spare().load_alert_record(scope)
+            unsaved = self._load_unsaved(scope)
             try:
-                self._history.update_alert_record(scope, lambda old: update(_merge(old, unsaved)))
+                self._history.update_alert_record(
+                    scope, lambda saved: update(_merge(saved or initial, unsaved))
+                )
             except HistoryError as error:
                 self._error = error
             else:
-                if unsaved and unsaved != AlertRecord():
-                    with contextlib.suppress(HistoryError):
-                        self._open_spare().update_alert_record(scope, lambda _: AlertRecord())
+                with contextlib.suppress(HistoryError):
+                    if unsaved != _EMPTY:
+                        self._open_spare().update_alert_record(scope, lambda _: _EMPTY)
                 return
         saved = None
         with contextlib.suppress(HistoryError):  # a locked history can still be read
             saved = self._history.load_alert_record(scope) if self._history else None
         try:
-            self._open_spare().update_alert_record(scope, lambda new: update(_merge(saved, new)))
+            self._open_spare().update_alert_record(
+                scope, lambda unsaved: update(_merge(saved or initial, unsaved or _EMPTY))
+            )
         except HistoryError as error:
             raise self._error or error from None
+
+    def _load_unsaved(self, scope: str) -> AlertRecord:
+        with contextlib.suppress(HistoryError, OSError):
+            if self._spare_path and self._spare_path.exists():
+                return self._open_spare().load_alert_record(scope) or _EMPTY
+        return _EMPTY
 
     def _open_spare(self) -> SqliteHistory | PostgresHistory:
         if self._spare_path is None:
@@ -116,14 +130,14 @@ class RecordStore(contextlib.ExitStack):
         return self._spare
 
 
-def _merge(saved: AlertRecord | None, unsaved: AlertRecord | None) -> AlertRecord | None:
+def _merge(saved: AlertRecord, unsaved: AlertRecord) -> AlertRecord:
     """
     Add the spare file's record to the history's.
 
     Neither has an entry that the other has ended: a check without its history resolves nothing.
     """
-    if saved is None or unsaved is None or unsaved == AlertRecord():
-        return saved or (None if unsaved == AlertRecord() else unsaved)
+    if unsaved == _EMPTY:
+        return saved
     findings = {tracked.subject: tracked for tracked in (*saved.findings, *unsaved.findings)}
     incidents = {incident.id: incident for incident in (*saved.incidents, *unsaved.incidents)}
     notes = {note.subject: note for note in (*saved.notes, *unsaved.notes)}
@@ -200,14 +214,14 @@ class Claim:
 
     def __init__(self, store: RecordStore, job: Job, topic: Topic, until: float) -> None:
         self._store, self._job, self._topic, self._until = store, job, topic, until
-        self._plan = Plan(AlertRecord(), [], [])
+        self._plan = Plan(_EMPTY, [], [])
         seen = topic.seen
         self._seen = replace(seen, notifications=[*seen.notifications, *store.take_notes()])
-        self._old = store.load_old_record(topic.old_scope, seen.at, job.repeat_s)
-        store.update(topic.scope, self._claim)
+        old = store.load_old_record(topic.old_scope, seen.at, job.repeat_s)
+        store.update(topic.scope, self._claim, old)
 
-    def _claim(self, stored: AlertRecord | None) -> AlertRecord:
-        record, seen = stored or self._old, self._seen
+    def _claim(self, record: AlertRecord) -> AlertRecord:
+        seen = self._seen
         revision = seen.result.report.cluster.revision if seen.result else record.revision
         is_outdated = (
             revision < record.revision and abs(seen.at - record.checked_at) < MAX_OVERLAP_S
@@ -234,14 +248,14 @@ class Claim:
         own = set(map(id, self._plan.stories))
         told = [story for story in told if id(story) in own]
 
-        def update(stored: AlertRecord | None) -> AlertRecord:
-            record = stored or self._plan.record
-            if stored and stored.claimed_until != self._until:  # another run has taken over
-                return stored
+        def update(record: AlertRecord) -> AlertRecord:
+            if record.claimed_until != self._until:  # another run has taken over
+                return record
             return replace(record_told(record, told, self._seen.at), claimed_until=0.0)
 
         if own:
-            self._store.update(self._topic.scope, update)
+            claimed = replace(self._plan.record, claimed_until=self._until)
+            self._store.update(self._topic.scope, update, claimed)
 
 
 def build_message(job: Job, topic: Topic, plan: Plan) -> Message:

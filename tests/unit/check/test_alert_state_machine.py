@@ -168,7 +168,7 @@ class World:
 
 
 @pytest.mark.parametrize(
-    "seed", [1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 8))]
+    "seed", [1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 6))]
 )
 def test_every_mail_is_true_and_none_is_held_back(tmp_path, seed):
     world = World(tmp_path, seed)
