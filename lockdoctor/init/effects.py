@@ -14,7 +14,9 @@ from lockdoctor.init.tables import LockTable
 from lockdoctor.locks.durations import format_duration
 from lockdoctor.locks.policy import Rule
 
-_OVER_LIMIT = "counts as leaked: CRITICAL with waiters, and `revoke --yes` releases it."
+_OVER_LIMIT = (
+    "A hold over its limit counts as leaked: CRITICAL with waiters, and `revoke --yes` releases it."
+)
 
 
 def list_changes(tables: Sequence[LockTable], file: ConfigFile) -> Iterator[tuple[list[str], str]]:
@@ -26,8 +28,12 @@ def list_changes(tables: Sequence[LockTable], file: ConfigFile) -> Iterator[tupl
             lines[-1] += f"  # changes line {', '.join(map(str, numbers))}"
         shown = lines_by_effects.setdefault(" ".join(_list_effects(table)), [])
         shown += [*[""] * bool(shown), *map(safe, lines)]
+    has_limit = any("max_hold_s" in table.limits for table in tables)
     for effects, lines in lines_by_effects.items():
-        yield lines, effects
+        is_only = len(lines_by_effects) == 1
+        yield lines, f"{effects} {_OVER_LIMIT}" if is_only and has_limit else effects
+    if has_limit and len(lines_by_effects) > 1:
+        yield [], _OVER_LIMIT
 
 
 def explain_replaced_pattern(pattern: bytes, overridden: Rule) -> str:
@@ -52,15 +58,14 @@ def _list_limit_effects(family: Family, limit_s: float) -> Iterator[str]:
     limit, max_wait_s = format_duration(limit_s), family.settings.get("max_wait_s")
     if family.limit_s is not None:
         old = format_duration(family.limit_s)
-        yield f"The limit will then be {limit}, not {old}. A longer hold {_OVER_LIMIT}"
+        yield f"The limit will then be {limit}, not {old}."
     elif max_wait_s is None and limit_s != BLOCKING_WARNS_AFTER_S:
         old = format_duration(BLOCKING_WARNS_AFTER_S)
         yield f"A hold that blocks others will then warn after {limit}, not {old}."
-        yield f"A longer one {_OVER_LIMIT}"
     else:
-        yield f"A hold over {limit} then {_OVER_LIMIT}"
+        yield f"A hold will then be reported after {limit}, whether or not it blocks others."
     if any(rule.remediation for rule in family.tables):
-        yield "So may `check --treat`, unattended."
+        yield "`check --treat` may release a longer hold, unattended."
     if max_wait_s is not None and max_wait_s < limit_s:
         yield f"Waits over {format_duration(max_wait_s)} still warn, because of max_wait."
     if longer := sum(hold.at_least_s > limit_s for hold in family.long_holds):
@@ -68,4 +73,4 @@ def _list_limit_effects(family: Family, limit_s: float) -> Iterator[str]:
     if family.held_s >= limit_s:
         yield f"The current hold ({format_age(family.held_s)}) counts as leaked at once."
     elif family.suspect:
-        yield f"The current hold ({format_age(family.held_s)}) is not reported until then."
+        yield f"The current hold ({format_age(family.held_s)}) is within the limit."

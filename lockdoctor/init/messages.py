@@ -180,7 +180,8 @@ def format_length(hold: PastHold) -> str:
     if hold.is_measured and least_s == greatest_s:
         return duration(max(MIN_SHOWN_S, least_s))
     if hold.is_measured and least_s < 1:
-        return f"<{at_most(greatest_s)}"
+        is_long = greatest_s > MIN_LIMIT_S
+        return f"<{at_most(greatest_s + (-greatest_s % MINUTE_S if is_long else 0))}"
     return format_age(least_s)
 
 

@@ -61,7 +61,9 @@ class Interview:
 
     def show(self, lines: Iterable[str], *, is_continued: bool = False) -> None:
         """Print lines of TOML as an indented block, or as the rest of the one above."""
-        block = (*lines, "") if is_continued else ("", *lines, "")
+        block = [*lines, ""]
+        if block[0] and not is_continued:
+            block.insert(0, "")
         self._prompts.writelines(f"  {line}".rstrip() + "\n" for line in block)
 
     def _ask_for_table(self, proposal: Proposal) -> LockTable | None:

@@ -87,16 +87,19 @@ def cron_parts(
     if not is_checked:
         yield Text("To check from cron, add this line with `crontab -e`:")
     elif is_new_file:
-        yield Text("Your checks must read the new file. Change their line with `crontab -e`:")
+        yield Text(
+            "Your checks must read the new file: add --config to them, or use this crontab line:"
+        )
     else:
         yield Text("Make sure that your checks use the same settings as this crontab line:")
     yield NoWrapText(f"  {cron.line}")
-    if is_checked and has_mail:
+    if is_checked and not is_new_file:
         return
     mail = (
         "Cron mails each change to the MAILTO address in the crontab. For chat or a pager,"
         if has_mail
-        else "This host has no sendmail, so cron discards every alert. Install a mail program, or"
+        else "This host has no sendmail, so cron discards what a check prints. Install a mail"
+        " program, or"
     )
     yield Text(
         f"\n{mail} set LOCKDOCTOR_NOTIFY to a --notify URL in the crontab. With the same variable"
