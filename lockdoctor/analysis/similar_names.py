@@ -1,0 +1,143 @@
+"""Find the names that differ from a written one only in slashes, case, punctuation or typos."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Hashable, Iterable, Iterator
+from fnmatch import fnmatchcase
+from functools import cached_property
+from itertools import zip_longest
+
+MIN_TYPO_WORD_LENGTH = 4
+"""In a shorter word, one letter tells locks apart: /shard-a and /shard-b, /eu and /us."""
+
+MAX_PLAIN_SEARCHES = 8
+"""Indexing a column costs about as much as comparing all of its segments this many times."""
+
+_INDEXED_LETTERS = 24
+_GRAM = 3
+_WORD = re.compile(r"[^\W\d_]+|\d+|\*")
+
+Words = tuple[str, ...]
+
+
+class NameIndex:
+    """Lock names, arranged so that thousands of tables can each be compared with them."""
+
+    def __init__(self, names: Iterable[bytes]) -> None:
+        self._by_depth: dict[int, list[bytes]] = defaultdict(list)
+        self._columns: dict[tuple[int, int], _Column] = defaultdict(_Column)
+        for name in names:
+            segments = _split_path(name)
+            self._by_depth[len(segments)].append(name)
+            for position, segment in enumerate(segments):
+                self._columns[len(segments), position].names[segment].append(name)
+
+    def find_similar(self, written: bytes) -> list[bytes]:
+        """Return the names that are similar to a name or pattern, in every path segment."""
+        segments = list(filter(bytes.strip, written.split(b"/")))
+        names, similar = self._by_depth[len(segments)], {}
+        for position, segment in enumerate(segments):
+            if segment == b"*":
+                continue
+            column = self._columns[len(segments), position]
+            similar[position] = found = column.find_similar(segment)
+            if sum(len(column.names[other]) for other in found) < len(names):
+                names = [name for other in found for name in column.names[other]]
+        return [
+            name
+            for name in names
+            if all(_split_path(name)[position] in found for position, found in similar.items())
+        ]
+
+
+class _Column:
+    """The path segments at one position, of the names with one number of segments."""
+
+    def __init__(self) -> None:
+        self.names: dict[bytes, list[bytes]] = defaultdict(list)
+        self._found: dict[bytes, set[bytes]] = {}
+
+    def find_similar(self, segment: bytes) -> set[bytes]:
+        if segment not in self._found:
+            words = split_words(segment)
+            is_few = len(self._found) < MAX_PLAIN_SEARCHES
+            others = self.names if is_few else self._list_candidates(words)
+            found = {other for other in others if are_similar(words, split_words(other))}
+            self._found[segment] = found | ({segment} if segment in self.names else set())
+        return self._found[segment]
+
+    def _list_candidates(self, words: Words) -> Iterable[bytes]:
+        """Return segments that include all similar ones: those for each half of `are_similar`."""
+        joined = "".join(words)
+        runs = joined.split("*")
+        by_letters = (
+            [[gram] for run in runs for gram in _list_grams(run)] if runs[1:] else [[(joined,)]]
+        )
+        by_word = [
+            [(len(words), position, variant) for variant in _list_variants(word)]
+            for position, word in enumerate(words)
+            if word != "*"
+        ]
+        return {*self._look_up_rarest(by_letters), *self._look_up_rarest(by_word)}
+
+    def _look_up_rarest(self, conditions: Iterable[Iterable[Hashable]]) -> Iterable[bytes]:
+        """Return the segments that meet the rarest condition, each of which is a choice of keys."""
+        buckets = [[self._index.get(key, ()) for key in keys] for keys in conditions]
+        if not buckets:
+            return self.names
+        rarest = min(buckets, key=lambda choice: sum(map(len, choice)))
+        return (segment for bucket in rarest for segment in bucket)
+
+    @cached_property
+    def _index(self) -> dict[Hashable, list[bytes]]:
+        index: dict[Hashable, list[bytes]] = defaultdict(list)
+        for segment in self.names:
+            words = split_words(segment)
+            joined = "".join(words)
+            keys: set[Hashable] = {(joined,), *_list_grams(joined)}
+            for position, word in enumerate(words):
+                keys.update((len(words), position, variant) for variant in _list_variants(word))
+            for key in keys:
+                index[key].append(segment)
+        return index
+
+
+def _list_grams(text: str) -> Iterator[str]:
+    return (text[start : start + _GRAM] for start in range(len(text) - _GRAM + 1))
+
+
+def _list_variants(word: str) -> set[str]:
+    """Return a word, and the word without each letter. Two that are a typo apart share one."""
+    head = word[: _INDEXED_LETTERS + 1]
+    shorter = (head[:at] + head[at + 1 :] for at in range(len(head))) if word.isalpha() else ()
+    return {head[:_INDEXED_LETTERS], *shorter}
+
+
+def _split_path(name: bytes) -> list[bytes]:
+    return list(filter(None, name.split(b"/")))
+
+
+def split_words(segment: bytes) -> Words:
+    """Return the words, numbers and wildcards of a path segment, in lowercase."""
+    return tuple(_WORD.findall(segment.decode("utf-8", "replace").casefold()))
+
+
+def are_similar(written: Words, actual: Words) -> bool:
+    """Return whether two path segments are the same but for punctuation, or for typos."""
+    if written and fnmatchcase("".join(actual), "".join(written)):
+        return True
+    return 0 < len(written) == len(actual) and all(
+        word in {other, "*"} or _is_typo(word, other)
+        for word, other in zip(written, actual, strict=True)
+    )
+
+
+def _is_typo(word: str, other: str) -> bool:
+    """Return whether two different words are one letter, or one swap of two letters, apart."""
+    if not (word + other).isalpha() or max(len(word), len(other)) < MIN_TYPO_WORD_LENGTH:
+        return False
+    same = next(index for index, (x, y) in enumerate(zip_longest(word, other)) if x != y)
+    a, b = word[same:], other[same:]
+    return a[1:] == b[1:] or a[1:] == b or a == b[1:] or a == b[1::-1] + b[2:]
