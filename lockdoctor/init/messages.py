@@ -107,8 +107,9 @@ def _describe_family(proposal: Proposal) -> Iterator[str]:
     else:
         released = f"released {times(family.released)}"
         yield f"{name} was {released if family.released else 'never seen released'}."
-    if family.record and family.record.usual:
-        yield family.record.usual.sentence()
+    usual = family.record and family.record.usual
+    if usual and not (family.long_holds and usual.at_least_s >= MIN_LIMIT_S):  # or it was just said
+        yield usual.sentence()
     for lock in family.held[:1] if family.held_s >= 1 or family.suspect else ():
         which = "It" if lock.lock.name == family.subject else brief_name(lock.lock.name)
         queue = _queue_text(family)
