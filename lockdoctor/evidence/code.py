@@ -50,6 +50,11 @@ _PROBLEMS = {
     CreatorState.INSIDE: "is still running, and never closes this session",
     CreatorState.PARKED: "is parked forever, and never unlocks",
 }
+_SKIPS = {
+    CreatorState.RETURNED: "has returned without calling",
+    CreatorState.INSIDE: "is still running, and has not called",
+    CreatorState.UNKNOWN: "does not always call",
+}
 _POSSIBLE_PROBLEMS = {
     "repeated-session": "creates sessions that it does not close",
     "lock-error-leaves-session": "leaves its session open when Lock fails",
@@ -77,19 +82,32 @@ class LeakingCode(Evidence, frozen=True, tag="leaking-code"):
     """For a lock: how many keyless sessions the same call has leaked in the same process."""
     may_be_for_life: bool = False
     """The function never releases its lock, and nothing shows that this is a mistake."""
+    release: str = ""
+    """If the call is to a lock helper: what the function fails to call, such as `Release`."""
+    exits: tuple[CodePlace, ...] = ()
+    """The first of the places where it can return without that."""
 
     @property
     def ends_doubt(self) -> bool:
         """Whether this rules out both a job that is still working and a lock for life."""
         return self.creator is CreatorState.RETURNED and not self.may_be_for_life
 
-    def describe(self, format_path: FormatPath = safe) -> str:
-        """Say where the call is and what is wrong with it, without the fix."""
-        problem = _PROBLEMS.get(self.creator) or _POSSIBLE_PROBLEMS.get(
+    @property
+    def _problem(self) -> str:
+        if self.release and self.creator is not CreatorState.PARKED:
+            lines = " or ".join(str(place.line) for place in self.exits)
+            problem = f"{_SKIPS[self.creator]} {safe(self.release)}"
+            return f"{problem} (see line {lines})" if lines else problem
+        return _PROBLEMS.get(self.creator) or _POSSIBLE_PROBLEMS.get(
             self.rule, "can return without closing its session"
         )
+
+    def describe(self, format_path: FormatPath = safe) -> str:
+        """Say where the call is and what is wrong with it, without the fix."""
         hedge = "probably " if self.creator is CreatorState.UNKNOWN else ""
-        text = f"{hedge}{format_path(self.file)}:{self.line}: {safe(self.function)} {problem}."
+        text = (
+            f"{hedge}{format_path(self.file)}:{self.line}: {safe(self.function)} {self._problem}."
+        )
         if self.other_sessions:
             return f"{text} It has leaked {count(self.other_sessions, 'other session')}."
         return f"{text} A deliberate singleton looks the same." if self.may_be_for_life else text
@@ -146,7 +164,10 @@ _DOUBTS = {
         "nothing shows that the process runs this source. Include its main package in --source,"
         " and use both --local and --pprof."
     ),
-    CodeDoubt.NO_STACK: "no stack shows which function created the session. Add --pprof.",
+    CodeDoubt.NO_STACK: (
+        "no stack shows which function created the session. Add --pprof with the address of its"
+        " net/http/pprof endpoint."
+    ),
     CodeDoubt.HANDED_ON: "other code may be using the session, handed on by {handed_on}.",
     CodeDoubt.EARLIER_CALL: (
         "the goroutine that created the session has several open, so this one may belong to the"
@@ -166,11 +187,18 @@ class CodeUndecided(Evidence, frozen=True, tag="code-undecided"):
     candidates: tuple[CodePlace, ...] = ()
     """The first of the calls that can leak such a session."""
     candidate_count: int = 0
+    handed_to: tuple[CodePlace, ...] = ()
+    """The first call outside that code on the stack that created the session, if it is known."""
+
+    def describe_doubt(self, format_path: FormatPath = safe) -> str:
+        """Say what is known, without the candidates."""
+        handed_on = " or ".join(place.describe(format_path) for place in self.handed_on)
+        handed_on += "".join(f" to {place.describe(format_path)}" for place in self.handed_to)
+        return _DOUBTS[self.why].format(handed_on=handed_on)
 
     def describe(self, format_path: FormatPath = safe) -> str:
         """Say what is known, and list the candidates."""
-        handed_on = " or ".join(place.describe(format_path) for place in self.handed_on)
-        text = _DOUBTS[self.why].format(handed_on=handed_on)
+        text = self.describe_doubt(format_path)
         if not self.candidates:
             return text
         places = list_places(self.candidates, self.candidate_count, format_path)

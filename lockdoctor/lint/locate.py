@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path, PurePosixPath
 
-from lockdoctor.evidence.code import CodeDoubt
+from lockdoctor.evidence.code import CodeDoubt, CodePlace
 from lockdoctor.evidence.process_data import Frame
 from lockdoctor.lint.findings import Finding
-from lockdoctor.lint.session_map import FileOutline, SessionMap, SessionSite
+from lockdoctor.lint.session_map import CallerSite, FileOutline, SessionMap, SessionSite
 
 _CLOSURE = re.compile(r"\.(?:func|gowrap|deferwrap)\d+")
 _GENERATED = re.compile(r"\.(?:init|glob)\b|-(?:range\d+|fm)\b")
@@ -29,6 +29,7 @@ class Program:
     """The part of a source tree that one process runs."""
 
     sites: tuple[SessionSite, ...]
+    callers: tuple[CallerSite, ...]
     other_leaks: tuple[Finding, ...]
     files: Mapping[str, FileOutline]
     _sites_by_frame: dict[Frame, list[SessionSite]] = field(default_factory=dict)
@@ -49,6 +50,29 @@ class Program:
             if (at_call if frame.line == site.place.line else frame.line in site.open_lines)
             or frame.line == NO_LINE
         ]
+
+    def select_callers(self, origin: Sequence[Frame]) -> list[CallerSite]:
+        """Return the calls that can lock on a session, given the stack that created it, if any."""
+        functions = {(place.file, place.function) for place in map(self.locate, origin)}
+        return [
+            site
+            for site in self.callers
+            if not (origin and site.owns_session) or (site.place.file, site.function) in functions
+        ]
+
+    def locate(self, frame: Frame) -> CodePlace:
+        """Return a frame's place, with its path in the source if that has the file."""
+        names = _split_name(frame.function)
+        functions = {
+            _directory_of(path): CodePlace(path, frame.line, span.name)
+            for path, file in self.files.items()
+            if path.rpartition("/")[2] == frame.file
+            for span in file.functions
+            if span.name in names and frame.line in span.lines
+        }
+        nearest = sorted(_select_nearest(set(functions), frame))
+        unknown = CodePlace(frame.file, frame.line, frame.function.rpartition("/")[2])
+        return functions[nearest[0]] if nearest else unknown
 
     def _find_sites_in_function(self, frame: Frame) -> list[SessionSite]:
         if frame not in self._sites_by_frame:
@@ -99,6 +123,7 @@ def _select_program(source: SessionMap, directories: set[str]) -> Program:
     paths = {path for path in source.files if _directory_of(path) in directories}
     return Program(
         tuple(site for site in source.sites if site.place.file in paths),
+        tuple(site for site in source.callers if site.place.file in paths),
         tuple(leak for leak in source.other_leaks if leak.place.file in paths),
         source.files,
     )

@@ -5,39 +5,104 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
+from msgspec.structs import replace
 from tree_sitter import Node
 
-from lockdoctor.lint.findings import Cause, Finding, Rule
+from lockdoctor.lint.caller_sites import LockCallers
+from lockdoctor.lint.findings import SESSION_LEAK_RULES, Cause, Finding, Rule
 from lockdoctor.lint.go.call_sites import OpeningCall, node_position
 from lockdoctor.lint.go.packages import (
     LOCK_CONSTRUCTORS,
     RELEASE_METHODS,
     Package,
     find_calls,
-    find_string_value,
 )
 from lockdoctor.lint.go.resources import Resource, find_release_handles, trace_paths
 from lockdoctor.lint.go.scopes import FUNCTION_NODES, Function, GoFile
 from lockdoctor.lint.go.states import Fate, PathEnd, is_within
-from lockdoctor.lint.go.syntax import get_field, list_children, node_text
+from lockdoctor.lint.go.syntax import get_field, node_text
+from lockdoctor.lint.lock_sites import LockSite
+from lockdoctor.lint.name_flow import NameFlow
+from lockdoctor.lint.name_patterns import NamePattern
 from lockdoctor.lint.session_map import FileOutline, FunctionSpan, SessionSite
 
 _RELEASE_CALL = re.compile(rf"\.(?:{'|'.join(RELEASE_METHODS)})\(")
 _MAIN_PACKAGE = re.compile(rb"^package main\b", re.MULTILINE)
 
 
-def find_session_sites(
+def find_session_sites(callers: LockCallers) -> list[SessionSite]:
+    """Return a site for each NewSession call, and for each call of a helper that makes one."""
+    analysis = callers.analysis
+    ignored = {entry.finding for entry in analysis.ignored}
+    findings = (*analysis.findings, *analysis.superseded, *ignored)
+    leaks = [finding for finding in findings if finding.rule in SESSION_LEAK_RULES]
+    # A call is ruled out by its names, so they must not depend on finding all of its callers.
+    flow = NameFlow(analysis.module, reads_callers=False)
+    sites = {
+        site.place: site
+        for ownership in analysis.ownership
+        for site in _describe_sessions(ownership.package, ownership.sessions, leaks, ignored, flow)
+    }
+    for call in callers.sites:
+        if call.helpers and not call.shares_session:
+            names = _select_known(callers.find_names(call, flow))
+            sites[call.place] = _describe_helper_call(call, names, leaks, ignored)
+    followed = {
+        (helper.file.path, helper.name)
+        for helper in analysis.helpers
+        if callers.is_followed(helper)
+    }
+    owners = {
+        (call.place.file, call.function.name)
+        for call in callers.sites
+        if call.is_in_helper and not call.shares_session
+    }
+    return [
+        replace(site, is_in_helper=True, escapes=False, lock_escapes=False)
+        if (site.place.file, site.function) in followed & owners
+        else site
+        for site in sites.values()
+    ]
+
+
+def _describe_helper_call(
+    call: LockSite,
+    names: tuple[NamePattern, ...],
+    leaks: Sequence[Finding],
+    ignored: Collection[Finding],
+) -> SessionSite:
+    """Describe a call of a lock helper whose session begins and ends with the lock."""
+    findings = tuple(leak for leak in leaks if leak.place == call.place)
+    is_deliberate = any(finding in ignored for finding in findings)
+    escapes = is_deliberate or call.is_handed_on or not (call.is_released or findings)
+    return SessionSite(
+        place=call.place,
+        function=call.function.name,
+        is_closure=call.function.node.type == "func_literal",
+        open_lines=_find_open_lines(OpeningCall(call.call, call.function)),
+        closes=call.is_released,
+        unlocks=call.is_released,
+        escapes=escapes,
+        lock_escapes=escapes,
+        lock_names=names,
+        release=call.release,
+        leaks=() if is_deliberate else findings,
+    )
+
+
+def _describe_sessions(
     package: Package,
     sessions: Sequence[Resource],
     leaks: Sequence[Finding],
     ignored: Collection[Finding],
+    flow: NameFlow,
 ) -> Iterator[SessionSite]:
     """
     Yield a site for each of a package's sessions.
 
     Args:
         sessions: The NewSession calls, and the calls of helpers that return their session.
-        leaks: The package's findings that can explain an open session.
+        leaks: The findings that can explain an open session.
         ignored: The findings that an ignore comment suppresses.
     """
     locks = [
@@ -69,15 +134,17 @@ def find_session_sites(
             or any(_is_handed_on(package, session, end, sessions) for end in ends),
             # A function without locks of its own may pass its session to any of the others.
             lock_escapes=any(map(_does_lock_escape, own_locks or locks)),
-            lock_names=_find_lock_names(package, session, own_locks),
+            lock_names=_find_lock_names(session, own_locks, flow),
             leaks=() if is_deliberate else findings,
         )
 
 
-def outline_files(files: Sequence[GoFile]) -> Iterator[tuple[str, FileOutline]]:
-    """Yield the outlines of one directory's files, if it is a program or uses sessions."""
-    files = [file for file in files if not file.path.endswith("_test.go")]
-    if not any(file.can_leak or _MAIN_PACKAGE.search(file.source) for file in files):
+def outline_files(
+    files: Sequence[GoFile], locking: Collection[GoFile]
+) -> Iterator[tuple[str, FileOutline]]:
+    """Yield the outlines of one directory's files, if it is a program or uses sessions or locks."""
+    files = [file for file in files if not file.is_test]
+    if not any(f.can_leak or f in locking or _MAIN_PACKAGE.search(f.source) for f in files):
         return
     for file in files:
         functions = tuple(
@@ -98,7 +165,7 @@ def _is_in_function(call: OpeningCall, function: Function) -> bool:
     return call.function.file is function.file and is_within(call.call, function.node)
 
 
-def _find_open_lines(session: Resource) -> range:
+def _find_open_lines(session: OpeningCall) -> range:
     """Return the lines after the call. In a loop, the previous session can be open before it."""
     first = _line_range(session.call).stop
     node = session.call.parent
@@ -187,9 +254,9 @@ def _is_in_goroutine_or_callback(use: Node, function: Function) -> bool:
 
 
 def _find_lock_names(
-    package: Package, session: Resource, locks: Sequence[OpeningCall]
-) -> tuple[str, ...]:
-    """Return how the name of each of a session's locks starts; nothing if any is unknown."""
+    session: Resource, locks: Sequence[OpeningCall], flow: NameFlow
+) -> tuple[NamePattern, ...]:
+    """Return the names of a session's locks; nothing if any is unknown."""
     if session.target is None or session.source is not None:
         return ()
     arguments = [get_field(lock.call, "arguments") for lock in locks]
@@ -197,18 +264,10 @@ def _find_lock_names(
         is_method_call = use.parent is not None and use.parent.type == "selector_expression"
         if use != session.target and not is_method_call and use.parent not in arguments:
             return ()  # other code gets the session, and may lock any name
-    names = tuple(
-        _find_leading_text(values[-1], package) if (values := list_children(argument_list)) else ""
-        for argument_list in arguments
+    return _select_known(
+        [name for lock in locks for name in flow.find_names([(lock.function, lock.call)])]
     )
-    return names if all(names) else ()
 
 
-def _find_leading_text(value: Node, package: Package) -> str:
-    """Return the constant text that a string expression starts with: `/a/` for `"/a/" + id`."""
-    while value.type == "binary_expression":
-        value = list_children(value)[0]
-    arguments = list_children(get_field(value, "arguments"))
-    if arguments and node_text(get_field(value, "function")) == "fmt.Sprintf":
-        value = arguments[0]
-    return re.split(r"[%\\]", find_string_value(value, package))[0].rstrip("/")
+def _select_known(names: Sequence[NamePattern]) -> tuple[NamePattern, ...]:
+    return tuple(names) if all(name.known_chars for name in names) else ()

@@ -4,32 +4,36 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from lockdoctor.lint.caller_sites import LockCallers
 from lockdoctor.lint.engine import TOO_DEEP, analyze_sources
 from lockdoctor.lint.findings import SESSION_LEAK_RULES
-from lockdoctor.lint.session_map import FileOutline, SessionMap, SessionSite
+from lockdoctor.lint.session_map import SessionMap
 from lockdoctor.lint.session_sites import find_session_sites, outline_files
 from lockdoctor.lint.source_files import Source
 
 
 def map_source_sessions(sources: Iterable[Source]) -> SessionMap:
-    """Find the calls in Go source that create sessions, and what becomes of each session."""
+    """Find the calls that create sessions or acquire locks, and what becomes of each."""
     analysis = analyze_sources(sources)
+    callers = LockCallers(analysis)
+    lock_callers = tuple(callers.describe_callers())
+    leaks = tuple(finding for finding in analysis.findings if finding.rule in SESSION_LEAK_RULES)
     if any(gap.reason == TOO_DEEP for gap in analysis.not_analyzed):
-        return SessionMap()  # with unknown sessions in the program, no call can be named
-    leaks = [finding for finding in analysis.findings if finding.rule in SESSION_LEAK_RULES]
-    ignored = {entry.finding for entry in analysis.ignored}
-    found = [*leaks, *analysis.superseded, *ignored]
-    found = [finding for finding in found if finding.rule in SESSION_LEAK_RULES]
-    sites: list[SessionSite] = []
-    for ownership in analysis.ownership:
-        sites += find_session_sites(ownership.package, ownership.sessions, found, ignored)
-    outlines: dict[str, FileOutline] = {}
-    for package in analysis.module.packages.values():
-        outlines.update(outline_files(package.files))
+        # With unknown sessions in the program, no stack can be traced to a call.
+        return SessionMap(callers=lock_callers, leaks=leaks)
+    sites = sorted(find_session_sites(callers), key=lambda site: (site.place.file, site.place.line))
     with_site = {(site.place.file, site.function) for site in sites}
-    others = (leak for leak in leaks if (leak.place.file, leak.function) not in with_site)
+    locking = {site.function.file for site in callers.sites}
     return SessionMap(
-        sites=tuple(sorted(sites, key=lambda site: (site.place.file, site.place.line))),
-        other_leaks=tuple(others),
-        files=outlines,
+        sites=tuple(sites),
+        callers=lock_callers,
+        other_leaks=tuple(
+            leak for leak in leaks if (leak.place.file, leak.function) not in with_site
+        ),
+        leaks=leaks,
+        files={
+            path: outline
+            for package in analysis.module.packages.values()
+            for path, outline in outline_files(package.files, locking)
+        },
     )

@@ -12,6 +12,8 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import TypeAlias
 
+from msgspec.structs import replace
+
 from lockdoctor.evidence.code import (
     MAX_CANDIDATES,
     CodeDoubt,
@@ -22,10 +24,10 @@ from lockdoctor.evidence.code import (
     StillRunning,
 )
 from lockdoctor.evidence.process_data import Frame, SessionOpener
-from lockdoctor.lint.findings import Cause, Finding, Rule
-from lockdoctor.lint.fixes import suggest_missing_line
+from lockdoctor.lint.findings import Cause, Finding, Role, Rule
 from lockdoctor.lint.locate import NO_LINE, Program
 from lockdoctor.lint.messages import format_fix
+from lockdoctor.lint.name_patterns import ANY_NAME, concatenate
 from lockdoctor.lint.session_map import SessionSite
 
 CodeAnswer: TypeAlias = LeakingCode | StillRunning | CodeUndecided
@@ -77,11 +79,13 @@ class SessionTracer:
             site
             for site in self.program.sites
             if self.lock is None or not site.lock_names or self._names_lock(site)
+            # A helper's callers answer for a held lock, and the helper only for a keyless session.
+            if self.lock is None or not site.is_in_helper
         ]
 
     def _names_lock(self, site: SessionSite) -> bool:
         # Not only at the start: a namespaced client puts its prefix before every name.
-        return any(name in (self.lock or "") for name in site.lock_names)
+        return any(concatenate((ANY_NAME, n)).matches(self.lock or "") for n in site.lock_names)
 
     def _is_handed_on(self, site: SessionSite) -> bool:
         """Return whether code outside a site's function may be using the session."""
@@ -115,13 +119,32 @@ class SessionTracer:
         """Judge a session whose creator has left the call that created it."""
         # An earlier dump may have seen the creator, but maybe in a call for another session.
         frames = opener.origin or (opener.frames if opener.sessions == 1 else ())
-        answer = self._choose_call(self._find_seen_sites(frames) or self._sites, opener)
+        sites = self._find_seen_sites(frames)
+        creators = [site for site, _ in self.program.find_open_sites(opener.origin, at_call=True)]
+        if not sites and creators and creators[-1].is_in_helper:  # lint missed this caller
+            answer: CodeAnswer = _list_candidates(CodeDoubt.HANDED_ON, (), creators[-1:])
+        else:
+            # The stack that created the session rules out every call that is not on it.
+            answer = self._choose_call(sites if sites or creators else self._sites, opener)
+        if isinstance(answer, CodeUndecided) and len(answer.handed_on) == 1:
+            answer = replace(answer, handed_to=self._find_receiver(answer.handed_on[0], frames))
         if self.lock is None and isinstance(answer, CodeUndecided):
             # These sessions are a finding already, so the best guess is worth more than none.
             for site in self._find_seen_sites(opener.frames)[:1]:
                 for leak in self._find_leaks(site)[:1]:
                     return self._blame(site, leak, CreatorState.UNKNOWN)
         return answer
+
+    def _find_receiver(self, helper: CodePlace, frames: Sequence[Frame]) -> tuple[CodePlace, ...]:
+        """Return the first call outside a helper: in another package, or else the next one."""
+        places = list(map(self.program.locate, frames))
+        if helper not in places:
+            return ()
+        home, *callers = frames[places.index(helper) :]
+        outside = [frame for frame in callers if frame.directory != home.directory]
+        # In package main, the next package on a stack is a library, such as an HTTP router.
+        is_main = home.function.startswith("main.")
+        return tuple(map(self.program.locate, (callers if is_main else outside or callers)[:1]))
 
     def _find_seen_sites(self, frames: Sequence[Frame]) -> list[SessionSite]:
         """Return the sites on an earlier stack whose session can outlive the call."""
@@ -131,7 +154,7 @@ class SessionTracer:
     def _choose_call(self, sites: Sequence[SessionSite], opener: SessionOpener) -> CodeAnswer:
         """Name the one site that can have leaked a session, if no other can have kept it."""
         if handed_on := list(filter(self._is_handed_on, sites)):
-            return self._undecided(CodeDoubt.HANDED_ON, handed_on)
+            return self._undecided(CodeDoubt.HANDED_ON, handed_on, sites)
         leaks = [
             (site, leak)
             for site in sites
@@ -157,18 +180,24 @@ class SessionTracer:
                 return self._blame(site, leak, CreatorState.UNKNOWN)
         return self._undecided(CodeDoubt.NO_STACK)
 
-    def _undecided(self, why: CodeDoubt, handed_on: Sequence[SessionSite] = ()) -> CodeUndecided:
+    def _undecided(
+        self,
+        why: CodeDoubt,
+        handed_on: Sequence[SessionSite] = (),
+        sites: Sequence[SessionSite] = (),
+    ) -> CodeUndecided:
         """
         Say why no call is named, with the calls to look at if the session did leak.
 
         Args:
             handed_on: The sites that hand their session to other code.
+            sites: The sites that can have created the session, if a stack rules out the others.
         """
         # A lock that other code may hold casts no suspicion on calls that could lock any name.
         is_strict = bool(handed_on) and self.lock is not None
         leaks = [
             leak
-            for other in self._sites
+            for other in sites or self._sites
             if not is_strict or self._names_lock(other)
             for leak in self._find_leaks(other)[:1]
         ]
@@ -179,25 +208,24 @@ class SessionTracer:
         is_once = leak.cause in {Cause.RETURNS, Cause.PARKS}
         never_releases = leak.cause is Cause.PARKS or not site.can_release
         may_be_for_life = self.lock is not None and is_once and never_releases
-        return _describe_leak(self.program, leak, site, creator, may_be_for_life=may_be_for_life)
+        return _describe_leak(leak, site, creator, may_be_for_life=may_be_for_life)
 
 
 def trace_leftover(program: Program, opener: SessionOpener | None) -> LeakingCode | None:
     """Name the call that left a session open when its program ended; None if it is unclear."""
     seen = program.find_open_sites(opener.origin or opener.frames, at_call=True) if opener else []
     if site := next((site for site, _ in seen if site.leaks), None):
-        return _describe_leak(program, site.leaks[0], site, CreatorState.RETURNED)
+        return _describe_leak(site.leaks[0], site, CreatorState.RETURNED)
     leaks: list[tuple[SessionSite | None, Finding]] = [
         *((site, site.leaks[0]) for site in program.sites if site.leaks),
         *((None, leak) for leak in program.other_leaks),
     ]
     if len({(leak.place.file, leak.function) for _, leak in leaks}) != 1:
         return None
-    return _describe_leak(program, leaks[0][1], leaks[0][0], CreatorState.UNKNOWN)
+    return _describe_leak(leaks[0][1], leaks[0][0], CreatorState.UNKNOWN)
 
 
 def _describe_leak(
-    program: Program,
     leak: Finding,
     site: SessionSite | None,
     creator: CreatorState,
@@ -205,27 +233,22 @@ def _describe_leak(
     may_be_for_life: bool = False,
 ) -> LeakingCode:
     """Turn a finding into evidence about one session, with the missing line if one fixes it."""
-    file = program.files.get(leak.place.file)
-    # A deferred Close would end a session that the function means to hand on.
-    is_local = site is not None and not (site.escapes or site.lock_escapes)
-    missing = (
-        suggest_missing_line(leak, site.place.line, file.lines)
-        if site and file and is_local
-        else None
-    )
+    after_line, add = leak.fix.single_line or (None, None)
+    release = site.release if site and leak.rule is Rule.LOCK_NOT_RELEASED else ""
+    exits = [related.place for related in leak.related if release and related.role is Role.LEAVES]
     return LeakingCode(
         file=leak.place.file,
         line=leak.place.line,
         function=leak.function,
         rule=leak.rule.value,
         sessions=int(creator is not CreatorState.UNKNOWN),
-        after_line=missing.after_line if missing else None,
-        add=missing.text if missing else None,
-        fix=f"Add `{missing.text}` after line {missing.after_line}."
-        if missing
-        else format_fix(leak),
+        after_line=after_line,
+        add=add,
+        fix=format_fix(leak),
         creator=creator,
         may_be_for_life=may_be_for_life,
+        release=release,
+        exits=tuple(CodePlace(place.file, place.line, leak.function) for place in exits),
     )
 
 

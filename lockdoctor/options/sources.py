@@ -81,17 +81,11 @@ class MetricsFlags:
 class ProcessFlags(PidFlags, CodeFlags, MetricsFlags, AddressFlags):
     """Every source other than etcd's API."""
 
-    @property
-    def inspects_processes(self) -> bool:
-        """Whether a client process is inspected, which --source requires."""
-        return bool(self.local or self.pid or self.pprof or self.pprof_file)
-
     def has_sources(self, *, is_sampling: bool) -> bool:
         """Return whether there is a source to read. Sampling runs read metrics by default."""
+        processes = (self.local, self.pid, self.pprof, self.pprof_file)
         files_and_urls = (self.pcap, self.etcd_log, self.metrics)
-        return (
-            self.inspects_processes or any(files_and_urls) or (is_sampling and not self.no_metrics)
-        )
+        return any(processes) or any(files_and_urls) or (is_sampling and not self.no_metrics)
 
 
 def sources_from_addresses(flags: AddressFlags) -> ProcessFlags:
@@ -107,6 +101,11 @@ def sources_from_pids(flags: PidFlags) -> ProcessFlags:
 NO_PROCESSES = ProcessFlags(no_metrics=True)
 
 PROCESSES_HELP = """\b
+With the Go source of the service, from anywhere:
+     lockdoctor scan /my-lock/ --source .
+This names the calls that can acquire a lock of that name and not release it.
+
+\b
 etcd does not record which client holds a lease. Try these in order:
 
 \b
@@ -127,8 +126,8 @@ etcd does not record which client holds a lease. Try these in order:
    With TLS, use --etcd-log with a log written at --log-level debug.
 
 \b
-Add --source DIR to 1 or 2 to get the line that leaks, and its fix. With 2,
-it also shows whether the function that holds the lock is still running.
+Add --source DIR to 1 or 2 to check that the holder runs that source. With 2,
+it also shows whether the function that holds the lock has returned.
 scan and show accept all of these. revoke accepts --local and --pid, and
 check accepts --pcap and --etcd-log.
 """

@@ -54,8 +54,8 @@ _WAITS = {"chan receive": "a channel receive", "chan send": "a channel send", "s
 MAX_CALLERS = 3
 """The maximum number of call sites reported for each of Lock, Campaign and NewSession."""
 
-MAX_CALLS = 4
-"""The maximum number of frames kept from the stack of a session's creator."""
+MAX_CALLS = 12
+"""The most frames kept from the stack of a session's creator: enough to get past its helpers."""
 
 MIN_LEASE_ID = 1 << 48
 """

@@ -8,7 +8,8 @@ from collections.abc import Iterator, Sequence
 
 from lockdoctor.analysis.findings import Finding
 from lockdoctor.analysis.report import Report
-from lockdoctor.evidence.code import CodeUndecided, LeakingCode, StillRunning
+from lockdoctor.evidence.code import CodeDoubt, CodeUndecided, LeakingCode, StillRunning
+from lockdoctor.evidence.leads import CodeCallers, CodeLead, SharedSession
 from lockdoctor.evidence.processes import (
     MAX_CALL_LENGTH,
     KeptAliveBy,
@@ -37,7 +38,9 @@ CODE, FIX = "Code", "Fix"
 MAX_CODE_LINES = 4
 """The most Code lines; JSON has an answer for every finding."""
 
-_CodeAnswer = LeakingCode | StillRunning | CodeUndecided
+_Lead = CodeLead | CodeCallers
+_Fixable = LeakingCode | CodeLead
+_CodeAnswer = LeakingCode | StillRunning | CodeUndecided | _Lead
 
 
 def code_lines(report: Report) -> list[HolderLine]:
@@ -73,8 +76,9 @@ def _find_code_answers(report: Report) -> Iterator[tuple[Finding, _CodeAnswer]]:
         *(finding for finding in report.located_findings if finding.lock is None),
     ]
     for finding in findings:
-        facts = finding.verdict.evidence
-        if answer := next((fact for fact in facts if isinstance(fact, _CodeAnswer)), None):
+        answers = [fact for fact in finding.verdict.evidence if isinstance(fact, _CodeAnswer)]
+        # A verdict has a lead only if that says more than its process does.
+        for answer in sorted(answers, key=lambda answer: not isinstance(answer, _Lead))[:1]:
             yield finding, answer
 
 
@@ -82,26 +86,42 @@ def _answer_lines(report: Report) -> Iterator[HolderLine]:
     """Yield one Code line per finding, and its Fix. Findings with one answer share their lines."""
     groups: dict[object, list[tuple[Finding, _CodeAnswer]]] = {}
     for finding, answer in _find_code_answers(report):
-        key = (answer.file, answer.function) if isinstance(answer, LeakingCode) else answer
-        groups.setdefault(key, []).append((finding, answer))
+        groups.setdefault(_identify(answer), []).append((finding, answer))
     needs_subjects = len(groups) > 1 or bool(groups and locks_of_interest(report)[1:])
     # Leaks first: they are the lines that somebody can act on.
     ranked = sorted(groups.values(), key=lambda group: _rank_answer(group[0][1]))
     for group in ranked[:MAX_CODE_LINES]:
         finding, answer = group[0]
         subject = _name_subject([finding for finding, _ in group]) if needs_subjects else ""
-        yield HolderLine(CODE, subject + answer.describe(_format_path))
-        if isinstance(answer, LeakingCode):
+        yield HolderLine(CODE, subject + answer.describe(_format_path) + _doubt(finding, answer))
+        if isinstance(answer, _Fixable):
             after_restart = _describe_restart(finding) if group is ranked[0] else ""
             yield HolderLine(FIX, _describe_fix(report, finding, answer) + after_restart)
     if more := len(ranked[MAX_CODE_LINES:]):
         yield HolderLine(CODE, f"{more:,} more: name a lock with `lockdoctor show`.")
 
 
-def _rank_answer(answer: _CodeAnswer) -> int:
-    if isinstance(answer, LeakingCode):
-        return int(answer.may_be_for_life)
-    return 2
+def _identify(answer: _CodeAnswer) -> object:
+    """Return a key that is equal for answers that name the same function."""
+    return (answer.file, answer.function) if isinstance(answer, _Fixable) else answer
+
+
+def _doubt(finding: Finding, answer: _CodeAnswer) -> str:
+    """Return a sentence, with a leading space, on why the process did not confirm a lead."""
+    undecided = first_evidence([finding.verdict], CodeUndecided)
+    is_shared = first_evidence([finding.verdict], SharedSession) is not None
+    if not isinstance(answer, _Lead) or undecided is None or is_shared:
+        return ""
+    if undecided.why is CodeDoubt.SEVERAL_CALLS:
+        return " The function has returned; GODEBUG=tracebackancestors=1 would show which it was."
+    doubt = undecided.describe_doubt(_format_path)
+    return "" if undecided.why is CodeDoubt.NO_CALL else f" Not confirmed: {doubt}"
+
+
+def _rank_answer(answer: _CodeAnswer) -> tuple[int, bool]:
+    if isinstance(answer, _Fixable):
+        return int(answer.may_be_for_life), isinstance(answer, CodeLead)
+    return 2, isinstance(answer, CodeCallers) and not answer.callers
 
 
 def _name_subject(findings: Sequence[Finding]) -> str:
@@ -115,15 +135,19 @@ def _name_subject(findings: Sequence[Finding]) -> str:
     return f"for {lock_title(locks[0].lock, BRIEF_WIDTH)}{others}, "
 
 
-def _describe_fix(report: Report, finding: Finding, code: LeakingCode) -> str:
+def _describe_fix(report: Report, finding: Finding, code: _Fixable) -> str:
     """Say what to change, and which program to restart."""
     leases = set(finding.verdict.leases)
     owners = (client for client in merge_clients(report) if leases & client.leases)
     # An address, which names a dump by default, is nothing that one could restart.
     program = next((client.program for client in owners if ":" not in client.program), None)
-    change = safe(code.fix[:1].lower() + code.fix[1:]).removesuffix(".")
-    condition = "if it is not one, " if code.may_be_for_life else ""
-    return f"{condition}{change}, then restart {program or 'the process'}."
+    restart = f"restart {program or 'the process'}."
+    fix = safe(code.fix[:1].lower() + code.fix[1:])
+    change, _, remarks = fix.removesuffix(".").partition(". ")
+    condition = "if it is not one, " if code.may_be_for_life and not fix.startswith("if ") else ""
+    if remarks and code.add is None:  # the later sentences are part of the change
+        return f"{condition}{fix} Then {restart}"
+    return f"{condition}{change}, then {restart}" + (f" {remarks}." if remarks else "")
 
 
 def _describe_restart(finding: Finding) -> str:

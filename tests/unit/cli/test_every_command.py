@@ -51,10 +51,6 @@ SITUATIONS = {
         ExitStatus.BAD_USAGE,
         ["nope", "explain nope", "schema nope", "help nope", "man nope", "scan /a --kind nope"],
     ),
-    "an option has no effect without another one": (
-        ExitStatus.BAD_USAGE,
-        ["scan /a --source ."],
-    ),
     "lockdoctor.toml is not there": (
         ExitStatus.BAD_USAGE,
         [

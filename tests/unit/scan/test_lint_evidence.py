@@ -6,9 +6,11 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.evidence.code import CodeUndecided, LeakingCode, StillRunning
+from lockdoctor.evidence.leads import CodeLead
 from lockdoctor.evidence.process_data import Frame, LocalProcess, SessionOpener
 from lockdoctor.lint.source_files import Source
 from lockdoctor.lint.source_map import map_source_sessions
+from lockdoctor.lint.trace import CodeAnswer
 from lockdoctor.model.verdict import Confidence
 from lockdoctor.scan.lint_evidence import add_lint_evidence, find_leaking_code
 from tests.support.factories.past_holds import a_record
@@ -107,7 +109,8 @@ class Program:
     def answer(self, opener, **options):
         """Return the answer for the lock, whose session `opener` created."""
         report = self.trace(opener and {HELD: opener}, **options)
-        return summarize(report.all_locks[0].verdict.evidence[-1])
+        facts = report.all_locks[0].verdict.evidence
+        return summarize(next(fact for fact in facts if isinstance(fact, CodeAnswer)))
 
 
 def summarize(answer):
@@ -222,10 +225,11 @@ def test_library_that_no_stack_shows_is_not_taken_for_the_running_code():
     assert program.answer(exited(), sources=[Source("locks/a.go", text)]) == ("not-compared",)
 
 
-def test_source_is_not_blamed_for_a_lease_of_another_process():
+def test_lease_of_another_process_gets_only_a_lead():
     report = Program("leak").trace({KEYLESS[0]: exited()})
 
-    assert report.all_locks[0] == LOCK
+    *facts, lead = report.all_locks[0].verdict.evidence
+    assert (tuple(facts), type(lead)) == (LOCK.verdict.evidence, CodeLead)
 
 
 def confidence(program, holder, others, lock=LOCK):

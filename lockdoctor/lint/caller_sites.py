@@ -1,0 +1,200 @@
+"""Describes the calls that acquire a lock outside any helper: their names, and how they leak."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import cached_property
+
+from tree_sitter import Node
+
+from lockdoctor.lint.engine import Analysis
+from lockdoctor.lint.findings import SESSION_LEAK_RULES, Cause, Finding, Place, Rule
+from lockdoctor.lint.go.scopes import Function, GoFile
+from lockdoctor.lint.go.syntax import get_field, list_arguments
+from lockdoctor.lint.lock_sites import LockSite, find_lock_sites
+from lockdoctor.lint.name_flow import NameFlow
+from lockdoctor.lint.name_patterns import ANY_NAME
+from lockdoctor.lint.name_text import Names, limit_names
+from lockdoctor.lint.session_map import CallerSite, LockLeak
+
+
+@dataclass
+class LockCallers:
+    """The acquisitions in a source tree, each with the helpers that it goes through."""
+
+    analysis: Analysis
+
+    @cached_property
+    def sites(self) -> list[LockSite]:
+        """Every acquisition that is part of a program, in helpers too."""
+        return [site for site in find_lock_sites(self.analysis) if not site.function.file.is_test]
+
+    def describe_callers(self) -> Iterator[CallerSite]:
+        """Yield each acquisition in Go that no callers stand for, and each leak in Python."""
+        flow = NameFlow(self.analysis.module)
+        for site in self.sites:
+            helper = site.function.outermost
+            if not (
+                site.is_in_helper and (helper in self._called_helpers or self.is_followed(helper))
+            ):
+                yield CallerSite(
+                    place=site.place,
+                    function=site.function.name,
+                    names=tuple(self.find_names(site, flow)),
+                    release=site.release or "releasing it",
+                    is_released=site.is_released,
+                    is_handed_on=site.is_handed_on or site.place in self._ignored_places,
+                    has_other_backends=site.has_other_backends,
+                    shares_session=bool(site.shares_session) and not self._runs_once(site),
+                    owns_session=site.shares_session is False,
+                    leak=self._find_leak(site),
+                )
+        for found in self.analysis.findings:
+            if found.rule is Rule.LOCK_NOT_RELEASED and found.place.file.endswith(".py"):
+                yield CallerSite(
+                    place=found.place,
+                    function=found.function,
+                    names=(ANY_NAME,),
+                    release="releasing it",
+                    leak=LockLeak(found, found),
+                )
+
+    def find_names(self, site: LockSite, flow: NameFlow) -> Names:
+        """Return the names that a call can lock, through any of its helpers."""
+        return limit_names(
+            name
+            for chain in self._list_chains(site)
+            for name in flow.find_names([(link.function, link.call) for link in chain])
+        )
+
+    def is_followed(self, helper: Function) -> bool:
+        """Return whether every call of a helper that a program here can make is a known site."""
+        module, name = self.analysis.module, helper.name
+        home = module.package_of(helper.file)
+        # If the source calls none of a package's helpers, a dependency probably does.
+        if all(module.package_of(called.file) is not home for called in self._called_helpers):
+            return False
+        is_exported = name[:1].isupper()
+        if is_exported and not any(package.name == "main" for package in module.packages.values()):
+            return False
+        packages = module.packages.values() if is_exported else [home]
+        return not any(
+            self._may_be_unknown_call(file, mention, helper)
+            for package in packages
+            for file in package.files
+            if not file.is_test
+            for mention in file.find_nodes(re.escape(name.encode()) + rb"\b")
+        )
+
+    def _may_be_unknown_call(self, file: GoFile, mention: Node, helper: Function) -> bool:
+        """Return whether a name may refer to a helper, although it is no known site."""
+        use = mention.parent if mention.type == "field_identifier" else mention
+        if use is None or use.parent is None or mention.text != helper.name.encode():
+            return False
+        if use.type not in {"identifier", "selector_expression"} or use.parent == helper.node:
+            return False
+        call = use.parent if get_field(use.parent, "function") == use else None
+        if call in self._calls:
+            return False
+        if call is not None and len(list_arguments(call)) != len(helper.parameter_names):
+            return False
+        module, operand = self.analysis.module, get_field(use, "operand")
+        home = module.package_of(helper.file)
+        if operand is None:
+            return not helper.receiver_type and module.package_of(file) is home
+        if module.types.is_package_name(operand, file):
+            return module.import_package(file, (operand.text or b"").decode()) is home
+        # A method value may be the helper, and so may a call on a value of unknown type.
+        return call is None or module.types.type_of(operand, file) is None
+
+    @cached_property
+    def _calls(self) -> set[Node]:
+        return {site.call for site in self.sites}
+
+    @cached_property
+    def _called_helpers(self) -> set[Function]:
+        return {helper for site in self.sites for helper in site.helpers}
+
+    @cached_property
+    def _sites_by_helper(self) -> dict[Function, list[LockSite]]:
+        by_helper: dict[Function, list[LockSite]] = {}
+        for site in self.sites:
+            by_helper.setdefault(site.function.outermost, []).append(site)
+        return by_helper
+
+    @cached_property
+    def _ignored_places(self) -> set[Place]:
+        ignored = (entry.finding for entry in self.analysis.ignored)
+        return {finding.place for finding in ignored if finding.rule in SESSION_LEAK_RULES}
+
+    def _list_chains(self, *outer: LockSite) -> Iterator[tuple[LockSite, ...]]:
+        """Yield each way from a call through its helpers to etcd's own Lock."""
+        inner = [
+            site
+            for helper in outer[-1].helpers
+            for site in self._sites_by_helper.get(helper, ())
+            if site not in outer
+        ]
+        if not outer[-1].helpers:
+            yield outer
+        for site in inner:
+            yield from self._list_chains(*outer, site)
+
+    def _runs_once(self, site: LockSite) -> bool:
+        """Return whether a call is the only one, and is made once, as by a leader at startup."""
+        if sum(not other.is_in_helper for other in self.sites) > 1:
+            return False
+        function, node = site.function.outermost, site.call
+        for _ in range(len(self.sites) + 3):
+            while node.parent is not None and node.type != "for_statement":
+                node = node.parent
+            if node.parent is not None or function.is_main:
+                return node.parent is None
+            callers = list(self.analysis.module.find_callers(function))
+            if len(callers) != 1:
+                return False
+            function, node = callers[0][0].outermost, callers[0][1]
+        return False
+
+    def _find_leak(self, site: LockSite) -> LockLeak | None:
+        """Return the finding that can leave a call's lock held: its own, or else a helper's."""
+        links = [link for chain in self._list_chains(site) for link in chain]
+        for link in (site, *links):
+            for found in link.findings:
+                if found.rule is Rule.LOCK_NOT_RELEASED:
+                    return LockLeak(found, self._find_fix(found), is_in_helper=link is not site)
+        failed_releases = [
+            found
+            for found in self.analysis.findings
+            if found.rule is Rule.CANCELED_RELEASE or found.cause is Cause.SKIPPED
+        ]
+        helper_files = {link.place.file for link in links if link is not site}
+        for found in failed_releases:
+            if _is_in(found, site):
+                return LockLeak(found, found)
+        for found in failed_releases:
+            is_callers = any(_is_in(found, other) for other in self.sites if other not in links)
+            if found.place.file in helper_files and not is_callers:
+                return LockLeak(found, found, is_in_helper=True)
+        return None
+
+    def _find_fix(self, leak: Finding) -> Finding:
+        """Return the finding that lint reports for a leak, so that both print the same fix."""
+        if leak not in self.analysis.superseded:
+            return leak
+        reported = (
+            found
+            for found in self.analysis.findings
+            if found.rule in SESSION_LEAK_RULES
+            if (found.place.file, found.function) == (leak.place.file, leak.function)
+        )
+        return next(reported, leak)
+
+
+def _is_in(finding: Finding, site: LockSite) -> bool:
+    """Return whether a finding is in the top-level function that contains a call."""
+    node = site.function.outermost.node
+    is_inside = node.start_point[0] < finding.place.line <= node.end_point[0] + 1
+    return is_inside and finding.place.file == site.place.file

@@ -1,0 +1,177 @@
+"""
+Finds the code behind a finding from the source alone: a lock's name selects the calls that fit.
+
+Nothing here shows that the holder runs this source, or which path it took, so the result is a lead.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from functools import cached_property
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from lockdoctor.evidence.code import MAX_CANDIDATES, CodePlace
+from lockdoctor.evidence.leads import CodeCallers, CodeLead, Fit, SharedSession
+from lockdoctor.lint.findings import Cause, Finding, Role, Rule
+from lockdoctor.lint.messages import format_fix
+from lockdoctor.lint.name_patterns import ANY_NAME, NamePattern, concatenate, constant
+from lockdoctor.lint.session_map import CallerSite, LockLeak
+
+_NAMESPACE = concatenate((ANY_NAME, constant("/")))
+
+
+class _Match(NamedTuple):
+    site: CallerSite
+    known_chars: int
+    """How much of the lock's name is constant in the source."""
+
+
+class NameMatches:
+    """The calls that can acquire a lock of one name, those that spell out the most of it first."""
+
+    def __init__(self, sites: Sequence[CallerSite], name: str) -> None:
+        """Select the calls. Only if none fits is a namespace assumed before the name."""
+        exact = _match_sites(sites, name, constant(""))
+        self._is_namespaced = not exact
+        self._matches = exact or _match_sites(sites, name, _NAMESPACE)
+
+    @cached_property
+    def _best(self) -> list[CallerSite]:
+        return [site for site, known in self._matches if known == self._matches[0].known_chars]
+
+    def find_lead(self, *, is_leaking: bool) -> CodeLead | CodeCallers:
+        """
+        Name the call that can leave the lock held, or else list the calls that acquire it.
+
+        Args:
+            is_leaking: Whether other evidence shows that the lock is not meant to be held for life.
+        """
+        leaking = [(match, match.site.leak) for match in self._matches if match.site.leak]
+        if not leaking:
+            return self._list_callers()
+        # A leak in a helper is the same for all its callers, so that of a caller says more.
+        leaking.sort(key=lambda pair: (-pair[0].known_chars, pair[1].is_in_helper))
+        (site, known_chars), leak = leaking[0]
+        others = list({found.cause: match.site for match, found in leaking[::-1]}.values())[::-1]
+        others = [other for other in others if other is not site]
+        releasing_count = sum(
+            other.is_released and not other.leak and not other.is_handed_on
+            for other, known in self._matches
+            if known >= known_chars
+        )
+        never_releases = not site.is_released or leak.cause.cause is Cause.PARKS
+        is_once = leak.fixed_by.cause in {Cause.RETURNS, Cause.PARKS} and not leak.is_in_helper
+        return replace(
+            _make_lead(_place_of(site), leak.fixed_by, _describe_lock_leak(leak, site.release)),
+            fit=Fit.NAME if self._is_certain(site) else Fit.POSSIBLE_NAME,
+            helper=(_place_of(leak.cause),) if leak.is_in_helper else (),
+            may_be_for_life=never_releases and is_once and not is_leaking,
+            releasing_count=releasing_count,
+            candidates=_list_places(others),
+            candidate_count=len(others),
+        )
+
+    def find_shared_session(self) -> SharedSession | None:
+        """Return the first of the calls that fit best, if all of them reuse their session."""
+        if not self._best or not all(site.shares_session for site in self._best):
+            return None
+        site = self._best[0]
+        return SharedSession(site.place.file, site.place.line, site.function)
+
+    def _list_callers(self) -> CodeCallers:
+        sites = [site for site, _ in self._matches]
+        return CodeCallers(
+            callers=_list_places(sites),
+            caller_count=len(sites),
+            is_certain=bool(sites) and all(map(self._is_certain, sites)),
+            handed_on=_list_places([site for site in sites if site.is_handed_on]),
+        )
+
+    def _is_certain(self, site: CallerSite) -> bool:
+        is_spelled_out = site in self._best and self._matches[0].known_chars > 0
+        return is_spelled_out and not (site.has_other_backends or self._is_namespaced)
+
+
+def find_session_lead(leaks: Iterable[Finding]) -> CodeLead | None:
+    """Name the call that can leave sessions open; first one that does so again and again."""
+    repeated = {Rule.REPEATED_SESSION, Rule.LOCK_ERROR_LEAVES_SESSION}
+    fitting = sorted(
+        (leak for leak in leaks if leak.rule is not Rule.LOCK_NOT_RELEASED),
+        key=lambda leak: leak.rule not in repeated,
+    )
+    if not fitting:
+        return None
+    leak, *others = fitting
+    lead = _make_lead(_place_of(leak), leak, _describe_session_leak(leak))
+    return replace(lead, candidates=_list_places(others), candidate_count=len(others))
+
+
+def _match_sites(sites: Sequence[CallerSite], name: str, prefix: NamePattern) -> list[_Match]:
+    matches = [
+        _Match(site, max(known))
+        for site in sites
+        if (known := [n.known_chars for n in site.names if concatenate((prefix, n)).matches(name)])
+    ]
+    return sorted(matches, key=lambda match: -match.known_chars)
+
+
+def _make_lead(place: CodePlace, leak: Finding, problem: str) -> CodeLead:
+    after_line, add = leak.fix.single_line or (None, None)
+    return CodeLead(
+        file=place.file,
+        line=place.line,
+        function=place.function,
+        fit=Fit.SESSION,
+        rule=leak.rule.value,
+        problem=problem,
+        after_line=after_line,
+        add=add,
+        fix=format_fix(leak),
+    )
+
+
+def _describe_lock_leak(leak: LockLeak, release: str) -> str:
+    """Say how a function leaves its lock held, as the rest of a sentence."""
+    finding = leak.cause
+    if finding.rule is Rule.CANCELED_RELEASE:
+        where = "" if leak.is_in_helper else f" at line {finding.place.line}"
+        return f"releases it{where} with a context that may have ended"
+    problems = {
+        Cause.PARKS: f"blocks forever{_name_lines(finding, Role.PARKS)} without {release}",
+        Cause.DEFERRED_IN_LOOP: f"defers {release} in a loop, so it keeps it until it returns",
+        Cause.NEVER: "never releases it",
+        Cause.NEXT_ITERATION: f"can start the next iteration without {release}",
+        Cause.DROPPED: f"stores it in a map whose entries are deleted without {release}",
+        Cause.SKIPPED: "leaves its session open if Unlock fails",
+    }
+    return problems.get(
+        finding.cause, f"can return{_name_lines(finding, Role.LEAVES)} without {release}"
+    )
+
+
+def _describe_session_leak(leak: Finding) -> str:
+    """Say how a function leaves its session open, as the rest of a sentence."""
+    if leak.rule is Rule.LOCK_ERROR_LEAVES_SESSION:
+        return "leaves it open if Lock fails"
+    if leak.cause in {Cause.NEXT_ITERATION, Cause.DEFERRED_IN_LOOP}:
+        return "does not close it before the next iteration"
+    if lines := _name_lines(leak, Role.LEAVES):
+        return f"can return{lines} without closing it"
+    return "can leave it open"
+
+
+def _name_lines(finding: Finding, role: Role) -> str:
+    """Return " at line 37 or 41" for a finding's related places in its file; "" without any."""
+    places = (related.place for related in finding.related if related.role is role)
+    lines = [str(place.line) for place in places if place.file == finding.place.file]
+    return f" at line {' or '.join(lines)}" if lines else ""
+
+
+def _place_of(call: CallerSite | Finding) -> CodePlace:
+    return CodePlace(call.place.file, call.place.line, call.function)
+
+
+def _list_places(calls: Sequence[CallerSite] | Sequence[Finding]) -> tuple[CodePlace, ...]:
+    return tuple(map(_place_of, calls[:MAX_CANDIDATES]))

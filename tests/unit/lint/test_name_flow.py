@@ -1,0 +1,95 @@
+"""The names that a call can lock, through variables, fields and the parameters of helpers."""
+
+import pytest
+
+from tests.support.lint.lock_module import map_module
+
+
+def names(body, declarations=""):
+    caller = f"func (s *server) handle(ctx context.Context, id string) error {{\n{body}\n}}\n"
+    (site,) = (
+        site for site in map_module(caller + declarations).callers if site.function == "handle"
+    )
+    return {"*".join(name.parts) for name in site.names}
+
+
+def acquire(name):
+    return f"lk, err := dlock.Acquire(ctx, {name})\nif err != nil {{ return err }}\nlk.Release()"
+
+
+@pytest.mark.parametrize(
+    ("name", "declarations", "expected"),
+    [
+        ('"stock/" + id', "", "stock/*"),
+        ("(`a`)", "", "a"),
+        ("id", "", "*"),
+        ("other.Name(id)", "", "*"),
+        ("both", 'const (\nfirst, second = "a", "b"\nboth = first + second\n)', "ab"),
+        ("dlock.Catalog", "", "catalog"),
+        ('fmt.Sprintf("%s/%d", kind, 7)', 'const kind = "jobs"', "jobs/*"),
+        ('path.Join("a", id, "b")', "", "a/*/b"),
+        ('strings.Join([]string{"a", id}, ":")', "", "a:*"),
+        ('strings.TrimSuffix("a/", "/") + string(id)', "", "a/*"),
+        ('key("a", id)', 'func key(_ string, b string) string { return "k/" + b }', "k/*"),
+        ('key("a", id)', "func key(p ...string) string { return path.Join(p...) }", "a/*"),
+        ("s.name", 'func newServer() *server { return &server{name: "a"} }', "a"),
+        ("s.name", 'func (s *server) set(t string) { s.name = "t/" + t }', "t/*"),
+        ("s.name", 'func a() *server { return &server{name: "a"} }\nvar b = user{name: "b"}', "a"),
+        ("s.Prefix", 'func newServer() *server { return &server{Prefix: "a"} }', "*"),
+        ("*prefix", 'var prefix = flag.String("prefix", "a", "")', "*"),
+        ("id", 'func run(s *server) { s.handle(nil, "a") }', "a"),
+        ("loop(id)", "func loop(a string) string { return loop(a) }", "*"),
+    ],
+)
+def test_name_flows_from_an_expression_through_the_helper(name, declarations, expected):
+    assert names(acquire(name), declarations) == {f"/locks/{expected}"}
+
+
+@pytest.mark.parametrize(
+    ("statements", "expected"),
+    [
+        ('name := "a"\nname = name + "/b"\nname += id', {"a/b*"}),
+        ('name := "a"\nif id == "" { name = "b" }', {"a", "b"}),
+        ('name := "a"\nif id == "" { name := "b"; name = "c"; use(name) }', {"a"}),
+        ('var name string\nif id == "" { name = "b" }', {"", "b"}),
+        ('name := "a"\nflag.StringVar(&name, "name", name, "")', {"a", "*"}),
+        ('c := config{Name: "a"}\nload(&c)\nname := c.Name', {"a", "*"}),
+        ("_, name := func() (int, string) { return 1, id }()", {"*"}),
+    ],
+)
+def test_variable_has_each_value_that_can_reach_the_call(statements, expected):
+    assert names(f"{statements}\n{acquire('name')}") == {f"/locks/{name}" for name in expected}
+
+
+@pytest.mark.parametrize(
+    ("constructor", "lock"), [("NewLazy", "Lock"), ("NewEager", "Lock"), ("NewEmbedded", "Acquire")]
+)
+def test_lock_object_has_the_name_that_its_own_constructor_got(constructor, lock):
+    other = f'func other() {{ dlock.{constructor}("other") }}'
+    body = f'm := dlock.{constructor}("a/" + id)\nm.{lock}(ctx)'
+
+    assert names(body, other) == {"/locks/a/*"}
+
+
+def test_name_flows_through_an_interface_and_the_prefix_in_its_field():
+    body = 'lk, _ := s.locks.Obtain(ctx, "a")\nlk.Release()'
+    wiring = 'func newServer() *server { return &server{locks: dlock.NewManager("/shop")} }'
+
+    assert names(body, wiring) == {"/shop/a"}
+    assert names(body) == {"*/a"}
+
+
+def test_name_flows_through_a_wrapper_of_the_helper():
+    wrapper = """func lockStock(ctx context.Context, sku string) (*dlock.Held, error) {
+        return dlock.Acquire(ctx, "stock/"+sku)
+    }"""
+
+    assert names('lk, _ := lockStock(ctx, "x")\nlk.Release()', wrapper) == {"/locks/stock/x"}
+
+
+def test_exponential_expression_is_cut_short_and_still_matches():
+    doubles = "\n".join(f"const c{n + 1} = c{n} + c{n}" for n in range(60))
+
+    (name,) = names(acquire("c60"), f'const c0 = ""\n{doubles}')
+
+    assert name == "/locks/*"
