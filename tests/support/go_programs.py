@@ -5,6 +5,7 @@ from __future__ import annotations
 import fcntl
 import hashlib
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -63,6 +64,16 @@ def build(
     return binary
 
 
+def apply_fix(path: Path, fix: str) -> None:
+    """Edit a Go file as a printed fix says: "add `X` after line 3, and remove line 7"."""
+    lines = dict(enumerate(path.read_text().splitlines(keepends=True), 1))
+    for numbers in re.findall(r"remove lines? ([\d, and]+)", fix):
+        lines |= dict.fromkeys(map(int, re.findall(r"\d+", numbers)), "")
+    ((statement, number),) = re.findall(r"`([^`]+)` after line (\d+)", fix)
+    lines[int(number)] += f"\t{statement}\n"
+    path.write_text("".join(lines.values()))
+
+
 def _go_version(directory: Path) -> str:
     """Return Go's version inside the module, whose go.mod may require another toolchain."""
     if shutil.which("go") is None:
@@ -85,8 +96,9 @@ def _go(directory: Path, *args: str, toolchain: str | None = None) -> str:
 
 def _digest(directory: Path, go_version: str) -> str:
     digest = hashlib.sha256(go_version.encode())
-    for source in sorted(directory.iterdir()):
-        digest.update(source.name.encode() + b"\0" + source.read_bytes() + b"\0")
+    for source in sorted(filter(Path.is_file, directory.rglob("*"))):
+        name = source.relative_to(directory).as_posix()
+        digest.update(name.encode() + b"\0" + source.read_bytes() + b"\0")
     return digest.hexdigest()[:16]
 
 
