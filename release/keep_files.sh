@@ -26,7 +26,9 @@ $lockdoctor revoke --undo "$($lockdoctor journal list | grep -m 1 -oE '\b[0-9a-f
 sed -i 's/"host":"[^"]*"/"host":"example"/' "$LOCKDOCTOR_JOURNAL"
 
 cp docs/operating/lockdoctor.toml "$folder"
-$lockdoctor lint docs/examples/leaky -o sarif >"$folder/lint.sarif" || [ $? = 1 ]
+# Every baseline is of the same program, at the same path.
+program=$(realpath -s "$(command -v "$lockdoctor")")
+(cd tests/project/release/source && "$program" lint docs/examples/leaky -o sarif) >"$folder/lint.sarif" || [ $? = 1 ]
 sed -i "s#$PWD#/src#g" "$folder/lint.sarif"
 leak='timeout -s KILL 15 .venv/bin/etcdctl lock /guard/orders sleep 15 & sleep 2'
 $lockdoctor guard --start-etcd --baseline "$folder/leftovers.txt" --write-baseline -- sh -c "$leak"

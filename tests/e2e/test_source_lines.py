@@ -7,11 +7,10 @@ import sys
 
 import pytest
 
-from lockdoctor.etcd.local_server import reserve_port
 from tests.support.commands.scan import scan
 from tests.support.etcd.servers import EtcdServer
 from tests.support.go_programs import SOURCES, build
-from tests.support.lock_clients import LockClientProcess, eventually
+from tests.support.lock_clients import LockClientProcess
 from tests.support.processes import programs
 from tests.support.processes.clients import LOCK, NO_WINDOW, screen, start_holder
 
@@ -160,24 +159,3 @@ def test_parked_holder_gets_one_code_line_and_keeps_its_status(program, server):
     assert f"main.go:{line}: leak is parked forever" in text
     assert (text.count("Code:"), text.count("Fix:")) == (1, 1)
     assert "leaked" not in text
-
-
-def test_program_of_the_tutorial_is_traced_to_its_line_and_fix_in_one_command(server, monkeypatch):
-    monkeypatch.chdir(programs.EXAMPLES)
-    address = f"127.0.0.1:{reserve_port()}"
-    command = ["env", f"ETCDCTL_ENDPOINTS={server.endpoint}", str(programs.tutorial())]
-    with LockClientProcess([*command, f"-pprof={address}"], read=json.loads):
-        eventually(
-            lambda: len(scan(server.endpoint, LOCK.encode(), NO_WINDOW).document["sessions"]) > 2,
-            within_s=90,
-        )
-        flags = ("--local", "--source=.")
-        with_stacks = screen(server.endpoint, "scan", LOCK, *flags, f"--pprof={address}")
-        without = screen(server.endpoint, "scan", LOCK, *flags, NO_WINDOW)
-
-    assert "/my-lock/orders is likely leaked" in with_stacks
-    assert "Code: leaky/main.go:21: saveOrder has returned without closing" in with_stacks
-    assert "Code: probably leaky/main.go:21: saveOrder" in without
-    for text in (with_stacks, without):
-        assert text.count("Code:") == 1
-        assert "Fix: add `defer session.Close()` after line 24, then restart" in text

@@ -1,10 +1,11 @@
-"""The tutorial's commands, run against its Go programs, find the leak and confirm the fix."""
+"""The tutorial's commands, run against its Go program, find the leak and confirm the fix."""
 
 from __future__ import annotations
 
 import contextlib
-import difflib
 import json
+import re
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -15,19 +16,20 @@ import pytest
 from lockdoctor.cli.main import main
 from lockdoctor.etcd.local_server import temporary_etcd
 from tests.project.docs.pages import Page
-from tests.support.go_programs import NoGoError, build
+from tests.support.go_programs import NoGoError, apply_fix, build
 from tests.support.paths import ROOT
 from tests.support.terminal import on_terminal
 
 TUTORIAL = Page(ROOT / "docs" / "tutorial.md")
 EXAMPLES = ROOT / "docs" / "examples"
+(FIX,) = re.findall("Fix: (.*?) restart", " ".join(TUTORIAL.path.read_text().split()))
 
 
 @contextlib.contextmanager
-def service(version: str, *, until: str) -> Iterator[subprocess.Popen[str]]:
-    """Run one version of the example, and yield once its log contains `until`."""
+def service(name: str, *, until: str) -> Iterator[subprocess.Popen[str]]:
+    """Run the service in the current directory, and yield once its log contains `until`."""
     try:
-        binary = build(f"orders-{version}", EXAMPLES / version)
+        binary = build(f"orders-{name}", Path.cwd())
     except NoGoError as error:
         pytest.skip(str(error))
     command = [binary, "-pprof", "127.0.0.1:0"]
@@ -54,27 +56,23 @@ def pprof_address(pid: int) -> str:
 def test_tutorial_finds_the_leak_and_confirms_the_fix(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    scan, locate, revoke, confirm, check = TUTORIAL.examples()
+    scan, lead, locate, revoke, confirm, check = TUTORIAL.examples()
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
-    monkeypatch.chdir(EXAMPLES)
+    monkeypatch.chdir(shutil.copytree(EXAMPLES, tmp_path / "orders"))
 
     with temporary_etcd() as server:
         monkeypatch.setenv("ETCDCTL_ENDPOINTS", server.address)
         with service("leaky", until="deadline exceeded") as leaky:
             assert main([*scan, "-o", "json"]) == 1
             findings = json.loads(capsys.readouterr().out)["findings"]
-            assert {f["verdict"] for f in findings} == {"suspected-leak", "leaked-session"}
+            assert {f["verdict"] for f in findings} == {"suspected-leak"}
 
             locate[locate.index("--pprof") + 1] = pprof_address(leaky.pid)
-            assert main(locate) == 1
-            answer = " ".join(capsys.readouterr().out.split())
-            for line in (
-                "leaky/main.go:21: saveOrder has returned",
-                "`defer session.Close()` after line 24",
-            ):
-                assert line in answer
-                assert line in TUTORIAL.path.read_text()
+            for command, pattern in ((lead, "Code: .*? restart"), (locate, r"Code: .*?\)\.")):
+                assert main(command) == 1
+                (answer,) = re.findall(pattern, " ".join(capsys.readouterr().out.split()))
+                assert answer in " ".join(TUTORIAL.path.read_text().split())
 
             command = [sys.executable, "-m", "lockdoctor", *revoke]
             assert "Revoked lease" in on_terminal(command, {b"confirm:": b"/my-lock/orders\n"})
@@ -82,6 +80,7 @@ def test_tutorial_finds_the_leak_and_confirms_the_fix(
             # which leaks the lock again before any order is saved.
             assert any("saved" in line or "invalid address" in line for line in leaky.stderr)
 
+        apply_fix(Path("main.go"), FIX)
         # By order 16 the old leases have expired, and order 15 has taken the error path.
         with service("fixed", until="order 16 "):
             assert main([*confirm, "-o", "json"]) == 0
@@ -89,12 +88,12 @@ def test_tutorial_finds_the_leak_and_confirms_the_fix(
             assert main(check) == 0
 
 
-def test_tutorial_diff_matches_the_example_programs() -> None:
-    leaky, fixed = (
-        (EXAMPLES / version / "main.go").read_text().partition("package main")[2].splitlines()
-        for version in ("leaky", "fixed")
-    )
-    changes = [line[0] + line[2:] for line in difflib.ndiff(leaky, fixed) if line[0] in "+-"]
-    (shown,) = TUTORIAL.blocks("diff")
+def test_tutorial_diff_is_the_printed_fix_and_leaves_no_finding(tmp_path: Path) -> None:
+    fixed = shutil.copytree(EXAMPLES, tmp_path / "orders")
+    apply_fix(fixed / "main.go", FIX)
+    (diff,) = TUTORIAL.blocks("diff")
 
-    assert sorted(changes) == sorted(line for line in shown.splitlines() if line[0] in "+-")
+    for source, other_side in ((EXAMPLES, "+"), (fixed, "-")):
+        shown = "\n".join(line[1:] for line in diff.splitlines() if line[0] != other_side)
+        assert shown in (source / "main.go").read_text()
+    assert (main(["lint", str(EXAMPLES)]), main(["lint", str(fixed)])) == (1, 0)

@@ -104,7 +104,7 @@ def test_guard_baseline_of_each_release_is_read(release: str) -> None:
 def test_lint_baseline_of_each_release_still_hides_its_findings(
     release: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.chdir(ROOT)
+    monkeypatch.chdir(FILES.with_name("source"))  # the program that the baselines were made for
     lint = ["lint", "docs/examples/leaky"]
 
     assert main(lint) == 1

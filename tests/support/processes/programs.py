@@ -1,9 +1,6 @@
 """Builds the programs that --local and --source inspect. Run this module to build them early."""
 
 from tests.support.go_programs import STRIPPED, build
-from tests.support.paths import ROOT
-
-EXAMPLES = ROOT / "docs" / "examples"
 
 
 def current():
@@ -21,16 +18,11 @@ def library():
     return build("holder", flags=(*STRIPPED, "-buildmode=c-shared", "-tags=library"))
 
 
-def tutorial():
-    """The leaking service of docs/tutorial.md."""
-    return build("orders-leaky", EXAMPLES / "leaky")
-
-
 if __name__ == "__main__":
     current()
     older()
     library()
-    tutorial()
     build("reference")
     build("tenants")
     build("handles")
+    build("warehouse")

@@ -1,10 +1,9 @@
 // Command orders saves one order a second under an etcd lock.
 //
-// This is ../leaky with the fix from docs/tutorial.md.
+// It has a bug: see docs/tutorial.md.
 package main
 
 import (
-	"context"
 	"errors"
 	"flag"
 	"log"
@@ -14,30 +13,28 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.etcd.io/etcd/client/v3/concurrency"
+
+	"example.com/orders/dlock"
 )
 
 func saveOrder(client *clientv3.Client, id int) error {
-	session, err := concurrency.NewSession(client, concurrency.WithTTL(10))
+	lock, err := dlock.Acquire(client, "orders")
 	if err != nil {
 		return err
 	}
-	defer session.Close() // revokes the lease, which releases the lock
-	mutex := concurrency.NewMutex(session, "/my-lock/orders")
-	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
-	defer cancel()
-	if err := mutex.Lock(ctx); err != nil {
+	if err := write(lock.Lost(), id); err != nil {
 		return err
 	}
-	return write(session.Ctx(), id)
+	lock.Release()
+	return nil
 }
 
 // write stands in for the real work. Every fifth order is invalid.
-func write(ctx context.Context, id int) error {
+func write(lost <-chan struct{}, id int) error {
 	select {
 	case <-time.After(700 * time.Millisecond):
-	case <-ctx.Done(): // the lease is lost
-		return ctx.Err()
+	case <-lost:
+		return errors.New("lost the lock")
 	}
 	if id%5 == 0 {
 		return errors.New("invalid address")
