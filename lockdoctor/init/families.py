@@ -51,6 +51,8 @@ class Family(Struct, frozen=True, kw_only=True):
     """What those tables say, taken together."""
     is_singled_out: bool = False
     """It is one lock that is over its limit now, and was named or may be a leader."""
+    has_long_siblings: bool = False
+    """A lock of the same family, but in another row or outside the prefix, had a long hold."""
     wider_prefix: bytes | None = None
     """The prefix that takes in its whole family, if the user's prefix leaves out some of it."""
 
@@ -152,6 +154,7 @@ def find_families(
                 history_s=min(age_s, followed_s[group.prefix]),
                 tables=settings.rules,
                 settings=settings.limits,
+                has_long_siblings=len(holds) > len(record.holds if record else ()),
                 is_singled_out=group.only is not None,
                 wider_prefix=family_pattern(names[0]).partition(WILDCARD)[0]
                 if has_others

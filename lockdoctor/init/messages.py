@@ -72,7 +72,7 @@ def proposal_cell(proposal: Proposal) -> str:
 
 def _brief_long_holds(family: Family) -> str:
     if family.limit_s is not None:
-        return f"over its limit {times(len(family.long_holds))}"
+        return _BRIEF_DOUBTS[Doubt.OVER_LIMIT]
     reported = _count_reported(family.long_holds)
     return f"reported {times(reported)}" if reported else "long holds"
 
@@ -104,6 +104,12 @@ def _describe_family(proposal: Proposal) -> Iterator[str]:
         yield _describe_long_holds(family)
     elif family.is_singled_out and family.limit_s is not None:
         yield f"{name} has a limit of {format_duration(family.limit_s)}."
+    elif (
+        family.record
+        and family.released
+        and any(lock.name not in family.names for lock in family.record.locks)
+    ):
+        yield f"Locks like {name} were released {times(family.released)}."
     else:
         released = f"released {times(family.released)}"
         yield f"{name} was {released if family.released else 'never seen released'}."
@@ -129,7 +135,9 @@ def _describe_long_holds(family: Family) -> str:
     name, reported = brief_name(family.subject), _count_reported(holds)
     if family.limit_s is not None:
         limit = format_duration(family.limit_s)
-        return f"{name} went over its limit of {limit}, with {_list_holds(holds)}."
+        return (
+            f"{name} went over its limit of {limit} {times(len(holds))}, with {_list_holds(holds)}."
+        )
     if not reported:
         return f"{name} had {_list_holds(holds)}. Such a hold warns if it blocks others for 10m."
     span = f" in {at_least(family.history_s)}" if family.history_s >= MIN_HISTORY_S else ""
@@ -176,11 +184,15 @@ def explain_limit(family: Family) -> str:
 
 
 def format_length(hold: PastHold) -> str:
-    """Format a hold's length as exactly as it is known: 12s, 45m+, or <10m if one check saw it."""
-    least_s, greatest_s = hold.length_bounds_s
-    if hold.is_measured and least_s == greatest_s:
+    """Format a hold's length as exactly as it is known."""
+    return format_bounds(*hold.length_bounds_s) if hold.is_measured else format_age(hold.at_least_s)
+
+
+def format_bounds(least_s: float, greatest_s: float) -> str:
+    """Format bounds on a length briefly: 12s, 45m+, or <10m for a hold that one check saw."""
+    if least_s == greatest_s:
         return duration(max(MIN_SHOWN_S, least_s))
-    if hold.is_measured and least_s < 1:
+    if least_s < 1:
         is_long = greatest_s > MIN_LIMIT_S
         return f"<{at_most(greatest_s + (-greatest_s % MINUTE_S if is_long else 0))}"
     return format_age(least_s)

@@ -128,7 +128,7 @@ def _find_doubt(family: Family) -> Doubt | None:
 
 def _derive_limit_s(family: Family) -> float | None:
     """Return the limit for a family with only brief holds; None if the defaults serve better."""
-    holds = family.record.holds if family.record else ()
+    holds = family.record.holds if family.record and not family.has_long_siblings else ()
     examples = [hold for hold in holds if hold.is_example and hold.is_measured]
     if len(examples) < MIN_EXAMPLES or family.history_s < MIN_HISTORY_S:
         return None

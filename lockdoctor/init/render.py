@@ -12,7 +12,7 @@ from lockdoctor.formatting import at_least, display_name, duration
 from lockdoctor.init.cron_line import CronLine
 from lockdoctor.init.families import MAX_RUN_GAP_S, Family
 from lockdoctor.init.job_limit import estimate_s
-from lockdoctor.init.messages import format_age, format_length, proposal_cell
+from lockdoctor.init.messages import format_age, format_bounds, format_length, proposal_cell
 from lockdoctor.init.proposals import MIN_HISTORY_S, Proposal
 from lockdoctor.output.messages.run_notes import empty_prefix_text
 from lockdoctor.output.rows import EMPTY_CELL
@@ -58,7 +58,7 @@ def _awaits_history(proposal: Proposal) -> bool:
 
 def _usual_cell(family: Family) -> str:
     usual = family.record and family.record.usual
-    return usual.text if usual else EMPTY_CELL
+    return format_bounds(usual.at_least_s, usual.at_most_s) if usual else EMPTY_CELL
 
 
 def _longest_cell(family: Family) -> str:

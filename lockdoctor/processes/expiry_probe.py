@@ -29,9 +29,9 @@ _IS_LEADER = re.compile(rb"\netcd_server_is_leader 1\r?\n")
 class MetricsFault(enum.Enum):
     """Why no address reliably serves the leader's metrics, the most telling reason first."""
 
-    BALANCED = "one address leads to different members, as a Service does"
-    FOLLOWER = "no address is the leader's"
-    NO_MEMBER = "the metrics are not an etcd member's, but perhaps a gRPC proxy's"
+    BALANCED = "one address leads to different members, as a Service or a proxy does"
+    FOLLOWER = "these addresses lead only to followers, directly or through a proxy"
+    NO_MEMBER = "the metrics are not an etcd member's"
     NO_METRICS = "no address serves /metrics, as when etcd has --listen-client-http-urls"
 
     def explain(self) -> str:

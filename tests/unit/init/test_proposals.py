@@ -262,3 +262,16 @@ def test_second_name_of_a_family_gives_a_pattern_although_the_first_has_a_table(
     proposals = survey(busy=[b"/my-lock/day-1", b"/my-lock/day-2"], rules=rules)
 
     assert set(proposals) == {b"/my-lock/day-1", b"/my-lock/day-*"}
+
+
+@pytest.mark.parametrize(("sibling_s", "limit_s"), [(1.0, 10 * MINUTE_S), (HOUR_S, None)])
+def test_named_lock_gets_no_limit_if_a_sibling_had_a_long_hold(
+    sibling_s: float, limit_s: float | None
+) -> None:
+    ours, sibling = (LockId(name, Recipe.GO_MUTEX) for name in ORDERS[:2])
+    holds = (*jobs(20, 1.0, lock=ours), a_past_hold(99, sibling_s, lock=sibling, ended_at=NOON))
+    report, records = a_report(prefixes=(ours.name + b"/",)), {family_of(ours): HoldRecord(holds)}
+    (family,) = find_families(report, records, a_week_of_checks(NOON), Policy())
+
+    assert propose(family) == Proposal(family=family, limit_s=limit_s)
+    assert family.wider_prefix == b"/my-lock/t/"
