@@ -29,6 +29,8 @@ class LeaseLists:
         self.at_start: frozenset[LeaseId] = frozenset()
         self.first_listed_at: dict[LeaseId, float] = {}
         """When each lease that was granted during the run first appeared in a list."""
+        self.latest_new: frozenset[LeaseId] = frozenset()
+        """Those of them that the latest list has."""
         self.still_listed: dict[LeaseId, float] = {}
         """
         For each lease that TimeToLive cannot find: when the last list containing it was requested.
@@ -66,7 +68,8 @@ class LeaseLists:
 
     def add(self, listed: LeaseList) -> frozenset[LeaseId]:
         """Record a list, schedule the next one, and return the leases that no earlier list had."""
-        new = listed.lease_ids - self.at_start - self.first_listed_at.keys()
+        since_start = listed.lease_ids - self.at_start
+        new = since_start - self.first_listed_at.keys()
         # A longer list costs more to read, so it is read less often.
         by_size_s = len(listed.lease_ids) / MAX_LISTED_PER_S
         self.interval_s = max(1.0, by_size_s)
@@ -76,6 +79,7 @@ class LeaseLists:
         self._quiet_interval_s = max(self.interval_s, slowed_s)
         self._listed_at = listed.answered_at
         if self.has_first_list:
+            self.latest_new = since_start
             self.first_listed_at.update(dict.fromkeys(new, listed.answered_at))
         else:
             self.at_start, self._first_list_at = listed.lease_ids, listed.answered_at

@@ -153,3 +153,17 @@ def test_lock_and_session_leak_agree_on_whether_they_belong_together(tmp_path, g
 
     (leak,) = session_leaks(report)
     assert bool(leak.locks) is report.all_locks[0].leaks_sessions is (give_ups == 3)
+
+
+@pytest.mark.parametrize("closes", [False, True])
+def test_sessions_that_waited_under_another_prefix_are_counted_once_they_gave_up(tmp_path, closes):
+    incident = Incident(tmp_path)
+    incident.lock(b"/other/job")
+    incident.later(4.0, partial(incident.every, 1.0, partial(incident.time_out, closes=closes)))
+    other = replace(SCAN, prefixes=(b"/other/",))
+    first = incident.run(other)
+    keyless = len(incident.cluster.lease_ids) - len(incident.cluster.key_names)
+    second = incident.run(other)
+
+    assert len(first.sessions) == pytest.approx(keyless, abs=1)
+    assert confidences(second) == ([] if closes else [Confidence.LIKELY])
