@@ -231,13 +231,11 @@ def describe_reuse(
     # The oldest fact dates them all. Samples that only checks took belong to no recent run.
     sampled = [_find_sampling_span(trace, data) for trace in reused.values()]
     size = None
-    if follow_up.settles_sessions and leaks:
-        run = next(run for run in recent if run.facts.sessions)
-        sampled.append((run.started_at, run.ended_at))
-    elif any(follow_up.holds[hold].leaks_sessions for hold in reused):
-        for run in [run for run in recent if run.facts.sessions][:1]:
-            size = run.facts.leak_size
-            sampled += [(run.started_at, run.ended_at)] if size else []
+    if listed := next((run for run in recent if run.facts.sessions), None):
+        if any(follow_up.holds[hold].leaks_sessions for hold in reused):
+            size = listed.facts.leak_size
+        if size or (follow_up.settles_sessions and leaks):
+            sampled.append((listed.started_at, listed.ended_at))
     if not sampled:
         return
     renewed_at = [trace.increases[-1].last_renewal.earliest for trace in reused.values()]

@@ -49,8 +49,8 @@ def find_locks_that_leak_sessions(
     """
     Return the locks on which several new sessions gave up that are still kept alive, most first.
 
-    This alone decides whether a session leak belongs to a lock.
-    Old sessions do not count: a standby keeps one open, and tries again with it.
+    This alone decides whether a session leak belongs to a lock. Old sessions do not count: a
+    standby keeps one open, and tries again with it.
     """
     new = {lease for listing in prior_runs.listings for lease in listing.new}
     left_open = Counter(

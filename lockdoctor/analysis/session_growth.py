@@ -22,9 +22,11 @@ def measure_growth(
     contexts: Sequence[SessionContext], window: ScanWindow, prior_runs: PriorRuns
 ) -> Growth | None:
     """Return the largest growth that looks like a leak; None if there is none."""
+    # A continuous scan's window includes its previous interval, which must not count twice.
+    recent = (run for run in prior_runs.recent if run.ended_at <= window.started_at)
     growths = [
         _measure_growth_over_runs(contexts, prior_runs) or _measure_growth_in_run(contexts, window),
-        *(_measure_growth_since(run, contexts, prior_runs) for run in prior_runs.recent),
+        *(_measure_growth_since(run, contexts, prior_runs) for run in recent),
     ]
     return max(filter(None, growths), key=lambda growth: len(growth.leases), default=None)
 
