@@ -61,30 +61,27 @@ class ConfigFile(Struct, frozen=True, kw_only=True, dict=True):
         Raises:
             FileRefusedError: The message says why.
         """
-        if problem := self._find_access_problem() or self._find_format_problem():
-            raise self._refusal(problem)
-
-    def _find_access_problem(self) -> str | None:
         target, other = resolve_links(self.path), "Use another file with --config"
         if self.path.exists() and not self.path.is_file():
-            return f"it is not a regular file. {other}"
+            raise self._refusal("it is not a regular file", other)
         if not target.parent.is_dir():
-            return f"there is no directory {target.parent}. {other}"
-        if os.access(target, os.W_OK) if target.exists() else can_write_in(target.parent):
-            return None
-        what = "it is" if target.exists() else f"{target.parent} is"
-        return f"{what} read-only. {other}, or pipe init into `cat` to print the tables"
-
-    def _find_format_problem(self) -> str | None:
+            raise self._refusal(f"there is no directory {target.parent}", other)
+        if not (os.access(target, os.W_OK) if target.exists() else can_write_in(target.parent)):
+            problem = f"{'it' if target.exists() else target.parent} is read-only"
+            raise self._refusal(problem, f"{other}, or pipe init into `cat` to print the tables")
         if self.content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-            return "it is UTF-16. Save it as UTF-8"
-        if len(self.content) + MIN_ROOM_BYTES > CONFIG.max_bytes:
-            return _TOO_LARGE
+            raise self._refusal("it is UTF-16", "Save it as UTF-8")
+        self._require_size(len(self.content) + MIN_ROOM_BYTES)
         try:
             parse_toml(self.path, f"{self.text}\n[[lock]]\n")
         except ConfigError:
-            return "it sets `lock` as an inline array. Write a [[lock]] heading above each table"
-        return None
+            advice = "Write a [[lock]] heading above each table"
+            raise self._refusal("it sets `lock` as an inline array", advice) from None
+
+    def _require_size(self, size: int) -> None:
+        if size > CONFIG.max_bytes:
+            limit = format_size(CONFIG.max_bytes)
+            raise self._refusal(f"it would exceed the limit of {limit}", "Shorten it")
 
     def find_limit_lines(self, table: LockTable) -> list[int]:
         """Return the lines that set the max_hold which a table replaces; none if it is new."""
@@ -126,15 +123,14 @@ class ConfigFile(Struct, frozen=True, kw_only=True, dict=True):
         try:
             encoded = addition.encode()
         except UnicodeEncodeError:
-            raise self._refusal("a path in the settings is not UTF-8. Rename that file") from None
+            raise self._refusal("a path in its settings is not UTF-8", "Rename that file") from None
         line_end = _LINE_END.search(self.content)
         content = b"".join(lines) + encoded.replace(b"\n", line_end[0] if line_end else b"\n")
         self._verify(content, tables)
         return content
 
     def _verify(self, content: bytes, tables: Sequence[LockTable]) -> None:
-        if len(content) > CONFIG.max_bytes:
-            raise self._refusal(_TOO_LARGE)
+        self._require_size(len(content))
         try:
             config = parse_config(parse_toml(self.path, decode(content, CONFIG)))
         except ConfigError as error:
@@ -155,15 +151,16 @@ class ConfigFile(Struct, frozen=True, kw_only=True, dict=True):
 
     def _conflict(self, tables: Sequence[LockTable], reason: str) -> FileRefusedError:
         """Return the error for a table that does not fit, which names the one in its way."""
-        for table in tables[:1] if len(tables) == 1 else ():
-            for own in self._find_own_tables(table, self.cluster)[:1]:
-                return FileRefusedError(
-                    f"That conflicts with the [[lock]] at {own.location()}. Edit that table."
-                )
-        return self._refusal(f"{reason}. Edit the file")
+        own = self._find_own_tables(tables[0], self.cluster) if len(tables) == 1 else []
+        if own:
+            where = own[0].location()
+            return FileRefusedError(
+                f"That conflicts with the [[lock]] at {where}. Edit that table."
+            )
+        return self._refusal(reason, "Edit the file")
 
-    def _refusal(self, problem: str) -> FileRefusedError:
-        return FileRefusedError(f"Cannot add to {self.path}: {problem}.")
+    def _refusal(self, problem: str, advice: str) -> FileRefusedError:
+        return FileRefusedError(f"Cannot add to {self.path}: {problem}. {advice}.")
 
     def write(self, content: bytes) -> None:
         """
@@ -206,9 +203,6 @@ class ConfigFile(Struct, frozen=True, kw_only=True, dict=True):
         except BaseException:  # half a table would break every check
             _write_from(descriptor, self.content, start)
             raise
-
-
-_TOO_LARGE = f"it would exceed the limit of {format_size(CONFIG.max_bytes)}. Shorten it"
 
 
 def _write_from(descriptor: int, content: bytes, offset: int) -> None:
