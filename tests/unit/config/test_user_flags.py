@@ -59,11 +59,15 @@ endpoints = ["b:2"]
         ({"cluster": "prod"}, {}, "--cluster prod --config FILE"),
         ({"cluster": "prod"}, {"ETCDCTL_ENDPOINTS": "c:3"}, "--cluster prod --config FILE"),
         ({}, {}, "--config FILE"),
-        ({}, {"ETCDCTL_ENDPOINTS": "c:3"}, "--endpoints c:3 --insecure-transport=false"),
-        ({"endpoints": "c:3"}, {}, "--endpoints c:3 --insecure-transport=false"),
+        (
+            {},
+            {"ETCDCTL_ENDPOINTS": "c:3"},
+            "--config FILE --endpoints c:3 --insecure-transport=false",
+        ),
+        ({"endpoints": "c:3"}, {}, "--config FILE --endpoints c:3 --insecure-transport=false"),
     ],
 )
-def test_page_names_the_config_only_if_that_reaches_the_same_cluster(
+def test_page_names_the_config_and_the_endpoints_if_that_has_others(
     flags: dict[str, Any],
     environ: dict[str, str],
     expected: str,
