@@ -469,10 +469,12 @@ def _explain_expiring(verdict: Verdict, lock: LockReport | None = None) -> str:
         return "its lease has ended"
     if countdown is None:  # no keepalive is expected, as in a quarantine
         return _as_clause(verdict.evidence[0].sentence())
-    cause = f"no keepalive for {lower_bound(countdown.unrenewed_for_s)}"
     if lock and lock.holder_trace and lock.holder_trace.has_client_exited:
-        cause = "its process has exited"
-    return f"{cause}, so its lease expires within {at_most(countdown.remaining_s)}"
+        return "its process has exited"  # the Holder line says when the lease expires
+    return (
+        f"no keepalive for {lower_bound(countdown.unrenewed_for_s)}, so its lease expires within"
+        f" {at_most(countdown.remaining_s)}"
+    )
 
 
 def explain_session(session: SessionReport) -> str:
