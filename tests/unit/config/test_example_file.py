@@ -36,6 +36,7 @@ def with_value(text, key, value):
 
 def report_with(text, directory):
     def set_up(cluster):
+        cluster.put(b"/elsewhere/step")
         for name in (b"/my-lock/a", b"/my-lock/b", b"/my-lock/b", b"/my-lock/scheduler", b"/other"):
             leak(cluster, name)
 
@@ -58,6 +59,7 @@ def report_with(text, directory):
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("key", "value"), OTHER_VALUES.items())
 def test_another_value_gives_another_report(tmp_path, key, value):
     # A lock that is over its limit is reported as leaked, and for nothing less.
