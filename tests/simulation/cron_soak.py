@@ -2,7 +2,7 @@
 Soak test: `check --changes` from cron, on three etcd members shared by real Go services.
 
 After a day of checks and one `init`, a day with a deploy and a rolling restart of etcd must send no
-mail. Then each of three leaks must send one mail when it appears and one when it is resolved, apart
+mail. Then each of three leaks must send one mail per incident and one when it is resolved, apart
 from escalations. Run it with `make soak-cron`.
 
 By default the five minutes between two checks are skipped: lockdoctor's clock and the services' job
@@ -48,11 +48,15 @@ SERVICES = (
 LEADERS = ("/locks/scheduler", "/locks/compactor")
 
 LEAKS = (
-    ("reference-leak", "/locks/orders/777001"),
-    ("reference-leak", "/locks/migrate"),
-    ("per-request-leak", "/locks/reserve"),
+    ("reference-leak", "/locks/orders/777001", 1),
+    ("reference-leak", "/locks/migrate", 1),
+    ("per-request-leak", "/locks/reserve", 2),
 )
-"""A leak in a family that has a limit, one that blocks nobody, and one that also leaks sessions."""
+"""
+A leak in a family that has a limit, one that blocks nobody, and one that also leaks sessions.
+
+The number is that of its incidents, which may begin at different checks.
+"""
 
 LEAK_MIN, RECOVERY_MIN = 90, 60
 
@@ -205,11 +209,11 @@ def find_problems(soak: Soak, learn_h: int, quiet_h: int) -> Iterator[str]:
     soak.say("rolling restart of etcd")
     mails += [*soak.restart_etcd(), *soak.run_for(20 * quiet_h)]
     yield from (f"a mail without a leak: {mail.splitlines()[0]}" for mail in mails)
-    for role, name in LEAKS:
+    for role, name, incidents in LEAKS:
         soak.say(f"{role} of {name}")
         during, after = soak.leak(role, name)
         news = [mail for mail in during if "(escalated" not in mail.splitlines()[0]]
-        if len(news) != 1 or not any(name in mail for mail in during):
+        if not 1 <= len(news) <= incidents or not any(name in mail for mail in during):
             yield f"{name}: {len(news)} mails while it leaked, apart from escalations"
         if len(after) != 1 or not after[0].startswith("RESOLVED"):
             yield f"{name}: {len(after)} mails after its process was killed"
