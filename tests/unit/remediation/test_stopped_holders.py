@@ -45,6 +45,7 @@ def test_named_lock_is_offered_with_the_doubt(incident):
 
     assert "Refused" not in plan
     assert "may still be in use" in plan
+    assert "leak" not in plan
 
 
 @pytest.mark.parametrize(
