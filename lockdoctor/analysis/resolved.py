@@ -108,7 +108,8 @@ class FindingResolver:
     ) -> int:
         """Count the later releases that earlier runs stored; `own` is the hold's own record."""
         # A release that no watch saw is dated by the run that missed its key. It is certain to have
-        # come later only if a run had already missed the reported hold.
+        # come later only if a run had already missed the reported hold. A watched release of the
+        # same lock always did: the lock has one holder at a time.
         missed_at = finding.ended_at or math.inf
         ended_at = min(own.ended_at, missed_at) if own else missed_at
         return sum(
@@ -116,9 +117,9 @@ class FindingResolver:
             for past in self._past_holds(lock)
             if past.ending is Ending.RELEASED and past.hold.create_revision > hold.create_revision
             if not past.was_reported  # a restart that ends another leak looks like a release
-            if (ended_at if past.watch_revision else missed_at)
-            < past.ended_at
-            < self._data.started_at
+            if past.ended_at < self._data.started_at
+            if (past.lock == lock and past.watch_revision)
+            or (ended_at if past.watch_revision else missed_at) < past.ended_at
         )
 
     def _may_have_recurred(self, lock: LockId) -> bool:

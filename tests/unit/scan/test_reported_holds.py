@@ -121,6 +121,19 @@ def test_treat_says_that_reported_holds_set_no_example(site):
     ]
 
 
+def test_releases_that_a_scan_saw_after_a_leak_count_for_the_next_check(site):
+    leases = leak(site.cluster), leak(site.cluster)
+    count_checks_until_warning(site)
+    for lease_id in leases:
+        site.cluster.revoke(lease_id)
+    leak(site.cluster, b"/l/other")  # keeps the scan going
+    for after_s in (5, 10):
+        site.cluster.at(site.cluster.now + after_s, partial(job, site.cluster, 0.2))
+    site.check(REQUEST, after_s=1)
+
+    assert [found.releases for found in site.check(after_s=1).resolved] == [2]
+
+
 def brief_holds_then(cluster, last, *, waits_s):
     """Release the lock 12 times and acquire it again. One session then keeps trying."""
     for number in range(12):
