@@ -19,7 +19,7 @@ from collections.abc import Iterable, Sequence
 
 from tree_sitter import Node
 
-from lockdoctor.lint.findings import Finding, Fix, SuggestedLine
+from lockdoctor.lint.findings import Fix, SuggestedLine
 from lockdoctor.lint.go.call_sites import BACKGROUND_CONTEXTS, OpeningCall, closing_brace
 from lockdoctor.lint.go.control_flow import ExitKind, Step
 from lockdoctor.lint.go.edits import (
@@ -35,7 +35,13 @@ from lockdoctor.lint.go.edits import (
 from lockdoctor.lint.go.helpers import ModuleLocks
 from lockdoctor.lint.go.holds import Hold
 from lockdoctor.lint.go.packages import RELEASE_METHODS, Package
-from lockdoctor.lint.go.releases import Ending, find_call_ending, is_acquire_name
+from lockdoctor.lint.go.releases import (
+    Ending,
+    find_call_ending,
+    find_release_method,
+    find_releasing_literals,
+    is_acquire_name,
+)
 from lockdoctor.lint.go.resources import Resource, is_cached, trace_locks_of
 from lockdoctor.lint.go.scopes import Function
 from lockdoctor.lint.go.states import Fate, PathEnd
@@ -51,12 +57,13 @@ from lockdoctor.lint.go.types import list_types
 
 _LASTING_NAME = re.compile(r"(?i)lead|elect|regist|singleton|claim|hold|^(start|init|setup|new)")
 """Matches the names of functions whose effect is meant to last after they return."""
+_NOT_WHILE_USED = "Do not defer Close here: the session would end as {function} returns."
 _NOT_WHILE_HELD = "Do not defer Close here: that would release the lock as {function} returns."
 
 
 def fix_lock_leak(hold: Hold, leaks: Sequence[PathEnd]) -> Fix:
     """Return the fix for the paths that leave a lock held."""
-    if not hold.is_released and _may_outlive(hold.resource, hold):
+    if not (hold.is_released or hold.is_handed_on) and _may_outlive(hold.resource, hold):
         return Fix(
             f"If the lock should outlive {hold.function.name}, return or store it, and release it"
             " after the work. Otherwise release it on every path."
@@ -65,7 +72,7 @@ def fix_lock_leak(hold: Hold, leaks: Sequence[PathEnd]) -> Fix:
     can_fail = hold.acquisition.kind != "Locker" if not hold.helpers else _can_fail(hold.resource)
     check = find_error_check(hold.resource, can_fail=can_fail)
     fix = None
-    if code and check is not None:
+    if code and check is not None and not _leaves_work_running(hold, leaks):
         fix = _defer_release(hold, leaks, code, check) or _release_before_exits(
             hold.resource, hold.ends, leaks, code, check
         )
@@ -207,8 +214,17 @@ def _can_fail(resource: Resource) -> bool:
     return any(name in ("error", "bool") for name in resource.result_types or ())
 
 
+def _leaves_work_running(hold: Hold, leaks: Iterable[PathEnd]) -> bool:
+    """Return whether a leaking path has started a goroutine that may still need the lock."""
+    started = [step for step in steps_after(filter(None, [hold.resource.step])) if _is_go(step)]
+    running = list(steps_after(started, hold.resource.step))
+    return any(end.step in running for end in leaks)
+
+
 def _is_go(step: Step) -> bool:
-    return step.node is not None and step.node.type == "go_statement"
+    """Return whether a step starts a goroutine, other than one that watches the session."""
+    is_watcher = re.search(r"(?i)<-\s*(s|\S*sess\w*)\.Done\(\)", node_text(step.node))
+    return step.node is not None and step.node.type == "go_statement" and not is_watcher
 
 
 def _may_outlive(opening: OpeningCall, hold: Hold | None) -> bool:
@@ -254,12 +270,14 @@ def fix_session_leak(
                 "Close the session once its lease and locks are no longer needed. Closing it"
                 f" releases them, so defer Close only if they should end with {function.name}."
             )
+        if any(_leaves_work_running(hold, leaks) for hold in holds):
+            code = ""
         if code and check is not None and find_loop(session.call, function) is None:
             line = SuggestedLine(last_line(check), f"defer {code}")
             return Fix(f"Add `{line.text}` after line {line.after_line}.", line)
         fix = code and check and _release_before_exits(session, ends, leaks, code, check)
         return fix or Fix(f"Close the session after its last use, on each path to {where}.")
-    warning = _NOT_WHILE_HELD.format(function=function.name)
+    warning = (_NOT_WHILE_HELD if holds else _NOT_WHILE_USED).format(function=function.name)
     if len(failures) < len(leaks):
         return fix_unowned_session(locks, session, failures)
     if is_cached(session):
@@ -325,8 +343,8 @@ def fix_unowned_session(
     if not any(hold.is_kept or closes_on_errors for hold in holds):
         # The lock may be acquired more than once, so its release must not close the session.
         return Fix(
-            "Keep the session with what uses it, and close it when that is no longer needed. Do not"
-            f" defer Close here: the session would end as {function.name} returns."
+            "Keep the session with what uses it, and close it when that is no longer needed. "
+            + _NOT_WHILE_USED.format(function=function.name)
         )
     places = [f"wherever {function.name} fails"] if closes_on_errors else []
     if failures:
@@ -340,9 +358,12 @@ def fix_unowned_session(
         where = f"line {first_line(unlock.call)}"
         if unlock.function.file is not function.file:
             where = f"{unlock.function.file.path}:{first_line(unlock.call)}"
+        inner = called_name(unlock.call)
+        if inner == unlock.function.name:
+            inner = node_text(get_field(unlock.call, "function"))
         is_inside = unlock.function.outermost is function
         name = "the function that it returns," if is_inside else unlock.function.name
-        places.append(f"in {name} after {called_name(unlock.call)} ({where}), even if that fails")
+        places.append(f"in {name} after {inner} ({where}), even if that fails")
     advice = f"Close {'the session' if closes_on_errors else 'it'} {', and '.join(places)}."
     return Fix(advice if closes_on_errors else f"{advice} {warning}")
 
@@ -350,13 +371,18 @@ def fix_unowned_session(
 def find_unlock(locks: ModuleLocks, package: Package, function: Function) -> OpeningCall | None:
     """Return the call that releases the lock that a helper hands out, if there is only one."""
     helper = locks.helpers.get(function)
-    if helper is None:
-        return None
-    way = helper.releases[0]
-    named = package.find_functions(way.method or way.handle.path)
+    if helper is not None:
+        method = helper.releases[0].method or helper.releases[0].handle.path
+    else:
+        types = locks.module.types
+        owners = [*types.result_types(function.file, function.node), types.receiver_of(function)]
+        methods = (find_release_method(package, owner, function.name) for owner in owners)
+        method = next(filter(None, methods), "")
     calls = [
         OpeningCall(call, releaser)
-        for releaser in named or helper.returned_literals
+        for releaser in (
+            package.find_functions(method) if method else find_releasing_literals(package, function)
+        )
         for call in (() if releaser.file.is_test else releaser.calls)
         if Ending.UNLOCKS in find_call_ending(package, call, releaser)
     ]
@@ -380,10 +406,3 @@ def _format_exits(function: Function, ends: Iterable[PathEnd]) -> str:
 def _format_lines(numbers: Iterable[int]) -> str:
     *others, last = map(str, sorted(set(numbers)))
     return f"lines {', '.join(others)} and {last}" if others else f"line {last}"
-
-
-def suggest_missing_line(
-    finding: Finding, _line: int, _lines: Sequence[str]
-) -> SuggestedLine | None:
-    """Return the line that fixes a finding; None if one line cannot."""
-    return finding.fix.single_line

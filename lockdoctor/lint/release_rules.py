@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 
 from tree_sitter import Node
 
 from lockdoctor.lint.findings import Cause, Finding, Fix, Related, Role, Rule, Severity
 from lockdoctor.lint.fixes import fix_unowned_session
-from lockdoctor.lint.go.call_sites import build_finding, node_position
+from lockdoctor.lint.go.call_sites import build_finding, closing_brace, node_position
 from lockdoctor.lint.go.contexts import (
     Origin,
     find_callers_limit,
@@ -17,6 +18,7 @@ from lockdoctor.lint.go.contexts import (
     trace_context,
     unlocks_with,
 )
+from lockdoctor.lint.go.control_flow import ExitKind
 from lockdoctor.lint.go.edits import find_statement, first_line
 from lockdoctor.lint.go.helpers import ModuleLocks
 from lockdoctor.lint.go.holds import Hold
@@ -30,7 +32,7 @@ from lockdoctor.lint.go.releases import (
     writes_keys,
 )
 from lockdoctor.lint.go.resources import Resource, trace_locks_of
-from lockdoctor.lint.go.scopes import Function
+from lockdoctor.lint.go.scopes import Function, find_defining_call
 from lockdoctor.lint.go.states import Fate, PathEnd, is_within, return_values
 from lockdoctor.lint.go.syntax import (
     called_name,
@@ -40,6 +42,8 @@ from lockdoctor.lint.go.syntax import (
     list_children,
     node_text,
 )
+
+_CONSTRUCTOR_NAME = re.compile(r"(?i)new|create|make|build|open")
 
 
 def check_release_context(module: Module, hold: Hold) -> Iterator[Finding]:
@@ -122,7 +126,7 @@ def _find_release_contexts(module: Module, hold: Hold) -> Iterator[tuple[Node, N
         caller = function.file.enclosing_function(call) or function
         callees = module.find_callees(call, caller)
         if hold.helpers and not hold.releases[0].method:
-            callees = callees or hold.helpers[0].returned_literals
+            callees = callees or tuple(hold.helpers[0].releasers)
         for position, argument in enumerate(list_arguments(call)):
             is_direct = not callees and not position and hold.releases[0].handle.kind == "lock"
             if is_direct or any(unlocks_with(module, callee, position) for callee in callees):
@@ -150,6 +154,39 @@ def _explain_end(
         if limit := find_callers_limit(module, origin):
             return Cause.CALLER_ENDS, limit
     return None
+
+
+def check_failed_attempt(hold: Hold) -> Iterator[Finding]:
+    """Yield a finding if a new lock object is dropped with its session when Lock fails."""
+    function, helper = hold.function, hold.helpers[0] if hold.helpers else None
+    if helper is None or not hold.releases or function.is_main or hold.ends_by_itself:
+        return
+    lock = hold.releases[0].handle
+    made = find_defining_call(function, lock.root) if lock.root.isidentifier() else None
+    if (
+        made is None
+        or lock.path
+        or function.file.enclosing_function(made) is not function
+        or not _CONSTRUCTOR_NAME.match(called_name(made))
+        or hold.shares_session is not False
+        or not helper.closes_session
+        or helper.hold.helpers
+        or helper.hold.own_session is not None
+        or find_ending(hold.package, helper.function)
+    ):
+        return
+    exits = [
+        end.step.node or closing_brace(function)
+        for end in hold.failure_ends
+        if end.fate is Fate.LEAKED and end.step.exit_kind is ExitKind.RETURN
+    ]
+    if exits and "error" in (hold.resource.result_types or ()):
+        fix = Fix(
+            f"Close the session that {called_name(made)} opened if {called_name(hold.call)} fails."
+            f" Only {hold.release_name} closes it, and this path does not call that."
+        )
+        related, rule = hold.resource.related_exits(set(exits)), Rule.LOCK_ERROR_LEAVES_SESSION
+        yield hold.resource.make_finding(rule, Severity.ERROR, Cause.NEW_OBJECT, related, fix)
 
 
 def check_deferred_closes(locks: ModuleLocks, package: Package) -> Iterator[Finding]:

@@ -50,7 +50,7 @@ def find_closers(
             continue
         for file, use in package.find_field_uses(field[1]):
             function = file.enclosing_function(use)
-            if acquirer is not None and _leaves_held_lock_open(use, function, acquirer):
+            if acquirer is not None and _leaves_held_lock_open(package, use, function, acquirer):
                 continue
             if function is not None and not _is_in_new_session(use, file):
                 effect = strongest_effect(package, function, use, field[2], handle.kind)
@@ -65,11 +65,32 @@ def _is_unused_outside(package: Package, field: str, acquirer: Resource | None) 
     return acquirer is not None and not package.module.is_mentioned(f".{field}.Close", package)
 
 
-def _leaves_held_lock_open(use: Node, function: Function | None, acquirer: Resource) -> bool:
+def _leaves_held_lock_open(
+    package: Package, use: Node, function: Function | None, acquirer: Resource
+) -> bool:
     """Return whether a use of a session's field cannot close it once its lock is handed out."""
+    types, opener = package.module.types, acquirer.function
+    member = types.find_member(
+        types.type_of(get_field(use, "operand"), function.file) if function else None,
+        name := node_text(get_field(use, "field")),
+    )
+    known = {types.type_of(node, opener.file) for node in _list_values(opener)}
+    owners = {found.owner for kind in known if (found := types.find_member(kind, name))}
+    if member is not None and member.node is not None and owners and member.owner not in owners:
+        return True  # another type's field of the same name
     is_after_opening = function is acquirer.function and use.start_byte > acquirer.call.start_byte
     method = node_text(get_field(use.parent, "field"))
     return method == "Done" or (is_after_opening and method == "Close")
+
+
+def _list_values(function: Function) -> Iterator[Node]:
+    """Yield the struct literals in a function, and the values whose fields it selects."""
+    todo = [function.node]
+    while todo:
+        node = todo.pop()
+        todo += node.named_children
+        if node.type in ("composite_literal", "selector_expression"):
+            yield get_field(node, "operand") or node
 
 
 def _is_in_new_session(use: Node, file: GoFile) -> bool:

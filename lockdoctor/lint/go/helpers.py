@@ -8,7 +8,6 @@ from functools import cached_property
 
 from tree_sitter import Node
 
-from lockdoctor.lint.go.dataflow import MAX_DEPTH
 from lockdoctor.lint.go.holds import Helper, Hold, Release, follow_acquisition
 from lockdoctor.lint.go.module import Module
 from lockdoctor.lint.go.packages import find_acquisitions
@@ -27,6 +26,8 @@ from lockdoctor.lint.go.syntax import get_field, list_arguments, node_text
 from lockdoctor.lint.go.types import GoType, list_types
 from lockdoctor.lint.go.uses import Handle, split_access_path
 
+_MAX_LAYERS = 7
+"""How many helpers can wrap one another."""
 _KIND_BY_ETCD_TYPE = {"Mutex": "lock", "Election": "lock", "Session": "session"}
 _RELEASE_FUNCTION = rb"\nfunc (\w*(?i:unlock|release|resign)\w*)\("
 
@@ -56,13 +57,12 @@ def find_module_locks(module: Module) -> ModuleLocks:
     locks = ModuleLocks(module)
     holds = {
         (acquisition.opening.function, acquisition.opening.call.id): hold
-        for package in module.lock_packages
+        for package in module.find_mutex_users()
         for acquisition in find_acquisitions(package)
-        if _is_followed(acquisition.opening.function)
         for hold in [follow_acquisition(package, acquisition)]
     }
     todo = list(holds.values())
-    for _ in range(MAX_DEPTH + 1):
+    for _ in range(_MAX_LAYERS):
         found = {}
         for hold in todo:
             function = hold.function.outermost
@@ -75,16 +75,12 @@ def find_module_locks(module: Module) -> ModuleLocks:
             for caller, call in module.find_callers(function):
                 key = (caller, call.id)
                 known = holds[key].helpers if key in holds else None
-                if _is_followed(caller) and known != ():
+                if known != ():
                     hold = _follow_call(module, caller, call, (*(known or ()), helper))
                     holds[key] = changed[key] = hold
         todo = list(changed.values())
     locks.holds = list(holds.values())
     return locks
-
-
-def _is_followed(function: Function) -> bool:
-    return function.file.is_reported or not function.file.is_test
 
 
 def _find_helper(hold: Hold) -> Helper | None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import NamedTuple
 
@@ -13,15 +13,25 @@ from lockdoctor.lint.go.call_sites import OpeningCall, find_session_context
 from lockdoctor.lint.go.control_flow import ExitKind
 from lockdoctor.lint.go.dataflow import strongest_effect
 from lockdoctor.lint.go.packages import Acquisition, Package
-from lockdoctor.lint.go.releases import RELEASE_NAME, Ending, find_ending, is_acquire_name
+from lockdoctor.lint.go.releases import (
+    RELEASE_NAME,
+    Ending,
+    find_ending,
+    find_releasing_literals,
+    is_acquire_name,
+    is_session,
+)
 from lockdoctor.lint.go.resources import Resource, find_release_handles, trace_paths
 from lockdoctor.lint.go.scopes import Function, find_defining_call
 from lockdoctor.lint.go.states import Fate, PathEnd
-from lockdoctor.lint.go.syntax import get_field, list_arguments, node_text
+from lockdoctor.lint.go.syntax import called_name, get_field, list_arguments, node_text
 from lockdoctor.lint.go.uses import Effect, Handle, split_access_path
 
 _SELF_ENDING_SESSION = re.compile(r"\.Orphan\(|WithContext\(")
 """Marks a helper function whose session ends without Close: it is orphaned or has a context."""
+
+
+_LOSS_CHANNEL = re.compile(r"(?i)<-.*(sess|lost|expir|lease|lock|leader)")
 
 
 class Release(NamedTuple):
@@ -43,38 +53,32 @@ class Helper:
     releases: tuple[Release, ...]
     """The ways to release the lock, the intended one first. Roots are as the helper names them."""
 
-    @property
-    def returned_literals(self) -> tuple[Function, ...]:
-        """The function literals in the helper that release the lock."""
-        file, package = self.function.file, self.hold.package
-        inner = dict.fromkeys(filter(None, map(file.enclosing_function, self.function.calls)))
-        return tuple(
-            literal
-            for literal in inner
-            if literal is not self.function and find_ending(package, literal)
-        )
+    @cached_property
+    def releasers(self) -> list[Function]:
+        """The functions in the helper's package that its intended release may be."""
+        package, way = self.hold.package, self.releases[0]
+        if name := way.method or way.handle.path:
+            return package.find_functions(name)
+        # The result is a function literal, or else a method value such as `lock.Release`.
+        values = re.findall(r"\.(\w+)\s*[,\n]", node_text(self.function.node))
+        return find_releasing_literals(package, self.function) or [
+            method
+            for name in values
+            if RELEASE_NAME.search(name) or name == "Close"
+            for method in package.find_functions(name)
+        ]
 
     @cached_property
     def closes_session(self) -> bool:
         """Whether the intended release can close the lock's session too."""
-        package, method = self.hold.package, self.releases[0].method
-        inner = self.hold.helpers
-        releasers = package.find_functions(method) if method else self.returned_literals
-        if self.releases[0].handle.kind == "session":
-            return True
-        if not method and not releasers:  # a method value, or a function of the package
-            releasers = [
-                found for name in self._release_names() for found in package.find_functions(name)
-            ]
-        return any(helper.closes_session for helper in inner) or any(
-            Ending.CLOSES_SESSION in find_ending(package, releaser) for releaser in releasers
+        return (
+            self.releases[0].handle.kind == "session"
+            or any(helper.closes_session for helper in self.hold.helpers)
+            or any(
+                Ending.CLOSES_SESSION in find_ending(self.hold.package, releaser)
+                for releaser in self.releasers
+            )
         )
-
-    def _release_names(self) -> list[str]:
-        words = re.findall(
-            r"\w+", f"{self.releases[0].handle.path} {node_text(self.function.node)}"
-        )
-        return [word for word in words if RELEASE_NAME.search(word) or word == "Close"]
 
 
 @dataclass(eq=False)
@@ -158,6 +162,14 @@ class Hold:
         constructor = None if self.helpers else self.acquisition.constructor
         session = split_access_path(next(iter(list_arguments(constructor)), None))
         handles += [Handle(*session, "session")] if session and not session[1] else []
+        # The function may end a session in a field, or wait for its end. It can be this lock's.
+        handles += [
+            Handle(*path, "session")
+            for call in self.function.calls
+            if called_name(call) in ("Close", "Orphan", "Done")
+            if (path := split_access_path(operand := get_field(call, "function", "operand")))
+            if path[1] and is_session(operand, self.function, self.package)
+        ]
         return [*handles, *(self._session_handles or ())]
 
     @cached_property
@@ -168,6 +180,12 @@ class Hold:
         return trace_paths(
             self.package, self.resource, self.handles, {}, is_lenient=not self.must_release
         )
+
+    @cached_property
+    def failure_ends(self) -> list[PathEnd]:
+        """How each path ends on which a helper does not acquire the lock."""
+        failed = replace(self.resource, has_failed=True)
+        return trace_paths(self.package, failed, self.handles, {}, is_lenient=True)
 
     @cached_property
     def must_release(self) -> bool:
@@ -257,6 +275,8 @@ class Hold:
             return end.step.exit_kind in (ExitKind.RETURN, ExitKind.PANIC)
         if end.step.exit_kind is not ExitKind.RETURN or self._may_have_failed(end):
             return False
+        if _follows_loss(end.step.node):
+            return False
         if not self.is_dropped(end):
             return self.is_released and (end.is_error or not self.is_kept)
         is_meant_to_last = (
@@ -286,6 +306,12 @@ class Hold:
             for test in tests
         )
 
+    def _find_constructors(self) -> list[OpeningCall]:
+        """Return the calls that can have made the lock: those in the package that declares it."""
+        module, operand = self.package.module, get_field(self.call, "function", "operand")
+        declared = module.types.type_of(operand, self.function.file)
+        return module.package_of(declared.file if declared else self.function.file).constructors
+
     @cached_property
     def shares_session(self) -> bool | None:
         """Whether other locks use the lock's session too, or None if that is unknown."""
@@ -293,10 +319,20 @@ class Hold:
             return self.helpers[0].hold.shares_session
         constructor = self.acquisition.constructor
         constructors = (
-            [OpeningCall(constructor, self.function)] if constructor else self.package.constructors
+            [OpeningCall(constructor, self.function)] if constructor else self._find_constructors()
         )
+        made = None if constructor else find_defining_call(self.function, self.acquisition.lock)
+        if made is not None and self.function.file.etcd_function_name(made):
+            constructors = [OpeningCall(made, self.function)]  # a Mutex that it stores in a field
         answers = {_is_shared(lock) for lock in constructors}
         return answers.pop() if len(answers) == 1 else None
+
+
+def _follows_loss(node: Node | None) -> bool:
+    """Return whether a statement is in the case of a `select` that learns that a lock is lost."""
+    while node is not None and node.type not in ("communication_case", "func_literal"):
+        node = node.parent
+    return _LOSS_CHANNEL.search(node_text(get_field(node, "communication"))) is not None
 
 
 def _is_shared(constructor: OpeningCall) -> bool | None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping
+from functools import cache
 
 from tree_sitter import Node
 
@@ -15,6 +16,10 @@ from lockdoctor.lint.go.types import GoType, TypeResolver, list_types
 
 _MODULE_PATH = re.compile(rb'^module\s+"?([^\s"]+)', re.MULTILINE)
 _OLD_GO = re.compile(rb"^go 1\.(1?\d|20)\b", re.MULTILINE)
+_EXPOSED_MUTEX = re.compile(
+    rb"(?m)(?:\) \(?(?:\w+ )?|^\s*(?:[A-Z]\w*\s+)?|\{ ?)\*concurrency\.Mutex\b"
+)
+"""A Mutex that other packages can get: a result, or an embedded or exported field."""
 _SYNC_MUTEX = re.compile(rb"(\w+)[ \t]*(?::?=[ \t]*)?(?:[*&]|new\()?sync\.(?:RW)?Mutex")
 _TEST_DOUBLE = re.compile(r"(?i)mock|fake|stub")
 
@@ -30,8 +35,9 @@ class Module:
             go_mods: The content of each `go.mod`, by its path.
         """
         by_directory: dict[str, list[GoFile]] = {}
+        to_absolute = cache(os.path.abspath)
         for file in files:
-            by_directory.setdefault(_directory_of(file.path), []).append(file)
+            by_directory.setdefault(to_absolute(file.path.rpartition(os.sep)[0]), []).append(file)
         self.packages = {name: Package(tuple(group), self) for name, group in by_directory.items()}
         self.types = TypeResolver(self)
         self.lock_packages = [
@@ -147,7 +153,9 @@ class Module:
         takes_arguments = bool(list_types(parameters))
         is_variadic = "..." in node_text(parameters)
         for file in self._find_files_calling(name) if name[:1].isupper() else home.files:
-            for start in file.find_call_offsets(name):
+            for start in () if file.is_context_test else file.find_call_offsets(name):
+                if file is not function.file and self._is_other_kind(file, start, function):
+                    continue
                 has_arguments = file.source[start + len(name) + 1 :][:1] != b")"
                 if has_arguments != takes_arguments and not is_variadic:
                     continue
@@ -157,9 +165,8 @@ class Module:
                 caller = file.enclosing_function(call) if call is not None else None
                 if call is None or caller is None:
                     continue
-                if (
-                    function in self.find_callees(call, caller)
-                    or self.package_of(file).resolve_call(call, caller) is function
+                if function in self.find_callees(call, caller) or (
+                    self.package_of(file) is home and home.resolve_call(call, caller) is function
                 ):
                     yield caller, call
 
@@ -172,6 +179,17 @@ class Module:
             if home is not outside
         )
 
+    def find_mutex_users(self) -> list[Package]:
+        """Return the packages that may call etcd's Lock, also on a Mutex from another package."""
+        is_exposed = any(
+            _EXPOSED_MUTEX.search(file.source)
+            for package in self.lock_packages
+            for file in package.files
+            if file.can_leak and not file.is_test
+        )
+        files = self._find_files_calling("Lock") if is_exposed else []
+        return list(dict.fromkeys([*self.lock_packages, *map(self.package_of, files)]))
+
     def _find_files_calling(self, name: str) -> list[GoFile]:
         if name not in self._files_by_call:
             text = f"{name}(".encode()
@@ -179,29 +197,48 @@ class Module:
             self._files_by_call[name] = [file for file in files if text in file.source]
         return self._files_by_call[name]
 
+    def _is_other_kind(self, file: GoFile, start: int, function: Function) -> bool:
+        """Return whether the text alone shows that a name is not a call of this function."""
+        line = file.source[file.source.rfind(b"\n", 0, start) + 1 : start]
+        if not line.endswith(b"."):  # a declaration, or a function of the file's own package
+            is_home = self.package_of(file) is self.package_of(function.file)
+            return (
+                bool(line.strip() and function.receiver_type)
+                or not is_home
+                or (line.startswith(b"func ") and b"{" not in line)
+            )
+        return False
+
     def _is_on_sync_mutex(self, file: GoFile, start: int, home: Package) -> bool:
         """
         Return whether the text alone shows that a call is on a sync.Mutex.
 
-        Most `Lock()` calls are, and this saves parsing their files (`make bench-lint`).
+        Most `Lock()` calls are, and this saves parsing their files (tests/benchmarks/lint_speed.py).
         """
         package = self.package_of(file)
         if package not in self._sync_names:
-            texts = [other.source for other in package.files if b"sync." in other.source]
-            lines = (line for text in texts for line in text.split(b"\n") if b"sync." in line)
-            names = {name for line in lines for name in _SYNC_MUTEX.findall(line)}
-            self._sync_names[package] = names
+            self._sync_names[package] = _find_sync_mutex_names(package)
         operand = re.search(rb"(\w+)\.$", file.source[max(start - 64, 0) : start])
-        if operand is None or operand[1] not in self._sync_names[package] or package is home:
-            return False
-        # Another variable of the same name may have another type.
-        other = re.compile(operand[1] + rb"(?:, \w+)?(?: :=|[ \t]+\*?\w)(?![^\n]*sync\.|ync\.)")
-        return not any(
-            not source[match.start() - 1 : match.start()].isalnum()
-            and b"//" not in source[source.rfind(b"\n", 0, match.start()) + 1 : match.start()]
-            for source in (sibling.source for sibling in package.files if not sibling.is_test)
-            for match in other.finditer(source)
+        return (
+            operand is not None and operand[1] in self._sync_names[package] and package is not home
         )
+
+
+def _find_sync_mutex_names(package: Package) -> set[bytes]:
+    """Return the names that a package declares as a sync.Mutex, and as nothing else."""
+    text = b"\n".join(file.source for file in package.files if not file.is_context_test)
+    lines = [line for line in text.split(b"\n") if b"Mutex" in line and b"sync." in line]
+    names = {name for line in lines for name in _SYNC_MUTEX.findall(line)}
+    return {
+        name
+        for name in names
+        if all(
+            b"sync." in match[0]
+            or text[match.start() - 1 : match.start()].isalnum()
+            or b"//" in text[text.rfind(b"\n", 0, match.start()) + 1 : match.start()]
+            for match in re.finditer(name + rb"(?:, \w+)?(?: :=|[ \t]+\*?\w)[^\n]*", text)
+        )
+    }
 
 
 def _directory_of(path: str) -> str:

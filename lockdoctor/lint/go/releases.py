@@ -22,7 +22,7 @@ CLOSE_NAME = re.compile(r"(?i)^(close|stop|cancel|clean|clear|shutdown|destroy|r
 _ACQUIRE_NAME = re.compile(
     r"(?:^(?:try|r|w|rw|d)?l|[a-z]L|^[A-Z]{0,2}L)ock(?![a-z])|(?i:acquire|obtain|campaign)"
 )
-_MAX_DEPTH = 4
+_MAX_DEPTH = 8
 
 
 class Ending(enum.IntFlag):
@@ -124,6 +124,14 @@ def list_methods(package: Package, owner: GoType) -> list[Function]:
         if not file.is_test
         for node in file.find_nodes(pattern)
         if node.parent is not None and node.parent.type == "method_declaration"
+    ]
+
+
+def find_releasing_literals(package: Package, function: Function) -> list[Function]:
+    """Return the function literals inside a function that can end a hold."""
+    inner = dict.fromkeys(filter(None, map(function.file.enclosing_function, function.calls)))
+    return [
+        literal for literal in inner if literal is not function and find_ending(package, literal)
     ]
 
 

@@ -13,7 +13,7 @@ from lockdoctor.lint.go.releases import is_acquire_name
 from lockdoctor.lint.go.scopes import Function
 from lockdoctor.lint.go.syntax import called_name, node_text
 
-_ENDLESS_LOOP = re.compile(r"for \{|for [^{]*range (\w+\.C|time\.Tick\(.*\)) \{")
+_ENDLESS_LOOP = re.compile(r"for +\{|for [^{]*range (\w+\.C|time\.Tick\(.*\)) \{")
 _WAIT_FOR_EVENT = re.compile(r"<-(?![\w.]+\.C\b|time\.|[\w.]+\.Done\(\))")
 _MAX_CALLS = 3
 
@@ -39,8 +39,6 @@ def _is_called_repeatedly(module: Module, function: Function, depth: int) -> boo
     if function.serves_request:
         return True
     for caller, call in module.find_callers(function) if depth < _MAX_CALLS else ():
-        if caller.file.is_test:
-            continue
         loop = find_loop(call, caller)
         text = node_text(loop)
         # A loop that waits for an event or ends on success retries: it registers once at a time.

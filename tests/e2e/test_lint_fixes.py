@@ -1,0 +1,140 @@
+"""Each kind of fix, applied to Go code as printed, ends the leak and keeps the lock exclusive."""
+
+import json
+import os
+import re
+import shutil
+import subprocess
+
+import pytest
+
+from lockdoctor.lint import lint_paths
+from lockdoctor.lint.messages import format_fix
+from tests.support.go_programs import SOURCES
+from tests.support.paths import ROOT
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.go,
+    pytest.mark.etcd,
+    pytest.mark.skipif(not shutil.which("go") and not os.environ.get("CI"), reason="needs Go"),
+]
+
+MODULE = "lockdoctor.test/examples"
+PARAMETERS = "ctx context.Context, shared *concurrency.Session, name string"
+RUN = f"func Run({PARAMETERS}, work func() error) error"
+OPEN = "s, err := concurrency.NewSession(shared.Client())\nif err != nil {\nreturn NIL err\n}\n"
+LOCK = (
+    "m := concurrency.NewMutex(s, name)\n"
+    "if err := m.Lock(ctx); err != nil {\nCLOSE\nreturn NIL err\n}\n"
+)
+WORK = "if err := work(); err != nil {\nreturn err\n}\n"
+UNLOCK = "m.Unlock(context.Background())\n"
+ACQUIRE = "lk, err := locks.Acquire(ctx, shared, name)\nif err != nil {\nreturn err\n}\n"
+
+
+def inline(body):
+    return body.replace("NIL", "").replace("CLOSE", "")
+
+
+def helper(result, value, release="", *, on_failure="s.Close()", deferred=""):
+    body = f"{OPEN}{deferred}\n{LOCK}".replace("NIL", "nil,").replace("CLOSE", on_failure)
+    return (
+        f"func Acquire({PARAMETERS}) ({result}, error) {{\n{body}return {value}, nil\n}}\n{release}"
+    )
+
+
+def handle(close="h.s.Close()", **options):
+    release = (
+        "type Held struct {\ns *concurrency.Session\nm *concurrency.Mutex\n}\n"
+        f"func (h *Held) Release() error {{\nerr := h.{UNLOCK}{close}\nreturn err\n}}\n"
+    )
+    return helper("*Held", "&Held{s: s, m: m}", release, **options)
+
+
+DEFERRING = f"{ACQUIRE}defer lk.Release()\nreturn work()"
+CASES = {
+    "local": ("", inline(f"{OPEN}{LOCK}defer {UNLOCK}return work()")),
+    "shared": ("", inline(f"s := shared\n{LOCK}{WORK}{UNLOCK}return nil")),
+    "canceled": (
+        "",
+        inline(
+            "s := shared\nctx, stop := context.WithTimeout(ctx, 1e12)\n"
+            f"defer stop()\n{LOCK}defer m.Unlock(ctx)\nreturn work()"
+        ),
+    ),
+    "failure": (handle(on_failure=""), DEFERRING),
+    "release": (handle(close=""), DEFERRING),
+    "closure": (
+        helper("func()", f"func() {{\n{UNLOCK}}}", on_failure=""),
+        f"{ACQUIRE}defer lk()\nreturn work()",
+    ),
+    "caller": (handle(), f"{ACQUIRE}{WORK}lk.Release()\nreturn nil"),
+    "returned": (handle(), f"{ACQUIRE}{WORK}return lk.Release()"),
+    "loop": (handle(), f"for range 2 {{\n{ACQUIRE}{WORK}lk.Release()\n}}\nreturn nil"),
+    "deferred": (handle(deferred="defer s.Close()", on_failure="", close=""), DEFERRING),
+}
+"""By name: the source of the package `locks`, if any, and the body of its caller."""
+
+
+def write_case(top, name):
+    locks, body = CASES[name]
+    imports = 'import (\n"context"\n"go.etcd.io/etcd/client/v3/concurrency"\n%s)\n'
+    (top / name / "locks").mkdir(parents=True)
+    own = f'"{MODULE}/{top.name}/{name}/locks"\n' if locks else ""
+    (top / name / "run.go").write_text(f"package run\n{imports % own}{RUN} {{\n{body}\n}}\n")
+    if locks:
+        (top / name / "locks" / "locks.go").write_text(f"package locks\n{imports % ''}{locks}")
+
+
+def apply_fix(finding):
+    """Edit a finding's file as a reader of its fix would."""
+    path, fix = ROOT / finding.place.file, format_fix(finding)
+    lines = dict(enumerate(path.read_text().split("\n"), 1))
+    for code, side, number in re.findall(r"Add `(.*?)` (before|after) line (\d+)", fix):
+        old = lines[int(number)]
+        lines[int(number)] = f"{code}\n{old}" if side == "before" else f"{old}\n{code}"
+    for number, code in re.findall(
+        r"(?:remove|replace|`defer` at) line (\d+)(?: with `(.*?)`)?", fix
+    ):
+        lines[int(number)] = code
+    for number in map(int, re.findall(r"fails \(line (\d+)\)", fix)):
+        lines[number] = f"s.Close()\n{lines[number]}"
+    if "wherever Acquire fails" in fix:
+        number = next(number for number, line in lines.items() if "m.Lock(" in line)
+        lines[number] += "\ns.Close()"
+    for number in map(int, re.findall(r"after Unlock \(line (\d+)\)", fix)):
+        lines[number] += "\nh.s.Close()" if "h." in lines[number] else "\ns.Close()"
+    for code in re.findall(r"Release the lock with `(.*?)`", fix):
+        lines[finding.place.line] = lines[finding.place.line].replace("(ctx)", f"({code})")
+    path.write_text("\n".join(lines.values()))
+
+
+def test_printed_fixes_end_the_leak_and_callers_still_exclude_each_other(etcd, tmp_path):
+    for file in ("go.mod", "go.sum"):
+        shutil.copy(SOURCES / "examples" / file, tmp_path)
+    imports, cases = [], []
+    for state in ("before", "after"):
+        for name in CASES:
+            write_case(tmp_path / state, name)
+            imports.append(f'{state}_{name} "{MODULE}/{state}/{name}"')
+            cases.append(f'"{state}/{name}": {state}_{name}.Run,')
+    findings = lint_paths([tmp_path / "after"]).findings
+    for finding in findings:
+        apply_fix(finding)
+    main = (ROOT / "tests" / "support" / "lint" / "two_callers.go").read_text()
+    main = main.replace("// IMPORTS", "\n".join(imports)).replace("// CASES", "\n".join(cases))
+    (tmp_path / "main.go").write_text(main)
+
+    command = ["go", "run", "-trimpath", "-ldflags=-s -w", ".", etcd.endpoint, f"/{tmp_path.name}/"]
+    done = subprocess.run(
+        command, cwd=tmp_path, capture_output=True, text=True, timeout=300, check=False
+    )
+
+    assert done.returncode == 0, done.stderr
+    expected = {f"before/{name}": {"leaks": True, "excludes": True} for name in CASES}
+    expected["before/deferred"] = {"leaks": False, "excludes": False}
+    expected |= {f"after/{name}": {"leaks": False, "excludes": True} for name in CASES}
+    assert json.loads(done.stdout) == expected
+    assert len(findings) == len(CASES)
+    assert not lint_paths([tmp_path / "after"]).findings
