@@ -101,6 +101,8 @@ def _split_condition(node: Node | None) -> Iterator[str]:
 def update_facts(facts: Facts, node: Node) -> Facts:
     """Return the facts after a statement: drop those that it invalidates, add those it implies."""
     written = _assigned_names(node)
+    if not written:
+        return facts
     still_valid = {fact for fact in facts if not written & set(re.findall(r"[\w.]+", fact[0]))}
     return frozenset(still_valid | _assignment_facts(node, dict(facts)))
 

@@ -213,7 +213,7 @@ class Module:
         """
         Return whether the text alone shows that a call is on a sync.Mutex.
 
-        Most `Lock()` calls are, and this saves parsing their files (tests/benchmarks/lint_speed.py).
+        Most `Lock()` calls are. This saves parsing their files (tests/benchmarks/lint_speed.py).
         """
         package = self.package_of(file)
         if package not in self._sync_names:

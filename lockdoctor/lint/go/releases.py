@@ -144,11 +144,11 @@ def find_release_method(package: Package, owner: GoType | None, acquire: str) ->
     if not owner.name and owner.body.type != "interface_type":
         by_name = {"io.Closer": "Close", "sync.Locker": "Unlock"}
         return by_etcd_type.get(owner.etcd_name) or by_name.get(node_text(owner.node), "")
-    names = [
+    methods = list_methods(package, owner)
+    names = [method.name for method in methods if RELEASE_NAME.search(method.name)] or [
         method.name
-        for method in list_methods(package, owner)
-        if find_ending(package, method) or RELEASE_NAME.search(method.name)
-        if is_release(package, method)
+        for method in methods
+        if find_ending(package, method) and is_release(package, method)
     ]
     names += [
         name

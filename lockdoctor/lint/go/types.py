@@ -93,6 +93,7 @@ class TypeResolver:
     module: Imports
     _types: dict[tuple[GoFile, int, int], GoType | None] = field(default_factory=dict)
     _members: dict[tuple[GoType, str], Member | None] = field(default_factory=dict)
+    _fits: dict[tuple[GoType, GoType], bool] = field(default_factory=dict)
     _depth: int = 0
 
     def resolve(self, file: GoFile, node: Node | None) -> GoType | None:
@@ -287,11 +288,13 @@ class TypeResolver:
 
     def implements(self, concrete: GoType, interface: GoType) -> bool:
         """Return whether a type has an interface's methods, by name and the number of values."""
-        for wanted in self.interface_methods(interface):
-            found = self.find_member(concrete, node_text(get_field(wanted, "name")))
-            if found is None or (found.node is not None and _arity(found.node) != _arity(wanted)):
-                return False
-        return True
+        if (concrete, interface) not in self._fits:
+            self._fits[concrete, interface] = all(
+                found is not None and (found.node is None or _arity(found.node) == _arity(wanted))
+                for wanted in self.interface_methods(interface)
+                for found in [self.find_member(concrete, node_text(get_field(wanted, "name")))]
+            )
+        return self._fits[concrete, interface]
 
 
 def list_types(declarations: Node | None) -> list[Node | None]:
