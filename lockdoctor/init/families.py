@@ -138,7 +138,7 @@ def find_families(
         is_pattern = has_pattern and not is_alone
         known = filter(None, map(records.get, {family_of(ids[name]) for name in names}))
         holds = [hold for record in known for hold in record.holds]
-        record = _select_holds(holds, frozenset(names))
+        record = select_holds(holds, frozenset(names))
         scanned = [current[name] for name in names if name in current]
         held = (lock for lock in scanned if lock.lock.holder)
         age_s = report.ended_at - record.since_at if record else 0.0
@@ -164,7 +164,7 @@ def find_families(
     return sorted(families, key=lambda family: family.subject)
 
 
-def _select_holds(holds: Iterable[PastHold], names: frozenset[bytes]) -> HoldRecord | None:
+def select_holds(holds: Iterable[PastHold], names: frozenset[bytes]) -> HoldRecord | None:
     """Return the holds of these locks, and the brief ones of their siblings in other rows."""
     # A sibling's long holds are no part of the question, so they must not shape the answer.
     own = [hold for hold in holds if hold.lock.name in names or not needs_answer(hold, None)]

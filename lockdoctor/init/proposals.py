@@ -85,7 +85,7 @@ def propose_all(
     without_table = [
         name
         for proposal in proposals
-        if not proposal.family.is_settled and (proposal.doubt or proposal.limit_s is None)
+        if not _has_lock_table(proposal.family) and (proposal.doubt or proposal.limit_s is None)
         for name in sorted(proposal.family.names)
     ]
     proposals = [_check_pattern(proposal, without_table) for proposal in proposals]
@@ -97,6 +97,10 @@ def propose_all(
             for proposal in proposals
         ]
     return sorted(proposals, key=lambda proposal: (not proposal.doubt, proposal.limit_s is None))
+
+
+def _has_lock_table(family: Family) -> bool:
+    return family.is_settled and any(rule.scope is not Scope.PREFIX for rule in family.tables)
 
 
 def propose(family: Family) -> Proposal:

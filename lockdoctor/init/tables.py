@@ -8,7 +8,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from lockdoctor.config.rules import merge_rules
-from lockdoctor.init.families import Family
+from lockdoctor.init.families import Family, select_holds
 from lockdoctor.init.pattern_reach import find_overridden_table
 from lockdoctor.locks.locks import Kind
 from lockdoctor.locks.policy import Limits, Policy, Rule, Scope
@@ -62,5 +62,8 @@ def _split_by_name(table: LockTable) -> Iterator[LockTable]:
     names.update(lock.lock.name for lock in family.held if lock.leak or lock.is_undetermined)
     for name in sorted(names & family.names):
         held = tuple(lock for lock in family.held if lock.lock.name == name)
-        one = replace(family, subject=name, scope=Scope.NAME, names=frozenset({name}), held=held)
+        record = select_holds(
+            family.record.holds if family.record else (), own := frozenset({name})
+        )
+        one = replace(family, subject=name, scope=Scope.NAME, names=own, held=held, record=record)
         yield replace(table, family=one)

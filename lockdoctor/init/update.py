@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import TextIO
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.errors import FileRefusedError, OutputError
 from lockdoctor.formatting import count, safe
@@ -15,7 +16,7 @@ from lockdoctor.init.effects import explain_replaced_pattern, list_changes
 from lockdoctor.init.messages import explain_limit
 from lockdoctor.init.proposals import Proposal
 from lockdoctor.init.questions import Interview
-from lockdoctor.init.tables import LockTable, confine_patterns
+from lockdoctor.init.tables import LEADER, LockTable, confine_patterns
 from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.output.messages.suggested_commands import prefix_argument
 from lockdoctor.runtime.terminal import write_output
@@ -91,7 +92,18 @@ class ConfigUpdate(Struct, frozen=True, kw_only=True):
 
     @property
     def _comments(self) -> list[str]:
-        return list(format_undecided(self.proposals, self.file.text, self.file.cluster))
+        doubts = (one for p in self.proposals if p.doubt for one in self._confine(p))
+        return list(format_undecided(doubts, self.file.text, self.file.cluster))
+
+    def _confine(self, proposal: Proposal) -> list[Proposal]:
+        """Return a doubt as it is, or one per lock if an uncommented pattern would do harm."""
+        for limits in (LEADER, Limits(max_hold_s=proposal.limit_s or 1.0)):
+            tables, replaced = confine_patterns(
+                [LockTable(proposal.family, limits, "")], self.policy
+            )
+            if replaced:
+                return [replace(proposal, family=table.family, other=None) for table in tables]
+        return [proposal]
 
     @property
     def _questions(self) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import io
 import os
+import re
 import sys
 import time
 from pathlib import Path
@@ -182,3 +183,22 @@ def test_new_file_has_the_connection_and_the_prefixes_of_the_cron_line(team):
 
     assert (config.connection, len(config.rules)) == ({"endpoints": (team.endpoint,)}, 31)
     assert f" check --config {os.path.abspath(team.file)} --changes " in screen  # noqa: PTH100
+
+
+def test_commented_out_table_is_safe_to_uncomment(team):
+    team.file.write_text('[[prefix]]\nprefix = "/answers/export"\nmax_hold = "6h"\n')
+    team.held("1", *JOBS_S, was_reported=True)
+    team.held("2", 0.1)
+    team.init("--write")
+    team.file.write_text(re.sub(r"# (?=\[\[|name|pattern|max_hold =)", "", team.file.read_text()))
+
+    assert [team.limits(name).max_hold_s for name in ("export", "1")] == [6 * HOUR_S, 2 * HOUR_S]
+
+
+def test_question_names_a_lock_under_the_same_prefix_that_the_pattern_matches_too(team):
+    team.file.write_text('[[prefix]]\nprefix = "/answers/"\nmax_hold = "10m"\n')
+    for name in ("1", "2"):
+        team.held(name, *JOBS_S, was_reported=True)
+    team.held("reserve", 0.1)
+
+    assert "also matches /answers/reserve" in team.init(typed="s\n")
