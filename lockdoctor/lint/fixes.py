@@ -224,7 +224,8 @@ def _leaves_work_running(hold: Hold, leaks: Iterable[PathEnd]) -> bool:
 def _is_go(step: Step) -> bool:
     """Return whether a step starts a goroutine, other than one that watches the session."""
     is_watcher = re.search(r"(?i)<-\s*(s|\S*sess\w*)\.Done\(\)", node_text(step.node))
-    return step.node is not None and step.node.type == "go_statement" and not is_watcher
+    starts = re.match(r"go |[\w.]+\.Go\(", node_text(step.node))  # also an errgroup's
+    return starts is not None and not is_watcher
 
 
 def _may_outlive(opening: OpeningCall, hold: Hold | None) -> bool:

@@ -11,7 +11,7 @@ from lockdoctor.lint.go.control_flow import Branch
 from lockdoctor.lint.go.scopes import Function
 from lockdoctor.lint.go.syntax import get_field, list_children, node_text
 
-_SIMPLE_CONDITION = re.compile(r"[\w.]+( == [\w.\"]+)?")
+_SIMPLE_CONDITION = re.compile(r"[\w.]+( == [\w.\"]+)?|[\w.]+\.\w+\(\)")
 
 _ERROR_CHECK = re.compile(r"(?i)\w*err\w* == nil")
 

@@ -8,6 +8,7 @@ from functools import cached_property
 
 from tree_sitter import Node
 
+from lockdoctor.lint.go.edits import find_statement
 from lockdoctor.lint.go.holds import Helper, Hold, Release, follow_acquisition
 from lockdoctor.lint.go.module import Module
 from lockdoctor.lint.go.packages import find_acquisitions
@@ -17,6 +18,7 @@ from lockdoctor.lint.go.releases import (
     choose_release_name,
     find_ending,
     find_release_method,
+    find_releasing_literals,
     is_acquire_name,
 )
 from lockdoctor.lint.go.resources import Resource
@@ -90,7 +92,11 @@ def _find_helper(hold: Hold) -> Helper | None:
         return None
     if hold.acquisition.kind == "Election" and (hold.helpers or function is not hold.function):
         return None  # leadership is won in the background, and lasts as long as its owner
-    returned = list(_find_returned_handles(hold)) if function is hold.function else []
+    returned = (
+        list(_find_returned_handles(hold))
+        if function is hold.function
+        else [*_find_retried_handles(hold)]
+    )
     paired = list(_find_paired_handles(hold)) if is_acquire_name(function.name) else []
     # A function that returns a token may expect it back, as in `locker.Unlock(token)`.
     releases = sorted([*returned, *paired], key=lambda way: not _is_callable(way))
@@ -113,6 +119,19 @@ def _find_returned_handles(hold: Hold) -> Iterator[Release]:
         if result.is_function:
             yield Release(Handle(str(index), "", "cancel"), "", result.body)
         elif (way := _release_by_type(hold, str(index), result)).method or str(index) in returned:
+            yield way
+
+
+def _find_retried_handles(hold: Hold) -> Iterator[Release]:
+    """Yield the results of a function that acquires its lock in a callback, as for a retry."""
+    function, types = hold.function.outermost, hold.package.module.types
+    is_callback = hold.function.node.parent and hold.function.node.parent.type == "argument_list"
+    if not is_callback or find_statement(hold.function.node).type == "go_statement":
+        return
+    for index, result in enumerate(types.result_types(function.file, function.node)):
+        if result and result.is_function and find_releasing_literals(hold.package, function):
+            yield Release(Handle(str(index), "", "cancel"), "", result.body)
+        elif RELEASE_NAME.search((way := _release_by_type(hold, str(index), result)).method):
             yield way
 
 
@@ -141,6 +160,8 @@ def _find_paired_handles(hold: Hold) -> Iterator[Release]:
 def _release_by_type(hold: Hold, root: str, owner: GoType | None) -> Release:
     """Return how a value of some type releases the lock. The method is empty if it has none."""
     method = find_release_method(hold.package, owner, hold.function.name)
+    if owner is not None and owner.etcd_name == "Session" and hold.shares_session is not False:
+        method = ""  # closing it would release the lock, but also those of others
     member = hold.package.module.types.find_member(owner, method) if method else None
     kind = _KIND_BY_ETCD_TYPE.get(owner.etcd_name if owner else "", "helper")
     return Release(Handle(root, "", kind), method, member.node if member else None)

@@ -12,8 +12,10 @@ from tree_sitter import Node
 from lockdoctor.lint.go.call_sites import OpeningCall, find_session_context
 from lockdoctor.lint.go.control_flow import ExitKind
 from lockdoctor.lint.go.dataflow import strongest_effect
+from lockdoctor.lint.go.edits import find_statement
 from lockdoctor.lint.go.packages import Acquisition, Package
 from lockdoctor.lint.go.releases import (
+    CLOSE_NAME,
     RELEASE_NAME,
     Ending,
     find_ending,
@@ -23,8 +25,15 @@ from lockdoctor.lint.go.releases import (
 )
 from lockdoctor.lint.go.resources import Resource, find_release_handles, trace_paths
 from lockdoctor.lint.go.scopes import Function, find_defining_call
-from lockdoctor.lint.go.states import Fate, PathEnd
-from lockdoctor.lint.go.syntax import called_name, get_field, list_arguments, node_text
+from lockdoctor.lint.go.states import Fate, PathEnd, is_within
+from lockdoctor.lint.go.syntax import (
+    called_name,
+    find_call_nodes,
+    get_field,
+    list_arguments,
+    list_children,
+    node_text,
+)
 from lockdoctor.lint.go.uses import Effect, Handle, split_access_path
 
 _SELF_ENDING_SESSION = re.compile(r"\.Orphan\(|WithContext\(")
@@ -237,7 +246,24 @@ class Hold:
     @cached_property
     def is_released(self) -> bool:
         """Whether the function releases the lock on at least one path."""
-        return any(end.fate is Fate.CLOSED for end in self.ends)
+        return any(end.fate is Fate.CLOSED and self._is_deliberate(end) for end in self.ends)
+
+    def _is_deliberate(self, end: PathEnd) -> bool:
+        """Return whether a path releases the lock, and does not merely outlast its session."""
+        closer = end.closed_by or end.step.node
+        if node_text(closer).startswith("<-"):
+            return False
+        # Any method of the lock's owner may release it on some path, such as one that reconnects.
+        is_own = all(
+            self.package.is_local(way.root, self.function)
+            for way in self.variables
+            if way.kind != "session"
+        )
+        names = map(called_name, find_call_nodes(closer))
+        return is_own or any(
+            name == self.release_name or RELEASE_NAME.search(name) or CLOSE_NAME.search(name)
+            for name in names
+        )
 
     @cached_property
     def is_handed_on(self) -> bool:
@@ -253,8 +279,13 @@ class Hold:
         ends = [end for end in self.ends if not end.is_error and end.fate is not Fate.REOPENED]
         ends = [end for end in ends if end.step.exit_kind in (None, ExitKind.RETURN)]
         last = max(map(self._position, ends), default=None)
-        at_last = [end.fate for end in ends if self._position(end) == last]
-        return bool(at_last) and Fate.CLOSED not in at_last
+        at_last = [end for end in ends if self._position(end) == last]
+        # A goroutine that releases the lock does so after the function has returned.
+        return bool(at_last) and all(
+            end.fate is not Fate.CLOSED
+            or (not end.closed_by and node_text(end.step.node).startswith("go "))
+            for end in at_last
+        )
 
     def _position(self, end: PathEnd) -> int:
         node = end.step.node
@@ -271,6 +302,10 @@ class Hold:
         return [end for end in self.ends if self.is_unreleased(end) and self._is_leak(end)]
 
     def _is_leak(self, end: PathEnd) -> bool:
+        if end.step.node is not None and any(
+            is_within(end.step.node, test) for test in self._opaque_checks
+        ):
+            return False
         if self.must_release and end.fate is Fate.LEAKED:
             return end.step.exit_kind in (ExitKind.RETURN, ExitKind.PANIC)
         if end.step.exit_kind is not ExitKind.RETURN or self._may_have_failed(end):
@@ -285,6 +320,27 @@ class Hold:
         if end.is_error:
             return self.is_released or self.is_handed_on
         return self.is_released and not (self.is_kept and is_meant_to_last)
+
+    @cached_property
+    def _opaque_checks(self) -> list[Node]:
+        """The statement that tests the call's error with a function, as in `if failed(err)`."""
+        statement = find_statement(self.call)
+        siblings = list_children(statement.parent)
+        following = siblings[siblings.index(statement) :][:2] if statement in siblings else []
+        if statement.type in ("if_statement", "expression_switch_statement"):
+            following = [statement]
+        errors = {node_text(self.find_target(index)) for index in range(3)} - {""}
+        return [
+            test
+            for test in following
+            if get_field(test, "alternative") is None
+            and (test == statement or not get_field(test, "initializer"))
+            for call in find_call_nodes(get_field(test, "condition") or get_field(test, "value"))
+            if any(
+                node_text(argument) in errors and "err" in node_text(argument).lower()
+                for argument in list_arguments(call)
+            )
+        ][:1]
 
     def _may_have_failed(self, end: PathEnd) -> bool:
         """Return whether an exit depends on a result of the call that may mean "not acquired"."""

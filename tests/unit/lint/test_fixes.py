@@ -188,6 +188,16 @@ def test_handle_is_released_once_and_after_the_work(rest, expected):
     assert callers_fix(f"{ACQUIRE} | {rest}") == expected
 
 
+def test_shared_session_that_a_helper_returns_is_never_closed():
+    helper = (
+        "func Acquire(ctx C, name string) (*concurrency.Session, *concurrency.Mutex, error) {\n"
+        "m := concurrency.NewMutex(shared, name)\nerr := m.Lock(ctx)\nreturn shared, m, err\n}\n"
+    )
+    body = f"{ACQUIRE.replace('lk,', 's, m,')} | {FAIL} | m.Unlock(bg) | return g(s)"
+
+    assert callers_fix(body, helper).startswith("Add `m.Unlock(")
+
+
 def test_release_in_a_loop_is_not_deferred():
     body = f"for range skus {{ | {ACQUIRE} | {FAIL} | lk.Release() | }} | return nil"
 

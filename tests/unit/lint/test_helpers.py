@@ -104,6 +104,22 @@ SHAPES = {
         "m := locks.New(sku) | err := m.Lock(ctx) | CHECK",
         "m.Unlock(bg)",
     ),
+    "Locker in a field": (
+        (
+            "type L struct{ inner sync.Locker }\n"
+            "func New(name string) *L { return &L{inner: concurrency.NewLocker(shared, name)} }\n"
+            "func (l *L) Lock(ctx C) { l.inner.Lock() }\nfunc (l *L) Unlock() { l.inner.Unlock() }\n"
+        ),
+        "",
+        "m := locks.New(sku) | m.Lock(ctx)",
+        "m.Unlock()",
+    ),
+    "acquired in a retry callback": (
+        HANDLE.replace("m.Lock(ctx)", "retry(func() error { return m.Lock(ctx) })"),
+        "",
+        ACQUIRE,
+        "lk.Release()",
+    ),
     "by ID": (BY_ID, "", "err := locks.All.Lock(ctx, sku) | CHECK", "locks.All.Unlock(sku)"),
     "package functions": (
         BY_ID,
@@ -292,11 +308,38 @@ def test_lock_that_outlives_its_iteration_is_reported_unless_the_loop_collects_l
             "s.mu.Lock(ctx) | if s.stopped { | s.mu.Unlock(bg) | return | } | s.leads = true",
             "func (s *shop) start(ctx context.Context)",
         ),
+        "type shop struct{ mu *locks.Mutex }\nfunc (s *shop) reset() { s.mu.Unlock(bg) }\n"
+        + caller(
+            "for { | s.mu.Lock(ctx) | if g() { | return | } | s.reset() | }",
+            "func (s *shop) lead(ctx context.Context)",
+        ),
     ],
-    ids=["sync", "another library", "another interface", "shadowed", "constructor", "kept"],
+    ids=["sync", "library", "interface", "shadowed", "constructor", "kept", "kept until reset"],
 )
 def test_look_alikes_are_not_reported(app):
     assert summarize(lint_module(OBJECT, app)) == []
+
+
+@pytest.mark.parametrize(
+    "check",
+    [
+        "if failed(w, err) { | return nil | }",
+        "switch code(err) { | case ok: | default: | return nil | }",
+    ],
+)
+@pytest.mark.parametrize(("rest", "expected"), [("", []), (FAIL, LEAK)])
+def test_error_that_a_function_checks_is_not_taken_for_a_leak(check, rest, expected):
+    app = caller(f"lk, err := locks.Acquire(ctx, sku) | {check} | {rest} | return lk.Release()")
+
+    assert summarize(lint_module(HANDLE, app)) == expected
+
+
+@pytest.mark.parametrize(("second", "expected"), [("o.Exclusive()", []), ("o.Quiet()", LEAK)])
+def test_optional_lock_must_be_released_under_the_same_condition(second, expected):
+    body = f"var lk *locks.Held | if o.Exclusive() {{ | {ACQUIRE.replace(':=', '=')} | }}"
+    app = caller(f"{body} | if {second} {{ | lk.Release() | }} | return nil")
+
+    assert summarize(lint_module(HANDLE, app)) == expected
 
 
 def test_result_that_may_mean_failure_is_not_taken_for_a_leak():
