@@ -42,7 +42,7 @@ from lockdoctor.lint.go.releases import (
     find_releasing_literals,
     is_acquire_name,
 )
-from lockdoctor.lint.go.resources import Resource, is_cached, trace_locks_of
+from lockdoctor.lint.go.resources import Resource, is_cached, keeps_keys_alive, trace_locks_of
 from lockdoctor.lint.go.scopes import Function
 from lockdoctor.lint.go.states import Fate, PathEnd
 from lockdoctor.lint.go.syntax import (
@@ -305,10 +305,8 @@ def _is_owner_unknown(session: Resource, holds: Sequence[Hold]) -> bool:
     if function.is_main:
         return False
     uses = [use.parent for use in function.find_uses(name) if use.parent] if name else []
-    if any(node_text(use).endswith(".Lease") for use in uses) and "WithLease(" in node_text(
-        function.node
-    ):
-        return True  # it keeps keys alive
+    if keeps_keys_alive(session):
+        return True
     results = {node_text(node) for node in list_types(get_field(function.node, "result"))}
     is_lent = any(
         use.type == "argument_list" and not function.file.etcd_function_name(use.parent)

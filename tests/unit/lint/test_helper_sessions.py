@@ -351,3 +351,11 @@ def test_caller_need_not_end_what_a_helper_caches_by_name(make, use, is_cached):
     )
 
     assert bool(lint(getter + handler)) is not is_cached
+
+
+@pytest.mark.parametrize(("end", "severity"), [("nil", "warning"), ("s.Close()", "error")])
+def test_session_that_only_keeps_keys_alive_is_a_warning_unless_a_path_closes_it(end, severity):
+    put = "_, err = c.Put(ctx, key, x, clientv3.WithLease(s.Lease())) | CHECK"
+    body = f"s, err := concurrency.NewSession(c) | CHECK | {put} | return {end}"
+
+    assert [finding.severity.value for finding in lint(caller(body))] == [severity]

@@ -108,7 +108,8 @@ SHAPES = {
         (
             "type L struct{ inner sync.Locker }\n"
             "func New(name string) *L { return &L{inner: concurrency.NewLocker(shared, name)} }\n"
-            "func (l *L) Lock(ctx C) { l.inner.Lock() }\nfunc (l *L) Unlock() { l.inner.Unlock() }\n"
+            "func (l *L) Lock(ctx C) { l.inner.Lock() }\n"
+            "func (l *L) Unlock() { l.inner.Unlock() }\n"
         ),
         "",
         "m := locks.New(sku) | m.Lock(ctx)",
