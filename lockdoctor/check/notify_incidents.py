@@ -257,7 +257,10 @@ class _IncidentPlanner:
                 ended_count=before.ended_count,
             )
         elif before and names[0] is not None and names[0] not in before.named:
-            after = replace(after, further_messages=before.returns + 1, returns=before.returns + 1)
+            returns = before.returns + 1
+            # Each return was a message about a further lock. The last makes them one incident.
+            further = returns if returns >= MAX_FURTHER_MESSAGES else 0
+            after = replace(after, further_messages=further, returns=returns)
         return Story(event=event, changes=changes, incident=after)
 
 

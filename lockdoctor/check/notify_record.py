@@ -125,7 +125,7 @@ class RecordStore(contextlib.ExitStack):
 
     def _open_spare(self) -> SqliteHistory | PostgresHistory:
         if self._spare_path is None:
-            raise HistoryError("--no-history keeps no record.")
+            raise HistoryError("--no-history keeps no record. Remove it.")
         self._spare = self._spare or self._open(self._spare_path)
         return self._spare
 

@@ -137,12 +137,16 @@ def _describe_family(story: Story) -> Iterator[str]:
         yield from (f"  {change.notification.text}" for change in story.changes[1:MAX_NAMED_LOCKS])
         if unnamed := story.changes[MAX_NAMED_LOCKS:]:
             yield f"  … and {len(unnamed):,} more"
+    yield from _count_ended(story)
     incident = story.incident
-    if incident and incident.ended_count:
-        ended = count(incident.ended_count, "earlier finding")
-        yield f"{ended} on {_family(story)} {'has' if incident.ended_count == 1 else 'have'} ended."
     if incident and incident.further_messages >= MAX_FURTHER_MESSAGES:
         yield "Further locks of this family wait for the reminder, unless their number doubles."
+
+
+def _count_ended(story: Story) -> Iterator[str]:
+    if story.incident and (ended := story.incident.ended_count):
+        verb = "has" if ended == 1 else "have"
+        yield f"{count(ended, 'other finding')} on {_family(story)} {verb} ended."
 
 
 def _write_end(story: Story, now: float) -> Paragraph:
@@ -176,6 +180,7 @@ def _write_no_longer_reported(story: Story) -> Paragraph:
     headline, *lines = map(describe_outcome, story.changes[:MAX_NAMED_LOCKS])
     if unnamed := story.changes[MAX_NAMED_LOCKS:]:
         lines.append(f"… and {len(unnamed):,} more of {_family(story)}")
+    lines += _count_ended(story)
     more = len(story.changes) - 1
     brief = f"{headline.rstrip('.')} (and {more:,} more of {_family(story)})" if more else headline
     return Paragraph("No longer reported", headline, lines, brief)

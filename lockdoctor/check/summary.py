@@ -26,7 +26,7 @@ from lockdoctor.evidence.cluster_changes import (
     DisruptionKind,
     LeaderEnded,
 )
-from lockdoctor.evidence.coverage import format_counted_part, reason_text
+from lockdoctor.evidence.coverage import Part, format_counted_part, reason_text
 from lockdoctor.evidence.holds import ReportedBefore, WarnsAfter
 from lockdoctor.formatting import (
     BRIEF_WIDTH,
@@ -208,7 +208,9 @@ def _failure_parts(result: CheckResult) -> Iterator[str]:
     if report.interrupted is not None:
         yield f"incomplete: {safe(report.interrupted)}"
     for gap in result.failures:
-        yield f"could not scan {format_counted_part(gap)} ({reason_text(gap.why).rstrip('.')})"
+        why = reason_text(gap.why).rstrip(".")
+        is_history = gap.what in {Part.HISTORY, Part.OWN_RUN}  # its errors say what failed
+        yield why if is_history else f"could not scan {format_counted_part(gap)} ({why})"
     yield from map(safe, result.problems)
 
 

@@ -62,10 +62,10 @@ class World:
         """Let a client, an operator or etcd do something."""
         rng = self.rng
         (cluster, name), queue = rng.choice(list(self.queues.items()))
-        cron = rng.choice(self.inboxes).cron
+        inbox = rng.choice(self.inboxes)
         action = rng.choices(
             ["hold", "block", "restart", "free", "limit", "no limit", "election", "outage"],
-            [1, 4, 3, 4, 1, 2, 0.4, 0.4],
+            [1, 4, 3, 4, 3, 2, 0.4, 0.4],
         )[0]
         if action in {"restart", "free"}:
             cluster.close_sessions(*queue)
@@ -74,9 +74,10 @@ class World:
         elif action in {"hold", "block"} and len(queue) < 2:
             queue += cluster.block(name) if action == "block" else [cluster.join(name)]
         elif action == "limit":
-            cron.set_limits(name, max_hold_s=rng.choice([60.0, LONG_LIMIT_S]))
+            name = rng.choice(sorted(inbox.last_holders) or NAMES)  # people answer their mail
+            inbox.cron.set_limits(name, max_hold_s=rng.choice([60.0, LONG_LIMIT_S]))
         elif action == "no limit":
-            cron.rules.pop(name, None)
+            inbox.cron.rules.pop(name, None)
         elif action == "election":
             cluster.change_leader()
         elif action == "outage":
@@ -103,31 +104,43 @@ class World:
         for label, cluster, subject, rest in HEADLINE.findall(mail):
             assert cluster in {"", cron.label}, mail
             self.labels.add(label)
-            family = family_pattern(subject.encode())
             is_reminder = "still open" in rest
             if subject == "the":
                 assert (label == "UNKNOWN") is (cron.cluster.unreachable is not None), mail
                 assert inbox.is_failing is (label == "RESOLVED" or is_reminder), mail
                 inbox.is_failing = label == "UNKNOWN"
             elif label == "RESOLVED":
-                assert family in inbox.open_families, mail
-                for name, holder in inbox.last_holders.items():
-                    if subject.encode() in {name, family_pattern(name)}:
-                        assert self._holder(inbox, name) != holder, mail
-                assert not self._findings(check, family), mail
-                inbox.open_families.remove(family)
-                inbox.spread_mails.pop(family, None)
-                for name in [name for name in inbox.last_holders if family_pattern(name) == family]:
-                    del inbox.last_holders[name]
+                self._note_resolved(inbox, check, mail, subject)
             elif label == "No longer reported":
-                for name in NAME.findall(mail.partition(f": {subject}{rest}")[2].split("\n\n")[0]):
-                    inbox.last_holders.pop(name.encode(), None)
-                assert (
-                    inbox.last_holders.pop(subject.encode(), None) or family in inbox.open_families
-                )
-                assert subject.encode() not in self._findings(check, family), mail
+                self._note_no_longer_reported(inbox, check, mail, subject, rest)
             elif subject != "Held":  # a pile-up names no lock
                 self._note_announcement(inbox, check, subject.encode(), rest)
+
+    def _note_resolved(self, inbox, check, mail, subject):
+        family = family_pattern(subject.encode())
+        assert family in inbox.open_families, mail
+        for name, holder in inbox.last_holders.items():
+            if subject.encode() in {name, family_pattern(name)}:
+                assert self._holder(inbox, name) != holder, mail
+        assert not self._findings(check, family), mail
+        if f"No longer reported: {family.decode().rstrip('*')}" in mail:
+            return  # the rest of the family follows
+        inbox.open_families.remove(family)
+        inbox.spread_mails.pop(family, None)
+        for name in [name for name in inbox.last_holders if family_pattern(name) == family]:
+            del inbox.last_holders[name]
+
+    def _note_no_longer_reported(self, inbox, check, mail, subject, rest):
+        family = family_pattern(subject.encode())
+        assert family in inbox.open_families, mail
+        assert subject.encode() not in self._findings(check), mail
+        paragraph = subject + mail.partition(f": {subject}{rest}")[2].split("\n\n")[0]
+        is_closed = "ended." in paragraph or "RESOLVED" in mail
+        for name in [*inbox.last_holders]:
+            has_ended = self._holder(inbox, name) != inbox.last_holders[name]
+            is_covered = is_closed and has_ended and family_pattern(name) == family
+            if is_covered or name.decode() in NAME.findall(paragraph):
+                del inbox.last_holders[name]
 
     def _note_announcement(self, inbox, check, name, tags):
         family = family_pattern(name)
@@ -184,6 +197,6 @@ def test_every_mail_is_true_and_none_is_held_back(tmp_path, seed):
         world.clock.advance(3600)
         world.run_cron(is_calm=True)
 
-    assert {"WARNING", "RESOLVED"} <= world.labels
+    assert {"WARNING", "CRITICAL", "RESOLVED"} <= world.labels
     for inbox in world.inboxes:
         assert not inbox.last_holders

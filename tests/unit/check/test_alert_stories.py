@@ -75,6 +75,19 @@ def test_family_is_not_resolved_over_a_lock_that_a_limit_excuses(tmp_path):
     assert only(cron.run_for(5)).startswith("RESOLVED on prod: /l/2\n")
 
 
+def test_last_finding_that_a_limit_excuses_tells_that_the_others_have_ended(tmp_path):
+    cron = CronJob(tmp_path)
+    cron.run_for(5)
+    cron.cluster.block(b"/l/1")
+    second = cron.cluster.block(b"/l/2")
+    cron.run_for(20)
+    cron.cluster.close_sessions(*second)
+    assert cron.run_for(5) == {}
+    cron.set_limits(b"/l/1", max_hold_s=5400.0)
+
+    assert only(cron.run_for(5)).endswith("\n1 other finding on /l/* has ended.\n")
+
+
 def test_leak_that_returns_is_resolved_with_its_new_holder_and_then_counted(cron):
     cron.cluster.join(LOCK)
     cron.cluster.close_sessions(cron.holder)

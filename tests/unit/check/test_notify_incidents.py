@@ -91,6 +91,14 @@ def test_tenants_that_leak_and_recover_in_turn_send_only_reminders(tenants, has_
     assert told[max(told)] == ["ended"]
 
 
+def test_incident_after_a_resolved_one_has_all_its_messages_about_further_locks() -> None:
+    growing = [list(map(blocking, range(10 + count))) for count in range(4)]
+
+    told = play([[blocking(99)], [], *growing], every_s=600)
+
+    assert list(told.values())[2:] == [["opened"], *[["spread"]] * 3]
+
+
 def test_one_lock_that_keeps_leaking_is_told_every_time() -> None:
     assert list(play([[blocking(1)], []] * 7).values()) == [["opened"], ["ended"]] * 7
 
