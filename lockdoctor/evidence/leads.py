@@ -83,7 +83,10 @@ class CodeCallers(Evidence, frozen=True, kw_only=True, tag="code-callers"):
     def describe(self, format_path: FormatPath = safe) -> str:
         """List the calls, and say how little it means that lint finds no leak."""
         if not self.callers:
-            return "lint finds no call in the source that acquires a lock of this name."
+            return (
+                "lint finds no call that acquires a lock of this name. It follows"
+                " concurrency.Mutex, through the helpers that are under --source."
+            )
         certain_verb = "acquires" if self.caller_count == 1 else "acquire"
         verb = certain_verb if self.is_certain else "may acquire"
         places = list_places(self.callers, self.caller_count, format_path)

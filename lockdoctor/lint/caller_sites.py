@@ -12,7 +12,7 @@ from tree_sitter import Node
 from lockdoctor.lint.engine import Analysis
 from lockdoctor.lint.findings import SESSION_LEAK_RULES, Cause, Finding, Place, Rule
 from lockdoctor.lint.go.scopes import Function, GoFile
-from lockdoctor.lint.go.syntax import get_field, list_arguments
+from lockdoctor.lint.go.syntax import called_name, get_field, list_arguments, node_text
 from lockdoctor.lint.lock_sites import LockSite, find_lock_sites
 from lockdoctor.lint.name_flow import NameFlow
 from lockdoctor.lint.name_patterns import ANY_NAME
@@ -35,10 +35,7 @@ class LockCallers:
         """Yield each acquisition in Go that no callers stand for, and each leak in Python."""
         flow = NameFlow(self.analysis.module)
         for site in self.sites:
-            helper = site.function.outermost
-            if not (
-                site.is_in_helper and (helper in self._called_helpers or self.is_followed(helper))
-            ):
+            if not self._has_callers(site) and not self._is_election(site):
                 yield CallerSite(
                     place=site.place,
                     function=site.function.name,
@@ -60,6 +57,14 @@ class LockCallers:
                     release="releasing it",
                     leak=LockLeak(found, found),
                 )
+
+    def _has_callers(self, site: LockSite) -> bool:
+        """Return whether a call is in a helper whose callers, if it has any, are sites too."""
+        helper = site.function.outermost
+        return site.is_in_helper and (helper in self._called_helpers or self.is_followed(helper))
+
+    def _is_election(self, site: LockSite) -> bool:
+        return {called_name(chain[-1].call) for chain in self._list_chains(site)} == {"Campaign"}
 
     def find_names(self, site: LockSite, flow: NameFlow) -> Names:
         """Return the names that a call can lock, through any of its helpers."""
@@ -91,7 +96,7 @@ class LockCallers:
     def _may_be_unknown_call(self, file: GoFile, mention: Node, helper: Function) -> bool:
         """Return whether a name may refer to a helper, although it is no known site."""
         use = mention.parent if mention.type == "field_identifier" else mention
-        if use is None or use.parent is None or mention.text != helper.name.encode():
+        if use is None or use.parent is None or node_text(mention) != helper.name:
             return False
         if use.type not in {"identifier", "selector_expression"} or use.parent == helper.node:
             return False
@@ -105,7 +110,7 @@ class LockCallers:
         if operand is None:
             return not helper.receiver_type and module.package_of(file) is home
         if module.types.is_package_name(operand, file):
-            return module.import_package(file, (operand.text or b"").decode()) is home
+            return module.import_package(file, node_text(operand)) is home
         # A method value may be the helper, and so may a call on a value of unknown type.
         return call is None or module.types.type_of(operand, file) is None
 

@@ -7,7 +7,7 @@ Nothing here shows that the holder runs this source, or which path it took, so t
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from functools import cached_property
+from functools import lru_cache
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -19,13 +19,13 @@ from lockdoctor.lint.messages import format_fix
 from lockdoctor.lint.name_patterns import ANY_NAME, NamePattern, concatenate, constant
 from lockdoctor.lint.session_map import CallerSite, LockLeak
 
-_NAMESPACE = concatenate((ANY_NAME, constant("/")))
-
 
 class _Match(NamedTuple):
     site: CallerSite
     known_chars: int
     """How much of the lock's name is constant in the source."""
+    is_only_name: bool
+    """Whether the call has no other name, so that it does not depend on which one it uses."""
 
 
 class NameMatches:
@@ -33,13 +33,16 @@ class NameMatches:
 
     def __init__(self, sites: Sequence[CallerSite], name: str) -> None:
         """Select the calls. Only if none fits is a namespace assumed before the name."""
-        exact = _match_sites(sites, name, constant(""))
-        self._is_namespaced = not exact
-        self._matches = exact or _match_sites(sites, name, _NAMESPACE)
-
-    @cached_property
-    def _best(self) -> list[CallerSite]:
-        return [site for site, known in self._matches if known == self._matches[0].known_chars]
+        patterns = {pattern for site in sites for pattern in site.names}
+        fitting = {pattern for pattern in patterns if pattern.matches(name)}
+        self._is_namespaced = not fitting
+        fitting = fitting or {p for p in patterns if _add_namespace(p).matches(name)}
+        matches = [
+            _Match(site, max(p.known_chars for p in found), len(found) == len(site.names))
+            for site in sites
+            if (found := fitting.intersection(site.names))
+        ]
+        self._matches = sorted(matches, key=lambda match: -match.known_chars)
 
     def find_lead(self, *, is_leaking: bool) -> CodeLead | CodeCallers:
         """
@@ -53,19 +56,21 @@ class NameMatches:
             return self._list_callers()
         # A leak in a helper is the same for all its callers, so that of a caller says more.
         leaking.sort(key=lambda pair: (-pair[0].known_chars, pair[1].is_in_helper))
-        (site, known_chars), leak = leaking[0]
-        others = list({found.cause: match.site for match, found in leaking[::-1]}.values())[::-1]
-        others = [other for other in others if other is not site]
+        best, leak = leaking[0]
+        site, first_callers = best.site, dict[Finding, CallerSite]()
+        for match, found in leaking:
+            first_callers.setdefault(found.cause, match.site)
+        others = list(first_callers.values())[1:]
         releasing_count = sum(
             other.is_released and not other.leak and not other.is_handed_on
-            for other, known in self._matches
-            if known >= known_chars
+            for other, known_chars, _ in self._matches
+            if known_chars >= best.known_chars
         )
         never_releases = not site.is_released or leak.cause.cause is Cause.PARKS
         is_once = leak.fixed_by.cause in {Cause.RETURNS, Cause.PARKS} and not leak.is_in_helper
         return replace(
             _make_lead(_place_of(site), leak.fixed_by, _describe_lock_leak(leak, site.release)),
-            fit=Fit.NAME if self._is_certain(site) else Fit.POSSIBLE_NAME,
+            fit=Fit.NAME if self._is_certain(best) else Fit.POSSIBLE_NAME,
             helper=(_place_of(leak.cause),) if leak.is_in_helper else (),
             may_be_for_life=never_releases and is_once and not is_leaking,
             releasing_count=releasing_count,
@@ -75,23 +80,27 @@ class NameMatches:
 
     def find_shared_session(self) -> SharedSession | None:
         """Return the first of the calls that fit best, if all of them reuse their session."""
-        if not self._best or not all(site.shares_session for site in self._best):
+        best = [match.site for match in self._matches if self._is_best(match)]
+        if not best or not all(site.shares_session for site in best):
             return None
-        site = self._best[0]
+        site = best[0]
         return SharedSession(site.place.file, site.place.line, site.function)
 
     def _list_callers(self) -> CodeCallers:
-        sites = [site for site, _ in self._matches]
+        sites = [match.site for match in self._matches]
         return CodeCallers(
             callers=_list_places(sites),
             caller_count=len(sites),
-            is_certain=bool(sites) and all(map(self._is_certain, sites)),
+            is_certain=bool(sites) and all(map(self._is_certain, self._matches)),
             handed_on=_list_places([site for site in sites if site.is_handed_on]),
         )
 
-    def _is_certain(self, site: CallerSite) -> bool:
-        is_spelled_out = site in self._best and self._matches[0].known_chars > 0
-        return is_spelled_out and not (site.has_other_backends or self._is_namespaced)
+    def _is_best(self, match: _Match) -> bool:
+        return match.known_chars == self._matches[0].known_chars
+
+    def _is_certain(self, match: _Match) -> bool:
+        is_spelled_out = self._is_best(match) and match.known_chars > 0 and match.is_only_name
+        return is_spelled_out and not (match.site.has_other_backends or self._is_namespaced)
 
 
 def find_session_lead(leaks: Iterable[Finding]) -> CodeLead | None:
@@ -108,13 +117,9 @@ def find_session_lead(leaks: Iterable[Finding]) -> CodeLead | None:
     return replace(lead, candidates=_list_places(others), candidate_count=len(others))
 
 
-def _match_sites(sites: Sequence[CallerSite], name: str, prefix: NamePattern) -> list[_Match]:
-    matches = [
-        _Match(site, max(known))
-        for site in sites
-        if (known := [n.known_chars for n in site.names if concatenate((prefix, n)).matches(name)])
-    ]
-    return sorted(matches, key=lambda match: -match.known_chars)
+@lru_cache(maxsize=1 << 12)
+def _add_namespace(pattern: NamePattern) -> NamePattern:
+    return concatenate((ANY_NAME, constant("/"), pattern))
 
 
 def _make_lead(place: CodePlace, leak: Finding, problem: str) -> CodeLead:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import cache
 from typing import NamedTuple, TypeAlias
 
 from tree_sitter import Node
@@ -73,11 +74,24 @@ class NameFlow:
     """Evaluates the names of the locks in one module."""
 
     module: Module
-    reads_callers: bool = True
-    """Whether to assume that the module contains every call of the function that acquires."""
-    _structs: dict[Package, dict[str, list[str]]] = field(default_factory=dict)
+    is_strict: bool = False
+    """
+    Whether to make no assumption that could rule out a true name.
+
+    Otherwise the module is taken to contain every call of a function, and a value that is not
+    followed to be like the structs beside it: that is usually a cache, or another back end.
+    """
     _active: set[tuple[Node, Node | None]] = field(default_factory=set)
     _steps: int = 0
+
+    def __post_init__(self) -> None:
+        """Cache the searches of whole packages, which every call of a helper repeats."""
+        self._list_structs = cache(list_structs)
+        self._find_global_writes = cache(find_package_writes)
+        self._find_literals = cache(find_struct_literals)
+        self._find_field_writes = cache(self._search_field_writes)
+        self._find_callers = cache(self._search_callers)
+        self._find_callees = cache(self._search_callees)
 
     def find_names(self, calls: Sequence[tuple[Function, Node]]) -> Names:
         """Return the names for a chain of calls: a caller's, its helpers', and etcd's own."""
@@ -161,17 +175,17 @@ class NameFlow:
         elif name == "strings.Join":
             items = _as_items(self._evaluate(first, scope))
             yield from join_names(items, self._evaluate_names(last, scope))
-        elif functions := self._find_callees(call, scope):
+        elif functions := self._find_callees(call, scope.file):
             for function in functions:
                 inside = _Scope(function.file, function, call, scope)
                 yield from self._read_returns(function, inside, result)
         else:
             yield ANY_NAME
 
-    def _find_callees(self, call: Node, scope: _Scope) -> Sequence[Function]:
-        caller = scope.file.enclosing_function(call)
+    def _search_callees(self, call: Node, file: GoFile) -> Sequence[Function]:
+        caller = file.enclosing_function(call)
         callees = self.module.find_callees(call, caller) if caller else ()
-        only = None if callees else self.module.package_of(scope.file).resolve_call(call, caller)
+        only = None if callees else self.module.package_of(file).resolve_call(call, caller)
         return [only] if only else callees
 
     def _read_returns(self, function: Function, scope: _Scope, result: int) -> Iterator[_Value]:
@@ -219,7 +233,7 @@ class NameFlow:
     def _read_global(self, package: Package, name: str) -> list[_Value]:
         values = [
             value
-            for write in find_package_writes(package, name)
+            for write in self._find_global_writes(package, name)
             if write.value or not write.is_declaration
             for value in self._read_write(write, _enter(write.file, write.target))
         ]
@@ -233,24 +247,26 @@ class NameFlow:
             yield from self._read_argument(name, function, scope.call, scope.caller)
             return
         # An unknown receiver is enough: its fields are looked up by their names.
-        is_read = self.reads_callers and name != function.receiver
-        found = self.module.find_callers(function) if is_read else ()
-        calls = [(caller.file, call) for caller, call in found if not caller.file.is_test]
+        calls = [] if self.is_strict or name == function.receiver else self._find_callers(function)
         for file, call in calls:
             yield from self._read_argument(name, function, call, _enter(file, call))
         if not calls:
             yield ANY_NAME
+
+    def _search_callers(self, function: Function) -> list[tuple[GoFile, Node]]:
+        calls = self.module.find_callers(function)
+        return [(caller.file, call) for caller, call in calls if not caller.file.is_test]
 
     def _read_argument(
         self, name: str, function: Function, call: Node, caller: _Scope
     ) -> list[_Value]:
         if name == function.receiver:
             # Behind an interface, the variable can also hold another back end.
-            return [
-                value
-                for value in self._evaluate(get_field(call, "function", "operand"), caller)
-                if not isinstance(value, _Struct) or value.type_name == function.receiver_type
-            ] or [ANY_NAME]
+            values = self._evaluate(get_field(call, "function", "operand"), caller)
+            structs = [value for value in values if isinstance(value, _Struct)]
+            own = [struct for struct in structs if struct.type_name == function.receiver_type]
+            has_unknown = self.is_strict and len(structs) < len(values)
+            return [*own, ANY_NAME] if has_unknown or not own else [*own]
         arguments = list_children(get_field(call, "arguments"))
         declared = list_children(get_field(function.node, "parameters"))
         names = function.parameter_names
@@ -301,7 +317,7 @@ class NameFlow:
         values = [
             value
             for candidate in ([type_name] if type_name else types)
-            for file, literal in find_struct_literals(package, candidate)
+            for file, literal in self._find_literals(package, candidate)
             for value in self._read_literal(_Struct(literal, _enter(file, literal)), name)
         ]
         for write in self._find_field_writes(package, type_name, name):
@@ -317,19 +333,15 @@ class NameFlow:
                 return self._evaluate(value, owner.scope)
         return []
 
-    def _find_field_writes(self, package: Package, type_name: str, name: str) -> Iterator[Write]:
-        """Yield the assignments to a field, except to another type's field of the same name."""
-        structs = self._list_structs(package)
+    def _search_field_writes(self, package: Package, type_name: str, name: str) -> list[Write]:
+        """Return the assignments to a field, except to another type's field of the same name."""
+        structs, writes = self._list_structs(package), []
         for write in find_field_writes(package, name):
             function = write.file.enclosing_function(write.target)
             written = package.infer_type(get_field(write.target, "operand"), function)
             if type_name in {"", written} or name not in structs.get(written, ()):
-                yield write
-
-    def _list_structs(self, package: Package) -> dict[str, list[str]]:
-        if package not in self._structs:
-            self._structs[package] = list_structs(package)
-        return self._structs[package]
+                writes.append(write)
+        return writes
 
 
 def _enter(file: GoFile, node: Node) -> _Scope:

@@ -4,27 +4,27 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from functools import lru_cache
+from functools import cached_property
 
 from msgspec import Struct
 
 _SLASHES = re.compile(r"//+")
 
 
-class NamePattern(Struct, frozen=True, order=True):
+class NamePattern(Struct, frozen=True, dict=True):
     """The names that an expression can have: `("stock/", "")` for `"stock/" + sku`."""
 
     parts: tuple[str, ...]
     """The constant parts, in order. Any text can stand between two of them."""
 
-    @property
+    @cached_property
     def known_chars(self) -> int:
         """How many letters and digits are constant. The more, the more a match means."""
         return sum(char.isalnum() for part in self.parts for char in part)
 
     def matches(self, name: str) -> bool:
         """Return whether the expression can yield a name, apart from repeated and outer slashes."""
-        first, *others = _normalize(self)
+        first, *others = self._normalized
         text = _SLASHES.sub("/", f"/{name}/")
         if not others or not text.startswith(first):
             return text == first
@@ -38,6 +38,12 @@ class NamePattern(Struct, frozen=True, order=True):
                 return False
             end = found + len(part)
         return end == len(text)
+
+    @cached_property
+    def _normalized(self) -> tuple[str, ...]:
+        """The parts with a slash at both ends, and repeated ones merged as `path.Join` does."""
+        whole = concatenate((constant("/"), self, constant("/")))
+        return tuple(_SLASHES.sub("/", part) for part in whole.parts)
 
 
 ANY_NAME = NamePattern(("", ""))
@@ -57,10 +63,3 @@ def concatenate(patterns: Iterable[NamePattern]) -> NamePattern:
     if len(parts) == 1:
         return constant(parts[0])
     return NamePattern((parts[0], *filter(None, parts[1:-1]), parts[-1]))
-
-
-@lru_cache(maxsize=1 << 12)
-def _normalize(pattern: NamePattern) -> tuple[str, ...]:
-    """Put a slash at both ends, and merge repeated ones as `path.Join` does."""
-    whole = concatenate((constant("/"), pattern, constant("/")))
-    return tuple(_SLASHES.sub("/", part) for part in whole.parts)

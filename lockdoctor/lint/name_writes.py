@@ -101,14 +101,15 @@ def find_reaching_writes(use: Node, function: Function) -> tuple[list[Write], bo
     return writes, False
 
 
-def find_package_writes(package: Package, name: str) -> Iterator[Write]:
-    """Yield the declaration of a package's constant or variable, and each assignment to it."""
-    for file in _list_files(package, name):
-        for target in file.find_references(name):
-            if write := as_write(file, target):
-                function = file.enclosing_function(target)
-                if function is None or not package.is_local(name, function):
-                    yield write
+def find_package_writes(package: Package, name: str) -> list[Write]:
+    """Return the declaration of a package's constant or variable, and each assignment to it."""
+    return [
+        write
+        for file in _list_files(package, name)
+        for target in file.find_references(name)
+        if (write := as_write(file, target))
+        if not (function := file.enclosing_function(target)) or not package.is_local(name, function)
+    ]
 
 
 def find_field_writes(package: Package, name: str) -> Iterator[Write]:
@@ -118,12 +119,15 @@ def find_field_writes(package: Package, name: str) -> Iterator[Write]:
             yield write
 
 
-def find_struct_literals(package: Package, type_name: str) -> Iterator[tuple[GoFile, Node]]:
-    """Yield a package's literals of one of its struct types."""
-    for file in _list_files(package, type_name):
-        for node in file.find_nodes(rb"(?<![\w.])(" + type_name.encode() + rb")\{"):
-            if node.parent is not None and node.parent.type == "composite_literal":
-                yield file, node.parent
+def find_struct_literals(package: Package, type_name: str) -> list[tuple[GoFile, Node]]:
+    """Return a package's literals of one of its struct types."""
+    return [
+        (file, node.parent)
+        for file in _list_files(package, type_name)
+        for node in file.find_nodes(rb"(" + type_name.encode() + rb")\{")
+        if node.parent is not None and node.parent.type == "composite_literal"
+        if node_text(node) == type_name
+    ]
 
 
 def list_structs(package: Package) -> dict[str, list[str]]:

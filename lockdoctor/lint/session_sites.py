@@ -36,8 +36,8 @@ def find_session_sites(callers: LockCallers) -> list[SessionSite]:
     ignored = {entry.finding for entry in analysis.ignored}
     findings = (*analysis.findings, *analysis.superseded, *ignored)
     leaks = [finding for finding in findings if finding.rule in SESSION_LEAK_RULES]
-    # A call is ruled out by its names, so they must not depend on finding all of its callers.
-    flow = NameFlow(analysis.module, reads_callers=False)
+    # A call is ruled out by its names, which can make another call a likely leak.
+    flow = NameFlow(analysis.module, is_strict=True)
     sites = {
         site.place: site
         for ownership in analysis.ownership

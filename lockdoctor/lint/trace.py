@@ -97,7 +97,8 @@ class SessionTracer:
         """Return a site's findings that fit: a session that lost its wait holds no lock."""
         other = Rule.LOCK_NOT_RELEASED if self.lock is None else Rule.LOCK_ERROR_LEAVES_SESSION
         fitting = [leak for leak in site.leaks if leak.rule is not other]
-        return fitting or (list(site.leaks) if self.lock is None else [])
+        # A helper's caller that skips the release leaves a session that still has its key.
+        return fitting or (list(site.leaks) if self.lock is None and not site.release else [])
 
     def _trace_running(self, site: SessionSite, frame: Frame, opener: SessionOpener) -> CodeAnswer:
         """Judge a session whose creator is still inside the function that created it."""

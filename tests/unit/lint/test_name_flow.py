@@ -71,6 +71,16 @@ def test_lock_object_has_the_name_that_its_own_constructor_got(constructor, lock
     assert names(body, other) == {"/locks/a/*"}
 
 
+def test_lock_object_from_a_cache_is_taken_to_be_like_a_new_one():
+    cached = """func get(name string) *dlock.Eager {
+        if known, ok := cache[name]; ok { return known }
+        return dlock.NewEager(name)
+    }
+    func other() { get("other") }"""
+
+    assert names('m := get("a")\nm.Lock(ctx)', cached) == {"/locks/a"}
+
+
 def test_name_flows_through_an_interface_and_the_prefix_in_its_field():
     body = 'lk, _ := s.locks.Obtain(ctx, "a")\nlk.Release()'
     wiring = 'func newServer() *server { return &server{locks: dlock.NewManager("/shop")} }'

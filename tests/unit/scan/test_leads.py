@@ -6,6 +6,8 @@ from msgspec.structs import replace
 from lockdoctor.evidence.code import CodeUndecided, CreatorState, LeakingCode, StillRunning
 from lockdoctor.evidence.leads import CodeCallers, CodeLead, Fit, SharedSession
 from lockdoctor.evidence.process_data import Frame, SessionOpener
+from lockdoctor.lint.source_files import Source
+from lockdoctor.lint.source_map import map_source_sessions
 from lockdoctor.locks.locks import Recipe
 from lockdoctor.model.verdict import Confidence
 from lockdoctor.output.messages.code_lines import code_lines
@@ -138,6 +140,52 @@ def test_call_that_spells_out_less_of_the_name_only_may_acquire_it():
     ]
 
 
+def test_call_with_several_names_only_may_acquire_each():
+    key = 'func key(id string) string {\nif id == "" { return "all" }\nreturn "stock/" + id\n}\n'
+
+    assert fact(scan(caller("f", "key(id)", FORGETS) + key), CodeLead).fit is Fit.POSSIBLE_NAME
+
+
+def test_election_is_no_lead_for_a_lock():
+    campaign = """func lead(ctx context.Context, name string) error {
+        session, _ := concurrency.NewSession(client)
+        election := concurrency.NewElection(session, name)
+        election.Campaign(ctx, "me")
+        return work()
+    }"""
+
+    assert fact(scan("", helpers=HELPERS + campaign + "\n"), CodeLead) is None
+
+
+@pytest.mark.parametrize(
+    ("body", "is_shared"), [("lead(ctx)", False), ("for { lead(ctx) }", True)], ids=["once", "loop"]
+)
+def test_session_is_shared_only_if_it_is_locked_on_repeatedly(body, is_shared):
+    code = f"""package main
+        import "go.etcd.io/etcd/client/v3/concurrency"
+        func lead(ctx context.Context) {{
+            mutex := concurrency.NewMutex(session, "/a")
+            mutex.Lock(ctx)
+            defer mutex.Unlock(ctx)
+            work()
+        }}
+        func main() {{ {body} }}"""
+
+    (site,) = map_source_sessions([Source("main.go", code.encode())]).callers
+
+    assert site.shares_session is is_shared
+
+
+def test_python_leak_is_a_lead_for_a_lock_of_its_library():
+    code = b"import etcd3\ndef job(c):\n  lock = c.lock('a')\n  if lock.acquire():\n    work()\n"
+    lock = a_leak()
+    report = a_report(replace(lock, lock=replace(lock.lock, recipe=Recipe.PYTHON_ETCD3)))
+
+    lead = fact(add_lint_evidence(report, map_source_sessions([Source("a.py", code)])), CodeLead)
+
+    assert (lead.function, lead.fit) == ("job", Fit.POSSIBLE_NAME)
+
+
 def test_name_under_a_namespace_only_may_be_the_same():
     assert fact(scan(RESERVE, b"/prod/locks/stock/7"), CodeLead).fit is Fit.POSSIBLE_NAME
 
@@ -204,6 +252,21 @@ def test_profile_confirms_the_caller_and_keeps_all_that_the_lead_said(has_origin
     leak, lead = fact(report, LeakingCode), fact(scan(code), CodeLead)
     assert (leak.line, leak.creator, leak.fix) == (lead.line, CreatorState.RETURNED, lead.fix)
     assert f"without calling Release (see line {lead.line + 5})" in screen(report)
+
+
+def test_profile_traces_keyless_sessions_to_the_helper_although_a_caller_leaks_its_lock():
+    helpers = HELPERS.partition("var shared")[0].replace("\t\tsession.Close()\n", "")
+    openers = dict.fromkeys(leaked_sessions().leases, exited())
+    waiting = frozenset({frame(RESERVE, "main", "select {}")})
+    counts = goroutine_counts(argument_values=set(openers), waiting_frames=waiting)
+    dumps = (a_process(name="app", counts=counts),)
+    report = a_report(session_verdicts=(leaked_sessions(),), processes=dumps, openers=openers)
+
+    leak = add_lint_evidence(report, map_module(RESERVE, helpers)).session_verdicts[0].evidence[-1]
+
+    assert (type(leak), leak.function) == (LeakingCode, "acquire")
+    assert leak.creator is CreatorState.RETURNED
+    assert "`defer session.Close()`" not in leak.fix
 
 
 def test_profile_that_shows_a_running_caller_overrules_the_lead():
