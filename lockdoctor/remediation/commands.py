@@ -78,7 +78,7 @@ class RevokeSuggestions(Struct, frozen=True):
 
     def override_refusal(self, refusal: Refusal) -> str | None:
         """Return a command that overrides a refusal for just that target; None if none is safe."""
-        changes: dict[str, FlagValue] = {}
+        changes = self._keep_if_shared([refusal])
         # Naming the target drops --whole-prefix, which had the effect of --force.
         if self.flags.whole_prefix:
             changes["--force"] = True
@@ -101,16 +101,28 @@ class RevokeSuggestions(Struct, frozen=True):
 
     def include_left_alone(self, left_alone: Sequence[LeftAlone]) -> Iterator[str]:
         """Yield commands that select the locks that this run left alone, by status or by key."""
-        by_status = [lock.status for lock in left_alone if not lock.needs_name]
-        if by_status:
-            yield self._build_revoke({"--verdict": sorted(set(by_status))}, count=len(by_status))
+        if by_status := [lock for lock in left_alone if not lock.needs_name]:
+            flags = {"--verdict": sorted({lock.status for lock in by_status})}
+            yield self._build_revoke(
+                {**flags, **self._keep_if_shared(by_status)}, count=len(by_status)
+            )
         short = (lock for lock in left_alone if len(lock.key) <= MAX_NAME_BYTES)
         named = [lock for lock in short if lock.needs_name][:MAX_NAMED_KEYS]
-        if keys := [lock.key for lock in named if lock.under_limit_s is None]:
-            yield self._build_revoke({"--lock-key": keys, "--verdict": None}, count=len(keys))
+        if unlimited := [lock for lock in named if lock.under_limit_s is None]:
+            yield self._select_by_key(unlimited, {})
         # Each may be healthy, so no command forces more than one.
-        for key in (lock.key for lock in named if lock.under_limit_s is not None):
-            yield self._build_revoke({"--lock-key": [key], "--verdict": None, "--force": True})
+        for lock in (lock for lock in named if lock.under_limit_s is not None):
+            yield self._select_by_key([lock], {"--force": True})
+
+    def _select_by_key(self, locks: Sequence[LeftAlone], changes: Flags) -> str:
+        keys = [lock.key for lock in locks]
+        flags: Flags = {"--lock-key": keys, "--verdict": None, **changes}
+        return self._build_revoke({**flags, **self._keep_if_shared(locks)}, count=len(keys))
+
+    def _keep_if_shared(self, targets: Sequence[LeftAlone | Refusal]) -> dict[str, FlagValue]:
+        """Return the flag that keeps a suggestion from ending a shared session, if it would."""
+        is_shared = any(target.is_session_shared for target in targets)
+        return {"--how": "release"} if is_shared and self.flags.how == _DEFAULTS.how else {}
 
     def raise_max(self, total: int) -> str:
         """Return this command with a --max that covers every selected target."""

@@ -133,3 +133,18 @@ def test_check_of_the_result_leaves_out_keys_that_are_no_lock(incident):
     result = incident.run(f"revoke {session:016x} --how release --max-hold 5s --yes")
 
     assert f"lockdoctor scan {LOCK}/ --max-hold 5s\n" in result
+
+
+@pytest.mark.parametrize("selection", [LOCK, "--prefix /shop/"])
+@pytest.mark.parametrize("is_shared", [True, False])
+def test_command_that_overrides_a_refusal_keeps_a_shared_session(incident, selection, is_shared):
+    session = incident.cluster.session(15)
+    incident.job(LOCK, session if is_shared else None)
+    incident.lock(LOCK, session)
+    incident.run("scan /shop/")
+
+    (step,) = revoke_steps(incident.run(f"revoke {selection} --yes"))
+
+    incident.run(f"{step} --yes")
+    assert not incident.cluster.key_names
+    assert (session in incident.cluster.lease_ids) is is_shared
