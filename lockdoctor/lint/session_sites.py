@@ -44,7 +44,7 @@ def find_session_sites(callers: LockCallers) -> list[SessionSite]:
         for site in _describe_sessions(ownership.package, ownership.sessions, leaks, ignored, flow)
     }
     for call in callers.sites:
-        if call.helpers and not call.shares_session:
+        if call.helpers and call.shares_session is False:
             names = _select_known(callers.find_names(call, flow))
             sites[call.place] = _describe_helper_call(call, names, leaks, ignored)
     followed = {
@@ -55,7 +55,7 @@ def find_session_sites(callers: LockCallers) -> list[SessionSite]:
     owners = {
         (call.place.file, call.function.name)
         for call in callers.sites
-        if call.is_in_helper and not call.shares_session
+        if call.is_in_helper and call.shares_session is False
     }
     return [
         replace(site, is_in_helper=True, escapes=False, lock_escapes=False)

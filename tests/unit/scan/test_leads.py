@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from lockdoctor.evidence.code import CodeUndecided, CreatorState, LeakingCode, StillRunning
 from lockdoctor.evidence.leads import CodeCallers, CodeLead, Fit, SharedSession
-from lockdoctor.evidence.process_data import Frame, SessionOpener
+from lockdoctor.evidence.process_data import Frame, LocalProcess, SessionOpener
 from lockdoctor.lint.source_files import Source
 from lockdoctor.lint.source_map import map_source_sessions
 from lockdoctor.locks.locks import Recipe
@@ -111,6 +111,15 @@ def test_healthy_lock_gets_no_lead():
     report = a_report(a_healthy_lock())
 
     assert add_lint_evidence(report, map_module(ANY)).all_locks == report.all_locks
+
+
+def test_lease_that_the_client_itself_has_abandoned_gets_no_lead():
+    lock = a_leak(b"/locks/stock/7")
+    leases = frozenset({lock.lock.holder.lease_id})
+    local = LocalProcess(pid=1, program="app", user="app", leases=leases, abandoned_leases=leases)
+    report = a_report(lock, local_processes=(local,))
+
+    assert add_lint_evidence(report, map_module(RESERVE)).all_locks == report.all_locks
 
 
 def test_leak_under_another_name_is_no_lead():
