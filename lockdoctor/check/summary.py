@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -26,7 +26,7 @@ from lockdoctor.evidence.cluster_changes import (
     DisruptionKind,
     LeaderEnded,
 )
-from lockdoctor.evidence.coverage import Part, format_counted_part, reason_text
+from lockdoctor.evidence.coverage import CoverageGap, Part, format_counted_part, reason_text
 from lockdoctor.evidence.holds import ReportedBefore, WarnsAfter
 from lockdoctor.formatting import (
     BRIEF_WIDTH,
@@ -86,7 +86,13 @@ def describe_failure(check: AnyCheckResult) -> str:
     """Say why a check failed or is incomplete, without its findings."""
     if isinstance(check, FailedCheck):
         return shorten_middle(safe(check.reason), MAX_WIDTH)
-    parts = [*_failure_parts(check), *map(similar_prefix_text, check.report.similar_prefixes)]
+    # An error of the history says what failed, and is the same for reading and for storing.
+    of_history = [gap for gap in check.failures if gap.what in {Part.HISTORY, Part.OWN_RUN}]
+    parts = [
+        *dict.fromkeys(reason_text(gap.why).rstrip(".") for gap in of_history),
+        *_failure_parts(check, [gap for gap in check.failures if gap not in of_history]),
+        *map(similar_prefix_text, check.report.similar_prefixes),
+    ]
     text = "; ".join(parts) or "there is no earlier run to compare with"
     return shorten_middle(text[0].upper() + text[1:], MAX_WIDTH)
 
@@ -191,7 +197,7 @@ def _cluster_parts(result: CheckResult) -> Iterator[str]:
     yield from _restore_parts(report)
     yield from _finding_parts(result)
     yield from map(format_exceeded_limit, result.exceeded_limits)
-    yield from _failure_parts(result)
+    yield from _failure_parts(result, result.failures)
     if result.remediation:
         from lockdoctor.remediation.messages import summarize_unattended  # noqa: PLC0415  # only with --treat
 
@@ -203,14 +209,12 @@ def _cluster_parts(result: CheckResult) -> Iterator[str]:
         yield count(len(report.accepted), "accepted finding")
 
 
-def _failure_parts(result: CheckResult) -> Iterator[str]:
+def _failure_parts(result: CheckResult, gaps: Iterable[CoverageGap]) -> Iterator[str]:
     report = result.report
     if report.interrupted is not None:
         yield f"incomplete: {safe(report.interrupted)}"
-    for gap in result.failures:
-        why = reason_text(gap.why).rstrip(".")
-        is_history = gap.what in {Part.HISTORY, Part.OWN_RUN}  # its errors say what failed
-        yield why if is_history else f"could not scan {format_counted_part(gap)} ({why})"
+    for gap in gaps:
+        yield f"could not scan {format_counted_part(gap)} ({reason_text(gap.why).rstrip('.')})"
     yield from map(safe, result.problems)
 
 

@@ -20,6 +20,7 @@ from lockdoctor.check.notify_record import Claim, RecordStore, list_topics
 from lockdoctor.cli.main import main
 from lockdoctor.errors import OutputError
 from lockdoctor.evidence.cluster_changes import Disruption, DisruptionKind
+from lockdoctor.evidence.coverage import CoverageGap, Part
 from lockdoctor.history import sqlite_store
 from tests.support.factories.checks import (
     FAILED,
@@ -212,11 +213,13 @@ def test_history_that_is_replaced_while_etcd_is_down_is_printed_too(cron: Cron) 
 
 def test_locked_history_prints_once_reminds_and_recovers(cron: Cron, monkeypatch) -> None:
     monkeypatch.setattr(notify_record, "open_history", partial(sqlite_store.open_history, wait_s=0))
-    failing = LEAKED.with_problem("the history is in use")
+    gap = CoverageGap(what=Part.OWN_RUN, count=None, why="The history is in use.", is_failure=True)
+    failing = a_check_result(a_leak(), coverage_gaps=(gap,))
     cron.mail(LEAKED)
     with contextlib.closing(sqlite3.connect(cron.job.history)) as other:
         other.execute("BEGIN IMMEDIATE")
-        assert cron.labels(failing, failing) == ["UNKNOWN", ""]
+        assert cron.mail(failing).splitlines()[1] == "The history is in use."
+        assert cron.mail(failing) == ""
         cron.now += 4 * HOUR_S
         assert "the check is failing (still open" in cron.mail(failing)
 
