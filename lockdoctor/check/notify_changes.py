@@ -113,15 +113,18 @@ def _track(
     is_failure = notification.subject == FAILURE_SUBJECT
     cluster_id = seen.result.report.cluster.cluster_id if seen.result and not is_failure else None
     lock = notification.finding and notification.finding.lock
-    held_s = lock.held_s if lock and notification.hold else 0.0
-    if before and before.cluster_id is None and notification.hold:
+    hold, holder = notification.hold, lock.lock.holder if lock else None
+    held_s = lock.held_s if lock else 0.0
+    if before and before.cluster_id is None and hold:
         # In 0.5.0 two clusters can share a record. An entry from before this hold is the other's.
         before = before if seen.at - held_s <= before.since_at + MINUTE_S else None
     elif before and before.cluster_id not in {None, cluster_id}:
         before = None
+    if before and holder and before.hold == holder.hold:
+        hold = holder.hold  # a late keepalive can leave only the waiters to be reported
     told = before.told if before else None
     if told and told.stage is None:
-        told = replace(told, stage=notification.stage.value, hold=notification.hold)
+        told = replace(told, stage=notification.stage.value, hold=hold)
     source = before.source if before else ""  # not every check can tell
     if notification.source_lock is not None:
         source = incident_of(VerdictKind.LEAKED_LOCK, notification.source_lock)
@@ -133,7 +136,7 @@ def _track(
         status=notification.status,
         since_at=before.since_at if before else seen.at,
         cluster_id=cluster_id,
-        hold=notification.hold,
+        hold=hold,
         held_s=held_s,
         settings=finder.list_settings(notification.subject, notification.lock_name)
         if finder

@@ -16,7 +16,7 @@ from lockdoctor.check.notify_state import (
     Notification,
     Story,
 )
-from lockdoctor.check.summary import find_recurrence, summarize_hold
+from lockdoctor.check.summary import drop_sampled_count, find_recurrence, summarize_hold
 from lockdoctor.evidence.holds import UsualLength
 from lockdoctor.formatting import brief_name, count, format_past_time
 from lockdoctor.model.hold_lengths import family_pattern
@@ -98,9 +98,10 @@ def _write_open(story: Story, message: Message) -> Paragraph:
         lines = [f"{facts} {usual.sentence()}" if usual else facts, *_describe_past(lead, finding)]
     else:
         headline = notification.text.rstrip(".")
-        check = message.check
-        context = " ".join(finding_context(finding, check.report)) if finding and check else ""
-        lines = [context] if context else []
+        lines = []
+        if finding and message.check:
+            context = " ".join(finding_context(drop_sampled_count(finding), message.check.report))
+            lines = [context] if context else []
     lines += _describe_family(story)
     return Paragraph(label, f"{headline} ({tag})", lines, f"{_summarize_open(story)} ({tag})")
 

@@ -113,7 +113,12 @@ def finding_summary(finding: Finding, report: Report) -> str:
         return f"{hold.title} {hold.status}: {hold.facts}"
     from lockdoctor.output.messages.findings import finding_headline  # noqa: PLC0415  # few checks need it
 
-    return finding_headline(finding, report).removesuffix(".")
+    return finding_headline(drop_sampled_count(finding), report).removesuffix(".")
+
+
+def drop_sampled_count(finding: Finding) -> Finding:
+    """Leave out the give-ups in old revisions. Each check samples others, so the count jumps."""
+    return Finding(finding.verdict, finding.lock and replace(finding.lock, gave_up_earlier=0))
 
 
 class HoldSummary(NamedTuple):

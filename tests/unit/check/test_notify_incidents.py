@@ -163,13 +163,25 @@ def test_incidents_that_do_not_fit_into_a_message_are_told_by_the_next() -> None
     assert all(f"{name.decode()} " in "".join(texts) for name in names)
 
 
-def test_mail_gives_no_number_for_a_sample_of_give_ups() -> None:
-    check = a_check_result(a_suspect(waiters=2, gave_up=41))
+@pytest.mark.parametrize("verdicts", [slice(None), slice(1)], ids=["suspect", "only blocking"])
+def test_mail_gives_no_number_for_a_sample_of_give_ups(verdicts) -> None:
+    lock = a_suspect(waiters=2, gave_up=41)
+    check = a_check_result(replace(lock, verdicts=lock.verdicts[verdicts]))
 
-    body = format_mail(Recipient().receive(check)).body
+    title, body, _ = format_mail(Recipient().receive(check))
 
-    assert "gave up" in body
-    assert "41" not in body
+    assert "2 waiters" in title + body
+    assert "41" not in title + body
+
+
+def test_hold_is_not_resolved_after_a_check_that_reported_only_its_waiters() -> None:
+    lock, recipient = blocking(1), Recipient()
+    only_waiters = replace(lock.verdict, evidence=lock.verdict.evidence[1:])
+    for report in (lock, replace(lock, verdicts=(only_waiters,))):
+        recipient.events(a_check_result(report))
+
+    assert recipient.events(a_check_result(keys=(lock.lock.holder,))) == []
+    assert recipient.events(a_check_result()) == ["ended"]
 
 
 def a_session_leak(*locks, severity=Severity.WARNING):
