@@ -136,9 +136,8 @@ def _format_arguments(hold: Hold) -> list[str] | None:
 
 def _live_context(hold: Hold) -> str:
     """Return a context for a release, which is not canceled even if the function's own is."""
-    contexts = [
-        name for name, kind in hold.function.parameters.items() if kind == "context.Context"
-    ]
+    kinds = hold.function.parameters
+    contexts = [name for name in hold.function.parameter_names if kinds[name] == "context.Context"]
     first = next(iter(map(node_text, list_arguments(hold.call))), "")
     if not hold.helpers and first.isidentifier():
         contexts.append(first)
@@ -307,6 +306,10 @@ def _is_owner_unknown(session: Resource, holds: Sequence[Hold]) -> bool:
     uses = [use.parent for use in function.find_uses(name) if use.parent] if name else []
     if keeps_keys_alive(session):
         return True
+    if any(
+        function.enclosing_literals(use) and not node_text(use).endswith(".Done") for use in uses
+    ):
+        return True  # a closure may use it after the function has returned
     results = {node_text(node) for node in list_types(get_field(function.node, "result"))}
     is_lent = any(
         use.type == "argument_list" and not function.file.etcd_function_name(use.parent)

@@ -207,7 +207,13 @@ class Module:
                 or not is_home
                 or (line.startswith(b"func ") and b"{" not in line)
             )
-        return False
+        qualifier = re.search(rb"(?<![\w.])(\w+)\.$", line)
+        if qualifier is None or not function.receiver_type:
+            return False
+        # A method is not called on a package, unless a variable hides the import.
+        name = qualifier[1]
+        is_variable = re.compile(name + rb"(?:, | :?= | [*\w])")
+        return b"/" + name + b'"' in file.source and not is_variable.search(file.source)
 
     def _is_on_sync_mutex(self, file: GoFile, start: int, home: Package) -> bool:
         """

@@ -21,6 +21,7 @@ LOCK = (
     "m := concurrency.NewMutex(s, x) | "
     "if err := m.Lock(ctx); err != nil { | return err // failed | } // locked"
 )
+LOCKED_FIRST = "m := concurrency.NewMutex(s, x) | if m.Lock(ctx) == nil { | return nil | }"
 ACQUIRE = "lk, err := locks.Acquire(ctx, sku) | if err != nil { | return err | } // locked"
 FAIL = "if err := save(ctx); err != nil { | return err // early | }"
 
@@ -67,11 +68,13 @@ def test_session_that_stays_in_its_function_gets_a_defer_after_the_error_check(c
     ("rest", "name"),
     [
         (f"{LOCK} | return nil", "reserve"),
+        (f"{LOCKED_FIRST} | s.Close() | return errBusy", "grab"),
         (f"{LOCK} | return save(ctx)", "acquireStock"),
         (f"{LOCK} | go save(ctx) | return nil", "reserve"),
         (f"{LOCK} | k.m = m | return save(ctx)", "reserve"),
         (f"{LOCK} | go func() {{ g(); m.Unlock(bg) }}() | return nil", "reserve"),
         ("k.m = concurrency.NewMutex(s, x) | return g()", "reserve"),
+        (f"k.job = func() error {{ | {LOCK} | return m.Unlock(bg) | }} | return g()", "reserve"),
         ("c.Put(ctx, key, x, clientv3.WithLease(s.Lease())) | return g()", "reserve"),
         (
             "e := concurrency.NewElection(s, x) | err = e.Campaign(ctx, x) | CHECK | return g()",

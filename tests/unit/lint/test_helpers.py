@@ -343,6 +343,17 @@ def test_optional_lock_must_be_released_under_the_same_condition(second, expecte
     assert summarize(lint_module(HANDLE, app)) == expected
 
 
+def test_helper_that_releases_only_on_its_last_error_path_is_still_a_helper():
+    undo = (
+        "m.inner.Lock(ctx)\nerr := g()\nif err == nil {\n"
+        "return nil\n}\nm.inner.Unlock(bg)\nreturn err"
+    )
+    helper = OBJECT.replace("return m.inner.Lock(ctx)", f"\nerr = {undo}\n")
+    app = caller(f"m := locks.New(sku) | err := m.Lock(ctx) | CHECK | {FAIL} | return m.Unlock(bg)")
+
+    assert summarize(lint_module(helper, app)) == LEAK
+
+
 def test_result_that_may_mean_failure_is_not_taken_for_a_leak():
     helper = HANDLE + (
         "func Poll(name string) (*Held, State) {\nh, err := Acquire(bg, name)\n"
