@@ -20,7 +20,7 @@ from lockdoctor.locks.locks import Basis, Kind, Lock
 from lockdoctor.locks.policy import Policy, Thresholds
 from lockdoctor.locks.recipes import grouping
 from lockdoctor.model.verdict import Advice, Confidence, Severity, Verdict, VerdictKind
-from lockdoctor.remediation.plan.selection import QueuedKey
+from lockdoctor.remediation.plan.queued_key import QueuedKey
 from tests.simulation.predicates.reasons import REASON
 
 Plant = Callable[[pytest.MonkeyPatch], object]
