@@ -8,6 +8,8 @@ from msgspec.structs import replace
 from lockdoctor.locks.locks import Kind
 from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.remediation.plan.model import DEFAULT_VERDICTS, SELECTABLE_VERDICTS, Selection
+from lockdoctor.remediation.plan.selection import select_candidates
 from lockdoctor.scan.neighbors import read_neighbors
 from tests.support.eventually import run
 from tests.support.factories.recipe_examples import MAGIC, a_json
@@ -91,3 +93,12 @@ def test_named_key_finds_its_leased_sibling(layout):
         return await read_neighbors(cluster, [register(cluster, layout)], Policy().recipes)
 
     assert len(run(scenario())) == 1
+
+
+@pytest.mark.parametrize("verdicts", [DEFAULT_VERDICTS, frozenset(SELECTABLE_VERDICTS)])
+@pytest.mark.parametrize("layout", ALWAYS_LEASED)
+def test_revoke_selects_no_such_key_by_prefix(layout, verdicts):
+    report = scanned(lambda cluster: register(cluster, layout), replace(REQUEST, prefixes=(b"",)))
+
+    assert report.findings
+    assert not select_candidates(report, Selection(verdicts=verdicts)).candidates
