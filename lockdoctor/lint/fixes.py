@@ -237,9 +237,16 @@ def _may_outlive(opening: OpeningCall, hold: Hold | None) -> bool:
         is_acquire_name(function.name)
         or _LASTING_NAME.search(function.name) is not None
         or any(map(_is_go, after))
-        or (hold is not None and not any(does_work(step.node) for step in after))
+        or (hold is not None and not _works_while_held(hold, after))
         or (hold is not None and hold.acquisition.kind == "Election")
     )
+
+
+def _works_while_held(hold: Hold, after: Sequence[Step]) -> bool:
+    """Return whether a function works on its way to an exit at which it still has the lock."""
+    working = [step for step in after if does_work(step.node)]
+    reached = [*working, *steps_after(working)]
+    return any(hold.is_unreleased(end) and end.step in reached for end in hold.ends)
 
 
 def fix_session_leak(
