@@ -51,7 +51,6 @@ NEVER: dict[Sentence, str] = {
     Part.OWN_RUN: _HISTORY,
     notes.HistoryNotPruned: _HISTORY,
     notes.HistoryReplaced: _HISTORY,
-    RepeatedValue: "no candidate of a world has a value that is not its own",
     notes.AcceptanceWithoutEffect: _POLICY,
     notes.UnmatchedTable: _POLICY,
     notes.SimilarPrefix: "no key of a world lies beside its prefix",
@@ -81,6 +80,7 @@ SELDOM: frozenset[Sentence] = frozenset(
         UndeterminedReason.BLOCKED_BY_OTHER_KIND,
         keys.LeasesLeftBehind,
         held.ReportedBefore,
+        RepeatedValue,
     }
 )
 """

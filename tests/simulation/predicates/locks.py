@@ -6,6 +6,7 @@ import math
 from math import inf
 
 from lockdoctor.analysis import notes
+from lockdoctor.analysis.duplicate_candidates import RepeatedValue
 from lockdoctor.analysis.findings import CachedLocks
 from lockdoctor.evidence import holds as held
 from lockdoctor.evidence import keys, queue, shared_sessions
@@ -410,7 +411,7 @@ def wait_cycle(claim: Claim) -> bool | None:
 @holds(queue.SameCandidate)
 def _same_candidate(claim: Claim) -> bool | None:
     """Check that a waiter has the leader's value. Workers share a value but do not wait."""
-    if claim.name.endswith(WORKERS):
+    if claim.name.endswith(WORKERS) and claim.verdict.severity:
         return False
     waiting = {life.value for life in claim.queue[1:]}
     return bool(claim.queue) and claim.queue[0].value in waiting
@@ -435,6 +436,17 @@ def _empty_prefix(claim: Claim) -> bool | None:
     prefix = claim.said.prefix
     return any(
         not any(life.key.startswith(prefix) for life in claim.truth.keys_at(at)) for at in moments
+    )
+
+
+@holds(RepeatedValue)
+def _repeated_value(claim: Claim) -> bool | None:
+    queues = (claim.truth.queue_at(claim.said.name, at) for at in claim.moments)
+    return any(
+        lives[0].value in {life.value for life in lives[1:]}
+        and claim.said.value.encode() in {b"", lives[0].value}
+        for lives in queues
+        if lives
     )
 
 
