@@ -36,7 +36,7 @@ def on_config(config: Any) -> Any:
     (version,) = VERSION.findall((ROOT / "lockdoctor" / "__init__.py").read_text("utf-8"))
     config.site_name = f"lockdoctor {version}"
     config.site_dir = str(SITES / version)
-    nav: list[dict[str, Any]] = [{"Start": "README.md"}]
+    nav: list[dict[str, Any]] = [{"Contents": "README.md"}]
     for heading, title, page in ENTRY.findall((ROOT / "docs" / "README.md").read_text("utf-8")):
         if heading:
             nav.append({heading: []})

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from pathlib import Path
 
 import pytest
 
@@ -19,6 +20,16 @@ def test_index_links_every_page() -> None:
     pages = {page.name for page in (ROOT / "docs").glob("*.md")}
 
     assert pages - {"README.md"} <= set(index)
+
+
+@pytest.mark.parametrize("index", [ROOT / "docs" / "README.md", ENGLISH.path], ids=["docs", "root"])
+def test_each_listed_page_has_the_title_of_its_link(index: Path) -> None:
+    entries = dict(re.findall(r"^[-|] \[(.+?)\]\((.+?)\)", Page(index).prose, re.MULTILINE))
+    entries.pop("All pages", None)
+    titles = [Page(index.parent / link).prose.partition("\n")[0] for link in entries.values()]
+
+    assert entries
+    assert titles == [f"# {text}" for text in entries]
 
 
 def test_both_readmes_have_the_same_heading_levels() -> None:
