@@ -22,28 +22,34 @@ def select_cluster(config: Config, flags: ConnectionFlags, environ: Mapping[str,
     """Return the config with the [[lock]] tables of the cluster that a run reads."""
     if not config.cluster_rules:
         return config
-    return config.for_cluster(identify_cluster(config, flags, environ))
+    return config.for_cluster(*identify_cluster(config, flags, environ))
 
 
-def identify_cluster(config: Config, flags: ConnectionFlags, environ: Mapping[str, str]) -> str:
+def identify_cluster(
+    config: Config, flags: ConnectionFlags, environ: Mapping[str, str]
+) -> list[str]:
     """
-    Return the name of the cluster that a run reads; UNNAMED_CLUSTER if the file has none for it.
+    Return the names of the cluster that a run reads; UNNAMED_CLUSTER if the file has none for it.
 
     Its endpoints identify a cluster as well as --cluster does. Otherwise a job would lose the
-    protection of its table whenever somebody has ETCDCTL_ENDPOINTS set.
+    protection of its table whenever somebody has ETCDCTL_ENDPOINTS set. A file can list the same
+    endpoints under several names, such as one for each etcd user.
     """
-    if flags.cluster is not None:
-        return flags.cluster
+    if flags.cluster is not None and not _has_address(settings_from_flags(flags)):
+        return [flags.cluster]
     used = _merge_unnamed(config, flags, environ)
     names = [name for name, values in config.clusters.items() if _share_a_member(used, values)]
-    return names[0] if len(names) == 1 else UNNAMED_CLUSTER
+    if flags.cluster is None:
+        return names or [UNNAMED_CLUSTER]
+    # --endpoints overrides those of --cluster, and may lead to another cluster of the file.
+    return names if names and flags.cluster not in names else [flags.cluster]
 
 
 def find_table_scope(
     config: Config, flags: ConnectionFlags, environ: Mapping[str, str]
 ) -> str | None:
     """Return the `cluster` of a table that is made for this run; None if there is no other."""
-    name, default = identify_cluster(config, flags, environ), config.connection
+    name, default = identify_cluster(config, flags, environ)[0], config.connection
     has_unnamed = name == UNNAMED_CLUSTER or (
         _has_address(default)
         and not any(_share_a_member(default, values) for values in config.clusters.values())
@@ -54,7 +60,7 @@ def find_table_scope(
 def is_other_cluster(config: Config, flags: ConnectionFlags, environ: Mapping[str, str]) -> bool:
     """Return whether a run would share its tables with a [connection] that has other endpoints."""
     return (
-        identify_cluster(config, flags, environ) == UNNAMED_CLUSTER
+        identify_cluster(config, flags, environ) == [UNNAMED_CLUSTER]
         and _has_address(config.connection)
         and not _share_a_member(_merge_unnamed(config, flags, environ), config.connection)
     )

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.config.clusters import select_cluster
+from lockdoctor.config.clusters import find_table_scope, select_cluster
 from lockdoctor.config.file import read_config
 from lockdoctor.errors import ConfigError
 from lockdoctor.options.run import ScanFlags
@@ -67,3 +67,37 @@ def test_scan_gets_the_tables_of_its_cluster(tmp_path):
 def test_table_of_an_unknown_cluster_is_rejected_with_its_line(tmp_path):
     with pytest.raises(ConfigError, match=r"line 13: .* Did you mean .?staging"):
         read(tmp_path, FILE.replace('cluster = "staging"', 'cluster = "stagign"'))
+
+
+TWO_ROLES = f"""{FILE}
+[clusters.prod-reader]
+endpoints = ["p1"]
+[[lock]]
+cluster = "prod"
+name = "/backup"
+max_hold = "3h"
+[[lock]]
+cluster = "prod-reader"
+name = "/backup"
+max_hold = "1h"
+"""
+
+
+def test_endpoints_that_two_clusters_list_get_the_tables_of_both(tmp_path):
+    config, flags = read(tmp_path, TWO_ROLES), ScanFlags(endpoints="p1:2379")
+
+    policy = select_cluster(config, flags, {}).build_policy({})
+
+    assert policy.thresholds_for(b"/export").max_hold_s == 6 * 3600  # not that of cluster = ""
+    assert policy.thresholds_for(b"/backup").max_hold_s == 3 * 3600
+    assert find_table_scope(config, flags, {}) == "prod"
+
+
+@pytest.mark.parametrize(
+    ("cluster", "endpoints", "limit_s"),
+    [("staging", "p1", 21600), ("staging", "s1", 600), ("staging", "s3", 600)],
+)
+def test_endpoints_of_another_cluster_win_over_the_name(tmp_path, cluster, endpoints, limit_s):
+    config = select_cluster(read(tmp_path), ScanFlags(cluster=cluster, endpoints=endpoints), {})
+
+    assert config.build_policy({}).thresholds_for(b"/export").max_hold_s == limit_s
