@@ -97,12 +97,14 @@ class Job(Struct, frozen=True, kw_only=True):
 
 def build_job(flags: CheckFlags, environ: Mapping[str, str]) -> Job:
     """Build the job of a command line. This needs neither a valid config nor a connection."""
-    history = None
-    with contextlib.suppress(LockdoctorError):  # the check meets the same error, and reports it
-        history = resolve_scan_history(flags, environ)
+    config, history = find_config(flags.config, environ), None
+    with contextlib.suppress(LockdoctorError, OSError):  # the check meets it too, and reports it
+        # A pipe, as from <(sops -d FILE), can be read once, and the check needs it.
+        readable = Path(os.devnull) if config and config.is_fifo() else config
+        history = resolve_scan_history(dataclasses.replace(flags, config=readable), environ)
     selected = (flags.endpoints, flags.discovery_srv, *map(environ.get, _SELECTING_VARIABLES[1:]))
     line = identify_job(
-        find_config(flags.config, environ),
+        config,
         flags.cluster,
         list(filter(None, selected)),
         _list_given_prefixes(flags),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import socket
 from pathlib import Path
 
@@ -91,3 +92,15 @@ def test_hosts_that_share_a_history_share_no_loopback_cluster(
         ids.add(identify_job(None, "local", [endpoint], [b"/a/"], history))
 
     assert (len(ids) == 1) is is_same
+
+
+def test_config_from_a_pipe_is_left_for_the_check_to_read():
+    reader, writer = os.pipe()
+    os.write(writer, CONNECTION.encode())
+    os.close(writer)
+    flags = CheckFlags(config=Path(f"/dev/fd/{reader}"))
+    try:
+        build_job(flags, {})
+        assert read_config(flags.config).connection
+    finally:
+        os.close(reader)
