@@ -113,7 +113,8 @@ def _list_tags(story: Story, now: float) -> Iterator[str]:
         yield f"still open since {_format_since(story, now)}"
     elif story.event is Event.ESCALATED:
         yield "escalated"
-    elif story.event is Event.SPREAD:
+    # The same lock can get a second finding, such as a deadlock.
+    elif story.event is Event.SPREAD and story.incident and story.incident.named[1:]:
         yield "another lock"
     elif recurrence is None:
         yield "again" if story.event is Event.CAME_BACK else "new"

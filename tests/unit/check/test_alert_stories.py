@@ -133,3 +133,14 @@ def test_new_cluster_id_ends_the_incident_without_resolving_it(cron):
 
     assert mails[5].startswith("No longer reported on prod: /l/reserve was on another cluster")
     assert "(new)" in mails[15]
+
+
+def test_finding_on_a_new_cluster_is_new_although_the_old_one_had_it_on_that_lock(cron):
+    cron.set_limits(LOCK, max_hold_s=60.0)
+    cron.run_for(15)
+    cron.cluster.cluster_id += 1
+    for _ in range(3):  # the new cluster is first seen by checks whose mail is lost
+        cron.cluster.clock.advance(CRON_S)
+        cron.mail(is_lost=True)
+
+    assert "(another lock)" not in only(cron.run_for(10))

@@ -219,3 +219,15 @@ def test_session_leak_from_elsewhere_or_more_severe_is_news(leak) -> None:
     recipient.events(a_check_result(blocking(1)))
 
     assert recipient.events(a_check_result(blocking(1), **leak), 300) == ["opened"]
+
+
+@pytest.mark.parametrize(("number", "tag"), [(1, "(new)"), (2, "(another lock)")])
+def test_second_finding_is_another_lock_only_if_it_has_another_name(number, tag) -> None:
+    recipient = Recipient()
+    recipient.receive(a_check_result(blocking(1)))
+    lock = a_lock(b"/my-lock/%d/billing" % number)
+    second = a_verdict(VerdictKind.SELF_DEADLOCK, lock=lock, severity=Severity.WARNING)
+
+    message = recipient.receive(a_check_result(a_lock_report(lock, second)), NOON + 600)
+
+    assert format_mail(message).title.endswith(tag)
