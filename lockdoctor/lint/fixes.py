@@ -27,9 +27,13 @@ from lockdoctor.lint.go.edits import (
     does_work,
     find_error_check,
     find_loop,
+    find_statement,
     first_line,
+    is_changed_before,
     is_whole_line,
     last_line,
+    leaves_name_unused,
+    may_block,
     steps_after,
 )
 from lockdoctor.lint.go.helpers import ModuleLocks
@@ -152,25 +156,28 @@ def _defer_release(hold: Hold, leaks: Sequence[PathEnd], code: str, check: Node)
         end.fate is not Fate.CLOSED and end not in leaks and end.step.exit_kind not in _ABRUPT
         for end in hold.ends
     )
-    if stays_held or find_loop(hold.call, hold.function) is not None:
+    if stays_held or find_loop(hold.call, hold.function) or not _is_acquired_after(hold, check):
         return None
     # A second release could free the lock of the next holder, so the existing ones must go.
-    removed, replaced = [], []
+    removed, replaced, old_calls = [], [], []
     for step in _find_closers(hold.resource, hold.ends):
         node = step.node
         calls = find_call_nodes(node)
         if node is None or not calls or not is_whole_line(node, hold.function.file):
             return None
-        if node_text(get_field(calls[0], "function")) != code.partition("(")[0]:
+        if not _is_same_release(hold, calls[0], code):
             return None
+        old_calls.append(calls[0])
         prefix = node_text(node).removesuffix(node_text(calls[0]))
-        is_last = not any(does_work(after.node) for after in steps_after([step]))
+        is_last = not any(may_block(after.node) for after in steps_after([step]))
         if prefix == "defer " or (prefix in ("", "_ = ") and is_last):
             removed.append(first_line(node))
         elif prefix == "return " and len(list_types(get_field(hold.function.node, "result"))) == 1:
             replaced.append(first_line(node))
         else:
             return None
+    if leaves_name_unused(old_calls, code, hold.function):
+        return None
     line = SuggestedLine(last_line(check), f"defer {code}")
     changes = [f"remove {_format_lines(removed)}"] if removed else []
     changes += [f"replace {_format_lines(replaced)} with `return nil`"] if replaced else []
@@ -179,6 +186,35 @@ def _defer_release(hold: Hold, leaks: Sequence[PathEnd], code: str, check: Node)
 
 
 _ABRUPT = (ExitKind.EXIT, ExitKind.PANIC)
+
+
+def _is_acquired_after(hold: Hold, check: Node) -> bool:
+    """Return whether no result, such as `ok` or a nil handle, can still mean "not acquired"."""
+    source = hold.function.file.source
+    tested = source[hold.call.end_byte : check.end_byte].decode(errors="replace")
+    later = source[check.end_byte : hold.function.node.end_byte].decode(errors="replace")
+    for index, type_name in enumerate(hold.resource.result_types or ()):
+        name = re.escape(node_text(hold.find_target(index)))
+        if not name or type_name == "error":
+            continue
+        if type_name == "bool" and not re.search(rf"!{name}\b", tested):
+            return False
+        if re.search(rf"(?<![\w.]){name} [=!]= nil", later):
+            return False
+    return True
+
+
+def _is_same_release(hold: Hold, call: Node, code: str) -> bool:
+    """Return whether a call differs from `code` only in its context, and not in a lock's name."""
+    given, wanted = list_arguments(call), _format_arguments(hold) or []
+    return (
+        node_text(get_field(call, "function")) == code.partition("(")[0]
+        and len(given) == len(wanted)
+        and all(
+            text in (node_text(argument), _live_context(hold))
+            for argument, text in zip(given, wanted, strict=True)
+        )
+    )
 
 
 def _find_closers(resource: Resource, ends: Iterable[PathEnd]) -> list[Step]:
@@ -201,7 +237,9 @@ def _release_before_exits(
         id(end.step) in exits and end not in leaks and end.fate is not Fate.CLOSED for end in ends
     )
     if hands_on or not all(
-        can_release_before(step, check, closers, resource) for step in exits.values()
+        can_release_before(step, check, closers, resource)
+        and not is_changed_before(step, code, check, resource.function)
+        for step in exits.values()
     ):
         return None
     lines = sorted(first_line(step.node) for step in exits.values() if step.node)
@@ -271,8 +309,7 @@ def fix_session_leak(
     where = _format_exits(function, leaks)
     failures = [end for end in leaks if end.is_error]
     if not is_handed_on and not any(hold.is_handed_on for hold in holds):
-        is_local = is_closed or any(hold.is_released and not hold.is_kept for hold in holds)
-        if not is_local and _is_owner_unknown(session, holds):
+        if not is_closed and _is_owner_unknown(session, holds):
             return Fix(
                 "Close the session once its lease and locks are no longer needed. Closing it"
                 f" releases them, so defer Close only if they should end with {function.name}."
@@ -317,6 +354,9 @@ def _is_owner_unknown(session: Resource, holds: Sequence[Hold]) -> bool:
         function.enclosing_literals(use) and not node_text(use).endswith(".Done") for use in uses
     ):
         return True  # a closure may use it after the function has returned
+    lasting = [hold for hold in holds if hold.is_kept or not hold.is_released]
+    if holds and not lasting:
+        return False
     results = {node_text(node) for node in list_types(get_field(function.node, "result"))}
     is_lent = any(
         use.type == "argument_list" and not function.file.etcd_function_name(use.parent)
@@ -324,7 +364,7 @@ def _is_owner_unknown(session: Resource, holds: Sequence[Hold]) -> bool:
     )
     if is_lent and results - {"error"} and not function.serves_request:
         return True  # a result may contain a lock that another function made from it
-    return _may_outlive(session, holds[-1] if holds else None)
+    return _may_outlive(session, lasting[-1] if lasting else None)
 
 
 def fix_unowned_session(
@@ -370,8 +410,10 @@ def fix_unowned_session(
         inner = called_name(unlock.call)
         if inner == unlock.function.name:
             inner = node_text(get_field(unlock.call, "function"))
-        is_inside = unlock.function.outermost is function
-        name = "the function that it returns," if is_inside else unlock.function.name
+        name = unlock.function.name
+        if unlock.function.outermost is function:
+            is_started = find_statement(unlock.function.node).type == "go_statement"
+            name = "its goroutine" if is_started else "the function that it returns,"
         places.append(f"in {name} after {inner} ({where}), even if that fails")
     advice = f"Close {'the session' if closes_on_errors else 'it'} {', and '.join(places)}."
     return Fix(advice if closes_on_errors else f"{advice} {warning}")

@@ -15,7 +15,8 @@ from lockdoctor.lint.go.syntax import find_call_nodes, get_field, list_children,
 
 _INERT_CALL = re.compile(
     r"(?is)(fmt|errors|errs|errgo|multierr|status|strings|strconv|time|zap|s?log|[kg]log|logrus)\.(?!Sleep).*"
-    r"|.*\blog(ger)?\b.*|http\.Error|.*\.(Error|Err|String)|len|string|int\d*|new|make|append"
+    r"|.*\blog(ger)?(\b.*\.(Print|Trace|Debug|Info|Warn|Error|Log|With|V\b|Named|Sugar).*)?"
+    r"|http\.Error|.*\.(Error|Err|String)|len|string|int\d*|new|make|append"
 )
 """Calls that need no lock: they log, format, or build an error."""
 
@@ -133,6 +134,49 @@ def does_work(node: Node | None) -> bool:
     )
 
 
+def may_block(node: Node | None) -> bool:
+    """Return whether a statement does work, or uses a channel: another goroutine may do it."""
+    return does_work(node) or "<-" in node_text(node)
+
+
+def is_assigned(name: Node) -> bool:
+    """Return whether a mention of a variable declares it or assigns to it."""
+    parent = name.parent
+    return parent is not None and (
+        parent.type == "var_spec" or get_field(parent.parent, "left") == parent
+    )
+
+
+def find_variables(code: str) -> set[str]:
+    """Return the variables and packages that a line of Go refers to."""
+    return set(re.findall(r"(?<![\w.])[^\W\d]\w*", re.sub(r'"[^"]*"', "", code)))
+
+
+def is_changed_before(exit_step: Step, code: str, check: Node, function: Function) -> bool:
+    """Return whether a variable in some code is assigned or hidden between a check and an exit."""
+    end = exit_step.node.start_byte if exit_step.node else function.node.end_byte
+    # Any context will do for a release, once it is detached.
+    names = find_variables(re.sub(r"WithoutCancel\(\w+\)", "", code))
+    return any(
+        is_assigned(use)
+        for name in names
+        for use in function.file.find_references(name, check.end_byte, end)
+    )
+
+
+def leaves_name_unused(removed: list[Node], added: str, function: Function) -> bool:
+    """Return whether removing statements leaves a variable or import unused, which Go rejects."""
+    top = function.outermost
+    names = find_variables(" ".join(node_text(node) for node in removed)) - find_variables(added)
+    return any(
+        all(
+            is_assigned(use) or any(is_within(use, node) for node in removed)
+            for use in top.find_uses(name)
+        )
+        for name in names - {top.receiver, *top.parameters}
+    )
+
+
 def steps_after(starts: Iterable[Step], stop: Step | None = None) -> Iterator[Step]:
     """Yield the steps that can follow any of `starts`, without passing through `stop`."""
     todo = [after for start in starts for after, _ in start.successors]
@@ -163,6 +207,17 @@ def can_release_before(
         and check.end_byte <= node.start_byte
         and is_within(node, check.parent)
         and starts_line(node, opening.function.file)
-        and not does_work(node)
+        and not may_block(node)
         and exit_step not in steps_after(closers, opening.step)
+        and not _defers_work(exit_step, closers, opening)
     )
+
+
+def _defers_work(exit_step: Step, closers: list[Step], opening: OpeningCall) -> bool:
+    """Return whether an exit runs deferred work, unless that follows an existing release too."""
+    for step in steps_after(filter(None, [opening.step])):
+        if step.node and step.node.type == "defer_statement" and does_work(step.node):
+            after = list(steps_after([step], opening.step))
+            if exit_step in after and not any(closer in after for closer in closers):
+                return True
+    return False

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import NamedTuple
@@ -18,6 +19,7 @@ from lockdoctor.lint.go.releases import (
     CLOSE_NAME,
     RELEASE_NAME,
     Ending,
+    find_call_ending,
     find_ending,
     find_releasing_literals,
     is_acquire_name,
@@ -179,7 +181,20 @@ class Hold:
             if (path := split_access_path(operand := get_field(call, "function", "operand")))
             if path[1] and is_session(operand, self.function, self.package)
         ]
-        return [*handles, *(self._session_handles or ())]
+        return [*handles, *self._find_owners(), *(self._session_handles or ())]
+
+    def _find_owners(self) -> Iterator[Handle]:
+        """Yield the structs that contain the Mutex, if the function has one close its session."""
+        lock = self.acquisition.lock
+        for call in () if self.helpers else self.function.calls:
+            owner = get_field(call, "function", "operand")
+            if (
+                CLOSE_NAME.search(called_name(call))
+                and f"{lock}.".startswith(f"{node_text(owner)}.")
+                and (path := split_access_path(owner))
+                and Ending.CLOSES_SESSION in find_call_ending(self.package, call, self.function)
+            ):
+                yield Handle(*path, "helper")
 
     @cached_property
     def ends(self) -> list[PathEnd]:

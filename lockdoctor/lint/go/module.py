@@ -11,7 +11,7 @@ from tree_sitter import Node
 
 from lockdoctor.lint.go.packages import Package
 from lockdoctor.lint.go.scopes import Function, GoFile
-from lockdoctor.lint.go.syntax import get_field, node_text
+from lockdoctor.lint.go.syntax import find_call_nodes, get_field, node_text
 from lockdoctor.lint.go.types import GoType, TypeResolver, list_types
 
 _MODULE_PATH = re.compile(rb'^module\s+"?([^\s"]+)', re.MULTILINE)
@@ -168,6 +168,21 @@ class Module:
                 if function in self.find_callees(call, caller) or (
                     self.package_of(file) is home and home.resolve_call(call, caller) is function
                 ):
+                    yield caller, call
+        if get_field(function.node, "type_parameters"):
+            yield from self._find_instantiating_callers(function)
+
+    def _find_instantiating_callers(self, function: Function) -> Iterator[tuple[Function, Node]]:
+        """Yield each call of a generic function that names its types, as in `Acquire[T](...)`."""
+        text = f"{function.name}[".encode()
+        files = (file for file in self._package_by_file if not file.is_context_test)
+        for file in (file for file in files if text in file.source):
+            for call in find_call_nodes(file.root):
+                caller = file.enclosing_function(call) if text in (call.text or b"") else None
+                is_explicit = get_field(call, "type_arguments") or get_field(
+                    call, "function", "index"
+                )
+                if caller and is_explicit and function in self.find_callees(call, caller):
                     yield caller, call
 
     def is_mentioned(self, text: str, outside: Package) -> bool:

@@ -214,10 +214,12 @@ class TypeResolver:
         called = get_field(call, "function")
         if called is None or called.type == "func_literal":
             return (file, called) if called else None
-        operand, name = get_field(called, "operand"), node_text(get_field(called, "field"))
+        # `Acquire[T](...)` parses as an index expression.
+        named = get_field(called, "operand") if called.type == "index_expression" else called
+        operand, name = get_field(named, "operand"), node_text(get_field(named, "field"))
         package = None
-        if called.type == "identifier" and find_declaration(called, file) is None:
-            package, name = self.module.package_of(file), node_text(called)
+        if named and named.type == "identifier" and find_declaration(named, file) is None:
+            package, name = self.module.package_of(file), node_text(named)
         elif self.is_package_name(operand, file):
             package = self.module.import_package(file, node_text(operand))
         elif member := self.find_method(call, file):

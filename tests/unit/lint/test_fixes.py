@@ -217,3 +217,123 @@ def test_release_gets_the_arguments_that_it_declares():
         callers_fix(body, OBJECT)
         == "Add `m.Unlock(context.WithoutCancel(ctx))` before line <early>."
     )
+
+
+@pytest.mark.parametrize(
+    "work",
+    [
+        "jobs <- sku | return <-done // works",
+        "return k.log.Append(sku) // works",
+        "defer rollback() | return errBusy // works",
+    ],
+)
+def test_release_does_not_precede_the_work_of_a_return(work):
+    body = f"{ACQUIRE} | if g() {{ | {work} | }} | lk.Release() | return g()"
+
+    assert callers_fix(body) == "Release the lock after its last use, on each path to line <works>."
+
+
+@pytest.mark.parametrize(
+    "rest",
+    [
+        "if g() { | return k.log.Errorf(sku) // early | } | lk.Release()",
+        "defer cancel() | if g() { | return errBusy // early | } | lk.Release()",
+    ],
+)
+def test_release_precedes_logging_and_a_defer_that_runs_unlocked_anyway(rest):
+    fix = callers_fix(f"{ACQUIRE} | {rest} | return g()")
+
+    assert fix == "Add `lk.Release()` before line <early>."
+
+
+@pytest.mark.parametrize("wait", ["next <- sku | return nil", "return <-done"])
+def test_release_is_not_deferred_past_a_wait(wait):
+    fix = callers_fix(f"{ACQUIRE} | {FAIL} | lk.Release() | {wait}")
+
+    assert fix == "Add `lk.Release()` before line <early>."
+
+
+KEYED = """type Locks struct{ held map[string]*concurrency.Mutex }
+
+func (l *Locks) Lock(ctx context.Context, key string) error {
+	m := concurrency.NewMutex(shared, key)
+	if err := m.Lock(ctx); err != nil {
+		return err
+	}
+	l.held[key] = m
+	return nil
+}
+
+func (l *Locks) TryLock(ctx context.Context, key string) (bool, error) {
+	if err := l.Lock(ctx, key); err != nil {
+		return false, ignoreBusy(err)
+	}
+	return true, nil
+}
+
+func (l *Locks) Unlock(key string) error { return l.held[key].Unlock(context.Background()) }
+"""
+LOCK_SKU = "var l locks.Locks | if err := l.Lock(ctx, sku); err != nil { | return err | } // locked"
+TRY_SKU = "var l locks.Locks | ok, err := l.TryLock(ctx, sku) | CHECK"
+
+
+def test_release_of_the_same_key_is_deferred():
+    fix = callers_fix(f"{LOCK_SKU} | {FAIL} | l.Unlock(sku) // late | return nil", KEYED)
+
+    assert fix == "Add `defer l.Unlock(sku)` after line <locked>, and remove line <late>."
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        f"{LOCK_SKU} | {FAIL} | defer l.Unlock(order) | {FAIL} | l.Unlock(sku)",
+        f"{LOCK_SKU} | for _, sku := range parts {{ | {FAIL} | }} | l.Unlock(sku) | g()",
+        f"{TRY_SKU} | if ok {{ | {FAIL} | l.Unlock(sku) | }}",
+        f"{TRY_SKU} | count() | if !ok {{ | return nil | }} | {FAIL} | l.Unlock(sku)",
+    ],
+    ids=["other key", "hidden key", "if ok", "late test"],
+)
+def test_fix_never_touches_another_key_or_a_lock_that_was_not_acquired(body):
+    fix = callers_fix(f"{body} | return nil", KEYED)
+
+    assert "remove" not in fix
+    assert "`defer" not in fix
+    assert "range" not in body or "`" not in fix
+
+
+def test_release_is_deferred_after_both_results_are_tested():
+    body = f"{TRY_SKU} | if !ok {{ | return nil | }} // locked | {FAIL} | return l.Unlock(sku)"
+
+    assert callers_fix(body, KEYED).startswith("Add `defer l.Unlock(sku)` after line <locked>")
+
+
+def test_release_of_a_handle_that_may_be_nil_is_not_deferred():
+    body = f"{ACQUIRE} | if lk != nil {{ | {FAIL} | lk.Release() | }} | return nil"
+
+    assert "`defer" not in callers_fix(body)
+
+
+def test_fix_leaves_no_variable_unused():
+    rest = "live := context.WithoutCancel(ctx) | m.Unlock(live) | return nil"
+
+    assert fix_of(f"{LOCK.replace('(s,', '(k.session,')} | {FAIL} | {rest}") == (
+        "Add `m.Unlock(context.WithoutCancel(ctx))` before line <early>."
+    )
+
+
+@pytest.mark.parametrize(
+    "rest",
+    [
+        "_, err = c.Put(ctx, key, x, clientv3.WithLease(s.Lease())) | return err",
+        "e := concurrency.NewElection(s, x) | return e.Campaign(ctx, x)",
+        "k.job = func() error { return withLock(s) } | return nil",
+    ],
+)
+def test_released_lock_does_not_show_that_its_session_ends_too(rest):
+    assert "`defer" not in fix_of(f"{OPEN} | {LOCK} | defer m.Unlock(bg) | {rest}")
+
+
+def test_session_is_closed_in_the_goroutine_that_unlocks():
+    fix = fix_of(f"{OPEN} | {LOCK} | go func() {{ g(); m.Unlock(bg) }}() | return nil")
+
+    assert "in its goroutine after Unlock" in fix

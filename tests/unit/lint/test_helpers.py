@@ -481,3 +481,44 @@ def test_lock_sites_name_the_helper_and_its_back_ends(other, has_others):
         ("Acquire", True),
         ("Obtain", True),
     ]
+
+
+EXPOSED = """type Guard struct {
+	FIELD *concurrency.Mutex
+	session *concurrency.Session
+}
+
+func New(name string) *Guard { return &Guard{} }
+
+func (g *Guard) Close() error { return g.session.Close() }
+func (g *Guard) Stop()        { g.timer.Stop() }
+"""
+
+
+@pytest.mark.parametrize(("field", "lock"), [("", "g"), ("Mu", "g.Mu")])
+@pytest.mark.parametrize(
+    ("method", "expected"), [("Close", []), ("Stop", ["app error lock-not-released"])]
+)
+def test_owner_of_an_exposed_mutex_releases_it_by_closing_its_session(
+    field, lock, method, expected
+):
+    body = (
+        f"g := locks.New(sku) | defer g.{method}() | err := {lock}.Lock(ctx) | CHECK | "
+        f"err = save(ctx) | CHECK | return {lock}.Unlock(bg)"
+    )
+
+    assert summarize(lint_module(EXPOSED.replace("FIELD", field), caller(body))) == expected
+
+
+@pytest.mark.parametrize("types", ["", "[int]", "[int, string]"])
+def test_generic_helper_is_followed(types):
+    helper = HANDLE.replace("Held", "Held[K, V]").replace("[K, V] struct", "[K, V any] struct")
+    helper = helper.replace("func Acquire(", "func Acquire[K, V any](")
+    body = (
+        f"lk, err := locks.Acquire{types}(ctx, sku) | CHECK | "
+        "err = save(ctx) | CHECK | return lk.Release()"
+    )
+    report = lint_module(helper, caller(body))
+
+    assert summarize(report) == ["app error lock-not-released"]
+    assert not report.not_followed
