@@ -61,6 +61,8 @@ from lockdoctor.lint.go.types import list_types
 
 _LASTING_NAME = re.compile(r"(?i)lead|elect|regist|singleton|claim|hold|^(start|init|setup|new)")
 """Matches the names of functions whose effect is meant to last after they return."""
+_STARTS_GOROUTINE = re.compile(r"go |(\w+ :?= )?[\w.]+\.(Go|TryGo|Submit)\(")
+"""Matches a `go` statement, and a call that gives work to an errgroup or a worker pool."""
 _NOT_WHILE_USED = "Do not defer Close here: the session would end as {function} returns."
 _NOT_WHILE_HELD = "Do not defer Close here: that would release the lock as {function} returns."
 
@@ -261,7 +263,7 @@ def _leaves_work_running(hold: Hold, leaks: Iterable[PathEnd]) -> bool:
 def _is_go(step: Step) -> bool:
     """Return whether a step starts a goroutine, other than one that watches the session."""
     is_watcher = re.search(r"(?i)<-\s*(s|\S*sess\w*)\.Done\(\)", node_text(step.node))
-    starts = re.match(r"go |[\w.]+\.Go\(", node_text(step.node))  # also an errgroup's
+    starts = _STARTS_GOROUTINE.match(node_text(step.node))
     return starts is not None and not is_watcher
 
 

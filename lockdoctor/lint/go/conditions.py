@@ -13,6 +13,8 @@ from lockdoctor.lint.go.syntax import get_field, list_children, node_text
 
 _SIMPLE_CONDITION = re.compile(r"[\w.]+( == [\w.\"]+)?|[\w.]+\.\w+\(\)")
 
+_FLAG_COMPARISON = re.compile(r"(.+) ([=!]=) (true|false)")
+
 _ERROR_CHECK = re.compile(r"(?i)\w*err\w* == nil")
 
 _ERROR_TEST = re.compile(r"^errors\.|\b[iI]s[A-Z]\w*$|\.Is$")
@@ -186,6 +188,8 @@ def _normalize_condition(node: Node, value: Node | None = None) -> tuple[str, bo
     if value is not None:
         return f"{node_text(node)} == {node_text(value)}", False
     source = node_text(node)
+    if flag := _FLAG_COMPARISON.fullmatch(source):
+        return flag[1], (flag[2] == "==") is (flag[3] == "false")
     return source.replace(" != ", " == "), " != " in source
 
 

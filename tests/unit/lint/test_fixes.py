@@ -337,3 +337,9 @@ def test_session_is_closed_in_the_goroutine_that_unlocks():
     fix = fix_of(f"{OPEN} | {LOCK} | go func() {{ g(); m.Unlock(bg) }}() | return nil")
 
     assert "in its goroutine after Unlock" in fix
+
+
+def test_lock_is_not_released_while_a_pool_works():
+    body = f"{ACQUIRE} | _ = pool.Submit(job) | {FAIL} | pool.Wait() | return lk.Release()"
+
+    assert callers_fix(body) == "Release the lock after its last use, on each path to line <early>."

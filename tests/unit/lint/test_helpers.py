@@ -522,3 +522,40 @@ def test_generic_helper_is_followed(types):
 
     assert summarize(report) == ["app error lock-not-released"]
     assert not report.not_followed
+
+
+@pytest.mark.parametrize(
+    ("closure", "expected"), [("lk.Release()", []), ("log.Print(lk.Key())", LEAK)]
+)
+def test_closure_that_precedes_the_acquisition_can_release(closure, expected):
+    body = (
+        f"var lk *locks.Held | fail := func() error {{ {closure}; return errBusy }} | "
+        "lk, err = locks.Acquire(ctx, sku) | CHECK | if g() { | return fail() | } | "
+        "return lk.Release()"
+    )
+
+    assert summarize(lint_module(HANDLE, caller(body))) == expected
+
+
+@pytest.mark.parametrize(
+    ("test", "expected"),
+    [("ok == false", []), ("ok != true", []), ("ok == true", LEAK), ("ok != false", LEAK)],
+)
+def test_result_that_is_compared_with_a_boolean_tells_failure(test, expected):
+    body = (
+        f"m := locks.New(sku) | ok := m.TryLock(ctx) | if g() && {test} {{ | return errBusy | }} | "
+        "return m.Unlock(bg)"
+    )
+
+    assert summarize(lint_module(OBJECT, caller(body))) == expected
+
+
+@pytest.mark.parametrize(("operation", "count"), [("OpDelete", 0), ("OpGet", 1)])
+def test_transaction_that_deletes_the_key_can_release(operation, count):
+    body = (
+        "m := concurrency.NewMutex(k.session, sku) | err := m.Lock(ctx) | CHECK | "
+        f"_, err = c.Txn(ctx).Then(clientv3.{operation}(m.Key())).Commit() | "
+        "if err != nil { | m.Unlock(bg) | } | return err"
+    )
+
+    assert len(lint(caller(body))) == count
