@@ -52,6 +52,10 @@ def add_family_history(report: LockReport, now: float) -> LockReport:
     record = report.record
     if record is None or not any(verdict.kind in FLAGGING_VERDICTS for verdict in report.verdicts):
         return report
+    holder = report.lock.holder
+    if holder and any(past.hold == holder.hold for past in record.reported):
+        # A quarantine is recorded as the end of the hold, but --undo lets the same hold go on.
+        record = HoldRecord(tuple(past for past in record.holds if past.hold != holder.hold))
     facts = record.count_recurrences(report.lock.id, report.held_s, now), record.usual
 
     def add_facts(verdict: Verdict) -> Verdict:

@@ -7,6 +7,7 @@ from functools import cached_property
 from itertools import islice
 from typing import NamedTuple
 
+from lockdoctor.analysis.outlier_rules import BLOCKING_WARNS_AFTER_S
 from lockdoctor.history.database.columns import decode_lock_id, decode_prefixes
 from lockdoctor.history.database.queries import Row
 from lockdoctor.history.ownership import KEY_RANGE_END
@@ -74,7 +75,9 @@ def find_missing_holds(writer: RunWriter, last_run_id: int, run: RunRecord) -> I
             ended_at=facts.gone_at,
             at_least_s=at_least_s,
             at_most_s=None if began_after is None else max(at_least_s, facts.gone_at - began_after),
-            was_reported=bool(row["was_reported"]),
+            # Version 0.5.0 stores only its findings, and some of those are about a key that waited.
+            was_reported=bool(row["was_reported"])
+            or bool(row["was_alerted"] and at_least_s >= BLOCKING_WARNS_AFTER_S),
         )
 
 

@@ -54,7 +54,12 @@ def build_site(tmp_path):
             return only
 
     return SimpleNamespace(
-        cluster=cluster, check=check, serve=serve, record=record, history=tmp_path / "history"
+        cluster=cluster,
+        check=check,
+        serve=serve,
+        record=record,
+        history=tmp_path / "history",
+        open_history=lambda: open_history(tmp_path / "history", anchor()),
     )
 
 

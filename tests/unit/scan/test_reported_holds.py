@@ -16,6 +16,7 @@ from lockdoctor.locks.actions import Action
 from lockdoctor.locks.locks import LockId, Recipe
 from lockdoctor.locks.policy import Limits, Policy, RemediationRule, Rule
 from lockdoctor.model.hold_lengths import KEPT_REPORTED, HoldRecord, select_kept_holds
+from lockdoctor.model.run_record import ForceReleasedHold
 from lockdoctor.output.messages.findings import first_evidence
 from lockdoctor.output.status import lock_status
 from lockdoctor.remediation.plan.unattended import RemediationSkipReason, choose_locks_to_release
@@ -205,3 +206,31 @@ def test_count_of_recurrences_is_exact_or_says_that_it_is_not(earlier):
 
     assert min(earlier, KEPT_REPORTED) < fact.times <= earlier + 1
     assert fact.is_exact is (fact.times == earlier + 1)
+
+
+@pytest.mark.parametrize(("request_", "was_reported"), [(CHECK, True), (REQUEST, False)])
+def test_hold_that_only_0_5_0_warned_about_sets_no_example(site, request_, was_reported):
+    site.check()
+    leases = leak(site.cluster), leak(site.cluster)
+    for _ in range(4):
+        site.check(request_)
+    with contextlib.closing(sqlite3.connect(site.history)) as database, database:
+        database.execute("DELETE FROM reported_hold")
+    for lease_id in leases:
+        site.cluster.revoke(lease_id)
+    site.check()
+
+    assert [past.was_reported for past in site.record().holds] == [was_reported]
+
+
+def test_hold_that_was_quarantined_and_restored_is_not_its_own_recurrence(site):
+    leak(site.cluster), leak(site.cluster)
+    count_checks_until_warning(site)
+    (held,) = site.check().all_locks
+    with site.open_history() as history:
+        freed = ForceReleasedHold(held.lock.holder.hold, held.lock.id)
+        history.note_freed(site.cluster.cluster_id, [freed])
+    report = site.check()
+
+    assert report.findings
+    assert first_evidence(report.findings, ReportedBefore) is None
