@@ -414,6 +414,8 @@ def _explain_blocking(lock: LockReport) -> str:
         return f"at least {count(gave_up, 'waiter')} gave up behind its holder"
     if activity.expired_waiters and not waiter_count:
         return f"{count(activity.expired_waiters, 'waiter')} never acquired it"
+    if not waiter_count:
+        return "it has blocked waiters earlier in this hold"
     waited_s = max(lock.waited_s, default=0.0)  # the longest wait among the current waiters
     waited = f" for {lower_bound(waited_s)}" if waited_s >= 1 else ""
     verb = "has" if waiter_count == 1 else "have"

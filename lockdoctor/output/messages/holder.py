@@ -26,6 +26,7 @@ from lockdoctor.formatting import (
 )
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import Lock
+from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.output.messages.clients import (
     Client,
     HolderLine,
@@ -50,11 +51,14 @@ _NOT_FOUND_HINT = "It may have exited, be on another host, or not use Go's KeepA
 _DUMP_CAVEAT = "A dump can hide lease IDs; --pid shows them all."
 
 
-def holder_lines(report: Report) -> list[HolderLine]:
+def holder_lines(report: Report, *, is_named: bool = False) -> list[HolderLine]:
     """
     Return the Holder, Code and Fix lines, then a line per source that could not be read.
 
     The list is empty unless this run or an earlier one had a process source, such as --local.
+
+    Args:
+        is_named: The user asked for these locks by name, so even a healthy one's holder matters.
     """
     holders = _rank_holders(report)
     lines = [HolderLine(HOLDER, text) for _, text in holders[:MAX_LISTED]]
@@ -62,7 +66,7 @@ def holder_lines(report: Report) -> list[HolderLine]:
         lines.append(HolderLine(HOLDER, f"{count(more, 'more process', 'more processes')}."))
     if not any(client.local for client, _ in holders):
         lines += _address_lines(report)
-    lines += _remembered_lines(report)
+    lines += _remembered_lines(report, is_named=is_named)
     lines += list(_not_found_lines(report, is_any_named=bool(lines)))
     lines += code_lines(report)
     return lines + [HolderLine(NOT_READ, problem) for problem in describe_source_gaps(report)]
@@ -87,11 +91,12 @@ def recall_lease_holder(report: Report, lease_id: LeaseId) -> str | None:
     return f"{safe(seen.process)}{host}, last seen at {seen_at}"
 
 
-def _remembered_lines(report: Report) -> list[HolderLine]:
+def _remembered_lines(report: Report, *, is_named: bool) -> list[HolderLine]:
     """Return a line for each holder that only an earlier search found, up to MAX_LISTED."""
     if not (report.seen_holders or any(map(_has_exited, report.lock_groups))):
         return []  # spares expanding the equivalent locks
     of_interest = {lock.id for lock in locks_of_interest(report)}
+    has_searched = report.local_processes is not None or bool(report.processes)
     lines: list[HolderLine] = []
     for lock in report.recognized_locks:
         key = None if lock.is_released else lock.lock.holder
@@ -105,9 +110,11 @@ def _remembered_lines(report: Report) -> list[HolderLine]:
             # Only holders are stored with a name, and this one may have been a waiter then.
             process = safe(seen.process) if seen else "its process"
             text = f"{process} has exited. {_describe_expiry(lock, report, title)}"
-        elif lock.lock.id in of_interest:
+        elif lock.lock.id in of_interest and (
+            is_named or has_searched or lock.verdict.kind is not VerdictKind.HEALTHY
+        ):
             text = f"{recall_lease_holder(report, key.lease_id)}{title and f' holding {title}'}."
-            if report.local_processes is not None or report.processes:
+            if has_searched:
                 text += " This search did not find it."
         else:
             continue
@@ -124,10 +131,13 @@ def _has_exited(lock: LockReport) -> bool:
 def _describe_expiry(lock: LockReport, report: Report, title: str) -> str:
     """Say when the lease of a holder that has exited runs out. `title` names the lock, if given."""
     trace, lease = lock.holder_trace, f"The lease of {title}" if title else "The lease"
-    last = trace.last if trace and not trace.is_gone else None
-    left_s = last.asked_at + trace.remaining_s - report.ended_at if trace and last else 0.0
-    if left_s <= 0:
-        return f"{lease} has expired."
+    if trace and trace.is_gone:
+        return f"{lease} has ended."
+    if trace is None or trace.last is None:
+        return f"{lease} could not be read."
+    left_s = trace.last.asked_at + trace.remaining_s - report.ended_at
+    if left_s <= 0:  # etcd may be late, or a new leader may have reset the TTL since the sample
+        return f"{lease} is due to expire."
     return f"{lease} expires in {at_most(math.ceil(left_s))}."
 
 

@@ -132,13 +132,15 @@ def next_steps(report: Report) -> list[Step]:
         group = group_for_screen(report.key_findings)[0]
         steps = list(_widen_to_group(finding_steps(group.findings[0], report), group, report))
     else:
-        steps = list(filter(_is_short, islice(_steps_without_findings(report), 1)))
+        # Under a finding, "Free it now" would seem to be about that finding's lock.
+        steps = stopped_holder_steps(report)
+        steps += filter(_is_short, islice(_steps_without_findings(report), 1))
         # The keyless leases belong to the whole cluster, so their steps never displace a lock's.
         for finding in report.located_findings[:1]:
             steps += finding_steps(finding, report)
         if are_keyless_leases_growing(report):
             steps += filter(None, [_find_process(None, report)])
-    return [*holder_steps(report), *[*stopped_holder_steps(report), *steps][:MAX_STEPS]]
+    return [*holder_steps(report), *steps[:MAX_STEPS]]
 
 
 def finding_steps(finding: Finding, report: Report) -> list[Step]:
@@ -147,11 +149,13 @@ def finding_steps(finding: Finding, report: Report) -> list[Step]:
     return [step for step in steps if step and _is_short(step)]
 
 
-def holder_steps(report: Report, *, without: Container[str] = ()) -> list[Step]:
+def holder_steps(
+    report: Report, *, without: Container[str] = (), is_named: bool = False
+) -> list[Step]:
     """Return the Holder, Code and Fix lines of the process sources as steps, except some labels."""
     return [
         Step(line.label, line.text) if line.is_command else Step(line.label, text=line.text)
-        for line in holder_lines(report)
+        for line in holder_lines(report, is_named=is_named)
         if line.label not in without
     ]
 

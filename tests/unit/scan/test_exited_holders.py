@@ -8,8 +8,14 @@ from contextlib import closing
 import pytest
 from msgspec.structs import replace
 
+from lockdoctor.locks.locks import Kind
+from lockdoctor.locks.policy import Limits, Policy
+from lockdoctor.output.messages.findings import finding_text
 from lockdoctor.output.messages.holder import HOLDER, holder_lines
 from lockdoctor.output.messages.run_notes import describe_keepalive
+from lockdoctor.output.messages.steps import finding_steps, next_steps, stopped_holder_steps
+from lockdoctor.output.terminal.layout import render_lines
+from lockdoctor.output.terminal.show import show_parts
 from tests.support.scan.incidents import (
     AT_ONCE_S,
     LIMITED,
@@ -216,3 +222,45 @@ def test_sessions_of_a_process_that_exited_are_no_leak(tmp_path):
 
     assert session_leaks(report) == []
     assert report.watched_s < AT_ONCE_S
+
+
+def test_lease_that_still_exists_is_not_said_to_have_expired(incident):
+    incident.kill_here()
+    report = incident.run(SHOW)
+    # etcd can be late, and a new leader resets the TTL after the only sample.
+    (line,) = holders(replace(report, watched_s=report.watched_s + 120.0))
+
+    assert line == "orders (pid 4711) has exited. The lease is due to expire."
+
+
+def test_only_show_recalls_the_holder_of_a_healthy_lock(incident):
+    assert "last seen at" in holders(incident.run(SCAN))[0]
+    as_election = Policy(overrides=Limits(kind=Kind.ELECTION))
+    scanned, shown = (incident.run(replace(it, policy=as_election)) for it in (SCAN, SHOW))
+
+    assert (status(scanned), holders(scanned)) == ("leader", [])
+    assert "last seen at" in "".join(render_lines(show_parts(shown, 200), width=200, color=False))
+
+
+def test_stopped_holder_takes_no_step_from_the_finding_on_another_lock(incident):
+    incident.kill_here()
+    leak(incident.cluster, b"/l/other", ttl_s=9)
+    report = incident.run(replace(SCAN, window_s=15.0))
+    (finding,) = report.key_findings
+
+    assert stopped_holder_steps(report)
+    assert [step for step in next_steps(report) if step.command] == finding_steps(finding, report)
+
+
+def test_stopped_holder_that_blocked_others_earlier_has_no_made_up_waiters(tmp_path):
+    incident = Incident(tmp_path)
+    incident.cluster.revoke(incident.lease_id)
+    holder, waiter = leak(incident.cluster, LOCK, ttl_s=600), leak(incident.cluster, LOCK)
+    incident.run(LIST)
+    incident.cluster.revoke(waiter)
+    incident.cluster.compact()
+    incident.cluster.stop_renewing(holder)
+    report = incident.run(SCAN, 450.0)
+    (finding,) = report.key_findings
+
+    assert finding_text(finding, report).endswith("It has blocked waiters earlier in this hold.")
