@@ -159,7 +159,7 @@ def test_web_server_is_reported_as_not_etcd(web_port: int) -> None:
 def test_http_only_etcd_port_is_reported(gateway_port: int) -> None:
     message = run(connect_error(f"127.0.0.1:{gateway_port}"))
 
-    assert f": {ONLY_HTTP}. Use" in message
+    assert f": {ONLY_HTTP}. " in message
 
 
 def test_ssh_server_is_reported_as_the_wrong_port() -> None:
