@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
@@ -75,7 +74,7 @@ def _key_age_as_hold_age(patch: pytest.MonkeyPatch) -> None:
 
 
 def _limit_ignored(patch: pytest.MonkeyPatch) -> None:
-    limit = property(lambda self: math.inf if self.max_hold_s is None else 1.0)
+    limit = property(lambda self: 1e9 if self.max_hold_s is None else 1.0)
     patch.setattr(Thresholds, "configured_limit_s", limit)
     within = property(lambda _: False)
     patch.setattr(LockContext, "is_within_limit", within)

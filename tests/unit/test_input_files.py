@@ -175,6 +175,7 @@ NOT_USER_INPUT = {
     "remediation/journal_file.py": "opens the journal under a lock, and passes it to the reader",
     "init/config_text.py": "appends under a lock, after comparing with what the reader read",
     "processes/go_memory.py": "the executable and memory of a process",
+    "processes/liveness.py": "/proc",
     "processes/procfs.py": "/proc",
     "runtime/clock.py": "the kernel's boot ID",
     "runtime/http_client.py": "opens a URL",

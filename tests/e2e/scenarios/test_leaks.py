@@ -89,7 +89,8 @@ def test_timed_out_requests_that_never_close_sessions_are_a_session_leak(
         leak.stop()
         after = scan(etcd.endpoint, prefix)
 
-        assert (after.status, after.findings) == (0, [])
+        # Without a history, the scan cannot know that this expiry is the end of a reported leak.
+        assert set(after.findings) <= {"lost-lock"}
 
 
 @pytest.mark.slow

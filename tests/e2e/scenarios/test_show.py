@@ -23,8 +23,9 @@ def run_show(etcd: EtcdServer, *args: str) -> tuple[int, str, str]:
 
 
 def test_leaked_lock_is_shown_by_name_by_lease_and_as_html(
-    etcd: EtcdServer, go: GoClient, prefix: bytes, tmp_path: Path
+    etcd: EtcdServer, go: GoClient, prefix: bytes, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setenv("LINES", "40")  # with these long commands, 24 leave no room for the chart
     name = prefix.decode() + "orders"
     html = tmp_path / "orders.html"
     with go.start("leak", name, ttl=TTL_S) as leak:
