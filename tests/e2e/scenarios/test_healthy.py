@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import ExitStack
 
 import pytest
 
@@ -51,11 +52,10 @@ def test_election_stays_healthy_after_leader_crash(
     go: GoClient, etcd: EtcdServer, prefix: bytes
 ) -> None:
     name = prefix + b"leader"
-    with (
-        go.start("elect", name, ttl=TTL_S) as crash,
-        go.start("elect", name, ttl=TTL_S) as successor,
-    ):
-        crash.wait_for("session")
+    with ExitStack() as running:
+        crash = running.enter_context(go.start("elect", name, ttl=TTL_S))
+        crash.wait_for("leader")
+        successor = running.enter_context(go.start("elect", name, ttl=TTL_S))
         successor.wait_for("session")
         crash.kill()
         (leader,) = successor.wait_for("leader")

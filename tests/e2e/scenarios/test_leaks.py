@@ -50,8 +50,10 @@ def test_hold_over_limit_with_waiters_is_critical_leak(
         assert (finding["severity"], finding["confidence"]) == ("critical", "proven")
         assert len(result.lock(name)["waiters"]) == 2
 
+        # A worker may have had the lock before the leak did.
+        earlier = sum(event["event"] == "locked" for event in work.events)
         leak.kill()
-        work.wait_for("locked")
+        work.wait_for("locked", earlier + 1)
         after = scan(etcd.endpoint, prefix, "--max-hold=3s")
 
         assert (after.status, after.findings) == (0, [])

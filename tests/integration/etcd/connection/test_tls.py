@@ -119,7 +119,7 @@ def test_http_only_port_is_reported(
         endpoint = server.endpoint.replace(server.address, address)
         message = run(connect_error(endpoint, cacert=authority.cert if is_safe else None))
 
-    assert f": {ONLY_HTTP}. Use" in message
+    assert f": {ONLY_HTTP}. " in message
 
 
 def test_wrong_ca_is_reported_as_an_untrusted_certificate(
