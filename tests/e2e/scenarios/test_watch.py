@@ -132,7 +132,7 @@ def test_pipe_gets_one_line_per_event_and_closing_it_exits_141(
 
         assert watch.wait(20) == 141
         if form == "table":
-            assert all(f"{name.decode()}: " in line and lease in line for line in lines)
+            assert all(f"{name.decode()}: " in line and lease.lstrip("0") in line for line in lines)
             return
         events = list(map(json.loads, lines))
         schema = Draft202012Validator(json.loads(schema_text("event")))

@@ -84,7 +84,7 @@ SLOW = {
     "job-queue-hangs",
     "cron-job-hangs",
     "deadlock",
-    "shared-value",
+    "job-queue",
     "first-long-job",
     "silenced-long-job",
     "limit-but-start-unseen",
