@@ -15,7 +15,7 @@ from lockdoctor.evidence.cluster_changes import (
 from lockdoctor.inference.leadership import Leadership
 from lockdoctor.inference.sample_spans import compact_samples
 from lockdoctor.locks.locks import Hold
-from lockdoctor.model.prior_runs import PriorHold, PriorRuns, merge_sightings
+from lockdoctor.model.prior_runs import KeySightings, PriorRuns, merge_sightings
 from lockdoctor.model.run_record import RunRecord
 
 
@@ -107,7 +107,7 @@ def compact_for_next_interval(previous: ScanData | None, current: ScanData) -> S
 def advance_prior_runs(run: RunRecord, prior_runs: PriorRuns) -> PriorRuns:
     """Return `prior_runs` updated with a finished run, in memory and without the history."""
     holds = {
-        seen.hold: PriorHold(
+        seen.hold: KeySightings(
             first_answered_at=seen.first_answered_at,
             last_asked_at=seen.last_asked_at,
             held_first_answered_at=seen.held_first_answered_at,
@@ -132,14 +132,14 @@ def advance_prior_runs(run: RunRecord, prior_runs: PriorRuns) -> PriorRuns:
     )
 
 
-def backdate_holds(run: RunRecord, prior_holds: Mapping[Hold, PriorHold]) -> RunRecord:
+def backdate_holds(run: RunRecord, sightings: Mapping[Hold, KeySightings]) -> RunRecord:
     """Return the run with its holds' times extended to when earlier runs first saw them."""
     # A hold that no earlier run saw is merged with itself, which changes nothing.
     merged = (
-        merge_sightings(seen_hold, prior_holds.get(seen_hold.hold, seen_hold))
+        merge_sightings(seen_hold, sightings.get(seen_hold.hold, seen_hold))
         for seen_hold in run.holds
     )
-    return replace(run, holds=tuple(merged)) if prior_holds else run
+    return replace(run, holds=tuple(merged)) if sightings else run
 
 
 def merge_prior_runs(stored: PriorRuns, in_memory: PriorRuns) -> PriorRuns:

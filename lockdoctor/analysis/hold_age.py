@@ -63,12 +63,12 @@ class HoldAgeCalculator:
         # Version 1 means that the key has not been written since its creation.
         if key is None or key.version == 1:
             return False
-        prior_hold = prior_runs.holds.get(key.hold)
-        if prior_hold is None:
+        sightings = prior_runs.holds.get(key.hold)
+        if sightings is None:
             return False
         # Look for a time after that sighting at which the key's last write was still to come.
         return any(
-            prior.answered_at >= prior_hold.first_answered_at and prior.revision < key.mod_revision
+            prior.answered_at >= sightings.first_answered_at and prior.revision < key.mod_revision
             for prior in prior_runs.revision_times
         )
 
@@ -83,11 +83,11 @@ class HoldAgeCalculator:
     def existed_at(self, key: LockKey, at: float) -> bool:
         """Return whether a key is known to have existed at a given time, on its current lease."""
         first_key = self._first_keys_by_hold.get(key.hold)
-        prior_hold = self.data.prior_runs.holds.get(key.hold)
+        sightings = self.data.prior_runs.holds.get(key.hold)
         if first_key is None or first_key.lease_id != key.lease_id:
             return False
         return self.prefix.first.answered_at <= at or (
-            prior_hold is not None and prior_hold.first_answered_at <= at
+            sightings is not None and sightings.first_answered_at <= at
         )
 
     def compute_age(self, lock: Lock) -> HoldAge | None:

@@ -26,7 +26,7 @@ from lockdoctor.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.locks.locks import CONTENDED_KINDS, Lock, LockId
 from lockdoctor.locks.policy import Policy
 from lockdoctor.locks.recipes.grouping import build_released_lock
-from lockdoctor.model.prior_runs import PriorHold, PriorRuns
+from lockdoctor.model.prior_runs import KeySightings, PriorRuns
 
 
 class EventKind(enum.Enum):
@@ -208,14 +208,14 @@ def _build_event(
     move: KeyMove,
     kind: EventKind,
     lock: LockId,
-    prior_hold: PriorHold | None,
+    sightings: KeySightings | None,
 ) -> LockEvent:
     """Build a LockEvent. Its duration counts from when an earlier run saw the key, if one did."""
     # Only a holder's move is ENDED. lasted_s is how long the key was seen holding or waiting.
     was_holder, lasted_s = move.move is Move.ENDED, move.lasted_s
-    if prior_hold is not None and lasted_s is not None:
+    if sightings is not None and lasted_s is not None:
         # When an earlier run first saw the key as the holder, or first saw it at all.
-        since = prior_hold.held_first_answered_at if was_holder else prior_hold.first_answered_at
+        since = sightings.held_first_answered_at if was_holder else sightings.first_answered_at
         lasted_s = lasted_s if since is None else max(lasted_s, event.seen_at - since)
     return LockEvent(
         at=event.seen_at,

@@ -19,7 +19,7 @@ from lockdoctor.analysis.findings import LockReport, expand_locks
 from lockdoctor.analysis.scan_data import ScanData
 from lockdoctor.evidence.queue import Ending
 from lockdoctor.evidence.sessions import SessionLeak
-from lockdoctor.inference.queue_activity import EndedHold
+from lockdoctor.inference.queue_activity import WatchedEnd
 from lockdoctor.inference.sample_schedule import is_overdue
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import Hold, LockId
@@ -157,8 +157,8 @@ class FindingResolver:
         return iter(record.holds if record else ())
 
     @cached_property
-    def _ends_by_family(self) -> dict[LockId, list[EndedHold]]:
-        ends: dict[LockId, list[EndedHold]] = defaultdict(list)
+    def _ends_by_family(self) -> dict[LockId, list[WatchedEnd]]:
+        ends: dict[LockId, list[WatchedEnd]] = defaultdict(list)
         for report in self._reports:
             if report.activity.ended:
                 ends[family_of(report.lock.id)] += report.activity.ended

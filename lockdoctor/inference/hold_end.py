@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from lockdoctor.evidence.queue import EndOfHold
+from lockdoctor.evidence.queue import EndingDetail
 from lockdoctor.inference.renewals import RenewalTrace
 from lockdoctor.inference.sample_schedule import is_overdue
 from lockdoctor.locks.leases import LeaseNotFound
@@ -47,7 +47,7 @@ class EndFacts(NamedTuple):
     """The samples of the key's lease."""
 
 
-def decide_ending(facts: EndFacts) -> EndOfHold:
+def decide_ending(facts: EndFacts) -> EndingDetail:
     """
     Return how a hold ended.
 
@@ -58,39 +58,39 @@ def decide_ending(facts: EndFacts) -> EndOfHold:
     revision.
     """
     if facts.was_forced:  # comes first, because it deletes the key just as a client does
-        return EndOfHold.FORCE_RELEASED
+        return EndingDetail.FORCE_RELEASED
     if facts.with_others:
-        return EndOfHold.DELETED_WITH_OTHERS
+        return EndingDetail.DELETED_WITH_OTHERS
     if facts.lease_lived_on:
-        return EndOfHold.DELETED
+        return EndingDetail.DELETED
     if facts.trace and (how := _read_samples(facts.trace, facts.gone_at)):
         return how
     is_brief = facts.lived_s is not None and facts.lived_s <= MAX_BRIEF_HOLD_S
-    return EndOfHold.RELEASED if is_brief or facts.no_lease_expired else EndOfHold.UNKNOWN
+    return EndingDetail.RELEASED if is_brief or facts.no_lease_expired else EndingDetail.UNKNOWN
 
 
 def has_expired(trace: RenewalTrace | None, gone_at: float) -> bool:
     """Return whether a lease's samples show that a key of it, even a waiter's, went by expiry."""
-    return trace is not None and _read_samples(trace, gone_at) is EndOfHold.EXPIRED
+    return trace is not None and _read_samples(trace, gone_at) is EndingDetail.EXPIRED
 
 
-def _read_samples(trace: RenewalTrace, gone_at: float) -> EndOfHold | None:
+def _read_samples(trace: RenewalTrace, gone_at: float) -> EndingDetail | None:
     """Return what a lease's samples show about the deletion of its key; None if nothing."""
     last, refresh = trace.last, trace.last_refresh
     if last is None or refresh is None:
         return None
     # `last` is the last sample that found the lease. One that has run out may be half revoked.
     if last.asked_at > gone_at and last.remaining_ttl_s >= 0:
-        return EndOfHold.DELETED
+        return EndingDetail.DELETED
     missing = (sample for sample in trace.samples if isinstance(sample, LeaseNotFound))
     if any(gone_at - sample.answered_at > MAX_EVENT_DELAY_S for sample in missing):
-        return EndOfHold.UNKNOWN  # the key outlived its lease, so etcd's data is corrupt
+        return EndingDetail.UNKNOWN  # the key outlived its lease, so etcd's data is corrupt
     # The negative shift moves forward: the deadline is the last grant or renewal plus the TTL.
     deadline = refresh.shifted_back(-last.granted_ttl_s)
     if gone_at < deadline.earliest or trace.was_revoked:
-        return EndOfHold.REVOKED if trace.was_revoked else EndOfHold.RELEASED
+        return EndingDetail.REVOKED if trace.was_revoked else EndingDetail.RELEASED
     # A client that renewed on time might have renewed again after the last sample, and then
     # released the lock just when the earlier TTL would have run out.
     was_overdue = last.remaining_ttl_s < 0 or is_overdue(trace)
     is_at_deadline = gone_at <= deadline.latest + MAX_REVOKE_DELAY_S
-    return EndOfHold.EXPIRED if was_overdue and is_at_deadline else None
+    return EndingDetail.EXPIRED if was_overdue and is_at_deadline else None

@@ -18,8 +18,8 @@ from itertools import pairwise
 from lockdoctor.evidence.holds import (
     MIN_COMPARABLE_HOLDS,
     MIN_MEANINGFUL_REVISIONS,
-    EarlierHold,
     EarlierHolds,
+    HoldInRevisions,
 )
 from lockdoctor.locks.locks import Hold
 from lockdoctor.model.prior_runs import RevisionTime
@@ -170,12 +170,12 @@ class PreviousHoldsSearch:
 
     def _measure_hold(
         self, holder: Hold, reads: Sequence[int], revision_times: Sequence[RevisionTime]
-    ) -> EarlierHold:
+    ) -> HoldInRevisions:
         """Return lower and upper bounds on one previous hold, in revisions and in seconds."""
         # Reads saw the hold from `first` to `last`, and it lies entirely between `begin` and `end`.
         first, last = self._spans[holder]
         begin, end = self._enclosing_revisions(holder, reads)
-        return EarlierHold(
+        return HoldInRevisions(
             writes=last - first,
             for_s=_at_least_s(revision_times, first, last),
             writes_at_most=end - begin,

@@ -40,7 +40,7 @@ from lockdoctor.lint.go.helpers import ModuleLocks
 from lockdoctor.lint.go.holds import Hold
 from lockdoctor.lint.go.packages import RELEASE_METHODS, Package
 from lockdoctor.lint.go.releases import (
-    Ending,
+    ReleaseEffect,
     find_call_ending,
     find_release_method,
     find_releasing_literals,
@@ -437,7 +437,7 @@ def find_unlock(locks: ModuleLocks, package: Package, function: Function) -> Ope
             package.find_functions(method) if method else find_releasing_literals(package, function)
         )
         for call in (() if releaser.file.is_test else releaser.calls)
-        if Ending.UNLOCKS in find_call_ending(package, call, releaser)
+        if ReleaseEffect.UNLOCKS in find_call_ending(package, call, releaser)
     ]
     return calls[0] if len(calls) == 1 else None
 

@@ -26,7 +26,7 @@ from lockdoctor.lint.go.module import Module
 from lockdoctor.lint.go.packages import Package, find_calls
 from lockdoctor.lint.go.releases import (
     RELEASE_NAME,
-    Ending,
+    ReleaseEffect,
     find_ending,
     is_acquire_name,
     writes_keys,
@@ -106,7 +106,7 @@ def _is_closed_anyway(hold: Hold) -> bool:
         helper.closes_session
         or hold.ends_by_itself
         or any(
-            Ending.CLOSES_SESSION in find_ending(package, callee)
+            ReleaseEffect.CLOSES_SESSION in find_ending(package, callee)
             for call in function.calls
             if "close" in called_name(call).lower()
             for callee in package.module.find_callees(call, function)

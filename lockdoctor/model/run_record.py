@@ -15,12 +15,12 @@ from lockdoctor.locks.policy import Limits
 from lockdoctor.locks.progress_page import PageSample
 from lockdoctor.model.cached_verdicts import CacheUpdate
 from lockdoctor.model.hold_lengths import PastHold
-from lockdoctor.model.prior_runs import PriorFinding, PriorHold, RevisionTime
+from lockdoctor.model.prior_runs import KeySightings, PriorFinding, RevisionTime
 from lockdoctor.model.recent_runs import RunFacts, SeenHolder
 from lockdoctor.model.verdict import Severity, VerdictKind
 
 
-class HoldSeen(PriorHold, frozen=True, kw_only=True):
+class HoldSeen(KeySightings, frozen=True, kw_only=True):
     """What one run saw of one key, as a holder or a waiter."""
 
     hold: Hold

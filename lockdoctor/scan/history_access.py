@@ -29,7 +29,7 @@ from lockdoctor.interfaces import History, MemberStatus
 from lockdoctor.locks.leases import LeaseId, Sample
 from lockdoctor.locks.locks import Hold, KeySnapshot, LockKey
 from lockdoctor.model.cached_verdicts import StoredCache
-from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, HistoryQuery, PriorHold, PriorRuns
+from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, HistoryQuery, KeySightings, PriorRuns
 from lockdoctor.model.run_record import RunRecord
 from lockdoctor.model.verdict import FLAGGING_VERDICTS
 from lockdoctor.scan.known_processes import list_found_holders
@@ -64,7 +64,7 @@ class RunHistory:
         self._raft_index: int | None = None
         self._history = history
         self._request = request
-        self._carried_holds: Mapping[Hold, PriorHold] = {}
+        self._carried_holds: Mapping[Hold, KeySightings] = {}
         """Holds that previous intervals saw. Their times are merged into the stored run."""
         self._failures: list[CoverageGap] = []
 

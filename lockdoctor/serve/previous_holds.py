@@ -11,7 +11,7 @@ from lockdoctor.history.reader import HistoryReader
 from lockdoctor.history.render import format_hold_duration
 from lockdoctor.locks.leases import hex_id
 from lockdoctor.locks.locks import Hold
-from lockdoctor.model.history_rows import StoredHold
+from lockdoctor.model.history_rows import StoredSightings
 from lockdoctor.model.hold_lengths import PastHold
 from lockdoctor.output.html_builder import Markup, badge, html_table, tag
 from lockdoctor.output.rows import EMPTY_CELL
@@ -29,7 +29,7 @@ class LockHistory(NamedTuple):
     reads the keys is seen with its lease.
     """
 
-    seen: Sequence[StoredHold] = ()
+    seen: Sequence[StoredSightings] = ()
     ended: Sequence[PastHold] = ()
 
 

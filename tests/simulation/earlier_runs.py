@@ -25,7 +25,7 @@ from lockdoctor.model.hold_lengths import (
 )
 from lockdoctor.model.prior_runs import (
     HistoryQuery,
-    PriorHold,
+    KeySightings,
     PriorRuns,
     RevisionTime,
     merge_sightings,
@@ -87,7 +87,7 @@ class EarlierRuns:
             if hold not in standing:
                 continue
             seen_at = max(aged.use.start, aged.since) + self._shift_s
-            before = PriorHold(
+            before = KeySightings(
                 first_answered_at=seen_at,
                 last_asked_at=START - 1.0 + self._shift_s,
                 held_first_answered_at=seen_at,

@@ -11,7 +11,7 @@ from tree_sitter import Node
 from lockdoctor.lint.go.control_flow import reachable_steps
 from lockdoctor.lint.go.module import Module
 from lockdoctor.lint.go.packages import RELEASE_METHODS
-from lockdoctor.lint.go.releases import Ending, find_call_ending
+from lockdoctor.lint.go.releases import ReleaseEffect, find_call_ending
 from lockdoctor.lint.go.scopes import (
     Function,
     find_assigned_value,
@@ -139,7 +139,7 @@ def unlocks_with(module: Module, function: Function, position: int, depth: int =
     """Return whether a function's context parameter reaches etcd's Unlock or Resign undetached."""
     package = module.package_of(function.file)
     for call in function.calls if depth < _MAX_CALLS else ():
-        if Ending.UNLOCKS not in find_call_ending(package, call, function):
+        if ReleaseEffect.UNLOCKS not in find_call_ending(package, call, function):
             continue
         for index, argument in enumerate(list_arguments(call)):
             origins = trace_context(module, argument, function)

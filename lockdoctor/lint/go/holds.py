@@ -18,7 +18,7 @@ from lockdoctor.lint.go.packages import Acquisition, Package
 from lockdoctor.lint.go.releases import (
     CLOSE_NAME,
     RELEASE_NAME,
-    Ending,
+    ReleaseEffect,
     find_call_ending,
     find_ending,
     find_releasing_literals,
@@ -86,7 +86,7 @@ class Helper:
             self.releases[0].handle.kind == "session"
             or any(helper.closes_session for helper in self.hold.helpers)
             or any(
-                Ending.CLOSES_SESSION in find_ending(self.hold.package, releaser)
+                ReleaseEffect.CLOSES_SESSION in find_ending(self.hold.package, releaser)
                 for releaser in self.releasers
             )
         )
@@ -192,7 +192,8 @@ class Hold:
                 CLOSE_NAME.search(called_name(call))
                 and f"{lock}.".startswith(f"{node_text(owner)}.")
                 and (path := split_access_path(owner))
-                and Ending.CLOSES_SESSION in find_call_ending(self.package, call, self.function)
+                and ReleaseEffect.CLOSES_SESSION
+                in find_call_ending(self.package, call, self.function)
             ):
                 yield Handle(*path, "helper")
 

@@ -25,7 +25,7 @@ _ACQUIRE_NAME = re.compile(
 _MAX_DEPTH = 8
 
 
-class Ending(enum.IntFlag):
+class ReleaseEffect(enum.IntFlag):
     """How a call can end the hold of a lock."""
 
     NONE = 0
@@ -38,28 +38,30 @@ def is_acquire_name(name: str) -> bool:
     return _ACQUIRE_NAME.search(name) is not None and RELEASE_NAME.search(name) is None
 
 
-def find_ending(package: Package, function: Function, depth: int = 0) -> Ending:
+def find_ending(package: Package, function: Function, depth: int = 0) -> ReleaseEffect:
     """Return how a function, or any that it calls, can end a hold. Control flow is ignored."""
     endings = package.module.package_of(function.file).endings
     if function not in endings and depth <= _MAX_DEPTH:
-        endings[function] = ending = Ending.NONE  # the answer for a recursive call
+        endings[function] = ending = ReleaseEffect.NONE  # the answer for a recursive call
         for call in function.calls:
             ending |= find_call_ending(package, call, function, depth)
         endings[function] = ending
-    return Ending(endings.get(function, 0))
+    return ReleaseEffect(endings.get(function, 0))
 
 
-def find_call_ending(package: Package, call: Node, function: Function, depth: int = 0) -> Ending:
+def find_call_ending(
+    package: Package, call: Node, function: Function, depth: int = 0
+) -> ReleaseEffect:
     """Return how one call can end a hold."""
     module, name = package.module, called_name(call)
     home = module.package_of(function.file)
     function = function.file.enclosing_function(call) or function
     operand = get_field(call, "function", "operand")
     if operand is not None and name in RELEASE_METHODS and infer_etcd_type(operand, function, home):
-        return Ending.UNLOCKS
+        return ReleaseEffect.UNLOCKS
     if name == "Revoke" or (name in ("Close", "Orphan") and is_session(operand, function, home)):
-        return Ending.CLOSES_SESSION
-    ending = Ending.NONE
+        return ReleaseEffect.CLOSES_SESSION
+    ending = ReleaseEffect.NONE
     # Resolving every call would parse most of the module.
     if RELEASE_NAME.search(name) or CLOSE_NAME.search(name) or home.find_functions(name):
         for callee in module.find_callees(call, function):
@@ -85,10 +87,10 @@ def is_release(package: Package, function: Function) -> bool:
     if any(is_acquire_name(called_name(call)) and list_arguments(call) for call in function.calls):
         return False  # what it releases is a lock of its own
     ending = find_ending(package, function)
-    if Ending.UNLOCKS in ending:
+    if ReleaseEffect.UNLOCKS in ending:
         return True
     receiver = package.module.types.receiver_of(function)
-    closes = Ending.CLOSES_SESSION in ending or CLOSE_NAME.search(function.name) is not None
+    closes = ReleaseEffect.CLOSES_SESSION in ending or CLOSE_NAME.search(function.name) is not None
     return closes and not (receiver and writes_keys(package, receiver))
 
 

@@ -10,13 +10,12 @@ from lockdoctor.analysis.lock_context import (
     HoldContext,
     LeaseContext,
     LockContext,
-    ObservedHoldEnd,
     QueueContext,
 )
-from lockdoctor.evidence.queue import EndOfHold
+from lockdoctor.evidence.queue import EndingDetail
 from lockdoctor.inference.holds import HoldAge
 from lockdoctor.inference.leadership import TERM_CONFIRM_DELAY_S, Leadership
-from lockdoctor.inference.queue_activity import EndedHold, QueueActivity
+from lockdoctor.inference.queue_activity import QueueActivity, WatchedEnd
 from lockdoctor.inference.renewals import RenewalTrace, build_trace
 from lockdoctor.locks.leases import LeadershipProbe
 from lockdoctor.locks.locks import Kind, Lock, Recipe
@@ -65,8 +64,8 @@ def a_context(lock: Lock, thresholds: Thresholds, **fields: Any) -> LockContext:
 
 def an_expired_lock(trace: RenewalTrace) -> LockContext:
     """Build the context of a mutex that is free, because its holder's lease expired."""
-    ended = EndedHold(HOLDER, trace.samples[-1].asked_at, 90, EndOfHold.EXPIRED)
-    ends = (ObservedHoldEnd(ended, trace),)
+    ended = WatchedEnd(HOLDER, trace.samples[-1].asked_at, 90, EndingDetail.EXPIRED)
+    ends = (ended._replace(trace=trace),)
     return a_lock_context(is_released=True, age=None, trace=trace, ended=ends)
 
 

@@ -7,7 +7,13 @@ from typing import Any
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import Hold
 from lockdoctor.model.fleet import TREND_DAYS, FleetCluster
-from lockdoctor.model.history_rows import Stored, StoredFinding, StoredHold, StoredLease, StoredRun
+from lockdoctor.model.history_rows import (
+    Stored,
+    StoredFinding,
+    StoredLease,
+    StoredRun,
+    StoredSightings,
+)
 from lockdoctor.model.verdict import Severity
 from tests.support.factories.reports import HOLDER, NOON
 
@@ -38,8 +44,8 @@ def a_stored_run(number: int = 1, **fields: Any) -> StoredRun:
     )
 
 
-def a_stored_hold(name: bytes = NAME, key: bytes = KEY, **fields: Any) -> StoredHold:
-    return StoredHold(
+def a_stored_hold(name: bytes = NAME, key: bytes = KEY, **fields: Any) -> StoredSightings:
+    return StoredSightings(
         **{
             "cluster_id": 0xABC,
             "lineage": 1,

@@ -10,7 +10,7 @@ from lockdoctor.analysis.history_record import build_run_record
 from lockdoctor.analysis.scan_data import ScanData, SessionData
 from lockdoctor.evidence.coverage import CoverageGapReason, Part
 from lockdoctor.evidence.keys import ByDesign, Rewritten
-from lockdoctor.evidence.queue import EndOfHold, HoldEnded
+from lockdoctor.evidence.queue import EndingDetail, HoldEnded
 from lockdoctor.inference.leadership import Leadership
 from lockdoctor.inference.watch_events import (
     KeyDeleted,
@@ -23,7 +23,7 @@ from lockdoctor.locks.leases import NO_LEASE, LeadershipProbe, LeaseId, LeaseSam
 from lockdoctor.locks.locks import Hold, Kind, LockId, LockKey, Recipe
 from lockdoctor.locks.policy import Limits, Policy, Rule
 from lockdoctor.model.cached_verdicts import CachedVerdict, CacheUpdate
-from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, PriorFinding, PriorHold
+from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, KeySightings, PriorFinding
 from lockdoctor.model.verdict import Confidence, Severity, VerdictKind
 from tests.support.factories.reports import a_key
 from tests.support.factories.scans import HOLDER, LEASE_SAMPLES, scan_data_of
@@ -85,7 +85,7 @@ def test_max_wait_does_not_apply_to_a_lock_gone_by_the_end_of_the_scan() -> None
     (lock,) = analyze(scan_data_of([HOLDER, waiter], [], policy=short)).all_locks
 
     assert [verdict.kind for verdict in lock.verdicts] == [VerdictKind.HEALTHY]
-    assert lock.verdict.evidence == (HoldEnded(EndOfHold.UNKNOWN),)
+    assert lock.verdict.evidence == (HoldEnded(EndingDetail.UNKNOWN),)
 
 
 def test_lock_held_only_between_key_reads_is_reported_as_healthy() -> None:
@@ -223,7 +223,7 @@ def test_suspected_leak_whose_holder_waits_is_ok_when_alerting() -> None:
     waiting = [a_key(lock=b"/l/q", lease_id=n, create_revision=20 + n) for n in (5, 6)]
     behind = a_key(lock=b"/l/x", lease_id=LEASE, create_revision=30)
     keys = [HOLDER, *waiting, a_key(lock=b"/l/x", lease_id=9, create_revision=9), behind]
-    held = PriorHold(first_answered_at=-400.0, last_asked_at=-1.0, held_first_answered_at=-400.0)
+    held = KeySightings(first_answered_at=-400.0, last_asked_at=-1.0, held_first_answered_at=-400.0)
     prior_runs = replace(NO_PRIOR_RUNS, holds={HOLDER.hold: held})
     verdicts = {}
     for suspects in (True, False):

@@ -16,7 +16,7 @@ from lockdoctor.analysis.prefix import PrefixAnalyzer
 from lockdoctor.analysis.scan_data import ProgressSample, ScanData
 from lockdoctor.evidence.process_data import SessionOpener
 from lockdoctor.evidence.processes import OpenerEnded
-from lockdoctor.evidence.queue import EndOfHold
+from lockdoctor.evidence.queue import EndingDetail
 from lockdoctor.inference.deadlines import CONFIRM_AFTER_S
 from lockdoctor.inference.holds import HoldAge
 from lockdoctor.inference.sample_schedule import needed_window_s
@@ -28,7 +28,7 @@ from lockdoctor.locks.progress_page import PageSample
 from lockdoctor.locks.recipes.declaration import parse_user_recipe
 from lockdoctor.locks.recipes.registry import load_built_in_recipes
 from lockdoctor.locks.recipes.values import uuid1_written_at
-from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, PriorHold, RevisionTime
+from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, KeySightings, RevisionTime
 from tests.support.factories.past_holds import a_record
 from tests.support.factories.reports import a_key, a_lock, a_lock_report
 from tests.support.factories.scans import HOLDER, a_snapshot, scan_data_of
@@ -216,7 +216,7 @@ def test_age_estimate_uses_the_response_times_of_both_key_reads() -> None:
 
 
 def test_hold_age_excludes_time_the_key_was_seen_waiting() -> None:
-    held = PriorHold(first_answered_at=-100.0, last_asked_at=-5.0, held_first_answered_at=-40.0)
+    held = KeySightings(first_answered_at=-100.0, last_asked_at=-5.0, held_first_answered_at=-40.0)
     prior_runs = replace(NO_PRIOR_RUNS, holds={HOLDER.hold: held})
     value = uuid.uuid1().bytes
     holder = a_key(HOLDER.key, lease_id=LEASE, create_revision=10, value=value)
@@ -335,7 +335,9 @@ def test_lease_gone_in_a_prior_run_counts_only_if_the_key_was_seen_by_then(
     dangles: bool,  # noqa: FBT001
 ) -> None:
     gone = samples(LEASE, (-30.0, None), (10.0, None))
-    held = PriorHold(first_answered_at=seen_at, last_asked_at=-1.0, held_first_answered_at=seen_at)
+    held = KeySightings(
+        first_answered_at=seen_at, last_asked_at=-1.0, held_first_answered_at=seen_at
+    )
     data = with_samples(scan_data_of([HOLDER]), gone)
     prior_runs = replace(NO_PRIOR_RUNS, holds={HOLDER.hold: held})
 
@@ -556,8 +558,8 @@ def test_deletion_with_a_surviving_lease_is_recorded_as_a_release() -> None:
     context = context_of(data)
 
     (end,) = context.queue.ended
-    assert (end.ended.key, end.ended.seen_at) == (HOLDER, 20.0)
-    assert (end.how, end.trace) == (EndOfHold.DELETED, data.traces[LEASE])
+    assert (end.key, end.seen_at) == (HOLDER, 20.0)
+    assert (end.how, end.trace) == (EndingDetail.DELETED, data.traces[LEASE])
 
 
 @pytest.mark.parametrize(
@@ -612,10 +614,10 @@ def test_blocking_time_counts_from_the_first_waiter_in_any_run(
     if gave_up_at is not None:
         events.append(KeyPut(seen_at=gave_up_at - 5.0, key=ATTEMPT))
         events.append(KeyDeleted(seen_at=gave_up_at, key=ATTEMPT.key, revision=600))
-    prior_hold = PriorHold(first_answered_at=-100, last_asked_at=-1, held_first_answered_at=-100)
+    sightings = KeySightings(first_answered_at=-100, last_asked_at=-1, held_first_answered_at=-100)
     prior_runs = replace(
         NO_PRIOR_RUNS,
-        holds={HOLDER.hold: prior_hold},
+        holds={HOLDER.hold: sightings},
         blocking_since={} if since_at is None else {HOLDER.hold: since_at},
     )
 

@@ -24,7 +24,7 @@ from lockdoctor.locks.leases import LeadershipProbe, LeaseId, Sample
 from lockdoctor.locks.locks import KeySnapshot, Lock, LockKey
 from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.locks.recipes.grouping import group_into_locks
-from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, PriorHold, PriorRuns
+from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, KeySightings, PriorRuns
 from lockdoctor.model.verdict import Advice, Confidence, Severity, VerdictKind
 from tests.support.factories.reports import a_lease_sample, a_lock, a_lock_report, a_verdict
 
@@ -254,11 +254,11 @@ def test_deadlock_is_found_across_prefixes() -> None:
 
 def test_one_key_read_proves_a_deadlock_that_a_prior_run_saw() -> None:
     queues = [a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 1)]
-    prior_hold = PriorHold(
+    sightings = KeySightings(
         first_answered_at=-3600.0, last_asked_at=-60.0, held_first_answered_at=-3600.0
     )
     prior_runs = replace(
-        NO_PRIOR_RUNS, holds={key.hold: prior_hold for queue in queues for key in queue}
+        NO_PRIOR_RUNS, holds={key.hold: sightings for queue in queues for key in queue}
     )
     report = a_run(*queues, last=[], past=prior_runs)
 

@@ -9,12 +9,12 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.analysis.diagnose import diagnose
-from lockdoctor.analysis.lock_context import DanglingKey, LockContext, ObservedHoldEnd
+from lockdoctor.analysis.lock_context import DanglingKey, LockContext
 from lockdoctor.evidence import Evidence
 from lockdoctor.evidence.holds import Held
 from lockdoctor.evidence.keys import NoLease, OtherKeys, QueueCut, UnknownRecipe
 from lockdoctor.evidence.queue import (
-    EndOfHold,
+    EndingDetail,
     HandedOver,
     OnlyWaits,
     PossibleAbandonedKey,
@@ -31,7 +31,7 @@ from lockdoctor.evidence.renewals import (
 )
 from lockdoctor.inference.holds import HoldAge
 from lockdoctor.inference.leadership import Leadership
-from lockdoctor.inference.queue_activity import EndedHold, QueueActivity
+from lockdoctor.inference.queue_activity import QueueActivity, WatchedEnd
 from lockdoctor.inference.renewals import RenewalTrace, build_trace
 from lockdoctor.locks.leases import NO_LEASE, LeaseNotFound, Sample
 from lockdoctor.locks.locks import Kind, Lock, LockKey, Recipe
@@ -581,8 +581,7 @@ def test_short_window_is_undetermined_and_suggests_a_longer_one() -> None:
 
 def test_lost_lock_does_not_hide_findings_on_the_current_holder() -> None:
     limits = Thresholds(progress=b"/jobs/", max_stall_s=1.0, critical_hold_s=43.0)
-    ended = EndedHold(HOLDER, 17.0, 90, EndOfHold.EXPIRED)
-    lost = ObservedHoldEnd(ended, a_trace(lease_id=LEASE))
+    lost = WatchedEnd(HOLDER, 17.0, 90, EndingDetail.EXPIRED, trace=a_trace(lease_id=LEASE))
     leaked = a_lock_context(ended=(lost,), thresholds=Thresholds(max_hold_s=43.0))
     election = replace(MUTEX, kind=Kind.ELECTION)
 

@@ -22,7 +22,7 @@ from lockdoctor.inference.watch_events import KeyDeleted, KeyPut, WatchEvent
 from lockdoctor.locks.leases import LeadershipProbe, LeaseId, LeaseSample
 from lockdoctor.locks.policy import Policy
 from lockdoctor.locks.recipes.grouping import group_into_locks
-from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, PriorHold
+from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, KeySightings
 from tests.support.factories.reports import a_key
 from tests.support.factories.scans import HOLDER, LEASE_SAMPLES, a_snapshot, scan_data_of
 from tests.support.simulated_lease import LEASE
@@ -131,7 +131,7 @@ def test_next_run_gets_compacted_samples_of_existing_leases() -> None:
     assert compact_for_next_interval(None, now).samples == {LEASE: compact_samples(LEASE_SAMPLES)}
 
 
-def carried_over(data: ScanData, known: PriorHold | None) -> PriorHold:
+def carried_over(data: ScanData, known: KeySightings | None) -> KeySightings:
     """Return what a run carries over about its only hold, given what prior runs knew."""
     other = {OTHER.hold: a_hold(-9.0, -1.0, None)}  # it is gone
     prior_runs = replace(
@@ -142,8 +142,8 @@ def carried_over(data: ScanData, known: PriorHold | None) -> PriorHold:
     return after.holds[HOLDER.hold]
 
 
-def a_hold(first: float, last: float, held: float | None) -> PriorHold:
-    return PriorHold(first_answered_at=first, last_asked_at=last, held_first_answered_at=held)
+def a_hold(first: float, last: float, held: float | None) -> KeySightings:
+    return KeySightings(first_answered_at=first, last_asked_at=last, held_first_answered_at=held)
 
 
 @pytest.mark.parametrize(
@@ -156,7 +156,7 @@ def a_hold(first: float, last: float, held: float | None) -> PriorHold:
     ],
 )
 def test_carried_over_hold_keeps_its_earliest_sighting(
-    known: PriorHold | None, left: PriorHold
+    known: KeySightings | None, left: KeySightings
 ) -> None:
     assert carried_over(scan_data_of([HOLDER]), known) == left
 
@@ -172,7 +172,7 @@ def test_carried_over_hold_keeps_its_earliest_sighting(
     ],
 )
 def test_merging_prior_runs_keeps_the_earliest_sighting_of_a_hold(
-    stored: PriorHold | None, seen: PriorHold, both: PriorHold
+    stored: KeySightings | None, seen: KeySightings, both: KeySightings
 ) -> None:
     other = {OTHER.hold: a_hold(0.0, 1.0, 0.0)}
     known = {HOLDER.hold: stored} if stored else {}

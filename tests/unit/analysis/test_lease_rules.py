@@ -14,11 +14,11 @@ from lockdoctor.analysis.lease_rules import (
     detect_lost_lock,
     detect_reset_by_elections,
 )
-from lockdoctor.analysis.lock_context import DanglingKey, LockContext, ObservedHoldEnd
+from lockdoctor.analysis.lock_context import DanglingKey, LockContext
 from lockdoctor.analysis.renewal_evidence import describe_renewals
 from lockdoctor.evidence.holds import Held
 from lockdoctor.evidence.keys import OtherKeys
-from lockdoctor.evidence.queue import EndOfHold, HoldExpired, Waiters
+from lockdoctor.evidence.queue import EndingDetail, HoldExpired, Waiters
 from lockdoctor.evidence.renewals import (
     Expired,
     KeyWithoutLease,
@@ -31,7 +31,7 @@ from lockdoctor.evidence.renewals import (
 from lockdoctor.inference.deadlines import CONFIRM_AFTER_S
 from lockdoctor.inference.holds import HoldAge
 from lockdoctor.inference.leadership import Leadership
-from lockdoctor.inference.queue_activity import EndedHold
+from lockdoctor.inference.queue_activity import WatchedEnd
 from lockdoctor.inference.renewals import RenewalTrace, build_trace
 from lockdoctor.inference.sample_schedule import LATE_RENEWAL_FRACTION
 from lockdoctor.locks.leases import LeaseId, LeaseNotFound, Sample
@@ -334,10 +334,10 @@ BEFORE = a_key(lock=b"/l/q", lease_id=5, create_revision=1)
 
 
 def expired(
-    lease_trace: RenewalTrace | None, how: EndOfHold = EndOfHold.EXPIRED
-) -> ObservedHoldEnd:
+    lease_trace: RenewalTrace | None, how: EndingDetail = EndingDetail.EXPIRED
+) -> WatchedEnd:
     """Return the end of the previous hold, seen at 17s."""
-    return ObservedHoldEnd(EndedHold(BEFORE, 17.0, 91, how), lease_trace)
+    return WatchedEnd(BEFORE, 17.0, 91, how, trace=lease_trace)
 
 
 @pytest.mark.parametrize(
@@ -349,7 +349,7 @@ def test_lock_is_lost_if_its_renewed_lease_expired(
 ) -> None:
     """It is proven if a sample showed a negative TTL. Only the latest loss is reported."""
     lease_trace = stopped(at, left_s)
-    earlier = ObservedHoldEnd(EndedHold(WAITER, 16.5, 90, EndOfHold.EXPIRED), stopped(14.0, 0))
+    earlier = WatchedEnd(WAITER, 16.5, 90, EndingDetail.EXPIRED, trace=stopped(14.0, 0))
     context = a_lock_context(CONTENDED, ended=(earlier, expired(lease_trace)), waited_s=(9.0,))
     verdict = of_kind(context, VerdictKind.LOST_LOCK)
 
@@ -372,14 +372,14 @@ def test_lock_is_lost_if_its_renewed_lease_expired(
     ("kind", "ended"),
     [
         (Kind.REGISTRATION, expired(stopped(16.0, -1))),
-        (Kind.LOCK, expired(stopped(16.0, -1), EndOfHold.REVOKED)),
+        (Kind.LOCK, expired(stopped(16.0, -1), EndingDetail.REVOKED)),
         (Kind.LOCK, expired(None)),
         (Kind.LOCK, expired(late(LEASE, (16.0, -1)))),
     ],
     ids=["no lock", "revoked", "not read", "never renewed"],
 )
 def test_lock_is_not_lost_without_both_a_renewal_and_an_expiry(
-    kind: Kind, ended: ObservedHoldEnd
+    kind: Kind, ended: WatchedEnd
 ) -> None:
     context = a_lock_context(replace(MUTEX, kind=kind), ended=(ended,))
 

@@ -27,7 +27,7 @@ from lockdoctor.evidence.holds import (
 )
 from lockdoctor.evidence.keys import ByDesign, NoLease, Rewritten
 from lockdoctor.evidence.queue import (
-    EndOfHold,
+    EndingDetail,
     GaveUp,
     HandedOver,
     HoldEnded,
@@ -207,7 +207,7 @@ def test_released_lock_whose_lease_survives_is_healthy() -> None:
 @pytest.mark.parametrize(
     ("context", "evidence"),
     [
-        (a_lock_context(is_released=True, age=None), [HoldEnded(EndOfHold.UNKNOWN)]),
+        (a_lock_context(is_released=True, age=None), [HoldEnded(EndingDetail.UNKNOWN)]),
         (
             a_lock_context(
                 is_released=True, age=None, activity=QueueActivity(watched_s=43.0, releases=4)

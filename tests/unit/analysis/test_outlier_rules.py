@@ -10,25 +10,25 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from lockdoctor.analysis.diagnose import diagnose
-from lockdoctor.analysis.lock_context import LockContext, ObservedHoldEnd
+from lockdoctor.analysis.lock_context import LockContext
 from lockdoctor.analysis.outlier_rules import (
     detect_expiry_driven_queue,
     detect_history_outlier,
     detect_long_blocking,
 )
 from lockdoctor.evidence.holds import (
-    EarlierHold,
     EarlierHolds,
     FarBeyondPast,
+    HoldInRevisions,
     KeptOut,
     MovesByExpiry,
     ReleasedAfter,
     WarnsAfter,
 )
 from lockdoctor.evidence.processes import OpenerEnded
-from lockdoctor.evidence.queue import EndOfHold
+from lockdoctor.evidence.queue import EndingDetail
 from lockdoctor.inference.holds import HoldAge
-from lockdoctor.inference.queue_activity import EndedHold, QueueActivity
+from lockdoctor.inference.queue_activity import QueueActivity, WatchedEnd
 from lockdoctor.locks.policy import Thresholds
 from lockdoctor.model.verdict import Confidence, Severity, Verdict, VerdictKind
 from tests.support.factories.contexts import NEVER_RENEWED, RENEWED_TWICE, a_context, changed
@@ -107,16 +107,16 @@ def test_evidence_has_the_deciding_numbers() -> None:
     assert detect_long_blocking(a_case(9 * HOUR, blocking_for_s=4 * HOUR)) == KeptOut(4 * HOUR)
 
 
-def an_end(how: EndOfHold = EndOfHold.EXPIRED, *, was_renewed: bool = False) -> ObservedHoldEnd:
+def an_end(how: EndingDetail = EndingDetail.EXPIRED, *, was_renewed: bool = False) -> WatchedEnd:
     """Return a hold that ended during the run, with the trace of its lease."""
-    seen_at = 55.5 if how is EndOfHold.EXPIRED else 53.0  # the lease runs out at 55 s
-    ended = EndedHold(a_key(lease_id=LEASE), seen_at, 90, how)
-    return ObservedHoldEnd(ended, RENEWED_TWICE if was_renewed else NEVER_RENEWED)
+    seen_at = 55.5 if how is EndingDetail.EXPIRED else 53.0  # the lease runs out at 55 s
+    trace = RENEWED_TWICE if was_renewed else NEVER_RENEWED
+    return WatchedEnd(a_key(lease_id=LEASE), seen_at, 90, how, trace=trace)
 
 
-def unsampled(how: EndOfHold) -> ObservedHoldEnd:
+def unsampled(how: EndingDetail) -> WatchedEnd:
     """Return a hold that ended before its lease was sampled."""
-    return ObservedHoldEnd(an_end().ended._replace(how=how), None)
+    return an_end()._replace(how=how, trace=None)
 
 
 @pytest.mark.parametrize(
@@ -126,17 +126,17 @@ def unsampled(how: EndOfHold) -> ObservedHoldEnd:
         ([an_end()] * 4, 1, True),
         ([an_end()] * 2, 1, False),
         ([an_end()] * 3, 0, False),
-        ([*[an_end(EndOfHold.DELETED)] * 2, *[an_end()] * 3], 1, False),
+        ([*[an_end(EndingDetail.DELETED)] * 2, *[an_end()] * 3], 1, False),
         ([*[an_end()] * 3, an_end(was_renewed=True)], 1, False),
         ([an_end(was_renewed=True)] * 3, 1, False),
-        ([an_end(EndOfHold.DELETED)] * 3, 1, False),
+        ([an_end(EndingDetail.DELETED)] * 3, 1, False),
         ([an_end()._replace(trace=None)] * 3, 1, False),
-        ([*[an_end()] * 3, unsampled(EndOfHold.UNKNOWN)], 1, True),
-        ([*[an_end()] * 3, unsampled(EndOfHold.RELEASED)], 1, False),
+        ([*[an_end()] * 3, unsampled(EndingDetail.UNKNOWN)], 1, True),
+        ([*[an_end()] * 3, unsampled(EndingDetail.RELEASED)], 1, False),
     ],
 )
 def test_queue_moves_by_expiry_only_if_no_holder_was_alive(
-    ended: list[ObservedHoldEnd], waiters: int, *, is_dead: bool
+    ended: list[WatchedEnd], waiters: int, *, is_dead: bool
 ) -> None:
     context = a_case(lock=a_lock(waiters=waiters), ended=tuple(ended))
     evidence = detect_expiry_driven_queue(context)
@@ -288,7 +288,7 @@ def test_usual_length_excuses_no_hold_that_anyone_has_waited_for(waiting):
 
 def test_holds_that_ended_without_a_release_do_not_make_a_hold_usual():
     """They may have been the same leak, ended by restarts."""
-    hour = EarlierHold(400, HOUR, 420, HOUR + 5)
+    hour = HoldInRevisions(400, HOUR, 420, HOUR + 5)
     earlier = EarlierHolds(5, 5, (hour,) * 5, 420, 60, 900, HOUR + 5, 8.0, 0.0)
     age = HoldAge(at_least_s=43.0, at_most_s=50.0)
 

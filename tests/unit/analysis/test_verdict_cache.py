@@ -29,7 +29,7 @@ from lockdoctor.locks.leases import FOREVER_TTL_S, LeaseId, LeaseNotFound, Lease
 from lockdoctor.locks.locks import Kind, LockId, LockKey, Recipe
 from lockdoctor.locks.policy import Limits, Policy, Rule
 from lockdoctor.model.cached_verdicts import CachedLock, CachedVerdict, StoredCache
-from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, PriorHold
+from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, KeySightings
 from lockdoctor.model.verdict import VerdictKind
 from tests.support.factories.past_holds import a_record
 from tests.support.factories.reports import a_lease_sample
@@ -153,7 +153,7 @@ def check_of(
     data = replace(scan_data_of([*keys], policy=policy), **changes)
     if held_since is None:
         return data
-    held = PriorHold(
+    held = KeySightings(
         first_answered_at=held_since, last_asked_at=0.0, held_first_answered_at=held_since
     )
     return replace(data, loaded_prior_runs=replace(data.prior_runs, holds={keys[0].hold: held}))

@@ -8,7 +8,13 @@ from lockdoctor.history.reader import open_reader
 from lockdoctor.history_location import HistoryLocation
 from lockdoctor.locks.leases import LeaseId, LeaseNotFound
 from lockdoctor.locks.locks import Hold, LockId, Recipe
-from lockdoctor.model.history_rows import Stored, StoredFinding, StoredHold, StoredLease, StoredRun
+from lockdoctor.model.history_rows import (
+    Stored,
+    StoredFinding,
+    StoredLease,
+    StoredRun,
+    StoredSightings,
+)
 from lockdoctor.model.run_record import FindingSeen
 from lockdoctor.model.verdict import Severity, VerdictKind
 from tests.support.factories.history import (
@@ -81,7 +87,7 @@ def test_lock_lookup_returns_holds_and_findings(path: HistoryLocation) -> None:
         details = history.find_records(ORDERS.name)
 
     assert details.holds == (
-        StoredHold(
+        StoredSightings(
             cluster_id=CLUSTER,
             lineage=1,
             hold=HOLD,

@@ -10,7 +10,7 @@ from lockdoctor.history_location import HistoryLocation
 from lockdoctor.inference.sample_spans import MAX_SPANS
 from lockdoctor.locks.leases import FOREVER_TTL_S, LeadershipProbe, LeaseId, LeaseNotFound, Sample
 from lockdoctor.locks.locks import Hold, LockId, Recipe
-from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, PriorFinding, PriorHold, RevisionTime
+from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, KeySightings, PriorFinding, RevisionTime
 from lockdoctor.model.run_record import FindingSeen
 from lockdoctor.model.verdict import VerdictKind
 from tests.support.factories.history import (
@@ -60,7 +60,7 @@ def test_hold_has_first_and_last_seen_times(path: HistoryLocation) -> None:
     prior = load_prior_runs_at(path, NOON + 900)
 
     assert prior.holds == {
-        HOLD: PriorHold(
+        HOLD: KeySightings(
             first_answered_at=NOON + 0.01,
             last_asked_at=NOON + 600,
             held_first_answered_at=NOON + 0.01,

@@ -18,7 +18,7 @@ from lockdoctor.inference.holds import (
 )
 from lockdoctor.locks.locks import Hold
 from lockdoctor.locks.recipes.values import uuid1_written_at
-from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, PriorHold, PriorRuns, RevisionTime
+from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, KeySightings, PriorRuns, RevisionTime
 
 HOLD = Hold(b"/l/q/7", 100)
 NOW = 10_000.0
@@ -38,8 +38,8 @@ def a_revision_time(at: float, revision: int) -> RevisionTime:
     return RevisionTime(asked_at=at, answered_at=at + 1, revision=revision)
 
 
-def a_prior_hold(first: float, last: float, held: float | None) -> PriorRuns:
-    known = PriorHold(first_answered_at=first, last_asked_at=last, held_first_answered_at=held)
+def seen_before(first: float, last: float, held: float | None) -> PriorRuns:
+    known = KeySightings(first_answered_at=first, last_asked_at=last, held_first_answered_at=held)
     return PriorRuns(runs=2, holds={HOLD: known})
 
 
@@ -57,22 +57,22 @@ def test_hold_missing_from_the_first_key_read_is_younger_than_the_run() -> None:
 
 
 def test_hold_seen_by_a_prior_run_is_at_least_that_old() -> None:
-    prior_runs = a_prior_hold(NOW - 3600, NOW - 3600, NOW - 3600)
+    prior_runs = seen_before(NOW - 3600, NOW - 3600, NOW - 3600)
 
     assert hold_age_bounds(ONCE, prior_runs) == (3600.0, None)
 
 
 def test_hold_seen_waiting_by_a_prior_run_is_younger_than_that_run() -> None:
-    prior_runs = a_prior_hold(NOW - 3600, NOW - 300, None)
+    prior_runs = seen_before(NOW - 3600, NOW - 300, None)
 
     assert hold_age_bounds(ONCE, prior_runs) == (0.0, 301.0)
     assert min_key_age_s(ONCE, prior_runs) == 3600.0
 
 
 def test_was_seen_waiting_stays_true_after_the_key_acquires_the_lock() -> None:
-    assert was_seen_waiting(HOLD, a_prior_hold(first=100.0, last=900.0, held=None))
-    assert was_seen_waiting(HOLD, a_prior_hold(first=100.0, last=900.0, held=500.0))
-    assert not was_seen_waiting(HOLD, a_prior_hold(first=100.0, last=900.0, held=100.0))
+    assert was_seen_waiting(HOLD, seen_before(first=100.0, last=900.0, held=None))
+    assert was_seen_waiting(HOLD, seen_before(first=100.0, last=900.0, held=500.0))
+    assert not was_seen_waiting(HOLD, seen_before(first=100.0, last=900.0, held=100.0))
     assert not was_seen_waiting(HOLD, NO_PRIOR_RUNS)
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from lockdoctor.evidence.queue import Ending, EndOfHold
+from lockdoctor.evidence.queue import Ending, EndingDetail
 from lockdoctor.inference.hold_end import EndFacts, decide_ending
 from lockdoctor.inference.leadership import Leadership
 from lockdoctor.inference.renewals import build_trace
@@ -20,13 +20,13 @@ def not_found(at: float) -> LeaseNotFound:
 @pytest.mark.parametrize(
     ("gone_at", "deleted_at", "how"),
     [
-        (20.0, 19.9, EndOfHold.REVOKED),
-        (20.0, 20.5, EndOfHold.REVOKED),  # the watch was a little late
-        (20.0, 23.0, EndOfHold.UNKNOWN),  # corrupt data: the key outlived its lease
+        (20.0, 19.9, EndingDetail.REVOKED),
+        (20.0, 20.5, EndingDetail.REVOKED),  # the watch was a little late
+        (20.0, 23.0, EndingDetail.UNKNOWN),  # corrupt data: the key outlived its lease
     ],
 )
 def test_hold_counts_as_revoked_only_if_key_and_lease_ended_together(
-    gone_at: float, deleted_at: float, how: EndOfHold
+    gone_at: float, deleted_at: float, how: EndingDetail
 ) -> None:
     """A revoke deletes a lease and its keys atomically."""
     alive = kept_alive(60, phase_s=1.0, until=100.0).read(10.0, asked_s=0.01, answered_s=0.01)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from lockdoctor.evidence.queue import EndOfHold
+from lockdoctor.evidence.queue import EndingDetail
 from lockdoctor.inference.queue_activity import HoldStart, QueueActivity, replay_events
 from lockdoctor.inference.watch_events import (
     KeyDeleted,
@@ -145,10 +145,10 @@ def test_keys_of_two_sessions_deleted_in_one_revision_are_flagged() -> None:
     together, apart = activity_of(keys, left(1), left(2)), activity_of(keys, left(1), last)
 
     assert [(hold.key, hold.how) for hold in together.ended] == [
-        (contender(1), EndOfHold.DELETED_WITH_OTHERS),
-        (contender(2), EndOfHold.DELETED_WITH_OTHERS),
+        (contender(1), EndingDetail.DELETED_WITH_OTHERS),
+        (contender(2), EndingDetail.DELETED_WITH_OTHERS),
     ]
-    assert [hold.how for hold in apart.ended] == [EndOfHold.UNKNOWN] * 2
+    assert [hold.how for hold in apart.ended] == [EndingDetail.UNKNOWN] * 2
     assert (together.releases, apart.releases) == (2, 0)
 
 

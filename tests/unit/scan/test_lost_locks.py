@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.analysis.report import Report
-from lockdoctor.evidence.queue import EndOfHold, HoldEnded, HoldExpired
+from lockdoctor.evidence.queue import EndingDetail, HoldEnded, HoldExpired
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.model.verdict import Confidence, Severity, Verdict, VerdictKind
@@ -65,13 +65,13 @@ def test_holder_that_stops_renewing_has_lost_its_lock(waiter: bool) -> None:  # 
 @pytest.mark.parametrize(
     ("end", "how"),
     [
-        (lambda cluster, holder: cluster.delete(b"/l/orders/%x" % holder), EndOfHold.DELETED),
-        (lambda cluster, holder: cluster.revoke(holder), EndOfHold.REVOKED),
+        (lambda cluster, holder: cluster.delete(b"/l/orders/%x" % holder), EndingDetail.DELETED),
+        (lambda cluster, holder: cluster.revoke(holder), EndingDetail.REVOKED),
     ],
     ids=["released", "revoked"],
 )
 def test_released_or_revoked_hold_is_not_a_lost_lock(
-    end: Callable[[FakeCluster, LeaseId], object], how: EndOfHold
+    end: Callable[[FakeCluster, LeaseId], object], how: EndingDetail
 ) -> None:
 
     def ended(cluster: FakeCluster) -> None:
