@@ -133,7 +133,9 @@ def _are_sessions_decided(data: ScanData) -> bool:
         return False
     contexts, verdicts, _ = analyze_keyless_leases(data, ())
     alive = [context for context in contexts if context.is_alive]
-    proven = sum(bool(_trace_before_run(each.trace.lease_id, data).renewals) for each in alive)
+    proven = sum(
+        bool(_trace_before_run(session.trace.lease_id, data).renewals) for session in alive
+    )
     # The first overdue keepalives may be those of a process that has stopped.
     stopped = sum(
         not (context.is_alive or context.trace.is_gone or context.trace.has_client_exited)
@@ -155,7 +157,9 @@ def _may_pass_idle_limit(
     alive: Sequence[SessionContext], limit_s: float | None, window_s: float
 ) -> bool:
     """Return whether no session is proven to be over max_idle_session, but one soon may be."""
-    if limit_s is None or any(each.is_idle and each.keyless_s >= limit_s for each in alive):
+    if limit_s is None or any(
+        session.is_idle and session.keyless_s >= limit_s for session in alive
+    ):
         return False
     return any(context.keyless_s + window_s >= limit_s for context in alive)
 
