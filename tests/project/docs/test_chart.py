@@ -78,6 +78,13 @@ def test_containerfile_references_existing_extras_and_files() -> None:
     assert [name for names in copied for name in names if not (ROOT / name).exists()] == []
 
 
+def test_containerfile_copies_every_page_that_the_wheel_ships() -> None:
+    shipped = re.findall(r'^"(docs/\S+)" = ', (ROOT / "pyproject.toml").read_text(), re.MULTILINE)
+
+    assert shipped
+    assert set(shipped) <= set((ROOT / "deploy" / "Containerfile").read_text().split())
+
+
 @pytest.mark.parametrize("file", CASES, ids=lambda file: file.stem)
 def test_rendered_chart_is_valid_and_its_command_parses(file: Path) -> None:
     schema = json.loads(Path(__file__).with_name("kubernetes.schema.json").read_text())
