@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shutil
 import tempfile
+from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
@@ -20,7 +21,7 @@ PACKAGES = {
 
 
 class Example(NamedTuple):
-    """One code block of docs/lint.md."""
+    """The code of one rule in docs/lint.md, before or after its fix."""
 
     rule: str
     is_bad: bool
@@ -46,10 +47,20 @@ def examples() -> list[Example]:
     """Return the bad and the good Go example of each rule."""
     parsed = []
     for section in load_explanations(LINT_DOC_PATHS):
-        blocks = [code for language, code in FENCED.findall(section.text) if language == "go"]
-        bad, good = blocks
+        bad, good = _versions(section.text)
         parsed += [Example(section.heading, True, bad), Example(section.heading, False, good)]
     return parsed
+
+
+def _versions(section: str) -> Iterator[str]:
+    """Yield each Go block of a section, and both sides of each diff."""
+    for language, code in FENCED.findall(section):
+        if language == "go":
+            yield code
+        elif language == "diff":
+            for other_side in "+-":
+                lines = (line for line in code.splitlines() if not line.startswith(other_side))
+                yield "".join(f"{line[1:]}\n" for line in lines)
 
 
 def build_examples(selected: list[Example]) -> Path:
