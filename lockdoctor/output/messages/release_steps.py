@@ -39,7 +39,9 @@ def release_group(
     leaks = [(lock, verdict) for verdict, lock in map(underlying_leak, findings) if lock]
     # Lazily, because a family can have thousands of locks.
     releases = (prepare_release(lock, report.user_flags, verdict) for lock, verdict in leaks)
-    prefix = find_family_prefix(findings, report) if len(leaks) >= MAX_NAMED else None
+    # Without our history a prefix selects other locks: none with the limit, all held ones without.
+    may_use_prefix = len(leaks) >= MAX_NAMED and not report.user_flags.is_portable
+    prefix = find_family_prefix(findings, report) if may_use_prefix else None
     if prefix is None:
         max_named = DEFAULT_MAX_TARGETS if is_one_session else MAX_NAMED
         return _release_by_name(releases, report, max_named)

@@ -223,7 +223,11 @@ def _list_session_findings(finding: Finding, report: Report) -> list[Finding]:
     lease_id, lock = find_leaking_lease(finding), finding.lock
     if lease_id is None or lock is None or find_sharing(lock) is None:
         return [finding]
-    others = (other for other in report.key_findings if find_leaking_lease(other) == lease_id)
+    held = report.findings_by_holder.get(lease_id, [])
+    # Alertmanager gets the steps of every finding, and one session can leak thousands of locks.
+    if len(held) > commands.DEFAULT_MAX_TARGETS and held[0].verdict.lock != lock.lock.id:
+        return [finding]
+    others = (other for other in held if find_leaking_lease(other) == lease_id)
     return [finding, *(other for other in others if other.verdict.lock != lock.lock.id)]
 
 
