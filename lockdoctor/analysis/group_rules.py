@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+import math
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
@@ -47,6 +48,8 @@ class _UnclearedLock(NamedTuple):
 
     since_at: float
     """The time by which the hold is known to have begun."""
+    not_before: float
+    """The hold did not begin before this time; minus infinity if that is unknown."""
     lock_id: LockId
     holder: LockKey
     is_kept_alive: bool
@@ -102,26 +105,29 @@ def _find_uncleared_locks(
     reports: Iterable[LockReport], data: ScanData
 ) -> Iterator[_UnclearedLock]:
     """Yield the held locks that have no configured limit and are suspected or undetermined."""
-    now = data.ended_at
-    read_at = {prefix.prefix: prefix.latest.asked_at for prefix in data.prefixes}
+    snapshots = {prefix.prefix: prefix.latest for prefix in data.prefixes}
     for report in reports:
         if report.lock.kind is not Kind.LOCK or report.max_hold_s is not None or not report.age:
             continue
         # Which of suspected-leak and undetermined the lock has.
         kinds = _NOT_CLEARED.intersection(verdict.kind for verdict in report.verdicts)
-        since_at = read_at.get(report.prefix, now) - report.held_s
+        snapshot, at_most_s = snapshots[report.prefix], report.age.at_most_s
+        since_at = snapshot.asked_at - report.held_s
+        not_before = -math.inf if at_most_s is None else snapshot.answered_at - at_most_s
         for lock in expand_locks([report]) if kinds else ():
             if lock.holder and not lock.foreign_holder:
                 # Unlike an undetermined lock, a suspected leak has proven keepalives.
                 is_kept_alive = VerdictKind.SUSPECTED_LEAK in kinds
-                yield _UnclearedLock(since_at, lock.id, lock.holder, is_kept_alive)
+                yield _UnclearedLock(since_at, not_before, lock.id, lock.holder, is_kept_alive)
     # Add the locks that a check skipped because their verdict is cached.
     for key, cached in data.cached.skipped if data.cached else ():
         if cached.kind is Kind.LOCK and cached.verdict is VerdictKind.SUSPECTED_LEAK:
             # Go's Mutex is the only lock recipe that is cached. Its keys are `<lock name>/<lease
             # ID>`.
             lock_id = LockId(key.key.rpartition(b"/")[0], Recipe.GO_MUTEX)
-            yield _UnclearedLock(cached.held_since, lock_id, key, is_kept_alive=True)
+            yield _UnclearedLock(
+                cached.held_since, cached.not_before, lock_id, key, is_kept_alive=True
+            )
 
 
 def _count_bursts(times: Iterable[float]) -> int:
@@ -139,14 +145,20 @@ def _measure_pile_up(
     """Return the evidence of a pile-up, if enough of a family's locks arrived over time."""
     if sum(lock.is_kept_alive for lock in pile) < MIN_KEPT_ALIVE:
         return None
-    times = [lock.since_at for lock in pile]
-    first_at = min(times)
-    # The first burst is the baseline; only the locks after it count as growth.
-    arrivals = sum(at - first_at >= BURST_S for at in times)
-    if arrivals < MIN_ARRIVALS or _count_bursts(times) < MIN_BURSTS:
+    first_at = min(lock.since_at for lock in pile)
+    # The first burst is the baseline; only the locks after it count as growth. A lock that may be
+    # of any age is none either: earlier runs may have scanned another prefix.
+    arrivals = [
+        lock for lock in pile if lock.since_at - first_at >= BURST_S and lock.not_before > -math.inf
+    ]
+    times = [first_at, *(lock.since_at for lock in arrivals)]
+    if len(arrivals) < MIN_ARRIVALS or _count_bursts(times) < MIN_BURSTS:
         return None
+    # Times from another boot or host are widened by the clock skew, so an arrival may have come
+    # before `first_at`.
+    over_s = now - min(first_at, *(lock.not_before for lock in arrivals))
     pattern = family.name.replace(b"#", b"*")  # a family's name has "#" in place of each ID
-    return LocksPileUp(pattern, before=len(pile) - arrivals, count=len(pile), over_s=now - first_at)
+    return LocksPileUp(pattern, before=len(pile) - len(arrivals), count=len(pile), over_s=over_s)
 
 
 def _downgrade_if_piled_up(report: LockReport, piled_up: set[Hold]) -> LockReport:
@@ -172,7 +184,8 @@ def detect_duplicate_registrations(
     """
     # (directory, value) -> one key per lease. Duplicates have the same value on different leases.
     keys_by_value: dict[tuple[bytes, bytes], dict[LeaseId, LockKey]] = defaultdict(dict)
-    for lock in expand_locks(report for report in reports if report.lock.kind is Kind.REGISTRATION):
+    existing = (report for report in reports if not report.is_released)
+    for lock in expand_locks(each for each in existing if each.lock.kind is Kind.REGISTRATION):
         for key in lock.contenders:
             keys_by_value[key.key[: key.key.rfind(b"/") + 1], key.value][key.lease_id] = key
     for (directory, value), keys in keys_by_value.items():

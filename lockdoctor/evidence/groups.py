@@ -12,7 +12,7 @@ class LocksPileUp(Evidence, frozen=True, tag="locks-pile-up"):
     pattern: bytes
     """Their name, with `*` in place of each ID."""
     before: int
-    """How many of them were held when the first was seen, `over_s` seconds ago."""
+    """How many of them were held when the first was seen. The others came within `over_s`."""
     count: int
     """How many are held now."""
     over_s: float

@@ -36,6 +36,7 @@ class Scenario:
         self.clock = FakeClock()
         self.cluster = FakeCluster(self.clock)
         self.is_running = True
+        self.boot_id = "boot"
         self.history = directory / "history"
 
     def run(self, request=SCAN, after_s=0.0):
@@ -60,7 +61,8 @@ class Scenario:
     def open_history(self):
         """Open the history, as a run that begins now does."""
         now = self.clock.now()
-        return open_history(self.history, ClockAnchor(wall_at=now, boot_id="boot", steady_at=now))
+        anchor = ClockAnchor(wall_at=now, boot_id=self.boot_id, steady_at=now)
+        return open_history(self.history, anchor)
 
     def lock(self, name=b"/l/job", ttl_s=60):
         """Open a session and queue it for a lock."""

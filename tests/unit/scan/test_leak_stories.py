@@ -187,6 +187,28 @@ def test_held_locks_with_unique_names_are_one_pile_up_finding(scenario):
     assert kinds(scenario.run()) == [VerdictKind.LOCK_PILE_UP]
 
 
+@pytest.mark.parametrize(("boot_id", "slack_s"), [("boot", 1.0), ("next boot", 11.0)])
+def test_pile_up_grew_within_the_time_that_it_quotes(scenario, boot_id, slack_s):
+    numbers = count()
+    scenario.every(2.0, lambda: scenario.lock(b"/l/tick/%d" % next(numbers), ttl_s=15))
+    first = scenario.run(after_s=5.0)
+    scenario.boot_id = boot_id
+    last = scenario.run(after_s=30.0)
+    pile_up = evidence(last, LocksPileUp)
+
+    assert pile_up.before == 3
+    assert -0.1 < pile_up.over_s - (last.ended_at - first.started_at) < slack_s
+
+
+def test_locks_that_scans_of_other_prefixes_missed_do_not_pile_up(scenario):
+    for number in (1, *range(10, 20), *range(20, 30)):
+        scenario.lock(b"/l/shard/%d" % number, ttl_s=15)
+    for prefix in (b"/l/shard/1/", b"/l/shard/1", b"/l/"):
+        report = scenario.run(replace(SCAN, prefixes=(prefix,)), after_s=MINUTE)
+
+    assert set(kinds(report)) == {VerdictKind.SUSPECTED_LEAK}
+
+
 def test_long_jobs_with_unique_names_do_not_pile_up(scenario):
     numbers = count()
 
@@ -235,6 +257,20 @@ def test_one_address_registered_repeatedly_is_a_finding(scenario, values, is_ali
     assert kinds(report) == [VerdictKind.DUPLICATE_REGISTRATION] * is_duplicate
     if is_duplicate:
         assert evidence(report, RegisteredRepeatedly).count == len(values)
+
+
+@pytest.mark.parametrize(("removed", "counts"), [(1, [3]), (2, [])])
+def test_registrations_that_were_removed_during_the_scan_are_not_counted(scenario, removed, counts):
+    scenario.cluster.new_ids = count(0x694D7AEF9C2B3A01)
+    scenario.lock()  # its long TTL keeps the scan going
+    for number in range(4):
+        lease_id = scenario.cluster.session(10)
+        key = scenario.cluster.put(b"/l/shop.rpc/%d" % lease_id, b"192.0.2.11:3031", lease_id)
+        if number < removed:
+            scenario.later(15.0, partial(scenario.cluster.delete, key.key))
+    facts = (fact for verdict in scenario.run().findings for fact in verdict.evidence)
+
+    assert [fact.count for fact in facts if isinstance(fact, RegisteredRepeatedly)] == counts
 
 
 @pytest.mark.parametrize("whole_queue", [False, True], ids=["scan", "show"])
