@@ -82,6 +82,16 @@ def test_session_that_is_closed_or_locks_after_its_last_sample_is_not_counted(sc
     assert len(scenario.run().sessions) == 1
 
 
+@pytest.mark.parametrize(("locks_again", "sessions"), [(False, 1), (True, 0)])
+def test_continuous_scan_counts_a_session_that_released_its_lock(scenario, locks_again, sessions):
+    key = scenario.lock()
+    scenario.later(3.0, partial(scenario.cluster.delete, key.key))
+    if locks_again:
+        scenario.later(6.0, partial(scenario.cluster.put, key.key, lease_id=key.lease_id))
+
+    assert len(scenario.serve(10.0, has_history=False)[-1].sessions) == sessions
+
+
 @pytest.mark.slow
 def test_continuous_scan_quotes_true_counts_across_its_intervals():
     def leak_every_ten_seconds(cluster):
