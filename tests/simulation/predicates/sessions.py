@@ -50,10 +50,27 @@ def was_count(claim: Claim, count: int, at: float) -> bool:
         }
         for moment in truth.moments(at - COUNTED_WITHIN_S, at + COUNTED_WITHIN_S)
     ]
-    always = set.intersection(*keyless) - claim.played.denied_leases
+    unseen = claim.played.denied_leases | _had_keys_outside(claim, at)
+    always = set.intersection(*keyless) - unseen
     return (world.keys_of_leases_denied or len(always) <= count) and count <= len(
         set.union(*keyless)
     )
+
+
+def _had_keys_outside(claim: Claim, until: float) -> set[int]:
+    """
+    Return the leases that had a key outside the scanned prefixes during the run.
+
+    No watch shows such a key go, so its lease may count as in use until the next run.
+    """
+    prefixes, since = tuple(claim.run.request.prefixes), claim.run.started_at
+    return {
+        lease
+        for life in claim.truth.lives
+        if not life.key.startswith(prefixes)
+        for (from_at, lease), (to_at, _) in pairwise([*life.leases, (life.ended_at, NO_LEASE)])
+        if max(since, from_at) <= min(until, to_at)
+    }
 
 
 @holds("keyless leases")
