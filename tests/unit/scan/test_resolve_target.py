@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -149,7 +150,7 @@ def test_unknown_name_raises_with_hint_but_unknown_lease_does_not() -> None:
     )
     assert for_revoke.endswith("/l/oders. To find leaked locks: `lockdoctor scan /l/`")
     was_lock = explain_not_found(
-        missing.value, NameRecords(as_lock=True, in_history=True), NO_USER_FLAGS
+        missing.value, NameRecords(as_lock=True, history=Path("h")), NO_USER_FLAGS
     )
     assert was_lock == "/l/oders is free: it has no holder and no waiters."
     with pytest.raises(NotFoundError) as missing:
