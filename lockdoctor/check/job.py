@@ -24,7 +24,7 @@ from lockdoctor.history.location import resolve_scan_history
 from lockdoctor.history_location import DatabaseAddress, HistoryLocation
 from lockdoctor.options.cluster import select_prefixes
 from lockdoctor.safe_files import state_directory
-from lockdoctor.scan.bootstrap import list_connection_sources
+from lockdoctor.scan.prepare import list_connection_sources
 
 _SELECTING_VARIABLES = ("LOCKDOCTOR_CONFIG", "ETCDCTL_ENDPOINTS", "ETCDCTL_DISCOVERY_SRV")
 
@@ -84,7 +84,7 @@ class Job(Struct, frozen=True, kw_only=True):
     clusters: Mapping[str, str] = {}
     """The job's ID for each cluster's name, "" if it has none. Empty until the config is read."""
     history: HistoryLocation | None = None
-    """None with --no-history, or if the setting that names it is broken."""
+    """None with --no-history, if the setting that names it is broken, or until a pipe is read."""
     spare: Path | None = None
     """The file that takes the records while the history cannot; None with --no-history."""
     host: str = ""
@@ -97,11 +97,13 @@ class Job(Struct, frozen=True, kw_only=True):
 
 def build_job(flags: CheckFlags, environ: Mapping[str, str]) -> Job:
     """Build the job of a command line. This needs neither a valid config nor a connection."""
-    config, history = find_config(flags.config, environ), None
+    config = find_config(flags.config, environ)
+    named = os.fsencode(str(flags.history or environ.get("LOCKDOCTOR_HISTORY", "")))
+    history = None
     with contextlib.suppress(LockdoctorError, OSError):  # the check meets it too, and reports it
         # A pipe, as from <(sops -d FILE), can be read once, and the check needs it.
-        readable = Path(os.devnull) if config and config.is_fifo() else config
-        history = resolve_scan_history(dataclasses.replace(flags, config=readable), environ)
+        if named or not (config and config.is_fifo()):
+            history = resolve_scan_history(flags, environ, config)
     selected = (flags.endpoints, flags.discovery_srv, *map(environ.get, _SELECTING_VARIABLES[1:]))
     line = identify_job(
         config,
@@ -111,7 +113,6 @@ def build_job(flags: CheckFlags, environ: Mapping[str, str]) -> Job:
         history,
     )
     # Two lines that differ only in their history must not meet in the spare file.
-    named = os.fsencode(str(flags.history or environ.get("LOCKDOCTOR_HISTORY", "")))
     spare = f"alerts{'-' + digest(named)[:8] if named else ''}.sqlite3"
     old_words = (
         *("changes", "", flags.config, flags.cluster, flags.endpoints, flags.discovery_srv),
@@ -123,13 +124,16 @@ def build_job(flags: CheckFlags, environ: Mapping[str, str]) -> Job:
         id=digest(b"all clusters" if flags.all_clusters else b"one cluster", line.encode()),
         history=history,
         spare=None if flags.no_history else state_directory(environ) / spare,
-        host=socket.gethostname() if isinstance(history, DatabaseAddress) else "",
+        host=_name_host(history),
         old_id=digest(*(os.fsencode(word or "") for word in old_words)),
     )
 
 
 def add_clusters(job: Job, flags: CheckFlags, config: Config, environ: Mapping[str, str]) -> Job:
-    """Return the job with its clusters, and the config file's settings for notifications."""
+    """Return the job with its clusters, and the config file's history and notifications."""
+    history = None
+    with contextlib.suppress(LockdoctorError):  # the check reports it
+        history = resolve_scan_history(flags, environ, config)
     clusters = {}
     for name in config.clusters if flags.all_clusters else [flags.cluster]:
         selected = dataclasses.replace(flags, cluster=name)
@@ -142,10 +146,19 @@ def add_clusters(job: Job, flags: CheckFlags, config: Config, environ: Mapping[s
         if "discovery_srv" in values:
             endpoints = [values["discovery_srv"] + values.get("discovery_srv_name", "")]
         prefixes = _list_given_prefixes(flags)
-        clusters[name or ""] = identify_job(config.file, name, endpoints, prefixes, job.history)
+        clusters[name or ""] = identify_job(config.file, name, endpoints, prefixes, history)
     return replace(
-        job, clusters=clusters, repeat_s=config.notify_repeat_s, page_url=config.page_url
+        job,
+        clusters=clusters,
+        history=history,
+        host=_name_host(history),
+        repeat_s=config.notify_repeat_s,
+        page_url=config.page_url,
     )
+
+
+def _name_host(history: HistoryLocation | None) -> str:
+    return socket.gethostname() if isinstance(history, DatabaseAddress) else ""
 
 
 def _list_given_prefixes(flags: CheckFlags) -> tuple[bytes, ...]:

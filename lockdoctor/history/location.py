@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Mapping
 from pathlib import Path
 
-from lockdoctor.config.file import find_config, read_history_setting
+from lockdoctor.config.file import Config, find_config, read_history_setting
 from lockdoctor.errors import ConfigError
 from lockdoctor.history.database.paths import HISTORY, OPEN_LOCK, is_open, resolve_place
 from lockdoctor.history_location import HistoryLocation
@@ -15,20 +15,29 @@ from lockdoctor.safe_files import require_writable
 
 
 def resolve_history_place(
-    named: HistoryLocation | None, environ: Mapping[str, str], config: Path | None = None
+    named: HistoryLocation | None, environ: Mapping[str, str], config: Config | Path | None = None
 ) -> HistoryLocation:
     """
     Return the history's file or database address.
 
     The first of these wins: --history (`named`), LOCKDOCTOR_HISTORY, lockdoctor.toml, the XDG state
     directory.
+
+    Args:
+        config: The config, if it has been read. Otherwise only this setting is read from its file,
+            so that a mistake elsewhere in the file does not hide the history.
     """
     if named is None and not environ.get("LOCKDOCTOR_HISTORY"):
-        named = read_history_setting(find_config(config, environ))
+        if isinstance(config, Config):
+            named = config.history
+        else:
+            named = read_history_setting(find_config(config, environ))
     return resolve_place(named, environ)
 
 
-def resolve_scan_history(flags: HistoryFlags, environ: Mapping[str, str]) -> HistoryLocation | None:
+def resolve_scan_history(
+    flags: HistoryFlags, environ: Mapping[str, str], config: Config | Path | None = None
+) -> HistoryLocation | None:
     """
     Return the history that a scan should use, or None with --no-history.
 
@@ -42,7 +51,7 @@ def resolve_scan_history(flags: HistoryFlags, environ: Mapping[str, str]) -> His
         if flags.history:
             raise ConfigError("--history and --no-history exclude each other. Give one of them.")
         return None
-    place = resolve_history_place(flags.history, environ, getattr(flags, "config", None))
+    place = resolve_history_place(flags.history, environ, config)
     if isinstance(place, Path):
         with OPEN_LOCK, contextlib.suppress(OSError):
             # The check opens and closes the file, which would drop SQLite's locks on it.

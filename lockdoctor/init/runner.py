@@ -14,9 +14,9 @@ from rich.console import RenderableType
 from rich.text import Text
 
 from lockdoctor.analysis.report import Report
-from lockdoctor.config.clusters import find_table_scope, is_other_cluster, select_cluster
-from lockdoctor.config.file import Config, find_config, read_config
-from lockdoctor.errors import ClusterError, ConfigError, HistoryError
+from lockdoctor.config.clusters import find_table_scope, is_other_cluster
+from lockdoctor.config.file import find_config, read_config
+from lockdoctor.errors import ClusterError, HistoryError
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.evidence.coverage import gap_text
 from lockdoctor.formatting import safe
@@ -41,8 +41,7 @@ from lockdoctor.locks.locks import LockId
 from lockdoctor.locks.policy import Limits
 from lockdoctor.model.history_rows import StoredRun
 from lockdoctor.model.hold_lengths import HoldRecord
-from lockdoctor.options.cluster import EVERY_KEY, select_prefixes
-from lockdoctor.options.run import DEFAULT_WINDOW_S
+from lockdoctor.options.cluster import EVERY_KEY, list_configured_prefixes
 from lockdoctor.output.messages.run_notes import similar_prefix_text
 from lockdoctor.output.terminal.layout import write_renderables
 from lockdoctor.processes.expiry_probe import probe_expiry_count
@@ -55,14 +54,9 @@ from lockdoctor.runtime.terminal import (
     terminal_width,
     write_rendered,
 )
-from lockdoctor.scan.bootstrap import (
-    TIMEOUT_MARGIN_S,
-    execute_scan,
-    list_connection_sources,
-    resolve_connection_settings,
-)
+from lockdoctor.scan.bootstrap import execute_scan
+from lockdoctor.scan.prepare import Run, build_scan_request, list_connection_sources, prepare_run
 from lockdoctor.scan.request import ScanMode
-from lockdoctor.scan.runner import build_scan_dependencies, build_scan_request
 
 DEFAULT_CONFIG = Path("lockdoctor.toml")
 
@@ -77,11 +71,12 @@ def run_init(flags: InitFlags) -> ExitStatus:
     if may_write:
         file.require_changeable()
     file = replace(file, cluster=find_table_scope(config, flags, os.environ))
-    flags = _with_default_prefix(flags, config, path)
-    connection = resolve_connection_settings(flags, config, os.environ)
-    report, history = _scan(flags, config, connection)
+    if not (flags.selects_keys or list_configured_prefixes(config.rules)):
+        flags = dataclasses.replace(flags, prefix=["/"])
+    run = prepare_run(flags, ScanMode.INIT, config)
+    report, history = _scan(run), run.history
     records, runs = _read_history(history, report.cluster.cluster_id)
-    policy = select_cluster(config, flags, os.environ).build_policy(Limits())
+    policy = run.config.build_policy(Limits())  # without the flags: it is the file that changes
     is_other = is_other_cluster(config, flags, os.environ)
     families = find_families(report, records, runs, policy)
     proposals = propose_all(families, policy, is_other_cluster=is_other)
@@ -89,7 +84,7 @@ def run_init(flags: InitFlags) -> ExitStatus:
     # Where standard output is the TOML, everything else goes to standard error.
     out = sys.stdout if may_write else sys.stderr
     history_s = max(measure_history_s(runs, prefix) for prefix in report.prefixes)
-    notes = list(_list_metrics_notes(flags, connection))
+    notes = list(_list_metrics_notes(flags, run.settings))
     if any(proposal.doubt or proposal.limit_s for proposal in proposals):
         notes += _list_cluster_notes(file, is_other=is_other)
     _show([*survey_parts(proposals, report, history_s), *(Text(f"\n{n}") for n in notes)], out)
@@ -143,36 +138,14 @@ def _list_cluster_notes(file: ConfigFile, *, is_other: bool) -> Iterator[str]:
         )
 
 
-def _with_default_prefix(flags: InitFlags, config: Config, path: Path) -> InitFlags:
-    """Select / if neither the flags nor the config file select keys, and skip a missing file."""
-    if not path.exists() and (flags.config or os.environ.get("LOCKDOCTOR_CONFIG")):
-        flags = dataclasses.replace(flags, config=Path(os.devnull))
-    if not flags.selects_keys:
-        try:
-            select_prefixes(flags, config.rules)
-        except ConfigError:
-            return dataclasses.replace(flags, prefix=["/"])
-    return flags
-
-
-def _scan(
-    flags: InitFlags, config: Config, connection: ConnectionSettings
-) -> tuple[Report, HistoryLocation | None]:
+def _scan(run: Run[InitFlags]) -> Report:
     """
-    Scan the prefixes, and return the report and the history in which it was stored.
+    Scan the prefixes, and return the report.
 
     Raises:
         ClusterError: The scan is incomplete. A lock that it missed could be a leader.
     """
-    window_s = DEFAULT_WINDOW_S if flags.window is None else flags.window
-    request = replace(
-        build_scan_request(flags, config, ScanMode.INIT, window_s),
-        full_window=flags.window is not None,
-        may_follow_up=flags.window is None,
-    )
-    dependencies = build_scan_dependencies(flags, config, connection, request)
-    dependencies = replace(dependencies, expiry_flags=flags)
-    result = execute_scan(connection, request, dependencies, window_s + TIMEOUT_MARGIN_S)
+    result = execute_scan(run, build_scan_request(run))
     report = result.report
     if result.by_signal:
         raise KeyboardInterrupt
@@ -183,7 +156,7 @@ def _scan(
         raise ClusterError(
             f"The scan is incomplete, so nothing is proposed: {why.rstrip('.')}. Run init again."
         )
-    return report, dependencies.history
+    return report
 
 
 def _read_history(

@@ -122,12 +122,19 @@ class JournalFlags:
 
 
 @dataclass(frozen=True, kw_only=True)
-class LockFlags(PositionalPrefixFlags, LookupFlags, HistoryFlags, LimitFlags, ConnectionFlags):
+class SetupFlags(HistoryFlags, LimitFlags, ConnectionFlags):
     """
-    The flags of every command that scans prefixes.
+    The flags of every command that scans, from which `scan/prepare` sets up its run.
 
     Subclasses repeat these base classes, with their own in between, to set the order of the help.
     """
+
+
+@dataclass(frozen=True, kw_only=True)
+class LockFlags(
+    SetupFlags, PositionalPrefixFlags, LookupFlags, HistoryFlags, LimitFlags, ConnectionFlags
+):
+    """The flags of every command that scans prefixes."""
 
 
 @dataclass(frozen=True, kw_only=True)

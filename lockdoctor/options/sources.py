@@ -88,17 +88,16 @@ class ProcessFlags(PidFlags, CodeFlags, MetricsFlags, AddressFlags):
         return any(processes) or any(files_and_urls) or (is_sampling and not self.no_metrics)
 
 
-def sources_from_addresses(flags: AddressFlags) -> ProcessFlags:
-    """Return the sources of a command that accepts only --pcap and --etcd-log."""
-    return ProcessFlags(pcap=flags.pcap, etcd_log=flags.etcd_log, no_metrics=True)
+def select_sources(flags: object) -> ProcessFlags:
+    """Return the sources in a command's flags. Only one that accepts them all reads metrics."""
+    if isinstance(flags, ProcessFlags):
+        return flags
+    if isinstance(flags, AddressFlags):
+        return ProcessFlags(pcap=flags.pcap, etcd_log=flags.etcd_log, no_metrics=True)
+    if isinstance(flags, PidFlags):
+        return ProcessFlags(pid=flags.pid, local=flags.local, no_metrics=True)
+    return ProcessFlags(no_metrics=True)
 
-
-def sources_from_pids(flags: PidFlags) -> ProcessFlags:
-    """Return the sources of a command that accepts only --pid and --local."""
-    return ProcessFlags(pid=flags.pid, local=flags.local, no_metrics=True)
-
-
-NO_PROCESSES = ProcessFlags(no_metrics=True)
 
 PROCESSES_HELP = """\b
 With the Go source of the service, from anywhere:

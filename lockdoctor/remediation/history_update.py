@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import os
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -12,23 +11,23 @@ from lockdoctor.errors import (
     FileRefusedError,
     HistoryError,
 )
-from lockdoctor.history.location import resolve_scan_history
 from lockdoctor.history.sqlite_store import open_history
 from lockdoctor.locks.actions import Result
 from lockdoctor.model.run_record import ForceReleasedHold
-from lockdoctor.options.run import HistoryFlags
+from lockdoctor.options.run import SetupFlags
 from lockdoctor.remediation.plan.model import (
     ActionResult,
     Target,
 )
 from lockdoctor.runtime.clock import SystemClock
+from lockdoctor.scan.prepare import Run
 
 HOLD_ENDED_RESULTS = frozenset({Result.DONE, Result.PARTLY, Result.UNKNOWN})
 """The results after which a hold has ended, or may have."""
 
 
 def record_released_holds(
-    flags: HistoryFlags, cluster_id: int, results: Iterable[ActionResult[Target]]
+    run: Run[SetupFlags], cluster_id: int, results: Iterable[ActionResult[Target]]
 ) -> None:
     """
     Record force-released holds in the history, so that scans do not count them as unlocks.
@@ -47,7 +46,7 @@ def record_released_holds(
     if not freed:
         return
     with contextlib.suppress(ConfigError, FileRefusedError, HistoryError):
-        location = resolve_scan_history(flags, os.environ)
+        location = run.history
         if location is None or (isinstance(location, Path) and not location.exists()):
             return
         with open_history(location, SystemClock().read_anchor()) as history:

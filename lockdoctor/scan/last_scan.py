@@ -5,35 +5,32 @@ from __future__ import annotations
 import dataclasses
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from msgspec.structs import replace
+
 from lockdoctor.config.user_flags import format_limit_flags
 from lockdoctor.errors import HistoryError
 from lockdoctor.etcd.client import connect
 from lockdoctor.formatting import display_name, format_datetime
 from lockdoctor.history.reader import open_reader
 from lockdoctor.locks.policy_digest import policy_digest
-from lockdoctor.options.cluster import EVERY_KEY, LimitFlags, PrefixFlags
+from lockdoctor.options.cluster import EVERY_KEY, LimitFlags
 from lockdoctor.runtime.clock import SystemClock
 from lockdoctor.runtime.signals import SignalAwareRunner
 from lockdoctor.runtime.terminal import print_message
 
 if TYPE_CHECKING:
-    from lockdoctor.config.file import Config
     from lockdoctor.etcd.connection.settings import ConnectionSettings
     from lockdoctor.history_location import HistoryLocation
     from lockdoctor.model.history_rows import StoredScan
+    from lockdoctor.options.run import SetupFlags
+    from lockdoctor.scan.prepare import Run
 
-_Flags = TypeVar("_Flags", bound=PrefixFlags)
+_Flags = TypeVar("_Flags", bound="SetupFlags")
 
 
-def repeat_last_scan(
-    flags: _Flags,
-    config: Config,
-    settings: ConnectionSettings,
-    history: HistoryLocation | None,
-    verb: str,
-) -> _Flags | None:
+def repeat_last_scan(run: Run[_Flags], verb: str) -> Run[_Flags] | None:
     """
-    Return the flags with the prefixes and limit flags of this cluster's last scan, and say so.
+    Return the run with the prefixes and limit flags of this cluster's last scan, and say so.
 
     A limit flag that is given now wins over that scan's.
 
@@ -43,27 +40,30 @@ def repeat_last_scan(
     Returns:
         None if the history has no scan of this cluster.
     """
-    scans = _load_scans(history)
+    scans = _load_scans(run.history)
     if not scans:
         return None
-    scan = scans.get(SignalAwareRunner().run(_read_cluster_id(settings)))
+    scan = scans.get(SignalAwareRunner().run(_read_cluster_id(run.settings)))
     if scan is None:
         return None
     is_all_keys = EVERY_KEY in scan.prefixes
     scope = "all keys" if is_all_keys else ", ".join(map(display_name, scan.prefixes))
     stored = scan.limit_flags.items()
     kept: dict[str, Any] = {
-        name: value for name, value in stored if getattr(flags, name, 0) is None
+        name: value for name, value in stored if getattr(run.flags, name, 0) is None
     }
     if kept_flags := format_limit_flags(LimitFlags(**kept)):
         scope += f" with {' '.join(kept_flags)}"
     text = f"{verb} {scope}, as in the last scan ({format_datetime(scan.ended_at)})."
     # The history has only a digest of the config file, and of the flags of earlier versions.
-    if not scan.judged_by.endswith(policy_digest(config.build_policy(scan.limit_flags))):
+    if not scan.judged_by.endswith(policy_digest(run.config.build_policy(scan.limit_flags))):
         text += " That scan had other settings, such as a different config file."
     print_message(text)
     hex_prefixes = [] if is_all_keys else [prefix.hex() for prefix in scan.prefixes]
-    return dataclasses.replace(flags, prefix_hex=hex_prefixes, all_keys=is_all_keys, **kept)
+    changes = {"prefix_hex": hex_prefixes, "all_keys": is_all_keys, **kept}
+    flags = dataclasses.replace(run.flags, **changes)
+    policy = replace(run.policy, overrides=flags.limits())
+    return dataclasses.replace(run, flags=flags, policy=policy)
 
 
 def _load_scans(history: HistoryLocation | None) -> dict[int, StoredScan]:

@@ -2,26 +2,25 @@
 
 from __future__ import annotations
 
-import os
 import time
-from collections.abc import AsyncIterator, Callable, Sequence
-from dataclasses import replace
+from collections.abc import Callable, Sequence
 from functools import partial
 
-import msgspec
+from msgspec.structs import replace
 
-from lockdoctor.analysis.live_events import LiveState
-from lockdoctor.config.file import Config, find_config, read_config
-from lockdoctor.errors import ConfigError, HistoryError
-from lockdoctor.etcd.connection.settings import ConnectionSettings
+from lockdoctor.errors import HistoryError
 from lockdoctor.history.reader import open_reader
 from lockdoctor.history_location import HistoryLocation
-from lockdoctor.interfaces import StopRequest
 from lockdoctor.model.fleet import FleetCluster
 from lockdoctor.runtime.clock import SystemClock
-from lockdoctor.scan.bootstrap import RunDependencies, format_addresses, resolve_connection_settings
+from lockdoctor.scan.prepare import (
+    Run,
+    build_scan_request,
+    load_config,
+    prepare_run,
+    split_by_cluster,
+)
 from lockdoctor.scan.request import ScanMode, ScanRequest
-from lockdoctor.scan.runner import build_scan_dependencies, build_scan_request
 from lockdoctor.scan.stream import stream_live_states
 from lockdoctor.serve.monitors import ClusterSource, ViewerTracker
 from lockdoctor.serve.options import ServeFlags
@@ -47,59 +46,35 @@ def load_setup(flags: ServeFlags, clock: SystemClock, *, may_ask: bool) -> Serve
         flags: They override the files.
         may_ask: Whether a missing password may be prompted for on the terminal.
     """
-    path = find_config(flags.config, os.environ)
-    config = read_config(path)
+    config = load_config(flags)
     web = read_web_config(flags.web_config) if flags.web_config else WebConfig()
-    config_files = tuple(filter(None, (path, flags.web_config)))
+    config_files = tuple(filter(None, (config.file, flags.web_config)))
+    clusters = split_by_cluster(flags, config).values() if flags.all_clusters else [flags]
+    runs = (prepare_run(cluster, ScanMode.SERVE, config, may_ask=may_ask) for cluster in clusters)
     return ServerSetup(
-        sources=dict(
-            _build_source(cluster_flags, config, clock, may_ask=may_ask)
-            for cluster_flags in _flags_per_cluster(flags, config)
-        ),
+        sources={run.cluster_label: _build_source(run, clock) for run in runs},
         web=web,
         web_file=flags.web_config,
         files=(*config_files, *web.files),
     )
 
 
-def _flags_per_cluster(flags: ServeFlags, config: Config) -> list[ServeFlags]:
-    """Return the flags for each cluster to scan: one set, or one per name with --all-clusters."""
-    if not flags.all_clusters:
-        return [flags]
-    if flags.cluster or flags.endpoints:
-        raise ConfigError("--all-clusters conflicts with --cluster and --endpoints. Remove them.")
-    if not config.clusters:
-        raise ConfigError("--all-clusters needs a [clusters.NAME] in lockdoctor.toml. Add one.")
-    return [replace(flags, cluster=name) for name in config.clusters]
-
-
-def _build_source(
-    flags: ServeFlags, config: Config, clock: SystemClock, *, may_ask: bool
-) -> tuple[str, ClusterSource]:
-    """Return a cluster's display name, and the source that scans it."""
+def _build_source(run: Run[ServeFlags], clock: SystemClock) -> ClusterSource:
+    """Return the source that scans a cluster."""
     audience = ViewerTracker()
-    request = build_scan_request(flags, config, ScanMode.SERVE)
-    request = msgspec.structs.replace(request, is_viewed=audience.has_viewers)
-    settings = resolve_connection_settings(flags, config, os.environ, may_ask=may_ask)
-    dependencies = build_scan_dependencies(flags, config, settings, request)
-
-    def start_scan(stop: StopRequest) -> AsyncIterator[LiveState]:
-        return stream_live_states(settings, request, dependencies, clock, stop)
-
-    return flags.cluster or format_addresses(settings), ClusterSource(
-        settings=_comparison_key(settings, request, dependencies),
-        live_states=start_scan,
+    request = replace(build_scan_request(run), is_viewed=audience.has_viewers)
+    return ClusterSource(
+        settings=_comparison_key(run, request),
+        live_states=partial(stream_live_states, run, request, clock),
         viewers=audience,
-        load_lock_history=partial(_load_lock_history, dependencies.history, clock),
-        load_fleet=_make_fleet_reader(dependencies.history, clock),
+        load_lock_history=partial(_load_lock_history, run.history, clock),
+        load_fleet=_make_fleet_reader(run.history, clock),
     )
 
 
-def _comparison_key(
-    settings: ConnectionSettings, request: ScanRequest, dependencies: RunDependencies
-) -> object:
+def _comparison_key(run: Run[ServeFlags], request: ScanRequest) -> object:
     """Return a value that compares equal if a reload leaves a cluster's scan unchanged."""
-    return settings, request.prefixes, request.judged_by, dependencies
+    return run.settings, run.history, run.user_flags, replace(request, is_viewed=None)
 
 
 def _load_lock_history(

@@ -113,7 +113,7 @@ def test_only_an_explicit_window_is_sampled_in_full(
     """This also applies to an explicit window that equals the default."""
     requests = []
 
-    def record(_settings: object, request: object, *_: object) -> None:
+    def record(_run: object, request: object) -> None:
         requests.append(request)
         raise ClusterError("stop")
 

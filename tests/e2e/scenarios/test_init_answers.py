@@ -18,7 +18,8 @@ from lockdoctor.init import runner
 from lockdoctor.locks.locks import Kind, LockId, Recipe
 from lockdoctor.model.hold_lengths import HoldRecord, family_of
 from lockdoctor.options.run import ScanFlags
-from lockdoctor.scan.runner import build_scan_request
+from lockdoctor.scan.prepare import prepare_run
+from lockdoctor.scan.request import ScanMode
 from tests.support.factories.past_holds import a_past_hold
 from tests.support.factories.stored_runs import a_week_of_checks
 
@@ -66,10 +67,9 @@ class Team:
 
     def limits(self, name: str, cluster: str | None = None):
         """Return the limits that a later command has for a lock."""
-        request = build_scan_request(
-            ScanFlags(prefix=["/"], cluster=cluster), read_config(self.file)
-        )
-        return request.policy.thresholds_for(f"{self.prefix}{name}".encode())
+        flags = ScanFlags(prefix=["/"], cluster=cluster)
+        run = prepare_run(flags, ScanMode.SCAN, read_config(self.file))
+        return run.policy.thresholds_for(f"{self.prefix}{name}".encode())
 
 
 @pytest.fixture

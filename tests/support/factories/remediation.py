@@ -41,7 +41,8 @@ from lockdoctor.remediation.undo import undo_quarantine
 from lockdoctor.remediation.verify import verify_released_locks
 from lockdoctor.scan.bootstrap import run_request
 from lockdoctor.scan.environment import ScanEnvironment
-from lockdoctor.scan.request import ScanRequest
+from lockdoctor.scan.prepare import prepare_run
+from lockdoctor.scan.request import ScanMode, ScanRequest
 from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
 from tests.support.fakes.cluster import FakeClock, FakeCluster, FakeJournal
@@ -133,7 +134,9 @@ class RemediationFixture:
         flags = flags_of("revoke", *words)["flags"]
         selection = build_selection(flags, may_prompt=is_interactive(flags))
         validate_flags(selection, flags)
-        request = build_revoke_scan_request(flags, selection, self.config)
+        request = build_revoke_scan_request(
+            prepare_run(flags, ScanMode.REVOKE, self.config), selection
+        )
         report = await run_request(request, ScanEnvironment(self.cluster, self.clock))
         plan = await plan_revocation(self.context, report, selection)
         return plan, RevokeSuggestions(flags, UserFlags(limits=format_limit_flags(flags)))

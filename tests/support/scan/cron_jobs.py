@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import contextlib
 import io
+from datetime import datetime, timezone
 from pathlib import Path
 
+from lockdoctor.analysis.accepted_findings import apply_acceptances
 from lockdoctor.check.changes import ChangePrinter
 from lockdoctor.check.health import CheckResult, FailedCheck
 from lockdoctor.check.job import Job
@@ -14,7 +16,6 @@ from lockdoctor.errors import ClusterError, OutputError
 from lockdoctor.history.sqlite_store import open_history
 from lockdoctor.locks.policy import Limits, Policy, Rule, Scope
 from lockdoctor.model.prior_runs import ClockAnchor
-from lockdoctor.scan.bootstrap import RunDependencies, finalize_report
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanMode, ScanRequest
 from lockdoctor.scan.single_scan import scan
@@ -98,10 +99,9 @@ class CronJob:
                 report = run(scan(request, environment))
             except ClusterError as error:
                 return FailedCheck(at=clock.now(), took_s=0.0, reason=str(error))
+        today = datetime.fromtimestamp(clock.now(), timezone.utc).date()
         return CheckResult(
-            report=finalize_report(
-                report, clock.now(), RunDependencies(acceptances=self.acceptances)
-            ),
+            report=apply_acceptances(report, self.acceptances, today),
             took_s=0.0,
             limits=MetricLimits(warning={}, critical={}),
             first_run_unknown=False,

@@ -16,6 +16,7 @@ from lockdoctor.remediation.revoke import build_revoke_scan_request, build_selec
 from lockdoctor.remediation.revoke_options import RevokeFlags
 from lockdoctor.scan.bootstrap import run_request
 from lockdoctor.scan.environment import ScanEnvironment
+from lockdoctor.scan.prepare import prepare_run
 from lockdoctor.scan.request import NamedRequest, ScanMode, Subject
 from tests.support.eventually import run
 from tests.support.scan.scans import REQUEST
@@ -43,7 +44,9 @@ SHOW = NamedRequest(
 
 def revoke(**flags):
     parsed = RevokeFlags(**flags)
-    return build_revoke_scan_request(parsed, build_selection(parsed), Config())
+    return build_revoke_scan_request(
+        prepare_run(parsed, ScanMode.REVOKE, Config()), build_selection(parsed)
+    )
 
 
 class Incident(Scenario):

@@ -18,8 +18,8 @@ from lockdoctor.cli.main import main
 from lockdoctor.config.file import Config
 from lockdoctor.errors import ConfigError
 from lockdoctor.locks.policy import Rule
+from lockdoctor.scan.prepare import build_scan_request, prepare_run
 from lockdoctor.scan.request import ScanMode
-from lockdoctor.scan.runner import build_scan_request
 from tests.support.paths import ROOT
 
 OPTIONS = (
@@ -197,7 +197,7 @@ def test_second_range_for_same_metric_is_rejected() -> None:
 
 def test_request_samples_configured_prefixes_once_without_default_limit() -> None:
     config = Config(rules=(Rule(b"/jobs/", {"max_hold_s": 60.0}), Rule(b"/x/", {})))
-    request = build_scan_request(CheckFlags(), config, ScanMode.CHECK)
+    request = build_scan_request(prepare_run(CheckFlags(), ScanMode.CHECK, config))
 
     assert (request.mode, request.window_s, request.scans_sessions) == (ScanMode.CHECK, 0.0, True)
     assert request.prefixes == (b"/jobs/", b"/x/")

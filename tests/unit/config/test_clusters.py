@@ -8,7 +8,8 @@ from lockdoctor.config.clusters import find_table_scope, select_cluster
 from lockdoctor.config.file import read_config
 from lockdoctor.errors import ConfigError
 from lockdoctor.options.run import ScanFlags
-from lockdoctor.scan.runner import build_scan_request
+from lockdoctor.scan.prepare import prepare_run
+from lockdoctor.scan.request import ScanMode
 
 FILE = """
 [connection]
@@ -59,9 +60,9 @@ def test_table_applies_to_the_cluster_that_the_name_or_the_endpoints_select(
 
 
 def test_scan_gets_the_tables_of_its_cluster(tmp_path):
-    request = build_scan_request(ScanFlags(cluster="staging", prefix=["/"]), read(tmp_path))
+    run = prepare_run(ScanFlags(cluster="staging", prefix=["/"]), ScanMode.SCAN, read(tmp_path))
 
-    assert request.policy.thresholds_for(b"/export").max_hold_s == 600
+    assert run.policy.thresholds_for(b"/export").max_hold_s == 600
 
 
 def test_table_of_an_unknown_cluster_is_rejected_with_its_line(tmp_path):

@@ -18,7 +18,7 @@ from lockdoctor.config.file import read_config
 from lockdoctor.config.user_flags import build_user_flags, with_config_flags
 from lockdoctor.options.cluster import ConnectionFlags
 from lockdoctor.options.run import ScanFlags
-from lockdoctor.scan.bootstrap import resolve_connection_settings
+from lockdoctor.scan.prepare import resolve_connection_settings
 
 
 def repeated_flags(environ: dict[str, str] | None = None, **flags: Any) -> UserFlags:

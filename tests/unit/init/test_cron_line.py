@@ -16,7 +16,7 @@ from lockdoctor.init.cron_line import CronLine, build_cron_line, collect_check_s
 from lockdoctor.init.options import InitFlags
 from lockdoctor.init.render import cron_parts
 from lockdoctor.output.terminal.layout import write_renderables
-from lockdoctor.scan.bootstrap import list_connection_sources
+from lockdoctor.scan.prepare import list_connection_sources
 
 FILE = Config(
     file=Path("/etc/lockdoctor.toml"),

@@ -20,6 +20,8 @@ from lockdoctor.remediation.plan.serialization import parse_plan, plan_to_json
 from lockdoctor.remediation.plan.unattended import choose_locks_to_release
 from lockdoctor.remediation.revoke import build_revoke_scan_request
 from lockdoctor.remediation.revoke_options import RevokeFlags
+from lockdoctor.scan.prepare import prepare_run
+from lockdoctor.scan.request import ScanMode
 from tests.support.eventually import run
 from tests.support.factories.remediation import RemediationFixture
 from tests.support.scan.scans import REQUEST, leak, scanned
@@ -92,7 +94,12 @@ def test_force_revokes_a_nearly_declared_lock():
 def test_sessions_need_no_prefix_beside_a_table_that_selects_none(rule):
     config = Config(rules=(rule,))
 
-    assert build_revoke_scan_request(RevokeFlags(), Selection(sessions=True), config).prefixes == ()
+    assert (
+        build_revoke_scan_request(
+            prepare_run(RevokeFlags(), ScanMode.REVOKE, config), Selection(sessions=True)
+        ).prefixes
+        == ()
+    )
 
 
 @pytest.mark.parametrize(

@@ -22,7 +22,8 @@ from lockdoctor.remediation.plan.model import Selection
 from lockdoctor.remediation.plan.serialization import plan_to_json
 from lockdoctor.remediation.revoke import build_revoke_scan_request, build_selection, validate_flags
 from lockdoctor.remediation.revoke_options import VERDICT_CHOICES, RevokeFlags
-from lockdoctor.scan.request import NamedRequest, ScanRequest, Subject
+from lockdoctor.scan.prepare import prepare_run
+from lockdoctor.scan.request import NamedRequest, ScanMode, ScanRequest, Subject
 from tests.support.factories.plans import a_plan
 
 WITH_PREFIX = RevokeFlags(prefix=["/l/"])
@@ -78,7 +79,7 @@ def test_empty_name_is_rejected() -> None:
 
 def test_named_targets_need_no_prefix() -> None:
     chosen = build_selection(RevokeFlags(target=["/l/a", "7"], lock_key=["/l/b/1"]))
-    request = build_revoke_scan_request(NO_PREFIX, chosen, Config())
+    request = build_revoke_scan_request(prepare_run(NO_PREFIX, ScanMode.REVOKE, Config()), chosen)
 
     assert isinstance(request, NamedRequest)
     assert request.subjects == (
@@ -135,7 +136,7 @@ def test_scan_needs_a_prefix_unless_only_sessions_are_selected() -> None:
     config = Config()
 
     def scanned(targets: RevokeFlags, selection: Selection, file: Config = config) -> ScanRequest:
-        request = build_revoke_scan_request(targets, selection, file)
+        request = build_revoke_scan_request(prepare_run(targets, ScanMode.REVOKE, file), selection)
         assert isinstance(request, ScanRequest)
         return request
 
@@ -146,9 +147,11 @@ def test_scan_needs_a_prefix_unless_only_sessions_are_selected() -> None:
     assert scanned(NO_PREFIX, Selection(), rules).prefixes == (b"/jobs/",)
     assert not scanned(WITH_PREFIX, Selection()).scans_sessions
     with pytest.raises(ConfigError, match="No prefix given"):
-        build_revoke_scan_request(NO_PREFIX, Selection(), config)
+        build_revoke_scan_request(prepare_run(NO_PREFIX, ScanMode.REVOKE, config), Selection())
     with pytest.raises(ConfigError, match="No prefix given"):
-        build_revoke_scan_request(NO_PREFIX, Selection(sessions=True, keys=(b"/a",)), config)
+        build_revoke_scan_request(
+            prepare_run(NO_PREFIX, ScanMode.REVOKE, config), Selection(sessions=True, keys=(b"/a",))
+        )
 
 
 @pytest.mark.parametrize(

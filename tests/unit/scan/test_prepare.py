@@ -14,8 +14,8 @@ from lockdoctor.locks.policy import Rule, Thresholds
 from lockdoctor.options.cluster import ConnectionFlags
 from lockdoctor.options.run import ScanFlags
 from lockdoctor.runtime.terminal import should_use_color
-from lockdoctor.scan.bootstrap import resolve_connection_settings
-from lockdoctor.scan.runner import build_scan_request
+from lockdoctor.scan.prepare import build_scan_request, prepare_run, resolve_connection_settings
+from lockdoctor.scan.request import ScanMode
 
 PROD = ConnectionValues(endpoints=("prod:1",), cacert="prod.pem")
 FILE = Config(
@@ -57,7 +57,7 @@ def test_missing_password_without_terminal_is_an_error() -> None:
 
 
 def test_request_uses_config_file_where_no_flag_overrides_it() -> None:
-    request = build_scan_request(ScanFlags(max_hold_s=7.0), FILE, window_s=60.0)
+    request = build_scan_request(prepare_run(ScanFlags(max_hold_s=7.0), ScanMode.SCAN, FILE))
 
     assert request.prefixes == (b"/jobs/",)
     assert request.window_s == 60
@@ -66,7 +66,8 @@ def test_request_uses_config_file_where_no_flag_overrides_it() -> None:
 
 
 def test_request_is_built_from_flags_without_config_file() -> None:
-    request = build_scan_request(ScanFlags(prefix=["/a/"], no_sessions=True), Config())
+    flags = ScanFlags(prefix=["/a/"], no_sessions=True, window=0.0)
+    request = build_scan_request(prepare_run(flags, ScanMode.SCAN, Config()))
 
     assert request.prefixes == (b"/a/",)
     assert request.window_s == 0

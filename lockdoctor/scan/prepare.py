@@ -1,0 +1,248 @@
+"""Prepare a run from its flags and mode: the config, policy, connection, history and request."""
+
+from __future__ import annotations
+
+import dataclasses
+import getpass
+import os
+import sys
+from collections.abc import Callable, Mapping
+from datetime import datetime, timezone
+from functools import cached_property
+from typing import Generic, TypeVar
+
+from msgspec.structs import replace
+
+from lockdoctor.analysis.accepted_findings import apply_acceptances
+from lockdoctor.analysis.report import Report
+from lockdoctor.analysis.user_flags import UserFlags
+from lockdoctor.config.clusters import select_cluster
+from lockdoctor.config.connection import (
+    ConnectionValues,
+    build_connection_settings,
+    find_unknown_variables,
+    read_v2_variables,
+    settings_from_environment,
+    settings_from_flags,
+)
+from lockdoctor.config.file import Config, find_config, read_config
+from lockdoctor.config.user_flags import build_user_flags, with_config_flags, with_scan_flags
+from lockdoctor.errors import ConfigError
+from lockdoctor.etcd.connection.endpoints import parse_endpoint
+from lockdoctor.etcd.connection.settings import ConnectionSettings
+from lockdoctor.history.location import resolve_scan_history
+from lockdoctor.history_location import HistoryLocation
+from lockdoctor.locks.leases import MAX_LOOKUPS_PER_S
+from lockdoctor.locks.policy import Policy
+from lockdoctor.options.cluster import ConnectionFlags, PrefixFlags, select_prefixes
+from lockdoctor.options.run import (
+    DEFAULT_WINDOW_S,
+    LockFlags,
+    LookupFlags,
+    SamplingFlags,
+    SetupFlags,
+)
+from lockdoctor.options.sources import ProcessFlags, select_sources
+from lockdoctor.runtime.terminal import print_message
+from lockdoctor.scan.request import ScanMode, ScanRequest
+
+_Flags_co = TypeVar("_Flags_co", bound=SetupFlags, covariant=True)
+_Flags = TypeVar("_Flags", bound=SetupFlags)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class Run(Generic[_Flags_co]):
+    """What one command needs to scan one cluster. `prepare_run` builds it."""
+
+    flags: _Flags_co
+    mode: ScanMode
+    config: Config
+    """The config file, with the [[lock]] tables of this cluster."""
+    policy: Policy
+    settings: ConnectionSettings
+
+    @cached_property
+    def history(self) -> HistoryLocation | None:
+        """
+        Where the history is; None with --no-history. Raises if the file is not a history.
+
+        It is found on first use, because `revoke --undo` and `--from-plan` must work without it.
+        """
+        return resolve_scan_history(self.flags, os.environ, self.config)
+
+    @cached_property
+    def user_flags(self) -> UserFlags:
+        """The flags that suggested commands repeat, to reach the same cluster and files."""
+        flags = self.flags
+        repeated = build_user_flags(flags, self.settings, os.environ)
+        repeated = with_config_flags(repeated, flags, self.config, os.environ)
+        # They repeat the command line's prefixes, but not the config file's.
+        prefixes: tuple[bytes, ...] = ()
+        if isinstance(flags, PrefixFlags) and flags.selects_keys:
+            prefixes = select_prefixes(flags, ())
+        return with_scan_flags(repeated, flags, self.policy, prefixes)
+
+    @property
+    def cluster_label(self) -> str:
+        """The cluster's name, or else its addresses."""
+        return self.flags.cluster or _format_addresses(self.settings)
+
+    @property
+    def max_rate(self) -> int:
+        """The maximum number of lease requests per second."""
+        return self.flags.max_rate if isinstance(self.flags, LookupFlags) else MAX_LOOKUPS_PER_S
+
+    @property
+    def process_flags(self) -> ProcessFlags:
+        """The flags that name processes, metrics, logs and captures to read."""
+        return select_sources(self.flags)
+
+    @property
+    def shows_progress(self) -> bool:
+        """Whether a terminal gets a progress bar. Parallel scans would draw over each other."""
+        if isinstance(self.flags, SamplingFlags):
+            return not self.flags.quiet
+        return not (self.mode is ScanMode.LIST or getattr(self.flags, "all_clusters", False))
+
+    def finalize(self, report: Report, at: float) -> Report:
+        """
+        Return the report with accepted findings marked, and the user flags added.
+
+        Args:
+            at: The time whose UTC date decides whether an acceptance has expired.
+        """
+        today = datetime.fromtimestamp(at, timezone.utc).date()
+        report = apply_acceptances(report, self.config.acceptances, today)
+        return replace(report, user_flags=self.user_flags)
+
+
+def load_config(flags: ConnectionFlags) -> Config:
+    """Find and read the config file. Call it once per command: it can be a pipe."""
+    return read_config(find_config(flags.config, os.environ))
+
+
+def prepare_run(
+    flags: _Flags,
+    mode: ScanMode,
+    config: Config,
+    *,
+    warn: Callable[[str], None] = print_message,
+    may_ask: bool = True,
+) -> Run[_Flags]:
+    """
+    Combine the flags, the environment and the config file into a run of one cluster.
+
+    Args:
+        warn: Called with each warning about the connection settings.
+        may_ask: Whether to prompt for a missing password on a terminal.
+    """
+    config = select_cluster(config, flags, os.environ)
+    if isinstance(flags, LockFlags):
+        select_prefixes(flags, config.rules)  # report bad usage before asking for a password
+    policy = config.build_policy(flags.limits())
+    return Run(
+        flags=flags,
+        mode=mode,
+        config=config,
+        policy=replace(policy, is_alerting=mode.is_alerting, is_writing=mode is ScanMode.REVOKE),
+        settings=resolve_connection_settings(flags, config, os.environ, warn, may_ask=may_ask),
+    )
+
+
+def build_scan_request(run: Run[LockFlags]) -> ScanRequest:
+    """Build the request of a command that scans prefixes."""
+    flags, mode = run.flags, run.mode
+    window_s: float | None = getattr(flags, "window", None)
+    default_window_s = DEFAULT_WINDOW_S if mode.has_window else 0.0
+    return ScanRequest(
+        prefixes=select_prefixes(flags, run.config.rules),
+        policy=run.policy,
+        window_s=default_window_s if window_s is None else window_s,
+        mode=mode,
+        scans_sessions=not flags.no_sessions,
+        # An explicit --window always samples, and keeps sampling suspect locks until it ends.
+        full_window=window_s is not None,
+        may_follow_up=mode.may_follow_up and window_s is None,
+        # `fleet` lists the runs that alert, by their cluster's name and without accepted findings.
+        cluster_name=flags.cluster or "" if mode.is_alerting else "",
+        acceptances=run.config.acceptances if mode.is_alerting else (),
+    )
+
+
+_SINGLE_CLUSTER_FLAGS = (
+    *("cluster", "endpoints", "discovery_srv"),
+    *("treat", "pcap", "etcd_log", "metrics"),
+)
+"""The flags that cannot be combined with --all-clusters."""
+
+
+def split_by_cluster(flags: _Flags, config: Config) -> dict[str, _Flags]:
+    """
+    Return the flags for each cluster of --all-clusters, by its name.
+
+    Raises:
+        ConfigError: A flag applies to one cluster only, or no cluster is configured.
+    """
+    conflicting = (name for name in _SINGLE_CLUSTER_FLAGS if getattr(flags, name, None))
+    if name := next(conflicting, None):
+        flag = f"--{name.replace('_', '-')}"
+        raise ConfigError(f"{flag} applies to one cluster. Use it without --all-clusters.")
+    if not config.clusters:
+        where = f"{config.file} has none" if config.file else "none was found (see --config)"
+        raise ConfigError(
+            f"--all-clusters needs clusters in lockdoctor.toml, and {where}. Add a [clusters.NAME]."
+        )
+    return {name: dataclasses.replace(flags, cluster=name) for name in config.clusters}
+
+
+def resolve_connection_settings(
+    flags: ConnectionFlags,
+    config: Config,
+    environ: Mapping[str, str],
+    warn: Callable[[str], None] = print_message,
+    *,
+    may_ask: bool = True,
+) -> ConnectionSettings:
+    """
+    Combine flags, environment and config file into the connection settings.
+
+    The precedence is: flags, the cluster named by --cluster, the environment, the config file.
+
+    Args:
+        warn: Called with each warning about outdated or unknown etcdctl variables, or about TLS.
+        may_ask: Whether to prompt for a missing password on a terminal.
+    """
+    sources = list_connection_sources(flags, config, environ, warn)
+    on_terminal = may_ask and sys.stdin.isatty() and sys.stderr.isatty()
+    settings = build_connection_settings(sources, getpass.getpass if on_terminal else None)
+    if settings.insecure_skip_tls_verify:
+        warn("The certificate is not verified (--insecure-skip-tls-verify). Prefer --cacert.")
+    return settings
+
+
+def list_connection_sources(
+    flags: ConnectionFlags, config: Config, environ: Mapping[str, str], warn: Callable[[str], None]
+) -> list[ConnectionValues]:
+    """Return the connection settings of each source, highest precedence first."""
+    sources: list[ConnectionValues] = [settings_from_flags(flags)]
+    if flags.cluster is None:
+        sources += [settings_from_environment(environ), config.connection]
+    else:
+        sources += [config.cluster(flags.cluster), settings_from_environment(environ)]
+    # Of the variables for etcdctl's v2 API, only the endpoints are honored, as a last resort.
+    legacy_values, warnings = read_v2_variables(environ, sources)
+    for warning in warnings:
+        warn(warning)
+    if unknown := find_unknown_variables(environ):
+        warn(f"Ignored, because etcdctl has no such variable: {', '.join(unknown)}.")
+    return [*sources, legacy_values]
+
+
+def _format_addresses(settings: ConnectionSettings) -> str:
+    """Return the endpoints' addresses as a label for an unnamed cluster; "" if one is invalid."""
+    try:
+        # Only the host and port are used, so whether an endpoint without a scheme uses TLS is moot.
+        members = [parse_endpoint(text, bare_uses_tls=False) for text in settings.endpoints]
+    except ConfigError:  # an invalid endpoint might contain a password
+        return ""
+    return ",".join(sorted(member.address for member in members))
