@@ -17,6 +17,14 @@ from msgspec import Struct
 from lockdoctor.errors import FileRefusedError, OutputError
 
 
+def home_directory(environ: Mapping[str, str]) -> Path:
+    """Return the user's home; / for a user with neither $HOME nor an account, as Docker does."""
+    try:
+        return Path(environ.get("HOME") or "~").expanduser()
+    except RuntimeError:
+        return Path("/")
+
+
 def state_directory(environ: Mapping[str, str]) -> Path:
     """
     Return lockdoctor's directory under $XDG_STATE_HOME, by default ~/.local/state/lockdoctor.
@@ -26,7 +34,7 @@ def state_directory(environ: Mapping[str, str]) -> Path:
     the journal. Root then uses its own home.
     """
     state_home = Path(environ.get("XDG_STATE_HOME", ""))
-    home = Path(environ.get("HOME") or "~").expanduser()
+    home = home_directory(environ)
     state = state_home if state_home.is_absolute() else home / ".local" / "state"
     if os.geteuid() == 0 and _is_in_other_home(state, home):
         state = Path("~root/.local/state").expanduser()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import pwd
 import re
 import sqlite3
 import stat
@@ -19,12 +20,14 @@ from lockdoctor.check.json_output import write_check_json
 from lockdoctor.check.nagios import write_nagios
 from lockdoctor.check.prometheus import write_prometheus
 from lockdoctor.cli.main import main
+from lockdoctor.config.file import find_config
 from lockdoctor.history.database.queries import APPLICATION_ID
 from lockdoctor.output.html import PageOrigin, write_html_report
 from lockdoctor.output.svg import render_svg
 from lockdoctor.remediation.journal_file import FileJournal
 from lockdoctor.remediation.json_output import write_plan_file
 from lockdoctor.remediation.plan.model import RevokePlan
+from lockdoctor.safe_files import state_directory
 from tests.support.effort import pairs
 from tests.support.factories.history import a_run, load_prior_runs_at, stored
 from tests.support.factories.reports import NOON, a_report, an_intent
@@ -434,3 +437,15 @@ def test_unwritable_journal_is_reported_before_connecting_to_etcd(
                     " Fix that, or choose another file with --journal.\n"
                 )
         empty.chmod(0o700)
+
+
+def test_user_without_a_home_or_an_account_gets_no_traceback(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("HOME", raising=False)
+    monkeypatch.setattr(os, "geteuid", lambda: 54321)
+    monkeypatch.setattr(pwd, "getpwuid", {}.__getitem__)
+
+    assert find_config(None, {}) is None
+    assert state_directory({}) == Path("/.local/state/lockdoctor")
+    assert state_directory({"XDG_STATE_HOME": "/state"}) == Path("/state/lockdoctor")
+    assert state_directory({"HOME": "/home/a"}) == Path("/home/a/.local/state/lockdoctor")
