@@ -57,6 +57,7 @@ def test_no_argument_lists_all_verdicts_without_markdown(
     assert all(kind.value in out for kind in VerdictKind)
     assert all(explanation.summary.endswith(".") for explanation in load_explanations())
     assert "**" not in out
+    assert "](" not in out
 
 
 def test_unknown_term_is_usage_error_with_suggestion(capsys: pytest.CaptureFixture[str]) -> None:
