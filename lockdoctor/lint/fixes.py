@@ -36,8 +36,8 @@ from lockdoctor.lint.go.edits import (
     may_block,
     steps_after,
 )
-from lockdoctor.lint.go.helpers import ModuleLocks
 from lockdoctor.lint.go.holds import Hold
+from lockdoctor.lint.go.module_locks import ModuleLocks
 from lockdoctor.lint.go.packages import RELEASE_METHODS, Package
 from lockdoctor.lint.go.releases import (
     ReleaseEffect,

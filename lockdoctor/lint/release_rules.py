@@ -20,9 +20,9 @@ from lockdoctor.lint.go.contexts import (
 )
 from lockdoctor.lint.go.control_flow import ExitKind
 from lockdoctor.lint.go.edits import find_statement, first_line
-from lockdoctor.lint.go.helpers import ModuleLocks
 from lockdoctor.lint.go.holds import Hold
 from lockdoctor.lint.go.module import Module
+from lockdoctor.lint.go.module_locks import ModuleLocks
 from lockdoctor.lint.go.packages import Package, find_calls
 from lockdoctor.lint.go.releases import (
     RELEASE_NAME,

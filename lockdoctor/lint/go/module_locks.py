@@ -1,4 +1,4 @@
-"""Finds a module's lock helpers: the functions that return with an etcd lock held."""
+"""Finds every acquisition of an etcd lock in a module, and the helpers that it goes through."""
 
 from __future__ import annotations
 
