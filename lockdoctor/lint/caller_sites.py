@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cached_property
+from itertools import islice
 
 from tree_sitter import Node
 
@@ -18,6 +19,9 @@ from lockdoctor.lint.name_flow import NameFlow
 from lockdoctor.lint.name_patterns import ANY_NAME
 from lockdoctor.lint.name_text import Names, limit_names
 from lockdoctor.lint.session_map import CallerSite, LockLeak
+
+_MAX_CHAINS = 64
+"""A call with more ways through its helpers than this can also lock any name."""
 
 
 @dataclass
@@ -64,15 +68,18 @@ class LockCallers:
         return site.is_in_helper and (helper in self._called_helpers or self.is_followed(helper))
 
     def _is_election(self, site: LockSite) -> bool:
-        return {called_name(chain[-1].call) for chain in self._list_chains(site)} == {"Campaign"}
+        direct = (link for link in self._list_links(site) if not link.helpers)
+        return {called_name(link.call) for link in direct} == {"Campaign"}
 
     def find_names(self, site: LockSite, flow: NameFlow) -> Names:
         """Return the names that a call can lock, through any of its helpers."""
-        return limit_names(
+        chains = list(islice(self._list_chains(site), _MAX_CHAINS + 1))
+        names = [
             name
-            for chain in self._list_chains(site)
+            for chain in chains[:_MAX_CHAINS]
             for name in flow.find_names([(link.function, link.call) for link in chain])
-        )
+        ]
+        return limit_names([*names, ANY_NAME] if len(chains) > _MAX_CHAINS else names)
 
     def is_followed(self, helper: Function) -> bool:
         """Return whether every call of a helper that a program here can make is a known site."""
@@ -136,16 +143,23 @@ class LockCallers:
 
     def _list_chains(self, *outer: LockSite) -> Iterator[tuple[LockSite, ...]]:
         """Yield each way from a call through its helpers to etcd's own Lock."""
-        inner = [
-            site
-            for helper in outer[-1].helpers
-            for site in self._sites_by_helper.get(helper, ())
-            if site not in outer
-        ]
         if not outer[-1].helpers:
             yield outer
-        for site in inner:
-            yield from self._list_chains(*outer, site)
+        for site in self._list_inner(outer[-1]):
+            if site not in outer:
+                yield from self._list_chains(*outer, site)
+
+    def _list_links(self, site: LockSite) -> list[LockSite]:
+        """Return a call, and each acquisition in the helpers that it goes through."""
+        links, todo = dict[LockSite, None](), [site]
+        while todo:
+            if (link := todo.pop()) not in links:
+                links[link] = None
+                todo += reversed(self._list_inner(link))
+        return list(links)
+
+    def _list_inner(self, site: LockSite) -> list[LockSite]:
+        return [inner for helper in site.helpers for inner in self._sites_by_helper.get(helper, ())]
 
     def _runs_once(self, site: LockSite) -> bool:
         """Return whether a call is the only one, and is made once, as by a leader at startup."""
@@ -165,8 +179,8 @@ class LockCallers:
 
     def _find_leak(self, site: LockSite) -> LockLeak | None:
         """Return the finding that can leave a call's lock held: its own, or else a helper's."""
-        links = [link for chain in self._list_chains(site) for link in chain]
-        for link in (site, *links):
+        links = self._list_links(site)
+        for link in links:
             for found in link.findings:
                 if found.rule is Rule.LOCK_NOT_RELEASED:
                     return LockLeak(found, self._find_fix(found), is_in_helper=link is not site)

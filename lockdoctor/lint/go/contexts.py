@@ -68,8 +68,10 @@ class Origin(NamedTuple):
 
 def trace_context(module: Module, value: Node | None, function: Function) -> Iterator[Origin]:
     """Yield what a context is derived from, back to a parameter or to where it is detached."""
-    file = function.file
-    while value is not None:
+    file, seen = function.file, set()
+    # A literal can assign to the variable that it is called with.
+    while value is not None and value not in seen:
+        seen.add(value)
         function = file.enclosing_function(value) or function
         if value.type == "call_expression":
             callees = module.find_callees(value, function)

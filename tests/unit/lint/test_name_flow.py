@@ -103,3 +103,16 @@ def test_exponential_expression_is_cut_short_and_still_matches():
     (name,) = names(acquire("c60"), f'const c0 = ""\n{doubles}')
 
     assert name == "/locks/*"
+
+
+@pytest.mark.timeout(10)
+def test_exponential_number_of_ways_through_helpers_is_cut_short_and_still_matches():
+    callees = ["dlock.Acquire", *(f"lock{n}" for n in range(4))]
+    wrappers = "".join(
+        f"func lock{n}(ctx context.Context, name string) (*dlock.Held, error) {{\n"
+        + f"if g() {{ return {callee}(ctx, name) }}\n" * 16
+        + "return nil, errBusy\n}\n"
+        for n, callee in enumerate(callees)
+    )
+
+    assert names('lk, _ := lock4(ctx, "a")\nlk.Release()', wrappers) == {"/locks/a", "*"}
