@@ -173,7 +173,6 @@ NOT_USER_INPUT = {
     "etcd/local_server.py": "the demo's etcd binary and its log",
     "history/database/paths.py": "the headers of SQLite's files",
     "remediation/journal_file.py": "opens the journal under a lock, and passes it to the reader",
-    "init/config_text.py": "appends under a lock, after comparing with what the reader read",
     "processes/go_memory.py": "the executable and memory of a process",
     "processes/liveness.py": "/proc",
     "processes/procfs.py": "/proc",

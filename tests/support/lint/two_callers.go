@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"os"
-	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
@@ -31,6 +30,17 @@ func (g *grants) Grant(ctx context.Context, ttl int64) (*clientv3.LeaseGrantResp
 		g.ids = append(g.ids, granted.ID)
 	}
 	return granted, err
+}
+
+// watches reports each watch. Lock starts one once it is queued, and from then on cleans up.
+type watches struct {
+	clientv3.Watcher
+	onWatch func()
+}
+
+func (w watches) Watch(ctx context.Context, key string, opts ...clientv3.OpOption) clientv3.WatchChan {
+	defer w.onWatch()
+	return w.Watcher.Watch(ctx, key, opts...)
 }
 
 func must[T any](value T, err error) T {
@@ -59,16 +69,7 @@ func try(name string, work run) map[string]any {
 		worked = true
 		waiting, giveUp := context.WithCancel(background)
 		defer giveUp()
-		go func() {
-			for waiting.Err() == nil {
-				queue, err := client.Get(waiting, name+"/", clientv3.WithPrefix())
-				if err == nil && queue.Count > 1 {
-					// Lock cleans up only after it has seen its own key.
-					time.Sleep(100 * time.Millisecond)
-					giveUp()
-				}
-			}
-		}()
+		client.Watcher = watches{client.Watcher, giveUp}
 		work(waiting, second, name, func() error { overlapped = true; return nil })
 		return nil
 	})
