@@ -20,7 +20,7 @@ from collections.abc import Iterable, Sequence
 from tree_sitter import Node
 
 from lockdoctor.lint.findings import Fix, SuggestedLine
-from lockdoctor.lint.go.call_sites import BACKGROUND_CONTEXTS, OpeningCall, closing_brace
+from lockdoctor.lint.go.call_sites import OpeningCall, closing_brace
 from lockdoctor.lint.go.control_flow import ExitKind, Step
 from lockdoctor.lint.go.edits import (
     can_release_before,
@@ -33,12 +33,14 @@ from lockdoctor.lint.go.edits import (
     is_whole_line,
     last_line,
     leaves_name_unused,
-    may_block,
+    returns_at_once,
+    starts_line,
     steps_after,
 )
 from lockdoctor.lint.go.holds import Hold
 from lockdoctor.lint.go.module_locks import ModuleLocks
-from lockdoctor.lint.go.packages import RELEASE_METHODS, Package
+from lockdoctor.lint.go.packages import Package
+from lockdoctor.lint.go.release_calls import format_release, is_same_release
 from lockdoctor.lint.go.releases import (
     ReleaseEffect,
     find_call_ending,
@@ -48,13 +50,11 @@ from lockdoctor.lint.go.releases import (
 )
 from lockdoctor.lint.go.resources import Resource, is_cached, keeps_keys_alive, trace_locks_of
 from lockdoctor.lint.go.scopes import Function
-from lockdoctor.lint.go.states import Fate, PathEnd
+from lockdoctor.lint.go.states import Fate, PathEnd, is_within
 from lockdoctor.lint.go.syntax import (
     called_name,
     find_call_nodes,
     get_field,
-    list_arguments,
-    list_children,
     node_text,
 )
 from lockdoctor.lint.go.types import list_types
@@ -79,77 +79,40 @@ def fix_lock_leak(hold: Hold, leaks: Sequence[PathEnd]) -> Fix:
     check = find_error_check(hold.resource, can_fail=can_fail)
     fix = None
     if code and check is not None and not _leaves_work_running(hold, leaks):
-        fix = _defer_release(hold, leaks, code, check) or _release_before_exits(
-            hold.resource, hold.ends, leaks, code, check
-        )
-    if fix is not None and "context." in code and "context" not in hold.function.file.imports:
-        return Fix(f"{fix.text} Import `context`.")
+        fix = _defer_release(hold, leaks, code, check)
+        if fix is None and all(_is_held_at(hold, end.step) for end in leaks):
+            fix = _release_before_exits(hold.resource, hold.ends, leaks, code, check)
     where = _format_exits(hold.function, leaks)
-    return fix or Fix(f"Release the lock after its last use, on each path to {where}.")
+    if fix is None:
+        return Fix(f"Release the lock after its last use, on each path to {where}.")
+    return _with_import(fix, code, hold.function)
+
+
+def _with_import(fix: Fix, code: str, function: Function) -> Fix:
+    is_missing = "context." in code and "context" not in function.file.imports
+    return Fix(f"{fix.text} Import `context`.") if is_missing else fix
 
 
 def fix_parked_lock(hold: Hold, parked: Sequence[PathEnd]) -> Fix:
     """Return the fix for a lock that is held at `select {}`, where no deferred call runs."""
-    session = hold.own_session.target if hold.own_session else None
-    code = f"{node_text(session)}.Close()" if session is not None else format_release(hold)
+    session = hold.own_session
+    code = _format_close(session) if session and _serves_one_lock(session) else format_release(hold)
     advice = "For a singleton, add an ignore comment instead."
-    park = parked[0].step.node
+    park, block = parked[0].step.node, find_statement(hold.call).parent
+    has_place = park and block and is_within(park, block) and starts_line(park, hold.function.file)
     starts_goroutine = any(_is_go(step) for step in steps_after(filter(None, [hold.resource.step])))
-    if not code or park is None or len(parked) > 1 or starts_goroutine:
+    if not code or park is None or not has_place or len(parked) > 1 or starts_goroutine:
         return Fix(f"Release the lock after its last use, before `select {{}}`. {advice}")
     line = SuggestedLine(first_line(park) - 1, code)
-    return Fix(f"Add `{code}` after line {line.after_line}. {advice}", line)
+    fix = Fix(f"Add `{code}` after line {line.after_line}. {advice}", line)
+    return _with_import(fix, code, hold.function)
 
 
-def format_release(hold: Hold) -> str:
-    """Return the Go call that releases a lock; empty if its arguments are unknown."""
-    if not hold.releases:
-        return ""
-    way = hold.releases[0]
-    if way.handle.root.isdigit():
-        operand = node_text(hold.find_target(int(way.handle.root)))
-    elif "[]" in way.handle.path:
-        operand = node_text(get_field(hold.call, "function", "operand"))
-    else:
-        operand = way.handle.root + way.handle.path
-    arguments = _format_arguments(hold)
-    if operand in ("", "_") or arguments is None:
-        return ""
-    return f"{operand}{'.' if way.method else ''}{way.method}({', '.join(arguments)})"
-
-
-def _format_arguments(hold: Hold) -> list[str] | None:
-    """Return the arguments for a release: a live context, and what the acquiring call was given."""
-    way = hold.releases[0]
-    if way.signature is None:
-        takes_context = way.method in RELEASE_METHODS and hold.acquisition.kind != "Locker"
-        return [_live_context(hold)] if takes_context else []
-    given: dict[str, str] = {}
-    if hold.helpers:
-        values = map(node_text, list_arguments(hold.call))
-        given = dict(zip(hold.helpers[0].function.parameter_names, values, strict=False))
-    arguments = []
-    for declaration in list_children(get_field(way.signature, "parameters")):
-        is_context = node_text(get_field(declaration, "type")) == "context.Context"
-        for name in [*declaration.children_by_field_name("name")] or [declaration]:
-            if declaration.type == "variadic_parameter_declaration":
-                continue
-            if not is_context and node_text(name) not in given:
-                return None
-            arguments.append(_live_context(hold) if is_context else given[node_text(name)])
-    return arguments
-
-
-def _live_context(hold: Hold) -> str:
-    """Return a context for a release, which is not canceled even if the function's own is."""
-    kinds = hold.function.parameters
-    contexts = [name for name in hold.function.parameter_names if kinds[name] == "context.Context"]
-    first = next(iter(map(node_text, list_arguments(hold.call))), "")
-    if not hold.helpers and first.isidentifier():
-        contexts.append(first)
-    name = next((name for name in contexts if name != "_"), "")
-    can_detach = name and not hold.function.file.is_before_go_1_21
-    return f"context.WithoutCancel({name})" if can_detach else min(BACKGROUND_CONTEXTS)
+def _serves_one_lock(session: Resource) -> bool:
+    """Return whether closing a session ends nothing else, such as a registration."""
+    parents = (use.parent for use in session.function.find_uses(node_text(session.target)))
+    users = [parent for parent in parents if parent and parent.type == "argument_list"]
+    return len(users) == 1 and not keeps_keys_alive(session)
 
 
 def _defer_release(hold: Hold, leaks: Sequence[PathEnd], code: str, check: Node) -> Fix | None:
@@ -160,6 +123,7 @@ def _defer_release(hold: Hold, leaks: Sequence[PathEnd], code: str, check: Node)
     )
     if stays_held or find_loop(hold.call, hold.function) or not _is_acquired_after(hold, check):
         return None
+    results = [node_text(node) for node in list_types(get_field(hold.function.node, "result"))]
     # A second release could free the lock of the next holder, so the existing ones must go.
     removed, replaced, old_calls = [], [], []
     for step in _find_closers(hold.resource, hold.ends):
@@ -167,14 +131,13 @@ def _defer_release(hold: Hold, leaks: Sequence[PathEnd], code: str, check: Node)
         calls = find_call_nodes(node)
         if node is None or not calls or not is_whole_line(node, hold.function.file):
             return None
-        if not _is_same_release(hold, calls[0], code):
+        if not is_same_release(hold, calls[0], code):
             return None
         old_calls.append(calls[0])
         prefix = node_text(node).removesuffix(node_text(calls[0]))
-        is_last = not any(may_block(after.node) for after in steps_after([step]))
-        if prefix == "defer " or (prefix in ("", "_ = ") and is_last):
+        if prefix == "defer " or (prefix in ("", "_ = ") and returns_at_once(step, hold.function)):
             removed.append(first_line(node))
-        elif prefix == "return " and len(list_types(get_field(hold.function.node, "result"))) == 1:
+        elif prefix == "return " and results == ["error"]:
             replaced.append(first_line(node))
         else:
             return None
@@ -206,16 +169,17 @@ def _is_acquired_after(hold: Hold, check: Node) -> bool:
     return True
 
 
-def _is_same_release(hold: Hold, call: Node, code: str) -> bool:
-    """Return whether a call differs from `code` only in its context, and not in a lock's name."""
-    given, wanted = list_arguments(call), _format_arguments(hold) or []
-    return (
-        node_text(get_field(call, "function")) == code.partition("(")[0]
-        and len(given) == len(wanted)
-        and all(
-            text in (node_text(argument), _live_context(hold))
-            for argument, text in zip(given, wanted, strict=True)
-        )
+def _is_held_at(hold: Hold, exit_step: Step) -> bool:
+    """Return whether an exit is reached only with the lock: not with `!ok`, or a nil handle."""
+    if any(end.step is exit_step for end in hold.busy_ends):
+        return False
+    source, node = hold.function.file.source, exit_step.node or hold.function.node
+    return all(
+        test.search(source, hold.call.end_byte, node.start_byte)
+        or not test.search(source, node.start_byte, hold.function.node.end_byte)
+        for handle in hold.resource.caller_handles
+        for name in [node_text(hold.find_target(int(handle.root)))]
+        for test in [re.compile(rf"(?<![\w.]){re.escape(name)} [=!]= nil".encode())]
     )
 
 

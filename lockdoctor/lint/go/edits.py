@@ -139,6 +139,16 @@ def may_block(node: Node | None) -> bool:
     return does_work(node) or "<-" in node_text(node)
 
 
+def returns_at_once(step: Step, function: Function) -> bool:
+    """Return whether a function's deferred calls run right after a step, on every path."""
+    return not any(
+        after.exit_kind in (ExitKind.EXIT, ExitKind.PARK)
+        or may_block(after.node)
+        or (after.node is not None and find_loop(after.node, function))
+        for after in steps_after([step])
+    )
+
+
 def is_assigned(name: Node) -> bool:
     """Return whether a mention of a variable declares it or assigns to it."""
     parent = name.parent

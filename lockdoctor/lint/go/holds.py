@@ -51,7 +51,7 @@ class Release(NamedTuple):
     handle: Handle
     method: str = ""
     signature: Node | None = None
-    """The declaration of what is called; None for etcd's own methods, or if it is unknown."""
+    """The declaration or type of what is called; None for etcd's own methods."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -211,6 +211,16 @@ class Hold:
         """How each path ends on which a helper does not acquire the lock."""
         failed = replace(self.resource, has_failed=True)
         return trace_paths(self.package, failed, self.handles, {}, is_lenient=True)
+
+    @cached_property
+    def busy_ends(self) -> list[PathEnd]:
+        """How each path ends on which a helper returns false, whatever its error is."""
+        types = self.resource.result_types or ()
+        if "bool" not in types:
+            return []
+        flags = tuple(name if name == "bool" else "" for name in types)
+        busy = replace(self.resource, has_failed=True, result_types=flags)
+        return trace_paths(self.package, busy, self.handles, {}, is_lenient=True)
 
     @cached_property
     def must_release(self) -> bool:

@@ -25,7 +25,7 @@ from lockdoctor.lint.go.resources import Resource
 from lockdoctor.lint.go.scopes import Function
 from lockdoctor.lint.go.states import Fate
 from lockdoctor.lint.go.syntax import get_field, list_arguments, node_text
-from lockdoctor.lint.go.types import GoType, list_types
+from lockdoctor.lint.go.types import GoType, TypeResolver, list_types
 from lockdoctor.lint.go.uses import Handle, split_access_path
 
 _MAX_LAYERS = 7
@@ -162,9 +162,20 @@ def _release_by_type(hold: Hold, root: str, owner: GoType | None) -> Release:
     method = find_release_method(hold.package, owner, hold.function.name)
     if owner is not None and owner.etcd_name == "Session" and hold.shares_session is not False:
         method = ""  # closing it would release the lock, but also those of others
-    member = hold.package.module.types.find_member(owner, method) if method else None
+    signature = _find_signature(hold.package.module.types, owner, method) if method else None
     kind = _KIND_BY_ETCD_TYPE.get(owner.etcd_name if owner else "", "helper")
-    return Release(Handle(root, "", kind), method, member.node if member else None)
+    return Release(Handle(root, "", kind), method, signature)
+
+
+def _find_signature(types: TypeResolver, owner: GoType | None, method: str) -> Node | None:
+    """Return the node with a release's parameters. `sync.Locker` and `io.Closer` have none."""
+    member = types.find_member(owner, method)
+    if member is None or member.owner.etcd_name:
+        return None
+    if member.node is not None and member.node.type == "field_declaration":
+        function = types.resolve(member.file, get_field(member.node, "type"))
+        return function.body if function else None
+    return member.node or member.owner.node
 
 
 def _follow_call(module: Module, caller: Function, call: Node, helpers: tuple[Helper, ...]) -> Hold:

@@ -99,7 +99,9 @@ def is_release_call(package: Package, call: Node, function: Function) -> bool:
     module, name = package.module, called_name(call)
     member = module.types.find_method(call, function.file)
     if member is not None and node_text(member.owner.node).startswith("sync."):
-        return False
+        # The value itself can be a sync.Locker. A field of that type guards only its memory.
+        is_whole = node_text(get_field(call, "function", "operand")).isidentifier()
+        return is_whole and name == "Unlock" and node_text(member.owner.node) == "sync.Locker"
     if callees := module.find_callees(call, function):
         # An interface may have other back ends, which say nothing about etcd's.
         with_etcd = [callee for callee in callees if find_ending(package, callee)]

@@ -343,3 +343,88 @@ def test_lock_is_not_released_while_a_pool_works():
     body = f"{ACQUIRE} | _ = pool.Submit(job) | {FAIL} | pool.Wait() | return lk.Release()"
 
     assert callers_fix(body) == "Release the lock after its last use, on each path to line <early>."
+
+
+@pytest.mark.parametrize(
+    "rest", ["select {}", "log.Fatal(errBusy)", "for job := range jobs { | log.Print(job) | }"]
+)
+def test_release_is_not_deferred_in_a_function_that_may_not_return_after_it(rest):
+    fix = callers_fix(f"{ACQUIRE} | {FAIL} | lk.Release() | {rest}")
+
+    assert fix == "Add `lk.Release()` before line <early>."
+
+
+def test_release_whose_result_is_no_error_is_not_replaced_with_nil():
+    body = f"{LOCK_SKU} | if g() {{ | return false // early | }} | return l.Unlock(sku)"
+    app = caller(body.replace("return err", "return false"), "func f(ctx C, sku string) bool")
+    (finding,) = lint_module(
+        KEYED.replace("key string) error { r", "key string) bool { r"), app
+    ).findings
+
+    assert label_lines(finding, APP_HEAD + app) == "Add `l.Unlock(sku)` before line <early>."
+
+
+@pytest.mark.parametrize(
+    ("helper", "body", "has_line"),
+    [
+        (KEYED, f"{TRY_SKU} | {FAIL} | if ok {{ | l.Unlock(sku) | }}", False),
+        (KEYED, f"{TRY_SKU} | if !ok {{ | count() | }} | {FAIL} | l.Unlock(sku)", False),
+        (KEYED, f"{TRY_SKU} | if ok {{ | {FAIL} | l.Unlock(sku) | }}", True),
+        (HANDLE, f"{ACQUIRE} | {FAIL} | if lk != nil {{ | lk.Release() | }}", False),
+        (HANDLE, f"{ACQUIRE} | if lk != nil {{ | {FAIL} | lk.Release() | }}", True),
+    ],
+    ids=["tested later", "only counted", "tested", "nil later", "not nil"],
+)
+def test_release_precedes_a_return_only_if_the_lock_is_held_there(helper, body, has_line):
+    assert callers_fix(f"{body} | return nil", helper).startswith("Add `") is has_line
+
+
+@pytest.mark.parametrize(
+    ("result", "value", "release"),
+    [
+        ("*Held", "&Held{Unlock: m.Unlock}", "lk.Unlock(context.WithoutCancel(ctx))"),
+        ("sync.Locker", "&guard{m}", "lk.Unlock()"),
+    ],
+)
+def test_release_gets_the_arguments_of_a_field_or_of_a_standard_interface(result, value, release):
+    helper = (
+        "type Held struct{ Unlock func(context.Context) error }\n"
+        "type guard struct{ m *concurrency.Mutex }\n"
+        f"func Acquire(ctx context.Context, name string) ({result}, error) {{\n"
+        f"m := concurrency.NewMutex(shared, name)\nerr := m.Lock(ctx)\nreturn {value}, err\n}}\n"
+    )
+
+    fix = callers_fix(f"{ACQUIRE} | {FAIL} | {release} | return g()", helper)
+
+    assert fix == f"Add `{release}` before line <early>."
+
+
+@pytest.mark.parametrize(
+    ("parameters", "key", "has_line"),
+    [
+        ("key ...string", "sku", False),
+        ("key string", "join(a, | sku)", False),
+        ("key string, more ...Option", "sku", True),
+    ],
+)
+def test_release_is_only_described_if_its_key_cannot_be_printed(parameters, key, has_line):
+    helper = KEYED.replace("Unlock(key string)", f"Unlock({parameters})")
+    body = f"{LOCK_SKU.replace('sku', key)} | {FAIL} | l.Unlock(sku) | return g()"
+
+    assert callers_fix(body, helper).startswith("Add `") is has_line
+
+
+@pytest.mark.parametrize(
+    ("body", "expected"),
+    [
+        (f"{OPEN} | {LOCK} | c.Put(ctx, key, x, clientv3.WithLease(s.Lease()))", "Add `m.Unlock("),
+        (f"if g() {{ | {OPEN} | {LOCK} | }}", "Release the lock after its last use"),
+    ],
+    ids=["registration", "out of scope"],
+)
+def test_function_that_parks_closes_only_a_session_in_scope_that_serves_nothing_else(
+    body, expected
+):
+    body = f"{body} | select {{}}".replace("return err", "log.Fatal(err)")
+
+    assert fix_of(body, "func main()").startswith(expected)

@@ -559,3 +559,11 @@ def test_transaction_that_deletes_the_key_can_release(operation, count):
     )
 
     assert len(lint(caller(body))) == count
+
+
+@pytest.mark.parametrize(("release", "expected"), [("defer lk.Unlock()", []), ("", LEAK)])
+def test_handler_releases_a_handle_of_the_type_sync_locker(release, expected):
+    helper = HANDLE.replace("(*Held, error)", "(sync.Locker, error)").replace("Release", "Unlock")
+    app = caller(f"{ACQUIRE} | {release} | return g(lk == nil)", "func f(r *http.Request) error")
+
+    assert summarize(lint_module(helper, app)) == expected

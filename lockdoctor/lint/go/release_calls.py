@@ -1,0 +1,77 @@
+"""Writes the Go call that releases a lock."""
+
+from __future__ import annotations
+
+from tree_sitter import Node
+
+from lockdoctor.lint.go.call_sites import BACKGROUND_CONTEXTS
+from lockdoctor.lint.go.holds import Hold
+from lockdoctor.lint.go.packages import RELEASE_METHODS
+from lockdoctor.lint.go.syntax import get_field, list_arguments, list_children, node_text
+
+
+def format_release(hold: Hold) -> str:
+    """Return the Go call that releases a lock; empty if its arguments are unknown."""
+    if not hold.releases:
+        return ""
+    way = hold.releases[0]
+    if way.handle.root.isdigit():
+        operand = node_text(hold.find_target(int(way.handle.root)))
+    elif "[]" in way.handle.path:
+        operand = node_text(get_field(hold.call, "function", "operand"))
+    else:
+        operand = way.handle.root + way.handle.path
+    arguments = _format_arguments(hold)
+    if operand in ("", "_") or arguments is None:
+        return ""
+    code = f"{operand}{'.' if way.method else ''}{way.method}({', '.join(arguments)})"
+    return code if code.isprintable() else ""  # a line break would be printed as an escape
+
+
+def _format_arguments(hold: Hold) -> list[str] | None:
+    """Return the arguments for a release: a live context, and what the acquiring call was given."""
+    way = hold.releases[0]
+    if way.signature is None:
+        takes_context = way.method in RELEASE_METHODS and hold.acquisition.kind != "Locker"
+        return [_live_context(hold)] if takes_context else []
+    given: dict[str, str] = {}
+    if hold.helpers:
+        values = map(node_text, list_arguments(hold.call))
+        given = dict(zip(hold.helpers[0].function.parameter_names, values, strict=False))
+    arguments: list[str] = []
+    for declaration in list_children(get_field(way.signature, "parameters")):
+        type_name = node_text(get_field(declaration, "type"))
+        if declaration.type == "variadic_parameter_declaration":
+            # Options can be left out. Anything else may say which locks to release.
+            return arguments if "opt" in type_name.lower() else None
+        is_context = type_name == "context.Context"
+        for name in [*declaration.children_by_field_name("name")] or [declaration]:
+            if not is_context and node_text(name) not in given:
+                return None
+            arguments.append(_live_context(hold) if is_context else given[node_text(name)])
+    return arguments
+
+
+def _live_context(hold: Hold) -> str:
+    """Return a context for a release, which is not canceled even if the function's own is."""
+    kinds = hold.function.parameters
+    contexts = [name for name in hold.function.parameter_names if kinds[name] == "context.Context"]
+    first = next(iter(map(node_text, list_arguments(hold.call))), "")
+    if not hold.helpers and first.isidentifier():
+        contexts.append(first)
+    name = next((name for name in contexts if name != "_"), "")
+    can_detach = name and not hold.function.file.is_before_go_1_21
+    return f"context.WithoutCancel({name})" if can_detach else min(BACKGROUND_CONTEXTS)
+
+
+def is_same_release(hold: Hold, call: Node, code: str) -> bool:
+    """Return whether a call differs from `code` only in its context, and not in a lock's name."""
+    given, wanted = list_arguments(call), _format_arguments(hold) or []
+    return (
+        node_text(get_field(call, "function")) == code.partition("(")[0]
+        and len(given) == len(wanted)
+        and all(
+            text in (node_text(argument), _live_context(hold))
+            for argument, text in zip(given, wanted, strict=True)
+        )
+    )
