@@ -109,6 +109,16 @@ def test_history_named_in_a_piped_config_is_the_only_one_used(incident, command,
         assert written == {"shared.sqlite3"}
 
 
+@pytest.mark.usefixtures("incident")
+def test_relative_history_in_a_piped_config_is_skipped_with_a_warning():
+    Path("shop.toml").write_text('history = "shared.sqlite3"')
+    with from_pipe() as config:
+        piped = read_config(Path(config))
+
+    assert (piped.history, len(piped.warnings)) == (None, 1)
+    assert read_config(Path("shop.toml")).history == Path("shared.sqlite3")
+
+
 @pytest.mark.parametrize(
     ("command", "flags"),
     [
