@@ -49,10 +49,13 @@ class TrackedLease(Struct, gc=False):
         self._builder = self._estimate = None
 
     def counted_samples(self, samples: Sequence[Sample]) -> Sequence[Sample]:
-        """Return the samples since `counts_from`, or all of them if there is none that recent."""
+        """Return the samples since `counts_from`, or only the last if none is that recent."""
         if samples[0].asked_at >= self.counts_from:
             return samples
-        return tuple(sample for sample in samples if sample.asked_at >= self.counts_from) or samples
+        # The cutoff can move while a request is in flight. Its sample alone proves no renewal, so
+        # the lease stays undecided.
+        counted = tuple(sample for sample in samples if sample.asked_at >= self.counts_from)
+        return counted or samples[-1:]
 
     def add(self, sample: Sample) -> None:
         """Update the renewal count with a new sample."""
@@ -75,8 +78,8 @@ class TrackedLease(Struct, gc=False):
         # The builder is kept between calls, so that it does not replay all samples each time.
         builder = self._builder or TraceBuilder(ASSUME_STEADY_LEADER, counted)
         at = next_sample_at(counted, self.needed_renewals, builder)
-        # If all samples predate `counts_from`, they are used only to pick the next time. The
-        # builder that counted them must not be kept.
+        # A sample from before `counts_from` is used only to pick the next time. The builder that
+        # counted it must not be kept.
         is_reusable = at is not None and counted[0].asked_at >= self.counts_from
         self._builder = builder if is_reusable else None
         return at

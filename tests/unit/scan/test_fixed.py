@@ -160,3 +160,17 @@ def test_releases_more_than_a_day_after_the_end_are_no_fix(scenario):
     scenario.every(1.0, partial(work, scenario, for_s=0.9))
 
     assert outcomes(scenario.run()) == []
+
+
+def test_waiter_that_expires_during_a_sample_of_the_dead_holder_does_not_end_the_scan(scenario):
+    holder, waiter = scenario.lock(ttl_s=10), scenario.lock(ttl_s=10)
+    scenario.run()
+    assert scenario.run(CHECK, after_s=16 * MINUTE).findings
+    scenario.kill()
+    scenario.cluster.keep_alive(waiter.lease_id)
+    scenario.clock.advance(3.0)
+    scenario.cluster.keep_alive(holder.lease_id)
+    scenario.cluster.latency_s = 0.45  # so that a sample of the holder is usually in flight
+    report = scenario.run(after_s=0.6)
+
+    assert (outcomes(report), report.findings) == ([ENDED], ())
