@@ -53,6 +53,16 @@ def test_accepted_finding_is_no_longer_reported(cron):
     )
 
 
+def test_destination_that_cannot_be_notified_does_not_hold_back_the_resolution(cron):
+    cron.cluster.close_sessions(cron.holder, cron.waiter)
+    cron.cluster.clock.advance(CRON_S)
+
+    mail = cron.mail(cron.check().with_problem("cannot notify chat"))
+
+    assert "RESOLVED" in mail
+    assert "Cannot notify chat" in mail
+
+
 def test_hold_that_ends_while_a_limit_is_set_is_resolved(cron):
     cron.set_limits(LOCK, max_hold_s=5400.0)
     cron.cluster.close_sessions(cron.holder, cron.waiter)
