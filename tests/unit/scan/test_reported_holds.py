@@ -99,6 +99,33 @@ def test_hold_that_only_scans_saw_blocking_for_10m_is_reported_and_counted_at_on
     assert first_evidence(report.findings, ReportedBefore).times == 2
 
 
+@pytest.mark.parametrize(
+    ("has_waiter", "limits", "held_s", "was_reported"),
+    [
+        (True, {}, 590.0, False),
+        (True, {}, 615.0, True),
+        (False, {}, 615.0, False),
+        (True, {"max_wait_s": 900.0}, 615.0, False),
+        (True, {"max_hold_s": 900.0}, 615.0, False),
+        (False, {"max_hold_s": 600.0}, 615.0, True),
+        (False, {"suspect_after_s": 600.0}, 615.0, True),
+    ],
+)
+def test_hold_that_reaches_the_warning_and_ends_within_one_scan_is_reported(
+    site, has_waiter, limits, held_s, was_reported
+):
+    request = replace(REQUEST, policy=Policy(rules=(Rule(NAME, Limits(**limits)),)))
+    site.check()
+    leases = [leak(site.cluster) for _ in range(1 + has_waiter)]
+    site.cluster.at(site.cluster.now + held_s, partial(site.cluster.revoke, leases[0]))
+    site.check(replace(request, window_s=0.0), after_s=1)
+    leak(site.cluster, b"/l/other", ttl_s=90)  # keeps the scan going
+    site.check(replace(request, window_s=90.0), after_s=575.0)
+
+    (past,) = site.record().holds
+    assert (past.was_reported, past.is_example) == (was_reported, not was_reported)
+
+
 @pytest.mark.parametrize(("length_s", "was_reported"), [(40, False), (599, False), (600, True)])
 def test_flag_that_0_5_0_stored_is_judged_again(site, length_s, was_reported):
     run_jobs(site, 5 * MINUTE)
