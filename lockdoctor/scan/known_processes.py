@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import socket
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
@@ -16,43 +16,55 @@ from lockdoctor.model.recent_runs import SeenHolder
 
 
 class KnownProcesses:
-    """The last process found behind each lease, and whether it has exited since."""
+    """The processes last found behind each lease, and whether they have exited since."""
 
     def __init__(self, has_exited: Callable[[ProcessId], bool]) -> None:
         self._has_exited = has_exited
         self._holders: dict[LeaseId, SeenHolder] = {}
-        self._process_by_lease: dict[LeaseId, ProcessId] = {}
+        self._processes_by_lease: dict[LeaseId, set[ProcessId]] = {}
+        """While one process takes a lease over from another, a search finds both."""
         self._exited_at: dict[ProcessId, float] = {}
 
     def recall(self, prior_runs: PriorRuns) -> None:
         """Add the processes that earlier runs found."""
         for run in reversed(prior_runs.recent):
-            for process, leases in run.facts.processes:
-                self._process_by_lease.update(dict.fromkeys(leases, process))
+            self._replace(run.facts.processes)
         for lease_id, holder in prior_runs.seen_holders.items():
             self._holders[lease_id] = holder
             if holder.process_id is None:
-                self._process_by_lease.pop(lease_id, None)
+                self._processes_by_lease.pop(lease_id, None)
                 continue
-            self._process_by_lease[lease_id] = holder.process_id
+            if holder.process_id not in self._processes_by_lease.get(lease_id, ()):
+                self._processes_by_lease[lease_id] = {holder.process_id}
             if holder.exited_at is not None:
                 self._exited_at[holder.process_id] = holder.exited_at
 
     def add_found(self, report: Report) -> None:
         """Add the processes that this run found, in place of any others behind the same leases."""
-        for process in report.local_processes or ():
-            if process.process_id and not process.is_proxy:
-                self._process_by_lease.update(dict.fromkeys(process.leases, process.process_id))
+        self._replace(
+            (process.process_id, process.leases)
+            for process in report.local_processes or ()
+            if process.process_id and not process.is_proxy
+        )
         self._holders.update(list_found_holders(report))
 
+    def _replace(self, found: Iterable[tuple[ProcessId, Iterable[LeaseId]]]) -> None:
+        """Put the result of one search in place of what was known about its leases."""
+        by_lease: dict[LeaseId, set[ProcessId]] = {}
+        for process, leases in found:
+            for lease_id in leases:
+                by_lease.setdefault(lease_id, set()).add(process)
+        self._processes_by_lease.update(by_lease)
+
     def find_exits(self, now: float) -> Mapping[LeaseId, float]:
-        """Check each process, and return when those that are gone were first found so, by lease."""
-        unchecked = set(self._process_by_lease.values()).difference(self._exited_at)
+        """Check each process. For each lease with none left, return when that was first found."""
+        known = set[ProcessId]().union(*self._processes_by_lease.values())
+        unchecked = known.difference(self._exited_at)
         self._exited_at.update(dict.fromkeys(filter(self._has_exited, unchecked), now))
         return {
-            lease_id: self._exited_at[process]
-            for lease_id, process in self._process_by_lease.items()
-            if process in self._exited_at
+            lease_id: max(self._exited_at[process] for process in processes)
+            for lease_id, processes in self._processes_by_lease.items()
+            if processes <= self._exited_at.keys()
         }
 
     @property

@@ -167,6 +167,22 @@ def test_process_that_took_the_lease_over_replaces_the_one_that_exited(incident)
     assert ["pid 5000" in line for line in holders(found) + holders(later)] == [True, True]
 
 
+class SearchDuringHandover(Search):
+    """A --local that finds every lease in two processes."""
+
+    async def search(self, leases, cluster):
+        old, new = [await Search(pid).search(leases, cluster) for pid in (4711, 5000)]
+        return replace(old, local=(*old.local, *new.local))
+
+
+@pytest.mark.parametrize("pids", [{4711}, {5000}, {4711, 5000}])
+def test_holder_has_exited_only_if_every_process_with_its_lease_has(incident, pids):
+    incident.run(LOCAL, sources=[SearchDuringHandover()])
+    incident.exited |= pids
+
+    assert has_exited(incident.run(LIMITED, 0.5)) is (len(pids) == 2)
+
+
 def test_process_that_an_earlier_version_stored_since_is_not_checked(incident):
     incident.run(SHOW)
     with closing(sqlite3.connect(incident.history)) as database, database:
