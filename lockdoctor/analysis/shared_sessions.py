@@ -30,7 +30,9 @@ _NAMED_AFTER_LEASE = frozenset({Recipe.GO_MUTEX, Recipe.GO_ELECTION})
 
 
 def find_sharing(lock: LockReport) -> Evidence | None:
-    """Return the evidence that the holder's session is shared; None if that is not known."""
+    """Return the evidence that the holder's session is shared and worth keeping, or None."""
+    if _is_deadlocked(lock):
+        return None
     facts = (fact for verdict in lock.verdicts for fact in verdict.evidence)
     return next((fact for fact in facts if isinstance(fact, _SHARING)), None)
 
@@ -40,13 +42,17 @@ def find_holder_to_trace(lock: LockReport) -> LockKey | None:
     holder = lock.lock.holder
     if not lock.verdict.severity or holder is None or not holder.has_lease:
         return None
-    # Ending a session is what breaks a deadlock: its pending Lock fails. After a release, it would
-    # go on as if it held both locks.
-    if lock.verdict.kind in {VerdictKind.DEADLOCK, VerdictKind.SELF_DEADLOCK}:
+    if _is_deadlocked(lock):
         return None
     is_held = not (lock.is_released or lock.lock.foreign_holder)
     is_open = is_held and lock.lock.kind in CONTENDED_KINDS and find_sharing(lock) is None
     return holder if is_open else None
+
+
+def _is_deadlocked(lock: LockReport) -> bool:
+    # Ending a session is what breaks a deadlock: its pending Lock fails. After a release, it would
+    # go on as if it held both locks.
+    return lock.verdict.kind in {VerdictKind.DEADLOCK, VerdictKind.SELF_DEADLOCK}
 
 
 def mark_reused_leases(

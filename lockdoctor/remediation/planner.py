@@ -12,7 +12,7 @@ from lockdoctor.errors import (
     AccessDeniedError,
 )
 from lockdoctor.etcd.versions import can_delete_when_full, parse_version
-from lockdoctor.evidence.coverage import CoverageGapReason
+from lockdoctor.evidence.coverage import CoverageGapReason, Part
 from lockdoctor.interfaces import Cluster
 from lockdoctor.locks.actions import Action
 from lockdoctor.locks.alarms import NOSPACE, has_alarm
@@ -95,6 +95,10 @@ async def plan_revocation(
             process = name_lease_holder(report, lease_id) or recall_lease_holder(report, lease_id)
             target = replace(planned, process=process)
             (offered if candidate.is_offer else targets).append(target)
+    may_end_shared_session = any(
+        target.action is Action.REVOKE and not target.is_session_shared
+        for target in (*targets, *offered)
+    )
     return RevokePlan(
         made_at=context.clock.now(),
         cluster_id=report.cluster.cluster_id,
@@ -115,6 +119,7 @@ async def plan_revocation(
             gap
             for gap in report.coverage_gaps
             if gap.why is not CoverageGapReason.NOT_REQUESTED and not is_source_gap(gap)
+            if gap.what is not Part.EARLIER_KEYS or may_end_shared_session
         ),
         alarms=alarms,
         empty_prefixes=report.empty_prefixes,

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import Iterator
 from itertools import chain, islice, zip_longest
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -12,15 +13,14 @@ from lockdoctor.analysis.findings import LockReport
 from lockdoctor.analysis.report import Report
 from lockdoctor.analysis.shared_sessions import find_holder_to_trace, mark_reused_leases
 from lockdoctor.errors import AccessDeniedError, ClusterError
+from lockdoctor.evidence.coverage import CoverageGap, CoverageGapReason, Part
 from lockdoctor.interfaces import Cluster
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import WHOLE_CLUSTER_PREFIXES, Hold, LockKey, Recipe
 from lockdoctor.output.messages.suggested_commands import lock_directory
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.previous_holds import FIRST_WRITE_REVISION, are_old_reads_slow
-
-MAX_LOCKS = 4
-"""How many locks are searched, the worst first. A report suggests steps for no more."""
+from lockdoctor.scan.request import ScanMode
 
 MAX_READS = 36
 """The most old revisions that are read for one lock."""
@@ -29,72 +29,108 @@ MAX_KEYS = 100
 MAX_VALUE_BYTES = 8 << 10
 """A directory with more keys, or more data, is not searched: the gRPC proxy caches each read."""
 
-MAX_SEARCH_S = 1.0
+
+class _Budget(NamedTuple):
+    """How many locks are searched, the worst first, and for how long in total."""
+
+    max_locks: int
+    max_s: float
 
 
-async def add_earlier_keys(report: Report, environment: ScanEnvironment) -> Report:
+_REPORT_BUDGET = _Budget(max_locks=4, max_s=1.0)
+"""A report suggests steps for no more locks, and each step shows a plan before it writes."""
+
+_PLAN_BUDGET = _Budget(max_locks=10, max_s=15.0)
+"""As many locks as `revoke` selects by default, and enough time on a busy machine."""
+
+
+async def add_earlier_keys(report: Report, environment: ScanEnvironment, mode: ScanMode) -> Report:
     """
     Add to the worst findings that their holder's lease had another key, if old revisions show it.
 
-    Only a sample of revisions is read, and a failed read only ends the search.
+    Only a sample of revisions is read. If a search for a plan is cut short, the report gets a
+    coverage gap.
     """
-    clock, stop = environment.clock, environment.stop
-    mutexes = (lock for lock in report.lock_groups if lock.lock.recipe is Recipe.GO_MUTEX)
-    held = ((lock, key) for lock in mutexes if (key := find_holder_to_trace(lock)))
-    uses: list[tuple[LeaseId, Hold]] = []
-    give_up_at = clock.now() + MAX_SEARCH_S
+    is_for_plan = mode is ScanMode.REVOKE
+    search = _Search(environment, _PLAN_BUDGET if is_for_plan else _REPORT_BUDGET)
     try:
-        for lock, holder in islice(held, MAX_LOCKS):
-            if stop.reason or clock.now() >= give_up_at:
-                break
-            async for keys in _read_old_keys(environment.cluster, lock, holder, report):
-                others = [key for key in keys if key.lease_id == holder.lease_id]
-                others = [key for key in others if key.hold != holder.hold]
-                uses += ((key.lease_id, key.hold) for key in others)
-                if others or stop.reason or clock.now() >= give_up_at:
-                    break
-    except ClusterError:
-        pass
+        await search.run(report)
+    except ClusterError as error:
+        search.cut_short_by = str(error).rstrip(".")
     except asyncio.CancelledError:
-        if stop.reason is None:  # not our own stop request
+        if environment.stop.reason is None:  # not our own stop request
             raise
-    if not uses:
+    if is_for_plan and search.cut_short_by:
+        gap = CoverageGap(what=Part.EARLIER_KEYS, count=None, why=search.cut_short_by)
+        report = replace(report, coverage_gaps=(*report.coverage_gaps, gap))
+    if not search.uses:
         return report
-    return replace(report, lock_groups=tuple(mark_reused_leases(report.lock_groups, uses)))
+    return replace(report, lock_groups=tuple(mark_reused_leases(report.lock_groups, search.uses)))
 
 
-async def _read_old_keys(
-    cluster: Cluster, lock: LockReport, holder: LockKey, report: Report
-) -> AsyncIterator[tuple[LockKey, ...]]:
-    """Yield the keys around a lock as they were at several old revisions."""
-    now = report.cluster.revision
-    revisions = choose_revisions(holder.create_revision, now)
-    directory = await _choose_directory(cluster, lock, now) if revisions else None
-    if directory is None:
-        return
-    compacted = 0
-    for revision in revisions:
-        if revision > compacted:
-            snapshot = await cluster.oldest_keys(directory, revision, MAX_KEYS)
+class _Search:
+    """One run's search of old revisions."""
+
+    def __init__(self, environment: ScanEnvironment, budget: _Budget) -> None:
+        self.uses: list[tuple[LeaseId, Hold]] = []
+        """The other keys that were found, each with its lease."""
+        self.cut_short_by: CoverageGapReason | str | None = None
+        self._environment = environment
+        self._max_locks = budget.max_locks
+        self._give_up_at = environment.clock.now() + budget.max_s
+
+    async def run(self, report: Report) -> None:
+        """Search for the holders of the report's worst findings."""
+        mutexes = (lock for lock in report.lock_groups if lock.lock.recipe is Recipe.GO_MUTEX)
+        held = ((lock, key) for lock in mutexes if (key := find_holder_to_trace(lock)))
+        for lock, holder in islice(held, self._max_locks):
+            if self._should_stop():
+                return
+            await self._search_around(lock, holder, report.cluster.revision)
+        if next(held, None):
+            self.cut_short_by = CoverageGapReason.TOO_MANY_LOCKS
+
+    def _should_stop(self) -> bool:
+        is_late = self._environment.clock.now() >= self._give_up_at
+        if is_late:
+            self.cut_short_by = CoverageGapReason.TOO_SLOW
+        return is_late or self._environment.stop.reason is not None
+
+    async def _search_around(self, lock: LockReport, holder: LockKey, now: int) -> None:
+        """Read the keys around a lock at old revisions, until another is on the holder's lease."""
+        revisions = choose_revisions(holder.create_revision, now)
+        directory = await self._choose_directory(lock, now) if revisions else None
+        if directory is None:
+            return
+        compacted = 0
+        for revision in revisions:
+            if revision <= compacted:
+                continue
+            if self._should_stop():
+                return
+            snapshot = await self._environment.cluster.oldest_keys(directory, revision, MAX_KEYS)
             if snapshot is None:
                 compacted = revision
-            else:
-                yield tuple(snapshot.keys)
-
-
-async def _choose_directory(cluster: Cluster, lock: LockReport, revision: int) -> bytes | None:
-    """Return the widest range that is cheap to read: the prefix, the directory, or the queue."""
-    name = lock.lock.name
-    candidates = {lock.prefix, lock_directory(name), name + b"/"} - WHOLE_CLUSTER_PREFIXES
-    for directory in sorted(candidates, key=len):
-        try:
-            if directory != name + b"/" and not await _is_small(cluster, directory, revision):
                 continue
-            if not await are_old_reads_slow(cluster, directory, revision):
-                return directory
-        except AccessDeniedError:
-            continue
-    return None
+            own = (key for key in snapshot.keys if key.lease_id == holder.lease_id)
+            if others := [(key.lease_id, key.hold) for key in own if key.hold != holder.hold]:
+                self.uses += others
+                return
+
+    async def _choose_directory(self, lock: LockReport, revision: int) -> bytes | None:
+        """Return the widest range that is cheap to read: the prefix, directory or queue."""
+        cluster, name = self._environment.cluster, lock.lock.name
+        candidates = {lock.prefix, lock_directory(name), name + b"/"} - WHOLE_CLUSTER_PREFIXES
+        for directory in sorted(candidates, key=len):
+            try:
+                if directory != name + b"/" and not await _is_small(cluster, directory, revision):
+                    continue
+                if not await are_old_reads_slow(cluster, directory, revision):
+                    return directory
+            except AccessDeniedError:
+                continue
+            self.cut_short_by = CoverageGapReason.TOO_SLOW
+        return None
 
 
 async def _is_small(cluster: Cluster, directory: bytes, revision: int) -> bool:

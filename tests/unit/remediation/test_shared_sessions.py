@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import pytest
 
+from lockdoctor.errors import ClusterError
+from lockdoctor.etcd.client import EtcdCluster
+from lockdoctor.scan.earlier_keys import MAX_KEYS
 from tests.support.commands.incident import open_incident, revoke_steps, unwrapped
 
 LOCK = "/shop/invoice/1001"
 REVOKE = f"lockdoctor revoke {LOCK}"
 RELEASE = f"{REVOKE} --how release"
+UNFINISHED = "Not read: old revisions"
 
 
 @pytest.fixture
@@ -59,6 +63,68 @@ def test_plan_that_ends_a_shared_session_says_so_and_how_to_keep_it(incident):
     assert "session is shared" in unwrapped(plan)
     assert revoke_steps(plan) == [f"{REVOKE} --dry-run --how release"]
     assert "session" not in incident.run(f"{RELEASE} --dry-run")
+
+
+def leak_on_shared_session(incident):
+    """Leak a lock on a session whose earlier job is found only by one of the last reads."""
+    session = incident.cluster.session(15)
+    incident.job(LOCK, session)
+    for _ in range(53):
+        incident.cluster.put(b"/other")
+    incident.lock(LOCK, session)
+
+
+@pytest.mark.parametrize("target", [LOCK, "--prefix /shop/ --max-hold 1s"])
+@pytest.mark.parametrize(("latency_s", "is_found"), [(0.001, True), (0.3, True), (1.5, False)])
+def test_plan_finds_the_shared_session_or_says_that_it_ran_out_of_time(
+    incident, target, latency_s, is_found
+):
+    leak_on_shared_session(incident)
+    incident.cluster.latency_s = latency_s
+
+    plan = unwrapped(incident.run(f"lockdoctor revoke {target} --dry-run"))
+
+    assert ("session is shared" in plan, UNFINISHED in plan) == (is_found, not is_found)
+
+
+@pytest.mark.parametrize(("how", "is_told"), [("revoke", True), ("release", False)])
+def test_failed_search_is_told_if_the_plan_ends_the_session(incident, monkeypatch, how, is_told):
+    leak_on_shared_session(incident)
+    read = incident.cluster.oldest_keys
+
+    async def fail_searches(_, prefix, revision, limit=1):
+        if limit == MAX_KEYS and revision < incident.cluster.revision:
+            raise ClusterError("etcd is overloaded.")
+        return await read(prefix, revision, limit)
+
+    monkeypatch.setattr(EtcdCluster, "oldest_keys", fail_searches)
+    plan = unwrapped(incident.run(f"{REVOKE} --how {how} --dry-run"))
+
+    assert (incident.status, UNFINISHED in plan) == (0, is_told)
+
+
+@pytest.mark.parametrize(("locks", "is_told"), [(10, False), (11, True)])
+def test_plan_says_if_it_has_more_locks_than_were_searched(incident, locks, is_told):
+    for number in range(locks):
+        incident.lock(f"/shop/invoice/{number}")
+
+    plan = incident.run("revoke --prefix /shop/ --max-hold 1s --max 20 --dry-run")
+
+    assert (UNFINISHED in unwrapped(plan)) is is_told
+
+
+@pytest.mark.parametrize("has_other_key", [False, True])
+def test_plan_for_a_deadlock_does_not_suggest_a_release(incident, has_other_key):
+    first, second = incident.lock("/shop/a"), incident.lock("/shop/b")
+    incident.lock("/shop/b", first)
+    incident.lock("/shop/a", second)
+    if has_other_key:
+        incident.lock("/shop/c", first)
+
+    plan = unwrapped(incident.run("revoke /shop/a --force --include-outside-keys --dry-run"))
+
+    assert "Revoking ends the client's session" in plan
+    assert "--how release" not in plan
 
 
 def test_saved_plan_still_knows_that_the_session_is_shared(incident):
