@@ -273,7 +273,10 @@ def _gave_up_earlier(claim: Claim) -> bool | None:
     """Check how many waiters gave up behind this holder before the run's first read."""
     if not claim.queue:
         return False
-    holder, prefix = claim.queue[0], claim.truth.prefixes.get(claim.name, claim.name)
+    holder = claim.queue[0]
+    # A holder that has moved to another lease is named by its key, but keeps its queue.
+    name = holder.queue if holder.queue and holder.key == claim.name else claim.name
+    prefix = claim.truth.prefixes.get(name, name)
     gave_up = sum(
         holder.held_from <= life.ended_at <= claim.run.keys_read_at[0] + NEAR_S
         for life in claim.truth.lives
