@@ -131,11 +131,13 @@ class Tally:
             answer = PREDICATES[sentence](claim)
         except StopIteration as error:  # it would silently end an enclosing generator
             raise AssertionError(name) from error
-        if answer is None or not (answer or _can_be_told_apart(claim)):
+        # A verdict that is not proven may be wrong, so it needs no excuse: it counts as false.
+        must_be_true = confidence in {None, Confidence.PROVEN}
+        if answer is None or (must_be_true and not (answer or _can_be_told_apart(claim))):
             self.cannot_tell[name] += 1
         elif not answer:
             self.false[name] += 1
-            if confidence in {None, Confidence.PROVEN}:
+            if must_be_true:
                 subject = claim.verdict and (claim.verdict.lock or claim.verdict.leases)
                 self._fail(name, f"{claim.said} of {subject} at {claim.run.look}")
 
