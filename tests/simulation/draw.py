@@ -47,6 +47,8 @@ EVENTFUL = (Crash, Requests, Election, NewNames)
 """Clients whose early behavior a scan at a random time would rarely see."""
 QUIET_S = 200.0
 """Length of the fault-free period at the end of a world, in which recall is measured."""
+WITH_LOSSES = 90
+"""Seeds that end in these digits get a crash loop. The audit runs `serve` on them too."""
 
 _SESSION: Options = {
     "from_s": (0.01, 2.013, 10.027, 40.031),
@@ -171,6 +173,8 @@ _LIMITS: Options = {
 def world(number: int) -> World:
     """Generate the world for a seed. Odd seeds have locks with two weeks of history."""
     random = Random(number)  # noqa: S311  # no secret
+    if number % 100 == WITH_LOSSES:
+        return _world_with_losses(random)
     return _world_with_history(random) if number % 2 else _add_follow_ups(_world(random), random)
 
 
@@ -222,6 +226,26 @@ def _world_with_history(random: Random) -> World:
     runs = scan, *(RunSpec(at_s, sessions=scan.window_s > 0) for at_s in (70.5, 130.5, 190.5))
     faults = tuple(_draw_faults(random, 60.0, [5.5])) if random.choice(RARELY) else ()
     return World(_assign_prefixes([*locks, *others]), runs, faults=faults, treats=True)
+
+
+def _world_with_losses(random: Random) -> World:
+    """Draw a service that crashes again and again. Other worlds are too short for that."""
+    every_s, ttl_s = random.choice((400.0, 610.0, 610.0, 900.0)), random.choice((10, 15))
+    times_s = [number * every_s for number in range(random.randint(3, 6))]
+    crash = Crash(ttl_s=ttl_s, layout=random.choice(tuple(Layout)), waiters=random.randint(0, 1))
+    clients: list[Client] = [
+        Registrations(home=b"/l/1/", ttl_s=60, keys=3, value="kratos", restarts_every_s=45.0),
+        # Behind a holder that stays, these waiters expire.
+        Job(home=b"/l/2/", job_s=130.0),
+        DeadQueue(home=b"/l/2/", from_s=2.013, ttl_s=10, count=random.randint(1, 6)),
+    ]
+    runs: list[RunSpec] = []
+    for at_s in times_s:
+        clients.append(replace(crash, from_s=at_s + 0.01))
+        checks = [RunSpec(at_s + after_s) for after_s in (5.5, 19.5, 60.5)]
+        runs += random.choice((checks, [RunSpec(at_s + 19.5, window_s=45.0)]))
+    runs += [RunSpec(times_s[-1] + after_s) for after_s in (100.5, 200.5, 300.5)]
+    return World(tuple(clients), tuple(runs))
 
 
 def _assign_prefixes(clients: Iterable[Client]) -> tuple[Client, ...]:
