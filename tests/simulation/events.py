@@ -41,6 +41,8 @@ SEEN_WITHIN_S = 3.0
 """Maximum delay of an event. The end of a hold has to wait for a lease request."""
 NEAR_S = 0.55
 """Timing tolerance: the simulated watch polls for events twice a second."""
+NEAR_START_S = 0.05
+"""A run that reads the keys afresh does so within this time of its start."""
 
 
 class WatchedCluster(PlayedCluster):
@@ -50,6 +52,15 @@ class WatchedCluster(PlayedCluster):
     polled_revision = 1
     watched_since = 0
     """The number of cluster rebuilds when the watch started."""
+    reads_at: tuple[float, ...] = ()
+
+    def first_read_at(self, report: Report) -> float:
+        """
+        Return when the keys were read that a report begins with.
+
+        An interval that takes over a watch begins with the last read of the interval before it.
+        """
+        return max(at for at in self.reads_at if at <= report.started_at + NEAR_START_S)
 
     async def watch(self, prefix: bytes, from_revision: int) -> AsyncIterator[WatchEvent]:
         """Start a watch."""
@@ -76,6 +87,7 @@ class WatchedCluster(PlayedCluster):
         """Read the keys for a run's first or last report, and record the time."""
         answer = await super().keys(prefix, may_matter)
         self.keys_at = answer.answered_at
+        self.reads_at += (answer.answered_at,)
         return answer
 
 
@@ -120,7 +132,7 @@ def check_continuous_scan(world: World, *, as_serve: bool = False) -> Tally:
             if live_state.report is not None and live_state.report is not last:
                 last = live_state.report
                 run = Run(look, world.limits[0], last.started_at, request)
-                run.report, run.keys_read_at = last, [last.started_at, cluster.keys_at]
+                run.report, run.keys_read_at = last, [cluster.first_read_at(last), cluster.keys_at]
                 played.runs = [*(old for old in stored if old.ended_at < run.ended_at - 1e-3), run]
                 tally.add_report(played, run)  # now, before later samples extend the traces
 
