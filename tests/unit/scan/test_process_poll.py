@@ -10,10 +10,12 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.analysis.report import Report
+from lockdoctor.errors import ClusterTimeoutError
 from lockdoctor.evidence.coverage import CoverageGap, Part, SourcePart
 from lockdoctor.evidence.process_data import MemberCounters
 from lockdoctor.evidence.processes import KeptAliveBy
 from lockdoctor.interfaces import StopRequest
+from lockdoctor.locks.leases import NoSampleReason
 from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.processes.source_types import ProcessData, ProcessSnapshot, ProcessSource
 from lockdoctor.scan.environment import ScanEnvironment
@@ -146,6 +148,19 @@ def test_malformed_source_data_is_a_gap_and_report_survives(says: Any) -> None:
     assert (gap.what, gap.is_failure) == (Part.OTHER_SOURCES, False)
     assert isinstance(gap.why, str)
     assert gap.why.startswith("internal error: ")
+
+
+@pytest.mark.foresees_failures
+def test_timeout_while_adding_process_evidence_is_no_internal_error(monkeypatch) -> None:
+    def time_out(*_args):
+        raise ClusterTimeoutError  # as the timer's signal handler does, at any point
+
+    monkeypatch.setattr("lockdoctor.scan.process_poll.add_process_evidence", time_out)
+
+    report = Scanned().report
+
+    assert [lock.verdict.kind for lock in report.all_locks] == [VerdictKind.SUSPECTED_LEAK]
+    assert [gap.why for gap in report.coverage_gaps] == [NoSampleReason.RUN_ENDED]
 
 
 def _counters(read_at: float) -> MemberCounters:
