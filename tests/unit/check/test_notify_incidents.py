@@ -163,6 +163,20 @@ def test_incidents_that_do_not_fit_into_a_message_are_told_by_the_next() -> None
     assert all(f"{name.decode()} " in "".join(texts) for name in names)
 
 
+def test_reminder_that_does_not_fit_promises_no_further_changes() -> None:
+    names = [b"/my-lock/%c%c" % (a, b) for a in b"ghijk" for b in b"mnopqr"]
+    locks, recipient = [a_suspect(name, waiters=1) for name in names], Recipient()
+    news = format_chat(recipient.receive(a_check_result(*locks), fails=True), 1000)
+    assert "will follow" in news.body
+    recipient.events(a_check_result(locks[0]), 0)
+    recipient.events(a_check_result(*locks), REPEAT_S - CRON_S)
+
+    reminder = format_chat(recipient.receive(a_check_result(*locks), REPEAT_S), 1000)
+
+    assert f"and {len(locks) - len(reminder.told)} more open incidents" in reminder.body
+    assert "will follow" not in reminder.body
+
+
 @pytest.mark.parametrize("verdicts", [slice(None), slice(1)], ids=["suspect", "only blocking"])
 def test_mail_gives_no_number_for_a_sample_of_give_ups(verdicts) -> None:
     lock = a_suspect(waiters=2, gave_up=41)
