@@ -166,6 +166,7 @@ class _WaitAnalyzer:
             leases=tuple(
                 dict.fromkeys(lease for edge in edges for lease in (edge.behind, edge.waiter))
             ),
+            reason=cycle_evidence,
             evidence=(
                 cycle_evidence,
                 self._describe_breaker(cycle.breaker),

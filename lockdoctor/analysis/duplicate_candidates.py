@@ -98,6 +98,7 @@ def confirm_duplicate(report: LockReport, pids: Mapping[LeaseId, int]) -> LockRe
     own = next((key for key in duplicates if pids.get(key.lease_id) == pids[leader.lease_id]), None)
     if own is not None:
         facts = (evidence for evidence in rest if not isinstance(evidence, ByDesign))
+        same = SameCandidate(in_one_process=True)
         first = replace(
             first,
             kind=VerdictKind.SELF_DEADLOCK,
@@ -105,7 +106,8 @@ def confirm_duplicate(report: LockReport, pids: Mapping[LeaseId, int]) -> LockRe
             confidence=Confidence.LIKELY,  # a process's memory is another program's data
             key=own.key,
             leases=(own.lease_id,),
-            evidence=(SameCandidate(in_one_process=True), *facts),
+            reason=same,
+            evidence=(same, *facts),
             remedy=Advice.RESIGN,
         )
     elif is_healthy and all(key.lease_id in pids for key in duplicates):

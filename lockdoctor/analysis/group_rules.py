@@ -229,6 +229,7 @@ def _build_group_verdict(
         confidence=Confidence.LIKELY,
         key=min(keys, key=lambda key: key.create_revision).key,
         leases=tuple(sorted({key.lease_id for key in keys})),
+        reason=evidence,
         evidence=(evidence,),
         remedy=remedy,
     )

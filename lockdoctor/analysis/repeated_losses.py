@@ -106,6 +106,7 @@ def _add_warning(report: LockReport, latest: PriorFinding, events: int, now: flo
     # Only a lock or an election can be lost; its kind depends on the current configuration.
     if report.lock.kind not in CONTENDED_KINDS:
         return report
+    loss = LossSeenBefore(latest.since_at, max(0.0, now - latest.since_at))
     seen_before = Verdict(
         kind=VerdictKind.LOST_LOCK,
         severity=Severity.OK,
@@ -113,10 +114,12 @@ def _add_warning(report: LockReport, latest: PriorFinding, events: int, now: flo
         lock=report.lock.id,
         key=latest.hold.key if latest.hold else None,
         leases=(),
-        evidence=(LossSeenBefore(latest.since_at, max(0.0, now - latest.since_at)),),
+        reason=loss,
+        evidence=(loss,),
         remedy=Advice.STOP_OLD_HOLDER,
     )
     own = next((v for v in report.verdicts if v.kind is VerdictKind.LOST_LOCK), seen_before)
-    lost = replace(own, severity=Severity.WARNING, evidence=(LostRepeatedly(events), *own.evidence))
+    reason = LostRepeatedly(events)
+    lost = replace(own, severity=Severity.WARNING, reason=reason, evidence=(reason, *own.evidence))
     verdicts = [*(verdict for verdict in report.verdicts if verdict is not own), lost]
     return replace(report, verdicts=tuple(sorted(verdicts, key=lambda verdict: -verdict.severity)))

@@ -7,8 +7,11 @@ from typing import TYPE_CHECKING
 
 from lockdoctor.analysis.findings import Finding
 from lockdoctor.analysis.report import Report
+from lockdoctor.evidence import Evidence
 from lockdoctor.evidence.holds import Held, LimitSource
+from lockdoctor.evidence.keys import SessionsGrew
 from lockdoctor.evidence.queue import GaveUp, GaveUpEarlier, NoHandOver, WaitCycle, Waiters
+from lockdoctor.evidence.sessions import SessionLeak
 from lockdoctor.formatting import safe
 from lockdoctor.locks.leases import hex_id
 from lockdoctor.model.verdict import LOCK_LEAKS, VerdictKind
@@ -24,7 +27,7 @@ if TYPE_CHECKING:
     from lockdoctor.check.notify_state import Notification
 
 _KINDS_WITH_OWN_DESCRIPTION = LOCK_LEAKS | {VerdictKind.DEADLOCK, VerdictKind.BLOCKED_QUEUE}
-"""Verdicts whose description is written for them, instead of quoting their first evidence."""
+"""Verdicts whose description is written for them, instead of quoting their reason."""
 _SUMMARIZED_EVIDENCE = (Held, LimitSource, NoHandOver, Waiters, GaveUp, GaveUpEarlier, WaitCycle)
 """The evidence types that the description of a leak, deadlock or blocked queue already states."""
 
@@ -48,9 +51,13 @@ def evidence_lines(finding: Finding, report: Report) -> Iterator[str]:
         whose = " (not the holder's)" if holder else ""
         yield f"The affected lease is {hex_id(verdict.leases[0])}{whose}."
     yield from cycle_lines(verdict)
-    summarized = _SUMMARIZED_EVIDENCE if verdict.kind in _KINDS_WITH_OWN_DESCRIPTION else ()
-    # The description of any other verdict quotes its first piece of evidence, so skip that.
-    facts = verdict.evidence if summarized else verdict.evidence[1:]
+    summarized: tuple[type[Evidence], ...] = ()
+    if verdict.kind in _KINDS_WITH_OWN_DESCRIPTION:
+        summarized = _SUMMARIZED_EVIDENCE
+    elif isinstance(verdict.reason, SessionLeak):
+        summarized = (SessionsGrew,)  # a second count would seem to contradict the first
+    # The description of any other verdict quotes its reason, so skip that.
+    facts = (fact for fact in verdict.evidence if summarized or fact != verdict.reason)
     context = set(finding_context(finding, report))
     sentences = (fact.sentence() for fact in facts if not isinstance(fact, summarized))
     yield from (sentence for sentence in sentences if sentence not in context)

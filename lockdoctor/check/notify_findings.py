@@ -148,11 +148,9 @@ def notify_of_finding(finding: Finding, report: Report, audience: Audience) -> N
 
 def find_source_lock(verdict: Verdict) -> bytes | None:
     """Return the lock whose waiters cause a session leak, or the family that piles up."""
-    for fact in verdict.evidence if verdict.lock is None else ():
-        if isinstance(fact, SessionLeak) and fact.locks:
-            return next(iter(fact.locks))
-        if isinstance(fact, LocksPileUp):
-            return fact.pattern
+    match verdict.reason:
+        case SessionLeak(locks=(name, *_)) | LocksPileUp(pattern=name):
+            return name
     return None
 
 
@@ -166,10 +164,10 @@ def _identify(kind: VerdictKind, finding: Finding, report: Report) -> tuple[str,
     """
     if finding.lock is not None:
         return subject_of(kind, finding.lock.lock.name), finding.lock.lock.name
-    match finding.verdict.evidence:
-        case (LocksPileUp(pattern=group), *_):
+    match finding.verdict.reason:
+        case LocksPileUp(pattern=group):
             subject = subject_of(kind, group)
-        case (RegisteredRepeatedly(prefix=group, address=address), *_):
+        case RegisteredRepeatedly(prefix=group, address=address):
             subject = subject_of(kind, group + address.encode())
         case _:
             return subject_of(kind, None), None

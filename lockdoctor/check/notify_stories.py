@@ -20,7 +20,8 @@ from lockdoctor.check.summary import drop_sampled_count, find_recurrence, summar
 from lockdoctor.evidence.holds import UsualLength
 from lockdoctor.formatting import brief_name, count, format_past_time
 from lockdoctor.model.hold_lengths import family_pattern
-from lockdoctor.output.messages.findings import finding_context, first_evidence
+from lockdoctor.model.verdict import first_evidence
+from lockdoctor.output.messages.findings import finding_context
 
 
 class Paragraph(NamedTuple):

@@ -40,11 +40,11 @@ from lockdoctor.formatting import (
 )
 from lockdoctor.locks.locks import Kind, Lock
 from lockdoctor.model.prior_runs import LOSS_REPORTED_FOR_S
-from lockdoctor.model.verdict import Confidence, VerdictKind
+from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.output.messages.remedies import alarm_text
 from lockdoctor.output.messages.run_notes import empty_prefix_text, similar_prefix_text
 from lockdoctor.output.rows import count_kinds, format_kind_counts
-from lockdoctor.output.status import verdict_status
+from lockdoctor.output.status import headline_status, verdict_status
 
 MAX_WIDTH = 1000
 """The summary's length limit. Monitoring systems truncate long lines, and perfdata must fit."""
@@ -135,13 +135,9 @@ def summarize_hold(finding: Finding) -> HoldSummary | None:
     # A queue can also be blocked by a succession of dead holders, none of which holds for long.
     if lock is None or verdict.kind not in _SUMMARIZED_BY_HOLD_TIME or not _may_be_leaked(lock):
         return None
-    is_outlier = verdict.kind is VerdictKind.SUSPECTED_LEAK and (
-        verdict.confidence is Confidence.LIKELY
-    )
-    status = "likely leaked" if is_outlier else verdict_status(verdict)
     limit = "" if lock.max_hold_s is None else f" (max {duration(lock.max_hold_s)})"
     facts = f"held {format_hold_time(lock.held_s)}{limit}, {_format_queue(lock)}"
-    return HoldSummary(lock_title(lock.lock, BRIEF_WIDTH), status, facts)
+    return HoldSummary(lock_title(lock.lock, BRIEF_WIDTH), headline_status(verdict), facts)
 
 
 def find_recurrence(finding: Finding | None) -> ReportedBefore | None:

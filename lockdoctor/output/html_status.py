@@ -9,9 +9,9 @@ from lockdoctor.analysis.findings import Finding, LockReport, count_covered_lock
 from lockdoctor.analysis.report import Report
 from lockdoctor.evidence.holds import ReportedBefore, WarnsAfter
 from lockdoctor.formatting import BRIEF_WIDTH, MINUTES_FROM_S, count, duration, lock_title
-from lockdoctor.model.verdict import Severity, VerdictKind
+from lockdoctor.model.verdict import Severity, VerdictKind, first_evidence
 from lockdoctor.output.html_builder import Markup, badge, join_markup, tag
-from lockdoctor.output.messages.findings import finding_status, first_evidence
+from lockdoctor.output.messages.findings import finding_status
 from lockdoctor.output.messages.remedies import alarm_text
 from lockdoctor.output.messages.run_notes import similar_prefix_text
 from lockdoctor.output.rows import count_kinds, format_kind_counts

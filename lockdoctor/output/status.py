@@ -5,10 +5,9 @@ from __future__ import annotations
 import enum
 from typing import TYPE_CHECKING
 
-from lockdoctor.evidence.holds import KeptOut
-from lockdoctor.evidence.queue import GaveUp, GaveUpEarlier, HandedOver, Waiters, WaitersExpired
+from lockdoctor.evidence.queue import HandedOver
 from lockdoctor.locks.locks import Kind
-from lockdoctor.model.verdict import Severity, Verdict, VerdictKind
+from lockdoctor.model.verdict import LOCK_LEAKS, Confidence, Severity, Verdict, VerdictKind
 
 if TYPE_CHECKING:
     from lockdoctor.analysis.findings import LockReport
@@ -26,8 +25,6 @@ _SHORT_WORDS = {
     VerdictKind.LOST_LOCK: "lost",
     VerdictKind.UNDETERMINED: UNKNOWN,
 }
-
-_BLOCKING_EVIDENCE = frozenset({Waiters, WaitersExpired, GaveUp, GaveUpEarlier, KeptOut})
 
 
 class Tone(enum.Enum):
@@ -67,16 +64,19 @@ def verdict_status(verdict: Verdict, kind: Kind = Kind.LOCK) -> str:
     """
     Return the status word for a verdict on a key of the given kind.
 
-    Evidence refines the word: a suspect that has had waiters is "blocking", and a healthy lock that
-    was seen to be released is "active".
+    A suspect that has had waiters is "blocking", and a lock that is healthy because it was seen to
+    be released is "active".
     """
     if verdict.kind is VerdictKind.SUSPECTED_LEAK:
-        # Blocking evidence is any fact about waiters: they are queued, gave up, or were kept out.
-        return SUSPECT if _BLOCKING_EVIDENCE.isdisjoint(map(type, verdict.evidence)) else BLOCKING
+        return BLOCKING if verdict.has_blocked else SUSPECT
     word = kind_status(verdict.kind, kind)
-    # `HandedOver`: the lock was released, or changed hands, during the scan.
-    is_active = word == OK and any(isinstance(fact, HandedOver) for fact in verdict.evidence)
-    return ACTIVE if is_active else word
+    return ACTIVE if word == OK and isinstance(verdict.reason, HandedOver) else word
+
+
+def headline_status(verdict: Verdict) -> str:
+    """Return the status word for a sentence, which says so if a leak is likely but not proven."""
+    is_likely_leak = verdict.kind in LOCK_LEAKS and verdict.confidence is Confidence.LIKELY
+    return "likely leaked" if is_likely_leak else verdict_status(verdict)
 
 
 def main_verdict(lock: LockReport) -> Verdict:

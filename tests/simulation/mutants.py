@@ -95,7 +95,10 @@ def _cleared_without_reason(patch: pytest.MonkeyPatch) -> None:
 
     def healthy(context: LockContext, *_: object) -> Verdict:
         kind, confidence = VerdictKind.HEALTHY, Confidence.POSSIBLE
-        return context.build_verdict(kind, Severity.OK, [], Advice.NOTHING, confidence=confidence)
+        evidence = list(context.renewal_evidence())
+        return context.build_verdict(
+            kind, Severity.OK, evidence, Advice.NOTHING, confidence=confidence
+        )
 
     patch.setattr(lock_rules, "_build_leak_verdict", healthy)
 

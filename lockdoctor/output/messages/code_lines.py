@@ -24,14 +24,14 @@ from lockdoctor.formatting import (
     shorten_middle,
 )
 from lockdoctor.locks.leases import hex_id
-from lockdoctor.model.verdict import LOCK_LEAKS
+from lockdoctor.model.verdict import LOCK_LEAKS, first_evidence
 from lockdoctor.output.messages.clients import (
     HolderLine,
     collect_evidence,
     locks_of_interest,
     merge_clients,
 )
-from lockdoctor.output.messages.findings import SESSION_LEAKS, first_evidence
+from lockdoctor.output.messages.findings import SESSION_LEAKS
 
 CODE, FIX = "Code", "Fix"
 

@@ -1,7 +1,7 @@
 """
 Choose the next steps that a report suggests.
 
-A finding's own evidence selects its `Situation`, and `_STEPS` lists the steps for each. Other
+A finding's own verdict selects its `Situation`, and `_STEPS` lists the steps for each. Other
 findings play no part, so a lock gets the same advice beside any other program.
 """
 
@@ -24,7 +24,14 @@ from lockdoctor.evidence.processes import KeptAliveFrom, WrittenFrom
 from lockdoctor.evidence.queue import CheapestBreak, HolderWaits
 from lockdoctor.formatting import duration, format_time
 from lockdoctor.locks.locks import CONTENDED_KINDS, Kind
-from lockdoctor.model.verdict import LOCK_LEAKS, MAX_WINDOW_S, Confidence, VerdictKind, WatchLonger
+from lockdoctor.model.verdict import (
+    LOCK_LEAKS,
+    MAX_WINDOW_S,
+    Confidence,
+    VerdictKind,
+    WatchLonger,
+    first_evidence,
+)
 from lockdoctor.output.messages import suggested_commands as commands
 from lockdoctor.output.messages.finding_commands import suggest_commands
 from lockdoctor.output.messages.finding_groups import (
@@ -32,13 +39,7 @@ from lockdoctor.output.messages.finding_groups import (
     find_leaking_lease,
     group_for_screen,
 )
-from lockdoctor.output.messages.findings import (
-    SESSION_LEAKS,
-    finding_status,
-    first_evidence,
-    has_own_proof,
-    underlying_leak,
-)
+from lockdoctor.output.messages.findings import SESSION_LEAKS, finding_status, underlying_leak
 from lockdoctor.output.messages.holder import holder_lines, is_holder_known, name_lease_holder
 from lockdoctor.output.messages.keyless_leases import are_keyless_leases_growing
 from lockdoctor.output.messages.release_steps import (
@@ -105,22 +106,23 @@ _RELEASABLE = frozenset({Situation.KNOWN_LEAK, Situation.POSSIBLE_LEAK})
 def classify_finding(finding: Finding) -> Situation:
     """Return a finding's situation: the first that applies."""
     verdict, lock = underlying_leak(finding)
-    facts = set(map(type, verdict.evidence))
     if lock is None:
         return Situation.SESSION_LEAK if verdict.kind in SESSION_LEAKS else Situation.OTHER
     is_leak, is_guess = verdict.kind in LOCK_LEAKS, verdict.confidence is Confidence.POSSIBLE
     is_slow = verdict.kind in {VerdictKind.BLOCKED_QUEUE, VerdictKind.STALLED_HOLDER}
-    is_doubtful = (is_guess or lock.may_be_leader) and not has_own_proof(Finding(verdict, lock))
+    is_doubtful = (is_guess or lock.may_be_leader) and not lock.has_own_proof
+    moves_by_expiry = isinstance(verdict.reason, MovesByExpiry)
+    facts = set(map(type, verdict.evidence))
     situations = {
         Situation.HOLDER_EXITED: lock.has_holder_exited,
-        Situation.NOT_KEPT_ALIVE: lock.is_not_kept_alive and MovesByExpiry not in facts,
+        Situation.NOT_KEPT_ALIVE: lock.is_not_kept_alive and not moves_by_expiry,
         Situation.HOLDER_WAITS: is_leak and HolderWaits in facts,
         Situation.BEFORE_LIMIT: (
             verdict.kind is VerdictKind.SUSPECTED_LEAK and lock.max_hold_s is not None
         ),
         Situation.KNOWN_LEAK: is_leak and not is_doubtful,
         Situation.POSSIBLE_LEAK: is_leak,
-        Situation.SLOW_HOLDER: is_slow and MovesByExpiry not in facts,
+        Situation.SLOW_HOLDER: is_slow and not moves_by_expiry,
         Situation.DEADLOCK: verdict.kind is VerdictKind.DEADLOCK and CheapestBreak in facts,
     }
     return next((name for name, applies in situations.items() if applies), Situation.OTHER)

@@ -10,9 +10,10 @@ from lockdoctor.model.verdict import Advice, WatchLonger
 from lockdoctor.output.messages.finding_commands import suggest_commands
 from lockdoctor.output.messages.findings import finding_headline
 from lockdoctor.output.messages.process_details import describe_counters, process_lines
+from lockdoctor.output.messages.reasons import explain_verdict
 from lockdoctor.output.messages.remedies import RELEASE_ADVICE, remedy_text
 from lockdoctor.output.messages.suggested_commands import role_commands
-from lockdoctor.output.status import STATUS_KINDS
+from lockdoctor.output.status import STATUS_KINDS, verdict_status
 from lockdoctor.remediation.messages import (
     describe_action_result,
     describe_client_impact,
@@ -32,6 +33,8 @@ from tests.support.factories.headlines import HEADLINES
 from tests.support.factories.plans import full_plan, full_remediation_report
 from tests.support.factories.processes import a_member, a_process, a_server, goroutine_counts
 from tests.support.factories.remediation_examples import OUTCOMES, REASONS, UNATTENDED
+from tests.support.factories.reports import a_report
+from tests.support.factories.rule_examples import EXAMPLES, apply_rule
 
 
 def evidence() -> Iterator[str]:
@@ -46,6 +49,15 @@ def headlines() -> Iterator[str]:
     for title, report in HEADLINES.items():
         if report.located_findings:
             yield f"{title}: {finding_headline(report.located_findings[0], report)}"
+
+
+def reasons() -> Iterator[str]:
+    for rule, contexts in EXAMPLES.items():
+        yield rule.__name__
+        for verdict, lock in (apply_rule(rule, context) for context in contexts):
+            word = verdict_status(verdict, lock.lock.kind)
+            clause = explain_verdict(verdict, lock, a_report())
+            yield f"  {type(verdict.reason).__name__}: {word}: {clause}"
 
 
 def statuses() -> Iterator[str]:
@@ -136,6 +148,7 @@ def _page(lines: Callable[[], Iterable[str]]) -> Callable[[], str]:
 PAGES = {
     "sentences/evidence": _page(evidence),
     "sentences/headlines": _page(headlines),
+    "sentences/reasons": _page(reasons),
     "sentences/statuses": _page(statuses),
     "sentences/refusals": _page(
         lambda: (f"{type(reason).__name__}: {format_refusal_reason(reason)}" for reason in REASONS)

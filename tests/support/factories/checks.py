@@ -84,23 +84,27 @@ def a_suspect(name=b"/my-lock/", *, held_s=970.0, warns=False, waiters=0, gave_u
 
 def a_pile_up(pattern=b"/my-lock/job-*"):
     """Build a verdict on held locks that pile up under unique names."""
+    pile_up = LocksPileUp(pattern, 3, 40, 900.0)
     return Verdict(
         kind=VerdictKind.LOCK_PILE_UP,
         severity=Severity.WARNING,
         confidence=Confidence.LIKELY,
         key=pattern.replace(b"*", b"1/a1"),
         leases=(0xA1, 0xA2, 0xA3),
-        evidence=(LocksPileUp(pattern, 3, 40, 900.0),),
+        reason=pile_up,
+        evidence=(pile_up,),
         remedy=Advice.RELEASE_EACH_LOCK,
     )
 
 
 def a_duplicate(address="10.0.0.7:80"):
     """Build a verdict on an address that is registered several times."""
+    repeated = RegisteredRepeatedly(b"/my-lock/services/", address, 3)
     return replace(
         a_pile_up(b"/my-lock/services/*"),
         kind=VerdictKind.DUPLICATE_REGISTRATION,
-        evidence=(RegisteredRepeatedly(b"/my-lock/services/", address, 3),),
+        reason=repeated,
+        evidence=(repeated,),
         remedy=Advice.REGISTER_ONCE,
     )
 

@@ -165,7 +165,7 @@ def a_freed_lock(name: bytes = b"/my-lock/crashed") -> LockReport:
     evidence = (NotRenewed(29.0, 31.0, 60, 1_767_268_875.0), LeaseEnded())
     report = a_lock_report(
         lock,
-        a_verdict(VerdictKind.EXPIRING, lock=lock, evidence=evidence),
+        a_verdict(VerdictKind.EXPIRING, lock=lock, evidence=evidence, reason=LeaseEnded()),
         trace=a_trace(samples=samples, lease_id=0x7A),
         activity=QueueActivity(watched_s=45.2, releases=1),
     )
@@ -204,7 +204,7 @@ def an_undetermined_lock(waiters: int = 0, *, needed_s: int = 602) -> LockReport
         confidence=Confidence.UNDETERMINED,
         evidence=(Unobservable(needed_s, 900, 12.5, 289.9),),
         remedy=WatchLonger(needed_s),
-        undetermined_reason=UndeterminedReason.NO_RENEWAL_SEEN,
+        reason=UndeterminedReason.NO_RENEWAL_SEEN,
     )
     trace = a_trace((0.0, 880), lease_id=0x79, granted_ttl_s=900)
     return a_lock_report(lock, verdict, trace=trace, activity=QueueActivity())

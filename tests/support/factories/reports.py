@@ -8,9 +8,9 @@ from typing import Any
 from lockdoctor.analysis.findings import Finding, LockReport, SessionReport
 from lockdoctor.analysis.report import ClusterInfo, Report
 from lockdoctor.evidence import Evidence
-from lockdoctor.evidence.holds import Held
+from lockdoctor.evidence.holds import Held, KeptOut
 from lockdoctor.evidence.keys import Keyless
-from lockdoctor.evidence.queue import NoHandOver, Waiters
+from lockdoctor.evidence.queue import GaveUp, GaveUpEarlier, NoHandOver, Waiters
 from lockdoctor.evidence.renewals import Renewed
 from lockdoctor.inference import renewals
 from lockdoctor.inference.holds import HoldAge
@@ -128,6 +128,10 @@ def a_verdict(
     """Build a verdict on a lock's holder, by default a leak."""
     subject = lock or a_lock()
     holder = subject.holder
+    evidence = _leak(subject) if evidence is None else evidence
+    has_queue = any(
+        isinstance(fact, Waiters | GaveUp | GaveUpEarlier | KeptOut) for fact in evidence
+    )
     return Verdict(
         kind=kind,
         severity=_severity(kind) if severity is None else severity,
@@ -136,9 +140,11 @@ def a_verdict(
             "lock": subject.id,
             "key": holder.key if holder else None,
             "leases": (holder.lease_id,) if holder and holder.has_lease else (),
+            "reason": evidence[0] if evidence else NoHandOver(45.2),
+            "has_blocked": kind is VerdictKind.SUSPECTED_LEAK and has_queue,
             **fields,
         },
-        evidence=_leak(subject) if evidence is None else evidence,
+        evidence=evidence,
         remedy=remedy,
     )
 
@@ -185,6 +191,7 @@ def a_session(
             lock=None,
             key=None,
             leases=(LeaseId(lease_id),),
+            reason=Keyless(),
             evidence=(Keyless(),),
             remedy=Advice.NOTHING,
         ),

@@ -90,6 +90,7 @@ def test_overdue_leases_are_one_finding() -> None:
         severity=Severity.WARNING,
         confidence=Confidence.PROVEN,
         leases=(LeaseId(2), LeaseId(3)),
+        reason=Expired(leases=2, for_s=9.0),
         evidence=(Expired(leases=2, for_s=9.0),),
         remedy=Advice.FIND_FAILING_REVOKES,
     )
@@ -110,6 +111,7 @@ def test_listed_leases_that_lookups_cannot_find_are_one_ghost_finding() -> None:
         severity=Severity.WARNING,
         confidence=Confidence.PROVEN,
         leases=(LeaseId(1), LeaseId(2)),
+        reason=ListedNotFound(leases=2, for_s=10.0),
         evidence=(ListedNotFound(leases=2, for_s=10.0),),
         remedy=Advice.COMPARE_LEASE_LISTS,
     )

@@ -68,7 +68,7 @@ def test_unknown_status_line_lists_failures_before_counts() -> None:
 
 @pytest.mark.parametrize("reason", [UndeterminedReason.LEASE_GONE, UndeterminedReason.READ_FAILED])
 def test_lease_that_ended_between_two_requests_is_not_listed(reason: UndeterminedReason) -> None:
-    verdict = a_verdict(VerdictKind.UNDETERMINED, severity=Severity.OK, undetermined_reason=reason)
+    verdict = a_verdict(VerdictKind.UNDETERMINED, severity=Severity.OK, reason=reason)
     out = io.StringIO()
     write_nagios(a_check_result(a_lock_report(a_lock(), verdict)), out)
 

@@ -199,9 +199,9 @@ def test_hold_is_not_resolved_after_a_check_that_reported_only_its_waiters() -> 
 
 
 def a_session_leak(*locks, severity=Severity.WARNING):
-    leak = next(fact for fact in EVIDENCE if isinstance(fact, SessionLeak))
+    leak = replace(next(fact for fact in EVIDENCE if isinstance(fact, SessionLeak)), locks=locks)
     verdict = replace(a_pile_up(), kind=VerdictKind.LEAKED_SESSION, key=None, severity=severity)
-    return {"session_verdicts": (replace(verdict, evidence=(replace(leak, locks=locks),)),)}
+    return {"session_verdicts": (replace(verdict, reason=leak, evidence=(leak,)),)}
 
 
 @pytest.mark.parametrize(

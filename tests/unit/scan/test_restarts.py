@@ -10,8 +10,7 @@ from msgspec.structs import replace
 from lockdoctor.analysis.repeated_losses import count_events
 from lockdoctor.evidence.queue import WaitersNotRenewed
 from lockdoctor.locks.policy import Limits, Policy
-from lockdoctor.model.verdict import VerdictKind
-from lockdoctor.output.messages.findings import first_evidence
+from lockdoctor.model.verdict import VerdictKind, first_evidence
 from lockdoctor.output.status import lock_status
 from tests.support.scan.scenario import CHECK, MINUTE, SCAN, Scenario
 

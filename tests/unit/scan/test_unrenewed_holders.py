@@ -8,8 +8,7 @@ import pytest
 
 from lockdoctor.evidence.queue import HoldExpired, WaitersExpired
 from lockdoctor.evidence.renewals import NotRenewed
-from lockdoctor.model.verdict import VerdictKind
-from lockdoctor.output.messages.findings import first_evidence
+from lockdoctor.model.verdict import VerdictKind, first_evidence
 from tests.support.fakes.cluster import START
 from tests.support.scan.scans import leak, lock, scanned
 from tests.support.scan.scenario import CHECK, MINUTE, SCAN, Scenario

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from msgspec.structs import replace
-
 from lockdoctor.analysis.findings import LockReport
 from lockdoctor.evidence.renewals import LongTtl, Unobservable
 from lockdoctor.model.verdict import Advice, Severity, UndeterminedReason, VerdictKind, WatchLonger
@@ -19,7 +17,7 @@ def undetermined(name: bytes, window_s: int = 1206) -> LockReport:
         severity=Severity.OK,
         evidence=(Unobservable(1206.0, 3600, 21.0, 1181.5),),
         remedy=WatchLonger(window_s),
-        undetermined_reason=UndeterminedReason.NO_RENEWAL_SEEN,
+        reason=UndeterminedReason.NO_RENEWAL_SEEN,
     )
     long = a_verdict(
         VerdictKind.LONG_TTL,
@@ -55,9 +53,4 @@ def test_locks_with_one_reason_share_a_line_and_the_longest_window() -> None:
 
 
 def test_other_verdicts_form_no_undetermined_group() -> None:
-    assert (
-        a_report(
-            a_lock_report(None, replace(a_verdict(), undetermined_reason=None))
-        ).undetermined_groups
-        == ()
-    )
+    assert a_report(a_lock_report(None, a_verdict())).undetermined_groups == ()

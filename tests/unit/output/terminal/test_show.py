@@ -70,7 +70,7 @@ def test_other_keys_on_the_lease_are_counted() -> None:
 
 def test_leader_is_described_only_as_kept_alive() -> None:
     lock = an_election()
-    lock = replace(lock, verdicts=(lock.verdict.with_evidence(Renewed(2, 42.0, 20.0)),))
+    lock = replace(lock, verdicts=(replace(lock.verdict, reason=Renewed(2, 42.0, 20.0)),))
     text = page(a_report(lock), 200, details=False)
 
     assert "leader: its lease is kept alive." in text

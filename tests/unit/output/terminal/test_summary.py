@@ -58,9 +58,9 @@ def suspect(*evidence):
     """Return the reference leak as a scan reports it, with more evidence."""
     report = incidents.sampled(incidents.reference_leak)
     (lock,) = report.lock_groups
-    return replace(
-        report, lock_groups=(replace(lock, verdicts=(lock.verdict.with_evidence(*evidence),)),)
-    )
+    has_blocked = lock.verdict.has_blocked or any(isinstance(fact, GaveUp) for fact in evidence)
+    verdict = replace(lock.verdict.with_evidence(*evidence), has_blocked=has_blocked)
+    return replace(report, lock_groups=(replace(lock, verdicts=(verdict,)),))
 
 
 @pytest.mark.parametrize("name", incidents.SCANS)
@@ -144,7 +144,7 @@ def test_only_many_keyless_leases_get_a_note(number, is_noted):
 
 def test_race_on_one_of_several_busy_locks_gets_no_message():
     lock = an_undetermined_lock()
-    race = replace(lock.verdict, undetermined_reason=UndeterminedReason.NOT_FOLLOWED)
+    race = replace(lock.verdict, reason=UndeterminedReason.NOT_FOLLOWED)
     lock = replace(lock, verdicts=(race,))
 
     assert labels(a_report(a_healthy_lock(), lock)) == ["OK"]

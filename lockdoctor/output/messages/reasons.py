@@ -1,0 +1,232 @@
+"""Why a lock or a keyless lease has its verdict: the reason that its rule gave, as a clause."""
+
+from __future__ import annotations
+
+import re
+
+from lockdoctor.analysis.findings import LockReport, SessionReport
+from lockdoctor.analysis.report import Report
+from lockdoctor.evidence import Evidence
+from lockdoctor.evidence.holds import (
+    FarBeyondPast,
+    KeptOut,
+    LimitSource,
+    MovesByExpiry,
+    ReleasedAfter,
+    WithinLimit,
+)
+from lockdoctor.evidence.keys import (
+    ByDesign,
+    NoLeader,
+    NoLease,
+    Rewritten,
+    SessionsGrew,
+    SessionsIdle,
+)
+from lockdoctor.evidence.queue import (
+    HandedOver,
+    HoldEnded,
+    WaitCycle,
+)
+from lockdoctor.evidence.renewals import LeaseEnded, LongTtl, NotRenewed, Renewed, SlowByDesign
+from lockdoctor.evidence.sessions import SessionLeak
+from lockdoctor.formatting import (
+    at_most,
+    count,
+    duration,
+    format_time,
+    lower_bound,
+    safe,
+    times,
+)
+from lockdoctor.locks.locks import Kind
+from lockdoctor.model.verdict import (
+    LOCK_LEAKS,
+    UndeterminedReason,
+    Verdict,
+    VerdictKind,
+    first_evidence,
+)
+from lockdoctor.output.messages.run_notes import describe_keepalive, is_keepalive_remembered
+from lockdoctor.output.messages.undetermined import REASON_TEXTS
+from lockdoctor.output.ttl_history import ttl_history
+
+MIN_TELLING_S = 3.0
+"""A run that watched for less quotes all known give-ups, not just its own."""
+
+PROGRESS_HINT = "To check that a leader is also working, set `progress` in lockdoctor.toml."
+
+
+def explain_verdict(verdict: Verdict, lock: LockReport, report: Report) -> str:
+    """Return why a lock has a verdict, as a clause that does not name the lock."""
+    if verdict.kind is VerdictKind.HEALTHY:
+        return _explain_healthy(verdict, lock, report)
+    if verdict.kind in LOCK_LEAKS:
+        return _explain_leak(verdict, lock, report)
+    match verdict.reason:
+        case NotRenewed() as countdown:
+            return explain_countdown(countdown, lock)
+        case MovesByExpiry(holds=holds):
+            return (
+                f"its last {count(holds, 'holder')} sent no keepalive, so the queue only moves"
+                " when a lease expires"
+            )
+        case LongTtl() as long_ttl if lock.is_not_kept_alive:
+            # "If the holder crashes" would be an odd thing to say of one that has stopped renewing.
+            return long_ttl.clause()
+        case NoLease(in_lock_shape=is_lock_key):
+            is_waiter = any(waiter.key == verdict.key for waiter in lock.lock.waiters)
+            whose = "a waiter's" if is_waiter else "its"
+            return f"{whose} key has no lease" + ("" if is_lock_key else " and may be data")
+        case _ if verdict.kind is VerdictKind.BLOCKED_QUEUE:
+            return explain_blocking(lock)
+        case _ if verdict.kind is VerdictKind.EXPIRING_WAITERS:
+            return "they expire in the queue, and cannot take over"
+    return explain_reason(verdict.reason)
+
+
+def explain_session(session: SessionReport) -> str:
+    """Return the clause that explains the verdict of a keyless lease."""
+    if isinstance(session.verdict.reason, Renewed):
+        return "kept alive without keys: a session between two locks, or one that was never closed"
+    return explain_reason(session.verdict.reason)
+
+
+def explain_reason(reason: Evidence | UndeterminedReason) -> str:
+    """Return the clause for a reason that needs no details of its lock."""
+    match reason:
+        case UndeterminedReason():
+            return REASON_TEXTS[reason]
+        case WaitCycle(ring=(_,)):
+            return "a session waits behind its own key"
+        case WaitCycle():
+            return f"{count(reason.sessions, 'session')} wait for each other"
+        case LeaseEnded():
+            return "its lease has ended"
+        case NotRenewed():
+            return (
+                f"no keepalive for {lower_bound(reason.unrenewed_for_s)}, so its lease expires"
+                f" within {at_most(reason.remaining_s)}"
+            )
+        case SessionLeak() | SessionsGrew() | SessionsIdle():
+            return reason.clause()
+        case NoLeader():
+            candidates = count(reason.candidates, "candidate")
+            # `loss` is the recipe's sentence on what having no leader means for the application.
+            return f"its key is missing, with {candidates} alive. {safe(reason.loss)}".rstrip(". ")
+    return _as_clause(reason.sentence())
+
+
+def explain_countdown(countdown: NotRenewed, lock: LockReport) -> str:
+    """Say when a holder without keepalives will expire, or that its process has exited."""
+    if lock.holder_trace and lock.holder_trace.has_client_exited:
+        return "its process has exited"  # the Holder line says when the lease expires
+    return explain_reason(countdown)
+
+
+def _explain_leak(verdict: Verdict, lock: LockReport, report: Report) -> str:
+    """Return the clause that explains why a lock is leaked, or suspected to be."""
+    held = lower_bound(lock.held_s)
+    if verdict.kind is VerdictKind.LEAKED_LOCK:
+        source = first_evidence([verdict], LimitSource)
+        origin = f", from {source.setting}" if source else ""
+        limit = "" if lock.max_hold_s is None else f" (max {duration(lock.max_hold_s)}{origin})"
+        return f"held for {held}{limit}, and {_describe_keepalives(lock, report)}"
+    if isinstance(outlier := verdict.reason, FarBeyondPast):
+        holds, longest = count(outlier.released, "previous hold"), at_most(outlier.longest_s)
+        return f"held for {held}, after {holds} of {longest} at most"
+    if verdict.has_blocked:
+        return explain_blocking(lock)
+    return f"no release seen for {held}, and {describe_immortal_lease(lock, report)}"
+
+
+def _explain_healthy(verdict: Verdict, lock: LockReport, report: Report) -> str:
+    """Return the clause that explains why a lock is healthy."""
+    match reason := verdict.reason:
+        case HandedOver():
+            within = f" in {duration(reason.watched_s)}" if reason.watched_s >= 1 else ""
+            longest_s = lock.activity.longest_hold_s
+            longest = "" if longest_s is None else f" (longest hold {duration(longest_s)})"
+            return f"released {_gap_qualifier(lock)}{times(reason.releases)}{within}{longest}"
+        case HoldEnded():
+            return "no longer held, although no release was seen"
+        case ReleasedAfter():
+            return f"not unusually long: 3 previous holds lasted {lower_bound(reason.longest_s)}"
+        case WithinLimit() if lock.age and lock.age.at_most_s is not None:
+            until = format_time(report.ended_at + reason.limit_s - lock.age.at_most_s)
+            but = f", but {explain_blocking(lock)}" if lock.gave_up_count else ""
+            return f"within its limit of {duration(reason.limit_s)} until {until}{but}"
+        case Renewed():
+            is_remembered = is_keepalive_remembered(lock, report)
+            alive = describe_keepalive(lock, report) if is_remembered else "its lease is kept alive"
+        case ByDesign() | Rewritten():
+            alive = "its client is alive: it has just written its key"
+        case SlowByDesign():
+            alive = "its lease has not expired, and these clients renew it only every few hours"
+        case _:
+            return explain_reason(reason)
+    # A live lease does not show that a leader works.
+    is_leader = lock.lock.kind is Kind.ELECTION
+    return f"{alive}. {PROGRESS_HINT}".removesuffix(".") if is_leader else alive
+
+
+def describe_immortal_lease(lock: LockReport, report: Report, *, with_resets: bool = True) -> str:
+    """Say that the lease is kept alive. Only a keepalive that this run saw predicts anything."""
+    text = _describe_keepalives(lock, report) if with_resets else describe_keepalive(lock, report)
+    return text if is_keepalive_remembered(lock, report) else f"{text}, so it will not expire"
+
+
+def _describe_keepalives(lock: LockReport, report: Report) -> str:
+    """Say that the holder's lease is kept alive, with the TTL resets that this run sampled."""
+    history = ttl_history(lock.holder_trace, report.sampled_since)
+    text = describe_keepalive(lock, report)
+    if history is None or not history.resets:
+        return text
+    how_often = times(history.resets)
+    if history.interval_s is not None:  # the time between resets, if it is known
+        how_often = f"every {duration(history.interval_s)}"
+    return f"{text} (TTL reset to {duration(history.granted_s)} {how_often})"
+
+
+def explain_blocking(lock: LockReport) -> str:
+    """Return the clause that explains how a lock blocks its waiters, with the best numbers."""
+    activity, waiter_count = lock.activity, len(lock.lock.waiters)
+    # `KeptOut`: how long this one hold has blocked others, whether they stayed or gave up.
+    if kept_out := first_evidence(lock.verdicts, KeptOut):
+        counts = [count(waiter_count, "waiter")] if waiter_count else []
+        counts += [f"{lock.gave_up_count:,}+ gave up"] if lock.gave_up_count else []
+        details = f" ({', '.join(counts)})" if counts else ""
+        return f"one holder has kept waiters out for {lower_bound(kept_out.at_least_s)}{details}"
+    # A follow-up watches for only a moment, so what it repeats says more.
+    if activity.gave_up and (activity.watched_s >= MIN_TELLING_S or not lock.gave_up_earlier):
+        none_acquired = "" if activity.ends else " and none acquired it"
+        if lock.gave_up_earlier:  # the table has the total
+            recent = f"{activity.gave_up:,} in the last {duration(activity.watched_s)}"
+            return f"{lock.gave_up_count:,}+ waiters gave up ({recent}){none_acquired}"
+        # The count is prefixed with "at least" if the watch may have missed events.
+        who = f"{_gap_qualifier(lock)}{count(activity.gave_up, 'waiter')}"
+        return f"{who} gave up{none_acquired} in {duration(activity.watched_s)}"
+    if gave_up := lock.gave_up_count:  # before this run, so there is no time span to report
+        return f"at least {count(gave_up, 'waiter')} gave up behind its holder"
+    if activity.expired_waiters and not waiter_count:
+        return f"{count(activity.expired_waiters, 'waiter')} never acquired it"
+    if not waiter_count:
+        return "it has blocked waiters earlier in this hold"
+    waited_s = max(lock.waited_s, default=0.0)  # the longest wait among the current waiters
+    waited = f" for {lower_bound(waited_s)}" if waited_s >= 1 else ""
+    verb = "has" if waiter_count == 1 else "have"
+    queued = f"{count(waiter_count, 'waiter')} {verb} been queued{waited}"
+    # Claim that none gave up only if the watch ran without a gap, and the holder stayed the same.
+    saw_every_event = activity.watched_s and not (activity.ends or activity.has_gap)
+    return f"{queued}, and none gave up" if saw_every_event else queued
+
+
+def _gap_qualifier(lock: LockReport) -> str:
+    """Return "at least " if the etcd watch had a gap and may have missed events; else ""."""
+    return "at least " if lock.activity.has_gap else ""
+
+
+def _as_clause(sentence: str) -> str:
+    """Turn a sentence into a clause that can follow a colon."""
+    # Lowercase the first word only if it is an ordinary one, so that "TTL" stays as it is.
+    return re.sub(r"^[A-Z](?=[a-z']* )", lambda match: match[0].lower(), sentence).removesuffix(".")
