@@ -567,3 +567,15 @@ def test_handler_releases_a_handle_of_the_type_sync_locker(release, expected):
     app = caller(f"{ACQUIRE} | {release} | return g(lk == nil)", "func f(r *http.Request) error")
 
     assert summarize(lint_module(helper, app)) == expected
+
+
+def test_variable_of_unknown_type_that_is_assigned_from_itself_is_not_followed():
+    helper = HANDLE + (
+        "func (h *Held) Next() *Held { return h }\n"
+        "func last(ctx context.Context) {\n"
+        "var l other.Node\nl = l.Next()\nl.Lock(ctx)\n}\n"
+    )
+
+    report = lint_module(helper, LEAKING_APP)
+
+    assert (summarize(report), report.not_analyzed) == (LEAK, ())
