@@ -131,8 +131,9 @@ def check_continuous_scan(world: World, *, as_serve: bool = False) -> Tally:
                 tally.add_answer(str(event.kind), event, is_true=is_true)
             if live_state.report is not None and live_state.report is not last:
                 last = live_state.report
-                run = Run(look, world.limits[0], last.started_at, request)
-                run.report, run.keys_read_at = last, [cluster.first_read_at(last), cluster.keys_at]
+                read_at = cluster.first_read_at(last)
+                run = Run(look, world.limits[0], min(last.started_at, read_at), request)
+                run.report, run.keys_read_at = last, [read_at, cluster.keys_at]
                 played.runs = [*(old for old in stored if old.ended_at < run.ended_at - 1e-3), run]
                 tally.add_report(played, run)  # now, before later samples extend the traces
 

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.evidence.sessions import SessionLeak
-from lockdoctor.output.messages.findings import first_evidence
+from lockdoctor.model.verdict import first_evidence
 from lockdoctor.output.messages.keyless_leases import (
     are_keyless_leases_growing,
     summarize_keyless_leases,
