@@ -190,4 +190,9 @@ class FindingResolver:
 
     def _is_dead(self, lease_id: LeaseId) -> bool:
         trace = self._data.traces.get(lease_id)
-        return trace is not None and (trace.is_gone or is_overdue(trace))
+        if trace is None:
+            return False
+        if trace.is_gone or trace.has_client_exited:
+            return True
+        # Overdue is a guess. Between sparse samples, its client may have renewed this late before.
+        return is_overdue(trace) and trace.unrenewed_for_s > (trace.renewed_within_s or 0.0)

@@ -167,6 +167,16 @@ def test_restart_of_the_leaking_service_is_a_recovery(scenario, restart_after_s)
     assert scenario.run(CHECK, after_s=10.0).findings == ()
 
 
+def test_leaked_session_that_renews_late_is_not_called_ended(scenario):
+    lease_id = scenario.cluster.grant(30)
+    scenario.every(25.5, partial(scenario.cluster.keep_alive, lease_id))
+    request = replace(SCAN, policy=Policy(overrides=Limits(max_idle_session_s=20.0)), window_s=3.0)
+    reports = [scenario.run(request, after_s=after_s) for after_s in (8.0, 22.0, 8.0)]
+
+    assert [kinds(report) for report in reports[:2]] == [[], [VerdictKind.LEAKED_SESSION]]
+    assert reports[2].resolved == ()
+
+
 def test_leak_that_returns_after_a_restart_is_not_resolved(scenario):
     scenario.lock(ttl_s=15)
     scenario.run()
