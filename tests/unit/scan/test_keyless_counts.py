@@ -82,6 +82,18 @@ def test_session_that_is_closed_or_locks_after_its_last_sample_is_not_counted(sc
     assert len(scenario.run().sessions) == 1
 
 
+def test_session_whose_release_the_watch_missed_is_counted(scenario):
+    released, _ = scenario.lock(b"/l/a"), scenario.lock(b"/l/b")
+
+    def release_unseen():
+        scenario.cluster.delete(released.key)
+        scenario.cluster.compact()
+
+    scenario.later(3.01, release_unseen)
+
+    assert [session.trace.lease_id for session in scenario.run().sessions] == [released.lease_id]
+
+
 @pytest.mark.parametrize(("locks_again", "sessions"), [(False, 1), (True, 0)])
 def test_continuous_scan_counts_a_session_that_released_its_lock(scenario, locks_again, sessions):
     key = scenario.lock()
