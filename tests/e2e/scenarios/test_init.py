@@ -69,9 +69,13 @@ def test_without_a_terminal_a_possible_leader_is_a_comment_and_is_added_once(
     assert (printed["status"], config.read_bytes()) == (0, EXISTING)
     assert leader in printed["stdout"]
     assert all(line.startswith("#") for line in printed["stdout"].splitlines())
+    # The comment above the table gives the hold's age, which differs between runs.
+    table = printed["stdout"][printed["stdout"].index("# [[lock]]") :].encode()
     for _ in range(2):
         assert run_in_process([*args, "--write"])["status"] == 0
-        assert config.read_bytes() == EXISTING + b"\n\n" + printed["stdout"].encode()
+        written = config.read_bytes()
+        assert written.startswith(EXISTING + b"\n\n# " + leader.encode())
+        assert written[written.index(b"# [[lock]]") :] == table
 
 
 @pytest.mark.slow
