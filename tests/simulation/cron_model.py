@@ -55,7 +55,6 @@ class Team(enum.Enum):
     ANSWERS = "answers `init` with `j` and Enter"
     WRITES = "runs `init --write` once, after a week"
     SILENT = "never runs `init`"
-    FORGETS = "the same, if previous holds excused nothing"
 
 
 class Seen(NamedTuple):
@@ -199,7 +198,7 @@ class _Checks:
             return True
         if age.at_least_s < compute_suspect_warning_age_s(thresholds, 0.0):
             return False
-        if blocking_s >= 0 or not self._past or self._team is Team.FORGETS:
+        if blocking_s >= 0 or not self._past:
             return True
         prior_runs = PriorRuns(records={_MUTEX.id: HoldRecord(tuple(self._past))})
         excused_s = compute_excused_age_s(_MUTEX, age, prior_runs)
