@@ -52,9 +52,10 @@ def was_count(claim: Claim, count: int, at: float) -> bool:
     ]
     unseen = claim.played.denied_leases | _had_keys_outside(claim, at)
     always = set.intersection(*keyless) - unseen
-    return (world.keys_of_leases_denied or len(always) <= count) and count <= len(
-        set.union(*keyless)
-    )
+    # etcd still lists a ghost, so nothing shows that it has ended until its next sample.
+    ghosts = {lease_id for lease_id in truth.ghosts if truth.leases[lease_id].ended_at <= at}
+    at_most = len(ghosts.union(*keyless))
+    return (world.keys_of_leases_denied or len(always) <= count) and count <= at_most
 
 
 def _had_keys_outside(claim: Claim, until: float) -> set[int]:
