@@ -27,6 +27,13 @@ etcd grants at least two seconds, and clients renew after a third of the TTL. So
 milliseconds counts as released without a sample of its lease.
 """
 
+POLLERS_FOLLOW_WITHIN_S = 5.0
+"""
+For this long after a longer hold, a brief hold of a lock without a queue proves no release.
+
+Its client may have polled behind that hold on a lease without keepalives that is about to expire.
+"""
+
 
 class EndFacts(NamedTuple):
     """What is known about the deletion of a holder's key. Every default means "not known"."""
@@ -42,7 +49,7 @@ class EndFacts(NamedTuple):
     no_lease_expired: bool = False
     """The leader's count of expired leases stood still from before the deletion until after it."""
     lived_s: float | None = None
-    """How long the key existed."""
+    """How long the key existed, unless its lease may have been about to expire."""
     trace: RenewalTrace | None = None
     """The samples of the key's lease."""
 

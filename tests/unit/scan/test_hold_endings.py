@@ -10,8 +10,12 @@ from msgspec.structs import replace
 from lockdoctor.analysis.live_events import EventKind
 from lockdoctor.evidence.holds import EarlierHolds, PastUnread
 from lockdoctor.evidence.queue import Ending, HandedOver
+from lockdoctor.inference.queue_activity import replay_events
+from lockdoctor.inference.watch_events import KeyDeleted, KeyPut
 from lockdoctor.locks.actions import Action
+from lockdoctor.locks.locks import LockKey
 from lockdoctor.locks.policy import Limits, Policy, RemediationRule, Rule
+from lockdoctor.locks.recipes.grouping import group_into_locks
 from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.output.status import lock_status
 from lockdoctor.remediation.plan.unattended import RemediationSkipReason, choose_locks_to_release
@@ -159,3 +163,27 @@ def test_check_searches_old_revisions_only_for_waiters_that_gave_up(site):
 
     assert not mentions_previous_holds(CHECK)
     assert mentions_previous_holds(REQUEST)
+
+
+@pytest.mark.parametrize(("taken_at_s", "is_released"), [(4.2, False), (12.0, True)])
+def test_brief_hold_is_no_release_if_its_lease_may_have_aged_waiting(taken_at_s, is_released):
+    def key(revision):
+        return LockKey(
+            key=b"/l/job",
+            create_revision=revision,
+            mod_revision=revision,
+            version=1,
+            lease_id=revision,
+            value=b"",
+            value_size=0,
+        )
+
+    events = [
+        KeyDeleted(seen_at=4.0, revision=3, key=b"/l/job"),
+        KeyPut(seen_at=taken_at_s, key=key(4)),
+        KeyDeleted(seen_at=taken_at_s + 0.5, revision=5, key=b"/l/job"),
+    ]
+    locks = group_into_locks([key(2)], b"/l/", Policy())
+    activity = replay_events(locks, events, 0.0, Policy().recipes).for_lock(locks[0])
+
+    assert activity.ended[-1].is_released is is_released
