@@ -177,6 +177,17 @@ def test_leaked_session_that_renews_late_is_not_called_ended(scenario):
     assert reports[2].resolved == ()
 
 
+def test_new_etcd_leader_does_not_make_a_late_session_look_ended(scenario):
+    lease_id = scenario.cluster.grant(60)
+    scenario.every(30.0, partial(scenario.cluster.keep_alive, lease_id))
+    scenario.later(10.0, scenario.cluster.change_leader)
+    request = replace(SCAN, policy=Policy(overrides=Limits(max_idle_session_s=20.0)), window_s=0.0)
+    reports = [scenario.run(request, after_s=after_s) for after_s in (1.0, 27.0, 3.0, 25.0)]
+
+    assert kinds(reports[2]) == [VerdictKind.LEAKED_SESSION]
+    assert reports[3].resolved == ()
+
+
 def test_leak_that_returns_after_a_restart_is_not_resolved(scenario):
     scenario.lock(ttl_s=15)
     scenario.run()
