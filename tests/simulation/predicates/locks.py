@@ -74,12 +74,14 @@ def _seen_in_earlier_runs(claim: Claim) -> bool | None:
     assert verdict is not None
     # These name a waiter, and waiters come and go.
     any_key = verdict.kind in {VerdictKind.BLOCKED_QUEUE, VerdictKind.EXPIRING_WAITERS}
+    # A group is named after its oldest key, and is the same group once that key has gone.
+    group = set(verdict.leases if verdict.lock is None else ())
     return (
         len(before) == evidence.runs - 1
         and all(
             any(
                 (finding.kind, finding.lock) == (verdict.kind, verdict.lock)
-                and (any_key or finding.key == verdict.key)
+                and (any_key or finding.key == verdict.key or not group.isdisjoint(finding.leases))
                 for finding in run.report.findings
             )
             for run in before
