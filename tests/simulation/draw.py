@@ -243,7 +243,7 @@ def _world_with_losses(random: Random) -> World:
     for at_s in times_s:
         clients.append(replace(crash, from_s=at_s + 0.01))
         checks = [RunSpec(at_s + after_s) for after_s in (5.5, 19.5, 60.5)]
-        runs += random.choice((checks, [RunSpec(at_s + 19.5, window_s=45.0)]))
+        runs += checks if random.choice(RARELY) else [RunSpec(at_s + 19.5, window_s=45.0)]
     runs += [RunSpec(times_s[-1] + after_s) for after_s in (100.5, 200.5, 300.5)]
     return World(tuple(clients), tuple(runs))
 
