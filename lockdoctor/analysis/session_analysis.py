@@ -95,6 +95,9 @@ def _build_session_contexts(
         last, first = trace.last, next(iter(data.get_own_samples(lease_id)), None)
         if last is None or last.attached_keys:
             continue
+        # It was last sampled for a lock's key, and may have been closed along with that key.
+        if last.attached_keys is None and not trace.is_gone:
+            continue
         lost_key_at = None if has_gap else gave_up_at.get(lease_id, key_replaced_at.get(lease_id))
         # The unbroken series of samples without keys that ends with the latest, including earlier
         # runs'.

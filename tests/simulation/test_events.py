@@ -48,3 +48,8 @@ def test_serve_has_no_false_statement_across_its_intervals(name: str, statement:
 
     assert tally.first_false == []
     assert tally.checked[statement]
+
+
+@pytest.mark.slow
+def test_session_that_locked_and_was_closed_after_an_interval_is_not_counted() -> None:
+    assert check_continuous_scan(world(51670), as_serve=True).first_false == []
