@@ -53,3 +53,11 @@ def test_serve_has_no_false_statement_across_its_intervals(name: str, statement:
 @pytest.mark.slow
 def test_session_that_locked_and_was_closed_after_an_interval_is_not_counted() -> None:
     assert check_continuous_scan(world(51670), as_serve=True).first_false == []
+
+
+@pytest.mark.slow
+def test_hold_that_outgrows_its_family_is_not_called_healthy_while_the_watch_is_quiet() -> None:
+    tally = check_continuous_scan(world(40600))
+
+    assert tally.first_false == []
+    assert tally.checked["SimilarReleased"]

@@ -17,7 +17,7 @@ from lockdoctor.locks.locks import LockId, Recipe
 from lockdoctor.locks.policy import Limits, Policy, RemediationRule, Rule
 from lockdoctor.model.hold_lengths import KEPT_REPORTED, HoldRecord, select_kept_holds
 from lockdoctor.model.run_record import ForceReleasedHold
-from lockdoctor.output.messages.findings import first_evidence
+from lockdoctor.model.verdict import first_evidence
 from lockdoctor.output.status import lock_status
 from lockdoctor.remediation.plan.unattended import RemediationSkipReason, choose_locks_to_release
 from tests.support.eventually import run
