@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Callable, Sequence
-from functools import partial
+from functools import cache, partial
 
 from msgspec.structs import replace
 
+from lockdoctor.config.file import Config, find_config
 from lockdoctor.errors import HistoryError
 from lockdoctor.history.reader import open_reader
 from lockdoctor.history_location import HistoryLocation
@@ -38,7 +40,15 @@ HISTORY_BUSY_TIMEOUT_S = 0.5
 """How long a page request waits for a locked history."""
 
 
-def load_setup(flags: ServeFlags, clock: SystemClock, *, may_ask: bool) -> ServerSetup:
+def make_config_reader(flags: ServeFlags) -> Callable[[], Config]:
+    """Return a function that reads lockdoctor.toml, but a pipe only once: it is empty then."""
+    file, read = find_config(flags.config, os.environ), partial(load_config, flags)
+    return cache(read) if file and file.is_fifo() else read
+
+
+def load_setup(
+    flags: ServeFlags, read_config: Callable[[], Config], clock: SystemClock, *, may_ask: bool
+) -> ServerSetup:
     """
     Read lockdoctor.toml and the web config, and build a source for each cluster.
 
@@ -46,7 +56,7 @@ def load_setup(flags: ServeFlags, clock: SystemClock, *, may_ask: bool) -> Serve
         flags: They override the files.
         may_ask: Whether a missing password may be prompted for on the terminal.
     """
-    config = load_config(flags)
+    config = read_config()
     web = read_web_config(flags.web_config) if flags.web_config else WebConfig()
     config_files = tuple(filter(None, (config.file, flags.web_config)))
     clusters = split_by_cluster(flags, config).values() if flags.all_clusters else [flags]

@@ -109,6 +109,23 @@ def test_history_named_in_a_piped_config_is_the_only_one_used(incident, command,
         assert written == {"shared.sqlite3"}
 
 
+@pytest.mark.parametrize("is_piped", [True, False])
+def test_reload_keeps_a_piped_config_and_reads_a_file_again(incident, monkeypatch, is_piped):
+    settings = []
+
+    def reload(first, load):
+        Path("shop.toml").write_text("")
+        settings.extend(source.settings for s in (first, load()) for source in s.sources.values())
+        raise ConfigError("stop")
+
+    monkeypatch.setattr("lockdoctor.serve.runner.Reloader", reload)
+    with from_pipe() as pipe:
+        incident.run(f"serve /shop/ --config {pipe if is_piped else 'shop.toml'}")
+
+    before, after = settings
+    assert (before == after) is is_piped
+
+
 @pytest.mark.usefixtures("incident")
 def test_relative_history_in_a_piped_config_is_skipped_with_a_warning():
     Path("shop.toml").write_text('history = "shared.sqlite3"')
