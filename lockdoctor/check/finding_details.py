@@ -54,8 +54,10 @@ def evidence_lines(finding: Finding, report: Report) -> Iterator[str]:
     summarized: tuple[type[Evidence], ...] = ()
     if verdict.kind in _KINDS_WITH_OWN_DESCRIPTION:
         summarized = _SUMMARIZED_EVIDENCE
-    elif isinstance(verdict.reason, SessionLeak):
+    elif isinstance(leak := verdict.reason, SessionLeak):
         summarized = (SessionsGrew,)  # a second count would seem to contradict the first
+        if not (leak.rate_per_s or leak.locks):  # it would only repeat the headline's count
+            summarized += (SessionLeak,)
     # The description of any other verdict quotes its reason, so skip that.
     facts = (fact for fact in verdict.evidence if summarized or fact != verdict.reason)
     context = set(finding_context(finding, report))

@@ -95,3 +95,13 @@ def test_session_leak_lists_the_limit_that_proves_it_but_no_second_count(cause, 
     verdict = a_verdict(VerdictKind.LEAKED_SESSION, reason=leak, evidence=(cause, leak))
 
     assert (cause.sentence() in evidence_lines(Finding(verdict, None), REPORT)) is is_listed
+
+
+@pytest.mark.parametrize(
+    ("leak", "is_listed"),
+    [(SessionLeak(60, 60, 300.0, 0.0), False), (SessionLeak(55, 13, 178.0, 0.24), True)],
+)
+def test_session_leak_is_listed_only_if_that_adds_to_its_headline(leak, is_listed):
+    verdict = a_verdict(VerdictKind.SESSION_PILE_UP, reason=leak, evidence=(leak,))
+
+    assert (leak.sentence() in evidence_lines(Finding(verdict, None), REPORT)) is is_listed
