@@ -184,8 +184,8 @@ def detect_duplicate_registrations(
     """
     # (directory, value) -> one key per lease. Duplicates have the same value on different leases.
     keys_by_value: dict[tuple[bytes, bytes], dict[LeaseId, LockKey]] = defaultdict(dict)
-    existing = (report for report in reports if not report.is_released)
-    for lock in expand_locks(each for each in existing if each.lock.kind is Kind.REGISTRATION):
+    held = (report for report in reports if not report.is_released)
+    for lock in expand_locks(report for report in held if report.lock.kind is Kind.REGISTRATION):
         for key in lock.contenders:
             keys_by_value[key.key[: key.key.rfind(b"/") + 1], key.value][key.lease_id] = key
     for (directory, value), keys in keys_by_value.items():
