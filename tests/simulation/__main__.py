@@ -54,8 +54,13 @@ def check_batch(seeds: range) -> Tally:
     tally = check_worlds(seeds)
     for seed in seeds:
         if seed % WATCH_EVERY == 0:
-            tally.merge(check_stored_holds(world(seed)))
-            tally.merge(check_continuous_scan(world(seed), as_serve=bool(seed // WATCH_EVERY % 2)))
+            watched = check_stored_holds(world(seed))
+            as_serve = bool(seed // WATCH_EVERY % 2)
+            watched.merge(check_continuous_scan(world(seed), as_serve=as_serve))
+            if watched.first_false:
+                watched.first_false[0] += f"\n    in a continuous scan of world {seed}"
+                watched.failed_seeds.append(seed)
+            tally.merge(watched)
     return tally
 
 
@@ -85,6 +90,7 @@ def summary_lines(tally: Tally) -> Iterator[str]:
         f"{tally.worlds:,} simulated clusters, {tally.runs:,} runs of lockdoctor,"
         f" {sum(tally.checked.values()):,} statements checked"
         f" ({sum(tally.cannot_tell.values()):,} could not be decided).\n"
+        f"Clusters with a false statement that fails the run: {len(set(tally.failed_seeds)):,}.\n"
         f"Healthy without a reason: {tally.false[REASON]:,} of {tally.checked[REASON]:,} verdicts."
         f" Wrongly planned or revoked: {tally.wrong:,} of {tally.targets:,} targets.\n\n"
     )

@@ -59,6 +59,8 @@ class Tally:
     """How often each kind of client occurred together with each fault."""
     first_false: list[str] = field(default_factory=list)
     """A description of each false statement or unsafe action, in order of occurrence."""
+    failed_seeds: list[int] = field(default_factory=list)
+    """The worlds that those come from. One that also fails its continuous scan is listed twice."""
 
     @property
     def doubtful(self) -> dict[str, int]:
@@ -154,12 +156,15 @@ def check_worlds(numbers: Iterable[int]) -> Tally:
     for seed in numbers:
         world_tally = Tally()
         world_tally.add(play(world(seed)))
+        if world_tally.first_false:
+            world_tally.failed_seeds.append(seed)
+            world_tally.first_false[0] += f"\n    in world {seed}"
         if world_tally.first_false and not tally.first_false:
             first = world_tally.first_false[0].split(":", 1)[0]
             shrunk = smallest(
                 world(seed), lambda candidate, what=first: _reproduces(candidate, what)
             )  # type: ignore[misc]
-            world_tally.first_false[0] += f"\n    in world {seed}, and in {shrunk}"
+            world_tally.first_false[0] += f", and in {shrunk}"
         tally.merge(world_tally)
     return tally
 
