@@ -461,7 +461,8 @@ def _kind_kept(claim: Claim) -> bool | None:
     note, truth = claim.said, claim.truth
     if claim.run.policy.kind_of(note.example) is not note.configured:
         return False
-    keys = (next(iter(truth.queue_at(note.example, at)), None) for at in claim.moments)
+    moments = (claim.at, *claim.moments)  # the note is about the last holder, not the first
+    keys = (next(iter(truth.queue_at(note.example, at)), None) for at in moments)
     key = next((candidate for candidate in keys if candidate), None)
     if key is None or note.actual is Kind.UNKNOWN:
         return key is not None and looks_like_data(key, claim.at)

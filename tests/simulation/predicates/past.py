@@ -9,7 +9,7 @@ from typing import NamedTuple
 from lockdoctor.evidence import holds as held
 from lockdoctor.evidence import renewals
 from lockdoctor.evidence.holds import UnreadReason
-from tests.simulation.predicates.reasons import SIMILAR, longest_released_s, without_ids
+from tests.simulation.predicates.reasons import RELEASED, SIMILAR, longest_released_s, without_ids
 from tests.simulation.predicates.registry import NEAR_S, Claim, holds
 from tests.simulation.truth import End, KeyLife
 
@@ -92,7 +92,8 @@ def _past_unread(claim: Claim) -> bool | None:
     """Check for a compaction, the only thing that hides previous holds in a world."""
     if claim.said.why is not UnreadReason.COMPACTED:
         return False
-    return any(act.name == "compact" and act.at <= claim.at for act in claim.truth.acts)
+    until = claim.run.ended_at + NEAR_S  # old revisions are read last, after the keys
+    return any(act.name == "compact" and act.at <= until for act in claim.truth.acts)
 
 
 @holds(held.KeptOut)
@@ -182,9 +183,16 @@ def _moves_by_expiry(claim: Claim) -> bool | None:
         life
         for life in claim.truth.lives
         if life.queue == claim.name and since <= life.ended_at <= until
-        if life.held_from <= life.ended_at and life.end is End.RAN_OUT
+        if life.held_from <= life.ended_at and _lasted_until_expiry(claim, life)
     ]
     return sum(not _renewed_while_held(claim, life) for life in ended) >= claim.said.holds
+
+
+def _lasted_until_expiry(claim: Claim, life: KeyLife) -> bool:
+    """Return whether a key outlasted its TTL. Its client can delete it just before etcd does."""
+    lease = claim.truth.leases.get(life.leases[-1][1])
+    is_past_deadline = lease is not None and claim.truth.left_s(lease, life.ended_at) < 0
+    return life.end is End.RAN_OUT or (life.end in RELEASED and is_past_deadline)
 
 
 def _renewed_while_held(claim: Claim, life: KeyLife) -> bool:
