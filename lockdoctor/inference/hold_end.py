@@ -21,10 +21,11 @@ MAX_EVENT_DELAY_S = 1.0
 
 MAX_BRIEF_HOLD_S = 1.0
 """
-A key that is deleted within this time of being written cannot have expired.
+A key that is deleted within this time of being written counts as released.
 
-etcd grants at least two seconds, and clients renew after a third of the TTL. So a hold of a few
-milliseconds counts as released without a sample of its lease.
+etcd grants at least two seconds, and clients renew after a third of the TTL. So a brief hold needs
+no sample of its lease. Without one, this is wrong for a key that was written in the last second of
+a lease that is not kept alive.
 """
 
 POLLERS_FOLLOW_WITHIN_S = 5.0
