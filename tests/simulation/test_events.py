@@ -56,6 +56,11 @@ def test_session_that_locked_and_was_closed_after_an_interval_is_not_counted() -
 
 
 @pytest.mark.slow
+def test_session_that_loses_its_key_between_two_intervals_is_counted() -> None:
+    assert check_continuous_scan(world(741788330), as_serve=True).first_false == []
+
+
+@pytest.mark.slow
 def test_hold_that_outgrows_its_family_is_not_called_healthy_while_the_watch_is_quiet() -> None:
     tally = check_continuous_scan(world(40600))
 
