@@ -13,10 +13,12 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.errors import ClusterError, ClusterUnreachableError, WrongClusterError
+from lockdoctor.etcd.connection.connection import Connection
 from lockdoctor.etcd.connection.diagnose import ONLY_HTTP
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.etcd.local_server import reserve_port
 from lockdoctor.locks.leases import LeaseId, LeaseSample
+from lockdoctor.runtime.clock import SystemClock
 from tests.support.etcd.connections import connected, writing
 from tests.support.etcd.servers import EtcdServer, EtcdServers
 from tests.support.eventually import run
@@ -337,3 +339,23 @@ def test_closed_loop_errors_are_suppressed_and_others_logged(
     run(scenario())
     assert "something else" in caplog.text
     assert "Event loop is closed" not in caplog.text
+
+
+def test_failover_that_outlives_a_canceled_call_logs_no_traceback(
+    silent_port: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    settings = ConnectionSettings(endpoints=(f"127.0.0.1:{silent_port}",), dial_timeout_s=0.1)
+
+    async def scenario() -> None:
+        connection = Connection(settings, SystemClock())
+        attempt = connection.new_attempt("read")._replace(deadline=0.0)
+        canceled, other = (asyncio.ensure_future(connection._fail_over(attempt)) for _ in range(2))
+        await asyncio.sleep(0)  # both start to wait
+        canceled.cancel()
+        with pytest.raises(ClusterUnreachableError):
+            await other
+        await connection.close()
+
+    run(scenario())
+
+    assert [record for record in caplog.records if record.name == "asyncio"] == []
