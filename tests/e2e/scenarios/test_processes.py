@@ -6,6 +6,7 @@ import contextlib
 import json
 import threading
 import time
+import urllib.error
 import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
@@ -120,7 +121,10 @@ def test_linter_and_scan_report_the_same_source_line(
     def order(address: str) -> None:
         while not ended.wait(0.7):
             with contextlib.suppress(OSError):
-                urllib.request.urlopen(f"http://{address}/order", timeout=5).close()
+                try:
+                    urllib.request.urlopen(f"http://{address}/order", timeout=5).close()
+                except urllib.error.HTTPError as error:
+                    error.close()
 
     with LockClientProcess(
         [str(build("story")), private_etcd.endpoint, lock], read=json.loads
