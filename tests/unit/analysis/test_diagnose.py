@@ -205,7 +205,8 @@ def test_hold_younger_than_max_hold_is_healthy() -> None:
 
 def test_lock_handed_over_during_the_scan_is_healthy() -> None:
     activity = QueueActivity(watched_s=43.0, releases=4, hand_overs=4)
-    verdict = state(a_lock_context(CONTENDED, activity=activity, is_new_hold=True))
+    age = HoldAge(at_least_s=3.0, at_most_s=4.0)
+    verdict = state(a_lock_context(CONTENDED, activity=activity, age=age, is_new_hold=True))
 
     assert verdict.kind is VerdictKind.HEALTHY
     assert HandedOver(releases=4, watched_s=43.0) in verdict.evidence

@@ -179,7 +179,7 @@ LEAKED = with_history(12 * HOUR)
             changed(
                 LEAKED,
                 is_new_hold=True,
-                age=HoldAge(at_least_s=5),
+                age=HoldAge(at_least_s=5, at_most_s=6),
                 activity=QueueActivity(releases=1),
             ),
             VerdictKind.HEALTHY,

@@ -271,6 +271,21 @@ def test_family_clears_a_hold_of_unseen_start_only_by_its_maximum_age(scenario, 
     assert (blocked.verdict.kind is VerdictKind.HEALTHY) is is_healthy
 
 
+@pytest.mark.parametrize(("job_s", "is_healthy"), [(2.0, False), (20.0, True)])
+def test_release_clears_a_hold_of_unseen_start_only_by_its_maximum_age(scenario, job_s, is_healthy):
+    def order():
+        key = scenario.lock(b"/l/order")
+        scenario.later(job_s, partial(scenario.cluster.revoke, key.lease_id))
+
+    scenario.lock()  # its long TTL keeps the scan going
+    scenario.later(1.0, order)
+    scenario.later(job_s + 2.0, partial(scenario.lock, b"/l/order/part"))
+    scenario.later(job_s + 3.0, partial(scenario.lock, b"/l/order"))  # waits for the key under it
+    (blocked,) = (lock for lock in scenario.run().all_locks if lock.lock.name == b"/l/order")
+
+    assert (blocked.verdict.kind is VerdictKind.HEALTHY) is is_healthy
+
+
 @pytest.mark.parametrize(
     ("values", "is_alive", "is_duplicate"),
     [
