@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import socket
 import subprocess
 import sys
+import threading
 import time
 from functools import partial
 from pathlib import Path
 
+import pytest
+
 from lockdoctor.check.health import ClusterChecks
 from lockdoctor.check.notify import Notifier
 from lockdoctor.check.notify_destinations import parse_destination
+from lockdoctor.check.reporter import CheckReporter
 from tests.support.factories.checks import a_check_result, a_healthy_lock, a_leak, some_clusters
 from tests.support.http_sink import Sink, http_sink
 from tests.support.scan.cron_jobs import a_job
@@ -72,3 +77,36 @@ def test_two_signals_during_send_still_print_result(tmp_path: Path) -> None:
 
     assert process.returncode == 130
     assert out.startswith("LOCKDOCTOR UNKNOWN - Cannot reach etcd")
+
+
+@pytest.mark.parametrize(("late_signals", "is_printed"), [(1, True), (2, False)])
+def test_late_second_signal_does_not_stop_the_output_but_a_third_does(
+    late_signals: int,
+    *,
+    is_printed: bool,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    printed, ended = [], threading.Event()
+
+    def hang(*_: object) -> None:
+        os.kill(os.getpid(), signal.SIGINT)
+        ended.wait(60)
+
+    def write_output(description: str, _render: object) -> None:
+        for _ in range(late_signals):
+            signal.raise_signal(signal.SIGINT)
+        printed.append(description)
+
+    monkeypatch.setattr(Notifier, "_send_all", hang)
+    monkeypatch.setattr("lockdoctor.check.reporter.write_output", write_output)
+    destination = parse_destination("webhook+http://127.0.0.1:1")
+    sender = Notifier(destinations=[destination], with_unknown=False, deadline=0.0)
+    reporter = CheckReporter(stdout_format="nagios", job=a_job(tmp_path), notifier=sender)
+    try:
+        status = reporter.report(a_check_result(a_leak()))
+    except KeyboardInterrupt:
+        status = None
+    ended.set()
+
+    assert (status, printed) == ((130, ["the result"]) if is_printed else (None, []))

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+import subprocess
+import sys
 from collections.abc import Iterator
 
 import pytest
@@ -208,3 +210,39 @@ def test_ignored_sighup_stays_ignored() -> None:
     signal.raise_signal(signal.SIGHUP)
     assert signal.getsignal(signal.SIGHUP) is signal.SIG_IGN
     assert stop.reason is None
+
+
+LATE_SIGNAL = """
+import os, signal, sys, threading
+from lockdoctor.cli import main
+
+def interrupt(*_, kill=os.kill, pid=os.getpid(), number=signal.SIGINT):
+    kill(pid, number)
+
+def hang():
+    threading.main_thread().join()
+    interrupt()
+    threading.Event().wait()
+
+main.main = lambda _: 1
+{}
+main.run()
+"""
+
+
+@pytest.mark.parametrize(
+    ("moment", "status"),
+    [
+        pytest.param("main.main = interrupt", 130, id="outside the command's handlers"),
+        pytest.param("main.discard_closed_streams = interrupt", 1, id="last flush"),
+        pytest.param("threading.Thread(target=hang).start()", 1, id="a thread blocks the exit"),
+        # Python clears sys.last_value after it has reset the signal handlers.
+        pytest.param("sys.last_value = type('', (), {'__del__': interrupt})()", 1, id="finalizing"),
+    ],
+)
+def test_signal_during_exit_gives_a_status_and_no_traceback(moment: str, status: int) -> None:
+    command = [sys.executable, "-c", LATE_SIGNAL.format(moment)]
+
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+
+    assert (done.returncode, done.stderr) == (status, "")
