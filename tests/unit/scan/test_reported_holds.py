@@ -79,6 +79,55 @@ def test_examples_delay_only_the_warning_for_a_hold_without_waiters(site, has_wa
     assert 5 * count_checks_until_warning(site) == minutes
 
 
+LIMIT = Limits(max_hold_s=30.0)
+TRIED_OUT = replace(REQUEST, policy=Policy(overrides=LIMIT))
+
+
+def test_limit_that_a_scan_tries_out_leaves_a_usual_hold_its_excuse(site):
+    run_jobs(site, 50 * MINUTE)
+    leak(site.cluster)
+    site.check(after_s=1)
+
+    assert lock_status(site.check(TRIED_OUT).all_locks[0]) == "leaked"
+    assert not site.check(after_s=70 * MINUTE).findings
+    assert site.check(after_s=30 * MINUTE).findings
+
+
+@pytest.mark.parametrize(
+    ("policy", "has_waiter", "minutes", "ends_during_scan", "was_reported"),
+    [
+        (TRIED_OUT.policy, False, 20, True, False),
+        (TRIED_OUT.policy, True, 5, False, False),
+        (TRIED_OUT.policy, True, 20, False, True),  # check warns about the wait
+        (Policy(rules=(Rule(NAME, LIMIT),), overrides=LIMIT), False, 20, False, True),
+        (Policy(overrides=LIMIT, is_alerting=True), False, 20, False, True),
+    ],
+)
+def test_usual_hold_is_reported_only_by_the_limits_that_check_has(
+    site, policy, has_waiter, minutes, ends_during_scan, was_reported
+):
+    run_jobs(site, 50 * MINUTE)
+    leases = [leak(site.cluster) for _ in range(1 + has_waiter)]
+    site.check(after_s=1)
+    leak(site.cluster, b"/l/other", ttl_s=150)  # keeps the scan going
+    end_s = minutes * MINUTE + (45 if ends_during_scan else 200)
+    site.cluster.at(site.cluster.now + end_s, partial(site.cluster.revoke, leases[0]))
+    site.check(replace(REQUEST, policy=policy, window_s=120.0), after_s=minutes * MINUTE)
+    site.check()
+
+    assert bool(site.record().reported) is was_reported
+
+
+def test_hold_over_the_limit_of_a_scan_sets_no_example_unless_it_is_usual(site):
+    site.check()
+    job(site.cluster, 8 * MINUTE)
+    site.check(after_s=1)
+    site.check(TRIED_OUT)
+    site.check()
+
+    assert [past.is_example for past in site.record().holds] == [False]
+
+
 def test_young_suspect_of_a_scan_is_not_reported(site):
     site.check()
     lease_id = leak(site.cluster)
