@@ -93,6 +93,11 @@ class Run(Generic[_Flags_co]):
         return self.flags.max_rate if isinstance(self.flags, LookupFlags) else MAX_LOOKUPS_PER_S
 
     @property
+    def may_follow_up(self) -> bool:
+        """Whether the scan may reuse what recent runs proved. With --window, it samples afresh."""
+        return self.mode.may_follow_up and getattr(self.flags, "window", None) is None
+
+    @property
     def process_flags(self) -> ProcessFlags:
         """The flags that name processes, metrics, logs and captures to read."""
         return select_sources(self.flags)
@@ -162,7 +167,7 @@ def build_scan_request(run: Run[LockFlags]) -> ScanRequest:
         scans_sessions=not flags.no_sessions,
         # An explicit --window always samples, and keeps sampling suspect locks until it ends.
         full_window=window_s is not None,
-        may_follow_up=mode.may_follow_up and window_s is None,
+        may_follow_up=run.may_follow_up,
         # `fleet` lists the runs that alert, by their cluster's name and without accepted findings.
         cluster_name=flags.cluster or "" if mode.is_alerting else "",
         acceptances=run.config.acceptances if mode.is_alerting else (),
