@@ -22,7 +22,7 @@ from lockdoctor.evidence.shared_sessions import LeaseReused
 from lockdoctor.inference.watch_events import KeyPut
 from lockdoctor.locks.leases import LeaseId, try_parse_lease_id
 from lockdoctor.locks.locks import CONTENDED_KINDS, Hold, LockKey, Recipe
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.model.verdict import DEADLOCK_VERDICTS
 
 _SHARING = (OtherKeys, LeaseReused, SharedSession)
 
@@ -52,7 +52,7 @@ def find_holder_to_trace(lock: LockReport) -> LockKey | None:
 def _is_deadlocked(lock: LockReport) -> bool:
     # Ending a session is what breaks a deadlock: its pending Lock fails. After a release, it would
     # go on as if it held both locks.
-    return lock.verdict.kind in {VerdictKind.DEADLOCK, VerdictKind.SELF_DEADLOCK}
+    return lock.verdict.kind in DEADLOCK_VERDICTS
 
 
 def mark_reused_leases(

@@ -25,6 +25,7 @@ from lockdoctor.evidence.queue import CheapestBreak, HolderWaits
 from lockdoctor.formatting import duration, format_time
 from lockdoctor.locks.locks import CONTENDED_KINDS, Kind
 from lockdoctor.model.verdict import (
+    DEADLOCK_VERDICTS,
     LOCK_LEAKS,
     MAX_WINDOW_S,
     Confidence,
@@ -214,7 +215,7 @@ def release_step(finding: Finding, report: Report) -> Step | None:
     command = next((other.lines[0] for other in suggestions if other.is_revoke), None)
     if command is None:
         return None
-    if finding.verdict.kind in {VerdictKind.DEADLOCK, VerdictKind.SELF_DEADLOCK}:
+    if finding.verdict.kind in DEADLOCK_VERDICTS:
         return Step("Break it", command, "asks first", is_revoke=True)
     group = FindingGroup(_list_session_findings(finding, report), is_one_session=True)
     return _release_group_step(group, report)

@@ -8,10 +8,9 @@ from lockdoctor.analysis.findings import LockReport
 from lockdoctor.analysis.shared_sessions import find_sharing
 from lockdoctor.locks.durations import DAY_S
 from lockdoctor.locks.locks import Basis, KnownKind, LockKey
-from lockdoctor.model.verdict import Confidence, Verdict, VerdictKind
+from lockdoctor.model.verdict import DEADLOCK_VERDICTS, Confidence, Verdict, VerdictKind
 from lockdoctor.output.status import lock_status, verdict_status
 from lockdoctor.remediation.plan.model import (
-    DEADLOCK_VERDICTS,
     SELECTABLE_VERDICTS,
     STUCK_VERDICTS,
     WAITING_STATUS,
