@@ -11,6 +11,21 @@ from msgspec.structs import replace
 from lockdoctor.locks.policy import Policy
 
 
+def is_descriptor_path(path: str) -> bool:
+    """Return whether the path names a descriptor of this process, as a shell's <(command) does."""
+    return path == "/dev/stdin" or path.startswith(("/dev/fd/", "/proc/self/fd/"))
+
+
+def repeat_value(value: object) -> str:
+    """
+    Return a flag's value for a later command, or FILE if only this process can read it.
+
+    The flag stays, because without its config the command could reach another cluster, or ignore
+    what the file protects.
+    """
+    return "FILE" if is_descriptor_path(str(value)) else str(value)
+
+
 class UserFlags(Struct, frozen=True):
     """What suggested commands need to reach the same cluster and files; never a secret."""
 
@@ -31,7 +46,7 @@ class UserFlags(Struct, frozen=True):
     credentials: str = ""
     """What such an account needs in order to log in, as a noun phrase; empty if nothing."""
     config: str | None = None
-    """The absolute path of the config file in use, if there is one."""
+    """The absolute path of the config file in use, if there is one; FILE for a pipe."""
 
     @property
     def cluster(self) -> str:
@@ -42,7 +57,7 @@ class UserFlags(Struct, frozen=True):
         """Return the flags with the config file in use, if there is one."""
         if file is None or file == Path("/dev/null"):
             return self
-        return replace(self, config=str(file.absolute()))
+        return replace(self, config=repeat_value(file.absolute()))
 
     def for_other_machine(self) -> UserFlags:
         """Return the flags for someone who will run the command on another machine."""

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
-from lockdoctor.analysis.user_flags import UserFlags
+from lockdoctor.analysis.user_flags import UserFlags, repeat_value
 from lockdoctor.config.connection import settings_from_environment, settings_from_flags
 from lockdoctor.locks.durations import format_duration
 from lockdoctor.locks.policy import Policy
@@ -76,7 +76,7 @@ def _describe_credentials(
     if settings.user is None:
         return ""
     file = flags.password_file or settings_from_environment(environ).get("password_file")
-    where = f"--password-file {Path(file).absolute()}" if file else "--password-file"
+    where = f"--password-file {repeat_value(Path(file).absolute())}" if file else "--password-file"
     return f"the password of etcd user {settings.user} (they prompt for it, or add {where})"
 
 
@@ -130,7 +130,7 @@ def format_flags(values: Iterable[tuple[str, Any]]) -> Iterator[str]:
         elif isinstance(value, tuple):
             yield from (flag, ",".join(value))
         elif value is not None and name != "password":
-            yield from (flag, str(value))
+            yield from (flag, repeat_value(value))
 
 
 REDACTED = "..."

@@ -19,6 +19,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from lockdoctor.analysis.user_flags import is_descriptor_path
 from lockdoctor.config.connection import FILE_SETTINGS, ConnectionValues, merge_sources
 from lockdoctor.config.file import Config
 from lockdoctor.config.user_flags import format_flags, format_limit_flags
@@ -214,7 +215,7 @@ def _move_secrets_to_files(
         value = values.pop(secret, None)
         # A pipe, as from <(pass show etcd), is gone by the time that cron runs.
         file = values.get(file_setting, "")
-        is_lasting = Path(file).is_file() and not file.startswith(("/dev/fd/", "/dev/stdin"))
+        is_lasting = Path(file).is_file() and not is_descriptor_path(file)
         if is_lasting or not (is_used or is_prompted):
             continue
         path = state_directory(environ) / f"etcd-{noun}"

@@ -132,3 +132,23 @@ def test_named_cluster_is_expanded_for_etcdctl() -> None:
         "h.sqlite3",
     )
     assert repeated.etcdctl == ("--endpoints", "lab:1", "--cacert", "lab.pem")
+
+
+@pytest.mark.parametrize(
+    ("path", "expected"),
+    [
+        ("/dev/fd/63", "FILE"),
+        ("/proc/self/fd/11", "FILE"),
+        ("/dev/stdin", "FILE"),
+        ("/run/secrets/etcd", "/run/secrets/etcd"),
+        ("/dev/stdin.d/etcd", "/dev/stdin.d/etcd"),
+    ],
+)
+def test_file_that_only_this_process_can_read_is_repeated_as_a_placeholder(path, expected):
+    settings = build_connection_settings([], None)
+    flags = ConnectionFlags(config=Path(path), password_file=path)
+
+    repeated = build_user_flags(flags, settings, {}).with_config(flags.config)
+
+    assert repeated.lockdoctor == ("--config", expected, "--password-file", expected)
+    assert repeated.for_page().lockdoctor == ("--config", expected)
