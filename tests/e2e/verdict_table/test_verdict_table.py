@@ -2,7 +2,7 @@
 Leaks and their healthy look-alikes, as real Go programs, against the table in expected.txt.
 
 A change that removes false alarms must not hide leaks, and the reverse. The cases mostly wait for
-keepalives, so they all run at once, and the tests only compare their results.
+keepalives, so a dozen run at once, and the tests only compare their results.
 """
 
 from __future__ import annotations
@@ -26,6 +26,8 @@ from tests.e2e.verdict_table.printed import table_statuses
 
 pytestmark = [pytest.mark.etcd, pytest.mark.go, pytest.mark.timeout(400)]
 
+MAX_CASES_AT_ONCE = 12
+"""With more, two cores are saturated, and commands fall behind their watches and time out."""
 NAGIOS_CODES = {"OK": 0, "WARNING": 1, "CRITICAL": 2}
 SESSION_LEAKS = {"leaked-session", "session-pile-up"}
 FIXES = {"per-request": "fixed-handler", "stuck-queue": "busy"}
@@ -62,7 +64,7 @@ def results(request, etcd_binary, tmp_path_factory):
     futures = {}
     with (
         open_bench(etcd_binary, tmp_path_factory.mktemp("verdict_table")) as bench,
-        ThreadPoolExecutor(len(CASES) + len(FIXES)) as pool,
+        ThreadPoolExecutor(MAX_CASES_AT_ONCE) as pool,
     ):
         for name in dict.fromkeys(param["case"] for param in params if "case" in param):
             futures[name] = pool.submit(scan_continuously, bench, CASES[name], commands_of(name))
