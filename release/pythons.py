@@ -16,7 +16,7 @@ from release.build_single_file import PYTHONS, ROOT
 PLACE = ROOT / "build" / "pythons"
 UV = Path(sys.executable).with_name("uv")
 PYTEST = ("python", "-m", "pytest", "-q", "-m", "not etcd and not slow")
-PARALLEL = ("-n", "2", "--dist", "loadscope")
+PARALLEL = ("-n", "4", "--dist", "loadscope")
 
 
 def main(*pythons: str) -> int:

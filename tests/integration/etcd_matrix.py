@@ -2,11 +2,13 @@
 Run the version-dependent tests against each available etcd release line.
 
 The line that `make test` uses is skipped. Releases that differ from the newest of their line only
-in permissions run just the auth tests. With --all, every release runs every etcd test.
+in permissions run just the auth tests. With --all, each line runs every etcd test, one line at a
+time.
 """
 
 from __future__ import annotations
 
+import argparse
 import os
 import re
 import shutil
@@ -25,12 +27,17 @@ from tests.support.go_programs import CACHE, BuildError, NoGoError, build
 from tests.support.paths import ROOT
 
 PARALLEL_RELEASES = 3
-"""Releases tested in parallel. The tests mostly wait for leases to expire."""
+"""Without --all. Those tests mostly wait for leases to expire."""
 
 PYTEST = [sys.executable, "-m", "pytest", "-q", "-m", "etcd"]
-PARALLEL = ("-n", "2", "--dist", "loadscope", "--no-loadscope-reorder")
+PYTEST += ["--dist", "loadscope", "--no-loadscope-reorder", "--timeout", "400"]
+TABLE = "tests/e2e/verdict_table/test_verdict_table.py"
+
+ALL_TESTS = ((TABLE,), ("-n6", "--ignore", TABLE))
+"""The arguments of two runs: the verdict table needs the machine to itself."""
 
 LINE_TESTS = (
+    "-n2",
     "tests/integration/etcd",
     *(
         f"tests/e2e/scenarios/test_{name}.py"
@@ -40,6 +47,7 @@ LINE_TESTS = (
 """Tests that depend on the release line: reads, writes, watches and lease expiry."""
 
 AUTH_TESTS = (
+    "-n2",
     "tests/integration/etcd/test_auth.py",
     "tests/e2e/scenarios/test_least_role.py",
     "tests/e2e/scenarios/test_selfcheck.py",
@@ -68,25 +76,25 @@ class Row:
 
 def main() -> int:
     """Test the named lines, or all of them. Return 1 if a test fails or CI lacks a release."""
-    if "--all" in sys.argv[1:]:
-        every = {**LINES, **dict.fromkeys(RELEASES, built)}
-        jobs = [partial(row_of, line, find) for line, find in every.items()]
-    elif sys.argv[1:]:
-        jobs = [partial(row_of, line, LINES[line], LINE_TESTS) for line in sys.argv[1:]]
-    else:
-        tested = version_of(server.find_etcd())
-        lines = {line: find for line, find in LINES.items() if not tested.startswith(f"{line}.")}
-        jobs = [partial(row_of, line, find, LINE_TESTS) for line, find in lines.items()]
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--all", action="store_true")
+    parser.add_argument("lines", nargs="*", help=f"some of {', '.join(LINES)}")
+    args = parser.parse_args()
+    tested = version_of(server.find_etcd())
+    lines = args.lines or [line for line in LINES if not tested.startswith(f"{line}.")]
+    runs = ALL_TESTS if args.all else (LINE_TESTS,)
+    jobs = [partial(row_of, line, LINES[line], *runs) for line in lines]
+    if not args.lines:
         jobs += [partial(row_of, release, built, AUTH_TESTS) for release in RELEASES]
-    with ThreadPoolExecutor(PARALLEL_RELEASES) as pool:
+    with ThreadPoolExecutor(1 if args.all else PARALLEL_RELEASES) as pool:
         rows = [job.result() for job in [pool.submit(job) for job in jobs]]
     say("", *rows)
     bad = [row for row in rows if not row.passed and (os.environ.get("CI") or not row.missing)]
     return 1 if bad or not any(row.passed for row in rows) else 0
 
 
-def row_of(line: str, find: Callable[[str], Path], tests: tuple[str, ...] = ()) -> Row:
-    """Run the tests against one line or release; all tests if none are named."""
+def row_of(line: str, find: Callable[[str], Path], *runs: tuple[str, ...]) -> Row:
+    """Run pytest against one line or release, once with each of these lists of arguments."""
     try:
         binary = find(line)
     except (NotHereError, NoGoError, BuildError) as error:
@@ -95,13 +103,16 @@ def row_of(line: str, find: Callable[[str], Path], tests: tuple[str, ...] = ()) 
     started_at = time.monotonic()
     environ = os.environ | {"LOCKDOCTOR_ETCD": str(binary)}
     cache = ("-o", f"cache_dir={ROOT / 'build' / 'matrix' / line}")
-    command = [*PYTEST, *PARALLEL, *cache, *tests]
-    result = subprocess.run(
-        command, env=environ, stdout=PIPE, stderr=STDOUT, text=True, check=False
-    )
-    say("", f"etcd {version} ({binary})", result.stdout)
+    passed = True
+    for arguments in runs:
+        command = [*PYTEST, *cache, *arguments]
+        result = subprocess.run(
+            command, env=environ, stdout=PIPE, stderr=STDOUT, text=True, check=False
+        )
+        say("", f"etcd {version} ({binary})", result.stdout)
+        passed &= result.returncode == 0
     detail = f"{version}, {time.monotonic() - started_at:.0f} s"
-    return Row(line=line, passed=result.returncode == 0, missing=False, detail=detail)
+    return Row(line=line, passed=passed, missing=False, detail=detail)
 
 
 def installed(line: str) -> Path:
