@@ -52,7 +52,12 @@ class ConfigFile(Struct, frozen=True, kw_only=True, dict=True):
     @property
     def is_new(self) -> bool:
         """Whether the file is missing or empty."""
-        return not self.content
+        return not (self.content or self.is_special)
+
+    @property
+    def is_special(self) -> bool:
+        """Whether it is not a regular file, but a pipe or a device."""
+        return self.path.exists() and not self.path.is_file()
 
     def require_changeable(self) -> None:
         """
@@ -62,7 +67,7 @@ class ConfigFile(Struct, frozen=True, kw_only=True, dict=True):
             FileRefusedError: The message says why.
         """
         target, other = resolve_links(self.path), "Use another file with --config"
-        if self.path.exists() and not self.path.is_file():
+        if self.is_special:
             raise self._refusal("it is not a regular file", other)
         if not target.parent.is_dir():
             raise self._refusal(f"there is no directory {target.parent}", other)

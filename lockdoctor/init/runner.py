@@ -105,7 +105,7 @@ def run_init(flags: InitFlags) -> ExitStatus:
 
     if may_write and path.is_file():
         config = read_config(path)
-    config = replace(config, file=path if path.is_file() else None)
+    config = replace(config, file=path if path.is_file() or path.is_fifo() else None)
     cron = cron_parts(
         build_cron_line(flags, config, settings, os.environ),
         is_checked=is_checked,

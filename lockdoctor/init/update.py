@@ -72,6 +72,8 @@ class ConfigUpdate(Struct, frozen=True, kw_only=True):
         if self.beginning:
             also = ", and these tables" * bool(blocks)
             outcome = f"--write creates {self._name} with this run's settings{also}."
+        elif blocks and self.file.is_special:
+            outcome = "Add this to your config file."
         elif blocks:
             outcome = f"--write appends this to {self._name}."
         else:

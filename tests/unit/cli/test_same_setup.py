@@ -167,3 +167,14 @@ def test_saved_plan_is_executed_although_the_history_is_another_programs_file(in
     assert incident.status == 0
     assert lease not in incident.cluster.lease_ids
     assert Path("notes.txt").read_text() == "not a history"
+
+
+def test_init_keeps_a_piped_config_in_the_cron_line_and_does_not_offer_to_write_it(incident):
+    incident.lock("/shop/stock")
+    with from_pipe() as config:
+        piped = unwrapped(incident.run(f"init --config {config} --no-metrics"))
+    from_file = unwrapped(incident.run("init --config shop.toml --no-metrics"))
+
+    assert " --config FILE " in piped
+    assert "--write" not in piped
+    assert f" --config {Path('shop.toml').absolute()} " in from_file
