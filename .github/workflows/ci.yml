@@ -6,7 +6,7 @@ on:
     branches: [main]
   pull_request:
   schedule:
-    - cron: "17 4 * * 1" # weekly, for all of `make test-all`
+    - cron: "17 4 * * 1" # weekly, for all of `make test-all`, and `make audit`
   workflow_dispatch:
 
 permissions:
@@ -73,7 +73,7 @@ jobs:
           go-version: stable
           cache: false
       - run: sudo .ci/install
-      - run: make cover audit test-real-life
+      - run: make --keep-going cover test-real-life audit
 
   newest:
     name: Each Python, with the newest libraries
