@@ -134,6 +134,8 @@ def add_clusters(job: Job, flags: CheckFlags, config: Config, environ: Mapping[s
     history = None
     with contextlib.suppress(LockdoctorError):  # the check reports it
         history = resolve_scan_history(flags, environ, config)
+    prefixes = _list_given_prefixes(flags)
+    is_config_named = flags.config or environ.get("LOCKDOCTOR_CONFIG")
     clusters = {}
     for name in config.clusters if flags.all_clusters else [flags.cluster]:
         selected = dataclasses.replace(flags, cluster=name)
@@ -145,8 +147,10 @@ def add_clusters(job: Job, flags: CheckFlags, config: Config, environ: Mapping[s
         endpoints = values.get("endpoints") or ConnectionSettings().endpoints
         if "discovery_srv" in values:
             endpoints = [values["discovery_srv"] + values.get("discovery_srv_name", "")]
-        prefixes = _list_given_prefixes(flags)
-        clusters[name or ""] = identify_job(config.file, name, endpoints, prefixes, history)
+        # If the line says what to check, a config that is only found adds just limits. `init`
+        # writes one during an incident, whose RESOLVED must still follow.
+        file = config.file if is_config_named or name or not prefixes else None
+        clusters[name or ""] = identify_job(file, name, endpoints, prefixes, history)
     return replace(
         job,
         clusters=clusters,

@@ -34,7 +34,6 @@ def prod(tmp_path, monkeypatch):
     ("fields", "is_same"),
     [
         ({"max_hold_s": 60.0}, True),
-        ({"config": Path("../prod/lockdoctor.toml")}, True),
         ({"endpoints": "http://ams2:2379,ams1"}, True),
         ({"config": Path("../staging/lockdoctor.toml")}, False),
         ({"prefix": ["/b/"]}, False),
@@ -44,6 +43,28 @@ def prod(tmp_path, monkeypatch):
 )
 def test_job_depends_on_config_cluster_and_prefixes_but_not_on_limits(fields, is_same):
     assert (identify(positional=["/a/"]) == identify(positional=["/a/"], **fields)) is is_same
+
+
+def test_found_config_is_the_same_job_as_that_config_by_any_path():
+    assert identify() == identify(config=Path("../prod/lockdoctor.toml"))
+
+
+def test_first_config_that_init_writes_beside_a_complete_line_makes_no_new_job():
+    line = {"positional": ["/a/"], "endpoints": "ams1:2379"}
+    with_config = identify(**line)
+    Path("lockdoctor.toml").unlink()
+
+    assert identify(**line) == with_config
+
+
+def test_clusters_of_one_name_in_two_found_configs_are_two_jobs(monkeypatch):
+    ids = []
+    for name in ("prod", "staging"):
+        monkeypatch.chdir(f"../{name}")
+        Path("lockdoctor.toml").write_text(f'[clusters.ams]\nendpoints = ["{name}:2379"]\n')
+        ids.append(identify(positional=["/a/"], cluster="ams"))
+
+    assert ids[0] != ids[1]
 
 
 def test_same_line_in_another_directory_is_another_job(monkeypatch):
