@@ -23,6 +23,7 @@ from lockdoctor.errors import AccessDeniedError, ClusterError, ClusterUnreachabl
 from lockdoctor.etcd.connection.auth import request_metadata
 from lockdoctor.etcd.connection.diagnose import ONLY_HTTP, diagnose_endpoint
 from lockdoctor.etcd.connection.errors import (
+    is_connection_refused,
     is_from_learner,
     is_no_leader,
     is_permission_denied,
@@ -232,6 +233,8 @@ async def _explain_unusable(reply: StatusReply | UnreachableMember, token: str |
         fallback = ONLY_HTTP
     elif is_timeout(reply.error):
         fallback = f"no answer within {member.dial_timeout_s:g}s"
+    elif is_connection_refused(reply.error):
+        fallback = "it refused the connection, but answers again: it may have restarted"
     else:
         details = one_line(reply.error.details() or "")
         fallback = f"this is etcd, but not its client port ({details}): check the port"

@@ -10,11 +10,15 @@ from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
+import grpc
 import pytest
 
 from lockdoctor.errors import ClusterError, ClusterUnreachableError, WrongClusterError
 from lockdoctor.etcd.connection.connection import Connection
 from lockdoctor.etcd.connection.diagnose import ONLY_HTTP
+from lockdoctor.etcd.connection.endpoints import parse_endpoint
+from lockdoctor.etcd.connection.identify import UnreachableMember, identity_call, no_member_error
+from lockdoctor.etcd.connection.member import Member
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.etcd.local_server import reserve_port
 from lockdoctor.locks.leases import LeaseId, LeaseSample
@@ -359,3 +363,24 @@ def test_failover_that_outlives_a_canceled_call_logs_no_traceback(
     run(scenario())
 
     assert [record for record in caplog.records if record.name == "asyncio"] == []
+
+
+def test_member_that_starts_between_a_refusal_and_the_probe_is_not_blamed_on_the_port(
+    etcd_binary: Path, tmp_path: Path
+) -> None:
+    async def scenario(server: EtcdServer) -> str:
+        settings = ConnectionSettings(endpoints=(server.endpoint,))
+        member = Member(parse_endpoint(server.endpoint, bare_uses_tls=False), settings.tls, 5)
+        server.kill()
+        with pytest.raises(grpc.aio.AioRpcError) as refusal:
+            await identity_call(member)(None, timeout=5, metadata=())
+        server.start()
+        error = await no_member_error([UnreachableMember(member, refusal.value)], None, settings)
+        await member.close()
+        return str(error)
+
+    with EtcdServer(tmp_path, binary=etcd_binary) as server:
+        message = run(scenario(server))
+
+    assert "may have restarted" in message
+    assert "check the port" not in message
