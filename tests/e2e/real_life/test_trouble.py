@@ -26,7 +26,8 @@ def test_scan_completes_after_etcd_hangs_and_restarts(etcd_binary: Path, tmp_pat
             scene.server.freeze()
             time.sleep(HANGS_S)
             scene.server.thaw()
-            scene.server.restart()
+            scene.server.kill()  # etcd 3.7 takes 7s to shut down, longer than a scan waits
+            scene.server.start()
             printed = running.read_to_end(within_s=MAX_RUN_S)
         status = running.process.returncode
         run = Run(words=args, cut=None, status=status, printed=printed, calls=frozenset())
