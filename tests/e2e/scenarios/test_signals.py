@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import os
 import pty
 import select
@@ -368,14 +367,14 @@ def run_on_terminal(
 ) -> tuple[int, bytes]:
     """Run on a pty and call `action` once `until` appears. Return the status and the screen."""
     controller, terminal = pty.openpty()
+    # A new session gets the terminal that it opens first. A `preexec_fn` would run gRPC's fork
+    # handlers in the child, which is not safe while this process has gRPC threads.
     running = subprocess.Popen(
-        [*PROGRAM, *words],
-        stdin=terminal,
+        ["sh", "-c", f'exec "$0" "$@" <>{os.ttyname(terminal)}', *PROGRAM, *words],
         stdout=terminal if stdout is None else stdout,
         stderr=terminal,
         env=os.environ | {"XDG_STATE_HOME": str(state), "COLUMNS": "100", "TERM": "xterm"},
         start_new_session=True,
-        preexec_fn=lambda: fcntl.ioctl(0, termios.TIOCSCTTY, 0),  # noqa: PLW1509  # no threads there
     )
     os.close(terminal)
     screen, is_done, deadline = b"", False, time.monotonic() + WITHIN_S
