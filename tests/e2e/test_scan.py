@@ -204,6 +204,7 @@ def test_signal_prints_a_partial_report_and_exits_130(
 
 
 @pytest.mark.slow
+@pytest.mark.timing("on a busy machine, the scan may have no result yet when its 5s are over")
 def test_timeout_without_findings_exits_3(etcd: EtcdServer, prefix: bytes) -> None:
     running = start_long_scan(
         etcd, prefix, "--format", "json", "--timeout", "5s", "--max-ttl", "1h"
