@@ -9,6 +9,7 @@ import shutil
 import socket
 import subprocess
 import time
+import urllib.error
 import urllib.parse
 import urllib.request
 from collections.abc import Iterator
@@ -96,7 +97,9 @@ def _wait(prometheus: Prometheus, process: subprocess.Popen[bytes], log: Path) -
         try:
             if prometheus.values("count_over_time(lockdoctor_up[1m]) >= 2"):
                 return
-        except OSError:  # not listening yet, or still starting
+        except urllib.error.HTTPError as error:  # still starting
+            error.close()
+        except OSError:  # not listening yet
             pass
         time.sleep(0.2)
     pytest.fail(log.read_text())
