@@ -25,6 +25,9 @@ ERRORS = re.compile(
 )
 """Matches error lines in etcd's log: from the Go runtime, from 3.5 and later, and from 3.4."""
 
+CLIENT_LEFT = re.compile(r"loopyWriter\.run returning.*write: (?:broken pipe|connection reset)")
+"""etcd 3.4's proxy logs an error if an interrupted client disconnects during a response."""
+
 ERROR_CHARACTERS = 200
 
 
@@ -61,7 +64,8 @@ class Scene:
             faults += [] if self._proxy.is_running else ["the proxy has ended"]
             logs.append(self._proxy.log)
         for log in logs:
-            errors = ERRORS.findall(log.read_text("utf-8", errors="replace"))
+            lines = ERRORS.findall(log.read_text("utf-8", errors="replace"))
+            errors = [line for line in lines if not CLIENT_LEFT.search(line)]
             faults += [f"{log.name} has {errors[0][:ERROR_CHARACTERS]}"] if errors else []
         return faults
 
