@@ -213,7 +213,7 @@ def test_ignored_sighup_stays_ignored() -> None:
 
 
 LATE_SIGNAL = """
-import os, signal, sys, threading
+import os, signal, sys, threading, time
 from lockdoctor.cli import main
 
 def interrupt(*_, kill=os.kill, pid=os.getpid(), number=signal.SIGINT):
@@ -221,8 +221,9 @@ def interrupt(*_, kill=os.kill, pid=os.getpid(), number=signal.SIGINT):
 
 def hang():
     threading.main_thread().join()
-    interrupt()
-    threading.Event().wait()
+    while True:  # Python does not handle a signal that comes just before it starts to wait
+        interrupt()
+        time.sleep(0.1)
 
 main.main = lambda _: 1
 {}
