@@ -101,20 +101,21 @@ class Relay:
 
     def _serve(self, client: socket.socket, server: socket.socket) -> None:
         with client, server:
-            back = threading.Thread(target=self._pass, args=(server, client, self._answer))
+            answers = (server, client, lambda: self.on_answer)
+            back = threading.Thread(target=self._pass, args=answers)
             back.start()
-            self._pass(client, server, self._request)
+            self._pass(client, server, lambda: self.on_request)
             back.join()
 
-    def _request(self, chunk: bytes) -> None:
-        self.on_request(chunk)
-
-    def _answer(self, chunk: bytes) -> None:
-        self.on_answer(chunk)
-
-    def _pass(self, source: socket.socket, sink: socket.socket, hook: Hook) -> None:
+    def _pass(
+        self, source: socket.socket, sink: socket.socket, get_hook: Callable[[], Hook]
+    ) -> None:
         with contextlib.suppress(OSError):
             while chunk := source.recv(CHUNK_BYTES):
+                with self._lock:  # a hook set after a cut must not see what was sent before it
+                    if source not in self._sockets:
+                        break
+                    hook = get_hook()
                 hook(chunk)
                 sink.sendall(chunk)
         for sock in (source, sink):

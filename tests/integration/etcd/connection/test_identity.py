@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -153,9 +154,12 @@ def test_swapped_cluster_fails_this_call_and_all_later_ones(
             cluster_id = (await cluster.status()).cluster_id
             await _look_up(cluster)
             relay.swap(theirs.address)
+            tasks = asyncio.all_tasks()
 
             with pytest.raises(WrongClusterError, match=f"this run is for cluster {cluster_id:x}"):
                 await ask(cluster)
+            # A failover outlives the call that started it, and may still be asking for the status.
+            await asyncio.gather(*asyncio.all_tasks() - tasks, return_exceptions=True)
 
             asked: list[bytes] = []
             relay.swap(ours.address)
