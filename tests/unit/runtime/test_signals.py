@@ -213,13 +213,14 @@ def test_ignored_sighup_stays_ignored() -> None:
 
 
 LATE_SIGNAL = """
-import os, signal, sys, threading, time
+import os, posix, signal, sys, threading, time
 from lockdoctor.cli import main
 
 def interrupt(*_, kill=os.kill, pid=os.getpid(), number=signal.SIGINT):
     kill(pid, number)
 
 def hang():
+    os._exit = posix._exit  # coverage's version saves its data, and each signal would restart that
     threading.main_thread().join()
     while True:  # Python does not handle a signal that comes just before it starts to wait
         interrupt()
