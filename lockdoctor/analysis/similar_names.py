@@ -36,7 +36,7 @@ class NameIndex:
 
     def find_similar(self, written: bytes) -> list[bytes]:
         """Return the names that are similar to a name or pattern, in every path segment."""
-        segments = list(filter(bytes.strip, written.split(b"/")))
+        segments = _split_path(written)
         names, similar = self._by_depth[len(segments)], {}
         for position, segment in enumerate(segments):
             if segment == b"*":
@@ -116,7 +116,7 @@ def _list_variants(word: str) -> set[str]:
 
 
 def _split_path(name: bytes) -> list[bytes]:
-    return list(filter(None, name.split(b"/")))
+    return list(filter(bytes.strip, name.split(b"/")))
 
 
 def split_words(segment: bytes) -> Words:

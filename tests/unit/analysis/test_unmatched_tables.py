@@ -25,6 +25,8 @@ def unmatched(names, *tables):
         (NAME, b"/jobs/leader/", b"/jobs/leader"),
         (NAME, b"/jobs/leader", b"/jobs/leader/"),
         (NAME, b"jobs//leader ", b"/jobs/leader"),
+        (NAME, b"/jobs/leader/ ", b"/jobs/leader"),
+        (NAME, b"/jobs/ /leader/", b"/jobs/ /leader"),
         (NAME, b"/Jobs/Leader", b"/jobs/leader"),
         (NAME, b"/jobs/leeder", b"/jobs/leader"),
         (NAME, b"/jobs/laeder", b"/jobs/leader"),
