@@ -44,6 +44,24 @@ def test_finding_that_a_setting_ends_is_no_longer_reported(cron, limits, reason)
     assert cron.run_for(10) == {5: f"No longer reported on prod: /l/reserve {reason}.\n"}
 
 
+@pytest.mark.parametrize("is_released", [False, True])
+def test_hold_with_a_cached_verdict_is_resolved_only_if_it_has_ended(tmp_path, is_released):
+    cron = CronJob(tmp_path)
+    holder = cron.cluster.join(LOCK)
+    cron.set_limits(LOCK, max_hold_s=60.0)
+    assert cron.run_for(20)
+    cron.set_limits(LOCK, max_hold_s=21_600.0)
+    cron.cluster.clock.advance(CRON_S)
+    cron.mail(is_lost=True)
+    assert cron.check().report.cached
+    if is_released:
+        cron.cluster.close_sessions(holder)
+
+    mail = only(cron.run_for(10))
+
+    assert mail.startswith("RESOLVED" if is_released else "No longer reported")
+
+
 def test_accepted_finding_is_no_longer_reported(cron):
     fields = {"until": date(2099, 1, 1), "reason": "OPS-1", "where": "", "lock": LOCK}
     cron.acceptances = (Acceptance(verdict=VerdictKind.BLOCKED_QUEUE, **fields),)
