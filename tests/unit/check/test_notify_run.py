@@ -79,11 +79,13 @@ def test_two_signals_during_send_still_print_result(tmp_path: Path) -> None:
     assert out.startswith("LOCKDOCTOR UNKNOWN - Cannot reach etcd")
 
 
+@pytest.mark.parametrize("is_first_in_scan", [False, True])
 @pytest.mark.parametrize(("late_signals", "is_printed"), [(1, True), (2, False)])
 def test_late_second_signal_does_not_stop_the_output_but_a_third_does(
     late_signals: int,
     *,
     is_printed: bool,
+    is_first_in_scan: bool,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -102,9 +104,11 @@ def test_late_second_signal_does_not_stop_the_output_but_a_third_does(
     monkeypatch.setattr("lockdoctor.check.reporter.write_output", write_output)
     destination = parse_destination("webhook+http://127.0.0.1:1")
     sender = Notifier(destinations=[destination], with_unknown=False, deadline=0.0)
-    reporter = CheckReporter(stdout_format="nagios", job=a_job(tmp_path), notifier=sender)
+    reporter = CheckReporter(
+        stdout_format="nagios", job=a_job(tmp_path), notifier=None if is_first_in_scan else sender
+    )
     try:
-        status = reporter.report(a_check_result(a_leak()))
+        status = reporter.report(a_check_result(a_leak()), by_signal=is_first_in_scan)
     except KeyboardInterrupt:
         status = None
     ended.set()
