@@ -104,6 +104,8 @@ def build_cron_line(
     in_file = config.cluster(flags.cluster) if flags.cluster else config.connection
     program = [*find_program(), "check"]
     file = list(format_flags([("config", config.file and config.file.absolute())]))
+    if is_descriptor_path(str(config.file)):
+        preparations.append(("Save the config to a file, and replace FILE with its path.", ""))
     words = program.copy()
     if set(settings.prefixes) != set(outermost_prefixes(list_configured_prefixes(config.rules))):
         words += (word for prefix in settings.prefixes for word in _prefix_words(prefix))

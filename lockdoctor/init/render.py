@@ -95,6 +95,8 @@ def cron_parts(
     yield NoWrapText(f"  {cron.line}")
     if is_checked and not is_new_file:
         return
+    if is_checked:
+        yield Text("Either starts a new job, which sends no RESOLVED for the old one's incidents.")
     mail = (
         "Cron mails each change to the MAILTO address in the crontab. For chat or a pager,"
         if has_mail

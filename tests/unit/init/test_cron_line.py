@@ -108,6 +108,16 @@ def test_command_that_crontab_would_refuse_moves_to_a_script(tmp_path: Path) -> 
     assert set(prefixes) < set(map(str.encode, shlex.split(script.decode())))
 
 
+def test_piped_config_must_be_saved_before_cron_can_read_it() -> None:
+    settings = collect_check_settings([], None, (), {})
+
+    cron = build_cron_line(InitFlags(), Config(file=Path("/dev/fd/63")), settings, {})
+
+    assert "--config FILE" in cron.line
+    assert ["replace FILE" in sentence for sentence, _ in cron.preparations] == [True]
+    assert cron_line({}).preparations == ()
+
+
 @pytest.mark.parametrize("has_mail", [True, False])
 def test_host_without_a_mail_program_is_told_that_alerts_are_lost(*, has_mail: bool) -> None:
     parts = cron_parts(cron_line({}), is_checked=False, is_new_file=False, has_mail=has_mail)
