@@ -27,9 +27,9 @@ from multiprocessing import Pool
 
 from lockdoctor.analysis.live_events import EventKind
 from tests.simulation import degrees
-from tests.simulation.draw import CLIENTS, world
-from tests.simulation.events import check_continuous_scan, check_stored_holds
-from tests.simulation.judge import Tally, check_worlds, name_of
+from tests.simulation.batch import check_batch
+from tests.simulation.draw import CLIENTS
+from tests.simulation.judge import Tally, name_of
 from tests.simulation.never import SELDOM
 from tests.simulation.predicates.reasons import REASON
 from tests.simulation.predicates.registry import PREDICATES
@@ -45,23 +45,6 @@ WORLDS = 10_000
 PROVEN = "VerdictKind.LEAKED_LOCK (proven)"
 MIN_LIKELY_LEAKS = 200
 """Minimum number of likely leaks that a full run must report."""
-WATCH_EVERY = 10
-"""One world in this many also gets a continuous scan, as in `serve`."""
-
-
-def check_batch(seeds: range) -> Tally:
-    """Check the worlds with these seeds."""
-    tally = check_worlds(seeds)
-    for seed in seeds:
-        if seed % WATCH_EVERY == 0:
-            watched = check_stored_holds(world(seed))
-            as_serve = bool(seed // WATCH_EVERY % 2)
-            watched.merge(check_continuous_scan(world(seed), as_serve=as_serve))
-            if watched.first_false:
-                watched.first_false[0] += f"\n    in a continuous scan of world {seed}"
-                watched.failed_seeds.append(seed)
-            tally.merge(watched)
-    return tally
 
 
 def undertested_statements(tally: Tally) -> list[str]:
