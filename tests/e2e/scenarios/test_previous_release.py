@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import shutil
 import sqlite3
 import subprocess
 from pathlib import Path
@@ -26,8 +27,11 @@ pytestmark = pytest.mark.slow
 RELEASE, COMMIT = "0.4.0", "b6ceaa25"
 
 
-def test_schema_of_the_previous_release_only_gains_tables(postgres: PostgresServer) -> None:
-    old_file = ROOT / "tests" / "project" / "release" / "files" / RELEASE / "history.sqlite3"
+def test_schema_of_the_previous_release_only_gains_tables(
+    postgres: PostgresServer, tmp_path: Path
+) -> None:
+    files = ROOT / "tests" / "project" / "release" / "files" / RELEASE
+    old_file = Path(shutil.copy(files / "history.sqlite3", tmp_path))  # a read leaves a -wal file
     place = postgres.new_database()
     copy_history(old_file, place)
     stored(place, a_run(ended=[a_past_hold()], expiries_before="0"))
