@@ -25,8 +25,15 @@ ERRORS = re.compile(
 )
 """Matches error lines in etcd's log: from the Go runtime, from 3.5 and later, and from 3.4."""
 
-CLIENT_LEFT = re.compile(r"loopyWriter\.run returning.*write: (?:broken pipe|connection reset)")
-"""etcd 3.4's proxy logs an error if an interrupted client disconnects during a response."""
+CLIENT_LEFT = re.compile(
+    r"loopyWriter\.run returning.*write: (?:broken pipe|connection reset)"
+    r"|failed to put a watch response on the watcher's proxy stream channel"
+)
+"""
+The proxy's errors about a single client, whose own report is checked instead.
+
+The client disconnected during a response, or the proxy dropped its watch after a delay of 50ms.
+"""
 
 ERROR_CHARACTERS = 200
 

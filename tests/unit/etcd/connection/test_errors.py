@@ -146,6 +146,11 @@ def test_leader_change_and_learner_errors_are_transient() -> None:
     assert not is_transient(failure(CODES.PERMISSION_DENIED, "etcdserver: permission denied"))
 
 
+def test_watch_that_the_grpc_proxy_drops_is_transient() -> None:
+    assert is_transient(failure(CODES.UNKNOWN, "context canceled"))
+    assert not is_transient(failure(CODES.UNKNOWN, "etcdserver: permission denied"))
+
+
 def test_stream_broken_during_a_write_is_transient() -> None:
     """The grpcio library reports this break as INTERNAL."""
     assert is_transient(failure(CODES.INTERNAL, "Internal error from Core"))
