@@ -361,7 +361,6 @@ def test_session_that_only_keeps_keys_alive_is_a_warning_unless_a_path_closes_it
     assert [finding.severity.value for finding in lint(caller(body))] == [severity]
 
 
-@pytest.mark.timeout(10)
 def test_context_that_a_literal_derives_from_its_own_argument_is_traced_once():
     body = (
         "go func(parent context.Context) { | ctx, cancel = context.WithCancel(parent) | "

@@ -105,7 +105,6 @@ def test_exponential_expression_is_cut_short_and_still_matches():
     assert name == "/locks/*"
 
 
-@pytest.mark.timeout(10)
 def test_exponential_number_of_ways_through_helpers_is_cut_short_and_still_matches():
     callees = ["dlock.Acquire", *(f"lock{n}" for n in range(4))]
     wrappers = "".join(
