@@ -94,7 +94,9 @@ def test_tls_uses_certificate_relative_to_web_config(tmp_path: Path) -> None:
         context = ssl.create_default_context(cafile=str(authority.cert))
         connection = http.client.HTTPSConnection("127.0.0.1", port, context=context, timeout=20)
         connection.request("GET", "/-/healthy")
-        assert connection.getresponse().status == 200
+        response = connection.getresponse()
+        response.read()  # unread data makes the close a reset, and Python 3.10 warns about that
+        assert response.status == 200
         connection.close()
 
 
