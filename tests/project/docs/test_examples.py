@@ -87,7 +87,11 @@ def lease(
 @pytest.mark.slow
 @pytest.mark.parametrize("words", examples(with_database=False))
 def test_documented_command_runs(
-    words: list[str], lease: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    words: list[str],
+    lease: str,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
 ) -> None:
     """Sampling is cut to a single read, which cannot classify the lock, so scan may exit 3."""
     address, state, lease_id = lease.split()
@@ -100,7 +104,10 @@ def test_documented_command_runs(
 
     status = main([*args, *(("--window", "0") if watches else ())])
 
-    assert status in ({0, 1, 3} if words[0] == "scan" else {0, 1})
+    if words[0] == "check" and status == 2:  # the leak has outlived the example's --max-hold
+        assert "LOCKDOCTOR CRITICAL - /my-lock/" in capsys.readouterr().out
+    else:
+        assert status in ({0, 1, 3} if words[0] == "scan" else {0, 1})
 
 
 @pytest.mark.etcd
