@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from lockdoctor.errors import WrongClusterError
+from lockdoctor.evidence.coverage import Part, part_text
 from tests.e2e.real_life.runs import Run
 from tests.e2e.real_life.scene import LEAKED, Scene
 
@@ -62,6 +63,9 @@ def _faults_of_report(document: dict[str, Any], run: Run, scene: Scene) -> Itera
             yield f"{name} is held by {key}, not {holders.get(name)}"
     if run.cut is None and document["run"]["partial"]:
         yield f"incomplete: {document['run']['interrupted']}"
+    for gap in document["unseen"]:
+        if run.cut is None and gap["what"] == part_text(Part.QUEUE_CHANGES):
+            yield f"lost its watch: {gap['why']}"
 
 
 def findings(document: dict[str, Any] | None) -> set[tuple[str, str]]:
