@@ -204,17 +204,18 @@ def test_signal_prints_a_partial_report_and_exits_130(
 
 
 @pytest.mark.slow
-@pytest.mark.timing("on a busy machine, the scan may have no result yet when its 5s are over")
+@pytest.mark.timing("on a busy machine, the scan may have no result yet when its time is up")
 def test_timeout_without_findings_exits_3(etcd: EtcdServer, prefix: bytes) -> None:
+    """The last fifth of the timeout is for ending the scan, and under coverage 1s is too short."""
     running = start_long_scan(
-        etcd, prefix, "--format", "json", "--timeout", "5s", "--max-ttl", "1h"
+        etcd, prefix, "--format", "json", "--timeout", "25s", "--max-ttl", "1h"
     )
 
-    out, err = running.communicate(timeout=30)
+    out, err = running.communicate(timeout=60)
 
     assert running.returncode == 3
     assert err == ""
-    assert "--timeout 5s" in json.dumps(json.loads(out)["run"])
+    assert "--timeout 25s" in json.dumps(json.loads(out)["run"])
 
 
 @pytest.mark.skipif(not Path("/dev/full").exists(), reason="needs Linux's /dev/full")
