@@ -55,7 +55,7 @@ groups:
         annotations:
           summary: "etcd {{ $labels.cluster }} has raised the {{ $labels.alarm }} alarm, so no lock can be acquired"
           description: Fix this before you look at locks. `etcdctl alarm list` names the members.
-          runbook_url: "https://example.org/lockdoctor/docs/operating.md#etcd-has-raised-an-alarm"
+          runbook_url: "https://example.org/lockdoctor/docs/runbook.md#etcd-has-raised-an-alarm"
 
       # `serve` keeps running on its previous config, and may not start with the new one.
       - alert: EtcdLockReloadFailed
@@ -77,7 +77,7 @@ groups:
         annotations:
           summary: "lockdoctor on {{ $labels.instance }} cannot fully scan etcd {{ $labels.cluster }}"
           description: Run `lockdoctor check` there; its status line says what failed.
-          runbook_url: "https://example.org/lockdoctor/docs/operating.md#the-check-is-unknown"
+          runbook_url: "https://example.org/lockdoctor/docs/runbook.md#the-check-is-unknown"
 
       # The timer or its machine has stopped, and the other gauges are stale.
       - alert: EtcdLockCheckStale
@@ -86,7 +86,7 @@ groups:
           severity: warning
         annotations:
           summary: "lockdoctor on {{ $labels.instance }} has not run for 15 minutes"
-          runbook_url: "https://example.org/lockdoctor/docs/operating.md#the-check-does-not-run"
+          runbook_url: "https://example.org/lockdoctor/docs/runbook.md#the-check-does-not-run"
 
       # No metrics at all. Remove this rule if lockdoctor does not always run.
       - alert: EtcdLockCheckAbsent
@@ -96,7 +96,7 @@ groups:
           severity: warning
         annotations:
           summary: "Prometheus has no lockdoctor metrics"
-          runbook_url: "https://example.org/lockdoctor/docs/operating.md#the-check-does-not-run"
+          runbook_url: "https://example.org/lockdoctor/docs/runbook.md#the-check-does-not-run"
 
       # A check times out with UNKNOWN after 30s.
       - alert: EtcdLockCheckSlow
@@ -106,4 +106,4 @@ groups:
           severity: warning
         annotations:
           summary: "A lockdoctor check on {{ $labels.instance }} takes {{ $value | humanizeDuration }}"
-          runbook_url: "https://example.org/lockdoctor/docs/operating.md#the-check-is-unknown"
+          runbook_url: "https://example.org/lockdoctor/docs/runbook.md#the-check-is-unknown"

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from typing import Any
 
 import pytest
 
@@ -16,27 +15,19 @@ REFERENCE = ROOT / "docs" / "evidence.md"
 HEAD = """# Evidence
 
 The facts in `evidence` of a [JSON report](json.md), by their `kind`. Each also has `text`, the
-sentence of the report. This page is made from `lockdoctor schema scan`.
+sentence of the report. `lockdoctor schema scan` gives the fields of each kind, and how it is proven.
+
+| kind | meaning |
+| --- | --- |
 """
 
 
 def markdown() -> Iterator[str]:
-    """Yield the page: a section for each kind, with a table of its fields."""
+    """Yield the page: a row for each kind, with the first sentence of its description."""
     yield HEAD
     for variant in json.loads(schema_text("report"))["$defs"]["evidence"]["oneOf"]:
         kind = variant["properties"]["kind"]["const"]
-        yield f"\n### `{kind}`\n\n{variant['description']}\n"
-        if rows := list(_rows(variant["properties"])):
-            yield "\n| field | meaning |\n| --- | --- |\n"
-            yield from rows
-
-
-def _rows(fields: dict[str, Any], path: str = "") -> Iterator[str]:
-    """Yield a row for each described field, including nested ones."""
-    for name, field in fields.items():
-        if "description" in field:
-            yield f"| `{path}{name}` | {field['description']} |\n"
-        yield from _rows(field.get("items", {}).get("properties", {}), f"{path}{name}[].")
+        yield f"| `{kind}` | {variant['description'].partition('. ')[0].rstrip('.')} |\n"
 
 
 def test_evidence_reference_is_up_to_date(pytestconfig: pytest.Config) -> None:

@@ -54,6 +54,7 @@ def test_operating_page_keeps_an_anchor_for_each_verdict() -> None:
     anchors = Page(ROOT / "docs" / "operating.md").anchors()
 
     assert {kind.value for kind in VerdictKind} <= anchors
+    assert {"etcd-has-raised-an-alarm", "the-check-is-unknown", "the-check-does-not-run"} <= anchors
 
 
 def test_arguments_extracts_only_lockdoctor_invocations() -> None:
