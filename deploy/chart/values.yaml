@@ -34,7 +34,7 @@ persistence:
 check:
   enabled: true
   schedule: "*/5 * * * *"
-  args: []
+  args: [--notify-unknown]
   deadlineSeconds: 300
   resources:
     requests: { cpu: 50m, memory: 64Mi }

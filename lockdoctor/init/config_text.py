@@ -8,12 +8,11 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from lockdoctor.config.connection import ConnectionValues
 from lockdoctor.history_location import HistoryLocation
-from lockdoctor.init.families import Family
+from lockdoctor.init.families import Family, can_be_pattern
 from lockdoctor.init.messages import explain_doubt, setting_text
 from lockdoctor.init.proposals import Proposal
 from lockdoctor.init.tables import LEADER, LockTable
 from lockdoctor.locks.durations import format_duration
-from lockdoctor.locks.name_pattern import WILDCARD
 from lockdoctor.locks.policy import Limits, Scope
 
 COMMENT_WIDTH = 98
@@ -83,7 +82,7 @@ def _heading_lines(family: Family, cluster: str | None) -> list[str]:
     """Return the lines that select a table's locks. A name that would be misread is in hex."""
     text = family.subject.decode("utf-8", "surrogateescape")
     subject = f"{family.scope.value} = {_format_value(text)}"
-    if family.scope is Scope.NAME and (WILDCARD in family.subject or not text.isprintable()):
+    if family.scope is Scope.NAME and not can_be_pattern(family.subject):
         subject = f'name_hex = "{family.subject.hex()}"'
     where = [] if cluster is None else [f"cluster = {_format_value(cluster)}"]
     return ["[[lock]]", *where, subject]

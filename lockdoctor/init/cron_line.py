@@ -27,17 +27,17 @@ from lockdoctor.history.database.paths import default_path
 from lockdoctor.history_location import DatabaseAddress, HistoryLocation
 from lockdoctor.init.options import InitFlags
 from lockdoctor.locks.locks import outermost_prefixes
-from lockdoctor.model.history_rows import StoredRun
 from lockdoctor.options.cluster import list_configured_prefixes
 from lockdoctor.options.run import LookupFlags
 from lockdoctor.runtime.http_client import parse_address
 from lockdoctor.safe_files import state_directory
-from lockdoctor.scan.request import ScanMode
 
 SCHEDULE = "*/5 * * * *"
 
 MAX_COMMAND_BYTES = 990
 """crontab refuses a command of about 1,000 bytes. Source: MAX_COMMAND in Vixie cron."""
+
+NOTIFY_VARIABLE = "LOCKDOCTOR_NOTIFY"
 
 MAIL_PATH = "/usr/sbin:/usr/lib:/usr/bin"
 """Where cron looks for sendmail."""
@@ -64,8 +64,10 @@ class CronLine(Struct, frozen=True):
 
     line: str
     preparations: tuple[tuple[str, str], ...]
-    notify_test: str
-    """The command that sends a test notification."""
+    notifies: bool
+    """Whether the line sends notifications, besides what it prints for cron to mail."""
+    notify_step: str
+    """The command that tests those notifications, or else the one that saves their URL."""
 
 
 def collect_check_settings(
@@ -128,14 +130,27 @@ def build_cron_line(
     if flags.max_rate != LookupFlags().max_rate:
         words += ["--max-rate", str(flags.max_rate)]
     words += ["--no-metrics"] * flags.no_metrics + ["--no-sessions"] * flags.no_sessions
-    command = shlex.join([*words, "--changes"])
+    command = shlex.join([*words, "--changes", "--notify-unknown"])
+
+    # Debian's cron copies the crontab's variables into each mail, so the URL is read from a file.
+    job = (*_identify_login(settings.connection), *sorted(map(os.fsdecode, settings.prefixes)))
+    url_file = _name_state_file("notify", job, environ)
+    notify_step = _build_save_command(url_file, None)
+    notifies = os.access(url_file, os.R_OK)
+    if environ.get(NOTIFY_VARIABLE):
+        notifies = True
+        step = _build_save_command(url_file, NOTIFY_VARIABLE)
+        preparations.append(("First save the notification URL for cron:", step))
+    if notifies:
+        assignment = f'{NOTIFY_VARIABLE}="$(cat {shlex.quote(str(url_file))})"'
+        command = f"{assignment} {command}"
+        notify_step = f"{assignment} {shlex.join([*program, *file, '--notify-test'])}"
+
     if len(os.fsencode(_escape_for_cron(command))) > MAX_COMMAND_BYTES:
         command, step = _move_to_script(command, environ)
         preparations.append(("The command is too long for a crontab. Save it as a script:", step))
     return CronLine(
-        f"{SCHEDULE} {_escape_for_cron(command)}",
-        tuple(preparations),
-        shlex.join([*program, *file, "--notify-test"]),
+        f"{SCHEDULE} {_escape_for_cron(command)}", tuple(preparations), notifies, notify_step
     )
 
 
@@ -145,30 +160,28 @@ def _escape_for_cron(command: str) -> str:
 
 def _move_to_script(command: str, environ: Mapping[str, str]) -> tuple[str, str]:
     """Return a short command that runs a long one from a file, and how to create the file."""
-    digest = hashlib.sha256(os.fsencode(command)).hexdigest()[:8]  # other jobs have scripts too
-    script = state_directory(environ) / f"check-{digest}.sh"
+    script = _name_state_file("check", [command], environ).with_suffix(".sh")
     directory, target = shlex.quote(str(script.parent)), shlex.quote(str(script))
-    save = f"mkdir -p {directory} && printf '%s\\n' {shlex.quote(f'exec {command}')} > {target}"
+    save = f"mkdir -p {directory} && printf '%s\\n' {shlex.quote(command)} > {target}"
     return f"/bin/sh {target}", save
 
 
-def choose_prefixes(
-    scanned: tuple[bytes, ...], runs: Iterable[StoredRun], config: Config
-) -> tuple[tuple[bytes, ...], bool]:
-    """
-    Return the prefixes to check, and whether checks of them already run.
+def _name_state_file(stem: str, owner: Iterable[str], environ: Mapping[str, str]) -> Path:
+    """Return a path that is unique to its owner, so that no job overwrites another job's file."""
+    digest = hashlib.sha256(os.fsencode("\0".join(owner))).hexdigest()[:8]
+    return state_directory(environ) / f"{stem}-{digest}"
 
-    After `init` for one lock, the cron line must still check that lock's neighbors.
 
-    Args:
-        runs: Newest first.
-    """
-    for run in runs:
-        is_covered = all(prefix.startswith(run.prefixes) for prefix in scanned)
-        if run.command == ScanMode.CHECK.value and is_covered:
-            return run.prefixes, True
-    configured = outermost_prefixes(list_configured_prefixes(config.rules))
-    return configured if all(p.startswith(configured) for p in scanned) else scanned, False
+def _identify_login(values: ConnectionValues) -> list[str]:
+    names = ("user", "discovery_srv", "discovery_srv_name")
+    return [*(values.get(name, "") for name in names), *sorted(values.get("endpoints", ()))]
+
+
+def _build_save_command(path: Path, variable: str | None) -> str:
+    """Return the command that saves a variable, or else a typed line, in a file with mode 0600."""
+    source = f"printenv {variable}" if variable else "head -n 1"
+    directory, target = shlex.quote(str(path.parent)), shlex.quote(str(path))
+    return f"(umask 077; mkdir -p {directory}; {source} > {target})"
 
 
 def find_unusual_history(settings: CheckSettings, config: Config) -> HistoryLocation | None:
@@ -220,15 +233,13 @@ def _move_secrets_to_files(
         is_lasting = Path(file).is_file() and not is_descriptor_path(file)
         if is_lasting or not (is_used or is_prompted):
             continue
-        path = state_directory(environ) / f"etcd-{noun}"
+        path = _name_state_file(f"etcd-{noun}", _identify_login(values), environ)
         values[file_setting] = str(path)
-        is_in_variable = value is not None and environ.get(variable) == value
-        source = f"printenv {variable}" if is_in_variable else "head -n 1"
-        directory, target = shlex.quote(str(path.parent)), shlex.quote(str(path))
-        yield (
-            f"First save the {noun} for cron{'' if is_in_variable else ' (this waits for it)'}:",
-            f"(umask 077; mkdir -p {directory}; {source} > {target})",
-        )
+        if value is not None and environ.get(variable) == value:
+            yield f"First save the {noun} for cron:", _build_save_command(path, variable)
+        else:
+            sentence = f"First save the {noun} for cron (this waits for it):"
+            yield sentence, _build_save_command(path, None)
 
 
 def _differences(

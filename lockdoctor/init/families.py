@@ -53,8 +53,6 @@ class Family(Struct, frozen=True, kw_only=True):
     """It is one lock that is over its limit now, and was named or may be a leader."""
     has_long_siblings: bool = False
     """A lock of the same family, but in another row or outside the prefix, had a long hold."""
-    wider_prefix: bytes | None = None
-    """The prefix that takes in its whole family, if the user's prefix leaves out some of it."""
 
     @property
     def limit_s(self) -> float | None:
@@ -142,7 +140,6 @@ def find_families(
         scanned = [current[name] for name in names if name in current]
         held = (lock for lock in scanned if lock.lock.holder)
         age_s = report.ended_at - record.since_at if record else 0.0
-        has_others = any(not is_under_prefix(hold.lock.name, group.prefix) for hold in holds)
         families.append(
             Family(
                 subject=group.pattern if is_pattern else names[0],
@@ -156,9 +153,6 @@ def find_families(
                 settings=settings.limits,
                 has_long_siblings=len(holds) > len(record.holds if record else ()),
                 is_singled_out=group.only is not None,
-                wider_prefix=family_pattern(names[0]).partition(WILDCARD)[0]
-                if has_others
-                else None,
             )
         )
     return sorted(families, key=lambda family: family.subject)
@@ -199,9 +193,12 @@ def _pattern_of(name: bytes, fixed: int) -> bytes:
     Args:
         fixed: The length of its prefix. An ID in there stays, so the table affects no lock outside.
     """
-    if WILDCARD in name or not name.decode("utf-8", "surrogateescape").isprintable():
-        return name
-    return name[:fixed] + family_pattern(name[fixed:])
+    return name[:fixed] + family_pattern(name[fixed:]) if can_be_pattern(name) else name
+
+
+def can_be_pattern(name: bytes) -> bool:
+    """Return whether a pattern can contain a name. It has no escapes, and no form in hex."""
+    return WILDCARD not in name and name.decode("utf-8", "surrogateescape").isprintable()
 
 
 def measure_history_s(runs: Iterable[StoredRun], prefix: bytes) -> float:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
@@ -10,6 +11,7 @@ from lockdoctor.formatting import at_least, at_most, brief_name, count, duration
 from lockdoctor.init.families import Family
 from lockdoctor.init.job_limit import MIN_LIMIT_S, estimate_s, find_lone_outlier, suggest_limit_s
 from lockdoctor.init.proposals import MIN_HISTORY_S, Doubt, Proposal
+from lockdoctor.init.tables import LockTable
 from lockdoctor.locks.durations import MINUTE_S, format_duration
 from lockdoctor.locks.locks import Kind
 from lockdoctor.locks.policy import Limits, Rule, Scope
@@ -19,12 +21,13 @@ from lockdoctor.output.status import lock_status
 
 MIN_SHOWN_S = 0.1
 MAX_LISTED_HOLDS = 6
+MAX_LISTED_LOCKS = 10
 
 _BRIEF_DOUBTS = {
     Doubt.LEAKS_SESSIONS: "leaks sessions",
     Doubt.OVER_LIMIT: "over its limit",
     Doubt.NEVER_RELEASED: "never released",
-    Doubt.HELD_LONGER: "held longer now",
+    Doubt.HELD_LONGER: "may be leaked",
     Doubt.COVERS_OTHERS: "matches other locks",
     Doubt.OTHER_CLUSTER: "maybe another cluster",
 }
@@ -172,6 +175,23 @@ def explain_suggestion(proposal: Proposal) -> str:
             f"{lone}, and may have been a leak" if lone else "No job was seen from start to end"
         )
     return f"{reason}. Type a limit above the longest job that you expect, such as 90m."
+
+
+def explain_neighbors(table: LockTable) -> str:
+    """List the other locks that a pattern would reach, those with the longest holds first."""
+    neighbors = sorted(table.neighbors.items(), key=lambda pair: (-pair[1], pair[0]))
+    pattern = brief_name(table.family.subject)
+    lines = [f"The pattern {pattern} would also cover any new lock there, and these:"]
+    for name, longest_s in neighbors[:MAX_LISTED_LOCKS]:
+        line = f"  {brief_name(name)}"
+        if longest_s >= 1:
+            line += f", held for {format_age(longest_s)}"
+        if longest_s > table.limits.get("max_hold_s", math.inf):
+            line += ", which is over this limit"
+        lines.append(line)
+    if rest := neighbors[MAX_LISTED_LOCKS:]:
+        lines.append(f"  and {len(rest):,} more")
+    return "\n".join(lines)
 
 
 def explain_limit(family: Family) -> str:

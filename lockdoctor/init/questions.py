@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import textwrap
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from typing import TextIO
 
 from lockdoctor.errors import FileRefusedError
-from lockdoctor.formatting import safe
-from lockdoctor.init.messages import explain_doubt, explain_suggestion
+from lockdoctor.formatting import brief_name, safe
+from lockdoctor.init.messages import explain_doubt, explain_neighbors, explain_suggestion
 from lockdoctor.init.proposals import Proposal
 from lockdoctor.init.tables import LEADER, LockTable
 from lockdoctor.locks.durations import format_duration, parse_duration
@@ -19,8 +19,14 @@ from lockdoctor.runtime.terminal import drop_typed_input, terminal_width, wait_f
 _ANSWERS = {
     **dict.fromkeys(("j", "job", "jobs"), "j"),
     **dict.fromkeys(("l", "leader"), "l"),
-    **dict.fromkeys(("", "s", "skip", "leak", "leaks"), "s"),
+    **dict.fromkeys(("k", "leak", "leaks"), "k"),
+    **dict.fromkeys(("", "s", "skip"), "s"),
 }
+
+_LIMIT_FOR_LEAKS = (
+    "With a limit, the next leak that blocks others is CRITICAL. Type a limit above the longest"
+    " healthy hold that you expect."
+)
 
 
 class Interview:
@@ -29,18 +35,25 @@ class Interview:
     def __init__(self, answers: TextIO, prompts: TextIO) -> None:
         self._answers, self._prompts = answers, prompts
         self._has_ended = False
+        self._offered: set[bytes] = set()
 
     def ask_about(
-        self, proposals: Iterable[Proposal], verify: Callable[[LockTable], object]
-    ) -> Iterator[LockTable]:
+        self,
+        proposals: Iterable[Proposal],
+        verify: Callable[[LockTable], object],
+        extend: Callable[[LockTable], LockTable | None],
+    ) -> list[LockTable]:
         """
-        Ask about each doubt, and yield the tables that the answers call for.
+        Ask about each doubt, and return the tables that the answers call for.
 
         Args:
             verify: Raises FileRefusedError for a table that the config file cannot take.
+            extend: Returns the same table for the lock's neighbors too, if it has any.
         """
+        tables: list[LockTable] = []
         for proposal in proposals:
-            if not proposal.doubt or self._has_ended:
+            is_answered = any(table.answers_for(proposal.family) for table in tables)
+            if not proposal.doubt or is_answered or self._has_ended:
                 continue
             self.say(f"\n{explain_doubt(proposal)}")
             while table := self._ask_for_table(proposal):
@@ -49,8 +62,19 @@ class Interview:
                 except FileRefusedError as error:  # noqa: PERF203  # a person sets the pace
                     self.say(safe(str(error)))
                 else:
-                    yield table
+                    wider = extend(table)
+                    tables.append(wider if wider and self._offer(wider) else table)
                     break
+        return tables
+
+    def _offer(self, table: LockTable) -> bool:
+        """Ask whether an answer holds for a whole pattern. Each pattern is offered once."""
+        pattern = table.family.subject
+        if pattern in self._offered:
+            return False
+        self._offered.add(pattern)
+        self.say(explain_neighbors(table))
+        return self.confirm(f"Apply this to {brief_name(pattern)}?")
 
     def confirm(self, question: str) -> bool:
         """Ask a question that takes yes or no."""
@@ -70,16 +94,23 @@ class Interview:
         choice = self._ask_kind(proposal)
         if choice == "l":
             return LockTable(proposal.family, LEADER, "A leader: it is held by design.")
-        if choice == "j" and (limit_s := self._ask_limit(proposal)):
-            limits = Limits(max_hold_s=limit_s)
-            return LockTable(proposal.family, limits, "A job: a longer hold is a leak.")
-        return None
+        limit_s = None
+        if choice == "j":
+            limit_s = self._ask_limit(explain_suggestion(proposal), proposal.limit_s)
+        elif choice == "k" and proposal.family.limit_s is None:
+            # How long a leak lasted says nothing about a healthy hold, so nothing is suggested.
+            limit_s = self._ask_limit(_LIMIT_FOR_LEAKS, None)
+        if limit_s is None:
+            return None
+        comment = "A job" if choice == "j" else "It has leaked before"
+        limits = Limits(max_hold_s=limit_s)
+        return LockTable(proposal.family, limits, f"{comment}: a longer hold is a leak.")
 
     def _ask_kind(self, proposal: Proposal) -> str:
         ended = len(proposal.family.long_holds)
         question = ("What is it?", "What was it?", "What were they?")[min(ended, 2)]
         job, leak = ("jobs", "leaks") if ended > 1 else ("a job", "a leak")
-        choices = {"j": f"{job}: set a limit", "l": "a leader", "s": f"{leak}, or not sure"}
+        choices = {"j": job, "l": "a leader", "k": leak, "s": "not sure"}
         if not proposal.may_be_leader:
             del choices["l"]
         while True:
@@ -90,11 +121,11 @@ class Interview:
             if _ANSWERS.get(answer) in choices:
                 return _ANSWERS[answer]
 
-    def _ask_limit(self, proposal: Proposal) -> float | None:
+    def _ask_limit(self, remark: str, suggested_s: float | None) -> float | None:
         """Ask for a limit until the answer is one; None if the person gives none after all."""
-        if remark := explain_suggestion(proposal):
+        if remark:
             self.say(remark)
-        default = format_duration(proposal.limit_s) if proposal.limit_s else "skip"
+        default = format_duration(suggested_s) if suggested_s else "skip"
         while True:
             answer = self._read(f"Report it as leaked after how long? [{default}] ") or default
             if self._has_ended or _ANSWERS.get(answer.lower()) == "s":

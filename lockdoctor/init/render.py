@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import shlex
+from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path
 
 from rich.console import RenderableType
 from rich.text import Text
@@ -15,9 +17,15 @@ from lockdoctor.init.job_limit import estimate_s
 from lockdoctor.init.messages import format_age, format_bounds, format_length, proposal_cell
 from lockdoctor.init.proposals import MIN_HISTORY_S, Proposal
 from lockdoctor.output.messages.run_notes import empty_prefix_text
+from lockdoctor.output.messages.suggested_commands import scan_command
 from lockdoctor.output.rows import EMPTY_CELL
 from lockdoctor.output.terminal.layout import NoWrapText
 from lockdoctor.output.terminal.table import Column, PlainTable
+
+_UNPRINTABLE = (
+    "Cannot print the settings for cron, because one of their paths is not printable UTF-8."
+    " Rename that file or directory, and run init again."
+)
 
 
 def survey_parts(
@@ -69,42 +77,59 @@ def _longest_cell(family: Family) -> str:
     return format_age(family.held_s) if family.held_s >= 1 else EMPTY_CELL
 
 
-def cron_parts(
-    cron: CronLine, *, is_checked: bool, is_new_file: bool, has_mail: bool
-) -> Iterator[RenderableType]:
+def cron_parts(cron: CronLine, *, is_new_file: bool, has_mail: bool) -> Iterator[RenderableType]:
     """
     Yield the cron line, after whatever it needs first, and how its alerts reach a person.
 
     Args:
-        is_checked: Checks of these prefixes already run.
         is_new_file: This run created the config file.
     """
     yield Text("")
-    for sentence, command in cron.preparations:
+    commands = (cron.line, cron.notify_step, *(command for _, command in cron.preparations))
+    if not all(command.isprintable() for command in commands):
+        yield Text(_UNPRINTABLE)
+        return
+    yield from _preparation_parts(cron.preparations)
+    yield Text("To check from cron, add this line with `crontab -e`:")
+    yield NoWrapText(f"  {cron.line}")
+    if is_new_file:
+        yield Text("If a line already checks these locks, add that --config to it instead.")
+    yield Text("")
+    if cron.notifies:
+        yield Text("To send a test notification:")
+    else:
+        mail = "Cron mails each change to the MAILTO address in the crontab."
+        if not has_mail:
+            mail = "This host has no sendmail, so cron discards what a check prints."
+        yield Text(
+            f"{mail} To use chat or a webhook, run this command, type a --notify URL, and then run"
+            " init again:"
+        )
+    yield NoWrapText(f"  {cron.notify_step}")
+
+
+def one_lock_parts(
+    config: Path, wider: Sequence[bytes], report: Report, preparations: Iterable[tuple[str, str]]
+) -> Iterator[RenderableType]:
+    """
+    Yield how the checks get an answer about one lock. A line of its own would miss the others.
+
+    Args:
+        wider: The prefixes that the user looked at before they named this lock.
+    """
+    yield Text("")
+    if not str(config).isprintable():
+        yield Text(_UNPRINTABLE)
+        return
+    yield from _preparation_parts(preparations)
+    yield Text("Your checks must read this file. If their cron line lacks this flag, add it:")
+    yield NoWrapText(f"  --config {shlex.quote(str(config))}")
+    yield Text("If you have no cron line yet, this prints one:")
+    yield NoWrapText(f"  {scan_command(wider, report.user_flags, name='init')}")
+
+
+def _preparation_parts(preparations: Iterable[tuple[str, str]]) -> Iterator[RenderableType]:
+    for sentence, command in preparations:
         yield Text(sentence)
         if command:
             yield NoWrapText(f"  {command}")
-    if not is_checked:
-        yield Text("To check from cron, add this line with `crontab -e`:")
-    elif is_new_file:
-        yield Text(
-            "Your checks must read the new file: add --config to them, or use this crontab line:"
-        )
-    else:
-        yield Text("Make sure that your checks use the same settings as this crontab line:")
-    yield NoWrapText(f"  {cron.line}")
-    if is_checked and not is_new_file:
-        return
-    if is_checked:
-        yield Text("Either starts a new job, which sends no RESOLVED for the old one's incidents.")
-    mail = (
-        "Cron mails each change to the MAILTO address in the crontab. For chat or a pager,"
-        if has_mail
-        else "This host has no sendmail, so cron discards what a check prints. Install a mail"
-        " program, or"
-    )
-    yield Text(
-        f"\n{mail} set LOCKDOCTOR_NOTIFY to a --notify URL in the crontab. With the same variable"
-        " in your shell, send a test:"
-    )
-    yield NoWrapText(f"  {cron.notify_test}")

@@ -15,7 +15,7 @@ from rich.text import Text
 
 from lockdoctor.analysis.report import Report
 from lockdoctor.config.clusters import find_table_scope, is_other_cluster
-from lockdoctor.config.file import find_config, read_config
+from lockdoctor.config.file import Config, find_config, read_config
 from lockdoctor.errors import ClusterError, HistoryError
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.evidence.coverage import gap_text
@@ -25,21 +25,23 @@ from lockdoctor.history_location import HistoryLocation
 from lockdoctor.init.config_file import ConfigFile, read_existing
 from lockdoctor.init.config_text import format_beginning
 from lockdoctor.init.cron_line import (
+    CheckSettings,
     build_cron_line,
     can_send_mail,
-    choose_prefixes,
     collect_check_settings,
     find_unusual_history,
 )
 from lockdoctor.init.families import find_families, measure_history_s
+from lockdoctor.init.neighbors import measure_longest_holds
 from lockdoctor.init.options import InitFlags
-from lockdoctor.init.proposals import propose_all
+from lockdoctor.init.proposals import Proposal, propose_all
 from lockdoctor.init.questions import Interview
-from lockdoctor.init.render import cron_parts, survey_parts
+from lockdoctor.init.render import cron_parts, one_lock_parts, survey_parts
+from lockdoctor.init.scope import find_wider_prefixes
 from lockdoctor.init.update import ConfigUpdate
-from lockdoctor.locks.locks import LockId
+from lockdoctor.locks.locks import LockId, outermost_prefixes
 from lockdoctor.locks.policy import Limits
-from lockdoctor.model.history_rows import StoredRun
+from lockdoctor.model.history_rows import StoredRun, StoredSightings
 from lockdoctor.model.hold_lengths import HoldRecord
 from lockdoctor.options.cluster import EVERY_KEY, list_configured_prefixes
 from lockdoctor.output.messages.run_notes import similar_prefix_text
@@ -75,7 +77,7 @@ def run_init(flags: InitFlags) -> ExitStatus:
         flags = dataclasses.replace(flags, prefix=["/"])
     run = prepare_run(flags, ScanMode.INIT, config)
     report, history = _scan(run), run.history
-    records, runs = _read_history(history, report.cluster.cluster_id)
+    records, runs, sightings = _read_history(history, report.cluster.cluster_id)
     policy = run.config.build_policy(Limits())  # without the flags: it is the file that changes
     is_other = is_other_cluster(config, flags, os.environ)
     families = find_families(report, records, runs, policy)
@@ -84,20 +86,24 @@ def run_init(flags: InitFlags) -> ExitStatus:
     # Where standard output is the TOML, everything else goes to standard error.
     out = sys.stdout if may_write else sys.stderr
     history_s = max(measure_history_s(runs, prefix) for prefix in report.prefixes)
-    notes = list(_list_metrics_notes(flags, run.settings))
-    if any(proposal.doubt or proposal.limit_s for proposal in proposals):
-        notes += _list_cluster_notes(file, is_other=is_other)
+    notes = [
+        *_list_metrics_notes(flags, run.settings),
+        *_list_cluster_notes(proposals, file, is_other=is_other),
+    ]
     _show([*survey_parts(proposals, report, history_s), *(Text(f"\n{n}") for n in notes)], out)
 
-    prefixes, is_checked = choose_prefixes(report.prefixes, runs, config)
+    longest_s = measure_longest_holds(report, records.values(), sightings)
+    configured = outermost_prefixes(list_configured_prefixes(config.rules))
+    scopes = [configured, *(stored.prefixes for stored in runs)]
+    wider = find_wider_prefixes(report.prefixes, longest_s, scopes)
+    is_configured = all(prefix.startswith(configured) for prefix in report.prefixes)
+    prefixes = configured if wider or is_configured else report.prefixes
     sources = list_connection_sources(flags, config, os.environ, warn=lambda _: None)
     settings = collect_check_settings(sources, history, prefixes, os.environ)
-    beginning = ""
-    if file.is_new:
-        named = [prefix for prefix in prefixes if prefix != EVERY_KEY]
-        history = find_unusual_history(settings, config)
-        beginning = format_beginning(settings.connection, history, named)
-    update = ConfigUpdate(file=file, policy=policy, proposals=proposals, beginning=beginning)
+    beginning = _format_beginning(settings, config) if file.is_new else ""
+    update = ConfigUpdate(
+        file=file, policy=policy, proposals=proposals, longest_s=longest_s, beginning=beginning
+    )
     if is_interactive:
         outcome = update.ask_and_write(Interview(sys.stdin, sys.stderr), confirms=not flags.write)
     else:
@@ -106,13 +112,15 @@ def run_init(flags: InitFlags) -> ExitStatus:
     if may_write and path.is_file():
         config = read_config(path)
     config = replace(config, file=path if path.is_file() or path.is_fifo() else None)
-    cron = cron_parts(
-        build_cron_line(flags, config, settings, os.environ),
-        is_checked=is_checked,
-        is_new_file=file.is_new and config.file is not None,
-        has_mail=can_send_mail(),
-    )
-    _show([Text(f"\n{outcome}"), *cron], out)
+    _show([Text(f"\n{outcome}")], out)
+    if not wider:
+        cron = build_cron_line(flags, config, settings, os.environ)
+        is_new_file = file.is_new and config.file is not None
+        _show(cron_parts(cron, is_new_file=is_new_file, has_mail=can_send_mail()), out)
+    elif read_existing(path) != file.content:
+        # A new file names the password's file, so the checks that read it need that too.
+        preparations = settings.preparations if file.is_new else ()
+        _show(one_lock_parts(path.absolute(), wider, report, preparations), out)
     return ExitStatus.NOTHING_FOUND
 
 
@@ -123,7 +131,16 @@ def _list_metrics_notes(flags: InitFlags, connection: ConnectionSettings) -> Ite
         yield fault.explain()
 
 
-def _list_cluster_notes(file: ConfigFile, *, is_other: bool) -> Iterator[str]:
+def _format_beginning(settings: CheckSettings, config: Config) -> str:
+    named = [prefix for prefix in settings.prefixes if prefix != EVERY_KEY]
+    return format_beginning(settings.connection, find_unusual_history(settings, config), named)
+
+
+def _list_cluster_notes(
+    proposals: Iterable[Proposal], file: ConfigFile, *, is_other: bool
+) -> Iterator[str]:
+    if not any(proposal.doubt or proposal.limit_s for proposal in proposals):
+        return
     name = safe(str(file.path))
     if file.cluster is not None:
         which = safe(file.cluster) or "runs against none of its [clusters.NAME]"
@@ -161,17 +178,17 @@ def _scan(run: Run[InitFlags]) -> Report:
 
 def _read_history(
     history: HistoryLocation | None, cluster_id: int
-) -> tuple[Mapping[LockId, HoldRecord], Sequence[StoredRun]]:
-    """Return a cluster's record of holds and its runs; both empty without a usable history."""
+) -> tuple[Mapping[LockId, HoldRecord], Sequence[StoredRun], Sequence[StoredSightings]]:
+    """Return a cluster's ended holds, runs and seen keys; all empty without a usable history."""
     if history is None:
-        return {}, ()
+        return {}, (), ()
     try:
         with open_reader(history, SystemClock().read_anchor()) as reader:
             runs = [run for run in reader.runs() if run.cluster_id == cluster_id]
-            return reader.hold_records(cluster_id), runs
+            return reader.hold_records(cluster_id), runs, reader.sightings(cluster_id)
     except HistoryError as error:
         print_message(str(error))
-        return {}, ()
+        return {}, (), ()
 
 
 def _show(parts: Iterable[RenderableType], out: TextIO) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -22,11 +22,18 @@ class LockTable(Struct, frozen=True):
     family: Family
     limits: Limits
     comment: str
+    neighbors: Mapping[bytes, float] = {}
+    """The locks of other rows to which a person extended it, each with its longest known hold."""
 
     @property
     def rule(self) -> Rule:
         """The table as the config reader will see it."""
         return Rule(self.family.subject, self.limits, scope=self.family.scope)
+
+    def answers_for(self, other: Family) -> bool:
+        """Return whether the person extended this table to all locks of another row."""
+        has_table = any(rule.scope is Scope.NAME for rule in other.tables)
+        return bool(self.neighbors) and other.names <= self.neighbors.keys() and not has_table
 
 
 def confine_patterns(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Mapping, Sequence
 from typing import TextIO
 
 from msgspec import Struct
@@ -14,11 +14,11 @@ from lockdoctor.init.config_file import ConfigFile
 from lockdoctor.init.config_text import format_table, format_undecided
 from lockdoctor.init.effects import explain_replaced_pattern, list_changes
 from lockdoctor.init.messages import explain_limit
+from lockdoctor.init.neighbors import extend_to_neighbors
 from lockdoctor.init.proposals import Proposal
 from lockdoctor.init.questions import Interview
 from lockdoctor.init.tables import LEADER, LockTable, confine_patterns
 from lockdoctor.locks.policy import Limits, Policy
-from lockdoctor.output.messages.suggested_commands import prefix_argument
 from lockdoctor.runtime.terminal import write_output
 
 
@@ -29,13 +29,20 @@ class ConfigUpdate(Struct, frozen=True, kw_only=True):
     policy: Policy
     """That of the file before the change."""
     proposals: Sequence[Proposal]
+    longest_s: Mapping[bytes, float]
+    """The longest hold of each lock that the scan or the history has seen."""
     beginning: str = ""
     """The connection and the prefixes, if the file is new."""
 
     def ask_and_write(self, interview: Interview, *, confirms: bool) -> str:
         """Ask about each doubt, show the tables and their effects, and write them."""
-        answered = list(interview.ask_about(self.proposals, lambda one: self.file.compose([one])))
-        tables, replaced = confine_patterns([*self._unasked, *answered], self.policy)
+        answered = interview.ask_about(self.proposals, self._verify, self._extend)
+        unasked = [
+            table
+            for table in self._unasked
+            if not any(answer.answers_for(table.family) for answer in answered)
+        ]
+        tables, replaced = confine_patterns([*unasked, *answered], self.policy)
         for pattern, overridden in replaced.items():
             interview.say(f"\n{explain_replaced_pattern(pattern, overridden)}")
         if not (tables or self.beginning):
@@ -55,7 +62,18 @@ class ConfigUpdate(Struct, frozen=True, kw_only=True):
         except (FileRefusedError, OutputError):
             self._print(["", *self._format(tables)])  # keep the answers
             raise
-        return " ".join((self._describe_write(tables, ()), *_point_to_families(answered)))
+        return self._describe_write(tables, ())
+
+    def _verify(self, table: LockTable) -> None:
+        self.file.compose([table])
+
+    def _extend(self, table: LockTable) -> LockTable | None:
+        if wider := extend_to_neighbors(table, self.longest_s, self.policy):
+            try:
+                self._verify(wider)
+            except FileRefusedError:  # the lock has a table by name, which a pattern cannot change
+                return None
+        return wider
 
     def write_unasked(self) -> str:
         """Write the tables that need no answer, and a comment for each doubt."""
@@ -131,12 +149,6 @@ class ConfigUpdate(Struct, frozen=True, kw_only=True):
     @staticmethod
     def _print(blocks: Sequence[str]) -> None:
         write_output("the tables", lambda out: _write_utf8("\n".join(blocks), out))
-
-
-def _point_to_families(tables: Sequence[LockTable]) -> Iterator[str]:
-    """Say how to answer for a whole family, if an answer was about one of its locks."""
-    for prefix in sorted({table.family.wider_prefix or b"" for table in tables} - {b""}):
-        yield f"To answer for locks with similar names too, run init for {prefix_argument(prefix)}."
 
 
 def _write_utf8(text: str, out: TextIO) -> None:

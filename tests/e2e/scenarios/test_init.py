@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import re
+import shlex
 import subprocess
 from collections.abc import Iterator
 from contextlib import closing
@@ -98,15 +99,28 @@ def test_answer_on_a_terminal_declares_the_leader_once_and_the_cron_line_is_sile
     assert (checked.returncode, checked.stdout, checked.stderr) == (0, "", "")
 
 
-@pytest.mark.usefixtures("config")
-def test_cron_line_after_init_for_one_lock_keeps_the_prefix_of_the_checks(
-    etcd: EtcdServer, leader: str, prefix: bytes
-) -> None:
-    args = ["init", f"{leader}/", "--window=0", f"--endpoints={etcd.endpoint}"]
-    assert f" check {leader}/ " in run_in_process(args)["stderr"]
-    run_in_process(["check", prefix, f"--endpoints={etcd.endpoint}"])
+@pytest.mark.parametrize("first", [["scan", "--window=0"], ["check"]], ids=["scan", "check"])
+def test_answer_about_one_lock_adds_no_prefix_and_no_cron_line(etcd, leader, prefix, config, first):
+    config.unlink()
+    where = f"--endpoints={etcd.endpoint}"
+    run_in_process([*first, prefix, "/elsewhere/", where])
+    run_in_process(["check", f"{leader}/", where])
 
-    assert f" check {prefix.decode()} " in run_in_process(args)["stderr"]
+    screen = run_in_process(["init", f"{leader}/", "--window=0", "--write", where])["stdout"]
+
+    assert read_config(config).rules == ()
+    assert "*/5" not in screen
+    assert f"--config {shlex.quote(str(config))}" in screen
+    assert f"lockdoctor init /elsewhere/ {prefix.decode()} " in screen
+
+
+def test_first_setup_gets_its_prefix_even_if_that_is_a_lock(etcd, leader, config):
+    config.unlink()
+    args = [f"{leader}/", "--window=0", f"--endpoints={etcd.endpoint}"]
+    run_in_process(["scan", *args])
+
+    assert "*/5" in run_in_process(["init", *args, "--write"])["stdout"]
+    assert [rule.prefix.decode() for rule in read_config(config).rules] == [f"{leader}/"]
 
 
 def test_missing_config_file_is_created(etcd: EtcdServer, leader: str, tmp_path: Path) -> None:
@@ -132,7 +146,7 @@ def test_cron_line_has_no_password_and_works_after_the_printed_step(
         environ = {"ETCDCTL_USER": "root", "ETCDCTL_PASSWORD": SECRET}
         flags = ["--window=0", f"--endpoints={server.endpoint}", "--history=relative.db"]
         output = run_in_process(["init", "/a b%/", *flags], **environ)["stderr"]
-        (step,) = re.findall(r"\(umask .*", output)
+        (step,) = re.findall(r"\(umask .*/etcd-password.*", output)
         subprocess.run(["/bin/sh", "-c", step], env=os.environ | environ, check=True)
         checked = run_as_cron(output)
 

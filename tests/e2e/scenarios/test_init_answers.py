@@ -47,7 +47,7 @@ class Team:
             family: HoldRecord(tuple(h for h in self._holds if family_of(h.lock) == family))
             for family in families
         }
-        return records, a_week_of_checks(time.time(), self.prefix.encode())
+        return records, a_week_of_checks(time.time(), self.prefix.encode()), ()
 
     def held(self, name: str, *lengths_s: float, **fields) -> None:
         lock = LockId(f"{self.prefix}{name}".encode(), Recipe.GO_MUTEX)
@@ -56,13 +56,13 @@ class Team:
             at = time.time() - (80 - number) * HOUR_S
             self._holds.append(a_past_hold(number, length_s, lock=lock, ended_at=at, **fields))
 
-    def init(self, *flags: str, typed: str | None = None, status: int = 0) -> str:
+    def init(self, *flags: str, lock: str = "", typed: str | None = None, status: int = 0) -> str:
         """Run `init`, on a terminal if something is typed, and return the screen."""
         screen = io.StringIO() if typed is None else Terminal()
         self._patch.setattr(sys, "stdin", Terminal(typed or ""))
         where = [] if "--cluster" in flags else [f"--endpoints={self.endpoint}"]
         with contextlib.redirect_stdout(screen), contextlib.redirect_stderr(screen):
-            assert main(["init", self.prefix, "--window=0", *where, *flags]) == status
+            assert main(["init", self.prefix + lock, "--window=0", *where, *flags]) == status
         return " ".join(screen.getvalue().split())
 
     def limits(self, name: str, cluster: str | None = None):
@@ -202,3 +202,45 @@ def test_question_names_a_lock_under_the_same_prefix_that_the_pattern_matches_to
     team.held("reserve", 0.1)
 
     assert "also matches /answers/reserve" in team.init(typed="s\n")
+
+
+@pytest.mark.parametrize("lock", ["", "report/acme/"], ids=["by prefix", "by name"])
+@pytest.mark.parametrize(("answer", "limit_s"), [("y", 2 * HOUR_S), ("", None)])
+def test_answer_covers_the_other_tenants_only_after_a_yes(team, lock, answer, limit_s):
+    for tenant in ("acme", "globex"):
+        team.held(f"report/{tenant}", *JOBS_S, was_reported=True)
+
+    screen = team.init("--write", lock=lock, typed=f"j\n\n{answer}\n")
+
+    assert "/answers/report/globex, held for 47m+" in screen
+    assert screen.count("[j]") == (1 if lock or answer else 2)
+    names = ("report/acme", "report/globex", "report/new", "report/acme/part", "reserve")
+    assert [team.limits(name).max_hold_s for name in names] == [
+        2 * HOUR_S,
+        limit_s,
+        limit_s,
+        None,
+        None,
+    ]
+
+
+def test_pattern_is_not_offered_if_it_overrides_another_table(team):
+    team.file.write_text('[[prefix]]\nprefix = "/answers/report/yearly"\nmax_hold = "6h"\n')
+    for tenant in ("acme", "globex"):
+        team.held(f"report/{tenant}", *JOBS_S, was_reported=True)
+
+    assert "/answers/report/*" not in team.init("--write", typed="j\n\n")
+
+
+def test_offer_marks_a_neighbor_that_the_limit_would_accuse(team):
+    team.held("report/acme", *JOBS_S, was_reported=True)
+    team.held("report/globex", 3 * HOUR_S, was_reported=True)
+
+    assert "3h+, which is over this limit" in team.init(lock="report/acme/", typed="j\n\n")
+
+
+def test_job_among_brief_locks_is_offered_no_pattern(team):
+    team.held("export", *JOBS_S, was_reported=True)
+    team.held("reserve", 0.1)
+
+    assert "/answers/*" not in team.init("--write", typed="j\n\n")

@@ -111,6 +111,7 @@ def init(shell: Shell) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(cron_line, "find_program", lambda: ["/opt/bin/lockdoctor"])
         patch.setattr(cron_line, "MAIL_PATH", "/nonexistent")
+        patch.setattr(cron_line, "state_directory", lambda _: Path.cwd() / "state")
         shell.run("printed", "lockdoctor init /my-lock/ --endpoints 10.0.1.1:2379")
         shell.run("asked", "lockdoctor init /my-lock/mail/", typed="j\n6h\ny\n")
         shell.run("asked", "lockdoctor init /my-lock/mail/ --write")

@@ -15,7 +15,7 @@ REFERENCE = ROOT / "docs" / "evidence.md"
 HEAD = """# Evidence
 
 The facts in `evidence` of a [JSON report](json.md), by their `kind`. Each also has `text`, the
-sentence of the report. `lockdoctor schema scan` gives the fields of each kind, and how it is proven.
+sentence of the report. `lockdoctor schema scan` gives each kind's fields, and how it is proven.
 
 | kind | meaning |
 | --- | --- |

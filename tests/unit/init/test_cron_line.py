@@ -61,7 +61,13 @@ def test_line_has_what_the_config_file_does_not_say(
     cron = cron_line(environ, **options)
     arguments = shlex.split(cron.line.partition(" check ")[2])
 
-    assert arguments == ["--config", "/etc/lockdoctor.toml", *words, "--changes"]
+    assert arguments == [
+        "--config",
+        "/etc/lockdoctor.toml",
+        *words,
+        "--changes",
+        "--notify-unknown",
+    ]
     assert cron.preparations == ()
 
 
@@ -120,8 +126,42 @@ def test_piped_config_must_be_saved_before_cron_can_read_it() -> None:
 
 @pytest.mark.parametrize("has_mail", [True, False])
 def test_host_without_a_mail_program_is_told_that_alerts_are_lost(*, has_mail: bool) -> None:
-    parts = cron_parts(cron_line({}), is_checked=False, is_new_file=False, has_mail=has_mail)
+    parts = cron_parts(cron_line({}), is_new_file=False, has_mail=has_mail)
     write_renderables(parts, out := io.StringIO(), width=500, color=False)
 
     assert ("discards" in out.getvalue()) is not has_mail
-    assert "check --config /etc/lockdoctor.toml --notify-test" in out.getvalue()
+
+
+def test_each_connection_gets_its_own_password_file():
+    logins = [("a:2379", "ops"), ("b:2379", "ops"), ("a:2379", "dev"), ("a:2379", "ops")]
+    steps = [cron_line({}, endpoints=where, user=user).preparations for where, user in logins]
+
+    assert len(set(steps)) == 3
+
+
+def test_notification_url_reaches_the_check_through_a_private_file(tmp_path, monkeypatch):
+    program = ["/bin/sh", "-c", "printenv LOCKDOCTOR_NOTIFY"]
+    monkeypatch.setattr("lockdoctor.init.cron_line.find_program", lambda: program)
+    state, url = {"XDG_STATE_HOME": str(tmp_path / "it's")}, "slack://SECRET/?a=1&b=$c"
+    assert not cron_line(state).notifies
+
+    cron = cron_line(state | {"LOCKDOCTOR_NOTIFY": url})
+    ((_, step),) = cron.preparations
+    subprocess.run(["/bin/sh", "-c", step], env={"LOCKDOCTOR_NOTIFY": url}, check=True)
+    seen = subprocess.check_output(["/bin/sh", "-c", cron.line.split(" ", 5)[5]], env={}, text=True)
+
+    assert seen == f"{url}\n"
+    assert "SECRET" not in repr(cron)
+    assert [file.stat().st_mode & 0o777 for file in tmp_path.rglob("notify-*")] == [0o600]
+    assert cron_line(state).line == cron.line
+    assert not cron_line(state, prefixes=(b"/another-team/",)).notifies
+
+
+@pytest.mark.parametrize(
+    ("name", "is_printed"), [("caf\udce9", False), ("a\nb", False), ("café", True)]
+)
+def test_line_is_printed_only_if_its_paths_can_be(name, is_printed):
+    parts = cron_parts(cron_line({}, Path("/", name, "h.db")), is_new_file=False, has_mail=True)
+    write_renderables(parts, out := io.StringIO(), width=500, color=False)
+
+    assert ("*/5" in out.getvalue()) is is_printed

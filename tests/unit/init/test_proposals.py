@@ -274,4 +274,3 @@ def test_named_lock_gets_no_limit_if_a_sibling_had_a_long_hold(
     (family,) = find_families(report, records, a_week_of_checks(NOON), Policy())
 
     assert propose(family) == Proposal(family=family, limit_s=limit_s)
-    assert family.wider_prefix == b"/my-lock/t/"

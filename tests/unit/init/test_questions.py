@@ -22,6 +22,8 @@ QUESTION = Proposal(family=Family(subject=b"/a"), limit_s=3600.0, doubt=Doubt.NE
         ("y\n Leader \n", [LEADER]),
         ("j\n\n", [Limits(max_hold_s=3600.0)]),
         ("j\n90\n0\n90m\n", [Limits(max_hold_s=5400.0)]),
+        ("leaks\n2m\n", [Limits(max_hold_s=120.0)]),
+        ("k\n\n", []),
         ("s\n", []),
         ("\n", []),
         ("", []),
@@ -30,7 +32,9 @@ QUESTION = Proposal(family=Family(subject=b"/a"), limit_s=3600.0, doubt=Doubt.NE
     ],
 )
 def test_answer_decides_the_table_and_a_typo_asks_again(typed: str, limits: list[Limits]) -> None:
-    tables = Interview(io.StringIO(typed), io.StringIO()).ask_about([QUESTION], print)
+    tables = Interview(io.StringIO(typed), io.StringIO()).ask_about(
+        [QUESTION], print, lambda _: None
+    )
 
     assert [table.limits for table in tables] == limits
 
@@ -38,7 +42,9 @@ def test_answer_decides_the_table_and_a_typo_asks_again(typed: str, limits: list
 @pytest.mark.parametrize(("typed", "limits"), [("j\n\n", []), ("j\n2h\n", [{"max_hold_s": 7200}])])
 def test_without_a_suggestion_enter_accepts_nothing(typed: str, limits: list[Limits]) -> None:
     question = Proposal(family=QUESTION.family, doubt=Doubt.NEVER_RELEASED)
-    tables = Interview(io.StringIO(typed), io.StringIO()).ask_about([question], print)
+    tables = Interview(io.StringIO(typed), io.StringIO()).ask_about(
+        [question], print, lambda _: None
+    )
 
     assert [table.limits for table in tables] == limits
 
