@@ -1,5 +1,5 @@
 """
-Draw a lease's TTL history as an inline SVG line chart.
+Draw a lease's TTL history, and the lengths of a lock's holds, as inline SVG charts.
 
 The drawings stretch to any width, so labels are HTML and strokes do not scale. They have no style
 attributes, which the Content-Security-Policy of `serve` forbids.
@@ -11,8 +11,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
-from lockdoctor.formatting import clock_time, count, duration, format_time
+from lockdoctor.analysis.findings import LockReport
+from lockdoctor.evidence.holds import UsualLength
+from lockdoctor.formatting import clock_time, count, duration, format_time, lower_bound
 from lockdoctor.inference.renewals import RenewalTrace
+from lockdoctor.model.hold_lengths import PastHold
 from lockdoctor.output.html_builder import Markup, tag
 from lockdoctor.output.ttl_history import MAX_SAMPLE_GAP_S, TtlHistory, TtlSample, ttl_history
 
@@ -21,6 +24,8 @@ WIDTH, HEIGHT = 1000, 100
 
 CHART_TTLS, MIN_CHART_S = 3, 60.0
 """A chart spans at most CHART_TTLS times the granted TTL, or MIN_CHART_S if that is longer."""
+
+MAX_PREVIOUS_BARS = 5
 
 MAX_DRIFT_S = 1.5
 """How far two samples' implied expiries can differ without a reset; etcd reports whole seconds."""
@@ -66,6 +71,36 @@ def _split_into_countdowns(samples: Sequence[TtlSample]) -> Iterator[tuple[TtlSa
             first = sample
         last = sample
     yield first, last
+
+
+def lock_charts(lock: LockReport, since: float) -> Markup | None:
+    """Draw the TTL of a lock's holder, and its hold among the previous ones, as far as known."""
+    charts = ttl_chart(lock.holder_trace, since), _hold_chart(lock)
+    return tag("aside", *charts) if any(charts) else None
+
+
+def _hold_chart(lock: LockReport) -> Markup | None:
+    """Draw a bar for the current hold, then one for each of its family's latest previous holds."""
+    if lock.is_released or not (lock.record and lock.record.holds):
+        return None
+    bars = [("This hold", lock.held_s, lower_bound(lock.held_s))]
+    for past in reversed(lock.record.holds[-MAX_PREVIOUS_BARS:]):
+        label = "Reported" if past.was_reported else "Previous"
+        bars.append((label, past.at_least_s, format_hold_length(past)))
+    longest_s = max(1.0, *(length_s for _, length_s, _ in bars))
+    cells: list[Markup] = []
+    for label, length_s, text in bars:
+        bar = tag("rect", width=f"{max(0.01, length_s / longest_s):.0%}", height="100%")
+        cells += tag("span", label), tag("svg", bar, aria_hidden="true"), tag("span", text)
+    return tag("figure", *cells, class_="holds", aria_label="Hold times")
+
+
+def format_hold_length(past: PastHold) -> str:
+    """Format a hold's length as precisely as it is known: 2.5s, 35m to 45m, or 2h+."""
+    least_s, greatest_s = past.length_bounds_s
+    if not past.is_measured:
+        return lower_bound(least_s)
+    return UsualLength(least_s, greatest_s).text
 
 
 def ttl_chart(trace: RenewalTrace | None, since: float) -> Markup | None:

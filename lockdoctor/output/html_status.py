@@ -19,8 +19,6 @@ from lockdoctor.output.status import Tone, verdict_tone
 
 UNKNOWN = "UNKNOWN"
 
-UNREADABLE = "Cannot scan etcd"
-
 _STATUS_TONES = {
     Severity.OK.name: Tone.GOOD,
     Severity.WARNING.name: Tone.WARNING,
@@ -67,14 +65,14 @@ def status_banner(status: str, problems: Iterable[str], detail: str = "", *, cal
     )
 
 
-def report_banner(report: Report, status: str, error: str = "") -> Markup:
-    """Build the banner of a report. `error` says why the report is out of date, if it is."""
+def report_banner(report: Report, status: str) -> Markup:
+    """Build the banner of a report."""
     calm = "No findings"
     if status == UNKNOWN:
-        calm = UNREADABLE if error else "The scan is inconclusive"
+        calm = "The scan is inconclusive"
     elif report.is_all_undetermined:
         calm = "No findings yet"
-    return status_banner(status, _problems(report), error or " ".join(_counts(report)), calm=calm)
+    return status_banner(status, _problems(report), " ".join(_counts(report)), calm=calm)
 
 
 def _counts(report: Report) -> Iterator[str]:

@@ -9,6 +9,8 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from lockdoctor.analysis.live_events import LiveState, LockEvent, ScanHealth
+from lockdoctor.model.prior_runs import ResolvedFinding
+from lockdoctor.serve.ended_findings import keep_recent
 from lockdoctor.serve.metrics import Exporter
 
 MAX_EVENTS = 1000
@@ -57,6 +59,8 @@ class Board:
         self.reload_error: str | None = None
         """Why the last config reload failed, if it did. Older settings are then still in effect."""
         self.exporter = exporter
+        self.resolved: dict[str, tuple[ResolvedFinding, ...]] = {}
+        """The findings that each cluster's scans saw end in the last day."""
         self._events: dict[str, _EventBuffer] = {}
         self.last_event_number = int(started_at * 1000)
         """The number of the newest event in any cluster."""
@@ -83,16 +87,19 @@ class Board:
         for event in live_state.events:
             self.last_event_number += 1
             self._events[cluster].append(replace(event, number=self.last_event_number))
+        if live_state.report:
+            self.resolved[cluster] = keep_recent(self.resolved.get(cluster, ()), live_state.report)
         # A restarted scan has no report at first. Keep showing the previous one until it does.
         shown = live_state if live_state.report else replace(live_state, report=previous.report)
         self.live_states = {**self.live_states, cluster: shown}
         self._notify_change()
 
-    def record_failure(self, cluster: str, error: str) -> None:
+    def record_failure(self, cluster: str, error: str, at: float) -> None:
         """Record the error that stopped a cluster's scan, and keep its last report."""
         previous = self.live_states[cluster]
         self.publish(
-            cluster, replace(previous, events=(), health=replace(previous.health, error=error))
+            cluster,
+            replace(previous, at=at, events=(), health=replace(previous.health, error=error)),
         )
 
     def events(self, cluster: str, after: int = 0) -> list[LockEvent]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Callable, Sequence
-from functools import cache, partial
+from functools import cache, lru_cache, partial
 
 from msgspec.structs import replace
 
@@ -33,8 +33,8 @@ from lockdoctor.serve.web_config import (
     read_web_config,
 )
 
-FLEET_CACHE_S = 30.0
-"""How long the history's list of clusters is cached; runs are stored every 5 minutes."""
+HISTORY_CACHE_S = 30.0
+"""How long a read of the history is cached; runs are stored every 5 minutes."""
 
 HISTORY_BUSY_TIMEOUT_S = 0.5
 """How long a page request waits for a locked history."""
@@ -77,7 +77,7 @@ def _build_source(run: Run[ServeFlags], clock: SystemClock) -> ClusterSource:
         settings=_comparison_key(run, request),
         live_states=partial(stream_live_states, run, request, clock),
         viewers=audience,
-        load_lock_history=partial(_load_lock_history, run.history, clock),
+        load_lock_history=_make_history_reader(run.history, clock),
         load_fleet=_make_fleet_reader(run.history, clock),
     )
 
@@ -87,8 +87,20 @@ def _comparison_key(run: Run[ServeFlags], request: ScanRequest) -> object:
     return run.settings, run.history, run.user_flags, replace(request, is_viewed=None)
 
 
+def _make_history_reader(
+    history: HistoryLocation | None, clock: SystemClock
+) -> Callable[[int, bytes | None], LockHistory]:
+    """Return a cached reader. Pages refresh every few seconds, but runs take minutes."""
+
+    @lru_cache(maxsize=4)
+    def read(cluster_id: int, lock: bytes | None, _period: float) -> LockHistory:
+        return _load_lock_history(history, clock, cluster_id, lock)
+
+    return lambda cluster_id, lock: read(cluster_id, lock, time.monotonic() // HISTORY_CACHE_S)
+
+
 def _load_lock_history(
-    history: HistoryLocation | None, clock: SystemClock, cluster_id: int, lock: bytes
+    history: HistoryLocation | None, clock: SystemClock, cluster_id: int, lock: bytes | None
 ) -> LockHistory:
     """Read what the history has recorded about a lock; nothing if it is disabled or unreadable."""
     if history is None:
@@ -103,7 +115,7 @@ def _load_lock_history(
 def _make_fleet_reader(
     history: HistoryLocation | None, clock: SystemClock
 ) -> Callable[[], Sequence[FleetCluster] | None]:
-    """Return a function that reads the history's clusters, and caches them for FLEET_CACHE_S."""
+    """Return a function that reads the history's clusters, and caches them for HISTORY_CACHE_S."""
     clusters: Sequence[FleetCluster] | None = None
     expires_at = 0.0
 
@@ -117,7 +129,7 @@ def _make_fleet_reader(
                     clusters = reader.fleet()
             except HistoryError:
                 clusters = None
-            expires_at = time.monotonic() + FLEET_CACHE_S
+            expires_at = time.monotonic() + HISTORY_CACHE_S
         return clusters
 
     return read

@@ -46,7 +46,8 @@ async function refresh() {
   }
   const main = document.querySelector("main");
   document.title = page.title;
-  if (isInUse()) { // the rest waits, but a change of status never does
+  const isOutage = (parent) => parent.querySelector(".outage") !== null;
+  if (isInUse() && isOutage(main) === isOutage(next)) { // the rest waits, but a change of status never does
     const [banner, nextBanner] = [main, next].map((parent) => parent.querySelector(".health"));
     if (banner && nextBanner && banner.firstChild.textContent !== nextBanner.firstChild.textContent) {
       banner.replaceWith(nextBanner);

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple
 
-from lockdoctor.evidence.holds import UsualLength
-from lockdoctor.formatting import format_timestamp, lower_bound, zone_label
+from lockdoctor.formatting import format_timestamp, zone_label
 from lockdoctor.history.reader import HistoryReader
 from lockdoctor.history.render import format_hold_duration
 from lockdoctor.locks.leases import hex_id
@@ -14,6 +13,7 @@ from lockdoctor.locks.locks import Hold
 from lockdoctor.model.history_rows import StoredSightings
 from lockdoctor.model.hold_lengths import PastHold
 from lockdoctor.output.html_builder import Markup, badge, html_table, tag
+from lockdoctor.output.html_charts import format_hold_length
 from lockdoctor.output.rows import EMPTY_CELL
 from lockdoctor.output.status import Tone
 
@@ -33,17 +33,17 @@ class LockHistory(NamedTuple):
     ended: Sequence[PastHold] = ()
 
 
-def read_lock_history(reader: HistoryReader, cluster_id: int, name: bytes) -> LockHistory:
-    """Read a lock's holds from the history."""
+def read_lock_history(reader: HistoryReader, cluster_id: int, name: bytes | None) -> LockHistory:
+    """Read a lock's holds from the history, or without a name the ended holds of all locks."""
+    ended = [past for record in reader.hold_records(cluster_id).values() for past in record.holds]
+    if name is None:
+        return LockHistory(ended=ended)
     seen = [
         hold
         for hold in reader.find_records(name).holds
         if hold.cluster_id == cluster_id and hold.held_first_answered_at is not None
     ]
-    records = reader.hold_records(cluster_id).values()
-    return LockHistory(
-        seen, [past for record in records for past in record.holds if past.lock.name == name]
-    )
+    return LockHistory(seen, [past for past in ended if past.lock.name == name])
 
 
 class _Row(NamedTuple):
@@ -75,7 +75,7 @@ def _build_rows(history: LockHistory, current: Collection[Hold]) -> Iterator[_Ro
         when = f"{'' if past.watch_revision else 'by '}{format_timestamp(past.ended_at)}"
         status = badge("reported", Tone.WARNING) if past.was_reported else EMPTY_CELL
         lease = leases.get(past.hold, EMPTY_CELL)
-        cells = (when, status, _format_length(past), past.ending.value, lease)
+        cells = (when, status, format_hold_length(past), past.ending.value, lease)
         yield _Row(past.was_reported, past.ended_at, cells)
     listed = {*current, *(past.hold for past in history.ended)}
     for hold in history.seen:
@@ -83,11 +83,3 @@ def _build_rows(history: LockHistory, current: Collection[Hold]) -> Iterator[_Ro
             when, lease = format_timestamp(hold.last_asked_at), leases.get(hold.hold, EMPTY_CELL)
             cells = (f"after {when}", EMPTY_CELL, format_hold_duration(hold), EMPTY_CELL, lease)
             yield _Row(was_reported=False, at=hold.last_asked_at, cells=cells)
-
-
-def _format_length(past: PastHold) -> str:
-    """Format a hold's length as precisely as it is known: 2.5s, 35m to 45m, or 2h+."""
-    least_s, greatest_s = past.length_bounds_s
-    if not past.is_measured:
-        return lower_bound(least_s)
-    return UsualLength(least_s, greatest_s).text
