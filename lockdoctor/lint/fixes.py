@@ -40,7 +40,7 @@ from lockdoctor.lint.go.edits import (
 from lockdoctor.lint.go.holds import Hold
 from lockdoctor.lint.go.module_locks import ModuleLocks
 from lockdoctor.lint.go.packages import Package
-from lockdoctor.lint.go.release_calls import format_release, is_same_release
+from lockdoctor.lint.go.release_calls import format_detached, format_release, is_same_release
 from lockdoctor.lint.go.releases import (
     ReleaseEffect,
     find_call_ending,
@@ -48,21 +48,15 @@ from lockdoctor.lint.go.releases import (
     find_releasing_literals,
     is_acquire_name,
 )
+from lockdoctor.lint.go.repetition import starts_goroutine
 from lockdoctor.lint.go.resources import Resource, is_cached, keeps_keys_alive, trace_locks_of
 from lockdoctor.lint.go.scopes import Function
 from lockdoctor.lint.go.states import Fate, PathEnd, is_within
-from lockdoctor.lint.go.syntax import (
-    called_name,
-    find_call_nodes,
-    get_field,
-    node_text,
-)
+from lockdoctor.lint.go.syntax import called_name, find_call_nodes, get_field, node_text
 from lockdoctor.lint.go.types import list_types
 
 _LASTING_NAME = re.compile(r"(?i)lead|elect|regist|singleton|claim|hold|^(start|init|setup|new)")
 """Matches the names of functions whose effect is meant to last after they return."""
-_STARTS_GOROUTINE = re.compile(r"go |(\w+ :?= )?[\w.]+\.(Go|TryGo|Submit)\(")
-"""Matches a `go` statement, and a call that gives work to an errgroup or a worker pool."""
 _NOT_WHILE_USED = "Do not defer Close here: the session would end as {function} returns."
 _NOT_WHILE_HELD = "Do not defer Close here: that would release the lock as {function} returns."
 
@@ -78,19 +72,33 @@ def fix_lock_leak(hold: Hold, leaks: Sequence[PathEnd]) -> Fix:
     can_fail = hold.acquisition.kind != "Locker" if not hold.helpers else _can_fail(hold.resource)
     check = find_error_check(hold.resource, can_fail=can_fail)
     fix = None
-    if code and check is not None and not _leaves_work_running(hold, leaks):
+    if code and check is not None and not _leaves_work_running(hold.resource, leaks):
         fix = _defer_release(hold, leaks, code, check)
         if fix is None and all(_is_held_at(hold, end.step) for end in leaks):
             fix = _release_before_exits(hold.resource, hold.ends, leaks, code, check)
     where = _format_exits(hold.function, leaks)
     if fix is None:
         return Fix(f"Release the lock after its last use, on each path to {where}.")
-    return _with_import(fix, code, hold.function)
+    return _add_context_advice(fix, code, hold.function)
 
 
-def _with_import(fix: Fix, code: str, function: Function) -> Fix:
-    is_missing = "context." in code and "context" not in function.file.imports
-    return Fix(f"{fix.text} Import `context`.") if is_missing else fix
+def _add_context_advice(fix: Fix, code: str, function: Function) -> Fix:
+    if "context." not in code:
+        return fix
+    # etcd's client retries until its context ends, and a detached one has no deadline.
+    text = f"{fix.text} Add a timeout that starts at the release, or an outage blocks it."
+    if "context" not in function.file.imports:
+        return Fix(f"{text} Import `context`.")
+    return Fix(text, fix.single_line)
+
+
+def fix_canceled_release(context: Node, function: Function) -> Fix:
+    """Return the fix for a release whose context may have ended."""
+    code = format_detached(node_text(context), function.file)
+    # A line that drops the only use of a variable would not compile.
+    if not code.isprintable() or leaves_name_unused([context], code, function):
+        return Fix()
+    return _add_context_advice(Fix(f"Release the lock with `{code}`."), code, function)
 
 
 def fix_parked_lock(hold: Hold, parked: Sequence[PathEnd]) -> Fix:
@@ -100,12 +108,12 @@ def fix_parked_lock(hold: Hold, parked: Sequence[PathEnd]) -> Fix:
     advice = "For a singleton, add an ignore comment instead."
     park, block = parked[0].step.node, find_statement(hold.call).parent
     has_place = park and block and is_within(park, block) and starts_line(park, hold.function.file)
-    starts_goroutine = any(_is_go(step) for step in steps_after(filter(None, [hold.resource.step])))
-    if not code or park is None or not has_place or len(parked) > 1 or starts_goroutine:
+    is_in_use = _leaves_work_running(hold.resource, parked)
+    if not code or park is None or not has_place or len(parked) > 1 or is_in_use:
         return Fix(f"Release the lock after its last use, before `select {{}}`. {advice}")
     line = SuggestedLine(first_line(park) - 1, code)
     fix = Fix(f"Add `{code}` after line {line.after_line}. {advice}", line)
-    return _with_import(fix, code, hold.function)
+    return _add_context_advice(fix, code, hold.function)
 
 
 def _serves_one_lock(session: Resource) -> bool:
@@ -217,18 +225,11 @@ def _can_fail(resource: Resource) -> bool:
     return any(name in ("error", "bool") for name in resource.result_types or ())
 
 
-def _leaves_work_running(hold: Hold, leaks: Iterable[PathEnd]) -> bool:
+def _leaves_work_running(opening: OpeningCall, leaks: Iterable[PathEnd]) -> bool:
     """Return whether a leaking path has started a goroutine that may still need the lock."""
-    started = [step for step in steps_after(filter(None, [hold.resource.step])) if _is_go(step)]
-    running = list(steps_after(started, hold.resource.step))
+    started = [step for step in steps_after([opening.step]) if starts_goroutine(step.node)]
+    running = [*started, *steps_after(started, opening.step)]
     return any(end.step in running for end in leaks)
-
-
-def _is_go(step: Step) -> bool:
-    """Return whether a step starts a goroutine, other than one that watches the session."""
-    is_watcher = re.search(r"(?i)<-\s*(s|\S*sess\w*)\.Done\(\)", node_text(step.node))
-    starts = _STARTS_GOROUTINE.match(node_text(step.node))
-    return starts is not None and not is_watcher
 
 
 def _may_outlive(opening: OpeningCall, hold: Hold | None) -> bool:
@@ -236,11 +237,11 @@ def _may_outlive(opening: OpeningCall, hold: Hold | None) -> bool:
     function, step = opening.function, (hold.resource if hold else opening).step
     if function.is_main or function.serves_request:
         return False
-    after = list(steps_after([step] if step else []))
+    after = list(steps_after([step]))
     return (
         is_acquire_name(function.name)
         or _LASTING_NAME.search(function.name) is not None
-        or any(map(_is_go, after))
+        or any(starts_goroutine(step.node) for step in after)
         or (hold is not None and not _works_while_held(hold, after))
         or (hold is not None and hold.acquisition.kind == "Election")
     )
@@ -248,7 +249,7 @@ def _may_outlive(opening: OpeningCall, hold: Hold | None) -> bool:
 
 def _works_while_held(hold: Hold, after: Sequence[Step]) -> bool:
     """Return whether a function works on its way to an exit at which it still has the lock."""
-    working = [step for step in after if does_work(step.node)]
+    working = [step for step in after if does_work(step.node, hold.function.file)]
     reached = [*working, *steps_after(working)]
     return any(hold.is_unreleased(end) and end.step in reached for end in hold.ends)
 
@@ -265,36 +266,61 @@ def fix_session_leak(
     if held is not None and (held.leaks or not held.is_released):
         # A helper opened the session, and the value that it returns stands for both.
         return fix_lock_leak(held, held.leaks or [*filter(held.is_unreleased, held.ends)] or leaks)
-    package = locks.module.package_of(function.file)
-    code, check = _format_close(session), find_error_check(session)
+    lock_ends = trace_locks_of(locks.module.package_of(function.file), session)
+    is_handed_on = any(end.fate in (Fate.STORED, Fate.ESCAPED) for end in [*ends, *lock_ends])
+    # Orphan stops the keepalives, and keeps the lock until its TTL on purpose. Close would not.
+    is_orphaned = _calls_orphan(locks, function)
+    if not (is_handed_on or is_orphaned or any(hold.is_handed_on for hold in holds)):
+        return _fix_local_session(session, holds, ends, leaks)
+    where = _format_exits(function, leaks)
+    warning = (_NOT_WHILE_HELD if holds else _NOT_WHILE_USED).format(function=function.name)
+    failures = [end for end in leaks if end.is_error]
+    if len(failures) < len(leaks):  # a successful return leaks too, where Close could be too early
+        if is_orphaned:
+            return Fix(f"Close or orphan the session on each path to {where}. {warning}")
+        return fix_unowned_session(locks, session, failures)
+    if is_cached(session):  # the next call would find a closed session, and use it
+        return Fix(f"Close the session and set it to nil on each path to {where}. {warning}")
+    fix = _close_before_exits(session, ends, leaks)
+    fix = fix or Fix(f"Close the session if {function.name} fails ({where}).")
+    return Fix(f"{fix.text} {warning}", fix.single_line)
+
+
+def _fix_local_session(
+    session: Resource, holds: Sequence[Hold], ends: Sequence[PathEnd], leaks: Sequence[PathEnd]
+) -> Fix:
+    """Return the fix for a session that its function is not seen to hand on."""
+    function = session.function
     is_closed = any(
         end.fate is Fate.CLOSED and not end.is_error and _is_last(end, ends) for end in ends
     )
-    lock_ends = trace_locks_of(package, session)
-    is_handed_on = any(end.fate in (Fate.STORED, Fate.ESCAPED) for end in [*ends, *lock_ends])
-    where = _format_exits(function, leaks)
-    failures = [end for end in leaks if end.is_error]
-    if not is_handed_on and not any(hold.is_handed_on for hold in holds):
-        if not is_closed and _is_owner_unknown(session, holds):
-            return Fix(
-                "Close the session once its lease and locks are no longer needed. Closing it"
-                f" releases them, so defer Close only if they should end with {function.name}."
-            )
-        if any(_leaves_work_running(hold, leaks) for hold in holds):
-            code = ""
-        if code and check is not None and find_loop(session.call, function) is None:
-            line = SuggestedLine(last_line(check), f"defer {code}")
-            return Fix(f"Add `{line.text}` after line {line.after_line}.", line)
-        fix = code and check and _release_before_exits(session, ends, leaks, code, check)
-        return fix or Fix(f"Close the session after its last use, on each path to {where}.")
-    warning = (_NOT_WHILE_HELD if holds else _NOT_WHILE_USED).format(function=function.name)
-    if len(failures) < len(leaks):
-        return fix_unowned_session(locks, session, failures)
-    if is_cached(session):
-        return Fix(f"Close the session and set it to nil on each path to {where}. {warning}")
-    fix = code and check and _release_before_exits(session, ends, leaks, code, check)
-    fix = fix or Fix(f"Close the session if {function.name} fails ({where}).")
-    return Fix(f"{fix.text} {warning}", fix.single_line)
+    if not is_closed and _is_owner_unknown(session, holds):
+        return Fix(
+            "Close the session once its lease and locks are no longer needed. Closing it"
+            f" releases them, so defer Close only if they should end with {function.name}."
+        )
+    code, check = _format_close(session), find_error_check(session)
+    is_in_use = any(_leaves_work_running(hold.resource, leaks) for hold in holds)
+    if code and check and not is_in_use and find_loop(session.call, function) is None:
+        line = SuggestedLine(last_line(check), f"defer {code}")
+        return Fix(f"Add `{line.text}` after line {line.after_line}.", line)
+    fix, where = _close_before_exits(session, ends, leaks), _format_exits(function, leaks)
+    return fix or Fix(f"Close the session after its last use, on each path to {where}.")
+
+
+def _close_before_exits(
+    session: Resource, ends: Sequence[PathEnd], leaks: Sequence[PathEnd]
+) -> Fix | None:
+    code, check = _format_close(session), find_error_check(session)
+    if not code or check is None or _leaves_work_running(session, leaks):
+        return None
+    return _release_before_exits(session, ends, leaks, code, check)
+
+
+def _calls_orphan(locks: ModuleLocks, function: Function) -> bool:
+    """Return whether a function, or one that it calls, orphans a session."""
+    callees = (f for call in function.calls for f in locks.module.find_callees(call, function))
+    return any(".Orphan(" in node_text(user.node) for user in (function, *callees))
 
 
 def _is_last(end: PathEnd, ends: Sequence[PathEnd]) -> bool:

@@ -17,7 +17,7 @@ from tree_sitter import Node
 from lockdoctor.lint.go.module import Module
 from lockdoctor.lint.go.packages import LOCK_CONSTRUCTORS, Package
 from lockdoctor.lint.go.scopes import Function, GoFile, base_type_name
-from lockdoctor.lint.go.syntax import get_field, list_children, node_text
+from lockdoctor.lint.go.syntax import get_field, list_arguments, list_children, node_text
 from lockdoctor.lint.name_patterns import ANY_NAME, NamePattern, constant
 from lockdoctor.lint.name_text import Names, format_names, join_names, limit_names, parse_literal
 from lockdoctor.lint.name_writes import (
@@ -161,7 +161,7 @@ class NameFlow:
     def _read_result(self, call: Node, scope: _Scope, result: int) -> Iterator[_Value]:
         """Yield what a call returns."""
         name = node_text(get_field(call, "function"))
-        arguments = list_children(get_field(call, "arguments"))
+        arguments = list_arguments(call)
         first, last = (arguments[0], arguments[-1]) if arguments else (None, None)
         if scope.file.etcd_function_name(call) in LOCK_CONSTRUCTORS:
             yield from self._evaluate_names(last, scope)
@@ -267,7 +267,7 @@ class NameFlow:
             own = [struct for struct in structs if struct.type_name == function.receiver_type]
             has_unknown = self.is_strict and len(structs) < len(values)
             return [*own, ANY_NAME] if has_unknown or not own else [*own]
-        arguments = list_children(get_field(call, "arguments"))
+        arguments = list_arguments(call)
         declared = list_children(get_field(function.node, "parameters"))
         names = function.parameter_names
         index = names.index(name)

@@ -7,23 +7,30 @@ from collections.abc import Iterator
 
 from tree_sitter import Node
 
-from lockdoctor.lint.findings import Cause, Finding, Fix, Related, Role, Rule, Severity
-from lockdoctor.lint.fixes import fix_unowned_session
-from lockdoctor.lint.go.call_sites import build_finding, closing_brace, node_position
+from lockdoctor.lint.findings import Cause, Finding, Fix, NotAnalyzed, Related, Role, Rule, Severity
+from lockdoctor.lint.fixes import fix_canceled_release, fix_unowned_session
+from lockdoctor.lint.go.call_sites import (
+    OpeningCall,
+    closing_brace,
+    find_option,
+    node_position,
+)
 from lockdoctor.lint.go.contexts import (
     Origin,
     find_callers_limit,
+    find_canceled_field,
     find_client_context,
     find_done_wait,
     trace_context,
     unlocks_with,
 )
 from lockdoctor.lint.go.control_flow import ExitKind
+from lockdoctor.lint.go.dataflow import strongest_effect
 from lockdoctor.lint.go.edits import find_statement, first_line
 from lockdoctor.lint.go.holds import Hold
 from lockdoctor.lint.go.module import Module
 from lockdoctor.lint.go.module_locks import ModuleLocks
-from lockdoctor.lint.go.packages import Package, find_calls
+from lockdoctor.lint.go.packages import RELEASE_METHODS, Package
 from lockdoctor.lint.go.releases import (
     RELEASE_NAME,
     ReleaseEffect,
@@ -31,7 +38,7 @@ from lockdoctor.lint.go.releases import (
     is_acquire_name,
     writes_keys,
 )
-from lockdoctor.lint.go.resources import Resource, trace_locks_of
+from lockdoctor.lint.go.resources import find_sessions, trace_locks_of
 from lockdoctor.lint.go.scopes import Function, find_defining_call
 from lockdoctor.lint.go.states import Fate, PathEnd, is_within, return_values
 from lockdoctor.lint.go.syntax import (
@@ -42,42 +49,86 @@ from lockdoctor.lint.go.syntax import (
     list_children,
     node_text,
 )
+from lockdoctor.lint.go.uses import Effect
 
 _CONSTRUCTOR_NAME = re.compile(r"(?i)new|create|make|build|open")
 
 
-def check_release_context(module: Module, hold: Hold) -> Iterator[Finding]:
+def check_unlock_contexts(package: Package) -> Iterator[Finding]:
+    """Yield a finding for each Unlock or Resign whose own function shows that its context ends."""
+    for function, call in package.lock_calls.calls:
+        lock, arguments = get_field(call, "function", "operand"), list_arguments(call)
+        if lock is None or not arguments or called_name(call) not in RELEASE_METHODS:
+            continue
+        scope = _find_deferring_function(function)
+        if _closes_session(lock, scope, package):
+            continue
+        acquisitions = package.acquisitions_by_function.get(scope, ())
+        acquire = next((a.opening.call for a in acquisitions if a.lock == node_text(lock)), None)
+        if found := _explain_end(package, OpeningCall(call, scope), arguments[0], acquire):
+            yield _report(scope, call, *found, arguments[0])
+
+
+def _find_deferring_function(function: Function) -> Function:
+    """For a deferred function literal, return the function that defers it; else the function."""
+    if find_statement(function.node).type != "defer_statement":
+        return function
+    return function.file.enclosing_function(function.node) or function
+
+
+def _closes_session(lock: Node, function: Function, package: Package) -> bool:
+    """Return whether the function also closes the lock's session, which releases the lock."""
+    made = find_defining_call(function, node_text(lock))
+    if made is None:
+        return False
+    if not function.file.etcd_function_name(made):
+        # A helper may return the lock together with a cleanup function that closes the session.
+        results = list_children(get_field(find_statement(made), "left"))
+        return any(function.find_calls(node_text(result)) for result in results)
+    return any(
+        strongest_effect(package, function, use, "", "session") is Effect.CLOSES
+        for session in list_arguments(made)[:1]
+        for use in function.find_uses(node_text(session))
+    )
+
+
+def check_release_context(module: Module, hold: Hold) -> Iterator[Finding | NotAnalyzed]:
     """Yield a finding if a lock's release depends on a context that the caller can end first."""
-    session_context = _find_session_context(module, hold)
-    closes = list(_find_session_closes(hold))
-    is_callers = session_context is not None and not _has_own_context(hold)
-    is_callers = is_callers and _find_parameter(module, session_context, hold) is not None
-    if is_callers and closes and session_context is not None:
-        yield _report(hold, closes[0], Cause.CLIENT_CONTEXT, Origin(hold.function, session_context))
-    if _is_closed_anyway(hold) and not is_callers:
+    function, client_context = hold.function, _find_callers_client_context(module, hold)
+    if client_context is not None:
+        for close in _find_session_closes(hold)[:1]:
+            yield _report(function, close, Cause.CLIENT_CONTEXT, Origin(function, client_context))
+    elif _is_closed_anyway(hold):
         return
     for call, context in _find_release_contexts(module, hold):
-        if found := _explain_end(module, hold, call, context):
-            yield _report(hold, call, *found)
+        if found := _explain_end(hold.package, OpeningCall(call, function), context, hold.call):
+            yield _report(function, call, *found, context)
             return
-        if is_callers and (origin := _find_parameter(module, context, hold)):
-            yield _report(hold, call, Cause.CALLER_ENDS, origin)
+        parameter = _find_parameter(module, context, hold)
+        if parameter is None:
+            continue
+        # If the client ends with the caller's context too, no Close can make up for the release.
+        if (limit := find_callers_limit(module, parameter)) or client_context is not None:
+            yield _report(function, call, Cause.CALLER_ENDS, limit or parameter, context)
             return
 
 
-def _report(hold: Hold, call: Node, why: Cause, origin: Origin) -> Finding:
+def _report(
+    function: Function, call: Node, why: Cause, origin: Origin, context: Node | None = None
+) -> Finding:
     related = (Related(node_position(origin.function.file, origin.node), Role.DEADLINE),)
-    return build_finding(hold.function, call, Rule.CANCELED_RELEASE, Severity.WARNING, why, related)
+    fix = None if context is None else fix_canceled_release(context, function)
+    release = OpeningCall(call, function)
+    return release.make_finding(Rule.CANCELED_RELEASE, Severity.WARNING, why, related, fix)
 
 
-def _find_session_context(module: Module, hold: Hold) -> Node | None:
-    """Return the context of the client that a function's own session uses, if it sets one."""
-    arguments = list_arguments(hold.own_session.call) if hold.own_session else []
-    return find_client_context(module, arguments[0], hold.function) if arguments else None
-
-
-def _has_own_context(hold: Hold) -> bool:
-    return hold.own_session is not None and "WithContext(" in node_text(hold.own_session.call)
+def _find_callers_client_context(module: Module, hold: Hold) -> Node | None:
+    """Return the context that a session inherits from its client, if that is the caller's."""
+    call = hold.own_session.call if hold.own_session else None
+    if not list_arguments(call) or find_option(call, "WithContext"):
+        return None
+    context = find_client_context(module, list_arguments(call)[0], hold.function)
+    return context if _find_parameter(module, context, hold) else None
 
 
 def _find_parameter(module: Module, context: Node | None, hold: Hold) -> Origin | None:
@@ -86,10 +137,8 @@ def _find_parameter(module: Module, context: Node | None, hold: Hold) -> Origin 
     return next((origin for origin in origins if origin.parameter is not None), None)
 
 
-def _find_session_closes(hold: Hold) -> Iterator[Node]:
-    close = f"{hold.acquisition.session}.Close"
-    calls = () if hold.helpers else hold.function.outermost.calls
-    return (call for call in calls if node_text(get_field(call, "function")) == close)
+def _find_session_closes(hold: Hold) -> list[Node]:
+    return hold.function.outermost.find_calls(f"{hold.acquisition.session}.Close")
 
 
 def _is_closed_anyway(hold: Hold) -> bool:
@@ -134,26 +183,22 @@ def _find_release_contexts(module: Module, hold: Hold) -> Iterator[tuple[Node, N
 
 
 def _explain_end(
-    module: Module, hold: Hold, call: Node, context: Node
+    package: Package, release: OpeningCall, context: Node, acquire: Node | None
 ) -> tuple[Cause, Origin] | None:
     """Return why the context of a release may be done by then, and what shows it; or None."""
-    function = hold.function
-    if hold.helpers and (wait := find_done_wait(node_text(context), call, function)):
-        return Cause.DONE, Origin(function, wait)
-    for origin in trace_context(module, context, function):
+    function = release.function
+    if canceled := find_canceled_field(package, context):
+        return Cause.DONE, canceled
+    for origin in trace_context(package.module, context, function):
         if origin.is_request:
             return Cause.REQUEST_ENDED, origin
-        # A deadline that starts after the lock is acquired is meant for the release.
+        # A deadline that starts in a deferred literal, or after Lock, is meant for the release.
         is_for_release = origin.function is not function and is_within(origin.node, function.node)
-        if (
-            origin.has_deadline
-            and origin.node.start_byte < hold.call.start_byte
-            and not is_for_release
-        ):
+        starts_first = acquire is not None and origin.node.start_byte < acquire.start_byte
+        if origin.has_deadline and starts_first and not is_for_release:
             return Cause.TIMED_OUT, origin
-        if limit := find_callers_limit(module, origin):
-            return Cause.CALLER_ENDS, limit
-    return None
+    wait = find_done_wait(context, release.call, function)
+    return None if wait is None else (Cause.DONE, Origin(function, wait))
 
 
 def check_failed_attempt(hold: Hold) -> Iterator[Finding]:
@@ -191,11 +236,8 @@ def check_failed_attempt(hold: Hold) -> Iterator[Finding]:
 
 def check_deferred_closes(locks: ModuleLocks, package: Package) -> Iterator[Finding]:
     """Yield a finding for each deferred `Close` that ends a lock that its function hands out."""
-    for file, call in find_calls(package, "NewSession"):
-        function = file.enclosing_function(call)
-        if function is None or not file.etcd_function_name(call):
-            continue
-        session = Resource(call, function)
+    for session in find_sessions(package):
+        function, file = session.function, session.function.file
         close = f"{node_text(session.target)}.Close"
         handing_out = {
             statement

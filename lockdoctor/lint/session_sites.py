@@ -11,12 +11,7 @@ from tree_sitter import Node
 from lockdoctor.lint.caller_sites import LockCallers
 from lockdoctor.lint.findings import SESSION_LEAK_RULES, Cause, Finding, Rule
 from lockdoctor.lint.go.call_sites import OpeningCall, node_position
-from lockdoctor.lint.go.packages import (
-    LOCK_CONSTRUCTORS,
-    RELEASE_METHODS,
-    Package,
-    find_calls,
-)
+from lockdoctor.lint.go.packages import RELEASE_METHODS, Package
 from lockdoctor.lint.go.resources import Resource, find_release_handles, trace_paths
 from lockdoctor.lint.go.scopes import FUNCTION_NODES, Function, GoFile
 from lockdoctor.lint.go.states import Fate, PathEnd, is_within
@@ -105,12 +100,7 @@ def _describe_sessions(
         leaks: The findings that can explain an open session.
         ignored: The findings that an ignore comment suppresses.
     """
-    locks = [
-        OpeningCall(call, function)
-        for name in LOCK_CONSTRUCTORS
-        for file, call in find_calls(package, name)
-        if file.etcd_function_name(call) and (function := file.enclosing_function(call))
-    ]
+    locks = package.constructors
     for session in sessions:
         function = session.function
         if function.file.path.endswith("_test.go"):
@@ -178,7 +168,7 @@ def _find_open_lines(session: OpeningCall) -> range:
 
 def _select_findings(session: Resource, leaks: Iterable[Finding]) -> tuple[Finding, ...]:
     """Return the findings at a session's call, then those on the locks acquired after it."""
-    place, lines = node_position(session.function.file, session.call), _find_open_lines(session)
+    place, lines = session.place, _find_open_lines(session)
     findings = [
         finding
         for finding in leaks

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
 from dataclasses import dataclass
 
@@ -21,11 +20,14 @@ from lockdoctor.lint.findings import (
     line_at,
 )
 from lockdoctor.lint.go.control_flow import Step
-from lockdoctor.lint.go.scopes import (
-    Function,
-    GoFile,
+from lockdoctor.lint.go.scopes import Function, GoFile
+from lockdoctor.lint.go.syntax import (
+    called_name,
+    get_field,
+    list_arguments,
+    list_children,
+    node_text,
 )
-from lockdoctor.lint.go.syntax import called_name, get_field, list_children, node_text
 
 BACKGROUND_CONTEXTS = frozenset({"context.Background()", "context.TODO()"})
 """Contexts that are never canceled."""
@@ -41,6 +43,11 @@ class OpeningCall:
     """The position of the resource among the call's results."""
     source: OpeningCall | None = None
     """If this calls a helper: the etcd call that actually opens the resource."""
+
+    @property
+    def place(self) -> Place:
+        """The call's position."""
+        return node_position(self.function.file, self.call)
 
     @property
     def step(self) -> Step | None:
@@ -81,7 +88,7 @@ class OpeningCall:
     ) -> Finding:
         """Build a finding at this call. For a helper, the etcd call becomes a related location."""
         if self.source is not None:
-            opened = node_position(self.source.function.file, self.source.call)
+            opened = self.source.place
             opens = called_name(self.source.call) in ("NewSession", "KeepAlive")
             related = (*related, Related(opened, Role.OPENED if opens else Role.ACQUIRED))
         finding = build_finding(self.function, self.call, rule, severity, why, related)
@@ -93,14 +100,19 @@ def closing_brace(function: Function) -> Node:
     return (get_field(function.node, "body") or function.node).children[-1]
 
 
-def find_session_context(call: Node) -> str:
-    """
-    Return the context that a NewSession call gets through WithContext.
+def find_option(call: Node | None, name: str) -> Node | None:
+    """Return the value of an option of NewSession, such as `WithLease`, if the call has it."""
+    options = (option for option in list_arguments(call) if called_name(option) == name)
+    return next((value for option in options for value in list_arguments(option)), None)
 
-    The result is empty if there is none, or if it can never be canceled.
-    """
-    match = re.search(r"WithContext\(\s*([\w.]+)", node_text(get_field(call, "arguments")))
-    return "" if match is None or f"{match[1]}()" in BACKGROUND_CONTEXTS else match[1]
+
+def find_session_context(call: Node | None) -> Node | None:
+    """Return the context that a NewSession call gets, unless it can never be canceled."""
+    context = find_option(call, "WithContext")
+    is_lasting = (
+        node_text(context) in BACKGROUND_CONTEXTS or called_name(context) == "WithoutCancel"
+    )
+    return None if is_lasting else context
 
 
 def node_position(file: GoFile, node: Node) -> Place:

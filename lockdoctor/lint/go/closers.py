@@ -7,22 +7,14 @@ from collections.abc import Iterator
 
 from tree_sitter import Node
 
-from lockdoctor.lint.findings import (
-    Cause,
-    Finding,
-    Rule,
-    Severity,
-)
+from lockdoctor.lint.findings import Cause, Finding, Rule, Severity
 from lockdoctor.lint.go.call_sites import OpeningCall, closing_brace
 from lockdoctor.lint.go.dataflow import HandleSource, PathWalker, strongest_effect
 from lockdoctor.lint.go.packages import RELEASE_METHODS, Package
-from lockdoctor.lint.go.resources import (
-    Resource,
-    translate_to_caller,
-)
+from lockdoctor.lint.go.resources import Resource, translate_to_caller
 from lockdoctor.lint.go.scopes import Function, GoFile
 from lockdoctor.lint.go.states import Fate, PathState
-from lockdoctor.lint.go.syntax import get_field, node_text
+from lockdoctor.lint.go.syntax import called_name, get_field, node_text
 from lockdoctor.lint.go.uses import Effect, Handle, split_access_path
 
 
@@ -122,7 +114,7 @@ def check_closer(
     unconditional_exits = {id(end.step) for end in unclosed if end.state.failed_call is None}
     for end in unclosed:
         failed = end.state.failed_call
-        method = node_text(get_field(failed, "function", "field"))
+        method = called_name(failed)
         if (
             failed is not None
             and method in RELEASE_METHODS

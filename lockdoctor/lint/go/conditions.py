@@ -9,7 +9,7 @@ from tree_sitter import Node
 
 from lockdoctor.lint.go.control_flow import Branch
 from lockdoctor.lint.go.scopes import Function
-from lockdoctor.lint.go.syntax import get_field, list_children, node_text
+from lockdoctor.lint.go.syntax import get_field, list_arguments, list_children, node_text
 
 _SIMPLE_CONDITION = re.compile(r"[\w.]+( == [\w.\"]+)?|[\w.]+\.\w+\(\)")
 
@@ -154,8 +154,7 @@ def _assignment_facts(node: Node, facts: Mapping[str, bool]) -> Facts:
     if value.type == "call_expression":
         # An error that is built from another one, as by wrapping, is nil exactly if that one is.
         nil_states = [
-            facts.get(f"{node_text(argument)} == nil")
-            for argument in list_children(get_field(value, "arguments"))
+            facts.get(f"{node_text(argument)} == nil") for argument in list_arguments(value)
         ]
         known = [is_nil for is_nil in nil_states if is_nil is not None]
         is_error_variable = "err" in name.lower()
@@ -218,7 +217,7 @@ def _evaluate(node: Node, facts: Mapping[str, bool]) -> bool | None:
             return short_circuit
         return None if None in sides else not short_circuit
     if node.type == "call_expression":  # errors.Is(err, X) is false if err is nil
-        arguments = list_children(get_field(node, "arguments"))
+        arguments = list_arguments(node)
         is_nil = arguments and facts.get(f"{node_text(arguments[0])} == nil")
         is_test = _ERROR_TEST.search(node_text(get_field(node, "function")))
         return False if is_nil and is_test else facts.get(node_text(node))

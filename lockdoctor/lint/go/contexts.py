@@ -8,9 +8,9 @@ from typing import NamedTuple
 
 from tree_sitter import Node
 
+from lockdoctor.lint.go.call_sites import OpeningCall
 from lockdoctor.lint.go.control_flow import reachable_steps
-from lockdoctor.lint.go.module import Module
-from lockdoctor.lint.go.packages import RELEASE_METHODS
+from lockdoctor.lint.go.packages import RELEASE_METHODS, Package, Siblings
 from lockdoctor.lint.go.releases import ReleaseEffect, find_call_ending
 from lockdoctor.lint.go.scopes import (
     Function,
@@ -66,7 +66,7 @@ class Origin(NamedTuple):
         return names.index(name) if name in names else None
 
 
-def trace_context(module: Module, value: Node | None, function: Function) -> Iterator[Origin]:
+def trace_context(module: Siblings, value: Node | None, function: Function) -> Iterator[Origin]:
     """Yield what a context is derived from, back to a parameter or to where it is detached."""
     file, seen = function.file, set()
     # A literal can assign to the variable that it is called with.
@@ -121,7 +121,7 @@ def _argument(call: Node, position: int) -> Node | None:
     return next(iter(list_arguments(call)[position:]), None)
 
 
-def find_callers_limit(module: Module, origin: Origin, depth: int = 0) -> Origin | None:
+def find_callers_limit(module: Siblings, origin: Origin, depth: int = 0) -> Origin | None:
     """Return the deadline or request that ends a context parameter in some caller, if any."""
     position = origin.parameter
     if position is None or depth >= _MAX_CALLS:
@@ -137,7 +137,7 @@ def find_callers_limit(module: Module, origin: Origin, depth: int = 0) -> Origin
     return None
 
 
-def unlocks_with(module: Module, function: Function, position: int, depth: int = 0) -> bool:
+def unlocks_with(module: Siblings, function: Function, position: int, depth: int = 0) -> bool:
     """Return whether a function's context parameter reaches etcd's Unlock or Resign undetached."""
     package = module.package_of(function.file)
     for call in function.calls if depth < _MAX_CALLS else ():
@@ -154,14 +154,16 @@ def unlocks_with(module: Module, function: Function, position: int, depth: int =
     return False
 
 
-def find_client_context(module: Module, client: Node | None, function: Function) -> Node | None:
+def find_client_context(module: Siblings, client: Node | None, function: Function) -> Node | None:
     """Return the context that a function creates an etcd client with, maybe through a helper."""
     path = split_access_path(client)
     call = find_defining_call(function, path[0]) if path else None
     return None if call is None else _find_context_option(module, call, function, 0)
 
 
-def _find_context_option(module: Module, call: Node, function: Function, depth: int) -> Node | None:
+def _find_context_option(
+    module: Siblings, call: Node, function: Function, depth: int
+) -> Node | None:
     """Return the argument of a call that ends up as the `Context` of a `clientv3.Config`."""
     file, scope = function.file, function.node
     if file.etcd_function_name(call) == "New":
@@ -186,16 +188,19 @@ def _find_context_option(module: Module, call: Node, function: Function, depth: 
     return None
 
 
-def find_done_wait(context: str, call: Node, function: Function) -> Node | None:
+def find_done_wait(context: Node, call: Node, function: Function) -> Node | None:
     """Return a `<-context.Done()` that can run before the release call, or None."""
-    release = function.find_step(call)
+    file, release = function.file, function.find_step(call)
     if release is None:
         return None
     is_deferred = release.node is not None and release.node.type == "defer_statement"
-    for step in function.steps.values():
-        if step.node is None or f"<-{context}.Done()" not in node_text(step.node):
+    for done in function.find_calls(f"{node_text(context)}.Done"):
+        step, waited = function.find_step(done), get_field(done, "function", "operand")
+        if step is None or waited is None or not node_text(done.parent).startswith("<-"):
             continue
-        if step.node.type == "defer_statement" or "func(" in node_text(step.node):
+        # A goroutine may do the waiting, and a literal may declare a new context of the same name.
+        is_same = find_declaration(waited, file) == find_declaration(context, file)
+        if function.enclosing_literals(done) or not is_same:
             continue
         # A deferred release is registered before the wait, but runs after it.
         first, last = (release, step) if is_deferred else (step, release)
@@ -206,13 +211,21 @@ def find_done_wait(context: str, call: Node, function: Function) -> Node | None:
 
 def find_context_canceled_on_return(function: Function, context: str) -> Node | None:
     """Return the call that creates a context, if the function defers its cancel function."""
-    context_call = find_defining_call(function, context) if context.isidentifier() else None
-    if (
-        context_call is None
-        or context_call.parent is None
-        or function.file.enclosing_function(context_call) is not function
-    ):
+    context_call = find_defining_call(function, context)
+    if context_call is None or function.file.enclosing_function(context_call) is not function:
         return None
-    names = list_children(get_field(context_call.parent.parent, "left"))
-    is_canceled = len(names) > 1 and f"defer {node_text(names[1])}()" in node_text(function.node)
+    cancel = OpeningCall(context_call, function, 1).target
+    is_canceled = f"defer {node_text(cancel)}()" in node_text(function.node)
     return context_call if is_canceled else None
+
+
+def find_canceled_field(package: Package, context: Node) -> Origin | None:
+    """Return the call that creates a context in a field, if a `defer` there cancels it."""
+    name = node_text(get_field(context, "field"))
+    for file, field in package.find_field_uses(name) if name else ():
+        function, value = file.enclosing_function(field), find_assigned_value(field, any_value=True)
+        if function is not None and value is not None:
+            variable = value if value.type == "identifier" else field
+            if call := find_context_canceled_on_return(function, node_text(variable)):
+                return Origin(function, call)
+    return None

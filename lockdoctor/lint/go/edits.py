@@ -9,18 +9,12 @@ from tree_sitter import Node
 
 from lockdoctor.lint.go.call_sites import OpeningCall
 from lockdoctor.lint.go.control_flow import ExitKind, Step
+from lockdoctor.lint.go.libraries import is_inert, seems_inert
 from lockdoctor.lint.go.scopes import Function, GoFile
 from lockdoctor.lint.go.states import is_within
 from lockdoctor.lint.go.syntax import find_call_nodes, get_field, list_children, node_text
 
-_INERT_CALL = re.compile(
-    r"(?is)(fmt|errors|errs|errgo|multierr|status|strings|strconv|time|zap|s?log|[kg]log|logrus)\.(?!Sleep).*"
-    r"|.*\blog(ger)?(\b.*\.(Print|Trace|Debug|Info|Warn|Error|Log|With|V\b|Named|Sugar).*)?"
-    r"|http\.Error|.*\.(Error|Err|String)|len|string|int\d*|new|make|append"
-)
-"""Calls that need no lock: they log, format, or build an error."""
-
-_JUMP = re.compile(r"return|continue|break|goto|panic\(|[\w.]*\.(Fatal|Exit|Panic)")
+_JUMP = re.compile(r"(return|continue|break|goto)\b|panic\(|[\w.]*\.(Fatal|Exit|Panic)")
 
 
 def first_line(node: Node) -> int:
@@ -74,7 +68,7 @@ def find_error_check(opening: OpeningCall, *, can_fail: bool = True) -> Node | N
         mentions = re.compile(rf".*\b({names})\b.*", re.DOTALL)
         if _is_failure_check(sibling, mentions) and not get_field(sibling, "initializer"):
             is_complete = any(map(failure.fullmatch, condition.split(" || ")))
-            is_about_failure = is_complete or (results and results[-1] in condition)
+            is_about_failure = is_complete or (results and results[-1] in find_variables(condition))
             if not is_about_failure:
                 break
             last, is_checked = sibling, is_checked or is_complete
@@ -123,27 +117,23 @@ def is_whole_line(node: Node, file: GoFile) -> bool:
     )
 
 
-def does_work(node: Node | None) -> bool:
-    """Return whether a statement calls anything that may need a lock, or waits."""
-    return node is not None and (
-        node_text(node).startswith("<-")
-        or any(
-            not _INERT_CALL.fullmatch(node_text(get_field(call, "function")))
-            for call in find_call_nodes(node)
-        )
-    )
+def does_work(node: Node | None, file: GoFile) -> bool:
+    """Return whether a statement uses a channel, or calls anything but a logger or the like."""
+    calls = find_call_nodes(node)
+    return "<-" in node_text(node) or not all(seems_inert(call, file) for call in calls)
 
 
-def may_block(node: Node | None) -> bool:
-    """Return whether a statement does work, or uses a channel: another goroutine may do it."""
-    return does_work(node) or "<-" in node_text(node)
+def _may_need_lock(node: Node, file: GoFile) -> bool:
+    """Return whether a statement may do guarded work, or wait for a goroutine that does."""
+    calls = find_call_nodes(node)
+    return "<-" in node_text(node) or not all(is_inert(call, file) for call in calls)
 
 
 def returns_at_once(step: Step, function: Function) -> bool:
     """Return whether a function's deferred calls run right after a step, on every path."""
     return not any(
         after.exit_kind in (ExitKind.EXIT, ExitKind.PARK)
-        or may_block(after.node)
+        or does_work(after.node, function.file)
         or (after.node is not None and find_loop(after.node, function))
         for after in steps_after([step])
     )
@@ -187,9 +177,9 @@ def leaves_name_unused(removed: list[Node], added: str, function: Function) -> b
     )
 
 
-def steps_after(starts: Iterable[Step], stop: Step | None = None) -> Iterator[Step]:
+def steps_after(starts: Iterable[Step | None], stop: Step | None = None) -> Iterator[Step]:
     """Yield the steps that can follow any of `starts`, without passing through `stop`."""
-    todo = [after for start in starts for after, _ in start.successors]
+    todo = [after for start in starts if start for after, _ in start.successors]
     seen = {id(stop)}
     while todo:
         step = todo.pop()
@@ -217,7 +207,7 @@ def can_release_before(
         and check.end_byte <= node.start_byte
         and is_within(node, check.parent)
         and starts_line(node, opening.function.file)
-        and not may_block(node)
+        and not _may_need_lock(node, opening.function.file)
         and exit_step not in steps_after(closers, opening.step)
         and not _defers_work(exit_step, closers, opening)
     )
@@ -225,8 +215,9 @@ def can_release_before(
 
 def _defers_work(exit_step: Step, closers: list[Step], opening: OpeningCall) -> bool:
     """Return whether an exit runs deferred work, unless that follows an existing release too."""
-    for step in steps_after(filter(None, [opening.step])):
-        if step.node and step.node.type == "defer_statement" and does_work(step.node):
+    file = opening.function.file
+    for step in steps_after([opening.step]):
+        if step.node and step.node.type == "defer_statement" and _may_need_lock(step.node, file):
             after = list(steps_after([step], opening.step))
             if exit_step in after and not any(closer in after for closer in closers):
                 return True

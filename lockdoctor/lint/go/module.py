@@ -11,7 +11,7 @@ from tree_sitter import Node
 
 from lockdoctor.lint.go.packages import Package
 from lockdoctor.lint.go.scopes import Function, GoFile
-from lockdoctor.lint.go.syntax import find_call_nodes, get_field, node_text
+from lockdoctor.lint.go.syntax import called_name, find_call_nodes, get_field, node_text
 from lockdoctor.lint.go.types import GoType, TypeResolver, list_types
 
 _MODULE_PATH = re.compile(rb'^module\s+"?([^\s"]+)', re.MULTILINE)
@@ -114,7 +114,7 @@ class Module:
 
     def has_several_backends(self, call: Node, caller: Function) -> bool:
         """Return whether a call goes through an interface that several real types implement."""
-        name = node_text(get_field(call, "function", "field"))
+        name = called_name(call)
         packages = dict.fromkeys(map(self.package_of, self._find_files_calling(name)))
         backends = [
             method

@@ -4,10 +4,16 @@ from __future__ import annotations
 
 from tree_sitter import Node
 
-from lockdoctor.lint.go.call_sites import BACKGROUND_CONTEXTS
 from lockdoctor.lint.go.holds import Hold
 from lockdoctor.lint.go.packages import RELEASE_METHODS
-from lockdoctor.lint.go.syntax import get_field, list_arguments, list_children, node_text
+from lockdoctor.lint.go.scopes import GoFile
+from lockdoctor.lint.go.syntax import (
+    called_name,
+    get_field,
+    list_arguments,
+    list_children,
+    node_text,
+)
 
 
 def format_release(hold: Hold) -> str:
@@ -22,7 +28,7 @@ def format_release(hold: Hold) -> str:
     else:
         operand = way.handle.root + way.handle.path
     arguments = _format_arguments(hold)
-    if operand in ("", "_") or arguments is None:
+    if operand in ("", "_") or arguments is None or "" in arguments:
         return ""
     code = f"{operand}{'.' if way.method else ''}{way.method}({', '.join(arguments)})"
     return code if code.isprintable() else ""  # a line break would be printed as an escape
@@ -34,22 +40,28 @@ def _format_arguments(hold: Hold) -> list[str] | None:
     if way.signature is None:
         takes_context = way.method in RELEASE_METHODS and hold.acquisition.kind != "Locker"
         return [_live_context(hold)] if takes_context else []
-    given: dict[str, str] = {}
-    if hold.helpers:
-        values = map(node_text, list_arguments(hold.call))
-        given = dict(zip(hold.helpers[0].function.parameter_names, values, strict=False))
     arguments: list[str] = []
     for declaration in list_children(get_field(way.signature, "parameters")):
         type_name = node_text(get_field(declaration, "type"))
         if declaration.type == "variadic_parameter_declaration":
             # Options can be left out. Anything else may say which locks to release.
             return arguments if "opt" in type_name.lower() else None
-        is_context = type_name == "context.Context"
-        for name in [*declaration.children_by_field_name("name")] or [declaration]:
-            if not is_context and node_text(name) not in given:
-                return None
-            arguments.append(_live_context(hold) if is_context else given[node_text(name)])
+        for _ in declaration.children_by_field_name("name") or [declaration]:
+            is_context = type_name == "context.Context"
+            arguments.append(_live_context(hold) if is_context else _find_key(hold, len(arguments)))
     return arguments
+
+
+def _find_key(hold: Hold, position: int) -> str:
+    """Return an argument of the acquiring call that the function's own release gets too."""
+    keys = {
+        node_text(argument)
+        for call in hold.function.calls
+        if called_name(call) == hold.release_name
+        for argument in list_arguments(call)[position : position + 1]
+    }
+    keys &= set(map(node_text, list_arguments(hold.call)))
+    return keys.pop() if len(keys) == 1 else ""
 
 
 def _live_context(hold: Hold) -> str:
@@ -60,8 +72,14 @@ def _live_context(hold: Hold) -> str:
     if not hold.helpers and first.isidentifier():
         contexts.append(first)
     name = next((name for name in contexts if name != "_"), "")
-    can_detach = name and not hold.function.file.is_before_go_1_21
-    return f"context.WithoutCancel({name})" if can_detach else min(BACKGROUND_CONTEXTS)
+    return format_detached(name, hold.function.file)
+
+
+def format_detached(context: str, file: GoFile) -> str:
+    """Return a context that is never canceled, with another's values if Go can keep them."""
+    if not context or file.is_before_go_1_21:
+        return "context.Background()"
+    return f"context.WithoutCancel({context})"
 
 
 def is_same_release(hold: Hold, call: Node, code: str) -> bool:

@@ -11,9 +11,15 @@ from lockdoctor.lint.go.edits import find_loop
 from lockdoctor.lint.go.module import Module
 from lockdoctor.lint.go.releases import is_acquire_name
 from lockdoctor.lint.go.scopes import Function
-from lockdoctor.lint.go.syntax import called_name, node_text
+from lockdoctor.lint.go.syntax import (
+    called_name,
+    find_call_nodes,
+    get_field,
+    list_children,
+    node_text,
+)
 
-_ENDLESS_LOOP = re.compile(r"for +\{|for [^{]*range (\w+\.C|time\.Tick\(.*\)) \{")
+_ENDLESS_LOOP = re.compile(r"for +\{|for [^{]*range ([\w.]+\.C|time\.Tick\(.*\)) \{")
 _WAIT_FOR_EVENT = re.compile(r"<-(?![\w.]+\.C\b|time\.|[\w.]+\.Done\(\))")
 _MAX_CALLS = 3
 
@@ -46,3 +52,24 @@ def _is_called_repeatedly(module: Module, function: Function, depth: int) -> boo
         if (is_endless(loop) and not is_retry) or _is_called_repeatedly(module, caller, depth + 1):
             return True
     return False
+
+
+def starts_goroutine(node: Node | None) -> bool:
+    """Return whether code has a `go` statement, or gives work to an errgroup or a worker pool."""
+    return any(
+        called_name(call) in ("Go", "TryGo", "Submit")
+        or (call.parent is not None and call.parent.type == "go_statement")
+        for call in find_call_nodes(node)
+    )
+
+
+def starts_pool(module: Module, opening: OpeningCall) -> bool:
+    """Return whether a call is in a loop that starts a fixed number of goroutines."""
+    loop = find_loop(opening.call, opening.function)
+    if is_endless(loop) or not starts_goroutine(loop):
+        return False
+    clause = list_children(loop)[0]
+    if clause.type != "range_clause":
+        return get_field(clause, "condition") is not None
+    items = module.types.type_of(get_field(clause, "right"), opening.function.file)
+    return items is None or items.body.type != "channel_type"

@@ -10,7 +10,7 @@ from typing import NamedTuple, Protocol
 from tree_sitter import Node
 
 from lockdoctor.lint.go.scopes import Function, GoFile, find_declaration
-from lockdoctor.lint.go.syntax import get_field, list_children, node_text
+from lockdoctor.lint.go.syntax import get_field, list_arguments, list_children, node_text
 
 _MAX_NESTING = 12
 """How many variables, fields or embedded types are followed to find one type."""
@@ -195,7 +195,7 @@ class TypeResolver:
 
     def _call_type(self, call: Node, file: GoFile, index: int) -> GoType | None:
         if node_text(get_field(call, "function")) in ("new", "make"):
-            return self.resolve(file, next(iter(list_children(get_field(call, "arguments"))), None))
+            return self.resolve(file, next(iter(list_arguments(call)), None))
         signature = self.find_signature(call, file)
         results = self.result_types(*signature) if signature else []
         return results[index] if index < len(results) else None

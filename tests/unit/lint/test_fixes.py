@@ -4,7 +4,9 @@ import re
 
 import pytest
 
+from lockdoctor.lint.engine import lint_sources
 from lockdoctor.lint.messages import format_fix
+from lockdoctor.lint.source_files import Source
 from tests.support.lint.go_module import (
     APP_HEAD,
     HANDLE,
@@ -24,6 +26,7 @@ LOCK = (
 LOCKED_FIRST = "m := concurrency.NewMutex(s, x) | if m.Lock(ctx) == nil { | return nil | }"
 ACQUIRE = "lk, err := locks.Acquire(ctx, sku) | if err != nil { | return err | } // locked"
 FAIL = "if err := save(ctx); err != nil { | return err // early | }"
+TIMEOUT_ADVICE = " Add a timeout that starts at the release, or an outage blocks it."
 
 
 def label_lines(finding, source):
@@ -32,7 +35,7 @@ def label_lines(finding, source):
     return re.sub(
         r"(?<=line )\d+|(?<=lines )\d+|(?<=\d and )\d+",
         lambda match: f"<{lines[int(match[0]) - 1].partition('// ')[2]}>",
-        format_fix(finding),
+        format_fix(finding).removesuffix(TIMEOUT_ADVICE),
     )
 
 
@@ -224,6 +227,9 @@ def test_release_gets_the_arguments_that_it_declares():
     [
         "jobs <- sku | return <-done // works",
         "return k.log.Append(sku) // works",
+        "return status.Save(sku) // works",
+        "return logger.Info(sku) // works",
+        "http := open() | return http.Error(sku) // works",
         "defer rollback() | return errBusy // works",
     ],
 )
@@ -236,11 +242,11 @@ def test_release_does_not_precede_the_work_of_a_return(work):
 @pytest.mark.parametrize(
     "rest",
     [
-        "if g() { | return k.log.Errorf(sku) // early | } | lk.Release()",
+        "if g() { | return ctx.Err() // early | } | lk.Release()",
         "defer cancel() | if g() { | return errBusy // early | } | lk.Release()",
     ],
 )
-def test_release_precedes_logging_and_a_defer_that_runs_unlocked_anyway(rest):
+def test_release_precedes_an_inert_call_and_a_defer_that_runs_unlocked_anyway(rest):
     fix = callers_fix(f"{ACQUIRE} | {rest} | return g()")
 
     assert fix == "Add `lk.Release()` before line <early>."
@@ -428,3 +434,55 @@ def test_function_that_parks_closes_only_a_session_in_scope_that_serves_nothing_
     body = f"{body} | select {{}}".replace("return err", "log.Fatal(err)")
 
     assert fix_of(body, "func main()").startswith(expected)
+
+
+@pytest.mark.parametrize(
+    ("path", "has_line"), [("google.golang.org/grpc/status", True), ("shop/status", False)]
+)
+def test_release_precedes_a_call_only_into_a_known_library(path, has_line):
+    rest = "if g() { | return status.Error(code, x) | } | m.Unlock(bg) | return g()"
+
+    (finding,) = lint(caller(f"{LOCK} | {rest}"), HEAD.replace('"os"', f'"{path}"'))
+
+    assert format_fix(finding).startswith("Add `") is has_line
+
+
+@pytest.mark.parametrize("orphan", ["s.Orphan()", "keep(s)"])
+def test_session_that_is_orphaned_to_keep_its_lock_is_closed_on_the_error_paths(orphan):
+    keep = "} | func keep(s *concurrency.Session) { | s.Orphan()"
+
+    fix = fix_of(f"{OPEN} | {LOCK} | {FAIL} | {orphan} | return nil | {keep}")
+
+    assert fix.startswith("Add `s.Close()` before lines <failed> and <early>. Do not defer")
+
+
+@pytest.mark.parametrize(
+    ("go", "context"),
+    [("1.19", "Background()"), ("1.20.3", "Background()"), ("1.21", "WithoutCancel(r.Context())")],
+)
+def test_canceled_release_gets_a_context_that_its_go_release_has(go, context):
+    code = caller(f"{LOCK} | return m.Unlock(r.Context())", "func f(r *http.Request) error")
+    go_mod = Source("go.mod", f"module shop\n\ngo {go}\n".encode(), is_reported=False)
+
+    (finding,) = lint_sources([go_mod, Source("a.go", (HEAD + code).encode())]).findings
+
+    assert format_fix(finding) == f"Release the lock with `context.{context}`.{TIMEOUT_ADVICE}"
+
+
+@pytest.mark.parametrize(
+    ("loop", "close", "leaks"),
+    [
+        ("i := 0; i < n; i++", "defer s.Close()", False),
+        ("range n", "defer s.Close()", False),
+        ("range n", "", True),
+        ("range jobs", "defer s.Close()", True),
+        ("", "defer s.Close()", True),
+    ],
+)
+def test_pool_may_have_a_session_for_each_worker_and_is_never_told_to_share(loop, close, leaks):
+    worker = f"go func() {{ | {LOCK} | defer m.Unlock(bg) | g() | }}()"
+    body = f"for {loop} {{ | {OPEN} | {close} | {worker} | }} | wg.Wait() | return nil"
+
+    fixes = map(format_fix, lint(caller(body, "func run(n int, jobs <-chan Job) error")))
+
+    assert list(fixes) == ["Close each session after its last use, on every path."] * leaks
