@@ -73,12 +73,14 @@ class CodeCallers(Evidence, frozen=True, kw_only=True, tag="code-callers"):
     """The calls that can acquire a lock of this name, when lint finds a leak in none of them."""
 
     callers: tuple[CodePlace, ...] = ()
-    """The first of them, starting with those that hand the lock on."""
+    """The first of them."""
     caller_count: int = 0
     is_certain: bool = False
     """Constant text in each call's name matches, and it has no other back end than etcd."""
     handed_on: tuple[CodePlace, ...] = ()
-    """The first of those whose lock goes to code that lint does not follow."""
+    """The first of those whose lock lint could not follow to its release."""
+    shares_session: bool = False
+    """One of them locks on a session that the program uses again."""
 
     def describe(self, format_path: FormatPath = safe) -> str:
         """List the calls, and say how little it means that lint finds no leak."""
@@ -92,7 +94,13 @@ class CodeCallers(Evidence, frozen=True, kw_only=True, tag="code-callers"):
         places = list_places(self.callers, self.caller_count, format_path)
         if self.handed_on:
             function = safe(self.handed_on[0].function)
-            doubt = f"{function} hands it to other code, so check where that releases it."
+            doubt = f"lint could not follow it in {function}, so check where it is released."
+        elif self.shares_session:
+            # The transaction can commit although Lock fails, and Lock does not delete that key.
+            doubt = (
+                "lint finds no leak there. The holder may be hung, or a Lock whose context ended"
+                " during its transaction may have left its key on the shared session."
+            )
         else:
             doubt = "lint finds no leak there, but the holder may be hung."
         return f"{places} {verb} a lock of this name. {doubt}"

@@ -12,9 +12,9 @@ from tree_sitter import Node
 
 from lockdoctor.lint.engine import Analysis
 from lockdoctor.lint.findings import SESSION_LEAK_RULES, Cause, Finding, Place, Rule
+from lockdoctor.lint.go.holds import Hold
 from lockdoctor.lint.go.scopes import Function, GoFile
-from lockdoctor.lint.go.syntax import called_name, get_field, list_arguments, node_text
-from lockdoctor.lint.lock_sites import LockSite, find_lock_sites
+from lockdoctor.lint.go.syntax import get_field, list_arguments, node_text
 from lockdoctor.lint.name_flow import NameFlow
 from lockdoctor.lint.name_patterns import ANY_NAME
 from lockdoctor.lint.name_text import Names, limit_names
@@ -31,23 +31,25 @@ class LockCallers:
     analysis: Analysis
 
     @cached_property
-    def sites(self) -> list[LockSite]:
+    def sites(self) -> list[Hold]:
         """Every acquisition that is part of a program, in helpers too."""
-        return [site for site in find_lock_sites(self.analysis) if not site.function.file.is_test]
+        holds = (hold for hold in self.analysis.locks.holds if not hold.function.file.is_test)
+        return sorted(holds, key=lambda hold: hold.place)
 
     def describe_callers(self) -> Iterator[CallerSite]:
         """Yield each acquisition in Go that no callers stand for, and each leak in Python."""
-        flow = NameFlow(self.analysis.module)
+        module = self.analysis.module
+        flow = NameFlow(module)
         for site in self.sites:
-            if not self._has_callers(site) and not self._is_election(site):
+            if not self._has_callers(site) and site.acquisition.kind != "Election":
                 yield CallerSite(
                     place=site.place,
                     function=site.function.name,
                     names=tuple(self.find_names(site, flow)),
-                    release=site.release or "releasing it",
+                    release=site.release_name or "releasing it",
                     is_released=site.is_released,
-                    is_handed_on=site.is_handed_on or site.place in self._ignored_places,
-                    has_other_backends=site.has_other_backends,
+                    is_checked=all(map(self._is_checked, self._list_links(site))),
+                    has_other_backends=module.has_several_backends(site.call, site.function),
                     shares_session=bool(site.shares_session) and not self._runs_once(site),
                     owns_session=site.shares_session is False,
                     leak=self._find_leak(site),
@@ -62,16 +64,20 @@ class LockCallers:
                     leak=LockLeak(found, found),
                 )
 
-    def _has_callers(self, site: LockSite) -> bool:
+    def _has_callers(self, site: Hold) -> bool:
         """Return whether a call is in a helper whose callers, if it has any, are sites too."""
-        helper = site.function.outermost
-        return site.is_in_helper and (helper in self._called_helpers or self.is_followed(helper))
+        locks, helper = self.analysis.locks, site.function.outermost
+        return locks.is_in_helper(site) and (
+            helper in locks.called_helpers or self.is_followed(helper)
+        )
 
-    def _is_election(self, site: LockSite) -> bool:
-        direct = (link for link in self._list_links(site) if not link.helpers)
-        return {called_name(link.call) for link in direct} == {"Campaign"}
+    def _is_checked(self, site: Hold) -> bool:
+        is_ignored = site.place in self._ignored_places
+        # A helper outside the directory of --source gets no findings. Its callers do.
+        default = self.analysis.locks.is_in_helper(site)
+        return self.analysis.lock_calls.get(site.place, default) and not is_ignored
 
-    def find_names(self, site: LockSite, flow: NameFlow) -> Names:
+    def find_names(self, site: Hold, flow: NameFlow) -> Names:
         """Return the names that a call can lock, through any of its helpers."""
         chains = list(islice(self._list_chains(site), _MAX_CHAINS + 1))
         names = [
@@ -86,7 +92,10 @@ class LockCallers:
         module, name = self.analysis.module, helper.name
         home = module.package_of(helper.file)
         # If the source calls none of a package's helpers, a dependency probably does.
-        if all(module.package_of(called.file) is not home for called in self._called_helpers):
+        if all(
+            module.package_of(called.file) is not home
+            for called in self.analysis.locks.called_helpers
+        ):
             return False
         is_exported = name[:1].isupper()
         if is_exported and not any(package.name == "main" for package in module.packages.values()):
@@ -126,22 +135,23 @@ class LockCallers:
         return {site.call for site in self.sites}
 
     @cached_property
-    def _called_helpers(self) -> set[Function]:
-        return {helper for site in self.sites for helper in site.helpers}
-
-    @cached_property
-    def _sites_by_helper(self) -> dict[Function, list[LockSite]]:
-        by_helper: dict[Function, list[LockSite]] = {}
+    def _sites_by_helper(self) -> dict[Function, list[Hold]]:
+        by_helper: dict[Function, list[Hold]] = {}
         for site in self.sites:
             by_helper.setdefault(site.function.outermost, []).append(site)
         return by_helper
+
+    @cached_property
+    def _findings(self) -> dict[tuple[Place, Rule], Finding]:
+        findings = (*self.analysis.findings, *self.analysis.superseded)
+        return {(finding.place, finding.rule): finding for finding in findings}
 
     @cached_property
     def _ignored_places(self) -> set[Place]:
         ignored = (entry.finding for entry in self.analysis.ignored)
         return {finding.place for finding in ignored if finding.rule in SESSION_LEAK_RULES}
 
-    def _list_chains(self, *outer: LockSite) -> Iterator[tuple[LockSite, ...]]:
+    def _list_chains(self, *outer: Hold) -> Iterator[tuple[Hold, ...]]:
         """Yield each way from a call through its helpers to etcd's own Lock."""
         if not outer[-1].helpers:
             yield outer
@@ -149,21 +159,25 @@ class LockCallers:
             if site not in outer:
                 yield from self._list_chains(*outer, site)
 
-    def _list_links(self, site: LockSite) -> list[LockSite]:
+    def _list_links(self, site: Hold) -> list[Hold]:
         """Return a call, and each acquisition in the helpers that it goes through."""
-        links, todo = dict[LockSite, None](), [site]
+        links, todo = dict[Hold, None](), [site]
         while todo:
             if (link := todo.pop()) not in links:
                 links[link] = None
                 todo += reversed(self._list_inner(link))
         return list(links)
 
-    def _list_inner(self, site: LockSite) -> list[LockSite]:
-        return [inner for helper in site.helpers for inner in self._sites_by_helper.get(helper, ())]
+    def _list_inner(self, site: Hold) -> list[Hold]:
+        return [
+            inner
+            for helper in site.helpers
+            for inner in self._sites_by_helper.get(helper.function, ())
+        ]
 
-    def _runs_once(self, site: LockSite) -> bool:
+    def _runs_once(self, site: Hold) -> bool:
         """Return whether a call is the only one, and is made once, as by a leader at startup."""
-        if sum(not other.is_in_helper for other in self.sites) > 1:
+        if sum(not self.analysis.locks.is_in_helper(other) for other in self.sites) > 1:
             return False
         function, node = site.function.outermost, site.call
         for _ in range(len(self.sites) + 3):
@@ -177,13 +191,18 @@ class LockCallers:
             function, node = callers[0][0].outermost, callers[0][1]
         return False
 
-    def _find_leak(self, site: LockSite) -> LockLeak | None:
+    def _find_leak(self, site: Hold) -> LockLeak | None:
         """Return the finding that can leave a call's lock held: its own, or else a helper's."""
         links = self._list_links(site)
         for link in links:
-            for found in link.findings:
-                if found.rule is Rule.LOCK_NOT_RELEASED:
-                    return LockLeak(found, self._find_fix(found), is_in_helper=link is not site)
+            found = self._findings.get((link.place, Rule.LOCK_NOT_RELEASED))
+            if not link.releases and link.own_session:
+                # After `NewMutex(s, name).Lock(ctx)`, only closing the session releases the lock.
+                place = link.own_session.place
+                found = self._findings.get((place, Rule.SESSION_NOT_CLOSED))
+                found = found or self._findings.get((place, Rule.REPEATED_SESSION))
+            if found is not None:
+                return LockLeak(found, self._find_fix(found), is_in_helper=link is not site)
         failed_releases = [
             found
             for found in self.analysis.findings
@@ -212,7 +231,7 @@ class LockCallers:
         return next(reported, leak)
 
 
-def _is_in(finding: Finding, site: LockSite) -> bool:
+def _is_in(finding: Finding, site: Hold) -> bool:
     """Return whether a finding is in the top-level function that contains a call."""
     node = site.function.outermost.node
     is_inside = node.start_point[0] < finding.place.line <= node.end_point[0] + 1

@@ -49,7 +49,13 @@ from lockdoctor.lint.go.releases import (
     is_acquire_name,
 )
 from lockdoctor.lint.go.repetition import starts_goroutine
-from lockdoctor.lint.go.resources import Resource, is_cached, keeps_keys_alive, trace_locks_of
+from lockdoctor.lint.go.resources import (
+    Resource,
+    is_cached,
+    is_closed_on_success,
+    keeps_keys_alive,
+    trace_locks_of,
+)
 from lockdoctor.lint.go.scopes import Function
 from lockdoctor.lint.go.states import Fate, PathEnd, is_within
 from lockdoctor.lint.go.syntax import called_name, find_call_nodes, get_field, node_text
@@ -291,10 +297,7 @@ def _fix_local_session(
 ) -> Fix:
     """Return the fix for a session that its function is not seen to hand on."""
     function = session.function
-    is_closed = any(
-        end.fate is Fate.CLOSED and not end.is_error and _is_last(end, ends) for end in ends
-    )
-    if not is_closed and _is_owner_unknown(session, holds):
+    if not is_closed_on_success(ends) and _is_owner_unknown(session, holds):
         return Fix(
             "Close the session once its lease and locks are no longer needed. Closing it"
             f" releases them, so defer Close only if they should end with {function.name}."
@@ -321,17 +324,6 @@ def _calls_orphan(locks: ModuleLocks, function: Function) -> bool:
     """Return whether a function, or one that it calls, orphans a session."""
     callees = (f for call in function.calls for f in locks.module.find_callees(call, function))
     return any(".Orphan(" in node_text(user.node) for user in (function, *callees))
-
-
-def _is_last(end: PathEnd, ends: Sequence[PathEnd]) -> bool:
-    """Return whether a path can go on to the last exit of its function that any path reaches."""
-    exits = [step for step in (end.step, *steps_after([end.step])) if step.exit_kind]
-    others = [other.step.node for other in ends if other.step.exit_kind and not other.is_error]
-    return any(
-        step.node is None
-        or all(node and node.start_byte <= step.node.start_byte for node in others)
-        for step in exits
-    )
 
 
 def _is_owner_unknown(session: Resource, holds: Sequence[Hold]) -> bool:

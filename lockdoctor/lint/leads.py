@@ -62,7 +62,7 @@ class NameMatches:
             first_callers.setdefault(found.cause, match.site)
         others = list(first_callers.values())[1:]
         releasing_count = sum(
-            other.is_released and not other.leak and not other.is_handed_on
+            other.is_released and not other.leak and other.is_checked
             for other, known_chars, _ in self._matches
             if known_chars >= best.known_chars
         )
@@ -92,7 +92,8 @@ class NameMatches:
             callers=_list_places(sites),
             caller_count=len(sites),
             is_certain=bool(sites) and all(map(self._is_certain, self._matches)),
-            handed_on=_list_places([site for site in sites if site.is_handed_on]),
+            handed_on=_list_places([site for site in sites if not site.is_checked]),
+            shares_session=any(site.shares_session for site in sites),
         )
 
     def _is_best(self, match: _Match) -> bool:
@@ -143,11 +144,12 @@ def _describe_lock_leak(leak: LockLeak, release: str) -> str:
     if finding.rule is Rule.CANCELED_RELEASE:
         where = "" if leak.is_in_helper else f" at line {finding.place.line}"
         return f"releases it{where} with a context that may have ended"
+    continues = _name_lines(finding, Role.CONTINUES)
     problems = {
         Cause.PARKS: f"blocks forever{_name_lines(finding, Role.PARKS)} without {release}",
         Cause.DEFERRED_IN_LOOP: f"defers {release} in a loop, so it keeps it until it returns",
         Cause.NEVER: "never releases it",
-        Cause.NEXT_ITERATION: f"can start the next iteration without {release}",
+        Cause.NEXT_ITERATION: f"can start the next iteration{continues} without {release}",
         Cause.DROPPED: f"stores it in a map whose entries are deleted without {release}",
         Cause.SKIPPED: "leaves its session open if Unlock fails",
     }

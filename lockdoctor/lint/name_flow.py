@@ -279,7 +279,7 @@ class NameFlow:
         """Yield the values of `package.Name` or `owner.field`."""
         operand, name = get_field(use, "operand"), node_text(get_field(use, "field"))
         package = self.module.package_of(scope.file)
-        is_variable = scope.function and package.is_local(node_text(operand), scope.function)
+        is_variable = scope.function and scope.function.declares(node_text(operand))
         if not is_variable and (
             imported := self.module.import_package(scope.file, node_text(operand))
         ):

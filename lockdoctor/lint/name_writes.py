@@ -108,7 +108,7 @@ def find_package_writes(package: Package, name: str) -> list[Write]:
         for file in _list_files(package, name)
         for target in file.find_references(name)
         if (write := as_write(file, target))
-        if not (function := file.enclosing_function(target)) or not package.is_local(name, function)
+        if not (function := file.enclosing_function(target)) or not function.declares(name)
     ]
 
 

@@ -15,25 +15,32 @@ from lockdoctor.lint.findings import Cause, Finding, Place, Related, Role, Rule,
 
 USES_ETCD = re.compile(rb"^\s*(?:import|from)\s+etcd3(?:gw)?\b", re.MULTILINE)
 _CLIENT = re.compile(r"etcd3(gw)?\b")
+_LOG_CALL = re.compile(r"print|.*\.(debug|info|warn|warning|error|exception|critical|log)")
 _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Module)
 _Function = ast.FunctionDef | ast.AsyncFunctionDef | ast.Module
 
 
-def check_python(path: str, source: bytes) -> Iterator[Finding]:
+def check_python(path: str, source: bytes) -> tuple[list[Finding], dict[Place, bool]]:
     """
-    Yield the findings in one Python file.
+    Return the findings in one Python file, and whether each of its locks was followed.
 
     Raises:
         SyntaxError: The file is not valid Python, or needs a newer version.
     """
     tree = ast.parse(source)
     constructors, lines = _find_lock_constructors(tree), source.splitlines()
+    findings: list[Finding] = []
+    followed = {node.context_expr for node in ast.walk(tree) if isinstance(node, ast.withitem)}
     for function in ast.walk(tree):
         if isinstance(function, _FUNCTIONS):
             scope = _Scope(path, lines, getattr(function, "name", ""))
-            for name in _find_lock_variables(function, constructors):
-                yield from _LockTracker(scope, function, name).analyze()
-            yield from _check_with_blocks(scope, function, constructors)
+            for name, constructor in _find_lock_variables(function, constructors).items():
+                tracker = _LockTracker(scope, function, name)
+                findings += tracker.analyze()
+                if tracker.acquire_call is not None:
+                    followed.add(constructor)
+            findings += _check_with_blocks(scope, function, constructors)
+    return findings, {Place(path, call.lineno): call in followed for call in constructors}
 
 
 class _Scope(Struct, frozen=True):
@@ -108,10 +115,10 @@ def _walk_body(function: _Function) -> Iterator[ast.AST]:
             todo += ast.iter_child_nodes(node)
 
 
-def _find_lock_variables(function: _Function, constructors: set[ast.expr]) -> set[str]:
-    """Return the names of the variables that a function assigns an etcd lock to."""
+def _find_lock_variables(function: _Function, constructors: set[ast.expr]) -> dict[str, ast.expr]:
+    """Return the calls that create an etcd lock, by the variable that a function assigns it to."""
     return {
-        target.id
+        target.id: node.value
         for node in _walk_body(function)
         if isinstance(node, ast.Assign) and node.value in constructors
         for target in node.targets
@@ -216,7 +223,7 @@ class _LockTracker:
         return any(
             isinstance(node, ast.Call)
             and id(node) not in own
-            and not re.match(r"(log\w*|self\.log\w*)\.|print$", ast.unparse(node.func))
+            and not _LOG_CALL.fullmatch(ast.unparse(node.func))
             for node in ast.walk(statement)
         )
 

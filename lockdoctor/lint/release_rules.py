@@ -9,12 +9,7 @@ from tree_sitter import Node
 
 from lockdoctor.lint.findings import Cause, Finding, Fix, NotAnalyzed, Related, Role, Rule, Severity
 from lockdoctor.lint.fixes import fix_canceled_release, fix_unowned_session
-from lockdoctor.lint.go.call_sites import (
-    OpeningCall,
-    closing_brace,
-    find_option,
-    node_position,
-)
+from lockdoctor.lint.go.call_sites import OpeningCall, find_option, node_position
 from lockdoctor.lint.go.contexts import (
     Origin,
     find_callers_limit,
@@ -31,13 +26,7 @@ from lockdoctor.lint.go.holds import Hold
 from lockdoctor.lint.go.module import Module
 from lockdoctor.lint.go.module_locks import ModuleLocks
 from lockdoctor.lint.go.packages import RELEASE_METHODS, Package
-from lockdoctor.lint.go.releases import (
-    RELEASE_NAME,
-    ReleaseEffect,
-    find_ending,
-    is_acquire_name,
-    writes_keys,
-)
+from lockdoctor.lint.go.releases import ReleaseEffect, find_ending, is_acquire_name, writes_keys
 from lockdoctor.lint.go.resources import find_sessions, trace_locks_of
 from lockdoctor.lint.go.scopes import Function, find_defining_call
 from lockdoctor.lint.go.states import Fate, PathEnd, is_within, return_values
@@ -111,6 +100,9 @@ def check_release_context(module: Module, hold: Hold) -> Iterator[Finding | NotA
         if (limit := find_callers_limit(module, parameter)) or client_context is not None:
             yield _report(function, call, Cause.CALLER_ENDS, limit or parameter, context)
             return
+        if not any(module.find_callers(parameter.function)):
+            reason = f"{function.name} unlocks with its caller's context, and no caller is in sight"
+            yield NotAnalyzed(hold.place, reason)
 
 
 def _report(
@@ -221,7 +213,7 @@ def check_failed_attempt(hold: Hold) -> Iterator[Finding]:
     ):
         return
     exits = [
-        end.step.node or closing_brace(function)
+        end.step
         for end in hold.failure_ends
         if end.fate is Fate.LEAKED and end.step.exit_kind is ExitKind.RETURN
     ]
@@ -230,7 +222,7 @@ def check_failed_attempt(hold: Hold) -> Iterator[Finding]:
             f"Close the session that {called_name(made)} opened if {called_name(hold.call)} fails."
             f" Only {hold.release_name} closes it, and this path does not call that."
         )
-        related, rule = hold.resource.related_exits(set(exits)), Rule.LOCK_ERROR_LEAVES_SESSION
+        related, rule = hold.resource.related_exits(exits), Rule.LOCK_ERROR_LEAVES_SESSION
         yield hold.resource.make_finding(rule, Severity.ERROR, Cause.NEW_OBJECT, related, fix)
 
 
@@ -262,7 +254,7 @@ def _hands_out(end: PathEnd, function: Function) -> bool:
     if is_returned:  # a lock that is merely passed to a call is done with before the defer runs
         values = return_values(node)
         is_returned = any(
-            value.type != "call_expression" and RELEASE_NAME.search(node_text(value))
+            value.type != "call_expression" and re.search(r"\.(Unlock|Resign)\b", node_text(value))
             for value in values
         )
     is_stored = end.fate is Fate.STORED and (

@@ -61,8 +61,8 @@ class CallerSite(Struct, frozen=True, kw_only=True):
     """What releases the lock, such as `Unlock` or `Release`."""
     is_released: bool = False
     """Whether the function releases the lock on any path."""
-    is_handed_on: bool = False
-    """Whether other code gets the lock, or an ignore comment says that it is meant to stay."""
+    is_checked: bool = False
+    """Whether lint followed every path, and no ignore comment hides what it found."""
     has_other_backends: bool = False
     """Whether the call goes through an interface that is also implemented without etcd."""
     owns_session: bool = False

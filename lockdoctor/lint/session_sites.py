@@ -11,12 +11,12 @@ from tree_sitter import Node
 from lockdoctor.lint.caller_sites import LockCallers
 from lockdoctor.lint.findings import SESSION_LEAK_RULES, Cause, Finding, Rule
 from lockdoctor.lint.go.call_sites import OpeningCall, node_position
+from lockdoctor.lint.go.holds import Hold
 from lockdoctor.lint.go.packages import RELEASE_METHODS, Package
 from lockdoctor.lint.go.resources import Resource, find_release_handles, trace_paths
 from lockdoctor.lint.go.scopes import FUNCTION_NODES, Function, GoFile
 from lockdoctor.lint.go.states import Fate, PathEnd, is_within
 from lockdoctor.lint.go.syntax import get_field, node_text
-from lockdoctor.lint.lock_sites import LockSite
 from lockdoctor.lint.name_flow import NameFlow
 from lockdoctor.lint.name_patterns import NamePattern
 from lockdoctor.lint.session_map import FileOutline, FunctionSpan, SessionSite
@@ -44,13 +44,13 @@ def find_session_sites(callers: LockCallers) -> list[SessionSite]:
             sites[call.place] = _describe_helper_call(call, names, leaks, ignored)
     followed = {
         (helper.file.path, helper.name)
-        for helper in analysis.helpers
+        for helper in analysis.locks.helpers
         if callers.is_followed(helper)
     }
     owners = {
         (call.place.file, call.function.name)
         for call in callers.sites
-        if call.is_in_helper and call.shares_session is False
+        if analysis.locks.is_in_helper(call) and call.shares_session is False
     }
     return [
         replace(site, is_in_helper=True, escapes=False, lock_escapes=False)
@@ -61,7 +61,7 @@ def find_session_sites(callers: LockCallers) -> list[SessionSite]:
 
 
 def _describe_helper_call(
-    call: LockSite,
+    call: Hold,
     names: tuple[NamePattern, ...],
     leaks: Sequence[Finding],
     ignored: Collection[Finding],
@@ -74,13 +74,13 @@ def _describe_helper_call(
         place=call.place,
         function=call.function.name,
         is_closure=call.function.node.type == "func_literal",
-        open_lines=_find_open_lines(OpeningCall(call.call, call.function)),
+        open_lines=_find_open_lines(call.resource),
         closes=call.is_released,
         unlocks=call.is_released,
         escapes=escapes,
         lock_escapes=escapes,
         lock_names=names,
-        release=call.release,
+        release=call.release_name,
         leaks=() if is_deliberate else findings,
     )
 

@@ -72,6 +72,22 @@ CASES = {
     "caller": (handle(), f"{ACQUIRE}{WORK}lk.Release()\nreturn nil"),
     "returned": (handle(), f"{ACQUIRE}{WORK}return lk.Release()"),
     "loop": (handle(), f"for range 2 {{\n{ACQUIRE}{WORK}lk.Release()\n}}\nreturn nil"),
+    "skipped": (
+        "",
+        inline(
+            "m := concurrency.NewMutex(shared, name)\nfor range 1 {\n"
+            "if err := m.Lock(ctx); err != nil {\nreturn err\n}\n"
+            f"if work() != nil {{\ncontinue\n}}\n{UNLOCK}}}\nreturn nil"
+        ),
+    ),
+    "granted": (
+        "",
+        inline(
+            "lease, _ := shared.Client().Grant(ctx, 60)\n"
+            + OPEN.replace("())", "(), concurrency.WithLease(lease.ID))")
+            + f"{LOCK}defer {UNLOCK}return work()"
+        ),
+    ),
     "deferred": (handle(deferred="defer s.Close()", on_failure="", close=""), DEFERRING),
 }
 """By name: the source of the package `locks`, if any, and the body of its caller."""

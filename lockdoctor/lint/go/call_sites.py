@@ -72,11 +72,17 @@ class OpeningCall:
         )
         return targets[index] if index < len(targets) else None
 
-    def related_exits(self, exits: Iterable[Node], role: Role = Role.LEAVES) -> tuple[Related, ...]:
+    def related_exits(self, exits: Iterable[Step], role: Role = Role.LEAVES) -> tuple[Related, ...]:
         """Return the first three of the exits that leak the resource, as related locations."""
-        nodes = sorted(exits, key=lambda node: node.start_byte)
-        others = [node for node in nodes if self.step is None or node != self.step.node]
-        return tuple(Related(node_position(self.function.file, node), role) for node in others[:3])
+        function = self.function
+        nodes = {step.node or closing_brace(function) for step in exits if step is not self.step}
+        return tuple(
+            Related(
+                node_position(function.file, node),
+                Role.CONTINUES if node.type == "continue_statement" else role,
+            )
+            for node in sorted(nodes, key=lambda node: node.start_byte)[:3]
+        )
 
     def make_finding(
         self,

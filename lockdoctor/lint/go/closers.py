@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from tree_sitter import Node
 
 from lockdoctor.lint.findings import Cause, Finding, Rule, Severity
-from lockdoctor.lint.go.call_sites import OpeningCall, closing_brace
+from lockdoctor.lint.go.call_sites import OpeningCall
 from lockdoctor.lint.go.dataflow import HandleSource, PathWalker, strongest_effect
 from lockdoctor.lint.go.packages import RELEASE_METHODS, Package
 from lockdoctor.lint.go.resources import Resource, translate_to_caller
@@ -121,7 +121,7 @@ def check_closer(
             and id(end.step) not in unconditional_exits
         ):
             release = OpeningCall(failed, function)
-            related = release.related_exits([end.step.node or closing_brace(function)])
+            related = release.related_exits([end.step])
             yield release.make_finding(Rule.SESSION_NOT_CLOSED, severity, Cause.SKIPPED, related)
             return
 

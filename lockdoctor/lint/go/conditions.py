@@ -15,9 +15,8 @@ _SIMPLE_CONDITION = re.compile(r"[\w.]+( == [\w.\"]+)?|[\w.]+\.\w+\(\)")
 
 _FLAG_COMPARISON = re.compile(r"(.+) ([=!]=) (true|false)")
 
-_ERROR_CHECK = re.compile(r"(?i)\w*err\w* == nil")
 
-_ERROR_TEST = re.compile(r"^errors\.|\b[iI]s[A-Z]\w*$|\.Is$")
+_ERROR_TEST = re.compile(r"\b[iI]s[A-Z]\w*$|\.(Is|As)$")
 """A function that tells one kind of error from others, and so is false for nil."""
 
 _MISSING_KEY_CHECK = re.compile(r"[\w.]+\.Count == 0|len\([\w.]+\.Kvs\) == 0")
@@ -67,11 +66,13 @@ def find_relevant_conditions(function: Function, names: set[str]) -> set[str]:
     }
     source = node_text(scope).replace(" != ", " == ")
     repeated = {
-        atom for atom in filter(_SIMPLE_CONDITION.fullmatch, tests) if source.count(atom) > 1
+        atom
+        for atom in filter(_SIMPLE_CONDITION.fullmatch, tests)
+        if len(re.findall(rf"(?<![\w.]){re.escape(atom)}(?!\w)", source)) > 1
     }
     return (
         repeated
-        | set(filter(is_error_check, tests))
+        | tests & {f"{name} == nil" for name in function.errors}
         | set(filter(_MISSING_KEY_CHECK.fullmatch, tests))
     )
 
@@ -79,11 +80,6 @@ def find_relevant_conditions(function: Function, names: set[str]) -> set[str]:
 def is_key_gone(facts: Facts) -> bool:
     """Return whether the path has seen that a key does not exist."""
     return any(truth and _MISSING_KEY_CHECK.fullmatch(atom) for atom, truth in facts)
-
-
-def is_error_check(atom: str) -> bool:
-    """Return whether a condition is an error check, such as `err == nil`."""
-    return _ERROR_CHECK.fullmatch(atom) is not None
 
 
 def _split_condition(node: Node | None) -> Iterator[str]:
@@ -100,13 +96,13 @@ def _split_condition(node: Node | None) -> Iterator[str]:
         yield _normalize_condition(node)[0]
 
 
-def update_facts(facts: Facts, node: Node) -> Facts:
+def update_facts(facts: Facts, node: Node, errors: set[str]) -> Facts:
     """Return the facts after a statement: drop those that it invalidates, add those it implies."""
     written = _assigned_names(node)
     if not written:
         return facts
     still_valid = {fact for fact in facts if not written & set(re.findall(r"[\w.]+", fact[0]))}
-    return frozenset(still_valid | _assignment_facts(node, dict(facts)))
+    return frozenset(still_valid | _assignment_facts(node, dict(facts), errors))
 
 
 def find_error_variable(statement: Node, call: Node) -> str:
@@ -142,7 +138,7 @@ def _assigned_names(node: Node) -> set[str]:
     )
 
 
-def _assignment_facts(node: Node, facts: Mapping[str, bool]) -> Facts:
+def _assignment_facts(node: Node, facts: Mapping[str, bool], errors: set[str]) -> Facts:
     """Return the facts that an assignment implies, such as the value of `ok := err == nil`."""
     if node.type == "var_declaration":
         flag = re.fullmatch(r"var (\w+) bool", node_text(node))
@@ -153,16 +149,9 @@ def _assignment_facts(node: Node, facts: Mapping[str, bool]) -> Facts:
     name, value = node_text(names[0]), values[0]
     if value.type == "call_expression":
         # An error that is built from another one, as by wrapping, is nil exactly if that one is.
-        nil_states = [
-            facts.get(f"{node_text(argument)} == nil") for argument in list_arguments(value)
-        ]
-        known = [is_nil for is_nil in nil_states if is_nil is not None]
-        is_error_variable = "err" in name.lower()
-        return (
-            frozenset({(f"{name} == nil", known[0])})
-            if known and is_error_variable
-            else frozenset()
-        )
+        wrapped = [text for text in map(node_text, list_arguments(value)) if text in errors]
+        is_nil = facts.get(f"{wrapped[0]} == nil") if wrapped and name in errors else None
+        return frozenset(() if is_nil is None else {(f"{name} == nil", is_nil)})
     known_values = [
         (f"{name}.{field}", _evaluate(field_value, facts))
         for field, field_value in _keyed_fields(value)

@@ -32,7 +32,6 @@ DEADLINE_CONSTRUCTORS = frozenset({"context.WithTimeout", "context.WithDeadline"
 REQUEST_CONTEXT = re.compile(r"\w+(\.Request)?\.Context\(\)")
 
 _DETACHING_CALL = re.compile(r"(?i)without|detach|background|uncancel|no_?cancel|todo")
-_CONTEXT_NAME = re.compile(r"(?i)ctx|context")
 _MAX_CALLS = 3
 """How many levels of callers or callees a context is followed through."""
 
@@ -82,11 +81,7 @@ def trace_context(module: Siblings, value: Node | None, function: Function) -> I
             ):
                 return
             yield Origin(function, value)
-            parents = (
-                node for node in list_arguments(value) if _CONTEXT_NAME.search(node_text(node))
-            )
-            is_standard = node_text(value).startswith("context.")
-            value = next(iter(list_arguments(value)) if is_standard else parents, None)
+            value = _argument(value, 0)  # by convention, a context comes first
             continue
         declared = find_declaration(value, file) if value.type == "identifier" else None
         if declared is None:
@@ -96,7 +91,8 @@ def trace_context(module: Siblings, value: Node | None, function: Function) -> I
         if value is None and owner is not None and node_text(declared) in owner.parameter_names:
             call = owner.node.parent
             if call is None or get_field(call, "function") != owner.node:
-                yield Origin(owner, declared)
+                if owner.parameters[node_text(declared)].endswith("Context"):
+                    yield Origin(owner, declared)
                 return
             value = _argument(call, owner.parameter_names.index(node_text(declared)))
 
@@ -172,12 +168,7 @@ def _find_context_option(
         return next(
             (node for found in elements for node in list_children(get_field(found, "value"))), None
         )
-    takes_context = any(_CONTEXT_NAME.search(node_text(node)) for node in list_arguments(call))
-    if (
-        depth >= _MAX_CALLS
-        or not takes_context
-        or not re.search(r"(?i)client|etcd|conn|dial", called_name(call))
-    ):
+    if depth >= _MAX_CALLS or not list_arguments(call):
         return None
     for callee in module.find_callees(call, function):
         for inner in callee.calls:

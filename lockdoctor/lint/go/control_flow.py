@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import enum
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 
 from msgspec import Struct
@@ -49,7 +49,8 @@ class Step:
 class _JumpTargets(Struct, frozen=True):
     """The targets of `break`, `continue`, `fallthrough` and `goto` at one point in a function."""
 
-    end: Step
+    testers: Collection[str]
+    """The variables of type testing.T or the like, whose Fatal runs deferred calls."""
     break_to: Step | None = None
     continue_to: Step | None = None
     fallthrough_to: Step | None = None
@@ -60,10 +61,10 @@ class _JumpTargets(Struct, frozen=True):
     gotos: dict[str, Step] = {}
 
 
-def build_flow_graph(body: Node) -> Step:
+def build_flow_graph(body: Node, testers: Collection[str]) -> Step:
     """Build the control-flow graph of a function body, and return its entry step."""
     end = Step(exit_kind=ExitKind.RETURN)
-    return _build_block(body, end, _JumpTargets(end))
+    return _build_block(body, end, _JumpTargets(testers))
 
 
 def _build_block(node: Node | None, after: Step, jumps: _JumpTargets) -> Step:
@@ -87,7 +88,7 @@ def _build_statement(node: Node, after: Step, jumps: _JumpTargets) -> Step:
         return build(node, after, jumps)
     if node.type == "return_statement":
         return Step(node, ExitKind.RETURN)
-    if ends := _call_exit_kind(node):
+    if ends := _call_exit_kind(node, jumps.testers):
         return Step(node, ends)
     return Step(node, successors=[(after, None)])
 
@@ -220,7 +221,8 @@ def _resolve_jump(node: Node, after: Step, jumps: _JumpTargets) -> Step:
         return jumps.gotos.setdefault(label, Step())
     break_to, continue_to = jumps.labels.get(label, (jumps.break_to, jumps.continue_to))
     target = {"break": break_to, "continue": continue_to, "fallthrough": jumps.fallthrough_to}[kind]
-    return target or after
+    # A finding can point at a `continue`, so that is a step of its own.
+    return _build_simple(node if kind == "continue" else None, target or after)
 
 
 _BUILDERS = {
@@ -239,13 +241,11 @@ _BUILDERS = {
 }
 
 _NO_RETURN_CALL = re.compile(
-    r"(?:.*\.)?(?:(?P<exit>Exit\w*|Fatal\w*)|(?P<panic>[pP]anic\w*|FailNow|Skip\w*))"
+    r"(?:.*\.)?(?:(?P<exit>Exit\w*|Fatal\w*)|(?P<panic>panic|Panic\w*|FailNow|Skip\w*))"
 )
-_TESTING_METHOD = re.compile(r"(?:.*\.)?(?:t|b|tb|f|T\(\))\.\w+")
-"""A method of testing.T and its relatives. Its Fatal runs deferred calls, as a panic does."""
 
 
-def _call_exit_kind(node: Node) -> ExitKind | None:
+def _call_exit_kind(node: Node, testers: Collection[str]) -> ExitKind | None:
     """Return how a statement leaves the function if it is a call that never returns, else None."""
     call = node.named_children[0] if node.type == "expression_statement" else None
     if call is None or call.type != "call_expression":
@@ -254,9 +254,8 @@ def _call_exit_kind(node: Node) -> ExitKind | None:
     match = _NO_RETURN_CALL.fullmatch(name)
     if not match:
         return None
-    return (
-        ExitKind.EXIT if match["exit"] and not _TESTING_METHOD.fullmatch(name) else ExitKind.PANIC
-    )
+    is_test = name.rpartition(".")[0] in testers or ".T()." in name
+    return ExitKind.EXIT if match["exit"] and not is_test else ExitKind.PANIC
 
 
 def reachable_steps(first: Step) -> Sequence[Step]:

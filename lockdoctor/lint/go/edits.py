@@ -202,7 +202,7 @@ def can_release_before(
     node = exit_step.node
     return (
         node is not None
-        and exit_step.exit_kind in (ExitKind.RETURN, ExitKind.PARK)
+        and exit_step.exit_kind not in (ExitKind.EXIT, ExitKind.PANIC)
         and check.parent is not None
         and check.end_byte <= node.start_byte
         and is_within(node, check.parent)

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from tree_sitter import Node
 
+from lockdoctor.lint.findings import Place
 from lockdoctor.lint.go.call_sites import OpeningCall, find_session_context
 from lockdoctor.lint.go.control_flow import ExitKind
 from lockdoctor.lint.go.dataflow import strongest_effect
@@ -25,7 +26,13 @@ from lockdoctor.lint.go.releases import (
     is_acquire_name,
     is_session,
 )
-from lockdoctor.lint.go.resources import Resource, find_release_handles, trace_paths
+from lockdoctor.lint.go.resources import (
+    ReleaseHandles,
+    Resource,
+    find_release_handles,
+    is_cached,
+    trace_paths,
+)
 from lockdoctor.lint.go.scopes import Function, find_defining_call
 from lockdoctor.lint.go.states import Fate, PathEnd, is_within
 from lockdoctor.lint.go.syntax import (
@@ -40,9 +47,6 @@ from lockdoctor.lint.go.uses import Effect, Handle, split_access_path
 
 _SELF_ENDING_SESSION = re.compile(r"\.Orphan\(|WithContext\(")
 """Marks a helper function whose session ends without Close: it is orphaned or has a context."""
-
-
-_LOSS_CHANNEL = re.compile(r"(?i)<-.*(sess|lost|expir|lease|lock|leader)")
 
 
 class Release(NamedTuple):
@@ -116,6 +120,11 @@ class Hold:
         return self.resource.call
 
     @property
+    def place(self) -> Place:
+        """The call's position."""
+        return self.resource.place
+
+    @property
     def release_name(self) -> str:
         """The name of the method or function that releases the lock; empty if it is unknown."""
         if not self.releases:
@@ -136,10 +145,10 @@ class Hold:
         function, call = self.function, self._session_call
         opener = self.package.resolve_call(call, function) if call is not None else None
         return (
-            f"{self.acquisition.session}.Orphan()" in node_text(function.node)
+            bool(function.find_calls(f"{self.acquisition.session}.Orphan"))
             or (opener is not None and bool(_SELF_ENDING_SESSION.search(node_text(opener.node))))
-            or (call is not None and bool(find_session_context(call)))
-            or (self.own_session is not None and self._session_handles is None)
+            or find_session_context(call) is not None
+            or self._session_release.ends_by_itself
         )
 
     @cached_property
@@ -159,12 +168,10 @@ class Hold:
         return call is not None and self.function.file.enclosing_function(call) is self.function
 
     @cached_property
-    def _session_handles(self) -> tuple[Handle, ...] | None:
-        """The handles that end the function's own session; None if it ends by itself."""
-        if self.own_session is None:
-            return ()
-        release = find_release_handles(self.package, self.own_session)
-        return None if release.ends_by_itself else release.handles
+    def _session_release(self) -> ReleaseHandles:
+        """The handles that end the function's own session."""
+        session = self.own_session
+        return find_release_handles(self.package, session) if session else ReleaseHandles()
 
     @cached_property
     def handles(self) -> list[Handle]:
@@ -181,7 +188,8 @@ class Hold:
             if (path := split_access_path(operand := get_field(call, "function", "operand")))
             if path[1] and is_session(operand, self.function, self.package)
         ]
-        return [*handles, *self._find_owners(), *(self._session_handles or ())]
+        handles += filter(None, [self._session_release.lasting_context])
+        return [*handles, *self._find_owners(), *self._session_release.handles]
 
     def _find_owners(self) -> Iterator[Handle]:
         """Yield the structs that contain the Mutex, if the function has one close its session."""
@@ -228,6 +236,8 @@ class Hold:
         acquisition, step = self.acquisition, self.resource.step
         if self.helpers or acquisition.constructor is None or step is None or not self.releases:
             return False
+        if self.ends_by_itself:
+            return False  # the lock may be meant to last until its context or its TTL ends
         if acquisition.session.isidentifier() and self._is_here(self._session_call):
             return True
         if acquisition.kind == "Election":
@@ -281,13 +291,14 @@ class Hold:
             return False
         # Any method of the lock's owner may release it on some path, such as one that reconnects.
         is_own = all(
-            self.package.is_local(way.root, self.function)
-            for way in self.variables
-            if way.kind != "session"
+            self.function.declares(way.root) for way in self.variables if way.kind != "session"
         )
         names = map(called_name, find_call_nodes(closer))
         return is_own or any(
-            name == self.release_name or RELEASE_NAME.search(name) or CLOSE_NAME.search(name)
+            name == self.release_name
+            or self.function.declares(name)
+            or RELEASE_NAME.search(name)
+            or CLOSE_NAME.search(name)
             for name in names
         )
 
@@ -327,25 +338,56 @@ class Hold:
         """
         return [end for end in self.ends if self.is_unreleased(end) and self._is_leak(end)]
 
+    @cached_property
+    def carried_over(self) -> list[PathEnd]:
+        """The paths that reach the call again with the lock held, each ending at its `continue`."""
+        ends = (
+            PathEnd(Fate.LEAKED, end.state.continued_at or end.step, end.state)
+            for end in self.ends
+            if end.fate is Fate.REOPENED and not end.is_deferred
+            if end.state.handles <= self.variables  # else it was stored, to be released later
+        )
+        return [end for end in ends if not (end.state.continued_at and self._may_lack_lock(end))]
+
+    def _may_lack_lock(self, end: PathEnd) -> bool:
+        """Return whether a path may have failed to acquire the lock, or have lost it."""
+        node = end.step.node
+        is_checked = node is not None and any(is_within(node, test) for test in self._opaque_checks)
+        return is_checked or self._may_have_failed(end) or self._may_be_lost(node)
+
     def _is_leak(self, end: PathEnd) -> bool:
-        if end.step.node is not None and any(
-            is_within(end.step.node, test) for test in self._opaque_checks
-        ):
+        if self._may_lack_lock(end):
             return False
         if self.must_release and end.fate is Fate.LEAKED:
             return end.step.exit_kind in (ExitKind.RETURN, ExitKind.PANIC)
-        if end.step.exit_kind is not ExitKind.RETURN or self._may_have_failed(end):
-            return False
-        if _follows_loss(end.step.node):
+        if end.step.exit_kind is not ExitKind.RETURN:
             return False
         if not self.is_dropped(end):
+            # The lock is in a field. After a success, another method may be meant to release it.
             return self.is_released and (end.is_error or not self.is_kept)
         is_meant_to_last = (
-            is_acquire_name(self.function.name) or self.acquisition.kind == "Election"
+            self.ends_by_itself
+            or is_acquire_name(self.function.name)
+            or self.acquisition.kind == "Election"
         )
         if end.is_error:
             return self.is_released or self.is_handed_on
         return self.is_released and not (self.is_kept and is_meant_to_last)
+
+    def _may_be_lost(self, node: Node | None) -> bool:
+        """Return whether a statement follows a signal from the lock, as in `case <-lk.Lost():`."""
+        while node is not None and node.type not in ("communication_case", "func_literal"):
+            node = node.parent
+        channel = get_field(node, "communication", "right", "operand")
+        if channel is None:
+            return False
+        call = find_defining_call(self.function, node_text(channel)) or channel
+        owner = get_field(get_field(call, "function") or call, "operand")
+        return (
+            self.call in (call, find_defining_call(self.function, node_text(owner)))
+            or any(node_text(call).startswith(f"{h.root}{h.path}.") for h in self.variables)
+            or is_session(owner, self.function, self.package)
+        )
 
     @cached_property
     def _opaque_checks(self) -> list[Node]:
@@ -355,17 +397,14 @@ class Hold:
         following = siblings[siblings.index(statement) :][:2] if statement in siblings else []
         if statement.type in ("if_statement", "expression_switch_statement"):
             following = [statement]
-        errors = {node_text(self.find_target(index)) for index in range(3)} - {""}
+        errors = {node_text(self.find_target(index)) for index in range(3)} & self.function.errors
         return [
             test
             for test in following
             if get_field(test, "alternative") is None
             and (test == statement or not get_field(test, "initializer"))
             for call in find_call_nodes(get_field(test, "condition") or get_field(test, "value"))
-            if any(
-                node_text(argument) in errors and "err" in node_text(argument).lower()
-                for argument in list_arguments(call)
-            )
+            if any(node_text(argument) in errors for argument in list_arguments(call))
         ][:1]
 
     def _may_have_failed(self, end: PathEnd) -> bool:
@@ -410,13 +449,6 @@ class Hold:
         return answers.pop() if len(answers) == 1 else None
 
 
-def _follows_loss(node: Node | None) -> bool:
-    """Return whether a statement is in the case of a `select` that learns that a lock is lost."""
-    while node is not None and node.type not in ("communication_case", "func_literal"):
-        node = node.parent
-    return _LOSS_CHANNEL.search(node_text(get_field(node, "communication"))) is not None
-
-
 def _is_shared(constructor: OpeningCall) -> bool | None:
     """Return whether a new lock gets a session that exists already; None if that is unknown."""
     function, session = constructor.function, next(iter(list_arguments(constructor.call)), None)
@@ -427,8 +459,8 @@ def _is_shared(constructor: OpeningCall) -> bool | None:
         return True
     if function.file.etcd_function_name(call) != "NewSession":
         return None
-    is_cached = f"{node_text(session)} == nil" in node_text(function.node)
-    return is_cached or function.file.enclosing_function(call) is not function
+    is_reused = is_cached(Resource(call, function))
+    return is_reused or function.file.enclosing_function(call) is not function
 
 
 def follow_acquisition(package: Package, acquisition: Acquisition) -> Hold:

@@ -42,9 +42,18 @@ class ModuleLocks:
     holds: list[Hold] = field(default_factory=list)
     helpers: dict[Function, Helper] = field(default_factory=dict)
 
+    def is_in_helper(self, hold: Hold) -> bool:
+        """Return whether a hold goes on in the callers of its function."""
+        return hold.function.outermost in self.helpers and hold.is_kept
+
     def holds_in(self, function: Function) -> list[Hold]:
         """Return the acquisitions in a function, without those in its literals."""
         return self._by_function.get(function, [])
+
+    @cached_property
+    def called_helpers(self) -> set[Function]:
+        """The helpers that have a caller in the module."""
+        return {helper.function for hold in self.holds for helper in hold.helpers}
 
     @cached_property
     def _by_function(self) -> dict[Function, list[Hold]]:

@@ -71,5 +71,7 @@ def starts_pool(module: Module, opening: OpeningCall) -> bool:
     clause = list_children(loop)[0]
     if clause.type != "range_clause":
         return get_field(clause, "condition") is not None
-    items = module.types.type_of(get_field(clause, "right"), opening.function.file)
-    return items is None or items.body.type != "channel_type"
+    # A loop over a channel starts one for each message, and a library's call may return a channel.
+    value = get_field(clause, "right")
+    items = module.types.type_of(value, opening.function.file)
+    return not called_name(value) if items is None else items.body.type != "channel_type"

@@ -4,9 +4,9 @@ import json
 
 import pytest
 
-from lockdoctor.lint.engine import analyze_sources, lint_sources
+from lockdoctor.lint.engine import lint_sources
 from lockdoctor.lint.findings import Role
-from lockdoctor.lint.lock_sites import find_lock_sites
+from lockdoctor.lint.source_map import map_source_sessions
 from tests.support.commands.scan import run_in_process
 from tests.support.lint.go_module import (
     HANDLE,
@@ -455,13 +455,13 @@ def test_lock_that_is_not_followed_is_counted_and_listed_by_notes(tmp_path):
         run_in_process(["lint", str(tmp_path), *flag])["stdout"] for flag in ([], ["--notes"])
     )
 
-    assert "1 passed to code that is not followed" in plain
+    assert "1 not followed" in plain
     assert "--notes" in plain
     assert (place in plain, place in noted) == (False, True)
 
 
 @pytest.mark.parametrize(("other", "has_others"), [("Redis", True), ("FakeLocker", False)])
-def test_lock_sites_name_the_helper_and_its_back_ends(other, has_others):
+def test_caller_is_the_only_site_and_names_its_release_and_its_back_ends(other, has_others):
     backend = (
         f"package redis\ntype {other} struct{{}}\n"
         f"func ({other}) Obtain(c C, n string) (L, error) {{}}\n"
@@ -470,17 +470,10 @@ def test_lock_sites_name_the_helper_and_its_back_ends(other, has_others):
         "lk, err := locker.Obtain(ctx, sku) | CHECK | return lk.Release()"
     )
 
-    site, *inner = find_lock_sites(
-        analyze_sources(sources(HANDLE + INTERFACES, app, redis=backend))
-    )
+    (site,) = map_source_sessions(sources(HANDLE + INTERFACES, app, redis=backend)).callers
 
-    assert [helper.name for helper in site.helpers] == ["Obtain"]
     assert (site.release, site.is_released, site.shares_session) == ("Release", True, False)
     assert site.has_other_backends is has_others
-    assert [(site.function.name, site.is_in_helper) for site in inner] == [
-        ("Acquire", True),
-        ("Obtain", True),
-    ]
 
 
 EXPOSED = """type Guard struct {

@@ -97,12 +97,19 @@ def test_name_flows_through_a_wrapper_of_the_helper():
     assert names('lk, _ := lockStock(ctx, "x")\nlk.Release()', wrapper) == {"/locks/stock/x"}
 
 
-def test_exponential_expression_is_cut_short_and_still_matches():
-    doubles = "\n".join(f"const c{n + 1} = c{n} + c{n}" for n in range(60))
+@pytest.mark.parametrize(("levels", "expected"), [(4, "/locks/"), (12, "/locks/*")])
+def test_exponential_expression_is_cut_short_and_still_matches(levels, expected):
+    # Twelve levels stay under the limit on depth, so only the limit on steps can cut them short.
+    doubles = "\n".join(f"const c{n + 1} = c{n} + c{n}" for n in range(levels))
 
-    (name,) = names(acquire("c60"), f'const c0 = ""\n{doubles}')
+    assert names(acquire(f"c{levels}"), f'const c0 = ""\n{doubles}') == {expected}
 
-    assert name == "/locks/*"
+
+@pytest.mark.parametrize(("levels", "expected"), [(10, "/locks/a"), (60, "/locks/*")])
+def test_deep_expression_is_cut_short_and_still_matches(levels, expected):
+    aliases = "\n".join(f"const c{n + 1} = c{n}" for n in range(levels))
+
+    assert names(acquire(f"c{levels}"), f'const c0 = "a"\n{aliases}') == {expected}
 
 
 def test_exponential_number_of_ways_through_helpers_is_cut_short_and_still_matches():

@@ -151,7 +151,7 @@ def test_path_leaving_session_open_is_reported_at_new_session(body: str) -> None
             "session-not-closed error returns",
         ),
         (function("k.s = s\nreturn k.s.Close()"), None),
-        (function("k.s = s\nreturn k.client.Close()"), None),
+        (function("k.s = s\nvar other *clientv3.Client\nreturn other.Close()"), None),
         (function("k.S = s\nreturn nil"), None),
         (
             "func f() {\nk.s, err = concurrency.NewSession(c)\n}",
@@ -196,7 +196,7 @@ def test_session_from_helper_in_other_file_is_reported_at_caller() -> None:
     files = [Source("app/open.go", opens.encode()), Source("app/use.go", calls.encode())]
     report = lint_sources(files)
 
-    assert report.untracked_count == 1, "the lease is handed on"
+    assert len(report.not_followed) == 1, "the lease is handed on"
     files[1] = Source("app/use.go", calls.replace("g(s.Lease())", "nil").encode())
     (finding,) = lint_sources(files).findings
     assert (finding.place.file, finding.place.line, finding.call) == ("app/use.go", 4, "open")

@@ -330,3 +330,39 @@ def test_source_of_another_version_gives_no_lead():
 
     assert "does not match the running program" in screen(report)
     assert "reserve" not in screen(report)
+
+
+@pytest.mark.parametrize(
+    "rest",
+    [
+        "work()",
+        "if g() {\nreturn hand(lk)\n}\nlk.Release()",
+        "select {\ncase <-lk.Lost():\nreturn nil\ndefault:\n}\nlk.Release()",
+        "x = 1 2\nlk.Release()",
+    ],
+    ids=["kept", "handed on", "signal", "syntax error"],
+)
+def test_call_that_was_not_followed_is_not_cleared(rest):
+    callers = fact(scan(RESTOCK + caller("keeps", '"stock/7"', rest)), CodeCallers)
+
+    assert [place.function for place in callers.handed_on] == ["keeps"]
+    assert "could not follow" in callers.describe()
+
+
+def test_mutex_without_a_variable_leads_to_the_leak_of_its_session():
+    chained = """func Run(ctx context.Context) error {
+	s, _ := concurrency.NewSession(client)
+	if err := concurrency.NewMutex(s, "/locks/stock/7").Lock(ctx); err != nil {
+		return err
+	}
+	return work()
+}"""
+
+    lead = fact(scan("", helpers=HELPERS + chained), CodeLead)
+
+    assert (lead.function, lead.rule) == ("Run", "session-not-closed")
+
+
+@pytest.mark.parametrize(("code", "is_shared"), [(on_shared("f", DEFERS), True), (RESTOCK, False)])
+def test_interrupted_lock_call_is_named_as_a_cause_only_on_a_shared_session(code, is_shared):
+    assert ("during its transaction" in fact(scan(code), CodeCallers).describe()) is is_shared

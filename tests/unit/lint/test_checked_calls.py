@@ -1,0 +1,144 @@
+"""Each lock call gets a finding, is followed to its release, or is listed as not followed."""
+
+import pytest
+
+from lockdoctor.lint.engine import lint_sources
+from lockdoctor.lint.findings import Role
+from lockdoctor.lint.messages import format_fix, format_summary
+from lockdoctor.lint.source_files import Source
+from tests.support.lint.go_module import HANDLE, caller, lint_module, summarize
+from tests.support.lint.go_source import HEAD
+
+OPEN = "s, err := concurrency.NewSession(c) | CHECK"
+MAKE = "m := concurrency.NewMutex(s, x)"
+LOCK = "if err := m.Lock(ctx); err != nil { | return err | }"
+FAIL = "if err := save(ctx); err != nil { | return err | }"
+SKIP = "if g() { | continue | }"
+LEAK = ["app error lock-not-released"]
+
+
+def lint_method(body, rest=""):
+    code = caller(body, "func (k *K) Run(ctx context.Context) error")
+    source = f"{HEAD}{code}type K struct{{ m *concurrency.Mutex }}\n{rest}"
+    return lint_sources([Source("app/a.go", source.encode())])
+
+
+def test_summary_says_what_is_not_recognized_if_there_is_no_lock_call():
+    summary = format_summary(lint_method("_, err := c.Txn(ctx).Then(put).Commit() | return err"))
+
+    assert "No lock calls were checked" in summary
+    assert "Txn" in summary
+
+
+@pytest.mark.parametrize(("rest", "checked"), [("", 0), ("func f(k *K) { k.Run(bg) }\n", 1)])
+def test_release_with_the_callers_context_is_checked_only_with_a_caller(rest, checked):
+    report = lint_method(f"{MAKE} | {LOCK} | defer m.Unlock(ctx) | return g()", rest)
+
+    assert len(report.not_followed) == 1 - checked
+    assert format_summary(report).endswith(f"Checked {checked} of 1 lock call.")
+
+
+def test_helper_is_checked_only_with_a_caller():
+    app = caller("lk, err := locks.Acquire(ctx, sku) | CHECK | return lk.Release()")
+
+    reports = [lint_module(HANDLE, code) for code in ("", app)]
+
+    assert [(report.checked_calls, report.lock_calls) for report in reports] == [(0, 1), (2, 2)]
+
+
+def test_python_lock_in_an_attribute_is_not_followed():
+    code = b"import etcd3\nself.lock = c.lock('a')\nlock = c.lock('b')\nlock.acquire()\n"
+
+    report = lint_sources([Source("a.py", code)])
+
+    assert (report.checked_calls, [gap.place.line for gap in report.not_followed]) == (1, [2])
+
+
+@pytest.mark.parametrize(("work", "expected"), [(SKIP, LEAK), (FAIL, LEAK), ("g()", [])])
+def test_ignored_session_does_not_hide_a_leak_of_its_lock(work, expected):
+    comment = "// lockdoctor: ignore[session-not-closed] lives as long as the process"
+    loop = f"for range tick {{ | {MAKE} | {LOCK} | {work} | m.Unlock(bg) | }}"
+
+    assert summarize(lint_method(f"{comment} | {OPEN} | {loop} | return nil")) == expected
+
+
+@pytest.mark.parametrize("session", ["", f"{OPEN} | defer s.Close()"])
+@pytest.mark.parametrize("loop", ["range tick", ""])
+def test_continue_that_skips_unlock_is_named_and_fixed(session, loop):
+    body = f"{session} | {MAKE} | for {loop} {{ | {LOCK} | {SKIP} | m.Unlock(bg) | }} | return nil"
+    line = (HEAD + caller(body)).split("\n").index("continue") + 1
+
+    (finding,) = lint_method(body).findings
+
+    assert [(at.role, at.place.line) for at in finding.related] == [(Role.CONTINUES, line)]
+    assert finding.fix.single_line.after_line == line - 1
+
+
+@pytest.mark.parametrize(
+    ("work", "expected"),
+    [
+        (f"for range items {{ | {SKIP} | }} | m.Unlock(bg)", []),
+        ("for range items { | continue next | } | m.Unlock(bg)", LEAK),
+        ("if g() { | m.Unlock(bg) | continue | } | m.Unlock(bg)", []),
+        ("if g() { | m.Unlock(bg) | }", LEAK),
+        (f"{SKIP} | if g() {{ | return m.Unlock(bg) | }}", []),
+    ],
+    ids=["inner loop", "label", "released", "no else", "held until it stops"],
+)
+def test_mutex_from_before_a_loop_leaks_only_if_an_iteration_skips_its_unlock(work, expected):
+    assert summarize(lint_method(f"{MAKE} | next: | for {{ | {LOCK} | {work} | }}")) == expected
+
+
+@pytest.mark.parametrize(
+    ("rest", "expected"),
+    [
+        (f"{FAIL} | return s.Close()", ["app warning session-not-closed"]),
+        (f"{FAIL} | return m.Unlock(bg)", ["app warning lock-not-released"]),
+        (f"defer s.Close() | {FAIL} | return m.Unlock(bg)", []),
+        ("select { | case <-ctx.Done(): | return nil | default: | } | return s.Close()", []),
+        ("return nil", []),
+    ],
+)
+def test_early_return_on_a_session_with_the_callers_context_is_a_warning(rest, expected):
+    session = OPEN.replace("(c)", "(c, concurrency.WithContext(ctx))")
+    lock = LOCK.replace("return", "s.Close() | return")
+
+    assert summarize(lint_method(f"{session} | {MAKE} | {lock} | {rest}")) == expected
+
+
+@pytest.mark.parametrize(
+    ("rest", "expected"),
+    [
+        (f"{FAIL} | audit.Record(k)", LEAK),
+        (f"audit.Record(k) | {FAIL}", LEAK),
+        ("if g() { | return jobs.Finish(k) | }", []),
+    ],
+)
+def test_call_that_gets_the_receiver_before_unlock_hides_no_leak(rest, expected):
+    body = f"{LOCK.replace('m.', 'k.m.')} | {rest} | return k.m.Unlock(bg)"
+
+    assert summarize(lint_method(body)) == expected
+
+
+@pytest.mark.parametrize(("condition", "leaks"), [("s != nil", False), ("k != nil", True)])
+def test_close_that_is_deferred_unless_the_session_is_nil_always_runs(condition, leaks):
+    body = f"{OPEN} | if {condition} {{ defer s.Close() }} | {MAKE} | {LOCK} | return g()"
+
+    assert bool(lint_method(body).findings) is leaks
+
+
+@pytest.mark.parametrize(
+    ("lease", "defers"),
+    [
+        ("l, _ := c.Grant(ctx, 5)", True),
+        ("l, _ := c.Grant(ctx, 5) | c.Put(ctx, key, x, clientv3.WithLease(l.ID))", False),
+        ("l := registration()", False),
+    ],
+)
+def test_session_on_a_lease_gets_a_deferred_close_if_that_serves_nothing_else(lease, defers):
+    session = OPEN.replace("(c)", "(c, concurrency.WithLease(l.ID))")
+    body = f"{lease} | {session} | {MAKE} | {LOCK} | defer m.Unlock(bg) | return g()"
+
+    (finding,) = lint_method(body).findings
+
+    assert format_fix(finding).startswith("Add `defer s.Close()`") is defers
