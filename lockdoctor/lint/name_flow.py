@@ -183,10 +183,8 @@ class NameFlow:
             yield ANY_NAME
 
     def _search_callees(self, call: Node, file: GoFile) -> Sequence[Function]:
-        caller = file.enclosing_function(call)
-        callees = self.module.find_callees(call, caller) if caller else ()
-        only = None if callees else self.module.package_of(file).resolve_call(call, caller)
-        return [only] if only else callees
+        caller = file.enclosing_function(call)  # None in the value of a package's variable
+        return self.module.find_callees(call, caller or Function(file.root, file))
 
     def _read_returns(self, function: Function, scope: _Scope, result: int) -> Iterator[_Value]:
         span = function.node.start_byte, function.node.end_byte
@@ -292,7 +290,7 @@ class NameFlow:
             elif name[:1].isupper():
                 yield ANY_NAME  # any package can set it, and so can a config file
             else:
-                type_name = package.infer_type(operand, scope.file.enclosing_function(use))
+                type_name = package.infer_type(operand, scope.file)
                 yield from self._read_any_struct(package, type_name, name) or [ANY_NAME]
 
     def _read_struct(self, owner: _Struct, name: str, user: _Scope | None = None) -> list[_Value]:
@@ -337,8 +335,7 @@ class NameFlow:
         """Return the assignments to a field, except to another type's field of the same name."""
         structs, writes = self._list_structs(package), []
         for write in find_field_writes(package, name):
-            function = write.file.enclosing_function(write.target)
-            written = package.infer_type(get_field(write.target, "operand"), function)
+            written = package.infer_type(get_field(write.target, "operand"), write.file)
             if type_name in {"", written} or name not in structs.get(written, ()):
                 writes.append(write)
         return writes

@@ -20,7 +20,6 @@ _EXPOSED_MUTEX = re.compile(
     rb"(?m)(?:\) \(?(?:\w+ )?|^\s*(?:[A-Z]\w*\s+)?|\{ ?)\*concurrency\.Mutex\b"
 )
 """A Mutex that other packages can get: a result, or an embedded or exported field."""
-_SYNC_MUTEX = re.compile(rb"(\w+)[ \t]*(?::?=[ \t]*)?(?:[*&]|new\()?sync\.(?:RW)?Mutex")
 _TEST_DOUBLE = re.compile(r"(?i)mock|fake|stub")
 
 
@@ -61,7 +60,6 @@ class Module:
                     file.is_before_go_1_21 = True
         self._imported: dict[str, Package | None] = {}
         self._files_by_call: dict[str, list[GoFile]] = {}
-        self._sync_names: dict[Package, set[bytes]] = {}
 
     def package_of(self, file: GoFile) -> Package:
         """Return the package that a file belongs to."""
@@ -154,20 +152,12 @@ class Module:
         is_variadic = "..." in node_text(parameters)
         for file in self._find_files_calling(name) if name[:1].isupper() else home.files:
             for start in () if file.is_context_test else file.find_call_offsets(name):
-                if file is not function.file and self._is_other_kind(file, start, function):
-                    continue
                 has_arguments = file.source[start + len(name) + 1 :][:1] != b")"
                 if has_arguments != takes_arguments and not is_variadic:
                     continue
-                if not has_arguments and self._is_on_sync_mutex(file, start, home):
-                    continue
                 call = file.call_at(start, name)
                 caller = file.enclosing_function(call) if call is not None else None
-                if call is None or caller is None:
-                    continue
-                if function in self.find_callees(call, caller) or (
-                    self.package_of(file) is home and home.resolve_call(call, caller) is function
-                ):
+                if call and caller and function in self.find_callees(call, caller):
                     yield caller, call
         if get_field(function.node, "type_parameters"):
             yield from self._find_instantiating_callers(function)
@@ -211,55 +201,6 @@ class Module:
             files = self._package_by_file
             self._files_by_call[name] = [file for file in files if text in file.source]
         return self._files_by_call[name]
-
-    def _is_other_kind(self, file: GoFile, start: int, function: Function) -> bool:
-        """Return whether the text alone shows that a name is not a call of this function."""
-        line = file.source[file.source.rfind(b"\n", 0, start) + 1 : start]
-        if not line.endswith(b"."):  # a declaration, or a function of the file's own package
-            is_home = self.package_of(file) is self.package_of(function.file)
-            return (
-                bool(line.strip() and function.receiver_type)
-                or not is_home
-                or (line.startswith(b"func ") and b"{" not in line)
-            )
-        qualifier = re.search(rb"(?<![\w.])(\w+)\.$", line)
-        if qualifier is None or not function.receiver_type:
-            return False
-        # A method is not called on a package, unless a variable hides the import.
-        name = qualifier[1]
-        is_variable = re.compile(name + rb"(?:, | :?= | [*\w])")
-        return b"/" + name + b'"' in file.source and not is_variable.search(file.source)
-
-    def _is_on_sync_mutex(self, file: GoFile, start: int, home: Package) -> bool:
-        """
-        Return whether the text alone shows that a call is on a sync.Mutex.
-
-        Most `Lock()` calls are. This saves parsing their files (tests/benchmarks/lint_speed.py).
-        """
-        package = self.package_of(file)
-        if package not in self._sync_names:
-            self._sync_names[package] = _find_sync_mutex_names(package)
-        operand = re.search(rb"(\w+)\.$", file.source[max(start - 64, 0) : start])
-        return (
-            operand is not None and operand[1] in self._sync_names[package] and package is not home
-        )
-
-
-def _find_sync_mutex_names(package: Package) -> set[bytes]:
-    """Return the names that a package declares as a sync.Mutex, and as nothing else."""
-    text = b"\n".join(file.source for file in package.files if not file.is_context_test)
-    lines = [line for line in text.split(b"\n") if b"Mutex" in line and b"sync." in line]
-    names = {name for line in lines for name in _SYNC_MUTEX.findall(line)}
-    return {
-        name
-        for name in names
-        if all(
-            b"sync." in match[0]
-            or text[match.start() - 1 : match.start()].isalnum()
-            or b"//" in text[text.rfind(b"\n", 0, match.start()) + 1 : match.start()]
-            for match in re.finditer(name + rb"(?:, \w+)?(?: :=|[ \t]+\*?\w)[^\n]*", text)
-        )
-    }
 
 
 def _directory_of(path: str) -> str:
