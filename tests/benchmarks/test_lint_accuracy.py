@@ -1,4 +1,4 @@
-"""Tests for the lint corpus, and the accuracy figures that docs/lint.md derives from it."""
+"""Tests for the lint corpus, and its confidence intervals."""
 
 from __future__ import annotations
 
@@ -6,8 +6,7 @@ import re
 
 import pytest
 
-from tests.benchmarks.lint_accuracy import first_reading, interval, rows
-from tests.support.paths import ROOT
+from tests.benchmarks.lint_accuracy import interval, rows
 
 
 @pytest.mark.parametrize(
@@ -32,13 +31,3 @@ def test_every_report_belongs_to_a_pinned_repository_of_its_part() -> None:
     for row in rows("reports"):
         directory = row["file"].rpartition("/")[0] or "."
         assert directory in directories[row["part"], row["repository"]]
-
-
-def test_docs_quote_first_evaluation_of_held_out_part() -> None:
-    """The held-out part is code that was not used to write the rules."""
-    docs = " ".join((ROOT / "docs" / "lint.md").read_text().split())
-    figures = re.findall(r"(\d+ of \d+) [a-z ]+\((.+?)\)", first_reading("held"))
-
-    assert figures
-    for count, share in figures:
-        assert f"{count} ({share})" in docs

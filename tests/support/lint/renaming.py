@@ -3,7 +3,7 @@
 import re
 
 from lockdoctor.lint.go.scopes import GoFile, find_declaration
-from lockdoctor.lint.go.syntax import get_field
+from lockdoctor.lint.go.syntax import get_field, list_children
 
 MISLEADING_NAMES = [
     *("err", "errBusy", "ErrLocked", "ctx", "reqContext", "cancel", "stop", "done", "ok"),
@@ -23,7 +23,7 @@ def rename_variables(source, names):
     """
     file = GoFile("", source)
     edits, old_names = [], {}
-    for declaration in file.root.named_children:
+    for declaration in list_children(file.root):
         nodes = list(_find_identifiers(declaration))
         variables = [node for node in nodes if _is_variable(node, file)]
         taken = {node.text.decode() for node in set(nodes) - set(variables)} | {*file.imports}

@@ -93,7 +93,7 @@ def test_mutex_from_before_a_loop_leaks_only_if_an_iteration_skips_its_unlock(wo
     ("rest", "expected"),
     [
         (f"{FAIL} | return s.Close()", ["app warning session-not-closed"]),
-        (f"{FAIL} | return m.Unlock(bg)", ["app warning lock-not-released"]),
+        (f"{FAIL} | return m.Unlock(bg)", ["app warning lock-error-leaves-session"]),
         (f"defer s.Close() | {FAIL} | return m.Unlock(bg)", []),
         ("select { | case <-ctx.Done(): | return nil | default: | } | return s.Close()", []),
         ("return nil", []),
