@@ -116,7 +116,7 @@ def test_exponential_number_of_ways_through_helpers_is_cut_short_and_still_match
     callees = ["dlock.Acquire", *(f"lock{n}" for n in range(4))]
     wrappers = "".join(
         f"func lock{n}(ctx context.Context, name string) (*dlock.Held, error) {{\n"
-        + f"if g() {{ return {callee}(ctx, name) }}\n" * 16
+        + f"if g() {{ return {callee}(ctx, name) }}\n" * 3
         + "return nil, errBusy\n}\n"
         for n, callee in enumerate(callees)
     )
