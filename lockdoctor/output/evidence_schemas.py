@@ -72,6 +72,7 @@ def _build_evidence_schema(kind: type[Evidence]) -> dict[str, Any]:
     }
     return {
         "description": docs["description"],
+        "optional": docs.get("optional", ()),  # fields that the reports of earlier releases lack
         "fields": {"kind": {"const": kind.json_name()}, "text": "sentence", **fields},
     }
 
