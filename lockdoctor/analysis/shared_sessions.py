@@ -64,7 +64,8 @@ def mark_reused_leases(
     Args:
         uses: Keys that existed at some time, each with its lease. Only read if a lock needs them.
     """
-    leases = {key.lease_id for key in map(find_holder_to_trace, locks) if key}
+    holders = list(map(find_holder_to_trace, locks))
+    leases = {key.lease_id for key in holders if key}
     if not leases:
         return list(locks)
     holds: dict[LeaseId, list[Hold]] = defaultdict(list)
@@ -72,8 +73,7 @@ def mark_reused_leases(
         if lease_id in leases:
             holds[lease_id].append(hold)
 
-    def mark(lock: LockReport) -> LockReport:
-        holder = find_holder_to_trace(lock)
+    def mark(lock: LockReport, holder: LockKey | None) -> LockReport:
         if holder is None:
             return lock
         other = next((hold for hold in holds[holder.lease_id] if hold != holder.hold), None)
@@ -83,7 +83,7 @@ def mark_reused_leases(
         reused = LeaseReused(other.key, is_same_key=other.key == holder.key)
         return replace(lock, verdicts=(worst.with_evidence(reused), *rest))
 
-    return list(map(mark, locks))
+    return list(map(mark, locks, holders))
 
 
 def list_lease_uses(data: ScanData) -> Iterator[tuple[LeaseId, Hold]]:

@@ -47,6 +47,8 @@ class UserFlags(Struct, frozen=True):
     """What such an account needs in order to log in, as a noun phrase; empty if nothing."""
     config: str | None = None
     """The absolute path of the config file in use, if there is one; FILE for a pipe."""
+    is_in_go_module: bool = False
+    """The working directory has a go.mod that `--source .` could read."""
 
     @property
     def cluster(self) -> str:

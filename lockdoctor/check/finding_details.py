@@ -15,12 +15,12 @@ from lockdoctor.evidence.sessions import SessionLeak
 from lockdoctor.formatting import safe
 from lockdoctor.locks.leases import hex_id
 from lockdoctor.model.verdict import LOCK_LEAKS, VerdictKind
+from lockdoctor.output.messages.block import Block
 from lockdoctor.output.messages.findings import (
     cycle_lines,
     finding_context,
     finding_text,
 )
-from lockdoctor.output.messages.steps import finding_steps
 
 if TYPE_CHECKING:
     from lockdoctor.check.health import CheckResult
@@ -83,11 +83,13 @@ def notification_steps(notification: Notification, check: CheckResult) -> Iterat
 
 def step_texts(finding: Finding, report: Report) -> Iterator[str]:
     """
-    Yield the text of each next step for a finding.
+    Yield a finding's holder and code, as far as they are known, and its next steps.
 
     A command always ends its line, so that it can be pasted.
     """
-    steps = finding_steps(finding, report)
+    block = Block(finding, report)
+    yield from (f"{line.label}: {line.text}" for line in (*block.holder, *block.code))
+    steps = block.steps
     for step in steps:
         label = f"{step.label} ({step.note}):" if step.note else f"{step.label}:"
         yield " ".join(filter(None, (label, step.text, step.command)))

@@ -6,6 +6,7 @@ import os
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import fields
+from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -89,9 +90,7 @@ def with_config_flags(
     if flags.cluster is not None:  # a named cluster overrides the environment
         from_env -= config.cluster(flags.cluster).keys()
     is_overridden = not {*settings_from_flags(flags), *from_env}.isdisjoint(_ETCDCTL_SETTINGS)
-    # Endpoints alone are as short as the file's path, and work on every host.
-    is_shorter = flags.cluster is not None or len(user_flags.portable) > len(("--endpoints", ""))
-    if config.file is None or is_overridden or not is_shorter:
+    if config.file is None or is_overridden:
         return user_flags
     values = {"cluster": flags.cluster, "config": config.file.absolute()}
     return replace(user_flags, configured=tuple(format_flags(values.items())))
@@ -105,6 +104,7 @@ def with_scan_flags(
         user_flags,
         limits=format_limit_flags(limits),
         policy=policy,
+        is_in_go_module=os.access("go.mod", os.R_OK) and find_spec("tree_sitter_go") is not None,
         prefixes=tuple(map(prefix_argument, prefixes)),
     )
 

@@ -11,6 +11,7 @@ from lockdoctor.evidence.holds import ReportedBefore, WarnsAfter
 from lockdoctor.formatting import BRIEF_WIDTH, MINUTES_FROM_S, count, duration, lock_title
 from lockdoctor.model.verdict import Severity, VerdictKind, first_evidence
 from lockdoctor.output.html_builder import Markup, badge, join_markup, tag
+from lockdoctor.output.messages.block import list_blocks
 from lockdoctor.output.messages.findings import finding_status
 from lockdoctor.output.messages.remedies import alarm_text
 from lockdoctor.output.messages.run_notes import similar_prefix_text
@@ -120,21 +121,13 @@ def recurrence_text(lock: LockReport) -> str:
 def _problems(report: Report) -> Iterator[str]:
     """Yield etcd's alarms, then each lock's worst finding and the findings that name no lock."""
     yield from map(alarm_text, report.cluster.alarms or ())
-    for index, findings in enumerate(group_by_lock(report)):
-        yield tag("a", _name_finding(findings[0]), href=f"#{finding_anchor(index)}")
+    for index, block in enumerate(list_blocks(report)):
+        yield tag("a", _name_finding(block.finding), href=f"#{finding_anchor(index)}")
     yield from map(similar_prefix_text, report.similar_prefixes)
 
 
-def group_by_lock(report: Report) -> list[list[Finding]]:
-    """Return the findings of each lock, worst first. One that names no lock stands alone."""
-    groups: dict[object, list[Finding]] = {}
-    for index, finding in enumerate(report.located_findings):
-        groups.setdefault(finding.lock.lock.id if finding.lock else index, []).append(finding)
-    return list(groups.values())
-
-
 def finding_anchor(index: int) -> str:
-    """Return the ID of the card for an item of `group_by_lock`."""
+    """Return the ID of the card for an item of `list_blocks`."""
     return f"finding-{index + 1}"
 
 

@@ -93,8 +93,8 @@ class LockRow(Struct, frozen=True, kw_only=True):
 
     @property
     def waiters_text(self) -> str:
-        """The WAITERS cell: 5, or "5, 37 gave up"."""
-        return f"{self.waiters:,}" + (f", {self.gave_up:,} gave up" if self.gave_up else "")
+        """The WAITERS cell: 5, or "5, 37+ gave up"."""
+        return f"{self.waiters:,}" + (f", {self.gave_up:,}+ gave up" if self.gave_up else "")
 
     @property
     def is_held_bound(self) -> bool:

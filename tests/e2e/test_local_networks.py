@@ -11,7 +11,6 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.evidence.processes import KeptAliveFrom
-from lockdoctor.output.messages.holder import holder_lines
 from tests.support.commands.scan import scan
 from tests.support.etcd.grpc_proxy import grpc_proxy
 from tests.support.etcd.servers import EtcdServer
@@ -19,6 +18,7 @@ from tests.support.factories.report_examples import a_leak
 from tests.support.factories.reports import a_report
 from tests.support.go_programs import SOURCES
 from tests.support.lock_clients import eventually
+from tests.support.output.screen import holder_lines
 from tests.support.processes.clients import (
     LOCK,
     NO_WINDOW,

@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple, TypeVar
 
+from lockdoctor.analysis.findings import Finding
 from lockdoctor.analysis.report import Report
+from lockdoctor.evidence import Evidence
 from lockdoctor.evidence.process_data import LocalProcess, ProcessReport
 from lockdoctor.formatting import (
     BRIEF_WIDTH,
@@ -13,8 +15,6 @@ from lockdoctor.formatting import (
     shorten_middle,
 )
 from lockdoctor.locks.leases import LeaseId
-from lockdoctor.locks.locks import Lock
-from lockdoctor.model.verdict import VerdictKind
 
 T = TypeVar("T")
 
@@ -61,29 +61,15 @@ def merge_clients(report: Report) -> Iterator[Client]:
         yield Client(None, dump, dump.counts.argument_values)
 
 
-def locks_of_interest(report: Report) -> list[Lock]:
-    """Return the locks with a live holder: those that have a finding, if the report has any."""
-    held = [
-        lock
-        for lock in report.recognized_locks
-        if lock.lock.holder and not lock.is_released
-        if lock.verdict.kind is not VerdictKind.EXPIRING
-        if not (lock.holder_trace and lock.holder_trace.has_client_exited)
-    ]
-    if not report.findings:
-        return [lock.lock for lock in held]
-    piled_up = {lease for verdict in report.group_verdicts for lease in verdict.leases}
-    return [
-        lock.lock
-        for lock in held
-        if lock.has_finding or (lock.lock.holder and lock.lock.holder.lease_id in piled_up)
-    ]
+def list_evidence(finding: Finding) -> list[Evidence]:
+    """Return the evidence of a finding, and of the other verdicts of its lock."""
+    verdicts = finding.lock.verdicts if finding.lock else [finding.verdict]
+    return [fact for verdict in verdicts for fact in verdict.evidence]
 
 
-def collect_evidence(report: Report, kind: type[T]) -> list[T]:
-    """Collect the evidence of one type from the findings, or from all locks if there are none."""
-    verdicts = report.findings or [lock.verdict for lock in report.lock_groups]
-    return [fact for verdict in verdicts for fact in verdict.evidence if isinstance(fact, kind)]
+def collect_evidence(finding: Finding, kind: type[T]) -> list[T]:
+    """Return the facts of one type among `list_evidence`."""
+    return [fact for fact in list_evidence(finding) if isinstance(fact, kind)]
 
 
 def shorten_name(name: str) -> str:

@@ -4,54 +4,93 @@ from __future__ import annotations
 
 import os
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
 from lockdoctor.analysis.findings import Finding
 from lockdoctor.analysis.report import Report
-from lockdoctor.evidence.code import CodeDoubt, CodeUndecided, LeakingCode, StillRunning
-from lockdoctor.evidence.leads import CodeCallers, CodeLead, SharedSession
+from lockdoctor.evidence.code import (
+    CodeDoubt,
+    CodeUndecided,
+    CreatorState,
+    LeakingCode,
+    StillRunning,
+)
+from lockdoctor.evidence.leads import CodeCallers, CodeLead, Fit, SharedSession
 from lockdoctor.evidence.processes import (
     MAX_CALL_LENGTH,
-    KeptAliveBy,
     OpenerEnded,
     OpenerParked,
 )
 from lockdoctor.formatting import (
-    BRIEF_WIDTH,
-    count,
-    lock_title,
     safe,
     shorten_middle,
 )
 from lockdoctor.locks.leases import hex_id
-from lockdoctor.model.verdict import LOCK_LEAKS, first_evidence
+from lockdoctor.model.verdict import first_evidence
 from lockdoctor.output.messages.clients import (
     HolderLine,
     collect_evidence,
-    locks_of_interest,
+    list_evidence,
     merge_clients,
 )
-from lockdoctor.output.messages.findings import SESSION_LEAKS
 
 CODE, FIX = "Code", "Fix"
 
-MAX_CODE_LINES = 4
-"""The most Code lines; JSON has an answer for every finding."""
-
 _Lead = CodeLead | CodeCallers
-_Fixable = LeakingCode | CodeLead
+Fixable = LeakingCode | CodeLead
 _CodeAnswer = LeakingCode | StillRunning | CodeUndecided | _Lead
 
 
-def code_lines(report: Report) -> list[HolderLine]:
-    """Return the Code and Fix lines, or else what the dumps alone show."""
-    return [*_abandoned_lease_lines(report), *_answer_lines(report)] or [*_creator_lines(report)]
+def code_lines(finding: Finding, report: Report, *, is_brief: bool = False) -> list[HolderLine]:
+    """Return a finding's Code and Fix lines, or else what the dumps alone show."""
+    if abandoned := list(_abandoned_lease_lines(finding, report)):
+        return abandoned
+    answer = find_code_answer(finding)
+    if answer is None:
+        return list(_creator_lines(finding))
+    code = answer.describe(_format_path) + _doubt(finding, answer)
+    if not isinstance(answer, Fixable):
+        return [HolderLine(CODE, code)]
+    fix = safe(answer.fix[:1].lower() + answer.fix[1:])
+    if answer.may_be_for_life and not fix.startswith("if "):
+        fix = f"if it is not one, {fix}"
+    if not is_brief:
+        fix += _describe_restart(finding, report)
+    elif isinstance(answer, CodeLead) and not answer.may_be_for_life:
+        code = _summarize_lead(answer)
+    return [HolderLine(CODE, code), HolderLine(FIX, fix)]
 
 
-def _abandoned_lease_lines(report: Report) -> Iterator[HolderLine]:
+def find_code_answer(finding: Finding) -> _CodeAnswer | None:
+    """Return what --source says about a finding; None if it was not asked."""
+    answers = (fact for fact in list_evidence(finding) if isinstance(fact, _CodeAnswer))
+    # A verdict has a lead only if that says more than its process does.
+    return min(answers, key=lambda answer: not isinstance(answer, _Lead), default=None)
+
+
+def names_leaking_line(finding: Finding) -> bool:
+    """Return whether the source shows a leak, and no reason why this hold could be intended."""
+    answer = find_code_answer(finding)
+    if isinstance(answer, CodeLead):
+        return answer.fit is not Fit.POSSIBLE_NAME and not answer.may_be_for_life
+    if isinstance(answer, LeakingCode):
+        return answer.creator is not CreatorState.INSIDE and not answer.may_be_for_life
+    return False
+
+
+def _summarize_lead(lead: CodeLead) -> str:
+    """Say in one line where a lead points. Nothing shows that this call has run."""
+    place = lead.helper[0] if lead.helper else lead
+    hedge = "possibly" if lead.fit is Fit.POSSIBLE_NAME or lead.candidates else "probably"
+    where = f"{_format_path(place.file)}:{place.line}"
+    return f"{hedge} {where}: {safe(place.function)} {safe(lead.problem)}."
+
+
+def _abandoned_lease_lines(finding: Finding, report: Report) -> Iterator[HolderLine]:
     """Yield the cause and the fix for leases that etcd's client renews with nobody listening."""
     for client in merge_clients(report):
-        if client.local and (leases := client.local.abandoned_leases):
+        abandoned = client.local.abandoned_leases if client.local else frozenset()
+        if leases := abandoned.intersection(finding.verdict.leases):
             which = (
                 f"lease {hex_id(min(leases))}" if len(leases) == 1 else f"{len(leases):,} leases"
             )
@@ -68,44 +107,6 @@ def _abandoned_lease_lines(report: Report) -> Iterator[HolderLine]:
             return
 
 
-def _find_code_answers(report: Report) -> Iterator[tuple[Finding, _CodeAnswer]]:
-    """Yield each finding that --source has traced, with its main answer, most urgent first."""
-    locks = [finding.lock for finding in report.located_findings] or report.lock_groups
-    findings = [
-        *(Finding(verdict, lock) for lock in locks if lock for verdict in lock.verdicts),
-        *(finding for finding in report.located_findings if finding.lock is None),
-    ]
-    for finding in findings:
-        answers = [fact for fact in finding.verdict.evidence if isinstance(fact, _CodeAnswer)]
-        # A verdict has a lead only if that says more than its process does.
-        for answer in sorted(answers, key=lambda answer: not isinstance(answer, _Lead))[:1]:
-            yield finding, answer
-
-
-def _answer_lines(report: Report) -> Iterator[HolderLine]:
-    """Yield one Code line per finding, and its Fix. Findings with one answer share their lines."""
-    groups: dict[object, list[tuple[Finding, _CodeAnswer]]] = {}
-    for finding, answer in _find_code_answers(report):
-        groups.setdefault(_identify(answer), []).append((finding, answer))
-    needs_subjects = len(groups) > 1 or bool(groups and locks_of_interest(report)[1:])
-    # Leaks first: they are the lines that somebody can act on.
-    ranked = sorted(groups.values(), key=lambda group: _rank_answer(group[0][1]))
-    for group in ranked[:MAX_CODE_LINES]:
-        finding, answer = group[0]
-        subject = _name_subject([finding for finding, _ in group]) if needs_subjects else ""
-        yield HolderLine(CODE, subject + answer.describe(_format_path) + _doubt(finding, answer))
-        if isinstance(answer, _Fixable):
-            after_restart = _describe_restart(finding) if group is ranked[0] else ""
-            yield HolderLine(FIX, _describe_fix(report, finding, answer) + after_restart)
-    if more := len(ranked[MAX_CODE_LINES:]):
-        yield HolderLine(CODE, f"{more:,} more: name a lock with `lockdoctor show`.")
-
-
-def _identify(answer: _CodeAnswer) -> object:
-    """Return a key that is equal for answers that name the same function."""
-    return (answer.file, answer.function) if isinstance(answer, _Fixable) else answer
-
-
 def _doubt(finding: Finding, answer: _CodeAnswer) -> str:
     """Return a sentence, with a leading space, on why the process did not confirm a lead."""
     undecided = first_evidence([finding.verdict], CodeUndecided)
@@ -118,46 +119,17 @@ def _doubt(finding: Finding, answer: _CodeAnswer) -> str:
     return "" if undecided.why is CodeDoubt.NO_CALL else f" Not confirmed: {doubt}"
 
 
-def _rank_answer(answer: _CodeAnswer) -> tuple[int, bool]:
-    if isinstance(answer, _Fixable):
-        return int(answer.may_be_for_life), isinstance(answer, CodeLead)
-    return 2, isinstance(answer, CodeCallers) and not answer.callers
-
-
-def _name_subject(findings: Sequence[Finding]) -> str:
-    """Name the findings that a Code line is about, as the start of that line."""
-    locks = list(
-        {finding.lock.lock.id: finding.lock for finding in findings if finding.lock}.values()
-    )
-    if not locks:
-        return "for the keyless leases, "
-    others = f" and {count(len(locks) - 1, 'other lock')}" if locks[1:] else ""
-    return f"for {lock_title(locks[0].lock, BRIEF_WIDTH)}{others}, "
-
-
-def _describe_fix(report: Report, finding: Finding, code: _Fixable) -> str:
-    """Say what to change, and which program to restart."""
+def _describe_restart(finding: Finding, report: Report) -> str:
+    """Say, after a space, which program to restart, and when that frees the lock."""
     leases = set(finding.verdict.leases)
     owners = (client for client in merge_clients(report) if leases & client.leases)
     # An address, which names a dump by default, is nothing that one could restart.
     program = next((client.program for client in owners if ":" not in client.program), None)
-    restart = f"restart {program or 'the process'}."
-    fix = safe(code.fix[:1].lower() + code.fix[1:])
-    change, _, remarks = fix.removesuffix(".").partition(". ")
-    condition = "if it is not one, " if code.may_be_for_life and not fix.startswith("if ") else ""
-    if remarks and code.add is None:  # the later sentences are part of the change
-        return f"{condition}{fix} Then {restart}"
-    return f"{condition}{change}, then {restart}" + (f" {remarks}." if remarks else "")
-
-
-def _describe_restart(finding: Finding) -> str:
-    """Return a sentence, with a leading space, on when a restart releases the lock; "" if none."""
+    text = f" Then restart {program or 'the process'}."
     trace = finding.lock.holder_trace if finding.lock else None
-    if trace is None or not trace.granted_ttl_s:
-        return ""
-    return (
-        f" The lock stays held for up to {trace.granted_ttl_s}s after that, unless you revoke it."
-    )
+    if trace and trace.granted_ttl_s:
+        text += f" The lock expires within {trace.granted_ttl_s}s of that."
+    return text
 
 
 def _format_path(path: str) -> str:
@@ -168,33 +140,24 @@ def _format_path(path: str) -> str:
         return safe(path)
 
 
-def _creator_lines(report: Report) -> Iterator[HolderLine]:
-    """Yield what dumps alone show of the sessions' creators, and how to learn more."""
-    # With --source, each of these findings would have an answer.
-    can_trace = any(
-        verdict.kind in LOCK_LEAKS | SESSION_LEAKS and first_evidence([verdict], KeptAliveBy)
-        for verdict in report.findings
-    )
-    hint = " Add --source to find the line." if can_trace else ""
-    for parked in collect_evidence(report, OpenerParked)[:1]:
+def _creator_lines(finding: Finding) -> Iterator[HolderLine]:
+    """Yield what dumps alone show of the sessions' creators."""
+    for parked in collect_evidence(finding, OpenerParked)[:1]:
         yield HolderLine(
             CODE,
             f"the goroutine that created the session is now parked forever in"
             f" {safe(parked.statement)} ({_format_location(parked.function, parked.place)})."
-            f" A deliberate singleton looks the same.{hint}",
+            f" A deliberate singleton looks the same.",
         )
         return
     session_counts: Counter[tuple[str, str]] = Counter()
-    for exited in collect_evidence(report, OpenerEnded):
+    for exited in collect_evidence(finding, OpenerEnded):
         session_counts.update(
             {(site.function, site.place): site.sessions for site in exited.openers}
         )
     for (function, place), _ in session_counts.most_common(1):
         text = "goroutines seen there exited with their sessions still open"
-        yield HolderLine(CODE, f"near {_format_location(function, place)}: {text}.{hint}")
-        return
-    if can_trace:
-        yield HolderLine(CODE, "add --source with the directory of its Go source.")
+        yield HolderLine(CODE, f"near {_format_location(function, place)}: {text}.")
 
 
 def _format_location(function: str, place: str) -> str:

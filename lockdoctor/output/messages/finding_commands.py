@@ -145,7 +145,7 @@ def _suggest_compare_members(user_flags: UserFlags) -> SuggestedCommand:
 def _suggest_release(finding: Finding, user_flags: UserFlags) -> SuggestedCommand:
     release = prepare_release(finding.lock, user_flags, finding.verdict) if finding.lock else None
     line = release_command([release], user_flags) if release else None
-    return SuggestedCommand("Release it (asks first)", (line,) if line else (), is_revoke=True)
+    return SuggestedCommand("Free the lock (asks first)", (line,) if line else (), is_revoke=True)
 
 
 def _suggest_break_deadlock(finding: Finding, user_flags: UserFlags) -> SuggestedCommand:

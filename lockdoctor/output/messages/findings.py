@@ -38,7 +38,7 @@ from lockdoctor.formatting import (
     lock_title,
     lower_bound,
 )
-from lockdoctor.locks.leases import hex_id
+from lockdoctor.locks.leases import LeaseId, hex_id
 from lockdoctor.model.verdict import (
     LOCK_LEAKS,
     Confidence,
@@ -54,7 +54,7 @@ from lockdoctor.output.messages.reasons import (
     explain_reason,
     explain_verdict,
 )
-from lockdoctor.output.messages.run_notes import describe_keepalive
+from lockdoctor.output.messages.run_notes import describe_keepalive, is_keepalive_remembered
 
 MAX_LISTED = 2
 """How many names, reasons or gaps one message lists before it counts the rest."""
@@ -111,18 +111,27 @@ def underlying_leak(finding: Finding) -> Finding:
     return Finding(next(suspected, verdict), lock)
 
 
-def group_findings(findings: Sequence[Finding]) -> list[list[Finding]]:
-    """
-    Group the findings on locks that one paragraph describes, in order of first appearance.
+def find_leaking_lease(finding: Finding) -> LeaseId | None:
+    """Return the lease of the holder that a finding calls leaked or suspect; None for any other."""
+    verdict, lock = underlying_leak(finding)
+    is_leak = lock is not None and verdict.kind in LOCK_LEAKS and not lock.lock.foreign_holder
+    return verdict.leases[0] if is_leak and verdict.leases else None
 
-    A finding without a lock, such as a session leak, is always a group of its own.
-    """
-    groups: dict[object, list[Finding]] = {}
-    for index, finding in enumerate(findings):
-        verdict, lock = finding
-        key = (finding_status(finding), verdict.confidence, lock.may_be_leader) if lock else index
-        groups.setdefault(key, []).append(finding)
-    return list(groups.values())
+
+def brief_finding_text(finding: Finding, report: Report, *, with_doubt: bool) -> str:
+    """Describe a finding under a table, without the numbers that its row already has."""
+    verdict, lock = underlying_leak(finding)
+    if lock is None or verdict.kind not in LOCK_LEAKS or lock.is_not_kept_alive:
+        return finding_text(finding, report, with_doubt=with_doubt)
+    if lock.max_hold_s is not None or isinstance(verdict.reason, FarBeyondPast):
+        return finding_text(finding, report, with_doubt=with_doubt)  # the row lacks the comparison
+    alive = "was kept alive" if is_keepalive_remembered(lock, report) else "is kept alive"
+    sentences = [f"{brief_title(lock)} is {status.headline_status(verdict)}, and {alive}."]
+    if with_doubt and not (lock.has_own_proof or first_evidence([verdict], HolderWaits)):
+        sentences.append(
+            "It may be a job or a leader." if lock.may_be_leader else "It may be a job."
+        )
+    return " ".join([*sentences, *_list_caveats(verdict)])
 
 
 def finding_text(finding: Finding, report: Report, *, with_doubt: bool = True) -> str:
@@ -176,7 +185,7 @@ def finding_context(finding: Finding, report: Report, *, with_doubt: bool = True
     Yield the sentences after a finding's headline: likely causes, impact and caveats.
 
     Args:
-        with_doubt: Say that a suspect may be a long job or a leader. A screen does so only once.
+        with_doubt: Say that a suspect may be a long job or a leader.
     """
     # For a blocked queue, describe the suspected leak behind it, if there is one.
     verdict, lock = finding = underlying_leak(finding)
@@ -195,8 +204,11 @@ def finding_context(finding: Finding, report: Report, *, with_doubt: bool = True
                 yield from (*blocking, _as_sentence(long_ttl.clause()))
         case _:
             yield from _describe_impact(finding, lock, report, with_doubt=with_doubt)
-    # Caveats change what the reader should do, such as a foreign holder. `Blocks` is added only if
-    # other locks are stuck behind this one.
+    yield from _list_caveats(verdict)
+
+
+def _list_caveats(verdict: Verdict) -> Iterator[str]:
+    """Yield the facts that change what the reader should do, such as a foreign holder."""
     for fact in verdict.evidence:
         if (
             isinstance(fact, _CAVEAT_EVIDENCE)
@@ -222,11 +234,12 @@ def _describe_impact(
         and verdict.kind is not VerdictKind.BLOCKED_QUEUE
         and finding.blocked_waiters
     ):
-        gave_up = f", and {lock.gave_up_count:,} gave up" if lock.gave_up_count else ""
+        gave_up = f", and {lock.gave_up_count:,}+ gave up" if lock.gave_up_count else ""
         yield f"It blocks {count(finding.blocked_waiters, 'waiter')}{gave_up}."
     elif verdict.kind in LOCK_LEAKS and not is_ambiguous and lock.gave_up_count:
         yield f"At least {count(lock.gave_up_count, 'waiter')} gave up."
-    if verdict.kind is VerdictKind.LEAKED_LOCK and lock.may_be_leader and not lock.has_own_proof:
+    may_be_leader = with_doubt and lock.may_be_leader and not lock.has_own_proof
+    if verdict.kind is VerdictKind.LEAKED_LOCK and may_be_leader:
         yield "It may be a leader: no regular releases were seen."
 
 

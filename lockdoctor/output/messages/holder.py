@@ -1,12 +1,12 @@
-"""The Holder lines: which process holds a lock."""
+"""The Holder lines: which process is behind a finding."""
 
 from __future__ import annotations
 
 import ipaddress
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator
 
-from lockdoctor.analysis.findings import LockReport
+from lockdoctor.analysis.findings import Finding, LockReport
 from lockdoctor.analysis.report import Report
 from lockdoctor.evidence.coverage import CoverageGap, ProcessPart, SourcePart, reason_text
 from lockdoctor.evidence.process_data import ProcessReport
@@ -16,26 +16,22 @@ from lockdoctor.evidence.processes import (
     WrittenFrom,
 )
 from lockdoctor.formatting import (
-    BRIEF_WIDTH,
     at_most,
     count,
     duration,
     format_past_time,
-    lock_title,
     safe,
 )
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.locks.locks import Lock
+from lockdoctor.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.output.messages.clients import (
     Client,
     HolderLine,
     collect_evidence,
-    locks_of_interest,
     merge_clients,
     shorten_name,
 )
-from lockdoctor.output.messages.code_lines import code_lines
+from lockdoctor.output.rows import read_holder_name
 
 HOLDER = "Holder"
 CANDIDATES, FIND_PROCESS, NOT_READ = "Candidates", "Find it", "Not read"
@@ -47,29 +43,50 @@ MIN_KEYLESS_LEASES = 3
 """How many keyless leases get a process named. One or two are normal."""
 
 _WHERE_TO_RUN = "On that host, or inside the container if it has this address, run:"
-_NOT_FOUND_HINT = "It may have exited, be on another host, or not use Go's KeepAlive."
+_NOT_FOUND_HINT = "Only Go programs on this host can be searched."
 _DUMP_CAVEAT = "A dump can hide lease IDs; --pid shows them all."
 
 
-def holder_lines(report: Report, *, is_named: bool = False) -> list[HolderLine]:
-    """
-    Return the Holder, Code and Fix lines, then a line per source that could not be read.
+def holder_lines(finding: Finding, report: Report) -> list[HolderLine]:
+    """Say who is behind a finding, from the best source that knows; or why a search failed."""
+    verdict, lock = finding
+    if lock is None:
+        found = keeper_lines(report, verdict.leases, is_leak=True) or _count_lines(finding)
+        return found or [*_address_lines(finding)] or [*_not_found_lines(report, verdict.leases)]
+    key = lock.lock.holder
+    # After a lost lock, the current holder is not the one that the finding is about.
+    if key is None or lock.is_released or verdict.kind is VerdictKind.LOST_LOCK:
+        return []
+    if clients := [client for client in merge_clients(report) if key.lease_id in client.leases]:
+        return [HolderLine(HOLDER, _describe_client(client)) for client in clients[:MAX_LISTED]]
+    if has_exited(lock):
+        # Only holders are stored with a name, and this one may have been a waiter then.
+        seen = report.seen_holders.get(key.lease_id)
+        process = safe(seen.process) if seen else "its process"
+        return [HolderLine(HOLDER, f"{process} has exited. {_describe_expiry(lock, report)}")]
+    lines = list(_address_lines(finding))
+    if recalled := recall_lease_holder(report, key.lease_id):
+        remark = ". This search did not find it." if has_searched(report) else ""
+        lines.append(HolderLine(HOLDER, recalled + remark))
+    if not lines and (claimed := read_holder_name(lock.lock)):
+        lines.append(HolderLine(HOLDER, f"{shorten_name(claimed)} (from the key's value)"))
+    return lines or list(_not_found_lines(report, [key.lease_id] if key.has_lease else []))
 
-    The list is empty unless this run or an earlier one had a process source, such as --local.
 
-    Args:
-        is_named: The user asked for these locks by name, so even a healthy one's holder matters.
-    """
-    holders = _rank_holders(report)
-    lines = [HolderLine(HOLDER, text) for _, text in holders[:MAX_LISTED]]
-    if more := len(holders[MAX_LISTED:]):
-        lines.append(HolderLine(HOLDER, f"{count(more, 'more process', 'more processes')}."))
-    if not any(client.local for client, _ in holders):
-        lines += _address_lines(report)
-    lines += _remembered_lines(report, is_named=is_named)
-    lines += list(_not_found_lines(report, is_any_named=bool(lines)))
-    lines += code_lines(report)
-    return lines + [HolderLine(NOT_READ, problem) for problem in describe_source_gaps(report)]
+def has_searched(report: Report) -> bool:
+    """Return whether this run looked into any process."""
+    return report.local_processes is not None or bool(report.processes)
+
+
+def is_holder_known(finding: Finding, report: Report) -> bool:
+    """Return whether a process or an address is known to be behind a finding."""
+    verdict, lock = finding
+    if any(_address_lines(finding)):
+        return True
+    if lock is None:
+        return bool(keeper_lines(report, verdict.leases, is_leak=True) or _count_lines(finding))
+    lease_id = lock.lock.holder.lease_id if lock.lock.holder else NO_LEASE
+    return lease_id in report.seen_holders or name_lease_holder(report, lease_id) is not None
 
 
 def name_lease_holder(report: Report, lease_id: LeaseId) -> str | None:
@@ -91,63 +108,22 @@ def recall_lease_holder(report: Report, lease_id: LeaseId) -> str | None:
     return f"{safe(seen.process)}{host}, last seen at {seen_at}"
 
 
-def _remembered_lines(report: Report, *, is_named: bool) -> list[HolderLine]:
-    """Return a line for each holder that only an earlier search found, up to MAX_LISTED."""
-    if not (report.seen_holders or any(map(_has_exited, report.lock_groups))):
-        return []  # spares expanding the equivalent locks
-    of_interest = {lock.id for lock in locks_of_interest(report)}
-    has_searched = report.local_processes is not None or bool(report.processes)
-    lines: list[HolderLine] = []
-    for lock in report.recognized_locks:
-        key = None if lock.is_released else lock.lock.holder
-        if key is None or not (key.lease_id in report.seen_holders or _has_exited(lock)):
-            continue
-        seen = report.seen_holders.get(key.lease_id)
-        title = "" if report.lock_count == 1 else lock_title(lock.lock, BRIEF_WIDTH)
-        if name_lease_holder(report, key.lease_id):
-            continue
-        if _has_exited(lock):
-            # Only holders are stored with a name, and this one may have been a waiter then.
-            process = safe(seen.process) if seen else "its process"
-            text = f"{process} has exited. {_describe_expiry(lock, report, title)}"
-        elif lock.lock.id in of_interest and (
-            is_named or has_searched or lock.verdict.kind is not VerdictKind.HEALTHY
-        ):
-            text = f"{recall_lease_holder(report, key.lease_id)}{title and f' holding {title}'}."
-            if has_searched:
-                text += " This search did not find it."
-        else:
-            continue
-        lines.append(HolderLine(HOLDER, text))
-        if len(lines) == MAX_LISTED:
-            break
-    return lines
-
-
-def _has_exited(lock: LockReport) -> bool:
+def has_exited(lock: LockReport) -> bool:
+    """Return whether the holder's process has exited, whether or not its lease still exists."""
     return lock.holder_trace is not None and lock.holder_trace.has_client_exited
 
 
-def _describe_expiry(lock: LockReport, report: Report, title: str) -> str:
-    """Say when the lease of a holder that has exited runs out. `title` names the lock, if given."""
-    trace, lease = lock.holder_trace, f"The lease of {title}" if title else "The lease"
+def _describe_expiry(lock: LockReport, report: Report) -> str:
+    """Say when the lease of a holder that has exited runs out."""
+    trace = lock.holder_trace
     if trace and trace.is_gone:
-        return f"{lease} has ended."
+        return "The lease has ended."
     if trace is None or trace.last is None:
-        return f"{lease} could not be read."
+        return "The lease could not be read."
     left_s = trace.last.asked_at + trace.remaining_s - report.ended_at
     if left_s <= 0:  # etcd may be late, or a new leader may have reset the TTL since the sample
-        return f"{lease} is due to expire."
-    return f"{lease} expires in {at_most(math.ceil(left_s))}."
-
-
-def is_holder_known(report: Report) -> bool:
-    """Return whether the report already identifies a holder, by process or by address."""
-    return bool(
-        _rank_holders(report)
-        or collect_evidence(report, KeptAliveFrom)
-        or collect_evidence(report, WrittenFrom)
-    )
+        return "The lease is due to expire."
+    return f"The lease expires in {at_most(math.ceil(left_s))}."
 
 
 def is_source_gap(gap: CoverageGap) -> bool:
@@ -164,79 +140,57 @@ def describe_source_gaps(report: Report) -> list[str]:
     ]
 
 
-def _rank_holders(report: Report) -> list[tuple[Client, str]]:
+def keeper_lines(report: Report, leases: Collection[LeaseId], *, is_leak: bool) -> list[HolderLine]:
     """
-    Return each process that holds a lock or keeps keyless leases alive, with a description.
-
-    Lock holders come first, then the processes with the most keyless leases.
-    """
-    clients = list(merge_clients(report))
-    if not clients:
-        return []
-    locks = locks_of_interest(report)
-    keyless = {session.trace.lease_id for session in report.sessions}
-    leaked = {lease for leak in report.session_verdicts if leak.severity for lease in leak.leases}
-    # Processes whose dumps show no lease IDs, so that only their session counts are known.
-    counted_only = {
-        sessions.process: sessions
-        for sessions in collect_evidence(report, ProcessSessions)
-        if sessions.kept is None
-    }
-    ranked = []
-    for client in clients:
-        held = [lock for lock in locks if lock.holder and lock.holder.lease_id in client.leases]
-        keyless_count = len(keyless & client.leases)
-        # A dump can hide lease IDs, so one leaked lease is enough to name a process known only from
-        # its dump.
-        min_leaked = (
-            min(MIN_KEYLESS_LEASES, len(leaked) or MIN_KEYLESS_LEASES) if client.local else 1
-        )
-        if held or keyless_count >= MIN_KEYLESS_LEASES or len(leaked & client.leases) >= min_leaked:
-            holdings = _describe_holdings(report, client, held, keyless_count, len(keyless))
-        elif client.dump and client.dump.name in counted_only:
-            sessions = count(client.dump.counts.sessions, "open session")
-            holdings = f"has {sessions}; its dump does not show their lease IDs."
-        else:
-            continue
-        text = f"{_describe_client(client)} {holdings}{_describe_goroutines(client.dump)}"
-        ranked.append(((not held, -keyless_count), client, text))
-    return [(client, text) for _, client, text in sorted(ranked, key=lambda entry: entry[0])]
-
-
-def _describe_holdings(
-    report: Report, client: Client, held: Sequence[Lock], kept_count: int, keyless_total: int
-) -> str:
-    """
-    Say which locks a process holds, and how many keyless leases it keeps alive.
+    Name the processes that keep several of these leases alive, those with the most first.
 
     Args:
-        kept_count: How many keyless leases this process keeps alive.
-        keyless_total: How many keyless leases the cluster has.
+        is_leak: The leases are a finding, so even a few of them get a process named.
     """
-    is_saved = client.local is None and client.dump is not None and client.dump.is_saved
-    holds, keeps = ("held", "kept") if is_saved else ("holds", "keeps")
-    may_hide = client.local is None and 0 < kept_count < keyless_total
-    clauses = []
-    if held:
-        first_lock = "the lock" if report.lock_count == 1 else lock_title(held[0], BRIEF_WIDTH)
-        others = f" and {count(len(held) - 1, 'other lock')}" if held[1:] else ""
-        clauses.append(f"{holds} {first_lock}{others}")
-    if kept_count:
-        qualifier = "at least " if may_hide else ""
-        clauses.append(f"{keeps} {qualifier}{count(kept_count, 'keyless lease')} alive")
-    text = " and ".join(clauses) + (" when the dump was taken." if is_saved else ".")
-    return (
-        f"{text} {_DUMP_CAVEAT}"
-        if may_hide and kept_count < MIN_KEYLESS_LEASES <= keyless_total
-        else text
+    keyless = (
+        {session.trace.lease_id for session in report.sessions} if has_searched(report) else set()
     )
+    # A report has one count of keyless leases, though a verdict names only those proven alive.
+    counted, noun = (
+        (set(leases), "lease") if keyless.isdisjoint(leases) else (keyless, "keyless lease")
+    )
+    lines = []
+    for client in sorted(merge_clients(report), key=lambda client: -len(counted & client.leases)):
+        kept, needed = len(counted & client.leases), MIN_KEYLESS_LEASES
+        if is_leak:  # a dump can hide lease IDs, so one is enough there
+            needed = min(needed, len(leases)) if client.local else 1
+        if not kept or kept < needed:
+            continue
+        may_hide = client.local is None and kept < len(counted)
+        amount = f"at least {count(kept, noun)}" if may_hide else count(kept, noun)
+        text = f"{_describe_client(client)} keeps {amount} alive."
+        if may_hide and kept < MIN_KEYLESS_LEASES <= len(counted):
+            text += f" {_DUMP_CAVEAT}"
+        lines.append(HolderLine(HOLDER, text + _describe_goroutines(client.dump)))
+    if more := len(lines[MAX_LISTED:]):
+        lines[MAX_LISTED:] = [HolderLine(HOLDER, count(more, "more process", "more processes"))]
+    return lines
+
+
+def _count_lines(finding: Finding) -> list[HolderLine]:
+    """Name the processes whose dumps count their sessions, but show no lease IDs."""
+    return [
+        HolderLine(
+            HOLDER,
+            f"{shorten_name(fact.process)} has {count(fact.sessions, 'open session')}; its dump"
+            " does not show their lease IDs.",
+        )
+        for fact in collect_evidence(finding, ProcessSessions)[:MAX_LISTED]
+        if fact.kept is None
+    ]
 
 
 def _describe_client(client: Client) -> str:
     """Name a process with its PID, user, pod, container and unit, as far as they are known."""
     local = client.local
     if local is None:
-        return client.name
+        is_saved = client.dump is not None and client.dump.is_saved
+        return f"{client.name} (when the dump was taken)" if is_saved else client.name
     scopes = {"pod": local.pod, "container": local.container, "unit": local.unit}
     parts = [f"pid {local.pid}", f"user {shorten_name(local.user)}"]
     parts += [f"{kind} {shorten_name(name)}" for kind, name in scopes.items() if name]
@@ -253,17 +207,12 @@ def _describe_goroutines(dump: ProcessReport | None) -> str:
     return f" Goroutines: {before:,} -> {now:,} in {duration(dump.watched_s)}."
 
 
-def _address_lines(report: Report) -> Iterator[HolderLine]:
+def _address_lines(finding: Finding) -> Iterator[HolderLine]:
     """Yield the client addresses from a capture or log, and the command that maps one to a PID."""
-    verdicts = report.findings or [lock.verdict for lock in report.lock_groups]
-    sightings = {
-        evidence.address: isinstance(evidence, KeptAliveFrom)
-        for verdict in verdicts
-        for evidence in verdict.evidence
-        if isinstance(evidence, KeptAliveFrom | WrittenFrom)
-    }
-    for address, is_keepalive in list(sightings.items())[:MAX_LISTED]:
-        action = "sends the keepalives" if is_keepalive else "wrote the key"
+    actions = {fact.address: "wrote the key" for fact in collect_evidence(finding, WrittenFrom)}
+    for keepalives in collect_evidence(finding, KeptAliveFrom):
+        actions[keepalives.address] = "sends the keepalives"
+    for address, action in list(actions.items())[:MAX_LISTED]:
         text = f"the client at {shorten_name(address)} {action}."
         command = _ss_command(address)
         yield HolderLine(HOLDER, f"{text} {_WHERE_TO_RUN}" if command else text)
@@ -291,33 +240,15 @@ def _ss_command(address: str) -> str | None:
     return f"sudo ss -tnp src {source}"
 
 
-def _not_found_lines(report: Report, *, is_any_named: bool) -> Iterator[HolderLine]:
-    """
-    Yield lines for a holder that no inspected process accounts for, and list candidates.
-
-    Args:
-        is_any_named: Whether earlier lines already name a holder.
-    """
+def _not_found_lines(report: Report, leases: Collection[LeaseId]) -> Iterator[HolderLine]:
+    """Say where a search for the process behind some leases failed, and list the candidates."""
+    if not (leases and has_searched(report)):
+        return
     clients = list(merge_clients(report))
-    if not clients and report.local_processes is None:
-        return
-    known_leases = frozenset[LeaseId]().union(*(client.leases for client in clients))
-    unmatched = [
-        lock
-        for lock in locks_of_interest(report)
-        if lock.holder and lock.holder.has_lease and lock.holder.lease_id not in known_leases
-        if lock.holder.lease_id not in report.seen_holders  # those have a line of their own
-    ]
-    has_session_leak = any(verdict.is_finding for verdict in report.session_verdicts)
-    if not unmatched and (is_any_named or not has_session_leak):
-        return
     candidates = [client for client in clients if client.local and client.local.is_candidate]
     searched = [client for client in clients if client not in candidates]
-    wanted = {lock.holder.lease_id for lock in unmatched if lock.holder} or {
-        lease for verdict in report.session_verdicts for lease in verdict.leases
-    }
     proxies = (local for local in report.local_processes or () if local.is_proxy)
-    if proxy := next((proxy for proxy in proxies if proxy.leases & wanted), None):
+    if proxy := next((proxy for proxy in proxies if proxy.leases.intersection(leases)), None):
         yield HolderLine(
             HOLDER,
             f"a client of etcd's gRPC proxy (pid {proxy.pid}), which only passes its keepalives on."
@@ -325,21 +256,14 @@ def _not_found_lines(report: Report, *, is_any_named: bool) -> Iterator[HolderLi
         )
     elif searched:
         where = searched[0].name if len(searched) == 1 else f"{len(searched):,} Go processes"
-        outcome = "not found"
-        if is_any_named:
-            more = f" and {count(len(unmatched) - 1, 'other lock')}" if unmatched[1:] else ""
-            first_lock = lock_title(unmatched[0], BRIEF_WIDTH)
-            outcome = f"unknown for {first_lock}{more}: not found"
         has_dump = any(client.local is None for client in searched)
         hint = _DUMP_CAVEAT if has_dump else _NOT_FOUND_HINT
-        yield HolderLine(HOLDER, f"{outcome} in {where}. {hint}")
-    elif not candidates and not is_any_named and not describe_source_gaps(report):
+        yield HolderLine(HOLDER, f"not found in {where}. {hint}")
+    elif candidates:
+        yield HolderLine(HOLDER, f"not found. {_NOT_FOUND_HINT}")
+    elif not describe_source_gaps(report):
         yield HolderLine(HOLDER, "no process on this host is connected to the cluster.")
     if candidates:
         names = ", ".join(map(_describe_client, candidates[:MAX_LISTED]))
         more = f" and {len(candidates) - MAX_LISTED:,} more" if candidates[MAX_LISTED:] else ""
-        yield HolderLine(
-            CANDIDATES,
-            f"{names}{more}: connected to etcd, which proves nothing more. Only Go programs can"
-            " be searched for leases.",
-        )
+        yield HolderLine(CANDIDATES, f"{names}{more}: connected to etcd, but cannot be searched.")

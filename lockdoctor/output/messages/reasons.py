@@ -213,9 +213,9 @@ def explain_blocking(lock: LockReport) -> str:
     if not waiter_count:
         return "it has blocked waiters earlier in this hold"
     waited_s = max(lock.waited_s, default=0.0)  # the longest wait among the current waiters
-    waited = f" for {lower_bound(waited_s)}" if waited_s >= 1 else ""
-    verb = "has" if waiter_count == 1 else "have"
-    queued = f"{count(waiter_count, 'waiter')} {verb} been queued{waited}"
+    queued = f"{count(waiter_count, 'waiter')} {'is' if waiter_count == 1 else 'are'} queued"
+    if waited_s >= 1:
+        queued += f" ({'for' if waiter_count == 1 else 'the first for'} {lower_bound(waited_s)})"
     # Claim that none gave up only if the watch ran without a gap, and the holder stayed the same.
     saw_every_event = activity.watched_s and not (activity.ends or activity.has_gap)
     return f"{queued}, and none gave up" if saw_every_event else queued

@@ -41,7 +41,7 @@ def release_group(
     releases = (prepare_release(lock, report.user_flags, verdict) for lock, verdict in leaks)
     # Without our history a prefix selects other locks: none with the limit, all held ones without.
     may_use_prefix = len(leaks) >= MAX_NAMED and not report.user_flags.is_portable
-    prefix = find_family_prefix(findings, report) if may_use_prefix else None
+    prefix = _find_family_prefix(findings, report) if may_use_prefix else None
     if prefix is None:
         max_named = DEFAULT_MAX_TARGETS if is_one_session else MAX_NAMED
         return _release_by_name(releases, report, max_named)
@@ -81,7 +81,7 @@ def _release_by_name(
     return GroupRelease(command, len(named), keeps_session) if command else None
 
 
-def find_family_prefix(findings: Sequence[Finding], report: Report) -> bytes | None:
+def _find_family_prefix(findings: Sequence[Finding], report: Report) -> bytes | None:
     """Return the prefix of the findings' one family, if no other lock under it is in doubt."""
     locks = [finding.lock for finding in findings if finding.lock]
     families = {family_pattern(lock.lock.name) for lock in locks}

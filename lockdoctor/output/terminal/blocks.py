@@ -13,10 +13,12 @@ from rich.text import Text
 
 from lockdoctor.output.messages.steps import Step
 from lockdoctor.output.messages.summary import Message
+from lockdoctor.output.terminal.layout import NoWrapText
 from lockdoctor.output.terminal.table import GUTTER, TONE_STYLES
 
 INDENT = "  "
 MIN_TEXT_WIDTH = 20
+LINE_LABEL_WIDTH = len("  Holder:  ")
 
 
 class LabeledText(Struct, frozen=True):
@@ -38,7 +40,9 @@ class LabeledText(Struct, frozen=True):
             yield Segment.line()
 
 
-def message_parts(messages: Iterable[Message]) -> Iterator[RenderableType]:
+def message_parts(
+    messages: Iterable[Message], *, is_tight: bool = False
+) -> Iterator[RenderableType]:
     """Yield a blank line, then the messages with their colored labels aligned."""
     messages = list(messages)
     if messages:
@@ -46,6 +50,13 @@ def message_parts(messages: Iterable[Message]) -> Iterator[RenderableType]:
     width = max((len(message.label) for message in messages), default=0) + GUTTER
     for message in messages:
         yield LabeledText(message.label.ljust(width), message.text, TONE_STYLES[message.tone])
+        for line in message.lines:
+            label = f"{INDENT}{line.label}: ".ljust(LINE_LABEL_WIDTH)
+            yield (
+                NoWrapText(label + line.text) if line.is_command else LabeledText(label, line.text)
+            )
+        if message.lines and message is not messages[-1] and not is_tight:
+            yield Text("")
 
 
 class StepList(Struct, frozen=True):
@@ -60,14 +71,12 @@ class StepList(Struct, frozen=True):
         labels = [step.label for step in self.steps]
         label_width = len(INDENT) + max(map(cell_len, labels), default=0) + len(":") + GUTTER
         text_width = options.max_width - label_width
-        # If any command is too long to fit beside its label, all commands go under their labels.
-        is_stacked = any(cell_len(step.command) > text_width for step in self.steps)
         for step in self.steps:
             label = f"{INDENT}{step.label}:"
-            if step.text and (not is_stacked or text_width >= 2 * MIN_TEXT_WIDTH):
-                padded = f"{label} " if is_stacked else label.ljust(label_width)
+            if step.text:
+                padded = label.ljust(label_width)
                 yield from LabeledText(padded, step.text).__rich_console__(console, options)
-            elif step.command and not is_stacked:
+            elif cell_len(step.command) <= text_width:
                 yield Segment(f"{label.ljust(label_width)}{step.command}")
                 if step.note:
                     fits = cell_len(f"{step.command}   ({step.note})") <= text_width
@@ -78,10 +87,7 @@ class StepList(Struct, frozen=True):
 
 
 def _render_stacked(step: Step, console: Console, options: ConsoleOptions) -> Iterator[Segment]:
-    """Render a step with its label on one line, and its content indented under it."""
+    """Render a step with its label on one line, and its long command indented under it."""
     label = f"{step.label} ({step.note}):" if step.note else f"{step.label}:"
     yield from LabeledText(INDENT, label).__rich_console__(console, options)
-    if step.text:
-        yield from LabeledText(INDENT * 2, step.text).__rich_console__(console, options)
-    if step.command:
-        yield Segment(f"{INDENT * 2}{step.command}\n")
+    yield Segment(f"{INDENT * 2}{step.command}\n")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from itertools import islice
 from typing import TextIO
 
 from rich.console import RenderableType
@@ -9,7 +11,9 @@ from rich.text import Text
 
 from lockdoctor.analysis.notes import EmptyPrefix, SimilarPrefix
 from lockdoctor.analysis.report import Report
-from lockdoctor.output.messages.holder import HOLDER, holder_lines
+from lockdoctor.output.messages.block import MAX_UNFOLDED, Block
+from lockdoctor.output.messages.findings import brief_title
+from lockdoctor.output.messages.holder import HOLDER, is_holder_known
 from lockdoctor.output.messages.run_notes import note_text
 from lockdoctor.output.rows import MAX_ROWS, report_rows
 from lockdoctor.output.terminal.blocks import LabeledText
@@ -20,12 +24,19 @@ RESERVED_LINES = 4
 """Lines not available for rows: the prompt, the table header, a blank line, the progress bar."""
 
 
+def _name_holders(report: Report) -> Iterator[str]:
+    for lock in report.recognized_groups[:MAX_ROWS]:
+        block = Block.of_lock(lock, report)
+        if is_holder_known(block.finding, report) and block.holder:
+            text = block.holder[0].text
+            yield text if report.lock_count == 1 else f"{brief_title(lock)}: {text}"
+
+
 def live_view(report: Report, terminal: TextIO, *, width: int, height: int, color: bool) -> str:
     """Render the preview above the progress bar, cropped to one screen so it can be redrawn."""
     named = [
-        LabeledText(f"{HOLDER}: ", line.text, "bold")
-        for line in holder_lines(report)
-        if line.label == HOLDER
+        LabeledText(f"{HOLDER}: ", text, "bold")
+        for text in islice(_name_holders(report), MAX_UNFOLDED)
     ]
     holders = render_lines(
         [Text(""), *named] if named else [], width=width, color=color, encoding=terminal.encoding

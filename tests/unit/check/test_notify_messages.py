@@ -72,7 +72,7 @@ def test_chat_message_leads_with_worst_finding_and_fits_service_limit(
     assert (
         first
         < text.index("Find the holder")
-        < text.index("Release it (asks first): lockdoctor revoke /my-lock/orders")
+        < text.index("Free the lock (asks first): lockdoctor revoke /my-lock/orders")
     )
     assert first < text.index("/my-lock/job-* has 10 leaked") < text.index(LINK)
     assert r"/my-lock/<nightly>*\x40everyone" in text
@@ -101,8 +101,8 @@ def test_email_preserves_line_breaks_and_angle_brackets() -> None:
         if part is None:
             continue
         text = html.unescape(re.sub(r"<br ?/?>", "\n", part.get_content())).replace("\xa0", " ")
-        (advice,) = {line.strip() for line in text.splitlines() if "Release it" in line}
-        assert advice == "Release it (asks first): lockdoctor revoke /my-lock/orders"
+        (advice,) = {line.strip() for line in text.splitlines() if "Free the lock" in line}
+        assert advice == "Free the lock (asks first): lockdoctor revoke /my-lock/orders"
         assert "<nightly>" in text
 
 

@@ -86,7 +86,7 @@ def test_cached_and_sampled_suspect_have_same_status_line():
     ],
 )
 def test_leader_hint_is_printed_only_for_findings_that_may_be_leaders(lock, has_hint):
-    assert ("record a leader" in render(write_nagios, a_check_result(lock))) is has_hint
+    assert ("lockdoctor init" in render(write_nagios, a_check_result(lock))) is has_hint
 
 
 def test_blocking_lock_shows_holder_lease_but_not_waiter_lease():

@@ -101,7 +101,7 @@ def test_two_leaks_among_40_families_are_named_on_the_first_screen(width, browse
     rows = browser.js(VISIBLE_ROWS)
     assert rows[:3] == ["/locks/reserve", "/locks/orders/777001", "/locks/scheduler"]
     assert len(rows) == OPEN_FAMILIES
-    assert "41 gave up" in browser.js("document.querySelector('td.waiters').innerText")
+    assert "41+ gave up" in browser.js("document.querySelector('td.waiters').innerText")
 
 
 def test_folded_rows_show_on_request_and_to_the_filter(browser, tmp_path):

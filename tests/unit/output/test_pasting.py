@@ -118,10 +118,11 @@ def test_a_pasted_command_selects_only_its_lock(cluster, run, name):
     hold(cluster, name + b"-archive" if name[-1:] != b"/" else name[:-1] + b"-archive/")
     cluster.put(name or b"data", b"the data that the lock guards")
     report = replace(a_lock_report(lock, a_verdict(lock=lock)), max_hold_s=1.0)
+    limited = UserFlags(limits=("--max-hold", "1s"))
     lines = (
         show_command(lock, NO_USER_FLAGS),
         scan_command([lock_prefix(lock)], NO_USER_FLAGS),
-        release_command([prepare_release(report, NO_USER_FLAGS)], NO_USER_FLAGS),
+        release_command([prepare_release(report, limited)], limited),
     )
     show, scan, revoke = paste("bash", lines)
 

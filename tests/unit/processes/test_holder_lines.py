@@ -10,12 +10,13 @@ from lockdoctor.evidence.coverage import CoverageGap, Part, ProcessPart
 from lockdoctor.evidence.process_data import LocalProcess
 from lockdoctor.evidence.processes import KeptAliveBy, KeptAliveFrom, OpenerParked, WrittenFrom
 from lockdoctor.model.verdict import Severity, VerdictKind
-from lockdoctor.output.messages.holder import holder_lines, is_holder_known, name_lease_holder
+from lockdoctor.output.messages.holder import is_holder_known, name_lease_holder
 from lockdoctor.processes.correlate import add_local_evidence, find_live_leases
 from lockdoctor.processes.source_types import ProcessData
 from tests.support.factories.processes import a_process, goroutine_counts, leaking_code
 from tests.support.factories.report_examples import a_leak
 from tests.support.factories.reports import a_report, a_session
+from tests.support.output.screen import holder_lines
 
 LOCK = a_leak()
 HELD = LOCK.lock.holder.lease_id
@@ -36,12 +37,16 @@ def with_evidence(*evidence, report=REPORT):
     return replace(report, lock_groups=(lock,))
 
 
+def is_known(report):
+    return is_holder_known(report.located_findings[0], report)
+
+
 def lines(report):
     return [(line.label, line.text) for line in holder_lines(report)]
 
 
 def test_no_lines_without_a_process_source():
-    assert (lines(REPORT), is_holder_known(REPORT)) == ([], False)
+    assert (lines(REPORT), is_known(REPORT)) == ([], False)
 
 
 def test_names_the_holder_but_not_a_waiter_or_a_process_with_an_idle_session():
@@ -49,10 +54,8 @@ def test_names_the_holder_but_not_a_waiter_or_a_process_with_an_idle_session():
     holder = process(3, HELD, *KEYLESS[1:], container="3f9ba2af2190")
     report = with_local(process(1, waiting), process(2, KEYLESS[0]), holder)
 
-    (label, text), (_, hint) = lines(report)
-    assert (label, "--source" in hint) == ("Holder", True)
-    assert text.startswith("orders (pid 3, user app, container 3f9ba2af2190) holds the lock")
-    assert text.endswith("keeps 4 keyless leases alive.")
+    name = "orders (pid 3, user app, container 3f9ba2af2190)"
+    assert lines(report) == [("Holder", name), ("Holder", f"{name} keeps 4 keyless leases alive.")]
     assert name_lease_holder(report, waiting) == "orders (pid 1)"
     assert {HELD, waiting, *KEYLESS} <= find_live_leases(report)
     assert [fact.pid for fact in report.findings[0].evidence if isinstance(fact, KeptAliveBy)] == [
@@ -66,7 +69,7 @@ def test_names_the_holder_of_locks_that_are_a_finding_only_as_a_group():
 
     report = with_local(process(3, HELD), report=a_report(lock, group_verdicts=(group,)))
 
-    assert lines(report)[0] == ("Holder", "orders (pid 3, user app) holds the lock.")
+    assert lines(report)[0] == ("Holder", "orders (pid 3, user app) keeps 1 lease alive.")
     assert report.group_verdicts[0].evidence[-1].pid == 3
 
 
@@ -74,7 +77,9 @@ def test_a_dump_and_a_process_that_share_a_lease_are_one_line():
     counts = goroutine_counts(goroutines=294, argument_values=frozenset({HELD}))
     dump = a_process(counts=counts, goroutines_before=218, watched_s=38.0)
 
-    (_, text), _ = lines(with_local(process(4711, HELD), report=replace(REPORT, processes=(dump,))))
+    _, (_, text) = lines(
+        with_local(process(4711, HELD, *KEYLESS), report=replace(REPORT, processes=(dump,)))
+    )
 
     assert text.startswith("orders-7f (pid 4711")
     assert text.endswith("Goroutines: 218 -> 294 in 38s.")
@@ -94,7 +99,7 @@ def test_candidates_are_never_the_holder():
 
     assert searched.startswith("not found in orders (pid 1)")
     assert (label, candidates.partition(",")[0]) == ("Candidates", "java (pid 2")
-    assert (is_holder_known(report), name_lease_holder(report, HELD)) == (False, None)
+    assert (is_known(report), name_lease_holder(report, HELD)) == (False, None)
 
 
 def test_no_connection_is_claimed_only_if_every_process_was_visible():
@@ -115,7 +120,7 @@ def test_code_and_fix_follow_the_holder_with_a_path_from_here(tmp_path, monkeypa
     _, line, fix = lines(with_local(process(1, HELD), report=with_evidence(parked, code)))
 
     assert line == ("Code", "a/orders.go:31: request has returned without closing its session.")
-    assert fix[1].startswith("add `defer s.Close()` after line 34, then restart orders. The lock")
+    assert fix[1].startswith("add `defer s.Close()` after line 34. Then restart orders. The lock")
 
 
 @pytest.mark.parametrize(
@@ -132,14 +137,14 @@ def test_an_address_is_never_the_program_to_restart():
 
     fix = lines(replace(with_evidence(leaking_code()), processes=(dump,)))[-1]
 
-    assert "then restart the process." in fix[1]
+    assert "Then restart the process." in fix[1]
 
 
 def test_grpc_proxy_is_never_the_holder():
     proxy = process(2, HELD, program="etcd", is_proxy=True)
     alone, with_client = with_local(proxy), with_local(process(1, HELD), proxy)
 
-    assert (name_lease_holder(alone, HELD), is_holder_known(alone)) == (None, False)
+    assert (name_lease_holder(alone, HELD), is_known(alone)) == (None, False)
     assert "gRPC proxy (pid 2)" in lines(alone)[0][1]
     assert name_lease_holder(with_client, HELD) == "orders (pid 1)"
     assert "proxy" not in str(lines(with_client))

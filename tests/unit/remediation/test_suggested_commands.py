@@ -16,7 +16,7 @@ from lockdoctor.locks.locks import Kind
 from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.options.cluster import ConnectionFlags, LimitFlags, select_prefixes
 from lockdoctor.output.messages.finding_commands import suggest_commands
-from lockdoctor.output.messages.steps import next_steps
+from lockdoctor.output.messages.next_steps import next_steps
 from lockdoctor.remediation.commands import RevokeSuggestions
 from lockdoctor.remediation.journal_query import render_entry
 from lockdoctor.remediation.plan.journal_entry import Entry

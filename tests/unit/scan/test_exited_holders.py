@@ -11,11 +11,13 @@ from msgspec.structs import replace
 from lockdoctor.locks.locks import Kind
 from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.output.messages.findings import finding_text
-from lockdoctor.output.messages.holder import HOLDER, holder_lines
+from lockdoctor.output.messages.holder import HOLDER
+from lockdoctor.output.messages.next_steps import next_steps
 from lockdoctor.output.messages.run_notes import describe_keepalive
-from lockdoctor.output.messages.steps import finding_steps, next_steps, stopped_holder_steps
+from lockdoctor.output.messages.steps import finding_steps, stopped_holder_steps
 from lockdoctor.output.terminal.layout import render_lines
 from lockdoctor.output.terminal.show import show_parts
+from tests.support.output.screen import holder_lines
 from tests.support.scan.incidents import (
     AT_ONCE_S,
     LIMITED,
@@ -225,7 +227,7 @@ def test_holder_that_is_killed_during_the_scan_leaves_the_live_screen(tmp_path):
 
     before = [lines for at, lines in viewer.shown if at < killed_at]
     after = [lines for at, lines in viewer.shown if at > killed_at] + [holders(report)]
-    assert "holds the lock" in before[-1][0]
+    assert before[-1][0] == "orders (pid 4711, user app)"
     assert {tuple("has exited" in line for line in lines) for lines in after} == {(True,)}
 
 

@@ -10,11 +10,11 @@ from msgspec.structs import replace
 
 from lockdoctor.history.recent_runs import MAX_RECENT_RUNS
 from lockdoctor.model.recent_runs import REUSED_FOR_S
-from lockdoctor.output.messages.holder import holder_lines
-from lockdoctor.output.messages.steps import next_steps
+from lockdoctor.output.messages.next_steps import next_steps
 from lockdoctor.output.status import lock_status
 from lockdoctor.output.terminal.show import show_parts
 from tests.support.factories.output import page
+from tests.support.output.screen import holder_lines
 from tests.support.scan.incidents import (
     A_KEEPALIVE_S,
     AT_ONCE_S,

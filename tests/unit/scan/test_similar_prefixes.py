@@ -18,8 +18,8 @@ from lockdoctor.formatting import printable
 from lockdoctor.history.sqlite_store import open_history
 from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.output.messages.next_steps import next_steps
 from lockdoctor.output.messages.run_notes import note_text
-from lockdoctor.output.messages.steps import next_steps
 from lockdoctor.runtime.exit_status import ExitStatus, scan_exit_status, show_exit_status
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.single_scan import scan

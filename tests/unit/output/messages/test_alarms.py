@@ -14,7 +14,6 @@ from lockdoctor.check.health import CheckResult
 from lockdoctor.check.nagios import write_nagios
 from lockdoctor.locks.alarms import ClusterAlarm
 from lockdoctor.output.json_report import write_document
-from lockdoctor.output.messages.summary import report_messages
 from lockdoctor.output.terminal.layout import write_renderables
 from lockdoctor.output.terminal.show import show_parts
 from lockdoctor.remediation.json_output import write_remediation
@@ -27,6 +26,7 @@ from tests.support.factories.checks import a_check_result, a_healthy_lock, a_lea
 from tests.support.factories.output import page
 from tests.support.factories.plans import a_plan, a_refusal, a_target
 from tests.support.factories.reports import NOON, a_report, a_session
+from tests.support.output.screen import report_messages
 
 FULL = ClusterAlarm("NOSPACE", 0xA1)
 SENTENCE = (

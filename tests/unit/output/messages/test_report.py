@@ -11,8 +11,8 @@ from lockdoctor.evidence.coverage import PART_NAMES, REASON_TEXTS, CoverageGapRe
 from lockdoctor.locks.leases import NoSampleReason
 from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.output.messages.run_notes import note_text
-from lockdoctor.output.messages.summary import report_messages
 from tests.support.factories.checks import a_check_result, a_duplicate, a_pile_up, a_suspect
+from tests.support.output.screen import report_messages
 
 UNUSED = AcceptanceWithoutEffect(
     "x.toml line 7", VerdictKind.LEAKED_LOCK, date(2026, 3, 31), has_expired=False

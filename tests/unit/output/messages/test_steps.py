@@ -16,12 +16,13 @@ from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.locks.policy import Limits, Policy, Rule, Scope
 from lockdoctor.options.cluster import ConnectionFlags
 from lockdoctor.output.messages.findings import finding_text
-from lockdoctor.output.messages.steps import Situation, classify_finding, next_steps
-from lockdoctor.output.messages.summary import report_messages
+from lockdoctor.output.messages.next_steps import next_steps
+from lockdoctor.output.messages.steps import Situation, classify_finding
 from lockdoctor.output.terminal.summary import View, scan_parts
 from tests.golden.approved import incidents
 from tests.golden.approved.incidents import LIMIT, NOW, sampled, scanned, take
 from tests.support.factories.output import page
+from tests.support.output.screen import report_messages
 
 LEADER = b"/leader/scheduler"
 
@@ -101,7 +102,7 @@ def test_healthy_lock_stays_ok_beside_another_services_session_leak():
 def test_lock_that_leaks_its_own_sessions_is_not_offered_as_a_leader():
     report = sampled(incidents.per_request_leak)
 
-    assert labels(report) == ["Find the holder", "Release it"]
+    assert labels(report) == ["Find the holder", "Free the lock"]
     assert next_steps(report)[1].note == "the next holder may leak too"
     assert not offers_a_leader(report)
 
@@ -110,7 +111,7 @@ def test_leak_with_one_patient_waiter_gets_the_steps_of_any_suspect():
     report = sampled(one_patient_waiter, b"/leader/")
 
     assert labels(report) == labels(sampled(incidents.reference_leak))
-    assert labels(report)[:2] == ["Find the holder", "Release it"]
+    assert labels(report)[:2] == ["Find the holder", "Free the lock"]
 
 
 def test_lock_whose_family_is_regularly_released_is_not_offered_as_a_leader():
@@ -144,7 +145,7 @@ def test_leaks_of_one_family_share_their_commands():
     _, release, not_a_leak = next_steps(sampled(tenants, b"/t/"))
 
     assert release.command == "lockdoctor revoke --prefix /t/"
-    assert not_a_leak.command == "lockdoctor init /t/"
+    assert not_a_leak.command == "lockdoctor init /t/000/billing/"
 
 
 def test_family_is_not_released_by_a_prefix_that_has_another_finding():
@@ -164,11 +165,11 @@ def test_failed_local_search_leads_to_a_capture_unless_tls_hides_it():
     report = replace(sampled(incidents.reference_leak), local_processes=())
     with_tls = replace(report, user_flags=UserFlags(portable=("--cacert", "/ca.pem")))
 
-    assert next_steps(report)[1].command == (
+    assert next_steps(report)[0].command == (
         "sudo tcpdump -i any -U -w - 'tcp dst port 2379'"
         " | lockdoctor show /my-lock/ --pcap - --window 31s"
     )
-    assert next_steps(with_tls)[1].command == "lockdoctor help processes"
+    assert next_steps(with_tls)[0].command == "lockdoctor help processes"
 
 
 def test_commands_for_another_account_need_no_history_and_name_the_password():

@@ -39,7 +39,7 @@ def test_leak_suggests_inspecting_then_revoking() -> None:
     suspected = a_lock_report(None, a_verdict(VerdictKind.SUSPECTED_LEAK))
 
     assert _lines(a_finding(leak)) == [INSPECT, f"{REVOKE} {NAME}"]
-    assert _lines(a_finding(limited))[1] == f"{REVOKE} {NAME} --max-hold 90s"
+    assert _lines(a_finding(limited))[1] == f"{REVOKE} {NAME}"  # its config has the limit
     assert _lines(a_finding(suspected))[1] == f"{REVOKE} {NAME}"
     assert [step.is_revoke for step in suggest_commands(a_finding(leak))] == [False, True]
 

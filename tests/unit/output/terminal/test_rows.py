@@ -199,7 +199,7 @@ def test_columns_stay_put_while_the_cells_fill(name, width):
     tables = [table(a_report(lock), width) for lock in frames]
 
     assert len({heading for heading, _ in tables}) == 1
-    assert tables[-1][1].endswith("  5, 37 gave up")
+    assert tables[-1][1].endswith("  5, 37+ gave up")
 
 
 def test_kind_is_shown_only_if_the_kinds_differ():

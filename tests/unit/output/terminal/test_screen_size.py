@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import string
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -67,11 +69,11 @@ def test_caption_and_cell_spell_each_name(tails):
 
 
 def test_caption_is_true_of_a_row_of_several_families(incident):
-    for name in "abcdefghijklmnopqrst":
+    for name in string.ascii_letters:
         incident.lock(f"/shop/locks/a-rather-long-name/{name}")
     incident.lock("/shop/z")
 
-    assert incident.run("scan /shop/").startswith("Under /shop/:\n")
+    assert incident.run("list /shop/").startswith("Under /shop/:\n")
 
 
 @pytest.mark.parametrize(("columns", "lines"), [(80, 24), (120, 40)])
@@ -116,4 +118,4 @@ def test_show_drops_its_chart_rather_than_scroll(incident, monkeypatch, lines, h
     screen = incident.run(f"show {name}")
 
     assert ("┤" in screen) is has_chart
-    assert "resets" in screen
+    assert ("resets" in screen) is has_chart

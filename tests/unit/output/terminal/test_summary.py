@@ -19,8 +19,7 @@ from lockdoctor.inference.queue_activity import QueueActivity
 from lockdoctor.locks.leases import NO_LEASE
 from lockdoctor.model.verdict import Severity, UndeterminedReason, VerdictKind
 from lockdoctor.output.messages.findings import finding_text
-from lockdoctor.output.messages.steps import next_steps
-from lockdoctor.output.messages.summary import report_messages
+from lockdoctor.output.messages.next_steps import next_steps
 from lockdoctor.output.terminal.summary import View, list_parts, scan_parts
 from tests.golden.approved import incidents
 from tests.support.factories.headlines import HEADLINES
@@ -37,6 +36,7 @@ from tests.support.factories.report_examples import (
     leaked_sessions,
 )
 from tests.support.factories.reports import a_lock_report, a_report, a_session, a_verdict
+from tests.support.output.screen import report_messages
 
 REPORTS = {**HEADLINES, "everything": everything(), "hostile": a_deadlock(*HOSTILE[:2])}
 USER_FLAGS = UserFlags(("--endpoints", "a:1"), limits=("--max-hold", "2m"), prefixes=("/my-lock/",))
@@ -154,7 +154,7 @@ def test_race_on_one_of_several_busy_locks_gets_no_message():
 def test_doubt_is_stated_once_for_several_kinds_of_suspects():
     texts = [message.text for message in report_messages(incidents.scanned(incidents.many_held))]
 
-    assert ["long job" in text for text in texts] == [True, False]
+    assert ["a job" in text for text in texts] == [True, False]
 
 
 def scan_of(set_up, prefix=b"/l/"):
@@ -239,7 +239,7 @@ def test_find_the_holder_is_omitted_when_the_holder_is_known():
 
     assert "Find the holder" in [step.label for step in next_steps(suspect())]
     assert "Find the holder" not in [step.label for step in next_steps(suspect(address))]
-    assert [step.label for step in next_steps(suspect(code))] == ["Code", "Fix", "Release it"]
+    assert [step.label for step in next_steps(suspect(code))] == ["Free the lock"]
 
 
 def test_a_holder_that_waits_for_another_lock_is_not_offered_for_release():
@@ -299,7 +299,9 @@ def test_many_findings_fit_the_screen_unless_all_is_set():
 def test_a_second_finding_on_a_lock_is_not_hidden_by_the_first():
     kinds = (VerdictKind.LEAKED_LOCK, VerdictKind.LONG_TTL)
 
-    assert len(labels(a_report(a_lock_report(None, *map(a_verdict, kinds))))) == 2
+    (message,) = report_messages(a_report(a_lock_report(None, *map(a_verdict, kinds))))
+
+    assert ["has a long TTL" in line.text for line in message.lines] == [True]
 
 
 def test_locks_are_counted_without_comparing_them(monkeypatch):

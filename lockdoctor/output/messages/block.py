@@ -1,0 +1,184 @@
+"""
+Join a finding with its holder, its code and its next steps.
+
+The terminal, the prompt, mails and pages all render this one value, so they cannot disagree. Its
+parts are worked out only when they are shown, since a report can have thousands of findings.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from functools import cached_property
+from itertools import islice
+
+from msgspec import Struct
+
+from lockdoctor.analysis.findings import Finding, LockReport
+from lockdoctor.analysis.report import Report
+from lockdoctor.evidence.code import StillRunning
+from lockdoctor.model.hold_lengths import family_pattern
+from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.output.messages.clients import HolderLine
+from lockdoctor.output.messages.code_lines import Fixable, code_lines, find_code_answer
+from lockdoctor.output.messages.findings import (
+    MAX_LISTED,
+    brief_finding_text,
+    brief_title,
+    cycle_lines,
+    find_leaking_lease,
+    finding_headline,
+    finding_status,
+    finding_text,
+    join_names,
+    underlying_leak,
+)
+from lockdoctor.output.messages.holder import (
+    NOT_READ,
+    describe_source_gaps,
+    has_exited,
+    has_searched,
+    holder_lines,
+    is_holder_known,
+    keeper_lines,
+)
+from lockdoctor.output.messages.steps import Step, finding_steps
+from lockdoctor.output.status import main_verdict
+
+MAX_UNFOLDED = 3
+"""With more locks than this, those of one family and status share a block."""
+
+
+class Block(Struct, frozen=True, dict=True):
+    """All that is said about one lock, or about a finding that has no lock."""
+
+    finding: Finding
+    report: Report
+    alike: Sequence[Finding] = ()
+    """The findings on other locks that are only named beside it."""
+    is_one_session: bool = False
+    """One session holds all these locks. Otherwise they have the same family and status."""
+
+    @classmethod
+    def of_lock(cls, lock: LockReport, report: Report) -> Block:
+        """Return the block of any lock, with or without a finding."""
+        return cls(Finding(main_verdict(lock), lock), report)
+
+    @cached_property
+    def holder(self) -> list[HolderLine]:
+        """The lines on the process behind it; none if nothing is known and nothing was tried."""
+        return holder_lines(self.finding, self.report)
+
+    @cached_property
+    def code(self) -> list[HolderLine]:
+        """The Code and Fix lines."""
+        return code_lines(underlying_leak(self.finding), self.report)
+
+    @cached_property
+    def brief_code(self) -> list[HolderLine]:
+        """The same, for a screen with several locks."""
+        return code_lines(underlying_leak(self.finding), self.report, is_brief=True)
+
+    @cached_property
+    def steps(self) -> list[Step]:
+        """Up to three next steps."""
+        return finding_steps(self.finding, self.report)
+
+    @property
+    def states_doubt(self) -> bool:
+        """Whether to say that it may be a job or a leader. A Code line settles that, or says it."""
+        return not isinstance(find_code_answer(self.finding), Fixable | StillRunning)
+
+    @property
+    def also(self) -> list[HolderLine]:
+        """The lines on the lock's lesser findings, and on the locks that are like it."""
+        verdict, lock = self.finding
+        texts = [
+            finding_headline(Finding(other, lock), self.report)
+            for other in (lock.verdicts if lock else ())
+            if other.is_finding and other not in (verdict, underlying_leak(self.finding).verdict)
+            if underlying_leak(Finding(other, lock)).verdict is not verdict
+        ]
+        if self.alike:
+            titles = [brief_title(other.lock) for other in self.alike[:MAX_LISTED] if other.lock]
+            names = join_names(titles, len(self.alike))
+            texts.append(f"the same session holds {names}." if self.is_one_session else f"{names}.")
+        return [HolderLine("Also", text) for text in texts]
+
+    def describe(self, *, is_brief: bool = False, with_doubt: bool = True) -> str:
+        """Say what is wrong. A deadlock adds a line for each of its sessions."""
+        describe = brief_finding_text if is_brief else finding_text
+        text = describe(self.finding, self.report, with_doubt=with_doubt and self.states_doubt)
+        return "\n".join([text, *cycle_lines(self.finding.verdict)])
+
+
+def list_blocks(report: Report) -> list[Block]:
+    """Return a block for each lock with findings and each finding without a lock, worst first."""
+    return [Block(finding, report) for finding in _worst_of_each_lock(report)]
+
+
+def fold_blocks(report: Report) -> list[Block]:
+    """Like `list_blocks`, but one session's locks share a block, and so does a large family."""
+    by_session: dict[object, list[Finding]] = defaultdict(list)
+    for index, finding in enumerate(_worst_of_each_lock(report)):
+        by_session[find_leaking_lease(finding) or (index,)].append(finding)
+    groups: dict[object, list[list[Finding]]] = defaultdict(list)
+    for index, findings in enumerate(by_session.values()):
+        verdict, lock = findings[0]
+        key: object = index
+        if lock and len(findings) == 1 and len(by_session) > MAX_UNFOLDED:
+            key = family_pattern(lock.lock.name), finding_status(findings[0]), verdict.confidence
+        groups[key].append(findings)
+    blocks = []
+    for sessions in groups.values():
+        first, *alike = (finding for findings in sessions for finding in findings)
+        blocks.append(Block(first, report, alike, is_one_session=len(sessions) == 1))
+    return blocks
+
+
+def _worst_of_each_lock(report: Report) -> list[Finding]:
+    worst: dict[int, Finding] = {}
+    for finding in report.located_findings:
+        worst.setdefault(id(finding.lock or finding), finding)
+    return list(worst.values())
+
+
+def unflagged_lines(report: Report) -> list[HolderLine]:
+    """Return what process sources show besides the findings: other holders, and their failures."""
+    lines: list[HolderLine] = []
+    for block in islice(_list_unflagged_blocks(report), MAX_UNFOLDED):
+        first, *rest = *block.holder, *block.code
+        if block.finding.lock and report.lock_count > 1:
+            first = first._replace(text=f"{brief_title(block.finding.lock)}: {first.text}")
+        lines += first, *rest
+    return lines + source_lines(report)
+
+
+def _list_unflagged_blocks(report: Report) -> Iterator[Block]:
+    """Yield the locks without a finding whose holder has exited, or was asked for."""
+    is_searched = has_searched(report)
+    # Only a known process tells equivalent locks apart, and expanding them is costly.
+    locks = (
+        report.recognized_locks if is_searched or report.seen_holders else report.recognized_groups
+    )
+    for lock in locks:
+        if lock.has_finding or (report.located_findings and not has_exited(lock)):
+            continue
+        block = Block.of_lock(lock, report)
+        is_remembered = lock.lock.holder and lock.lock.holder.lease_id in report.seen_holders
+        if is_remembered and not is_searched and lock.verdict.kind is VerdictKind.HEALTHY:
+            continue
+        is_known = has_exited(lock) or is_holder_known(block.finding, report)
+        is_missed = is_searched and report.lock_count == 1
+        if ((is_known or is_missed) and block.holder) or block.code:
+            yield block
+
+
+def source_lines(report: Report) -> list[HolderLine]:
+    """Return who keeps keyless leases alive that are no finding, and what could not be read."""
+    lines = []
+    if not any(verdict.is_finding for verdict in report.session_verdicts):
+        keyless = [session.trace.lease_id for session in report.sessions]
+        is_only = len(keyless) == 1 and not report.lock_groups  # as with `show LEASE`
+        lines = keeper_lines(report, keyless, is_leak=is_only)
+    return lines + [HolderLine(NOT_READ, problem) for problem in describe_source_gaps(report)]

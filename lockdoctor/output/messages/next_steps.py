@@ -1,0 +1,170 @@
+"""Choose the next steps of a whole screen, from its findings or toward a verdict."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import islice
+
+from lockdoctor.analysis.findings import Finding, LockReport, expand_locks, find_busiest_lock
+from lockdoctor.analysis.notes import KeysOutside
+from lockdoctor.analysis.report import Report
+from lockdoctor.formatting import duration
+from lockdoctor.locks.locks import Kind
+from lockdoctor.model.verdict import (
+    MAX_WINDOW_S,
+    VerdictKind,
+    WatchLonger,
+)
+from lockdoctor.output.messages import suggested_commands as commands
+from lockdoctor.output.messages.block import MAX_UNFOLDED, Block, fold_blocks, unflagged_lines
+from lockdoctor.output.messages.findings import (
+    finding_status,
+    underlying_leak,
+)
+from lockdoctor.output.messages.holder import keeper_lines
+from lockdoctor.output.messages.keyless_leases import are_keyless_leases_growing
+from lockdoctor.output.messages.steps import (
+    DEFAULT_WINDOW_S,
+    RELEASABLE,
+    Situation,
+    Step,
+    classify_finding,
+    find_holder,
+    find_process,
+    healthy_step,
+    is_short,
+    line_steps,
+    release_group_step,
+    rescan_command,
+    scan_at_limit,
+    stopped_holder_steps,
+)
+from lockdoctor.output.messages.suggested_commands import Flags
+
+MAX_STEPS = 3
+
+
+def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[Step]:
+    """
+    Return the steps for the worst findings in the scanned keys, or else one toward a verdict.
+
+    Args:
+        blocks: The result of `fold_blocks`, if the caller has it.
+    """
+    blocks = fold_blocks(report) if blocks is None else blocks
+    if on_keys := [block for block in blocks if block.finding.lock or block.finding.verdict.key]:
+        steps = _steps_for_blocks(on_keys[:MAX_UNFOLDED], report)
+    else:
+        # Under a finding, "Free it now" would seem to be about that finding's lock.
+        steps = stopped_holder_steps(report)
+        steps += filter(is_short, islice(_steps_without_findings(report), 1))
+        # The keyless leases belong to the whole cluster, so their steps never displace a lock's.
+        if blocks:
+            steps += blocks[0].steps
+        keyless = [session.trace.lease_id for session in report.sessions]
+        if are_keyless_leases_growing(report) and not keeper_lines(report, keyless, is_leak=False):
+            steps += filter(None, [find_process(None, report)])
+    return [*line_steps(unflagged_lines(report)), *steps[:MAX_STEPS]]
+
+
+def _steps_for_blocks(blocks: Sequence[Block], report: Report) -> list[Step]:
+    """Return the steps of the worst block, extended to the other leaks if it is a leak."""
+    first = blocks[0]
+    leaks = [block for block in blocks if classify_finding(block.finding) in RELEASABLE]
+    if not leaks or leaks[0] is not first or not (first.alike or leaks[1:]):
+        return first.steps
+    doubtful = [
+        block for block in leaks if classify_finding(block.finding) is Situation.POSSIBLE_LEAK
+    ]
+    # What may be a healthy job is not freed along with a known leak, or with a worse finding.
+    to_free = [block for block in leaks if classify_finding(block.finding) is Situation.KNOWN_LEAK]
+    if not to_free or first.finding.verdict.kind is VerdictKind.LEAKED_LOCK:
+        status = finding_status(first.finding)
+        to_free = [block for block in leaks if finding_status(block.finding) == status]
+    findings = [finding for block in to_free for finding in (block.finding, *block.alike)]
+    is_one_session = len(to_free) == 1 and to_free[0].is_one_session
+    steps = [
+        find_holder(underlying_leak(first.finding), report, for_all=len(leaks) > 1),
+        release_group_step(findings, report, is_one_session=is_one_session),
+    ]
+    if doubtful[1:]:
+        command = commands.scan_command(report.prefixes, report.user_flags, name="init")
+        steps.append(Step("If one is healthy", command))
+    elif doubtful:
+        steps.append(healthy_step(doubtful[0].finding, report))
+    return [step for step in steps if step and is_short(step)]
+
+
+def _steps_without_findings(report: Report) -> Iterator[Step]:
+    """Yield the commands that could make an inconclusive scan conclusive, most useful first."""
+    if report.similar_prefixes:
+        yield Step("Scan it", rescan_command(report, prefixes=[report.similar_prefixes[0].similar]))
+    if any(
+        isinstance(note, KeysOutside) and note.keys and note.leases != 0 for note in report.notes
+    ):
+        yield Step("Scan all keys", rescan_command(report, prefixes=[b""]))
+    window_s = suggest_window_s(report)
+    if window_s is not None:
+        if window_s > MAX_WINDOW_S and report.past_runs is not None:
+            yield Step(f"Scan again in {duration(window_s)}", rescan_command(report))
+        yield Step("Sample for longer", rescan_command(report, window_flags(window_s)))
+    lock = pick_undetermined_lock(report)
+    if lock and (step := scan_at_limit(Finding(lock.verdict, lock), report)):
+        yield step
+    if report.interrupted or report.is_all_undetermined:
+        yield Step("Scan again", rescan_command(report))
+    if report.unknown_groups and not report.recognized_groups:
+        yield _unknown_keys_step(report)
+    if not report.lock_groups and report.empty_prefixes and b"/" not in report.prefixes:
+        yield Step("Find other locks", rescan_command(report, prefixes=[b"/"]))
+
+
+def _unknown_keys_step(report: Report) -> Step:
+    """Return the step for a scan that found only keys that match no lock recipe."""
+    # --kind applies only to keys with a lease. The others are probably data.
+    if names := [lock.name for lock in expand_locks(report.possible_locks)]:
+        directory, last = min(names), max(names)
+        while not last.startswith(directory) or (names[1:] and directory[-1:] not in b"/"):
+            directory = directory[:-1]
+        # Other keys under the scanned prefix may be registrations, so narrow it if possible.
+        is_narrower = any(directory.startswith(prefix) for prefix in report.prefixes)
+        command = rescan_command(report, {"--kind": "lock"}, [directory] if is_narrower else None)
+        return Step("If they are locks" if names[1:] else "If it is a lock", command)
+    return Step(
+        "Inspect a key", commands.show_command(report.lock_groups[0].lock, report.user_flags)
+    )
+
+
+def pick_undetermined_lock(report: Report) -> LockReport | None:
+    """
+    Return the undetermined lock that a report without findings should focus on, if any.
+
+    That is the report's only lock, or else the busiest undetermined one if it has waiters.
+    """
+    is_decided = report.key_findings or report.accepted
+    lock = None if is_decided else find_busiest_lock(report.undetermined)
+    return lock if lock and (lock.lock.waiters or report.lock_count == 1) else None
+
+
+def suggest_window_s(report: Report) -> int | None:
+    """
+    Return a --window long enough to classify the undetermined locks, or None.
+
+    A window longer than MAX_WINDOW_S, as for a client that renews once a day, is suggested only for
+    the lock that the report focuses on.
+    """
+    lock = pick_undetermined_lock(report)
+    windows = [
+        verdict.remedy.window_s
+        for undetermined in ([lock] if lock else report.undetermined)
+        for verdict in undetermined.verdicts
+        if isinstance(verdict.remedy, WatchLonger)
+    ]
+    # A wait of hours is only worth suggesting for a lock; a registration is held by design.
+    is_lock = lock is not None and lock.lock.kind is Kind.LOCK
+    return max((wait_s for wait_s in windows if is_lock or wait_s <= MAX_WINDOW_S), default=None)
+
+
+def window_flags(window_s: int) -> Flags:
+    """Return the --window flag for a duration, or no flags if the default is long enough."""
+    return {"--window": f"{window_s}s"} if window_s > DEFAULT_WINDOW_S else {}

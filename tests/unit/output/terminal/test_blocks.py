@@ -1,0 +1,110 @@
+"""Each lock's holder, code and fix stand together, in every output."""
+
+import pytest
+from msgspec.structs import replace
+
+from lockdoctor.analysis.user_flags import UserFlags
+from lockdoctor.evidence.code import StillRunning
+from lockdoctor.evidence.leads import CodeLead, Fit
+from lockdoctor.evidence.process_data import LocalProcess
+from lockdoctor.output.html import render_lock_article
+from lockdoctor.output.messages.next_steps import next_steps
+from lockdoctor.output.terminal.summary import scan_parts
+from lockdoctor.processes.correlate import add_local_evidence
+from lockdoctor.processes.source_types import ProcessData
+from tests.golden.approved import incidents
+from tests.support.factories.output import page
+
+
+def a_lead(file, fit=Fit.NAME):
+    fix = "Add `defer lock.Release()` after line 37, and remove line 52."
+    problem = "can return without Release"
+    return CodeLead(
+        file=file,
+        line=44,
+        function="Refund",
+        fit=fit,
+        rule="lock-not-released",
+        problem=problem,
+        fix=fix,
+    )
+
+
+def shop(cluster):
+    """Two locks that block others, and a job that nobody waits for."""
+    for name, keys in ((b"wallet/1042", 3), (b"invoice/acme", 2), (b"settlement", 1)):
+        for _ in range(keys):
+            incidents.take(cluster, b"/shop/" + name)
+
+
+def traced(*answers):
+    """Return the shop's report with a process, and an answer from the source, for each lock."""
+    report = incidents.sampled(shop, b"/shop/")
+    locks = tuple(
+        replace(lock, verdicts=(lock.verdict.with_evidence(answer),))
+        for lock, answer in zip(report.lock_groups, answers, strict=True)
+    )
+    processes = tuple(
+        LocalProcess(
+            pid=pid, program="app", user="app", leases=frozenset({lock.lock.holder.lease_id})
+        )
+        for pid, lock in enumerate(locks, 1)
+    )
+    return add_local_evidence(replace(report, lock_groups=locks), ProcessData(local=processes))
+
+
+INCIDENT = a_lead("refund.go"), a_lead("run.go"), StillRunning("job.go", 9, "settle")
+
+
+def commands(report):
+    return [step.command for step in next_steps(report)]
+
+
+def test_three_findings_fit_80x24_with_one_block_each():
+    screen = page(scan_parts(traced(*INCIDENT)), 80)
+    _, wallet, invoice, job = screen.split("WARNING")
+
+    assert len(screen.splitlines()) <= 23
+    assert all(text in wallet for text in ("/shop/wallet/1042", "pid 1,", "refund.go:44", "Fix:"))
+    assert all(text in invoice for text in ("/shop/invoice/acme", "pid 2,", "run.go:44", "Fix:"))
+    assert all(text in job for text in ("/shop/settlement", "pid 3,", "may be"))
+    assert "may be" not in wallet + invoice
+
+
+def test_steps_free_the_leaks_and_ask_only_about_the_job():
+    assert commands(traced(*INCIDENT)) == [
+        "lockdoctor revoke /shop/wallet/1042 /shop/invoice/acme",
+        "lockdoctor init /shop/settlement/",
+    ]
+
+
+def test_call_that_may_acquire_another_lock_ends_no_doubt():
+    report = traced(INCIDENT[0], a_lead("run.go", Fit.POSSIBLE_NAME), INCIDENT[2])
+
+    assert commands(report) == ["lockdoctor revoke /shop/wallet/1042", "lockdoctor init /shop/"]
+
+
+def test_page_of_a_lock_names_its_own_holder_and_code():
+    report = traced(*INCIDENT)
+    article = render_lock_article(report.lock_groups[1], report)
+
+    assert [text in article for text in ("pid 2,", "run.go", "pid 1,", "refund.go")] == [
+        True,
+        True,
+        False,
+        False,
+    ]
+
+
+@pytest.mark.parametrize(
+    ("user_flags", "is_offered"),
+    [
+        (UserFlags(is_in_go_module=True), True),
+        (UserFlags(), False),
+        (UserFlags(is_in_go_module=True).for_other_machine(), False),
+    ],
+)
+def test_source_is_offered_only_to_someone_in_a_go_module(user_flags, is_offered):
+    report = replace(incidents.sampled(shop, b"/shop/"), user_flags=user_flags)
+
+    assert commands(report)[0].endswith("--source .") is is_offered
