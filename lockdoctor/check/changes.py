@@ -12,11 +12,11 @@ from msgspec.structs import replace
 
 from lockdoctor.check.health import CheckOutcome, ClusterChecks, Health
 from lockdoctor.check.job import Job
-from lockdoctor.check.notify_findings import Audience, make_note
-from lockdoctor.check.notify_incidents import plan_stories, rank_story
-from lockdoctor.check.notify_messages import format_mail
-from lockdoctor.check.notify_record import Claim, RecordStore, Topic, build_message, list_topics
-from lockdoctor.check.notify_state import Message, Story, digest
+from lockdoctor.check.notify.findings import Audience, make_note
+from lockdoctor.check.notify.incidents import plan_stories, rank_story
+from lockdoctor.check.notify.messages import format_mail
+from lockdoctor.check.notify.model import Message, Story, digest
+from lockdoctor.check.notify.record import Claim, RecordStore, Topic, build_message, list_topics
 from lockdoctor.check.options import CheckFlags, CheckFormat
 from lockdoctor.errors import ConfigError, HistoryError
 from lockdoctor.formatting import safe

@@ -24,7 +24,7 @@ from lockdoctor.output.messages.findings import (
 
 if TYPE_CHECKING:
     from lockdoctor.check.health import CheckResult
-    from lockdoctor.check.notify_state import Notification
+    from lockdoctor.check.notify.model import Notification
 
 _KINDS_WITH_OWN_DESCRIPTION = LOCK_LEAKS | {VerdictKind.DEADLOCK, VerdictKind.BLOCKED_QUEUE}
 """Verdicts whose description is written for them, instead of quoting their reason."""

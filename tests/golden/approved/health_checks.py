@@ -14,8 +14,8 @@ from msgspec.structs import replace
 from lockdoctor.check.changes import ChangePrinter
 from lockdoctor.check.health import CheckOutcome, CheckResult, ClusterChecks
 from lockdoctor.check.nagios import write_nagios
-from lockdoctor.check.notify import build_test_message
-from lockdoctor.check.notify_messages import format_chat
+from lockdoctor.check.notify.messages import format_chat
+from lockdoctor.check.notify.sender import build_test_message
 from lockdoctor.check.prometheus import write_prometheus
 from lockdoctor.config.file import Config
 from lockdoctor.evidence.coverage import CoverageGap, Part

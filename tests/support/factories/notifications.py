@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from lockdoctor.check.health import AnyCheckResult
-from lockdoctor.check.notify_changes import Observation
-from lockdoctor.check.notify_findings import Audience, collect_notifications
-from lockdoctor.check.notify_incidents import plan_stories, record_told
-from lockdoctor.check.notify_state import Message
+from lockdoctor.check.notify.findings import Audience, collect_notifications
+from lockdoctor.check.notify.incidents import plan_stories, record_told
+from lockdoctor.check.notify.model import Message
+from lockdoctor.check.notify.tracking import Observation
 from lockdoctor.model.notifications import AlertRecord
 from tests.support.factories.checks import a_check_result, a_leak
 from tests.support.factories.reports import NOON, a_lock, a_lock_report, a_verdict

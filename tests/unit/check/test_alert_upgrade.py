@@ -10,9 +10,9 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.check.job import build_job
-from lockdoctor.check.notify import Notifier
-from lockdoctor.check.notify_destinations import parse_destination
-from lockdoctor.check.notify_payloads import webhook_json
+from lockdoctor.check.notify.destinations import parse_destination
+from lockdoctor.check.notify.payloads import webhook_json
+from lockdoctor.check.notify.sender import Notifier
 from lockdoctor.check.options import CheckFlags
 from lockdoctor.errors import ClusterUnreachableError
 from lockdoctor.runtime.clock import SystemClock

@@ -12,11 +12,11 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.analysis.notes import HistoryReplaced
-from lockdoctor.check import notify_record
 from lockdoctor.check.changes import NO_RECORD, ChangePrinter
 from lockdoctor.check.health import CheckOutcome, ClusterChecks
 from lockdoctor.check.job import Job
-from lockdoctor.check.notify_record import Claim, RecordStore, list_topics
+from lockdoctor.check.notify import record as notify_record
+from lockdoctor.check.notify.record import Claim, RecordStore, list_topics
 from lockdoctor.cli.main import main
 from lockdoctor.errors import OutputError
 from lockdoctor.evidence.cluster_changes import Disruption, DisruptionKind

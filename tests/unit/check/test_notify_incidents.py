@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.check.notify_messages import format_chat, format_mail
+from lockdoctor.check.notify.messages import format_chat, format_mail
 from lockdoctor.evidence.sessions import SessionLeak
 from lockdoctor.model.verdict import Severity, VerdictKind
 from tests.support.factories.checks import a_check_result, a_leak, a_pile_up, a_suspect

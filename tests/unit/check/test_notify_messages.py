@@ -13,8 +13,8 @@ from urllib.parse import urlsplit
 import pytest
 import requests
 
-from lockdoctor.check.chat_text import defuse
-from lockdoctor.check.notify_destinations import parse_destination
+from lockdoctor.check.notify.chat_text import defuse
+from lockdoctor.check.notify.destinations import parse_destination
 from tests.support.factories.checks import a_check_result
 from tests.support.factories.notifications import LINK, PEOPLE, PROGRAM, Recipient, a_message
 from tests.support.factories.reports import a_lock, a_lock_report, a_verdict

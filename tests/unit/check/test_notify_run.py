@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.check.health import ClusterChecks
-from lockdoctor.check.notify import Notifier
-from lockdoctor.check.notify_destinations import parse_destination
+from lockdoctor.check.notify.destinations import parse_destination
+from lockdoctor.check.notify.sender import Notifier
 from lockdoctor.check.reporter import CheckReporter
 from tests.support.factories.checks import a_check_result, a_healthy_lock, a_leak, some_clusters
 from tests.support.http_sink import Sink, http_sink

@@ -8,7 +8,7 @@ from jsonschema import Draft202012Validator
 from msgspec.structs import replace
 
 from lockdoctor.check.metrics import MetricLimits
-from lockdoctor.check.notify_payloads import alerts_json, webhook_json
+from lockdoctor.check.notify.payloads import alerts_json, webhook_json
 from lockdoctor.check.ranges import parse_range
 from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.output.schemas import schema_text

@@ -6,11 +6,11 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from lockdoctor.check.chat_text import defuse
 from lockdoctor.check.finding_details import evidence_lines, notification_steps
 from lockdoctor.check.health import CheckResult, Health
-from lockdoctor.check.notify_state import Change, Event, Message, digest
-from lockdoctor.check.notify_stories import describe_outcome
+from lockdoctor.check.notify.chat_text import defuse
+from lockdoctor.check.notify.model import Change, Event, Message, digest
+from lockdoctor.check.notify.stories import describe_outcome
 from lockdoctor.check.summary import find_recurrence
 from lockdoctor.formatting import count, printable, safe
 from lockdoctor.output.json_values import SCHEMA_VERSION, Json, text_and_base64, timestamp_json

@@ -12,7 +12,7 @@ from lockdoctor.analysis.notes import HistoryReplaced
 from lockdoctor.analysis.report import Report
 from lockdoctor.check.health import AnyCheckResult, CheckResult, FailedCheck, Health, is_failing
 from lockdoctor.check.metrics import LONG_HOLD_VERDICTS, finding_prefix
-from lockdoctor.check.notify_state import (
+from lockdoctor.check.notify.model import (
     FAILURE_SUBJECT,
     Notification,
     Stage,

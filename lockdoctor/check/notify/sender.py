@@ -11,10 +11,10 @@ from msgspec import Struct
 
 from lockdoctor.check.health import CheckOutcome
 from lockdoctor.check.job import Job
-from lockdoctor.check.notify_destinations import Destination, parse_destination
-from lockdoctor.check.notify_findings import Audience, make_note
-from lockdoctor.check.notify_record import Claim, RecordStore, Topic, list_topics
-from lockdoctor.check.notify_state import Change, Event, Message, Story, digest
+from lockdoctor.check.notify.destinations import Destination, parse_destination
+from lockdoctor.check.notify.findings import Audience, make_note
+from lockdoctor.check.notify.model import Change, Event, Message, Story, digest
+from lockdoctor.check.notify.record import Claim, RecordStore, Topic, list_topics
 from lockdoctor.check.options import CheckFlags
 from lockdoctor.config.file import Config
 from lockdoctor.errors import ConfigError, HistoryError, LockdoctorError, NotSentError

@@ -14,8 +14,8 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from lockdoctor.check.health import Health
-from lockdoctor.check.notify_changes import Observation, mark_told, track_findings, track_notes
-from lockdoctor.check.notify_state import Change, Event, Stage, Story
+from lockdoctor.check.notify.model import Change, Event, Stage, Story
+from lockdoctor.check.notify.tracking import Observation, mark_told, track_findings, track_notes
 from lockdoctor.locks.durations import HOUR_S, MINUTE_S
 from lockdoctor.model.notifications import AlertRecord, Incident, TrackedFinding
 

@@ -17,14 +17,14 @@ from lockdoctor.check.health import (
     is_failing,
 )
 from lockdoctor.check.job import Job
-from lockdoctor.check.notify_changes import Observation, adopt_old_notifications, track_notes
-from lockdoctor.check.notify_findings import (
+from lockdoctor.check.notify.findings import (
     Audience,
     collect_notifications,
     make_lost_history_note,
 )
-from lockdoctor.check.notify_incidents import Plan, plan_stories, record_told
-from lockdoctor.check.notify_state import FAILURE_SUBJECT, Message, Notification, Story, digest
+from lockdoctor.check.notify.incidents import Plan, plan_stories, record_told
+from lockdoctor.check.notify.model import FAILURE_SUBJECT, Message, Notification, Story, digest
+from lockdoctor.check.notify.tracking import Observation, adopt_old_notifications, track_notes
 from lockdoctor.errors import HistoryError
 from lockdoctor.history.sqlite_store import SqliteHistory, open_history
 from lockdoctor.history_location import HistoryLocation

@@ -15,14 +15,14 @@ from functools import cached_property
 
 from lockdoctor.analysis.findings import Finding, LockReport
 from lockdoctor.check.health import CheckResult
-from lockdoctor.check.notify_findings import (
+from lockdoctor.check.notify.findings import (
     Audience,
     alarm_subject,
     find_source_lock,
     notify_of_finding,
     threshold_subject,
 )
-from lockdoctor.check.notify_state import Event, Outcome, incident_of, subject_of
+from lockdoctor.check.notify.model import Event, Outcome, incident_of, subject_of
 from lockdoctor.evidence.queue import Ending
 from lockdoctor.formatting import count, format_hold_time, safe
 from lockdoctor.locks.alarms import KNOWN_ALARMS

@@ -9,11 +9,11 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from lockdoctor.analysis.user_flags import UserFlags
-from lockdoctor.check.chat_text import code_block, defuse
 from lockdoctor.check.finding_details import notification_steps
-from lockdoctor.check.notify_incidents import MAX_NAMED_LOCKS
-from lockdoctor.check.notify_state import Event, Message, Story
-from lockdoctor.check.notify_stories import as_sentence, describe_still_open, write_paragraph
+from lockdoctor.check.notify.chat_text import code_block, defuse
+from lockdoctor.check.notify.incidents import MAX_NAMED_LOCKS
+from lockdoctor.check.notify.model import Event, Message, Story
+from lockdoctor.check.notify.stories import as_sentence, describe_still_open, write_paragraph
 from lockdoctor.formatting import and_more, count, safe
 from lockdoctor.output.messages.steps import rescan_command
 

@@ -7,8 +7,8 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from lockdoctor.analysis.findings import Finding
-from lockdoctor.check.notify_incidents import MAX_FURTHER_MESSAGES, MAX_NAMED_LOCKS
-from lockdoctor.check.notify_state import (
+from lockdoctor.check.notify.incidents import MAX_FURTHER_MESSAGES, MAX_NAMED_LOCKS
+from lockdoctor.check.notify.model import (
     FAILURE_SUBJECT,
     Change,
     Event,

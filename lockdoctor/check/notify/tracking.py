@@ -8,9 +8,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from lockdoctor.check.health import AnyCheckResult, CheckResult, Health, is_failing
-from lockdoctor.check.notify_findings import Audience, make_note
-from lockdoctor.check.notify_outcomes import OutcomeFinder
-from lockdoctor.check.notify_state import (
+from lockdoctor.check.notify.findings import Audience, make_note
+from lockdoctor.check.notify.model import (
     FAILURE_SUBJECT,
     Change,
     Event,
@@ -19,6 +18,7 @@ from lockdoctor.check.notify_state import (
     incident_of,
     subject_of,
 )
+from lockdoctor.check.notify.outcomes import OutcomeFinder
 from lockdoctor.check.summary import find_recurrence
 from lockdoctor.locks.durations import DAY_S, MINUTE_S
 from lockdoctor.model.notifications import (

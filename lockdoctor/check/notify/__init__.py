@@ -1,0 +1,1 @@
+"""Tell people and programs what has changed since the last check."""
