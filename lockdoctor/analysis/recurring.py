@@ -56,7 +56,10 @@ def add_family_history(report: LockReport, now: float) -> LockReport:
     if holder and any(past.hold == holder.hold for past in record.reported):
         # A quarantine is recorded as the end of the hold, but --undo lets the same hold go on.
         record = HoldRecord(tuple(past for past in record.holds if past.hold != holder.hold))
-    facts = record.count_recurrences(report.lock.id, report.held_s, now), record.usual
+    # A hold within today's limit was a job, even if it was reported before that limit was set.
+    limit_s = report.max_hold_s or 0.0
+    too_long = HoldRecord(tuple(past for past in record.reported if past.at_least_s >= limit_s))
+    facts = too_long.count_recurrences(report.lock.id, report.held_s, now), record.usual
 
     def add_facts(verdict: Verdict) -> Verdict:
         others = (f for f in verdict.evidence if not isinstance(f, ReportedBefore | UsualLength))

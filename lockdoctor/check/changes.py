@@ -13,10 +13,10 @@ from msgspec.structs import replace
 from lockdoctor.check.health import CheckOutcome, ClusterChecks, Health
 from lockdoctor.check.job import Job
 from lockdoctor.check.notify.findings import Audience, make_note
-from lockdoctor.check.notify.incidents import plan_stories, rank_story
 from lockdoctor.check.notify.messages import format_mail
 from lockdoctor.check.notify.model import Message, Story, digest
 from lockdoctor.check.notify.record import Claim, RecordStore, Topic, build_message, list_topics
+from lockdoctor.check.notify.state_machine import plan_stories, rank_story
 from lockdoctor.check.options import CheckFlags, CheckFormat
 from lockdoctor.errors import ConfigError, HistoryError
 from lockdoctor.formatting import safe
@@ -65,7 +65,8 @@ class ChangePrinter(Struct, frozen=True, kw_only=True):
         """
         topics = list(list_topics(job, check, cluster, "", _READERS, at))
         is_single = not isinstance(check, ClusterChecks)
-        topics[-is_single] = self._with_warnings(topics[-is_single])
+        index = -1 if is_single else 0  # the only cluster, or else the command line
+        topics[index] = self._with_warnings(topics[index])
         if self.is_terminal:
             topics = [
                 replace(topic, scope=digest(b"terminal", topic.scope.encode()), old_scope="")

@@ -1,9 +1,8 @@
-"""A finding's evidence and next steps as plain lines, for plugin output and notifications."""
+"""Render a finding's block as plain lines, for plugin output, mails and webhooks."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import TYPE_CHECKING
+from collections.abc import Iterator, Sequence
 
 from lockdoctor.analysis.findings import Finding
 from lockdoctor.analysis.report import Report
@@ -17,14 +16,9 @@ from lockdoctor.locks.leases import hex_id
 from lockdoctor.model.verdict import LOCK_LEAKS, VerdictKind
 from lockdoctor.output.messages.block import Block
 from lockdoctor.output.messages.findings import (
-    cycle_lines,
     finding_context,
-    finding_text,
 )
-
-if TYPE_CHECKING:
-    from lockdoctor.check.health import CheckResult
-    from lockdoctor.check.notify.model import Notification
+from lockdoctor.output.messages.steps import Step, line_steps
 
 _KINDS_WITH_OWN_DESCRIPTION = LOCK_LEAKS | {VerdictKind.DEADLOCK, VerdictKind.BLOCKED_QUEUE}
 """Verdicts whose description is written for them, instead of quoting their reason."""
@@ -34,12 +28,18 @@ _SUMMARIZED_EVIDENCE = (Held, LimitSource, NoHandOver, Waiters, GaveUp, GaveUpEa
 
 def finding_lines(finding: Finding, report: Report) -> Iterator[str]:
     """Yield a finding with its severity, followed by its evidence and next steps, indented."""
-    yield f"{finding.verdict.severity.name}: {finding_text(finding, report)}"
-    yield from (f"  {line}" for line in evidence_lines(finding, report))
-    yield from (f"  {line}" for line in step_texts(finding, report))
+    block = Block(finding, report)
+    headline, *evidence = describe_in_full(block)
+    yield f"{finding.verdict.severity.name}: {headline}"
+    yield from (f"  {line}" for line in (*evidence, *block_lines(block), *login_lines(block)))
 
 
-def evidence_lines(finding: Finding, report: Report) -> Iterator[str]:
+def describe_in_full(block: Block) -> list[str]:
+    """Return what is wrong, and the evidence for it."""
+    return [*block.describe().splitlines(), *_evidence_lines(block.finding, block.report)]
+
+
+def _evidence_lines(finding: Finding, report: Report) -> Iterator[str]:
     """Yield the affected lease, and the evidence that the finding's description does not state."""
     verdict = finding.verdict
     holder = finding.lock.lock.holder if finding.lock else None
@@ -50,7 +50,6 @@ def evidence_lines(finding: Finding, report: Report) -> Iterator[str]:
     elif len(verdict.leases) == 1 and not is_blocked:
         whose = " (not the holder's)" if holder else ""
         yield f"The affected lease is {hex_id(verdict.leases[0])}{whose}."
-    yield from cycle_lines(verdict)
     summarized: tuple[type[Evidence], ...] = ()
     if verdict.kind in _KINDS_WITH_OWN_DESCRIPTION:
         summarized = _SUMMARIZED_EVIDENCE
@@ -65,34 +64,20 @@ def evidence_lines(finding: Finding, report: Report) -> Iterator[str]:
     yield from (sentence for sentence in sentences if sentence not in context)
 
 
-def notification_steps(notification: Notification, check: CheckResult) -> Iterator[str]:
-    """Yield the next steps for a notification or, if --treat acted on its lock, what that means."""
-    finding = notification.finding
-    if notification.advice:
-        yield f"What to do: {notification.advice}."
-    if finding and finding.lock and check.remediation:
-        from lockdoctor.remediation.messages import describe_action_result, describe_client_impact  # noqa: PLC0415  # only with --treat
-
-        for treated in check.remediation.results_for_lock(finding.lock.lock.name):
-            yield f"check --treat acted on it: {describe_action_result(treated)}"
-            yield describe_client_impact(treated.target)
-            return
-    if finding:
-        yield from step_texts(finding, check.report)
+def block_lines(block: Block, steps: Sequence[Step] | None = None) -> list[str]:
+    """Return a block's holder, code and fix, then its steps or the given ones."""
+    known = line_steps((*block.holder, *block.code))
+    return [format_step(step) for step in (*known, *(block.steps if steps is None else steps))]
 
 
-def step_texts(finding: Finding, report: Report) -> Iterator[str]:
-    """
-    Yield a finding's holder and code, as far as they are known, and its next steps.
+def format_step(step: Step) -> str:
+    """Format a step. A command always ends its line, so that it can be pasted."""
+    label = f"{step.label} ({step.note}):" if step.note else f"{step.label}:"
+    return " ".join(filter(None, (label, step.text, step.command)))
 
-    A command always ends its line, so that it can be pasted.
-    """
-    block = Block(finding, report)
-    yield from (f"{line.label}: {line.text}" for line in (*block.holder, *block.code))
-    steps = block.steps
-    for step in steps:
-        label = f"{step.label} ({step.note}):" if step.note else f"{step.label}:"
-        yield " ".join(filter(None, (label, step.text, step.command)))
-    user_flags = report.user_flags
-    if user_flags.is_portable and user_flags.credentials and any(step.command for step in steps):
-        yield f"These commands need {safe(user_flags.credentials)}."
+
+def login_lines(block: Block) -> Iterator[str]:
+    """Say what another account needs in order to run a block's commands, if anything."""
+    flags = block.report.user_flags
+    if flags.is_portable and flags.credentials and any(step.command for step in block.steps):
+        yield f"These commands need {safe(flags.credentials)}."

@@ -24,6 +24,13 @@ class Told(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The stage that went with it; None if a `StoredNotification` is all there is."""
     last_severity: int
     hold: Hold | None = None
+    was_outlier: bool = False
+    """That hold was told to be unusually long."""
+
+    @property
+    def rank(self) -> tuple[int, int]:
+        """Return the key by which findings escalate."""
+        return self.severity, self.stage or 0
 
 
 class TrackedFinding(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -42,6 +49,13 @@ class TrackedFinding(Struct, frozen=True, kw_only=True, omit_defaults=True):
     hold: Hold | None = None
     """The hold whose end resolves the finding; None if it is not about one."""
     held_s: float = 0.0
+    members: frozenset[int] | None = None
+    """
+    What can keep it open after the finding is gone; None in a record of 0.6.0.
+
+    These are a session leak's lease IDs, or the create revisions of a pile-up's keys or of a hold's
+    waiters.
+    """
     settings: dict[str, str] = {}
     """The settings that it was last seen with, by the name that the user writes."""
     source: str = ""
@@ -51,6 +65,13 @@ class TrackedFinding(Struct, frozen=True, kw_only=True, omit_defaults=True):
     missing_since_at: float | None = None
     """Since when complete checks have not had it."""
     told: Told | None = None
+    attempted_severity: int = 0
+    """Its severity in a message that may or may not have arrived; 0 if there is none."""
+
+    @property
+    def may_be_known(self) -> bool:
+        """Return whether a message about it may have arrived, so that its end is owed."""
+        return self.told is not None or self.attempted_severity > 0
 
 
 class Incident(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -67,6 +88,8 @@ class Incident(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """How many locks were worse than suspect in the last message."""
     further_messages: int = 0
     """How many messages were about further locks."""
+    outlier_messages: int = 0
+    """How many messages since the last reminder were about an unusually long hold."""
     returns: int = 0
     """How often in a row it came back on another lock, soon after it had resolved."""
     named: tuple[bytes, ...] = ()

@@ -40,3 +40,8 @@ def inline_code(line: str) -> str:
 def code_block(text: str) -> str:
     """Wrap text in a Markdown code block. It must be defused, or it could close the block."""
     return f"```\n{text}\n```"
+
+
+def is_harmless(text: str) -> bool:
+    """Return whether `defuse` leaves a text alone. An altered command would name another lock."""
+    return defuse(text) == text

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from msgspec import Struct
 from msgspec.structs import replace
 
-from lockdoctor.analysis.findings import Finding
+from lockdoctor.analysis.findings import Finding, LockReport
 from lockdoctor.analysis.notes import HistoryReplaced
 from lockdoctor.analysis.report import Report
 from lockdoctor.check.health import AnyCheckResult, CheckResult, FailedCheck, Health, is_failing
@@ -39,6 +39,10 @@ from lockdoctor.output.messages.remedies import alarm_remedy, alarm_text
 
 MAX_SKIPPED = 3
 """How many locks that --treat refused, and how many that it skipped, are told with a write."""
+
+MIN_REPORTED_HOLDS = 3
+OUTLIER_FACTOR = 2
+"""After that many reported holds, one that lasts this many times the longest may be a hang."""
 
 _STAGES = {
     status.SUSPECT: Stage.SUSPECT,
@@ -131,7 +135,7 @@ def notify_of_finding(finding: Finding, report: Report, audience: Audience) -> N
     if audience.is_people and kind is VerdictKind.BLOCKED_QUEUE:
         kind = VerdictKind.LEAKED_LOCK
     subject, lock_name = _identify(kind, finding, report)
-    word = status.verdict_status(verdict)
+    word, hold = status.verdict_status(verdict), _find_guilty_hold(finding)
     return Notification(
         subject=subject,
         incident=subject if lock_name is None else incident_of(kind, lock_name),
@@ -141,9 +145,18 @@ def notify_of_finding(finding: Finding, report: Report, audience: Audience) -> N
         text=finding_summary(finding, report),
         lock_name=lock_name,
         finding=finding,
-        hold=_find_guilty_hold(finding),
+        hold=hold,
+        is_outlier=_is_outlier(finding.lock, hold),
         source_lock=find_source_lock(verdict),
     )
+
+
+def _is_outlier(lock: LockReport | None, hold: Hold | None) -> bool:
+    if lock is None or lock.record is None or hold is None:
+        return False
+    # A quarantine is recorded as the end of the hold, but --undo lets the same hold go on.
+    lengths_s = [past.at_least_s for past in lock.record.reported if past.hold != hold]
+    return len(lengths_s) >= MIN_REPORTED_HOLDS and lock.held_s >= OUTLIER_FACTOR * max(lengths_s)
 
 
 def find_source_lock(verdict: Verdict) -> bytes | None:

@@ -1,4 +1,4 @@
-"""Lay out a message for people: the news first, its next steps, then the other stories."""
+"""Lay out a message for people: the news first, and each story with its own next steps."""
 
 from __future__ import annotations
 
@@ -9,11 +9,16 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from lockdoctor.analysis.user_flags import UserFlags
-from lockdoctor.check.finding_details import notification_steps
-from lockdoctor.check.notify.chat_text import code_block, defuse
-from lockdoctor.check.notify.incidents import MAX_NAMED_LOCKS
-from lockdoctor.check.notify.model import Event, Message, Story
-from lockdoctor.check.notify.stories import as_sentence, describe_still_open, write_paragraph
+from lockdoctor.check.notify.advice import list_advice
+from lockdoctor.check.notify.chat_text import code_block, defuse, is_harmless
+from lockdoctor.check.notify.model import Change, Event, Message, Story
+from lockdoctor.check.notify.state_machine import MAX_NAMED_LOCKS
+from lockdoctor.check.notify.stories import (
+    as_sentence,
+    describe_family,
+    describe_still_open,
+    write_paragraph,
+)
 from lockdoctor.formatting import and_more, count, safe
 from lockdoctor.output.messages.steps import rescan_command
 
@@ -24,7 +29,7 @@ MAX_BODY_CHARS = 3000
 """The maximum length of a chat message's body, even if the service accepts more."""
 
 MAX_FULL_STORIES = 5
-"""How many stories of a message get a paragraph. The others get a line."""
+"""How many stories of a message get a paragraph. The others get a line and a command."""
 
 MAX_STILL_OPEN = 5
 """How many incidents that are not due a message lists."""
@@ -54,8 +59,8 @@ def format_mail(message: Message, remark: str = "") -> Text:
     def finish(text: str) -> str:
         return "\n\n".join((text, *filter(None, (remark, message.page_url))))
 
-    steps = _list_steps(message, _select_mail_flags)
-    return _fit(message, format_title(message), steps, finish, MAX_MAIL_CHARS)
+    message = message.with_flags(_select_mail_flags)
+    return _fit(message, format_title(message), finish, MAX_MAIL_CHARS, is_chat=False)
 
 
 def format_chat(
@@ -75,18 +80,16 @@ def format_chat(
     title = defuse(format_title(message))
 
     def finish(text: str) -> str:
-        text = defuse(f"{title * with_title}\n{text}".strip("\n"))
+        text = defuse((f"{title}\n{text}" if with_title else text).strip("\n"))
         text = code_block(text) if as_code and text else text
         return "\n\n".join(filter(None, (text, message.page_url)))
 
-    # A command that `defuse` alters would name a different lock.
-    steps = _list_steps(message, UserFlags.for_other_machine)
-    steps = [step for step in steps if defuse(step) == step]
-    return _fit(message, title, steps, finish, max_chars)
+    message = message.with_flags(UserFlags.for_other_machine)
+    return _fit(message, title, finish, max_chars, is_chat=True)
 
 
 def _fit(
-    message: Message, title: str, steps: Sequence[str], finish: Callable[[str], str], max_chars: int
+    message: Message, title: str, finish: Callable[[str], str], max_chars: int, *, is_chat: bool
 ) -> Text:
     """Return as much of a message as fits. The title alone tells the first story."""
     first, *others = message.stories
@@ -97,24 +100,31 @@ def _fit(
     def fits(blocks: Sequence[str], told_count: int) -> bool:
         return len(build(blocks, told_count)) <= max_chars
 
-    lines = list(write_paragraph(first, message).lines)
-    indented = ["", *(f"  {step}" for step in steps)] if steps else []
-    choices: Sequence[list[str]] = (lines + indented, lines[:1] + indented[:2], lines[:1], [])
+    lines = write_paragraph(first, message).lines
+    details, own_command = _list_details(first, message, is_chat=is_chat)
+    choices = ([*lines, *details], [*lines[:1], *own_command], [*lines[:1]], [])
     blocks = next((choice for choice in choices if fits(choice, 0)), None)
     if blocks is None:
         return Text(title, "", [first])
-    told = 0
+    # Name as many stories as fit, then add their commands, and then their paragraphs.
+    start, told = len(blocks), 0
     for story in others:
         paragraph = write_paragraph(story, message)
-        full = "\n".join((f"\n{paragraph.label}: {paragraph.headline}", *paragraph.lines))
-        line = f"{paragraph.label}: {as_sentence(paragraph.brief or paragraph.headline)}"
-        forms = [full, f"\n{line}"] if told < MAX_FULL_STORIES - 1 else [f"\n{line}"]
-        forms = [line] if told >= MAX_FULL_STORIES else forms
-        block = next((form for form in forms if fits([*blocks, form], told + 1)), None)
-        if block is None:
+        line = f"\n{paragraph.label}: {as_sentence(paragraph.brief or paragraph.headline)}"
+        if not fits([*blocks, line], told + 1):
             break
-        blocks.append(block)
+        blocks.append(line)
         told += 1
+    with_commands, in_full = [], []
+    for index, story in enumerate(others[:told], start):
+        details, own_command = _list_details(story, message, is_chat=is_chat)
+        label, headline, lines, _ = write_paragraph(story, message)
+        with_commands.append((index, [blocks[index], *own_command]))
+        in_full.append((index, [f"\n{label}: {headline}", *lines, *details]))
+    for index, form in (*with_commands, *in_full[: MAX_FULL_STORIES - 1]):
+        longer = [*blocks[:index], "\n".join(form), *blocks[index + 1 :]]
+        if fits(longer, told):
+            blocks = longer
     still_open = list(_describe_still_open(message))
     if still_open and fits([*blocks, "", *still_open], told):
         blocks += ["", *still_open]
@@ -137,16 +147,21 @@ def _describe_still_open(message: Message) -> Iterator[str]:
         yield and_more(len(stories) - MAX_STILL_OPEN, "more open incident")
 
 
-def _list_steps(message: Message, select_flags: Callable[[UserFlags], UserFlags]) -> list[str]:
-    """Return the next steps for the first story, and a command that lists what is only counted."""
-    story, check = message.stories[0], message.check
-    if check is None or story.event.is_end or story.event is Event.NOTE:
-        return []
-    report = replace(check.report, user_flags=select_flags(check.report.user_flags))
-    steps = list(notification_steps(story.lead.notification, replace(check, report=report)))
-    if story.changes[MAX_NAMED_LOCKS:]:
-        steps.append(f"List them: {rescan_command(report)}")
-    return steps
+def _list_details(story: Story, message: Message, *, is_chat: bool) -> tuple[list[str], list[str]]:
+    """Return an open story's advice and family, and what is left of that if room is short."""
+    if message.check is None or story.event.is_end:
+        return [], []
+
+    def advise(change: Change, *, is_brief: bool = True) -> list[str]:
+        lines = list_advice(change, message, is_brief=is_brief)
+        return list(filter(is_harmless, lines)) if is_chat else lines
+
+    details = [f"  {line}" for line in advise(story.lead, is_brief=False)]
+    details += describe_family(story, advise)
+    list_them = f"  List them: {rescan_command(message.check.report)}"
+    if story.changes[MAX_NAMED_LOCKS:] and (not is_chat or is_harmless(list_them)):
+        details.append(list_them)
+    return details, [f"  {line}" for line in advise(story.lead)]
 
 
 def _select_mail_flags(flags: UserFlags) -> UserFlags:

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import enum
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.analysis.findings import Finding
+from lockdoctor.analysis.user_flags import UserFlags
 from lockdoctor.check.health import CheckResult, Health
 from lockdoctor.check.metrics import LONG_HOLD_VERDICTS
 from lockdoctor.evidence.queue import Ending
@@ -26,6 +28,9 @@ def digest(*parts: bytes) -> str:
 FAILURE_SUBJECT = digest(b"unknown")
 """The subject of a check that failed or is incomplete."""
 
+UNJUDGED_SUBJECT = digest(b"unjudged")
+"""The subject of the note on leased keys of unknown kind, which a job sends only once."""
+
 
 def subject_of(kind: VerdictKind, lock_name: bytes | None) -> str:
     """
@@ -39,6 +44,9 @@ def subject_of(kind: VerdictKind, lock_name: bytes | None) -> str:
     elif kind in SESSION_VERDICTS:
         kind = VerdictKind.LEAKED_SESSION
     return digest(kind.value.encode(), lock_name or b"")
+
+
+SESSIONS_SUBJECT = subject_of(VerdictKind.LEAKED_SESSION, None)
 
 
 def incident_of(kind: VerdictKind, lock_name: bytes) -> str:
@@ -57,6 +65,8 @@ class Event(enum.Enum):
 
     OPENED = "opened"
     ESCALATED = "escalated"
+    OUTLASTED = "outlasted"
+    """The hold is far longer than the reported ones before it. Webhooks get it as escalated."""
     SPREAD = "spread"
     """A further lock of the family has the problem."""
     CAME_BACK = "came-back"
@@ -105,6 +115,8 @@ class Notification(Struct, frozen=True, kw_only=True):
     """What to do about an etcd alarm."""
     source_lock: bytes | None = None
     """The lock whose waiters cause a session leak, or the family that piles up."""
+    is_outlier: bool = False
+    """The hold has lasted far longer than its family's earlier reported holds."""
 
     @property
     def rank(self) -> tuple[int, int]:
@@ -112,12 +124,16 @@ class Notification(Struct, frozen=True, kw_only=True):
         return self.severity.value, self.stage.value
 
 
+LOWEST_RANK = Health.WARNING.value, Stage.SUSPECT.value
+
+
 class Outcome(Struct, frozen=True, kw_only=True):
     """What became of a finding that a check does not have anymore."""
 
     event: Event
+    """An end, or STILL_OPEN if what it reported is still there."""
     reason: str = ""
-    """Why it is no longer reported, to follow its name: "is within its new limit of 90m"."""
+    """Why it has not ended, to follow its name: "is within its new limit of 90m"."""
     hold_end: str = ""
     """How its hold ended, if it had one: "was released after 38m+"."""
     lock_state: str = ""
@@ -136,7 +152,13 @@ class Change(Struct, frozen=True, kw_only=True):
     """When a check first saw the finding, as a POSIX timestamp."""
     told: Told | None = None
     outcome: Outcome | None = None
-    """For an end. For a finding that came back, how the hold in the last message ended."""
+    """For a missing finding. For one that came back, how the hold in the last message ended."""
+
+    @property
+    def is_new_outlier(self) -> bool:
+        """Return whether the hold is unusually long, and no message has said so."""
+        was_told = self.told and self.told.was_outlier and self.told.hold == self.notification.hold
+        return self.notification.is_outlier and not was_told
 
     @property
     def severity(self) -> Health:
@@ -178,3 +200,10 @@ class Message(Struct, frozen=True, kw_only=True):
     def changes(self) -> list[Change]:
         """Return the changes of all stories."""
         return [change for story in self.stories for change in story.changes]
+
+    def with_flags(self, select: Callable[[UserFlags], UserFlags]) -> Message:
+        """Return the message with the flags that its reader's commands need."""
+        if self.check is None:
+            return self
+        report = replace(self.check.report, user_flags=select(self.check.report.user_flags))
+        return replace(self, check=replace(self.check, report=report))

@@ -1,5 +1,5 @@
 """
-Decide what became of a finding that a check does not have anymore.
+Look up what became of a finding that a check does not have anymore.
 
 A finding on a hold has ended only if the hold's key is gone. It also disappears when a limit is
 raised, and for a run or two after etcd elects a leader or the holder stops its keepalives.
@@ -11,9 +11,11 @@ import enum
 import math
 from bisect import bisect_left
 from collections.abc import Mapping
+from datetime import datetime, timezone
 from functools import cached_property
 
-from lockdoctor.analysis.findings import Finding, LockReport
+from lockdoctor.analysis.accepted_findings import Acceptance
+from lockdoctor.analysis.findings import LockReport
 from lockdoctor.check.health import CheckResult
 from lockdoctor.check.notify.findings import (
     Audience,
@@ -22,20 +24,25 @@ from lockdoctor.check.notify.findings import (
     notify_of_finding,
     threshold_subject,
 )
-from lockdoctor.check.notify.model import Event, Outcome, incident_of, subject_of
+from lockdoctor.check.notify.model import (
+    SESSIONS_SUBJECT,
+    Event,
+    Notification,
+    Outcome,
+    incident_of,
+    subject_of,
+)
 from lockdoctor.evidence.queue import Ending
 from lockdoctor.formatting import count, format_hold_time, safe
 from lockdoctor.locks.alarms import KNOWN_ALARMS
-from lockdoctor.locks.durations import HOUR_S, format_duration
+from lockdoctor.locks.durations import format_duration
+from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import Hold
 from lockdoctor.locks.policy import is_under_prefix
 from lockdoctor.model.hold_lengths import PastHold, family_pattern
 from lockdoctor.model.notifications import TrackedFinding
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.model.verdict import Accepted, VerdictKind
 from lockdoctor.output.status import verdict_status
-
-MAX_MISSING_S = HOUR_S
-"""How long a finding stays open while checks neither have it nor can say what became of it."""
 
 _SESSION_SETTINGS = ("pile_up", "max_idle_session")
 
@@ -47,8 +54,14 @@ _ENDING_VERBS = {
 }
 
 
-def _not_reported(reason: str) -> Outcome:
+def not_reported(reason: str) -> Outcome:
+    """Return the outcome of a finding that is closed, although it is not known to have ended."""
     return Outcome(event=Event.NO_LONGER_REPORTED, reason=reason)
+
+
+def still_open(reason: str) -> Outcome:
+    """Return the outcome of a missing finding that stays open."""
+    return Outcome(event=Event.STILL_OPEN, reason=reason)
 
 
 class OutcomeFinder:
@@ -62,32 +75,69 @@ class OutcomeFinder:
         """Whether absence means anything. A partial check or a first run can miss a finding."""
         return not (self._check.is_partial or self._check.is_first_run)
 
-    def find_outcome(self, tracked: TrackedFinding, missing_s: float) -> Outcome | None:
-        """
-        Return what became of a finding that this check lacks; None if it is too early to say.
+    def is_other_cluster(self, tracked: TrackedFinding) -> bool:
+        """Return whether a finding was seen under another cluster ID."""
+        return tracked.cluster_id not in {None, self._report.cluster.cluster_id}
 
-        Args:
-            missing_s: For how long complete checks have lacked it.
-        """
-        if tracked.cluster_id not in {None, self._report.cluster.cluster_id}:
-            return _not_reported("was on another cluster: the endpoints have a new cluster ID")
-        if not self.is_complete:
-            return None
-        is_overdue = missing_s >= MAX_MISSING_S
-        # Not at once: in a shared history, a host with another config file may still check it.
-        if not self.covers(tracked):
-            return _not_reported("is not checked anymore") if is_overdue else None
-        if tracked.hold and tracked.hold not in self._holds:
-            return self.describe_end(tracked.lock_name or b"", tracked.hold, tracked.held_s)
-        if outcome := self._find_setting(tracked) or self._find_successor(tracked):
-            return outcome
-        if tracked.hold is None:
-            return self._end_without_hold(tracked)
+    def has_ended(self, hold: Hold) -> bool:
+        """Return whether a hold's key is gone."""
+        return hold not in self._holds
+
+    def is_healthy(self, tracked: TrackedFinding) -> bool:
+        """Return whether this check has evidence that a finding's lock is healthy."""
         lock = self._locks.get(tracked.lock_name or b"")
-        is_cleared = lock is not None and lock.verdict.kind is VerdictKind.HEALTHY
-        return (
-            _not_reported("is still held, but has no finding") if is_cleared or is_overdue else None
+        return lock is not None and lock.verdict.kind is VerdictKind.HEALTHY
+
+    def list_members(
+        self, notification: Notification, before: TrackedFinding | None
+    ) -> frozenset[int]:
+        """Return the `TrackedFinding.members` of a finding that this check has."""
+        if notification.finding is None:
+            return frozenset()
+        verdict, lock = notification.finding
+        if lock:
+            return frozenset(waiter.create_revision for waiter in lock.lock.waiters)
+        # A verdict names only the recent growth, so keep what earlier ones reported.
+        earlier, leases = (before and before.members) or frozenset(), set(verdict.leases)
+        alive = self.find_group(notification) or {}
+        return frozenset(
+            member for member, lease in alive.items() if lease in leases or member in earlier
         )
+
+    def find_group(self, finding: TrackedFinding | Notification) -> Mapping[int, LeaseId] | None:
+        """
+        Return each possible member of a session leak or a pile-up that is alive, with its lease.
+
+        Returns:
+            None for any other finding.
+        """
+        if finding.subject == SESSIONS_SUBJECT:
+            return {
+                session.trace.lease_id: session.trace.lease_id
+                for session in self._report.sessions
+                if session.verdict.kind is not VerdictKind.EXPIRING
+            }
+        family = family_pattern(finding.lock_name or b"")
+        if finding.incident != incident_of(VerdictKind.LOCK_PILE_UP, finding.lock_name or b""):
+            return None
+        return {
+            key.create_revision: key.lease_id
+            for key in self._report.keys
+            if family_pattern(key.key).startswith(family)
+        }
+
+    def count_stuck_waiters(self, tracked: TrackedFinding) -> int:
+        """Count a finding's waiters that are still queued, if its lock last moved by force."""
+        report = self._locks.get(tracked.lock_name or b"")
+        if report is None or report.record is None:
+            return 0
+        holds = (*report.record.holds, *self._past_holds_by_name.get(report.lock.name, ()))
+        own = (past for past in holds if past.lock == report.lock.id)
+        last = max(own, key=lambda past: past.hold.create_revision, default=None)
+        if last is None or last.ending is not Ending.FORCE_RELEASED:
+            return 0
+        waiters = {waiter.create_revision for waiter in report.lock.waiters}
+        return len(waiters if tracked.members is None else waiters & tracked.members)
 
     def list_settings(self, subject: str, lock_name: bytes | None) -> dict[str, str]:
         """Return the settings that decide a finding, as the user writes them."""
@@ -97,7 +147,7 @@ class OutcomeFinder:
             return {
                 f"{flag} {metric}": of[metric].text for flag, of in ranges.items() if metric in of
             }
-        is_sessions = subject == subject_of(VerdictKind.LEAKED_SESSION, None)
+        is_sessions = subject == SESSIONS_SUBJECT
         if lock_name is None and not is_sessions:
             return {}
         configured = self._check.policy.settings_for(lock_name or b"").limits
@@ -141,12 +191,10 @@ class OutcomeFinder:
             return tracked.subject in self._covered_subjects
         return any(is_under_prefix(tracked.lock_name, prefix) for prefix in self._report.prefixes)
 
-    def _find_setting(self, tracked: TrackedFinding) -> Outcome | None:
+    def find_setting(self, tracked: TrackedFinding) -> Outcome | None:
         """Return the outcome if an [[accept]] or a changed setting has ended a finding."""
-        if finding := self._accepted.get(tracked.subject):
-            accepted = finding.verdict.accepted
-            assert accepted is not None  # noqa: S101  # by `Report.accepted`
-            return _not_reported(f"is accepted until {accepted.until} ({safe(accepted.reason)})")
+        if accepted := self._accepted.get(tracked.subject) or self._find_group_acceptance(tracked):
+            return not_reported(f"is accepted until {accepted.until} ({safe(accepted.reason)})")
         lock = self._locks.get(tracked.lock_name or b"")
         # Unknown settings explain nothing. Nor does any, if the holder's lease is running out.
         if tracked.cluster_id is None or (lock and lock.verdict.kind is VerdictKind.EXPIRING):
@@ -154,13 +202,27 @@ class OutcomeFinder:
         before, now = tracked.settings, self.list_settings(tracked.subject, tracked.lock_name)
         changed = sorted(key for key in before.keys() | now if before.get(key) != now.get(key))
         if changed == ["max_hold"] and "max_hold" in now and tracked.hold:
-            is_within = lock is not None and lock.verdict.kind is VerdictKind.HEALTHY
+            is_within = self.is_healthy(tracked)
             limit = f"new limit of {now['max_hold']}"
-            return _not_reported(f"is within its {limit}" if is_within else f"has a {limit}")
+            return not_reported(f"is within its {limit}" if is_within else f"has a {limit}")
         texts = (f"{key} = {now[key]}" if key in now else f"no {key}" for key in changed)
-        return _not_reported(f"now has {', '.join(texts)}") if changed else None
+        return not_reported(f"now has {', '.join(texts)}") if changed else None
 
-    def _find_successor(self, tracked: TrackedFinding) -> Outcome | None:
+    def _find_group_acceptance(self, tracked: TrackedFinding) -> Acceptance | None:
+        """Find the [[accept]] of a session leak or a pile-up that stays open without a verdict."""
+        today = datetime.fromtimestamp(self._report.ended_at, timezone.utc).date()
+        for acceptance in self._check.acceptances:
+            name = tracked.lock_name
+            is_covered = name is None or (
+                acceptance.verdict is VerdictKind.LOCK_PILE_UP
+                and is_under_prefix(name, acceptance.prefix or b"")
+            )
+            is_same = subject_of(acceptance.verdict, name) == tracked.subject
+            if is_same and is_covered and acceptance.is_valid_on(today):
+                return acceptance
+        return None
+
+    def find_successor(self, tracked: TrackedFinding) -> Outcome | None:
         """Return the outcome if another finding on the lock, or a pile-up, stands for this one."""
         name = tracked.lock_name or b""
         lock = self._locks.get(name)
@@ -180,7 +242,8 @@ class OutcomeFinder:
                 return Outcome(event=Event.NO_LONGER_REPORTED, reason=reason, is_superseded=True)
         return None
 
-    def _end_without_hold(self, tracked: TrackedFinding) -> Outcome:
+    def end_without_hold(self, tracked: TrackedFinding) -> Outcome:
+        """Return the outcome of a finding that is about neither a known hold nor a group."""
         name = tracked.lock_name
         is_stuck = name is not None and tracked.incident == incident_of(
             VerdictKind.LEAKED_LOCK, name
@@ -191,7 +254,7 @@ class OutcomeFinder:
         for past in self._past_holds_by_name.get(name, ()):
             if past.ended_at - past.longest_s <= tracked.since_at <= past.ended_at:
                 return self.describe_end(name, past.hold, 0.0)
-        return _not_reported("has no finding")
+        return not_reported("has no finding")
 
     @cached_property
     def _metrics(self) -> Mapping[str, str]:
@@ -210,9 +273,11 @@ class OutcomeFinder:
         return subjects
 
     @cached_property
-    def _accepted(self) -> Mapping[str, Finding]:
+    def _accepted(self) -> Mapping[str, Accepted | None]:
         return {
-            notify_of_finding(finding, self._report, self._audience).subject: finding
+            notify_of_finding(
+                finding, self._report, self._audience
+            ).subject: finding.verdict.accepted
             for finding in self._report.accepted
         }
 

@@ -4,17 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from msgspec.structs import replace
-
-from lockdoctor.check.finding_details import evidence_lines, notification_steps
-from lockdoctor.check.health import CheckResult, Health
-from lockdoctor.check.notify.chat_text import defuse
+from lockdoctor.analysis.user_flags import UserFlags
+from lockdoctor.check.finding_details import describe_in_full
+from lockdoctor.check.health import Health
+from lockdoctor.check.notify.advice import find_block, list_advice
+from lockdoctor.check.notify.chat_text import defuse, is_harmless
 from lockdoctor.check.notify.model import Change, Event, Message, digest
 from lockdoctor.check.notify.stories import describe_outcome
 from lockdoctor.check.summary import find_recurrence
 from lockdoctor.formatting import count, printable, safe
 from lockdoctor.output.json_values import SCHEMA_VERSION, Json, text_and_base64, timestamp_json
-from lockdoctor.output.messages.findings import finding_text
+from lockdoctor.output.messages.block import Block
+from lockdoctor.output.messages.steps import line_steps
 
 EVENT_ALERT_DURATION_S = 300.0
 """How long Alertmanager keeps the alert for a test or a one-time event."""
@@ -28,6 +29,7 @@ _KINDS = {
     Event.CAME_BACK: ("new", ""),
     Event.NOTE: ("new", ""),
     Event.ESCALATED: ("worse", "escalated: "),
+    Event.OUTLASTED: ("worse", "unusually long: "),
     Event.ENDED: ("gone", "resolved: "),
     Event.NO_LONGER_REPORTED: ("gone", "no longer reported: "),
     Event.STILL_OPEN: ("reminder", "ongoing: "),
@@ -38,6 +40,7 @@ _KINDS = {
 
 def webhook_json(message: Message) -> Json:
     """Return the JSON payload for a webhook. Its ID stays the same if the message is sent again."""
+    message = message.with_flags(UserFlags.for_other_machine)
     changes = _sort_worst_first(message)
     first = changes[0]
     more = f", and {count(len(changes) - 1, 'more change')}" if changes[1:] else ""
@@ -46,9 +49,9 @@ def webhook_json(message: Message) -> Json:
         "id": digest(message.cluster.encode(), *map(_identify_change, changes)),
         "cluster": safe(message.cluster),
         "text": defuse(f"{_label(first)} {safe(message.cluster)}: {_summarize(first)}{more}"),
-        "details": defuse("\n".join(_detail_lines(changes, _for_other_machine(message)))),
+        "details": defuse("\n".join(_detail_lines(changes, message))),
         "page_url": message.page_url,
-        "changes": list(map(_change_json, changes)),
+        "changes": [_change_json(change, message) for change in changes],
     }
 
 
@@ -59,7 +62,7 @@ def _identify_change(change: Change) -> bytes:
     return f"{change.notification.subject} {_KINDS[change.event][0]} {when}".encode()
 
 
-def _change_json(change: Change) -> Json:
+def _change_json(change: Change, message: Message) -> Json:
     notification, ending = change.notification, change.outcome and change.outcome.ending
     recurrence = find_recurrence(notification.finding)
     return {
@@ -69,12 +72,24 @@ def _change_json(change: Change) -> Json:
         **text_and_base64("lock", notification.lock_name),
         "text": defuse(notification.text),
         "since_at": timestamp_json(change.since_at),
-        "event": change.event.value,
+        "event": (Event.ESCALATED if change.event is Event.OUTLASTED else change.event).value,
         "incident": notification.incident,
         "times": recurrence.times if recurrence else None,
         "ending": ending.value if ending else None,
         "outcome": defuse(describe_outcome(change)) or None,
+        "is_unusually_long": notification.is_outlier,
+        **_block_json(find_block(change, message)),
     }
+
+
+def _block_json(block: Block | None) -> Json:
+    steps = [*line_steps((*block.holder, *block.code)), *block.steps] if block else []
+    fields: Json = {}
+    for label in ("Holder", "Code", "Fix"):
+        texts = (step.text or step.command for step in steps if step.label == label)
+        fields[label.lower()] = defuse("\n".join(texts)) or None
+    commands = (step.command for step in steps if step.is_revoke)
+    return fields | {"revoke_command": next(filter(is_harmless, commands), None)}
 
 
 def _sort_worst_first(message: Message) -> list[Change]:
@@ -93,41 +108,32 @@ def _summarize(change: Change) -> str:
     return f"{_KINDS[change.event][1]}{text}"
 
 
-def _for_other_machine(message: Message) -> CheckResult | None:
-    """Return a message's check, with the flags for a reader who has no access to this host."""
-    if (check := message.check) is None:
-        return None
-    user_flags = check.report.user_flags.for_other_machine()
-    return replace(check, report=replace(check.report, user_flags=user_flags))
-
-
-def _describe(change: Change, check: CheckResult | None) -> Iterator[str]:
+def _describe(change: Change, message: Message) -> Iterator[str]:
     """Yield a finding's evidence and next steps, or what became of it."""
     if outcome := describe_outcome(change):
         yield outcome
-    if check and (finding := change.notification.finding):
-        yield finding_text(finding, check.report)
-        yield from evidence_lines(finding, check.report)
-    for step in notification_steps(change.notification, check) if check else ():
+    if block := find_block(change, message):
+        yield from describe_in_full(block)
+    for step in list_advice(change, message):
         yield from step.splitlines()
 
 
-def _detail_lines(changes: list[Change], check: CheckResult | None) -> Iterator[str]:
+def _detail_lines(changes: list[Change], message: Message) -> Iterator[str]:
     """Yield the lines of a webhook's `details`. A note is never left to the count at the end."""
     others = changes[MAX_DETAILED_CHANGES:]
     notes = [change for change in others if change.event is Event.NOTE]
     for change in (*changes[:MAX_DETAILED_CHANGES], *notes):
         yield f"{_label(change)}: {_summarize(change)}"
-        yield from (f"  {line}" for line in _describe(change, check))
+        yield from (f"  {line}" for line in _describe(change, message))
     if left := len(others) - len(notes):
         yield f"... and {count(left, 'more change')}"
 
 
 def alerts_json(message: Message) -> list[Json]:
     """Return the payload for Alertmanager's API v2: a list of alerts."""
-    check = _for_other_machine(message)
+    message = message.with_flags(UserFlags.for_other_machine)
     return [
-        _alert_json(message, change, severity, ends_at, check)
+        _alert_json(message, change, severity, ends_at)
         for change in _sort_worst_first(message)
         for severity, ends_at in _list_alert_ends(change, message)
     ]
@@ -145,9 +151,7 @@ def _list_alert_ends(change: Change, message: Message) -> Iterator[tuple[Health,
     yield severity, message.at if change.event.is_end else message.at + lasts_s
 
 
-def _alert_json(
-    message: Message, change: Change, severity: Health, ends_at: float, check: CheckResult | None
-) -> Json:
+def _alert_json(message: Message, change: Change, severity: Health, ends_at: float) -> Json:
     """Return one Alertmanager alert. An `ends_at` that is not in the future resolves it."""
     labels = {
         "alertname": "Lockdoctor",
@@ -161,7 +165,7 @@ def _alert_json(
         "labels": labels,
         "annotations": {
             "summary": defuse(change.notification.text),
-            "description": defuse("\n".join(_describe(change, check))),
+            "description": defuse("\n".join(_describe(change, message))),
         },
         "startsAt": timestamp_json(min(change.since_at, ends_at)),
         "endsAt": timestamp_json(ends_at),

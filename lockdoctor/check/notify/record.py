@@ -22,9 +22,10 @@ from lockdoctor.check.notify.findings import (
     collect_notifications,
     make_lost_history_note,
 )
-from lockdoctor.check.notify.incidents import Plan, plan_stories, record_told
 from lockdoctor.check.notify.model import FAILURE_SUBJECT, Message, Notification, Story, digest
-from lockdoctor.check.notify.tracking import Observation, adopt_old_notifications, track_notes
+from lockdoctor.check.notify.state_machine import Plan, plan_stories, record_told
+from lockdoctor.check.notify.tracking import Observation, track_notes
+from lockdoctor.check.notify.upgrade import adopt_old_notifications
 from lockdoctor.errors import HistoryError
 from lockdoctor.history.sqlite_store import SqliteHistory, open_history
 from lockdoctor.history_location import HistoryLocation
@@ -183,7 +184,12 @@ def list_topics(
             scope=digest(job_id.encode(), destination.encode()),
             old_scope="" if old_key is None else old_scope,
             seen=Observation(
-                notifications=notifications, check=result, audience=audience, at=at, host=job.host
+                notifications=notifications,
+                check=result,
+                audience=audience,
+                at=at,
+                host=job.host,
+                is_cluster_named=bool(name),
             ),
         )
 

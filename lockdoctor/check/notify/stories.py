@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
 from lockdoctor.analysis.findings import Finding
-from lockdoctor.check.notify.incidents import MAX_FURTHER_MESSAGES, MAX_NAMED_LOCKS
 from lockdoctor.check.notify.model import (
     FAILURE_SUBJECT,
+    SESSIONS_SUBJECT,
     Change,
     Event,
     Message,
     Notification,
     Story,
 )
+from lockdoctor.check.notify.state_machine import MAX_FURTHER_MESSAGES, MAX_NAMED_LOCKS
 from lockdoctor.check.summary import drop_sampled_count, find_recurrence, summarize_hold
 from lockdoctor.evidence.holds import UsualLength
 from lockdoctor.formatting import brief_name, count, format_past_time
@@ -57,7 +58,7 @@ def describe_outcome(change: Change) -> str:
     outcome = change.outcome
     if outcome is None:
         return ""
-    if outcome.event is Event.NO_LONGER_REPORTED:
+    if outcome.reason:
         return f"{_name(change.notification)} {outcome.reason}."
     return outcome.hold_end and f"The hold {outcome.hold_end}. {outcome.lock_state}"
 
@@ -72,6 +73,8 @@ def _format_since(story: Story, now: float) -> str:
 
 
 def _name(notification: Notification) -> str:
+    if notification.subject == SESSIONS_SUBJECT:
+        return "The session leak"
     name = notification.lock_name
     return f'"{notification.text.rstrip(".")}"' if name is None else brief_name(name)
 
@@ -80,8 +83,14 @@ def _family(story: Story) -> str:
     return brief_name(family_pattern(story.lead.notification.lock_name or b""))
 
 
+def _summarize(change: Change) -> str:
+    """Return an open finding in one line. The stored text of a missing one is out of date."""
+    is_missing = change.outcome is not None and not change.outcome.event.is_end
+    return (describe_outcome(change) if is_missing else change.notification.text).rstrip(".")
+
+
 def _summarize_open(story: Story) -> str:
-    text = story.lead.notification.text.rstrip(".")
+    text = _summarize(story.lead)
     more = len(story.changes) - 1
     return f"{text} (and {more:,} more of {_family(story)})" if more else text
 
@@ -98,18 +107,21 @@ def _write_open(story: Story, message: Message) -> Paragraph:
         facts = as_sentence(hold.facts[0].upper() + hold.facts[1:])
         lines = [f"{facts} {usual.sentence()}" if usual else facts, *_describe_past(lead, finding)]
     else:
-        headline = notification.text.rstrip(".")
+        headline = _summarize(lead)
         lines = []
         if finding and message.check:
             context = " ".join(finding_context(drop_sampled_count(finding), message.check.report))
             lines = [context] if context else []
-    lines += _describe_family(story)
     return Paragraph(label, f"{headline} ({tag})", lines, f"{_summarize_open(story)} ({tag})")
 
 
 def _list_tags(story: Story, now: float) -> Iterator[str]:
     """Yield why an open incident is told now."""
     recurrence = find_recurrence(story.lead.notification.finding)
+    if story.lead.notification.is_outlier:
+        yield "unusually long"
+        if story.event is not Event.STILL_OPEN:
+            return
     if story.event is Event.STILL_OPEN:
         yield f"still open since {_format_since(story, now)}"
     elif story.event is Event.ESCALATED:
@@ -127,17 +139,23 @@ def _describe_past(change: Change, finding: Finding) -> Iterator[str]:
     if change.outcome:
         yield f"This is a new hold: the one in the last message {change.outcome.hold_end}."
     recurrence = find_recurrence(finding)
+    if change.notification.is_outlier:
+        yield "That is at least twice as long as any hold reported before, so it may be hung."
     if recurrence and not (change.outcome and recurrence.times == 2):  # noqa: PLR2004  # the same hold
         yield recurrence.describe_earlier()
 
 
-def _describe_family(story: Story) -> Iterator[str]:
+def describe_family(story: Story, advise: Callable[[Change], Sequence[str]]) -> Iterator[str]:
     """Yield the count of a family's findings, the worst of the others, and how many have ended."""
     if story.changes[1:]:
         statuses = Counter(change.notification.status for change in story.changes)
         counts = ", ".join(f"{number:,} {status}" for status, number in statuses.items())
         yield f"{_family(story)} has {counts}. The others:"
-        yield from (f"  {change.notification.text}" for change in story.changes[1:MAX_NAMED_LOCKS])
+        for change in story.changes[1:MAX_NAMED_LOCKS]:
+            tag = " (unusually long)" if change.notification.is_outlier else ""
+            yield f"  {_summarize(change)}{tag}"
+            if change.event is not Event.STILL_OPEN:
+                yield from (f"    {line}" for line in advise(change))
         if unnamed := story.changes[MAX_NAMED_LOCKS:]:
             yield f"  … and {len(unnamed):,} more"
     yield from _count_ended(story)
@@ -159,6 +177,8 @@ def _write_end(story: Story, now: float) -> Paragraph:
     if notification.subject == FAILURE_SUBJECT:
         lines = [f"It had been failing since {since}: {as_sentence(notification.text)}"]
         return Paragraph("RESOLVED", "the check works again", lines)
+    if notification.subject == SESSIONS_SUBJECT:
+        return Paragraph("RESOLVED", "the leaked sessions are no longer kept alive", [last_report])
     if notification.lock_name is None:
         return Paragraph("RESOLVED", notification.text.rstrip("."), [f"First reported at {since}."])
     name, incident = brief_name(notification.lock_name), story.incident
@@ -169,7 +189,10 @@ def _write_end(story: Story, now: float) -> Paragraph:
     if total == 1:
         line = describe_outcome(lead)
         brief = f"{name}{what}. {line}".rstrip()
-        return Paragraph("RESOLVED", f"{name}{what}", [line or last_report], brief)
+        lines = [line or last_report]
+        if line and incident is None:
+            lines.append(f"Its warning may not have arrived: {as_sentence(notification.text)}")
+        return Paragraph("RESOLVED", f"{name}{what}", lines, brief)
     lines = [f"{count(total, 'finding')} since {since} have ended."]
     # A lock that was only counted is not named now.
     for change in story.changes[:MAX_NAMED_LOCKS]:

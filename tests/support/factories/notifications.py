@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from lockdoctor.check.health import AnyCheckResult
 from lockdoctor.check.notify.findings import Audience, collect_notifications
-from lockdoctor.check.notify.incidents import plan_stories, record_told
 from lockdoctor.check.notify.model import Message
+from lockdoctor.check.notify.state_machine import plan_stories, record_told
 from lockdoctor.check.notify.tracking import Observation
 from lockdoctor.model.notifications import AlertRecord
 from tests.support.factories.checks import a_check_result, a_leak

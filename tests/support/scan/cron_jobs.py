@@ -70,6 +70,7 @@ class CronJob:
         self.cluster = cluster or Locks(FakeClock())
         self.job, self.prefix, self.label = a_job(directory, name), prefix, label
         self.rules, self.acceptances = {}, ()
+        self.scans_sessions = False
 
     def set_limits(self, name: bytes, **limits) -> None:
         """Write a lock's [[lock]] table."""
@@ -82,7 +83,7 @@ class CronJob:
             prefixes=(self.prefix,),
             policy=Policy(rules=tuple(self.rules.values()), is_alerting=True),
             window_s=0.0,
-            scans_sessions=False,
+            scans_sessions=self.scans_sessions,
             mode=ScanMode.CHECK,
             uses_verdict_cache=True,
             acceptances=self.acceptances,
@@ -106,6 +107,7 @@ class CronJob:
             limits=MetricLimits(warning={}, critical={}),
             first_run_unknown=False,
             policy=request.policy,
+            acceptances=self.acceptances,
         )
 
     def mail(self, check=None, *, is_lost=False) -> str:

@@ -74,7 +74,9 @@ def test_chat_message_leads_with_worst_finding_and_fits_service_limit(
         < text.index("Find the holder")
         < text.index("Free the lock (asks first): lockdoctor revoke /my-lock/orders")
     )
-    assert first < text.index("/my-lock/job-* has 10 leaked") < text.index(LINK)
+    assert first < text.index("/my-lock/job-*") < text.index(LINK)
+    assert "job-* has 10 leaked" in text or "9 more of /my-lock/job-*" in text
+    assert "lockdoctor revoke /my-lock/job-0" in text
     assert r"/my-lock/<nightly>*\x40everyone" in text
     assert max(map(len, str(document).split("'"))) <= SERVICES[url]
 
@@ -101,7 +103,7 @@ def test_email_preserves_line_breaks_and_angle_brackets() -> None:
         if part is None:
             continue
         text = html.unescape(re.sub(r"<br ?/?>", "\n", part.get_content())).replace("\xa0", " ")
-        (advice,) = {line.strip() for line in text.splitlines() if "Free the lock" in line}
+        advice = next(line.strip() for line in text.splitlines() if "Free the lock" in line)
         assert advice == "Free the lock (asks first): lockdoctor revoke /my-lock/orders"
         assert "<nightly>" in text
 

@@ -39,13 +39,13 @@ def test_open_finding_sends_reminder_after_repeat_interval() -> None:
 
 
 def test_failed_send_is_retried_by_next_run() -> None:
-    """A finding that resolves before it was ever sent is dropped."""
+    """A message whose response was lost may have arrived, so its end is owed."""
     hook = Recipient(PROGRAM)
     for check, event in ((SUSPECTED, "opened"), (LEAKED, "escalated"), (FREE, "ended")):
         assert hook.events(check, fails=True) == hook.events(check) == [event]
     hook.events(LEAKED, fails=True)
 
-    assert hook.events(FREE) == []
+    assert hook.events(FREE) == ["ended"]
     assert hook.record.findings == ()
 
 

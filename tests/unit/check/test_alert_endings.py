@@ -1,0 +1,253 @@
+"""An incident is resolved when what it reported is gone, and not when its finding is absent."""
+
+from __future__ import annotations
+
+from datetime import date
+
+import pytest
+from msgspec import json
+from msgspec.structs import replace
+
+from lockdoctor.analysis.accepted_findings import Acceptance
+from lockdoctor.check.notify.payloads import alerts_json
+from lockdoctor.check.notify.record import Claim, RecordStore, list_topics
+from lockdoctor.evidence.coverage import CoverageGap, CoverageGapReason, Part
+from lockdoctor.locks.policy import Limits, Rule
+from lockdoctor.model.notifications import AlertRecord
+from lockdoctor.model.verdict import VerdictKind
+from tests.support.commands.incident import open_incident
+from tests.support.factories.checks import FAILED, a_check_result, a_leak, a_pile_up, a_suspect
+from tests.support.factories.notifications import PEOPLE, PROGRAM, REPEAT_S, Recipient
+from tests.support.factories.reports import NOON
+from tests.support.scan.cron_jobs import CRON_S, TTL_S, CronJob
+
+LEAKED, FREE = a_check_result(a_leak()), a_check_result()
+ALERTMANAGER = replace(PROGRAM, wants_repeats=True)
+
+
+@pytest.fixture(params=[VerdictKind.LEAKED_SESSION, VerdictKind.LOCK_PILE_UP])
+def group(request, tmp_path):
+    """A job that has mailed a growing group, whose verdict is gone while its `leases` live on."""
+    cron = CronJob(tmp_path)
+    cron.scans_sessions, cron.kind, cron.leases, mails = True, request.param, [], []
+    cron.run_for(5)
+    for number in range(12):
+        if cron.kind is VerdictKind.LOCK_PILE_UP:
+            cron.leases.append(cron.cluster.join(b"/l/%d" % number))
+        else:
+            cron.leases += [cron.cluster.session(TTL_S) for _ in range(2)]
+        if number % 2:
+            mails += cron.run_for(5).values()
+    assert len([*mails, *cron.run_for(5).values()]) == 1
+    cron.cluster.close_sessions(cron.leases.pop())
+    assert cron.run_for(5 if cron.kind is VerdictKind.LOCK_PILE_UP else 90) == {}
+    assert not cron.check().effective_findings
+    return cron
+
+
+def labels(mails):
+    return [mail.partition(" on ")[0] for mail in mails.values()]
+
+
+def test_group_that_stops_growing_is_reminded_of_until_its_leases_are_gone(group):
+    group.cluster.clock.advance(REPEAT_S)
+    assert f"still has {len(group.leases)} of " in group.mail()
+
+    group.cluster.close_sessions(*group.leases)
+
+    assert labels(group.run_for(10)) == ["RESOLVED"]
+
+
+def test_group_with_few_leases_left_is_no_longer_reported_once(group):
+    group.cluster.close_sessions(*group.leases[3:])
+
+    mails = group.run_for(15)
+
+    assert labels(mails) == ["No longer reported"]
+    assert "still has 3 of " in mails[10]
+
+
+def test_group_whose_leases_end_across_two_checks_is_resolved_despite_a_new_one(group):
+    group.cluster.close_sessions(*group.leases[3:])
+    assert group.run_for(5) == {}
+    group.cluster.close_sessions(*group.leases[:3])
+    group.cluster.session(TTL_S)
+    group.cluster.join(b"/l/99")
+
+    assert labels(group.run_for(5)) == ["RESOLVED"]
+
+
+def test_valid_acceptance_closes_a_group_that_has_no_verdict(group):
+    fields = {"verdict": group.kind, "reason": "a pool", "where": "", "prefix": b"/l/"}
+    group.acceptances = (Acceptance(until=date(2001, 1, 1), **fields),)
+    assert group.run_for(5) == {}
+    group.acceptances = (Acceptance(until=date(2099, 1, 1), **fields),)
+
+    assert labels(group.run_for(5)) == ["No longer reported"]
+
+
+def test_setting_closes_a_group_that_has_no_verdict(group):
+    group.rules[b""] = Rule(b"", Limits(pile_up=500, max_hold_s=86_400.0))
+
+    assert labels(group.run_for(5)) == ["No longer reported"]
+
+
+def check_for(incident, minutes):
+    mails = {}
+    for minute in range(5, minutes + 1, 5):
+        incident.cluster.clock.advance(CRON_S)
+        mails[minute] = incident.run("check /l/ --changes")
+    return {minute: mail for minute, mail in mails.items() if mail}
+
+
+@pytest.fixture
+def queue(tmp_path, capfd):
+    """Six calls in one queue, which was mailed."""
+    with open_incident(tmp_path, capfd) as incident:
+        incident.leases = [incident.lock("/l/a", incident.cluster.session(60)) for _ in range(6)]
+        assert labels(check_for(incident, 20)) == ["WARNING"]
+        yield incident
+
+
+def test_force_releases_resolve_nothing_while_the_same_waiters_wait(queue):
+    for _ in range(2):
+        queue.run("revoke /l/a --force --yes")
+        assert "RESOLVED" not in labels(check_for(queue, 5))
+
+    (mail,) = check_for(queue, 15).values()
+
+    assert "the one in the last message was force-released" in mail
+
+
+@pytest.mark.parametrize("leaving", [slice(1, 2), slice(2, 6)], ids=["next holder", "waiters"])
+def test_force_release_resolves_once_the_queue_moves(queue, leaving):
+    queue.run("revoke /l/a --force --yes")
+    assert check_for(queue, 5) == {}
+    for lease in queue.leases[leaving]:
+        queue.cluster.revoke(lease)
+    queue.lock("/l/a")
+
+    assert labels(check_for(queue, 5)) == ["RESOLVED"]
+
+
+@pytest.mark.parametrize("fields", [{"interrupted": "timed out"}, {"past_runs": 0}])
+def test_partial_or_first_check_ends_nothing(fields):
+    hook = Recipient(replace(PROGRAM, wants_failures=False))
+    hook.events(LEAKED)
+
+    assert [hook.events(a_check_result(**fields), s) for s in (300, 7200)] == [[], []]
+    assert hook.events(FREE, 7500) == ["ended"]
+
+
+def test_session_leak_is_not_resolved_by_a_check_that_did_not_list_the_leases():
+    leak = replace(a_pile_up(), kind=VerdictKind.LEAKED_SESSION, reason=a_leak().verdict.reason)
+    gap = CoverageGap(what=Part.KEYLESS_LEASES, count=None, why=CoverageGapReason.NOT_REQUESTED)
+    hook = Recipient(PROGRAM)
+    hook.events(a_check_result(session_verdicts=(leak,)))
+
+    assert hook.events(a_check_result(coverage_gaps=(gap,)), 300) == []
+    assert hook.events(FREE, 600) == ["ended"]
+
+
+def test_alert_is_renewed_with_its_labels_while_etcd_is_down():
+    manager = Recipient(replace(ALERTMANAGER, wants_failures=False))
+    manager.receive(LEAKED)
+    *_, before = alerts_json(
+        manager.receive(a_check_result(a_suspect(b"/my-lock/orders", warns=True)))
+    )
+
+    (renewed,) = alerts_json(manager.receive(FAILED, NOON + REPEAT_S))
+
+    assert renewed["labels"] == before["labels"]
+    assert renewed["endsAt"] > before["endsAt"]
+
+
+def claim(cron, check, audience, at, label="prod", *, is_killed=False):
+    """Return the events that a run sends."""
+    *_, topic = list_topics(cron.job, check, label, "url", audience, at)
+    with RecordStore(cron.job) as store:
+        claimed = Claim(store, cron.job, topic, at + 30)
+        if not is_killed:
+            claimed.release(claimed.message.stories)
+        return [story.event.value for story in claimed.message.stories]
+
+
+def test_run_that_does_not_know_the_cluster_label_renews_no_alert(tmp_path):
+    cron, manager = CronJob(tmp_path), replace(ALERTMANAGER, wants_failures=False)
+    claim(cron, LEAKED, manager, NOON)
+
+    assert claim(cron, FAILED, manager, NOON + 300, label="") == []
+    assert claim(cron, FAILED, manager, NOON + 600) == ["still-open"]
+
+
+@pytest.mark.parametrize("audience", [PEOPLE, PROGRAM])
+def test_end_follows_a_run_that_was_killed_after_delivery(tmp_path, audience):
+    cron = CronJob(tmp_path)
+    assert claim(cron, LEAKED, audience, NOON, is_killed=True) == ["opened"]
+
+    assert claim(cron, FREE, audience, NOON + 300) == ["ended"]
+    assert claim(cron, FREE, audience, NOON + 600) == []
+
+
+@pytest.mark.parametrize("audience", [PEOPLE, PROGRAM])
+def test_dead_destination_keeps_an_ended_finding_for_only_a_week(audience):
+    recipient = Recipient(audience)
+    for check, after_s in ((LEAKED, 0), (FREE, 300), (FREE, 8 * 86_400)):
+        recipient.events(check, after_s, fails=True)
+
+    assert recipient.record.findings == ()
+
+
+RECORD_OF_0_6_0 = b"""{
+  "findings": [
+    {
+      "subject": "e6395c1f901a0d607f9a",
+      "incident": "88d571266c120fa759d4",
+      "lock_name": "L215LWxvY2svb3JkZXJz",
+      "text": "/my-lock/orders leaked: held 3h20m+, 4 waiters",
+      "status": "leaked",
+      "since_at": 1767268800.0,
+      "cluster_id": 14841639068965178418,
+      "hold": [
+        "L215LWxvY2svb3JkZXJzLzMyNjk4ZjFjMGExYjJjM2Q=",
+        10
+      ],
+      "held_s": 12000.0,
+      "told": {
+        "at": 1767268800.0,
+        "severity": 2,
+        "stage": 2,
+        "last_severity": 2,
+        "hold": [
+          "L215LWxvY2svb3JkZXJzLzMyNjk4ZjFjMGExYjJjM2Q=",
+          10
+        ]
+      }
+    }
+  ],
+  "incidents": [
+    {
+      "id": "88d571266c120fa759d4",
+      "since_at": 1767268800.0,
+      "told_at": 1767268800.0,
+      "rank": [
+        2,
+        2
+      ],
+      "worst_at": 1767268800.0,
+      "urgent_count": 1,
+      "named": [
+        "L215LWxvY2svb3JkZXJz"
+      ]
+    }
+  ]
+}"""
+
+
+def test_record_of_the_previous_release_keeps_its_open_incident():
+    recipient = Recipient()
+    recipient.record = json.decode(RECORD_OF_0_6_0, type=AlertRecord)
+
+    assert recipient.events(LEAKED, 300) == []
+    assert recipient.events(LEAKED, REPEAT_S) == ["still-open"]
+    assert recipient.events(FREE, REPEAT_S + 300) == ["ended"]
