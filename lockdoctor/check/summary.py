@@ -43,6 +43,7 @@ from lockdoctor.model.prior_runs import LOSS_REPORTED_FOR_S
 from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.output.messages.remedies import alarm_text
 from lockdoctor.output.messages.run_notes import empty_prefix_text, similar_prefix_text
+from lockdoctor.output.messages.undetermined import describe_unjudged
 from lockdoctor.output.rows import count_kinds, format_kind_counts
 from lockdoctor.output.status import headline_status, verdict_status
 
@@ -243,7 +244,9 @@ def _finding_parts(result: CheckResult) -> Iterator[str]:
 def _overview_parts(result: CheckResult) -> Iterator[str]:
     """Yield the summary for a check with no finding: the most urgent suspect, or else totals."""
     report, metrics = result.report, result.metrics
-    counts = f"{format_kind_counts(count_kinds(report))}, {count(metrics.waiters, 'waiter')}"
+    counts = format_kind_counts(count_kinds(report))
+    if metrics.waiters or not any(lock.lock.hides_waiters for lock in report.recognized_groups):
+        counts += f", {count(metrics.waiters, 'waiter')}"
     # The suspect closest to its warning comes first; among equals, the one held longest.
     suspects = sorted(
         _find_suspects(report),
@@ -263,7 +266,15 @@ def _overview_parts(result: CheckResult) -> Iterator[str]:
         yield f"{counts}, longest held {format_hold_time(metrics.oldest_hold_s)}"
     else:
         yield counts
-    if keys := sum(group.key_count for group in report.unknown_groups):
+    yield from _scope_parts(result)
+
+
+def _scope_parts(result: CheckResult) -> Iterator[str]:
+    """Yield what an OK does not cover."""
+    report = result.report
+    if report.unjudged:
+        yield f"skipped {describe_unjudged(report.unjudged)}"
+    elif keys := sum(group.key_count for group in report.unknown_groups):
         yield f"skipped {count(keys, 'unrecognized key')}"
     if report.findings:
         yield count(len(report.findings), "unconfirmed finding")
@@ -301,5 +312,7 @@ def _may_be_leaked(lock: LockReport) -> bool:
 def _format_queue(lock: LockReport) -> str:
     """Describe a lock's queue. A check only samples the give-ups, so they get no number."""
     waiters = len(lock.lock.waiters)
+    if lock.lock.hides_waiters:
+        return "waiters cannot be seen"
     text = count(waiters, "waiter") if waiters else "no waiters"
     return f"{text}; others gave up waiting" if lock.gave_up_count else text

@@ -13,6 +13,7 @@ from lockdoctor.init.messages import explain_doubt, setting_text
 from lockdoctor.init.proposals import Proposal
 from lockdoctor.init.tables import LEADER, LockTable
 from lockdoctor.locks.durations import format_duration
+from lockdoctor.locks.locks import Kind
 from lockdoctor.locks.policy import Limits, Scope
 
 COMMENT_WIDTH = 98
@@ -25,7 +26,8 @@ def format_table(table: LockTable, cluster: str | None) -> str:
 
 def list_table_lines(table: LockTable, cluster: str | None) -> list[str]:
     """Return the lines of a table, without its comment."""
-    return [*_heading_lines(table.family, cluster), setting_text(table.limits)]
+    kind = ['kind = "lock"'] if table.limits.get("kind") is Kind.LOCK else []
+    return [*_heading_lines(table.family, cluster), *kind, setting_text(table.limits)]
 
 
 def format_undecided(

@@ -9,13 +9,14 @@ from lockdoctor.formatting import brief_name, count, safe
 from lockdoctor.init.config_file import ConfigFile
 from lockdoctor.init.config_text import list_table_lines
 from lockdoctor.init.families import Family
-from lockdoctor.init.messages import format_age, table_name
+from lockdoctor.init.messages import MAX_LISTED_LOCKS, format_age, table_name
 from lockdoctor.init.tables import LockTable
 from lockdoctor.locks.durations import format_duration
-from lockdoctor.locks.policy import Rule
+from lockdoctor.locks.locks import Kind
+from lockdoctor.locks.policy import Rule, Scope
 
 _OVER_LIMIT = (
-    "A hold over its limit counts as leaked: CRITICAL with waiters, and `revoke --yes` releases it."
+    "A hold over its limit counts as leaked: CRITICAL with waiters, and `revoke --yes` can free it."
 )
 
 
@@ -45,7 +46,14 @@ def explain_replaced_pattern(pattern: bytes, overridden: Rule) -> str:
 
 
 def _list_effects(table: LockTable) -> Iterator[str]:
-    if "max_hold_s" in table.limits:
+    family = table.family
+    if family.is_plain_key and family.scope is Scope.PATTERN and not table.neighbors:
+        names = [brief_name(name) for name in sorted(family.names)[:MAX_LISTED_LOCKS]]
+        more = len(family.names) - len(names)
+        yield f"It matches {', '.join(names)}" + (f" and {more:,} more." if more else ".")
+    if table.limits.get("kind") is Kind.REGISTRATION:
+        yield "It will never be reported for its age, or offered by `revoke`."
+    elif "max_hold_s" in table.limits:
         yield from _list_limit_effects(table.family, table.limits["max_hold_s"])
     else:
         yield (
@@ -65,7 +73,7 @@ def _list_limit_effects(family: Family, limit_s: float) -> Iterator[str]:
     else:
         yield f"A hold will then be reported after {limit}, whether or not it blocks others."
     if any(rule.remediation for rule in family.tables):
-        yield "`check --treat` may release a longer hold, unattended."
+        yield "`check --treat` may free a longer hold, unattended."
     if max_wait_s is not None and max_wait_s < limit_s:
         yield f"Waits over {format_duration(max_wait_s)} still warn, because of max_wait."
     if longer := sum(hold.at_least_s > limit_s for hold in family.long_holds):

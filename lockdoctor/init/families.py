@@ -13,10 +13,11 @@ from lockdoctor.analysis.findings import LockReport
 from lockdoctor.analysis.report import Report
 from lockdoctor.init.job_limit import needs_answer
 from lockdoctor.locks.durations import MINUTE_S
-from lockdoctor.locks.locks import Kind, LockId
+from lockdoctor.locks.locks import Basis, Kind, LockId
 from lockdoctor.locks.name_pattern import WILDCARD
 from lockdoctor.locks.policy import Limits, Policy, Rule, Scope, Thresholds, is_under_prefix
 from lockdoctor.locks.recipes.grouping import QueueId, build_released_lock
+from lockdoctor.locks.recipes.plain_keys import is_plain
 from lockdoctor.model.history_rows import StoredRun
 from lockdoctor.model.hold_lengths import (
     HoldRecord,
@@ -51,6 +52,8 @@ class Family(Struct, frozen=True, kw_only=True):
     """What those tables say, taken together."""
     is_singled_out: bool = False
     """It is one lock that is over its limit now, and was named or may be a leader."""
+    is_plain_key: bool = False
+    """It is a leased key in no known layout, which may not be a lock at all."""
     has_long_siblings: bool = False
     """A lock of the same family, but in another row or outside the prefix, had a long hold."""
 
@@ -116,13 +119,17 @@ def find_families(
     past = {lock.name: lock for record in records.values() for lock in record.locks}
     ids = past | {name: lock.lock.id for name, lock in current.items()}
     groups: dict[_Group, list[bytes]] = defaultdict(list)
+    plain: set[bytes] = set()
     for name in ids:
         prefix = next((prefix for prefix in report.prefixes if is_under_prefix(name, prefix)), None)
         if not name or prefix is None:
             continue
         lock = current[name].lock if name in current else None
-        kind = (lock or build_released_lock(QueueId(*ids[name]), policy)).kind
-        if kind is Kind.LOCK or policy.settings_for(name).lock_rules:
+        found = lock or build_released_lock(QueueId(*ids[name]), policy)
+        is_named_key = found.kind is Kind.UNKNOWN and name == prefix and not is_plain(found)
+        if is_named_key or found.basis is Basis.NAME:
+            plain.add(name)
+        if found.kind is Kind.LOCK or is_named_key or policy.settings_for(name).lock_rules:
             groups[_find_group(name, prefix, current.get(name), policy)].append(name)
     followed_s = {prefix: measure_history_s(runs, prefix) for prefix in report.prefixes}
     # A lock with a table of its own still shows that its siblings' names vary.
@@ -152,6 +159,7 @@ def find_families(
                 tables=settings.rules,
                 settings=settings.limits,
                 has_long_siblings=len(holds) > len(record.holds if record else ()),
+                is_plain_key=plain.issuperset(names),
                 is_singled_out=group.only is not None,
             )
         )

@@ -13,13 +13,15 @@ from lockdoctor.init.messages import explain_doubt, explain_neighbors, explain_s
 from lockdoctor.init.proposals import Proposal
 from lockdoctor.init.tables import LEADER, LockTable
 from lockdoctor.locks.durations import format_duration, parse_duration
-from lockdoctor.locks.policy import Limits
+from lockdoctor.locks.locks import Kind
+from lockdoctor.locks.policy import Limits, Scope
 from lockdoctor.runtime.terminal import drop_typed_input, terminal_width, wait_for_input
 
 _ANSWERS = {
     **dict.fromkeys(("j", "job", "jobs"), "j"),
     **dict.fromkeys(("l", "leader"), "l"),
     **dict.fromkeys(("k", "leak", "leaks"), "k"),
+    **dict.fromkeys(("n", "not a lock"), "n"),
     **dict.fromkeys(("", "s", "skip"), "s"),
 }
 
@@ -94,6 +96,9 @@ class Interview:
         choice = self._ask_kind(proposal)
         if choice == "l":
             return LockTable(proposal.family, LEADER, "A leader: it is held by design.")
+        if choice == "n":
+            limits = Limits(kind=Kind.REGISTRATION)
+            return LockTable(proposal.family, limits, "Not a lock: it is kept alive by design.")
         limit_s = None
         if choice == "j":
             limit_s = self._ask_limit(explain_suggestion(proposal), proposal.limit_s)
@@ -104,15 +109,24 @@ class Interview:
             return None
         comment = "A job" if choice == "j" else "It has leaked before"
         limits = Limits(max_hold_s=limit_s)
+        # The kind allows `revoke --yes`, so a pattern does not get it: it may match waiters.
+        if (
+            proposal.family.is_plain_key
+            and proposal.family.scope is Scope.NAME
+            and not proposal.family.has_own_table
+        ):
+            limits["kind"] = Kind.LOCK
         return LockTable(proposal.family, limits, f"{comment}: a longer hold is a leak.")
 
     def _ask_kind(self, proposal: Proposal) -> str:
         ended = len(proposal.family.long_holds)
         question = ("What is it?", "What was it?", "What were they?")[min(ended, 2)]
         job, leak = ("jobs", "leaks") if ended > 1 else ("a job", "a leak")
-        choices = {"j": job, "l": "a leader", "k": leak, "s": "not sure"}
+        choices = {"j": job, "l": "a leader", "k": leak, "n": "not a lock", "s": "not sure"}
         if not proposal.may_be_leader:
             del choices["l"]
+        if not proposal.family.is_plain_key:
+            del choices["n"]
         while True:
             self.say(
                 f"{question}  " + "  ".join(f"[{key}] {text}" for key, text in choices.items())

@@ -14,6 +14,7 @@ from rich.console import RenderableType
 from rich.text import Text
 
 from lockdoctor.analysis.report import Report
+from lockdoctor.analysis.unknown_keys import count_leased_keys
 from lockdoctor.config.clusters import find_table_scope, is_other_cluster
 from lockdoctor.config.file import Config, find_config, read_config
 from lockdoctor.errors import ClusterError, HistoryError
@@ -45,6 +46,7 @@ from lockdoctor.model.history_rows import StoredRun, StoredSightings
 from lockdoctor.model.hold_lengths import HoldRecord
 from lockdoctor.options.cluster import EVERY_KEY, list_configured_prefixes
 from lockdoctor.output.messages.run_notes import similar_prefix_text
+from lockdoctor.output.messages.undetermined import describe_unjudged
 from lockdoctor.output.terminal.layout import write_renderables
 from lockdoctor.processes.expiry_probe import probe_expiry_count
 from lockdoctor.runtime.clock import SystemClock
@@ -87,6 +89,7 @@ def run_init(flags: InitFlags) -> ExitStatus:
     out = sys.stdout if may_write else sys.stderr
     history_s = max(measure_history_s(runs, prefix) for prefix in report.prefixes)
     notes = [
+        *_list_unjudged_notes(report),
         *_list_metrics_notes(flags, run.settings),
         *_list_cluster_notes(proposals, file, is_other=is_other),
     ]
@@ -122,6 +125,12 @@ def run_init(flags: InitFlags) -> ExitStatus:
         preparations = settings.preparations if file.is_new else ()
         _show(one_lock_parts(path.absolute(), wider, report, preparations), out)
     return ExitStatus.NOTHING_FOUND
+
+
+def _list_unjudged_notes(report: Report) -> Iterator[str]:
+    unasked = (lock for lock in report.lock_groups if lock.lock.name not in report.prefixes)
+    if counts := count_leased_keys(unasked):
+        yield f"Checks skip {describe_unjudged(counts)}. If one is a lock, run init for that key."
 
 
 def _list_metrics_notes(flags: InitFlags, connection: ConnectionSettings) -> Iterator[str]:

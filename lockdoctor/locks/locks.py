@@ -104,13 +104,34 @@ class Basis(enum.Enum):
     """Proven by the key's layout: no other use of etcd writes such keys."""
     LIKELY = "likely"
     """The layout usually indicates this kind, but has other uses too."""
+    NAME = "name"
+    """Only the name says that it is a lock. Nothing deletes it unless a person confirms that."""
     UNKNOWN = "unknown"
     """The kind is unknown, so the key gets no verdict."""
+
+    @property
+    def is_likely(self) -> bool:
+        """Return whether the kind is a good guess, which JSON calls `likely`."""
+        return self in {Basis.LIKELY, Basis.NAME}
+
+    @property
+    def json_name(self) -> str:
+        """Return the value of `kind_basis`."""
+        return Basis.LIKELY.value if self.is_likely else self.value
 
     @property
     def is_certain(self) -> bool:
         """Return whether the kind is configured or proven, and so does not cap confidence."""
         return self in {Basis.POLICY, Basis.OWN_RECIPE, Basis.LAYOUT}
+
+
+class Seniority(enum.Enum):
+    """A hand-made lock's place among keys that differ only in a random ID, and may be its queue."""
+
+    NONE = enum.auto()
+    OLDEST = enum.auto()
+    LATER = enum.auto()
+    """It may be a waiter. Deleting its key would let it enter beside the holder."""
 
 
 class Renewal(enum.Enum):
@@ -237,6 +258,7 @@ class Lock(Struct, frozen=True, kw_only=True, gc=False):
     """The unique name of the `LockRecipe` that matched. Several of those can share one `recipe`."""
     queue_is_whole: bool = True
     """False if part of the queue may lie outside the scanned prefix, so the holder is uncertain."""
+    seniority: Seniority = Seniority.NONE
 
     def __post_init__(self) -> None:
         """Keep `basis` consistent with an unknown kind."""
@@ -262,6 +284,12 @@ class Lock(Struct, frozen=True, kw_only=True, gc=False):
     def contenders(self) -> tuple[LockKey, ...]:
         """Return the lock's own keys in queue order, excluding a foreign holder."""
         return self.keys[1:] if self.foreign_holder else self.keys
+
+    @property
+    def hides_waiters(self) -> bool:
+        """Return whether it is held by a single key, so that its waiters cannot be counted."""
+        is_single_key = self.holder is not None and self.holder.key == self.name
+        return is_single_key and self.kind is not Kind.REGISTRATION
 
     @property
     def known_kind(self) -> KnownKind:

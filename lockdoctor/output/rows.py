@@ -72,6 +72,8 @@ class LockRow(Struct, frozen=True, kw_only=True):
     is_held_exact: bool = False
     """Whether the run saw the hold begin, so that `held_s` is its actual age."""
     waiters: int = 0
+    hides_waiters: bool = False
+    """Its waiters write no keys, so they cannot be counted."""
     gave_up: int = 0
     """How many waiters are known to have given up."""
     releases: int = 0
@@ -93,7 +95,9 @@ class LockRow(Struct, frozen=True, kw_only=True):
 
     @property
     def waiters_text(self) -> str:
-        """The WAITERS cell: 5, or "5, 37+ gave up"."""
+        """The WAITERS cell: 5, "5, 37+ gave up", or ? if waiters cannot be seen."""
+        if self.hides_waiters:
+            return "?"
         return f"{self.waiters:,}" + (f", {self.gave_up:,}+ gave up" if self.gave_up else "")
 
     @property
@@ -146,6 +150,7 @@ def lock_row(
         # The age is exact, rather than a lower bound, if the etcd watch saw the hold begin.
         is_held_exact=bool(key and key.hold in lock.activity.began),
         waiters=len(lock.lock.waiters),
+        hides_waiters=lock.lock.hides_waiters,
         gave_up=lock.gave_up_count,
         releases=lock.activity.releases,
         holder=formatting.safe(opener.process) if opener else read_holder_name(lock.lock),
@@ -169,9 +174,11 @@ def read_holder_name(lock: Lock, *, is_requested: bool = False) -> str:
     # The notes are what the value says about its writer: JSON fields, or the whole text.
     notes = extract_owner_notes(lock.holder)
     fields = {note.field: note.value for note in notes if note.what is NoteKind.FIELD}
+    if lock.kind is Kind.LOCK:  # any other part of its value may be the holder's secret token
+        pid = f"pid {fields['process']}" if "process" in fields else ""
+        return formatting.safe(" on ".join(filter(None, (pid, str(fields.get("host", ""))))))
     names = [fields[field] for field in _NAME_FIELDS if field in fields]
-    # Never show the free-form value of a lock: it may be the holder's secret token.
-    if lock.kind is not Kind.LOCK and (is_requested or identifies_process(lock.holder.value)):
+    if is_requested or identifies_process(lock.holder.value):
         names += [note.value for note in notes if note.what is NoteKind.TEXT]
     return formatting.safe(str(names[0])) if names else ""
 
@@ -263,6 +270,7 @@ class _Fold:
             count=self.count,
             held_s=self.held_s or None,
             waiters=self.waiters,
+            hides_waiters=self.first.hides_waiters and not (self.waiters or self.gave_up),
             gave_up=self.gave_up,
             releases=self.releases,
             # Accepted in the config file, with no other finding left on the lock.

@@ -54,6 +54,7 @@ _BASIS_DESCRIPTIONS = {
     Basis.OWN_RECIPE: "set by a [[recipe]]",
     Basis.LAYOUT: "certain from its layout",
     Basis.LIKELY: "likely from its name",
+    Basis.NAME: "likely, because its name says so",
     Basis.UNKNOWN: "unknown",
 }
 """How a key's kind was determined, as a phrase that follows "Kind lock:"."""
@@ -132,7 +133,7 @@ def _write_json(explanation: Explanation, out: TextIO) -> None:
         **text_and_base64("lock", lock.name if lock else None),
         "recipe": lock.recipe.value if lock else None,
         "kind": lock.kind.value if lock else None,
-        "kind_basis": lock.basis.value if lock else None,
+        "kind_basis": lock.basis.json_name if lock else None,
         "taken_by": explanation.matched_recipe.name if explanation.matched_recipe else None,
         "recipes": [_step_to_json(step) for step in explanation.steps],
     }

@@ -24,7 +24,7 @@ from lockdoctor.demo.clients import LockClient, Session
 from tests.benchmarks.figures import Spread
 from tests.benchmarks.scans import EXAMINED, PREFIX, TIMEOUT
 from tests.benchmarks.usage import BenchError, RunSpread, Usage, measured
-from tests.benchmarks.writes import join_queue, put_data, take_locks, take_turns
+from tests.benchmarks.writes import join_queue, put_data, register, take_locks, take_turns
 from tests.support.etcd.servers import EtcdServer
 from tests.support.paths import ROOT
 
@@ -110,6 +110,7 @@ WORKS = {
         (1_000, 10_000),
         _locks,
         [
+            Job("snapshot", SNAPSHOT, "{0:,} locks"),
             Job("--details", f"{SNAPSHOT} --details", "{0:,} locks"),
             Job("--details --all", f"{SNAPSHOT} --details --all", "{0:,} locks"),
             Job("first check", CHECK, " findings={0};"),
@@ -120,6 +121,11 @@ WORKS = {
         (2_000, 20_000),
         lambda address, _, clients: _renewed(address, 1, clients),
         [Job("scan", SCAN, "101 locks", lambda at, size: take_turns(at, PREFIX, size // 2))],
+    ),
+    "registrations": Work(
+        (10_000, 100_000),
+        lambda address, size, _: register(address, PREFIX, size, TTL_S),
+        [Job("snapshot", SNAPSHOT, "{0:,} leased keys"), Job("check", CHECK, "skipped {0:,} ")],
     ),
     "plain-keys": Work(
         (30_000, 300_000), _data, [Job("snapshot", f"{SNAPSHOT} {LONG}", "500 locks")]

@@ -51,6 +51,22 @@ def take_locks(address: str, prefix: bytes, count: int, ttl_s: int = LOCK_TTL_S)
     return asyncio.run(take())
 
 
+def register(address: str, prefix: bytes, count: int, ttl_s: int) -> None:
+    """Write registrations in no known layout, each on its own lease."""
+
+    async def write() -> None:
+        async with writing(address) as writer:
+
+            async def put(number: int) -> None:
+                await writer.put(
+                    b"%sweb/node-%d" % (prefix, number), b"up", await writer.grant(ttl_s)
+                )
+
+            await _run_concurrently(put, range(count))
+
+    asyncio.run(write())
+
+
 def take_turns(address: str, prefix: bytes, holds: int) -> None:
     """Have 100 clients each acquire and release their own lock, `holds` times in total."""
 

@@ -17,6 +17,8 @@ from msgspec import Struct
 from lockdoctor.analysis.findings import Finding, LockReport
 from lockdoctor.analysis.report import Report
 from lockdoctor.evidence.code import StillRunning
+from lockdoctor.locks.locks import Seniority
+from lockdoctor.locks.recipes.hand_made import possible_queue_of
 from lockdoctor.model.hold_lengths import family_pattern
 from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.output.messages.clients import HolderLine
@@ -126,7 +128,9 @@ def fold_blocks(report: Report) -> list[Block]:
     for index, findings in enumerate(by_session.values()):
         verdict, lock = findings[0]
         key: object = index
-        if lock and len(findings) == 1 and len(by_session) > MAX_UNFOLDED:
+        if lock and lock.lock.seniority is not Seniority.NONE:
+            key = possible_queue_of(lock.lock.name), finding_status(findings[0])
+        elif lock and len(findings) == 1 and len(by_session) > MAX_UNFOLDED:
             key = family_pattern(lock.lock.name), finding_status(findings[0]), verdict.confidence
         groups[key].append(findings)
     blocks = []

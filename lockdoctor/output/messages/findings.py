@@ -39,6 +39,7 @@ from lockdoctor.formatting import (
     lower_bound,
 )
 from lockdoctor.locks.leases import LeaseId, hex_id
+from lockdoctor.locks.locks import Basis, Seniority
 from lockdoctor.model.verdict import (
     LOCK_LEAKS,
     Confidence,
@@ -60,6 +61,12 @@ MAX_LISTED = 2
 """How many names, reasons or gaps one message lists before it counts the rest."""
 
 MAX_CYCLE_SESSIONS = 4
+
+NAME_ONLY = "Only its name says that it is a lock."
+MAY_HAVE_WAITED = (
+    "Keys with such IDs may be one lock's queue, in which only the oldest holds it. Its age may"
+    " include waiting."
+)
 
 SESSION_LEAKS = frozenset({VerdictKind.LEAKED_SESSION, VerdictKind.SESSION_PILE_UP})
 
@@ -131,7 +138,7 @@ def brief_finding_text(finding: Finding, report: Report, *, with_doubt: bool) ->
         sentences.append(
             "It may be a job or a leader." if lock.may_be_leader else "It may be a job."
         )
-    return " ".join([*sentences, *_list_caveats(verdict)])
+    return " ".join([*sentences, *_list_caveats(verdict, lock)])
 
 
 def finding_text(finding: Finding, report: Report, *, with_doubt: bool = True) -> str:
@@ -204,11 +211,15 @@ def finding_context(finding: Finding, report: Report, *, with_doubt: bool = True
                 yield from (*blocking, _as_sentence(long_ttl.clause()))
         case _:
             yield from _describe_impact(finding, lock, report, with_doubt=with_doubt)
-    yield from _list_caveats(verdict)
+    yield from _list_caveats(verdict, lock)
 
 
-def _list_caveats(verdict: Verdict) -> Iterator[str]:
+def _list_caveats(verdict: Verdict, lock: LockReport) -> Iterator[str]:
     """Yield the facts that change what the reader should do, such as a foreign holder."""
+    if lock.lock.basis is Basis.NAME:
+        yield NAME_ONLY
+    if lock.lock.seniority is not Seniority.NONE:
+        yield MAY_HAVE_WAITED
     for fact in verdict.evidence:
         if (
             isinstance(fact, _CAVEAT_EVIDENCE)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from itertools import islice
+from operator import itemgetter
 
 from lockdoctor.analysis.findings import Finding, LockReport, expand_locks, find_busiest_lock
 from lockdoctor.analysis.notes import KeysOutside
@@ -81,6 +82,8 @@ def _steps_for_blocks(blocks: Sequence[Block], report: Report) -> list[Step]:
     if not to_free or first.finding.verdict.kind is VerdictKind.LEAKED_LOCK:
         status = finding_status(first.finding)
         to_free = [block for block in leaks if finding_status(block.finding) == status]
+    if to_free[0].is_one_session and to_free[0].alike:
+        to_free = to_free[:1]  # a session's locks go together, and take no other along
     findings = [finding for block in to_free for finding in (block.finding, *block.alike)]
     is_one_session = len(to_free) == 1 and to_free[0].is_one_session
     steps = [
@@ -122,14 +125,15 @@ def _steps_without_findings(report: Report) -> Iterator[Step]:
 def _unknown_keys_step(report: Report) -> Step:
     """Return the step for a scan that found only keys that match no lock recipe."""
     # --kind applies only to keys with a lease. The others are probably data.
-    if names := [lock.name for lock in expand_locks(report.possible_locks)]:
-        directory, last = min(names), max(names)
-        while not last.startswith(directory) or (names[1:] and directory[-1:] not in b"/"):
-            directory = directory[:-1]
-        # Other keys under the scanned prefix may be registrations, so narrow it if possible.
-        is_narrower = any(directory.startswith(prefix) for prefix in report.prefixes)
-        command = rescan_command(report, {"--kind": "lock"}, [directory] if is_narrower else None)
-        return Step("If they are locks" if names[1:] else "If it is a lock", command)
+    # A guess about one key must not reach the others, which may be registrations or waiters.
+    leased = (
+        (lock.holder.create_revision, lock)
+        for lock in expand_locks(report.possible_locks)
+        if lock.holder
+    )
+    if oldest := min(leased, key=itemgetter(0), default=None):
+        command = commands.show_command(oldest[1], report.user_flags, {"--kind": "lock"})
+        return Step("If it is a lock", command)
     return Step(
         "Inspect a key", commands.show_command(report.lock_groups[0].lock, report.user_flags)
     )

@@ -41,6 +41,8 @@ def release_group(
     releases = (prepare_release(lock, report.user_flags, verdict) for lock, verdict in leaks)
     # Without our history a prefix selects other locks: none with the limit, all held ones without.
     may_use_prefix = len(leaks) >= MAX_NAMED and not report.user_flags.is_portable
+    # With --kind, a prefix would also make locks of the keys that appear there later.
+    may_use_prefix = may_use_prefix and "--kind" not in report.user_flags.limits
     prefix = _find_family_prefix(findings, report) if may_use_prefix else None
     if prefix is None:
         max_named = DEFAULT_MAX_TARGETS if is_one_session else MAX_NAMED

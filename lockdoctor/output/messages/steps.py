@@ -21,7 +21,7 @@ from lockdoctor.evidence.leads import CodeLead
 from lockdoctor.evidence.processes import KeptAliveBy
 from lockdoctor.evidence.queue import CheapestBreak, HolderWaits
 from lockdoctor.formatting import format_time
-from lockdoctor.locks.locks import CONTENDED_KINDS
+from lockdoctor.locks.locks import CONTENDED_KINDS, Seniority
 from lockdoctor.model.verdict import (
     DEADLOCK_VERDICTS,
     LOCK_LEAKS,
@@ -82,6 +82,8 @@ class Situation(enum.Enum):
     """The holder sends no keepalives. It may be gone, paused, or a client that never renews."""
     HOLDER_WAITS = enum.auto()
     """The holder is as stuck as its waiters."""
+    MAY_BE_WAITING = enum.auto()
+    """An older key beside it may be the holder, and has steps of its own."""
     BEFORE_LIMIT = enum.auto()
     """The lock blocks others, but is not proven to be over its limit."""
     KNOWN_LEAK = enum.auto()
@@ -113,6 +115,7 @@ def classify_finding(finding: Finding) -> Situation:
         Situation.HOLDER_EXITED: lock.has_holder_exited,
         Situation.NOT_KEPT_ALIVE: lock.is_not_kept_alive and not moves_by_expiry,
         Situation.HOLDER_WAITS: is_leak and HolderWaits in facts,
+        Situation.MAY_BE_WAITING: is_leak and lock.lock.seniority is Seniority.LATER,
         Situation.BEFORE_LIMIT: (
             verdict.kind is VerdictKind.SUSPECTED_LEAK and lock.max_hold_s is not None
         ),
@@ -239,6 +242,8 @@ def release_group_step(
     if release.lock_count < len(findings):
         label = f"Free {release.lock_count:,} of them"
     verdict, lock = underlying_leak(first)
+    if others and release.lock_count == 1 and lock and lock.lock.seniority is Seniority.OLDEST:
+        label = "Free the oldest"
     is_offered_singly = release.lock_count > 1 and not is_one_session
     is_confirmed = verdict.kind is VerdictKind.LEAKED_LOCK
     note = "asks for each" if is_offered_singly and not is_confirmed else "asks first"
@@ -339,6 +344,7 @@ _STEPS: Mapping[Situation, Sequence[Callable[[Finding, Report], Step | None]]] =
     Situation.HOLDER_EXITED: (_free_now,),
     Situation.NOT_KEPT_ALIVE: (find_holder, _free_now, advice_step),
     Situation.HOLDER_WAITS: (_inspect_cause, find_holder),
+    Situation.MAY_BE_WAITING: (),
     Situation.BEFORE_LIMIT: (find_holder, scan_at_limit),
     Situation.KNOWN_LEAK: (find_holder, release_step),
     Situation.POSSIBLE_LEAK: (find_holder, release_step, healthy_step),

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping
 
 from lockdoctor.analysis.report import UndeterminedGroup
 from lockdoctor.analysis.unknown_keys import UnknownGroup
 from lockdoctor.evidence.renewals import LeaderChanged, ReadFailed, TermUnconfirmed, Unobservable
-from lockdoctor.formatting import BRIEF_WIDTH, count, display_name
+from lockdoctor.formatting import BRIEF_WIDTH, brief_name, count, display_name
 from lockdoctor.locks.leases import hex_id
 from lockdoctor.model.verdict import (
     MAX_WINDOW_S,
@@ -98,3 +99,11 @@ def _name_subject(verdict: Verdict) -> str:
     if verdict.lock is not None:
         return display_name(verdict.lock.name or verdict.key or b"", BRIEF_WIDTH)
     return f"lease {hex_id(verdict.leases[0])}"
+
+
+def describe_unjudged(counts: Counter[bytes]) -> str:
+    """Count `Report.unjudged` for an all-clear: "3 leased keys of unknown kind under /jobs/"."""
+    names = [brief_name(name) if name else "the top level" for name, _ in counts.most_common(2)]
+    if more := len(counts) - len(names):
+        names = [", ".join(names), count(more, "more directory", "more directories")]
+    return f"{count(counts.total(), 'leased key')} of unknown kind under {' and '.join(names)}"

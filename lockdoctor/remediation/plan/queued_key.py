@@ -7,7 +7,7 @@ from msgspec import Struct
 from lockdoctor.analysis.findings import LockReport
 from lockdoctor.analysis.shared_sessions import find_sharing
 from lockdoctor.locks.durations import DAY_S
-from lockdoctor.locks.locks import Basis, KnownKind, LockKey
+from lockdoctor.locks.locks import Basis, KnownKind, LockKey, Seniority
 from lockdoctor.model.verdict import DEADLOCK_VERDICTS, Confidence, Verdict, VerdictKind
 from lockdoctor.output.status import lock_status, verdict_status
 from lockdoctor.remediation.plan.model import (
@@ -49,7 +49,17 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
     @property
     def may_be_data(self) -> bool:
         """Return whether the key may be data, going by its recipe and the configuration."""
-        return self.report.lock.may_be_data(self.key)
+        return self.is_lock_by_name or self.report.lock.may_be_data(self.key)
+
+    @property
+    def is_lock_by_name(self) -> bool:
+        """Return whether only its name makes the key a lock, so that it can only be offered."""
+        return self.known_kind.basis is Basis.NAME
+
+    @property
+    def may_be_waiting(self) -> bool:
+        """Return whether an older key beside this hand-made lock may be its real holder."""
+        return self.report.lock.seniority is Seniority.LATER
 
     @property
     def known_kind(self) -> KnownKind:
@@ -82,7 +92,7 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
         """
         verdict = self.verdict
         if verdict is None or verdict.kind is not VerdictKind.LEAKED_LOCK:
-            return self.known_kind.basis is Basis.LIKELY or self.is_product_key
+            return self.known_kind.basis.is_likely or self.is_product_key
         is_proven = verdict.confidence is Confidence.PROVEN
         return not (is_proven and self.known_kind.is_remediable)
 

@@ -51,6 +51,10 @@ CASES = {
     "job-queue-hangs": Case("job-queue", "/job-queue-hangs/", earlier_jobs_min=3),
     "cron-job-hangs": Case("cron-job", "/cron-job-hangs/", earlier_jobs_min=3),
     "deadlock": Case("deadlock", "/accounts/", show="/accounts/a"),
+    "plain-key": Case("plain-key", "/plain-lock/", show="/plain-lock/job1"),
+    "txn-leak": Case("txn-leak", "/cron/", show="/cron/lock/backup"),
+    "plain-key-jobs": Case("plain-key-jobs", "/my-lock/", own_etcd=True),
+    "txn-jobs": Case("txn-jobs", "/cron/", own_etcd=True),
     "busy": Case("busy", "/busy/"),
     "fixed-handler": Case("fixed-handler", "/my-lock/", own_etcd=True, every_minute=True),
     "trylock-callers": Case("trylock-callers", "/orders/", own_etcd=True),
@@ -74,6 +78,8 @@ CASES = {
 }
 
 SLOW = {
+    "plain-key",
+    "plain-key-jobs",
     "early-return",
     "gave-up-between-checks",
     "rewritten-lock",

@@ -5,9 +5,13 @@ from __future__ import annotations
 import contextlib
 import json
 import shlex
+import sys
+
+import pytest
 
 from lockdoctor.cli.main import main
 from tests.golden.record.machine import machine
+from tests.golden.record.shell import Terminal
 from tests.support.fakes.cluster import FakeClock, FakeCluster
 
 
@@ -33,11 +37,16 @@ class Incident:
         """Acquire a lock and release it."""
         self.unlock(name, self.lock(name, lease))
 
-    def run(self, line):
-        """Run a command, and return what it printed on both streams."""
+    def run(self, line, typed=None):
+        """Run a command, on a terminal if something is typed, and return both streams."""
         self._capfd.readouterr()
         began_at = self.cluster.clock.now()
-        self.status = main(shlex.split(line.removeprefix("lockdoctor ")))
+        with pytest.MonkeyPatch.context() as patch:
+            if typed is not None:
+                patch.setattr(sys, "stdin", Terminal(typed))
+                patch.setattr(sys.stdout, "isatty", lambda: True)
+                patch.setattr(sys.stderr, "isatty", lambda: True)
+            self.status = main(shlex.split(line.removeprefix("lockdoctor ")))
         self.took_s = self.cluster.clock.now() - began_at
         return "".join(self._capfd.readouterr())
 

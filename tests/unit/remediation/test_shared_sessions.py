@@ -149,7 +149,7 @@ def test_locks_of_one_session_get_one_paragraph_and_one_step(incident):
 
     screen = incident.run("scan /shop/ --max-hold 5s")
 
-    assert "The same session also holds /shop/b, /shop/c and 1 more." in unwrapped(screen)
+    assert "the same session holds /shop/b, /shop/c and 1 more." in unwrapped(screen)
     (step,) = revoke_steps(screen)
     incident.run(f"{step} --yes")
     left = {key.rpartition(b"/")[0] for key in incident.cluster.key_names}

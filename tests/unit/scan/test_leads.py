@@ -10,12 +10,12 @@ from lockdoctor.lint.source_files import Source
 from lockdoctor.lint.source_map import map_source_sessions
 from lockdoctor.locks.locks import Recipe
 from lockdoctor.model.verdict import Confidence
-from lockdoctor.output.messages.code_lines import code_lines
 from lockdoctor.scan.lint_evidence import add_lint_evidence
 from tests.support.factories.processes import a_process, goroutine_counts
 from tests.support.factories.report_examples import a_healthy_lock, a_leak, leaked_sessions
 from tests.support.factories.reports import a_report
 from tests.support.lint.lock_module import HEAD, HELPERS, map_module
+from tests.support.output.screen import code_lines
 
 FORGETS = "if err := work(); err != nil {\n\t\treturn err // forgets\n\t}\n\tlk.Release()"
 DEFERS = "defer lk.Release()\n\twork()"

@@ -15,6 +15,7 @@ from lockdoctor.analysis.report import Report
 from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.scan.request import ScanMode, ScanRequest
+from lockdoctor.scan.single_scan import MAX_CHARTED_UNKNOWN
 from tests.support.effort import examples
 from tests.support.fakes.cluster import START, FakeCluster
 from tests.support.scan.continuous_scans import observed
@@ -101,8 +102,8 @@ def test_session_leak_is_found_under_empty_prefix() -> None:
 
 
 def registrations(cluster: FakeCluster) -> None:
-    """Register kept-alive keys that may or may not be locks."""
-    for number in range(4):
+    """Register more keys of unknown kind than a table can chart."""
+    for number in range(MAX_CHARTED_UNKNOWN + 1):
         cluster.put(b"/l/node%d" % number, b"10.0.0.1:80", lease_id=cluster.session(60))
 
 

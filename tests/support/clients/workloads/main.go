@@ -53,6 +53,8 @@ var programs = map[string]program{
 	"shared-session":         sharedSession,
 	"four-locks":             fourLocks,
 	"slow-expiry":            slowExpiry,
+	"plain-key":              plainKey,
+	"txn-leak":               txnLeak,
 
 	"busy":              busy,
 	"fixed-handler":     fixedHandler,
@@ -67,6 +69,8 @@ var programs = map[string]program{
 	"session-pool":      sessionPool,
 	"registrations":     registrations,
 	"shared-value":      sharedValue,
+	"plain-key-jobs":    plainKeyJobs,
+	"txn-jobs":          txnJobs,
 }
 
 func main() {

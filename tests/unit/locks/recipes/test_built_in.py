@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from lockdoctor.locks.leases import NO_LEASE
-from lockdoctor.locks.locks import Kind, LockKey, Recipe
+from lockdoctor.locks.locks import Basis, Kind, LockKey, Recipe
 from lockdoctor.locks.policy import Policy
 from lockdoctor.locks.recipes.grouping import build_released_lock, group_into_locks, queue_of_key
 from lockdoctor.locks.recipes.registry import load_built_in_recipes
@@ -106,10 +106,10 @@ NEAR_MISSES = {
 
 
 @pytest.mark.parametrize("example", NEAR_MISSES.values(), ids=NEAR_MISSES.keys())
-def test_near_miss_stays_unknown(example: LockKey) -> None:
+def test_near_miss_is_unknown_unless_its_name_says_lock(example: LockKey) -> None:
     (lock,) = group_into_locks([example], b"", Policy())
 
-    assert lock.known_kind == UNKNOWN
+    assert lock.known_kind == ((Kind.LOCK, Basis.NAME) if b"locks/" in example.key else UNKNOWN)
 
 
 def test_recipe_names_are_unique_and_have_examples() -> None:

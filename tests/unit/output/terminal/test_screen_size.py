@@ -73,7 +73,7 @@ def test_caption_is_true_of_a_row_of_several_families(incident):
         incident.lock(f"/shop/locks/a-rather-long-name/{name}")
     incident.lock("/shop/z")
 
-    assert incident.run("list /shop/").startswith("Under /shop/:\n")
+    assert incident.run("scan /shop/ --details").startswith("Under /shop/:\n")
 
 
 @pytest.mark.parametrize(("columns", "lines"), [(80, 24), (120, 40)])

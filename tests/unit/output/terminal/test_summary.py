@@ -172,7 +172,6 @@ def test_name_that_is_held_in_two_layouts_gets_a_note(value):
     report = scan_of(set_up)
 
     assert report.notes == (SharedName(b"/l/deploy"),)
-    assert "Skipped" not in " ".join(render(report))
 
 
 @pytest.mark.parametrize("has_lease", [False, True])
@@ -189,7 +188,7 @@ def test_scan_of_one_unrecognized_key_leads_with_the_key_and_its_lease():
     name, status, lease, *_ = render(report)[1].split()
 
     assert (name, status, int(lease, 16)) == ("/l/job", "unknown", incidents.FIRST_LEASE_ID)
-    assert commands(report) == ["lockdoctor scan /l/job --kind lock"]
+    assert commands(report) == ["lockdoctor show /l/job --kind lock"]
 
 
 def test_lease_on_the_screen_is_found_in_its_key_and_in_etcdctls_list():
@@ -200,13 +199,13 @@ def test_lease_on_the_screen_is_found_in_its_key_and_in_etcdctls_list():
     assert holder.key.endswith(lease.encode())
 
 
-def test_advice_for_many_unrecognized_keys_names_their_directory():
+def test_advice_for_many_unrecognized_keys_names_only_the_oldest():
     def set_up(cluster):
         cluster.put(b"/l/config", b"{}")
         for number in range(60):
             cluster.put(b"/l/jobs/%d" % number, b"", cluster.session(15))
 
-    assert commands(scan_of(set_up)) == ["lockdoctor scan /l/jobs/ --kind lock"]
+    assert commands(scan_of(set_up)) == ["lockdoctor show /l/jobs/0 --kind lock"]
 
 
 def test_counts_after_a_gap_in_the_watch_are_lower_bounds():

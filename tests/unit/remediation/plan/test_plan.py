@@ -113,7 +113,7 @@ def test_leak_needs_proof_and_certain_kind_unless_selected_explicitly(
 
     for named in (Selection(keys=(a_key().key,)), Selection(leases=(HOLDER,))):
         (candidate,) = select_candidates(report, named).candidates
-        assert isinstance(planned(candidate, named), Target) is (kind is Kind.LOCK)
+        assert isinstance(planned(candidate, named), Target) is (basis in {*CERTAIN, Basis.LIKELY})
 
     whole = Selection(whole_prefix=True)
     (candidate,) = select_candidates(report, whole).candidates
