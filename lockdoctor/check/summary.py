@@ -314,5 +314,8 @@ def _format_queue(lock: LockReport) -> str:
     waiters = len(lock.lock.waiters)
     if lock.lock.hides_waiters:
         return "waiters cannot be seen"
-    text = count(waiters, "waiter") if waiters else "no waiters"
-    return f"{text}; others gave up waiting" if lock.gave_up_count else text
+    if waiters:
+        return count(waiters, "waiter") + ("; others gave up waiting" if lock.gave_up_count else "")
+    if lock.gave_up_count:
+        return "others gave up waiting"
+    return "blocked others earlier" if lock.is_blocking else "no waiters"

@@ -14,6 +14,7 @@ from lockdoctor.check.health import AnyCheckResult, CheckResult, FailedCheck, He
 from lockdoctor.check.metrics import LONG_HOLD_VERDICTS, finding_prefix
 from lockdoctor.check.notify.model import (
     FAILURE_SUBJECT,
+    UNJUDGED_SUBJECT,
     Notification,
     Stage,
     digest,
@@ -36,6 +37,7 @@ from lockdoctor.locks.policy import is_under_prefix
 from lockdoctor.model.verdict import STUCK_VERDICTS, Verdict, VerdictKind
 from lockdoctor.output import status
 from lockdoctor.output.messages.remedies import alarm_remedy, alarm_text
+from lockdoctor.output.messages.undetermined import describe_unjudged
 
 MAX_SKIPPED = 3
 """How many locks that --treat refused, and how many that it skipped, are told with a write."""
@@ -84,6 +86,8 @@ def collect_notifications(check: AnyCheckResult, audience: Audience) -> list[Not
             for finding in check.effective_findings
         )
         notifications += _list_notes(check)
+        if audience.is_people and check.report.unjudged:
+            notifications.append(_make_unjudged_note(check.report))
         if audience.wants_events:
             notifications += _list_events(check.report)
     return _keep_worst_per_subject(notifications)
@@ -225,6 +229,16 @@ def _list_notes(check: CheckResult) -> Iterator[Notification]:
     for note in check.report.notes:
         if isinstance(note, HistoryReplaced):
             yield make_lost_history_note(note.text)
+
+
+def _make_unjudged_note(report: Report) -> Notification:
+    """Return the note on what this job's silence does not cover."""
+    return make_note(
+        f"This check skips {describe_unjudged(report.unjudged)}.\n"
+        "That is right for registrations. If a key is a lock, run `lockdoctor init` with its name,"
+        " or its leaks go unreported.",
+        UNJUDGED_SUBJECT,
+    )
 
 
 def make_lost_history_note(text: str) -> Notification:

@@ -102,7 +102,12 @@ def _fit(
 
     lines = write_paragraph(first, message).lines
     details, own_command = _list_details(first, message, is_chat=is_chat)
-    choices = ([*lines, *details], [*lines[:1], *own_command], [*lines[:1]], [])
+    choices: Sequence[list[str]] = (
+        [*lines, *details],
+        [*lines[:1], *own_command],
+        [*lines[:1]],
+        [],
+    )
     blocks = next((choice for choice in choices if fits(choice, 0)), None)
     if blocks is None:
         return Text(title, "", [first])

@@ -106,16 +106,14 @@ class OutcomeFinder:
 
     def find_group(self, finding: TrackedFinding | Notification) -> Mapping[int, LeaseId] | None:
         """
-        Return each possible member of a session leak or a pile-up that is alive, with its lease.
+        Return each possible member of a session leak or a pile-up that exists, with its lease.
 
         Returns:
             None for any other finding.
         """
         if finding.subject == SESSIONS_SUBJECT:
             return {
-                session.trace.lease_id: session.trace.lease_id
-                for session in self._report.sessions
-                if session.verdict.kind is not VerdictKind.EXPIRING
+                session.trace.lease_id: session.trace.lease_id for session in self._report.sessions
             }
         family = family_pattern(finding.lock_name or b"")
         if finding.incident != incident_of(VerdictKind.LOCK_PILE_UP, finding.lock_name or b""):

@@ -6,6 +6,8 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from lockdoctor.analysis.findings import Finding
 from lockdoctor.check.notify.model import (
     FAILURE_SUBJECT,
@@ -18,11 +20,10 @@ from lockdoctor.check.notify.model import (
 )
 from lockdoctor.check.notify.state_machine import MAX_FURTHER_MESSAGES, MAX_NAMED_LOCKS
 from lockdoctor.check.summary import drop_sampled_count, find_recurrence, summarize_hold
-from lockdoctor.evidence.holds import UsualLength
+from lockdoctor.evidence.holds import ReportedBefore
 from lockdoctor.formatting import brief_name, count, format_past_time
 from lockdoctor.model.hold_lengths import family_pattern
-from lockdoctor.model.verdict import first_evidence
-from lockdoctor.output.messages.findings import finding_context
+from lockdoctor.output.messages.findings import finding_context, list_caveats, underlying_leak
 
 
 class Paragraph(NamedTuple):
@@ -103,9 +104,8 @@ def _write_open(story: Story, message: Message) -> Paragraph:
         headline, lines = "the check is failing", [as_sentence(notification.text)]
     elif finding and (hold := summarize_hold(finding)):
         headline = f"{hold.title} is {hold.status}"
-        usual = first_evidence(finding.lock.verdicts if finding.lock else (), UsualLength)
         facts = as_sentence(hold.facts[0].upper() + hold.facts[1:])
-        lines = [f"{facts} {usual.sentence()}" if usual else facts, *_describe_past(lead, finding)]
+        lines = [" ".join((facts, *_list_caveats(finding))), *_describe_past(lead, finding)]
     else:
         headline = _summarize(lead)
         lines = []
@@ -113,6 +113,13 @@ def _write_open(story: Story, message: Message) -> Paragraph:
             context = " ".join(finding_context(drop_sampled_count(finding), message.check.report))
             lines = [context] if context else []
     return Paragraph(label, f"{headline} ({tag})", lines, f"{_summarize_open(story)} ({tag})")
+
+
+def _list_caveats(finding: Finding) -> list[str]:
+    """Return the caveats that screens show, except for the recurrence, which the headline has."""
+    verdict, lock = underlying_leak(finding)
+    facts = tuple(fact for fact in verdict.evidence if not isinstance(fact, ReportedBefore))
+    return list(list_caveats(replace(verdict, evidence=facts), lock)) if lock else []
 
 
 def _list_tags(story: Story, now: float) -> Iterator[str]:

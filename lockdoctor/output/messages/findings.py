@@ -138,7 +138,7 @@ def brief_finding_text(finding: Finding, report: Report, *, with_doubt: bool) ->
         sentences.append(
             "It may be a job or a leader." if lock.may_be_leader else "It may be a job."
         )
-    return " ".join([*sentences, *_list_caveats(verdict, lock)])
+    return " ".join([*sentences, *list_caveats(verdict, lock)])
 
 
 def finding_text(finding: Finding, report: Report, *, with_doubt: bool = True) -> str:
@@ -211,10 +211,10 @@ def finding_context(finding: Finding, report: Report, *, with_doubt: bool = True
                 yield from (*blocking, _as_sentence(long_ttl.clause()))
         case _:
             yield from _describe_impact(finding, lock, report, with_doubt=with_doubt)
-    yield from _list_caveats(verdict, lock)
+    yield from list_caveats(verdict, lock)
 
 
-def _list_caveats(verdict: Verdict, lock: LockReport) -> Iterator[str]:
+def list_caveats(verdict: Verdict, lock: LockReport) -> Iterator[str]:
     """Yield the facts that change what the reader should do, such as a foreign holder."""
     if lock.lock.basis is Basis.NAME:
         yield NAME_ONLY

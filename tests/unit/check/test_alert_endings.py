@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from datetime import date
 
 import pytest
@@ -12,16 +13,18 @@ from lockdoctor.analysis.accepted_findings import Acceptance
 from lockdoctor.check.notify.payloads import alerts_json
 from lockdoctor.check.notify.record import Claim, RecordStore, list_topics
 from lockdoctor.evidence.coverage import CoverageGap, CoverageGapReason, Part
-from lockdoctor.locks.policy import Limits, Rule
+from lockdoctor.locks.alarms import ClusterAlarm
+from lockdoctor.locks.policy import Limits, Policy, Rule
 from lockdoctor.model.notifications import AlertRecord
 from lockdoctor.model.verdict import VerdictKind
 from tests.support.commands.incident import open_incident
 from tests.support.factories.checks import FAILED, a_check_result, a_leak, a_pile_up, a_suspect
 from tests.support.factories.notifications import PEOPLE, PROGRAM, REPEAT_S, Recipient
-from tests.support.factories.reports import NOON
+from tests.support.factories.reports import NOON, a_lock_report, a_verdict
 from tests.support.scan.cron_jobs import CRON_S, TTL_S, CronJob
 
 LEAKED, FREE = a_check_result(a_leak()), a_check_result()
+SESSION_LEAK = replace(a_pile_up(), kind=VerdictKind.LEAKED_SESSION, reason=a_leak().verdict.reason)
 ALERTMANAGER = replace(PROGRAM, wants_repeats=True)
 
 
@@ -58,13 +61,15 @@ def test_group_that_stops_growing_is_reminded_of_until_its_leases_are_gone(group
     assert labels(group.run_for(10)) == ["RESOLVED"]
 
 
-def test_group_with_few_leases_left_is_no_longer_reported_once(group):
-    group.cluster.close_sessions(*group.leases[3:])
+def test_group_with_half_of_its_leases_left_is_no_longer_reported_once(group):
+    group.cluster.clock.advance(REPEAT_S)
+    reported = int(re.search(r"still has \d+ of (\d+)", group.mail())[1])
+    group.cluster.close_sessions(*group.leases[reported // 2 :])
 
     mails = group.run_for(15)
 
     assert labels(mails) == ["No longer reported"]
-    assert "still has 3 of " in mails[10]
+    assert f"still has {reported // 2} of {reported} " in mails[10]
 
 
 def test_group_whose_leases_end_across_two_checks_is_resolved_despite_a_new_one(group):
@@ -90,6 +95,17 @@ def test_setting_closes_a_group_that_has_no_verdict(group):
     group.rules[b""] = Rule(b"", Limits(pile_up=500, max_hold_s=86_400.0))
 
     assert labels(group.run_for(5)) == ["No longer reported"]
+
+
+@pytest.mark.parametrize("group", [VerdictKind.LEAKED_SESSION], indirect=True)
+def test_session_leak_covers_the_leases_of_all_its_verdicts(group):
+    check, hook = group.check(), Recipient(PROGRAM)
+    for leases in (group.leases[:-3], group.leases[-3:]):
+        verdicts = (replace(SESSION_LEAK, leases=tuple(leases)),)
+        hook.events(replace(check, report=replace(check.report, session_verdicts=verdicts)))
+    group.cluster.close_sessions(*group.leases[-3:])
+
+    assert hook.events(group.check(), REPEAT_S) == ["still-open"]
 
 
 def check_for(incident, minutes):
@@ -140,10 +156,9 @@ def test_partial_or_first_check_ends_nothing(fields):
 
 
 def test_session_leak_is_not_resolved_by_a_check_that_did_not_list_the_leases():
-    leak = replace(a_pile_up(), kind=VerdictKind.LEAKED_SESSION, reason=a_leak().verdict.reason)
     gap = CoverageGap(what=Part.KEYLESS_LEASES, count=None, why=CoverageGapReason.NOT_REQUESTED)
     hook = Recipient(PROGRAM)
-    hook.events(a_check_result(session_verdicts=(leak,)))
+    hook.events(a_check_result(session_verdicts=(SESSION_LEAK,)))
 
     assert hook.events(a_check_result(coverage_gaps=(gap,)), 300) == []
     assert hook.events(FREE, 600) == ["ended"]
@@ -196,6 +211,74 @@ def test_dead_destination_keeps_an_ended_finding_for_only_a_week(audience):
         recipient.events(check, after_s, fails=True)
 
     assert recipient.record.findings == ()
+
+
+def test_alarm_is_not_resolved_by_a_check_that_could_not_read_the_alarms():
+    hook = Recipient(PROGRAM)
+    clusters = [
+        replace(FREE.report.cluster, alarms=alarms)
+        for alarms in ((ClusterAlarm("NOSPACE", 1),), None, ())
+    ]
+
+    assert [hook.events(a_check_result(cluster=one)) for one in clusters] == [
+        ["opened"],
+        [],
+        ["ended"],
+    ]
+
+
+def test_record_does_not_store_a_progress_url():
+    hook, limits = (
+        Recipient(PROGRAM),
+        Limits(progress_url="https://SECRET.invalid", max_hold_s=60.0),
+    )
+
+    hook.events(replace(LEAKED, policy=Policy(rules=(Rule(b"/", limits),))))
+
+    assert list(hook.record.findings[0].settings) == ["max_hold"]
+
+
+def test_new_limit_does_not_explain_a_finding_whose_lease_is_running_out():
+    hook, lock = Recipient(PROGRAM), a_leak().lock
+    verdict = replace(a_verdict(VerdictKind.HEALTHY, lock=lock), kind=VerdictKind.EXPIRING)
+    expiring = a_check_result(a_lock_report(lock, verdict), keys=lock.keys)
+    hook.events(LEAKED)
+
+    policy = Policy(rules=(Rule(b"/", Limits(max_hold_s=60.0)),))
+    assert hook.events(replace(expiring, policy=policy), 300) == []
+
+
+def test_hold_without_a_finding_is_no_longer_reported_after_an_hour():
+    hook, held = Recipient(PROGRAM), a_check_result(keys=a_leak().lock.keys)
+    hook.events(LEAKED)
+
+    assert [hook.events(held, s) for s in (300, 3800, 3900)] == [[], [], ["no-longer-reported"]]
+
+
+def test_clock_that_is_set_back_silences_neither_reminders_nor_a_claimed_warning(tmp_path):
+    cron = CronJob(tmp_path)
+    claim(cron, LEAKED, PEOPLE, NOON, is_killed=True)
+
+    assert claim(cron, LEAKED, PEOPLE, NOON - 86_400) == ["opened"]
+    assert claim(cron, LEAKED, PEOPLE, NOON - 2 * 86_400) == ["still-open"]
+
+
+def test_restore_to_a_lower_revision_does_not_silence_the_job(tmp_path):
+    cron, restored = CronJob(tmp_path), replace(FREE.report.cluster, revision=2)
+    claim(cron, FREE, PEOPLE, NOON)
+
+    assert claim(cron, a_check_result(a_leak(), cluster=restored), PEOPLE, NOON + 300) == ["opened"]
+
+
+def test_run_that_outlasts_its_claim_does_not_release_that_of_the_next(tmp_path):
+    cron = CronJob(tmp_path)
+    *_, topic = list_topics(cron.job, LEAKED, "prod", "url", PEOPLE, NOON)
+    with RecordStore(cron.job) as store:
+        slow = Claim(store, cron.job, topic, NOON + 30)
+        assert claim(cron, LEAKED, PEOPLE, NOON + 300, is_killed=True) == ["opened"]
+        slow.release(())
+
+    assert claim(cron, LEAKED, PEOPLE, NOON + 301) == []
 
 
 RECORD_OF_0_6_0 = b"""{

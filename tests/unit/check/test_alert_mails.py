@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 
 import pytest
+from msgspec.structs import replace
 
 from lockdoctor.check.notify.messages import format_chat, format_mail
 from lockdoctor.check.notify.payloads import alerts_json, webhook_json
@@ -118,3 +119,38 @@ def test_every_destination_names_a_known_holder():
     for text in (*texts, change["holder"], alert["annotations"]["description"]):
         assert "orders (pid 9414) on web-3" in text
     assert change["revoke_command"] == "lockdoctor revoke /my-lock/orders"
+
+
+def test_keys_of_unknown_kind_are_mentioned_once_even_if_they_return(cron):
+    mails = []
+    for name in (b"/l/jobs/nightly", b"/l/other/weekly"):
+        lease = cron.cluster.session(240)
+        cron.cluster.put(name, b"worker-1", lease)
+        mails += cron.run_for(10).values()
+        assert cron.check().health.name == "OK"
+        cron.cluster.close_sessions(lease)
+        cron.cluster.clock.advance(86_400)
+        mails += cron.run_for(5).values()
+
+    (mail,) = mails
+    assert mail.startswith("NOTE")
+    assert "1 leased key of unknown kind under /l/jobs/" in mail
+
+
+def test_mail_on_a_hand_made_lock_counts_no_waiters_and_repeats_the_doubt(cron):
+    cron.cluster.put(b"/l/lock/backup", b"locked", cron.cluster.session(240))
+
+    (mail,) = cron.run_for(70).values()
+
+    assert "waiters cannot be seen" in mail
+    assert "Only its name says" in mail
+
+
+@pytest.mark.parametrize(("gave_up", "why"), [(3, "gave up"), (0, "blocked others earlier")])
+def test_blocking_lock_with_an_empty_queue_says_why_it_is_blocking(gave_up, why):
+    lock = replace(a_suspect(gave_up=1), gave_up_earlier=gave_up)
+
+    body = format_mail(Recipient().receive(a_check_result(lock))).body
+
+    assert why in body
+    assert "no waiters" not in body
