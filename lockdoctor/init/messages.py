@@ -185,7 +185,7 @@ def explain_neighbors(table: LockTable) -> str:
     for name, longest_s in neighbors[:MAX_LISTED_LOCKS]:
         line = f"  {brief_name(name)}"
         if longest_s >= 1:
-            line += f", held for {format_age(longest_s)}"
+            line += f", longest hold {format_age(longest_s)}"
         if longest_s > table.limits.get("max_hold_s", math.inf):
             line += ", which is over this limit"
         lines.append(line)

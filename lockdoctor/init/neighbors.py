@@ -13,7 +13,8 @@ from lockdoctor.init.pattern_reach import find_overridden_table
 from lockdoctor.init.tables import LockTable
 from lockdoctor.locks.locks import Kind
 from lockdoctor.locks.name_pattern import WILDCARD, compile_name_pattern
-from lockdoctor.locks.policy import Policy, Scope
+from lockdoctor.locks.policy import Limits, Policy, Scope
+from lockdoctor.locks.recipes.hand_made import is_named_like_lock
 from lockdoctor.model.history_rows import StoredSightings
 from lockdoctor.model.hold_lengths import HoldRecord, family_pattern
 
@@ -42,6 +43,11 @@ def extend_to_neighbors(
     name = table.family.subject
     if table.family.scope is not Scope.NAME or not can_be_pattern(name):
         return None
+    if table.limits.get("kind") is Kind.LOCK:
+        # With that kind, `revoke --yes` would delete the waiters and registrations next door.
+        if not is_named_like_lock(name):
+            return None
+        table = replace(table, limits=Limits(max_hold_s=table.limits["max_hold_s"]))
     long_s = min(longest_s[name], MIN_LIMIT_S) / 2
     for pattern in _list_patterns(name):
         wider = replace(table, family=replace(table.family, subject=pattern, scope=Scope.PATTERN))

@@ -15,6 +15,7 @@ from lockdoctor.init.tables import LEADER, LockTable
 from lockdoctor.locks.durations import format_duration, parse_duration
 from lockdoctor.locks.locks import Kind
 from lockdoctor.locks.policy import Limits, Scope
+from lockdoctor.locks.recipes.hand_made import is_named_like_lock, possible_queue_of
 from lockdoctor.runtime.terminal import drop_typed_input, terminal_width, wait_for_input
 
 _ANSWERS = {
@@ -109,12 +110,11 @@ class Interview:
             return None
         comment = "A job" if choice == "j" else "It has leaked before"
         limits = Limits(max_hold_s=limit_s)
-        # The kind allows `revoke --yes`, so a pattern does not get it: it may match waiters.
-        if (
-            proposal.family.is_plain_key
-            and proposal.family.scope is Scope.NAME
-            and not proposal.family.has_own_table
-        ):
+        # The kind allows `revoke --yes`, so it is kept from whatever may match a waiter.
+        family, name = proposal.family, proposal.family.subject
+        may_wait = is_named_like_lock(name) and possible_queue_of(name) != name
+        is_one_holder = family.scope is Scope.NAME and not may_wait
+        if family.is_plain_key and is_one_holder and not family.has_own_table:
             limits["kind"] = Kind.LOCK
         return LockTable(proposal.family, limits, f"{comment}: a longer hold is a leak.")
 

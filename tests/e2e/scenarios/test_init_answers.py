@@ -212,7 +212,7 @@ def test_answer_covers_the_other_tenants_only_after_a_yes(team, lock, answer, li
 
     screen = team.init("--write", lock=lock, typed=f"j\n\n{answer}\n")
 
-    assert "/answers/report/globex, held for 47m+" in screen
+    assert "/answers/report/globex, longest hold 47m+" in screen
     assert screen.count("[j]") == (1 if lock or answer else 2)
     names = ("report/acme", "report/globex", "report/new", "report/acme/part", "reserve")
     assert [team.limits(name).max_hold_s for name in names] == [

@@ -191,3 +191,18 @@ def test_answer_to_init_decides_whether_a_key_is_a_lock(incident, key, typed, st
     check_for(incident, 65, "check")
 
     assert incident.status == status
+
+
+@pytest.mark.parametrize(
+    ("keys", "widens"), [(QUEUE, "y"), (QUEUE, "n"), (["/lock/stock/a", "/lock/stock/b"], "y")]
+)
+def test_limit_from_init_lets_no_script_delete_a_possible_waiter(incident, keys, widens):
+    put(incident, *keys)
+    incident.run("scan /lock/")
+    incident.run(f"init {keys[1]}", f"j\n10m\n{widens}\ny\n")
+    check_for(incident, 15, "check /lock/")
+    assert incident.status == 1
+
+    incident.run("revoke --prefix /lock/ --yes")
+
+    assert keys_of(incident) == set(keys)
