@@ -77,8 +77,10 @@ def explain_unconfirmed_increases(trace: RenewalTrace) -> LeaderChanged | TermUn
 
 
 def is_renewed(trace: RenewalTrace) -> bool:
-    """Return whether a lease has a proven keepalive, and is neither gone nor overdue."""
-    return trace.renewals > 0 and not trace.is_gone and not is_overdue(trace)
+    """Return whether a lease has a proven keepalive, and is not gone, expired or overdue."""
+    # An expired lease stays for as long as etcd fails to revoke it.
+    has_expired = trace.last is not None and trace.last.remaining_ttl_s < 0
+    return trace.renewals > 0 and not (trace.is_gone or has_expired or is_overdue(trace))
 
 
 class WaiterKeepalives(NamedTuple):
