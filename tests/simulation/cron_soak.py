@@ -3,7 +3,7 @@ Soak test: `check --changes` from cron, on three etcd members shared by real Go 
 
 After a day of checks and one `init`, a day with a deploy and a rolling restart of etcd must send no
 mail. Then each of three leaks must send one mail per incident and one when it is resolved, apart
-from escalations. Run it with `make soak-cron`.
+from escalations.
 
 By default the five minutes between two checks are skipped: lockdoctor's clock and the services' job
 clock jump together. etcd, keepalives and expiries keep real time, so the soak lets a dead lease
