@@ -1,0 +1,96 @@
+"""Clusters whose clients react to lockdoctor's writes, and the addresses that lead to them."""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Mapping, Sequence
+from functools import partial
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from lockdoctor.etcd.client import EtcdCluster
+from lockdoctor.etcd.connection.connection import Connection
+from lockdoctor.etcd.writer import EtcdWriter
+from lockdoctor.interfaces import MemberStatus
+from lockdoctor.locks.leases import LeaseId
+from lockdoctor.processes.expiry_count import ExpiryCounter
+from tests.golden.record.machine import _act_as
+from tests.simulation.obedient.services import Service, is_healthy
+from tests.simulation.play import PlayedCluster
+from tests.simulation.truth import Truth
+from tests.support.fakes.cluster import FakeClock
+from tests.support.fakes.key_writer import FakeKeyWriter
+
+_BEFORE_EXPIRIES = -(10**9)
+"""Sorts the clients' calls before the cluster's own events of the same moment, as in Truth."""
+
+
+class LiveCluster(PlayedCluster):
+    """A cluster whose ground truth advances with the clock, instead of being recorded first."""
+
+    def __init__(self, clock: FakeClock, truth: Truth, services: Sequence[Service]) -> None:
+        """Follow a ground truth in which nothing has happened yet."""
+        super().__init__(clock, truth)
+        self.truth, self.services = truth, services
+        self.latency_s = 0.0  # so that no timestamp depends on event loop iterations
+        self.address = ""
+        """The address of the latest connection."""
+        self.ended: list[tuple[bytes, bool]] = []
+        """Each key that lockdoctor has deleted, and whether it was healthy."""
+        self._replayed = 0
+
+    async def status(self) -> MemberStatus:
+        """Return the status, with the address that was dialed."""
+        return replace(await super().status(), endpoint=self.address)
+
+    def revoke(self, lease_id: LeaseId) -> None:
+        """Replay a revoke, or pass lockdoctor's own to the ground truth first."""
+        if self._is_settling:
+            super().revoke(lease_id)
+            return
+        lease = self.truth.leases[lease_id]
+        self._record_ends(sorted(lease.keys))
+        self.truth.revoke(lease)
+        self._settle()
+
+    def delete(self, key: bytes) -> None:
+        """Replay a delete, or pass lockdoctor's own to the ground truth first."""
+        if self._is_settling:
+            super().delete(key)
+            return
+        self._record_ends([key])
+        self.truth.delete(key)
+        self._settle()
+
+    def _record_ends(self, keys: Sequence[bytes]) -> None:
+        self.ended += [(key, is_healthy(self.truth, self.truth.keys[key])) for key in keys]
+
+    def _settle(self) -> None:
+        if not self._is_settling:
+            self.truth.run(self.clock.now())
+            for act in self.truth.acts[self._replayed :]:
+                self._replayed += 1
+                call = partial(getattr(self, act.name), *act.args)
+                heapq.heappush(self._agenda, (act.at, _BEFORE_EXPIRIES + self._replayed, call))
+        super()._settle()
+
+
+def route(patch: pytest.MonkeyPatch, clusters: Mapping[str, LiveCluster]) -> None:
+    """Lead each connection to the cluster at its first endpoint. Use it inside `machine`."""
+
+    async def connect(connection: Any) -> None:
+        address = connection.endpoints[0].removeprefix("http://")
+        cluster = clusters[address]
+        cluster.address = address
+        connection.identity.require(cluster.cluster_id, address)
+        _act_as(patch, EtcdCluster, cluster)
+        _act_as(patch, EtcdWriter, FakeKeyWriter(cluster, cluster.clock))
+        connected[:] = [cluster]
+
+    connected: list[LiveCluster] = []
+    patch.setattr(Connection, "open", connect)
+    patch.setattr(
+        ExpiryCounter, "read_state", lambda _, status: connected[0].read_expiry_state(status)
+    )

@@ -1,0 +1,78 @@
+"""The answers of a user who knows their own services, and otherwise trusts lockdoctor."""
+
+from __future__ import annotations
+
+import re
+from fnmatch import fnmatchcase
+
+from tests.simulation.obedient.cluster import LiveCluster
+from tests.simulation.obedient.services import Service
+from tests.simulation.obedient.terminal import find_named
+
+THINK_S = 9.0
+MIN_LIMIT_S = 600
+
+
+class RevokeAnswers:
+    """Confirms a prompt only if its locks were stuck when the command began."""
+
+    def __init__(self, cluster: LiveCluster) -> None:
+        self._cluster = cluster
+        self._stuck = {service.lock for service in cluster.services if service.is_stuck}
+        self._question = ""
+
+    def __call__(self, screen: str) -> str:
+        """Mistype first: whatever a question looks like, its repetition says what to type."""
+        if not self._question:
+            self._question = screen
+            self._cluster.clock.advance(THINK_S)
+            return "?"
+        question, self._question = self._question, ""
+        expected = re.search(r"\S*/\S+|\b[0-9a-f]*\d[0-9a-f]*\b", screen)
+        assert expected, f"The prompt does not say what to type:\n{question}{screen}"
+        if "/" in expected[0]:
+            locks = find_named(expected[0], self._cluster.services)
+        else:  # the number of targets, which a plan lists first, or the lease ID of one
+            count = int(expected[0]) if expected[0].isdigit() else 1
+            locks = find_named(question, self._cluster.services)[:count]
+        is_stuck = locks and all(service.lock in self._stuck for service in locks)
+        return expected[0] if is_stuck else ""
+
+
+class InitAnswers:
+    """Tells `init` the truth, and lets it write."""
+
+    def __init__(self, cluster: LiveCluster) -> None:
+        self._services = cluster.services
+        self._subject: Service | None = None
+        self.limits: dict[str, int] = {}
+        """The limit that was typed for each lock, in seconds."""
+
+    def __call__(self, screen: str) -> str:
+        """Answer by the choices in brackets at the end of the prompt."""
+        prompt = screen.splitlines()[-1]
+        brackets = re.search(r"\[([^\[]+)\] $", prompt)
+        assert brackets, f"The prompt has no choices:\n{screen}"
+        choices = brackets[1].lower().split("/")
+        if "j" in choices:
+            question = screen.rpartition("\n\n")[2]
+            self._subject = next(iter(find_named(question, self._services)), None)
+            return self._kind if self._kind in choices else ""
+        if "y" in choices:
+            pattern = re.search(r"/\S*\*[^\s?]*", prompt)
+            return "n" if pattern and self._reaches_others(pattern[0]) else "y"
+        limit_s = max(MIN_LIMIT_S, int(self._subject.job_s * 1.2))
+        self.limits[self._subject.lock] = limit_s
+        return f"{limit_s}s"
+
+    @property
+    def _kind(self) -> str:
+        if self._subject is None:
+            return "n"  # not a lock
+        if self._subject.is_leader:
+            return "l"
+        return "k" if self._subject.is_stuck else "j"
+
+    def _reaches_others(self, pattern: str) -> bool:
+        others = (service for service in self._services if service is not self._subject)
+        return any(fnmatchcase(service.lock, pattern) for service in others)
