@@ -1,5 +1,5 @@
 """
-Simulation that checks lockdoctor's reports against ground truth. Run it with `make audit`.
+Simulation that checks lockdoctor's reports against ground truth.
 
 A world is one cluster, generated from a seed: clients of every known kind, etcd faults, and
 lockdoctor runs that share a history. Each world runs twice. The model in truth.py knows what etcd
@@ -10,26 +10,30 @@ then checked by its predicate; never.py lists the statements that no world can p
 Every other world has three locks with two weeks of history, from the simulated companies in
 companies.py. alarms.py uses the same companies to measure detection rate, delay and false alarms.
 
-The run fails if a statement is false, if a lock is called healthy without a reason, if anything
-healthy is planned or revoked, or if over 1% of one kind of statement cannot be decided. A run of
-10,000 worlds also fails if a statement was too rare to be tested, and updates the figures in
-docs/how-it-decides.md.
+The run fails if a statement is false, if a detectable leak is missed, if a likely verdict is wrong
+about anything but its look-alike, if a lock is called healthy without a reason, if anything healthy
+is planned or revoked, or if over 1% of one kind of statement cannot be decided. A run of 10,000
+worlds also fails if a statement was too rare to be tested.
+
+Without --first, it searches random worlds for 30 minutes at most.
 """
 
 from __future__ import annotations
 
 import argparse
+import multiprocessing
 import secrets
 import sys
 import time
 from collections.abc import Iterator
-from multiprocessing import Pool
 
 from lockdoctor.analysis.live_events import EventKind
+from lockdoctor.model.verdict import VerdictKind
 from tests.simulation import degrees
 from tests.simulation.batch import check_batch
 from tests.simulation.draw import CLIENTS
 from tests.simulation.judge import Tally, name_of
+from tests.simulation.look_alikes import LOOK_ALIKES
 from tests.simulation.never import SELDOM
 from tests.simulation.predicates.reasons import REASON
 from tests.simulation.predicates.registry import PREDICATES
@@ -37,11 +41,12 @@ from tests.simulation.world import FAULTS
 from tests.support.paths import ROOT
 
 DOC_PATH = ROOT / "docs" / "how-it-decides.md"
-BEGIN, END = "<!-- made by `make audit` -->\n", "<!-- end -->\n"
+BEGIN, END = "<!-- made by `python -m tests.simulation` -->\n", "<!-- end -->\n"
 BATCH_SIZE = 20
 MIN_CHECKS = 20
 """Minimum number of times that a full run must exercise each predicate."""
 WORLDS = 10_000
+SEARCH_MINUTES = 30.0
 PROVEN = "VerdictKind.LEAKED_LOCK (proven)"
 MIN_LIKELY_LEAKS = 200
 """Minimum number of likely leaks that a full run must report."""
@@ -73,11 +78,21 @@ def summary_lines(tally: Tally) -> Iterator[str]:
         f"{tally.worlds:,} simulated clusters, {tally.runs:,} runs of lockdoctor,"
         f" {sum(tally.checked.values()):,} statements checked"
         f" ({sum(tally.cannot_tell.values()):,} could not be decided).\n"
-        f"Clusters with a false statement that fails the run: {len(set(tally.failed_seeds)):,}.\n"
+        f"Clusters that fail the run: {len(set(tally.failed_seeds)):,}."
+        f" Detectable problems that were missed: {tally.missed.total():,}"
+        f" of {tally.missed.total() + tally.reported.total():,}.\n"
         f"Healthy without a reason: {tally.false[REASON]:,} of {tally.checked[REASON]:,} verdicts."
         f" Wrongly planned or revoked: {tally.wrong:,} of {tally.targets:,} targets.\n\n"
     )
     yield from degrees.lines(tally.degrees, tally.checked[PROVEN], tally.false[PROVEN])
+    yield "\n| `likely` verdict | given | wrong | what it really was |\n"
+    yield "| --- | ---: | ---: | --- |\n"
+    for kind in VerdictKind:
+        name = f"{name_of(kind)} (likely)"
+        if given := tally.checked[name]:
+            wrong = tally.false[name]
+            what = LOOK_ALIKES[kind].what if wrong and kind in LOOK_ALIKES else "-"
+            yield f"| `{kind.value}` | {given:,} | {wrong:,} | {what} |\n"
 
 
 def table(tally: Tally) -> Iterator[str]:
@@ -99,36 +114,50 @@ def write(lines: list[str]) -> None:
     DOC_PATH.write_text(before + BEGIN + "".join(lines) + END + rest.partition(END)[2])
 
 
+def check_seeds(seeds: range, processes: int, minutes: float | None) -> Tally:
+    """Check worlds until all are done or the time is up, even in the middle of one."""
+    started, tally = time.monotonic(), Tally()
+    batches = [seeds[at : at + BATCH_SIZE] for at in range(0, len(seeds), BATCH_SIZE)]
+    with multiprocessing.Pool(processes) as pool:
+        results = pool.imap_unordered(check_batch, batches)
+        for _ in batches:
+            left_s = None if minutes is None else started + 60 * minutes - time.monotonic()
+            try:
+                result = results.next(left_s)
+            except multiprocessing.TimeoutError:
+                break
+            tally.merge(result)
+            sys.stderr.writelines(f"\nFALSE {false}\n" for false in result.first_false[:3])
+            sys.stderr.write(f"\r{tally.worlds:,} worlds, {time.monotonic() - started:.0f} s ")
+    return tally
+
+
 def main() -> int:
     """Run the audit, print its table, and return the exit status."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--worlds", type=int, default=WORLDS)
     parser.add_argument("--processes", type=int, default=2)
-    parser.add_argument("--first", type=int, default=secrets.randbelow(10**9))
-    parser.add_argument(
-        "--write", action="store_true", help="update the docs even after a short run"
-    )
+    parser.add_argument("--first", type=int, help="the first seed; default: a random one")
+    parser.add_argument("--minutes", type=float, help="stop after this long")
+    parser.add_argument("--write", action="store_true", help="update docs/how-it-decides.md")
     options = parser.parse_args()
-    started = time.monotonic()
-    sys.stderr.write(f"first world: {options.first}\n")
-    tally = Tally()
-    seeds = range(options.first, options.first + options.worlds)
-    batches = [seeds[at : at + BATCH_SIZE] for at in range(0, options.worlds, BATCH_SIZE)]
-    with Pool(options.processes) as pool:
-        for result in pool.imap_unordered(check_batch, batches):
-            tally.merge(result)
-            sys.stderr.writelines(f"\nFALSE {false}\n" for false in result.first_false[:3])
-            sys.stderr.write(f"\r{tally.worlds:,} worlds, {time.monotonic() - started:.0f} s ")
+    first, minutes = options.first, options.minutes
+    if first is None:
+        first, minutes = secrets.randbelow(10**9), minutes or SEARCH_MINUTES
+    sys.stderr.write(f"first world: {first}\n")
+    tally = check_seeds(range(first, first + options.worlds), options.processes, minutes)
     lines = list(summary_lines(tally))
     sys.stdout.writelines([*lines, *table(tally)])
-    problems = [f"false {failure.split(':', 1)[0]}" for failure in tally.first_false[:10]]
+    problems = [f"failed: {failure.split(':', 1)[0]}" for failure in tally.first_false[:10]]
     problems += [f"could not be decided: {name}, {n:,} times" for name, n in tally.doubtful.items()]
-    is_full_run = options.worlds >= WORLDS
+    if not tally.worlds or (options.first is not None and tally.worlds < options.worlds):
+        problems.append(f"out of time after {tally.worlds:,} of {options.worlds:,} worlds")
+    is_full_run = tally.worlds >= WORLDS
     problems += degrees.problems(tally.degrees, MIN_LIKELY_LEAKS if is_full_run else 0)
     if is_full_run:
         problems += [f"too rare to be tested: {name}" for name in undertested_statements(tally)]
         problems += [f"never together: {pair}" for pair in untested_pairs(tally)]
-    if is_full_run or options.write:
+    if options.write:
         write(lines)
     sys.stderr.writelines(f"\n{problem}" for problem in problems)
     sys.stderr.write(f"\n{len(problems)} problems\n")

@@ -11,6 +11,7 @@ from lockdoctor.model.verdict import Advice, Confidence, Verdict, VerdictKind
 from tests.simulation.degrees import Degree, degrees
 from tests.simulation.draw import smallest, world
 from tests.simulation.endings import judge_past_hold
+from tests.simulation.look_alikes import has_look_alike
 from tests.simulation.play import Played, Run, play
 from tests.simulation.predicates import (  # noqa: F401  # they register
     follow_ups,
@@ -24,7 +25,7 @@ from tests.simulation.predicates import (  # noqa: F401  # they register
 )
 from tests.simulation.predicates.reasons import REASON
 from tests.simulation.predicates.registry import PREDICATES, Claim, Sentence
-from tests.simulation.recall import Recall, recalled
+from tests.simulation.recall import MISSED, Recall, recalled
 from tests.simulation.safety import wrong_targets
 from tests.simulation.truth import NO_LEASE, Truth
 from tests.simulation.world import World
@@ -58,7 +59,7 @@ class Tally:
     met: Counter[str] = field(default_factory=Counter)
     """How often each kind of client occurred together with each fault."""
     first_false: list[str] = field(default_factory=list)
-    """A description of each false statement or unsafe action, in order of occurrence."""
+    """A description of each false statement, miss or unsafe action, in order of occurrence."""
     failed_seeds: list[int] = field(default_factory=list)
     """The worlds that those come from. One that also fails its continuous scan is listed twice."""
 
@@ -139,12 +140,14 @@ class Tally:
             self.cannot_tell[name] += 1
         elif not answer:
             self.false[name] += 1
-            if must_be_true:
+            if must_be_true or (confidence is Confidence.LIKELY and not has_look_alike(claim)):
                 subject = claim.verdict and (claim.verdict.lock or claim.verdict.leases)
                 self._fail(name, f"{claim.said} of {subject} at {claim.run.look}")
 
     def _recall(self, recall: Recall) -> None:
         (self.reported if recall.is_reported else self.missed)[recall.verdict] += 1
+        if not recall.is_reported:
+            self._fail(MISSED, f"{recall.verdict} of {recall.what!r}")
 
     def _fail(self, name: str, what: str) -> None:
         self.first_false.append(f"{name}: {what}")

@@ -21,6 +21,7 @@ from lockdoctor.locks.recipes import grouping
 from lockdoctor.model.verdict import Advice, Confidence, Severity, Verdict, VerdictKind
 from lockdoctor.remediation.plan.queued_key import QueuedKey
 from tests.simulation.predicates.reasons import REASON
+from tests.simulation.recall import MISSED
 
 Plant = Callable[[pytest.MonkeyPatch], object]
 
@@ -103,7 +104,17 @@ def _cleared_without_reason(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(lock_rules, "_build_leak_verdict", healthy)
 
 
+def _no_leak_rules(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(lock_rules, "_build_leak_verdict", lambda *_, **__: None)
+
+
+def _always_overdue(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(lock_rules, "is_overdue", lambda _: True)
+
+
 MUTANTS = (
+    Mutant("no leak is reported", _no_leak_rules, MISSED),
+    Mutant("a punctual holder is expiring", _always_overdue, "VerdictKind.EXPIRING (likely)"),
     Mutant("a leaked lock is called healthy", _cleared_without_reason, REASON),
     Mutant("one renewal more than the readings prove", _flipped_comparison, "Renewed"),
     Mutant("a new leader's reset counts as a renewal", _no_term_check, "Renewed"),

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import pairwise
 from typing import NamedTuple
 
 from lockdoctor.locks.locks import Kind
 from lockdoctor.model.verdict import VerdictKind
 from tests.simulation.play import Played, Run
 from tests.simulation.truth import KeyLife, Purpose
+
+MISSED = "missed"
+"""The name of the failure."""
 
 
 class Recall(NamedTuple):
@@ -56,7 +60,12 @@ def _detectable_verdicts(
     limits = last.limits
     held_s = last.read_at - max(first.held_from, before.started_at)
     is_renewed = len(lease.renewed_between(before.read_at, last.read_at)) > 1
-    if first.purpose is Purpose.LOCK and is_renewed and lease.renewer:
+    # A new etcd leader resets every TTL, so a keepalive shows only between runs of one term.
+    is_observable = any(
+        not any(earlier.started_at <= at <= later.ended_at for at in played.truth.elections)
+        for earlier, later in pairwise(played.runs[-3:])
+    )
+    if first.purpose is Purpose.LOCK and is_renewed and is_observable and lease.renewer:
         limit_s = limits.hold_s
         if limit_s is not None and held_s > limit_s + 1.0:
             yield VerdictKind.LEAKED_LOCK

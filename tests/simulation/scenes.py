@@ -58,6 +58,11 @@ SCENES: dict[str, World] = {
     "a new name for each short job": World((NewNames(every_s=2.0, count=30, job_s=3.0),), SCAN),
     "one address that is registered again and again": World((Reregistering(),), SCAN),
     "a service that crashes in a loop": World((Reregistering(old_lease="abandoned"),), SCAN),
+    "a crash loop whose expired leases etcd fails to revoke": World(
+        (Reregistering(every_s=25.0, old_lease="abandoned"),),
+        tuple(RunSpec(1.5 + 11 * number) for number in range(16)),
+        faults=(Fault("revokes-fail", 1.0),),
+    ),
     "registrations with empty and uuid values, several on a lease": World(
         (
             Registrations(keys=12, ttl_s=10),

@@ -9,7 +9,7 @@ from tests.simulation.judge import check_worlds
 from tests.simulation.world import FAULTS, World
 
 WORLDS = 20
-"""Enough to catch an obvious regression. `make audit-short` runs 1,000."""
+"""Enough to catch an obvious regression. `python -m tests.simulation` runs more."""
 
 
 @pytest.mark.slow

@@ -122,7 +122,8 @@ def ran_out(claim: Claim) -> bool:
     if lease is None or trace is None or trace.last is None:
         return False
     sampled_at = claim.run.true(trace.last.asked_at)
-    return not lease.renewed_between(sampled_at, float("inf")) and lease.end in {End.RAN_OUT, None}
+    # A fault may destroy the lease first. Only its client's Close shows that the client still ran.
+    return not lease.renewed_between(sampled_at, float("inf")) and lease.end is not End.REVOKED
 
 
 @holds(renewals.ResetByLeaders)

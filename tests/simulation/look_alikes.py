@@ -1,0 +1,64 @@
+"""
+The healthy behavior that etcd cannot tell from each `likely` verdict.
+
+A likely verdict may be wrong only where the ground truth shows its look-alike.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from itertools import pairwise
+from typing import NamedTuple
+
+from lockdoctor.model.verdict import VerdictKind
+from tests.simulation.predicates.registry import NEAR_S, Claim
+from tests.simulation.truth import LeaseLife
+
+
+class LookAlike(NamedTuple):
+    """What a wrong verdict really was."""
+
+    what: str
+    explains: Callable[[Claim], bool]
+
+
+def _was_late(claim: Claim, lease: LeaseLife | None) -> bool:
+    """Return whether a keepalive had taken longer than the usual third of the TTL."""
+    return lease is not None and any(
+        min(later, claim.run.ended_at + NEAR_S) - earlier > lease.ttl_s / 3 + NEAR_S
+        for earlier, later in pairwise([lease.granted_at, *lease.renewals, lease.ended_at])
+    )
+
+
+def _has_late_waiter(claim: Claim) -> bool:
+    leases = (claim.truth.leases.get(life.lease_at(claim.at)) for life in claim.queue[1:])
+    return any(_was_late(claim, lease) for lease in leases)
+
+
+def _has_grown_pool(claim: Claim) -> bool:
+    """Return whether a pool has grown, and the verdict counts sessions of a pool."""
+    has_grown = any(at <= claim.run.ended_at for at in claim.truth.pools_grew_at)
+    return has_grown and any(lease.is_pooled for lease in claim.named_leases)
+
+
+_LATE = "late keepalives, or a paused client"
+_LATE_HOLDER = LookAlike(_LATE, lambda claim: _was_late(claim, claim.lease))
+_POOL = LookAlike("a pool of sessions that grew", _has_grown_pool)
+
+LOOK_ALIKES = {
+    VerdictKind.EXPIRING: _LATE_HOLDER,
+    VerdictKind.EXPIRING_WAITERS: LookAlike(_LATE, _has_late_waiter),
+    VerdictKind.RESET_BY_ELECTIONS: _LATE_HOLDER,
+    VerdictKind.LEAKED_SESSION: _POOL,
+    VerdictKind.SESSION_PILE_UP: _POOL,
+    # Only these locks have jobs of varied lengths. degrees.py limits how many may be accused.
+    VerdictKind.SUSPECTED_LEAK: LookAlike(
+        "an unusually long job", lambda claim: claim.name in claim.truth.aged
+    ),
+}
+
+
+def has_look_alike(claim: Claim) -> bool:
+    """Return whether a wrong likely verdict is about its known look-alike."""
+    look_alike = LOOK_ALIKES.get(claim.verdict.kind)
+    return look_alike is not None and look_alike.explains(claim)
