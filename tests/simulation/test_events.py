@@ -66,3 +66,8 @@ def test_hold_that_outgrows_its_family_is_not_called_healthy_while_the_watch_is_
 
     assert tally.first_false == []
     assert tally.checked["SimilarReleased"]
+
+
+@pytest.mark.slow
+def test_leases_that_etcd_still_fails_to_revoke_are_not_resolved() -> None:
+    assert check_continuous_scan(world(5770), as_serve=True).first_false == []
