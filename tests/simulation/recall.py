@@ -58,7 +58,9 @@ def _detectable_verdicts(
     if lease.id in played.denied_leases or not lease.lives_at(last.read_at):
         return
     limits = last.limits
-    held_s = last.read_at - max(first.held_from, before.started_at)
+    # A hold's age is proven from the first run that saw it hold the lock.
+    seen_at = (run.started_at for run in played.runs[-3:] if run.read_at >= first.held_from)
+    held_s = last.read_at - max(first.held_from, min(seen_at, default=last.read_at))
     is_renewed = len(lease.renewed_between(before.read_at, last.read_at)) > 1
     # A new etcd leader resets every TTL, so a keepalive shows only between runs of one term.
     is_observable = any(

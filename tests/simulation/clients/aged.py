@@ -191,13 +191,17 @@ class LockWithPast(Client):
             else:  # a reused session does not accumulate either
                 truth.revoke(session)
 
+        def finish(life: KeyLife) -> None:
+            release(truth, life)
+            leave()
+
         patience_s = None if waits else max(0.01, lock.patience_s)
         acquire(
             truth,
             Layout.GO,
             self.lock,
             session,
-            lambda life: truth.after(5.0, lambda: release(truth, life)),
+            lambda life: truth.after(5.0, lambda: finish(life)),
             patience_s=patience_s,
             on_give_up=leave,
         )

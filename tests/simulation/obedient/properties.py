@@ -29,6 +29,14 @@ class Violation(enum.Enum):
     ALL_CLEAR = "an all-clear during a leak"
     SILENCE = "cron has not reported a leak"
     UNNAMED = "an all-clear does not name what it skipped"
+    FAILURE = "a command crashed, or was refused as bad usage"
+
+
+def judge_status(output: Output) -> Iterator[tuple[Violation, str]]:
+    """Judge whether a command ran at all. One that did not would keep every other promise."""
+    is_refused = output.status == (3 if output.words[0] == "check" else 2)
+    if is_refused or "Internal error" in output.text:
+        yield Violation.FAILURE, output.words[0]
 
 
 class Referee:

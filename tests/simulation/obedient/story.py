@@ -17,7 +17,13 @@ import pytest
 from lockdoctor.init import cron_line
 from tests.golden.record.machine import machine
 from tests.simulation.obedient.cluster import LiveCluster, route
-from tests.simulation.obedient.properties import CRON_S, UNRECOGNIZED, Referee, Violation
+from tests.simulation.obedient.properties import (
+    CRON_S,
+    UNRECOGNIZED,
+    Referee,
+    Violation,
+    judge_status,
+)
 from tests.simulation.obedient.services import PREFIX, Service, list_services, open_session
 from tests.simulation.obedient.terminal import Output, find_named, run_command
 from tests.simulation.obedient.user import InitAnswers, RevokeAnswers
@@ -203,6 +209,7 @@ class Story:
             f"[{began_at - START:.0f}s] {who} lockdoctor {shlex.join(output.words)}\n"
             f"{output.text}--- exit status {output.status}; stuck now: {stuck}\n"
         )
+        self._report(judge_status(output))
         for site in self._sites:  # a step that lost its --endpoints writes to another cluster
             self._report(site.referee.judge_writes())
 
