@@ -10,11 +10,12 @@ from collections.abc import Iterator, Sequence
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from lockdoctor.check.digest import digest
 from lockdoctor.check.health import CheckOutcome, ClusterChecks, Health
 from lockdoctor.check.job import Job
 from lockdoctor.check.notify.findings import Audience, make_note
 from lockdoctor.check.notify.messages import format_mail
-from lockdoctor.check.notify.model import Message, Story, digest
+from lockdoctor.check.notify.model import Message, Story
 from lockdoctor.check.notify.record import Claim, RecordStore, Topic, build_message, list_topics
 from lockdoctor.check.notify.state_machine import plan_stories, rank_story
 from lockdoctor.check.options import CheckFlags, CheckFormat

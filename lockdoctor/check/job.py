@@ -13,7 +13,7 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from lockdoctor.check.notify.model import digest
+from lockdoctor.check.digest import digest
 from lockdoctor.check.options import CheckFlags
 from lockdoctor.config.connection import merge_sources
 from lockdoctor.config.file import NOTIFY_REPEAT_S, Config, find_config

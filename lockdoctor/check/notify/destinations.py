@@ -10,10 +10,11 @@ from dataclasses import dataclass, field
 from functools import partial
 from urllib.parse import urlsplit
 
+from lockdoctor.check.digest import digest
 from lockdoctor.check.health import Health
 from lockdoctor.check.notify.chat_text import defuse, inline_code
 from lockdoctor.check.notify.messages import MAX_BODY_CHARS, format_chat, format_title
-from lockdoctor.check.notify.model import Message, Story, digest
+from lockdoctor.check.notify.model import Message, Story
 from lockdoctor.check.notify.payloads import alerts_json, webhook_json
 from lockdoctor.errors import (
     ConfigError,

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from lockdoctor.analysis.findings import Finding, LockReport
 from lockdoctor.analysis.notes import HistoryReplaced
 from lockdoctor.analysis.report import Report
+from lockdoctor.check.digest import digest
 from lockdoctor.check.health import AnyCheckResult, CheckResult, FailedCheck, Health, is_failing
 from lockdoctor.check.metrics import LONG_HOLD_VERDICTS, finding_prefix
 from lockdoctor.check.notify.model import (
@@ -17,7 +18,6 @@ from lockdoctor.check.notify.model import (
     UNJUDGED_SUBJECT,
     Notification,
     Stage,
-    digest,
     incident_of,
     subject_of,
 )

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import enum
-import hashlib
 from collections.abc import Callable, Sequence
 
 from msgspec import Struct
@@ -11,6 +10,7 @@ from msgspec.structs import replace
 
 from lockdoctor.analysis.findings import Finding
 from lockdoctor.analysis.user_flags import UserFlags
+from lockdoctor.check.digest import digest
 from lockdoctor.check.health import CheckResult, Health
 from lockdoctor.check.metrics import LONG_HOLD_VERDICTS
 from lockdoctor.evidence.queue import Ending
@@ -18,12 +18,6 @@ from lockdoctor.locks.locks import Hold
 from lockdoctor.model.hold_lengths import family_pattern
 from lockdoctor.model.notifications import Incident, Told
 from lockdoctor.model.verdict import SESSION_VERDICTS, STUCK_VERDICTS, VerdictKind
-
-
-def digest(*parts: bytes) -> str:
-    """Return a stable 20-digit hexadecimal hash of the parts."""
-    return hashlib.sha256(b"\0".join(part.hex().encode() for part in parts)).hexdigest()[:20]
-
 
 FAILURE_SUBJECT = digest(b"unknown")
 """The subject of a check that failed or is incomplete."""

@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from lockdoctor.analysis.user_flags import UserFlags
+from lockdoctor.check.digest import digest
 from lockdoctor.check.finding_details import describe_in_full
 from lockdoctor.check.health import Health
 from lockdoctor.check.notify.advice import find_block, list_advice
 from lockdoctor.check.notify.chat_text import defuse, is_harmless
-from lockdoctor.check.notify.model import Change, Event, Message, digest
+from lockdoctor.check.notify.model import Change, Event, Message
 from lockdoctor.check.notify.stories import describe_outcome
 from lockdoctor.check.summary import find_recurrence
 from lockdoctor.formatting import count, printable, safe

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 from msgspec.structs import replace
 
+from lockdoctor.check.digest import digest
 from lockdoctor.check.health import (
     AnyCheckResult,
     CheckOutcome,
@@ -22,7 +23,7 @@ from lockdoctor.check.notify.findings import (
     collect_notifications,
     make_lost_history_note,
 )
-from lockdoctor.check.notify.model import FAILURE_SUBJECT, Message, Notification, Story, digest
+from lockdoctor.check.notify.model import FAILURE_SUBJECT, Message, Notification, Story
 from lockdoctor.check.notify.state_machine import Plan, plan_stories, record_told
 from lockdoctor.check.notify.tracking import Observation, track_notes
 from lockdoctor.check.notify.upgrade import adopt_old_notifications

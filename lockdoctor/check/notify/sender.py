@@ -9,11 +9,12 @@ from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
+from lockdoctor.check.digest import digest
 from lockdoctor.check.health import CheckOutcome
 from lockdoctor.check.job import Job
 from lockdoctor.check.notify.destinations import Destination, parse_destination
 from lockdoctor.check.notify.findings import Audience, make_note
-from lockdoctor.check.notify.model import Change, Event, Message, Story, digest
+from lockdoctor.check.notify.model import Change, Event, Message, Story
 from lockdoctor.check.notify.record import Claim, RecordStore, Topic, list_topics
 from lockdoctor.check.options import CheckFlags
 from lockdoctor.config.file import Config

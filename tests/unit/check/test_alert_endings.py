@@ -43,7 +43,7 @@ def group(request, tmp_path):
             mails += cron.run_for(5).values()
     assert len([*mails, *cron.run_for(5).values()]) == 1
     cron.cluster.close_sessions(cron.leases.pop())
-    assert cron.run_for(5 if cron.kind is VerdictKind.LOCK_PILE_UP else 90) == {}
+    assert cron.run_for(10 if cron.kind is VerdictKind.LOCK_PILE_UP else 90) == {}
     assert not cron.check().effective_findings
     return cron
 

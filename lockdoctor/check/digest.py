@@ -1,0 +1,10 @@
+"""The IDs of jobs, findings and destinations. Histories store them, so they must never change."""
+
+from __future__ import annotations
+
+import hashlib
+
+
+def digest(*parts: bytes) -> str:
+    """Return a stable 20-digit hexadecimal hash of the parts."""
+    return hashlib.sha256(b"\0".join(part.hex().encode() for part in parts)).hexdigest()[:20]
