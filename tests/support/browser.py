@@ -33,7 +33,7 @@ class Browser:
         self._program, self._profile = program, profile
         self._request_ids = count(1)
         self._session: str | None = None
-        self._is_loaded = False
+        self._loaded: set[str] = set()
         self._open = ExitStack()
         self.requests: list[str] = []
         """The URLs that the current page has requested."""
@@ -60,6 +60,7 @@ class Browser:
         attached = self.call("Target.attachToTarget", targetId=tab, flatten=True)
         self._session = attached["sessionId"]
         self.call("Page.enable")
+        self.call("Page.setLifecycleEventsEnabled", enabled=True)
         self.call("Network.enable")
         return self
 
@@ -69,12 +70,17 @@ class Browser:
 
     def open(self, page: Path | str, width: int = 1600, height: int = 1000) -> None:
         """Load a file or URL in a window of this size, and wait for the load event."""
+        # A live page keeps sending requests, which would count as those of the next one.
+        self._navigate("about:blank")
         self.requests.clear()
-        self._is_loaded = False
         size = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": False}
         self.call("Emulation.setDeviceMetricsOverride", **size)
-        self.call("Page.navigate", url=page.as_uri() if isinstance(page, Path) else page)
-        while not self._is_loaded:
+        self._navigate(page.as_uri() if isinstance(page, Path) else page)
+
+    def _navigate(self, url: str) -> None:
+        """Wait for the load event of this navigation, not for a late one of the previous page."""
+        loader = self.call("Page.navigate", url=url)["loaderId"]
+        while loader not in self._loaded:
             self._read_message()
 
     def js(self, expression: str) -> Any:
@@ -106,5 +112,6 @@ class Browser:
         message: dict[str, Any] = json.loads(text[:-1])
         if message.get("method") == "Network.requestWillBeSent":
             self.requests.append(message["params"]["request"]["url"])
-        self._is_loaded |= message.get("method") == "Page.loadEventFired"
+        if message.get("method") == "Page.lifecycleEvent" and message["params"]["name"] == "load":
+            self._loaded.add(message["params"]["loaderId"])
         return message

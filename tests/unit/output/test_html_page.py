@@ -1,4 +1,4 @@
-"""The HTML report, as a browser renders it."""
+"""The markup of the HTML report."""
 
 from __future__ import annotations
 
@@ -6,127 +6,23 @@ import re
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 
 from lockdoctor.analysis.report import Report
 from lockdoctor.analysis.user_flags import UserFlags
-from lockdoctor.locks.leases import hex_id
-from lockdoctor.output.html import MAX_FINDINGS, PageOrigin, write_html_report
-from lockdoctor.output.html_locks import MAX_MEMBERS, OPEN_FAMILIES
-from lockdoctor.output.messages.steps import finding_steps
-from tests.support.browser import Browser
+from lockdoctor.output.html import MAX_FINDINGS
+from lockdoctor.output.html_locks import MAX_MEMBERS
 from tests.support.factories.report_examples import (
     a_deadlock,
     a_healthy_lock,
     a_later_run,
     a_leak,
     an_undetermined_lock,
-    everything,
 )
 from tests.support.factories.reports import (
-    HOLDER,
-    a_key,
-    a_lock,
-    a_lock_report,
     a_report,
     a_session,
 )
-from tests.support.factories.shared_cluster import a_shared_cluster
-
-COMMAND = "lockdoctor scan /my-lock/ --html orders.html"
-EVIL = b"/</h3><script>alert(1)</script><img src=x onerror=alert(1)>\" onclick='x' {{7*7}} &lt;"
-COLORS = "getComputedStyle(document.body).backgroundColor"
-
-
-def write_page(directory: Path, report: Report, subject: bytes | None = None) -> Path:
-    path = directory / "page.html"
-    with path.open("w", encoding="utf-8") as out:
-        write_html_report(report, PageOrigin(command=COMMAND, subject=subject), out)
-    return path
-
-
-@pytest.mark.parametrize("width", [375, 1600])
-def test_page_fits_the_viewport_and_loads_nothing_else(
-    width: int, browser: Browser, tmp_path: Path
-) -> None:
-    page = write_page(tmp_path, everything())
-
-    browser.open(page, width)
-
-    assert browser.js("document.documentElement.scrollWidth - innerWidth") <= 0
-    assert browser.requests == [page.as_uri()]
-
-
-def test_status_comes_before_table_and_findings_and_evidence_is_collapsed(
-    browser: Browser, tmp_path: Path
-) -> None:
-    browser.open(write_page(tmp_path, everything()))
-
-    text = browser.js("document.body.innerText")
-    assert browser.js("document.title") == "lockdoctor: /my-lock/"
-    assert text.index("WARNING") < text.index("STATUS") < text.index("is likely leaked")
-    assert all(part in text for part in ("2026-01-01 12:00:45 UTC", "cdf818194e3a8c32", COMMAND))
-    assert browser.js("document.querySelector('article h3').innerText") == "/my-lock/orders"
-    assert browser.js("document.querySelectorAll('article svg polyline').length") > 0
-    assert browser.js("document.querySelectorAll('details li').length") > 0
-    assert browser.js("document.querySelectorAll('details[open]').length") == 0
-
-
-VISIBLE_ROWS = (
-    "[...document.querySelectorAll('.locks tbody tr')].filter(row => row.checkVisibility())"
-    ".map(row => row.cells[0].innerText.trim())"
-)
-
-
-def type_filter(browser: Browser, text: str) -> list[str]:
-    """Replace the text of the filter, and return the names in the rows that stay visible."""
-    browser.js("document.getElementById('filter').select()")
-    browser.call("Input.insertText", text=text)
-    return list(browser.js(VISIBLE_ROWS))
-
-
-@pytest.mark.parametrize("width", [375, 1600])
-def test_two_leaks_among_40_families_are_named_on_the_first_screen(width, browser, tmp_path):
-    browser.open(write_page(tmp_path, a_shared_cluster(has_leaks=True)), width, 800)
-
-    assert browser.js("document.querySelector('main').firstChild.className") == "health critical"
-    assert browser.js("[...document.querySelectorAll('.health code')].map(n => n.innerText)") == [
-        "/locks/reserve",
-        "/locks/orders/777001",
-    ]
-    assert browser.js("document.querySelector('.locks td').getBoundingClientRect().bottom") < 500
-    assert browser.js("document.querySelector('article').getBoundingClientRect().top") < 1200
-    assert browser.js("document.querySelectorAll('svg.chart').length") == 2
-    assert browser.js("document.documentElement.scrollWidth - innerWidth") <= 0
-    rows = browser.js(VISIBLE_ROWS)
-    assert rows[:3] == ["/locks/reserve", "/locks/orders/777001", "/locks/scheduler"]
-    assert len(rows) == OPEN_FAMILIES
-    assert "41+ gave up" in browser.js("document.querySelector('td.waiters').innerText")
-
-
-def test_folded_rows_show_on_request_and_to_the_filter(browser, tmp_path):
-    browser.open(write_page(tmp_path, a_shared_cluster(has_leaks=True)))
-    toggle = "document.querySelector('.all-rows summary')"
-    assert browser.js(f"{toggle}.innerText").endswith("more locks, none with a finding")
-
-    browser.js(f"{toggle}.click()")
-    rows = browser.js(VISIBLE_ROWS)
-    browser.js(f"{toggle}.click()")
-
-    assert len(rows) == 3 + 40
-    assert rows[-1] in type_filter(browser, rows[-1])
-
-
-def test_banner_links_to_each_finding_which_shows_only_its_first_command(browser, tmp_path):
-    browser.open(write_page(tmp_path, a_shared_cluster(has_leaks=True)))
-
-    browser.js("document.querySelectorAll('.health a')[1].click()")
-
-    assert browser.js("document.querySelector(':target h3').innerText") == "/locks/orders/777001"
-    shown = "[...document.querySelectorAll(':target pre')].map(pre => pre.checkVisibility())"
-    first, *others = browser.js(shown)
-    assert first
-    assert set(others) == {False}
+from tests.support.output.html_page import write_page
 
 
 @pytest.mark.parametrize("config", ["/etc/l.toml", None])
@@ -139,17 +35,6 @@ def test_every_command_has_the_config_file_even_if_flags_reach_the_cluster(confi
     commands = [re.sub("<[^>]*>", "", text) for text in re.findall("<pre>(.*?)</pre>", page)]
     assert {command.count("--config") for command in commands} == {int(bool(config))}
     assert all(("--cluster prod" in command) is bool(config) for command in commands)
-
-
-@pytest.mark.parametrize("width", [375, 1600])
-def test_healthy_cluster_with_a_young_suspect_has_no_alarm_color_or_chart(width, browser, tmp_path):
-    browser.open(write_page(tmp_path, a_shared_cluster(has_leaks=False)), width, 800)
-
-    assert browser.js("document.querySelector('.health strong').innerText") == "OK"
-    assert browser.js("document.querySelectorAll('.warning, .critical, svg.chart').length") == 0
-    assert browser.js("document.querySelector('td.state small').innerText") == "warns in 52m"
-    assert browser.js("document.querySelector('td.usual:not(.none)').innerText") == "12s"
-    assert browser.js("document.documentElement.scrollWidth - innerWidth") <= 0
 
 
 @pytest.mark.parametrize(
@@ -165,33 +50,6 @@ def test_scan_that_failed_or_decided_nothing_is_not_ok(report, status, tmp_path)
     assert re.findall("<strong>(.*?)<", write_page(tmp_path, report).read_text()) == [status]
 
 
-def test_family_opens_to_its_locks_even_without_scripts(browser, tmp_path):
-    browser.call("Emulation.setScriptExecutionDisabled", value=True)
-    browser.open(write_page(tmp_path, a_shared_cluster(has_leaks=True)))
-    browser.call("Emulation.setScriptExecutionDisabled", value=False)
-
-    browser.js("document.querySelector('.locks summary').click()")
-
-    assert browser.js(VISIBLE_ROWS)[3:7] == [
-        "/locks/aa/* (3)",
-        *(f"/locks/aa/{number}" for number in range(3)),
-    ]
-    assert not browser.js(
-        "[...document.querySelectorAll('input, button')].some(e => e.offsetWidth)"
-    )
-
-
-def test_filter_finds_locks_by_name_status_or_lease_inside_closed_families(browser, tmp_path):
-    browser.open(write_page(tmp_path, a_shared_cluster(has_leaks=True)))
-
-    assert type_filter(browser, "ab/2") == ["/locks/ab/* (3)", "/locks/ab/2"]
-    assert type_filter(browser, "LEAKED orders") == ["/locks/orders/777001"]
-    assert type_filter(browser, hex_id(0xA0101)) == ["/locks/ab/* (3)", "/locks/ab/1"]
-    assert not browser.js("document.getElementById('no-match').checkVisibility()")
-    assert type_filter(browser, "nothing-like-it") == []
-    assert browser.js("document.getElementById('no-match').checkVisibility()")
-
-
 def test_large_report_is_bounded_and_counts_what_it_leaves_out(tmp_path):
     leaks = [a_leak(b"/my-lock/leak-%d" % number) for number in range(MAX_FINDINGS + 10)]
     healthy = [a_healthy_lock(b"/my-lock/ok-%d" % number) for number in range(2 * MAX_MEMBERS)]
@@ -201,64 +59,6 @@ def test_large_report_is_bounded_and_counts_what_it_leaves_out(tmp_path):
     assert page.count("<tr") < MAX_MEMBERS + 10
     assert page.count("<article") == MAX_FINDINGS
     assert all(text in page for text in ("ok-* (1,000)", "750 more locks", "10 more findings"))
-
-
-@pytest.mark.parametrize("scheme", ["light", "dark"])
-def test_each_status_color_is_readable(scheme, browser, tmp_path):
-    """WCAG AA asks for a contrast of 4.5."""
-
-    def luminance(color):
-        channels = [int(part) / 255 for part in re.findall(r"\d+", color)[:3]]
-        linear = [((channel + 0.055) / 1.055) ** 2.4 for channel in channels]
-        return 0.2126 * linear[0] + 0.7152 * linear[1] + 0.0722 * linear[2] + 0.05
-
-    features = [{"name": "prefers-color-scheme", "value": scheme}]
-    browser.call("Emulation.setEmulatedMedia", features=features)
-    browser.open(write_page(tmp_path, everything()))
-    colors = browser.js(
-        "['critical', 'warning', 'good', 'neutral'].map(tone => {"
-        " const badge = document.querySelector('.status'); badge.className = 'status ' + tone;"
-        " const style = getComputedStyle(badge); return [style.color, style.backgroundColor] })"
-    )
-    browser.call("Emulation.setEmulatedMedia", features=[])
-
-    assert len({text for text, _ in colors}) == 4
-    for pair in colors:
-        darker, lighter = sorted(map(luminance, pair))
-        assert lighter / darker >= 4.5, pair
-
-
-def test_a_command_is_copied_exactly_however_it_wraps(browser, tmp_path):
-    report = a_report(a_leak(b"/my-lock/two  spaces"))
-    browser.open(write_page(tmp_path, report), 400)
-    browser.js("document.querySelectorAll('details').forEach(details => details.open = true)")
-
-    shown = browser.js("[...document.querySelectorAll('pre')].map(pre => pre.innerText)")
-
-    commands = [step.command for step in finding_steps(report.located_findings[0], report)]
-    assert any("two  spaces" in command for command in commands)
-    assert set(filter(None, commands)) <= set(shown)
-
-
-@pytest.mark.parametrize("setup", ["", "delete Navigator.prototype.clipboard"], ids=["api", "http"])
-def test_copy_button_puts_the_command_on_the_clipboard(setup, browser, tmp_path):
-    """A page that is served over plain HTTP has no clipboard API."""
-    browser.open(write_page(tmp_path, a_report(a_leak(b"/my-lock/two  %d" % len(setup)))), 400)
-    browser.call("Emulation.setFocusEmulationEnabled", enabled=True)
-    browser.js(setup)
-
-    click = (
-        "new Promise(done => { const button = document.querySelector('button.copy');"
-        " new MutationObserver(() => done()).observe(button, {childList: true}); button.click() })"
-    )
-    browser.call("Runtime.evaluate", expression=click, userGesture=True, awaitPromise=True)
-    assert browser.js("document.querySelector('button.copy').innerText") == "Copied"
-    browser.js("document.getElementById('filter').focus()")
-    browser.call("Input.dispatchKeyEvent", type="keyDown", commands=["paste"])
-
-    pasted = browser.js("document.getElementById('filter').value")
-    assert pasted == browser.js("document.querySelector('pre').textContent")
-    assert "two  " in pasted
 
 
 def test_named_cluster_is_shown_and_used_in_commands(tmp_path: Path) -> None:
@@ -271,41 +71,6 @@ def test_named_cluster_is_shown_and_used_in_commands(tmp_path: Path) -> None:
 
     assert ">prod · " in page
     assert "--cluster prod --config /etc/l.toml" in re.sub("<[^>]*>", "", page)
-
-
-def test_evidence_is_expanded_for_printing(browser: Browser, tmp_path: Path) -> None:
-    browser.open(write_page(tmp_path, everything()))
-    height = "document.querySelector('details').offsetHeight"
-    on_screen = browser.js(height)
-
-    browser.call("Emulation.setEmulatedMedia", media="print")
-    on_paper = browser.js(height)
-    browser.call("Emulation.setEmulatedMedia", media="")
-
-    assert on_paper > 2 * on_screen
-
-
-def test_page_follows_the_system_color_scheme(browser: Browser, tmp_path: Path) -> None:
-    browser.open(write_page(tmp_path, everything()))
-    seen = set()
-    for scheme in ("light", "dark"):
-        features = [{"name": "prefers-color-scheme", "value": scheme}]
-        browser.call("Emulation.setEmulatedMedia", features=features)
-        seen.add(browser.js(COLORS))
-    browser.call("Emulation.setEmulatedMedia", features=[])
-
-    assert len(seen) == 2
-
-
-def test_html_in_names_is_escaped(browser: Browser, tmp_path: Path) -> None:
-    lock = a_lock(EVIL, holder=a_key(EVIL + b"/%x" % HOLDER))
-    report = replace(a_report(a_lock_report(lock)), prefixes=(EVIL,))
-
-    browser.open(write_page(tmp_path, report, EVIL))
-
-    assert browser.js("document.title") == f"lockdoctor: {EVIL.decode()}"
-    assert browser.js("document.querySelector('h1').innerText") == EVIL.decode()
-    assert browser.js("document.querySelectorAll('main script, img, [onclick]').length") == 0
 
 
 @pytest.mark.parametrize(
