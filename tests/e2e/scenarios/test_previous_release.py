@@ -57,7 +57,8 @@ def previous_release(tmp_path: Path) -> Path:
         ["git", "archive", COMMIT, "lockdoctor"], cwd=ROOT, capture_output=True, check=False
     )
     if archive.returncode:
-        pytest.skip(f"needs a clone that has the commit of {RELEASE}")
+        missing = f"needs the commit of {RELEASE}: run `git fetch --unshallow`"
+        (pytest.fail if os.environ.get("CI") else pytest.skip)(missing)
     subprocess.run(["tar", "-x"], cwd=tmp_path, input=archive.stdout, check=True)
     return tmp_path
 

@@ -24,6 +24,8 @@ from tests.support.etcd.connections import connected
 from tests.support.eventually import run
 from tests.support.paths import ROOT
 
+WRONG_PORT = "check the port"
+
 KINE = {
     "Maintenance/Status": rpc.StatusResponse(version="3.6.11", dbSize=4096),
     "KV/Range": rpc.RangeResponse(header={"revision": 7}),
@@ -100,7 +102,7 @@ def test_kine_is_reported_as_having_no_lease_api(kine: Mapping[str, Any]) -> Non
     assert "this is not etcd" in message
     assert "it answers 'lease leases is not supported' to LeaseLeases" in message
     assert "it has no lease API" in message
-    assert "is the port right" not in message
+    assert WRONG_PORT not in message
 
 
 def test_selfcheck_reports_that_kine_has_no_lease_api() -> None:
@@ -138,7 +140,7 @@ def test_http1_server_is_reported_as_the_wrong_port() -> None:
             host, port = server.sockets[0].getsockname()
             return await connect_error(f"{host}:{port}")
 
-    assert "the server speaks HTTP, but is not etcd: check the port" in run(scenario())
+    assert f"the server speaks HTTP, but is not etcd: {WRONG_PORT}" in run(scenario())
 
 
 def test_scan_of_kine_exits_3_with_a_one_line_error(tmp_path: Path) -> None:

@@ -104,10 +104,14 @@ def test_documented_command_runs(
 
     status = main([*args, *(("--window", "0") if watches else ())])
 
+    out, err = capsys.readouterr()
     if words[0] == "check" and status == 2:  # the leak has outlived the example's --max-hold
-        assert "LOCKDOCTOR CRITICAL - /my-lock/" in capsys.readouterr().out
+        assert "LOCKDOCTOR CRITICAL - /my-lock/" in out
+    elif words[0] == "scan" and status == 3:  # a scan that failed has this status too, but no locks
+        assert "/my-lock/" in out
+        assert "lockdoctor: " not in err
     else:
-        assert status in ({0, 1, 3} if words[0] == "scan" else {0, 1})
+        assert status in {0, 1}, err
 
 
 @pytest.mark.etcd
