@@ -21,7 +21,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[1]
 START = Path(__file__).parent / "single_file"
-PYTHONS = ("3.10", "3.11", "3.12", "3.13", "3.14")
+PYTHONS = ("3.10", "3.11", "3.12", "3.13", "3.14", "3.15")
 MACHINES = ("x86_64", "aarch64")
 SERVES = f"Linux with glibc, on {' or '.join(MACHINES)}, with Python {PYTHONS[0]} to {PYTHONS[-1]}"
 

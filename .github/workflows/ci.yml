@@ -6,7 +6,7 @@ on:
     branches: [main]
   pull_request:
   schedule:
-    - cron: "17 4 * * 1" # weekly, for all of `make test-all`, and `make audit`
+    - cron: "17 4 * * 1" # weekly, for all of `.ci/run --release`, and `make audit`
   workflow_dispatch:
 
 permissions:
@@ -24,11 +24,12 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.10", "3.11", "3.12", "3.13", "3.14"]
+        python: ["3.10", "3.11", "3.12", "3.13", "3.14", "3.15"]
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+          fetch-depth: 0
       - uses: actions/setup-python@v5
         with:
           python-version: ${{ matrix.python }}
@@ -36,16 +37,18 @@ jobs:
           cache: pip
           cache-dependency-path: constraints.txt
       - run: make lint
-      - run: make test-fast
+      - run: sudo .ci/install
+      - run: make test
 
   whole:
     name: What a change must pass
     runs-on: ubuntu-24.04
-    timeout-minutes: 45
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+          fetch-depth: 0
       - uses: actions/setup-python@v5
         with:
           python-version: "3.11"
@@ -65,6 +68,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+          fetch-depth: 0
       - uses: actions/setup-python@v5
         with:
           python-version: "3.11"
@@ -73,7 +77,9 @@ jobs:
           go-version: stable
           cache: false
       - run: sudo .ci/install
-      - run: make --keep-going cover test-real-life audit
+      - run: .ci/run prepare coverage long_real_life long_simulation
+      - run: make audit
+        if: ${{ !cancelled() }}
 
   newest:
     name: Each Python, with the newest libraries
@@ -84,6 +90,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+          fetch-depth: 0
       - uses: actions/setup-python@v5
         with:
           python-version: | # the last one is python3
@@ -92,8 +99,13 @@ jobs:
             3.12
             3.13
             3.14
-      - run: make test-pythons
-      - run: make test-newest
+            3.15
+      - uses: actions/setup-go@v5
+        with:
+          go-version: stable
+          cache: false
+      - run: sudo .ci/install
+      - run: .ci/run prepare pythons newest
 
   releases:
     name: Every test that meets etcd, on each of its releases
@@ -104,6 +116,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+          fetch-depth: 0
       - uses: actions/setup-python@v5
         with:
           python-version: "3.11"
@@ -111,4 +124,5 @@ jobs:
         with:
           go-version: stable
           cache: false
-      - run: make test-matrix-all
+      - run: sudo .ci/install
+      - run: .ci/run prepare all_etcds

@@ -26,7 +26,7 @@ class Version(NamedTuple):
 
 
 TESTED_LINES: tuple[ReleaseLine, ...] = ((3, 4), (3, 5), (3, 6), (3, 7))
-"""The release lines that `make test-matrix` covers, oldest first."""
+"""The release lines that the tests cover, oldest first."""
 
 
 def tested_line_names() -> list[str]:

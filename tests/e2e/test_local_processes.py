@@ -157,7 +157,7 @@ def test_non_root_reads_its_own_processes_and_reports_the_others(server, start):
             "json",
         ]
         command = [sys.executable, "-c", AS_NOBODY, *args, "--local", f"--pid={root_client.pid}"]
-        # Under `make cover`, this user could not save its data, and would say so on stderr.
+        # Under coverage, this user could not save its data, and would say so on stderr.
         environ = {k: v for k, v in os.environ.items() if not k.startswith("COVERAGE_")}
         environ["HOME"] = directory
         result = subprocess.run(

@@ -204,7 +204,6 @@ def test_signal_prints_a_partial_report_and_exits_130(
 
 
 @pytest.mark.slow
-@pytest.mark.timing("on a busy machine, the scan may have no result yet when its time is up")
 def test_timeout_without_findings_exits_3(etcd: EtcdServer, prefix: bytes) -> None:
     """The last fifth of the timeout is for ending the scan, and under coverage 1s is too short."""
     running = start_long_scan(

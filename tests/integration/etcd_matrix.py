@@ -30,7 +30,7 @@ PARALLEL_RELEASES = 3
 """Without --all. Those tests mostly wait for leases to expire."""
 
 PYTEST = [sys.executable, "-m", "pytest", "-q", "-m", "etcd"]
-PYTEST += ["--dist", "loadscope", "--no-loadscope-reorder", "--timeout", "400"]
+PYTEST += ["--dist", "loadscope", "--no-loadscope-reorder"]
 TABLE = "tests/e2e/verdict_table/test_verdict_table.py"
 
 ALL_TESTS = ((TABLE,), ("-n6", "--ignore", TABLE))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 
+from tests.support.effort import QUICK
 from tests.support.paths import TESTS
 
 TEST_MODULE = re.compile(r"\btests(\.\w+)*(\.| import )test_\w+")
@@ -17,3 +18,7 @@ def test_no_module_imports_a_test_module():
     ]
 
     assert importers == []
+
+
+def test_every_path_of_make_test_exists():
+    assert [path for path in QUICK if not (TESTS / path).exists()] == []

@@ -20,6 +20,6 @@ async def eventually(condition: Callable[[], bool], *, within_s: float) -> None:
         await asyncio.sleep(PAUSE_S)
 
 
-def run(coroutine: Coroutine[Any, Any, T], *, within_s: float = 60.0) -> T:
-    """Run a coroutine to completion, or fail on timeout."""
+def run(coroutine: Coroutine[Any, Any, T], *, within_s: float | None = None) -> T:
+    """Run a coroutine. Give no limit on the fake clock: pytest's timeout ends a test that hangs."""
     return asyncio.run(asyncio.wait_for(coroutine, within_s))

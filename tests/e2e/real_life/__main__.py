@@ -1,7 +1,7 @@
 """
 Run and interrupt each read-only command against old and new etcd releases and their proxies.
 
-`make test-real-life` runs this. CI interrupts each command fewer times.
+Before that, scan repeatedly on a terminal with the default flags, beside writers.
 """
 
 from __future__ import annotations
@@ -15,8 +15,9 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
-from tests.e2e.real_life.examine import every_command
-from tests.e2e.real_life.scene import Scene
+from lockdoctor.etcd.local_server import find_etcd
+from tests.e2e.real_life.examine import every_command, scans
+from tests.e2e.real_life.scene import WRITES_PER_S, Scene
 from tests.integration.etcd_matrix import (
     NotHereError,
     built,
@@ -28,6 +29,9 @@ from tests.integration.etcd_matrix import (
 from tests.support.go_programs import BuildError, NoGoError
 
 TTL_S = 10
+DEFAULT_TTL_S = 60
+"""That of a Go session. A scan then takes about 42s."""
+SCANS_AT_ONCE = 20
 CUTS = 20
 """Interruptions per command."""
 
@@ -49,13 +53,26 @@ RELEASES: dict[str, Callable[[str], Path]] = {
 }
 
 
+def scan_often(times: int) -> bool:
+    """Print the faults of these scans, and return whether each ended with a true report."""
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        Scene(Path(directory), find_etcd(), ttl_s=DEFAULT_TTL_S) as scene,
+    ):
+        faults = scans(scene, times, SCANS_AT_ONCE)
+    say(*faults, f"{times - len(faults)} of {times} scans were right at {WRITES_PER_S} writes/s")
+    return not faults
+
+
 def main() -> int:
     """Test every release. Return 1 on any failure, or if a release is missing in CI."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--cuts", type=int, default=CUTS, help="of each command (%(default)s)")
+    parser.add_argument("--scans", type=int, default=100, help="beside writers (%(default)s)")
     parser.add_argument("releases", nargs="*", help=f"some of {', '.join(RELEASES)}")
     args = parser.parse_args()
     cuts = args.cuts
+    scans_passed = scan_often(args.scans)
     rows, missing = [], []
     for release in args.releases or RELEASES:
         try:
@@ -69,7 +86,7 @@ def main() -> int:
         rows.append(row)
     if missing:
         say(*missing)
-    all_passed = all(cell == PASSED for _, *cells in rows for cell in cells)
+    all_passed = scans_passed and all(cell == PASSED for _, *cells in rows for cell in cells)
     return 0 if all_passed and not (missing and os.environ.get("CI")) else 1
 
 

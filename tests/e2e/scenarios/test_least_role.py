@@ -2,7 +2,7 @@
 Every command works with a least-privilege role, whichever RPCs etcd restricts to root.
 
 A proxy restricts Status and MemberList to root, as etcd 3.4.42 to 3.4.45, 3.5.28 to 3.5.31 and
-3.6.0 to 3.6.11 do. `make test-matrix` also runs these tests against real releases.
+3.6.0 to 3.6.11 do. `.ci/run all_etcds` also runs these tests against real releases.
 """
 
 from __future__ import annotations

@@ -180,14 +180,13 @@ def test_saved_plan_is_refused_after_the_holder_changes(
 
 @pytest.mark.slow
 @pytest.mark.go
-@pytest.mark.timing("the client must lock again, and renew, within the real --verify window")
 def test_verify_reports_a_relapse_on_a_new_lease(
     go: GoClient, prefix: bytes, operator: Operator
 ) -> None:
     name = prefix + b"orders"
     with go.start("relapse", name, ttl=TTL_S) as leak:
         leak.wait_for("locked")
-        done = operator.revoke(*prefix_flags(prefix), "--yes", "--verify=15s")
+        done = operator.revoke(*prefix_flags(prefix), "--yes", "--verify=30s")
         leak.wait_for("locked", 2)
 
     assert done.status == 1

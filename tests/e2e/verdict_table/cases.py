@@ -96,7 +96,7 @@ SLOW = {
     "limit-but-start-unseen",
     "undeclared-leader",
 }
-"""Left to `make test-slow`. `make test` keeps twelve leaks and twelve healthy programs."""
+"""Played in a second run. The first has twelve leaks and twelve healthy programs."""
 
 
 def read_table():

@@ -27,7 +27,7 @@ HELM = os.environ.get("HELM") or shutil.which("helm")
 def rendered(*args: str) -> dict[str, Any]:
     """Render the chart, and return its objects by kind."""
     if not HELM:
-        pytest.skip("no helm in PATH; `make chart` builds it")
+        pytest.skip("no helm in PATH")
     command = [HELM, "template", "lockdoctor", str(CHART), *args]
     result = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
     assert result.returncode == 0, result.stderr

@@ -1,5 +1,5 @@
 """
-Run every command in a plain install, and in one install per extra: `make try-extras`.
+Run every command in a plain install, and in one install per extra: `.ci/run packages`.
 
 A command must either work, or name the extra that it needs. The other tests cannot show that,
 since their environment has every extra and every development tool.
@@ -63,7 +63,7 @@ CASES = [
 """Nothing listens on {port} but `serve` itself."""
 
 ELSEWHERE = {"demo"}
-"""Commands tested elsewhere: `make try-dist` runs the demo with only its own extra."""
+"""Commands tested elsewhere: release/try.sh runs the demo with only its own extra."""
 
 
 def install(uv: str, wheel: Path, extra: str | None, directory: Path) -> Path:

@@ -235,6 +235,7 @@ def test_locks_blocked_by_a_cycle_are_nested_under_it() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.benchmark
 def test_cycle_with_100_000_waiters_is_found_in_seconds() -> None:
     leases = list(range(10, 100_010))
     locks = mutexes({"a": [1, *leases, 2], "b": [2, 1]})

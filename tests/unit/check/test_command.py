@@ -142,9 +142,10 @@ def test_internal_error_is_unknown_in_one_line_with_traceback_on_stderr(
     assert re.search(r"\nlockdoctor_up\{cluster=.*\} 0.0\n", Path("x.prom").read_text())
 
 
-def test_import_error_is_unknown() -> None:
+def test_import_error_is_unknown(tmp_path: Path) -> None:
+    (tmp_path / "grpc.py").write_text("raise ImportError('libstdc++.so.6 is missing')")
     code = (
-        "import sys; sys.modules['grpc'] = None; from lockdoctor.cli.main import main;"
+        f"import sys; sys.path.insert(0, {str(tmp_path)!r}); from lockdoctor.cli.main import main;"
         f"sys.exit(main({[*UNREACHABLE_CHECK]!r}))"
     )
     result = subprocess.run(

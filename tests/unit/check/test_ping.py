@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import http.server
+import socket
 import threading
 import time
 from collections.abc import Iterator
@@ -116,17 +117,21 @@ def test_ping_honors_http_proxy_and_no_proxy(monkeypatch: pytest.MonkeyPatch) ->
     assert inside.received == [("POST", f"/{SECRET}/0", "")]
 
 
-@pytest.mark.timing("asserts on wall-clock time")
-def test_slow_service_times_out() -> None:
-    with service(wait_s=3.0) as ping_server:
-        began = time.monotonic()
-        ping = Ping(ping_server.url, timeout_s=0.2)
+def test_silent_service_times_out() -> None:
+    with socket.create_server((LOOPBACK, 0)) as silent:
+        ping = Ping(f"http://{LOOPBACK}:{silent.getsockname()[1]}/{SECRET}", timeout_s=0.2)
         ping.start()
-        assert time.monotonic() - began < 0.2
         error = ping.end(0, "")
-        assert time.monotonic() - began < 2.0
 
     assert error == f"the ping to {LOOPBACK} failed: timed out"
+
+
+def test_start_does_not_wait_for_the_response() -> None:
+    with socket.create_server((LOOPBACK, 0)) as silent:
+        Ping(f"http://{LOOPBACK}:{silent.getsockname()[1]}/{SECRET}", timeout_s=3600).start()
+
+        with silent.accept()[0] as connection, connection.makefile() as request:
+            assert request.readline().startswith(f"POST /{SECRET}/start ")
 
 
 @pytest.mark.parametrize(

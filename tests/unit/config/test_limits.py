@@ -139,7 +139,7 @@ def test_invalid_suspect_after_is_rejected_with_line(read):
 
 
 @pytest.mark.parametrize("table", TABLES)
-@pytest.mark.timing("compares two CPU times, which a busy host distorts")
+@pytest.mark.benchmark
 def test_parse_time_is_linear_in_table_count(read, table):
     def cpu_s(count, run):
         text = "".join(f"[[{table}]]\n{TABLES[table].format(n)}\n" for n in range(count))

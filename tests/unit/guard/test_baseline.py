@@ -78,6 +78,7 @@ def test_tabs_indentation_and_comments_are_allowed():
 
 
 @pytest.mark.parametrize("line", ["1 lock /t/{}", "1 lock /t/{}*", "1 lock */{}", "1 lock /t/*"])
+@pytest.mark.benchmark
 def test_ten_thousand_lines_take_under_two_seconds(line):
     """Matching every line against every leftover would take minutes."""
     names = [f"{number:05}" for number in range(10_000)]

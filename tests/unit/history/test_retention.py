@@ -183,8 +183,7 @@ def test_unchanged_locks_are_stored_once(path: Path) -> None:
     assert len(next(iter(prior.samples.values()))) == 4
 
 
-@pytest.mark.slow
-@pytest.mark.timing("asserts on the time that SQLite takes")
+@pytest.mark.benchmark
 def test_ten_thousand_locks_load_and_store_within_5s(path: Path) -> None:
     """The bound allows for busy machines; an idle one needs under a second."""
     locks = 10_000

@@ -180,6 +180,7 @@ def test_mutated_pages_compare_and_render_without_error(pages: list[bytes]) -> N
     ],
     ids=["lines", "one line", "quotes", "escapes"],
 )
+@pytest.mark.benchmark
 def test_hostile_pages_parse_within_cpu_limit(page: bytes) -> None:
     began = time.process_time()
     with contextlib.suppress(ProcessReadError):

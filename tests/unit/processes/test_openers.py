@@ -120,6 +120,7 @@ def test_vendored_client_frames_are_not_program_code() -> None:
     assert [opener.frames[0].function for opener in counts.openers.values()] == ["main.request"]
 
 
+@pytest.mark.benchmark
 def test_profile_of_20_000_goroutines_parses_within_10s() -> None:
     dump = "".join(session(n, n + 1_000_000, (7 << 56) + n) for n in range(0, 20_000, 2))
     began = time.process_time()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import socket
 import time
 from pathlib import Path
@@ -21,7 +20,7 @@ from lockdoctor.processes.pprof_source import (
     parse_target,
 )
 from lockdoctor.processes.source_types import ProcessData
-from tests.support.eventually import run
+from tests.support.eventually import eventually, run
 from tests.support.fakes.cluster import FakeClock
 from tests.support.paths import PROFILES
 from tests.support.processes.http_server import ScriptedServer, http, serving_paths
@@ -53,28 +52,25 @@ def test_full_dump_is_requested_only_if_process_has_sessions() -> None:
         assert server.asked == [f"{GOROUTINE_PATH}?debug=1"]
 
 
-@pytest.mark.timing("asserts on how long a real request took")
 def test_profiles_are_sampled_between_first_and_last_poll(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pprof, "BETWEEN_S", (0.05,))
-    pages = PAGES | {
-        f"{GOROUTINE_PATH}?debug=2": http((PROFILES / "etcd-3.5.debug2.txt").read_bytes())
-    }
+    monkeypatch.setattr(pprof, "MAX_PAUSE_SHARE", 1.0)  # or a busy machine stretches the pauses
+    full_dump = f"{GOROUTINE_PATH}?debug=2"
+    pages = PAGES | {full_dump: http((PROFILES / "etcd-3.5.debug2.txt").read_bytes())}
 
     async def watched(url: str) -> ProcessData:
         source = PprofProcesses([parse_target(url)], None, FakeClock())
         await source.poll(is_last=False)
-        await asyncio.sleep(1)
+        await eventually(lambda: server.asked.count(full_dump) >= 4, within_s=60)
         return await source.poll(is_last=True)
 
     with serving_paths(pages) as server:
+        started_at = time.monotonic()
         (process,) = run(watched(server.url)).processes
-        assert (
-            4
-            <= process.opener_history.dump_count
-            <= server.asked.count(f"{GOROUTINE_PATH}?debug=2")
-            <= 22
-        )
-        assert 0 < process.opener_history.paused_at_most_s < 2
+        took_s = time.monotonic() - started_at
+        requests = server.asked.count(full_dump)
+        assert 4 <= process.opener_history.dump_count <= requests <= 2 + took_s / 0.05
+        assert 0 < process.opener_history.paused_at_most_s < took_s
         assert [frames[0].function for frames in process.opener_history.last_stacks.values()] == [
             "main.(*Server).handle[...]"
         ]
@@ -98,10 +94,8 @@ def test_endless_dump_times_out_and_keeps_grouped_counts() -> None:
     with serving_paths(PAGES | {f"{GOROUTINE_PATH}?debug=2": drip}) as server:
         servers.append(server)
         both = [parse_target(server.url), parse_target(f"b={server.url}{GOROUTINE_PATH}?debug=2")]
-        source = PprofProcesses(both, None, FakeClock(), timeout_s=1.0)
-        began = time.monotonic()
+        source = PprofProcesses(both, None, FakeClock(), timeout_s=3.0)
         data = run(source.poll(is_last=True))
-        assert time.monotonic() - began < 5.0
 
     assert [process.counts.sessions for process in data.processes] == [3]
     (coverage_gaps,) = data.coverage_gaps

@@ -251,6 +251,7 @@ HOSTILE = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("raw", HOSTILE.values(), ids=HOSTILE)
+@pytest.mark.benchmark
 def test_hostile_profiles_parse_within_cpu_and_memory_limits(raw: bytes) -> None:
     began = time.process_time()
     tracemalloc.start()

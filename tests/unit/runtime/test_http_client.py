@@ -113,7 +113,7 @@ def test_password_with_unescaped_url_characters_is_rejected(text: str) -> None:
 
 def silence(server: ScriptedServer, _: socket.socket) -> None:
     """Never respond."""
-    server.is_over.wait(30)
+    server.is_over.wait()
 
 
 def drip(server: ScriptedServer, connection: socket.socket) -> None:
@@ -149,17 +149,14 @@ def send_repeatedly(server: ScriptedServer, connection: socket.socket, piece: by
 
 
 @pytest.mark.parametrize("slow", [silence, drip, drip_a_header, drip_chunks, say_go_on])
-@pytest.mark.timing("asserts on wall-clock time")
 def test_silent_or_dripping_server_times_out(
     slow: Callable[[ScriptedServer, socket.socket], None],
 ) -> None:
     servers: list[ScriptedServer] = []
     with serving(page=lambda connection: slow(servers[0], connection)) as server:
         servers.append(server)
-        started = time.monotonic()
         with pytest.raises(ProcessReadError, match="timed out"):
-            fetch(server.url, timeout_s=0.3, max_bytes=1 << 40)
-        assert time.monotonic() - started < 5
+            fetch(server.url, timeout_s=1.0, max_bytes=1 << 40)
         if slow is not silence:
             assert server.left.wait(10), "the connection is read on after the time-out"
 

@@ -185,4 +185,4 @@ def test_sampler_stops_at_deadline_with_lease_still_unconfirmed() -> None:
 
         await sampler.run(stand_still)
 
-    run(scenario(), within_s=10.0)
+    run(scenario())
