@@ -53,7 +53,7 @@ TOPIC_EPILOGS = {
     "limits": """\b
 --max-ttl: after its holder crashes, a lock stays held for up to its TTL.
 --kind: elections and registrations are held as long as their process runs.
-lockdoctor.toml sets limits per [[prefix]], or per [[lock]] (a name or pattern).
+lockdoctor.toml sets limits per [[prefix]] or per [[lock]] (name or pattern).
 Its suspect_after sets when check warns of a lock that is never released.
 """,
     "run": """\b
