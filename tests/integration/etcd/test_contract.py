@@ -343,6 +343,7 @@ def test_lease_without_keepalive_expires_with_its_keys(
 ) -> None:
 
     async def scenario(backend: Backend) -> None:
+        started_at = backend.clock.now()
         lease_id = await backend.grant(2)
         await backend.put(prefix, lease_id=lease_id)
         answers: list[Sample | FailedSample] = []
@@ -352,8 +353,9 @@ def test_lease_without_keepalive_expires_with_its_keys(
             await backend.clock.sleep(0.1)
 
         alive = [answer for answer in answers if isinstance(answer, LeaseSample)]
+        assert alive
         assert all(answer.remaining_ttl_s <= 1 for answer in alive)
-        assert answers[-1].asked_at >= alive[0].asked_at + 1.9
+        assert answers[-1].answered_at >= started_at + 1.9
         assert (await backend.cluster.keys(prefix)).keys == ()
 
     run_scenario(scenario)

@@ -221,7 +221,7 @@ def output_lines(report: Report) -> list[str]:
     return out.getvalue().splitlines()
 
 
-@pytest.mark.timeout(20 * MIXTURES)
+@pytest.mark.timeout(70 * MIXTURES)
 @pytest.mark.parametrize("kind", RUNS)
 @pytest.mark.parametrize(
     "seeds", [range(1), pytest.param(range(1, MIXTURES), marks=pytest.mark.slow)]

@@ -81,12 +81,10 @@ def test_run_that_ignores_cancellation_is_abandoned() -> None:
     stop = StopRequest()
 
     async def work() -> str:
-        while True:
-            try:
-                await asyncio.sleep(0.3)
-            except asyncio.CancelledError:
-                continue
-            return "too late"
+        try:
+            return await hang(stop)
+        except asyncio.CancelledError:
+            return await hang(stop)
 
     with pytest.raises(ClusterTimeoutError):
         asyncio.run(run_with_timeout(work(), stop, 0.05))
