@@ -8,11 +8,12 @@ from msgspec.structs import replace
 from lockdoctor.analysis import lease_rules, lock_rules
 from lockdoctor.analysis.diagnose import OTHER_RULES, STATE_RULES
 from lockdoctor.analysis.findings import Finding
-from lockdoctor.check.finding_details import evidence_lines
+from lockdoctor.check.finding_details import describe_in_full
 from lockdoctor.check.summary import summarize_hold
 from lockdoctor.evidence.keys import SessionsGrew, SessionsIdle
 from lockdoctor.evidence.sessions import SessionLeak
 from lockdoctor.model.verdict import Confidence, UndeterminedReason, VerdictKind
+from lockdoctor.output.messages.block import Block
 from lockdoctor.output.messages.findings import finding_headline, finding_text
 from lockdoctor.output.messages.reasons import explain_verdict
 from lockdoctor.output.status import verdict_status
@@ -94,7 +95,9 @@ def test_session_leak_lists_the_limit_that_proves_it_but_no_second_count(cause, 
     leak = SessionLeak(55, 13, 178.0, 0.24)
     verdict = a_verdict(VerdictKind.LEAKED_SESSION, reason=leak, evidence=(cause, leak))
 
-    assert (cause.sentence() in evidence_lines(Finding(verdict, None), REPORT)) is is_listed
+    _, *evidence = describe_in_full(Block(Finding(verdict, None), REPORT))
+
+    assert (cause.sentence() in evidence) is is_listed
 
 
 @pytest.mark.parametrize(
@@ -104,4 +107,6 @@ def test_session_leak_lists_the_limit_that_proves_it_but_no_second_count(cause, 
 def test_session_leak_is_listed_only_if_that_adds_to_its_headline(leak, is_listed):
     verdict = a_verdict(VerdictKind.SESSION_PILE_UP, reason=leak, evidence=(leak,))
 
-    assert (leak.sentence() in evidence_lines(Finding(verdict, None), REPORT)) is is_listed
+    _, *evidence = describe_in_full(Block(Finding(verdict, None), REPORT))
+
+    assert (leak.sentence() in evidence) is is_listed

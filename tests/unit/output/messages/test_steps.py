@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.analysis.user_flags import UserFlags
-from lockdoctor.check.finding_details import step_texts
+from lockdoctor.check.finding_details import finding_lines
 from lockdoctor.config.user_flags import build_user_flags
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.locks.policy import Limits, Policy, Rule, Scope
@@ -178,7 +178,7 @@ def test_commands_for_another_account_need_no_history_and_name_the_password():
     user_flags = replace(user_flags, limits=("--max-hold", "5m")).for_other_machine()
     report = replace(scanned(incidents.a_leak, policy=LIMIT), user_flags=user_flags)
     (revoke,) = (shlex.split(step.command) for step in next_steps(report) if step.is_revoke)
-    *_, needs = step_texts(report.key_findings[0], report)
+    *_, needs = finding_lines(report.key_findings[0], report)
 
     assert "--max-hold" not in revoke
     assert revoke[revoke.index("--cacert") + 1].startswith("/")
