@@ -35,15 +35,21 @@ def _has_late_waiter(claim: Claim) -> bool:
     return any(_was_late(claim, lease) for lease in leases)
 
 
-def _has_grown_pool(claim: Claim) -> bool:
-    """Return whether a pool has grown, and the verdict counts sessions of a pool."""
-    has_grown = any(at <= claim.run.ended_at for at in claim.truth.pools_grew_at)
-    return has_grown and any(lease.is_pooled for lease in claim.named_leases)
+def _have_idle_sessions_grown(claim: Claim) -> bool:
+    """Return whether the sessions idle by design, and became more. A steady pool is no excuse."""
+    named, now = claim.named_leases, claim.run.ended_at
+    explained = sum(lease.may_idle or lease.forgotten_at <= now for lease in named)
+    before = min(lease.granted_at for lease in named) - NEAR_S
+    idle = (lease for lease in claim.truth.leases.values() if lease.may_idle)
+    growth = sum(lease.lives_at(now) - lease.lives_at(before) for lease in idle)
+    return explained * 2 > len(named) and growth > 0
 
 
 _LATE = "late keepalives, or a paused client"
 _LATE_HOLDER = LookAlike(_LATE, lambda claim: _was_late(claim, claim.lease))
-_POOL = LookAlike("a pool of sessions that grew", _has_grown_pool)
+_POOL = LookAlike(
+    "a pool that starts or grows, or more waiters that poll", _have_idle_sessions_grown
+)
 
 LOOK_ALIKES = {
     VerdictKind.EXPIRING: _LATE_HOLDER,

@@ -67,7 +67,8 @@ class LeaseLife:
     """When the lease leaked: it is still kept alive, but will never be closed."""
     renewer: int = 0
     """ID of the current keepalive loop, or 0 if there is none."""
-    is_pooled: bool = False
+    may_idle: bool = False
+    """Whether it is keyless by design: kept for later jobs, or polling for a lock."""
 
     def lives_at(self, moment: float) -> bool:
         """Return whether the lease exists at a given time."""
@@ -156,7 +157,6 @@ class Truth:
         self.acts: list[Act] = []
         self.elections: list[float] = []
         self.rebuilt_at: list[float] = []
-        self.pools_grew_at: list[float] = []
         self.revisions: list[tuple[float, int]] = [(began_at, 1)]
         self.revokes_fail = False
         self.ghosts: set[int] = set()

@@ -73,6 +73,7 @@ def _poll(
         on_give_up()
         return
     if name in truth.keys:
+        lease.may_idle = True
         truth.after(POLL_S, lambda: _poll(truth, layout, name, lease, then, until, on_give_up))
         return
     is_python = layout is Layout.PYTHON

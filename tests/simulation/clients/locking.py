@@ -63,6 +63,8 @@ class Workers(Client):
             truth.after(number * 0.7, lambda: self._work(truth, self.open(truth)))
 
     def _work(self, truth: Truth, session: LeaseLife) -> None:
+        session.may_idle = not self.closes
+
         def rest() -> None:
             if self.closes:
                 truth.revoke(session)

@@ -161,17 +161,15 @@ class Pool(Client):
             truth.after(self.renews_one_every_s, lambda: self._rotate(truth, pool))
         if self.grows_every_s is not None:
             for number in range(self.grows_by):
-                truth.after(self.grows_every_s * (number + 1), lambda: self._grow(truth, pool))
+                truth.after(
+                    self.grows_every_s * (number + 1), lambda: pool.append(self.open(truth))
+                )
 
     def open(self, truth: Truth) -> LeaseLife:
         """Open a session for the pool."""
         session = super().open(truth)
-        session.is_pooled = True
+        session.may_idle = True
         return session
-
-    def _grow(self, truth: Truth, pool: list[LeaseLife]) -> None:
-        pool.append(self.open(truth))
-        truth.pools_grew_at.append(truth.now)
 
     def _use(self, truth: Truth, pool: list[LeaseLife], turn: int) -> None:
         session = pool[turn % len(pool)]
