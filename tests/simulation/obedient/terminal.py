@@ -17,7 +17,7 @@ from tests.simulation.obedient.services import Service
 MAX_PROMPTS = 60
 
 _STEP = re.compile(
-    r"(?:^ +|: +|`)lockdoctor ((?:scan|show|list|revoke|init|check)\b.*?)(?=`|  | \(|$)",
+    r"(?:^ *|: +`?)lockdoctor ((?:scan|show|list|revoke|init|check)\b.*?)(?=`|  | \(|$)",
     re.MULTILINE,
 )
 _CRON_LINE = re.compile(r"\*/5 \* \* \* \* .*?lockdoctor (check.*)")
