@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.demo.clients import LockClient, Mutex
-from lockdoctor.locks.leases import hex_id
 from tests.support.commands.revoke import Operator, field_bytes, finish
 from tests.support.etcd.servers import EtcdServer
 
@@ -39,14 +38,14 @@ def test_leak_is_found_and_revoked_and_nothing_else_is_touched(
         assert finish(operator.start(prefix, limit, command="check")).status == 2
 
         planned = finish(operator.start("--prefix", prefix, limit, "--format=json", "--dry-run"))
-        assert [target["lease"] for target in planned.planned] == [hex_id(leaked_session.lease_id)]
+        assert [int(target["lease"], 16) for target in planned.planned] == [leaked_session.lease_id]
         assert holder.is_held()
 
         assert finish(operator.start("--prefix", prefix, limit, "--yes")).status == 0
         assert waiter.is_held()
         assert leader.is_held()
         intent, outcome = operator.lines
-        assert (intent["lease"], outcome["result"]) == (hex_id(leaked_session.lease_id), "done")
+        assert (int(intent["lease"], 16), outcome["result"]) == (leaked_session.lease_id, "done")
 
         waiter.unlock()
         assert finish(operator.start(prefix, limit, command="check")).status == 0
