@@ -170,6 +170,10 @@ def _is_hold_proven(lock: Lock, data: ScanData, continuous_since: float) -> bool
     held_since = data.prior_runs.held_since(lock.holder, math.inf)
     if held_since > data.started_at or not _is_alive(lease_id, data):
         return False
+    # Its process has exited, so only a new keepalive shows that another has taken it over.
+    exited_at = data.exited_at.get(lease_id)
+    if exited_at is not None and not data.traces[lease_id].may_be_renewed_since(exited_at):
+        return False
     needed = count_needed_renewals(lock, data.policy.thresholds_for(lock.name))
     earlier = _trace_before_run(lease_id, data)
     since = max(held_since, data.started_at - REUSED_FOR_S)

@@ -9,7 +9,7 @@ known to be shared may still be.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -22,7 +22,7 @@ from lockdoctor.evidence.shared_sessions import LeaseReused
 from lockdoctor.inference.watch_events import KeyPut
 from lockdoctor.locks.leases import LeaseId, try_parse_lease_id
 from lockdoctor.locks.locks import CONTENDED_KINDS, Hold, LockKey, Recipe
-from lockdoctor.model.verdict import DEADLOCK_VERDICTS
+from lockdoctor.model.verdict import DEADLOCK_VERDICTS, first_evidence
 
 _SHARING = (OtherKeys, LeaseReused, SharedSession)
 
@@ -50,9 +50,30 @@ def find_holder_to_trace(lock: LockReport) -> LockKey | None:
 
 
 def _is_deadlocked(lock: LockReport) -> bool:
-    # Ending a session is what breaks a deadlock: its pending Lock fails. After a release, it would
-    # go on as if it held both locks.
+    # Ending a session is what breaks a deadlock. If it lost only one key, its pending Lock would
+    # succeed, and it would go on as if it held both locks.
     return lock.verdict.kind in DEADLOCK_VERDICTS
+
+
+def list_shown_sharing(locks: Iterable[LockReport]) -> Iterator[tuple[Hold, SharedSession]]:
+    """Yield the holds whose session the source shows to be shared, for later runs to recall."""
+    for lock in locks:
+        if lock.lock.holder and (fact := first_evidence(lock.verdicts, SharedSession)):
+            yield lock.lock.holder.hold, fact
+
+
+def recall_sharing(
+    locks: list[LockReport], shown: Mapping[Hold, SharedSession]
+) -> list[LockReport]:
+    """Add the evidence that an earlier run with --source had for the same holds."""
+
+    def mark(lock: LockReport) -> LockReport:
+        fact = shown.get(lock.lock.holder.hold) if lock.lock.holder else None
+        if fact is None or lock.equivalents:
+            return lock
+        return replace(lock, verdicts=(lock.verdict.with_evidence(fact), *lock.verdicts[1:]))
+
+    return list(map(mark, locks)) if shown else locks
 
 
 def mark_reused_leases(

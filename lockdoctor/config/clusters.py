@@ -66,6 +66,19 @@ def is_other_cluster(config: Config, flags: ConnectionFlags, environ: Mapping[st
     )
 
 
+def is_doubted(config: Config, flags: ConnectionFlags, environ: Mapping[str, str]) -> bool:
+    """Return whether the config was only found, and seems to be made for another cluster."""
+    is_named = flags.config or environ.get("LOCKDOCTOR_CONFIG")
+    return not is_named and is_other_cluster(config, flags, environ)
+
+
+def is_unknown_address(config: Config, flags: ConnectionFlags, environ: Mapping[str, str]) -> bool:
+    """Return whether a run may read any of the file's clusters, as through a port-forward."""
+    is_unnamed = identify_cluster(config, flags, environ) == [UNNAMED_CLUSTER]
+    is_default = _has_address(config.connection) and not is_other_cluster(config, flags, environ)
+    return is_unnamed and not is_default
+
+
 def _merge_unnamed(
     config: Config, flags: ConnectionFlags, environ: Mapping[str, str]
 ) -> ConnectionValues:
@@ -80,10 +93,11 @@ def _has_address(values: ConnectionValues) -> bool:
 
 def _share_a_member(first: ConnectionValues, second: ConnectionValues) -> bool:
     """Return whether two connections have an address, or a domain to discover, in common."""
-    return not _list_addresses(first).isdisjoint(_list_addresses(second))
+    return not list_addresses(first).isdisjoint(list_addresses(second))
 
 
-def _list_addresses(values: ConnectionValues) -> set[str]:
+def list_addresses(values: ConnectionValues) -> set[str]:
+    """Return a connection's members as HOST:PORT, or the domain that lists them."""
     from lockdoctor.etcd.connection.endpoints import LOOPBACK, parse_endpoint  # noqa: PLC0415  # loads grpc
 
     if "discovery_srv" in values:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from lockdoctor.analysis.user_flags import UserFlags, repeat_value
+from lockdoctor.config.clusters import is_doubted
 from lockdoctor.config.connection import settings_from_environment, settings_from_flags
 from lockdoctor.locks.durations import format_duration
 from lockdoctor.locks.policy import Policy
@@ -85,6 +86,8 @@ def with_config_flags(
     user_flags: UserFlags, flags: ConnectionFlags, config: Config, environ: Mapping[str, str]
 ) -> UserFlags:
     """Return `user_flags` plus the config file, and the flags that reach the cluster through it."""
+    if is_doubted(config, flags, environ):
+        return user_flags  # a command that names the file would make its limits count
     user_flags = user_flags.with_config(config.file)
     from_env = set(settings_from_environment(environ))
     if flags.cluster is not None:  # a named cluster overrides the environment

@@ -1,6 +1,15 @@
-"""Decide whether a cluster continues its stored lineage, or was restored or re-created."""
+"""
+Decide which stored lineage a cluster continues, unless it is new, restored or re-created.
+
+The cluster ID alone cannot tell: etcd derives it from the members' peer URLs, so all clusters that
+were started with default flags have the same one. Each address therefore has its current lineage.
+"""
 
 from __future__ import annotations
+
+import enum
+from collections.abc import Collection
+from typing import NamedTuple
 
 from lockdoctor.history.clocks import ClockTranslator
 from lockdoctor.history.database.columns import encode_id, encode_prefixes
@@ -8,11 +17,77 @@ from lockdoctor.history.database.queries import Connection, Row, sql
 from lockdoctor.model.prior_runs import HistoryQuery
 
 
+class Lineages:
+    """The lineages of one cluster ID, and the addresses at which runs reached them."""
+
+    def __init__(
+        self, connection: Connection, cluster_id: int, *, has_addresses: bool = True
+    ) -> None:
+        """Load them. A history that only earlier releases have written has no addresses."""
+        cluster = {"cluster_id": encode_id(cluster_id)}
+        self._newest: int | None = connection.execute(sql("newest_lineage"), cluster).fetchone()[
+            "id"
+        ]
+        self._visits = (
+            connection.execute(sql("lineage_addresses"), cluster).fetchall()
+            if has_addresses
+            else []
+        )
+        self._latest = {visit["address"]: visit for visit in self._visits}
+
+    def find_own(self, addresses: Collection[str]) -> int | None:
+        """Return the lineage last reached at one of these addresses, or else one without any."""
+        return next(reversed(self.list_visited(addresses)), self._unvisited)
+
+    def list_visited(self, addresses: Collection[str]) -> list[int]:
+        """Return the lineages that were reached at these addresses, the latest last."""
+        return [visit["lineage_id"] for visit in self._visits if visit["address"] in addresses]
+
+    @property
+    def current(self) -> set[int]:
+        """The lineages that an address still leads to, as far as is known."""
+        current = {visit["lineage_id"] for visit in self._latest.values()}
+        return current if self._unvisited is None else current | {self._unvisited}
+
+    def find_likeliest(self, addresses: Collection[str]) -> int | None:
+        """Return the addresses' own lineage, or the newest if no run has used them."""
+        return self.find_own(addresses) or self._newest
+
+    def list_aliases(self, addresses: Collection[str]) -> set[str]:
+        """Return the addresses that are proven to lead to the same cluster as these."""
+        own = self.find_own(addresses)
+        visits = (visit for visit in self._latest.values() if visit["lineage_id"] == own)
+        proven = {visit["address"] for visit in visits if visit["is_proven"]}
+        return proven if proven.intersection(addresses) else set()
+
+    @property
+    def _unvisited(self) -> int | None:
+        """The newest lineage, if only releases that store no address have continued it."""
+        is_visited = any(visit["lineage_id"] == self._newest for visit in self._visits)
+        return None if is_visited else self._newest
+
+
+class Continuation(NamedTuple):
+    """The lineage that a run continues."""
+
+    lineage_id: int
+    is_proven: bool = True
+    """False if it was stored through other addresses, and merely nothing contradicts it."""
+
+
+class _Keys(enum.Enum):
+    """What the cluster's current keys say about a lineage."""
+
+    CONFIRM = enum.auto()
+    ALLOW = enum.auto()
+    CONTRADICT = enum.auto()
+
+
 def find_lineage(
     connection: Connection, timeline: ClockTranslator, query: HistoryQuery, asked_at: float
-) -> int | None:
+) -> Continuation | None:
     """
-    Return the ID of the stored lineage that the cluster continues.
+    Return the stored lineage that the cluster continues.
 
     A lineage is a cluster's life from one restore or re-creation to the next. Within it, neither
     the revision nor the raft term ever decreases. A restore with `etcdutl snapshot restore
@@ -28,39 +103,62 @@ def find_lineage(
     Returns:
         None if the cluster is new to the history, or was restored or re-created.
     """
-    cluster = {"cluster_id": encode_id(query.cluster_id)}
-    last_run = connection.execute(sql("last_run_of_cluster"), cluster).fetchone()
-    if last_run is None:
-        return None
-    lineage_id = int(last_run["lineage_id"])
-    # An overlapping run may have seen a later revision than ours, which proves no restore.
-    if _is_concurrent(timeline, last_run, asked_at):
-        return lineage_id
-    has_moved_forward = (
-        query.revision >= last_run["revision"] and query.raft_term >= last_run["raft_term"]
-    )
-    return (
-        lineage_id
-        if has_moved_forward and _keys_match_lineage(connection, lineage_id, query)
-        else None
-    )
+    lineages = Lineages(connection, query.cluster_id)
+    own = lineages.find_own(query.addresses)
+    # An address never returns to a lineage that it has left, as it does after a restore.
+    candidates = lineages.current.difference(lineages.list_visited(query.addresses))
+    possible = None
+    # The oldest comes first, so that two addresses of one cluster meet once a key shows it.
+    for lineage_id in sorted(candidates if own is None else candidates | {own}):
+        last_run = _read_last_run(connection, lineage_id)
+        if last_run is None:
+            continue
+        # An overlapping run may have seen a later revision than ours, which proves no restore.
+        is_concurrent = _is_concurrent(timeline, last_run, asked_at)
+        if is_concurrent and lineage_id == own:
+            return Continuation(lineage_id)
+        if not (is_concurrent or _has_moved_forward(query, last_run)):
+            continue
+        keys = _compare_keys(connection, lineage_id, query)
+        if keys is _Keys.CONFIRM or (keys is _Keys.ALLOW and lineage_id == own):
+            return Continuation(lineage_id)
+        # A wrong guess would end the other cluster's holds, so there must be none.
+        if keys is _Keys.ALLOW and own is None and not last_run["holds"]:
+            possible = Continuation(lineage_id, is_proven=False)
+    return possible
 
 
 def find_latest_lineage(connection: Connection, query: HistoryQuery) -> int | None:
     """
-    Return the cluster's latest lineage; None if it has none, or its revision or term fell.
+    Return the addresses' latest lineage; None if they have none, or its revision or term fell.
 
     Unlike `find_lineage`, this does not compare keys or allow for concurrent runs.
     """
-    cluster = {"cluster_id": encode_id(query.cluster_id)}
-    last_run = connection.execute(sql("last_run_of_cluster"), cluster).fetchone()
-    if (
-        last_run is None
-        or query.revision < last_run["revision"]
-        or query.raft_term < last_run["raft_term"]
-    ):
+    last_run = find_last_run(connection, query, None)
+    if last_run is None or not _has_moved_forward(query, last_run):
         return None
     return int(last_run["lineage_id"])
+
+
+def find_last_run(
+    connection: Connection, query: HistoryQuery, continued: Continuation | None
+) -> Row | None:
+    """Return the last run of the continued lineage, or else of the addresses' previous one."""
+    if continued is not None:
+        return _read_last_run(connection, continued.lineage_id)
+    own = Lineages(connection, query.cluster_id).find_own(query.addresses)
+    return None if own is None else _read_last_run(connection, own)
+
+
+def _read_last_run(connection: Connection, lineage_id: int) -> Row | None:
+    row: Row | None = connection.execute(
+        sql("last_run_of_lineage"), {"lineage_id": lineage_id}
+    ).fetchone()
+    return row
+
+
+def _has_moved_forward(query: HistoryQuery, last_run: Row) -> bool:
+    return bool(query.revision >= last_run["revision"] and query.raft_term >= last_run["raft_term"])
 
 
 def _is_concurrent(timeline: ClockTranslator, last_run: Row, asked_at: float) -> bool:
@@ -71,9 +169,9 @@ def _is_concurrent(timeline: ClockTranslator, last_run: Row, asked_at: float) ->
     return timeline.is_exact(last_run["clock_id"]) and ended_at >= asked_at
 
 
-def _keys_match_lineage(connection: Connection, lineage_id: int, query: HistoryQuery) -> bool:
+def _compare_keys(connection: Connection, lineage_id: int, query: HistoryQuery) -> _Keys:
     """
-    Return whether the cluster's current keys are consistent with the stored lineage.
+    Compare the cluster's current keys with those of a stored lineage.
 
     A key that exists now and was created before the previous run over these prefixes read etcd must
     have been seen by that run; at least one such key must be stored. Also, one write attaches a key
@@ -91,4 +189,7 @@ def _keys_match_lineage(connection: Connection, lineage_id: int, query: HistoryQ
     groups = connection.execute(sql("witnesses"), params).fetchall()
     has_expected_key = next((group["known"] for group in groups if group["standing"]), True)
     has_lease_conflict = any(group["other"] for group in groups)
-    return bool(has_expected_key) and not has_lease_conflict
+    if has_lease_conflict or not has_expected_key:
+        return _Keys.CONTRADICT
+    is_confirmed = any(group["is_own"] and group["seen"] for group in groups)
+    return _Keys.CONFIRM if is_confirmed else _Keys.ALLOW

@@ -15,8 +15,7 @@ from lockdoctor.evidence.cluster_changes import (
     apply_restore,
 )
 from lockdoctor.history.clocks import ClockTranslator
-from lockdoctor.history.database.columns import encode_id
-from lockdoctor.history.database.queries import Connection, sql
+from lockdoctor.history.database.queries import Connection, Row, sql
 from lockdoctor.history.leases import MAX_FUTURE_S
 from lockdoctor.history.run_writer import RunWriter
 from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, HistoryQuery, PriorRuns
@@ -31,6 +30,7 @@ def add_ownerships(
     connection: Connection,
     timeline: ClockTranslator,
     query: HistoryQuery,
+    last_run: Row | None,
     now: float,
 ) -> PriorRuns:
     """
@@ -39,8 +39,6 @@ def add_ownerships(
     If the raft term rose or the cluster was restored since the last run, that is added as a new
     disruption. After a restore, the periods of the previous lineage carry over.
     """
-    cluster = {"cluster_id": encode_id(query.cluster_id)}
-    last_run = connection.execute(sql("last_run_of_cluster"), cluster).fetchone()
     if last_run is None or not query.prefixes:
         return prior_runs
     went_back = query.revision < last_run["revision"] or query.raft_term < last_run["raft_term"]

@@ -93,12 +93,14 @@ class PostgresHistory(AbstractContextManager["PostgresHistory"]):
         self._last_runs = self._run_with_retry(_load_last_runs)
         return ended
 
-    def note_freed(self, cluster_id: int, freed: Collection[ForceReleasedHold]) -> None:
+    def note_freed(
+        self, cluster_id: int, freed: Collection[ForceReleasedHold], addresses: Collection[str] = ()
+    ) -> None:
         """Store which holds lockdoctor force-released, so that they never count as normal."""
 
         def note(connection: PostgresConnection) -> None:
             connection.run_sql("lock", what=encode_id(cluster_id))
-            save_run.store_force_released(connection, self._anchor, cluster_id, freed)
+            save_run.store_force_released(connection, self._anchor, cluster_id, freed, addresses)
 
         self._run_with_retry(note)
 

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from json import dumps, loads
 
-from msgspec import DecodeError, json
+from msgspec import DecodeError, convert, json, to_builtins
 from msgspec.structs import replace
 
+from lockdoctor.evidence.leads import SharedSession
 from lockdoctor.evidence.process_data import ProcessId
 from lockdoctor.history.clocks import ClockTranslator
 from lockdoctor.history.database.columns import decode_prefixes
 from lockdoctor.history.database.queries import Connection, sql
 from lockdoctor.history.run_writer import RunWriter
 from lockdoctor.locks.leases import LeaseId
-from lockdoctor.locks.locks import LockKey
+from lockdoctor.locks.locks import Hold, LockKey
 from lockdoctor.model.recent_runs import REUSED_FOR_S, RecentRun, RunFacts, SeenHolder
 from lockdoctor.model.run_record import RunRecord
 
@@ -48,6 +50,17 @@ def write_recent_run(writer: RunWriter, run: RunRecord) -> None:
         if holder.process_id
     )
     writer.put("put_hold_process_id", process_ids)
+    # The json module escapes a path that is not UTF-8, which msgspec rejects.
+    shared = ({**hold._asdict(), "evidence": dumps(to_builtins(fact))} for hold, fact in run.shared)
+    writer.put("put_shared_hold", shared)
+
+
+def load_shared_holds(connection: Connection, lineage_id: int) -> dict[Hold, SharedSession]:
+    """Return the holds whose session a run with --source showed to be shared."""
+    return {
+        Hold(row["key"], row["create_revision"]): convert(loads(row["evidence"]), SharedSession)
+        for row in connection.execute(sql("shared_holds"), {"lineage_id": lineage_id}).fetchall()
+    }
 
 
 def load_recent_runs(

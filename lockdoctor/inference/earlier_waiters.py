@@ -8,17 +8,17 @@ revisions is read, so the result is a lower bound.
 
 from __future__ import annotations
 
-import heapq
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from operator import attrgetter
 from random import Random
-from typing import TypeAlias
+from typing import NamedTuple, TypeAlias
 
-from lockdoctor.locks.locks import LockKey
+from lockdoctor.locks.locks import Kind, LockKey
 from lockdoctor.model.prior_runs import RevisionTime
 
 MAX_LOCKS = 8
-"""The maximum number of locks searched in one run, and again of those known to block."""
+"""The maximum number of locks of each group that one run searches: blocking, cached, other."""
 
 REVISIONS_PER_ATTEMPT = 2
 """An attempt that gave up took two revisions: one wrote its key, and one deleted it."""
@@ -40,17 +40,26 @@ def find_recent_revision(revision_times: Sequence[RevisionTime], now: float) -> 
     return max(old, default=oldest)
 
 
+class SearchTurn(NamedTuple):
+    """The holders that one run searches behind."""
+
+    chosen: Sequence[LockKey] = ()
+    postponed: int = 0
+    """How many more locks may have had a waiter. Later runs search them."""
+
+
 def choose_holders(
-    holders: Iterable[LockKey], present: Iterable[LockKey], revision: int
-) -> list[LockKey]:
+    holders: Iterable[tuple[LockKey, Kind]], present: Iterable[LockKey], revision: int, turn: int
+) -> SearchTurn:
     """
     Choose up to MAX_LOCKS holders behind which a waiter may have come and gone.
 
-    The choice changes with the cluster's revision, so repeated checks reach all of them.
+    A give-up changes no leader's verdict, so leaders get only the room that locks leave.
 
     Args:
         present: Keys that exist now. The revisions that wrote them belong to no such waiter.
         revision: The cluster's current revision.
+        turn: The number of this run. Each continues where the one before has stopped.
     """
     explained = sorted({key.mod_revision for key in present})
 
@@ -60,12 +69,21 @@ def choose_holders(
         explained_count = len(explained) - bisect_right(explained, holder.create_revision)
         return revision - holder.create_revision - explained_count >= REVISIONS_PER_ATTEMPT
 
-    return heapq.nsmallest(
-        MAX_LOCKS,
-        filter(has_room, holders),
-        # The hash shuffles the holders, differently at each revision.
-        key=lambda holder: hash((holder.create_revision, revision)),
-    )
+    locks: list[LockKey] = []
+    leaders: list[LockKey] = []
+    for holder, kind in holders:
+        if has_room(holder):
+            (locks if kind is Kind.LOCK else leaders).append(holder)
+    chosen = _take_in_turn(locks, MAX_LOCKS, turn)
+    spare = _take_in_turn(leaders, MAX_LOCKS - len(chosen), turn)
+    return SearchTurn([*chosen, *spare], postponed=len(locks) - len(chosen))
+
+
+def _take_in_turn(holders: list[LockKey], number: int, turn: int) -> list[LockKey]:
+    # By age, so that new holds do not move the old ones from their turn.
+    holders = sorted(holders, key=attrgetter("create_revision"))
+    start = turn * number % len(holders) if holders else 0
+    return (holders[start:] + holders[:start])[:number]
 
 
 def choose_revisions(

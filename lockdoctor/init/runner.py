@@ -15,7 +15,7 @@ from rich.text import Text
 
 from lockdoctor.analysis.report import Report
 from lockdoctor.analysis.unknown_keys import count_leased_keys
-from lockdoctor.config.clusters import find_table_scope, is_other_cluster
+from lockdoctor.config.clusters import find_table_scope, is_doubted, is_other_cluster
 from lockdoctor.config.file import Config, find_config, read_config
 from lockdoctor.errors import ClusterError, HistoryError
 from lockdoctor.etcd.connection.settings import ConnectionSettings
@@ -79,7 +79,9 @@ def run_init(flags: InitFlags) -> ExitStatus:
         flags = dataclasses.replace(flags, prefix=["/"])
     run = prepare_run(flags, ScanMode.INIT, config)
     report, history = _scan(run), run.history
-    records, runs, sightings = _read_history(history, report.cluster.cluster_id)
+    records, runs, sightings = _read_history(
+        history, report.cluster.cluster_id, run.history_addresses
+    )
     policy = run.config.build_policy(Limits())  # without the flags: it is the file that changes
     is_other = is_other_cluster(config, flags, os.environ)
     families = find_families(report, records, runs, policy)
@@ -116,7 +118,10 @@ def run_init(flags: InitFlags) -> ExitStatus:
         config = read_config(path)
     config = replace(config, file=path if path.is_file() or path.is_fifo() else None)
     _show([Text(f"\n{outcome}")], out)
-    if not wider:
+    if is_doubted(config, flags, os.environ):
+        # With --config, the limits of that other cluster would let `revoke --yes` act here.
+        _show([Text("\nFor a cron line, run init with --config and a file for this cluster.")], out)
+    elif not wider:
         cron = build_cron_line(flags, config, settings, os.environ)
         is_new_file = file.is_new and config.file is not None
         _show(cron_parts(cron, is_new_file=is_new_file, has_mail=can_send_mail()), out)
@@ -186,7 +191,7 @@ def _scan(run: Run[InitFlags]) -> Report:
 
 
 def _read_history(
-    history: HistoryLocation | None, cluster_id: int
+    history: HistoryLocation | None, cluster_id: int, addresses: Sequence[str]
 ) -> tuple[Mapping[LockId, HoldRecord], Sequence[StoredRun], Sequence[StoredSightings]]:
     """Return a cluster's ended holds, runs and seen keys; all empty without a usable history."""
     if history is None:
@@ -194,7 +199,11 @@ def _read_history(
     try:
         with open_reader(history, SystemClock().read_anchor()) as reader:
             runs = [run for run in reader.runs() if run.cluster_id == cluster_id]
-            return reader.hold_records(cluster_id), runs, reader.sightings(cluster_id)
+            return (
+                reader.hold_records(cluster_id, addresses),
+                runs,
+                reader.sightings(cluster_id, addresses),
+            )
     except HistoryError as error:
         print_message(str(error))
         return {}, (), ()

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from lockdoctor.evidence.cluster_changes import Disruption, OwnershipPeriod
+from lockdoctor.evidence.leads import SharedSession
 from lockdoctor.evidence.processes import OpenerPlace
 from lockdoctor.locks.leases import LeadershipProbe, LeaseId, Sample
 from lockdoctor.locks.locks import Hold, LockId
@@ -88,6 +89,10 @@ class RunRecord(Struct, frozen=True, kw_only=True):
     revision_times: tuple[RevisionTime, ...]
     """The revision of each key snapshot; never empty."""
     severity: Severity
+    addresses: tuple[str, ...] = ()
+    """See `HistoryQuery.addresses`."""
+    shared: tuple[tuple[Hold, SharedSession], ...] = ()
+    """See `PriorRuns.shared`."""
     endpoint: str = ""
     """The cluster's name in lockdoctor.toml, or else the endpoint that was read."""
     probes: tuple[LeadershipProbe, ...] = ()

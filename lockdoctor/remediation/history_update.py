@@ -50,4 +50,4 @@ def record_released_holds(
         if location is None or (isinstance(location, Path) and not location.exists()):
             return
         with open_history(location, SystemClock().read_anchor()) as history:
-            history.note_freed(cluster_id, freed)
+            history.note_freed(cluster_id, freed, run.history_addresses)

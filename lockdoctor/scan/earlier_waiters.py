@@ -3,24 +3,25 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
 from lockdoctor.errors import ClusterError
 from lockdoctor.inference.earlier_waiters import (
     EarlierWaiters,
+    SearchTurn,
     choose_holders,
     choose_revisions,
     find_recent_revision,
     find_waiters_behind,
 )
 from lockdoctor.interfaces import Clock, Cluster
-from lockdoctor.locks.locks import CONTENDED_KINDS, Hold, LockKey, Recipe
+from lockdoctor.locks.locks import CONTENDED_KINDS, Hold, Kind, LockKey, Recipe
 from lockdoctor.model.prior_runs import PriorRuns
 from lockdoctor.scan.prefix_reader import PrefixReader
 from lockdoctor.scan.previous_holds import are_old_reads_slow
 
 MAX_READS = 64
-"""The maximum number of old revisions read for the holds known to block, and for all others."""
+"""The maximum number of old revisions read for each group of holders."""
 
 MAX_KEYS_PER_READ = 50
 """The maximum number of keys returned by one read."""
@@ -34,6 +35,7 @@ async def read_earlier_waiters(
     clock: Clock,
     prefixes: Sequence[PrefixReader],
     prior_runs: PriorRuns,
+    turns: Sequence[SearchTurn],
 ) -> dict[Hold, EarlierWaiters]:
     """
     Return the waiters that gave up behind each holder before the run, found in old revisions.
@@ -46,7 +48,7 @@ async def read_earlier_waiters(
     present = [key for reader in prefixes for key in reader.first.keys]
     # Each prefix is read at its own revision. Up to the oldest of them, no watch sees the waiters.
     now_revision = min(reader.first.revision for reader in prefixes)
-    budgets = list(_share_reads(prefixes, present, now_revision, prior_runs))
+    budgets = [(key, MAX_READS // len(turn.chosen)) for turn in turns for key in turn.chosen]
     if not budgets:
         return {}
     recent_revision = find_recent_revision(prior_runs.latest_revision_times, clock.now())
@@ -73,27 +75,33 @@ async def read_earlier_waiters(
     return {hold: dict(waiters.values()) for hold, waiters in gave_up.items()}
 
 
-def _share_reads(
-    prefixes: Sequence[PrefixReader], present: Sequence[LockKey], revision: int, prior: PriorRuns
-) -> Iterator[tuple[LockKey, int]]:
+def plan_search(
+    prefixes: Sequence[PrefixReader], prior: PriorRuns, cached: SearchTurn, turn: int
+) -> list[SearchTurn]:
     """
-    Yield the holders to search behind, each with its number of reads.
+    Return the holders to search behind, in groups that each have their own budget.
 
-    Holds that have blocked others have their own budget. Their severity depends on the result,
-    and must not flap because other locks use up the reads.
+    The severity of a hold that has blocked others depends on the result, and must not flap because
+    other locks use up the reads.
+
+    Args:
+        cached: The choice among the locks with a cached verdict, which was made earlier.
     """
-    blocking: list[LockKey] = []
-    others: list[LockKey] = []
-    for holder in _find_mutex_holders(prefixes):
-        (blocking if holder.hold in prior.blocking_since else others).append(holder)
-    for holders in filter(None, (blocking, others)):
-        chosen = choose_holders(holders, present, revision)
-        yield from ((holder, MAX_READS // len(chosen)) for holder in chosen)
-
-
-def _find_mutex_holders(prefixes: Sequence[PrefixReader]) -> Iterator[LockKey]:
-    """Yield the holders of Go mutexes, except those that are uncertain or an unrelated key."""
+    present = [key for reader in prefixes for key in reader.first.keys]
+    revision = min((reader.first.revision for reader in prefixes), default=0)
+    due = {key.hold for key in cached.chosen}
+    blocking: list[tuple[LockKey, Kind]] = []
+    others: list[tuple[LockKey, Kind]] = []
     for lock in (lock for reader in prefixes for lock in reader.locks):
         is_mutex = lock.kind in CONTENDED_KINDS and lock.recipe is Recipe.GO_MUTEX
-        if is_mutex and lock.holder and lock.queue_is_whole and not lock.foreign_holder:
-            yield lock.holder
+        holder = (
+            lock.holder if is_mutex and lock.queue_is_whole and not lock.foreign_holder else None
+        )
+        if holder and holder.hold not in due:
+            (blocking if holder.hold in prior.blocking_since else others).append(
+                (holder, lock.kind)
+            )
+    return [
+        *(choose_holders(group, present, revision, turn) for group in (blocking, others) if group),
+        cached,
+    ]

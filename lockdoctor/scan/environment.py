@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 
 from msgspec import Struct, field
 
+from lockdoctor.analysis.report import Report
 from lockdoctor.evidence.process_data import ProcessId
 from lockdoctor.interfaces import (
     Clock,
@@ -36,5 +37,7 @@ class ScanEnvironment(Struct, frozen=True):
     """Fetches the URL in a lock's `progress` setting."""
     read_expiry_state: ReadExpiryState | None = None
     """Set for `check`, which has no watch to show how a hold ended."""
+    add_code: Callable[[Report], Report] | None = None
+    """Adds what --source shows, before the run is stored."""
     has_exited: Callable[[ProcessId], bool] = liveness.has_exited
     """Checks a process that was found behind a lease."""

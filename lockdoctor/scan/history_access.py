@@ -22,6 +22,7 @@ from lockdoctor.analysis.notes import HistoryNotPruned, HistoryReplaced
 from lockdoctor.analysis.recurring import add_ended_holds
 from lockdoctor.analysis.report import Report
 from lockdoctor.analysis.scan_data import ScanData
+from lockdoctor.analysis.shared_sessions import list_shown_sharing
 from lockdoctor.errors import HistoryError
 from lockdoctor.evidence.coverage import CoverageGap, Part
 from lockdoctor.inference.watch_events import KeyPut
@@ -148,6 +149,7 @@ class RunHistory:
         # keys come from the previous interval. So take the highest revision and term.
         return HistoryQuery(
             cluster_id=status.cluster_id,
+            addresses=self._request.addresses,
             revision=max([status.revision, *(snapshot.revision for snapshot in snapshots)]),
             raft_term=max(status.raft_term, *(snapshot.raft_term for snapshot in snapshots), 0),
             prefixes=self._request.prefixes,
@@ -211,6 +213,8 @@ class RunHistory:
         record = replace(
             record,
             endpoint=request.cluster_name or record.endpoint,
+            addresses=request.addresses,
+            shared=tuple(list_shown_sharing(report.lock_groups)),
             expiries_before=self.expiries_before,
             expiries_after=self.expiries_after,
         )

@@ -23,14 +23,17 @@ class KnownProcesses:
         self._holders: dict[LeaseId, SeenHolder] = {}
         self._processes_by_lease: dict[LeaseId, set[ProcessId]] = {}
         """While one process takes a lease over from another, a search finds both."""
+        self.alive_at: dict[LeaseId, float] = {}
+        """When a process behind each lease was last seen running."""
         self._exited_at: dict[ProcessId, float] = {}
 
     def recall(self, prior_runs: PriorRuns) -> None:
         """Add the processes that earlier runs found."""
         for run in reversed(prior_runs.recent):
-            self._replace(run.facts.processes)
+            self._replace(run.facts.processes, run.ended_at)
         for lease_id, holder in prior_runs.seen_holders.items():
             self._holders[lease_id] = holder
+            self.alive_at[lease_id] = max(holder.seen_at, self.alive_at.get(lease_id, 0.0))
             if holder.process_id is None:
                 self._processes_by_lease.pop(lease_id, None)
                 continue
@@ -41,31 +44,35 @@ class KnownProcesses:
 
     def add_found(self, report: Report) -> None:
         """Add the processes that this run found, in place of any others behind the same leases."""
-        self._replace(
+        found = (
             (process.process_id, process.leases)
             for process in report.local_processes or ()
             if process.process_id and not process.is_proxy
         )
+        self._replace(found, report.ended_at)
         self._holders.update(list_found_holders(report))
 
-    def _replace(self, found: Iterable[tuple[ProcessId, Iterable[LeaseId]]]) -> None:
+    def _replace(self, found: Iterable[tuple[ProcessId, Iterable[LeaseId]]], at: float) -> None:
         """Put the result of one search in place of what was known about its leases."""
         by_lease: dict[LeaseId, set[ProcessId]] = {}
         for process, leases in found:
             for lease_id in leases:
                 by_lease.setdefault(lease_id, set()).add(process)
         self._processes_by_lease.update(by_lease)
+        self.alive_at.update(dict.fromkeys(by_lease, at))
 
     def find_exits(self, now: float) -> Mapping[LeaseId, float]:
         """Check each process. For each lease with none left, return when that was first found."""
         known = set[ProcessId]().union(*self._processes_by_lease.values())
         unchecked = known.difference(self._exited_at)
         self._exited_at.update(dict.fromkeys(filter(self._has_exited, unchecked), now))
-        return {
-            lease_id: max(self._exited_at[process] for process in processes)
-            for lease_id, processes in self._processes_by_lease.items()
-            if processes <= self._exited_at.keys()
-        }
+        exits = {}
+        for lease_id, processes in self._processes_by_lease.items():
+            if processes <= self._exited_at.keys():
+                exits[lease_id] = max(self._exited_at[process] for process in processes)
+            else:
+                self.alive_at[lease_id] = now
+        return exits
 
     @property
     def holders(self) -> Mapping[LeaseId, SeenHolder]:

@@ -1,14 +1,16 @@
-"""Repeat this cluster's last scan, for a command that a person runs without a prefix."""
+"""Repeat this cluster's last scan, for a `revoke` that a person runs without a target."""
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from msgspec.structs import replace
 
 from lockdoctor.config.user_flags import format_limit_flags
-from lockdoctor.errors import HistoryError
+from lockdoctor.errors import ConfigError, FileRefusedError, HistoryError
 from lockdoctor.etcd.client import connect
 from lockdoctor.formatting import display_name, format_datetime
 from lockdoctor.history.reader import open_reader
@@ -20,7 +22,6 @@ from lockdoctor.runtime.terminal import print_message
 
 if TYPE_CHECKING:
     from lockdoctor.etcd.connection.settings import ConnectionSettings
-    from lockdoctor.history_location import HistoryLocation
     from lockdoctor.model.history_rows import StoredScan
     from lockdoctor.options.run import SetupFlags
     from lockdoctor.scan.prepare import Run
@@ -28,22 +29,18 @@ if TYPE_CHECKING:
 _Flags = TypeVar("_Flags", bound="SetupFlags")
 
 
-def repeat_last_scan(run: Run[_Flags], verb: str) -> Run[_Flags] | None:
+def repeat_last_scan(run: Run[_Flags]) -> Run[_Flags] | None:
     """
     Return the run with the prefixes and limit flags of this cluster's last scan, and say so.
 
     A limit flag that is given now wins over that scan's.
 
-    Args:
-        verb: What the command does with them, such as "Rescanning".
-
     Returns:
         None if the history has no scan of this cluster.
     """
-    scans = _load_scans(run.history)
-    if not scans:
+    if run.history is None or (isinstance(run.history, Path) and not run.history.exists()):
         return None
-    scan = scans.get(SignalAwareRunner().run(_read_cluster_id(run.settings)))
+    scan = find_last_scan(run, SignalAwareRunner().run(_read_cluster_id(run.settings)))
     if scan is None:
         return None
     is_all_keys = EVERY_KEY in scan.prefixes
@@ -54,7 +51,7 @@ def repeat_last_scan(run: Run[_Flags], verb: str) -> Run[_Flags] | None:
     }
     if kept_flags := format_limit_flags(LimitFlags(**kept)):
         scope += f" with {' '.join(kept_flags)}"
-    text = f"{verb} {scope}, as in the last scan ({format_datetime(scan.ended_at)})."
+    text = f"Rescanning {scope}, as in the last scan ({format_datetime(scan.ended_at)})."
     # The history has only a digest of the config file, and of the flags of earlier versions.
     if not scan.judged_by.endswith(policy_digest(run.config.build_policy(scan.limit_flags))):
         text += " That scan had other settings, such as a different config file."
@@ -66,15 +63,13 @@ def repeat_last_scan(run: Run[_Flags], verb: str) -> Run[_Flags] | None:
     return dataclasses.replace(run, flags=flags, policy=policy)
 
 
-def _load_scans(history: HistoryLocation | None) -> dict[int, StoredScan]:
-    """Return each cluster's last scan; none if there is no history."""
-    if history is None:
-        return {}
-    try:
-        with open_reader(history, SystemClock().read_anchor()) as reader:
-            return reader.last_scans()
-    except HistoryError:
-        return {}
+def find_last_scan(run: Run[SetupFlags], cluster_id: int) -> StoredScan | None:
+    """Return a cluster's last scan; None if there is none, or no usable history."""
+    with contextlib.suppress(ConfigError, FileRefusedError, HistoryError):
+        if run.history is not None:
+            with open_reader(run.history, SystemClock().read_anchor()) as reader:
+                return reader.last_scan(cluster_id, run.history_addresses)
+    return None
 
 
 async def _read_cluster_id(settings: ConnectionSettings) -> int:

@@ -5,7 +5,9 @@ from __future__ import annotations
 import dataclasses
 import getpass
 import os
+import socket
 import sys
+import time
 from collections.abc import Callable, Mapping
 from datetime import datetime, timezone
 from functools import cached_property
@@ -16,7 +18,7 @@ from msgspec.structs import replace
 from lockdoctor.analysis.accepted_findings import apply_acceptances
 from lockdoctor.analysis.report import Report
 from lockdoctor.analysis.user_flags import UserFlags
-from lockdoctor.config.clusters import select_cluster
+from lockdoctor.config.clusters import list_addresses, select_cluster
 from lockdoctor.config.connection import (
     ConnectionValues,
     build_connection_settings,
@@ -25,13 +27,13 @@ from lockdoctor.config.connection import (
     settings_from_environment,
     settings_from_flags,
 )
-from lockdoctor.config.file import Config, find_config, read_config
+from lockdoctor.config.file import Config, find_config, is_pipe, read_config
 from lockdoctor.config.user_flags import build_user_flags, with_config_flags, with_scan_flags
-from lockdoctor.errors import ConfigError
+from lockdoctor.errors import ConfigError, FileRefusedError
 from lockdoctor.etcd.connection.endpoints import parse_endpoint
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.history.location import resolve_scan_history
-from lockdoctor.history_location import HistoryLocation
+from lockdoctor.history_location import DatabaseAddress, HistoryLocation
 from lockdoctor.locks.leases import MAX_LOOKUPS_PER_S
 from lockdoctor.locks.policy import Policy
 from lockdoctor.options.cluster import ConnectionFlags, PrefixFlags, select_prefixes
@@ -43,7 +45,9 @@ from lockdoctor.options.run import (
     SetupFlags,
 )
 from lockdoctor.options.sources import ProcessFlags, select_sources
+from lockdoctor.runtime.signals import SignalAwareRunner
 from lockdoctor.runtime.terminal import print_message
+from lockdoctor.runtime.thread import run_in_thread
 from lockdoctor.scan.request import ScanMode, ScanRequest
 
 _Flags_co = TypeVar("_Flags_co", bound=SetupFlags, covariant=True)
@@ -58,6 +62,8 @@ class Run(Generic[_Flags_co]):
     mode: ScanMode
     config: Config
     """The config file, with the [[lock]] tables of this cluster."""
+    whole_config: Config
+    """The config file, with the tables of all its clusters."""
     policy: Policy
     settings: ConnectionSettings
 
@@ -68,7 +74,28 @@ class Run(Generic[_Flags_co]):
 
         It is found on first use, because `revoke --undo` and `--from-plan` must work without it.
         """
-        return resolve_scan_history(self.flags, os.environ, self.config)
+        try:
+            return resolve_scan_history(self.flags, os.environ, self.config)
+        except FileRefusedError as error:
+            # A mail's command names the monitor's config, and is run on the holder's host.
+            is_own = self.flags.history or os.environ.get("LOCKDOCTOR_HISTORY")
+            if is_own or self.config.history is None or not self.mode.is_inspection:
+                raise
+            print_message(f"Continuing without the config's history. {error}")
+            return None
+
+    @cached_property
+    def history_addresses(self) -> tuple[str, ...]:
+        """The endpoints, as the history knows them."""
+        return self.qualify({"endpoints": self.settings.endpoints})
+
+    def qualify(self, connection: ConnectionValues) -> tuple[str, ...]:
+        """Return a connection's addresses. Hosts that share a history each have a loopback."""
+        host = f"{socket.gethostname()}/" if isinstance(self.history, DatabaseAddress) else ""
+        return tuple(
+            host + address if address.startswith(("127.", "::1:")) else address
+            for address in sorted(list_addresses(connection))
+        )
 
     @cached_property
     def user_flags(self) -> UserFlags:
@@ -123,7 +150,15 @@ class Run(Generic[_Flags_co]):
 
 def load_config(flags: ConnectionFlags) -> Config:
     """Find and read the config file. Call it once per command: it can be a pipe."""
-    return read_config(find_config(flags.config, os.environ))
+    file, timeout_s = find_config(flags.config, os.environ), getattr(flags, "timeout_s", None)
+    if file is None or timeout_s is None or not is_pipe(file):
+        return read_config(file)
+    until = time.monotonic() + timeout_s
+    try:
+        return SignalAwareRunner().run(run_in_thread(lambda: read_config(file), until=until))
+    except TimeoutError:
+        message = f"The config pipe {file} did not end within --timeout. Check its command."
+        raise ConfigError(message) from None
 
 
 def prepare_run(
@@ -141,7 +176,7 @@ def prepare_run(
         warn: Called with each warning about the connection settings.
         may_ask: Whether to prompt for a missing password on a terminal.
     """
-    config = select_cluster(config, flags, os.environ)
+    whole_config, config = config, select_cluster(config, flags, os.environ)
     if isinstance(flags, LockFlags):
         select_prefixes(flags, config.rules)  # report bad usage before asking for a password
     policy = config.build_policy(flags.limits())
@@ -149,6 +184,7 @@ def prepare_run(
         flags=flags,
         mode=mode,
         config=config,
+        whole_config=whole_config,
         policy=replace(policy, is_alerting=mode.is_alerting, is_writing=mode is ScanMode.REVOKE),
         settings=resolve_connection_settings(flags, config, os.environ, warn, may_ask=may_ask),
     )
@@ -164,6 +200,7 @@ def build_scan_request(run: Run[LockFlags]) -> ScanRequest:
         policy=run.policy,
         window_s=default_window_s if window_s is None else window_s,
         mode=mode,
+        addresses=run.history_addresses,
         scans_sessions=not flags.no_sessions,
         # An explicit --window always samples, and keeps sampling suspect locks until it ends.
         full_window=window_s is not None,

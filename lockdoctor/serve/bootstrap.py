@@ -77,7 +77,7 @@ def _build_source(run: Run[ServeFlags], clock: SystemClock) -> ClusterSource:
         settings=_comparison_key(run, request),
         live_states=partial(stream_live_states, run, request, clock),
         viewers=audience,
-        load_lock_history=_make_history_reader(run.history, clock),
+        load_lock_history=_make_history_reader(run, clock),
         load_fleet=_make_fleet_reader(run.history, clock),
     )
 
@@ -88,26 +88,27 @@ def _comparison_key(run: Run[ServeFlags], request: ScanRequest) -> object:
 
 
 def _make_history_reader(
-    history: HistoryLocation | None, clock: SystemClock
+    run: Run[ServeFlags], clock: SystemClock
 ) -> Callable[[int, bytes | None], LockHistory]:
     """Return a cached reader. Pages refresh every few seconds, but runs take minutes."""
 
     @lru_cache(maxsize=4)
     def read(cluster_id: int, lock: bytes | None, _period: float) -> LockHistory:
-        return _load_lock_history(history, clock, cluster_id, lock)
+        return _load_lock_history(run, clock, cluster_id, lock)
 
     return lambda cluster_id, lock: read(cluster_id, lock, time.monotonic() // HISTORY_CACHE_S)
 
 
 def _load_lock_history(
-    history: HistoryLocation | None, clock: SystemClock, cluster_id: int, lock: bytes | None
+    run: Run[ServeFlags], clock: SystemClock, cluster_id: int, lock: bytes | None
 ) -> LockHistory:
     """Read what the history has recorded about a lock; nothing if it is disabled or unreadable."""
+    history = run.history
     if history is None:
         return LockHistory()
     try:
         with open_reader(history, clock.read_anchor(), wait_s=HISTORY_BUSY_TIMEOUT_S) as reader:
-            return read_lock_history(reader, cluster_id, lock)
+            return read_lock_history(reader, cluster_id, run.history_addresses, lock)
     except HistoryError:
         return LockHistory()
 

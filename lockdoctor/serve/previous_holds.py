@@ -33,9 +33,15 @@ class LockHistory(NamedTuple):
     ended: Sequence[PastHold] = ()
 
 
-def read_lock_history(reader: HistoryReader, cluster_id: int, name: bytes | None) -> LockHistory:
+def read_lock_history(
+    reader: HistoryReader, cluster_id: int, addresses: Collection[str], name: bytes | None
+) -> LockHistory:
     """Read a lock's holds from the history, or without a name the ended holds of all locks."""
-    ended = [past for record in reader.hold_records(cluster_id).values() for past in record.holds]
+    ended = [
+        past
+        for record in reader.hold_records(cluster_id, addresses).values()
+        for past in record.holds
+    ]
     if name is None:
         return LockHistory(ended=ended)
     seen = [

@@ -301,8 +301,10 @@ def scan_at_limit(finding: Finding, report: Report) -> Step | None:
     lock = finding.lock
     if not (lock and lock.max_hold_s is not None and report.past_runs is not None and lock.held_s):
         return None
-    label = f"Scan again after {format_time(report.ended_at + lock.max_hold_s - lock.held_s)}"
-    return Step(label, rescan_command(report), "it is then over the limit")
+    label = f"Look again after {format_time(report.ended_at + lock.max_hold_s - lock.held_s)}"
+    return Step(
+        label, commands.show_command(lock.lock, report.user_flags), "it is then over the limit"
+    )
 
 
 def _inspect(finding: Finding, report: Report) -> Step:
