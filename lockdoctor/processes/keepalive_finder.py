@@ -44,6 +44,9 @@ keepalive, but they end their stream, while a keepalive stream stays open.
 Source: RFC 9113, section 6.1; LeaseKeepAliveRequest in etcd's rpc.proto.
 """
 
+_GATEWAY_REQUEST = re.compile(rb"POST /v3\w*/(lease/keepalive)?")
+_GATEWAY_LEASE = re.compile(rb'"ID"\s*:\s*"?(-?\d{1,19})')
+
 _FRAME_HEADER, _MESSAGE_HEADER = 9, 5
 
 _MAX_FRAME_BYTES = _FRAME_HEADER + _MESSAGE_HEADER + 11
@@ -88,6 +91,9 @@ class KeepAliveFinder:
         """The number of packets that the capture truncated."""
         self.tls_ports: set[int] = set()
         """The destination ports of TLS traffic, which cannot be searched."""
+        self.gateway_leases: set[int] = set()
+        """The leases renewed through the HTTP gateway. etcd itself sends their gRPC keepalives."""
+        self._gateway_streams: set[Connection] = set()
         self._tails: dict[Connection, tuple[int, bytes]] = {}
         """By connection: the next expected sequence number, and the unparsed bytes before it."""
 
@@ -101,6 +107,7 @@ class KeepAliveFinder:
             self.tls_ports.add(segment.receiver[1])
             return
         connection = (segment.sender, segment.receiver)
+        self._note_gateway_leases(connection, segment.data)
         data, parsed_to = self._reassemble(connection, segment), 0
         for lease_id, end in _find_lease_ids(data):
             parsed_to = end
@@ -114,6 +121,15 @@ class KeepAliveFinder:
                 next_sequence,
                 data[max(parsed_to, len(data) - _MAX_FRAME_BYTES + 1) :],
             )
+
+    def _note_gateway_leases(self, connection: Connection, data: bytes) -> None:
+        # A request's body often follows its headers in a packet of its own.
+        if request := _GATEWAY_REQUEST.match(data):
+            self._gateway_streams.discard(connection)
+            if request[1] and len(self._gateway_streams) < MAX_CONNECTIONS:
+                self._gateway_streams.add(connection)
+        if connection in self._gateway_streams and len(self.gateway_leases) < MAX_CONNECTIONS:
+            self.gateway_leases.update(map(int, _GATEWAY_LEASE.findall(data)))
 
     def _reassemble(self, connection: Connection, segment: Segment) -> bytes:
         """

@@ -10,12 +10,16 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator, Sequence
 from pathlib import Path
+from typing import Any
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.analysis.user_flags import NO_USER_FLAGS, UserFlags
+from lockdoctor.config.user_flags import format_limit_flags
 from lockdoctor.locks.durations import format_duration
-from lockdoctor.options.cluster import decode_hex_flag, select_prefixes
+from lockdoctor.model.history_rows import StoredScan
+from lockdoctor.options.cluster import LimitFlags, decode_hex_flag, select_prefixes
 from lockdoctor.output.messages.suggested_commands import (
     MAX_NAME_BYTES,
     Flags,
@@ -152,25 +156,27 @@ class RevokeSuggestions(Struct, frozen=True):
         """Return the command that undoes a quarantine."""
         return build_command("revoke", self.user_flags, (), {"--undo": entry_id})
 
-    def scan(self, plan: RevokePlan) -> str:
-        """Return a `scan` command that shows the state of a plan's locks."""
-        prefixes = plan.prefixes
-        if not self.flags.selects_keys:
-            # A named lease is scanned with all its keys, but `scan` would skip those of no lock.
-            keys = [key.key for target in plan.targets for key in target.holds]
-            prefixes = (
-                tuple(p for p in prefixes if any(key.startswith(p) for key in keys)) or prefixes
-            )
-        # A lock named /my-lock/ has its queue under /my-lock//, which would look like a typo.
-        scanned = [
-            prefix[:-1]
-            if prefix.endswith(b"//") and prefix.strip(b"/")
-            else prefix[:MAX_NAME_BYTES]
-            for prefix in prefixes
-        ]
-        return scan_command(
-            scanned, self.user_flags.without("--journal"), self._pick_flags(_HISTORY_FLAGS)
+    def check_result(self, plan: RevokePlan, last: StoredScan | None) -> list[str]:
+        """
+        Return the commands that show what became of a plan's locks.
+
+        None of them narrows the scope: the OK of a smaller scan would read as an all-clear.
+        """
+        user_flags, flags = self.user_flags.without("--journal"), self._pick_flags(_HISTORY_FLAGS)
+        if last and all(prefix.startswith(last.prefixes) for prefix in plan.prefixes):
+            limits: dict[str, Any] = {**last.limit_flags, **self.flags.limits()}
+            user_flags = replace(user_flags, limits=format_limit_flags(LimitFlags(**limits)))
+            return [scan_command(last.prefixes, user_flags, flags)]
+        is_named = self.flags.target or self.flags.from_plan or parse_lock_keys(self.flags)
+        if self.flags.selects_keys or not is_named:
+            return [scan_command(plan.prefixes, user_flags, flags)]
+        names = dict.fromkeys(
+            hold.lock.name for target in plan.targets for hold in target.approved_holds
         )
+        short = [
+            name for name in names if name and len(name) <= MAX_NAME_BYTES and b"\0" not in name
+        ]
+        return [build_command("show", user_flags, [name], flags) for name in short[:2]]
 
     def _repeat_with(self, changes: Flags) -> str:
         """Return this run's `revoke` command, for the same targets, with some flags changed."""

@@ -25,6 +25,7 @@ from lockdoctor.locks.leases import (
     hex_id,
 )
 from lockdoctor.locks.recipes.grouping import queue_of_key
+from lockdoctor.output.messages.clients import shorten_name
 from lockdoctor.output.messages.holder import (
     describe_source_gaps,
     is_source_gap,
@@ -32,6 +33,7 @@ from lockdoctor.output.messages.holder import (
     recall_lease_holder,
 )
 from lockdoctor.output.messages.run_notes import describe_reuse
+from lockdoctor.output.rows import read_holder_name
 from lockdoctor.remediation.context import (
     RemediationContext,
     read_keys,
@@ -74,26 +76,24 @@ async def plan_revocation(
     refused = list(selected.refused)
     arguments = dict(selection.lease_arguments)
     for candidate in selected.candidates:
-        lease = leases.get(candidate.lease_id)
+        lease, own = leases.get(candidate.lease_id), selection
+        if selection.keeps_shared_sessions and candidate.is_session_shared:
+            own = replace(selection, action=Action.RELEASE)
         if isinstance(lease, LeaseNotFound) and not candidate.was_seen:
             argument = arguments.get(candidate.lease_id, hex_id(candidate.lease_id).encode())
             await reject_mistyped_lease(context.cluster, argument, is_lease=True)
         try:
-            keys = await read_keys(
-                context.key_writer, _list_keys_to_read(candidate, lease, selection)
-            )
+            keys = await read_keys(context.key_writer, _list_keys_to_read(candidate, lease, own))
         except AccessDeniedError as error:
             refused.append(candidate.build_refusal(KeysUnseen(str(error))))
             continue
         guarded = await _find_guarded_keys(context, candidate)
         fresh = FreshSamples(lease=lease, keys=keys, alarms=alarms, guarded=guarded)
-        planned = approve_candidate(candidate, fresh, selection, report.prefixes, context.recipes)
+        planned = approve_candidate(candidate, fresh, own, report.prefixes, context.recipes)
         if isinstance(planned, Refusal):
             refused.append(planned)
         else:
-            lease_id = planned.lease_id
-            process = name_lease_holder(report, lease_id) or recall_lease_holder(report, lease_id)
-            target = replace(planned, process=process)
+            target = replace(planned, process=_name_holder(report, candidate))
             (offered if candidate.is_offer else targets).append(target)
     may_end_shared_session = any(
         target.action is Action.REVOKE and not target.is_session_shared
@@ -102,6 +102,7 @@ async def plan_revocation(
     return RevokePlan(
         made_at=context.clock.now(),
         cluster_id=report.cluster.cluster_id,
+        endpoints=context.endpoints,
         raft_term=report.cluster.raft_term,
         prefixes=report.prefixes,
         quarantine_s=selection.quarantine_s,
@@ -113,6 +114,7 @@ async def plan_revocation(
         left_alone=tuple(selected.left_alone),
         idle_sessions=selected.idle_sessions,
         undetermined=report.undetermined_count,
+        unjudged=report.unjudged.total(),
         reuse_note=describe_reuse(report.reused) if report.reused else None,
         process_notes=tuple(describe_source_gaps(report)),
         coverage_gaps=tuple(
@@ -127,6 +129,17 @@ async def plan_revocation(
             has_alarm(NOSPACE, alarms) and version is not None and not can_delete_when_full(version)
         ),
     )
+
+
+def _name_holder(report: Report, candidate: Candidate) -> str | None:
+    lease_id = candidate.lease_id
+    if process := name_lease_holder(report, lease_id) or recall_lease_holder(report, lease_id):
+        return process
+    for queued in candidate.contenders:
+        lock = queued.report.lock
+        if queued.key == lock.holder and (claimed := read_holder_name(lock)):
+            return f"{shorten_name(claimed)} (from the key's value)"
+    return None
 
 
 async def _find_guarded_keys(context: RemediationContext, candidate: Candidate) -> frozenset[bytes]:

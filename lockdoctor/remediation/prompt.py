@@ -5,19 +5,26 @@ from __future__ import annotations
 import contextlib
 import enum
 import sys
+import textwrap
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple, TextIO
 
 from msgspec.structs import replace
 
-from lockdoctor.formatting import count, lease_name, printable
+from lockdoctor.formatting import count, display_name, lease_name, lower_bound, printable
+from lockdoctor.locks.actions import Action
 from lockdoctor.locks.leases import hex_id
 from lockdoctor.locks.locks import LockKey
-from lockdoctor.output.terminal.table import MIN_NAME_WIDTH
+from lockdoctor.output.terminal.table import list_shared_directories
+from lockdoctor.remediation.cautions import (
+    list_doubts,
+    list_holders,
+    list_warnings,
+)
 from lockdoctor.remediation.messages import target_status
 from lockdoctor.remediation.plan.messages import format_target_name
 from lockdoctor.remediation.plan.model import RevokePlan, Target
-from lockdoctor.runtime.terminal import drop_typed_input, wait_for_input
+from lockdoctor.runtime.terminal import drop_typed_input, terminal_width, wait_for_input
 
 MAX_ANSWER_LENGTH = 60
 """The longest name that the user is asked to type. Beyond it, a lease ID or a number is used."""
@@ -40,10 +47,12 @@ _REFUSALS = {
 
 
 class Question(NamedTuple):
-    """A prompt, and the only answer that counts as confirmation."""
+    """A prompt, and the answer that counts as confirmation."""
 
     prompt: str
     answer: str
+    short_answers: Sequence[str] = ()
+    """The same name as the plan's table may show it, without the directory of all its rows."""
 
 
 def can_prompt() -> bool:
@@ -64,7 +73,7 @@ def confirm_plan(plan: RevokePlan, answers: TextIO, prompts: TextIO) -> RevokePl
         prompts.write("\nEnter skips one, q skips the rest. Nothing is changed before the end.\n")
     for number, group in enumerate(groups, start=1):
         position = f"[{number}/{len(groups)}] " if groups[1:] else ""
-        answer = ask(_build_question(group, position), answers, prompts)
+        answer = ask(_build_question(group, position, plan), answers, prompts)
         if answer is Answer.SKIP_REST:
             break
         if answer is Answer.CONFIRM:
@@ -98,7 +107,7 @@ def ask(question: Question, answers: TextIO, prompts: TextIO) -> Answer:
     prompt = f"\n{question.prompt}"
     while True:
         line = _read_line(prompt, answers, prompts)
-        if line.strip() == question.answer:
+        if line.strip() in (question.answer, *question.short_answers):
             return Answer.CONFIRM
         if not line.endswith("\n"):  # Ctrl-D, which leaves the cursor on the prompt's line
             prompts.write("\n")
@@ -137,28 +146,47 @@ def _group_targets(plan: RevokePlan) -> Iterator[Sequence[Target]]:
         yield keyless
 
 
-def _build_question(targets: Sequence[Target], position: str) -> Question:
+def _build_question(targets: Sequence[Target], position: str, plan: RevokePlan) -> Question:
     """Build the question for a group of targets; `position` is a label like "[1/3] "."""
+    lines = [
+        position + _build_heading(targets),
+        *list_holders(targets),
+        *list_doubts(targets),
+        *list_warnings(targets, plan),
+    ]
+    wrapper = textwrap.TextWrapper(terminal_width(), break_long_words=False, break_on_hyphens=False)
+    facts = "".join(f"{wrapper.fill(line)}\n" for line in lines)
     first = targets[0]
-    # For a key without a lease, a revoke becomes a release. Prefer a leased target for the verb.
-    verb = max(targets, key=lambda target: bool(target.lease_id)).action.value.capitalize()
-    if len(targets) > 1:
-        statuses = ", ".join(sorted(set(map(target_status, targets))))
-        noun = (
-            "lease" if verb == "Revoke" and all(target.lease_id for target in targets) else "target"
-        )
-        heading = f"{position}{verb} {count(len(targets), noun)} ({statuses})?"
-        return Question(f"{heading}\nType {len(targets)} to confirm: ", str(len(targets)))
-    lease = f", {lease_name(first.lease_id)}" if first.approved_holds else ""
-    heading = f"{position}{verb} {format_target_name(first)} ({target_status(first)}{lease})?\n"
     lock = _typable_name(first.approved_holds[0].lock.name) if first.approved_holds else ""
-    if lock:
-        # A sole question needs no heading if the plan's table shows the name in full.
-        is_in_table = not position and len(lock) <= MIN_NAME_WIDTH
-        return Question(f"{'' if is_in_table else heading}Type the lock name to confirm: ", lock)
-    if first.lease_id:
-        return Question(f"{heading}Type the lease ID to confirm: ", hex_id(first.lease_id))
-    return Question(f"{heading}Type 1 to confirm: ", "1")
+    if targets[1:] or not (lock or first.lease_id):
+        return Question(f"{facts}Type {len(targets)} to confirm: ", str(len(targets)))
+    if not lock:
+        return Question(f"{facts}Type the lease ID to confirm: ", hex_id(first.lease_id))
+    names = [
+        display_name(hold.lock.name)
+        for target in (*plan.targets, *plan.offered)
+        for hold in target.approved_holds
+    ]
+    short = (lock.removeprefix(directory) for directory in list_shared_directories(names))
+    accepted = [name for name in short if name.lower() not in _REFUSALS] if names[1:] else []
+    return Question(f"{facts}Type the lock name to confirm: ", lock, accepted)
+
+
+def _build_heading(targets: Sequence[Target]) -> str:
+    actions = {target.action for target in targets}
+    verb = "Free" if Action.RELEASE in actions else targets[0].action.value.capitalize()
+    if targets[1:]:
+        statuses = ", ".join(sorted(set(map(target_status, targets))))
+        return (
+            f"{verb} {count(len(targets), 'lease' if verb == 'Revoke' else 'target')} ({statuses})?"
+        )
+    (target,) = targets
+    facts = [target_status(target)]
+    if target.held_at_least_s:
+        facts.append(f"held {lower_bound(target.held_at_least_s)}")
+    if target.approved_holds:
+        facts.append(lease_name(target.lease_id))
+    return f"{verb} {format_target_name(target)} ({', '.join(facts)})?"
 
 
 def _typable_name(raw: bytes) -> str:

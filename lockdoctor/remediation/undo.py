@@ -17,7 +17,7 @@ from lockdoctor.locks.locks import LockKey
 from lockdoctor.remediation.context import (
     RemediationContext,
     read_keys,
-    require_entry_cluster,
+    require_cluster,
 )
 from lockdoctor.remediation.guarded_writer import GuardedWriter, make_moved_check
 from lockdoctor.remediation.plan.approval import find_key_changes
@@ -45,7 +45,7 @@ async def undo_quarantine(
         WrongClusterError: The entry is for a different cluster, or a different one responded.
     """
     entry = _find_quarantine_entry(context, entry_id)
-    await require_entry_cluster(context.cluster, entry)
+    await require_cluster(context, entry.intent)
     current_keys = await read_keys(context.key_writer, (key.key for key in entry.intent.keys))
     changed = tuple(_find_changes_since_quarantine(entry, current_keys))
     holds = {key.hold for key in entry.intent.keys}
@@ -108,6 +108,7 @@ async def _move_keys_back(
         action=Action.UNDO,
         why=entry.intent.why,
         cluster_id=entry.intent.cluster_id,
+        endpoints=context.endpoints,
         lease_id=quarantine_lease or NO_LEASE,
         granted_ttl_s=entry.intent.new_ttl_s,
         locks=entry.intent.locks,

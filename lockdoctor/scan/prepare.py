@@ -29,7 +29,7 @@ from lockdoctor.config.connection import (
 )
 from lockdoctor.config.file import Config, find_config, is_pipe, read_config
 from lockdoctor.config.user_flags import build_user_flags, with_config_flags, with_scan_flags
-from lockdoctor.errors import ConfigError, FileRefusedError
+from lockdoctor.errors import ConfigError, FileRefusedError, ProcessReadError
 from lockdoctor.etcd.connection.endpoints import parse_endpoint
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.history.location import resolve_scan_history
@@ -156,7 +156,7 @@ def load_config(flags: ConnectionFlags) -> Config:
     until = time.monotonic() + timeout_s
     try:
         return SignalAwareRunner().run(run_in_thread(lambda: read_config(file), until=until))
-    except TimeoutError:
+    except ProcessReadError:
         message = f"The config pipe {file} did not end within --timeout. Check its command."
         raise ConfigError(message) from None
 

@@ -151,7 +151,7 @@ def test_demo_goes_from_suspected_leak_to_confirmed_fix(finished_demo: Demo) -> 
         r"Revoked lease ",
         r"STILL BLOCKING",
         r"/my-lock/ +active ",
-        r"FIXED +Since the",
+        r"RESOLVED .*",
     ):
         assert any(re.match(pattern, line) for line in lines), (pattern, finished_demo.report)
 

@@ -63,6 +63,9 @@ SCENES: dict[str, World] = {
         tuple(RunSpec(1.5 + 11 * number) for number in range(16)),
         faults=(Fault("revokes-fail", 1.0),),
     ),
+    "a waiter that leaks the lock between two checks": World(
+        (Job(job_s=100.0), Leak(from_s=1.0)), (RunSpec(10.5), *CHECKS), LIMITED
+    ),
     "registrations with empty and uuid values, several on a lease": World(
         (
             Registrations(keys=12, ttl_s=10),

@@ -20,8 +20,9 @@ _OPEN_LAYOUTS = frozenset({"leased-key", "single-key-empty", "single-key-uuid", 
 _LOCK_WORDS = frozenset({b"lock", b"locks", b"mutex"})
 
 _REGISTRY_WORDS = frozenset(
-    b"agents clients devices endpoints heartbeat heartbeats hosts instances members nodes peers"
-    b" registry servers services sessions waiters workers".split()
+    b"agent agents clients devices endpoint endpoints heartbeat heartbeats hosts instance instances"
+    b" member members node nodes peer peers registry servers services sessions waiter waiters"
+    b" worker workers".split()
 )
 """A directory of this name lists processes or things, even under a lock's directory."""
 
@@ -38,7 +39,10 @@ _ADDRESS = re.compile(
     re.IGNORECASE | re.VERBOSE,
 )
 
-_RANDOM = re.compile(rb"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9a-z]{12,}", re.IGNORECASE)
+_RANDOM = re.compile(
+    rb"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9a-z]{12,}|(?=\d*[a-f])[0-9a-f]{8,}",
+    re.IGNORECASE,
+)
 """A UUID, or a long word. If that has a digit, it is a lease ID, a timestamp or a token."""
 
 
@@ -47,12 +51,16 @@ def is_named_like_lock(name: bytes) -> bool:
     lowered = name.lower()
     if b"lock" not in lowered and b"mutex" not in lowered:  # spares most keys the rest
         return False
-    for position, segment in enumerate(reversed(name.rstrip(b"/").split(b"/"))):
+    segments = name.rstrip(b"/").split(b"/")
+    # In a registry, a name that only begins with the word is a process: /services/lock-service.
+    may_begin = _REGISTRY_WORDS.isdisjoint(lowered.split(b"/"))
+    for segment in reversed(segments):
         if segment.lower() in _REGISTRY_WORDS or _ADDRESS.fullmatch(segment):
             return False
         words = [word.lower() for word in _WORD.findall(segment)]
-        if words and (words[-1] in _LOCK_WORDS or (position == 0 and words[0] in _LOCK_WORDS)):
+        if words and (words[-1] in _LOCK_WORDS or (may_begin and words[0] in _LOCK_WORDS)):
             return True
+        may_begin = False
     return False
 
 
@@ -90,8 +98,7 @@ def recognize_hand_made(locks: Sequence[Lock], is_excluded: Callable[[bytes], bo
 
 
 def possible_queue_of(name: bytes) -> bytes:
-    """Return a name with * for the random parts of its last segment."""
+    """Return a name with * for its last segment, if any part of that is random."""
     directory, slash, last = name.rpartition(b"/")
-    return (
-        directory + slash + _RANDOM.sub(lambda word: word[0] if word[0].isalpha() else b"*", last)
-    )
+    is_random = not all(word.isalpha() for word in _RANDOM.findall(last))
+    return directory + slash + b"*" if is_random else name

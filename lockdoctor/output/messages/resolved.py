@@ -1,4 +1,4 @@
-"""The ENDED and FIXED messages, on findings of earlier runs."""
+"""The RESOLVED message, on findings of earlier runs. It says only what was seen."""
 
 from __future__ import annotations
 
@@ -11,34 +11,22 @@ from lockdoctor.model.verdict import LOCK_LEAKS, STUCK_VERDICTS, VerdictKind
 from lockdoctor.output import status
 from lockdoctor.output.messages.findings import SESSION_LEAKS, join_names
 
-ENDED, FIXED = "ENDED", "FIXED"
+RESOLVED = "RESOLVED"
 
 
-def describe_outcomes(report: Report) -> Iterator[tuple[str, str]]:
-    """Yield a label and a text for the findings that are fixed, and for those that only ended."""
+def describe_resolved(report: Report) -> str:
+    """Say which findings have ended, and what was seen since; empty if none has."""
     # A lock can have had two findings, such as a suspected leak and its blocked queue.
-    on_locks = {found.lock: found for found in report.resolved if found.lock}.values()
-    fixed = [found for found in on_locks if found.is_fixed]
-    ended = [found for found in on_locks if not found.is_fixed]
-    others = [found for found in report.resolved if found.lock is None]
-    if fixed:
-        is_closed = report.has_session_list and all(
-            session.verdict.kind is VerdictKind.EXPIRING for session in report.sessions
-        )
-        yield (
-            FIXED,
-            _describe_fixed(fixed) + (", and no session was left open." if is_closed else "."),
-        )
-        others = [found for found in others if not (is_closed and found.kind in SESSION_LEAKS)]
-    sentences = [*_describe_ended(ended), *dict.fromkeys(map(_describe_ended_group, others))]
-    if stuck := [found for found in ended if found.kind in STUCK_VERDICTS]:
-        sentences.append(
-            "The releases since do not yet show that the code is fixed."
-            if any(found.releases for found in stuck)
-            else "No release has been seen since, so it is not known whether the code is fixed."
-        )
-    if sentences:
-        yield ENDED, " ".join(sentences)
+    on_locks = list({found.lock: found for found in report.resolved if found.lock}.values())
+    sentences = list(_describe_ended(on_locks))
+    # A restart of the same program looks like a fix, so releases are only counted.
+    if releases := max((found.releases for found in on_locks), default=0):
+        verb = "was" if releases == 1 else "were"
+        sentences.append(f"Since then, {count(releases, 'hold')} {verb} seen released.")
+    elif any(found.kind in STUCK_VERDICTS for found in on_locks):
+        sentences.append("No release has been seen since.")
+    others = (found for found in report.resolved if found.lock is None)
+    return " ".join([*sentences, *dict.fromkeys(map(_describe_ended_group, others))])
 
 
 def _join_locks(findings: Sequence[ResolvedFinding]) -> str:
@@ -53,14 +41,6 @@ def _name_finding(finding: ResolvedFinding) -> str:
         return f"{suspected}leak of {_join_locks([finding])}"
     on_lock = f" on {_join_locks([finding])}" if finding.lock else ""
     return f"{status.kind_status(finding.kind)} finding{on_lock}"
-
-
-def _describe_fixed(findings: Sequence[ResolvedFinding]) -> str:
-    if findings[1:]:
-        return f"Since the findings on {_join_locks(findings)} ended, later holds were released"
-    releases = count(findings[0].releases, "later hold")
-    verb = "was" if findings[0].releases == 1 else "were"
-    return f"Since the {_name_finding(findings[0])} ended, {releases} {verb} seen released"
 
 
 def _describe_ended(findings: Sequence[ResolvedFinding]) -> Iterator[str]:

@@ -87,6 +87,8 @@ class Intent(
     """For an undo or a restore, the entry that it reverses."""
     treated_under: bytes | None = None
     """The prefix of the [[prefix]] rule that let `check --treat` act; None if a user asked."""
+    endpoints: tuple[str, ...] = ()
+    """Where it was written, since clusters can share an ID. Earlier releases left them out."""
 
 
 class Outcome(

@@ -39,12 +39,20 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
     scanned_at: float = 0.0
     missed_by: bytes | None = None
     """The name or pattern of a [[lock]] that nearly matches the lock, but has no effect."""
+    is_successor: bool = False
+    """Whether it acquired the lock after the command first read it."""
 
     @property
     def is_holder(self) -> bool:
         """Return whether the key holds the lock, exclusively or shared with other keys."""
         lock = self.report.lock
         return self.key == lock.holder or self.key in lock.sharers
+
+    @property
+    def is_innocent_successor(self) -> bool:
+        """Return whether it acquired the lock during the command, and is not over a limit yet."""
+        kinds = (verdict.kind for verdict in self.verdicts)
+        return self.is_successor and VerdictKind.LEAKED_LOCK not in kinds
 
     @property
     def may_be_data(self) -> bool:

@@ -159,4 +159,4 @@ def test_restart_with_the_fix_resolves_the_leak(leak, results):
         "check after": NAGIOS_CODES["OK"],
         "check later": NAGIOS_CODES["OK"],
     }, transcript
-    assert "FIXED" in runs["scan after"].stdout, transcript
+    assert "seen released" in " ".join(runs["scan after"].stdout.split()), transcript

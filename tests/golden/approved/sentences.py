@@ -14,9 +14,9 @@ from lockdoctor.output.messages.reasons import explain_verdict
 from lockdoctor.output.messages.remedies import RELEASE_ADVICE, remedy_text
 from lockdoctor.output.messages.suggested_commands import role_commands
 from lockdoctor.output.status import STATUS_KINDS, verdict_status
+from lockdoctor.remediation.cautions import describe_client_impact
 from lockdoctor.remediation.messages import (
     describe_action_result,
-    describe_client_impact,
     describe_new_holder,
     describe_reacquired_lock,
     describe_unattended,

@@ -62,12 +62,12 @@ endpoints = ["b:2"]
         (
             {},
             {"ETCDCTL_ENDPOINTS": "c:3"},
-            "--config FILE --endpoints c:3 --insecure-transport=false",
+            "--endpoints c:3 --insecure-transport=false",
         ),
-        ({"endpoints": "c:3"}, {}, "--config FILE --endpoints c:3 --insecure-transport=false"),
+        ({"endpoints": "c:3"}, {}, "--endpoints c:3 --insecure-transport=false"),
     ],
 )
-def test_page_names_the_config_and_the_endpoints_if_that_has_others(
+def test_page_names_the_config_unless_it_is_for_another_cluster(
     flags: dict[str, Any],
     environ: dict[str, str],
     expected: str,

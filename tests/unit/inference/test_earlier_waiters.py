@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -11,6 +13,7 @@ from lockdoctor.inference.earlier_waiters import (
     choose_revisions,
     find_waiters_behind,
 )
+from lockdoctor.locks.locks import Kind
 from tests.support.factories.reports import a_key
 
 REVISIONS = st.integers(1, 10**9)
@@ -35,16 +38,23 @@ def test_half_of_the_reads_go_to_recent_revisions():
 def test_holder_is_searched_only_if_two_revisions_are_unexplained():
     holder, other = a_key(create_revision=10), a_key(lock=b"/other", create_revision=11)
 
-    assert choose_holders([holder], [holder, other], 12) == []
-    assert choose_holders([holder], [holder, other], 13) == [holder]
+    assert not choose_holders([(holder, Kind.LOCK)], [holder, other], 12, 0).chosen
+    assert choose_holders([(holder, Kind.LOCK)], [holder, other], 13, 0).chosen == [holder]
 
 
-def test_repeated_checks_reach_every_holder():
-    holders = [a_key(lease_id=number, create_revision=number) for number in range(1, 50)]
-    rounds = [choose_holders(holders, holders, revision) for revision in range(100, 160)]
+@given(st.integers(1, 50), st.integers(0, 64), st.integers(0, 1000))
+def test_checks_take_the_locks_in_turn_however_many_leaders_there_are(locks, leaders, first):
+    kinds = [Kind.ELECTION] * leaders + [Kind.LOCK] * locks
+    keys = [a_key(lease_id=number + 1, create_revision=number + 1) for number in range(len(kinds))]
+    turns = range(first, first + math.ceil(locks / MAX_LOCKS))
 
-    assert {len(chosen) for chosen in rounds} == {MAX_LOCKS}
-    assert {holder for chosen in rounds for holder in chosen} == set(holders)
+    rounds = [
+        choose_holders(zip(keys, kinds, strict=True), keys, 500 + turn, turn) for turn in turns
+    ]
+
+    assert all(len(search.chosen) <= MAX_LOCKS for search in rounds)
+    assert {search.postponed for search in rounds} == {max(0, locks - MAX_LOCKS)}
+    assert {key for search in rounds for key in search.chosen} >= set(keys[leaders:])
 
 
 def test_only_keys_of_the_same_lock_behind_the_holder_are_waiters():

@@ -98,6 +98,7 @@ def test_severities_confidences_and_synonyms_are_explained(capsys):
         *words,
         *SYNONYMS,
         "NOTE",
+        "RESOLVED",
         "ENDED",
         "FIXED",
         "PARTIAL",

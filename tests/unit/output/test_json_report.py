@@ -170,7 +170,7 @@ def test_lock_lists_its_holder_and_waiters() -> None:
         "remaining_ttl_s": 56,
         "is_gone": False,
         "renewals": 2,
-        "renewal_period_s": 20.2,
+        "renewal_period_s": None,  # the samples are too far apart to measure it
         "looks": [
             {"after_s": 0.0, "remaining_ttl_s": 44},
             {"after_s": 21.8, "remaining_ttl_s": 57},

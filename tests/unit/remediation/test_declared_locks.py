@@ -13,6 +13,7 @@ from lockdoctor.locks.actions import Action
 from lockdoctor.locks.locks import Kind
 from lockdoctor.locks.policy import Policy, RemediationRule, Rule, Scope
 from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.remediation.cautions import list_doubts
 from lockdoctor.remediation.commands import RevokeSuggestions
 from lockdoctor.remediation.plan.model import Doubt, LeftAlone, Selection
 from lockdoctor.remediation.plan.refusals import NearlyDeclared, NotOverLimit
@@ -177,11 +178,12 @@ def test_each_forced_command_names_one_lock():
     assert [line.count("--lock-key") for line in lines] == [1, 1]
 
 
-@pytest.mark.parametrize(("table_s", "lost_s"), [(6 * 3600.0, 6 * 3600.0), (1.0, None)])
-def test_plan_names_a_longer_limit_that_lost(table_s, lost_s):
+@pytest.mark.parametrize(
+    ("table_s", "lost"), [(6 * 3600.0, ", which overrides the 6h from [[prefix]]"), (1.0, "")]
+)
+def test_plan_names_the_limit_and_a_longer_one_that_lost(table_s, lost):
     table = Rule(prefix=JOB, scope=Scope.PREFIX, limits={"max_hold_s": table_s})
 
     plan, _ = revoke(table, JOB.decode(), "--max-hold", "5s", "--yes")
 
-    ((hold,),) = (target.approved_holds for target in plan.targets)
-    assert (hold.limit_source and hold.limit_source.overridden_s) == lost_s
+    assert f"It is over its limit of 5s from --max-hold{lost}." in list_doubts(plan.targets)

@@ -58,11 +58,29 @@ def test_plan_that_ends_a_shared_session_says_so_and_how_to_keep_it(incident):
     incident.job(LOCK, session)
     incident.lock(LOCK, session)
 
-    plan = incident.run(f"{REVOKE} --dry-run")
+    plan = incident.run(f"{REVOKE} --dry-run --how revoke")
 
     assert "session is shared" in unwrapped(plan)
-    assert revoke_steps(plan) == [f"{REVOKE} --dry-run --how release"]
-    assert "session" not in incident.run(f"{RELEASE} --dry-run")
+    assert revoke_steps(plan) == [f"{RELEASE} --dry-run"]
+    assert "later Lock" not in unwrapped(incident.run(f"{RELEASE} --dry-run"))
+
+
+@pytest.mark.parametrize(
+    ("flags", "is_kept"), [("", True), ("--how revoke", False), ("--force --yes", False)]
+)
+def test_prompt_keeps_each_shared_session_unless_told_otherwise(incident, flags, is_kept):
+    shared = incident.cluster.session(15)
+    incident.job(LOCK, shared)
+    incident.lock(LOCK, shared)
+    incident.lock("/shop/stock")
+
+    typed = f"{LOCK}\n/shop/stock\n{LOCK}\n"
+    screen = unwrapped(incident.run(f"{REVOKE} /shop/stock {flags}", typed))
+
+    assert incident.cluster.key_names == set()
+    assert incident.cluster.lease_ids == ({shared} if is_kept else set())
+    assert ("neither stopped nor notified" in screen) == is_kept
+    assert screen.index("restart the old holders") < screen.index("Check the result")
 
 
 def leak_on_shared_session(incident):
@@ -84,7 +102,7 @@ def test_plan_finds_the_shared_session_or_says_that_it_ran_out_of_time(
 
     plan = unwrapped(incident.run(f"lockdoctor revoke {target} --dry-run"))
 
-    assert ("session is shared" in plan, UNFINISHED in plan) == (is_found, not is_found)
+    assert ("on a shared session" in plan, UNFINISHED in plan) == (is_found, not is_found)
 
 
 @pytest.mark.parametrize(("how", "is_told"), [("revoke", True), ("release", False)])
@@ -198,7 +216,7 @@ def test_check_of_the_result_leaves_out_keys_that_are_no_lock(incident):
 
     result = incident.run(f"revoke {session:016x} --how release --max-hold 5s --yes")
 
-    assert f"lockdoctor scan {LOCK}/ --max-hold 5s\n" in result
+    assert result.endswith(f"Check the result:  lockdoctor show {LOCK}\n")
 
 
 @pytest.mark.parametrize("selection", [LOCK, "--prefix /shop/"])

@@ -220,7 +220,7 @@ def test_commands_for_a_huge_name_are_short_and_still_select_the_lock():
         forced = await paste(fixture, line)
 
         assert [target.lease_id for target in forced.targets] == [lease_id]
-        assert len(line + commands.scan(forced)) < 500
+        assert len(line + "".join(commands.check_result(forced, None))) < 500
 
     run_remediation_scenario(scenario)
 
@@ -283,7 +283,9 @@ def test_hostile_paths_and_keys_survive_shell_quoting(seed):
     execute = flags_of(*pasted(commands.execute_saved_plan(path)))["flags"]
     assert execute == RevokeFlags(from_plan=path, journal=path, verify_s=30.0)
     assert flags_of(*pasted(commands.undo("5f")))["flags"] == RevokeFlags(undo="5f", journal=path)
-    scanning = flags_of(*pasted(commands.scan(a_plan(prefixes=(raw + b"/",)))))["flags"]
+    scanning = flags_of(*pasted(*commands.check_result(a_plan(prefixes=(raw + b"/",)), None)))[
+        "flags"
+    ]
     assert select_prefixes(scanning, ()) == (raw + b"/",)
 
     entry = Entry(an_intent("5f", keys=(a_key(), a_key(raw))), an_outcome("5f"))

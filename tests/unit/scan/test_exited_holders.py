@@ -100,13 +100,21 @@ def test_search_after_the_exit_adds_no_guess(incident):
     assert ["has exited" in line for line in holders(report)] == [True]
 
 
+@pytest.mark.parametrize("name", COMMANDS)
+def test_lease_that_a_restarted_process_resumed_is_not_taken_for_ending(incident, name):
+    incident.kill_here()
+    incident.cluster.renew_every(incident.lease_id, 20.0)
+
+    assert not has_exited(incident.run(COMMANDS[name], 45.0))
+
+
 def test_exit_is_found_hours_after_the_holder_was(tmp_path, history_place):
     incident = Incident(tmp_path)
     incident.history = history_place
     incident.run(LOCAL, sources=[Search()])
     incident.clock.advance(3 * 3600.0)
     incident.kill_here()
-    first, second = incident.run(SHOW), incident.run(SHOW)
+    first, second = incident.run(SHOW, 30.0), incident.run(SHOW)  # a keepalive is overdue
 
     assert has_exited(first)
     assert first.watched_s < AT_ONCE_S

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.model.run_record import ForceReleasedHold
-from lockdoctor.output.messages.resolved import ENDED, FIXED, describe_outcomes
+from lockdoctor.output.messages.resolved import describe_resolved
 from tests.support.scan.scenario import CHECK, MINUTE, SCAN, Scenario
 
 
@@ -19,8 +19,13 @@ def scenario(tmp_path):
     return Scenario(tmp_path)
 
 
+ENDED, RELEASED_SINCE = False, True
+"""The values of `is_fixed`. No text says fixed, since a restart of the same code looks alike."""
+
+
 def outcomes(report):
-    return [label for label, _ in describe_outcomes(report)]
+    assert "fixed" not in describe_resolved(report).lower()
+    return sorted({found.is_fixed for found in report.resolved})
 
 
 def ended_leak(scenario, name=b"/l/job"):
@@ -46,7 +51,7 @@ def test_force_released_leak_has_only_ended_until_a_later_hold_is_released(scena
     scenario.every(1.0, partial(work, scenario, for_s=0.9))
     fixed, later = scenario.run(), scenario.run()
 
-    assert list(map(outcomes, (ended, idle, fixed, later))) == [[ENDED], [], [FIXED], []]
+    assert list(map(outcomes, (ended, idle, fixed, later))) == [[ENDED], [], [RELEASED_SINCE], []]
     assert ended.resolved[0].force_released_at == pytest.approx(freed_at)
     assert fixed.resolved[0].releases == fixed.all_locks[0].activity.releases
 
@@ -68,7 +73,7 @@ def test_waiter_that_gives_up_is_no_fix(scenario):
     assert scenario.run(request, after_s=2 * MINUTE).findings
     scenario.cluster.revoke(waiter.lease_id)
 
-    assert FIXED not in outcomes(scenario.run(request, after_s=MINUTE))
+    assert RELEASED_SINCE not in outcomes(scenario.run(request, after_s=MINUTE))
 
 
 def test_new_leak_in_a_scan_without_a_window_is_no_fix(scenario):
@@ -78,7 +83,9 @@ def test_new_leak_in_a_scan_without_a_window_is_no_fix(scenario):
     assert outcomes(scenario.run(replace(SCAN, window_s=0.0))) == [ENDED]
 
 
-@pytest.mark.parametrize(("name", "outcome"), [(b"/l/order/2", ENDED), (b"/l/other", FIXED)])
+@pytest.mark.parametrize(
+    ("name", "outcome"), [(b"/l/order/2", ENDED), (b"/l/other", RELEASED_SINCE)]
+)
 def test_leak_under_a_new_name_prevents_the_fix_only_in_its_family(scenario, name, outcome):
     ended_leak(scenario, b"/l/order/1")
     scenario.lock(name)
@@ -128,7 +135,7 @@ def test_checks_call_it_fixed_after_two_releases_between_them(scenario):
         scenario.cluster.delete(job.key)
     checks.append(scenario.run(CHECK, 5 * MINUTE))
 
-    assert list(map(outcomes, checks)) == [[ENDED], [], [], [], [], [], [FIXED]]
+    assert list(map(outcomes, checks)) == [[ENDED], [], [], [], [], [], [RELEASED_SINCE]]
 
 
 def test_check_counts_the_releases_that_a_scan_saw_after_the_leak_ended(scenario):

@@ -148,7 +148,7 @@ def test_unknown_name_raises_with_hint_but_unknown_lease_does_not() -> None:
     for_revoke = explain_not_found(
         missing.value, NameRecords(), NO_USER_FLAGS, is_revoke_target=True
     )
-    assert for_revoke.endswith("/l/oders. To find leaked locks: `lockdoctor scan /l/`")
+    assert for_revoke.endswith("/l/oders. To list the locks: `lockdoctor list /l/`")
     was_lock = explain_not_found(
         missing.value, NameRecords(as_lock=True, history=Path("h")), NO_USER_FLAGS
     )

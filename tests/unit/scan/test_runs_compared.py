@@ -186,10 +186,10 @@ def test_reacquired_lock_resolves_finding_and_starts_new_streak(tmp_path: Path) 
         cluster.delete(key)
         cluster.put(key, lease_id=lease_id)
 
-    *_, before, check, _, found_again, last = runs(
+    *_, before, check, found_again, last = runs(
         tmp_path,
         *[(leak, CHECK), *[(nothing, CHECK)] * 2],
-        *[(again, CHECK), *[(nothing, CHECK)] * 3],
+        *[(again, CHECK), *[(nothing, CHECK)] * 2],
     )
 
     assert streaks(before) == [2]

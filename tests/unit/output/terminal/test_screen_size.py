@@ -103,7 +103,7 @@ def test_old_leader_changes_take_one_line(ago_s, lines):
 def test_plan_shows_a_long_name_whole(incident):
     incident.lock("/shop/production/europe/locks/invoice/1001")
 
-    caption, _, row, *_ = incident.run("revoke --prefix /shop/ --dry-run").splitlines()
+    caption, _, row = incident.run("revoke --prefix /shop/ --dry-run").splitlines()[2:5]
 
     assert (caption, row.split()[0]) == ("Under /shop/production/europe/locks/:", "invoice/1001")
 

@@ -1,0 +1,128 @@
+"""What the user must know before a write. A plan ends with it, and a question begins with it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from lockdoctor.evidence.holds import LimitSource
+from lockdoctor.formatting import display_name, duration, safe
+from lockdoctor.locks.actions import Action
+from lockdoctor.model.verdict import DEADLOCK_VERDICTS
+from lockdoctor.output.messages.findings import join_names
+from lockdoctor.output.status import LEAKED
+from lockdoctor.remediation.plan.messages import format_target_name
+from lockdoctor.remediation.plan.model import ApprovedHold, Doubt, RevokePlan, Target
+
+MAX_NAMES = 10
+
+_DOUBT_TEXTS = {
+    Doubt.LEADER: "a healthy leader",
+    Doubt.LONG_JOB: "a long job",
+    Doubt.NOT_A_LOCK: "another kind of key",
+}
+
+
+def list_holders(targets: Sequence[Target]) -> Iterator[str]:
+    """Yield a line for each target whose process is known."""
+    for target in targets:
+        if target.process:
+            is_clear = len(targets) == 1 and target.approved_holds
+            label = "Holder" if is_clear else f"Holder of {format_target_name(target)}"
+            yield f"{label}: {safe(target.process)}"
+
+
+def list_doubts(targets: Sequence[Target]) -> Iterator[str]:
+    """Yield the limits and the doubts of the scan, each with the locks that it applies to."""
+    holds = [(hold, target) for target in targets for hold in target.approved_holds]
+    by_text: dict[str, list[str]] = {}
+    for hold, target in holds:
+        for text in _describe_doubts(hold, target):
+            by_text.setdefault(text, []).append(display_name(hold.lock.name))
+    for text, names in by_text.items():
+        more = f" and {len(names) - MAX_NAMES:,} more" if names[MAX_NAMES:] else ""
+        subject = ", ".join(names[:MAX_NAMES]) + more if holds[1:] else "It"
+        yield (f"{'Each of ' if names[1:] else ''}{subject} {text}.")
+
+
+def _describe_doubts(hold: ApprovedHold, target: Target) -> Iterator[str]:
+    """Yield each doubt about a hold, as the predicate of a sentence."""
+    if others := [text for doubt, text in _DOUBT_TEXTS.items() if doubt in hold.doubts]:
+        yield f"may be {' or '.join(others)}"
+    if target.is_session_shared and target.action is Action.RELEASE:
+        yield "is on a shared session, so only its key is deleted"
+    if Doubt.NAME_ONLY in hold.doubts:
+        yield "is a lock only by its name, and may be a registration"
+    if Doubt.MAY_HAVE_WAITED in hold.doubts:
+        yield "may be a key in a queue, so its age may include waiting"
+    if Doubt.STILL_WORKING in hold.doubts:
+        yield "may still be in use: its client may be paused, cut off, or one that never renews"
+    if hold.status == LEAKED and hold.max_hold_s is not None:
+        yield _describe_limit(hold.max_hold_s, hold.limit_source)
+    if Doubt.FOREIGN_LIMIT in hold.doubts:
+        yield "may be healthy: the config file's [connection] is another cluster"
+    if Doubt.LEAKS_AGAIN in hold.doubts:
+        yield "may leak again until the code is fixed"
+
+
+def _describe_limit(limit_s: float, source: LimitSource | None) -> str:
+    text = f"is over its limit of {duration(limit_s)}"
+    if source is None:
+        return text
+    text += f" from {source.setting}"
+    if source.overridden_s and source.overridden_s > limit_s:
+        text += f", which overrides the {duration(source.overridden_s)} from {source.overridden}"
+    return text
+
+
+def list_warnings(targets: Sequence[Target], plan: RevokePlan) -> Iterator[str]:
+    """Yield what the writes do to the clients."""
+    if any(target.action is Action.QUARANTINE for target in targets):
+        yield (
+            f"A quarantined key keeps its place in the queue for {duration(plan.quarantine_s)},"
+            " and --undo restores it until then."
+        )
+    # Even a process that has exited can leave a child at work, as `etcdctl lock` does.
+    yield from dict.fromkeys(map(describe_client_impact, targets))
+    if ended := list_ended_sessions(targets):
+        yield describe_session_end(ended, is_named=len(targets) > 1)
+
+
+def list_ended_sessions(targets: Sequence[Target]) -> list[Target]:
+    """Return the targets that end the session of a holder that may still be running."""
+    return [
+        target
+        for target in targets
+        if target.action is Action.REVOKE and not target.has_exited
+        if any(hold.is_holder for hold in target.approved_holds)
+    ]
+
+
+def describe_client_impact(target: Target) -> str:
+    """Return a warning about what the action does to the client that owns the target."""
+    if not target.approved_holds:
+        return "If a keyless lease is still in use, its client's session ends."
+    if not any(hold.is_holder for hold in target.approved_holds):
+        return "Removing a waiter frees no lock. Its client may keep waiting, or queue again."
+    effect = "Revoking does not stop the holder."
+    if target.action is not Action.REVOKE:
+        effect = "The holder is neither stopped nor notified."
+    return (
+        f"{effect} If it is still using the lock, two processes will be in the critical section"
+        " at once."
+    )
+
+
+def describe_session_end(ended: Sequence[Target], *, is_named: bool) -> str:
+    """Say what revoking these holders' leases does to their sessions; `is_named` names locks."""
+    shared = [format_target_name(target) for target in ended if target.is_session_shared]
+    if not shared:
+        # After a release, a deadlocked session would go on as if it held both locks.
+        is_deadlock = any(target.verdict in DEADLOCK_VERDICTS for target in ended)
+        return (
+            "Revoking ends the client's session. If the process shares it between locks, every"
+            f" later Lock fails{'' if is_deadlock else '; --how release deletes only the key'}."
+        )
+    whose = "The holder's session"
+    if is_named:
+        whose = f"{'Each' if shared[1:] else 'The'} session that holds {join_names(shared)}"
+    return f"{whose} is shared. Revoking ends it, and every later Lock on it fails."

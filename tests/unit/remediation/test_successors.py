@@ -1,0 +1,62 @@
+"""A name means the hold that `revoke` first read, and never its successor."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.support.commands.incident import open_incident
+
+
+@pytest.fixture
+def incident(tmp_path, capfd):
+    with open_incident(tmp_path, capfd) as incident:
+        yield incident
+
+
+@pytest.mark.parametrize(
+    "flags",
+    [
+        "/l/job",
+        "/l/job --force --yes --window 30s",
+        "/l/job --verdict blocking --verdict suspect --yes",
+        "-p /l/",
+        "-p /l/ --whole-prefix --yes --window 30s",
+    ],
+)
+def test_successor_of_a_crashed_holder_is_left_alone(incident, flags):
+    crashed, *healthy = (incident.lock("/l/job") for _ in range(3))
+    incident.cluster.stop_renewing(crashed)
+    incident.cluster.clock.advance(13.0)
+
+    screen = incident.run(f"revoke {flags}", "/l/job\n")
+
+    assert incident.cluster.lease_ids == set(healthy)
+    assert ("The hold ended while" in screen) == flags.startswith("/l/job")
+    assert incident.status == 0
+
+
+def test_named_waiter_that_acquires_the_lock_is_left_alone(incident):
+    cluster, holder, waiter = incident.cluster, incident.lock("/l/job"), incident.lock("/l/job")
+    cluster.at(cluster.now + 2, lambda: cluster.revoke(holder))
+
+    incident.run(f"revoke {waiter:016x} --force --yes --window 30s")
+
+    assert (incident.status, cluster.lease_ids) == (1, {waiter})
+
+
+def test_force_by_name_waits_for_no_proof(incident):
+    crashed, *healthy = (incident.lock("/l/job") for _ in range(3))
+    incident.cluster.stop_renewing(crashed)
+
+    incident.run("revoke /l/job --force --yes")
+
+    assert incident.took_s < 5  # one keepalive period
+    assert incident.cluster.lease_ids == set(healthy)
+
+
+def test_force_deletes_no_key_outside_the_prefix(incident):
+    incident.cluster.put(b"/services/shop", b"up", incident.lock("/l/job"))
+
+    incident.run("revoke /l/job --force --yes")
+
+    assert (incident.status, len(incident.cluster.key_names)) == (1, 2)

@@ -1,0 +1,108 @@
+"""A doubt about the cluster protects its locks."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.support.commands.incident import open_incident, unwrapped
+
+
+@pytest.fixture
+def incident(tmp_path, capfd):
+    with open_incident(tmp_path, capfd) as incident:
+        yield incident
+
+
+LIMIT = '[[prefix]]\nprefix = "/l/"\nmax_hold = "2s"\n'
+CLUSTERS = (
+    '[clusters.prod]\nendpoints = ["prod:2379"]\n[clusters.test]\nendpoints = ["test:2379"]\n'
+)
+STAGING = '[connection]\nendpoints = ["staging:2379"]\n'
+REVOKE = "revoke -p /l/ --yes"
+
+
+@pytest.mark.parametrize("setting", ['kind = "election"', 'max_hold = "1h"'])
+@pytest.mark.parametrize(
+    ("flags", "is_kept"), [("", True), ("--cluster prod", True), ("--cluster test", False)]
+)
+def test_unknown_address_gets_the_protection_of_every_cluster(incident, setting, flags, is_kept):
+    table = f'[[lock]]\nname = "/l/boss"\ncluster = "prod"\n{setting}\n'
+    Path("lockdoctor.toml").write_text(CLUSTERS + LIMIT + table)
+    declared, _ = incident.lock("/l/boss"), incident.lock("/l/leak")
+
+    screen = incident.run(f"{REVOKE} --endpoints localhost:12379 {flags}")
+
+    assert incident.cluster.lease_ids == ({declared} if is_kept else set())
+    assert ("may lead to the cluster prod" in screen) == (not flags)
+
+
+@pytest.mark.parametrize(
+    ("flags", "is_kept"),
+    [("", True), ("--config lockdoctor.toml", False), ("--max-hold 2s", False)],
+)
+def test_found_file_of_another_cluster_confirms_no_leak(incident, flags, is_kept):
+    Path("lockdoctor.toml").write_text(STAGING + LIMIT)
+    job = incident.lock("/l/job")
+
+    screen = unwrapped(incident.run(f"{REVOKE} --endpoints prod:2379 {flags}"))
+
+    assert screen.startswith("On prod:2379, with lockdoctor.toml")
+    assert (job in incident.cluster.lease_ids, incident.status) == (is_kept, int(is_kept))
+    assert ("is another cluster" if is_kept else "over its limit of 2s") in screen
+
+
+def test_prompt_asks_about_each_such_lock_and_states_the_doubt(incident):
+    Path("lockdoctor.toml").write_text(STAGING + LIMIT)
+    incident.lock("/l/a")
+    incident.lock("/l/b")
+
+    screen = incident.run("revoke -p /l/ --endpoints prod:2379", "2\n\n\n")
+
+    assert screen.count("It may be healthy") == len(incident.cluster.lease_ids) == 2
+
+
+@pytest.mark.parametrize("endpoint", ["prod", "staging"])
+def test_treat_reports_what_it_withholds(incident, endpoint):
+    treat = 'kind = "lock"\ntreat = "revoke"\ntreat_min_held = "30m"\n'
+    Path("lockdoctor.toml").write_text(STAGING + LIMIT + treat)
+    job, screen = incident.lock("/l/job"), ""
+    for _ in range(8):
+        screen = incident.run(f"check --treat --endpoints {endpoint}:2379")
+        incident.cluster.clock.advance(600.0)
+
+    assert (job in incident.cluster.lease_ids) == (endpoint == "prod")
+    assert ("is another cluster" in unwrapped(screen)) == (endpoint == "prod")
+
+
+def test_address_that_is_known_to_reach_the_same_cluster_is_no_doubt(incident):
+    Path("lockdoctor.toml").write_text(STAGING + LIMIT)
+    incident.lock("/l/job")
+    incident.run("check")
+
+    incident.run(f"{REVOKE} --endpoints localhost:12379")
+
+    assert not incident.cluster.lease_ids
+
+
+@pytest.mark.parametrize("writes", [0, 10])
+@pytest.mark.parametrize(
+    "command", ["revoke --from-plan plan.json", "journal restore 000000000001"]
+)
+def test_twin_cluster_is_refused_and_a_second_address_is_not(incident, capfd, command, writes):
+    incident.lock("/l/job")
+    incident.run("revoke /l/job --force --plan plan.json --endpoints a:2379")
+    incident.run("revoke /l/job --force --yes --endpoints a:2379")
+    with open_incident(Path.cwd(), capfd) as twin:
+        for _ in range(writes):
+            twin.cluster.put(b"/data")
+        assert "another cluster with the same ID" in unwrapped(
+            twin.run(f"{command} --yes --endpoints b:2379")
+        )
+        assert (twin.status, twin.cluster.key_names - {b"/data"}) == (3, set())
+
+    assert "made on a:2379, but this is c:2379" in incident.run(
+        f"{command} --yes --endpoints c:2379"
+    )
+    assert incident.status == 0

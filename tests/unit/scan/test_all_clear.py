@@ -1,0 +1,111 @@
+"""No command gives an all-clear for what it did not examine."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.golden.record.machine import machine
+from tests.support.commands.incident import Incident, open_incident, unwrapped
+from tests.support.fakes.cluster import FakeClock, FakeCluster
+
+
+@pytest.fixture
+def incident(tmp_path, capfd):
+    with open_incident(tmp_path, capfd) as incident:
+        yield incident
+
+
+def test_leak_is_reported_beside_a_cluster_with_the_same_id(tmp_path, capfd):
+    clock = FakeClock()
+    leaking, quiet = (Incident(FakeCluster(clock), capfd) for _ in range(2))
+    for _ in range(3):
+        leaking.lock("/l/job")
+    for _ in range(20):
+        quiet.cluster.put(b"/data")
+    for _ in range(4):
+        for address, incident in {"a": leaking, "b": quiet}.items():
+            with machine(tmp_path, clock, incident.cluster):
+                incident.run(f"check /l/ --endpoints {address}:2379")
+        clock.advance(300.0)
+
+    assert (leaking.status, quiet.status) == (1, 0)
+
+
+def test_two_addresses_of_one_cluster_share_its_history(incident):
+    incident.lock("/l/job")
+    incident.run("check /l/ --endpoints a:2379")
+    incident.cluster.clock.advance(600.0)
+
+    assert "10m" in incident.run("list /l/ --endpoints b:2379")
+
+
+def test_check_says_how_many_queues_it_left_for_later(incident):
+    for number in range(11):
+        incident.lock(f"/l/job-{number}")
+    incident.job("/l/job-0", incident.cluster.session(15))
+
+    assert "3 queues for waiters that gave up" in unwrapped(incident.run("check /l/"))
+
+
+def test_second_leak_is_still_reported_after_the_first_was_revoked(incident):
+    incident.lock("/l/a")
+    incident.lock("/l/b")
+    incident.run("scan /l/ --max-hold 2s")
+
+    step = incident.run("revoke /l/a --max-hold 2s --yes").partition("Check the result:")[2].strip()
+
+    assert step == "lockdoctor scan /l/ --max-hold 2s"
+    for command in (step, "revoke --dry-run", "scan"):
+        assert "/l/b" in incident.run(command, typed="")
+
+
+def test_bare_scan_is_not_narrowed_by_the_last_one(incident):
+    incident.lock("/l/b")
+    incident.run("scan /l/a/")
+
+    assert "/l/b" in incident.run("scan", typed="")
+
+
+def test_explicit_window_waits_for_a_lock_that_is_rarely_used(incident):
+    cluster = incident.cluster
+    cluster.at(cluster.now + 8, lambda: incident.job("/l/job", cluster.session(15)))
+
+    assert "/l/job" in incident.run("scan /l/ --window 30s")
+
+
+def test_name_is_understood_as_the_table_showed_it(incident):
+    directory = "/shop/production/europe/locks/"
+    for name in ("wallet/1042", "invoice/7"):
+        incident.lock(directory + name)
+    incident.run("scan /shop/")
+
+    assert incident.json("show wallet/1042")["locks"][0]["status"] == "suspect"
+    assert f"Did you mean {directory}wallet/1042?" in unwrapped(
+        incident.run("revoke wallet/1042 --force --yes")
+    )
+    assert len(incident.cluster.lease_ids) == 2
+    incident.run("revoke", "wallet/1042\ninvoice/7\nwallet/1042\n")
+    assert not incident.cluster.lease_ids
+
+
+def test_json_has_the_true_keepalive_period(incident):
+    incident.lock("/l/job", incident.cluster.session(60))
+
+    assert incident.json("scan /l/")["locks"][0]["holder"]["renewal_period_s"] == pytest.approx(
+        20, abs=1
+    )
+
+
+@pytest.mark.parametrize(
+    ("command", "goes_on"), [("show /l/job", True), ("list /l/", True), ("check /l/", False)]
+)
+def test_inspection_goes_on_without_the_history_of_another_host(
+    incident, monkeypatch, command, goes_on
+):
+    monkeypatch.delenv("LOCKDOCTOR_HISTORY")
+    Path("lockdoctor.toml").write_text('history = "/nonexistent/monitor/history.sqlite3"\n')
+    incident.lock("/l/job")
+
+    assert ("/l/job" in incident.run(command)) == goes_on
