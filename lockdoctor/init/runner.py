@@ -64,6 +64,8 @@ from lockdoctor.scan.request import ScanMode
 
 DEFAULT_CONFIG = Path("lockdoctor.toml")
 
+OWN_FILE = "For settings and a cron line, run init with --config and a file for this cluster."
+
 
 def run_init(flags: InitFlags) -> ExitStatus:
     """Propose settings for the locks under the prefixes, and print or write them."""
@@ -97,6 +99,12 @@ def run_init(flags: InitFlags) -> ExitStatus:
     ]
     _show([*survey_parts(proposals, report, history_s), *(Text(f"\n{n}") for n in notes)], out)
 
+    is_foreign = is_doubted(config, flags, os.environ)
+    if is_foreign and is_interactive and not flags.write:
+        # An answer would change the other cluster's alarms, and no check of this one would read it.
+        _show([Text(f"\n{safe(str(path))} is left as it is. {OWN_FILE}")], out)
+        return ExitStatus.NOTHING_FOUND
+
     longest_s = measure_longest_holds(report, records.values(), sightings)
     configured = outermost_prefixes(list_configured_prefixes(config.rules))
     scopes = [configured, *(stored.prefixes for stored in runs)]
@@ -118,9 +126,9 @@ def run_init(flags: InitFlags) -> ExitStatus:
         config = read_config(path)
     config = replace(config, file=path if path.is_file() or path.is_fifo() else None)
     _show([Text(f"\n{outcome}")], out)
-    if is_doubted(config, flags, os.environ):
+    if is_foreign:
         # With --config, the limits of that other cluster would let `revoke --yes` act here.
-        _show([Text("\nFor a cron line, run init with --config and a file for this cluster.")], out)
+        _show([Text(f"\n{OWN_FILE}")], out)
     elif not wider:
         cron = build_cron_line(flags, config, settings, os.environ)
         is_new_file = file.is_new and config.file is not None

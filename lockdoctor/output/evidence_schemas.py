@@ -38,6 +38,15 @@ EVIDENCE_TYPES = tuple(
 )
 """Every evidence class, grouped by the module that defines it."""
 
+_RETIRED = {
+    "description": "Similar holds ended without a proven release. Only reports of 0.5.0 have this.",
+    "fields": {
+        "kind": {"const": "endings-unknown"},
+        "text": "sentence",
+        "holds": "integer: How many.",
+    },
+}
+
 _SHORTHAND_TYPES = {
     int: "integer",
     float: "number",
@@ -57,7 +66,7 @@ def evidence_schema() -> dict[str, Any]:
         "enum": [kind.value for kind in VerdictKind],
     }
     return {
-        "evidence": {"oneOf": list(map(_build_evidence_schema, kinds))},
+        "evidence": {"oneOf": [*map(_build_evidence_schema, kinds), _RETIRED]},
         "verdict_kind": verdicts,
     }
 

@@ -264,3 +264,17 @@ def test_gzipped_capture_is_read(tmp_path):
 
     assert {(client.lease_id, client.address) for client in data.clients} == CLIENTS
     assert not data.coverage_gaps
+
+
+@pytest.mark.parametrize(("path", "is_named"), [(b"keepalive", False), (b"timetolive", True)])
+def test_etcd_is_not_named_as_the_client_behind_its_gateway(monkeypatch, path, is_named):
+    lease, _ = min(CLIENTS)
+    ip = bytes([0x45, *bytes(8), 6, *bytes(10)])
+    tcp = struct.pack(">2H2IB7x", 50000, 2379, 0, 0, 5 << 4)
+    request = (b"POST /v3/lease/%s HTTP/1.1\r\n\r\n" % path, b'{"ID": "%d"}' % lease)
+    http = [SENT[0]._replace(link_type=101, data=ip + tcp + part) for part in request]
+    monkeypatch.setattr(captures, "read_packets", lambda _: [*http, *SENT])
+    capture = PacketCapture()
+
+    assert (lease in {client.lease_id for client in read(capture, b"")}) == is_named
+    assert ("HTTP gateway" in (capture.describe_problem() or "")) != is_named

@@ -227,3 +227,22 @@ def test_target_that_is_already_gone_succeeds_without_a_journal_entry(action: Ac
         assert fixture.journal.lines == []
 
     run_remediation_scenario(scenario)
+
+
+@pytest.mark.parametrize("unreadable", ["lease", "keys"])
+def test_lease_is_not_revoked_if_the_last_read_of_its_keys_fails(unreadable):
+    async def scenario(fixture):
+        leaked = fixture.leak()
+        plan = await fixture.plan()
+
+        def deny(_step):
+            fixture.cluster.put(b"/data", b"", leaked)
+            fixture.cluster.denied_leases = {leaked} if unreadable == "lease" else set()
+            fixture.cluster.attached_keys_denied = True
+
+        fixture.key_writer.before = deny
+        treated = only_result(await fixture.treat(plan))
+
+        assert (treated.result, fixture.keys) == (Result.PARTLY, {b"/data"})
+
+    run_remediation_scenario(scenario)

@@ -1,6 +1,8 @@
-"""A name means the hold that `revoke` first read, and never its successor."""
+"""What a write spares beside its target: the successor, and keys that are no lock."""
 
 from __future__ import annotations
+
+from pathlib import Path
 
 import pytest
 
@@ -60,3 +62,19 @@ def test_force_deletes_no_key_outside_the_prefix(incident):
     incident.run("revoke /l/job --force --yes")
 
     assert (incident.status, len(incident.cluster.key_names)) == (1, 2)
+
+
+@pytest.mark.parametrize("is_guarded", [True, False])
+def test_treat_never_deletes_a_key_that_a_lock_of_its_name_protects(incident, is_guarded):
+    rule = (
+        'prefix = "/l/"\nkind = "lock"\nmax_hold = "1m"\ntreat = "release"\ntreat_min_held = "1m"'
+    )
+    Path("lockdoctor.toml").write_text(f"[[prefix]]\n{rule}\n")
+    incident.cluster.put(b"/l/state", b"data", incident.cluster.session(15))
+    for _ in range(6):
+        job = incident.lock("/l/state" if is_guarded else "/l/other")
+        incident.run("check --treat")
+        incident.cluster.revoke(job)
+        incident.cluster.clock.advance(300.0)
+
+    assert (b"/l/state" in incident.cluster.key_names) == is_guarded

@@ -181,3 +181,19 @@ def test_waiter_that_expires_during_a_sample_of_the_dead_holder_does_not_end_the
     report = scenario.run(after_s=0.6)
 
     assert (outcomes(report), report.findings) == ([ENDED], ())
+
+
+def test_later_leak_that_a_restart_ended_counts_as_no_release(scenario):
+    first = scenario.lock()
+    scenario.run(CHECK)
+    assert scenario.run(CHECK, after_s=61 * MINUTE).findings
+    scenario.cluster.revoke(first.lease_id)
+    again = scenario.lock()
+    scenario.run(replace(SCAN, window_s=0.0))
+    scenario.run(replace(SCAN, window_s=0.0), after_s=61 * MINUTE)
+    scenario.later(0.5, partial(scenario.cluster.delete, again.key))
+    scenario.run()
+
+    (found,) = scenario.run(CHECK, after_s=MINUTE).resolved
+
+    assert found.releases == 0

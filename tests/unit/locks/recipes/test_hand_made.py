@@ -15,6 +15,7 @@ OTHERS = """
     /clock/a /blocks/1 /lock-service/web-1 /deadlock/a /unlock /locker/7 /locksmith/a /BLOCK/1
     /lock/workers/a /smart-lock/devices/7 /lock/192.0.2.7 /lock/192.0.2.7:80/a /lock/web-1:8080
     /lock/[fd00::7]:80 /lock/fd00::7 /lock/http://web/ /lock/localhost:80 /jobs/nightly
+    /lock/worker/a /lock/node/a /services/lock-service /nodes/lock-server-1
 """.split()  # noqa: SIM905
 
 
@@ -35,7 +36,10 @@ def test_key_that_ends_in_an_address_is_no_lock(name, address):
 
 @given(st.uuids(), st.integers(1 << 56, (1 << 63) - 1))
 def test_random_ids_share_a_possible_queue(uuid, lease):
-    names = (f"/lock/a/{last}".encode() for last in (uuid, lease, f"{lease:016x}"))
+    names = (
+        f"/lock/a/{last}".encode()
+        for last in (uuid, lease, f"{lease:016x}", f"web-1-{uuid}", "9f86d081")
+    )
 
     assert set(map(possible_queue_of, names)) == {b"/lock/a/*"}
 

@@ -311,3 +311,11 @@ def test_no_limit_is_ever_exceeded(
         assert chosen.finding.lock is not None
         assert chosen.finding.lock.age is not None
         assert chosen.finding.lock.age.at_least_s >= HELD_S
+
+
+def test_lock_that_the_policy_calls_a_leader_is_never_chosen():
+    policy = Policy(rules=(Rule(PREFIX, {"kind": Kind.ELECTION}, a_remediation_rule()),))
+    report = a_report(a_leak())
+
+    assert choose_locks_to_release(report, a_policy(a_remediation_rule()), (), {HOLDER}).chosen
+    assert not choose_locks_to_release(report, policy, (), {HOLDER}).chosen
