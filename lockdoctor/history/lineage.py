@@ -8,13 +8,18 @@ were started with default flags have the same one. Each address therefore has it
 from __future__ import annotations
 
 import enum
-from collections.abc import Collection
-from typing import NamedTuple
+import heapq
+from collections.abc import Collection, Iterable
+from operator import attrgetter
 
 from lockdoctor.history.clocks import ClockTranslator
 from lockdoctor.history.database.columns import encode_id, encode_prefixes
 from lockdoctor.history.database.queries import Connection, Row, sql
+from lockdoctor.locks.locks import LockKey
 from lockdoctor.model.prior_runs import HistoryQuery
+from lockdoctor.model.run_record import HoldSeen
+
+MAX_WITNESSES = 50
 
 
 class Lineages:
@@ -53,12 +58,14 @@ class Lineages:
         """Return the addresses' own lineage, or the newest if no run has used them."""
         return self.find_own(addresses) or self._newest
 
-    def list_aliases(self, addresses: Collection[str]) -> set[str]:
-        """Return the addresses that are proven to lead to the same cluster as these."""
-        own = self.find_own(addresses)
-        visits = (visit for visit in self._latest.values() if visit["lineage_id"] == own)
-        proven = {visit["address"] for visit in visits if visit["is_proven"]}
-        return proven if proven.intersection(addresses) else set()
+    def list_aliases(self, keys: Iterable[LockKey]) -> set[str]:
+        """Return the addresses whose last run saw one of these keys, and so their cluster."""
+        present = set(map(_name_witness, keys))
+        return {
+            address
+            for address, visit in self._latest.items()
+            if present.intersection(visit["witnesses"].split())
+        }
 
     @property
     def _unvisited(self) -> int | None:
@@ -67,12 +74,15 @@ class Lineages:
         return None if is_visited else self._newest
 
 
-class Continuation(NamedTuple):
-    """The lineage that a run continues."""
+def encode_witnesses(keys: Iterable[HoldSeen]) -> str:
+    """Return what identifies a cluster for as long as one of its oldest leased keys lasts."""
+    leased = (key for key in keys if key.lease_id)
+    oldest = heapq.nsmallest(MAX_WITNESSES, leased, key=attrgetter("hold.create_revision"))
+    return " ".join(map(_name_witness, oldest))
 
-    lineage_id: int
-    is_proven: bool = True
-    """False if it was stored through other addresses, and merely nothing contradicts it."""
+
+def _name_witness(key: LockKey | HoldSeen) -> str:
+    return f"{key.hold.create_revision}:{key.lease_id:x}"
 
 
 class _Keys(enum.Enum):
@@ -85,7 +95,7 @@ class _Keys(enum.Enum):
 
 def find_lineage(
     connection: Connection, timeline: ClockTranslator, query: HistoryQuery, asked_at: float
-) -> Continuation | None:
+) -> int | None:
     """
     Return the stored lineage that the cluster continues.
 
@@ -116,15 +126,15 @@ def find_lineage(
         # An overlapping run may have seen a later revision than ours, which proves no restore.
         is_concurrent = _is_concurrent(timeline, last_run, asked_at)
         if is_concurrent and lineage_id == own:
-            return Continuation(lineage_id)
+            return lineage_id
         if not (is_concurrent or _has_moved_forward(query, last_run)):
             continue
         keys = _compare_keys(connection, lineage_id, query)
         if keys is _Keys.CONFIRM or (keys is _Keys.ALLOW and lineage_id == own):
-            return Continuation(lineage_id)
+            return lineage_id
         # A wrong guess would end the other cluster's holds, so there must be none.
         if keys is _Keys.ALLOW and own is None and not last_run["holds"]:
-            possible = Continuation(lineage_id, is_proven=False)
+            possible = lineage_id
     return possible
 
 
@@ -140,12 +150,10 @@ def find_latest_lineage(connection: Connection, query: HistoryQuery) -> int | No
     return int(last_run["lineage_id"])
 
 
-def find_last_run(
-    connection: Connection, query: HistoryQuery, continued: Continuation | None
-) -> Row | None:
+def find_last_run(connection: Connection, query: HistoryQuery, continued: int | None) -> Row | None:
     """Return the last run of the continued lineage, or else of the addresses' previous one."""
     if continued is not None:
-        return _read_last_run(connection, continued.lineage_id)
+        return _read_last_run(connection, continued)
     own = Lineages(connection, query.cluster_id).find_own(query.addresses)
     return None if own is None else _read_last_run(connection, own)
 

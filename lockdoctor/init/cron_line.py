@@ -112,6 +112,7 @@ def build_cron_line(
     if set(settings.prefixes) != set(outermost_prefixes(list_configured_prefixes(config.rules))):
         words += (word for prefix in settings.prefixes for word in _prefix_words(prefix))
     words += file
+    scope = words[len(program) :]  # a prefix that is added to the file makes no new job
     words += format_flags([("cluster", flags.cluster), *_differences(settings.connection, in_file)])
     if history := find_unusual_history(settings, config):
         words += ["--history", str(history)]
@@ -133,7 +134,7 @@ def build_cron_line(
     command = shlex.join([*words, "--changes", "--notify-unknown"])
 
     # Debian's cron copies the crontab's variables into each mail, so the URL is read from a file.
-    job = (*_identify_login(settings.connection), *sorted(map(os.fsdecode, settings.prefixes)))
+    job = (*_identify_login(settings.connection), *scope)
     url_file = _name_state_file("notify", job, environ)
     notify_step = _build_save_command(url_file, None)
     notifies = os.access(url_file, os.R_OK)

@@ -181,7 +181,7 @@ def explain_neighbors(table: LockTable) -> str:
     """List the other locks that a pattern would reach, those with the longest holds first."""
     neighbors = sorted(table.neighbors.items(), key=lambda pair: (-pair[1], pair[0]))
     pattern = brief_name(table.family.subject)
-    lines = [f"The pattern {pattern} would also cover any new lock there, and these:"]
+    lines = [f"The pattern {pattern} would cover every lock there. Others seen so far:"]
     for name, longest_s in neighbors[:MAX_LISTED_LOCKS]:
         line = f"  {brief_name(name)}"
         if longest_s >= 1:

@@ -43,6 +43,8 @@ def extend_to_neighbors(
     name = table.family.subject
     if table.family.scope is not Scope.NAME or not can_be_pattern(name):
         return None
+    if table.limits.get("kind") is Kind.REGISTRATION:
+        return None  # it would silence the real locks next door
     if table.limits.get("kind") is Kind.LOCK:
         # With that kind, `revoke --yes` would delete the waiters and registrations next door.
         if not is_named_like_lock(name):

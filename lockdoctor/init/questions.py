@@ -100,6 +100,11 @@ class Interview:
         if choice == "n":
             limits = Limits(kind=Kind.REGISTRATION)
             return LockTable(proposal.family, limits, "Not a lock: it is kept alive by design.")
+        family, name = proposal.family, proposal.family.subject
+        may_wait = family.is_plain_key and possible_queue_of(name) != name
+        if may_wait and choice != "s" and not is_named_like_lock(name):
+            self.say("Its name is random, and it may be a waiter. Such keys need a [[recipe]].")
+            return None
         limit_s = None
         if choice == "j":
             limit_s = self._ask_limit(explain_suggestion(proposal), proposal.limit_s)
@@ -111,8 +116,6 @@ class Interview:
         comment = "A job" if choice == "j" else "It has leaked before"
         limits = Limits(max_hold_s=limit_s)
         # The kind allows `revoke --yes`, so it is kept from whatever may match a waiter.
-        family, name = proposal.family, proposal.family.subject
-        may_wait = is_named_like_lock(name) and possible_queue_of(name) != name
         is_one_holder = family.scope is Scope.NAME and not may_wait
         if family.is_plain_key and is_one_holder and not family.has_own_table:
             limits["kind"] = Kind.LOCK

@@ -64,6 +64,7 @@ from lockdoctor.scan.request import ScanMode
 
 DEFAULT_CONFIG = Path("lockdoctor.toml")
 
+NOT_CONFIGURED = "No [[prefix]] in the file covers this. Add one, unless the cron line names it."
 OWN_FILE = "For settings and a cron line, run init with --config and a file for this cluster."
 
 
@@ -72,12 +73,9 @@ def run_init(flags: InitFlags) -> ExitStatus:
     path = find_config(flags.config, os.environ) or DEFAULT_CONFIG
     is_interactive = all(stream.isatty() for stream in (sys.stdin, sys.stdout, sys.stderr))
     may_write = flags.write or is_interactive
-    file = ConfigFile(path=path, content=read_existing(path))
-    config = read_config(path if path.exists() else None)
-    if may_write:
-        file.require_changeable()
-    file = replace(file, cluster=find_table_scope(config, flags, os.environ))
-    if not (flags.selects_keys or list_configured_prefixes(config.rules)):
+    file, config = _open_config(path, flags, may_write=may_write)
+    configured = outermost_prefixes(list_configured_prefixes(config.rules))
+    if not (flags.selects_keys or configured):
         flags = dataclasses.replace(flags, prefix=["/"])
     run = prepare_run(flags, ScanMode.INIT, config)
     report, history = _scan(run), run.history
@@ -106,10 +104,12 @@ def run_init(flags: InitFlags) -> ExitStatus:
         return ExitStatus.NOTHING_FOUND
 
     longest_s = measure_longest_holds(report, records.values(), sightings)
-    configured = outermost_prefixes(list_configured_prefixes(config.rules))
+    is_configured = all(prefix.startswith(configured) for prefix in report.prefixes)
     scopes = [configured, *(stored.prefixes for stored in runs)]
     wider = find_wider_prefixes(report.prefixes, longest_s, scopes)
-    is_configured = all(prefix.startswith(configured) for prefix in report.prefixes)
+    if not (wider or is_configured):  # a line for a part of what is checked would hide the rest
+        checked = (stored.prefixes for stored in runs if stored.command == ScanMode.CHECK.value)
+        wider = find_wider_prefixes(report.prefixes, report.prefixes, checked)
     prefixes = configured if wider or is_configured else report.prefixes
     sources = list_connection_sources(flags, config, os.environ, warn=lambda _: None)
     settings = collect_check_settings(sources, history, prefixes, os.environ)
@@ -117,10 +117,7 @@ def run_init(flags: InitFlags) -> ExitStatus:
     update = ConfigUpdate(
         file=file, policy=policy, proposals=proposals, longest_s=longest_s, beginning=beginning
     )
-    if is_interactive:
-        outcome = update.ask_and_write(Interview(sys.stdin, sys.stderr), confirms=not flags.write)
-    else:
-        outcome = update.write_unasked() if flags.write else update.print_tables()
+    outcome = _apply(update, flags, is_interactive=is_interactive)
 
     if may_write and path.is_file():
         config = read_config(path)
@@ -133,10 +130,11 @@ def run_init(flags: InitFlags) -> ExitStatus:
         cron = build_cron_line(flags, config, settings, os.environ)
         is_new_file = file.is_new and config.file is not None
         _show(cron_parts(cron, is_new_file=is_new_file, has_mail=can_send_mail()), out)
-    elif read_existing(path) != file.content:
+    elif config.file is not None:
         # A new file names the password's file, so the checks that read it need that too.
         preparations = settings.preparations if file.is_new else ()
         _show(one_lock_parts(path.absolute(), wider, report, preparations), out)
+        _show([Text(NOT_CONFIGURED)] if configured and not is_configured else [], out)
     return ExitStatus.NOTHING_FOUND
 
 
@@ -175,6 +173,20 @@ def _list_cluster_notes(
             f"The [connection] in {name} has other endpoints than this run, and new tables apply"
             " there too. If that is another cluster, add a [clusters.NAME] for this one first."
         )
+
+
+def _apply(update: ConfigUpdate, flags: InitFlags, *, is_interactive: bool) -> str:
+    if is_interactive:
+        return update.ask_and_write(Interview(sys.stdin, sys.stderr), confirms=not flags.write)
+    return update.write_unasked() if flags.write else update.print_tables()
+
+
+def _open_config(path: Path, flags: InitFlags, *, may_write: bool) -> tuple[ConfigFile, Config]:
+    file = ConfigFile(path=path, content=read_existing(path))
+    config = read_config(path if path.exists() else None)
+    if may_write:
+        file.require_changeable()
+    return replace(file, cluster=find_table_scope(config, flags, os.environ)), config
 
 
 def _scan(run: Run[InitFlags]) -> Report:

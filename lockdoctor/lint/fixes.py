@@ -92,7 +92,7 @@ def _add_context_advice(fix: Fix, code: str, function: Function) -> Fix:
     if "context." not in code:
         return fix
     # etcd's client retries until its context ends, and a detached one has no deadline.
-    text = f"{fix.text} Add a timeout that starts at the release, or an outage blocks it."
+    text = f"{fix.text} Give the release its own timeout."
     if "context" not in function.file.imports:
         return Fix(f"{text} Import `context`.")
     return Fix(text, fix.single_line)

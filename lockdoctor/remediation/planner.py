@@ -114,6 +114,7 @@ async def plan_revocation(
         left_alone=tuple(selected.left_alone),
         idle_sessions=selected.idle_sessions,
         undetermined=report.undetermined_count,
+        spared=selected.spared,
         unjudged=report.unjudged.total(),
         reuse_note=describe_reuse(report.reused) if report.reused else None,
         process_notes=tuple(describe_source_gaps(report)),

@@ -7,6 +7,7 @@ import math
 import os
 from collections.abc import Collection
 
+from lockdoctor.analysis.report import Report
 from lockdoctor.config.clusters import is_doubted, is_unknown_address, list_addresses
 from lockdoctor.errors import FileRefusedError, HistoryError
 from lockdoctor.etcd.connection.settings import ConnectionSettings
@@ -45,15 +46,15 @@ def warn_if_made_elsewhere(
         )
 
 
-def find_cluster_doubt(run: Run[SetupFlags], cluster_id: int) -> ClusterDoubt:
-    """Return the doubt about a run's settings. Call it after the scan, which may settle it."""
+def find_cluster_doubt(run: Run[SetupFlags], report: Report) -> ClusterDoubt:
+    """Return the doubt about a run's settings. The keys of its scan may settle it."""
     config, limits = run.whole_config, run.flags.limits()
     is_foreign = is_doubted(config, run.flags, os.environ)
     if not (is_foreign or config.cluster_rules) or not is_unknown_address(
         config, run.flags, os.environ
     ):
         return NO_DOUBT
-    aliases = _read_aliases(run, cluster_id)
+    aliases = _read_aliases(run, report)
     known = [name for name, values in config.clusters.items() if aliases & set(run.qualify(values))]
     if known or aliases & set(run.qualify(config.connection)):
         is_foreign = False
@@ -66,9 +67,9 @@ def find_cluster_doubt(run: Run[SetupFlags], cluster_id: int) -> ClusterDoubt:
     )
 
 
-def _read_aliases(run: Run[SetupFlags], cluster_id: int) -> set[str]:
+def _read_aliases(run: Run[SetupFlags], report: Report) -> set[str]:
     with contextlib.suppress(FileRefusedError, HistoryError):
         if run.history is not None:
             with open_reader(run.history, SystemClock().read_anchor()) as reader:
-                return reader.aliases(cluster_id, run.history_addresses)
+                return reader.aliases(report.cluster.cluster_id, report.keys)
     return set()

@@ -8,11 +8,11 @@ never to delete it without a person.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 from msgspec.structs import replace
 
-from lockdoctor.locks.locks import Basis, Kind, Lock, Seniority
+from lockdoctor.locks.locks import Basis, Hold, Kind, Lock, Seniority
 
 _OPEN_LAYOUTS = frozenset({"leased-key", "single-key-empty", "single-key-uuid", "go-zero-other"})
 """The recipes of leased keys that locks and registrations have in common."""
@@ -102,3 +102,9 @@ def possible_queue_of(name: bytes) -> bytes:
     directory, slash, last = name.rpartition(b"/")
     is_random = not all(word.isalpha() for word in _RANDOM.findall(last))
     return directory + slash + b"*" if is_random else name
+
+
+def list_holds(locks: Iterable[Lock]) -> frozenset[Hold]:
+    """Return the keys that hold these locks, except those that may be waiting in a queue."""
+    held = (lock for lock in locks if lock.seniority is not Seniority.LATER)
+    return frozenset(key.hold for lock in held for key in lock.owners)

@@ -26,7 +26,7 @@ LOCK = (
 LOCKED_FIRST = "m := concurrency.NewMutex(s, x) | if m.Lock(ctx) == nil { | return nil | }"
 ACQUIRE = "lk, err := locks.Acquire(ctx, sku) | if err != nil { | return err | } // locked"
 FAIL = "if err := save(ctx); err != nil { | return err // early | }"
-TIMEOUT_ADVICE = " Add a timeout that starts at the release, or an outage blocks it."
+TIMEOUT_ADVICE = " Give the release its own timeout."
 
 
 def label_lines(finding, source):

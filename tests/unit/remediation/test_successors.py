@@ -78,3 +78,31 @@ def test_treat_never_deletes_a_key_that_a_lock_of_its_name_protects(incident, is
         incident.cluster.clock.advance(300.0)
 
     assert (b"/l/state" in incident.cluster.key_names) == is_guarded
+
+
+def hand_made_queue(cluster):
+    keys = [b"/locks/job/%d23e4567-e89b-12d3-a456-426614174000" % number for number in range(3)]
+    return [cluster.put(key, b"worker", cluster.session(15)) for key in keys]
+
+
+def test_prompt_spares_possible_waiters_whatever_selects_them(incident):
+    holder, *waiters = hand_made_queue(incident.cluster)
+
+    incident.run("revoke -p /locks/ --kind lock --verdict suspect", f"3\n{holder.key.decode()}\n")
+
+    assert incident.cluster.key_names == {key.key for key in waiters}
+
+
+def test_time_spent_waiting_makes_no_successor_a_target_and_gives_no_all_clear(incident):
+    cluster = incident.cluster
+    holder, successor, _ = hand_made_queue(cluster)
+    incident.run("scan /locks/")
+    cluster.clock.advance(700.0)
+    cluster.at(cluster.clock.now() + 2, lambda: cluster.revoke(holder.lease_id))
+
+    screen = incident.run(
+        "revoke -p /locks/ --kind lock --max-hold 5m --window 20s", f"{successor.key.decode()}\n"
+    )
+
+    assert len(cluster.key_names) == 2
+    assert "Nothing to revoke.\n\nSkipped 2 keys" in screen

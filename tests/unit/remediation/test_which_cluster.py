@@ -106,3 +106,19 @@ def test_twin_cluster_is_refused_and_a_second_address_is_not(incident, capfd, co
         f"{command} --yes --endpoints c:2379"
     )
     assert incident.status == 0
+
+
+def test_reused_port_and_last_scan_prove_nothing_about_a_twin(incident, capfd):
+    Path("lockdoctor.toml").write_text(STAGING + LIMIT)
+    incident.lock("/l/job")
+    incident.run("scan --max-hold 2s")
+    incident.run("scan --max-hold 2s --endpoints localhost:12379")
+    with open_incident(Path.cwd(), capfd) as twin:
+        twin.cluster.clock.advance(600.0)
+        for _ in range(20):
+            twin.cluster.put(b"/data")
+        job = twin.lock("/l/job")
+
+        assert "last scan" not in twin.run("revoke --dry-run --endpoints prod:2379")
+        twin.run(f"{REVOKE} --endpoints localhost:12379")
+        assert job in twin.cluster.lease_ids

@@ -109,3 +109,31 @@ def test_inspection_goes_on_without_the_history_of_another_host(
     incident.lock("/l/job")
 
     assert ("/l/job" in incident.run(command)) == goes_on
+
+
+def test_init_of_a_directory_does_not_narrow_the_check(incident):
+    incident.lock("/a/report/1")
+    incident.run("check /a/")
+
+    screen = incident.run("init /a/report/ --write")
+
+    assert "[[prefix]]" not in Path("lockdoctor.toml").read_text()
+    assert "lockdoctor init /a/\n" in screen
+
+
+def test_init_says_that_the_configured_prefixes_miss_a_lock(incident):
+    Path("lockdoctor.toml").write_text('[[prefix]]\nprefix = "/a/"\n')
+    incident.lock("/b/job")
+    incident.run("scan /b/")
+
+    assert "No [[prefix]] in the file covers this" in incident.run("init /b/job/", "j\n20m\ny\n")
+
+
+def test_answer_that_a_key_is_no_lock_never_reaches_its_neighbors(incident):
+    incident.cluster.put(b"/a/locks/aa", b"up", incident.cluster.session(15))
+    incident.lock("/a/locks/pay")
+    incident.run("scan /a/")
+
+    incident.run("init /a/locks/aa", "n\ny\ny\n")
+
+    assert 'name = "/a/locks/aa"' in Path("lockdoctor.toml").read_text()

@@ -154,7 +154,7 @@ def test_race_on_one_of_several_busy_locks_gets_no_message():
 def test_doubt_is_stated_once_for_several_kinds_of_suspects():
     texts = [message.text for message in report_messages(incidents.scanned(incidents.many_held))]
 
-    assert ["a job" in text for text in texts] == [True, False]
+    assert ["job" in text for text in texts] == [False, False, True]
 
 
 def scan_of(set_up, prefix=b"/l/"):
