@@ -85,7 +85,7 @@ spec:
               image: lockdoctor:latest
               imagePullPolicy: IfNotPresent  # the default for :latest ignores a locally built image
               command: [lockdoctor]
-              args: [check, --notify-unknown, --config, /etc/lockdoctor/lockdoctor.toml]
+              args: [check, --config, /etc/lockdoctor/lockdoctor.toml, --notify-unknown]
               env:
                 - name: XDG_STATE_HOME
                   value: /var/lib

@@ -111,10 +111,12 @@ def _find_uncleared_locks(
             continue
         # Which of suspected-leak and undetermined the lock has.
         kinds = _NOT_CLEARED.intersection(verdict.kind for verdict in report.verdicts)
+        if not kinds:
+            continue
         snapshot, at_most_s = snapshots[report.prefix], report.age.at_most_s
         since_at = snapshot.asked_at - report.held_s
         not_before = -math.inf if at_most_s is None else snapshot.answered_at - at_most_s
-        for lock in expand_locks([report]) if kinds else ():
+        for lock in expand_locks([report]):
             if lock.holder and not lock.foreign_holder:
                 # Unlike an undetermined lock, a suspected leak has proven keepalives.
                 is_kept_alive = VerdictKind.SUSPECTED_LEAK in kinds

@@ -85,7 +85,7 @@ def mark_reused_leases(
     Args:
         uses: Keys that existed at some time, each with its lease. Only read if a lock needs them.
     """
-    holders = list(map(find_holder_to_trace, locks))
+    holders = [lock.lock.holder if lock.verdict.severity else None for lock in locks]
     leases = {key.lease_id for key in holders if key}
     if not leases:
         return list(locks)
@@ -97,8 +97,9 @@ def mark_reused_leases(
     def mark(lock: LockReport, holder: LockKey | None) -> LockReport:
         if holder is None:
             return lock
-        other = next((hold for hold in holds[holder.lease_id] if hold != holder.hold), None)
-        if other is None:
+        own = holder.hold
+        other = next((hold for hold in holds[holder.lease_id] if hold != own), None)
+        if other is None or find_holder_to_trace(lock) is None:
             return lock
         worst, *rest = lock.verdicts
         reused = LeaseReused(other.key, is_same_key=other.key == holder.key)

@@ -134,7 +134,8 @@ def run_init(flags: InitFlags) -> ExitStatus:
         # A new file names the password's file, so the checks that read it need that too.
         preparations = settings.preparations if file.is_new else ()
         _show(one_lock_parts(path.absolute(), wider, report, preparations), out)
-        _show([Text(NOT_CONFIGURED)] if configured and not is_configured else [], out)
+        if configured and not is_configured:
+            _show([Text(NOT_CONFIGURED)], out)
     return ExitStatus.NOTHING_FOUND
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+from functools import cache
 from typing import TYPE_CHECKING
 
 from lockdoctor.evidence.queue import HandedOver
@@ -40,6 +41,7 @@ class Tone(enum.Enum):
 FINDING_TONES = frozenset({Tone.CRITICAL, Tone.WARNING})
 
 
+@cache
 def kind_status(kind: VerdictKind, key_kind: Kind = Kind.LOCK) -> str:
     """Return the status word for a verdict kind alone. Prefer `verdict_status` given a verdict."""
     if kind is VerdictKind.HEALTHY:

@@ -70,7 +70,7 @@ def confirm_plan(plan: RevokePlan, answers: TextIO, prompts: TextIO) -> RevokePl
     groups = list(_group_targets(plan))
     confirmed: list[Target] = []
     if groups[1:]:
-        prompts.write("\nEnter skips one, q skips the rest. Nothing is changed before the end.\n")
+        prompts.write("\nEnter skips one, q skips the rest. Then those you confirmed are freed.\n")
     for number, group in enumerate(groups, start=1):
         position = f"[{number}/{len(groups)}] " if groups[1:] else ""
         answer = ask(_build_question(group, position, plan), answers, prompts)

@@ -83,7 +83,7 @@ def test_names_the_holder_and_never_the_waiter_or_an_observer(program, server, s
     for command in ("scan", "show"):
         text = screen(server.endpoint, command, LOCK, NO_WINDOW, "--local")
         assert f"(pid {holder.pid}, user " in text
-        assert text.count("holds the lock") == 1
+        assert text.count("Holder:") == 1
         assert f"pid {waiter.pid}" not in text
         assert f"pid {observer.pid}" not in text
 

@@ -39,7 +39,7 @@ def screen(*words: str) -> str:
     return on_terminal([*PROGRAM, *words])
 
 
-def test_terminal_maps_all_keys_then_follows_the_last_scan_of_this_cluster(
+def test_terminal_maps_all_keys_whatever_was_scanned_before(
     etcd: EtcdServer,
 ) -> None:
     screen("scan", "/elsewhere/", "--window=0", "--endpoints", etcd.address)
@@ -49,12 +49,10 @@ def test_terminal_maps_all_keys_then_follows_the_last_scan_of_this_cluster(
     screen("scan", "jobs/", "--window=0")
 
     for repeated in (screen("list"), screen("scan", "--window=0")):
-        assert "jobs/, as in the last scan" in repeated
-        assert "jobs/export" in repeated
-        assert "/app/" not in repeated
+        assert all(part in repeated for part in ("no prefix was given", "/app/", "jobs/"))
 
 
-def test_config_wins_over_the_last_scan_and_a_script_uses_neither(tmp_path: Path) -> None:
+def test_terminal_uses_the_config_and_a_script_needs_a_prefix(tmp_path: Path) -> None:
     config = tmp_path / "lockdoctor.toml"
     config.write_text('[[prefix]]\nprefix = "/app/"\n')
     screen("scan", "jobs/", "--window=0")
@@ -71,7 +69,7 @@ def test_repeated_scan_keeps_the_limits_and_says_if_its_config_is_missing(tmp_pa
     plan = " ".join(screen("revoke", "--dry-run", "--window=0", "--max-ttl", "2h").split())
     assert "/app/ with --kind election, as in the last scan" in plan
     assert "other settings" not in plan
-    assert "1 election" in screen("list")
+    assert "election" not in screen("list")
 
     config = tmp_path / "lockdoctor.toml"
     config.write_text('[[lock]]\nname = "/app/orders"\nkind = "election"\n')

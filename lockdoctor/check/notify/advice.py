@@ -59,7 +59,7 @@ def _offer_restart(step: Step, block: Block) -> Step:
     """Name the safer way first if the process is known: a revoked holder may keep running."""
     is_leak = step.is_revoke and classify_finding(block.finding) in RELEASABLE
     if is_leak and is_holder_known(block.finding, block.report):
-        return step._replace(label=f"If it is stuck, restart it, or {step.label.lower()}")
+        return step._replace(label=f"If the holder is stuck, restart it, or {step.label.lower()}")
     return step
 
 

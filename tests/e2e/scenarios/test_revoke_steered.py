@@ -313,7 +313,7 @@ def test_read_only_user_fails_and_is_told_write_access_is_needed(
 
         (target,) = result.targets
         assert (result.status, target["result"]) == (1, "failed")
-        assert "write access" in target["failure"]
+        assert "use --user" in target["failure"]
         assert [line["line"] for line in operator.lines] == ["intent", "outcome"]
         assert operator.lines[1]["result"] == "failed"
         again = operator.revoke(*flags, "--lock-key", key)

@@ -35,7 +35,7 @@ def release_and_leak_again(bench, machine):
         step = suggested_revoke(machine.run("scan", "/shared/", LIMIT))
         assert suggested_revoke(machine.run("show", lock, LIMIT)) == step
         plan = machine.run("revoke", lock, LIMIT, "--dry-run")
-        assert "session is shared" in unwrapped(plan.stdout), plan
+        assert "on a shared session" in unwrapped(plan.stdout), plan
 
         assert machine.run(*step, "--yes").code == 0
         bill_again()  # its Lock would fail if the session had ended
@@ -91,7 +91,7 @@ def restart_the_holder(bench, machine):
         step = suggested_revoke(show)
         plan = machine.run(*step, "--dry-run")
         assert "1 key (the lock)" in plan.stdout, plan
-        assert "still" not in plan.stdout, plan
+        assert "If it is still using the lock" in unwrapped(plan.stdout), plan  # a child may be
         assert suggested_revoke(machine.run("scan", "/restarted/", "--window=2s")) == step
 
 

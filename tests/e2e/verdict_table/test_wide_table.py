@@ -168,5 +168,5 @@ def test_truthful_config_finds_every_leak_and_spares_every_healthy_lock(together
 
     assert flagged(cron.documents[16]).keys() >= LEAKED_LOCKS
     assert not any(HEALTHY & flagged(check).keys() for check in cron.documents.values())
-    assert planned >= LEAKED_LOCKS
+    assert LEAKED_LOCKS - planned == {"plain-key", "txn-leak"}  # a name alone allows no --yes
     assert not planned & HEALTHY

@@ -273,7 +273,7 @@ def test_read_only_user_cannot_write(auth_server: EtcdServer, shared_lease: Leas
             hold = await key_writer.key(ALLOWED_PREFIX + b"see")
             assert hold is not None
             for write in (key_writer.delete([hold]), key_writer.move([hold], LeaseId(0))):
-                with pytest.raises(AccessDeniedError, match="write access"):
+                with pytest.raises(AccessDeniedError, match="use --user"):
                     await write
             with pytest.raises(AccessDeniedError, match="revoke lease"):
                 await key_writer.revoke(shared_lease)

@@ -132,6 +132,8 @@ class Story:
             service.leaks_next |= not service.is_leader and self._random.random() < 0.6
         self._wait(self._random.choice((200.0, 1300.0, 1300.0)))
         mail, site.mail = site.mail, None
+        if mail and self._random.random() < 0.4:  # in a hurry, while the leak is still there
+            self._type(site, ["revoke", *self._connect_to(site.addresses[0])])
         if mail and mail.steps:
             self._follow(site, self._random.choice(mail.steps))
         # With true limits, deleting the keys of confirmed leaks is safe without a prompt.

@@ -119,6 +119,6 @@ def test_reused_port_and_last_scan_prove_nothing_about_a_twin(incident, capfd):
             twin.cluster.put(b"/data")
         job = twin.lock("/l/job")
 
-        assert "last scan" not in twin.run("revoke --dry-run --endpoints prod:2379")
+        assert "--max-hold" not in twin.run("revoke --dry-run --endpoints prod:2379")
         twin.run(f"{REVOKE} --endpoints localhost:12379")
         assert job in twin.cluster.lease_ids
