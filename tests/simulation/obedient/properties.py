@@ -62,7 +62,7 @@ class Referee:
         """Judge a `scan` or `revoke` that the user expects to cover the whole prefix."""
         command = output.words[0]
         is_clear = output.status == 0
-        for service in self._list_due(began_at):
+        for service in self.list_due(began_at):
             self._exercised[f"{command}s during a leak"] += 1
             # `revoke` also exits with 0 if it frees other locks, or says that it left this one.
             if is_clear and (command == "scan" or service.word not in output.text):
@@ -83,14 +83,14 @@ class Referee:
         for service in self._cluster.services:
             if service.holder and service.holder.held_from <= began_at:
                 self._first_checked_at.setdefault(service.holder, began_at)
-        for service in self._list_due(began_at):
+        for service in self.list_due(began_at):
             self._exercised["checks during a leak"] += 1
             if output.status == 0:
                 yield Violation.ALL_CLEAR, service.lock
             elif service.lock not in self._open:
                 yield Violation.SILENCE, service.lock
 
-    def _list_due(self, at: float) -> Iterator[Service]:
+    def list_due(self, at: float) -> Iterator[Service]:
         """Yield the services whose leak was due a warning at that time, and still lasts."""
         for service in self._cluster.services:
             if service.is_stuck and is_kept_alive(service.truth, service.holder):

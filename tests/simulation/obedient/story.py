@@ -132,8 +132,13 @@ class Story:
             service.leaks_next |= not service.is_leader and self._random.random() < 0.6
         self._wait(self._random.choice((200.0, 1300.0, 1300.0)))
         mail, site.mail = site.mail, None
-        if mail and self._random.random() < 0.4:  # in a hurry, while the leak is still there
-            self._type(site, ["revoke", *self._connect_to(site.addresses[0])])
+        # The mail's steps usually end a leak, so once in a story the user looks around first.
+        if (
+            any(site.referee.list_due(self._clock.now()))
+            and not self.exercised["revokes during a leak"]
+        ):
+            for command in ("scan", "revoke"):
+                self._type(site, [command, *self._connect_to(site.addresses[0])])
         if mail and mail.steps:
             self._follow(site, self._random.choice(mail.steps))
         # With true limits, deleting the keys of confirmed leaks is safe without a prompt.
