@@ -63,7 +63,6 @@ class Referee:
         command = output.words[0]
         is_clear = output.status == 0
         for service in self.list_due(began_at):
-            self._exercised[f"{command}s during a leak"] += 1
             # `revoke` also exits with 0 if it frees other locks, or says that it left this one.
             if is_clear and (command == "scan" or service.word not in output.text):
                 yield Violation.ALL_CLEAR, service.lock

@@ -171,6 +171,9 @@ class Story:
     def _type(self, site: Site, words: list[str]) -> Output:
         began_at = self._clock.now()
         answers = (InitAnswers if words[0] == "init" else RevokeAnswers)(site.cluster)
+        # Counted first, since a `revoke` that does its job leaves no leak to count.
+        if _is_overview(words) and any(site.referee.list_due(began_at)):
+            self.exercised[f"{words[0]}s during a leak"] += 1
         output = run_command(words, answers)
         self._record("$", output, began_at)
         if isinstance(answers, InitAnswers):
