@@ -32,6 +32,12 @@ PAGES: dict[str, Callable[[], str]] = {
 """The renderer of each golden file, by its path in this directory without .txt."""
 
 
+@pytest.fixture(autouse=True)
+def _fixed_terminal(monkeypatch):
+    """A prompt wraps at the terminal's width."""
+    monkeypatch.setenv("COLUMNS", "80")
+
+
 @pytest.mark.parametrize("name", PAGES)
 def test_output_matches_its_golden_file(name: str, pytestconfig: pytest.Config) -> None:
     Approval(DIRECTORY, pytestconfig).require({name: PAGES[name]()})

@@ -93,8 +93,12 @@ def test_every_kind_of_evidence_matches_the_schema(evidence: Evidence) -> None:
     assert entry["text"] == evidence.sentence()
 
 
-def test_schema_has_as_many_evidence_kinds_as_the_code() -> None:
-    assert len(SCHEMA["$defs"]["evidence"]["oneOf"]) == len(EVIDENCE_KINDS)
+def test_schema_has_the_evidence_kinds_of_the_code_and_the_retired_one() -> None:
+    kinds = [kind["properties"]["kind"]["const"] for kind in SCHEMA["$defs"]["evidence"]["oneOf"]]
+
+    assert sorted(kinds) == sorted(
+        ["endings-unknown", *(kind.json_name() for kind in EVIDENCE_KINDS)]
+    )
 
 
 def test_evidence_has_structured_fields() -> None:
