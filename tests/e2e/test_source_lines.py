@@ -144,7 +144,8 @@ def test_reference_leak_gets_its_fix_without_pprof(server, monkeypatch):
     assert text.count("Code:") == 1
     assert f"probably reference/main.go:{line_of(source / 'main.go', 'mutex.Lock')}: main" in text
     after_line = line_of(source / "main.go", "select {}") - 1
-    assert f"add `session.Close()` after line {after_line}. Then restart reference" in text
+    assert f"add `session.Close()` after line {after_line}." in text
+    assert "Then restart reference" in text
 
 
 @pytest.mark.parametrize("program", [programs.current, programs.older])

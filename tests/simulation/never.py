@@ -94,7 +94,6 @@ tests and a fixed scene produce them on purpose.
 
 ASKS_ONLY: frozenset[Sentence] = frozenset(
     {
-        Part.EARLIER_WAITERS,  # it counts our own reads, and claims nothing about the cluster
         Advice.NOTHING,
         Advice.NOTHING_TO_DO_FOR_ONE,
         Advice.FIND_PURPOSE_OF_KEY,

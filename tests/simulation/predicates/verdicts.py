@@ -17,6 +17,7 @@ from lockdoctor.evidence.coverage import Part
 from lockdoctor.evidence.holds import KeptOut, MovesByExpiry
 from lockdoctor.evidence.queue import HandedOver, WaitersExpired
 from lockdoctor.evidence.renewals import NotRenewed
+from lockdoctor.inference.earlier_waiters import MAX_LOCKS
 from lockdoctor.model.hold_lengths import family_pattern
 from lockdoctor.model.verdict import Advice, Confidence, VerdictKind
 from tests.simulation.predicates.leases import ran_out
@@ -302,6 +303,12 @@ def _lease_list(claim: Claim) -> bool | None:
 @holds(Part.KEYLESS_LEASES)
 def _keyless_leases(claim: Claim) -> bool | None:
     return not claim.run.look.sessions
+
+
+@holds(Part.EARLIER_WAITERS)
+def _earlier_waiters(claim: Claim) -> bool | None:
+    """Queues are left for later only if there are more locks than one run searches."""
+    return 0 < claim.said.count <= claim.run.report.lock_count - MAX_LOCKS
 
 
 @holds(Part.LEASES)

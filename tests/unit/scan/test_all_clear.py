@@ -137,3 +137,18 @@ def test_answer_that_a_key_is_no_lock_never_reaches_its_neighbors(incident):
     incident.run("init /a/locks/aa", "n\ny\ny\n")
 
     assert 'name = "/a/locks/aa"' in Path("lockdoctor.toml").read_text()
+
+
+@pytest.mark.parametrize("after_ms", range(1, 9))
+def test_busy_lock_is_active_even_if_a_lease_ends_before_its_first_sample(incident, after_ms):
+    cluster = incident.cluster
+    keys = [cluster.put(b"/c/lock/b", b"locked", cluster.session(15))]
+
+    def next_job():
+        cluster.revoke(keys[-1].lease_id)
+        keys.append(cluster.put(b"/c/lock/b", b"locked", cluster.session(15)))
+
+    for second in range(30):
+        cluster.at(cluster.clock.now() + second + after_ms / 1000, next_job)
+
+    assert incident.json("scan /c/")["locks"][0]["status"] == "active"
