@@ -44,8 +44,14 @@ class SearchTurn(NamedTuple):
     """The holders that one run searches behind."""
 
     chosen: Sequence[LockKey] = ()
-    postponed: int = 0
-    """How many more locks may have had a waiter. Later runs search them."""
+    candidates: Sequence[LockKey] = ()
+    """The holders of all locks that may have had a waiter, chosen or not."""
+
+
+def count_postponed(turns: Sequence[SearchTurn]) -> int:
+    """Count the locks that are left for later runs. A lock can be a candidate in two groups."""
+    candidates = {key.key for turn in turns for key in turn.candidates}
+    return len(candidates.difference(key.key for turn in turns for key in turn.chosen))
 
 
 def choose_holders(
@@ -76,7 +82,7 @@ def choose_holders(
             (locks if kind is Kind.LOCK else leaders).append(holder)
     chosen = _take_in_turn(locks, MAX_LOCKS, turn)
     spare = _take_in_turn(leaders, MAX_LOCKS - len(chosen), turn)
-    return SearchTurn([*chosen, *spare], postponed=len(locks) - len(chosen))
+    return SearchTurn([*chosen, *spare], locks)
 
 
 def _take_in_turn(holders: list[LockKey], number: int, turn: int) -> list[LockKey]:

@@ -11,6 +11,7 @@ from lockdoctor.inference.earlier_waiters import (
     MAX_LOCKS,
     choose_holders,
     choose_revisions,
+    count_postponed,
     find_waiters_behind,
 )
 from lockdoctor.locks.locks import Kind
@@ -53,7 +54,7 @@ def test_checks_take_the_locks_in_turn_however_many_leaders_there_are(locks, lea
     ]
 
     assert all(len(search.chosen) <= MAX_LOCKS for search in rounds)
-    assert {search.postponed for search in rounds} == {max(0, locks - MAX_LOCKS)}
+    assert {count_postponed([search, search]) for search in rounds} == {max(0, locks - MAX_LOCKS)}
     assert {key for search in rounds for key in search.chosen} >= set(keys[leaders:])
 
 
