@@ -60,7 +60,7 @@ jobs:
       - run: .ci/run
 
   long:
-    name: Coverage of all tests, 10,000 audited worlds, many runs cut off
+    name: Coverage, simulated clusters and interrupted runs
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
     timeout-minutes: 180

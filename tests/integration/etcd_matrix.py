@@ -31,10 +31,10 @@ PARALLEL_RELEASES = 3
 
 PYTEST = [sys.executable, "-m", "pytest", "-q", "-m", "etcd"]
 PYTEST += ["--dist", "loadscope", "--no-loadscope-reorder"]
-TABLE = "tests/e2e/verdict_table/test_verdict_table.py"
+TABLES = "tests/e2e/verdict_table"
 
-ALL_TESTS = ((TABLE,), ("-n6", "--ignore", TABLE))
-"""The arguments of two runs: the verdict table needs the machine to itself."""
+ALL_TESTS = ((TABLES,), ("-n6", "--ignore", TABLES))
+"""The arguments of two runs: each module of the verdict table needs the machine to itself."""
 
 LINE_TESTS = (
     "-n2",
