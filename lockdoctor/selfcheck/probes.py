@@ -29,16 +29,7 @@ from lockdoctor.etcd.protos import LATEST, prefix_range, rpc
 from lockdoctor.interfaces import Clock, StopRequest
 from lockdoctor.locks.alarms import ClusterAlarm
 from lockdoctor.locks.leases import NO_LEASE, LeaseId, LeaseSample
-from lockdoctor.selfcheck.rules import (
-    ClusterDenied,
-    LogIn,
-    MemberInfo,
-    NotTried,
-    SelfCheckData,
-    Step,
-    StepNote,
-    StepResult,
-)
+from lockdoctor.selfcheck.rules import MemberInfo, SelfCheckData, Step, StepResult
 
 MAX_KEYS_SEARCHED = 64
 """How many keys under a prefix are searched for one that has a lease."""
@@ -88,7 +79,7 @@ async def inspect_cluster(
 
 async def _try_login(connection: Connection, settings: ConnectionSettings) -> StepResult:
     """Open the connection, logging in if a user is configured, and return the outcome."""
-    subject = LogIn(settings.user or "")
+    subject = f"log in as {settings.user}"
     try:
         await connection.open()
     except ConfigError:
@@ -179,7 +170,7 @@ async def _try_scan_steps(
     """Try each step of a scan, and yield its outcome."""
     for prefix in prefixes:
         if stop.reason:
-            yield StepResult(subject=Step.READ_KEYS, prefix=prefix, note=NotTried(stop.reason))
+            yield StepResult(subject=Step.READ_KEYS, prefix=prefix, stopped_by=stop.reason)
             continue
         try:
             lease_id = await _find_any_lease(connection, prefix)
@@ -189,7 +180,7 @@ async def _try_scan_steps(
         yield StepResult(subject=Step.READ_KEYS, prefix=prefix)
         yield await _try_attached_keys(cluster, prefix, lease_id)
     if stop.reason:
-        yield StepResult(subject=Step.LIST_LEASES, note=NotTried(stop.reason))
+        yield StepResult(subject=Step.LIST_LEASES, stopped_by=stop.reason)
         return
     yield await _try_lease_list(cluster)
     # The result is not needed. A denial is recorded in `cluster.denied`, and reported from there.
@@ -200,7 +191,7 @@ async def _try_scan_steps(
 def _denied_cluster_info(cluster: EtcdCluster) -> Iterator[StepResult]:
     """Yield a note that lists the cluster information that the user was denied, if any."""
     if cluster.denied:
-        refusal = ClusterDenied(tuple(cluster.denied))
+        refusal = f"denied: {', '.join(cluster.denied)}; scans work without it"
         yield StepResult(subject=Step.READ_CLUSTER, failure=refusal, is_optional=True)
 
 
@@ -219,7 +210,7 @@ async def _try_attached_keys(cluster: EtcdCluster, prefix: bytes, lease_id: Leas
     """Try to read the keys that are attached to a lease."""
     step = Step.READ_KEYS_OF_LEASES
     if lease_id == NO_LEASE:
-        return StepResult(subject=step, prefix=prefix, note=StepNote.NO_LEASE_TO_TRY)
+        return StepResult(subject=step, prefix=prefix, note="not tried: found no key with a lease")
     try:
         (lease_sample,) = [
             sample async for sample in cluster.read_leases([lease_id], with_keys=True)
@@ -227,9 +218,10 @@ async def _try_attached_keys(cluster: EtcdCluster, prefix: bytes, lease_id: Leas
     except ClusterError as error:
         return StepResult(subject=step, prefix=prefix, failure=str(error))
     if not isinstance(lease_sample, LeaseSample):
-        return StepResult(subject=step, prefix=prefix, note=StepNote.LEASE_IS_GONE)
+        note = "not tried: the lease expired or was revoked"
+        return StepResult(subject=step, prefix=prefix, note=note)
     if lease_sample.attached_keys is None:
-        refusal = StepNote.KEYS_OF_LEASES_DENIED
+        refusal = "this role cannot read every key on a lease, so `revoke` would refuse that lease"
         return StepResult(subject=step, prefix=prefix, failure=refusal, is_optional=True)
     return StepResult(subject=step, prefix=prefix)
 
@@ -239,7 +231,9 @@ async def _try_lease_list(cluster: EtcdCluster) -> StepResult:
     try:
         await cluster.leases()
     except AccessDeniedError:
-        refusal = StepNote.LEASE_LIST_DENIED
+        refusal = (
+            "denied: scans work, but cannot see keyless leases, and so cannot find session leaks"
+        )
         return StepResult(subject=step, failure=refusal, is_optional=True)
     except ClusterError as error:
         return StepResult(subject=step, failure=str(error))

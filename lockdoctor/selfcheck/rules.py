@@ -10,12 +10,12 @@ from msgspec import Struct
 
 from lockdoctor.etcd.versions import (
     TESTED_LINES,
-    LeaseBug,
-    ReleaseLine,
     find_lease_bugs,
     parse_version,
     restricts_lease_list,
+    tested_line_names,
 )
+from lockdoctor.formatting import count, format_latency, lower_bound, safe
 from lockdoctor.locks.alarms import ClusterAlarm
 from lockdoctor.locks.durations import DAY_S
 
@@ -24,6 +24,18 @@ CERTIFICATE_WARNING_S = 14 * DAY_S
 
 CLOCK_SKEW_WARNING_S = 5.0
 """Clock skew of this much or more gets a note, since it makes clients' timestamps misleading."""
+
+BUG_EFFECTS = {
+    "etcd issue 13766": "members may disagree about keys and leases",
+    "etcd issue 13172": "with auth enabled, leases may never expire after a snapshot restore",
+    "etcd issue 15247": "a partitioned leader may revoke leases that are being kept alive",
+    "etcd issue 12381, PR 17642": (
+        "the TTL may read as infinite during a leader change; lockdoctor discards such samples"
+    ),
+    "etcd issue 14758, PR 20590": "a keepalive may succeed on a lease that was just revoked",
+    "etcd issue 12291": "leases do not expire after the server's clock is set back",
+}
+"""The effect of each known bug, by its source. etcd/versions.py lists the affected releases."""
 
 
 class CheckLevel(enum.Enum):
@@ -59,21 +71,13 @@ class MemberInfo(Struct, frozen=True, kw_only=True):
 
 
 class Step(enum.Enum):
-    """A step of a scan that `selfcheck` tries."""
+    """A step of a scan that `selfcheck` tries. Scripts select by its value, `about` in JSON."""
 
-    READ_KEYS = enum.auto()
-    READ_KEYS_OF_LEASES = enum.auto()
-    """Read the other keys that are attached to a lock's lease."""
-    LIST_LEASES = enum.auto()
-    READ_CLUSTER = enum.auto()
-    READ_METRICS = enum.auto()
-    """Read the leader's count of expired leases."""
-
-
-class LogIn(NamedTuple):
-    """The login step, which is checked only if a user is configured."""
-
-    user: str
+    READ_KEYS = "read the keys"
+    READ_KEYS_OF_LEASES = "see the other keys of their leases"
+    LIST_LEASES = "list the leases"
+    READ_CLUSTER = "see the cluster"
+    READ_METRICS = "read the leader's metrics"
 
 
 class LocalFile(NamedTuple):
@@ -83,29 +87,8 @@ class LocalFile(NamedTuple):
     location: str
 
 
-Subject: TypeAlias = Step | LogIn | LocalFile | str
-"""What a check is about. A string is an endpoint, or a fixed label such as "cluster"."""
-
-
-class StepNote(enum.Enum):
-    """Why a step was denied or could not be tried."""
-
-    KEYS_OF_LEASES_DENIED = enum.auto()
-    LEASE_LIST_DENIED = enum.auto()
-    NO_LEASE_TO_TRY = enum.auto()
-    LEASE_IS_GONE = enum.auto()
-
-
-class ClusterDenied(NamedTuple):
-    """The parts of the cluster's information that the user may not read."""
-
-    facts: tuple[str, ...]
-
-
-class NotTried(NamedTuple):
-    """A step was skipped because the run was stopped first."""
-
-    stopped_by: str
+Subject: TypeAlias = Step | LocalFile | str
+"""What a check is about. A string is an endpoint, or a label such as "cluster"."""
 
 
 class StepResult(Struct, frozen=True, kw_only=True):
@@ -114,12 +97,14 @@ class StepResult(Struct, frozen=True, kw_only=True):
     subject: Subject
     prefix: bytes | None = None
     """The prefix that the step was tried on; None if it does not depend on one."""
-    failure: StepNote | ClusterDenied | str | None = None
+    failure: str | None = None
     """Why the step failed; None if it worked or was not tried."""
     is_optional: bool = False
     """Whether a scan can do without the step, and just reports what it could not read."""
-    note: StepNote | NotTried | str | None = None
+    note: str | None = None
     """Extra information about a step that worked, or why it was not tried."""
+    stopped_by: str | None = None
+    """What stopped the run before it reached this step."""
 
 
 class SelfCheckData(Struct, frozen=True, kw_only=True):
@@ -138,66 +123,14 @@ class SelfCheckData(Struct, frozen=True, kw_only=True):
     """The cluster's alarms, worst first; None if they could not be read."""
 
 
-class KnownBug(NamedTuple):
-    """A known bug in the etcd release that a member runs."""
-
-    bug: LeaseBug
-    line: ReleaseLine
-
-
-class UnreadableVersion(NamedTuple):
-    """A member's version string that is empty or cannot be parsed."""
-
-    version: str
-
-
-class UntestedVersion(NamedTuple):
-    """A version older than any that lockdoctor is tested with."""
-
-    version: str
-
-
-class CertificateExpiry(NamedTuple):
-    """The time until a member's TLS certificate expires; negative if it already has."""
-
-    left_s: float
-
-
-class ClockSkew(NamedTuple):
-    """A lower bound on the skew between a member's clock and this host's."""
-
-    at_least_s: float
-    is_ahead: bool
-
-
-class EndpointFault(enum.Enum):
-    """A problem with the list of endpoints as a whole."""
-
-    DIFFERENT_CLUSTERS = enum.auto()
-    NO_LEADER_AMONG_THEM = enum.auto()
-
-
-SelfCheckFact: TypeAlias = (
-    ClusterAlarm
-    | MemberInfo
-    | UnreadableVersion
-    | UntestedVersion
-    | KnownBug
-    | CertificateExpiry
-    | ClockSkew
-    | EndpointFault
-    | StepResult
-)
-"""What one check reports; render.py turns it into text."""
-
-
 class CheckItem(Struct, frozen=True, kw_only=True):
     """One rated check, which is one row of the output."""
 
     subject: Subject
     prefix: bytes | None = None
     level: CheckLevel
-    fact: SelfCheckFact
+    detail: str | ClusterAlarm
+    """A sentence that may quote a server, or an alarm, which all commands word alike."""
 
 
 class SelfCheck(Struct, frozen=True, kw_only=True):
@@ -226,61 +159,75 @@ class SelfCheck(Struct, frozen=True, kw_only=True):
 def analyze(facts: SelfCheckData) -> SelfCheck:
     """Rate every observation as OK, a note or a problem, in output order."""
     # Alarms come first, because one can be the cause of every other problem.
-    items = [*_rate_alarms(facts.alarms or ())]
-    items += [item for member in facts.members for item in _rate_member(member, facts.now)]
+    items = [
+        CheckItem(subject="cluster", level=CheckLevel.PROBLEM, detail=alarm)
+        for alarm in facts.alarms or ()
+    ]
+    items += (
+        CheckItem(subject=member.endpoint, level=level, detail=detail)
+        for member in facts.members
+        for level, detail in _rate_member(member, facts.now)
+    )
     items += _rate_endpoints(facts.members)
     steps = [*([facts.login] if facts.login else []), *facts.steps, *facts.local]
     items += map(_rate_step, steps)
     return SelfCheck(data=facts, items=tuple(items))
 
 
-def _rate_alarms(alarms: tuple[ClusterAlarm, ...]) -> Iterator[CheckItem]:
-    for alarm in alarms:
-        yield CheckItem(subject="cluster", level=CheckLevel.PROBLEM, fact=alarm)
-
-
-def _rate_member(member: MemberInfo, now: float) -> Iterator[CheckItem]:
+def _rate_member(member: MemberInfo, now: float) -> Iterator[tuple[CheckLevel, str]]:
     """Yield the checks of one member: its status, version, certificate and clock."""
-    about = member.endpoint
-    yield CheckItem(subject=about, level=_member_level(member), fact=member)
     if member.error is not None:
+        yield CheckLevel.PROBLEM, member.error
         return
-    for fact in _version_facts(member.version):
-        yield CheckItem(subject=about, level=CheckLevel.NOTE, fact=fact)
+    yield _rate_status(member)
+    for note in _list_version_notes(member.version):
+        yield CheckLevel.NOTE, note
     if member.certificate_expires_at is not None:
-        left_s = member.certificate_expires_at - now
-        level = _certificate_level(left_s)
-        yield CheckItem(subject=about, level=level, fact=CertificateExpiry(left_s))
+        yield _rate_certificate(member.certificate_expires_at - now)
     if member.clock_ahead_s is not None:
         at_least_s, at_most_s = member.clock_ahead_s
         # The skew lies between the two bounds. Take the one closer to zero, or 0 if they straddle
         # it.
-        skew = ClockSkew(max(at_least_s, -at_most_s, 0.0), is_ahead=at_least_s > 0)
-        if skew.at_least_s >= CLOCK_SKEW_WARNING_S:
-            yield CheckItem(subject=about, level=CheckLevel.NOTE, fact=skew)
+        skew_s = max(at_least_s, -at_most_s, 0.0)
+        if skew_s >= CLOCK_SKEW_WARNING_S:
+            skew = f"{lower_bound(skew_s)} {'ahead of' if at_least_s > 0 else 'behind'} this host's"
+            yield CheckLevel.NOTE, f"clock is {skew}; timestamps in lock values may be off"
 
 
-def _member_level(member: MemberInfo) -> CheckLevel:
-    if member.error is not None or member.leader_id == 0:
-        return CheckLevel.PROBLEM
-    return CheckLevel.NOTE if member.is_learner else CheckLevel.OK
+def _rate_status(member: MemberInfo) -> tuple[CheckLevel, str]:
+    version = f"etcd {member.version}".rstrip()
+    if member.leader_id == 0:
+        return CheckLevel.PROBLEM, f"{version}, no leader: this member cannot reach a quorum"
+    level, role = CheckLevel.OK, "leader" if member.leader_id == member.member_id else "follower"
+    if member.is_learner:
+        level, role = CheckLevel.NOTE, "learner (serves no reads)"
+    elif member.leader_id is None:
+        role = "has a leader"
+    latency = format_latency(member.response_time_s)
+    return level, f"{version}, {role}, term {member.raft_term}, {latency}"
 
 
-def _version_facts(text: str) -> Iterator[SelfCheckFact]:
+def _list_version_notes(text: str) -> Iterator[str]:
     """Yield what is notable about an etcd version: unreadable, untested, or with known bugs."""
     version = parse_version(text)
     if version is None:
-        yield UnreadableVersion(text)
+        why = f"cannot parse the version {safe(text)!r}" if text else "version unknown"
+        yield f"{why}, so known bugs are not listed"
         return
     if version.line < TESTED_LINES[0]:
-        yield UntestedVersion(text)
-    yield from (KnownBug(bug, version.line) for bug in find_lease_bugs(version))
+        yield f"lockdoctor is tested with etcd {tested_line_names()[0]} and newer; this is {text}"
+    for bug in find_lease_bugs(version):
+        fixed, release = bug.fixed_in[version.line], "{}.{}".format(*version.line)
+        fix = f"fixed in {release}.{fixed}" if fixed else f"not fixed in {release}"
+        yield f"known bug: {BUG_EFFECTS[bug.source]} ({bug.source}; {fix})"
 
 
-def _certificate_level(left_s: float) -> CheckLevel:
+def _rate_certificate(left_s: float) -> tuple[CheckLevel, str]:
     if left_s <= 0:
-        return CheckLevel.PROBLEM
-    return CheckLevel.NOTE if left_s <= CERTIFICATE_WARNING_S else CheckLevel.OK
+        return CheckLevel.PROBLEM, "TLS certificate has expired"
+    days = int(left_s // DAY_S)
+    level = CheckLevel.NOTE if left_s <= CERTIFICATE_WARNING_S else CheckLevel.OK
+    return level, f"TLS certificate expires in {count(days, 'day') if days else 'under a day'}"
 
 
 def _rate_endpoints(members: tuple[MemberInfo, ...]) -> Iterator[CheckItem]:
@@ -288,16 +235,18 @@ def _rate_endpoints(members: tuple[MemberInfo, ...]) -> Iterator[CheckItem]:
     answered = [member for member in members if member.error is None]
     clusters = {member.cluster_id for member in answered}
     if len(clusters) > 1:
-        fault = EndpointFault.DIFFERENT_CLUSTERS
-        yield CheckItem(subject="endpoints", level=CheckLevel.PROBLEM, fact=fault)
+        fault = "they belong to different clusters; list only one cluster's"
+        yield CheckItem(subject="endpoints", level=CheckLevel.PROBLEM, detail=fault)
     elif answered and all(member.leader_id not in {None, member.member_id} for member in answered):
-        fault = EndpointFault.NO_LEADER_AMONG_THEM
-        yield CheckItem(subject="endpoints", level=CheckLevel.NOTE, fact=fault)
+        fault = "none is the leader; add its endpoint to make TTL requests about twice as fast"
+        yield CheckItem(subject="endpoints", level=CheckLevel.NOTE, detail=fault)
 
 
 def _rate_step(step: StepResult) -> CheckItem:
     """Rate a step. A failure is a problem, unless a scan can do without the step."""
-    level = CheckLevel.NOTE if step.note else CheckLevel.OK
+    note = f"not tried: stopped by {step.stopped_by}" if step.stopped_by else step.note
+    level = CheckLevel.NOTE if note else CheckLevel.OK
     if step.failure is not None:
         level = CheckLevel.NOTE if step.is_optional else CheckLevel.PROBLEM
-    return CheckItem(subject=step.subject, prefix=step.prefix, level=level, fact=step)
+    detail = step.failure or note or "allowed"
+    return CheckItem(subject=step.subject, prefix=step.prefix, level=level, detail=detail)

@@ -102,4 +102,4 @@ def test_alarm_is_first_selfcheck_problem() -> None:
     result = analyze(SelfCheckData(now=NOON, members=(), alarms=(FULL,)))
 
     assert result.has_problem
-    assert (result.items[0].level, result.items[0].fact) == (CheckLevel.PROBLEM, FULL)
+    assert (result.items[0].level, result.items[0].detail) == (CheckLevel.PROBLEM, FULL)

@@ -7,26 +7,16 @@ import json
 from typing import Any
 
 from jsonschema import Draft202012Validator
+from msgspec.structs import replace
 
 from lockdoctor.output.messages.suggested_commands import role_commands
 from lockdoctor.output.schemas import schema_text
-from lockdoctor.selfcheck.render import (
-    STEP_JSON_NAMES,
-    STEP_NOTES,
-    fact_text,
-    selfcheck_parts,
-    subject_text,
-    write_json,
-)
+from lockdoctor.selfcheck.render import detail_text, selfcheck_parts, subject_text, write_json
 from lockdoctor.selfcheck.rules import (
-    ClusterDenied,
-    LogIn,
     MemberInfo,
-    NotTried,
     SelfCheck,
     SelfCheckData,
     Step,
-    StepNote,
     StepResult,
     analyze,
 )
@@ -57,7 +47,7 @@ def test_last_line_is_ok_failed_or_incomplete() -> None:
     fine = StepResult(subject=Step.READ_KEYS, prefix=b"/my-lock/")
     denied = StepResult(subject=Step.READ_KEYS, prefix=b"/my-lock/", failure="not permitted")
 
-    skipped = StepResult(subject=Step.READ_KEYS, prefix=b"/my-lock/", note=NotTried("SIGINT"))
+    skipped = StepResult(subject=Step.READ_KEYS, prefix=b"/my-lock/", stopped_by="SIGINT")
 
     assert table(a_check(fine)).split()[:3] == ["CHECK", "STATUS", "DETAIL"]
     outcomes = [table(a_check(step)).splitlines()[-1] for step in (fine, denied, skipped)]
@@ -89,15 +79,13 @@ def test_empty_prefix_is_passed_to_etcdctl_as_empty_string() -> None:
     assert role_commands([b""])[1].endswith("read --prefix -- ''")
 
 
-def test_every_step_and_reason_has_printable_message() -> None:
-    assert set(STEP_JSON_NAMES) == set(Step)
-    assert set(STEP_NOTES) == set(StepNote)
-    steps: list[Step | LogIn] = [*STEP_JSON_NAMES, LogIn(EVIL)]
-    reasons: list[StepNote | ClusterDenied] = [*STEP_NOTES, ClusterDenied((EVIL,))]
-    for step in steps:
-        assert subject_text(step).isprintable()
-    for why in reasons:
-        assert fact_text(StepResult(subject=Step.READ_KEYS, failure=why)).isprintable()
-    ended = StepResult(subject=Step.READ_KEYS, note=NotTried(EVIL))
-    assert fact_text(ended).isprintable()
-    assert "not tried: stopped by" in fact_text(ended)
+def test_every_subject_and_detail_is_printable() -> None:
+    steps = [StepResult(subject=subject, failure=EVIL) for subject in (*Step, EVIL)]
+    stopped = StepResult(subject=Step.READ_KEYS, stopped_by=EVIL)
+    members = (replace(MEMBER, version=EVIL), replace(MEMBER, error=EVIL))
+
+    result = analyze(SelfCheckData(now=NOON, members=members, steps=(*steps, stopped)))
+
+    for item in result.items:
+        assert (subject_text(item.subject) + detail_text(item)).isprintable()
+    assert "not tried: stopped by" in detail_text(result.items[-1])

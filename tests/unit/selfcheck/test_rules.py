@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from lockdoctor.selfcheck.render import fact_text
+from lockdoctor.selfcheck.render import detail_text
 from lockdoctor.selfcheck.rules import (
     CERTIFICATE_WARNING_S,
     CLOCK_SKEW_WARNING_S,
@@ -41,7 +41,7 @@ def a_member(**fields: Any) -> MemberInfo:
 def remarks(*members: MemberInfo, **fields: Any) -> list[tuple[CheckLevel, str]]:
     other_fields = {"steps": (READ,), **fields}
     result = analyze(SelfCheckData(now=NOON, members=members, **other_fields))
-    return [(remark.level, fact_text(remark.fact)) for remark in result.items]
+    return [(remark.level, detail_text(remark)) for remark in result.items]
 
 
 def test_healthy_cluster_has_no_problems() -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from lockdoctor.etcd.versions import LEASE_BUGS
-from lockdoctor.selfcheck.render import BUG_EFFECTS
+from lockdoctor.selfcheck.rules import BUG_EFFECTS
 
 
 def test_known_lease_bugs_and_their_messages_match() -> None:
