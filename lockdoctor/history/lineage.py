@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import enum
 import heapq
+import sys
 from collections.abc import Collection, Iterable
 from operator import attrgetter
 
@@ -30,9 +31,8 @@ class Lineages:
     ) -> None:
         """Load them. A history that only earlier releases have written has no addresses."""
         cluster = {"cluster_id": encode_id(cluster_id)}
-        self._newest: int | None = connection.execute(sql("newest_lineage"), cluster).fetchone()[
-            "id"
-        ]
+        newest = connection.execute(sql("newest_lineage"), cluster).fetchone()
+        self._newest: int | None = newest["id"]
         self._visits = (
             connection.execute(sql("lineage_addresses"), cluster).fetchall()
             if has_addresses
@@ -42,11 +42,12 @@ class Lineages:
 
     def find_own(self, addresses: Collection[str]) -> int | None:
         """Return the lineage last reached at one of these addresses, or else one without any."""
-        return next(reversed(self.list_visited(addresses)), self._unvisited)
+        visits = self.list_visits(addresses)
+        return visits[-1]["lineage_id"] if visits else self._unvisited
 
-    def list_visited(self, addresses: Collection[str]) -> list[int]:
-        """Return the lineages that were reached at these addresses, the latest last."""
-        return [visit["lineage_id"] for visit in self._visits if visit["address"] in addresses]
+    def list_visits(self, addresses: Collection[str]) -> list[Row]:
+        """Return the last run of each of these addresses in each lineage, the latest last."""
+        return [visit for visit in self._visits if visit["address"] in addresses]
 
     @property
     def current(self) -> set[int]:
@@ -116,7 +117,8 @@ def find_lineage(
     lineages = Lineages(connection, query.cluster_id)
     own = lineages.find_own(query.addresses)
     # An address never returns to a lineage that it has left, as it does after a restore.
-    candidates = lineages.current.difference(lineages.list_visited(query.addresses))
+    visited = {visit["lineage_id"] for visit in lineages.list_visits(query.addresses)}
+    candidates = lineages.current - visited
     possible = None
     # The oldest comes first, so that two addresses of one cluster meet once a key shows it.
     for lineage_id in sorted(candidates if own is None else candidates | {own}):
@@ -144,25 +146,28 @@ def find_latest_lineage(connection: Connection, query: HistoryQuery) -> int | No
 
     Unlike `find_lineage`, this does not compare keys or allow for concurrent runs.
     """
-    last_run = find_last_run(connection, query, None)
-    if last_run is None or not _has_moved_forward(query, last_run):
-        return None
-    return int(last_run["lineage_id"])
+    own = Lineages(connection, query.cluster_id).find_own(query.addresses)
+    last_run = _read_last_run(connection, own)
+    return own if last_run and _has_moved_forward(query, last_run) else None
 
 
 def find_last_run(connection: Connection, query: HistoryQuery, continued: int | None) -> Row | None:
-    """Return the last run of the continued lineage, or else of the addresses' previous one."""
+    """Return the last run of the continued lineage, or else the last at these addresses."""
     if continued is not None:
         return _read_last_run(connection, continued)
-    own = Lineages(connection, query.cluster_id).find_own(query.addresses)
-    return None if own is None else _read_last_run(connection, own)
+    lineages = Lineages(connection, query.cluster_id)
+    # Two idle clusters with one ID look like one, until the revision seems to fall. So a higher
+    # revision at another address proves no restore.
+    if visits := lineages.list_visits(query.addresses):
+        return _read_last_run(connection, visits[-1]["lineage_id"], visits[-1]["last_run_id"])
+    return _read_last_run(connection, lineages.find_own(query.addresses))
 
 
-def _read_last_run(connection: Connection, lineage_id: int) -> Row | None:
-    row: Row | None = connection.execute(
-        sql("last_run_of_lineage"), {"lineage_id": lineage_id}
-    ).fetchone()
-    return row
+def _read_last_run(
+    connection: Connection, lineage_id: int | None, up_to_run_id: int = sys.maxsize
+) -> Row | None:
+    params = {"lineage_id": lineage_id, "run_id": up_to_run_id}
+    return connection.execute(sql("last_run_of_lineage"), params).fetchone()
 
 
 def _has_moved_forward(query: HistoryQuery, last_run: Row) -> bool:
