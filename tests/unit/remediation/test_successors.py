@@ -37,6 +37,16 @@ def test_successor_of_a_crashed_holder_is_left_alone(incident, flags):
     assert incident.status == 0
 
 
+def test_whole_prefix_says_that_it_skipped_a_successor(incident):
+    cluster, holder, successor = incident.cluster, incident.lock("/l/job"), incident.lock("/l/job")
+    cluster.at(cluster.now + 2, lambda: cluster.revoke(holder))
+
+    screen = incident.run("revoke -p /l/ --whole-prefix --max-hold 1h --yes --window 20s")
+
+    assert cluster.lease_ids == {successor}
+    assert "Skipped 1 key" in screen
+
+
 def test_named_waiter_that_acquires_the_lock_is_left_alone(incident):
     cluster, holder, waiter = incident.cluster, incident.lock("/l/job"), incident.lock("/l/job")
     cluster.at(cluster.now + 2, lambda: cluster.revoke(holder))
