@@ -6,6 +6,7 @@ import pytest
 
 from lockdoctor.errors import ClusterError
 from lockdoctor.etcd.client import EtcdCluster
+from lockdoctor.etcd.writer import EtcdWriter
 from lockdoctor.scan.earlier_keys import MAX_KEYS
 from tests.support.commands.incident import open_incident, revoke_steps, unwrapped
 
@@ -81,6 +82,22 @@ def test_prompt_keeps_each_shared_session_unless_told_otherwise(incident, flags,
     assert incident.cluster.lease_ids == ({shared} if is_kept else set())
     assert ("neither stopped nor notified" in screen) == is_kept
     assert screen.index("restart the old holders") < screen.index("Check the result")
+
+
+def test_restart_is_advised_if_the_key_was_deleted_but_the_lease_stays(incident):
+    session, delete = incident.lock(LOCK), EtcdWriter.delete
+
+    async def delete_and_attach(_writer, keys):
+        result = await delete(keys)
+        incident.cluster.put(b"/services/shop", b"up", session)
+        return result
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(EtcdWriter, "delete", delete_and_attach)
+        screen = incident.run(f"{REVOKE} --force --yes")
+
+    assert incident.cluster.key_names == {b"/services/shop"}
+    assert "restart the old holder" in screen
 
 
 def leak_on_shared_session(incident):
