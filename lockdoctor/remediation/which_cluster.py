@@ -6,6 +6,9 @@ import contextlib
 import math
 import os
 from collections.abc import Collection
+from pathlib import Path
+
+from rich.text import Text
 
 from lockdoctor.analysis.report import Report
 from lockdoctor.config.clusters import is_doubted, is_unknown_address, list_addresses
@@ -26,12 +29,13 @@ def list_endpoints(settings: ConnectionSettings) -> tuple[str, ...]:
     return tuple(sorted(list_addresses({"endpoints": settings.endpoints})))
 
 
-def describe_cluster(run: Run[SetupFlags]) -> str:
+def render_plan_heading(name: str | None, settings: ConnectionSettings, file: Path | None) -> Text:
     """Return the first line of a plan: the cluster, and the config file."""
-    cluster = ", ".join(list_endpoints(run.settings))
-    if run.flags.cluster:
-        cluster = f"{run.flags.cluster} ({cluster})"
-    return safe(f"On {cluster}, with {run.config.file}" if run.config.file else f"On {cluster}")
+    cluster = ", ".join(list_endpoints(settings))
+    if name:
+        cluster = f"{name} ({cluster})"
+    heading = f"On {cluster}, with {file}" if file else f"On {cluster}"
+    return Text(f"{safe(heading)}\n")
 
 
 def warn_if_made_elsewhere(

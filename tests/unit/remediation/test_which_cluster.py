@@ -108,6 +108,16 @@ def test_twin_cluster_is_refused_and_a_second_address_is_not(incident, capfd, co
     assert incident.status == 0
 
 
+def test_plan_of_a_restore_begins_with_the_cluster_and_the_file(incident):
+    Path("lockdoctor.toml").write_text(CLUSTERS)
+    incident.lock("/l/job")
+    incident.run("revoke /l/job --force --yes --cluster prod")
+
+    screen = incident.run("journal restore 000000000001 --dry-run --cluster prod")
+
+    assert screen.startswith("On prod (prod:2379), with lockdoctor.toml\n")
+
+
 def test_reused_port_and_last_scan_prove_nothing_about_a_twin(incident, capfd):
     Path("lockdoctor.toml").write_text(STAGING + LIMIT)
     incident.lock("/l/job")
