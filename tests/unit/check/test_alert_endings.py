@@ -18,7 +18,14 @@ from lockdoctor.locks.policy import Limits, Policy, Rule
 from lockdoctor.model.notifications import AlertRecord
 from lockdoctor.model.verdict import VerdictKind
 from tests.support.commands.incident import open_incident
-from tests.support.factories.checks import FAILED, a_check_result, a_leak, a_pile_up, a_suspect
+from tests.support.factories.checks import (
+    FAILED,
+    a_check_result,
+    a_healthy_lock,
+    a_leak,
+    a_pile_up,
+    a_suspect,
+)
 from tests.support.factories.notifications import PEOPLE, PROGRAM, REPEAT_S, Recipient
 from tests.support.factories.reports import NOON, a_lock_report, a_verdict
 from tests.support.scan.cron_jobs import CRON_S, TTL_S, CronJob
@@ -146,6 +153,21 @@ def test_force_release_resolves_once_the_queue_moves(queue, leaving):
     assert labels(check_for(queue, 5)) == ["RESOLVED"]
 
 
+def test_force_release_resolves_if_a_new_limit_excuses_the_next_holder(queue):
+    queue.run("revoke /l/a --force --yes")
+    queue.cluster.clock.advance(CRON_S)
+
+    assert queue.run("check /l/ --changes --max-hold 90m").startswith("RESOLVED")
+
+
+def test_failure_is_not_resolved_by_a_failing_check_without_notify_unknown():
+    told, silent = Recipient(PROGRAM), Recipient(replace(PROGRAM, wants_failures=False))
+    told.events(FAILED)
+    silent.record = told.record
+
+    assert [silent.events(check, 300) for check in (FAILED, FREE)] == [[], ["ended"]]
+
+
 @pytest.mark.parametrize("fields", [{"interrupted": "timed out"}, {"past_runs": 0}])
 def test_partial_or_first_check_ends_nothing(fields):
     hook = Recipient(replace(PROGRAM, wants_failures=False))
@@ -253,6 +275,28 @@ def test_hold_without_a_finding_is_no_longer_reported_after_an_hour():
     hook.events(LEAKED)
 
     assert [hook.events(held, s) for s in (300, 3800, 3900)] == [[], [], ["no-longer-reported"]]
+
+
+def test_hold_that_turns_out_healthy_is_no_longer_reported_at_once():
+    hook, lock = Recipient(PROGRAM), a_leak().lock
+    hook.events(LEAKED)
+
+    healthy = a_check_result(a_healthy_lock(lock.name), keys=lock.keys)
+
+    assert hook.events(healthy, 300) == ["no-longer-reported"]
+
+
+def test_partial_check_keeps_a_finding_of_0_5_0_that_it_could_not_look_for():
+    hook = Recipient(PROGRAM)
+    hook.events(a_check_result(session_verdicts=(SESSION_LEAK,)))
+    adopted = replace(hook.record.findings[0], cluster_id=None, members=None)
+    hook.record = AlertRecord(findings=(adopted,))
+    gap = CoverageGap(what=Part.LEASE_LIST, count=None, why="timed out", is_failure=True)
+    hook.events(a_check_result(coverage_gaps=(gap,)), 300, fails=True)
+
+    changes = hook.receive(FREE, NOON + 600).changes
+
+    assert adopted.subject in [change.notification.subject for change in changes]
 
 
 def test_clock_that_is_set_back_silences_neither_reminders_nor_a_claimed_warning(tmp_path):

@@ -9,10 +9,11 @@ from msgspec.structs import replace
 
 from lockdoctor.check.notify.messages import format_chat, format_mail
 from lockdoctor.check.notify.payloads import alerts_json, webhook_json
+from lockdoctor.check.notify.state_machine import rank_story
 from lockdoctor.model.recent_runs import SeenHolder
 from tests.support.commands.incident import revoke_steps
 from tests.support.factories.checks import a_check_result, a_leak, a_suspect
-from tests.support.factories.notifications import PROGRAM, Recipient
+from tests.support.factories.notifications import PROGRAM, REPEAT_S, Recipient
 from tests.support.factories.reports import NOON
 from tests.support.scan.cron_jobs import CronJob
 
@@ -64,7 +65,7 @@ def test_two_earlier_holds_make_no_hold_unusual(cron):
     assert len(cron.run_for(60)) == 1
 
 
-def test_many_hangs_of_one_family_send_three_mails(cron):
+def test_many_hangs_of_one_family_send_three_mails_between_two_reminders(cron):
     run_jobs(cron, 3)
     mails = []
     for number in range(5):
@@ -73,6 +74,20 @@ def test_many_hangs_of_one_family_send_three_mails(cron):
     mails += cron.run_for(50).values()
 
     assert sum("unusually long" in mail.splitlines()[0] for mail in mails) == 3
+    cron.cluster.clock.advance(REPEAT_S)
+    assert "still open" in cron.mail()
+    cron.cluster.block(b"/l/export/9")
+    assert "/l/export/9 is blocking (unusually long)" in "".join(cron.run_for(40).values())
+
+
+def test_hang_stands_before_a_recurring_job(cron):
+    run_jobs(cron, 1)
+    cron.cluster.block(JOB)
+    cron.run_for(15)
+    (job,) = Recipient().receive(cron.check()).stories
+    hang = replace(job.lead, notification=replace(job.lead.notification, is_outlier=True))
+
+    assert rank_story(replace(job, changes=[hang])) < rank_story(job)
 
 
 def test_new_leak_stands_before_a_recurring_job_and_each_has_its_command(cron):

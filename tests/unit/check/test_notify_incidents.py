@@ -8,7 +8,13 @@ from msgspec.structs import replace
 from lockdoctor.check.notify.messages import format_chat, format_mail
 from lockdoctor.evidence.sessions import SessionLeak
 from lockdoctor.model.verdict import Severity, VerdictKind
-from tests.support.factories.checks import a_check_result, a_leak, a_pile_up, a_suspect
+from tests.support.factories.checks import (
+    a_check_result,
+    a_healthy_lock,
+    a_leak,
+    a_pile_up,
+    a_suspect,
+)
 from tests.support.factories.evidence import EVIDENCE
 from tests.support.factories.notifications import REPEAT_S, Recipient
 from tests.support.factories.reports import NOON, a_lock, a_lock_report, a_verdict
@@ -122,6 +128,15 @@ def test_family_resolves_with_its_last_lock_and_names_no_lock_that_it_only_count
     assert recipient.record.findings == ()
 
 
+def test_lock_that_no_message_counted_turns_healthy_without_a_word() -> None:
+    recipient, second = Recipient(), suspect(2).lock
+    assert play([[suspect(1)], [suspect(1), suspect(2)]], recipient) == {0: ["opened"]}
+
+    check = a_check_result(suspect(1), a_healthy_lock(second.name), keys=second.keys)
+
+    assert recipient.events(check, 600) == []
+
+
 def test_names_that_differ_in_an_uppercase_uuid_are_one_incident() -> None:
     ids = (b"9F1C0A1B-ABCD-4EEF-8AAB-32698F1C0A1B", b"ABCDEF01-FEDC-4BBA-9CCD-FFEE00AABBCC", b"eu")
     locks = [a_suspect(b"/my-lock/" + name, warns=True) for name in ids]
@@ -218,6 +233,24 @@ def test_effect_of_a_told_lock_is_no_news_until_it_outlasts_the_lock(effect) -> 
 
     assert recipient.events(a_check_result(blocking(1), **effect), 900) == []
     assert recipient.events(a_check_result(**effect), 1200) == ["opened", "ended"]
+
+
+def test_pile_up_that_replaces_a_told_lock_is_told_at_once_and_alone() -> None:
+    lock, recipient = blocking(1), Recipient()
+    recipient.events(a_check_result(lock))
+
+    piled = a_check_result(keys=lock.lock.keys, group_verdicts=(a_pile_up(b"/my-lock/*/billing"),))
+
+    assert recipient.events(piled, 300) == ["opened"]
+
+
+def test_told_session_leak_escalates_although_its_lock_was_told_as_critical() -> None:
+    lock, recipient = a_leak(), Recipient()
+    recipient.events(a_check_result(lock, **a_session_leak(lock.lock.name)))
+
+    critical = a_session_leak(lock.lock.name, severity=Severity.CRITICAL)
+
+    assert recipient.events(a_check_result(lock, **critical), 300) == ["escalated"]
 
 
 @pytest.mark.parametrize(

@@ -92,6 +92,18 @@ def test_webhook_id_survives_a_retry_but_not_the_next_leak() -> None:
     assert webhook_json(first)["id"] == webhook_json(retry)["id"] != webhook_json(next_leak)["id"]
 
 
+def test_webhook_is_not_told_twice_that_a_lock_is_new_without_an_end_between(tmp_path) -> None:
+    cron, hook, events = CronJob(tmp_path), Recipient(PROGRAM), []
+    for _ in range(2):
+        leases = cron.cluster.block(b"/l/export")
+        cron.run_for(20)
+        events.append(hook.events(check := cron.check()))
+        assert check.effective_findings
+        cron.cluster.close_sessions(*leases)
+
+    assert events == [["opened"], []]
+
+
 def test_alertmanager_resolves_the_severity_that_it_got_last() -> None:
     manager = Recipient(replace(PROGRAM, wants_repeats=True))
     manager.receive(LEAKED)
