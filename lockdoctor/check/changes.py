@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from lockdoctor.check.digest import digest
 from lockdoctor.check.health import CheckOutcome, ClusterChecks, Health
 from lockdoctor.check.job import Job
+from lockdoctor.check.nagios import write_escaped
 from lockdoctor.check.notify.findings import Audience, make_note
 from lockdoctor.check.notify.messages import format_mail
 from lockdoctor.check.notify.model import Message, Story
@@ -89,7 +90,8 @@ class ChangePrinter(Struct, frozen=True, kw_only=True):
             try:
                 texts = [format_mail(message, remark) for message in due]
                 if texts:
-                    _write("\n".join(_join_lines(text.title, text.body) for text in texts))
+                    mail = "\n\n".join(f"{text.title}\n{text.body}".rstrip("\n") for text in texts)
+                    write_output("the result", lambda out: write_escaped(f"{mail}\n", out))
                 told = [story for text in texts for story in text.told]
             finally:
                 for claim in claims:
@@ -134,14 +136,3 @@ def _join(*messages: Message) -> Message:
     """Join the command line's message with that of its only cluster, which comes last."""
     stories = sorted((story for message in messages for story in message.stories), key=rank_story)
     return replace(messages[-1], stories=stories)
-
-
-def _join_lines(title: str, body: str) -> str:
-    return f"{title}\n{body}".rstrip("\n") + "\n"
-
-
-def _write(text: str) -> None:
-    """Write to standard output, escaping what its encoding lacks."""
-    encoding = getattr(sys.stdout, "encoding", None) or "utf-8"
-    escaped = text.encode(encoding, "backslashreplace").decode(encoding)
-    write_output("the result", lambda out: out.write(escaped))

@@ -15,9 +15,7 @@ from lockdoctor.formatting import safe
 from lockdoctor.locks.leases import hex_id
 from lockdoctor.model.verdict import LOCK_LEAKS, VerdictKind
 from lockdoctor.output.messages.block import Block
-from lockdoctor.output.messages.findings import (
-    finding_context,
-)
+from lockdoctor.output.messages.findings import finding_context
 from lockdoctor.output.messages.steps import Step, line_steps
 
 _KINDS_WITH_OWN_DESCRIPTION = LOCK_LEAKS | {VerdictKind.DEADLOCK, VerdictKind.BLOCKED_QUEUE}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -211,14 +211,12 @@ def can_be_pattern(name: bytes) -> bool:
 
 def measure_history_s(runs: Iterable[StoredRun], prefix: bytes) -> float:
     """Return for how long runs over a prefix followed each other closely."""
-    spans = sorted(_spans_covering(runs, prefix))
+    # A run over a narrower prefix counts too. The locks outside it have a younger record.
+    spans = sorted(
+        (run.started_at, run.ended_at)
+        for run in runs
+        if any(prefix.startswith(other) or other.startswith(prefix) for other in run.prefixes)
+    )
     gaps_s = (later[0] - earlier[0] for earlier, later in pairwise(spans))
     last_s = spans[-1][1] - spans[-1][0] if spans else 0.0
     return sum(gap_s for gap_s in gaps_s if gap_s <= MAX_RUN_GAP_S) + last_s
-
-
-def _spans_covering(runs: Iterable[StoredRun], prefix: bytes) -> Iterator[tuple[float, float]]:
-    # A run over a narrower prefix counts too. The locks outside it have a younger record.
-    for run in runs:
-        if any(prefix.startswith(other) or other.startswith(prefix) for other in run.prefixes):
-            yield run.started_at, run.ended_at
