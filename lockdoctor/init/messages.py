@@ -86,7 +86,7 @@ def _count_reported(holds: Sequence[PastHold]) -> int:
 
 def _queue_text(family: Family) -> str:
     if gave_up := sum(lock.gave_up_count for lock in family.held):
-        return f"{gave_up:,} gave up"
+        return f"{gave_up:,}+ gave up"
     waiters = sum(len(lock.lock.waiters) for lock in family.held)
     return count(waiters, "waiter") if waiters else ""
 
