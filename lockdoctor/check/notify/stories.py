@@ -147,7 +147,7 @@ def _describe_past(change: Change, finding: Finding) -> Iterator[str]:
         yield f"This is a new hold: the one in the last message {change.outcome.hold_end}."
     recurrence = find_recurrence(finding)
     if change.notification.is_outlier:
-        yield "That is at least twice as long as any hold reported before, so it may be hung."
+        yield "It may be hung: no earlier reported hold was seen to last more than half as long."
     if recurrence and not (change.outcome and recurrence.times == 2):  # noqa: PLR2004  # the same hold
         yield recurrence.describe_earlier()
 

@@ -54,6 +54,7 @@ def test_hold_of_twice_the_longest_of_three_gets_one_more_mail(cron):
 
     assert "unusually long" not in usual
     assert hang.splitlines()[0].endswith("(unusually long)")
+    assert "was seen to last" in hang  # checks know only a lower bound of each earlier hold
     assert max(mails) in {35, 40}
     assert first_step(hang) == "show"
 
