@@ -39,6 +39,8 @@ class Interview:
         self._answers, self._prompts = answers, prompts
         self._has_ended = False
         self._offered: set[bytes] = set()
+        self._left_to_warn: set[bytes] = set()
+        """The locks whose answer gave no table, such as a leak. No pattern may silence them."""
 
     def ask_about(
         self,
@@ -59,21 +61,30 @@ class Interview:
             if not proposal.doubt or is_answered or self._has_ended:
                 continue
             self.say(f"\n{explain_doubt(proposal)}")
-            while table := self._ask_for_table(proposal):
-                try:
-                    verify(table)
-                except FileRefusedError as error:  # noqa: PERF203  # a person sets the pace
-                    self.say(safe(str(error)))
-                else:
-                    wider = extend(table)
-                    tables.append(wider if wider and self._offer(wider) else table)
-                    break
+            table = self._ask_until_accepted(proposal, verify)
+            if table is None:
+                self._left_to_warn |= proposal.family.names
+                continue
+            wider = extend(table)
+            tables.append(wider if wider and self._offer(wider) else table)
         return tables
+
+    def _ask_until_accepted(
+        self, proposal: Proposal, verify: Callable[[LockTable], object]
+    ) -> LockTable | None:
+        while table := self._ask_for_table(proposal):
+            try:
+                verify(table)
+            except FileRefusedError as error:  # noqa: PERF203  # a person sets the pace
+                self.say(safe(str(error)))
+            else:
+                break
+        return table
 
     def _offer(self, table: LockTable) -> bool:
         """Ask whether an answer holds for a whole pattern. Each pattern is offered once."""
         pattern = table.family.subject
-        if pattern in self._offered:
+        if pattern in self._offered or not self._left_to_warn.isdisjoint(table.neighbors):
             return False
         self._offered.add(pattern)
         self.say(explain_neighbors(table))

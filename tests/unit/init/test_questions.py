@@ -5,11 +5,12 @@ from __future__ import annotations
 import io
 
 import pytest
+from msgspec.structs import replace
 
 from lockdoctor.init.families import Family
 from lockdoctor.init.proposals import Doubt, Proposal
 from lockdoctor.init.questions import Interview
-from lockdoctor.init.tables import LEADER
+from lockdoctor.init.tables import LEADER, LockTable
 from lockdoctor.locks.policy import Limits
 
 QUESTION = Proposal(family=Family(subject=b"/a"), limit_s=3600.0, doubt=Doubt.NEVER_RELEASED)
@@ -47,6 +48,24 @@ def test_without_a_suggestion_enter_accepts_nothing(typed: str, limits: list[Lim
     )
 
     assert [table.limits for table in tables] == limits
+
+
+@pytest.mark.parametrize("first", ["k\n\n", "s\n"], ids=["a leak", "not sure"])
+@pytest.mark.parametrize(("neighbor", "subject"), [(b"/app/a", b"/app/b"), (b"/app/c", b"/app/*")])
+def test_pattern_is_not_offered_if_it_would_silence_a_lock_that_was_left_to_warn(
+    first: str, neighbor: bytes, subject: bytes
+) -> None:
+    questions = [
+        replace(QUESTION, family=Family(subject=name, names=frozenset({name})))
+        for name in (b"/app/a", b"/app/b")
+    ]
+    pattern = LockTable(Family(subject=b"/app/*"), LEADER, "", {neighbor: 900.0})
+
+    tables = Interview(io.StringIO(f"{first}l\ny\n"), io.StringIO()).ask_about(
+        questions, print, lambda _: pattern
+    )
+
+    assert [table.family.subject for table in tables] == [subject]
 
 
 @pytest.mark.parametrize(
