@@ -6,10 +6,11 @@ import asyncio
 import contextlib
 import re
 import ssl
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Sequence
 from datetime import datetime, timezone
 from email.utils import parsedate_to_datetime
-from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from lockdoctor.errors import (
     NO_RESPONSE_ERRORS,
@@ -24,7 +25,6 @@ from lockdoctor.etcd.connection.endpoints import Endpoint
 from lockdoctor.etcd.connection.errors import quote_key
 from lockdoctor.etcd.connection.identify import StatusReply
 from lockdoctor.etcd.connection.settings import ConnectionSettings
-from lockdoctor.etcd.connection.tls import TlsSettings
 from lockdoctor.etcd.protos import LATEST, prefix_range, rpc
 from lockdoctor.interfaces import Clock, StopRequest
 from lockdoctor.locks.alarms import ClusterAlarm
@@ -56,21 +56,25 @@ async def inspect_cluster(
             *(_inspect_member(endpoint, status, settings, clock) for endpoint, status in statuses)
         )
         login = await _try_login(connection, settings)
-        permissions: tuple[StepResult, ...] = ()
+        steps: list[StepResult] = []
         alarms: tuple[ClusterAlarm, ...] | None = None
         if login.failure is None:
             cluster = EtcdCluster(connection, clock, MAX_LOOKUPS_PER_S, is_pipelined=False)
             with contextlib.suppress(ClusterError):  # the steps below report what fails
                 alarms = (await cluster.status()).alarms
-            tried = [step async for step in _try_scan_steps(connection, cluster, prefixes, stop)]
-            permissions = (*tried, *_denied_cluster_info(cluster))
+            steps = [step async for step in _try_scan_steps(connection, cluster, prefixes, stop)]
+            if cluster.denied:
+                refusal = f"denied: {', '.join(cluster.denied)}; scans work without it"
+                steps.append(
+                    StepResult(subject=Step.READ_CLUSTER, failure=refusal, is_optional=True)
+                )
         any_responded = any(member.error is None for member in members)
         shows_login = settings.user is not None and any_responded
         return SelfCheckData(
             now=clock.now(),
             members=tuple(members),
             login=login if shows_login else None,
-            steps=permissions,
+            steps=tuple(steps),
             alarms=alarms,
         )
     finally:
@@ -95,48 +99,30 @@ async def _inspect_member(
     """Combine a member's status with what it reports over HTTP. A string status is its error."""
     if isinstance(status, str):
         return MemberInfo(endpoint=endpoint.text, error=status)
-    http_facts = await _fetch_http_facts(endpoint, settings.tls, clock, settings.dial_timeout_s)
-    return MemberInfo(
+    member = MemberInfo(
         endpoint=endpoint.text,
         cluster_id=status.cluster_id,
         member_id=status.member_id,
         leader_id=status.leader_id,
         raft_term=status.raft_term,
-        version=status.version or (http_facts.version if http_facts else ""),
+        version=status.version,
         is_learner=status.is_learner,
         response_time_s=status.answered_at - status.asked_at,
-        certificate_expires_at=http_facts.certificate_ends_at if http_facts else None,
-        clock_ahead_s=http_facts.clock_ahead_s if http_facts else None,
     )
-
-
-class _HttpFacts(NamedTuple):
-    """What a member reveals over plain HTTP: its certificate, its clock and its version."""
-
-    certificate_ends_at: float | None
-    clock_ahead_s: tuple[float, float] | None
-    version: str
-    """Empty if the member reports no version."""
-
-
-async def _fetch_http_facts(
-    endpoint: Endpoint, tls: TlsSettings, clock: Clock, timeout_s: float
-) -> _HttpFacts | None:
-    """Request a member's version over HTTP/1.1. Return None if that fails, which is no problem."""
-    asked_at = clock.now()
+    asked_at, tls = clock.now(), settings.tls
     try:
         context = tls.create_context() if endpoint.uses_tls else None
         probing = probe(endpoint, context, tls.expected_name(endpoint.host))
-        response = await asyncio.wait_for(probing, timeout_s)
+        answer = await asyncio.wait_for(probing, settings.dial_timeout_s)
     except (OSError, TimeoutError, asyncio.TimeoutError):
-        return None
-    not_after = (response.certificate or {}).get("notAfter")
-    return _HttpFacts(
-        certificate_ends_at=ssl.cert_time_to_seconds(not_after) if not_after else None,
-        clock_ahead_s=clock_ahead_s(response.response, asked_at, clock.now()),
-        version=match[1].decode("ascii")
-        if (match := _VERSION_FIELD.search(response.response))
-        else "",
+        return member  # a scan does not need HTTP/1.1
+    not_after = (answer.certificate or {}).get("notAfter")
+    version = _VERSION_FIELD.search(answer.response)
+    return replace(
+        member,
+        version=member.version or (version[1].decode("ascii") if version else ""),
+        certificate_expires_at=ssl.cert_time_to_seconds(not_after) if not_after else None,
+        clock_ahead_s=clock_ahead_s(answer.response, asked_at, clock.now()),
     )
 
 
@@ -186,13 +172,6 @@ async def _try_scan_steps(
     # The result is not needed. A denial is recorded in `cluster.denied`, and reported from there.
     with contextlib.suppress(ClusterError):
         await cluster.members()
-
-
-def _denied_cluster_info(cluster: EtcdCluster) -> Iterator[StepResult]:
-    """Yield a note that lists the cluster information that the user was denied, if any."""
-    if cluster.denied:
-        refusal = f"denied: {', '.join(cluster.denied)}; scans work without it"
-        yield StepResult(subject=Step.READ_CLUSTER, failure=refusal, is_optional=True)
 
 
 async def _find_any_lease(connection: Connection, prefix: bytes) -> LeaseId:
