@@ -73,8 +73,8 @@ def make_state_directory(path: Path) -> tuple[Path, ...]:
     Returns:
         The directories that were created, outermost first.
     """
-    parent = Path(os.path.realpath(path)).parent
-    if parent != Path(os.path.realpath(state_directory(os.environ))):
+    parent = resolve_links(path).parent
+    if parent != resolve_links(state_directory(os.environ)):
         return ()
     created = tuple(reversed(list(_missing_directories(parent))))
     for directory in created:
@@ -128,7 +128,7 @@ def require_writable(path: Path, kind: FileKind, environ: Mapping[str, str] = os
     """
     target = require_own_file(path, kind)
     directory = target.parent
-    if not directory.is_dir() and directory != Path(os.path.realpath(state_directory(environ))):
+    if not directory.is_dir() and directory != resolve_links(state_directory(environ)):
         raise FileRefusedError(
             f"Cannot write {path}: No such file or directory: {directory}. Create this directory,"
             f" or use another file with {kind.option}."

@@ -15,12 +15,11 @@ from msgspec import Struct
 
 from lockdoctor.errors import HistoryError
 from lockdoctor.history.database import queries
-from lockdoctor.history.database.queries import Connection, sql
+from lockdoctor.history.database.queries import Connection, sql, transaction
 from lockdoctor.history.database.sqlite import (
     connect,
     connect_read_only,
     create_additional_tables,
-    transaction,
     translating_errors,
 )
 from lockdoctor.history_location import HistoryLocation

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import enum
 import heapq
-import sys
 from collections.abc import Collection, Iterable
 from operator import attrgetter
 
@@ -21,6 +20,7 @@ from lockdoctor.model.prior_runs import HistoryQuery
 from lockdoctor.model.run_record import HoldSeen
 
 MAX_WITNESSES = 50
+MAX_RUN_ID = 2**63 - 1
 
 
 class Lineages:
@@ -164,7 +164,7 @@ def find_last_run(connection: Connection, query: HistoryQuery, continued: int | 
 
 
 def _read_last_run(
-    connection: Connection, lineage_id: int | None, up_to_run_id: int = sys.maxsize
+    connection: Connection, lineage_id: int | None, up_to_run_id: int = MAX_RUN_ID
 ) -> Row | None:
     params = {"lineage_id": lineage_id, "run_id": up_to_run_id}
     return connection.execute(sql("last_run_of_lineage"), params).fetchone()

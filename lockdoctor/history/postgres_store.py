@@ -121,9 +121,9 @@ class PostgresHistory(AbstractContextManager["PostgresHistory"]):
 
         self._run_with_retry(replace)
 
-    def prune(self, *, keep_s: float = DEFAULT_KEEP_S) -> None:
-        """Delete one batch of the runs that are older than `keep_s` by the server's clock."""
-        self._run_with_retry(lambda connection: delete_expired_runs(connection, keep_s))
+    def prune(self) -> None:
+        """Delete one batch of the runs that have expired by the server's clock."""
+        self._run_with_retry(lambda connection: delete_expired_runs(connection, DEFAULT_KEEP_S))
 
     def _run_with_retry(self, operation: Callable[[PostgresConnection], T], mode: str = "") -> T:
         """Run `operation` in a transaction. If the connection breaks, reconnect and retry once."""

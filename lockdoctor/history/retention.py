@@ -11,11 +11,10 @@ from msgspec import Struct
 
 from lockdoctor.history.clocks import time_between_runs_s
 from lockdoctor.history.database import paths
-from lockdoctor.history.database.queries import sql
+from lockdoctor.history.database.queries import sql, transaction
 from lockdoctor.history.database.sqlite import (
     connect,
     require_existing_history,
-    transaction,
     translating_errors,
 )
 from lockdoctor.model.prior_runs import ClockAnchor
@@ -46,9 +45,7 @@ class PruneResult(Struct, frozen=True, kw_only=True):
     """The outcome of `history prune`."""
 
     deleted_runs: int
-    """How many runs were deleted."""
     remaining_runs: int
-    """How many runs remain."""
     bytes_before: int
     bytes_after: int
 

@@ -17,6 +17,7 @@ from lockdoctor.locks.leases import (
 )
 from lockdoctor.locks.locks import LockKey
 from lockdoctor.remediation.context import RemediationContext, read_keys
+from lockdoctor.remediation.messages import describe_action_result
 from lockdoctor.remediation.plan.approval import find_key_changes
 from lockdoctor.remediation.plan.journal_entry import Intent, Outcome
 from lockdoctor.remediation.plan.model import ActionResult, AnyTarget, Target
@@ -102,9 +103,7 @@ class GuardedWriter(Generic[_T]):
         for batch in _split_into_batches(keys):
             try:
                 write_result = self.record_timing(await write(batch))
-            except (
-                NO_RESPONSE_ERRORS
-            ) as error:  # KeyWriter raises only if the write was certainly not applied
+            except NO_RESPONSE_ERRORS as error:  # the write was certainly not applied
                 return self.build_result(self.partial_or(Result.FAILED), failure=str(error))
             if write_result.outcome.needs_verification:
                 failure = await self.read_back(
@@ -182,7 +181,7 @@ class GuardedWriter(Generic[_T]):
             entry_id=intent.entry_id,
             at=context.clock.now(),
             result=result.result,
-            detail=context.format_outcome(result),
+            detail=describe_action_result(result),
             took_s=result.took_s,
             deleted=tuple(self.written_keys) if is_partial else None,
         )

@@ -8,7 +8,6 @@ from msgspec.structs import replace
 
 from lockdoctor.errors import (
     JournalError,
-    NotFoundError,
 )
 from lockdoctor.interfaces import StopRequest
 from lockdoctor.locks.actions import Action, Result
@@ -21,7 +20,7 @@ from lockdoctor.remediation.context import (
 )
 from lockdoctor.remediation.guarded_writer import GuardedWriter, make_moved_check
 from lockdoctor.remediation.plan.approval import find_key_changes
-from lockdoctor.remediation.plan.journal_entry import Entry, EntryId, Intent
+from lockdoctor.remediation.plan.journal_entry import Entry, Intent
 from lockdoctor.remediation.plan.model import (
     ActionResult,
 )
@@ -29,7 +28,7 @@ from lockdoctor.remediation.plan.refusals import Change, Failure, FailureKind, K
 
 
 async def undo_quarantine(
-    context: RemediationContext, entry_id: EntryId, stop: StopRequest
+    context: RemediationContext, entry: Entry, stop: StopRequest
 ) -> ActionResult[Entry]:
     """
     Move quarantined keys back to their original lease, skipping any that have changed since.
@@ -39,12 +38,15 @@ async def undo_quarantine(
     back. A requested stop takes effect only before the first write.
 
     Raises:
-        NotFoundError: The journal has no such entry.
         JournalError: The entry is not a quarantine, or the intent could not be written.
         ClusterError: etcd could not be read.
         WrongClusterError: The entry is for a different cluster, or a different one responded.
     """
-    entry = _find_quarantine_entry(context, entry_id)
+    if entry.intent.action is not Action.QUARANTINE:
+        raise JournalError(
+            f"Entry {entry.intent.entry_id} is not a quarantine, so it cannot be undone."
+            " `lockdoctor journal restore` puts deleted keys back."
+        )
     await require_cluster(context, entry.intent)
     current_keys = await read_keys(context.key_writer, (key.key for key in entry.intent.keys))
     changed = tuple(_find_changes_since_quarantine(entry, current_keys))
@@ -62,18 +64,6 @@ async def undo_quarantine(
         failure = Failure(FailureKind.STOPPED, stop.reason)
         return ActionResult(target=entry, result=Result.FAILED, changed=changed, failure=failure)
     return await _move_keys_back(context, entry, quarantined, changed)
-
-
-def _find_quarantine_entry(context: RemediationContext, entry_id: EntryId) -> Entry:
-    entry = context.journal.find(entry_id)
-    if entry is None:
-        raise NotFoundError(f"The journal has no entry {entry_id}. See `lockdoctor journal`.")
-    if entry.intent.action is not Action.QUARANTINE:
-        raise JournalError(
-            f"Entry {entry_id} is not a quarantine, so it cannot be undone."
-            " `lockdoctor journal restore` puts deleted keys back."
-        )
-    return entry
 
 
 def _find_changes_since_quarantine(

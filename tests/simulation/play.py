@@ -42,7 +42,7 @@ from tests.simulation.endings import read_past_holds
 from tests.simulation.truth import START, Truth
 from tests.simulation.world import PREFIX, RunSpec, World
 from tests.simulation.world import Limits as Stated
-from tests.support.factories.remediation import OPERATOR, result_name
+from tests.support.factories.remediation import OPERATOR
 from tests.support.fakes import cluster as fakes
 from tests.support.fakes.cluster import FakeClock, FakeCluster, FakeJournal
 from tests.support.fakes.key_writer import FakeKeyWriter
@@ -380,7 +380,6 @@ async def _remediate(
         key_writer=key_writer,
         journal=FakeJournal(),
         clock=ShiftedClock(clock, by_s) if by_s else clock,
-        format_outcome=result_name,
         actor=OPERATOR,
         recipes=load_built_in_recipes(),
     )

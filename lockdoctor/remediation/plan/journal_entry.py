@@ -180,10 +180,8 @@ class Journal(Protocol):
     Methods that access the journal raise JournalError, with a message for the user, if they fail.
     """
 
-    notes: list[str]
-    """A warning for each part that could not be read. Set by entries() and find()."""
     newer: int
-    """The number of unreadable lines from a newer lockdoctor. Set by entries() and find()."""
+    """The number of unreadable lines from a newer lockdoctor. Set by entries()."""
 
     def new_entry_id(self) -> EntryId:
         """Return a new entry ID that is unique across all journals."""
@@ -198,6 +196,3 @@ class Journal(Protocol):
 
     def entries(self) -> tuple[Entry, ...]:
         """Return all entries, oldest first."""
-
-    def find(self, entry_id: EntryId) -> Entry | None:
-        """Return the entry with this ID, or None if there is none."""

@@ -25,7 +25,6 @@ from lockdoctor.model.verdict import Confidence, VerdictKind
 from lockdoctor.remediation.context import RemediationContext
 from lockdoctor.remediation.executor import ExecutionOptions, execute_plan
 from lockdoctor.remediation.journal_file import FileJournal
-from lockdoctor.remediation.messages import describe_action_result
 from lockdoctor.remediation.plan.journal_entry import Actor
 from lockdoctor.remediation.plan.model import ApprovedHold, RevokePlan, Target
 from lockdoctor.remediation.plan.serialization import parse_plan
@@ -95,7 +94,6 @@ async def context_at(
             key_writer=key_writer,
             journal=FileJournal(journal),
             clock=clock,
-            format_outcome=describe_action_result,
             actor=Actor(user="ops", host="bastion", pid=os.getpid()),
             recipes=load_built_in_recipes(),
             read_back_timeout_s=look_up_s,

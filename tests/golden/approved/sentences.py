@@ -25,7 +25,7 @@ from lockdoctor.remediation.messages import (
 from lockdoctor.remediation.plan.messages import (
     REMEDIATION_SKIP_MESSAGES,
     RESTORE_SKIP_MESSAGES,
-    format_refusal_reason,
+    format_refusal_reasons,
 )
 from tests.support.factories import commands
 from tests.support.factories.evidence import EVIDENCE
@@ -151,7 +151,9 @@ PAGES = {
     "sentences/reasons": _page(reasons),
     "sentences/statuses": _page(statuses),
     "sentences/refusals": _page(
-        lambda: (f"{type(reason).__name__}: {format_refusal_reason(reason)}" for reason in REASONS)
+        lambda: (
+            f"{type(reason).__name__}: {format_refusal_reasons([reason])}" for reason in REASONS
+        )
     ),
     "sentences/skipped": _page(
         lambda: (

@@ -23,7 +23,6 @@ from lockdoctor.remediation.executor import ExecutionOptions, execute_plan
 from lockdoctor.remediation.plan.journal_entry import Actor, Entry, EntryId
 from lockdoctor.remediation.plan.model import (
     ActionResult,
-    AnyTarget,
     Reacquired,
     RemediationReport,
     RevokePlan,
@@ -56,11 +55,6 @@ MAX_HOLD_S = 10.0
 REVOKE_ACTIONS = [Action.REVOKE, Action.RELEASE, Action.QUARANTINE]
 
 
-def result_name(treated: ActionResult[AnyTarget]) -> str:
-    """Return a result's name, for tests that do not need the full message."""
-    return treated.result.value
-
-
 class RemediationFixture:
     """A fake cluster, key writer and journal for one remediation test."""
 
@@ -80,7 +74,6 @@ class RemediationFixture:
             key_writer=self.key_writer,
             journal=self.journal,
             clock=self.clock,
-            format_outcome=result_name,
             actor=OPERATOR,
             recipes=load_built_in_recipes(),
         )
@@ -162,7 +155,8 @@ class RemediationFixture:
 
     async def undo(self, entry_id: EntryId) -> ActionResult[Entry]:
         """Undo a quarantine."""
-        return await undo_quarantine(self.context, entry_id, self.stop)
+        entries = {entry.intent.entry_id: entry for entry in self.context.journal.entries()}
+        return await undo_quarantine(self.context, entries[entry_id], self.stop)
 
 
 RemediationScenario = Callable[[RemediationFixture], Coroutine[Any, Any, None]]

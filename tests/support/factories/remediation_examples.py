@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from lockdoctor.analysis.findings import Finding
 from lockdoctor.locks.actions import Action, Result
 from lockdoctor.locks.leases import NO_LEASE
 from lockdoctor.model.verdict import VerdictKind
@@ -148,7 +147,7 @@ UNATTENDED: tuple[UnattendedResult, ...] = (
         ),
         refused=(a_refusal(),),
         skipped=tuple(
-            SkippedLock(Finding(report.verdict, report), why)
+            SkippedLock(report, why)
             for report in (a_lock_report(a_lock(b"/my-lock/mail")),)
             for why in RemediationSkipReason
         ),

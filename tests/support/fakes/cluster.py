@@ -590,7 +590,3 @@ class FakeJournal:
     def entries(self) -> tuple[Entry, ...]:
         """Return all entries."""
         return join_entries(self.lines)
-
-    def find(self, entry_id: EntryId) -> Entry | None:
-        """Return the entry with this ID, if any."""
-        return next((e for e in self.entries() if e.intent.entry_id == entry_id), None)

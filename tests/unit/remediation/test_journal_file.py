@@ -45,8 +45,7 @@ def test_written_entries_are_read_back_in_order_and_by_id(path: Path) -> None:
         Entry(an_intent("e1"), an_outcome("e1")),
         Entry(an_intent("e2"), None),
     )
-    assert journal.find(an_intent("e2").entry_id) == Entry(an_intent("e2"), None)
-    assert journal.find(an_intent("e3").entry_id) is None
+    assert journal.find_by_prefix("e2") == Entry(an_intent("e2"), None)
     assert journal.notes == []
 
 

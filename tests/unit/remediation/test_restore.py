@@ -79,7 +79,7 @@ def test_deleted_keys_are_restored_with_values_and_journaled(bench: _Bench) -> N
     assert (entry.intent.who, entry.intent.keys) == (OPERATOR, KEYS)
     assert entry.result is Result.DONE
     assert entry.outcome is not None
-    assert entry.outcome.detail == "done"
+    assert entry.outcome.detail == f"Restored {len(KEYS)} keys."
 
 
 def test_ttl_restores_keys_on_a_new_lease(bench: _Bench) -> None:
@@ -121,7 +121,7 @@ def test_key_created_after_the_plan_is_not_overwritten(bench: _Bench) -> None:
     ]
     (entry,) = bench.journal.entries()
     assert entry.outcome is not None
-    assert entry.outcome.detail == "partly"
+    assert entry.outcome.detail.endswith("(skipped: the key exists).")
 
 
 def test_restore_is_refused_if_all_keys_were_recreated(bench: _Bench) -> None:

@@ -12,7 +12,6 @@ import pytest
 from jsonschema import Draft202012Validator
 from msgspec.structs import replace
 
-from lockdoctor.analysis.findings import Finding
 from lockdoctor.check.health import AnyCheckResult, CheckResult, Health
 from lockdoctor.check.json_output import write_check_json
 from lockdoctor.check.nagios import write_nagios
@@ -35,7 +34,7 @@ MAIL = a_lock_report(a_lock(b"/my-lock/mail"))
 DONE = UnattendedResult(
     results=(an_action_result(target=a_target(Action.RELEASE)),),
     refused=(a_refusal(),),
-    skipped=(SkippedLock(Finding(MAIL.verdict, MAIL), RemediationSkipReason.HELD_TOO_BRIEFLY),),
+    skipped=(SkippedLock(MAIL, RemediationSkipReason.HELD_TOO_BRIEFLY),),
 )
 
 

@@ -95,7 +95,7 @@ def why(result: RemediationChoice) -> list[RemediationSkipReason]:
 def test_leak_within_all_limits_is_chosen() -> None:
     (chosen,) = choice(a_leak()).chosen
 
-    assert chosen.finding.verdict.lock == a_lock().id
+    assert chosen.verdict.lock == a_lock().id
     assert (chosen.prefix, chosen.rule) == (PREFIX, a_remediation_rule())
 
 
@@ -182,7 +182,7 @@ def test_longest_holds_are_chosen_up_to_max_per_run() -> None:
 
     result = choice(*leaks, max_per_run=2)
 
-    names = [chosen.finding.lock.lock.name for chosen in result.chosen if chosen.finding.lock]
+    names = [chosen.lock.lock.name for chosen in result.chosen]
     assert names == [b"/my-lock/4", b"/my-lock/3"]
     assert {skipped.why for skipped in result.skipped} == {RemediationSkipReason.ENOUGH_IN_THIS_RUN}
 
@@ -247,7 +247,7 @@ def test_leases_are_sampled_and_only_renewed_ones_are_chosen() -> None:
 
     again = choose_locks_to_release(report, policy, (), renewed={LeaseId(1), LeaseId(2)})
     (chosen,) = again.chosen
-    assert chosen.finding.verdict.leases == (2,)
+    assert chosen.verdict.leases == (2,)
     assert [skipped.why for skipped in again.skipped] == [
         RemediationSkipReason.RENEWAL_UNSEEN,
         RemediationSkipReason.ENOUGH_IN_THIS_RUN,
@@ -308,9 +308,8 @@ def test_no_limit_is_ever_exceeded(
     assert len(result.chosen) <= min(per_run, max(0, per_day - len(today)))
     assert len(result.chosen) + len(result.skipped) == len(leaks)
     for chosen in result.chosen:
-        assert chosen.finding.lock is not None
-        assert chosen.finding.lock.age is not None
-        assert chosen.finding.lock.age.at_least_s >= HELD_S
+        assert chosen.lock.age is not None
+        assert chosen.lock.age.at_least_s >= HELD_S
 
 
 def test_lock_that_the_policy_calls_a_leader_is_never_chosen():
