@@ -128,7 +128,6 @@ def _covers_sessions(rule: Rule) -> bool:
 
 
 def _parse_prefix_rule(table: TomlTable, warnings: list[str]) -> Rule:
-    """Parse and validate one [[prefix]] table."""
     values = table.read({**_PREFIX, **_TREAT})
     if ("prefix" in values) == ("prefix_hex" in values):
         raise table.error(None, "a [[prefix]] needs exactly one of prefix and prefix_hex")

@@ -22,7 +22,6 @@ _Member = TypeVar("_Member", bound=enum.Enum)
 
 
 def as_text(raw: Any) -> str:
-    """Return a non-empty string."""
     if not isinstance(raw, str) or not raw:
         raise ValueError("must be a non-empty string in quotes")
     return raw
@@ -98,7 +97,6 @@ def as_count(raw: Any) -> int:
 
 
 def as_kind(raw: Any) -> Kind:
-    """Return a kind of key that can be configured."""
     return _one_of(raw, (kind for kind in Kind if kind not in {Kind.UNKNOWN, Kind.DATA}))
 
 
@@ -133,7 +131,6 @@ def as_action(raw: Any) -> Action:
 
 
 def as_prefix(raw: Any) -> bytes:
-    """Return a name or a prefix as bytes."""
     if isinstance(raw, str):
         return raw.encode()
     raise ValueError('must be a string in quotes, like "/my-lock/"')
@@ -154,7 +151,6 @@ def as_url(raw: Any) -> str:
 
 
 def as_prefix_hex(raw: Any) -> bytes:
-    """Return a prefix that is written in hexadecimal."""
     try:
         return bytes.fromhex(as_text(raw))
     except ValueError as error:

@@ -10,15 +10,10 @@ from msgspec.structs import asdict
 
 from lockdoctor.evidence.cluster_changes import ClusterChange
 from lockdoctor.evidence.queue import Ending
-from lockdoctor.formatting import (
-    safe,
-)
+from lockdoctor.formatting import safe
 from lockdoctor.locks.leases import NO_LEASE, padded_hex_id
 from lockdoctor.model.fleet import FleetCluster, find_shared_locks, find_shared_openers
-from lockdoctor.model.history_rows import (
-    Stored,
-    StoredRun,
-)
+from lockdoctor.model.history_rows import Stored, StoredRun
 from lockdoctor.output.json_evidence import change_json
 from lockdoctor.output.json_values import (
     SCHEMA_VERSION,
@@ -37,7 +32,6 @@ def write_runs(runs: Sequence[StoredRun], out: TextIO) -> None:
 
 
 def write_changes(by_cluster: Mapping[int, Sequence[ClusterChange]], out: TextIO) -> None:
-    """Write each cluster's changes as JSON."""
     clusters = [
         {"cluster_id": f"{cluster:x}", "changes": list(map(change_json, changes))}
         for cluster, changes in by_cluster.items()
@@ -46,7 +40,6 @@ def write_changes(by_cluster: Mapping[int, Sequence[ClusterChange]], out: TextIO
 
 
 def write_stored(name: bytes, stored: Stored, out: TextIO) -> None:
-    """Write everything stored about one lock or lease as JSON."""
     document = {"schema_version": SCHEMA_VERSION, **text_and_base64("name", name)}
     for part, records in asdict(stored).items():
         document[part] = [_json_record(asdict(record)) for record in records]
@@ -95,12 +88,10 @@ def write_pruned(runs: int, left: int, sizes: tuple[int, int], out: TextIO) -> N
 
 
 def write_counters(numbers: Mapping[str, int], out: TextIO) -> None:
-    """Write a command's counters as JSON."""
     write_indented({"schema_version": SCHEMA_VERSION, **numbers}, out)
 
 
 def write_json_lines(records: Iterable[Mapping[str, Any]], out: TextIO) -> None:
-    """Write the records as JSON Lines."""
     out.writelines(f"{dump_json(_json_record(record))}\n" for record in records)
 
 

@@ -8,11 +8,7 @@ from typing import Any
 from msgspec import Struct
 
 from lockdoctor.history.clocks import ClockTranslator
-from lockdoctor.history.database.queries import (
-    Connection,
-    Cursor,
-    sql,
-)
+from lockdoctor.history.database.queries import Connection, Cursor, sql
 
 
 class RunWriter(Struct, frozen=True, kw_only=True):

@@ -7,10 +7,7 @@ from pathlib import Path
 from typing import ClassVar
 
 from lockdoctor.errors import ConfigError
-from lockdoctor.options.parsers import (
-    option,
-    positive_int,
-)
+from lockdoctor.options.parsers import option, positive_int
 
 SOURCES_HEADING = "Finding the holder"
 

@@ -148,12 +148,10 @@ class RevokeSuggestions(Struct, frozen=True):
         return revoke_command(self.user_flags, (), flags, prefixes=[prefix])
 
     def execute_saved_plan(self, path: Path) -> str:
-        """Return the command that executes a saved plan."""
         flags = {"--from-plan": os.fsencode(path), **self._pick_flags(_EXECUTION_FLAGS)}
         return build_command("revoke", self.user_flags, (), flags)
 
     def undo(self, entry_id: str) -> str:
-        """Return the command that undoes a quarantine."""
         return build_command("revoke", self.user_flags, (), {"--undo": entry_id})
 
     def check_result(self, plan: RevokePlan, last: StoredScan | None) -> list[str]:

@@ -12,9 +12,7 @@ from msgspec.structs import replace
 from lockdoctor.errors import NO_RESPONSE_ERRORS, ClusterError, JournalError, WrongClusterError
 from lockdoctor.interfaces import MAX_KEYS_PER_WRITE
 from lockdoctor.locks.actions import Result, WriteOutcome, WriteResult
-from lockdoctor.locks.leases import (
-    LeaseId,
-)
+from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import LockKey
 from lockdoctor.remediation.context import RemediationContext, read_keys
 from lockdoctor.remediation.messages import describe_action_result
@@ -235,7 +233,6 @@ def is_hold_gone(planned: LockKey, current: LockKey | None) -> bool:
 
 
 def make_moved_check(lease_id: LeaseId) -> IsApplied:
-    """Return a check for whether a key has been moved to the given lease."""
 
     def is_applied(planned: LockKey, current: LockKey | None) -> bool | None:
         if current is not None and current.lease_id == lease_id:

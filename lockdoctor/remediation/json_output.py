@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from typing import TextIO
 
-from lockdoctor.formatting import (
-    safe,
-)
+from lockdoctor.formatting import safe
 from lockdoctor.output.json_values import (
     SCHEMA_VERSION,
     Json,
@@ -21,10 +19,7 @@ from lockdoctor.output.json_values import (
 )
 from lockdoctor.remediation.messages import describe_action_result
 from lockdoctor.remediation.plan.journal_entry import Entry
-from lockdoctor.remediation.plan.messages import (
-    RESTORE_SKIP_MESSAGES,
-    format_failure,
-)
+from lockdoctor.remediation.plan.messages import RESTORE_SKIP_MESSAGES, format_failure
 from lockdoctor.remediation.plan.model import (
     ActionResult,
     AnyTarget,
@@ -57,7 +52,6 @@ def write_remediation(plan: RevokePlan, report: RemediationReport | None, out: T
 
 
 def write_undo_result(undone: ActionResult[Entry], out: TextIO) -> None:
-    """Write the result of `revoke --undo` as JSON."""
     intent = undone.target.intent
     document = {
         "schema_version": SCHEMA_VERSION,

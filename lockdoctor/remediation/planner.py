@@ -8,22 +8,13 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from lockdoctor.analysis.report import Report
-from lockdoctor.errors import (
-    AccessDeniedError,
-)
+from lockdoctor.errors import AccessDeniedError
 from lockdoctor.etcd.versions import can_delete_when_full, parse_version
 from lockdoctor.evidence.coverage import CoverageGapReason, Part
 from lockdoctor.interfaces import Cluster
 from lockdoctor.locks.actions import Action
 from lockdoctor.locks.alarms import NOSPACE, has_alarm
-from lockdoctor.locks.leases import (
-    NO_LEASE,
-    FailedSample,
-    LeaseId,
-    LeaseNotFound,
-    Sample,
-    hex_id,
-)
+from lockdoctor.locks.leases import NO_LEASE, FailedSample, LeaseId, LeaseNotFound, Sample, hex_id
 from lockdoctor.locks.recipes.grouping import queue_of_key
 from lockdoctor.output.messages.clients import shorten_name
 from lockdoctor.output.messages.holder import (
@@ -34,24 +25,10 @@ from lockdoctor.output.messages.holder import (
 )
 from lockdoctor.output.messages.run_notes import describe_reuse
 from lockdoctor.output.rows import read_holder_name
-from lockdoctor.remediation.context import (
-    RemediationContext,
-    read_keys,
-)
-from lockdoctor.remediation.plan.approval import (
-    FreshSamples,
-    approve_candidate,
-    list_attached_keys,
-)
-from lockdoctor.remediation.plan.model import (
-    Refusal,
-    RevokePlan,
-    Selection,
-    Target,
-)
-from lockdoctor.remediation.plan.refusals import (
-    KeysUnseen,
-)
+from lockdoctor.remediation.context import RemediationContext, read_keys
+from lockdoctor.remediation.plan.approval import FreshSamples, approve_candidate, list_attached_keys
+from lockdoctor.remediation.plan.model import Refusal, RevokePlan, Selection, Target
+from lockdoctor.remediation.plan.refusals import KeysUnseen
 from lockdoctor.remediation.plan.selection import Candidate, select_candidates
 from lockdoctor.scan.resolve_target import reject_mistyped_lease
 

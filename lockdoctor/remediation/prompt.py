@@ -16,11 +16,7 @@ from lockdoctor.locks.actions import Action
 from lockdoctor.locks.leases import hex_id
 from lockdoctor.locks.locks import LockKey
 from lockdoctor.output.terminal.table import list_shared_directories
-from lockdoctor.remediation.cautions import (
-    list_doubts,
-    list_holders,
-    list_warnings,
-)
+from lockdoctor.remediation.cautions import list_doubts, list_holders, list_warnings
 from lockdoctor.remediation.messages import target_status
 from lockdoctor.remediation.plan.messages import format_target_name
 from lockdoctor.remediation.plan.model import RevokePlan, Target

@@ -18,7 +18,6 @@ def encode_id(number: int) -> str:
 
 
 def decode_id(text: str) -> int:
-    """Decode a stored cluster or member ID."""
     return int(text, 16)
 
 
@@ -28,7 +27,6 @@ def encode_prefixes(prefixes: Sequence[bytes]) -> str:
 
 
 def decode_prefixes(text: str) -> tuple[bytes, ...]:
-    """Decode a stored list of prefixes."""
     return tuple(bytes.fromhex(digits) for digits in json.loads(text))
 
 
