@@ -17,6 +17,7 @@ _INERT_FUNCTION = re.compile(
     r"|len|string|int\d*|new|make|append"
 )
 _LOG_METHOD = re.compile(r"(Print|Trace|Debug|Info|Warn|Warning|Error|Log|Msg)(f|ln|w|Context)?")
+_FINITE_RESULT = re.compile(r"(runtime|strings|slices|maps)\.\w+|len|cap|min|max|int\d*")
 
 
 def qualify_call(call: Node, file: GoFile) -> str:
@@ -34,8 +35,18 @@ def qualify_call(call: Node, file: GoFile) -> str:
 def is_inert(call: Node, file: GoFile) -> bool:
     """Return whether a call is known to need no lock: it logs, formats, or builds an error."""
     if called_name(call) in ("Error", "Err") and not list_arguments(call):
-        return True  # the methods of `error` and `context.Context`
+        # These are the methods of `error` and `context.Context`. An Error method whose result is
+        # returned is another one: `return future.Error()` waits for a write to finish.
+        is_result = call.parent is not None and call.parent.type == "expression_list"
+        return called_name(call) == "Err" or not is_result
     return _INERT_FUNCTION.fullmatch(qualify_call(call, file)) is not None
+
+
+def may_return_channel(value: Node | None, file: GoFile) -> bool:
+    """Return whether an expression is a call that is not known to give a number or a collection."""
+    if value is None or value.type != "call_expression":
+        return False
+    return _FINITE_RESULT.fullmatch(qualify_call(value, file)) is None
 
 
 def seems_inert(call: Node, file: GoFile) -> bool:

@@ -8,6 +8,7 @@ from tree_sitter import Node
 
 from lockdoctor.lint.go.call_sites import OpeningCall
 from lockdoctor.lint.go.edits import find_loop
+from lockdoctor.lint.go.libraries import may_return_channel
 from lockdoctor.lint.go.module import Module
 from lockdoctor.lint.go.releases import is_acquire_name
 from lockdoctor.lint.go.scopes import Function
@@ -72,6 +73,7 @@ def starts_pool(module: Module, opening: OpeningCall) -> bool:
     if clause.type != "range_clause":
         return get_field(clause, "condition") is not None
     # A loop over a channel starts one for each message, and a library's call may return a channel.
-    value = get_field(clause, "right")
-    items = module.types.type_of(value, opening.function.file)
-    return not called_name(value) if items is None else items.body.type != "channel_type"
+    value, file = get_field(clause, "right"), opening.function.file
+    if items := module.types.type_of(value, file):
+        return items.body.type != "channel_type"
+    return not may_return_channel(value, file)

@@ -142,3 +142,45 @@ def test_session_on_a_lease_gets_a_deferred_close_if_that_serves_nothing_else(le
     (finding,) = lint_method(body).findings
 
     assert format_fix(finding).startswith("Add `defer s.Close()`") is defers
+
+
+def test_lock_without_a_variable_is_not_said_to_be_passed_on():
+    lock = LOCK.replace("m.Lock", "concurrency.NewMutex(s, x).Lock")
+
+    (gap,) = lint_method(f"{OPEN} | defer s.Close() | {lock} | return g()").not_followed
+
+    assert gap.reason == "the release of this lock is not followed"
+
+
+@pytest.mark.parametrize(
+    ("clause", "is_fixed"),
+    [
+        ("range runtime.NumCPU()", True),
+        ("range min(n, 4)", True),
+        ("_, x := range strings.Fields(x)", True),
+        ("range time.Tick(d)", False),
+        ("x := range time.Tick(d)", False),
+        ("x := range queue.Consume()", False),
+        ("x := range c.Watch(ctx, key)", False),
+    ],
+)
+def test_pool_may_defer_each_close_unless_its_loop_may_read_a_channel(clause, is_fixed):
+    imports = '"runtime"\n"strings"\n"time"\n"example.com/queue"'
+    worker = f"go func() {{ | {MAKE} | if m.Lock(ctx) == nil {{ | m.Unlock(bg) | }} | }}()"
+    code = caller(f"for {clause} {{ | {OPEN} | defer s.Close() | {worker} | }} | return g()")
+    source = Source("a.go", (HEAD.replace('"os"', imports) + code).encode())
+
+    rules = [finding.rule.value for finding in lint_sources([source]).findings]
+
+    assert rules == ([] if is_fixed else ["repeated-session"])
+
+
+@pytest.mark.parametrize(
+    ("result", "has_line"), [("future.Error()", False), ("http.Error(w, err.Error(), 500)", True)]
+)
+def test_release_is_not_put_before_a_returned_error_method_which_may_wait(result, has_line):
+    leak = f"if g() {{ | return {result} | }}"
+
+    (finding,) = lint_method(f"for {{ | {MAKE} | {LOCK} | {leak} | m.Unlock(bg) | }}").findings
+
+    assert (finding.fix.single_line is not None) is has_line
