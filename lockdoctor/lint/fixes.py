@@ -21,7 +21,7 @@ from tree_sitter import Node
 
 from lockdoctor.lint.findings import Fix, SuggestedLine
 from lockdoctor.lint.go.call_sites import OpeningCall, closing_brace
-from lockdoctor.lint.go.control_flow import ExitKind, Step
+from lockdoctor.lint.go.control_flow import ExitKind, Step, steps_after
 from lockdoctor.lint.go.edits import (
     can_release_before,
     does_work,
@@ -35,7 +35,6 @@ from lockdoctor.lint.go.edits import (
     leaves_name_unused,
     returns_at_once,
     starts_line,
-    steps_after,
 )
 from lockdoctor.lint.go.holds import Hold
 from lockdoctor.lint.go.module_locks import ModuleLocks

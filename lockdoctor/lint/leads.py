@@ -17,7 +17,7 @@ from lockdoctor.evidence.leads import CodeCallers, CodeLead, Fit, SharedSession
 from lockdoctor.lint.findings import Cause, Finding, Role, Rule
 from lockdoctor.lint.messages import format_fix
 from lockdoctor.lint.name_patterns import ANY_NAME, NamePattern, concatenate, constant
-from lockdoctor.lint.session_map import CallerSite, LockLeak
+from lockdoctor.lint.session_map import CallerSite, LockLeak, SessionSite
 
 
 class _Match(NamedTuple):
@@ -74,7 +74,7 @@ class NameMatches:
             helper=(_place_of(leak.cause),) if leak.is_in_helper else (),
             may_be_for_life=never_releases and is_once and not is_leaking,
             releasing_count=releasing_count,
-            candidates=_list_places(others),
+            candidates=list_places(others),
             candidate_count=len(others),
         )
 
@@ -89,10 +89,10 @@ class NameMatches:
     def _list_callers(self) -> CodeCallers:
         sites = [match.site for match in self._matches]
         return CodeCallers(
-            callers=_list_places(sites),
+            callers=list_places(sites),
             caller_count=len(sites),
             is_certain=bool(sites) and all(map(self._is_certain, self._matches)),
-            handed_on=_list_places([site for site in sites if not site.is_checked]),
+            handed_on=list_places([site for site in sites if not site.is_checked]),
             shares_session=any(site.shares_session for site in sites),
         )
 
@@ -115,7 +115,7 @@ def find_session_lead(leaks: Iterable[Finding]) -> CodeLead | None:
         return None
     leak, *others = fitting
     lead = _make_lead(_place_of(leak), leak, _describe_session_leak(leak))
-    return replace(lead, candidates=_list_places(others), candidate_count=len(others))
+    return replace(lead, candidates=list_places(others), candidate_count=len(others))
 
 
 @lru_cache(maxsize=1 << 12)
@@ -176,9 +176,10 @@ def _name_lines(finding: Finding, role: Role) -> str:
     return f" at line {' or '.join(lines)}" if lines else ""
 
 
-def _place_of(call: CallerSite | Finding) -> CodePlace:
+def _place_of(call: CallerSite | SessionSite | Finding) -> CodePlace:
     return CodePlace(call.place.file, call.place.line, call.function)
 
 
-def _list_places(calls: Sequence[CallerSite] | Sequence[Finding]) -> tuple[CodePlace, ...]:
+def list_places(calls: Sequence[CallerSite | SessionSite | Finding]) -> tuple[CodePlace, ...]:
+    """Return the places of as many calls as a report lists."""
     return tuple(map(_place_of, calls[:MAX_CANDIDATES]))

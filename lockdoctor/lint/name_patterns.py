@@ -50,7 +50,6 @@ ANY_NAME = NamePattern(("", ""))
 
 
 def constant(text: str) -> NamePattern:
-    """Return the pattern of a string constant."""
     return NamePattern((text,))
 
 

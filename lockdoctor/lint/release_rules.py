@@ -45,7 +45,7 @@ _CONSTRUCTOR_NAME = re.compile(r"(?i)new|create|make|build|open")
 
 def check_unlock_contexts(package: Package) -> Iterator[Finding]:
     """Yield a finding for each Unlock or Resign whose own function shows that its context ends."""
-    for function, call in package.lock_calls.calls:
+    for function, call in package.lock_calls:
         lock, arguments = get_field(call, "function", "operand"), list_arguments(call)
         if lock is None or not arguments or called_name(call) not in RELEASE_METHODS:
             continue

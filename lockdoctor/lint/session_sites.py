@@ -10,18 +10,18 @@ from tree_sitter import Node
 
 from lockdoctor.lint.caller_sites import LockCallers
 from lockdoctor.lint.findings import SESSION_LEAK_RULES, Cause, Finding, Rule
-from lockdoctor.lint.go.call_sites import OpeningCall, node_position
+from lockdoctor.lint.go.call_sites import OpeningCall
+from lockdoctor.lint.go.dataflow import RELEASE_CALL
 from lockdoctor.lint.go.holds import Hold
-from lockdoctor.lint.go.packages import RELEASE_METHODS, Package
+from lockdoctor.lint.go.packages import Package
 from lockdoctor.lint.go.resources import Resource, find_release_handles, trace_paths
 from lockdoctor.lint.go.scopes import FUNCTION_NODES, Function, GoFile
 from lockdoctor.lint.go.states import Fate, PathEnd, is_within
-from lockdoctor.lint.go.syntax import get_field, node_text
+from lockdoctor.lint.go.syntax import get_field, node_text, walk_ancestors
 from lockdoctor.lint.name_flow import NameFlow
 from lockdoctor.lint.name_patterns import NamePattern
 from lockdoctor.lint.session_map import FileOutline, FunctionSpan, SessionSite
 
-_RELEASE_CALL = re.compile(rf"\.(?:{'|'.join(RELEASE_METHODS)})\(")
 _MAIN_PACKAGE = re.compile(rb"^package main\b", re.MULTILINE)
 
 
@@ -103,7 +103,7 @@ def _describe_sessions(
     locks = package.constructors
     for session in sessions:
         function = session.function
-        if function.file.path.endswith("_test.go"):
+        if function.file.is_test:
             continue
         release = find_release_handles(package, session)
         ends = trace_paths(package, session, release.handles, {})
@@ -112,12 +112,12 @@ def _describe_sessions(
         is_deliberate = any(finding in ignored for finding in findings)
         stays_open = any(end.fate is not Fate.CLOSED for end in ends)
         yield SessionSite(
-            place=node_position(function.file, session.call),
+            place=session.place,
             function=function.name,
             is_closure=function.node.type == "func_literal",
             open_lines=_find_open_lines(session),
             closes=any(end.fate is Fate.CLOSED for end in ends),
-            unlocks=_RELEASE_CALL.search(node_text(function.node)) is not None,
+            unlocks=RELEASE_CALL.search(node_text(function.node)) is not None,
             escapes=is_deliberate
             or function in function.file.too_complex
             or (release.ends_by_itself and stays_open)
@@ -143,7 +143,7 @@ def outline_files(
             if node.type in FUNCTION_NODES
         )
         lines = tuple(file.source.decode(errors="replace").replace("\r\n", "\n").split("\n"))
-        is_main = file.package == "main"
+        is_main = _MAIN_PACKAGE.search(file.source) is not None
         yield file.path, FileOutline(is_main=is_main, functions=functions, lines=lines)
 
 
@@ -158,11 +158,9 @@ def _is_in_function(call: OpeningCall, function: Function) -> bool:
 def _find_open_lines(session: OpeningCall) -> range:
     """Return the lines after the call. In a loop, the previous session can be open before it."""
     first = _line_range(session.call).stop
-    node = session.call.parent
-    while node is not None and node != session.function.node:
+    for node in walk_ancestors(session.call, session.function.node):
         if node.type == "for_statement":
             first = _line_range(node).start
-        node = node.parent
     return range(first, _line_range(session.function.node).stop)
 
 
@@ -198,7 +196,7 @@ def _is_handed_on(
     mentions = sum(
         node.type.endswith("identifier")
         for file in package.files
-        if not file.path.endswith("_test.go")
+        if not file.is_test
         for node in file.find_nodes(pattern)
     )
     return mentions > callers + 1  # the one other mention is its declaration
@@ -232,14 +230,13 @@ def _is_local_call(use: Node) -> bool:
 
 def _is_in_goroutine_or_callback(use: Node, function: Function) -> bool:
     """Return whether a use can run after its function has returned, as a deferred one cannot."""
-    node, is_in_literal = use.parent, False
-    while node is not None and node != function.node:
+    is_in_literal = False
+    for node in walk_ancestors(use, function.node):
         if node.type == "go_statement":
             return True
         is_in_literal = node.type != "defer_statement" and (
             is_in_literal or node.type == "func_literal"
         )
-        node = node.parent
     return is_in_literal
 
 

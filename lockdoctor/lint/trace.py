@@ -15,7 +15,6 @@ from typing import TypeAlias
 from msgspec.structs import replace
 
 from lockdoctor.evidence.code import (
-    MAX_CANDIDATES,
     CodeDoubt,
     CodePlace,
     CodeUndecided,
@@ -25,6 +24,7 @@ from lockdoctor.evidence.code import (
 )
 from lockdoctor.evidence.process_data import Frame, SessionOpener
 from lockdoctor.lint.findings import Cause, Finding, Role, Rule
+from lockdoctor.lint.leads import list_places
 from lockdoctor.lint.locate import NO_LINE, Program
 from lockdoctor.lint.messages import format_fix
 from lockdoctor.lint.name_patterns import ANY_NAME, concatenate
@@ -261,11 +261,4 @@ def _can_return(site: SessionSite, leak: Finding) -> bool:
 def _list_candidates(
     why: CodeDoubt, leaks: Sequence[Finding], handed_on: Sequence[SessionSite] = ()
 ) -> CodeUndecided:
-    return CodeUndecided(why, _list_places(handed_on), _list_places(leaks), len(leaks))
-
-
-def _list_places(calls: Sequence[Finding | SessionSite]) -> tuple[CodePlace, ...]:
-    return tuple(
-        CodePlace(call.place.file, call.place.line, call.function)
-        for call in calls[:MAX_CANDIDATES]
-    )
+    return CodeUndecided(why, list_places(handed_on), list_places(leaks), len(leaks))

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from msgspec.structs import replace
 from tree_sitter import Node
 
 from lockdoctor.lint.findings import (
@@ -46,7 +45,6 @@ class OpeningCall:
 
     @property
     def place(self) -> Place:
-        """The call's position."""
         return node_position(self.function.file, self.call)
 
     @property
@@ -97,8 +95,19 @@ class OpeningCall:
             opened = self.source.place
             opens = called_name(self.source.call) in ("NewSession", "KeepAlive")
             related = (*related, Related(opened, Role.OPENED if opens else Role.ACQUIRED))
-        finding = build_finding(self.function, self.call, rule, severity, why, related)
-        return finding if fix is None else replace(finding, fix=fix)
+        file, name = self.function.file, node_text(get_field(self.call, "function"))
+        return Finding(
+            rule=rule,
+            severity=severity,
+            place=self.place,
+            cause=why,
+            call=" ".join(name.split()),
+            function=self.function.name,
+            source=line_at(file.source, self.call.start_byte - self.call.start_point[1]),
+            width=len(name.split("\n", 1)[0]),
+            related=related,
+            fix=fix or Fix(),
+        )
 
 
 def closing_brace(function: Function) -> Node:
@@ -126,28 +135,3 @@ def node_position(file: GoFile, node: Node) -> Place:
     row, column = node.start_point
     line = file.source[node.start_byte - column : node.start_byte]
     return Place(file.path, row + 1, len(line.decode(errors="replace")) + 1)
-
-
-def build_finding(
-    function: Function,
-    call: Node,
-    rule: Rule,
-    severity: Severity,
-    why: Cause,
-    related: tuple[Related, ...] = (),
-) -> Finding:
-    """Build a finding at a call."""
-    source = function.file.source
-    start = call.start_byte - call.start_point[1]
-    name = node_text(get_field(call, "function"))
-    return Finding(
-        rule=rule,
-        severity=severity,
-        place=node_position(function.file, call),
-        cause=why,
-        call=" ".join(name.split()),
-        function=function.name,
-        source=line_at(source, start),
-        width=len(name.split("\n", 1)[0]),
-        related=related,
-    )

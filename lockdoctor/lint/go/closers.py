@@ -106,7 +106,7 @@ def check_closer(
     start = PathState(is_open=True, handles=frozenset(receiver_handles))
     if any("[]" in handle.path for handle in handles):
         return  # it is still in a map or slice, so a later call can close it
-    walk = PathWalker(package, function, start, lock_calls=package.lock_calls.by_step(function))
+    walk = PathWalker(package, function, start, lock_calls=package.lock_calls_by_step)
     ends = walk.find_path_ends()
     if all(end.fate is not Fate.CLOSED for end in ends):
         return  # the method closes a field of the same name in another struct

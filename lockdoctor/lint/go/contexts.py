@@ -44,7 +44,6 @@ class Origin(NamedTuple):
 
     @property
     def has_deadline(self) -> bool:
-        """Whether this step gives the context a deadline."""
         return node_text(get_field(self.node, "function")) in DEADLINE_CONSTRUCTORS
 
     @property

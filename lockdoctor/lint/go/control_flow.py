@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import enum
 import re
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, field
 
 from msgspec import Struct
 from msgspec.structs import replace
 from tree_sitter import Node
 
-from lockdoctor.lint.go.syntax import node_text
+from lockdoctor.lint.go.syntax import list_children, node_text
 
 
 class ExitKind(enum.Enum):
@@ -74,10 +74,7 @@ def _build_block(node: Node | None, after: Step, jumps: _JumpTargets) -> Step:
     Args:
         after: The step that follows the block.
     """
-    if node is None:
-        return after
-    statements = [child for child in node.named_children if child.type != "comment"]
-    for statement in reversed(statements):
+    for statement in reversed(list_children(node)):
         after = _build_statement(statement, after, jumps)
     return after
 
@@ -116,9 +113,7 @@ def _build_if(node: Node, after: Step, jumps: _JumpTargets) -> Step:
 def _build_for(node: Node, after: Step, jumps: _JumpTargets) -> Step:
     """Build the steps of any form of `for` loop, and return the entry step."""
     body = node.child_by_field_name("body")
-    clause = next(
-        (child for child in node.named_children if child != body and child.type != "comment"), None
-    )
+    clause = next((child for child in list_children(node) if child != body), None)
     head = Step()
     start = next_iteration = head
     condition, is_counted = clause, None
@@ -258,13 +253,18 @@ def _call_exit_kind(node: Node, testers: Collection[str]) -> ExitKind | None:
     return ExitKind.EXIT if match["exit"] and not is_test else ExitKind.PANIC
 
 
-def reachable_steps(first: Step) -> Sequence[Step]:
-    """Return every step that is reachable from `first`, including itself."""
-    visited: dict[int, Step] = {}
-    todo = [first]
+def steps_after(starts: Iterable[Step | None], stop: Step | None = None) -> Iterator[Step]:
+    """Yield the steps that can follow any of `starts`, without passing through `stop`."""
+    todo = [after for start in starts if start for after, _ in start.successors]
+    seen = {stop}
     while todo:
         step = todo.pop()
-        if id(step) not in visited:
-            visited[id(step)] = step
+        if step not in seen:
+            seen.add(step)
+            yield step
             todo += [after for after, _ in step.successors]
-    return list(visited.values())
+
+
+def reachable_steps(first: Step) -> list[Step]:
+    """Return every step that is reachable from `first`, including itself."""
+    return [first, *steps_after([first], first)]

@@ -3,38 +3,37 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator
 
 from tree_sitter import Node
 
 from lockdoctor.lint.go.call_sites import OpeningCall
-from lockdoctor.lint.go.control_flow import ExitKind, Step
+from lockdoctor.lint.go.control_flow import ExitKind, Step, steps_after
 from lockdoctor.lint.go.libraries import is_inert, seems_inert
 from lockdoctor.lint.go.scopes import Function, GoFile
 from lockdoctor.lint.go.states import is_within
-from lockdoctor.lint.go.syntax import find_call_nodes, get_field, list_children, node_text
+from lockdoctor.lint.go.syntax import (
+    find_call_nodes,
+    get_field,
+    list_children,
+    node_text,
+    walk_ancestors,
+)
 
 _JUMP = re.compile(r"(return|continue|break|goto)\b|panic\(|[\w.]*\.(Fatal|Exit|Panic)")
 
 
 def first_line(node: Node) -> int:
-    """Return the line on which a node starts."""
     return node.start_point[0] + 1
 
 
 def last_line(node: Node) -> int:
-    """Return the line on which a node ends."""
     return node.end_point[0] + 1
 
 
 def find_loop(node: Node, function: Function) -> Node | None:
     """Return the innermost loop of a function that contains a node."""
-    ancestor = node.parent
-    while ancestor is not None and ancestor != function.node:
-        if ancestor.type == "for_statement":
-            return ancestor
-        ancestor = ancestor.parent
-    return None
+    ancestors = walk_ancestors(node, function.node)
+    return next((outer for outer in ancestors if outer.type == "for_statement"), None)
 
 
 def find_statement(node: Node) -> Node:
@@ -175,18 +174,6 @@ def leaves_name_unused(removed: list[Node], added: str, function: Function) -> b
         )
         for name in names - {top.receiver, *top.parameters}
     )
-
-
-def steps_after(starts: Iterable[Step | None], stop: Step | None = None) -> Iterator[Step]:
-    """Yield the steps that can follow any of `starts`, without passing through `stop`."""
-    todo = [after for start in starts if start for after, _ in start.successors]
-    seen = {id(stop)}
-    while todo:
-        step = todo.pop()
-        if id(step) not in seen:
-            seen.add(id(step))
-            yield step
-            todo += [after for after, _ in step.successors]
 
 
 def can_release_before(

@@ -111,17 +111,14 @@ class Hold:
 
     @property
     def function(self) -> Function:
-        """The function that contains the call."""
         return self.resource.function
 
     @property
     def call(self) -> Node:
-        """The call that acquires the lock."""
         return self.resource.call
 
     @property
     def place(self) -> Place:
-        """The call's position."""
         return self.resource.place
 
     @property

@@ -12,7 +12,7 @@ from tree_sitter import Node
 from lockdoctor.lint.go.packages import Package
 from lockdoctor.lint.go.scopes import Function, GoFile
 from lockdoctor.lint.go.syntax import called_name, find_call_nodes, get_field, node_text
-from lockdoctor.lint.go.types import GoType, TypeResolver, list_types
+from lockdoctor.lint.go.types import TypeResolver, list_types
 
 _MODULE_PATH = re.compile(rb'^module\s+"?([^\s"]+)', re.MULTILINE)
 _OLD_GO = re.compile(rb"^go 1\.(1?\d|20)\b", re.MULTILINE)
@@ -62,7 +62,6 @@ class Module:
         self._files_by_call: dict[str, list[GoFile]] = {}
 
     def package_of(self, file: GoFile) -> Package:
-        """Return the package that a file belongs to."""
         return self._package_by_file[file]
 
     def import_path(self, file: GoFile, name: str) -> str | None:
@@ -130,12 +129,7 @@ class Module:
         declared = self.types.type_of(get_field(call, "function", "operand"), caller.file)
         is_interface = declared is not None and declared.body.type == "interface_type"
         interface = declared if declared and is_interface else member.owner
-        yield from self.find_methods(interface, node_text(get_field(member.node, "name")), packages)
-
-    def find_methods(
-        self, interface: GoType, name: str, packages: Iterable[Package]
-    ) -> Iterator[Function]:
-        """Yield the methods with this name of the types in `packages` that fit an interface."""
+        name = node_text(get_field(member.node, "name"))
         for package in packages:
             for method in package.find_functions(name):
                 receiver = None if method.file.is_test else self.types.receiver_of(method)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from functools import cache
 
 import tree_sitter_go
@@ -28,6 +29,13 @@ def get_field(node: Node | None, *fields: str) -> Node | None:
     for name in fields:
         node = None if node is None else node.child_by_field_name(name)
     return node
+
+
+def walk_ancestors(node: Node, top: Node | None = None) -> Iterator[Node]:
+    """Yield the nodes that contain a node, innermost first, and stop before `top`."""
+    while (parent := node.parent) is not None and parent != top:
+        yield parent
+        node = parent
 
 
 def find_call_nodes(node: Node | None) -> list[Node]:
