@@ -60,7 +60,13 @@ class NameMatches:
         site, first_callers = best.site, dict[Finding, CallerSite]()
         for match, found in leaking:
             first_callers.setdefault(found.cause, match.site)
-        others = list(first_callers.values())[1:]
+        # A call that spells out more of the name, but was not followed, may well be the real leak.
+        others = [
+            other
+            for other, known_chars, _ in self._matches
+            if known_chars > best.known_chars and not other.is_checked
+        ]
+        others += list(first_callers.values())[1:]
         releasing_count = sum(
             other.is_released and not other.leak and other.is_checked
             for other, known_chars, _ in self._matches

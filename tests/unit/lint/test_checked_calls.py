@@ -4,8 +4,10 @@ import pytest
 
 from lockdoctor.lint.engine import lint_sources
 from lockdoctor.lint.findings import Role
+from lockdoctor.lint.leads import NameMatches
 from lockdoctor.lint.messages import format_fix, format_summary
 from lockdoctor.lint.source_files import Source
+from lockdoctor.lint.source_map import map_source_sessions
 from tests.support.lint.go_module import HANDLE, caller, lint_module, summarize
 from tests.support.lint.go_source import HEAD
 
@@ -184,3 +186,15 @@ def test_release_is_not_put_before_a_returned_error_method_which_may_wait(result
     (finding,) = lint_method(f"for {{ | {MAKE} | {LOCK} | {leak} | m.Unlock(bg) | }}").findings
 
     assert (finding.fix.single_line is not None) is has_line
+
+
+@pytest.mark.parametrize(("rest", "listed"), [("queue <- m", ["named"]), ("m.Unlock(bg)", [])])
+def test_lead_lists_a_call_that_fits_the_name_better_and_was_not_followed(rest, listed):
+    make = MAKE.replace("x)", '"/jobs/a")')
+    code = caller(f"{make} | {LOCK} | {rest} | return nil", "func named() error")
+    code += caller(f"{MAKE} | {LOCK} | {FAIL} | return m.Unlock(bg)", "func anyName() error")
+    sites = map_source_sessions([Source("a.go", (HEAD + code).encode())]).callers
+
+    lead = NameMatches(sites, "/jobs/a").find_lead(is_leaking=True)
+
+    assert (lead.function, [place.function for place in lead.candidates]) == ("anyName", listed)
