@@ -211,10 +211,11 @@ class NameFlow:
         if use.type == "selector_expression":
             yield from self._read_selector(use, scope)
         elif use.type != "identifier" or (
-            function and any(name in inner.types for inner in function.enclosing_literals(use))
+            function
+            and any(inner.has_in_signature(name) for inner in function.enclosing_literals(use))
         ):
             yield ANY_NAME
-        elif function and name in function.types:
+        elif function and function.has_in_signature(name):
             yield from self._read_parameter(name, function, scope)
         else:
             yield from self._read_global(self.module.package_of(scope.file), name)
@@ -302,7 +303,9 @@ class NameFlow:
             scope = _enter(write.file, write.target)
             root = node_text(write.target).partition(".")[0]
             # A local variable of any other function is another struct, which is being built there.
-            if scope.function in scopes or (scope.function and root in scope.function.types):
+            if scope.function in scopes or (
+                scope.function and scope.function.has_in_signature(root)
+            ):
                 values += self._read_write(write, scopes.get(scope.function, scope))
         # The literal may have only the default, which a config file or a flag replaces.
         is_setting = name[:1].isupper() and name != "Mutex" and not _is_argument(owner.literal)
