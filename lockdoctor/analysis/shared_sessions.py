@@ -22,6 +22,7 @@ from lockdoctor.evidence.shared_sessions import LeaseReused
 from lockdoctor.inference.watch_events import KeyPut
 from lockdoctor.locks.leases import LeaseId, try_parse_lease_id
 from lockdoctor.locks.locks import CONTENDED_KINDS, Hold, LockKey, Recipe
+from lockdoctor.locks.policy import Policy
 from lockdoctor.model.verdict import DEADLOCK_VERDICTS, first_evidence
 
 _SHARING = (OtherKeys, LeaseReused, SharedSession)
@@ -37,10 +38,20 @@ def find_sharing(lock: LockReport) -> Evidence | None:
     return next((fact for fact in facts if isinstance(fact, _SHARING)), None)
 
 
-def find_holder_to_trace(lock: LockReport) -> LockKey | None:
+def _may_be_freed(lock: LockReport, policy: Policy) -> bool:
+    """Return whether a lock has a finding, or `revoke` names it: --force needs no finding."""
+    if lock.verdict.severity:
+        return True
+    holder = lock.lock.holder
+    if not policy.is_writing or holder is None:
+        return False
+    return lock.lock.name in policy.named_locks or holder.key in policy.named_keys
+
+
+def find_holder_to_trace(lock: LockReport, policy: Policy) -> LockKey | None:
     """Return the holder's key if the lock may have to be released, and no sharing is known yet."""
     holder = lock.lock.holder
-    if not lock.verdict.severity or holder is None or not holder.has_lease:
+    if not _may_be_freed(lock, policy) or holder is None or not holder.has_lease:
         return None
     if _is_deadlocked(lock):
         return None
@@ -77,15 +88,15 @@ def recall_sharing(
 
 
 def mark_reused_leases(
-    locks: Sequence[LockReport], uses: Iterable[tuple[LeaseId, Hold]]
+    locks: Sequence[LockReport], uses: Iterable[tuple[LeaseId, Hold]], policy: Policy
 ) -> list[LockReport]:
     """
-    Add evidence to each lock with a finding whose holder's lease had another key.
+    Add evidence to each lock that may be freed, if its holder's lease had another key.
 
     Args:
         uses: Keys that existed at some time, each with its lease. Only read if a lock needs them.
     """
-    holders = [lock.lock.holder if lock.verdict.severity else None for lock in locks]
+    holders = [lock.lock.holder if _may_be_freed(lock, policy) else None for lock in locks]
     leases = {key.lease_id for key in holders if key}
     if not leases:
         return list(locks)
@@ -99,7 +110,7 @@ def mark_reused_leases(
             return lock
         own = holder.hold
         other = next((hold for hold in holds[holder.lease_id] if hold != own), None)
-        if other is None or find_holder_to_trace(lock) is None:
+        if other is None or find_holder_to_trace(lock, policy) is None:
             return lock
         worst, *rest = lock.verdicts
         reused = LeaseReused(other.key, is_same_key=other.key == holder.key)

@@ -17,10 +17,11 @@ from lockdoctor.evidence.coverage import CoverageGap, CoverageGapReason, Part
 from lockdoctor.interfaces import Cluster
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.locks.locks import WHOLE_CLUSTER_PREFIXES, Hold, LockKey, Recipe
+from lockdoctor.locks.policy import Policy
 from lockdoctor.output.messages.suggested_commands import lock_directory
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.previous_holds import FIRST_WRITE_REVISION, are_old_reads_slow
-from lockdoctor.scan.request import ScanMode
+from lockdoctor.scan.request import ScanMode, ScanRequest
 
 MAX_READS = 36
 """The most old revisions that are read for one lock."""
@@ -44,17 +45,19 @@ _PLAN_BUDGET = _Budget(max_locks=10, max_s=15.0)
 """As many locks as `revoke` selects by default, and enough time on a busy machine."""
 
 
-async def add_earlier_keys(report: Report, environment: ScanEnvironment, mode: ScanMode) -> Report:
+async def add_earlier_keys(
+    report: Report, environment: ScanEnvironment, request: ScanRequest
+) -> Report:
     """
     Add to the worst findings that their holder's lease had another key, if old revisions show it.
 
     Only a sample of revisions is read. If a search for a plan is cut short, the report gets a
     coverage gap.
     """
-    is_for_plan = mode is ScanMode.REVOKE
+    is_for_plan = request.mode is ScanMode.REVOKE
     search = _Search(environment, _PLAN_BUDGET if is_for_plan else _REPORT_BUDGET)
     try:
-        await search.run(report)
+        await search.run(report, request.policy)
     except ClusterError as error:
         search.cut_short_by = str(error).rstrip(".")
     except asyncio.CancelledError:
@@ -65,7 +68,8 @@ async def add_earlier_keys(report: Report, environment: ScanEnvironment, mode: S
         report = replace(report, coverage_gaps=(*report.coverage_gaps, gap))
     if not search.uses:
         return report
-    return replace(report, lock_groups=tuple(mark_reused_leases(report.lock_groups, search.uses)))
+    locks = mark_reused_leases(report.lock_groups, search.uses, request.policy)
+    return replace(report, lock_groups=tuple(locks))
 
 
 class _Search:
@@ -79,10 +83,10 @@ class _Search:
         self._max_locks = budget.max_locks
         self._give_up_at = environment.clock.now() + budget.max_s
 
-    async def run(self, report: Report) -> None:
+    async def run(self, report: Report, policy: Policy) -> None:
         """Search for the holders of the report's worst findings."""
         mutexes = (lock for lock in report.lock_groups if lock.lock.recipe is Recipe.GO_MUTEX)
-        held = ((lock, key) for lock in mutexes if (key := find_holder_to_trace(lock)))
+        held = ((lock, key) for lock in mutexes if (key := find_holder_to_trace(lock, policy)))
         for lock, holder in islice(held, self._max_locks):
             if self._should_stop():
                 return

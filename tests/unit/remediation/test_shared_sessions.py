@@ -84,6 +84,20 @@ def test_prompt_keeps_each_shared_session_unless_told_otherwise(incident, flags,
     assert screen.index("restart the old holders") < screen.index("Check the result")
 
 
+@pytest.mark.parametrize("is_shared", [True, False])
+@pytest.mark.parametrize("target", [LOCK, f"{LOCK} --max-hold 1h", f"--lock-key {LOCK}/1000"])
+def test_prompt_keeps_the_shared_session_of_a_forced_lock(incident, target, is_shared):
+    session = incident.cluster.session(15)
+    if is_shared:
+        incident.job(LOCK, session)
+    incident.lock(LOCK, session)
+
+    incident.run(f"revoke {target} --force", f"{LOCK}\n")
+
+    assert incident.cluster.key_names == set()
+    assert incident.cluster.lease_ids == ({session} if is_shared else set())
+
+
 def test_restart_is_advised_if_the_key_was_deleted_but_the_lease_stays(incident):
     session, delete = incident.lock(LOCK), EtcdWriter.delete
 
