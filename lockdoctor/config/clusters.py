@@ -79,6 +79,13 @@ def is_unknown_address(config: Config, flags: ConnectionFlags, environ: Mapping[
     return is_unnamed and not is_default
 
 
+def with_address(values: ConnectionValues) -> ConnectionValues:
+    """Return a connection with the default endpoint spelled out, if it has no other address."""
+    if _has_address(values):
+        return values
+    return {"endpoints": tuple(list_addresses(values)), **values}
+
+
 def _merge_unnamed(
     config: Config, flags: ConnectionFlags, environ: Mapping[str, str]
 ) -> ConnectionValues:

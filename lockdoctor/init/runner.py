@@ -15,7 +15,8 @@ from rich.text import Text
 
 from lockdoctor.analysis.report import Report
 from lockdoctor.analysis.unknown_keys import count_leased_keys
-from lockdoctor.config.clusters import find_table_scope, is_doubted, is_other_cluster
+from lockdoctor.config.clusters import find_table_scope, is_doubted, is_other_cluster, with_address
+from lockdoctor.config.connection import ConnectionValues, merge_sources
 from lockdoctor.config.file import Config, find_config, read_config
 from lockdoctor.errors import ClusterError, HistoryError
 from lockdoctor.etcd.connection.settings import ConnectionSettings
@@ -111,7 +112,7 @@ def run_init(flags: InitFlags) -> ExitStatus:
         checked = (stored.prefixes for stored in runs if stored.command == ScanMode.CHECK.value)
         wider = find_wider_prefixes(report.prefixes, report.prefixes, checked)
     prefixes = configured if wider or is_configured else report.prefixes
-    sources = list_connection_sources(flags, config, os.environ, warn=lambda _: None)
+    sources = _list_sources(flags, config, file)
     settings = collect_check_settings(sources, history, prefixes, os.environ)
     beginning = _format_beginning(settings, config) if file.is_new else ""
     update = ConfigUpdate(
@@ -137,6 +138,15 @@ def run_init(flags: InitFlags) -> ExitStatus:
         if configured and not is_configured:
             _show([Text(NOT_CONFIGURED)], out)
     return ExitStatus.NOTHING_FOUND
+
+
+def _list_sources(flags: InitFlags, config: Config, file: ConfigFile) -> Sequence[ConnectionValues]:
+    """Return the connection settings to write down, highest precedence first."""
+    sources = list_connection_sources(flags, config, os.environ, warn=lambda _: None)
+    if file.is_new:
+        # The limits of a file without an address would confirm leaks on every other cluster too.
+        return [with_address(merge_sources(sources))]
+    return sources
 
 
 def _list_unjudged_notes(report: Report) -> Iterator[str]:

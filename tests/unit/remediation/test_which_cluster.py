@@ -53,6 +53,18 @@ def test_found_file_of_another_cluster_confirms_no_leak(incident, flags, is_kept
     assert ("is another cluster" if is_kept else "over its limit of 2s") in screen
 
 
+@pytest.mark.parametrize(("flags", "is_kept"), [("--endpoints prod:2379", True), ("", False)])
+def test_file_that_init_wrote_at_the_default_address_is_for_that_cluster(incident, flags, is_kept):
+    incident.run("init /l/ --write")
+    file = Path("lockdoctor.toml")
+    file.write_text(f'{file.read_text()}max_hold = "2s"\n')
+    job = incident.lock("/l/job")
+
+    incident.run(f"{REVOKE} {flags}")
+
+    assert (job in incident.cluster.lease_ids) is is_kept
+
+
 def test_prompt_asks_about_each_such_lock_and_states_the_doubt(incident):
     Path("lockdoctor.toml").write_text(STAGING + LIMIT)
     incident.lock("/l/a")
