@@ -49,6 +49,28 @@ def test_check_says_how_many_queues_it_left_for_later(incident):
     assert "3 queues for waiters that gave up" in unwrapped(incident.run("check /l/"))
 
 
+def give_up_on(incident, name):
+    """Join the queue of a held lock, and leave it."""
+    incident.job(name, incident.cluster.session(15))
+
+
+def test_leaks_whose_callers_give_up_between_checks_warn_beside_many_leaders(incident):
+    Path("lockdoctor.toml").write_text('[[prefix]]\nprefix = "/l/leader/"\nkind = "election"\n')
+    for number in range(64):
+        incident.lock(f"/l/leader/{number}")
+    leaks = [f"/l/{letter}" for letter in "abcde"]
+    for name in leaks:
+        incident.lock(name)
+
+    for _ in range(4):
+        for name in leaks:
+            give_up_on(incident, name)
+        mail = incident.run("check /l/")
+        incident.cluster.clock.advance(301.0)
+
+    assert [name for name in leaks if f"{name} is blocking" not in mail] == []
+
+
 def test_second_leak_is_still_reported_after_the_first_was_revoked(incident):
     incident.lock("/l/a")
     incident.lock("/l/b")
@@ -71,6 +93,14 @@ def test_bare_scan_is_not_narrowed_by_the_last_one(incident):
 def test_explicit_window_waits_for_a_lock_that_is_rarely_used(incident):
     cluster = incident.cluster
     cluster.at(cluster.now + 8, lambda: incident.job("/l/job", cluster.session(15)))
+
+    assert "/l/job" in incident.run("scan /l/ --window 30s")
+
+
+def test_new_registration_does_not_end_the_wait_for_a_rare_lock(incident):
+    cluster = incident.cluster
+    cluster.at(cluster.now + 2, lambda: cluster.put(b"/l/workers/a", b"up", cluster.session(15)))
+    cluster.at(cluster.now + 20, lambda: incident.job("/l/job", cluster.session(15)))
 
     assert "/l/job" in incident.run("scan /l/ --window 30s")
 
