@@ -132,8 +132,9 @@ def brief_finding_text(finding: Finding, report: Report, *, with_doubt: bool) ->
         return finding_text(finding, report, with_doubt=with_doubt)
     if lock.max_hold_s is not None or isinstance(verdict.reason, FarBeyondPast):
         return finding_text(finding, report, with_doubt=with_doubt)  # the row lacks the comparison
-    alive = "was kept alive" if is_keepalive_remembered(lock, report) else "is kept alive"
-    sentences = [f"{brief_title(lock)} is {status.headline_status(verdict)}, and {alive}."]
+    # A remembered keepalive needs its time, which the follow-up's note gives once for all locks.
+    alive = "" if is_keepalive_remembered(lock, report) else ", and is kept alive"
+    sentences = [f"{brief_title(lock)} is {status.headline_status(verdict)}{alive}."]
     if with_doubt and not (lock.has_own_proof or first_evidence([verdict], HolderWaits)):
         sentences.append(
             "It may be a job or a leader." if lock.may_be_leader else "It may be a job."
