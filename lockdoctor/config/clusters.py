@@ -37,7 +37,7 @@ def identify_cluster(
     """
     if flags.cluster is not None and not _has_address(settings_from_flags(flags)):
         return [flags.cluster]
-    used = _merge_unnamed(config, flags, environ)
+    used = merge_connection(config, flags, environ)
     names = [name for name, values in config.clusters.items() if _share_a_member(used, values)]
     if flags.cluster is None:
         return names or [UNNAMED_CLUSTER]
@@ -62,7 +62,7 @@ def is_other_cluster(config: Config, flags: ConnectionFlags, environ: Mapping[st
     return (
         identify_cluster(config, flags, environ) == [UNNAMED_CLUSTER]
         and _has_address(config.connection)
-        and not _share_a_member(_merge_unnamed(config, flags, environ), config.connection)
+        and not _share_a_member(merge_connection(config, flags, environ), config.connection)
     )
 
 
@@ -86,11 +86,14 @@ def with_address(values: ConnectionValues) -> ConnectionValues:
     return {"endpoints": tuple(list_addresses(values)), **values}
 
 
-def _merge_unnamed(
-    config: Config, flags: ConnectionFlags, environ: Mapping[str, str]
+def merge_connection(
+    config: Config, flags: ConnectionFlags, environ: Mapping[str, str], cluster: str | None = None
 ) -> ConnectionValues:
-    """Return the connection of a run without --cluster."""
-    sources = [settings_from_flags(flags), settings_from_environment(environ), config.connection]
+    """Return the connection of a run. Only a named `cluster` overrides the environment."""
+    given, inherited = settings_from_flags(flags), settings_from_environment(environ)
+    sources = [given, inherited, config.connection]
+    if cluster is not None:
+        sources = [given, config.cluster(cluster), inherited]
     return merge_sources([*sources, read_v2_variables(environ, sources)[0]])
 
 

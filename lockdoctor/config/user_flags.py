@@ -13,8 +13,12 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from lockdoctor.analysis.user_flags import UserFlags, repeat_value
-from lockdoctor.config.clusters import is_doubted
-from lockdoctor.config.connection import settings_from_environment, settings_from_flags
+from lockdoctor.config.clusters import is_doubted, merge_connection
+from lockdoctor.config.connection import (
+    find_differences,
+    settings_from_environment,
+    with_absolute_paths,
+)
 from lockdoctor.locks.durations import format_duration
 from lockdoctor.locks.policy import Policy
 from lockdoctor.options.cluster import ConnectionFlags, LimitFlags
@@ -30,6 +34,9 @@ _ETCDCTL_SETTINGS = (
     *("insecure_skip_tls_verify", "insecure_transport"),
 )
 """The settings that are passed on to a suggested etcdctl command."""
+
+_PAGE_SETTINGS = (*_ETCDCTL_SETTINGS, "discovery_srv", "discovery_srv_name", "insecure_discovery")
+"""The settings that a page repeats if they differ from its config. Secrets are the reader's own."""
 
 
 def build_user_flags(
@@ -56,15 +63,10 @@ def build_user_flags(
         name: value for name, value in effective.items() if value != getattr(defaults, name)
     }
     not_in_env = {name: value for name, value in non_default.items() if value != from_env.get(name)}
-    files = {
-        name: Path(path).absolute()
-        for name, path in non_default.items()
-        if name in {"cacert", "cert", "key"}
-    }
     return UserFlags(
         lockdoctor=tuple(format_flags(repeated)),
         etcdctl=tuple(format_flags(not_in_env.items())),
-        portable=tuple(format_flags((non_default | files).items())),
+        portable=tuple(format_flags(with_absolute_paths(non_default).items())),
         credentials=_describe_credentials(flags, settings, environ),
     )
 
@@ -89,14 +91,13 @@ def with_config_flags(
     if is_doubted(config, flags, environ):
         return user_flags  # a command that names the file would make its limits count
     user_flags = user_flags.with_config(config.file)
-    from_env = set(settings_from_environment(environ))
-    if flags.cluster is not None:  # a named cluster overrides the environment
-        from_env -= config.cluster(flags.cluster).keys()
-    is_overridden = not {*settings_from_flags(flags), *from_env}.isdisjoint(_ETCDCTL_SETTINGS)
-    if config.file is None or is_overridden:
+    if user_flags.config is None:
         return user_flags
-    values = {"cluster": flags.cluster, "config": config.file.absolute()}
-    return replace(user_flags, configured=tuple(format_flags(values.items())))
+    used = with_absolute_paths(merge_connection(config, flags, environ, flags.cluster))
+    in_file = config.connection if flags.cluster is None else config.cluster(flags.cluster)
+    overrides = (pair for pair in find_differences(used, in_file) if pair[0] in _PAGE_SETTINGS)
+    values = [("cluster", flags.cluster), ("config", user_flags.config), *overrides]
+    return replace(user_flags, configured=tuple(format_flags(values)))
 
 
 def with_scan_flags(
@@ -124,8 +125,9 @@ def format_flags(values: Iterable[tuple[str, Any]]) -> Iterator[str]:
         flag = "--" + name.removesuffix("_s").replace("_", "-")
         if name == "user" and value is not None:
             yield from (flag, value.partition(":")[0])
-        elif name == "insecure_skip_tls_verify" and value:
-            yield flag
+        elif name == "insecure_skip_tls_verify":  # a switch, which takes no =false
+            if value:
+                yield flag
         elif isinstance(value, bool):
             yield f"{flag}={str(value).lower()}"
         elif isinstance(value, float):

@@ -65,9 +65,23 @@ endpoints = ["b:2"]
             "--endpoints c:3 --insecure-transport=false",
         ),
         ({"endpoints": "c:3"}, {}, "--endpoints c:3 --insecure-transport=false"),
+        ({"endpoints": "a:1"}, {}, "--config FILE"),
+        ({}, {"ETCDCTL_ENDPOINTS": "a:1"}, "--config FILE"),
+        ({"user": "ops:secret"}, {}, "--config FILE --user ops"),
+        ({}, {"ETCDCTL_INSECURE_SKIP_TLS_VERIFY": "false"}, "--config FILE"),
+        (
+            {"cluster": "prod"},
+            {"ETCDCTL_CACERT": "ca.pem"},
+            "--cluster prod --config FILE --cacert DIR/ca.pem",
+        ),
+        (
+            {"cluster": "prod", "endpoints": "127.0.0.1:2379"},
+            {},
+            "--cluster prod --config FILE --endpoints 127.0.0.1:2379",
+        ),
     ],
 )
-def test_page_names_the_config_unless_it_is_for_another_cluster(
+def test_page_names_the_cluster_config_and_only_the_settings_that_differ_from_it(
     flags: dict[str, Any],
     environ: dict[str, str],
     expected: str,
@@ -83,7 +97,8 @@ def test_page_names_the_config_unless_it_is_for_another_cluster(
 
     words = with_config_flags(repeated, connection, config, environ).for_page().lockdoctor
 
-    assert " ".join(words) == expected.replace("FILE", str(tmp_path / file))
+    expected = expected.replace("FILE", str(tmp_path / file)).replace("DIR", str(tmp_path))
+    assert " ".join(words) == expected
 
 
 def test_connection_flags_are_repeated_for_lockdoctor_and_etcdctl() -> None:
