@@ -9,7 +9,7 @@ from functools import cache, lru_cache, partial
 
 from msgspec.structs import replace
 
-from lockdoctor.config.file import Config, find_config
+from lockdoctor.config.file import Config, find_config, is_pipe
 from lockdoctor.errors import HistoryError
 from lockdoctor.history.reader import open_reader
 from lockdoctor.history_location import HistoryLocation
@@ -43,7 +43,7 @@ HISTORY_BUSY_TIMEOUT_S = 0.5
 def make_config_reader(flags: ServeFlags) -> Callable[[], Config]:
     """Return a function that reads lockdoctor.toml, but a pipe only once: it is empty then."""
     file, read = find_config(flags.config, os.environ), partial(load_config, flags)
-    return cache(read) if file and file.is_fifo() else read
+    return cache(read) if file and is_pipe(file) else read
 
 
 def load_setup(

@@ -32,6 +32,7 @@ def test_hash_password_reads_piped_stdin(
         (["/x", "--listen", "127.0.0.1:99999"], "not HOST:PORT"),
         (["/x", "--listen", "192.0.2.1:9817"], "Cannot listen on 192.0.2.1:9817: "),
         (["/x", "--web-config", "none.yml"], "Cannot read the web config none.yml"),
+        (["/x", "--config", "x" * 300], "Cannot read the config file xxx"),
         (["/x", "--all-clusters"], "Add a [clusters.NAME]"),
         (["/x", "--all-clusters", "--endpoints", "a"], "--endpoints applies to one cluster"),
         (["/x", "--all-clusters", "--discovery-srv", "a"], "--discovery-srv applies to one"),
