@@ -238,12 +238,14 @@ class _Fold:
     waiters: int
     gave_up: int
     releases: int
+    hides_waiters: bool
 
     @classmethod
     def of(cls, family: bytes | None, first: Lock, report: LockReport, count: int) -> _Fold:
         """Start a fold of `count` locks that `report` covers, of which `first` is the first."""
         queue = len(first.waiters), report.gave_up_count, report.activity.releases
-        return cls(family, family or first.name, first, report, count, report.held_s, *queue)
+        stem = family or first.name
+        return cls(family, stem, first, report, count, report.held_s, *queue, first.hides_waiters)
 
     def add(self, other: _Fold) -> None:
         """Merge another fold into this one."""
@@ -254,6 +256,7 @@ class _Fold:
         self.waiters += other.waiters
         self.gave_up += other.gave_up
         self.releases += other.releases
+        self.hides_waiters |= other.hides_waiters
 
     def row(self) -> LockRow:
         """Return the fold's row: /shard-* (168), or (12 others) for several families."""
@@ -270,7 +273,7 @@ class _Fold:
             count=self.count,
             held_s=self.held_s or None,
             waiters=self.waiters,
-            hides_waiters=self.first.hides_waiters and not (self.waiters or self.gave_up),
+            hides_waiters=self.hides_waiters and not (self.waiters or self.gave_up),
             gave_up=self.gave_up,
             releases=self.releases,
             # Accepted in the config file, with no other finding left on the lock.
