@@ -54,8 +54,8 @@ def group_unknown_keys(locks: Iterable[LockReport]) -> tuple[UnknownGroup, ...]:
 def count_leased_keys(locks: Iterable[LockReport]) -> Counter[bytes]:
     """Count the leased keys of unknown kind by directory."""
     unknown = (lock for lock in locks if is_unknown_kind(lock) and not lock.is_released)
-    keys = (lock.holder for lock in expand_locks(unknown))
-    return Counter(_directory_of(key.key) for key in keys if key and key.has_lease)
+    keys = (key for lock in expand_locks(unknown) for key in lock.contenders)
+    return Counter(_directory_of(key.key) for key in keys if key.has_lease)
 
 
 def _directory_of(key: bytes) -> bytes:

@@ -353,6 +353,24 @@ def test_session_finding_resolves_when_all_its_leases_are_gone() -> None:
     assert not ended(replace(finding, leases=()), scan_data_of([HOLDER]))
 
 
+@pytest.mark.parametrize("kind", [VerdictKind.OVERDUE, VerdictKind.GHOST_LEASE])
+def test_finding_on_dead_leases_resolves_only_once_etcd_stops_listing_them(
+    kind: VerdictKind,
+) -> None:
+    finding = PriorFinding(kind=kind, lock=None, leases=(LeaseId(5),), since_at=0.0, runs=1)
+    gone = LeaseNotFound(lease_id=LeaseId(5), asked_at=44.0, answered_at=44.0, raft_term=2)
+
+    assert not ended(finding, with_sessions((LeaseId(5), [gone])))
+    assert ended(finding, with_sessions())
+
+
+def test_leased_key_that_blocks_an_unknown_queue_is_counted_once() -> None:
+    leased = a_key(b"/l/q/owner", lease_id=LEASE, create_revision=5, value=b"web-1")
+    behind = a_key(b"/l/q/694da2b1945dbde8", lease_id=0)
+
+    assert analyze(scan_data_of([behind, leased])).unjudged == {b"/l/q/": 1}
+
+
 @given(
     st.lists(
         st.tuples(
