@@ -64,20 +64,19 @@ def analyze_waits(
 
     def adjust(report: LockReport) -> LockReport:
         """Adjust a report to its lock's position: in a deadlock, behind another lock, or a root."""
+        if not report.lock.waiters or report.age is None:
+            return report  # it is not in the graph
+        if report.verdict.kind is VerdictKind.LOST_LOCK:
+            return report  # the verdict is about a previous holder
         lock_id = report.lock.id
-        if report.age is None or report.verdict.kind is VerdictKind.LOST_LOCK:
-            return report  # nobody holds it, or the verdict is about a previous holder
         if lock_id in deadlocks:
             return _add_deadlocks(report, deadlocks[lock_id])
-        if report.lock.waiters:
-            report = doubt_repeated_value(report)
+        report = doubt_repeated_value(report)
         if lock_id in awaited_locks:
             return _adjust_blocked(report, awaited_locks[lock_id])
-        return (
-            _adjust_root(report, analyzer.describe_blocked([lock_id]))
-            if lock_id in roots
-            else report
-        )
+        if lock_id in roots:
+            return _adjust_root(report, analyzer.describe_blocked([lock_id]))
+        return report
 
     return [adjust(report) for report in reports], tree
 

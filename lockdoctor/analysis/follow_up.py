@@ -209,18 +209,20 @@ def _trace_before_run(lease_id: LeaseId, data: ScanData) -> RenewalTrace:
     return build_trace(lease_id, earlier, data.leadership)
 
 
-def repeat_lock_facts(reports: Iterable[LockReport], follow_up: FollowUp) -> Iterator[LockReport]:
-    """Yield the reports, with what a recent run knew about each leak's sessions and family."""
-    for report in reports:
+def repeat_lock_facts(reports: Iterable[LockReport], follow_up: FollowUp) -> Iterable[LockReport]:
+    """Return the reports, with what a recent run knew about each leak's sessions and family."""
+
+    def add_facts(report: LockReport) -> LockReport:
         facts = follow_up.holds.get(report.lock.holder.hold) if report.lock.holder else None
         if facts is None or report.leak is None or report.equivalents:
-            yield report
-        else:
-            yield replace(
-                report,
-                leaks_sessions=report.leaks_sessions or facts.leaks_sessions,
-                family_releases=max(report.family_releases, facts.family_releases),
-            )
+            return report
+        return replace(
+            report,
+            leaks_sessions=report.leaks_sessions or facts.leaks_sessions,
+            family_releases=max(report.family_releases, facts.family_releases),
+        )
+
+    return map(add_facts, reports) if follow_up.holds else reports
 
 
 def describe_reuse(

@@ -69,15 +69,11 @@ def detect_lock_pile_ups(
         One verdict per family, and the reports. A lock in a pile-up is no longer a finding of its
             own, unless it blocks others or is likely leaked.
     """
-    # The held locks that no rule has shown to be healthy. Each was held by its `since_at`.
-    uncleared = list(_find_uncleared_locks(reports, data))
-    if (
-        len(uncleared) <= MIN_ARRIVALS
-        or _count_bursts({lock.since_at for lock in uncleared}) < MIN_BURSTS
-    ):
-        # Skip the costly grouping by name. This is the usual case in a first scan: without a
-        # history, all existing holds date from the first read, and so form one burst.
-        return [], list(reports)
+    # Only a hold whose age has an upper bound counts as an arrival. A first scan finds none.
+    has_dated_hold = any(report.age and report.age.at_most_s is not None for report in reports)
+    uncleared = list(_find_uncleared_locks(reports, data)) if has_dated_hold or data.cached else []
+    if _count_bursts({lock.since_at for lock in uncleared}) < MIN_BURSTS:
+        return [], list(reports)  # spares the costly grouping by name
     families: dict[LockId, list[_UnclearedLock]] = defaultdict(list)
     for candidate in uncleared:
         families[family_of(candidate.lock_id)].append(candidate)
