@@ -326,15 +326,12 @@ def _find_direct_target(path: Path) -> int | str | None:
         if path.parent in descriptor_directories and path.name.isdecimal():
             descriptor = int(path.name)
         if descriptor is not None:
-            return descriptor if descriptor in {1, 2} or _is_pipe(descriptor) else None
+            is_direct = descriptor in {1, 2} or stat.S_ISFIFO(os.fstat(descriptor).st_mode)
+            return descriptor if is_direct else None
         if not path.is_symlink():
             return None
         path = path.parent / path.readlink()
     return None
-
-
-def _is_pipe(descriptor: int) -> bool:
-    return stat.S_ISFIFO(os.fstat(descriptor).st_mode)
 
 
 def _write_and_rename(

@@ -103,7 +103,7 @@ def _parse_prefix_rules(
         unused = _list_unused_limits(table, rule.limits)
         if unused and not any(name.startswith(rule.prefix) for name in locks):
             warnings += unused
-        if not _covers_sessions(rule):
+        if not is_under_prefix(b"", rule.prefix):  # keyless leases count as the empty name
             warnings += (
                 f"{table.location(key)}: {key} has no effect under a prefix, because keyless leases"
                 " belong to none. Move it to the top of the file."
@@ -120,11 +120,6 @@ def _parse_prefix_rules(
     default = cast("Limits", top.read(TOP))
     rules.setdefault(b"", Rule(b"", Limits()))
     return tuple(replace(rule, limits=default | rule.limits) for rule in rules.values())
-
-
-def _covers_sessions(rule: Rule) -> bool:
-    """Return whether a [[prefix]] applies to keyless leases, which count as the empty name."""
-    return is_under_prefix(b"", rule.prefix)
 
 
 def _parse_prefix_rule(table: TomlTable, warnings: list[str]) -> Rule:

@@ -37,11 +37,11 @@ class FoldedEvent(Struct, frozen=True):
     last: LockEvent
     count: int = 1
 
-    def text(self, width: int = BRIEF_WIDTH) -> str:
+    def text(self) -> str:
         """Describe the event without its time: "/my-lock/: waiter gave up x14"."""
         if self.count == 1:
-            return event_text(self.last, width)
-        return f"{_summarize_event(self.last, width)} x{self.count:,}"
+            return event_text(self.last)
+        return f"{_summarize_event(self.last, BRIEF_WIDTH)} x{self.count:,}"
 
 
 def fold_events(

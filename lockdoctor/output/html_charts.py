@@ -109,7 +109,7 @@ def ttl_chart(trace: RenewalTrace | None, since: float) -> Markup | None:
         return None
     span_s = max(MIN_CHART_S, CHART_TTLS * trace.last.granted_ttl_s)
     history = ttl_history(trace, max(since, trace.last.answered_at - span_s))
-    if history is None or not _is_drawable(history):
+    if history is None or history.samples[-1].at - history.samples[0].at < 1:
         return None
     plot, caption = _Plot(history), _caption(history)
     y_labels = (duration(history.granted_s), duration(plot.floor_s))
@@ -117,14 +117,10 @@ def ttl_chart(trace: RenewalTrace | None, since: float) -> Markup | None:
     return tag(
         "figure",
         tag("div", *(tag("span", label) for label in y_labels), class_="y-axis"),
-        _svg(caption, (*plot.areas(), *plot.lines(), *plot.markers())),
+        plot.svg(caption),
         tag("div", *(tag("span", label) for label in x_labels), class_="x-axis"),
         tag("figcaption", caption),
     )
-
-
-def _is_drawable(history: TtlHistory) -> bool:
-    return history.samples[-1].at - history.samples[0].at >= 1
 
 
 def _caption(history: TtlHistory) -> str:
@@ -140,18 +136,6 @@ def _caption(history: TtlHistory) -> str:
     return " ".join(notes)
 
 
-def _svg(label: str, shapes: Iterable[Markup]) -> Markup:
-    return tag(
-        "svg",
-        *shapes,
-        class_="chart",
-        viewBox=f"0 0 {WIDTH} {HEIGHT}",
-        preserveAspectRatio="none",
-        role="img",
-        aria_label=label,
-    )
-
-
 class _Plot:
     """Converts a TTL history into SVG shapes in viewBox coordinates."""
 
@@ -161,6 +145,11 @@ class _Plot:
         self._lines = ttl_lines(history)
         lowest_s = min(point.ttl_s for line in self._lines for point in line)
         self.floor_s = max(0, min(history.floor_s, round(lowest_s)))
+
+    def svg(self, label: str) -> Markup:
+        shapes = (*self.areas(), *self.lines(), *self.markers())
+        stretch = {"viewBox": f"0 0 {WIDTH} {HEIGHT}", "preserveAspectRatio": "none"}
+        return tag("svg", *shapes, class_="chart", **stretch, role="img", aria_label=label)
 
     def lines(self) -> Iterator[Markup]:
         """Yield the TTL curve, with dotted lines across the gaps between its pieces."""

@@ -13,16 +13,6 @@ from lockdoctor.formatting import safe
 from lockdoctor.locks.leases import padded_hex_id
 from lockdoctor.output.json_values import Json, pick_fields
 
-_COUNTER_FIELDS = (
-    "granted",
-    "revoked",
-    "expired",
-    "renewed",
-    "leader_changes",
-    "keepalive_streams",
-)
-"""The names of etcd's counters, in the order in which the JSON document lists them."""
-
 
 def process_json(process: ProcessReport) -> Json:
     """Convert what a process's goroutine dumps show to JSON."""
@@ -45,17 +35,8 @@ def process_json(process: ProcessReport) -> Json:
 def local_process_json(process: LocalProcess) -> Json:
     """Convert a process that --pid named or --local found to JSON."""
     return {
-        **pick_fields(
-            process,
-            "pid",
-            "program",
-            "user",
-            "container",
-            "pod",
-            "unit",
-            "is_candidate",
-            "is_proxy",
-        ),
+        **pick_fields(process, "pid", "program", "user", "container", "pod", "unit"),
+        **pick_fields(process, "is_candidate", "is_proxy"),
         "abandoned_leases": [
             padded_hex_id(lease_id) for lease_id in sorted(process.abandoned_leases)
         ],
@@ -67,7 +48,8 @@ def server_json(server: CounterChanges | None) -> Json | None:
     """Convert the changes in etcd's counters to JSON; None if they could not be compared."""
     if server is None:
         return None
-    field_names = ("watched_s", *_COUNTER_FIELDS)
+    lease_counters = ("granted", "revoked", "expired", "renewed")
+    field_names = ("watched_s", *lease_counters, "leader_changes", "keepalive_streams")
     members = [
         pick_fields(member, "member", *field_names, "was_restarted") for member in server.members
     ]

@@ -151,13 +151,13 @@ def _measure_keepalive_interval(trace: RenewalTrace, samples: list[LeaseSample])
     return float(round(mean_s)) if is_regular else None
 
 
-def sparkline(history: TtlHistory | None, width: int = SPARKLINE_WIDTH) -> str:
+def sparkline(history: TtlHistory | None) -> str:
     """Draw about the last two keepalive cycles, at most one bar per second of samples."""
     if history is None:
         return ""
     until = history.samples[-1].at
-    span_s = min(until - history.samples[0].at, max(width - 1, history.granted_s * 0.75))
-    levels = history.levels(until - span_s, until, min(width, round(span_s) + 1))
+    span_s = min(until - history.samples[0].at, max(SPARKLINE_WIDTH - 1, history.granted_s * 0.75))
+    levels = history.levels(until - span_s, until, min(SPARKLINE_WIDTH, round(span_s) + 1))
     return "".join(
         GAP if level is None else BARS[round(level * (len(BARS) - 1))] for level in levels
     )

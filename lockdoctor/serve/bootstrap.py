@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import cache, lru_cache, partial
+from typing import TypeVar
 
 from msgspec.structs import replace
 
 from lockdoctor.config.file import Config, find_config, is_pipe
 from lockdoctor.errors import HistoryError
-from lockdoctor.history.reader import open_reader
-from lockdoctor.history_location import HistoryLocation
-from lockdoctor.model.fleet import FleetCluster
+from lockdoctor.history.reader import HistoryReader, open_reader
 from lockdoctor.runtime.clock import SystemClock
 from lockdoctor.scan.prepare import (
     Run,
@@ -28,16 +27,15 @@ from lockdoctor.serve.monitors import ClusterSource, ViewerTracker
 from lockdoctor.serve.options import ServeFlags
 from lockdoctor.serve.previous_holds import LockHistory, read_lock_history
 from lockdoctor.serve.reload import ServerSetup
-from lockdoctor.serve.web_config import (
-    WebConfig,
-    read_web_config,
-)
+from lockdoctor.serve.web_config import WebConfig, read_web_config
 
 HISTORY_CACHE_S = 30.0
 """How long a read of the history is cached; runs are stored every 5 minutes."""
 
 HISTORY_BUSY_TIMEOUT_S = 0.5
 """How long a page request waits for a locked history."""
+
+_Result = TypeVar("_Result")
 
 
 def make_config_reader(flags: ServeFlags) -> Callable[[], Config]:
@@ -70,15 +68,14 @@ def load_setup(
 
 
 def _build_source(run: Run[ServeFlags], clock: SystemClock) -> ClusterSource:
-    """Return the source that scans a cluster."""
-    audience = ViewerTracker()
-    request = replace(build_scan_request(run), is_viewed=audience.has_viewers)
+    viewers = ViewerTracker()
+    request = replace(build_scan_request(run), is_viewed=viewers.has_viewers)
     return ClusterSource(
         settings=_comparison_key(run, request),
         live_states=partial(stream_live_states, run, request, clock),
-        viewers=audience,
-        load_lock_history=_make_history_reader(run, clock),
-        load_fleet=_make_fleet_reader(run.history, clock),
+        viewers=viewers,
+        load_lock_history=_cache_briefly(partial(_load_lock_history, run, clock)),
+        load_fleet=_cache_briefly(partial(_read_history, run, clock, HistoryReader.fleet)),
     )
 
 
@@ -87,50 +84,29 @@ def _comparison_key(run: Run[ServeFlags], request: ScanRequest) -> object:
     return run.settings, run.history, run.user_flags, replace(request, is_viewed=None)
 
 
-def _make_history_reader(
-    run: Run[ServeFlags], clock: SystemClock
-) -> Callable[[int, bytes | None], LockHistory]:
-    """Return a cached reader. Pages refresh every few seconds, but runs take minutes."""
-
-    @lru_cache(maxsize=4)
-    def read(cluster_id: int, lock: bytes | None, _period: float) -> LockHistory:
-        return _load_lock_history(run, clock, cluster_id, lock)
-
-    return lambda cluster_id, lock: read(cluster_id, lock, time.monotonic() // HISTORY_CACHE_S)
+def _cache_briefly(read: Callable[..., _Result]) -> Callable[..., _Result]:
+    """Cache results for HISTORY_CACHE_S. Pages refresh every few seconds, but runs take minutes."""
+    cached = lru_cache(maxsize=4)(lambda _period, *arguments: read(*arguments))
+    return lambda *arguments: cached(time.monotonic() // HISTORY_CACHE_S, *arguments)
 
 
 def _load_lock_history(
     run: Run[ServeFlags], clock: SystemClock, cluster_id: int, lock: bytes | None
 ) -> LockHistory:
-    """Read what the history has recorded about a lock; nothing if it is disabled or unreadable."""
-    history = run.history
-    if history is None:
-        return LockHistory()
+    def read(reader: HistoryReader) -> LockHistory:
+        return read_lock_history(reader, cluster_id, run.history_addresses, lock)
+
+    return _read_history(run, clock, read) or LockHistory()
+
+
+def _read_history(
+    run: Run[ServeFlags], clock: SystemClock, read: Callable[[HistoryReader], _Result]
+) -> _Result | None:
+    """Return what `read` finds in the history; None if that is disabled or unreadable."""
+    if run.history is None:
+        return None
     try:
-        with open_reader(history, clock.read_anchor(), wait_s=HISTORY_BUSY_TIMEOUT_S) as reader:
-            return read_lock_history(reader, cluster_id, run.history_addresses, lock)
+        with open_reader(run.history, clock.read_anchor(), wait_s=HISTORY_BUSY_TIMEOUT_S) as reader:
+            return read(reader)
     except HistoryError:
-        return LockHistory()
-
-
-def _make_fleet_reader(
-    history: HistoryLocation | None, clock: SystemClock
-) -> Callable[[], Sequence[FleetCluster] | None]:
-    """Return a function that reads the history's clusters, and caches them for HISTORY_CACHE_S."""
-    clusters: Sequence[FleetCluster] | None = None
-    expires_at = 0.0
-
-    def read() -> Sequence[FleetCluster] | None:
-        nonlocal clusters, expires_at
-        if history is not None and time.monotonic() > expires_at:
-            try:
-                with open_reader(
-                    history, clock.read_anchor(), wait_s=HISTORY_BUSY_TIMEOUT_S
-                ) as reader:
-                    clusters = reader.fleet()
-            except HistoryError:
-                clusters = None
-            expires_at = time.monotonic() + HISTORY_CACHE_S
-        return clusters
-
-    return read
+        return None

@@ -64,10 +64,8 @@ class EventStreams:
             while not board.is_closed and cluster in board.live_states:
                 if seen_version != board.version:
                     seen_version = board.version
-                    messages, after = (
-                        _format_updates(board, cluster, after),
-                        board.last_event_number,
-                    )
+                    messages = _format_updates(board, cluster, after)
+                    after = board.last_event_number
                     yield messages
                 try:
                     await asyncio.wait_for(

@@ -26,11 +26,7 @@ from lockdoctor.serve.metrics import Exporter
 from lockdoctor.serve.monitors import Monitors
 from lockdoctor.serve.public_url import PublicUrl
 from lockdoctor.serve.reload import Reloader
-from lockdoctor.serve.web_config import (
-    TlsConfig,
-    WebConfig,
-    tls_context,
-)
+from lockdoctor.serve.web_config import TlsConfig, WebConfig, tls_context
 
 logger = logging.getLogger(__name__)
 

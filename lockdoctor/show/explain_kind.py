@@ -113,13 +113,6 @@ def _describe_step(step: RecipeResult) -> str:
             return "Matches, but an earlier recipe takes precedence."
 
 
-def _suggest_setting_kind(explanation: Explanation) -> str | None:
-    """Return a hint on how to configure the key's kind; None if it is certain or was not read."""
-    if explanation.lock is None or explanation.lock.basis.is_certain:
-        return None
-    return "To set the kind, use --kind, or add a [[recipe]] or [[prefix]] to lockdoctor.toml."
-
-
 def _write_json(explanation: Explanation, out: TextIO) -> None:
     """Write the result of --explain-kind as one JSON document."""
     key, lock = explanation.key, explanation.lock
@@ -169,18 +162,19 @@ def _render_explanation(explanation: Explanation) -> Iterator[RenderableType]:
     yield grid(_build_recipe_rows(shown))
     hidden_count = len(explanation.steps) - len(shown)
     yield indented(f"{count(hidden_count, 'other recipe')}: the pattern does not match the key.")
-    if remedy := _suggest_setting_kind(explanation):
+    if explanation.lock is not None and not explanation.lock.basis.is_certain:
         yield Text("\nWhat to do", style="bold")
-        yield indented(remedy)
+        yield indented(
+            "To set the kind, use --kind, or add a [[recipe]] or [[prefix]] to lockdoctor.toml."
+        )
 
 
 def _describe_key(explanation: Explanation) -> Iterator[str]:
     """Yield the lines under the key's name: its lease, value size, lock, recipe and kind."""
     key, lock = explanation.key, explanation.lock
     if key is None or lock is None:
-        yield (
-            f"Only the name was checked: {safe(explanation.unread_reason or 'etcd was not read')}."
-        )
+        reason = safe(explanation.unread_reason or "etcd was not read")
+        yield f"Only the name was checked: {reason}."
         return
     lease = f"lease {hex_id(key.lease_id)}" if key.has_lease else "no lease"
     yield f"{lease}, value of {format_bytes(key.value_size)}"
@@ -236,12 +230,8 @@ def run_explain_kind(
         explanation = signals.run(_connect_and_explain(settings, name, policy))
     except (ClusterUnreachableError, AccessDeniedError) as error:
         explanation = explain_name(name, policy.recipes, str(error).rstrip("."))
-    write_result(
-        output_format,
-        "the result",
-        partial(_write_json, explanation),
-        _render_explanation(explanation),
-    )
+    parts = _render_explanation(explanation)
+    write_result(output_format, "the result", partial(_write_json, explanation), parts)
     return ExitStatus.NOTHING_FOUND
 
 
