@@ -196,7 +196,6 @@ def resolve_links(path: Path) -> Path:
 
 
 def can_write_in(directory: Path) -> bool:
-    """Return whether files can be created in a directory."""
     has_effective = os.access in os.supports_effective_ids
     return os.access(directory, os.W_OK | os.X_OK, effective_ids=has_effective)
 
@@ -233,7 +232,6 @@ def _is_textfile(_path: Path, head: bytes) -> bool:
 
 
 def _kind_from_pattern(name: str, option: str, pattern: re.Pattern[bytes]) -> FileKind:
-    """Return a FileKind that is recognized by a pattern at the start of the file."""
     return FileKind(name=name, option=option, is_ours=lambda _, head: bool(pattern.match(head)))
 
 

@@ -200,7 +200,6 @@ def _check_progress(table: TomlTable) -> None:
 def _parse_remediation(
     table: TomlTable, treat: dict[str, Any], prefix: bytes, limits: Limits
 ) -> RemediationRule:
-    """Validate the treat* keys of a [[prefix]] table, and return its remediation rule."""
     if "how" not in treat:
         orphan = next(key for key in table.content if key in _TREAT)
         raise table.error(orphan, f"{orphan} has no effect without treat. Add treat, or remove it")

@@ -49,7 +49,6 @@ def as_user(raw: Any) -> str:
 
 
 def as_duration(raw: Any) -> float:
-    """Return a duration in seconds."""
     if isinstance(raw, str):
         return parse_duration(raw)
     if isinstance(raw, (int, float)) and not isinstance(raw, bool) and raw >= 0:
@@ -126,7 +125,6 @@ def as_date(raw: Any) -> date:
 
 
 def as_action(raw: Any) -> Action:
-    """Return the action that `treat` names."""
     return _one_of(raw, (Action.REVOKE, Action.RELEASE, Action.QUARANTINE))
 
 

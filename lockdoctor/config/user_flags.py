@@ -114,7 +114,6 @@ def with_scan_flags(
 
 
 def format_limit_flags(limits: LimitFlags) -> tuple[str, ...]:
-    """Return the limit flags that the user passed, as command-line arguments."""
     kind = {"kind": limits.kind and limits.kind.value}
     return tuple(format_flags({**limits.limits(), **kind}.items()))
 

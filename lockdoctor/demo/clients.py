@@ -153,7 +153,6 @@ class Mutex:
         )
 
     def is_held(self) -> bool:
-        """Return whether this session holds the lock."""
         queue = self._etcd.get_prefix(self._name + b"/", sort_order="ascend", sort_target="create")
         return any(key.key == self.key for _, key in list(queue)[:1])
 

@@ -66,7 +66,6 @@ class LeakyService:
         self._client.run(partial(_serve, self._client, self._lock, _fixed_handler))
 
     def close(self) -> None:
-        """Stop the service."""
         self._client.close()
 
 

@@ -49,7 +49,6 @@ def build_baseline(leftovers: Iterable[Leftover]) -> tuple[BaselineEntry, ...]:
 
 
 def format_baseline(entries: Iterable[BaselineEntry]) -> str:
-    """Return the text of a baseline file."""
     return "".join(f"{line}\n" for line in (*_HEADER, *(entry.line for entry in entries)))
 
 

@@ -48,7 +48,6 @@ class ManPage(Struct, frozen=True, kw_only=True):
 
     @property
     def summary(self) -> str:
-        """The first sentence of the description."""
         return _first_sentence(self.description[0])
 
 
@@ -65,7 +64,6 @@ def build_man_pages(program: Any) -> Iterator[ManPage]:
 
 
 def _walk_pages(command: Any, context: Any, words: tuple[str, ...]) -> Iterator[ManPage]:
-    """Yield the man page of a command, then those of its subcommands, recursively."""
     yield _build_page(command, context, words)
     for name in _subcommand_names(command, context):
         subcommand = command.get_command(context, name)
@@ -76,7 +74,6 @@ def _walk_pages(command: Any, context: Any, words: tuple[str, ...]) -> Iterator[
 def _build_page(
     command: Any, context: Any, words: tuple[str, ...], *, is_topic: bool = False
 ) -> ManPage:
-    """Build a command's man page from its help text, epilog and options."""
     paragraphs = _split_paragraphs(command.epilog)
     examples = [
         text for text in paragraphs if text.startswith("  ") or _EXAMPLES_HEADING.match(text)
@@ -210,7 +207,6 @@ def _roff_verbatim(text: str) -> list[str]:
 
 
 def _roff_options(heading: str, records: Iterable[tuple[str, str]]) -> list[str]:
-    """Format one group of options as a roff subsection."""
     lines = (
         line for flags, text in records for line in (".TP", _roff_flags(flags), _roff_text(text))
     )

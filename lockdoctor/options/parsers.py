@@ -68,7 +68,6 @@ def choices(*members: enum.Enum) -> dict[str, Any]:
 
 
 def enum_completer(*members: enum.Enum) -> Callable[[str], list[str]]:
-    """Return a shell completion callback for the values of these enum members."""
     values = [str(member.value) for member in members]
 
     def complete(incomplete: str) -> list[str]:

@@ -58,7 +58,7 @@ _SHORTHAND_TYPES = {
 
 
 def evidence_schema() -> dict[str, Any]:
-    """Return the definitions `evidence` and `decode_verdict_kind`, in the schema shorthand."""
+    """Return the definitions `evidence` and `verdict_kind`, in the schema shorthand."""
     order = list(_load_descriptions())
     kinds = sorted(EVIDENCE_TYPES, key=lambda kind: order.index(kind.json_name()))
     verdicts = {
@@ -72,7 +72,6 @@ def evidence_schema() -> dict[str, Any]:
 
 
 def _build_evidence_schema(kind: type[Evidence]) -> dict[str, Any]:
-    """Return the shorthand schema of one evidence class, with its descriptions."""
     docs = _load_descriptions()[kind.json_name()]
     descriptions = docs.get("fields", {})
     fields = {
@@ -106,12 +105,10 @@ def _add_description(field: Any, name: str, descriptions: dict[str, str]) -> Any
 
 
 def _translate_struct(struct: type[Struct]) -> dict[str, Any]:
-    """Map each field of a struct to its shorthand type."""
     return {field.name: _translate_type(field.name, field.type) for field in fields_of(struct)}
 
 
 def _translate_type(name: str, annotation: Any) -> Any:
-    """Translate a field's type annotation into the schema shorthand."""
     type_args = get_args(annotation)
     if NoneType in type_args:
         return f"{_translate_type(name, type_args[0])}?"

@@ -54,7 +54,6 @@ class _Family(NamedTuple):
 
     @property
     def size(self) -> int:
-        """The number of locks."""
         return sum(len(locks) for _, locks in self.parts)
 
     def first_locks(self, limit: int) -> list[LockReport]:

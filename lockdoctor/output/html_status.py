@@ -41,7 +41,6 @@ def scan_status(report: Report) -> str:
 
 
 def status_badge(status: str) -> Markup:
-    """Build the badge of a cluster's status."""
     return badge(status, _STATUS_TONES[status])
 
 
@@ -68,7 +67,6 @@ def status_banner(status: str, problems: Iterable[str], detail: str = "", *, cal
 
 
 def report_banner(report: Report, status: str) -> Markup:
-    """Build the banner of a report."""
     calm = "No findings"
     if status == UNKNOWN:
         calm = "The scan is inconclusive"

@@ -28,7 +28,6 @@ def folded_step_list(steps: Iterable[Step], user_flags: UserFlags) -> Markup:
 
 
 def step_list(steps: Iterable[Step], user_flags: UserFlags) -> Markup:
-    """Build a list of steps, each with its label."""
 
     def label(step: Step) -> Markup:
         return join_markup((step.label, tag("small", step.note) if step.note else None))

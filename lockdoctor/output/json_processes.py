@@ -15,7 +15,6 @@ from lockdoctor.output.json_values import Json, pick_fields
 
 
 def process_json(process: ProcessReport) -> Json:
-    """Convert what a process's goroutine dumps show to JSON."""
     counts = process.counts
     return {
         **pick_fields(process, "name", "source", "is_saved"),
@@ -33,7 +32,6 @@ def process_json(process: ProcessReport) -> Json:
 
 
 def local_process_json(process: LocalProcess) -> Json:
-    """Convert a process that --pid named or --local found to JSON."""
     return {
         **pick_fields(process, "pid", "program", "user", "container", "pod", "unit"),
         **pick_fields(process, "is_candidate", "is_proxy"),

@@ -248,7 +248,6 @@ class _Fold:
         return cls(family, stem, first, report, count, report.held_s, *queue, first.hides_waiters)
 
     def add(self, other: _Fold) -> None:
-        """Merge another fold into this one."""
         if self.family != other.family:
             self.family, self.stem = None, common_start([self.stem, other.stem])
         self.count += other.count

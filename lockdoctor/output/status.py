@@ -109,5 +109,4 @@ def verdict_tone(verdict: Verdict) -> Tone:
 
 
 def lock_tone(lock: LockReport) -> Tone:
-    """Return the color class of a lock's status."""
     return verdict_tone(main_verdict(lock))

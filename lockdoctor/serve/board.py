@@ -122,12 +122,10 @@ class Board:
         self._notify_change()
 
     async def wait_for_change(self, version: int) -> None:
-        """Wait until the board's version differs from the given one."""
         while self.version == version:
             await self._changed.wait()
 
     def _notify_change(self) -> None:
-        """Increment the version, and wake every task in `wait_for_change`."""
         self.version += 1
         self._changed.set()
         self._changed = asyncio.Event()

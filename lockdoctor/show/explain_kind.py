@@ -114,7 +114,6 @@ def _describe_step(step: RecipeResult) -> str:
 
 
 def _write_json(explanation: Explanation, out: TextIO) -> None:
-    """Write the result of --explain-kind as one JSON document."""
     key, lock = explanation.key, explanation.lock
     document: Json = {
         "schema_version": SCHEMA_VERSION,
